@@ -29,13 +29,14 @@ var configuredBlocked = &Check{
 				if o := l.Of(n.From.Client); o.Verdict() == facts.Blocked {
 					blocking = lists.Union(blocking, facts.Blockers(o.Why(n.From.Client))...)
 				} else if n.To != nil {
-					open = open || o != nil && n.Port == 0 // any of its ports will do
+					open = open || (o != nil && n.Port == 0) // any of its ports will do
 				} else {
 					open = open || l.DomainHeading() != ""
 				}
 			}
 			if n.To != nil && len(n.Lines) > 0 && n.Lines[0].Of(n.From.Client).IsEmpty() {
-				blocking, open = blockingUnseen(p, n.From.Clients[0], n.To), false
+				blocking = policiesBlockingAbsentPods(p, n.From.Clients[0], n.To)
+				open = false
 			}
 			if open || len(blocking) == 0 {
 				continue
@@ -44,14 +45,15 @@ var configuredBlocked = &Check{
 			if n.To != nil && len(blocking) == 1 {
 				by = "which " + blocking[0] + " blocks"
 			}
-			p.Report(n.Of, n.Field, dialled(n), "%s is configured to dial %s (%s), %s", n.From.ID, dialled(n), n.Source,
-				by)
+			target := configuredTarget(n)
+			p.Report(n.Of, n.Field, target, "%s is configured to dial %s (%s), %s", n.From.ID, target, n.Source, by)
 		}
 	},
 }
 
-// reportBlockedHosts reports the hosts whose port is closed to every address outside the cluster. The workloads that
-// have rules with domain names dial their hosts, and so have facts about them.
+// reportBlockedHosts reports each outside host that a workload is configured to dial, if policies block the port for
+// every outside address. It skips the hosts in p.Needs, which were dialled because their workloads have rules with
+// domain names; the caller checks those.
 func reportBlockedHosts(p *Pass) {
 	if p.Plan == nil || len(p.Plan.Hosts) == 0 || len(p.Regions) == 0 {
 		return
@@ -83,22 +85,26 @@ func reportBlockedHosts(p *Pass) {
 	}
 }
 
-// blockingUnseen returns the policies that keep a client from the Pods of a Service that the input lacks. These Pods
-// have the labels of the Service's selector, and may have any others. It returns nil if the client may be admitted.
-func blockingUnseen(p *Pass, from *model.Pod, svc *facts.Service) (ids []string) {
+// policiesBlockingAbsentPods returns the IDs of the policies that would block from at the Pods of svc, which are not in
+// the input. It assumes that these Pods have the labels of the Service's selector, and possibly any others. It returns
+// nil if some policy may admit the client.
+func policiesBlockingAbsentPods(p *Pass, from *model.Pod, svc *facts.Service) (ids []string) {
 	if from.View == nil || len(p.Plan.Foreign) > 0 || len(svc.Spec.Selector) == 0 {
 		return nil
 	}
 	known, client := labels.Set(svc.Spec.Selector), p.Real(model.End{Addr: from.Addresses[0], Pod: from})
-	isOpen := func(r labels.Requirement) bool { return !known.Has(r.Key()) }
-	excludes := func(r labels.Requirement) bool { return !isOpen(r) && !r.Matches(known) }
+	isUnknownLabel := func(r labels.Requirement) bool { return !known.Has(r.Key()) }
+	excludes := func(r labels.Requirement) bool { return !isUnknownLabel(r) && !r.Matches(known) }
 	admits := func(r *policy.Rule) bool { return r.Action == policy.Allow && r.Matches(client) != policy.No }
 	for _, q := range p.Enforced {
-		switch needs, _ := q.Subject.Pods.Requirements(); {
-		case !q.Subject.InNamespace(svc.Namespace, p.Namespaces[svc.Namespace]), slices.ContainsFunc(needs, excludes):
+		requirements, _ := q.Subject.Pods.Requirements()
+		inNamespace := q.Subject.InNamespace(svc.Namespace, p.Namespaces[svc.Namespace])
+		isolates := q.Tier == policy.Namespaced && q.Restricts[policy.Ingress]
+		switch {
+		case !inNamespace, slices.ContainsFunc(requirements, excludes):
 		case slices.ContainsFunc(q.Rules[policy.Ingress], admits):
 			return nil
-		case q.Tier == policy.Namespaced && q.Restricts[policy.Ingress] && !slices.ContainsFunc(needs, isOpen):
+		case isolates && !slices.ContainsFunc(requirements, isUnknownLabel):
 			ids = append(ids, q.ID)
 		}
 	}

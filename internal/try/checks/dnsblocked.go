@@ -29,7 +29,7 @@ var dnsBlocked = &Check{
 				continue
 			}
 			if servers, own := p.OwnResolver(w); own {
-				if block := withoutServers(p, w.Clients[0], servers); block != nil {
+				if block := nameServerBlock(p, w.Clients[0], servers); block != nil {
 					p.Report(w.ID, "", "", "DNS is cut off for %s, which uses the name server %s: %s", w.ID, servers[0],
 						block.Text)
 				}
@@ -42,22 +42,25 @@ var dnsBlocked = &Check{
 	},
 }
 
-// withoutServers returns why a Pod reaches none of some name servers, or nil if it may.
-func withoutServers(p *Pass, from *model.Pod, servers []netip.Addr) (block *netpol.Block) {
+// nameServerBlock returns the reason why egress policies block the DNS queries of from to all of servers. It returns
+// nil if any server may be reachable.
+func nameServerBlock(p *Pass, from *model.Pod, servers []netip.Addr) (block *netpol.Block) {
 	for _, server := range servers {
 		if from.View == nil || server.IsLoopback() || p.IsServiceAddress(server) {
 			return nil
 		}
 		query := netpol.Connection{From: netpol.End{Addr: from.Addresses[0], Pod: from.Key},
 			To: p.Policies.EndAt(server), Proto: corev1.ProtocolUDP, Port: 53}
-		if block = p.Policies.Block(netpol.Egress, query); block == nil {
+		block = p.Policies.Block(netpol.Egress, query)
+		if block == nil {
 			return nil
 		}
 	}
 	return block
 }
 
-// reportComputedDNS checks the workloads under policies of Cilium or Calico, which the reference model does not know.
+// reportComputedDNS reports blocked DNS for the workloads under egress policies of Cilium or Calico. It reads the
+// facts, because the reference model does not support those policies.
 func reportComputedDNS(p *Pass) {
 	for _, l := range p.Lines {
 		if !l.Workload.IsDNS() || l.Port != model.DNSPorts[0] {

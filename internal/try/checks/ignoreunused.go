@@ -14,11 +14,12 @@ var ignoreUnused = &Check{
 	Remedy: "Correct the ID, or remove it from the annotation.",
 }
 
-// reportUnusedIgnores must run after all checks. The findings of other stages depend on the options, so it does not
-// miss those.
+// reportUnusedIgnores reports the entries of towtank/ignore annotations that are invalid or match no finding. It must
+// run after all checks. It never reports a check of another stage as unused, because those findings depend on the
+// options. ignored maps objects to check IDs. withoutErrors is set if the error-level checks did not run.
 func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bool) {
 	used := map[[2]string]bool{}
-	for _, f := range p.found {
+	for _, f := range p.findings {
 		for _, object := range append([]string{f.Object}, f.Others...) {
 			used[[2]string{object, f.Check}] = true
 		}
@@ -27,13 +28,13 @@ func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bo
 	for _, object := range lists.Sorted(ignored) {
 		for _, id := range ignored[object] {
 			const field = "metadata.annotations"
-			isError := byID()[id] != nil && byID()[id].Acceptable
-			if isError && withoutErrors {
+			isAcceptableError := checksByID()[id] != nil && checksByID()[id].Acceptable
+			if isAcceptableError && withoutErrors {
 				continue
 			}
-			if err := CanTurnOff(id); err != nil && !isError {
+			if err := CanTurnOff(id); err != nil && !isAcceptableError {
 				p.Report(object, field, id, "%s: %s: %v", object, plan.IgnoreAnnotation, err)
-			} else if !used[[2]string{object, id}] && byID()[id].Run != nil && p.Namespace == "" {
+			} else if !used[[2]string{object, id}] && checksByID()[id].Run != nil && p.Namespace == "" {
 				p.Report(object, field, id, "%s: %s: %s has no finding about this object", object,
 					plan.IgnoreAnnotation, id)
 			}

@@ -23,13 +23,15 @@ var selectorMatchesNothing = &Check{
 	Run: func(p *Pass) { p.reportMistakes(netpol.MatchesNothing) },
 }
 
-// isOfOtherNamespace reports whether a peer is a neighbour that is deployed separately: nothing suggests that its
-// selectors mean a namespace or a Pod of the input.
-func (p *Pass) isOfOtherNamespace(m netpol.Mistake) bool {
+// selectsAbsentNamespace reports whether the peer in m, which matches nothing, probably refers to Pods that are
+// deployed separately. It returns false if the selectors suggest a namespace or a Pod of the input, for example through
+// a misspelled name.
+func (p *Pass) selectsAbsentNamespace(m netpol.Mistake) bool {
 	if m.Namespaces == nil || p.Plan == nil {
 		return false
 	}
-	peer, names := policy.PodsOf(m.Namespaces, m.Pods), p.Plan.Namespaces()
+	peer := policy.PodsOf(m.Namespaces, m.Pods)
+	names := p.Plan.Namespaces()
 	for _, name := range names {
 		if peer.InNamespace(name, p.Namespaces[name]) {
 			return false

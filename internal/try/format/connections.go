@@ -15,20 +15,20 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Connection is the clients that no policy keeps from one port of a target.
+// Connection lists the clients that policies allow to reach one port of a target.
 type Connection struct {
-	// To is as in "shop/cart:7070", "Service shop/web:80" or "outside:443".
+	// To names the target, as in "shop/cart:7070", "Service shop/web:80" or "outside:443".
 	To string `json:"to"`
-	// Services are those that lead there under another name or port.
+	// Services lists the Services that lead to the target under another name or port.
 	Services []string `json:"services,omitempty"`
-	// From are the clients whose every connection gets through. Of those in Partly some do, and of those in Unknown
-	// it is not known.
+	// From lists the clients whose connections all succeed. For the clients in Partly only some succeed, and for those
+	// in Unknown the result is not known.
 	From    []string `json:"from"`
 	Partly  []string `json:"partly,omitempty"`
 	Unknown []string `json:"unknown,omitempty"`
 
 	outside bool
-	// open is set for a target in the cluster that every workload reaches, and no client outside.
+	// open is set for a target in the cluster that every workload can reach, and that no outside client reaches.
 	open bool
 }
 
@@ -48,10 +48,11 @@ func (c Connection) String() string {
 	return text + " ← " + cmp.Or(strings.TrimPrefix(strings.Join(parts, "; "), "; "), "nobody")
 }
 
-// manyOpen is up to how many targets that are open to every workload get a line each.
-const manyOpen = 20
+// maxOpenLines is the most targets open to every workload that allowedLines prints on separate lines.
+const maxOpenLines = 20
 
-// allowedLines describes some connections. Many open targets would hide the others, so they share a line.
+// allowedLines returns a line of text for each connection. If more than maxOpenLines targets are open to every
+// workload, they share one line, so that they do not hide the others.
 func allowedLines(all []Connection) (lines []string) {
 	var open []string
 	for _, c := range all {
@@ -60,70 +61,75 @@ func allowedLines(all []Connection) (lines []string) {
 		}
 	}
 	for _, c := range all {
-		if !c.open || len(open) <= manyOpen {
+		if !c.open || len(open) <= maxOpenLines {
 			lines = append(lines, c.String())
 		}
 	}
-	if len(open) > manyOpen {
+	if len(open) > maxOpenLines {
 		lines = append(lines, fmt.Sprintf("%d ports ← every workload: %s; --json lists them", len(open),
 			lists.Some(open)))
 	}
 	return lines
 }
 
+// isOpen reports whether the target of a has no ingress policy, is fully reached by all other workloads of the input,
+// and is not exposed to outside clients.
 func (c *view) isOpen(a arrow) bool {
 	others := c.Given
 	if self := a.line.Self(); self != nil {
 		others = others.Without(bitset.Of(self.Index))
 	}
-	return a.clients[wholly].Contains(others) && a.clients[partly].Empty() && a.clients[perhaps].Empty() &&
-		a.line.Of(c.Anybody) == nil && !a.line.Workload.IsGuarded()
+	reachedByAll := a.clients[fullyReached].Contains(others) &&
+		a.clients[partlyReached].Empty() && a.clients[maybeReached].Empty()
+	return reachedByAll && a.line.Of(c.Anybody) == nil && !a.line.Workload.IsGuarded()
 }
 
-// way says how a client gets to a target.
-type way int
+// reachability classifies how many of a client's connections reach a target.
+type reachability int
 
 const (
-	wholly way = iota
-	partly
-	perhaps
-	failing
-	ways
+	fullyReached reachability = iota
+	partlyReached
+	maybeReached
+	notReached
+	numReachabilities
 )
 
-// wayOf returns how the connections of an outcome get through, and reports whether that is worth an arrow.
-func wayOf(o *facts.Outcome) (way, bool) {
+// reachabilityOf classifies o. The second result is false if there is no arrow to draw, because policies block all
+// connections or none was tested.
+func reachabilityOf(o *facts.Outcome) (reachability, bool) {
 	switch verdict := o.Verdict(); verdict {
 	case facts.Unreached:
-		return failing, true
+		return notReached, true
 	case facts.Unknown:
-		return perhaps, true
+		return maybeReached, true
 	case facts.Blocked:
-		return partly, o.Passed
+		return partlyReached, o.Passed
 	default:
-		return wholly, verdict == facts.Reached
+		return fullyReached, verdict == facts.Reached
 	}
 }
 
-// arrow is the clients of one port of a target, or of a part of the world outside.
+// arrow holds the clients of one target, grouped by reachability. The target is a port in the cluster, or a set of
+// outside addresses and ports. The list of connections and the map are both built from arrows.
 type arrow struct {
 	line *facts.Line
 	// label names the port, and the network if the target is outside.
 	label   string
-	clients [ways]bitset.Set
+	clients [numReachabilities]bitset.Set
 }
 
 func arrowOf(l *facts.Line, label string) arrow {
 	a := arrow{line: l, label: label}
 	for _, g := range l.Groups {
-		if w, ok := wayOf(g.Outcome); ok {
+		if w, ok := reachabilityOf(g.Outcome); ok {
 			a.clients[w] = a.clients[w].Or(g.Clients)
 		}
 	}
 	return a
 }
 
-func (a *arrow) keep(clients bitset.Set) {
+func (a *arrow) keepClients(clients bitset.Set) {
 	for w := range a.clients {
 		a.clients[w] = a.clients[w].And(clients)
 	}
@@ -133,22 +139,24 @@ func (a *arrow) empty() bool {
 	return !slices.ContainsFunc(a.clients[:], func(s bitset.Set) bool { return !s.Empty() })
 }
 
-// arrows sums up the facts. What Pods get at a Service is left to the lines of its workloads, unless it fails there.
-// What assumed Pods get is told only of the input's workloads.
+// arrows summarises the facts as arrows. Connections from Pods to a Service with backends appear at the backend
+// workloads, and at the Service only if they fail there. Assumed Pods appear as clients only of the input's workloads,
+// and of assumed workloads that have an ingress policy.
 func (c *view) arrows() (out []arrow) {
 	var pods, everybody bitset.Set
 	for _, from := range c.Clients {
-		if from.Kind == model.FromAbsent && !from.IsElsewhere() || from.Kind == model.FromRouted {
+		if (from.Kind == model.FromAbsent && !from.IsElsewhere()) || from.Kind == model.FromRouted {
 			continue
 		}
-		if everybody.Add(from.Index); from.Workload != nil {
+		everybody.Add(from.Index)
+		if from.Workload != nil {
 			pods.Add(from.Index)
 		}
 	}
 	var outside []*facts.Line
 	for _, l := range c.Lines {
 		a := arrowOf(l, l.Port.Short())
-		a.keep(everybody)
+		a.keepClients(everybody)
 		switch {
 		case l.Undeclared, l.Domain != nil:
 			continue
@@ -156,45 +164,48 @@ func (c *view) arrows() (out []arrow) {
 			outside = append(outside, l)
 			continue
 		case l.IsElsewhere():
-			a.clients[failing] = nil
+			a.clients[notReached] = nil
 		case l.Kind == facts.ToPods && l.Workload.Assumed == nil:
 			if l.IsRest {
 				a.label = "other ports"
 			}
 		case l.Kind == facts.ToPods && l.Workload.IsGuarded():
 		case l.Kind == facts.ToPods, l.Kind == facts.ToAPIServer:
-			a.keep(c.Given)
+			a.keepClients(c.Given)
 		case len(l.Backends) > 0:
-			broken := a.clients[failing].And(c.Given)
-			a.keep(everybody.Without(pods))
-			a.clients[failing] = a.clients[failing].Or(broken)
+			broken := a.clients[notReached].And(c.Given)
+			a.keepClients(everybody.Without(pods))
+			a.clients[notReached] = a.clients[notReached].Or(broken)
 		default:
-			a.keep(everybody.Without(pods).Or(c.Given))
+			a.keepClients(everybody.Without(pods).Or(c.Given))
 		}
-		if l.Kind == facts.ToPods && l.IsTested() || l.Kind == facts.ToAPIServer || !a.empty() {
+		if (l.Kind == facts.ToPods && l.IsTested()) || l.Kind == facts.ToAPIServer || !a.empty() {
 			out = append(out, a)
 		}
 	}
-	return slices.Concat(out, c.arrowsToDomains(), c.arrowsOut(outside))
+	return slices.Concat(out, c.arrowsToDomains(), c.outsideArrows(outside))
 }
 
-// arrowsOut sums up the lines of the world outside. A client is listed as generally as is true: under all of the
-// outside, under a port of every address, under all ports of a network, or under one port of a network.
-func (c *view) arrowsOut(lines []*facts.Line) (out []arrow) {
+// outsideArrows summarises lines whose targets are outside the cluster. Each client is listed under the most general
+// target that applies: the whole outside, one port of every address, all ports of a network, or one port of a network.
+func (c *view) outsideArrows(lines []*facts.Line) (out []arrow) {
 	if len(lines) == 0 {
 		return nil
 	}
 	left := make([]arrow, len(lines))
-	byRegion, byPort := map[*model.Region][]int{}, map[policy.PortRange][]int{}
+	byRegion := map[*model.Region][]int{}
+	byPort := map[policy.PortRange][]int{}
 	var all []int
 	for i, l := range lines {
 		left[i] = arrowOf(l, "")
-		left[i].keep(c.Given)
-		all, byRegion[l.Region] = append(all, i), append(byRegion[l.Region], i)
+		left[i].keepClients(c.Given)
+		all = append(all, i)
+		byRegion[l.Region] = append(byRegion[l.Region], i)
 		byPort[l.Port] = append(byPort[l.Port], i)
 	}
 	whole := slices.Clone(left)
-	// take makes an arrow of the clients that all of some lines have, and that are not listed for each of them yet.
+	// take adds an arrow for the clients that have the same reachability in all lines at indexes. It skips clients that
+	// earlier arrows already list for all of these lines.
 	take := func(indexes []int, label string) {
 		a := whole[indexes[len(indexes)-1]]
 		a.label = label
@@ -220,7 +231,7 @@ func (c *view) arrowsOut(lines []*facts.Line) (out []arrow) {
 		case len(byRegion) == 1:
 			return ""
 		}
-		return c.rest(r)
+		return c.remainderName(r)
 	}
 	for i, l := range lines {
 		if same := byPort[l.Port]; l.Port.Protocol != "" && len(same) == len(byRegion) && same[0] == i {
@@ -240,36 +251,40 @@ func (c *view) arrowsOut(lines []*facts.Line) (out []arrow) {
 	return out
 }
 
-// rest names the region of the addresses of one family that no rule names.
-func (c *view) rest(r *model.Region) string {
+// remainderName returns a label for r, the region that holds the addresses of one IP family that no rule names, as in
+// "other than 10.0.0.0/8".
+func (c *view) remainderName(r *model.Region) string {
 	var named []string
 	var last netip.Prefix
 	for _, other := range c.Regions {
 		if other != r && other.Addr.Is6() == r.Addr.Is6() && !last.Contains(other.Addr) {
-			named, last = append(named, other.String()), other.Network
+			named = append(named, other.String())
+			last = other.Network
 		}
 	}
 	family := map[bool]string{false: "IPv4", true: "IPv6"}[r.Addr.Is6()]
 	switch {
 	case len(named) == 0:
 		return "all " + family + " addresses"
-	case len(named) > mostRepeated:
+	case len(named) > maxUngrouped:
 		return family + " addresses that no rule names"
 	}
 	return "other than " + strings.Join(named, " and ")
 }
 
-// connections lists the arrows by which connections get through, and then the addresses with which Pods leave.
+// connections converts arrows to Connections, and appends the entries of sourceAddresses. An arrow without a possible
+// client is omitted if its target is a Service or a route, or if its connections fail.
 func (c *view) connections(arrows []arrow) []Connection {
 	out := []Connection{}
 	for _, a := range arrows {
 		l := a.line
-		if a.clients[wholly].Empty() && a.clients[partly].Empty() && a.clients[perhaps].Empty() &&
-			(l.Kind == facts.ToService || l.Kind == facts.ToRoute || !a.clients[failing].Empty()) {
+		noClient := a.clients[fullyReached].Empty() && a.clients[partlyReached].Empty() &&
+			a.clients[maybeReached].Empty()
+		if noClient && (l.Kind == facts.ToService || l.Kind == facts.ToRoute || !a.clients[notReached].Empty()) {
 			continue
 		}
-		conn := Connection{To: l.Target, From: append([]string{}, c.Names(a.clients[wholly], l)...),
-			Partly: c.Names(a.clients[partly], l), Unknown: c.Names(a.clients[perhaps], l),
+		conn := Connection{To: l.Target, From: append([]string{}, c.Names(a.clients[fullyReached], l)...),
+			Partly: c.Names(a.clients[partlyReached], l), Unknown: c.Names(a.clients[maybeReached], l),
 			outside: l.Kind == facts.ToOutside}
 		switch w := l.Workload; {
 		case l.Domain != nil && strings.Contains(a.label, " "):
@@ -299,10 +314,11 @@ func (c *view) connections(arrows []arrow) []Connection {
 	return append(out, c.sourceAddresses()...)
 }
 
-// sourceAddresses lists the addresses of Egresses with which workloads leave. If an Egress names destinations, it lists
-// the source for each region, also where that is the node's address.
+// sourceAddresses lists the Egress IPs that workloads use as their source address outside the cluster. If an Egress
+// names destinations, it lists the source address for each region, even where that is the node's address.
 func (c *view) sourceAddresses() (out []Connection) {
-	leaving, byRegion := map[string]bitset.Set{}, c.ExitNetworks() != nil
+	leaving := map[string]bitset.Set{}
+	byRegion := c.ExitNetworks() != nil
 	for _, l := range c.Lines {
 		for _, g := range l.Groups {
 			if l.Kind != facts.ToOutside || len(g.Seen) == 0 || g.Verdict() == facts.Unknown {
@@ -316,7 +332,7 @@ func (c *view) sourceAddresses() (out []Connection) {
 			case byRegion && l.Region != nil && l.Region.Network.Bits() > 0:
 				as = l.Region.String() + ", " + as
 			case byRegion && l.Region != nil:
-				as = c.rest(l.Region) + ", " + as
+				as = c.remainderName(l.Region) + ", " + as
 			case g.SeenAs() == facts.NodesAddress:
 				continue
 			}
@@ -331,14 +347,14 @@ func (c *view) sourceAddresses() (out []Connection) {
 	return out
 }
 
-// arrowsToDomains sums up the lines of each name, as arrowsOut does for the rest of the outside.
+// arrowsToDomains summarises the lines of each domain name with outsideArrows.
 func (c *view) arrowsToDomains() (out []arrow) {
 	of := map[*names.Domain][]*facts.Line{}
 	for _, l := range c.Lines {
 		of[l.Domain] = append(of[l.Domain], l)
 	}
 	for _, d := range c.Domains {
-		arrows := c.arrowsOut(of[d])
+		arrows := c.outsideArrows(of[d])
 		if len(arrows) > 1 && arrows[0].empty() {
 			arrows = arrows[1:]
 		}

@@ -10,9 +10,11 @@ import (
 	"towtank/internal/try/gate"
 )
 
-// diagram is a map with plain identifiers, so that no name of a user's is part of the syntax.
+// diagram is a Map prepared for Mermaid or DOT. Its nodes have generated identifiers, so that names from the input
+// appear only in quoted labels.
 type diagram struct {
-	// groups has the nodes of each namespace, and of "" those that have none.
+	// namespaces lists the keys of groups in order. groups holds the nodes by namespace; the key "" is for nodes
+	// without one.
 	namespaces []string
 	groups     map[string][]box
 	edges      []link
@@ -28,8 +30,9 @@ type link struct {
 	dashed                  bool
 }
 
-func draw(m *Map) *diagram {
-	d, ids := &diagram{groups: map[string][]box{}}, map[string]string{}
+func newDiagram(m *Map) *diagram {
+	d := &diagram{groups: map[string][]box{}}
+	ids := map[string]string{}
 	add := func(name, namespace, label string, dashed bool) {
 		if d.groups[namespace] == nil {
 			d.namespaces = append(d.namespaces, namespace)
@@ -63,12 +66,12 @@ func draw(m *Map) *diagram {
 	return d
 }
 
-// Mermaid returns a map as a flowchart.
+// Mermaid returns m as a Mermaid flowchart.
 func Mermaid(m *Map) string {
 	entities := strings.NewReplacer("#", "#35;", `"`, "#34;", "<", "#60;", ">", "#62;", "&", "#38;", "`", "#96;")
 	quote := func(text string) string { return `"` + entities.Replace(plain.Line(text)) + `"` }
 	var out strings.Builder
-	d := draw(m)
+	d := newDiagram(m)
 	out.WriteString("flowchart LR\n")
 	for i, namespace := range d.namespaces {
 		indent := "  "
@@ -89,7 +92,8 @@ func Mermaid(m *Map) string {
 		if l.label != "" {
 			arrow += "|" + quote(l.label) + "|"
 		}
-		if fmt.Fprintf(&out, "  %s %s %s\n", l.from, arrow, l.to); l.colour != "" {
+		fmt.Fprintf(&out, "  %s %s %s\n", l.from, arrow, l.to)
+		if l.colour != "" {
 			fmt.Fprintf(&out, "  linkStyle %d stroke:%s\n", i, l.colour)
 		}
 	}
@@ -97,7 +101,7 @@ func Mermaid(m *Map) string {
 	return out.String()
 }
 
-// DOT returns a map in the language of Graphviz.
+// DOT returns m in the DOT language of Graphviz.
 func DOT(m *Map) string {
 	escaped := strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 	attributes := func(label, colour string, dashed bool) string {
@@ -108,7 +112,7 @@ func DOT(m *Map) string {
 		return text + map[bool]string{true: " style=dashed"}[dashed]
 	}
 	var out strings.Builder
-	d := draw(m)
+	d := newDiagram(m)
 	out.WriteString("digraph connections {\n  rankdir=LR\n  node [shape=box]\n")
 	for i, namespace := range d.namespaces {
 		indent := "  "

@@ -11,15 +11,15 @@ import (
 	"towtank/internal/try/model"
 )
 
-// Map is the connections as a graph, for the page and for diagrams.
+// Map shows the connections as a graph, for the web page and for diagrams.
 type Map struct {
 	Nodes []Node `json:"nodes"`
 	Edges []Edge `json:"edges"`
-	// Compared is set if the map shows what differs from an earlier input, even if nothing does.
+	// Compared is set if the map comes from a comparison with an earlier input, even if nothing differs.
 	Compared bool `json:"compared,omitempty"`
 }
 
-// Node is a workload, or a neighbour of the cluster's workloads.
+// Node is a vertex of a Map: a workload, the outside, the API server or an ingress controller.
 type Node struct {
 	// ID is "NAMESPACE/NAME" for a workload.
 	ID        string `json:"id"`
@@ -31,15 +31,16 @@ type Node struct {
 	Assumed bool `json:"assumed,omitempty"`
 	// Anyone is set for the assumed Pod that has no labels, and is in a namespace without labels.
 	Anyone bool `json:"anyone,omitempty"`
-	// Address names it in a probe, as the client or as the target; "" if no packet can be sent from it or to it.
+	// Address is the node's address in a probe step, as client or target. It is "" if no packet can be sent from or to
+	// the node.
 	Address string `json:"address,omitempty"`
-	// Ports are those at which it is dialled, as a probe writes them: "8080/tcp".
+	// Ports lists the ports that were dialled, in the syntax of a probe step: "8080/tcp".
 	Ports []string `json:"ports,omitempty"`
-	// Change is Lost or Gained if only one of two inputs has it.
+	// Change is Lost or Gained if only one of two compared inputs has this node.
 	Change string `json:"change,omitempty"`
 }
 
-// Edge is the connections from one node to another that no policy blocks, or that a change has lost.
+// Edge represents the connections from one node to another that no policy blocks, or that a change has lost.
 type Edge struct {
 	// From is the ID of a node. It is "*" for every workload of the input, and "NAMESPACE/*" for those of a namespace.
 	From  string   `json:"from"`
@@ -50,73 +51,75 @@ type Edge struct {
 	// Change is Lost, Gained or Unsure if two inputs are compared and differ here.
 	Change  string   `json:"change,omitempty"`
 	Reasons []string `json:"reasons,omitempty"`
-	// Probe is one of the connections, in the newer cluster. Its From is always set.
+	// Probe is an example of these connections, in the newer cluster. Its From is always set.
 	Probe *Probe `json:"probe,omitempty"`
 }
 
-// The kinds of nodes, and the IDs of those that are no workloads.
+// workloadNode is the Kind of a workload's node. ingressID is both the ID and the Kind of the ingress controller's
+// node.
 const (
 	workloadNode = "workload"
 	ingressID    = "ingress"
 )
 
-// mapping is a map while it is drawn.
-type mapping struct {
+// mapBuilder holds the state for building a Map.
+type mapBuilder struct {
 	*view
 	Map
-	has map[string]bool
-	// bundles has the arrows of each pair of a target and a change, in the order of keys.
-	bundles map[bundleKey][]arrow
-	keys    []bundleKey
+	hasNode map[string]bool
+	// arrowsByKey groups the arrows by target node and kind of change. keys lists its keys in insertion order.
+	arrowsByKey map[arrowKey][]arrow
+	keys        []arrowKey
 }
 
-type bundleKey struct {
+type arrowKey struct {
 	to, change string
 	// routed is set for the arrows of routes, whose client is the controller.
 	routed bool
 }
 
-// graph draws some arrows, and the changes that led to them.
+// graph builds a Map from arrows. The connections that changes marks as lost, gained or unknown get separate edges.
 func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
-	m := &mapping{view: c, Map: Map{Nodes: []Node{}, Edges: []Edge{}}, has: map[string]bool{},
-		bundles: map[bundleKey][]arrow{}}
+	m := &mapBuilder{view: c, Map: Map{Nodes: []Node{}, Edges: []Edge{}}, hasNode: map[string]bool{},
+		arrowsByKey: map[arrowKey][]arrow{}}
 	for _, w := range c.Workloads {
 		if w.Rank() == 0 {
-			m.workload(w)
+			m.addWorkload(w)
 		}
 	}
-	changed := map[bundleKey]map[string]bitset.Set{}
-	var fresh bitset.Set
+	changed := map[arrowKey]map[string]bitset.Set{}
+	var newClients bitset.Set
 	for _, change := range changes {
 		what, a := change.What, arrow{line: change.Line, label: labelOf(change.Line)}
 		if what == gate.Broken || what == gate.Address || what == gate.Rerouted {
 			continue
 		}
-		a.clients[wholly] = change.Clients
+		a.clients[fullyReached] = change.Clients
 		if what == gate.Gained && change.NewClients {
-			fresh = fresh.Or(change.Clients)
+			newClients = newClients.Or(change.Clients)
 		}
-		m.add(a, what, func(key bundleKey, a *arrow) {
-			if key.change = ""; changed[key] == nil {
+		m.addArrow(a, what, func(key arrowKey, a *arrow) {
+			key.change = ""
+			if changed[key] == nil {
 				changed[key] = map[string]bitset.Set{}
 			}
 			changed[key][a.label] = changed[key][a.label].Or(change.Clients)
 		})
 	}
 	for _, a := range arrows {
-		m.add(a, "", func(key bundleKey, a *arrow) {
+		m.addArrow(a, "", func(key arrowKey, a *arrow) {
 			for w := range a.clients {
-				a.clients[w] = a.clients[w].Without(changed[key][a.label]).Without(fresh)
+				a.clients[w] = a.clients[w].Without(changed[key][a.label]).Without(newClients)
 			}
 		})
 	}
 	for _, key := range m.keys {
-		m.edges(key)
+		m.addEdges(key)
 	}
 	return &m.Map
 }
 
-// labelOf names the port of a line, and its network, on an edge.
+// labelOf returns the edge label for l: its port, preceded by its network if the target is an outside network.
 func labelOf(l *facts.Line) string {
 	if l.Region != nil && l.Region.Network.Bits() > 0 {
 		return strings.TrimSuffix(l.Region.String()+" on "+l.Port.Short(), " on ")
@@ -124,16 +127,16 @@ func labelOf(l *facts.Line) string {
 	return l.Port.Short()
 }
 
-func (m *mapping) node(n Node) string {
-	if !m.has[n.ID] {
-		m.has[n.ID], m.Nodes = true, append(m.Nodes, n)
+func (m *mapBuilder) addNode(n Node) string {
+	if !m.hasNode[n.ID] {
+		m.hasNode[n.ID], m.Nodes = true, append(m.Nodes, n)
 	}
 	return n.ID
 }
 
-// workload adds the node of a workload, which may be one that only the earlier input has.
-func (m *mapping) workload(w *model.Workload) string {
-	if m.has[w.Name] {
+// addWorkload adds the node of w unless it exists, and returns its ID. w may belong to the earlier input.
+func (m *mapBuilder) addWorkload(w *model.Workload) string {
+	if m.hasNode[w.Name] {
 		return w.Name
 	}
 	n := Node{ID: w.Name, Name: w.Name[strings.LastIndexByte(w.Name, '/')+1:], Kind: workloadNode,
@@ -151,29 +154,31 @@ func (m *mapping) workload(w *model.Workload) string {
 			n.Ports = append(n.Ports, l.Dialled.String())
 		}
 	}
-	return m.node(n)
+	return m.addNode(n)
 }
 
-func (m *mapping) outsideNode() string {
-	return m.node(Node{ID: model.OutsideID, Name: "outside", Kind: model.OutsideID, Address: m.OutsideName,
+func (m *mapBuilder) outsideNode() string {
+	return m.addNode(Node{ID: model.OutsideID, Name: "outside", Kind: model.OutsideID, Address: m.OutsideName,
 		Ports: []string{"8080/tcp"}})
 }
 
-func (m *mapping) apiNode() string {
-	return m.node(Node{ID: model.APIServerID, Name: facts.APITarget, Kind: model.APIServerID})
+func (m *mapBuilder) apiNode() string {
+	return m.addNode(Node{ID: model.APIServerID, Name: facts.APITarget, Kind: model.APIServerID})
 }
 
-// add files an arrow under the nodes that it ends at. The arrow of a Service or a route ends at its workloads.
-func (m *mapping) add(a arrow, change string, adjust func(bundleKey, *arrow)) {
+// addArrow adds the target nodes of a, and stores a copy of a for each in arrowsByKey. The targets of a Service or a
+// route are its backend workloads, if it has any. adjust may modify each copy before it is stored.
+func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arrow)) {
 	l := a.line
 	file := func(to, label string) {
-		key, b := bundleKey{to, change, l.Kind == facts.ToRoute}, a
+		key := arrowKey{to, change, l.Kind == facts.ToRoute}
+		b := a
 		b.label = label
 		adjust(key, &b)
-		if m.bundles[key] == nil {
+		if m.arrowsByKey[key] == nil {
 			m.keys = append(m.keys, key)
 		}
-		m.bundles[key] = append(m.bundles[key], b)
+		m.arrowsByKey[key] = append(m.arrowsByKey[key], b)
 	}
 	switch {
 	case a.empty():
@@ -184,23 +189,29 @@ func (m *mapping) add(a arrow, change string, adjust func(bundleKey, *arrow)) {
 	case l.Kind == facts.ToAPIServer:
 		file(m.apiNode(), "")
 	case l.Kind == facts.ToPods:
-		file(m.workload(l.Workload), a.label)
+		file(m.addWorkload(l.Workload), a.label)
 	case len(l.Backends) == 0:
 		kind, _, _ := strings.Cut(l.Object, " ")
 		namespace, name, _ := strings.Cut(l.Name, "/")
-		file(m.node(Node{ID: l.Object, Name: kind + " " + name, Namespace: namespace, Kind: workloadNode}), a.label)
+		file(m.addNode(Node{ID: l.Object, Name: kind + " " + name, Namespace: namespace, Kind: workloadNode}), a.label)
 	default:
 		for _, b := range l.Backends {
-			file(m.workload(b.Of), b.Port.Short())
+			file(m.addWorkload(b.Of), b.Port.Short())
 		}
 	}
 }
 
-// edges draws the arrows to one node. Clients that get to the same ports in the same way share an edge.
-func (m *mapping) edges(key bundleKey) {
-	arrows := m.bundles[key]
-	for w, verdict := range [ways]facts.Verdict{wholly: facts.Reached, partly: facts.Reached, perhaps: facts.Unknown,
-		failing: facts.Unreached} {
+// addEdges adds the edges for the arrows stored under key. Clients with the same reachability on the same ports are
+// handled as one group.
+func (m *mapBuilder) addEdges(key arrowKey) {
+	arrows := m.arrowsByKey[key]
+	verdicts := [numReachabilities]facts.Verdict{
+		fullyReached:  facts.Reached,
+		partlyReached: facts.Reached,
+		maybeReached:  facts.Unknown,
+		notReached:    facts.Unreached,
+	}
+	for w, verdict := range verdicts {
 		var all bitset.Set
 		for _, a := range arrows {
 			all = all.Or(a.clients[w])
@@ -217,32 +228,35 @@ func (m *mapping) edges(key bundleKey) {
 			var l *facts.Line
 			for _, a := range arrows {
 				if a.clients[w].Has(class.First()) {
-					if l = cmp.Or(l, m.counterpart(a.line)); a.label != "" {
+					l = cmp.Or(l, m.currentLine(a.line))
+					if a.label != "" {
 						e.Ports = lists.Union(e.Ports, a.label)
 					}
 				}
 			}
-			m.fan(e, class, l, key.routed)
+			m.addClientEdges(e, class, l, key.routed)
 		}
 	}
 }
 
-// counterpart returns the line of this cluster that has the ID of a line, or nil.
-func (m *mapping) counterpart(l *facts.Line) *facts.Line { return m.ByID[l.ID] }
+// currentLine returns the line of the newer cluster that has the same ID as l, or nil.
+func (m *mapBuilder) currentLine(l *facts.Line) *facts.Line { return m.ByID[l.ID] }
 
-// fan adds an edge from each client, or from all of a namespace or of the cluster at once.
-func (m *mapping) fan(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
+// addClientEdges adds a copy of e for each of clients. If clients covers all workloads of a namespace or of the
+// cluster, a single edge stands for them.
+func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
 	self := m.ClientByID[e.To]
 	if self != nil && self.Workload != nil {
 		if clients.Has(self.Index) && e.Change == "" && e.Verdict == facts.Reached {
-			clients = clients.Without(bitset.Of(self.Index)) // that replicas reach each other goes without saying
+			clients = clients.Without(bitset.Of(self.Index)) // omit the edge between a workload's own replicas
 		}
 	} else {
 		self = nil
 	}
 	add := func(from string, example *model.Client) {
 		e, o := e, l.Of(example)
-		if e.From, e.Probe = from, probeOf(o); e.Probe != nil && o.Anyone && example.Workload != nil {
+		e.From, e.Probe = from, probeOf(o)
+		if e.Probe != nil && o.Anyone && example.Workload != nil {
 			e.Probe.From = example.Workload.Clients[0].Address.String()
 		}
 		if e.Change != "" {
@@ -253,25 +267,25 @@ func (m *mapping) fan(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
 		}
 		m.Edges = append(m.Edges, e)
 	}
-	crowd := m.GroupOf(clients, self)
-	if crowd.All {
+	group := m.GroupOf(clients, self)
+	if group.All {
 		add("*", m.Clients[clients.And(m.Given).First()])
 	}
-	for _, namespace := range crowd.Namespaces {
+	for _, namespace := range group.Namespaces {
 		add(namespace+"/*", m.Clients[clients.And(m.InNamespace[namespace]).First()])
 	}
 	drawn := map[string]bool{}
-	for _, from := range crowd.Others {
+	for _, from := range group.Others {
 		var id string
 		switch {
-		case from.Kind == model.FromAssumed && crowd.All && !from.Workload.IsStranger() && e.Change == "":
+		case from.Kind == model.FromAssumed && group.All && !from.Workload.IsStranger() && e.Change == "":
 			continue
 		case from.Workload != nil:
-			id = m.workload(from.Workload)
+			id = m.addWorkload(from.Workload)
 		case from.Kind == model.FromAPIServer:
 			id = m.apiNode()
 		case routed:
-			id = m.node(Node{ID: ingressID, Name: "ingress", Kind: ingressID})
+			id = m.addNode(Node{ID: ingressID, Name: "ingress", Kind: ingressID})
 		default:
 			id = m.outsideNode()
 		}
@@ -282,7 +296,7 @@ func (m *mapping) fan(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
 	}
 }
 
-// markNodes marks the nodes that only one of two clusters has.
+// markNodes sets Change on the workload nodes that exist in only one of before and after.
 func (m *Map) markNodes(before, after *facts.Facts) {
 	idsOf := func(f *facts.Facts) map[string]bool {
 		ids := map[string]bool{}
@@ -294,7 +308,8 @@ func (m *Map) markNodes(before, after *facts.Facts) {
 		}
 		return ids
 	}
-	was, is := idsOf(before), idsOf(after)
+	was := idsOf(before)
+	is := idsOf(after)
 	for i := range m.Nodes {
 		switch n := &m.Nodes[i]; {
 		case n.Kind != workloadNode || was[n.ID] == is[n.ID]:

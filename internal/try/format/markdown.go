@@ -1,5 +1,6 @@
-// Package format lays out what towtank try found: as text, as JSON, as a comment on a pull request, as SARIF, and as a
-// diagram. Names come from users, so each format escapes them in its own way.
+// Package format presents the results of towtank try as text, JSON, a Markdown comment for a pull request, SARIF, or a
+// diagram. Names come from users, so each format escapes them in its own way. Start with Table and NewTable; Changes is
+// the result of a comparison.
 package format
 
 import (
@@ -11,24 +12,24 @@ import (
 	"towtank/internal/try/finding"
 )
 
-// maxComment is how many bytes the lists of a comment may have. GitHub refuses a comment of more than 65,536
+// maxCommentBytes is the size at which a comment accepts no more entries. GitHub rejects a comment of more than 65,536
 // characters.
-const maxComment = 60_000
+const maxCommentBytes = 60_000
 
-// comment collects Markdown, and counts the entries that it has no room for.
+// comment builds a pull request comment in Markdown, and counts the entries that do not fit.
 type comment struct {
 	strings.Builder
 	omitted int
 }
 
-// markup are the characters that could make a name act as Markdown or HTML, or mention somebody.
-var markup = strings.NewReplacer(`\`, `\\`, "`", "\\`", "*", `\*`, "_", `\_`, "[", `\[`, "]", `\]`, "|", `\|`,
+// markupEscaper escapes the characters that could make a name act as Markdown, HTML, a link or an @-mention.
+var markupEscaper = strings.NewReplacer(`\`, `\\`, "`", "\\`", "*", `\*`, "_", `\_`, "[", `\[`, "]", `\]`, "|", `\|`,
 	"~", `\~`, "#", `\#`, "$", `\$`, "<", "&lt;", ">", "&gt;", "&", "&amp;", "@", "@&#8203;", "://", ":&#8203;//")
 
-func escape(text string) string { return markup.Replace(plain.Line(text)) }
+func escape(text string) string { return markupEscaper.Replace(plain.Line(text)) }
 
 func (c *comment) entry(text string) {
-	if c.Len()+len(text) > maxComment {
+	if c.Len()+len(text) > maxCommentBytes {
 		c.omitted++
 		return
 	}
@@ -44,7 +45,7 @@ func (c *comment) list(title string, items []string) {
 	}
 }
 
-// folded writes a list that the reader has to open.
+// folded writes items as a collapsed <details> list. It writes nothing if items is empty.
 func (c *comment) folded(title string, items []string) {
 	if len(items) == 0 {
 		return
@@ -63,8 +64,9 @@ func (c *comment) end() string {
 	return c.String()
 }
 
-func begin(ok bool, summary string, n Notes) *comment {
-	c, verdict := &comment{}, "passed"
+func newComment(ok bool, summary string, n Notes) *comment {
+	c := &comment{}
+	verdict := "passed"
 	if !ok {
 		verdict = "failed"
 	} else if len(n.NotChecked) > 0 || n.confirmsNothing() {
@@ -74,9 +76,9 @@ func begin(ok bool, summary string, n Notes) *comment {
 	return c
 }
 
-// Markdown returns a table as a comment: what fails first, then who reaches whom.
+// Markdown formats t as a pull request comment: first the failures and warnings, then the allowed connections.
 func Markdown(t *Table) string {
-	c := begin(t.OK, t.Summary(), t.Notes)
+	c := newComment(t.OK, t.Summary(), t.Notes)
 	c.list("Expectations that are not met", t.Unmet)
 	problems := map[facts.Verdict][]string{}
 	for _, p := range t.Problems() {
@@ -97,9 +99,9 @@ func Markdown(t *Table) string {
 	return c.end()
 }
 
-// MarkdownChanges returns changes as a comment.
+// MarkdownChanges formats changes as a pull request comment, with a table of the changed connections.
 func MarkdownChanges(changes *Changes) string {
-	c := begin(changes.OK, changes.Summary(), changes.Notes)
+	c := newComment(changes.OK, changes.Summary(), changes.Notes)
 	c.list("Expectations that are not met", changes.Unmet)
 	if len(changes.Changes) > 0 {
 		c.WriteString("\n| Change | Client | Target | Before | After | Why |\n|---|---|---|---|---|---|\n")
@@ -110,14 +112,15 @@ func MarkdownChanges(changes *Changes) string {
 			targets = append(targets, escape(change.Target))
 		}
 		change := group[0]
-		for _, sentence := range whyOf(change) {
+		for _, sentence := range explainChange(change) {
 			why = append(why, escape(sentence))
 		}
-		before, after := escape(change.Before), escape(change.Result())
+		before := escape(change.Before)
+		after := escape(change.Result())
 		c.entry(fmt.Sprintf("| **%s** | %s | %s | %s | %s | %s |\n", change.Label(), escape(change.Who),
 			strings.Join(targets, "<br>"), before, after, strings.Join(why, "<br>")))
 	}
-	notes := changes.news()
+	notes := changes.newNotes()
 	c.list("Not checked", notes.NotChecked)
 	c.list("Warnings", notes.Warnings)
 	c.list("Notes", notes.Remarks)
@@ -126,9 +129,9 @@ func MarkdownChanges(changes *Changes) string {
 	return c.end()
 }
 
-// MarkdownFindings returns a result that consists of findings as a comment.
+// MarkdownFindings formats a result that has only findings, and no connections, as a pull request comment.
 func MarkdownFindings(ok bool, summary string, n Notes) string {
-	c := begin(ok, summary, n)
+	c := newComment(ok, summary, n)
 	var errors []string
 	for _, f := range n.Findings {
 		if f.Level == finding.Error {

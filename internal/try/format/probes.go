@@ -8,13 +8,14 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// maxProbes is how many cells become probes at most.
+// maxProbes is the most probe steps that are generated from the cells of a table.
 const maxProbes = 10_000
 
-// Scenario returns the text of the file that built the cluster, and after it what the probes of the cells need.
-func (t *Table) Scenario(f *lang.File) string { return string(t.prepared(f).Format()) }
+// Scenario returns the text of f, the scenario that built the cluster, followed by the setup steps that the probes of
+// the cells need.
+func (t *Table) Scenario(f *lang.File) string { return string(t.withSetup(f).Format()) }
 
-func (t *Table) prepared(f *lang.File) *lang.File {
+func (t *Table) withSetup(f *lang.File) *lang.File {
 	g := *f
 	g.Lines, g.Files = slices.Clone(f.Lines), slices.Concat(f.Files, t.view.Files)
 	for _, s := range t.view.Setup {
@@ -23,22 +24,25 @@ func (t *Table) prepared(f *lang.File) *lang.File {
 	return &g
 }
 
-// WithProbes returns the file that built the cluster, followed by a probe for each cell, or in a large table for each
-// that differs in its row. The probes expect what was found. With wish, those that fail expect an answer,
-// and the arrows of the map get probes too: that is the scenario of a report.
-func (t *Table) WithProbes(f *lang.File, wish bool) *lang.File {
-	g := t.prepared(f)
-	g.Lines = append(g.Lines, t.probes(wish)...)
-	if wish && t.Map != nil {
+// WithProbes returns a copy of f, the scenario that built the cluster, followed by the setup steps and a probe step for
+// each cell. In a large table, only cells that differ within their row get a probe. Each probe expects the verdict that
+// was found.
+//
+// With forReport, the probes of failing connections expect success instead, and the edges of the map get probes too.
+func (t *Table) WithProbes(f *lang.File, forReport bool) *lang.File {
+	g := t.withSetup(f)
+	g.Lines = append(g.Lines, t.probes(forReport)...)
+	if forReport && t.Map != nil {
 		g.Lines = append(g.Lines, t.Map.probes(g.Lines)...)
 	}
 	return g
 }
 
-// maxArrowProbes is for how many arrows of the map a report has a packet at most, besides those of the table.
+// maxArrowProbes is the most probe steps that a report gets for the edges of the map, in addition to those for cells.
 const maxArrowProbes = 200
 
-// probes returns the probes of the edges that some lines do not have yet. Those of changes come first.
+// probes returns a probe step for each edge whose probe is not yet in lines, up to maxArrowProbes. Changed edges come
+// first.
 func (m *Map) probes(lines []lang.Line) (out []lang.Line) {
 	has := map[string]bool{}
 	for _, line := range lines {
@@ -65,22 +69,24 @@ func (m *Map) probes(lines []lang.Line) (out []lang.Line) {
 	return out
 }
 
-func (t *Table) probes(wish bool) (out []lang.Line) {
+func (t *Table) probes(forReport bool) (out []lang.Line) {
 	large := t.matrix() == nil
 	for i := range t.Rows {
-		r, told := &t.Rows[i], map[string]bool{}
+		r := &t.Rows[i]
+		probed := map[string]bool{}
 		add := func(from string, c Cell) {
-			if c.Probe == nil || large && told[c.short()] || len(out) >= maxProbes {
+			if c.Probe == nil || (large && probed[c.shortText()]) || len(out) >= maxProbes {
 				return
 			}
-			told[c.short()] = true
+			probed[c.shortText()] = true
 			step, err := lang.ParseStep("probe " + cmp.Or(c.Probe.From, from) + " -> " + c.Probe.To)
 			if err != nil {
-				return // a Pod whose namespace is a word of the language
+				return // the Pod's namespace is a keyword of the scenario language
 			}
-			probe, line := step.(lang.Probe), lang.Line{}
-			if probe.Expect = (&lang.Expect{Verdict: lang.Verdict(c.Probe.Verdict)}); wish &&
-				c.Verdict == facts.Unreached {
+			probe := step.(lang.Probe)
+			line := lang.Line{}
+			probe.Expect = &lang.Expect{Verdict: lang.Verdict(c.Probe.Verdict)}
+			if forReport && c.Verdict == facts.Unreached {
 				probe.Expect.Verdict = lang.OK
 			}
 			if c.Verdict == facts.Unreached || c.Verdict == facts.Blocked {
@@ -98,7 +104,7 @@ func (t *Table) probes(wish bool) (out []lang.Line) {
 				add(client.address.String(), r.at(k))
 			}
 		}
-		clear(told)
+		clear(probed)
 		add(t.Outside, r.Outside)
 	}
 	return out

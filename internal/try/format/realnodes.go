@@ -8,18 +8,19 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// Differences says how real nodes compare with what their agents should have written: these nodes, or else all that
-// were read.
+// Differences returns lines of text that describe how the real nodes of a bundle differ from the state that their
+// agents should have written. It covers the given nodes, or all nodes if none is given.
 func Differences(p *plan.Plan, nodes ...string) (out []string) {
 	compared := slices.DeleteFunc(slices.Clone(p.Real.Compared),
 		func(n string) bool { return nodes != nil && !slices.Contains(nodes, n) })
-	same, more := slices.Clone(compared), 0
+	same := slices.Clone(compared)
+	more := 0
 	for i := range p.Real.Differences {
 		d := &p.Real.Differences[i]
 		same = slices.DeleteFunc(same, func(n string) bool { return n == d.Node })
 		switch {
 		case !slices.Contains(compared, d.Node):
-		case len(out) == maxListed:
+		case len(out) == maxListedDifferences:
 			more++
 		case d.Simulated:
 			out = append(out, d.String())
@@ -39,7 +40,8 @@ func Differences(p *plan.Plan, nodes ...string) (out []string) {
 	return out
 }
 
-// Unread says which of these real nodes, or else of all, are not known; "" if all are.
+// Unread returns a warning that lists the real nodes whose state could not be read, or "" if there are none. It covers
+// the given nodes, or all nodes if none is given.
 func Unread(p *plan.Plan, nodes ...string) string {
 	unread := slices.DeleteFunc(slices.Clone(p.Real.Unread),
 		func(n string) bool { return nodes != nil && !slices.Contains(nodes, n) })
@@ -50,5 +52,5 @@ func Unread(p *plan.Plan, nodes ...string) string {
 		"the verdict may be wrong"
 }
 
-// maxListed is how many differences of real nodes are printed.
-const maxListed = 50
+// maxListedDifferences is the most differences of real nodes that are printed.
+const maxListedDifferences = 50

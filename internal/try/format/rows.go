@@ -18,24 +18,26 @@ import (
 	"towtank/sim/kube"
 )
 
-// fewClients is up to how many clients each cell names the client's own policies. In a larger table that would give
-// every client a cell of its own in every row.
-const fewClients = 40
+// maxDetailedClients is the most clients for which each cell cites the client's own policies. In a larger table, that
+// would give every client a separate cell in every row.
+const maxDetailedClients = 40
 
-// view lays out facts.
+// view holds the facts that a Table is built from, and numbers the reasons that its cells cite.
 type view struct {
 	*facts.Facts
-	t       *Table
+	table   *Table
 	reasons facts.Reasons
 }
 
-// NewTable returns the views of some facts, with the findings about them. gated is set if expectations were checked.
-func NewTable(f *facts.Facts, findings []finding.Finding, ok, gated bool) *Table {
-	t := &Table{OK: ok, Clients: []Client{}, Rows: []Row{}, Outside: f.OutsideName, gated: gated}
-	c := &view{Facts: f, t: t}
+// NewTable builds the rows, the list of connections and the map from f, and attaches findings. ok becomes Table.OK.
+// hasExpectations is set if expectations were checked.
+func NewTable(f *facts.Facts, findings []finding.Finding, ok, hasExpectations bool) *Table {
+	t := &Table{OK: ok, Clients: []Client{}, Rows: []Row{}, Outside: f.OutsideName, hasExpectations: hasExpectations}
+	c := &view{Facts: f, table: t}
 	t.view, t.Notes = c, NotesOf(f, findings)
 	for i := range c.Given.All() {
-		w, pods := c.Clients[i].Workload, 0
+		w := c.Clients[i].Workload
+		pods := 0
 		for _, p := range w.Clients {
 			pods += p.Weight
 		}
@@ -45,16 +47,17 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, gated bool) *Table
 	targets := c.targets()
 	for _, lines := range targets {
 		// A route or a webhook has a row only if it does not work, or policies could make it fail.
-		if l := lines[0]; l.Kind != facts.ToRoute && l.Kind != facts.ToWebhook || c.HasPolicies ||
-			l.Groups[0].Verdict() != facts.Reached {
+		l := lines[0]
+		isRouteOrWebhook := l.Kind == facts.ToRoute || l.Kind == facts.ToWebhook
+		if !isRouteOrWebhook || c.HasPolicies || l.Groups[0].Verdict() != facts.Reached {
 			t.Rows = append(t.Rows, c.row(lines))
 		}
 	}
 	for _, why := range c.General {
-		t.general = append(t.general, c.reasons.Number(why))
+		t.generalReasons = append(t.generalReasons, c.reasons.Number(why))
 	}
-	if len(t.Clients) <= fewClients {
-		c.tellOfNeighbours(targets)
+	if len(t.Clients) <= maxDetailedClients {
+		c.describeNeighbours(targets)
 	}
 	for _, step := range f.Setup {
 		t.Setup = append(t.Setup, step.String())
@@ -63,19 +66,22 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, gated bool) *Table
 		t.RealNodes = Differences(f.Plan)
 	}
 	arrows := c.arrows()
-	t.Reasons, t.Connections, t.Map = c.reasons.Sentences(), c.connections(arrows), c.graph(arrows, nil)
+	t.Reasons = c.reasons.Sentences()
+	t.Connections = c.connections(arrows)
+	t.Map = c.graph(arrows, nil)
 	return t
 }
 
-// smallCluster is up to how many Pods and Services are listed.
-const smallCluster = 60
+// maxListedObjects is the most objects of one kind for which the text output lists the cluster's objects.
+const maxListedObjects = 60
 
-// objects returns the Pods, Services and Egresses of a small cluster, as kubectl prints them.
+// objects returns the Pods, Services and Egresses as kubectl prints them. It returns "" if any kind has more than
+// maxListedObjects objects.
 func (c *view) objects() (text string) {
 	for _, kind := range []kube.Kind{kube.KindPod, kube.KindService, kube.KindEgress} {
 		objects := slices.DeleteFunc(slices.Clone(c.List(kind)),
 			func(o runtime.Object) bool { return kind.Namespaced() && !c.Tried(o.(metav1.Object).GetNamespace()) })
-		if len(objects) > smallCluster {
+		if len(objects) > maxListedObjects {
 			return ""
 		}
 		if len(objects) > 0 {
@@ -85,7 +91,7 @@ func (c *view) objects() (text string) {
 	return text
 }
 
-// targets returns the lines that each row sums up.
+// targets groups the lines that the table shows by target. Each group is the input for one row.
 func (c *view) targets() (out [][]*facts.Line) {
 	for _, l := range c.Lines {
 		switch last := len(out) - 1; {
@@ -100,7 +106,7 @@ func (c *view) targets() (out [][]*facts.Line) {
 	return out
 }
 
-// sumOf adds up the facts about a client in some lines.
+// sumOf combines the outcomes of client c in all of lines.
 func sumOf(lines []*facts.Line, c *model.Client) *facts.Outcome {
 	each := make([]*facts.Outcome, len(lines))
 	for i, l := range lines {
@@ -109,14 +115,15 @@ func sumOf(lines []*facts.Line, c *model.Client) *facts.Outcome {
 	return facts.Sum(each)
 }
 
+// row builds the row for one target from its lines. Clients with equal cells share a cellGroup.
 func (c *view) row(lines []*facts.Line) Row {
-	r := Row{To: lines[0].Heading(), Object: lines[0].Object, Inside: none, table: c.t, line: lines[0],
+	r := Row{To: lines[0].Heading(), Object: lines[0].Object, Inside: emptyCell, table: c.table, line: lines[0],
 		title: lines[0].Target}
 	if lines[0].Domain != nil {
 		r.title = r.To
 	}
 	var classes []bitset.Set
-	few := len(c.t.Clients) <= fewClients
+	few := len(c.table.Clients) <= maxDetailedClients
 	if few {
 		for i := range c.Given.All() {
 			classes = append(classes, bitset.Of(i))
@@ -133,17 +140,18 @@ func (c *view) row(lines []*facts.Line) Row {
 	same := map[string]int{}
 	for _, class := range classes {
 		from := c.Clients[class.First()]
-		o, named := sumOf(lines, from), from
+		o := sumOf(lines, from)
+		soleClient := from
 		if class.Len() > 1 {
-			named = nil
+			soleClient = nil
 		}
-		cell := c.cell(o, named, nil)
+		cell := c.cell(o, soleClient, nil)
 		first := from.Workload.Clients[0].Address.String()
-		if cell.Probe != nil && (o.Anyone || named != nil && cell.Probe.From == first) {
+		if cell.Probe != nil && (o.Anyone || (soleClient != nil && cell.Probe.From == first)) {
 			cell.Probe.From = ""
 		}
 		if from == lines[0].Self() && cell.Verdict == facts.Reached {
-			cell = none
+			cell = emptyCell
 		}
 		if i, known := same[cell.key()]; known {
 			r.cells[i].clients = r.cells[i].clients.Or(class)
@@ -153,41 +161,45 @@ func (c *view) row(lines []*facts.Line) Row {
 	}
 	most := 0
 	for _, g := range r.cells {
-		// The cell of a workload's own Pods, and one whose probe only some Pod can send, are not the usual one.
-		if n := g.clients.Len(); n > most && (g.Probe == nil || g.Probe.From == "") &&
-			(g.Verdict != facts.None || lines[0].Self() == nil) {
-			most, r.Inside = n, g.Cell
+		// Inside is the most common cell. The cell of the target's own Pods does not qualify, nor does a cell whose
+		// probe needs a specific Pod as its source.
+		needsSpecificPod := g.Probe != nil && g.Probe.From != ""
+		isOwnCell := g.Verdict == facts.None && lines[0].Self() != nil
+		if n := g.clients.Len(); n > most && !needsSpecificPod && !isOwnCell {
+			most = n
+			r.Inside = g.Cell
 		}
 	}
 	var outside []*facts.Outcome
 	for _, from := range c.Clients[len(c.Dialling):] {
-		// What networks and absent Pods get at Pods is told below the table.
+		// The results of networks and absent Pods at a workload are listed below the table instead.
 		if lines[0].IsEntryFor(from) {
 			outside = append(outside, sumOf(lines, from))
 		}
 	}
-	if r.Outside = c.cell(facts.Merge(outside), nil, r.Inside.Reasons); r.Outside.Probe != nil &&
-		r.Outside.Probe.From == c.OutsideName {
+	r.Outside = c.cell(facts.Merge(outside), nil, r.Inside.Reasons)
+	if r.Outside.Probe != nil && r.Outside.Probe.From == c.OutsideName {
 		r.Outside.Probe.From = ""
 	}
 	return r
 }
 
-// cell turns an outcome into a cell, of one client if that is not nil. Reasons that are told beside it are not named
-// again, if it has others.
-func (c *view) cell(o *facts.Outcome, of *model.Client, beside []int) Cell {
+// cell converts o to a Cell. If client is not nil, the reasons are specific to that client. The text omits the reason
+// numbers in alreadyCited, unless the cell has no others.
+func (c *view) cell(o *facts.Outcome, client *model.Client, alreadyCited []int) Cell {
 	if o.Tried == 0 {
-		return none
+		return emptyCell
 	}
-	cell := Cell{Verdict: o.Verdict(), As: o.As, seen: o.SeenAs()}
+	cell := Cell{Verdict: o.Verdict(), As: o.As, seenAs: o.SeenAs()}
 	if o.Failed > 0 && o.Failed < o.Tried && cell.Verdict != facts.Unknown {
-		cell.Failed, cell.Of = o.Failed, o.Tried
+		cell.Failed = o.Failed
+		cell.Of = o.Tried
 	}
 	if cell.Verdict == facts.Unknown && o.Doubtful() {
 		cell.As = nil
 	}
 	numbered := map[int]bool{}
-	for _, why := range o.Why(of) {
+	for _, why := range o.Why(client) {
 		if n := c.reasons.Number(why); !numbered[n] {
 			numbered[n], cell.Reasons = true, append(cell.Reasons, n)
 		}
@@ -195,15 +207,15 @@ func (c *view) cell(o *facts.Outcome, of *model.Client, beside []int) Cell {
 	if cell.Verdict != facts.Unknown {
 		cell.Probe = probeOf(o)
 	}
-	cited := slices.DeleteFunc(slices.Clone(cell.Reasons), func(n int) bool { return slices.Contains(beside, n) })
+	cited := slices.DeleteFunc(slices.Clone(cell.Reasons), func(n int) bool { return slices.Contains(alreadyCited, n) })
 	if len(cited) == 0 {
 		cited = cell.Reasons
 	}
-	cell.write(cited)
+	cell.setText(cited)
 	return cell
 }
 
-// probeOf returns a connection that has this outcome, or nil if none was made.
+// probeOf returns an example connection with the outcome o, or nil if no packet was sent.
 func probeOf(o *facts.Outcome) *Probe {
 	if o == nil || o.Got == "" {
 		return nil
@@ -212,8 +224,9 @@ func probeOf(o *facts.Outcome) *Probe {
 	return &Probe{From: from, To: strings.TrimPrefix(o.Probe.String(), "probe "+from+" -> "), Verdict: string(o.Got)}
 }
 
-// tellOfNeighbours says for each client that has no column what it reaches of the input's workloads.
-func (c *view) tellOfNeighbours(targets [][]*facts.Line) {
+// describeNeighbours adds a sentence to the table for each client that has no column, such as an assumed Pod or an
+// outside network. The sentence lists the input's workloads that the client reaches or is blocked from.
+func (c *view) describeNeighbours(targets [][]*facts.Line) {
 	for _, from := range c.Clients {
 		if from.Kind != model.FromAssumed && from.Kind != model.FromNetwork && !from.IsElsewhere() {
 			continue
@@ -224,7 +237,8 @@ func (c *view) tellOfNeighbours(targets [][]*facts.Line) {
 			if w == nil || w.Assumed != nil {
 				continue
 			}
-			o, name := sumOf(lines, from), w.Name
+			o := sumOf(lines, from)
+			name := w.Name
 			verdict := o.Verdict()
 			if verdict == facts.Blocked && o.Passed {
 				verdict, name = facts.Reached, name+openPorts(lines, from)
@@ -249,13 +263,14 @@ func (c *view) tellOfNeighbours(targets [][]*facts.Line) {
 			}
 		}
 		if len(parts) > 0 {
-			c.t.neighbours = append(c.t.neighbours,
+			c.table.neighbours = append(c.table.neighbours,
 				strings.TrimSuffix(from.Title, " (assumed)")+" "+strings.Join(parts, "; "))
 		}
 	}
 }
 
-// openPorts says at which of the ports of some lines a client gets through.
+// openPorts returns a phrase that lists the ports in lines that from fully reaches, as in " only on 80/tcp". It returns
+// " in part" if there is no such port.
 func openPorts(lines []*facts.Line, from *model.Client) string {
 	var open []string
 	for _, l := range lines {

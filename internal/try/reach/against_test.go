@@ -21,12 +21,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// drawing makes the objects of an input. Each is drawn anew by its index, so that two inputs can differ in a few.
-type drawing struct{ *rand.Rand }
+// objectGenerator generates the objects of an input at random. Each object is generated separately by its index, so
+// that two inputs can differ in a few objects.
+type objectGenerator struct{ *rand.Rand }
 
-func (d drawing) one(of ...string) string { return of[d.IntN(len(of))] }
+func (d objectGenerator) pick(of ...string) string { return of[d.IntN(len(of))] }
 
-func (d drawing) some(most int, each func() string) string {
+func (d objectGenerator) repeat(most int, each func() string) string {
 	var list []string
 	for range d.IntN(most + 1) {
 		list = append(list, each())
@@ -34,28 +35,28 @@ func (d drawing) some(most int, each func() string) string {
 	return "[" + strings.Join(list, ", ") + "]"
 }
 
-func (d drawing) pods() string {
-	return d.one("{}", "{matchLabels: {app: w0}}", "{matchLabels: {app: w1}}", "{matchLabels: {app: w2}}",
+func (d objectGenerator) pods() string {
+	return d.pick("{}", "{matchLabels: {app: w0}}", "{matchLabels: {app: w1}}", "{matchLabels: {app: w2}}",
 		"{matchLabels: {tier: front}}", "{matchLabels: {tier: back}}", "{matchLabels: {app: absent}}",
 		"{matchExpressions: [{key: tier, operator: NotIn, values: [front]}]}",
 		"{matchExpressions: [{key: app, operator: In, values: [w1, w3]}]}")
 }
 
-func (d drawing) namespaces() string {
-	return d.one("{}", "{matchLabels: {team: red}}", "{matchLabels: {kubernetes.io/metadata.name: b}}",
+func (d objectGenerator) namespaces() string {
+	return d.pick("{}", "{matchLabels: {team: red}}", "{matchLabels: {kubernetes.io/metadata.name: b}}",
 		"{matchExpressions: [{key: team, operator: DoesNotExist}]}")
 }
 
-func (d drawing) rule(peers string) func() string {
+func (d objectGenerator) rule(peers string) func() string {
 	return func() string {
-		return fmt.Sprintf("{%s: %s, ports: %s}", peers, d.some(2, func() string {
-			return d.one("{podSelector: "+d.pods()+"}", "{namespaceSelector: "+d.namespaces()+"}",
+		return fmt.Sprintf("{%s: %s, ports: %s}", peers, d.repeat(2, func() string {
+			return d.pick("{podSelector: "+d.pods()+"}", "{namespaceSelector: "+d.namespaces()+"}",
 				"{namespaceSelector: "+d.namespaces()+", podSelector: "+d.pods()+"}",
-				"{ipBlock: "+d.one("{cidr: 0.0.0.0/0}", "{cidr: 0.0.0.0/0, except: [198.51.100.0/24]}",
+				"{ipBlock: "+d.pick("{cidr: 0.0.0.0/0}", "{cidr: 0.0.0.0/0, except: [198.51.100.0/24]}",
 					"{cidr: 198.51.100.0/24}", "{cidr: 198.51.100.0/24, except: [198.51.100.0/26]}",
 					"{cidr: 198.51.100.7/32}", "{cidr: 198.51.0.0/16}")+"}")
-		}), d.some(2, func() string {
-			return d.one("{port: 80}", "{port: 443}", "{port: web}", "{port: 53, protocol: UDP}", "{protocol: UDP}",
+		}), d.repeat(2, func() string {
+			return d.pick("{port: 80}", "{port: 443}", "{port: web}", "{port: 53, protocol: UDP}", "{protocol: UDP}",
 				"{port: 400, endPort: 500}", "{port: 8080}")
 		}))
 	}
@@ -66,11 +67,11 @@ const (
 	drawnObjects   = 2 + drawnWorkloads + 4 + 1
 )
 
-func (d drawing) object(i int) string {
+func (d objectGenerator) object(i int) string {
 	switch namespace := []string{"a", "a", "b"}[i%3]; {
 	case i < 2:
 		return fmt.Sprintf("---\n{apiVersion: v1, kind: Namespace, metadata: {name: %c, labels: {%s}}}\n", 'a'+i,
-			d.one("", "team: red", "team: blue"))
+			d.pick("", "team: red", "team: blue"))
 	case i < 2+drawnWorkloads:
 		if i-2 == drawnWorkloads-1 && d.IntN(2) == 0 {
 			return ""
@@ -82,7 +83,7 @@ func (d drawing) object(i int) string {
 ---
 {apiVersion: v1, kind: Service, metadata: {name: w%[1]d, namespace: %[2]s},
   spec: {selector: {app: w%[1]d}, ports: [{port: 1, targetPort: web}]}}
-`, i-2, namespace, 1+i%2, d.one("front", "back"), []string{"{name: web, containerPort: 80}",
+`, i-2, namespace, 1+i%2, d.pick("front", "back"), []string{"{name: web, containerPort: 80}",
 			"{name: web, containerPort: 443}, {containerPort: 53, protocol: UDP}",
 			"{name: web, containerPort: 8080}"}[i%3])
 	case d.IntN(4) == 0:
@@ -91,26 +92,26 @@ func (d drawing) object(i int) string {
 		return fmt.Sprintf(`---
 {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p%d, namespace: %s},
   spec: {podSelector: %s, policyTypes: [%s], ingress: %s, egress: %s}}
-`, i, namespace, d.pods(), d.one("Ingress", "Ingress", "Egress", "Ingress, Egress"), d.some(2, d.rule("from")),
-			d.some(2, d.rule("to")))
+`, i, namespace, d.pods(), d.pick("Ingress", "Ingress", "Egress", "Ingress, Egress"), d.repeat(2, d.rule("from")),
+			d.repeat(2, d.rule("to")))
 	}
 	rule := func(peers string, more ...string) func() string {
 		return func() string {
-			return fmt.Sprintf("{action: %s, %s: [%s]%s}", d.one("Accept", "Deny", "Pass"), peers,
-				d.one(append(more, "{namespaces: "+d.namespaces()+"}",
+			return fmt.Sprintf("{action: %s, %s: [%s]%s}", d.pick("Accept", "Deny", "Pass"), peers,
+				d.pick(append(more, "{namespaces: "+d.namespaces()+"}",
 					"{pods: {namespaceSelector: "+d.namespaces()+", podSelector: "+d.pods()+"}}")...),
-				d.one("", ", protocols: [{tcp: {destinationPort: {number: 443}}}]"))
+				d.pick("", ", protocols: [{tcp: {destinationPort: {number: 443}}}]"))
 		}
 	}
 	return fmt.Sprintf(`---
 {apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: all},
   spec: {tier: %s, priority: 1, subject: {namespaces: %s}, ingress: %s, egress: %s}}
-`, d.one("Admin", "Baseline"), d.namespaces(), d.some(2, rule("from")),
-		d.some(2, rule("to", "{networks: [198.51.100.0/25]}")))
+`, d.pick("Admin", "Baseline"), d.namespaces(), d.repeat(2, rule("from")),
+		d.repeat(2, rule("to", "{networks: [198.51.100.0/25]}")))
 }
 
-func drawPair(seed uint64) (before, after string) {
-	d := drawing{rand.New(rand.NewPCG(seed, 42))}
+func generatePair(seed uint64) (before, after string) {
+	d := objectGenerator{rand.New(rand.NewPCG(seed, 42))}
 	objects := make([]string, drawnObjects)
 	for i := range objects {
 		objects[i] = d.object(i)
@@ -123,12 +124,12 @@ func drawPair(seed uint64) (before, after string) {
 	return before, strings.Join(objects, "")
 }
 
-// withStranger is the objects of a cluster, and a Pod in a namespace that the input does not have.
-type withStranger struct{ *kube.Cluster }
+// withUnrelatedPod lists the objects of a cluster, plus a Pod in a namespace that the input does not have.
+type withUnrelatedPod struct{ *kube.Cluster }
 
 const stranger = "a Pod in another namespace (assumed)"
 
-func (w withStranger) List(kind kube.Kind) []runtime.Object {
+func (w withUnrelatedPod) List(kind kube.Kind) []runtime.Object {
 	more := map[kube.Kind][]runtime.Object{
 		kube.KindNamespace: {&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "far",
 			Labels: map[string]string{corev1.LabelMetadataName: "far"}}}},
@@ -138,7 +139,7 @@ func (w withStranger) List(kind kube.Kind) []runtime.Object {
 	return slices.Concat(w.Cluster.List(kind), more[kind])
 }
 
-// connection is one that the reference model judges. An address is set if that end is outside the cluster.
+// connection is a connection for the reference model to evaluate. An address is set if that end is outside the cluster.
 type connection struct {
 	from, to string
 	outside  netip.Addr
@@ -146,15 +147,16 @@ type connection struct {
 	protocol corev1.Protocol
 }
 
-// The samples have an address on each side of every border that the rules can draw, and so do the ports.
+// The sample addresses and ports lie on both sides of every boundary that the generated rules can have.
 var (
 	sampleAddresses = strings.Fields("8.8.8.8 198.51.3.3 198.51.100.3 198.51.100.7 198.51.100.70 198.51.100.200")
 	samplePorts     = []uint16{1, 53, 80, 399, 400, 443, 444, 500, 501, 8080, 65535}
 )
 
-// judge asks the reference model about every pair of Pods, and about the samples outside.
+// judge evaluates every pair of Pods, and the sample outside addresses, with the reference model.
 func judge(k *kube.Cluster) map[connection]bool {
-	api, out := withStranger{k}, map[connection]bool{}
+	api := withUnrelatedPod{k}
+	out := map[connection]bool{}
 	state := netpol.Read(api)
 	end := func(p *corev1.Pod) (string, netpol.End) {
 		e := netpol.End{Addr: netpol.Addresses(p)[0], Pod: p.Namespace + "/" + p.Name}
@@ -197,8 +199,8 @@ func judge(k *kube.Cluster) map[connection]bool {
 	return out
 }
 
-// tells reports whether a change, for one of its clients, is about a connection.
-func tells(change gate.Change, from string, c connection) bool {
+// changeCovers reports whether change, for its client from, describes the connection c.
+func changeCovers(change gate.Change, from string, c connection) bool {
 	within := func(network string) bool {
 		p, err := netip.ParsePrefix(network)
 		return err == nil && p.Contains(c.outside)
@@ -208,31 +210,36 @@ func tells(change gate.Change, from string, c connection) bool {
 	if n, _ := fmt.Sscanf(numbers, "%d-%d", &first, &last); n == 1 {
 		last = first
 	}
-	return change.To == c.to && (from == c.from || c.from == "" && within(from)) &&
+	return change.To == c.to && (from == c.from || (c.from == "" && within(from))) &&
 		(change.Network == "" || within(change.Network)) &&
-		(change.Port == "" || first <= c.port && c.port <= last && strings.EqualFold(protocol, string(c.protocol)))
+		(change.Port == "" || (first <= c.port && c.port <= last && strings.EqualFold(protocol, string(c.protocol))))
 }
 
-// What --against reports is what the reference model says: no loss or gain is missed, and none is made up.
+// The changes that --against reports match the reference model: no loss or gain is missed, and none is invented.
 func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range 3 * seeds() {
-		before, after := drawPair(seed)
+		before, after := generatePair(seed)
 		earlier, old := build(t, before, seed)
 		p, now := build(t, after, seed)
-		was, is := judge(old.World().Kube), judge(now.World().Kube)
+		was := judge(old.World().Kube)
+		is := judge(now.World().Kube)
 		_, changes, err := reach.Compare(old, now, earlier, reach.Options{Plan: p})
 		if err != nil {
 			t.Fatal(err)
 		}
-		clients, targets, stays := map[string]bool{}, map[string]bool{}, map[string]bool{"": true}
+		clients := map[string]bool{}
+		targets := map[string]bool{}
+		stays := map[string]bool{"": true}
 		want := map[string][]connection{}
 		for c := range is {
 			stays[c.from] = true
 		}
 		for _, side := range []map[connection]bool{was, is} {
 			for c := range maps.Keys(side) {
-				if clients[c.from], targets[c.to] = true, true; was[c] != is[c] && stays[c.from] {
+				clients[c.from] = true
+				targets[c.to] = true
+				if was[c] != is[c] && stays[c.from] {
 					what := map[bool]string{true: gate.Lost, false: gate.Gained}[was[c]]
 					want[what] = append(want[what], c)
 				}
@@ -243,12 +250,14 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 			for _, c := range list {
 				seen[what+" "+c.to[:3]]++
 				// An address that no rule names is no client of a Pod: it has no route there.
-				if c.from == "" && !namedFor(c, was, is) {
+				if c.from == "" && !isSingledOut(c, was, is) {
 					continue
 				}
 				if !slices.ContainsFunc(changes.Changes, func(change gate.Change) bool {
 					return change.What == what &&
-						slices.ContainsFunc(change.From, func(from string) bool { return tells(change, from, c) })
+						slices.ContainsFunc(change.From, func(from string) bool {
+							return changeCovers(change, from, c)
+						})
 				}) {
 					wrong = append(wrong, fmt.Sprint("not told as ", what, ": ", c))
 				}
@@ -257,11 +266,12 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 		for _, change := range changes.Changes {
 			for _, from := range change.From {
 				_, err := netip.ParsePrefix(from)
-				if !targets[change.To] || !clients[from] && err != nil || change.What == gate.Unsure &&
-					undeclared(change) {
+				if !targets[change.To] || (!clients[from] && err != nil) || (change.What == gate.Unsure &&
+					undeclared(change)) {
 					continue
 				}
-				if !slices.ContainsFunc(want[change.What], func(c connection) bool { return tells(change, from, c) }) {
+				isCovered := func(c connection) bool { return changeCovers(change, from, c) }
+				if !slices.ContainsFunc(want[change.What], isCovered) {
 					wrong = append(wrong, "made up: "+from+" in "+change.String())
 				}
 			}
@@ -284,8 +294,8 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 	}
 }
 
-// namedFor reports whether the rules of a Pod single out a client outside: it fares otherwise than 8.8.8.8 does.
-func namedFor(c connection, was, is map[connection]bool) bool {
+// isSingledOut reports whether the rules of a Pod treat the outside client of c differently from 8.8.8.8.
+func isSingledOut(c connection, was, is map[connection]bool) bool {
 	other := c
 	other.outside = netip.MustParseAddr(sampleAddresses[0])
 	return was[c] != was[other] || is[c] != is[other]
@@ -295,12 +305,12 @@ func undeclared(change gate.Change) bool {
 	return slices.ContainsFunc(change.Reasons, func(why string) bool { return strings.Contains(why, "do not declare") })
 }
 
-// A file that try writes is met by its input, and by no input that has lost one of the connections.
-func TestWrittenExpectationsHold(t *testing.T) {
+// An expectations file that try writes is met by its input, and by no input that has lost one of the connections.
+func TestWrittenExpectationsAreMet(t *testing.T) {
 	slow.Test(t) // its coverage check needs several seeds
 	caught := 0
 	for seed := range seeds() {
-		before, after := drawPair(seed)
+		before, after := generatePair(seed)
 		file := expecting(t, before, "# nothing").Expectations()
 		// Of these inputs, only the address of the API server is not known.
 		ignored := regexp.MustCompile(`(?m)^ignore .*[^r]$`).MatchString(file)
@@ -312,7 +322,8 @@ func TestWrittenExpectationsHold(t *testing.T) {
 			return c.What == gate.Lost && strings.HasPrefix(c.From[0], "Deployment ") &&
 				!strings.Contains(c.To, "assumed")
 		}) {
-			if caught++; expecting(t, after, file).OK {
+			caught++
+			if expecting(t, after, file).OK {
 				t.Errorf("seed %d: the file is met after\n%s\n%s", seed, changes, file)
 			}
 		}

@@ -40,7 +40,8 @@ func TestLinesCoverAllThatTheyMatch(t *testing.T) {
 	db := client("web") + served("db", "")
 	admits := func(peers string) string { return db + policy("db", from(peers)) }
 	onPorts := func(ports string) string { return policy("db", "ingress: [{ports: ["+ports+"]}]") }
-	idle, closed := deployment("batch", 0, "", "{containerPort: 81}"), policy("db", "policyTypes: [Ingress]")
+	idle := deployment("batch", 0, "", "{containerPort: 81}")
+	closed := policy("db", "policyTypes: [Ingress]")
 	suspended := object("batch/v1", "CronJob", "batch", "spec: {suspend: true, schedule: '@daily', jobTemplate: "+
 		"{spec: {template: {metadata: {labels: {app: batch}}, spec: {containers: [{name: c, image: x}]}}}}}")
 	site := served("site", "") + ingress
@@ -86,8 +87,8 @@ func TestLinesCoverAllThatTheyMatch(t *testing.T) {
 				!strings.Contains(unmet, c.unmet) {
 				t.Errorf("ok is %t, want %q in\n%s", table.OK, c.unmet, unmet)
 			}
-			file := gated(t, c.input, "#").Expectations()
-			if table := gated(t, c.input, file); !table.OK {
+			file := checkStrictly(t, c.input, "#").Expectations()
+			if table := checkStrictly(t, c.input, file); !table.OK {
 				t.Errorf("the written file fails: %s %s\n%s", table.Unmet, table.Warnings, file)
 			}
 		})
@@ -108,7 +109,7 @@ func TestWrittenWildcardsFollowThePolicies(t *testing.T) {
 	}
 }
 
-// Expectations have a Pod assumed for the workload, which must not hide the loss.
+// With expectations, a workload without Pods gets an assumed Pod, which must not hide the loss.
 func TestScalingToZeroIsALoss(t *testing.T) {
 	with := func(replicas int) string {
 		return client("web") + deployment("db", replicas, "", "{containerPort: 81}")
@@ -174,11 +175,12 @@ func eachPortOf(target string) string {
 	return strings.Join(out, ", ")
 }
 
-// A file of version 0.3.0 fails only for what it has hidden.
+// An expectations file written by version 0.3.0 fails only for the connections that it did not show.
 func TestFilesWrittenFromSamples(t *testing.T) {
 	const header = "# Connections that must work (allow) and that must not (deny). " +
 		"The first line that matches decides.\n"
-	db, idle := client("web")+served("db", ""), deployment("batch", 0, "", "")
+	db := client("web") + served("db", "")
+	idle := deployment("batch", 0, "", "")
 	onPort22 := func(peer string) string { return policy("db", "ingress: [{from: ["+peer+"], ports: [{port: 22}]}]") }
 	for _, c := range []struct {
 		input, file string

@@ -22,7 +22,7 @@ import (
 
 // generator writes an input with four workloads in two namespaces, and policies that open little.
 type generator struct {
-	drawing
+	objectGenerator
 	// networks are the ipBlocks to choose from.
 	networks []string
 }
@@ -34,38 +34,38 @@ var (
 		"{cidr: 172.18.0.0/24}", "{cidr: 0.0.0.0/0, except: [10.10.1.0/24, 10.10.2.0/24, 10.10.3.0/24]}"}
 
 	lawWorkloads = []string{"alpha/w0", "alpha/w1", "alpha/w2", "omega/w3"}
-	// lawPorts has a port of each range that the generated rules tell apart. Every workload declares 80.
+	// lawPorts has a port from each range that the generated rules distinguish. Every workload declares 80.
 	lawPorts = []uint16{1, 21, 22, 23, 69, 70, 79, 80, 81, 90, 91, 443, 444, 65535}
 )
 
 func newGenerator(seed uint64, networks []string) generator {
-	return generator{drawing{rand.New(rand.NewPCG(seed, 59))}, networks}
+	return generator{objectGenerator{rand.New(rand.NewPCG(seed, 59))}, networks}
 }
 
 func (g generator) podSelector() string {
-	return g.one("{}", "{matchLabels: {app: w0}}", "{matchLabels: {app: w1}}", "{matchLabels: {app: w3}}",
+	return g.pick("{}", "{matchLabels: {app: w0}}", "{matchLabels: {app: w1}}", "{matchLabels: {app: w3}}",
 		"{matchLabels: {tier: front}}", "{matchExpressions: [{key: tier, operator: NotIn, values: [front]}]}")
 }
 
 func (g generator) namespaceSelector() string {
-	return g.one("{}", "{}", "{matchLabels: {team: red}}", "{matchLabels: {kubernetes.io/metadata.name: omega}}",
+	return g.pick("{}", "{}", "{matchLabels: {team: red}}", "{matchLabels: {kubernetes.io/metadata.name: omega}}",
 		"{matchExpressions: [{key: team, operator: DoesNotExist}]}")
 }
 
 func (g generator) rules(peers string) string {
-	return g.some(2, func() string {
-		peer := g.one("{podSelector: "+g.podSelector()+"}", "{ipBlock: "+g.one(g.networks...)+"}",
+	return g.repeat(2, func() string {
+		peer := g.pick("{podSelector: "+g.podSelector()+"}", "{ipBlock: "+g.pick(g.networks...)+"}",
 			"{namespaceSelector: "+g.namespaceSelector()+", podSelector: "+g.podSelector()+"}")
-		return fmt.Sprintf("{%s: [%s], ports: [%s]}", peers, g.one(peer, peer, peer, peer, peer, ""),
-			g.one("", "{port: 80}", "{port: web}", "{port: 22}", "{port: 70, endPort: 90}", "{port: 443}"))
+		return fmt.Sprintf("{%s: [%s], ports: [%s]}", peers, g.pick(peer, peer, peer, peer, peer, ""),
+			g.pick("", "{port: 80}", "{port: web}", "{port: 22}", "{port: 70, endPort: 90}", "{port: 443}"))
 	})
 }
 
 func (g generator) clusterRules(peers string) string {
-	return g.some(2, func() string {
+	return g.repeat(2, func() string {
 		return fmt.Sprintf("{action: %s, %s: [{pods: {namespaceSelector: %s, podSelector: %s}}]%s}",
-			g.one("Accept", "Deny", "Deny", "Pass"), peers, g.namespaceSelector(), g.podSelector(),
-			g.one("", ", protocols: [{tcp: {destinationPort: {number: 22}}}]"))
+			g.pick("Accept", "Deny", "Deny", "Pass"), peers, g.namespaceSelector(), g.podSelector(),
+			g.pick("", ", protocols: [{tcp: {destinationPort: {number: 22}}}]"))
 	})
 }
 
@@ -76,27 +76,27 @@ func (g generator) input() string {
 		meta := name + ", namespace: " + namespace
 		text += object("apps/v1", "Deployment", meta, fmt.Sprintf("spec: {selector: {matchLabels: {app: %s}}, "+
 			"template: {metadata: {labels: {app: %[1]s, tier: %s}}, spec: {containers: [{name: c, image: x, "+
-			"ports: [{name: web, containerPort: 80}]}]}}}", name, g.one("front", "back")))
+			"ports: [{name: web, containerPort: 80}]}]}}}", name, g.pick("front", "back")))
 		text += object("v1", "Service", meta, "spec: {selector: {app: "+name+"}, ports: [{port: 80}]}")
 		if g.IntN(5) > 0 {
 			text += object("networking.k8s.io/v1", "NetworkPolicy", meta, fmt.Sprintf("spec: {podSelector: "+
 				"{matchLabels: {app: %s}}, policyTypes: [%s], ingress: %s, egress: %s}", name,
-				g.one("Ingress", "Ingress", "Ingress, Egress"), g.rules("from"), g.rules("to")))
+				g.pick("Ingress", "Ingress", "Ingress, Egress"), g.rules("from"), g.rules("to")))
 		}
 	}
 	for i := range g.IntN(3) {
 		text += object("policy.networking.k8s.io/v1beta1", "ClusterNetworkPolicy", fmt.Sprint("c", i), fmt.Sprintf(
 			"spec: {tier: %s, priority: %d, subject: {pods: {namespaceSelector: {}, podSelector: %s}}, ingress: %s, "+
-				"egress: %s}", g.one("Admin", "Admin", "Baseline"), i, g.podSelector(), g.clusterRules("from"),
+				"egress: %s}", g.pick("Admin", "Admin", "Baseline"), i, g.podSelector(), g.clusterRules("from"),
 			g.clusterRules("to")))
 	}
 	return text + object("networking.k8s.io/v1", "Ingress", "site, namespace: alpha",
 		"spec: {defaultBackend: {service: {name: w0, port: {number: 80}}}}")
 }
 
-// gated checks an input against a file as --strict does, but only with the checks of expectations. It fails the test if
-// the packets contradict the sets.
-func gated(t *testing.T, input, file string) *format.Table {
+// checkStrictly checks an input against a file as --strict does, but only with the checks of expectations. It fails the
+// test if the packets contradict the sets.
+func checkStrictly(t *testing.T, input, file string) *format.Table {
 	t.Helper()
 	p, live := build(t, input, 1)
 	o := reach.Options{Plan: p, Expect: expectations(t, file), Checks: checks.Options{Strict: true}}
@@ -112,7 +112,8 @@ func gated(t *testing.T, input, file string) *format.Table {
 	return table
 }
 
-// oracle says, by the reference model, whether one Pod reaches another on a TCP port.
+// oracle returns the Pods of input, and a function that reports whether the reference model lets one Pod reach another
+// on a TCP port.
 func oracle(t *testing.T, input string) (pods []*corev1.Pod, allows func(from, to *corev1.Pod, port uint16) bool) {
 	_, live := build(t, input, 1)
 	state := netpol.Read(live.World().Kube)
@@ -143,7 +144,9 @@ func TestLawSetsPacketsAndModelAgree(t *testing.T) {
 		var want []bool
 		for _, from := range pods {
 			for _, to := range pods {
-				verb, first, last := g.one("allow", "deny"), lawPorts[g.IntN(8)], lawPorts[7+g.IntN(7)]
+				verb := g.pick("allow", "deny")
+				first := lawPorts[g.IntN(8)]
+				last := lawPorts[7+g.IntN(7)]
 				if verb == "deny" && g.IntN(2) == 0 {
 					last = first
 				}
@@ -157,7 +160,7 @@ func TestLawSetsPacketsAndModelAgree(t *testing.T) {
 				}
 			}
 		}
-		unmet := strings.Join(gated(t, input, strings.Join(lines, "\n")).Unmet, "\n")
+		unmet := strings.Join(checkStrictly(t, input, strings.Join(lines, "\n")).Unmet, "\n")
 		for i, line := range lines {
 			if strings.Contains(unmet, fmt.Sprintf("needs.txt:%d:", i+1)) == want[i] {
 				t.Fatalf("seed %d: %s: want met=%t\n%s\n%s", seed, line, want[i], unmet, input)
@@ -189,7 +192,7 @@ func TestLawEachPortAgrees(t *testing.T) {
 				}
 			}
 		}
-		unmet := strings.Join(gated(t, input, strings.Join(lines, "\n")).Unmet, "\n")
+		unmet := strings.Join(checkStrictly(t, input, strings.Join(lines, "\n")).Unmet, "\n")
 		for i, line := range lines {
 			if strings.Contains(unmet, fmt.Sprintf("needs.txt:%d:", i+1)) != open[i] {
 				t.Fatalf("seed %d: %s: want open=%t\n%s", seed, line, open[i], input)
@@ -211,11 +214,11 @@ func TestLawScalingToZeroChangesNoLine(t *testing.T) {
 		g := newGenerator(seed, publicBlocks)
 		// Its Service would fail without endpoints, so that leads to another workload.
 		input := strings.Replace(g.input(), "{selector: {app: w2}", "{selector: {app: w1}", 1)
-		line := g.one("allow ", "deny ") + g.one("alpha/w2 -> omega/w3:80", "alpha/w* -> omega/w3:80",
+		line := g.pick("allow ", "deny ") + g.pick("alpha/w2 -> omega/w3:80", "alpha/w* -> omega/w3:80",
 			"omega/w3 -> alpha/w2:80", "alpha/w2 -> outside:443")
-		want := gated(t, input, line).OK
+		want := checkStrictly(t, input, line).OK
 		seen[want]++
-		if got := gated(t, strings.Replace(input, running, idle, 1), line); got.OK != want {
+		if got := checkStrictly(t, strings.Replace(input, running, idle, 1), line); got.OK != want {
 			t.Fatalf("seed %d: %s: want met=%t: %s\n%s", seed, line, want, got.Unmet, input)
 		}
 	}
@@ -230,25 +233,28 @@ func TestLawWideningNeverPasses(t *testing.T) {
 	failing := map[string]int{}
 	for seed := range 6 * seeds() {
 		g := newGenerator(seed, slices.Concat(publicBlocks, privateBlocks))
-		input, order := g.input(), g.Perm(len(lawWorkloads))
-		from, to := lawWorkloads[order[0]], lawWorkloads[order[1]]
+		input := g.input()
+		order := g.Perm(len(lawWorkloads))
+		from := lawWorkloads[order[0]]
+		to := lawWorkloads[order[1]]
 		ofNamespace := func(name string) string { return name[:strings.Index(name, "/")] + "/*" }
-		verb, above := g.one("deny", "deny", "allow"), ""
+		verb := g.pick("deny", "deny", "allow")
+		above := ""
 		ports := []string{":80", ":70-90", ":1-65535"}
 		if verb == "deny" {
-			ports = []string{g.one(":22", ":80", ":85", ":443"), ":22-443", ":1-65535", ""}
-			above = g.one("", "ignore */* -> "+to+":80\n")
+			ports = []string{g.pick(":22", ":80", ":85", ":443"), ":22-443", ":1-65535", ""}
+			above = g.pick("", "ignore */* -> "+to+":80\n")
 		}
 		steps := [3][]string{{from, ofNamespace(from), "*/*", "*"}, {to, ofNamespace(to), "*/*", "*"}, ports}
 		if verb == "deny" && seed%2 == 1 {
-			steps[0] = []string{g.one("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "0.0.0.0/0", "outside", "*"}
+			steps[0] = []string{g.pick("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "0.0.0.0/0", "outside", "*"}
 		} else if seed%4 == 2 {
-			steps[1] = []string{g.one("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "outside", "*"}
+			steps[1] = []string{g.pick("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "outside", "*"}
 		}
 		failed := ""
 		for {
 			line := fmt.Sprintf("%s %s -> %s%s", verb, steps[0][0], steps[1][0], steps[2][0])
-			if ok := gated(t, input, above+line).OK; ok && failed != "" {
+			if ok := checkStrictly(t, input, above+line).OK; ok && failed != "" {
 				t.Fatalf("seed %d: after %q, %q fails and %q passes\n%s", seed, above, failed, line, input)
 			} else if !ok {
 				failed = line
@@ -269,7 +275,7 @@ func TestLawWideningNeverPasses(t *testing.T) {
 	}
 }
 
-// outcomeOf returns all verdicts about two versions of an input, without the words that name things.
+// outcomeOf returns all verdicts of a comparison of before and after, without the descriptive text.
 func outcomeOf(t *testing.T, before, after string) string {
 	table, changes := against(t, before, after, "")
 	var out []string
@@ -288,14 +294,15 @@ func outcomeOf(t *testing.T, before, after string) string {
 	return strings.Join(out, "\n")
 }
 
-// sameAfter checks that replacing some texts in the inputs replaces them in the verdicts, and changes nothing else.
-func sameAfter(t *testing.T, networks []string, replacements ...string) {
+// checkRenaming checks that applying replacements to the inputs applies them to the verdicts, and changes nothing else.
+func checkRenaming(t *testing.T, networks []string, replacements ...string) {
 	r := strings.NewReplacer(replacements...)
 	sorted := func(text string) []string {
 		return slices.Compact(slices.Sorted(slices.Values(strings.Split(text, "\n"))))
 	}
 	for seed := range 3 * seeds() {
-		before, after := newGenerator(seed, networks).input(), newGenerator(seed+1000, networks).input()
+		before := newGenerator(seed, networks).input()
+		after := newGenerator(seed+1000, networks).input()
 		want := sorted(r.Replace(outcomeOf(t, before, after)))
 		got := sorted(outcomeOf(t, r.Replace(before), r.Replace(after)))
 		for _, line := range slices.Concat(want, got) {
@@ -309,17 +316,18 @@ func sameAfter(t *testing.T, networks []string, replacements ...string) {
 
 func TestLawNamesOfNamespacesDoNotMatter(t *testing.T) {
 	t.Parallel()
-	sameAfter(t, publicBlocks, "alpha", "hongkong-ingress", "omega", "traefik")
+	checkRenaming(t, publicBlocks, "alpha", "hongkong-ingress", "omega", "traefik")
 }
 
 // Moving the networks of the rules is the same as moving those of the simulator.
 func TestLawSimulatedNetworksDoNotMatter(t *testing.T) {
 	t.Parallel()
-	sameAfter(t, privateBlocks, "10.10.", "10.50.", "10.96.", "10.60.", "172.18.", "172.20.")
+	checkRenaming(t, privateBlocks, "10.10.", "10.50.", "10.96.", "10.60.", "172.18.", "172.20.")
 }
 
-// newcomers are Pods with every combination of the labels that selectors use, in namespaces with every combination.
-func newcomers() (text string) {
+// newNamespacePods returns Pods with every combination of the labels that selectors use, in namespaces with every
+// combination.
+func newNamespacePods() (text string) {
 	for i, team := range []string{"", "team: red", "team: blue"} {
 		text += object("v1", "Namespace", fmt.Sprintf("new%d, labels: {%s}", i, team), "")
 		for k, app := range []string{"", "app: w0,", "app: w1,", "app: w3,"} {
@@ -343,9 +351,9 @@ func TestLawDenyCoversPodsOfNewNamespaces(t *testing.T) {
 		for _, w := range lawWorkloads {
 			file += "deny * -> " + w + ":1-65535\n"
 		}
-		unmet := strings.Join(gated(t, input, file).Unmet, "\n")
-		later := strings.Join(gated(t, input+newcomers(), file).Unmet, "\n")
-		pods, allows := oracle(t, input+newcomers())
+		unmet := strings.Join(checkStrictly(t, input, file).Unmet, "\n")
+		later := strings.Join(checkStrictly(t, input+newNamespacePods(), file).Unmet, "\n")
+		pods, allows := oracle(t, input+newNamespacePods())
 		for i, w := range lawWorkloads {
 			to := pods[slices.IndexFunc(pods, func(p *corev1.Pod) bool { return nameOf(p) == w })]
 			open := slices.ContainsFunc(pods, func(from *corev1.Pod) bool {
@@ -354,7 +362,8 @@ func TestLawDenyCoversPodsOfNewNamespaces(t *testing.T) {
 			})
 			place := fmt.Sprintf("needs.txt:%d:", i+2)
 			passes := !strings.Contains(unmet, place)
-			if seen[passes]++; passes && (open || strings.Contains(later, place)) {
+			seen[passes]++
+			if passes && (open || strings.Contains(later, place)) {
 				t.Fatalf("seed %d: the deny for %s passes, but a new Pod gets through\n%s\n%s", seed, w, later, input)
 			}
 		}
@@ -368,10 +377,11 @@ func TestLawDenyCoversPodsOfNewNamespaces(t *testing.T) {
 func TestLawWrittenFilesAreExact(t *testing.T) {
 	t.Parallel()
 	for seed := range 3 * seeds() {
-		before, after := newGenerator(seed, privateBlocks).input(), newGenerator(seed, publicBlocks).input()
+		before := newGenerator(seed, privateBlocks).input()
+		after := newGenerator(seed, publicBlocks).input()
 		for _, input := range []string{before, after} {
-			file := gated(t, input, "#").Expectations()
-			if table := gated(t, input, file); !table.OK {
+			file := checkStrictly(t, input, "#").Expectations()
+			if table := checkStrictly(t, input, file); !table.OK {
 				t.Fatalf("seed %d: %s %s\n%s\n%s", seed, table.Unmet, table.Warnings, file, input)
 			}
 		}
@@ -383,7 +393,7 @@ func TestLawWrittenFilesAreExact(t *testing.T) {
 				if was(from, to, 22) || !is(from, to, 22) {
 					continue
 				}
-				if file := gated(t, after, "#").Expectations(); gated(t, wider, file).OK {
+				if file := checkStrictly(t, after, "#").Expectations(); checkStrictly(t, wider, file).OK {
 					t.Fatalf("seed %d: %s -> %s:22 was opened, and this passes:\n%s", seed, nameOf(from), nameOf(to),
 						file)
 				}
@@ -396,7 +406,8 @@ func TestLawWrittenFilesAreExact(t *testing.T) {
 func TestLawLargeClustersGetTheSameVerdicts(t *testing.T) {
 	t.Parallel()
 	// These policies select no Pod. With the replicas, they only make the input large.
-	crowd, idle := deployment("crowd", 110, "", ""), ""
+	crowd := deployment("crowd", 110, "", "")
+	idle := ""
 	for i := range 101 {
 		idle += object("networking.k8s.io/v1", "NetworkPolicy", fmt.Sprint("idle", i), "spec: {podSelector: "+
 			"{matchExpressions: [{key: a, operator: Exists}, {key: a, operator: DoesNotExist}]}}")
@@ -409,7 +420,8 @@ func TestLawLargeClustersGetTheSameVerdicts(t *testing.T) {
 		if small.SetsAlone || !large.SetsAlone {
 			t.Fatalf("seed %d: the inputs are built alike", seed)
 		}
-		want, got := try(t, input, 1), try(t, input+idle, 1)
+		want := try(t, input, 1)
+		got := try(t, input+idle, 1)
 		if verdicts(got, got) != verdicts(want, want) {
 			t.Fatalf("seed %d: found%s\nwant%s\n%s", seed, verdicts(got, got), verdicts(want, want), input)
 		}

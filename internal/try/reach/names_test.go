@@ -30,15 +30,16 @@ func onNetwork(action, network string, port int) string {
 	return fmt.Sprintf("{action: %s, to: [{networks: ['%s']}]%s},", action, network, protocols)
 }
 
-// limited is a workload that may reach DNS and what some rules allow. more are further fields of its Pods.
+// limited returns a workload that may reach only DNS and the targets of rules. more holds further fields of
+// its Pod spec.
 func limited(name, more string, rules ...string) string {
-	return deployment(name, 1, more, "") + exits(name, append([]string{acceptDNS}, rules...)...)
+	return deployment(name, 1, more, "") + egressPolicy(name, append([]string{acceptDNS}, rules...)...)
 }
 
-// verdictOf is a line of expectations, and a pattern for why it is not met. That is "" if it is met.
-type verdictOf struct{ line, unmet string }
+// lineCase is a line of expectations, and a pattern for the reason why it is not met. The pattern is "" if it is met.
+type lineCase struct{ line, unmet string }
 
-func checkLines(t *testing.T, input string, lines ...verdictOf) *format.Table {
+func checkLines(t *testing.T, input string, lines ...lineCase) *format.Table {
 	t.Helper()
 	file := ""
 	for _, l := range lines {
@@ -64,20 +65,20 @@ func TestTheAddressOfANameIsNotKnown(t *testing.T) {
 		limited("wide", "", onNetwork("Deny", "192.0.0.0/3", 0), onNetwork("Accept", "0.0.0.0/0", 0)) +
 		limited("passing", "", onNetwork("Pass", "52.0.0.0/8", 0)) + egressOnly("passing", "")
 	checkLines(t, input,
-		verdictOf{"deny default/picky -> 60.0.0.0/8", ""},
-		verdictOf{"allow default/picky -> api.example.com:443", `in 60.0.0.0/8.* picky .*egress\[1\] is a Deny`},
-		verdictOf{"allow default/guarded -> api.example.com:443", ""},
-		verdictOf{"deny default/guarded -> 52.0.0.0/8", "db.internal, which may have an address in 52.0.0.0/8"},
-		verdictOf{"allow default/guarded -> db.internal:443", "in 10.0.0.0/8"},
-		verdictOf{"deny default/sql -> db.example.com", `on 5432/tcp is \?.* sql allows egress by spec.egress\[1\]`},
-		verdictOf{"allow default/sql -> 52.0.0.0/8:5432", ""},
-		verdictOf{"deny default/sql -> outside", ""},
-		verdictOf{"allow default/plain -> api.example.com:443", ""},
-		verdictOf{"deny default/plain -> 52.0.0.0/8", ""},
-		verdictOf{"deny default/wide -> evil.example.net", "in 192.0.0.0/3"},
-		verdictOf{"deny default/passing -> evil.example.net", ""})
+		lineCase{"deny default/picky -> 60.0.0.0/8", ""},
+		lineCase{"allow default/picky -> api.example.com:443", `in 60.0.0.0/8.* picky .*egress\[1\] is a Deny`},
+		lineCase{"allow default/guarded -> api.example.com:443", ""},
+		lineCase{"deny default/guarded -> 52.0.0.0/8", "db.internal, which may have an address in 52.0.0.0/8"},
+		lineCase{"allow default/guarded -> db.internal:443", "in 10.0.0.0/8"},
+		lineCase{"deny default/sql -> db.example.com", `on 5432/tcp is \?.* sql allows egress by spec.egress\[1\]`},
+		lineCase{"allow default/sql -> 52.0.0.0/8:5432", ""},
+		lineCase{"deny default/sql -> outside", ""},
+		lineCase{"allow default/plain -> api.example.com:443", ""},
+		lineCase{"deny default/plain -> 52.0.0.0/8", ""},
+		lineCase{"deny default/wide -> evil.example.net", "in 192.0.0.0/3"},
+		lineCase{"deny default/passing -> evil.example.net", ""})
 
-	// Everything is open to this client except a network, and there the name is.
+	// This client may reach everything except one network, and the name resolves into that network.
 	input += limited("open", "", api, onNetwork("Deny", "60.0.0.0/8", 0), onNetwork("Accept", "0.0.0.0/0", 0))
 	written := expecting(t, input, "#").Expectations()
 	if unmet := expecting(t, input, written).Unmet; unmet != nil {
@@ -119,17 +120,20 @@ func TestRecordedAddressesOfNames(t *testing.T) {
 		[]string{`!^needs.txt:1:`, `^needs.txt:2: .* recorded connection .* a.cdn.example:443 at 100.64.1.1 is ✓`})
 }
 
-// A verdict about a name that is not in doubt is also that of the switches at any public address of the name. One that
-// is in doubt differs between addresses. Odd seeds have only IPv6.
-func TestDrawnNames(t *testing.T) {
+// A certain verdict about a domain name matches the switches at any public address of the name. An unknown verdict
+// differs between addresses. Odd seeds have only IPv6.
+func TestGeneratedNames(t *testing.T) {
 	found := map[facts.Verdict]bool{}
 	for seed := range max(seeds()/2, 2) {
 		r := rand.New(rand.NewPCG(seed, 46))
 		one := func(of ...string) string { return of[r.IntN(len(of))] }
-		input, all, networks := twoNodes, "0.0.0.0/0", []string{"52.0.0.0/8", "52.1.0.0/16", "60.0.0.0/8"}
+		input := twoNodes
+		all := "0.0.0.0/0"
+		networks := []string{"52.0.0.0/8", "52.1.0.0/16", "60.0.0.0/8"}
 		addresses := []string{"52.9.9.9", "52.1.9.9", "60.9.9.9", "70.9.9.9"}
 		if seed%2 == 1 {
-			input, all = node("one", "'fd00:7::1'", "'fd00:200:1::/64'"), "::/0"
+			input = node("one", "'fd00:7::1'", "'fd00:200:1::/64'")
+			all = "::/0"
 			networks = []string{"2600::/16", "2600:1::/32", "2a00::/16"}
 			addresses = []string{"2600:9::9", "2600:1::9", "2a00::9", "2c00::9"}
 		}
@@ -181,21 +185,21 @@ func TestWhichNamesAreOutside(t *testing.T) {
 		object("v1", "Service", "postgres, namespace: eu", "spec: {ports: [{port: 5432}]}") +
 		limited("odd", "", acceptNames("140.82.112.3, postgres.eu"))
 	table := checkLines(t, input,
-		verdictOf{"allow default/web -> get.pkg.dev:443", ""},
-		verdictOf{"deny default/web -> pkg.dev", noTarget},
-		verdictOf{"deny default/web -> pkg.dev.", ""},
-		verdictOf{"deny default/web -> postgres.eu", noTarget},
-		verdictOf{"deny default/web -> postgress.eu", noTarget},
-		verdictOf{"deny default/web -> db-0.postgres.eu", noTarget},
-		verdictOf{"deny default/web -> europa.eu.", ""},
-		verdictOf{"deny default/web -> eu.db", noTarget},
-		verdictOf{"deny default/web -> web.default", noTarget},
-		verdictOf{"deny default/web -> postgres.eu.svc.corp.example.", noTarget},
-		verdictOf{"deny outside -> example.com", "nothing leads from that client"},
-		verdictOf{"allow default/web -> *.git.example:443", ""},
-		verdictOf{"deny default/web -> gist.git.example", "line 12 allows"},
-		verdictOf{"deny default/web -> *.git.example", ""},
-		verdictOf{"deny default/web -> outside", "idx.svc.pinecone.io on 443/tcp is ✓"})
+		lineCase{"allow default/web -> get.pkg.dev:443", ""},
+		lineCase{"deny default/web -> pkg.dev", noTarget},
+		lineCase{"deny default/web -> pkg.dev.", ""},
+		lineCase{"deny default/web -> postgres.eu", noTarget},
+		lineCase{"deny default/web -> postgress.eu", noTarget},
+		lineCase{"deny default/web -> db-0.postgres.eu", noTarget},
+		lineCase{"deny default/web -> europa.eu.", ""},
+		lineCase{"deny default/web -> eu.db", noTarget},
+		lineCase{"deny default/web -> web.default", noTarget},
+		lineCase{"deny default/web -> postgres.eu.svc.corp.example.", noTarget},
+		lineCase{"deny outside -> example.com", "nothing leads from that client"},
+		lineCase{"allow default/web -> *.git.example:443", ""},
+		lineCase{"deny default/web -> gist.git.example", "line 12 allows"},
+		lineCase{"deny default/web -> *.git.example", ""},
+		lineCase{"deny default/web -> outside", "idx.svc.pinecone.io on 443/tcp is ✓"})
 	matches(t, table.String(), []string{`a.b.1x on 443/tcp is ✓`, `140.82.112.3 is not a domain name`,
 		`postgres.eu does not match Service eu/postgres`, `only IPv4 was tested`})
 }
@@ -203,11 +207,11 @@ func TestWhichNamesAreOutside(t *testing.T) {
 func TestNamesWithoutARule(t *testing.T) {
 	const noTarget = "the input has no target"
 	checkLines(t, client("web")+object("v1", "Service", "postgres, namespace: prod", "spec: {ports: [{port: 5432}]}"),
-		verdictOf{"allow default/web -> pkg.go.dev:443, hooks.foo.app:443, db.corp:5432", ""},
-		verdictOf{"deny default/web -> db.qa", noTarget},
-		verdictOf{"deny default/web -> main.postgres.prod", noTarget},
-		verdictOf{"deny default/web -> db-0.postgres.prdo", noTarget},
-		verdictOf{"deny default/web -> postgres.prod.scv", noTarget})
+		lineCase{"allow default/web -> pkg.go.dev:443, hooks.foo.app:443, db.corp:5432", ""},
+		lineCase{"deny default/web -> db.qa", noTarget},
+		lineCase{"deny default/web -> main.postgres.prod", noTarget},
+		lineCase{"deny default/web -> db-0.postgres.prdo", noTarget},
+		lineCase{"deny default/web -> postgres.prod.scv", noTarget})
 }
 
 func TestDeniedNameMayBePrivate(t *testing.T) {
@@ -216,21 +220,21 @@ func TestDeniedNameMayBePrivate(t *testing.T) {
 		limited("guarded", "", onNetwork("Deny", "172.16.0.0/12", 0), acceptNames("db.example.com")) +
 		limited("plain", "", acceptNames("db.example.com"))
 	checkLines(t, input,
-		verdictOf{"deny default/sql -> db.example.com:5432", "may have an address in 172.20.0.0/16"},
-		verdictOf{"deny default/sql -> db.example.com:80", ""},
-		verdictOf{"allow default/guarded -> db.example.com:443", ""},
-		verdictOf{"deny default/plain -> 172.20.0.0/16", ""})
+		lineCase{"deny default/sql -> db.example.com:5432", "may have an address in 172.20.0.0/16"},
+		lineCase{"deny default/sql -> db.example.com:80", ""},
+		lineCase{"allow default/guarded -> db.example.com:443", ""},
+		lineCase{"deny default/plain -> 172.20.0.0/16", ""})
 }
 
 // Networks that the rules of a port treat alike are judged once, and the result applies to each of them.
-func TestAlikePlaces(t *testing.T) {
+func TestEquivalentNetworks(t *testing.T) {
 	input := twoNodes + limited("web", "", onNetwork("Deny", "52.3.0.0/16", 80), onNetwork("Deny", "52.4.0.0/16", 443),
 		acceptNames("api.example.com"))
 	checkLines(t, input,
-		verdictOf{"deny default/web -> 52.1.0.0/16", "api.example.com, which may have an address in 52.1.0.0/16"},
-		verdictOf{"deny default/web -> 52.3.0.0/16", "api.example.com, which may have an address in 52.3.0.0/16"},
-		verdictOf{"deny default/web -> 52.4.0.0/16", ""},
-		verdictOf{"allow default/web -> api.example.com:443", "in 52.4.0.0/16"})
+		lineCase{"deny default/web -> 52.1.0.0/16", "api.example.com, which may have an address in 52.1.0.0/16"},
+		lineCase{"deny default/web -> 52.3.0.0/16", "api.example.com, which may have an address in 52.3.0.0/16"},
+		lineCase{"deny default/web -> 52.4.0.0/16", ""},
+		lineCase{"allow default/web -> api.example.com:443", "in 52.4.0.0/16"})
 }
 
 func TestDeniedHostOfAnAlias(t *testing.T) {
@@ -238,12 +242,12 @@ func TestDeniedHostOfAnAlias(t *testing.T) {
 	input := limited("web", "", alias) + limited("job", "", alias) + limited("closed", "") + client("free") +
 		object("v1", "Service", "git", "spec: {type: ExternalName, externalName: git.example.com}")
 	checkLines(t, input,
-		verdictOf{"deny default/web -> git.example.com:22", "Service default/git is an alias"},
-		verdictOf{"deny default/job -> *.example.com", "Service default/git is an alias"})
+		lineCase{"deny default/web -> git.example.com:22", "Service default/git is an alias"},
+		lineCase{"deny default/job -> *.example.com", "Service default/git is an alias"})
 	checkLines(t, input,
-		verdictOf{"allow default/job, default/web -> svc/default/git", ""},
-		verdictOf{"allow default/free -> git.example.com", ""},
-		verdictOf{"deny default/* -> git.example.com", ""})
+		lineCase{"allow default/job, default/web -> svc/default/git", ""},
+		lineCase{"allow default/free -> git.example.com", ""},
+		lineCase{"deny default/* -> git.example.com", ""})
 }
 
 func aliasFor(name, target string) string {
@@ -255,12 +259,12 @@ func TestAliasWithoutRulesForNames(t *testing.T) {
 		limited("sql", "", onNetwork("Accept", "172.20.0.0/16", 22)) +
 		aliasFor("inner", "db.prod.svc.cluster.local") + aliasFor("loop", "loop.default.svc.cluster.local")
 	checkLines(t, input,
-		verdictOf{"deny default/free -> svc/default/git", "is ✓"},
-		verdictOf{"allow default/other -> svc/default/git:22", ""},
-		verdictOf{"deny default/closed -> svc/default/git", ""},
-		verdictOf{"deny default/sql -> svc/default/git", "may have an address in 172.20.0.0/16"},
-		verdictOf{"deny default/free -> svc/default/inner", "alias of db.prod.svc.cluster.local, and is not tested"},
-		verdictOf{"deny default/free -> svc/default/loop", "is not tested"})
+		lineCase{"deny default/free -> svc/default/git", "is ✓"},
+		lineCase{"allow default/other -> svc/default/git:22", ""},
+		lineCase{"deny default/closed -> svc/default/git", ""},
+		lineCase{"deny default/sql -> svc/default/git", "may have an address in 172.20.0.0/16"},
+		lineCase{"deny default/free -> svc/default/inner", "alias of db.prod.svc.cluster.local, and is not tested"},
+		lineCase{"deny default/free -> svc/default/loop", "is not tested"})
 }
 
 func TestAliasOfAnAlias(t *testing.T) {
@@ -270,11 +274,11 @@ func TestAliasOfAnAlias(t *testing.T) {
 		input += limited(name, "", acceptNames("code.default.svc.cluster.local"))
 	}
 	checkLines(t, input,
-		verdictOf{"deny default/a -> git.example.com", "Service default/code is an alias"},
-		verdictOf{"deny default/b -> svc/default/git", "Service default/code is an alias"},
-		verdictOf{"deny default/c -> outside", "code.default.svc.cluster.local on 443/tcp is ✓"},
-		verdictOf{"allow default/d -> svc/default/code:443", ""},
-		verdictOf{"deny default/shut -> svc/default/code, svc/default/git, git.example.com", ""})
+		lineCase{"deny default/a -> git.example.com", "Service default/code is an alias"},
+		lineCase{"deny default/b -> svc/default/git", "Service default/code is an alias"},
+		lineCase{"deny default/c -> outside", "code.default.svc.cluster.local on 443/tcp is ✓"},
+		lineCase{"allow default/d -> svc/default/code:443", ""},
+		lineCase{"deny default/shut -> svc/default/code, svc/default/git, git.example.com", ""})
 }
 
 // A wildcard in a rule opens the ExternalName Services below it, and with them their hosts.
@@ -287,12 +291,12 @@ func TestWildcardRuleForAliases(t *testing.T) {
 				input += limited(name, "", acceptNames("'"+entry+"'"))
 			}
 			checkLines(t, input,
-				verdictOf{"deny default/a -> git.example.com", "Service default/git is an alias"},
-				verdictOf{"deny default/b -> *.example.com", "Service default/git is an alias"},
-				verdictOf{"deny default/c -> svc/default/*", "on 443/tcp is ✓"},
-				verdictOf{"deny default/d -> outside", "git.default.svc.* on 443/tcp is ✓"},
-				verdictOf{"deny default/e -> *.example.org", ""},
-				verdictOf{"deny default/shut -> *.example.com, svc/default/*", ""})
+				lineCase{"deny default/a -> git.example.com", "Service default/git is an alias"},
+				lineCase{"deny default/b -> *.example.com", "Service default/git is an alias"},
+				lineCase{"deny default/c -> svc/default/*", "on 443/tcp is ✓"},
+				lineCase{"deny default/d -> outside", "git.default.svc.* on 443/tcp is ✓"},
+				lineCase{"deny default/e -> *.example.org", ""},
+				lineCase{"deny default/shut -> *.example.com, svc/default/*", ""})
 		})
 	}
 }
@@ -302,13 +306,13 @@ func TestWildcardAboveTheZone(t *testing.T) {
 	input := aliasFor("git", "git.example.com") + served("db", "") + limited("shut", "") +
 		limited("wide", "", acceptNames("'*.k8s.corp'")) + limited("other", "", acceptNames("'*.hr.corp'"))
 	rule := acceptNames("mail.infra.svc.k8s.corp")
-	for _, shown := range []string{limited("mailer", "", rule), exits("absent", rule)} {
+	for _, shown := range []string{limited("mailer", "", rule), egressPolicy("absent", rule)} {
 		checkLines(t, input+shown,
-			verdictOf{"deny default/wide -> git.example.com", "Service default/git is an alias"},
-			verdictOf{"deny default/wide -> default/db", "a name of the cluster itself"},
-			verdictOf{"allow default/wide -> svc/default/git:443", ""},
-			verdictOf{"deny default/other -> git.example.com, default/db", ""},
-			verdictOf{"deny default/shut -> git.example.com, default/db", ""})
+			lineCase{"deny default/wide -> git.example.com", "Service default/git is an alias"},
+			lineCase{"deny default/wide -> default/db", "a name of the cluster itself"},
+			lineCase{"allow default/wide -> svc/default/git:443", ""},
+			lineCase{"deny default/other -> git.example.com, default/db", ""},
+			lineCase{"deny default/shut -> git.example.com, default/db", ""})
 	}
 }
 
@@ -319,12 +323,12 @@ func TestWildcardThatMayBePublic(t *testing.T) {
 		input += limited(name, "", acceptNames("'*.svc.pinecone.io'"))
 	}
 	checkLines(t, input,
-		verdictOf{"deny default/a -> svc/default/git", "on 443/tcp is ✓"},
-		verdictOf{"deny default/a -> default/db", "a name of the cluster itself"},
-		verdictOf{"allow default/b -> svc/default/git:443", "is blocked"},
-		verdictOf{"allow default/b -> idx.svc.pinecone.io:443", ""})
+		lineCase{"deny default/a -> svc/default/git", "on 443/tcp is ✓"},
+		lineCase{"deny default/a -> default/db", "a name of the cluster itself"},
+		lineCase{"allow default/b -> svc/default/git:443", "is blocked"},
+		lineCase{"allow default/b -> idx.svc.pinecone.io:443", ""})
 	checkLines(t, input+limited("c", "", acceptNames("'*.default.svc.pinecone.io'")),
-		verdictOf{"allow default/b -> svc/default/git:443", ""})
+		lineCase{"allow default/b -> svc/default/git:443", ""})
 }
 
 func TestWildcardRuleForAnotherNamespace(t *testing.T) {
@@ -346,12 +350,12 @@ func TestWildcardTargetsAndAliases(t *testing.T) {
 	}
 	input += limited("c", "", acceptNames("'*.default.svc.cluster.local'"))
 	checkLines(t, input,
-		verdictOf{"deny default/a -> svc/default/*", "Service default/code is an alias"},
-		verdictOf{"deny default/b -> git.default.svc.cluster.local", "Service default/code is an alias"},
-		verdictOf{"allow default/c -> svc/default/*:443", ""},
-		verdictOf{"deny default/c -> git.example.com:443", "Service default/git is an alias"},
-		verdictOf{"allow default/d -> svc/default/code:443", ""},
-		verdictOf{"deny default/d -> git.example.com:443", ""})
+		lineCase{"deny default/a -> svc/default/*", "Service default/code is an alias"},
+		lineCase{"deny default/b -> git.default.svc.cluster.local", "Service default/code is an alias"},
+		lineCase{"allow default/c -> svc/default/*:443", ""},
+		lineCase{"deny default/c -> git.example.com:443", "Service default/git is an alias"},
+		lineCase{"allow default/d -> svc/default/code:443", ""},
+		lineCase{"deny default/d -> git.example.com:443", ""})
 }
 
 // A wildcard that matches a tested Service must not pass over an alias that leads to another Service of the cluster.
@@ -359,19 +363,19 @@ func TestWildcardTargetWithAnUntestedAlias(t *testing.T) {
 	input := aliasFor("inner, namespace: shop", "db.default.svc.cluster.local") + served("db", "") +
 		aliasFor("git, namespace: shop", "git.example.com") + limited("a", "") + limited("b", "") + limited("c", "")
 	checkLines(t, input,
-		verdictOf{"deny default/a -> svc/shop/*", "shop/inner is an alias of db.default.svc.cluster.local"},
-		verdictOf{"ignore default/b -> svc/shop/inner", ""},
-		verdictOf{"deny default/b -> svc/shop/*", ""},
-		verdictOf{"ignore default/c -> dns", ""},
-		verdictOf{"deny default/c -> svc/*/*", ""})
+		lineCase{"deny default/a -> svc/shop/*", "shop/inner is an alias of db.default.svc.cluster.local"},
+		lineCase{"ignore default/b -> svc/shop/inner", ""},
+		lineCase{"deny default/b -> svc/shop/*", ""},
+		lineCase{"ignore default/c -> dns", ""},
+		lineCase{"deny default/c -> svc/*/*", ""})
 }
 
 func TestNetworkHidesADeniedName(t *testing.T) {
 	checkLines(t, client("free")+limited("web", "", onNetwork("Accept", "52.0.0.0/8", 80)),
-		verdictOf{"allow default/free -> 0.0.0.0/0", ""},
-		verdictOf{"deny default/free -> evil.example.com", "line 1 allows"},
-		verdictOf{"allow default/web -> 52.0.0.0/8:80", ""},
-		verdictOf{"deny default/web -> evil.example.com:443", ""})
+		lineCase{"allow default/free -> 0.0.0.0/0", ""},
+		lineCase{"deny default/free -> evil.example.com", "line 1 allows"},
+		lineCase{"allow default/web -> 52.0.0.0/8:80", ""},
+		lineCase{"deny default/web -> evil.example.com:443", ""})
 }
 
 func TestRecordedNamesMatterOnlyIfUsed(t *testing.T) {
@@ -430,8 +434,8 @@ func TestAnswersThatMayNotCount(t *testing.T) {
 		{"the node's resolver", limited("web", "dnsPolicy: Default,", api), "dnsPolicy", "may allow nothing"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			table := checkLines(t, c.input, verdictOf{allow, c.unmet},
-				verdictOf{"deny default/web -> api.example.com:80", ""})
+			table := checkLines(t, c.input, lineCase{allow, c.unmet},
+				lineCase{"deny default/web -> api.example.com:80", ""})
 			matches(t, strings.Join(table.Warnings, "\n"), []string{c.warning})
 		})
 	}
@@ -447,7 +451,7 @@ func TestResolverWithoutUpstream(t *testing.T) {
 	to := func(protocol string, port int) string {
 		return fmt.Sprintf("{to: [{ipBlock: {cidr: 52.1.0.0/16}}], ports: [{protocol: %s, port: %d}]}", protocol, port)
 	}
-	everybody := strings.Replace(exits("all", acceptDNS, acceptNames("api.example.com")),
+	everybody := strings.Replace(egressPolicy("all", acceptDNS, acceptNames("api.example.com")),
 		"podSelector: {matchLabels: {app: all}}", "podSelector: {}", 1)
 	for _, c := range []struct{ name, policy, unmet, assumed string }{
 		{"no egress", system(""), cutOff, "!upstream"},
@@ -459,8 +463,8 @@ func TestResolverWithoutUpstream(t *testing.T) {
 		{"any server", system("{ports: [{protocol: UDP, port: 53}]}"), "", "!upstream"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			table := checkLines(t, clients+c.policy, verdictOf{fmt.Sprintf(allow, "web"), c.unmet},
-				verdictOf{fmt.Sprintf(allow, "free"), c.unmet}, verdictOf{"deny default/web -> api.example.com:80", ""})
+			table := checkLines(t, clients+c.policy, lineCase{fmt.Sprintf(allow, "web"), c.unmet},
+				lineCase{fmt.Sprintf(allow, "free"), c.unmet}, lineCase{"deny default/web -> api.example.com:80", ""})
 			matches(t, strings.Join(table.Assumed, "\n"), []string{c.assumed})
 			matches(t, strings.Join(table.Warnings, "\n"), []string{cmp.Or(c.unmet, "!"+cutOff)})
 
@@ -478,11 +482,11 @@ func TestDNSOnlyOverUDP(t *testing.T) {
 	const useVC = "dnsConfig: {options: [{name: use-vc}]},"
 	api := acceptNames("api.example.com")
 	overUDP := strings.Replace(acceptDNS, "]},", "], protocols: [{udp: {destinationPort: {number: 53}}}]},", 1)
-	input := deployment("web", 1, "", "") + exits("web", overUDP, api) + deployment("vc", 1, useVC, "") +
-		exits("vc", overUDP, api) + limited("both", useVC, api)
-	table := checkLines(t, input, verdictOf{"allow default/web -> api.example.com:443", ""},
-		verdictOf{"allow default/vc -> api.example.com:443", "use-vc"},
-		verdictOf{"allow default/both -> api.example.com:443", ""})
+	input := deployment("web", 1, "", "") + egressPolicy("web", overUDP, api) + deployment("vc", 1, useVC, "") +
+		egressPolicy("vc", overUDP, api) + limited("both", useVC, api)
+	table := checkLines(t, input, lineCase{"allow default/web -> api.example.com:443", ""},
+		lineCase{"allow default/vc -> api.example.com:443", "use-vc"},
+		lineCase{"allow default/both -> api.example.com:443", ""})
 	matches(t, strings.Join(table.Warnings, "\n"), []string{"only over UDP for Deployment default/web, so"})
 }
 
@@ -490,8 +494,8 @@ func TestDNSAdmitsOnlyUDP(t *testing.T) {
 	input := client("web") + deployment("vc", 1, "dnsConfig: {options: [{name: use-vc}]},", "") +
 		object("networking.k8s.io/v1", "NetworkPolicy", "in, namespace: kube-system",
 			"spec: {podSelector: {}, ingress: [{ports: [{protocol: UDP, port: 53}]}]}")
-	checkLines(t, input, verdictOf{"allow default/web -> api.example.com:443", ""},
-		verdictOf{"allow default/vc -> api.example.com:443", "use-vc"})
+	checkLines(t, input, lineCase{"allow default/web -> api.example.com:443", ""},
+		lineCase{"allow default/vc -> api.example.com:443", "use-vc"})
 
 	p, live := build(t, input, 1)
 	lookup, err := paths.LookUp(live, p, "default/vc-0", "api.example.com", netip.Addr{}, false)
@@ -504,8 +508,8 @@ func TestDNSAdmitsOnlyUDP(t *testing.T) {
 func TestNameOfTheClustersOwnIngress(t *testing.T) {
 	input := limited("web", "", acceptNames("shop.example.com")) + client("free") +
 		object("networking.k8s.io/v1", "Ingress", "site", "spec: {rules: [{host: '*.example.com'}]}")
-	checkLines(t, input, verdictOf{"allow default/web -> shop.example.com:443", "Ingress default/site has this name"},
-		verdictOf{"allow default/free -> shop.example.com:443", ""})
+	checkLines(t, input, lineCase{"allow default/web -> shop.example.com:443", "Ingress default/site has this name"},
+		lineCase{"allow default/free -> shop.example.com:443", ""})
 }
 
 func TestExternalNames(t *testing.T) {
@@ -513,12 +517,12 @@ func TestExternalNames(t *testing.T) {
 		"image: x, env: [{name: PAY, value: 'https://pay'}],", 1) +
 		object("v1", "Service", "pay",
 			"spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 443}]}")
-	table := checkLines(t, input, verdictOf{"allow default/web -> svc/default/pay", "local on 443/tcp is blocked"})
+	table := checkLines(t, input, lineCase{"allow default/web -> svc/default/pay", "local on 443/tcp is blocked"})
 	matches(t, table.String(), []string{`dial pay.default.svc.cluster.local \(env PAY\)`, `but not its alias`})
 
 	input += limited("job", "", acceptNames("pay.default.svc.cluster.local"))
-	checkLines(t, input, verdictOf{"allow default/job -> svc/default/pay", ""})
-	checkLines(t, input, verdictOf{"deny default/job -> svc/default/pay", "is ✓"})
+	checkLines(t, input, lineCase{"allow default/job -> svc/default/pay", ""})
+	checkLines(t, input, lineCase{"deny default/job -> svc/default/pay", "is ✓"})
 }
 
 func TestWarningsOfNeededHosts(t *testing.T) {
@@ -550,7 +554,7 @@ func TestIPv6OfOneSimulation(t *testing.T) {
 }
 
 func TestWrongVersionHasItsPlace(t *testing.T) {
-	old := strings.Replace(exits("web"), "v1beta1", "v1alpha1", 1)
+	old := strings.Replace(egressPolicy("web"), "v1beta1", "v1alpha1", 1)
 	p, err := plan.New("", lang.Manifest{Name: "web.yaml", Data: []byte(client("web"))},
 		lang.Manifest{Name: "old.yaml", Data: []byte(old)})
 	if err == nil {

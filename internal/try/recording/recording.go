@@ -1,8 +1,9 @@
-// Package recording reads the connections that were seen in a cluster, for towtank try --seen and towtank suggest.
+// Package recording reads the connections that were observed in a real cluster, for towtank try --seen and towtank
+// suggest. Start with Read.
 //
 //	a saved file (saved.go), JSON lines of flowLog (records.go), or Hubble's JSON (hubble.go) ─▶ Recording
 //
-// A file may mix these, with other log lines between them.
+// A file may mix these formats, with other log lines between them.
 package recording
 
 import (
@@ -21,7 +22,7 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// Recording is the connections of one or more files, by workload.
+// Recording holds the connections of one or more files, aggregated by workload.
 type Recording struct {
 	Nodes       []seen.Node
 	APIServer   []netip.AddrPort
@@ -32,13 +33,13 @@ type Recording struct {
 	OtherNames []seen.Count
 	// PodNetworks are the networks in which a bare address belongs to a Pod.
 	PodNetworks []netip.Prefix
-	// Gaps say why connections may be missing.
+	// Gaps lists the reasons why connections may be missing.
 	Gaps []string
-	// Notes say what was skipped while reading.
+	// Notes describes the parts of the files that were skipped.
 	Notes []string
 	// AllNodes is set if Nodes also has the nodes that recorded nothing.
 	AllNodes bool
-	// HidesServices is set if a connection without a Service may still have used one.
+	// HidesServices is set if a connection without a recorded Service may still have used one, as with Hubble.
 	HidesServices bool
 }
 
@@ -50,24 +51,24 @@ type File struct {
 	Stream io.Reader
 }
 
-// reading is a Recording while its files are read.
-type reading struct {
+// parser accumulates a Recording while the files are read.
+type parser struct {
 	Recording
-	nodes     map[string]*seen.Node
-	workloads map[[3]string]seen.Workload
-	records   map[recordKey]*seen.Count
-	order     []*seen.Count
-	hubble    hubble
+	nodes       map[string]*seen.Node
+	workloads   map[[3]string]seen.Workload
+	records     map[recordKey]*seen.Count
+	recordOrder []*seen.Count
+	hubble      hubbleState
 }
 
-// Read reads files. It returns an error if a file has no connection that was delivered, because every change would
-// pass a test against such a file.
+// Read parses files and merges them into one Recording. It returns an error if a file is invalid or has no records. It
+// also returns an error if no connection was delivered, because every change would pass against such a recording.
 func Read(files ...File) (*Recording, error) {
-	r := &reading{nodes: map[string]*seen.Node{}, workloads: map[[3]string]seen.Workload{},
+	r := &parser{nodes: map[string]*seen.Node{}, workloads: map[[3]string]seen.Workload{},
 		records: map[recordKey]*seen.Count{}}
 	var names []string
 	for _, f := range files {
-		if err := r.file(f); err != nil {
+		if err := r.readFile(f); err != nil {
 			return nil, err
 		}
 		names = append(names, f.Name)
@@ -75,7 +76,7 @@ func Read(files ...File) (*Recording, error) {
 	r.joinRecords()
 	r.joinFlows()
 	r.Connections, r.OtherNames = seen.Join(r.Connections, nil), seen.Join(r.OtherNames, nil)
-	r.adoptOrphans()
+	r.resolvePodOwners()
 	if !slices.ContainsFunc(r.Connections, func(c seen.Count) bool { return c.Verdict.Delivered() }) {
 		return nil, fmt.Errorf("%s: found no connection that was allowed, so there is nothing to test; agents record "+
 			"them with the setting flowLog: all, or while towtank observe runs", strings.Join(names, ", "))
@@ -84,7 +85,8 @@ func Read(files ...File) (*Recording, error) {
 	return &r.Recording, nil
 }
 
-// looksLikeJSON tells a damaged record from a log line that has a brace in it.
+// looksLikeJSON reports whether the brace at line[start] probably begins a record. It distinguishes a damaged record
+// from an ordinary log line that contains a brace.
 func looksLikeJSON(line []byte, start int) bool {
 	return len(bytes.Trim(line[:start], " \t[,")) == 0 || bytes.HasPrefix(line[start:], []byte(`{"time"`)) ||
 		bytes.HasPrefix(line[start:], []byte(`{"flow"`))
@@ -98,17 +100,19 @@ func syntaxError(name string, line int, text []byte, err error) error {
 	return fmt.Errorf("%s:%d: the JSON that starts here is cut off", name, line)
 }
 
-// partError is a mistake at some offset in an object.
-type partError struct {
+// offsetError is an error at a byte offset within a JSON object.
+type offsetError struct {
 	offset int
 	error
 }
 
-// located puts the file and the line before an error in an object.
-func located(name string, line int, object []byte, err error) error {
+// withPosition prefixes err with the file name and the line of the error. err comes from parsing object, which starts
+// on the given line.
+func withPosition(name string, line int, object []byte, err error) error {
 	offset := 0
-	if part, ok := errors.AsType[partError](err); ok {
-		offset, err = part.offset, part.error
+	if part, ok := errors.AsType[offsetError](err); ok {
+		offset = part.offset
+		err = part.error
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		offset += int(wrong.Offset)
@@ -134,8 +138,8 @@ func jsonType(wrong *json.UnmarshalTypeError) string {
 	return "an object, or a string for an address or a time"
 }
 
-// object reads one JSON object, and reports whether it is of a known kind.
-func (r *reading) object(data []byte) (known bool, err error) {
+// readObject detects the format of one JSON object and parses it. known is false if the format is not recognised.
+func (r *parser) readObject(data []byte) (known bool, err error) {
 	var keys map[string]json.RawMessage
 	if err := json.Unmarshal(data, &keys); err != nil {
 		return false, err
@@ -145,28 +149,28 @@ func (r *reading) object(data []byte) (known bool, err error) {
 	}
 	switch {
 	case string(keys["kind"]) == `"`+seen.FileKind+`"`:
-		return true, r.saved(data)
+		return true, r.readSaved(data)
 	case has("flow", "lost_events", "node_status"):
-		return true, r.response(data)
+		return true, r.readHubbleResponse(data)
 	case has("verdict") && has("IP", "l4", "Type", "event_type"):
-		return true, r.bareFlow(data)
+		return true, r.readBareFlow(data)
 	case has("verdict") && has("client", "server"), has("client") && has("server"):
-		return true, r.record(data)
+		return true, r.readRecord(data)
 	case has("lost") && has("node"):
-		return true, r.loss(data)
+		return true, r.readLoss(data)
 	}
 	return false, nil
 }
 
-func (r *reading) node(name string) *seen.Node {
+func (r *parser) node(name string) *seen.Node {
 	if r.nodes[name] == nil {
 		r.nodes[name] = &seen.Node{Name: name}
 	}
 	return r.nodes[name]
 }
 
-// heard notes that a node was recording at some time.
-func (r *reading) heard(name string, at time.Time) {
+// markRecording extends the recording period of the named node to include the time at.
+func (r *parser) markRecording(name string, at time.Time) {
 	n := r.node(cmp.Or(name, "unknown"))
 	if n.Since.IsZero() || at.Before(n.Since) {
 		n.Since = at
@@ -177,10 +181,12 @@ func (r *reading) heard(name string, at time.Time) {
 	n.Seconds = n.Until.Sub(n.Since).Seconds()
 }
 
-func (r *reading) finish() {
+// finish copies the nodes and workloads into the Recording in sorted order, and adds the gaps that they reveal.
+func (r *parser) finish() {
 	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
 		n := r.nodes[name]
-		r.Nodes, r.PodNetworks = append(r.Nodes, *n), append(r.PodNetworks, n.PodCIDRs...)
+		r.Nodes = append(r.Nodes, *n)
+		r.PodNetworks = append(r.PodNetworks, n.PodCIDRs...)
 		if n.Unread != "" {
 			r.Gaps = append(r.Gaps, fmt.Sprintf("node %s was not read: %s", name, n.Unread))
 		} else if r.AllNodes && n.Seconds == 0 {
@@ -207,9 +213,10 @@ func (r *reading) finish() {
 	r.APIServer = slices.Compact(r.APIServer)
 }
 
-// adoptOrphans puts Pods back into their workloads, by their names. An agent no longer knows the owner of a Pod that
-// was deleted while its container still runs.
-func (r *reading) adoptOrphans() {
+// resolvePodOwners attributes the connections of a bare Pod to the workload that the Pod's name suggests, if the
+// recording has that workload. An agent no longer knows the owner of a Pod that was deleted while its container still
+// runs.
+func (r *parser) resolvePodOwners() {
 	owners := map[[2]string]seen.End{}
 	for _, c := range r.Connections {
 		for _, e := range []seen.End{c.Client, c.Server} {
@@ -233,8 +240,8 @@ func (r *reading) adoptOrphans() {
 	r.Connections, r.OtherNames = adopt(r.Connections), adopt(r.OtherNames)
 }
 
-// describe adds a workload. Of the labels in several descriptions, it keeps those that all of them have.
-func (r *reading) describe(w seen.Workload) {
+// addWorkload records w. If the workload is already known, only the labels common to both descriptions are kept.
+func (r *parser) addWorkload(w seen.Workload) {
 	key := [3]string{w.Namespace, w.Name, w.Kind}
 	if old, known := r.workloads[key]; known {
 		maps.DeleteFunc(w.Labels, func(k, v string) bool { return old.Labels[k] != v })

@@ -12,14 +12,14 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// recordKey is what the records of one count have in common.
+// recordKey identifies the flowLog records that are added up in one seen.Count.
 type recordKey struct {
 	seen.Edge
 	node string
 }
 
-// record reads a line of flowLog or of towtank observe --json.
-func (r *reading) record(data []byte) error {
+// readRecord reads a line of flowLog or of towtank observe --json.
+func (r *parser) readRecord(data []byte) error {
 	var line seen.Record
 	if err := json.Unmarshal(data, &line); err != nil {
 		return err
@@ -27,7 +27,7 @@ func (r *reading) record(data []byte) error {
 	if line.Time.IsZero() {
 		return errors.New("time: is required")
 	}
-	r.heard(line.Node, line.Time)
+	r.markRecording(line.Node, line.Time)
 	if line.EgressIP.IsValid() && !line.Client.IsPod() {
 		return nil // the connection only leaves through this node, and the client's node has its own record
 	}
@@ -37,18 +37,19 @@ func (r *reading) record(data []byte) error {
 			return err
 		}
 		r.records[key] = &seen.Count{Edge: key.Edge, Node: line.Node}
-		r.order = append(r.order, r.records[key])
+		r.recordOrder = append(r.recordOrder, r.records[key])
 	}
 	r.records[key].Add(1, line.Time, line.Time)
 	for _, e := range []seen.End{line.Client, line.Server} {
 		if e.IsPod() && e.Node != "" { // towtank observe prints one line for both nodes
-			r.heard(e.Node, line.Time)
+			r.markRecording(e.Node, line.Time)
 		}
 	}
 	return nil
 }
 
-func (r *reading) loss(data []byte) error {
+// readLoss reads a line that reports lost records, or that the recording is partial.
+func (r *parser) readLoss(data []byte) error {
 	var line seen.Loss
 	if err := json.Unmarshal(data, &line); err != nil {
 		return err
@@ -67,16 +68,17 @@ func (r *reading) loss(data []byte) error {
 	return nil
 }
 
-// joinRecords merges the records of all nodes. Records do not say which networks belong to Pods, so it assumes that
-// the addresses near those of named Pods do. Otherwise a Pod on a node without records would pass for an outside host.
-func (r *reading) joinRecords() {
+// joinRecords merges the flowLog records of all nodes into r.Connections. Records do not include the Pod CIDRs, so it
+// assumes that the addresses near those of known Pods also belong to Pods. Otherwise a Pod on a node without records
+// would look like an outside host.
+func (r *parser) joinRecords() {
 	type holder struct {
 		seen.End
 		first, last time.Time
 	}
 	holders := map[netip.Addr][]holder{}
 	var counts []seen.Count
-	for _, c := range r.order {
+	for _, c := range r.recordOrder {
 		counts = append(counts, *c)
 		if c.Service == seen.APIService && c.Server.Address.IsValid() {
 			r.APIServer = append(r.APIServer, netip.AddrPortFrom(c.Server.Address, c.Port))
@@ -85,14 +87,15 @@ func (r *reading) joinRecords() {
 			if e.IsPod() || e.IsNode() {
 				holders[e.Address] = append(holders[e.Address], holder{e, c.First, c.Last})
 			}
-			if near := surrounding(e.Address); e.IsPod() && near.IsValid() && !slices.Contains(r.PodNetworks, near) {
+			near := assumedPodNetwork(e.Address)
+			if e.IsPod() && near.IsValid() && !slices.Contains(r.PodNetworks, near) {
 				r.PodNetworks = append(r.PodNetworks, near)
 			}
 		}
 	}
 	r.Connections = append(r.Connections, seen.Join(counts, func(a netip.Addr, at time.Time) seen.End {
 		for _, h := range holders[a] {
-			if h.IsNode() || !at.Before(h.first) && !at.After(h.last) {
+			if h.IsNode() || (!at.Before(h.first) && !at.After(h.last)) {
 				return h.End
 			}
 		}
@@ -100,8 +103,9 @@ func (r *reading) joinRecords() {
 	})...)
 }
 
-// surrounding returns the network of the usual size for all Pods of a cluster that has an address.
-func surrounding(a netip.Addr) netip.Prefix {
+// assumedPodNetwork returns the /16 or, for IPv6, the /48 that contains a. These are the usual sizes of a cluster's Pod
+// network.
+func assumedPodNetwork(a netip.Addr) netip.Prefix {
 	if a.Is6() {
 		return netip.PrefixFrom(a, 48).Masked()
 	}

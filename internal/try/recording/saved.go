@@ -16,8 +16,8 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// saved reads what towtank observe --save has written.
-func (r *reading) saved(data []byte) error {
+// readSaved reads a file that towtank observe --save has written.
+func (r *parser) readSaved(data []byte) error {
 	var head struct{ Format int }
 	if err := json.Unmarshal(data, &head); err != nil {
 		return err
@@ -41,37 +41,40 @@ func (r *reading) saved(data []byte) error {
 	if f.Filter != "" {
 		r.Gaps = append(r.Gaps, "it was saved with a filter: "+f.Filter)
 	}
-	r.AllNodes, r.APIServer = true, append(r.APIServer, f.APIServer...)
-	if err := each(data, "nodes", f.Nodes, r.savedNode); err != nil {
+	r.AllNodes = true
+	r.APIServer = append(r.APIServer, f.APIServer...)
+	if err := decodeEach(data, "nodes", f.Nodes, r.addSavedNode); err != nil {
 		return err
 	}
-	if err := each(data, "workloads", f.Workloads, r.savedWorkload); err != nil {
+	if err := decodeEach(data, "workloads", f.Workloads, r.addSavedWorkload); err != nil {
 		return err
 	}
-	return each(data, "connections", f.Connections, func(c seen.Count) error {
+	return decodeEach(data, "connections", f.Connections, func(c seen.Count) error {
 		r.Connections = append(r.Connections, c)
 		return checkEdge(c.Edge)
 	})
 }
 
-// each decodes and takes the entries of a list. An error has the offset of its entry in the whole object.
-func each[T any](whole []byte, field string, entries []json.RawMessage, take func(T) error) error {
+// decodeEach decodes each of entries, the elements of the named list field, and passes it to take. An error carries the
+// offset of its entry in whole, the enclosing object.
+func decodeEach[T any](whole []byte, field string, entries []json.RawMessage, take func(T) error) error {
 	offset := 0
 	for i, entry := range entries {
 		offset += max(0, bytes.Index(whole[offset:], entry))
 		var value T
 		if err := json.Unmarshal(entry, &value); err != nil {
-			return partError{offset, fmt.Errorf("%s[%d]: %w", field, i, err)}
+			return offsetError{offset, fmt.Errorf("%s[%d]: %w", field, i, err)}
 		}
 		if err := take(value); err != nil {
-			return partError{offset, fmt.Errorf("%s[%d].%w", field, i, err)}
+			return offsetError{offset, fmt.Errorf("%s[%d].%w", field, i, err)}
 		}
 	}
 	return nil
 }
 
-// savedNode adds a node to what other files say of it. It counts as unread only if no file has read it.
-func (r *reading) savedNode(n seen.Node) error {
+// addSavedNode merges n with the same node from other files. The node counts as unread only if it is unread in every
+// file.
+func (r *parser) addSavedNode(n seen.Node) error {
 	if n.Name == "" {
 		return errors.New("name: is required")
 	}
@@ -92,15 +95,15 @@ func (r *reading) savedNode(n seen.Node) error {
 	return nil
 }
 
-func (r *reading) savedWorkload(w seen.Workload) error {
+func (r *parser) addSavedWorkload(w seen.Workload) error {
 	if err := checkWorkload(w); err != nil {
 		return err
 	}
-	r.describe(w)
+	r.addWorkload(w)
 	return nil
 }
 
-// checkWorkload checks what goes into manifests and policies.
+// checkWorkload validates the names and labels of w, which are later written into manifests and policies.
 func checkWorkload(w seen.Workload) error {
 	if err := checkEnd(seen.End{Namespace: w.Namespace, Workload: w.Name}); err != nil || w.Namespace == "" {
 		return fmt.Errorf("name: found %.80q in the namespace %.80q, allowed: Kubernetes names", w.Name, w.Namespace)
@@ -119,7 +122,7 @@ func isLabel(key, value string) bool {
 	return len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(value)) == 0
 }
 
-// HasPorts reports whether a protocol is one whose ports a policy can name.
+// HasPorts reports whether protocol is TCP, UDP or SCTP, the protocols whose ports a policy can name.
 func HasPorts(protocol string) bool {
 	return protocol == "TCP" || protocol == "UDP" || protocol == "SCTP"
 }

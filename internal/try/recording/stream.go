@@ -18,13 +18,13 @@ import (
 // chunkBytes is how much of a file is read at once, unless one object is larger.
 const chunkBytes = 1 << 20
 
-// progress says how far a file is read.
-type progress struct {
+// fileProgress holds the current line number of a file, and counts the records (known) and the skipped lines (other).
+type fileProgress struct {
 	name               string
 	line, known, other int
 }
 
-// open returns the text of a file, which may be gzipped or in UTF-16.
+// open returns a reader for the text of f. It decompresses gzip and converts UTF-16.
 func (f File) open() (io.Reader, error) {
 	in := bufio.NewReader(cmp.Or[io.Reader](f.Stream, bytes.NewReader(f.Data)))
 	switch start, _ := in.Peek(4); { // the next read reports an error
@@ -37,13 +37,13 @@ func (f File) open() (io.Reader, error) {
 	return in, nil
 }
 
-// file reads a file in chunks of whole lines.
-func (r *reading) file(f File) error {
+// readFile reads a file in chunks of whole lines.
+func (r *parser) readFile(f File) error {
 	in, err := f.open()
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
-	p := &progress{name: f.Name, line: 1}
+	p := &fileProgress{name: f.Name, line: 1}
 	var text []byte
 	for isLast := false; !isLast; {
 		if len(text) >= reader.MaxBytes {
@@ -56,12 +56,13 @@ func (r *reading) file(f File) error {
 		} else if err != nil && !errors.Is(err, io.EOF) {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
-		text, isLast = buffer.Bytes(), err != nil
+		text = buffer.Bytes()
+		isLast = err != nil
 		end := len(text)
 		if !isLast {
 			end = bytes.LastIndexByte(text, '\n') + 1
 		}
-		rest, err := r.chunk(p, reader.Text(text[:end]), isLast)
+		rest, err := r.readChunk(p, reader.Text(text[:end]), isLast)
 		if err != nil {
 			return err
 		}
@@ -77,12 +78,13 @@ func (r *reading) file(f File) error {
 	return nil
 }
 
-// chunk reads each JSON object that starts on a line, even after a prefix such as the one of kubectl logs --prefix. It
-// returns the start of an object that continues in the next chunk.
-func (r *reading) chunk(p *progress, text []byte, isLast bool) (rest []byte, err error) {
+// readChunk parses the JSON objects in text. An object may follow a prefix on its line, such as that of kubectl logs
+// --prefix. If the last object continues in the next chunk, readChunk returns the unparsed text as rest.
+func (r *parser) readChunk(p *fileProgress, text []byte, isLast bool) (rest []byte, err error) {
 	for len(text) > 0 {
 		first, _, _ := bytes.Cut(text, []byte("\n"))
-		start, size := bytes.IndexByte(first, '{'), min(len(first)+1, len(text))
+		start := bytes.IndexByte(first, '{')
+		size := min(len(first)+1, len(text))
 		var object json.RawMessage
 		var err error
 		if start >= 0 {
@@ -101,9 +103,9 @@ func (r *reading) chunk(p *progress, text []byte, isLast bool) (rest []byte, err
 			return nil, syntaxError(p.name, p.line, text[start:], err)
 		default:
 			size = start + len(object)
-			isKnown, err := r.object(object)
+			isKnown, err := r.readObject(object)
 			if err != nil {
-				return nil, located(p.name, p.line, object, err)
+				return nil, withPosition(p.name, p.line, object, err)
 			}
 			if isKnown {
 				p.known++

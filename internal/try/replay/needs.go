@@ -23,40 +23,41 @@ import (
 	"towtank/scenarios"
 )
 
-// Sources say which connections are needed.
+// Sources selects where the needed connections come from.
 type Sources struct {
 	// Seen may be nil. Connections that Expect denies or ignores are not needed, even if they were seen.
 	Seen   *recording.Recording
 	Expect *expect.Expectations
-	// Manifests adds the Services that containers are configured to use, and the ways in from outside.
+	// Manifests adds the Services that containers are configured to use, and the entry points for outside clients.
 	Manifests bool
-	// DomainNames says that policies may name outside hosts by their domain names.
+	// DomainNames allows the policies to name outside hosts by their domain names.
 	DomainNames bool
 }
 
-// Needs are the connections that policies must allow, as policies see them: between Pods, on the ports of Pods.
+// Needs holds the connections that suggested policies must allow, as policies see them: with Pods and their ports,
+// instead of Services.
 type Needs struct {
-	// Namespaces are those that get policies.
+	// Namespaces lists the namespaces that get policies. These and their workloads are called covered.
 	Namespaces []string
-	// Workloads are those of all namespaces that are known, other than the ones on the network of their nodes.
+	// Workloads lists the known workloads of all namespaces, except hostNetwork ones.
 	Workloads []*Workload
 	List      []Need
 
-	before  *replayer
-	sources Sources
-	byName  map[string]*Workload
-	listed  map[string]bool
-	// unnamed are the used connections with an end that no policy can name.
-	unnamed []*use
+	before          *replayer
+	sources         Sources
+	workloadsByName map[string]*Workload
+	listed          map[string]bool
+	// unnamed holds the recorded connections with an end that no policy can select.
+	unnamed []*recordedConnection
 	notes   []string
 }
 
-// Workload is Pods that policies treat alike.
+// Workload is a group of Pods that policies treat alike.
 type Workload struct {
 	Namespace, Name string
-	// Labels are those that all its Pods have, and keep from one release to the next.
+	// Labels holds the labels that all its Pods share, and that stay the same between releases.
 	Labels labels.Set
-	// Fixed are the labels in the selector of its controller, if that is known.
+	// Fixed holds the labels in the selector of its controller, if that is known.
 	Fixed labels.Set
 	// Pods has all labels of each Pod. It is nil if the input lacks the Pods, and Labels is a selector for them.
 	Pods []labels.Set
@@ -64,10 +65,10 @@ type Workload struct {
 
 func (w *Workload) String() string { return w.Namespace + "/" + w.Name }
 
-// Peer is an end of a connection. The zero value is anyone.
+// Peer is the client or the server of a needed connection. The zero value matches every Pod and every address.
 type Peer struct {
 	Workload *Workload
-	// Namespace stands for every Pod in it.
+	// Namespace, if set, stands for every Pod in that namespace.
 	Namespace string
 	Network   netip.Prefix
 	Except    []netip.Prefix
@@ -99,44 +100,46 @@ type Port = policy.PortRange
 type Need struct {
 	From, To Peer
 	Port     Port
-	// Why is set if the need is wider than what was asked for, and gives the reason.
+	// Why explains why the need is broader than the recorded or expected connections. It is "" if the need is exact.
 	Why string
 }
 
-// FindNeeds finds what is needed in a cluster. With o.Namespace only that namespace gets policies. Otherwise those of
-// the input's manifests do or, if it has only a cluster, all that do not belong to Kubernetes itself.
+// FindNeeds lists the connections that policies must allow in the cluster live. If o.Namespace is set, only that
+// namespace gets policies. Otherwise, the namespaces of the workloads in the manifests get them. If all workloads were
+// read from a real cluster, every namespace except kube-* gets them.
 func FindNeeds(live *scenarios.Live, o paths.Options, sources Sources) (*Needs, error) {
 	o.Expect = sources.Expect
-	r, err := newReplay(live, o, sources.Seen, true, sources.DomainNames)
+	r, err := newReplayer(live, o, sources.Seen, true, sources.DomainNames)
 	if err != nil {
 		return nil, err
 	}
-	n := &Needs{before: r, sources: sources, byName: map[string]*Workload{}, listed: map[string]bool{}}
+	n := &Needs{before: r, sources: sources, workloadsByName: map[string]*Workload{}, listed: map[string]bool{}}
 	if err := n.findWorkloads(); err != nil {
 		return nil, err
 	}
 	if sources.Seen != nil {
-		if err := r.hasUses(); err != nil {
+		if err := r.checkOverlap(); err != nil {
 			return nil, err
 		}
 	}
 	n.addDNS()
 	n.addAPIServer()
-	for _, u := range n.wanted(r) {
-		n.addUse(u)
+	for _, u := range n.wantedConnections(r) {
+		n.addRecorded(u)
 	}
-	for _, p := range n.promises(r) {
-		n.addPromise(p)
+	for _, p := range n.requiredConnections(r) {
+		n.addRequired(p)
 	}
-	n.addExpectedExits()
+	n.addExpectedEgress()
 	return n, r.Err
 }
 
+// covers reports whether namespace gets policies.
 func (n *Needs) covers(namespace string) bool { return slices.Contains(n.Namespaces, namespace) }
 
 // isCovered reports whether a workload gets policies.
 func (n *Needs) isCovered(w *model.Workload) bool {
-	return w != nil && n.byName[w.Name] != nil && n.covers(w.Pods[0].Namespace)
+	return w != nil && n.workloadsByName[w.Name] != nil && n.covers(w.Pods[0].Namespace)
 }
 
 // dropReleaseLabels removes the labels that have Helm's placeholder for the name of a release. A selector with such a
@@ -155,12 +158,13 @@ func (n *Needs) dropReleaseLabels(w *Workload) error {
 	return nil
 }
 
+// findWorkloads fills n.Workloads, and chooses the namespaces that get policies.
 func (n *Needs) findWorkloads() error {
 	r := n.before
-	var all, written []string
+	var clusterNamespaces, manifestNamespaces []string
 	for _, w := range r.Cluster.Workloads {
 		p := w.Pods[0]
-		if p.Network.HostNetwork || w.Assumed != nil && w.Assumed.StandsFor == "" {
+		if p.Network.HostNetwork || (w.Assumed != nil && w.Assumed.StandsFor == "") {
 			continue
 		}
 		out := &Workload{Namespace: p.Namespace, Name: strings.TrimPrefix(w.Name, p.Namespace+"/"),
@@ -175,37 +179,42 @@ func (n *Needs) findWorkloads() error {
 			}
 		}
 		kind, name, _ := strings.Cut(w.ID, " ")
-		if kind, _ = seen.Owner(kind, name, ""); len(out.Labels) == 0 && kind == "Job" {
+		kind, _ = seen.Owner(kind, name, "")
+		if len(out.Labels) == 0 && kind == "Job" {
 			out.Labels["job-name"], out.Fixed["job-name"] = p.Labels["job-name"], p.Labels["job-name"]
 		}
 		for _, p := range w.Pods {
 			out.Pods = append(out.Pods, p.Labels)
 		}
-		n.Workloads, n.byName[w.Name] = append(n.Workloads, out), out
+		n.Workloads = append(n.Workloads, out)
+		n.workloadsByName[w.Name] = out
 		switch {
-		case w.Assumed != nil, r.only != "" && p.Namespace != r.only:
-		case r.only != "" || !r.isRunning(w):
-			written = lists.Union(written, p.Namespace)
+		case w.Assumed != nil, r.onlyNamespace != "" && p.Namespace != r.onlyNamespace:
+		case r.onlyNamespace != "" || !r.isFromCluster(w):
+			manifestNamespaces = lists.Union(manifestNamespaces, p.Namespace)
 		case !strings.HasPrefix(p.Namespace, "kube-"):
-			all = lists.Union(all, p.Namespace)
+			clusterNamespaces = lists.Union(clusterNamespaces, p.Namespace)
 		}
 	}
-	if n.Namespaces = written; written == nil {
-		n.Namespaces = all
+	n.Namespaces = manifestNamespaces
+	if manifestNamespaces == nil {
+		n.Namespaces = clusterNamespaces
 	}
 	slices.Sort(n.Namespaces)
 	if n.Namespaces == nil {
 		return fmt.Errorf("%s: found no workload for which to write policies in %s", r.Plan.File.Name,
-			cmp.Or(r.only, "any namespace other than those of Kubernetes"))
+			cmp.Or(r.onlyNamespace, "any namespace other than those of Kubernetes"))
 	}
 	return nil
 }
 
-// add notes a need, unless no policy of the covered namespaces has a say in it.
+// add appends a need to n.List, unless it is a duplicate or neither end is in a covered namespace.
 func (n *Needs) add(from, to Peer, port policy.PortRange, why string) {
-	covered := func(p Peer) bool { return n.covers(p.Namespace) || p.Workload != nil && n.covers(p.Workload.Namespace) }
+	covered := func(p Peer) bool {
+		return n.covers(p.Namespace) || (p.Workload != nil && n.covers(p.Workload.Namespace))
+	}
 	key := fmt.Sprintf("%p %s %p %s %v %s %s", from.Workload, from, to.Workload, to, to.Except, port, port.Name)
-	if n.listed[key] || !covered(from) && !covered(to) {
+	if n.listed[key] || (!covered(from) && !covered(to)) {
 		return
 	}
 	n.listed[key] = true
@@ -232,7 +241,7 @@ func (n *Needs) addDNS() {
 			if !own || !n.isCovered(w) {
 				continue
 			}
-			from := Peer{Workload: n.byName[w.Name]}
+			from := Peer{Workload: n.workloadsByName[w.Name]}
 			if len(servers) == 0 || slices.ContainsFunc(servers,
 				func(a netip.Addr) bool { return r.Cluster.IsServiceAddress(a) }) {
 				n.add(from, Peer{}, port, "it has its own dnsPolicy, and its name servers are not known")
@@ -244,15 +253,16 @@ func (n *Needs) addDNS() {
 	}
 }
 
-// isOtherDNS reports whether a use goes to a DNS server for the whole cluster that is not the usual one: a cache on the
-// node, or the DNS of OpenShift.
-func (u *use) isOtherDNS() bool {
-	return u.Port == 53 && u.Server.Address.IsLinkLocalUnicast() ||
-		u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS)
+// isClusterDNSLookup reports whether u goes to the cluster's DNS Service, to OpenShift's DNS Service, or to a DNS cache
+// on a link-local address.
+func (u *recordedConnection) isClusterDNSLookup() bool {
+	isNodeCache := u.Port == 53 && u.Server.Address.IsLinkLocalUnicast()
+	isDNSService := u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS)
+	return isNodeCache || isDNSService
 }
 
-// usingAPIServer returns the covered workloads that the expectations do not keep from the API server, and reports
-// whether these are all.
+// usingAPIServer returns the covered workloads that no expectation denies the API server. all is false if any workload
+// is denied.
 func (n *Needs) usingAPIServer(r *replayer) (out []*model.Workload, all bool) {
 	all = true
 	rules := expect.About(r.Expect.Lines, facts.Part{Line: &facts.Line{Kind: facts.ToAPIServer}})
@@ -274,7 +284,7 @@ func (n *Needs) addAPIServer() {
 	var clients []Peer
 	workloads, all := n.usingAPIServer(n.before)
 	for _, w := range workloads {
-		clients = append(clients, Peer{Workload: n.byName[w.Name]})
+		clients = append(clients, Peer{Workload: n.workloadsByName[w.Name]})
 	}
 	if all {
 		clients = nil
@@ -302,14 +312,15 @@ func (n *Needs) addAPIServer() {
 	}
 }
 
-// wanted returns the used connections that the expectations do not deny or ignore.
-func (n *Needs) wanted(r *replayer) []*use {
-	return slices.DeleteFunc(slices.Clone(r.uses), func(u *use) bool {
-		return !n.concerns(u) || r.verbFor(u) != expect.Allow
+// wantedConnections returns the recorded connections that involve a covered namespace, and that the expectations do not
+// deny or ignore.
+func (n *Needs) wantedConnections(r *replayer) []*recordedConnection {
+	return slices.DeleteFunc(slices.Clone(r.connections), func(u *recordedConnection) bool {
+		return !n.involvesCovered(u) || r.verbFor(u) != expect.Allow
 	})
 }
 
-func (n *Needs) concerns(u *use) bool {
+func (n *Needs) involvesCovered(u *recordedConnection) bool {
 	namespace, _, _ := strings.Cut(u.Service, "/")
 	return n.covers(u.Client.Namespace) || n.covers(u.Server.Namespace) || n.covers(namespace)
 }
@@ -319,33 +330,36 @@ const (
 	whyHost  = "its target uses the network of a node, and the addresses of the nodes are many or not known"
 )
 
-// asClient returns the peer for a workload that connects, and the reason if that is wider than the workload.
-func (n *Needs) asClient(w *model.Workload) (Peer, string) {
+// peerFor returns the policy peer that matches w. If no selector can describe w, it returns the peer "anyone" and the
+// reason.
+func (n *Needs) peerFor(w *model.Workload) (Peer, string) {
 	switch {
-	case n.byName[w.Name] != nil:
-		return Peer{Workload: n.byName[w.Name]}, ""
+	case n.workloadsByName[w.Name] != nil:
+		return Peer{Workload: n.workloadsByName[w.Name]}, ""
 	case w.Assumed == nil:
 		return Peer{}, whyNoPod
-	case len(w.Assumed.Labels) == 0 || w.Assumed.NamespaceLabels != nil &&
-		w.Assumed.NamespaceLabels[corev1.LabelMetadataName] == "":
+	case len(w.Assumed.Labels) == 0 || (w.Assumed.NamespaceLabels != nil &&
+		w.Assumed.NamespaceLabels[corev1.LabelMetadataName] == ""):
 		return Peer{}, "an expectation allows Pods of any namespace"
 	}
-	return n.bySelector(w.Assumed.Namespace, w.Assumed.Name, w.Assumed.Labels), ""
+	return n.selectorPeer(w.Assumed.Namespace, w.Assumed.Name, w.Assumed.Labels), ""
 }
 
-// bySelector returns the peer for Pods that the input lacks.
-func (n *Needs) bySelector(namespace, name string, selector labels.Set) Peer {
+// selectorPeer returns the peer for Pods that the input lacks, and that are known only by a namespace and a selector.
+// Equal selectors share one Workload.
+func (n *Needs) selectorPeer(namespace, name string, selector labels.Set) Peer {
 	key := namespace + " " + selector.String()
-	if n.byName[key] == nil {
-		n.byName[key] = &Workload{Namespace: namespace, Name: name, Labels: selector}
+	if n.workloadsByName[key] == nil {
+		n.workloadsByName[key] = &Workload{Namespace: namespace, Name: name, Labels: selector}
 	}
-	return Peer{Workload: n.byName[key]}
+	return Peer{Workload: n.workloadsByName[key]}
 }
 
-// manyAddresses is up to how many single addresses a workload's rule for one port lists.
-const manyAddresses = 16
+// maxAddressesPerRule is the most individual addresses that a workload's rule for one port lists. With more, the rule
+// allows any address.
+const maxAddressesPerRule = 16
 
-func (n *Needs) toWorkload(from Peer, w *model.Workload, port policy.PortRange, why string) {
+func (n *Needs) addToWorkload(from Peer, w *model.Workload, port policy.PortRange, why string) {
 	switch {
 	case w.IsDNS() && slices.Contains(model.DNSPorts, port):
 		return // addDNS has allowed it
@@ -353,15 +367,16 @@ func (n *Needs) toWorkload(from Peer, w *model.Workload, port policy.PortRange, 
 		why = "no port is known for this connection"
 	}
 	if !w.Pods[0].Network.HostNetwork {
-		to, wider := n.asClient(w)
+		to, wider := n.peerFor(w)
 		n.add(from, to, port, cmp.Or(wider, why))
 		return
 	}
-	n.toNodes(from, port)
+	n.addToNodes(from, port)
 }
 
-// toNodes needs a port on all nodes, because a client or a server on the network of a node may move to any of them.
-func (n *Needs) toNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
+// addToNodes adds needs for port on the addresses of all nodes and on the addresses in used, because a hostNetwork
+// server may move to any node. If the node addresses are unknown or too many, it allows any address.
+func (n *Needs) addToNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	var nodes []netip.Addr
 	for _, node := range n.before.rec.Nodes {
 		nodes = lists.Union(nodes, node.Addresses...)
@@ -369,7 +384,7 @@ func (n *Needs) toNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	for _, name := range lists.Sorted(n.before.Plan.NodeAddresses) {
 		nodes = lists.Union(nodes, n.before.Plan.NodeAddresses[name]...)
 	}
-	if len(nodes) == 0 || len(nodes) > manyAddresses {
+	if len(nodes) == 0 || len(nodes) > maxAddressesPerRule {
 		n.add(from, Peer{}, port, whyHost)
 		return
 	}
@@ -379,10 +394,11 @@ func (n *Needs) toNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	}
 }
 
-// toService needs every endpoint of a Service port, because the next connection may be led to any of them.
-func (n *Needs) toService(from Peer, sp *facts.ServicePort, why string) {
+// addToService adds a need for every endpoint of sp, because the next connection may go to any of them. If the Service
+// has no ready Pod, the need uses its selector.
+func (n *Needs) addToService(from Peer, sp *facts.ServicePort, why string) {
 	for _, b := range sp.Backends() {
-		n.toWorkload(from, b.Of, b.Port, why)
+		n.addToWorkload(from, b.Of, b.Port, why)
 	}
 	for _, d := range sp.Destinations() {
 		if d.Pod == nil {
@@ -396,62 +412,69 @@ func (n *Needs) toService(from Peer, sp *facts.ServicePort, why string) {
 	if port.Name == "" {
 		port = policy.Port(uint16(cmp.Or(sp.Port.TargetPort.IntVal, sp.Port.Port)), port.Protocol)
 	}
-	n.add(from, n.bySelector(sp.Namespace, sp.Name, sp.Spec.Selector), port,
+	n.add(from, n.selectorPeer(sp.Namespace, sp.Name, sp.Spec.Selector), port,
 		cmp.Or(why, sp.ID+" has no ready Pod in the input, so the rule uses its selector"))
 }
 
-func (n *Needs) addUse(u *use) {
-	if u.isOtherDNS() && u.Protocol == "UDP" { // a reply that is too long is repeated over TCP
+// addRecorded adds the needs for the recorded connection u. It appends u to n.unnamed if no policy can select an end.
+func (n *Needs) addRecorded(u *recordedConnection) {
+	if u.isClusterDNSLookup() && u.Protocol == "UDP" { // a client retries a truncated DNS response over TCP
 		again := *u
 		again.Protocol = "TCP"
-		n.addUse(&again)
+		n.addRecorded(&again)
 	}
 	r := n.before
-	from, why := Peer{}, whyNoPod
-	isNameless := func(e seen.End, m *match) bool {
-		return m != nil && r.byName[m.name] == nil || m == nil && !e.IsNode() && r.isPodAddress(e.Address)
+	from := Peer{}
+	why := whyNoPod
+	isUnidentified := func(e seen.End, m *workloadMatch) bool {
+		if m != nil {
+			return r.workloadsByName[m.name] == nil
+		}
+		return !e.IsNode() && r.isPodAddress(e.Address)
 	}
 	switch {
-	case u.Service == seen.APIService, u.isProbe:
+	case u.Service == seen.APIService, u.isKubeletProbe:
 		return
-	case isNameless(u.Client, u.from):
+	case isUnidentified(u.Client, u.from):
 		n.unnamed = append(n.unnamed, u)
 		return
 	case u.from != nil:
-		from, why = n.asClient(r.byName[u.from.name])
+		from, why = n.peerFor(r.workloadsByName[u.from.name])
 	}
-	if u.name() != "" && !n.sources.DomainNames && n.covers(u.Client.Namespace) {
+	if u.domainName() != "" && !n.sources.DomainNames && n.covers(u.Client.Namespace) {
 		n.notes = lists.Union(n.notes,
 			"The recording has the domain names of outside hosts. --domain-names allows these "+
 				"names instead of their addresses.")
 	}
 	port := u.port()
 	if !recording.HasPorts(u.Protocol) {
-		port, why = policy.PortRange{}, "it uses "+u.Protocol+", which only a rule without ports allows"
+		port = policy.PortRange{}
+		why = "it uses " + u.Protocol + ", which only a rule without ports allows"
 	}
-	if u.isOtherDNS() && n.covers(u.Client.Namespace) {
-		from, why = Peer{Namespace: u.Client.Namespace}, "this is the cluster's DNS"
+	if u.isClusterDNSLookup() && n.covers(u.Client.Namespace) {
+		from = Peer{Namespace: u.Client.Namespace}
+		why = "this is the cluster's DNS"
 	}
 	var sp *facts.ServicePort
 	if svc := r.Facts.ServiceAt[u.Service]; svc != nil {
 		sp = u.portOf(svc)
 	}
 	if sp != nil {
-		n.toService(from, sp, why)
+		n.addToService(from, sp, why)
 	}
 	switch {
-	case u.Server == seen.End{} || isNameless(u.Server, u.to):
+	case u.Server == seen.End{} || isUnidentified(u.Server, u.to):
 		if sp == nil {
 			n.unnamed = append(n.unnamed, u)
 		}
 	case u.to != nil:
-		n.toWorkload(from, r.byName[u.to.name], port, why)
-	case u.Server.IsNode() && !u.isOtherDNS():
-		n.toNodes(from, port, u.Server.Address)
-	case n.goesByName(u) && from.Workload != nil:
-		n.addDomain(from, u.name(), port, why)
-	case n.addressesUsed(u) > manyAddresses:
-		n.add(from, Peer{}, port, fmt.Sprintf("it has used more than %d addresses on this port", manyAddresses))
+		n.addToWorkload(from, r.workloadsByName[u.to.name], port, why)
+	case u.Server.IsNode() && !u.isClusterDNSLookup():
+		n.addToNodes(from, port, u.Server.Address)
+	case n.usesDomainRule(u) && from.Workload != nil:
+		n.addDomain(from, u.domainName(), port, why)
+	case n.addressesUsed(u) > maxAddressesPerRule:
+		n.add(from, Peer{}, port, fmt.Sprintf("it has used more than %d addresses on this port", maxAddressesPerRule))
 	default:
 		n.add(from, Peer{Network: policy.Host(u.Server.Address)}, port, why)
 		if u.Server.Address.IsGlobalUnicast() && !u.Server.Address.IsPrivate() && n.covers(u.Client.Namespace) {
@@ -462,9 +485,10 @@ func (n *Needs) addUse(u *use) {
 	}
 }
 
-// goesByName reports whether the rule for a use has the name of its server, and not the address.
-func (n *Needs) goesByName(u *use) bool {
-	return n.sources.DomainNames && u.name() != "" && u.Service == "" && !n.before.Zones.IsClusterName(u.name())
+// usesDomainRule reports whether the suggested rule for u names the server by its domain name instead of its address.
+func (n *Needs) usesDomainRule(u *recordedConnection) bool {
+	name := u.domainName()
+	return n.sources.DomainNames && name != "" && u.Service == "" && !n.before.Zones.IsClusterName(name)
 }
 
 func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why string) {
@@ -481,7 +505,8 @@ func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why str
 	}
 }
 
-// addAlias needs the full name of an ExternalName Service, on a port or else on those of the Service.
+// addAlias adds a need for the full DNS name of the ExternalName Service svc. If port is the zero value, it uses the
+// Service's ports, or all ports if the Service has none.
 func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) {
 	name := n.before.Zones.FullName(svc)
 	switch {
@@ -496,15 +521,16 @@ func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) 
 	}
 }
 
-// bypassed returns the workloads whose rules with domain names are pointless, because the rule for an API server at an
-// unknown address lets them reach any address.
+// bypassed returns the workloads whose domain name rules can be bypassed. This happens if the policies cannot name the
+// API server's address, so that its rule allows any address on the API server's ports.
 func (n *Needs) bypassed() (out []string) {
 	if len(n.before.Plan.APIServer) > 0 && !n.before.Plan.RunsCilium {
 		return nil
 	}
 	workloads, _ := n.usingAPIServer(n.before)
 	for _, w := range workloads {
-		hasName := func(need Need) bool { return need.To.Domain != "" && need.From.Workload == n.byName[w.Name] }
+		client := n.workloadsByName[w.Name]
+		hasName := func(need Need) bool { return need.To.Domain != "" && need.From.Workload == client }
 		if slices.ContainsFunc(n.List, hasName) {
 			out = append(out, w.Name)
 		}
@@ -512,20 +538,23 @@ func (n *Needs) bypassed() (out []string) {
 	return out
 }
 
-// addressesUsed returns how many addresses that are no Pods the client of a use needs on the same port.
-func (n *Needs) addressesUsed(u *use) int {
+// addressesUsed returns how many distinct non-Pod addresses the client of u has connected to on the same port. It does
+// not count the API server, or hosts that get a domain name rule.
+func (n *Needs) addressesUsed(u *recordedConnection) int {
 	r := n.before
-	key := func(u *use) seen.Edge { return seen.Edge{Client: u.Client, Protocol: u.Protocol, Port: u.Port} }
-	if r.addresses == nil {
-		r.addresses = map[seen.Edge]map[netip.Addr]bool{}
-		for _, other := range r.uses {
-			if r.addresses[key(other)] == nil {
-				r.addresses[key(other)] = map[netip.Addr]bool{}
+	key := func(u *recordedConnection) seen.Edge {
+		return seen.Edge{Client: u.Client, Protocol: u.Protocol, Port: u.Port}
+	}
+	if r.serverAddresses == nil {
+		r.serverAddresses = map[seen.Edge]map[netip.Addr]bool{}
+		for _, other := range r.connections {
+			if r.serverAddresses[key(other)] == nil {
+				r.serverAddresses[key(other)] = map[netip.Addr]bool{}
 			}
-			if other.to == nil && other.Service != seen.APIService && !n.goesByName(other) {
-				r.addresses[key(other)][other.Server.Address] = true
+			if other.to == nil && other.Service != seen.APIService && !n.usesDomainRule(other) {
+				r.serverAddresses[key(other)][other.Server.Address] = true
 			}
 		}
 	}
-	return len(r.addresses[key(u)])
+	return len(r.serverAddresses[key(u)])
 }

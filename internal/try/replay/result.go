@@ -1,4 +1,5 @@
-// Package replay tests the connections of a recording, and lists the connections that suggested policies must allow.
+// Package replay tests the connections of a recording in a simulated cluster, and lists the connections that suggested
+// policies must allow. Start with Replay for towtank try --seen, and with FindNeeds and Needs.Try for towtank suggest.
 package replay
 
 import (
@@ -23,37 +24,37 @@ import (
 	"towtank/scenarios"
 )
 
-// Replayed says what becomes of the connections of a recording. Its JSON is what towtank try --seen --json prints.
+// Replayed is the result of replaying a recording. Its JSON is the output of towtank try --seen --json.
 type Replayed struct {
 	// OK is set if no connection is lost or unknown, the expectations are met, and the recording has no gaps.
 	OK          bool        `json:"ok"`
 	Connections []Used      `json:"connections"`
 	Nodes       []seen.Node `json:"nodes"`
-	// Gaps say why the recording may lack connections.
+	// Gaps lists the reasons why the recording may lack connections.
 	Gaps []string `json:"gaps,omitempty"`
-	// Unseen are the workloads of the input that the recording has no connection of.
+	// Unseen lists the input's workloads that have no connection in the recording.
 	Unseen []string `json:"unseen,omitempty"`
 	format.Notes
 }
 
-// What else becomes of a used connection, besides Lost and Unsure.
+// These are the verdicts of a replayed connection, in addition to gate.Lost and gate.Unsure.
 const (
 	Kept     = "kept"
 	Expected = "expected" // it is lost or unknown, and an expectation accepts that
 )
 
-// Used is the connections of one client to one port of a target.
+// Used is the result for the connections from one client to one port of a target.
 type Used struct {
 	What    string   `json:"what"`
 	From    string   `json:"from"`
 	To      string   `json:"to"`
 	Count   uint64   `json:"count"`
 	Reasons []string `json:"reasons,omitempty"`
-	// Addresses are the recorded ones, if To is a domain name.
+	// Addresses lists the recorded addresses of the target, if To is a domain name.
 	Addresses []string `json:"addresses,omitempty"`
 
 	blocked bool // a policy drops it in the simulation
-	// object is the policy that blocks it, or else its client.
+	// object is the ID of the policy that blocks the connection, or otherwise of the client's workload.
 	object string
 }
 
@@ -63,23 +64,25 @@ func (u Used) String() string {
 
 func (u Used) fails() bool { return u.What == gate.Lost || u.What == gate.Unsure }
 
-// Replay dials each connection that a recording shows as delivered. With allowGaps, an incomplete recording can pass.
+// Replay tests, in the cluster live, each delivered connection of rec that the input may affect. With allowGaps, an
+// incomplete recording does not fail the run.
 func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, allowGaps bool,
-	with checks.Options) (*Replayed, error) {
-	r, err := newReplay(live, o, rec, false, false)
+	checkOptions checks.Options) (*Replayed, error) {
+	r, err := newReplayer(live, o, rec, false, false)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.hasUses(); err != nil {
+	if err := r.checkOverlap(); err != nil {
 		return nil, err
 	}
-	out := &Replayed{Connections: append(r.judge(r.uses), r.withoutDNS()...), Nodes: rec.Nodes, Unseen: r.unseen()}
-	out.Gaps = r.gaps(r.changed())
+	results := append(r.dialAll(r.connections), r.blockedDNSClients()...)
+	out := &Replayed{Connections: results, Nodes: rec.Nodes, Unseen: r.unseen()}
+	out.Gaps = r.gaps(r.changedNamespaces())
 	sortUsed(out.Connections)
 	if !slices.ContainsFunc(out.Connections, func(u Used) bool { return u.What != Expected }) {
 		out.Gaps = append(out.Gaps, "the expectations accept the loss of every connection in it")
 	}
-	unmet, found := r.checkUses()
+	unmet, found := r.checkExpectations()
 	found = slices.Concat(gate.ViolationFindings(r.Expect, unmet), r.olderPods(), found)
 	for _, u := range out.Connections {
 		if check := map[string]string{gate.Lost: finding.ConnectionLost,
@@ -94,38 +97,40 @@ func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, all
 				Text: "The recording is incomplete: " + gap})
 		}
 	}
-	with.OnlyWarnings = true
-	found = checks.Run(checks.Input{Plan: r.Plan, Facts: r.Facts, Found: found}, checks.Input{}, with)
-	out.OK, out.Notes = with.Passes(found), r.notes(found)
+	checkOptions.OnlyWarnings = true
+	found = checks.Run(checks.Input{Plan: r.Plan, Facts: r.Facts, Found: found}, checks.Input{}, checkOptions)
+	out.OK, out.Notes = checkOptions.Passes(found), r.notes(found)
 	return out, r.Err
 }
 
-// notes returns some findings with what is assumed and left out.
+// notes returns the Notes for found, with the assumptions and omissions of both the recording and the cluster.
 func (r *replayer) notes(found []finding.Finding) format.Notes {
 	n := format.NotesOf(r.Facts, found)
-	n.Assumed, n.Left = slices.Concat(r.assumedOfRecording(), n.Assumed), slices.Concat(r.leftOut(), n.Left)
+	n.Assumed, n.Left = slices.Concat(r.recordingAssumptions(), n.Assumed), slices.Concat(r.leftOut(), n.Left)
 	return n
 }
 
-// hasUses returns an error if the recording and the input are about different things, so that nothing could fail.
-func (r *replayer) hasUses() error {
-	if slices.ContainsFunc(r.uses, func(u *use) bool { return !u.isProbe }) {
+// checkOverlap returns an error if the input affects no recorded connection other than kubelet probes. Any input would
+// pass such a test.
+func (r *replayer) checkOverlap() error {
+	if slices.ContainsFunc(r.connections, func(u *recordedConnection) bool { return !u.isKubeletProbe }) {
 		return nil
 	}
-	if len(r.uses) > 0 {
+	if len(r.connections) > 0 {
 		return errors.New("--seen: no connection of the recording concerns the input, other than probes of the kubelet")
 	}
 	return fmt.Errorf("--seen: no connection of the recording concerns the input; the recording has connections in "+
 		"%s. If your manifests name no namespace, give it with -n", lists.First(lists.Sorted(r.skipped), 8))
 }
 
-// judge dials some uses. The result has those that fail first.
-func (r *replayer) judge(uses []*use) []Used {
-	out, at := []Used{}, map[[3]string]int{}
+// dialAll replays uses, and merges the results that have the same verdict, client and target. Failures come first.
+func (r *replayer) dialAll(uses []*recordedConnection) []Used {
+	out := []Used{}
+	at := map[[3]string]int{}
 	for _, u := range uses {
-		o, from := r.dialUse(u)
-		result := r.used(u.Client.String(), u.target(), o, from)
-		if v := r.verbFor(u); v == expect.Ignore && result.fails() || v == expect.Deny && result.blocked {
+		o, from := r.dialRecorded(u)
+		result := r.newResult(u.Client.String(), u.targetName(), o, from)
+		if v := r.verbFor(u); (v == expect.Ignore && result.fails()) || (v == expect.Deny && result.blocked) {
 			result.What = Expected
 		}
 		key := [3]string{result.What, result.From, result.To}
@@ -149,13 +154,14 @@ func sortUsed(list []Used) {
 	})
 }
 
-// used words the outcome of a connection that must work.
-func (r *replayer) used(from, to string, o *facts.Outcome, c *model.Client) Used {
+// newResult converts o, the outcome of a connection that must work, to a result. from and to are the names to print. c
+// is the client, and may be nil.
+func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client) Used {
 	result := Used{What: Kept, From: from, To: to}
 	switch {
 	case o == nil || o.Tried == 0:
-		result.What, result.Reasons = gate.Unsure,
-			[]string{"The simulation has no way from this client to this target."}
+		result.What = gate.Unsure
+		result.Reasons = []string{"The simulation has no way from this client to this target."}
 	case o.IsOpen():
 	case o.Stopped && o.Verdict() != facts.Unknown:
 		result.What, result.Reasons = gate.Lost, facts.Explain(o.Why(c))
@@ -172,56 +178,60 @@ func (r *replayer) used(from, to string, o *facts.Outcome, c *model.Client) Used
 	return result
 }
 
-// gaps adds to those of the recording the nodes and namespaces of the input that it does not mention.
+// gaps returns the reasons why the recording may be incomplete. It extends the recording's own gaps with the nodes that
+// run Pods of the input but have no records, and with those of namespaces that have no connection.
 func (r *replayer) gaps(namespaces []string) []string {
 	if len(r.rec.Connections) == 0 {
 		return nil
 	}
 	out := slices.Clone(r.rec.Gaps)
-	var silent []string
+	var missing []string
 	for _, p := range r.Cluster.EveryPod {
-		if len(p.Given) > 0 && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) &&
+		if len(p.Given) > 0 && !p.Network.HostNetwork && r.isSelectedNamespace(p.Namespace) &&
 			!slices.ContainsFunc(r.rec.Nodes, func(n seen.Node) bool { return n.Name == p.Node }) {
-			silent = lists.Union(silent, p.Node)
+			missing = lists.Union(missing, p.Node)
 		}
 	}
-	if silent != nil {
-		out = append(out, "it has no record from "+lists.Some(silent)+", where Pods of the input run")
+	if missing != nil {
+		out = append(out, "it has no record from "+lists.Some(missing)+", where Pods of the input run")
 	}
-	heard := map[string]bool{}
-	for _, u := range r.uses {
-		if !u.isProbe {
-			heard[u.Client.Namespace], heard[u.Server.Namespace] = true, true
+	hasConnection := map[string]bool{}
+	for _, u := range r.connections {
+		if !u.isKubeletProbe {
+			hasConnection[u.Client.Namespace] = true
+			hasConnection[u.Server.Namespace] = true
 		}
 	}
-	silent = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return heard[name] })
-	if len(silent) > 0 {
-		out = append(out, "it has no connection in the namespace "+lists.First(silent, 8)+"; -n selects one namespace")
+	missing = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return hasConnection[name] })
+	if len(missing) > 0 {
+		out = append(out, "it has no connection in the namespace "+lists.First(missing, 8)+"; -n selects one namespace")
 	}
 	return out
 }
 
-// unseen returns the workloads that have no connection in the recording, other than probes and name lookups.
+// unseen returns the workloads that have no connection in the recording, other than kubelet probes and DNS lookups.
 func (r *replayer) unseen() (out []string) {
 	active := map[string]bool{}
-	for _, u := range r.uses {
+	for _, u := range r.connections {
 		if u.from != nil && !u.isDNS() {
 			active[u.from.name] = true
 		}
-		if u.to != nil && !u.isProbe {
+		if u.to != nil && !u.isKubeletProbe {
 			active[u.to.name] = true
 		}
 	}
 	for _, w := range r.Cluster.Workloads {
-		if p := w.Pods[0]; len(r.uses) > 0 && !active[w.Name] && w.Assumed == nil && !p.Network.HostNetwork &&
-			(r.only == "" || p.Namespace == r.only) {
+		p := w.Pods[0]
+		isTested := w.Assumed == nil && !p.Network.HostNetwork && r.isSelectedNamespace(p.Namespace)
+		if len(r.connections) > 0 && !active[w.Name] && isTested {
 			out = append(out, w.Name)
 		}
 	}
 	return out
 }
 
-// olderPods warns of workloads that may have opened a connection before the recording began.
+// olderPods returns a warning that lists the workloads with Pods that started before the recording. The recording may
+// lack their long-lived connections.
 func (r *replayer) olderPods() []finding.Finding {
 	since := map[string]time.Time{}
 	for _, n := range r.rec.Nodes {
@@ -230,7 +240,7 @@ func (r *replayer) olderPods() []finding.Finding {
 	var old []string
 	for _, p := range r.Cluster.EveryPod {
 		isOlder := !p.Input.Started.IsZero() && p.Input.Started.Before(since[p.Node])
-		if isOlder && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) {
+		if isOlder && !p.Network.HostNetwork && r.isSelectedNamespace(p.Namespace) {
 			old = lists.Union(old, p.Of.Name)
 		}
 	}
@@ -242,38 +252,40 @@ func (r *replayer) olderPods() []finding.Finding {
 	return []finding.Finding{{Check: finding.RecordingIsLate, Text: text}}
 }
 
-// withoutDNS returns the clients of Services and of domain names that cannot reach DNS. They need it even if the
-// recording has no lookup.
-func (r *replayer) withoutDNS() (out []Used) {
-	done := map[*match]bool{nil: true}
-	for _, u := range r.uses {
-		if u.isOtherDNS() && u.Service != model.DNSService {
+// blockedDNSClients returns a failure for each client of a Service or a domain name whose DNS lookups policies block.
+// Such a client needs DNS even if no lookup was recorded. It returns nil if the cluster uses a node-local cache or
+// OpenShift's DNS.
+func (r *replayer) blockedDNSClients() (out []Used) {
+	done := map[*workloadMatch]bool{nil: true}
+	for _, u := range r.connections {
+		if u.isClusterDNSLookup() && u.Service != model.DNSService {
 			return nil
 		}
 		done[u.from] = done[u.from] || u.isDNS()
 	}
-	for _, u := range r.uses {
-		byName := u.Service != "" || u.name() != "" || r.rec.HidesServices
+	for _, u := range r.connections {
+		byName := u.Service != "" || u.domainName() != "" || r.rec.HidesServices
 		if done[u.from] || u.Service == seen.APIService || !byName ||
-			r.verbFor(u) != expect.Allow || r.byName[u.from.name] == nil {
+			r.verbFor(u) != expect.Allow || r.workloadsByName[u.from.name] == nil {
 			continue
 		}
 		done[u.from] = true
-		from := r.byName[u.from.name].Client
+		from := r.workloadsByName[u.from.name].Client
 		if o := gate.BlockedDNS(r.Expect, r.Facts, from, expect.Ignore); o != nil {
-			out = append(out, r.used(u.Client.String(), model.DNSID, o, from))
+			out = append(out, r.newResult(u.Client.String(), model.DNSID, o, from))
 		}
 	}
 	return out
 }
 
-// changed returns the namespaces in which manifests, as opposed to objects from a cluster, have workloads or policies.
-func (r *replayer) changed() (out []string) {
-	if r.only != "" {
-		return []string{r.only}
+// changedNamespaces returns the namespaces that have workloads or policies from manifests, as opposed to a real
+// cluster. With the -n flag, it returns only that namespace.
+func (r *replayer) changedNamespaces() (out []string) {
+	if r.onlyNamespace != "" {
+		return []string{r.onlyNamespace}
 	}
 	for _, w := range r.Cluster.Workloads {
-		if w.Assumed == nil && !w.Pods[0].Network.HostNetwork && !r.isRunning(w) {
+		if w.Assumed == nil && !w.Pods[0].Network.HostNetwork && !r.isFromCluster(w) {
 			out = lists.Union(out, w.Pods[0].Namespace)
 		}
 	}
@@ -286,24 +298,24 @@ func (r *replayer) changed() (out []string) {
 	return out
 }
 
-func (r *replayer) assumedOfRecording() []string {
+func (r *replayer) recordingAssumptions() []string {
 	out := slices.Clone(r.renamed)
-	var guests []string
-	for _, m := range r.order {
-		if m.guest {
-			guests = append(guests, m.name)
+	var standIns []string
+	for _, m := range r.matchOrder {
+		if m.isStandIn {
+			standIns = append(standIns, m.name)
 		}
 	}
-	if guests != nil {
+	if standIns != nil {
 		out = append(out,
-			"these workloads are not in the input, and keep the labels that they had: "+lists.First(guests, 8))
+			"these workloads are not in the input, and keep the labels that they had: "+lists.First(standIns, 8))
 	}
-	if slices.ContainsFunc(r.uses, func(u *use) bool { return u.isProbe }) {
+	if slices.ContainsFunc(r.connections, func(u *recordedConnection) bool { return u.isKubeletProbe }) {
 		out = append(out, "a connection from a Pod's own node is a probe, unless it goes to a declared port that no "+
 			"probe uses")
 	}
-	isDirect := func(u *use) bool { return u.to != nil && u.Service == "" && !u.isProbe }
-	if !r.asIs && slices.ContainsFunc(r.uses, isDirect) {
+	isDirect := func(u *recordedConnection) bool { return u.to != nil && u.Service == "" && !u.isKubeletProbe }
+	if !r.inputIsCurrent && slices.ContainsFunc(r.connections, isDirect) {
 		out = append(out, "a client that connected straight to a Pod still finds it; the headless Service or route "+
 			"that it may have used is not tested")
 	}
@@ -321,15 +333,15 @@ func (r *replayer) leftOut() []string {
 	return out
 }
 
-// manyNodes is up to how many nodes are listed one by one.
-const manyNodes = 10
+// maxListedNodes is the most nodes that describeNodes lists individually.
+const maxListedNodes = 10
 
 func duration(n seen.Node) time.Duration {
 	return time.Duration(min(n.Seconds, 1e9) * float64(time.Second)).Round(time.Second)
 }
 
-// describeNodes says how long each node has recorded, and what it has lost. Of many nodes, it lists only those that
-// have lost something or were not read, and the one with the shortest time.
+// describeNodes returns lines that state how long each node has recorded, and how many records it has lost. If there
+// are more than maxListedNodes nodes, those without problems share one line.
 func describeNodes(nodes []seen.Node) (out []string) {
 	var rest []seen.Node
 	for _, n := range nodes {
@@ -338,7 +350,7 @@ func describeNodes(nodes []seen.Node) (out []string) {
 			out = append(out, n.Name+": not read")
 		case n.Lost > 0:
 			out = append(out, fmt.Sprintf("%s: recorded for %s; records lost: %d", n.Name, duration(n), n.Lost))
-		case len(nodes) <= manyNodes:
+		case len(nodes) <= maxListedNodes:
 			out = append(out, fmt.Sprintf("%s: recorded for %s; no record lost", n.Name, duration(n)))
 		default:
 			rest = append(rest, n)
@@ -346,14 +358,15 @@ func describeNodes(nodes []seen.Node) (out []string) {
 	}
 	if len(rest) > 0 {
 		byTime := func(a, b seen.Node) int { return int(duration(a).Seconds() - duration(b).Seconds()) }
-		least, most := slices.MinFunc(rest, byTime), slices.MaxFunc(rest, byTime)
+		least := slices.MinFunc(rest, byTime)
+		most := slices.MaxFunc(rest, byTime)
 		out = append(out, fmt.Sprintf("%d nodes: recorded for %s (%s) to %s; no record lost", len(rest),
 			duration(least), least.Name, duration(most)))
 	}
 	return out
 }
 
-// Summary counts the connections.
+// Summary returns the number of connections with each result, followed by the overall conclusion.
 func (r *Replayed) Summary() string {
 	count := map[string]int{}
 	for _, u := range r.Connections {
@@ -371,7 +384,7 @@ func (r *Replayed) Summary() string {
 	return text
 }
 
-// writeUsed writes the connections that are not kept, which come first in the list.
+// writeUsed writes the connections that are not Kept, with their reasons. list must be sorted by sortUsed.
 func writeUsed(t *format.Text, list []Used) {
 	const indent = "          "
 	for i, u := range list {
@@ -397,7 +410,7 @@ func writeUsed(t *format.Text, list []Used) {
 	}
 }
 
-// String returns the result for people, in lines of at most 120 columns.
+// String formats the result as text, in lines of at most 120 columns.
 func (r *Replayed) String() string {
 	var out format.Text
 	writeUsed(&out, r.Connections)

@@ -24,21 +24,22 @@ import (
 // SuggestedFile is the name under which suggested policies are added to the input.
 const SuggestedFile = "suggested"
 
-// Trial says what suggested policies do in the simulation.
+// Trial is the result of testing suggested policies in the simulation.
 type Trial struct {
-	// Connections are the needed ones, with those that fail first. Those to DNS and the API server are listed only if
-	// they fail.
+	// Connections lists the needed connections, failures first. Connections to DNS and the API server are listed only
+	// if they fail.
 	Connections []Used
-	// Refusal says why the policies must not be used. It is "" if they block nothing that is needed.
+	// Refusal is the reason why the policies must not be used, or "" if they may be used.
 	Refusal string
-	// Also lists what the policies allow although nothing asked for exactly that, and Closed what they no longer allow.
+	// Also describes the rules that allow more than was recorded or expected. Closed describes the connections that the
+	// policies now block.
 	Also, Closed []string
 	Gaps         []string
 	format.Notes
 
 	nodes            []seen.Node
 	unseen, rejected []string
-	// bypassed is as in Needs.
+	// bypassed is the result of Needs.bypassed.
 	bypassed []string
 }
 
@@ -47,72 +48,80 @@ func (t *Trial) OK() bool {
 	return t.Refusal == "" && len(t.Unmet) == 0 && !slices.ContainsFunc(t.Connections, Used.fails)
 }
 
-// Try dials all that is needed in the same cluster with policies. It goes back to the sources and not to n.List, so it
-// also finds a need that was missed. With allowGaps, an incomplete recording is accepted.
+// Try tests the needed connections in live, the cluster that includes the suggested policies and was built from p. It
+// derives the connections from the sources again, and not from n.List, so it also detects a need that FindNeeds missed.
+// With allowGaps, an incomplete recording is accepted.
 func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial, error) {
 	before := n.before
-	o := paths.Options{Plan: p, Namespace: before.only, Expect: n.sources.Expect}
-	r, err := newReplay(live, o, n.sources.Seen, true, n.sources.DomainNames)
+	o := paths.Options{Plan: p, Namespace: before.onlyNamespace, Expect: n.sources.Expect}
+	r, err := newReplayer(live, o, n.sources.Seen, true, n.sources.DomainNames)
 	if err != nil {
 		return nil, err
 	}
-	t := &Trial{Connections: r.judge(n.wanted(r)), Gaps: r.gaps(n.Namespaces), nodes: r.rec.Nodes, Also: n.also()}
-	told := map[[2]string]bool{}
-	promises := n.promises(r)
-	for _, p := range n.basics(r, t) {
-		if u := r.used(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from); u.fails() {
+	t := &Trial{
+		Connections: r.dialAll(n.wantedConnections(r)),
+		Gaps:        r.gaps(n.Namespaces),
+		nodes:       r.rec.Nodes,
+		Also:        n.describeWidened(),
+	}
+	listed := map[[2]string]bool{}
+	required := n.requiredConnections(r)
+	for _, p := range n.infrastructureConnections(r, t) {
+		if u := r.newResult(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from); u.fails() {
 			t.Connections = append(t.Connections, u)
 		}
 	}
 	onlyManifests := n.sources.Seen == nil && n.sources.Expect == nil
 	var closedServices []Used
 	if onlyManifests {
-		closedServices = n.withoutClient()
+		closedServices = n.servicesWithoutClient()
 	}
-	for _, p := range promises {
-		u := r.used(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from)
-		if key := [2]string{u.From, u.To}; !told[key] && !(p.expected && u.fails()) {
-			told[key], t.Connections = true, append(t.Connections, u)
+	for _, p := range required {
+		u := r.newResult(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from)
+		if key := [2]string{u.From, u.To}; !listed[key] && !(p.fromExpectation && u.fails()) {
+			listed[key], t.Connections = true, append(t.Connections, u)
 		}
 	}
 	t.Connections = append(t.Connections, closedServices...)
 	sortUsed(t.Connections)
-	for _, u := range r.uses {
-		if n.concerns(u) && !u.isProbe && r.verbFor(u) != expect.Allow {
-			t.rejected = lists.Union(t.rejected, u.Client.String()+" -> "+u.target())
+	for _, u := range r.connections {
+		if n.involvesCovered(u) && !u.isKubeletProbe && r.verbFor(u) != expect.Allow {
+			t.rejected = lists.Union(t.rejected, u.Client.String()+" -> "+u.targetName())
 		}
 	}
-	t.unseen = slices.DeleteFunc(r.unseen(), func(name string) bool { return !n.isCovered(r.byName[name]) })
-	unmet, _ := r.checkUses()
+	t.unseen = slices.DeleteFunc(r.unseen(), func(name string) bool { return !n.isCovered(r.workloadsByName[name]) })
+	unmet, _ := r.checkExpectations()
 	in := checks.Input{Plan: p, Facts: r.Facts,
 		Found: append(gate.ViolationFindings(r.Expect, unmet), r.olderPods()...)}
-	// The trial has its own list of what is closed.
+	// Trial.Closed already lists the closed ports.
 	found := checks.Run(in, checks.Input{}, checks.Options{OnlyWarnings: true, Disabled: []string{finding.PortClosed}})
 	t.Notes = r.notes(slices.DeleteFunc(found, func(f finding.Finding) bool { return f.File == SuggestedFile }))
-	ofChecks := t.Warnings
-	t.Closed, t.Warnings = n.closed(r), nil
-	if t.bypassed = n.bypassed(); t.bypassed != nil {
+	checkWarnings := t.Warnings
+	t.Closed = n.describeClosed(r)
+	t.Warnings = nil
+	t.bypassed = n.bypassed()
+	if t.bypassed != nil {
 		t.Warnings = []string{fmt.Sprintf("The rules with domainNames do not restrict %s on ports 443 and 6443. These "+
 			"ports are open to any address, because the address of the API server is not known. Add the output of "+
 			"kubectl -n default get endpointslices kubernetes -o yaml to the input, or add an expectation such as: "+
 			"deny %s -> %s", lists.Some(t.bypassed), t.bypassed[0], model.APIServerID)}
 	}
-	t.Warnings = slices.Concat(t.Warnings, n.notes, n.existing())
+	t.Warnings = slices.Concat(t.Warnings, n.notes, n.existingPolicyWarnings())
 	if onlyManifests {
 		t.Warnings = append(t.Warnings, "Manifests do not show the hosts that are named in a Secret or a program, or "+
 			"that are outside the cluster. Add those with --from-manifests --expect, or use --seen.")
 	}
-	t.Warnings = append(t.Warnings, ofChecks...)
+	t.Warnings = append(t.Warnings, checkWarnings...)
 	switch {
 	case len(n.unnamed) > 0:
 		u := n.unnamed[0]
 		t.Refusal = fmt.Sprintf("no policy can name both ends of %s -> %s. Add the missing manifest, or drop the "+
-			"connection with an ignore line in --expect", u.Client, u.target())
+			"connection with an ignore line in --expect", u.Client, u.targetName())
 	case slices.ContainsFunc(t.Connections, func(u Used) bool { return u.blocked }):
 		t.Refusal = "a needed connection is blocked"
 	case slices.ContainsFunc(unmet, func(v gate.Violation) bool { return v.Verb == expect.Allow }):
 		t.Refusal = "an allow line of the expectations is not met"
-	case onlyManifests && (len(promises) == 0 || closedServices != nil && len(n.configured(r)) == 0):
+	case onlyManifests && (len(required) == 0 || (closedServices != nil && len(n.configured(r)) == 0)):
 		t.Refusal = "the manifests name no connection between workloads; use --seen or --expect"
 	case len(t.Gaps) > 0 && !allowGaps:
 		t.Refusal = "the recording is incomplete; --allow-gaps accepts that"
@@ -120,8 +129,9 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 	return t, r.Err
 }
 
-// outcome is what becomes of a promise. Clients that a load balancer does not admit are not promised anything.
-func (p promise) outcome() *facts.Outcome {
+// outcome returns the outcome of p in the simulation. An outside client that only the Service itself rejects, as with
+// loadBalancerSourceRanges, counts as a success, because the Service does not require that connection.
+func (p requiredConnection) outcome() *facts.Outcome {
 	o := p.Of(p.from).At(p.Backend)
 	if o == nil || p.from.Kind != model.FromOutside || p.Kind != facts.ToService || o.Doubtful() {
 		return o
@@ -135,8 +145,9 @@ func (p promise) outcome() *facts.Outcome {
 	return o
 }
 
-// basics returns the promises about DNS and the API server. If one of them cannot be tested, it notes that in a trial.
-func (n *Needs) basics(r *replayer, t *Trial) (out []promise) {
+// infrastructureConnections returns the required connections from the covered workloads to DNS and the API server. If
+// the simulation lacks one of the two, it adds an unknown result to t.Connections.
+func (n *Needs) infrastructureConnections(r *replayer, t *Trial) (out []requiredConnection) {
 	var dns []*facts.Line
 	for _, l := range r.Facts.Lines {
 		if l.Workload.IsDNS() && slices.Contains(model.DNSPorts, l.Port) {
@@ -144,30 +155,31 @@ func (n *Needs) basics(r *replayer, t *Trial) (out []promise) {
 		}
 	}
 	if dns == nil {
-		t.Connections = append(t.Connections, r.used("every Pod", model.DNSID, nil, nil))
+		t.Connections = append(t.Connections, r.newResult("every Pod", model.DNSID, nil, nil))
 	}
 	for _, w := range r.Cluster.Dialling {
 		if _, own := r.Cluster.OwnResolver(w); own || !n.isCovered(w) {
 			continue
 		}
 		for _, l := range dns {
-			out = append(out, promise{from: w.Client, Part: facts.Part{Line: l}})
+			out = append(out, requiredConnection{from: w.Client, Part: facts.Part{Line: l}})
 		}
 	}
 	api := r.Facts.ByID[facts.APITarget]
 	if api == nil {
-		t.Connections = append(t.Connections, r.used("every Pod", model.APIServerID, nil, nil))
+		t.Connections = append(t.Connections, r.newResult("every Pod", model.APIServerID, nil, nil))
 		return out
 	}
 	workloads, _ := n.usingAPIServer(r)
 	for _, w := range workloads {
-		out = append(out, promise{from: w.Client, Part: facts.Part{Line: api}})
+		out = append(out, requiredConnection{from: w.Client, Part: facts.Part{Line: api}})
 	}
 	return out
 }
 
-// also describes the needs that are wider than what was asked for.
-func (n *Needs) also() (out []string) {
+// describeWidened returns sentences about the needs that are broader than the recorded or expected connections, with
+// their reasons.
+func (n *Needs) describeWidened() (out []string) {
 	type statement struct{ from, to, ports, why string }
 	var list []statement
 	for _, need := range n.List {
@@ -200,14 +212,15 @@ func (n *Needs) also() (out []string) {
 	return out
 }
 
-// withoutClient returns the Services to which nothing is allowed although they have Pods. Somebody probably uses them.
-func (n *Needs) withoutClient() (out []Used) {
+// servicesWithoutClient returns an unknown result for each Service with backends that no other workload may reach under
+// the policies. Such a Service probably has a client that the manifests do not show.
+func (n *Needs) servicesWithoutClient() (out []Used) {
 	reached := map[*Workload]bool{}
 	for _, need := range n.List {
 		reached[need.To.Workload] = reached[need.To.Workload] || need.From.Workload != need.To.Workload
 	}
 	for _, l := range n.before.Facts.Lines {
-		isOpen := func(b facts.Backend) bool { return !n.isCovered(b.Of) || reached[n.byName[b.Of.Name]] }
+		isOpen := func(b facts.Backend) bool { return !n.isCovered(b.Of) || reached[n.workloadsByName[b.Of.Name]] }
 		if l.Kind == facts.ToService && len(l.Backends) > 0 && !slices.ContainsFunc(l.Backends, isOpen) &&
 			(out == nil || out[len(out)-1].To != l.Object) {
 			out = append(out, Used{What: gate.Unsure, From: "no client", To: l.Object,
@@ -217,8 +230,8 @@ func (n *Needs) withoutClient() (out []Used) {
 	return out
 }
 
-// existing warns of NetworkPolicies that the input already has.
-func (n *Needs) existing() []string {
+// existingPolicyWarnings returns a warning if the covered namespaces already have NetworkPolicies.
+func (n *Needs) existingPolicyWarnings() []string {
 	var ids []string
 	for _, p := range n.before.Cluster.Enforced {
 		if p.Tier == policy.Namespaced && n.covers(p.Subject.Namespace) {
@@ -231,50 +244,82 @@ func (n *Needs) existing() []string {
 	return []string{"The input already has " + lists.Some(ids) + ". What these allow stays open until you delete them."}
 }
 
-// closed sums up which connections of the covered namespaces worked without the policies, and no longer do.
-func (n *Needs) closed(after *replayer) (out []string) {
-	var open, shut, exits, toStrangers int
-	var unused, ways, forStrangers, leaving []string
+// closedCounts compares the connections that worked without the suggested policies with those that work with them.
+type closedCounts struct {
+	// between counts the connections between workloads that worked, and betweenBlocked those that are now blocked.
+	between, betweenBlocked int
+	// leaving counts the workloads that could reach outside addresses that no rule names, and stillLeaving lists
+	// those that still can.
+	leaving      int
+	stillLeaving []string
+	// openToAnyPod counts the ports that an unrelated Pod could reach, and stillOpenToAnyPod lists those that it
+	// still can.
+	openToAnyPod      int
+	stillOpenToAnyPod []string
+	// closedEntries lists the targets that are now blocked for a client outside the cluster.
+	closedEntries []string
+	// closedPorts lists the ports of covered workloads that no client reaches with the policies.
+	closedPorts []string
+}
+
+// countClosed adds the connections of was, a line of the cluster without the policies, to c.
+func (n *Needs) countClosed(c *closedCounts, was *facts.Line, after *replayer) {
+	is := after.Facts.ByID[was.ID]
+	stillUsed := false
+	for _, from := range n.before.Facts.Clients {
+		o := was.Of(from)
+		worked := o.Level() >= facts.SomeWays && o.Judged() && !o.OnlyItself()
+		if !worked || was.Undeclared || from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
+			continue
+		}
+		now := is.Of(after.Facts.ClientByID[from.ID])
+		isBlocked := now.Level() == facts.NoWay
+		stillUsed = stillUsed || !isBlocked
+		n.countConnection(c, was, from.Workload, isBlocked)
+	}
+	isDeclaredPort := was.Kind == facts.ToPods && was.Port.Protocol != "" && !was.Undeclared
+	if isDeclaredPort && !stillUsed && n.isCovered(was.Workload) {
+		c.closedPorts = append(c.closedPorts, shortName(was))
+	}
+}
+
+// countConnection adds to c one connection from w to the target of was that worked without the policies. w is nil if
+// the client is not a workload.
+func (n *Needs) countConnection(c *closedCounts, was *facts.Line, w *model.Workload, isBlocked bool) {
+	switch {
+	case was.Kind == facts.ToOutside:
+		isUnnamed := was.Region != nil && was.Region == n.before.Facts.Regions[0] && was.Port.Protocol == ""
+		if isUnnamed && n.isCovered(w) {
+			c.leaving++
+			if !isBlocked {
+				c.stillLeaving = append(c.stillLeaving, w.Name)
+			}
+		}
+	case w == nil:
+		if isBlocked && n.leadsToCovered(was) {
+			c.closedEntries = lists.Union(c.closedEntries, was.Target+was.Detail())
+		}
+	case was.Kind != facts.ToPods:
+	case w.IsStranger() && n.isCovered(was.Workload):
+		c.openToAnyPod++
+		if !isBlocked {
+			c.stillOpenToAnyPod = append(c.stillOpenToAnyPod, shortName(was))
+		}
+	case n.workloadsByName[w.Name] != nil && n.workloadsByName[was.Workload.Name] != nil &&
+		(n.isCovered(w) || n.isCovered(was.Workload)):
+		c.between++
+		if isBlocked {
+			c.betweenBlocked++
+		}
+	}
+}
+
+// describeClosed returns sentences that summarise the connections of the covered namespaces that worked without the
+// suggested policies, and are blocked in after.
+func (n *Needs) describeClosed(after *replayer) (out []string) {
+	var c closedCounts
 	for _, was := range n.before.Facts.Lines {
-		is := after.Facts.ByID[was.ID]
-		used := false
-		for _, from := range n.before.Facts.Clients {
-			o := was.Of(from)
-			if o.Level() < facts.SomeWays || !o.Judged() || o.OnlyItself() || was.Undeclared ||
-				from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
-				continue
-			}
-			now := is.Of(after.Facts.ClientByID[from.ID])
-			isShut := now.Level() == facts.NoWay
-			used = used || !isShut
-			switch w := from.Workload; {
-			case was.Kind == facts.ToOutside:
-				if was.Region != nil && was.Region == n.before.Facts.Regions[0] && was.Port.Protocol == "" &&
-					n.isCovered(w) {
-					if exits++; !isShut {
-						leaving = append(leaving, w.Name)
-					}
-				}
-			case w == nil:
-				if isShut && n.touches(was) {
-					ways = lists.Union(ways, was.Target+was.Detail())
-				}
-			case was.Kind != facts.ToPods:
-			case w.IsStranger() && n.isCovered(was.Workload):
-				if toStrangers++; !isShut {
-					forStrangers = append(forStrangers, shortName(was))
-				}
-			case n.byName[w.Name] != nil && n.byName[was.Workload.Name] != nil &&
-				(n.isCovered(w) || n.isCovered(was.Workload)):
-				if open++; isShut {
-					shut++
-				}
-			}
-		}
-		if was.Kind == facts.ToPods && was.Port.Protocol != "" && !was.Undeclared && !used &&
-			n.isCovered(was.Workload) {
-			unused = append(unused, shortName(was))
-		}
+		n.countClosed(&c, was, after)
 	}
 	except := func(word string, names []string) string {
 		if len(names) == 0 {
@@ -282,30 +327,33 @@ func (n *Needs) closed(after *replayer) (out []string) {
 		}
 		return ", except " + word + " " + lists.First(names, gate.MostExplained) + "."
 	}
-	if open > 0 {
-		out = append(out, fmt.Sprintf("%d of the %d connections from a workload to a port of a workload.", shut, open))
+	if c.between > 0 {
+		out = append(out, fmt.Sprintf("%d of the %d connections from a workload to a port of a workload.",
+			c.betweenBlocked, c.between))
 	}
-	if toStrangers > len(forStrangers) {
-		out = append(out, "Connections from Pods that no rule names"+except("to", forStrangers))
+	if c.openToAnyPod > len(c.stillOpenToAnyPod) {
+		out = append(out, "Connections from Pods that no rule names"+except("to", c.stillOpenToAnyPod))
 	}
-	if exits > len(leaving) {
+	if c.leaving > len(c.stillLeaving) {
 		text := "Connections out of the cluster that no rule names"
-		if open := n.openToAnyAddress(after, leaving); open != nil {
+		if open := n.openToAnyAddress(after, c.stillLeaving); open != nil {
 			text += ", on ports other than " + lists.First(open, gate.MostExplained)
 		}
-		out = append(out, text+except("from", leaving))
+		out = append(out, text+except("from", c.stillLeaving))
 	}
-	if ways != nil {
-		out = append(out, "Connections from outside the cluster to "+lists.First(ways, gate.MostExplained)+".")
+	if c.closedEntries != nil {
+		entries := lists.First(c.closedEntries, gate.MostExplained)
+		out = append(out, "Connections from outside the cluster to "+entries+".")
 	}
-	if unused != nil {
-		out = append(out, "All connections to "+lists.First(unused,
-			gate.MostExplained)+", other than from their own nodes.")
+	if c.closedPorts != nil {
+		ports := lists.First(c.closedPorts, gate.MostExplained)
+		out = append(out, "All connections to "+ports+", other than from their own nodes.")
 	}
 	return out
 }
 
-// openToAnyAddress returns the ports on which some covered workload may reach any address. It skips some workloads.
+// openToAnyAddress returns the ports on which some covered workload may reach any outside address. It ignores the
+// workloads named in skipped.
 func (n *Needs) openToAnyAddress(after *replayer, skipped []string) (out []string) {
 	for _, l := range after.Facts.Lines {
 		if l.Region == nil || l.Domain != nil || l.Region.Network.Bits() > 0 || l.Port.Protocol == "" {
@@ -324,7 +372,7 @@ func shortName(l *facts.Line) string {
 	return strings.TrimSuffix(l.Workload.Name+":"+l.Port.Short(), ":")
 }
 
-// String returns the trial for people, in lines of at most 120 columns.
+// String formats the trial as text, in lines of at most 120 columns.
 func (t *Trial) String() string {
 	var out format.Text
 	writeUsed(&out, t.Connections)

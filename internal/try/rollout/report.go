@@ -12,7 +12,7 @@ import (
 	"towtank/internal/try/lists"
 )
 
-// Kind is what goes wrong.
+// Kind is the kind of problem that a Finding reports.
 type Kind string
 
 // The kinds of findings.
@@ -23,7 +23,7 @@ const (
 	NotTested        Kind = "not-tested"
 )
 
-// Phase is when it goes wrong.
+// Phase is the step of the test during which a problem occurs.
 type Phase string
 
 // The phases.
@@ -33,34 +33,36 @@ const (
 	Drain   Phase = "drain"
 )
 
-// Finding is one cause of trouble for one Service.
+// Finding describes one problem of one Service, and its cause.
 type Finding struct {
 	Service string `json:"service"`
 	Kind    Kind   `json:"kind"`
-	// During is the first phase in which it was seen.
+	// During is the first phase in which the problem occurred.
 	During Phase `json:"during"`
-	// Object and Field are what to change, and File and Line are their place in the input.
+	// Object and Field name the setting to change. File and Line are its location in the input.
 	Object string `json:"object"`
 	Field  string `json:"field,omitempty"`
 	File   string `json:"file,omitempty"`
 	Line   int    `json:"line,omitempty"`
 	Reason string `json:"reason"`
-	// Old is set if the earlier version of a comparison has the same finding. It does not fail then.
+	// Old is set if the earlier version of a comparison has the same finding. An old finding does not fail the run.
 	Old bool `json:"old,omitempty"`
 
-	// tooFew is the workload, if the cause is its number of replicas, whichever object sets that.
-	tooFew string
+	// underReplicated names the workload if the cause is that it has too few replicas. It identifies that cause whether
+	// the workload or an autoscaler sets the number.
+	underReplicated string
 }
 
 // Report is the result of Run.
 type Report struct {
 	OK bool `json:"ok"`
-	// Services are those that select Pods, and WithoutPods the others, which are not tested.
+	// Services lists the Services that select Pods. WithoutPods lists those that select none, which are not tested.
 	Services    []string `json:"services"`
 	WithoutPods []string `json:"withoutPods,omitempty"`
-	// Headless are those of Services that are checked only for ready endpoints.
+	// Headless lists the headless ones among Services. They are checked only for ready endpoints.
 	Headless []string `json:"headless,omitempty"`
-	// OfOnePod are the Services for one Pod of a StatefulSet. They are empty whenever that Pod is replaced.
+	// OfOnePod lists the Services that select a single Pod of a StatefulSet. They are not tested, because they have no
+	// endpoint whenever that Pod is replaced.
 	OfOnePod    []string  `json:"ofOnePod,omitempty"`
 	Restarted   []string  `json:"restarted"`
 	Drained     []string  `json:"drained"`
@@ -70,15 +72,15 @@ type Report struct {
 	Remarks     []string  `json:"notes,omitempty"`
 	Assumed     []string  `json:"assumed,omitempty"`
 	Left        []string  `json:"left,omitempty"`
-	// Checks has the Findings and the Warnings as all modes of towtank try report them.
+	// Checks holds the Findings and the Warnings in the format that all modes of towtank try share.
 	Checks []finding.Finding `json:"checks,omitempty"`
 
 	input checks.Input // without the Findings
-	// workloadOf has the first workload behind each of Services.
-	workloadOf map[string]string
+	// workloadByService maps each of Services to the first workload behind it.
+	workloadByService map[string]string
 }
 
-// add keeps one finding for each cause.
+// add appends f, unless the report already has a finding with the same Service, kind and cause.
 func (r *Report) add(f Finding) {
 	if !slices.ContainsFunc(r.Findings, f.hasSameCause) {
 		r.Findings = append(r.Findings, f)
@@ -86,11 +88,13 @@ func (r *Report) add(f Finding) {
 }
 
 func (f Finding) hasSameCause(o Finding) bool {
-	samePlace := o.Object == f.Object && o.Field == f.Field || f.tooFew != "" && o.tooFew == f.tooFew
-	return o.Service == f.Service && o.Kind == f.Kind && samePlace
+	sameField := o.Object == f.Object && o.Field == f.Field
+	sameReplicas := f.underReplicated != "" && o.underReplicated == f.underReplicated
+	return o.Service == f.Service && o.Kind == f.Kind && (sameField || sameReplicas)
 }
 
-// cause stands for the findings that differ only in their Service. It is old if all of them are.
+// cause merges the findings that have the same kind, object and field, but different Services. Old is set only if all
+// of them are old.
 type cause struct {
 	Finding
 	services []string // as in "Service shop/web"
@@ -101,56 +105,64 @@ func causesOf(findings []Finding) (out []*cause) {
 		isSame := func(c *cause) bool { return c.Kind == f.Kind && c.Object == f.Object && c.Field == f.Field }
 		i := slices.IndexFunc(out, isSame)
 		if i < 0 {
-			i, out = len(out), append(out, &cause{Finding: f})
+			i = len(out)
+			out = append(out, &cause{Finding: f})
 		}
-		out[i].services, out[i].Old = append(out[i].services, "Service "+f.Service), out[i].Old && f.Old
+		out[i].services = append(out[i].services, "Service "+f.Service)
+		out[i].Old = out[i].Old && f.Old
 	}
 	return out
 }
 
-// Compare lets only the findings fail that an earlier version does not have.
-func (r *Report) Compare(earlier *Report, with checks.Options) {
+// Compare marks the findings that earlier also has as Old, and recomputes the result, so that only new findings fail.
+func (r *Report) Compare(earlier *Report, checkOptions checks.Options) {
 	for i, f := range r.Findings {
 		r.Findings[i].Old = slices.ContainsFunc(earlier.Findings,
 			func(o Finding) bool { return f.hasSameCause(o) && f.During == o.During })
 	}
-	r.judge(earlier.input, with)
+	r.runChecks(earlier.input, checkOptions)
 }
 
-// checkOf has the check of each kind.
-var checkOf = map[Kind]string{LosesConnections: finding.RolloutLoses, LosesEndpoints: finding.RolloutEmpties,
+// checkIDByKind maps each kind of finding to the ID of its named check.
+var checkIDByKind = map[Kind]string{LosesConnections: finding.RolloutLoses, LosesEndpoints: finding.RolloutEmpties,
 	Stuck: finding.RolloutStuck, NotTested: finding.RolloutNotTested}
 
-func (r *Report) finish(in checks.Input, with checks.Options) {
-	r.Findings, r.Restarted = append([]Finding{}, r.Findings...), append([]string{}, r.Restarted...)
+func (r *Report) finish(in checks.Input, checkOptions checks.Options) {
+	r.Findings = append([]Finding{}, r.Findings...)
+	r.Restarted = append([]string{}, r.Restarted...)
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return strings.Compare(a.Service, b.Service) })
 	r.input = in
-	r.judge(checks.Input{}, with)
+	r.runChecks(checks.Input{}, checkOptions)
 }
 
-func (r *Report) judge(earlier checks.Input, with checks.Options) {
+// runChecks passes the new findings through checks.Run, and sets Checks, OK, Warnings and Remarks from the result.
+func (r *Report) runChecks(earlier checks.Input, checkOptions checks.Options) {
 	in := r.input
 	for _, c := range causesOf(r.Findings) {
 		if c.Old {
 			continue
 		}
 		text := fmt.Sprintf("%s: %s: %s: %s.", strings.Join(c.services, ", "), c.headline(), c.Object, c.Reason)
-		in.Found = append(in.Found, finding.Finding{Check: checkOf[c.Kind], Object: c.Object, Field: c.Field,
+		in.Found = append(in.Found, finding.Finding{Check: checkIDByKind[c.Kind], Object: c.Object, Field: c.Field,
 			Others: c.services, File: c.File, Line: c.Line, Text: plain.Line(text)})
 	}
-	r.Checks = checks.Run(in, earlier, with)
+	r.Checks = checks.Run(in, earlier, checkOptions)
 	notes := r.Notes()
-	r.OK, r.Warnings, r.Remarks = with.Passes(r.Checks), notes.Warnings, notes.Remarks
+	r.OK = checkOptions.Passes(r.Checks)
+	r.Warnings = notes.Warnings
+	r.Remarks = notes.Remarks
 }
 
-// Notes returns the findings of all checks, with what is assumed and left out.
+// Notes returns the findings of all checks, the assumptions, and the parts of the input that were left out.
 func (r *Report) Notes() format.Notes {
 	n := format.NewNotes(r.Checks)
-	n.Assumed, n.Left = r.Assumed, r.Left
+	n.Assumed = r.Assumed
+	n.Left = r.Left
 	return n
 }
 
-// Summary counts the Services that pass.
+// Summary returns the overall conclusion, followed by the numbers of passing Services, restarts, drains and
+// connections.
 func (r *Report) Summary() string {
 	failed := map[string]bool{}
 	for _, f := range r.Findings {
@@ -164,7 +176,7 @@ func (r *Report) Summary() string {
 	return r.Notes().Conclusion(r.OK, false) + text
 }
 
-// headline says what happens, without the Service.
+// headline describes the problem in a phrase that omits the Service, as in "loses connections during a drain".
 func (f Finding) headline() string {
 	switch {
 	case f.Kind == LosesConnections:
@@ -185,7 +197,7 @@ func (r *Report) String() string {
 	line := func(format string, a ...any) { b.WriteString(plain.Line(fmt.Sprintf(format, a...)) + "\n") }
 	printed := map[string]bool{}
 	for _, svc := range r.Services {
-		workload := r.workloadOf[svc]
+		workload := r.workloadByService[svc]
 		if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Service == svc }) {
 			line("✓ Service %s", svc)
 			continue
@@ -193,7 +205,7 @@ func (r *Report) String() string {
 			continue
 		}
 		printed[workload] = true
-		isOfAnother := func(f Finding) bool { return r.workloadOf[f.Service] != workload }
+		isOfAnother := func(f Finding) bool { return r.workloadByService[f.Service] != workload }
 		findings := slices.DeleteFunc(slices.Clone(r.Findings), isOfAnother)
 		var services []string
 		for _, f := range findings {
@@ -212,9 +224,9 @@ func (r *Report) String() string {
 				place = fmt.Sprintf("%s:%d: %s", f.File, f.Line, place)
 			}
 			if len(f.services) < len(services) {
-				line("    %s: %s [%s]", strings.Join(f.services, ", "), f.headline(), checkOf[f.Kind])
+				line("    %s: %s [%s]", strings.Join(f.services, ", "), f.headline(), checkIDByKind[f.Kind])
 			} else {
-				line("    %s [%s]", f.headline(), checkOf[f.Kind])
+				line("    %s [%s]", f.headline(), checkIDByKind[f.Kind])
 			}
 			line("      %s", strings.TrimSuffix(place+": "+f.Field, ": "))
 			line("      %s.", strings.ToUpper(f.Reason[:1])+f.Reason[1:])

@@ -1,5 +1,5 @@
-// Package rollout is towtank try --rollout. It restarts each workload under traffic, then drains each node, and reports
-// the Services that lose connections or all their ready endpoints.
+// Package rollout implements towtank try --rollout. It restarts each workload under traffic, then drains each node, and
+// reports the Services that lose connections or all their ready endpoints. Start with Run.
 package rollout
 
 import (
@@ -27,9 +27,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// assumedStart is how long a new Pod needs before it listens, unless its annotation says otherwise. No real server
-// listens in the instant in which it starts, so a Pod without a readiness probe must not pass.
-const assumedStart = 2 * time.Second
+// assumedStartDelay is how long a new Pod needs before it listens, unless an annotation sets another delay. No real
+// server listens immediately, so a Pod without a readiness probe must not pass.
+const assumedStartDelay = 2 * time.Second
 
 // workload is a Deployment, StatefulSet, DaemonSet or ReplicaSet, or a Pod without a controller.
 type workload struct {
@@ -40,7 +40,7 @@ type workload struct {
 
 func (w *workload) id() string { return fmt.Sprintf("%s %s/%s", w.kind, w.namespace, w.name) }
 
-// field returns the path of a field of the Pod's spec in the workload.
+// field returns the path, within the workload's manifest, of the PodSpec field inPod.
 func (w *workload) field(inPod string) string {
 	if w.kind == kube.KindPod {
 		return "spec." + inPod
@@ -48,7 +48,8 @@ func (w *workload) field(inPod string) string {
 	return "spec.template.spec." + inPod
 }
 
-type run struct {
+// runner holds the state of one call of Run.
+type runner struct {
 	world     *sim.World
 	plan      *plan.Plan
 	workloads []*workload
@@ -57,12 +58,12 @@ type run struct {
 	warnings  []finding.Finding
 }
 
-// Run tries the rollouts in the cluster of a plan from plan.ForRollout. If namespace is set, it tests only the Services
-// there. The cluster is of no use afterwards.
-func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Report, error) {
-	r := &run{world: w, plan: p, report: &Report{Left: p.Left, workloadOf: map[string]string{}}}
+// Run restarts the workloads and drains the nodes of w, and reports the problems. p must come from plan.ForRollout, and
+// w must be built from p. If namespace is set, only its Services are tested. Run modifies w, so do not reuse it.
+func Run(w *sim.World, p *plan.Plan, namespace string, checkOptions checks.Options) (*Report, error) {
+	r := &runner{world: w, plan: p, report: &Report{Left: p.Left, workloadByService: map[string]string{}}}
 	r.report.Assumed = append(slices.Clone(p.Assumed),
-		fmt.Sprintf("a new Pod needs %s before it listens, unless it has the annotation %s", assumedStart,
+		fmt.Sprintf("a new Pod needs %s before it listens, unless it has the annotation %s", assumedStartDelay,
 			kube.StartAfterAnnotation),
 		"an evicted Pod moves to a node that is still to be drained, if it fits there")
 	w.Kube.RespectSpread()
@@ -73,7 +74,7 @@ func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Re
 	if len(r.workloads) == 0 {
 		return nil, fmt.Errorf("%s: %w", p.File.Name, ErrNoService)
 	}
-	r.workloads = slices.DeleteFunc(r.workloads, func(w *workload) bool { return !r.isUp(w) })
+	r.workloads = slices.DeleteFunc(r.workloads, func(w *workload) bool { return !r.checkReady(w) })
 	for _, w := range r.workloads {
 		if err := r.restart(w); err != nil {
 			return nil, err
@@ -82,20 +83,21 @@ func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Re
 	if err := r.drainAll(); err != nil {
 		return nil, err
 	}
-	r.report.finish(checks.Input{Plan: p, Found: r.warnings}, with)
+	r.report.finish(checks.Input{Plan: p, Found: r.warnings}, checkOptions)
 	return r.report, nil
 }
 
 // findWorkloads finds the workloads whose Pods are behind a Service.
-func (r *run) findWorkloads(namespace string) {
-	byID, byNamespace := map[string]*workload{}, map[string][]*corev1.Pod{}
+func (r *runner) findWorkloads(namespace string) {
+	byID := map[string]*workload{}
+	byNamespace := map[string][]*corev1.Pod{}
 	for _, o := range r.world.Kube.List(kube.KindPod) {
 		pod := o.(*corev1.Pod)
 		byNamespace[pod.Namespace] = append(byNamespace[pod.Namespace], pod)
 	}
 	for _, o := range r.world.Kube.List(kube.KindService) {
 		svc := &service{Service: o.(*corev1.Service)}
-		if namespace != "" && svc.Namespace != namespace || svc.Spec.Type == corev1.ServiceTypeExternalName {
+		if (namespace != "" && svc.Namespace != namespace) || svc.Spec.Type == corev1.ServiceTypeExternalName {
 			continue
 		}
 		if svc.Spec.Selector[appsv1.StatefulSetPodNameLabel] != "" {
@@ -113,16 +115,18 @@ func (r *run) findWorkloads(namespace string) {
 				byID[w.id()] = w
 				r.workloads = append(r.workloads, w)
 			}
-			if w = byID[w.id()]; !slices.Contains(w.services, svc) {
-				w.services, svc.workloads = append(w.services, svc), append(svc.workloads, w)
+			w = byID[w.id()]
+			if !slices.Contains(w.services, svc) {
+				w.services = append(w.services, svc)
+				svc.workloads = append(svc.workloads, w)
 			}
 		}
 		if len(svc.workloads) == 0 {
 			r.report.WithoutPods = append(r.report.WithoutPods, svc.key())
 		} else {
 			r.report.Services = append(r.report.Services, svc.key())
-			r.report.workloadOf[svc.key()] = svc.workloads[0].id()
-			if !svc.dialled() {
+			r.report.workloadByService[svc.key()] = svc.workloads[0].id()
+			if !svc.hasClusterIP() {
 				r.report.Headless = append(r.report.Headless, svc.key())
 			}
 		}
@@ -136,7 +140,7 @@ func ownerOf(pod *corev1.Pod) *workload {
 	return &workload{kind: kube.KindPod, namespace: pod.Namespace, name: pod.Name}
 }
 
-func (r *run) podsOf(w *workload) []*corev1.Pod {
+func (r *runner) podsOf(w *workload) []*corev1.Pod {
 	if w.kind != kube.KindPod {
 		return r.world.Kube.PodsOf(w.kind, w.namespace, w.name)
 	}
@@ -146,13 +150,13 @@ func (r *run) podsOf(w *workload) []*corev1.Pod {
 	return nil
 }
 
-func (r *run) object(w *workload) any {
+func (r *runner) object(w *workload) any {
 	o, _ := r.world.Kube.Get(w.kind, w.namespace, w.name) // only a Pod can be gone
 	return o
 }
 
-// unready says why one of a workload's Pods is not ready, "" if all are.
-func (r *run) unready(w *workload) string {
+// unreadyReason explains why the first unready Pod of w is not ready. It returns "" if all Pods are ready.
+func (r *runner) unreadyReason(w *workload) string {
 	for _, pod := range r.podsOf(w) {
 		if !model.IsReady(pod) {
 			why := (&reason.Cluster{Objects: r.world.Kube}).Unready(pod)
@@ -162,27 +166,27 @@ func (r *run) unready(w *workload) string {
 	return ""
 }
 
-// isUp reports a workload that does not work even before its rollout.
-func (r *run) isUp(w *workload) bool {
-	why := cmp.Or(r.plan.Workload(w.id()).NeverReady, r.unready(w))
+// checkReady reports whether all Pods of w are ready before the rollout. If not, it adds a NotTested finding.
+func (r *runner) checkReady(w *workload) bool {
+	why := cmp.Or(r.plan.Workload(w.id()).NeverReady, r.unreadyReason(w))
 	if why != "" {
-		r.foundForAll(w, Finding{Kind: NotTested, During: Start, Reason: why})
+		r.addFindingPerService(w, Finding{Kind: NotTested, During: Start, Reason: why})
 	}
 	return why == ""
 }
 
 // restart replaces the Pods of a workload, as kubectl rollout restart does.
-func (r *run) restart(w *workload) error {
+func (r *runner) restart(w *workload) error {
 	if w.kind == kube.KindPod {
-		return nil // a drain shows what becomes of it
+		return nil // a bare Pod cannot be restarted; the drain tests it
 	}
-	template, skipped := r.restartable(w)
+	template, skipped := r.restartTemplate(w)
 	annotations := map[string]string{"kubectl.kubernetes.io/restartedAt": "now"}
 	if template.Annotations[kube.StartAfterAnnotation] == "" {
-		annotations[kube.StartAfterAnnotation] = assumedStart.String()
+		annotations[kube.StartAfterAnnotation] = assumedStartDelay.String()
 	}
 	if skipped != nil {
-		r.foundForAll(w, *skipped)
+		r.addFindingPerService(w, *skipped)
 		return nil
 	}
 	patch, err := json.Marshal(map[string]any{
@@ -202,27 +206,29 @@ func (r *run) restart(w *workload) error {
 	r.checkProbes(w, template)
 	r.checkClaim(w)
 	r.warnOfShortStops(w, template)
-	if why := r.unready(w); why != "" {
-		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Reason: why})
+	if why := r.unreadyReason(w); why != "" {
+		r.addFindingPerService(w, Finding{Kind: Stuck, During: Restart, Reason: why})
 	}
-	r.report.Restarted = append(r.report.Restarted, r.given(w))
+	r.report.Restarted = append(r.report.Restarted, r.inputName(w))
 	return nil
 }
 
-// checkClaim reports a workload that runs two Pods at once with a claim that only one node can mount.
-func (r *run) checkClaim(w *workload) {
+// checkClaim adds a finding if w runs two Pods at once and uses a volume claim that only one node or Pod can mount.
+func (r *runner) checkClaim(w *workload) {
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
 	surges := isDeployment && d.Spec.Strategy.RollingUpdate != nil &&
 		scaled(d.Spec.Strategy.RollingUpdate.MaxSurge, 100, true) > 0
 	if claim := r.plan.Workload(w.id()).Exclusive; claim != "" && (surges || r.replicas(w) > 1) {
-		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Field: w.field("volumes"),
-			Reason: "two of its Pods run at once, but only one node or Pod can mount " + claim + ", so the second may " +
-				"never start. Give each Pod its own claim in a StatefulSet, or use one replica and Recreate"})
+		r.addFindingPerService(w, Finding{Kind: Stuck, During: Restart, Field: w.field("volumes"),
+			Reason: "two of its Pods run at once, but only one node or Pod can mount " + claim +
+				", so the second may never start. " +
+				"Give each Pod its own claim in a StatefulSet, or use one replica and Recreate"})
 	}
 }
 
-// restartable returns the template of a workload, and a finding if a new template would not replace all its Pods.
-func (r *run) restartable(w *workload) (*corev1.PodTemplateSpec, *Finding) {
+// restartTemplate returns the Pod template of w. It also returns a NotTested finding if a change of the template would
+// not replace all Pods, or if the simulator cannot model the replacement.
+func (r *runner) restartTemplate(w *workload) (*corev1.PodTemplateSpec, *Finding) {
 	skip := func(field, why string) *Finding {
 		return &Finding{Kind: NotTested, During: Restart, Field: field, Reason: why}
 	}
@@ -252,18 +258,20 @@ func (r *run) restartable(w *workload) (*corev1.PodTemplateSpec, *Finding) {
 	return &corev1.PodTemplateSpec{}, skip("", "the simulator has no model of how this kind replaces its Pods")
 }
 
-// restartAdvice says why a restart left a Service without endpoints.
-func (r *run) restartAdvice(w *workload) Finding {
+// restartAdvice returns the object, field and reason that explain why a restart of w left a Service without endpoints.
+func (r *runner) restartAdvice(w *workload) Finding {
 	f := Finding{Object: w.id()}
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
 	switch {
 	case isDeployment && d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType:
-		f.Field, f.Reason = "spec.strategy.type", "Recreate stops all Pods first. Use RollingUpdate"
+		f.Field = "spec.strategy.type"
+		f.Reason = "Recreate stops all Pods first. Use RollingUpdate"
 	case isDeployment:
 		f.Field = "spec.strategy.rollingUpdate.maxUnavailable"
 		f.Reason = "it lets all Pods of the Service be replaced at once. Set it to 0"
 	case len(r.podsOf(w)) == 1 && w.kind == kube.KindStatefulSet:
-		f.Field, f.Reason = "spec.replicas", "the only Pod stops before its successor starts. Run at least 2"
+		f.Field = "spec.replicas"
+		f.Reason = "the only Pod stops before its successor starts. Run at least 2"
 	default:
 		f.Field = "spec.updateStrategy.rollingUpdate"
 		f.Reason = "each Pod stops before its successor starts, and the Service has no other Pod at that time"
@@ -271,33 +279,36 @@ func (r *run) restartAdvice(w *workload) Finding {
 	return f
 }
 
-// scaled returns a number of Pods that may be given as a percentage. Its value has been validated.
+// scaled resolves v, a number of Pods or a percentage of total. v must already be validated.
 func scaled(v *intstr.IntOrString, total int, roundUp bool) int {
 	n, _ := intstr.GetScaledValueFromIntOrPercent(v, total, roundUp)
 	return n
 }
 
-// given returns the name that the input has for a workload.
-func (r *run) given(w *workload) string { return cmp.Or(r.plan.GivenAs[w.id()], w.id()) }
+// inputName returns the ID of the object in the input that w was created for.
+func (r *runner) inputName(w *workload) string { return cmp.Or(r.plan.GivenAs[w.id()], w.id()) }
 
-func (r *run) foundForAll(w *workload, f Finding) {
+// addFindingPerService adds a copy of f for each Service of w. f.Object defaults to w.
+func (r *runner) addFindingPerService(w *workload, f Finding) {
 	for _, svc := range w.services {
 		f.Service, f.Object = svc.key(), cmp.Or(f.Object, w.id())
-		r.found(f)
+		r.addFinding(f)
 	}
 }
 
-// found adds a finding, with the place of its field in the input.
-func (r *run) found(f Finding) {
+// addFinding adds f to the report, with the file and line of its field. It blames an exclusive volume claim or an
+// autoscaler instead, if that is the underlying cause.
+func (r *runner) addFinding(f Finding) {
 	given := cmp.Or(r.plan.GivenAs[f.Object], f.Object)
 	if claim := r.plan.Workload(given).Exclusive; claim != "" && f.Kind == LosesEndpoints {
 		f.Field = "spec.template.spec.volumes"
 		f.Reason = "only one node can mount " + claim + ", so a Pod must stop before its successor starts. " +
 			"To avoid the outage, give each of several Pods its own claim in a StatefulSet"
 	} else if f.Field == "spec.replicas" {
-		f.tooFew = given
+		f.underReplicated = given
 		if minimum := r.plan.Workload(given).Autoscaler; minimum.Object != "" {
-			f.Object, f.Field = minimum.Object, minimum.Field
+			f.Object = minimum.Object
+			f.Field = minimum.Field
 		}
 	}
 	f.File, f.Line = r.plan.Place(f.Object, f.Field)
@@ -306,7 +317,7 @@ func (r *run) found(f Finding) {
 	r.report.add(f)
 }
 
-func (r *run) settle() error { return r.world.Settle(lang.DefaultSettle) }
+func (r *runner) settle() error { return r.world.Settle(lang.DefaultSettle) }
 
-// ErrNoService is the error of Run for an input with nothing to test.
+// ErrNoService is returned by Run if no Service of the input selects a Pod.
 var ErrNoService = errors.New("found no Service that selects a Pod, so there is no rollout to try")

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// every is the interval between two connections of a client. Clients also connect after every change.
-	every = time.Second
-	// clients is how many nodes dial each Service.
-	clients = 3
+	// dialInterval is the interval between two connections of a client. Clients also connect after every change.
+	dialInterval = time.Second
+	// maxClientNodes is the most nodes that dial each Service.
+	maxClientNodes = 3
 )
 
 type service struct {
@@ -30,68 +30,70 @@ type service struct {
 
 func (s *service) key() string { return s.Namespace + "/" + s.Name }
 
-// dialled is false for a headless Service.
-func (s *service) dialled() bool { return s.Spec.ClusterIP != corev1.ClusterIPNone }
+// hasClusterIP is false for a headless Service.
+func (s *service) hasClusterIP() bool { return s.Spec.ClusterIP != corev1.ClusterIPNone }
 
-func (s *service) local() bool {
+func (s *service) hasLocalPolicy() bool {
 	return ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 }
 
-// traffic watches some Services during one restart, or while their Pods leave one node.
+// traffic sends connections to a set of Services and watches their endpoints, during one restart or one drain.
 type traffic struct {
-	r        *run
+	r        *runner
 	during   Phase
 	services []*service
 	streams  map[*service][]*sim.Stream
-	// emptied has the Services that were without a ready endpoint at some moment.
-	emptied map[*service]bool
-	// owners has the workload of each Pod that was seen, because a finding may be about a Pod that is gone.
+	// lostEndpoints holds the Services that had no ready endpoint at some moment.
+	lostEndpoints map[*service]bool
+	// owners maps each Pod seen so far to its workload, because a finding may concern a Pod that is already deleted.
 	owners map[string]*workload
 }
 
-// startTraffic lets nodes dial every port of some Services. The node that is drained is no client.
-func (r *run) startTraffic(services []*service, during Phase, drained string) *traffic {
+// startTraffic starts streams of connections from the nodes to every port of services. The node named drained is not
+// used as a client.
+func (r *runner) startTraffic(services []*service, during Phase, drained string) *traffic {
 	t := &traffic{
-		r: r, during: during, streams: map[*service][]*sim.Stream{}, emptied: map[*service]bool{},
+		r: r, during: during, streams: map[*service][]*sim.Stream{}, lostEndpoints: map[*service]bool{},
 		owners: map[string]*workload{},
 	}
 	for _, svc := range services {
-		// One that a drain has already left without Pods was reported then.
+		// Skip a Service that an earlier drain left without endpoints. It was reported then.
 		if t.hasEndpoint(svc) {
 			t.services = append(t.services, svc)
 			t.dial(svc, drained)
 		}
 	}
-	r.world.AfterEffect = t.look
+	r.world.AfterEffect = t.checkEndpoints
 	return t
 }
 
 func (t *traffic) dial(svc *service, drained string) {
 	ip, err := netip.ParseAddr(svc.Spec.ClusterIP)
 	if err != nil {
-		return // a headless Service has only its endpoints
+		return // a headless Service is checked only for ready endpoints
 	}
 	w := t.r.world
 	var nodes []*sim.Node
 	for _, n := range w.Nodes() {
-		if n.Name() != drained && len(nodes) < clients && (!svc.local() || t.runsOn(svc, n.Name())) {
+		if n.Name() != drained && len(nodes) < maxClientNodes && (!svc.hasLocalPolicy() || t.runsOn(svc, n.Name())) {
 			nodes = append(nodes, n)
 		}
 	}
 	for i, port := range svc.Spec.Ports {
 		for _, n := range nodes {
-			from, proto := w.NodeSource(n), kube.ProtocolNumber(port.Protocol)
+			from := w.NodeSource(n)
+			proto := kube.ProtocolNumber(port.Protocol)
 			flow := sim.Flow{From: from, To: ip, Port: uint16(port.Port), Proto: proto, EveryEndpoint: true}
 			branches, err := w.Branches(flow)
 			if err != nil || slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Verdict != sim.OK }) {
-				t.r.found(Finding{
+				t.r.addFinding(Finding{
 					Service: svc.key(), Kind: NotTested, During: Start, Object: "Service " + svc.key(),
 					Field:  fmt.Sprintf("spec.ports[%d]", i),
 					Reason: fmt.Sprintf("port %d fails without a rollout. Run towtank try to see why", port.Port),
 				})
 				break
 			}
-			s := w.StartStream(svc.key(), flow, func() (*sim.Source, error) { return from, nil }, every, false)
+			s := w.StartStream(svc.key(), flow, func() (*sim.Source, error) { return from, nil }, dialInterval, false)
 			t.streams[svc] = append(t.streams[svc], s)
 		}
 	}
@@ -117,23 +119,25 @@ func (t *traffic) runsOn(svc *service, node string) bool {
 	return slices.ContainsFunc(t.endpoints(svc), func(pod *corev1.Pod) bool { return pod.Spec.NodeName == node })
 }
 
-// look is called after each write of an agent. A Pod cannot become ready without one, so no empty moment is missed.
-func (t *traffic) look() {
+// checkEndpoints records the Services that have no ready endpoint now. It is called after each write by an agent. A new
+// Pod cannot become ready without such a write, so no period without endpoints is missed.
+func (t *traffic) checkEndpoints() {
 	for _, svc := range t.services {
 		if !t.hasEndpoint(svc) {
-			t.emptied[svc] = true
+			t.lostEndpoints[svc] = true
 		}
 	}
 }
 
 func (t *traffic) settle() error {
-	t.look()
+	t.checkEndpoints()
 	err := t.r.settle()
-	t.look()
+	t.checkEndpoints()
 	return err
 }
 
-// stop ends the traffic and reports what it has found. advice explains why a Service had no endpoint.
+// stop ends the traffic, and adds findings for lost connections and endpoints. advice explains why a Service had no
+// endpoint.
 func (t *traffic) stop(advice func(*service) Finding) {
 	t.r.world.AfterEffect = nil
 	for _, svc := range t.services {
@@ -143,25 +147,31 @@ func (t *traffic) stop(advice func(*service) Finding) {
 			s.Stop()
 			t.r.report.Connections += len(s.Beats)
 			for _, b := range s.Beats {
-				if lost = lost || b.Verdict != sim.OK; b.Gap != nil {
+				lost = lost || b.Verdict != sim.OK
+				if b.Gap != nil {
 					gaps = append(gaps, b.Gap)
 				}
 			}
 		}
 		add := func(f Finding, kind Kind) {
-			f.Service, f.Kind, f.During = svc.key(), kind, t.during
-			t.r.found(f)
+			f.Service = svc.key()
+			f.Kind = kind
+			f.During = t.during
+			t.r.addFinding(f)
 		}
 		for _, gap := range gaps {
-			// Without a ready endpoint, nodes use a terminating one to its end, however long its hook sleeps.
-			if gap.Kind != kubelet.Stopped || gap.After == 0 || !t.emptied[svc] && !svc.local() {
+			// If a Service has no ready endpoint, nodes use a terminating one until it stops. No preStop delay would
+			// help then, so a container that already has a delay is not blamed.
+			stoppedAfterDelay := gap.Kind == kubelet.Stopped && gap.After != 0
+			mayLackEndpoints := t.lostEndpoints[svc] || svc.hasLocalPolicy()
+			if !stoppedAfterDelay || !mayLackEndpoints {
 				add(t.explain(gap, svc), LosesConnections)
 			}
 		}
 		switch {
-		case t.emptied[svc]:
+		case t.lostEndpoints[svc]:
 			add(advice(svc), LosesEndpoints)
-		case lost && svc.local():
+		case lost && svc.hasLocalPolicy():
 			add(Finding{
 				Object: "Service " + svc.key(), Field: "spec.internalTrafficPolicy",
 				Reason: "with Local, a node's clients have no endpoint while that node has no ready Pod",
@@ -172,7 +182,7 @@ func (t *traffic) stop(advice func(*service) Finding) {
 	}
 }
 
-// explain turns a closed port into advice about a workload.
+// explain returns the object, field and reason for gap, a connection that reached a Pod whose port was closed.
 func (t *traffic) explain(gap *kubelet.Gap, svc *service) Finding {
 	w := t.owners[gap.Pod]
 	if w == nil {
@@ -181,7 +191,8 @@ func (t *traffic) explain(gap *kubelet.Gap, svc *service) Finding {
 	f := Finding{Object: w.id(), Reason: gap.Advice()}
 	switch {
 	case svc.Spec.PublishNotReadyAddresses:
-		f.Object, f.Field = "Service "+svc.key(), "spec.publishNotReadyAddresses"
+		f.Object = "Service " + svc.key()
+		f.Field = "spec.publishNotReadyAddresses"
 		f.Reason = "it sends connections to Pods that are starting or terminating"
 	case gap.Field() != "":
 		f.Field = w.field(gap.Field())

@@ -23,7 +23,7 @@ type rule struct {
 	ports    []replay.Port
 }
 
-// String is the same for rules that allow the same connections.
+// String returns the rule's YAML on one line. It is used as a key to find equal rules.
 func (r rule) String() string { return strings.Join(r.yaml("", "peers"), " ") }
 
 // entry is one peer on one port.
@@ -39,8 +39,9 @@ const (
 
 const namePrefix = "towtank-"
 
-// policiesFor returns for each namespace a policy that selects all its Pods, and one for each workload that needs more.
-func policiesFor(needs *replay.Needs, s *selectors) (out []policy) {
+// policiesFor returns the NetworkPolicies that allow needs. Each namespace gets a default-deny policy with the egress
+// rules that all its Pods need, and a policy for each workload that needs more.
+func policiesFor(needs *replay.Needs, s *selectorChooser) (out []policy) {
 	for _, namespace := range needs.Namespaces {
 		var common []entry
 		var subjects []*replay.Workload
@@ -76,52 +77,62 @@ func policiesFor(needs *replay.Needs, s *selectors) (out []policy) {
 	return out
 }
 
-// policies returns those of a namespace. Workloads with the same rules and the same identifying labels share one.
-func (s *selectors) policies(base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule) []policy {
+// policies returns base followed by the policies for subjects, the workloads of one namespace. Workloads with the same
+// rules and the same selector share a policy, and a workload without rules gets none.
+func (s *selectorChooser) policies(
+	base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule,
+) []policy {
 	out := []policy{base}
 	alike := map[string][]*replay.Workload{}
 	for _, w := range subjects {
 		key := fmt.Sprint(rules[w])
 		alike[key] = append(alike[key], w)
 	}
-	names, written := map[string]bool{base.name: true}, map[string]bool{}
+	names := map[string]bool{base.name: true}
+	written := map[string]bool{}
 	for _, w := range subjects {
 		key := fmt.Sprint(rules[w])
 		p := policy{rules: rules[w]}
-		p.subject, _ = s.of(w, alike[key])
-		if key += p.subject.String(); written[key] || len(p.rules[ingress])+len(p.rules[egress]) == 0 {
+		p.subject, _ = s.selectorFor(w, alike[key])
+		key += p.subject.String()
+		if written[key] || len(p.rules[ingress])+len(p.rules[egress]) == 0 {
 			continue
 		}
-		const longest = 200 // of 253 characters in a name
-		name := namePrefix + strings.TrimRight(w.Name[:min(len(w.Name), longest)], "-.")
+		const maxNameLength = 200 // a Kubernetes name may have 253 characters in all
+		name := namePrefix + strings.TrimRight(w.Name[:min(len(w.Name), maxNameLength)], "-.")
 		p.name = name
 		for i := 2; names[p.name]; i++ {
 			p.name = fmt.Sprint(name, "-", i)
 		}
-		names[p.name], written[key], out = true, true, append(out, p)
+		names[p.name] = true
+		written[key] = true
+		out = append(out, p)
 	}
 	return out
 }
 
-// covers reports whether an entry allows all that another one does.
+// covers reports whether e allows every connection that other allows.
 func (e entry) covers(other entry) bool {
-	a, b := e.peer, other.peer
-	peer := a.IsAnyone() || a.Workload != nil && a.Workload == b.Workload ||
-		a.Namespace != "" && a.Namespace == b.Namespace ||
-		a.Network.IsValid() && b.Network.IsValid() && a.Network.Bits() <= b.Network.Bits() &&
-			a.Network.Contains(b.Network.Addr()) && !slices.ContainsFunc(a.Except, b.Network.Overlaps)
-	p, q := e.port, other.port
-	return peer && (p.Protocol == "" || p.Protocol == q.Protocol && p.Name == q.Name && p.First <= q.First &&
-		q.Last <= p.Last)
+	a := e.peer
+	b := other.peer
+	sameWorkload := a.Workload != nil && a.Workload == b.Workload
+	sameNamespace := a.Namespace != "" && a.Namespace == b.Namespace
+	coversNetwork := a.Network.IsValid() && b.Network.IsValid() && a.Network.Bits() <= b.Network.Bits() &&
+		a.Network.Contains(b.Network.Addr()) && !slices.ContainsFunc(a.Except, b.Network.Overlaps)
+	coversPeer := a.IsAnyone() || sameWorkload || sameNamespace || coversNetwork
+	p := e.port
+	q := other.port
+	coversRange := p.Protocol == q.Protocol && p.Name == q.Name && p.First <= q.First && q.Last <= p.Last
+	return coversPeer && (p.Protocol == "" || coversRange)
 }
 
-// rules returns few rules that allow exactly some entries, as far as the given ones do not allow them already. Peers
-// share a rule only if they have the same ports.
-func (s *selectors) rules(entries, given []entry) (out []rule) {
+// rules returns a short list of rules that allows exactly entries. It skips an entry that another entry or
+// alreadyAllowed covers. Peers share a rule only if they have the same ports.
+func (s *selectorChooser) rules(entries, alreadyAllowed []entry) (out []rule) {
 	var kept []entry
 	for _, e := range entries {
 		covers := func(other entry) bool { return other.covers(e) }
-		if !slices.ContainsFunc(given, covers) && !slices.ContainsFunc(kept, covers) {
+		if !slices.ContainsFunc(alreadyAllowed, covers) && !slices.ContainsFunc(kept, covers) {
 			kept = append(slices.DeleteFunc(kept, e.covers), e)
 		}
 	}
@@ -149,13 +160,15 @@ func (s *selectors) rules(entries, given []entry) (out []rule) {
 				rest = append(rest, p)
 			}
 		}
-		out, peers = append(out, s.rule(together, ports)), rest
+		out = append(out, s.rule(together, ports))
+		peers = rest
 	}
 	return out
 }
 
-// rule returns the rule for some peers. Anyone is never among others, because it would cover them.
-func (s *selectors) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
+// rule returns the rule that allows peers on ports. If the peer "anyone" occurs, it is the only peer, because rules has
+// removed the entries that it covers.
+func (s *selectorChooser) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
 	if ports[0].Protocol != "" {
 		out.ports = ports
 	}
@@ -166,7 +179,7 @@ func (s *selectors) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
 	for _, p := range peers {
 		pods := selector{namespace: p.Namespace}
 		if p.Workload != nil {
-			pods, _ = s.of(p.Workload, group)
+			pods, _ = s.selectorFor(p.Workload, group)
 		}
 		switch {
 		case p.Network.IsValid():
