@@ -88,8 +88,9 @@ fmt: ## Format Go code and scenarios
 
 # staticcheck analyzes every dependency too, which is faster with fewer garbage collections.
 RUN_STATICCHECK = GOGC=400 GOMEMLIMIT=4GiB $(GO) run $(STATICCHECK) ./...
-lint: ## Run gofmt, vet, staticcheck and the determinism analyzer
+lint: ## Run gofmt, the style rules, vet, staticcheck and the determinism analyzer
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt would change:"; echo "$$out"; exit 1; }
+	@$(GO) run ./tools/style -- $$(git ls-files '*.go' ':!*/testdata/*')
 	$(GO) vet ./...
 	$(GO) vet -tags towtank_real,towtank_no_kustomize ./scenarios/suites/internal/harness ./tank ./deploy
 	$(RUN_STATICCHECK)
