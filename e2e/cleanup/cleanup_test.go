@@ -52,7 +52,8 @@ func TestSignalWhileSomethingIsStarted(t *testing.T) {
 }
 
 func child() {
-	ending, started := make(chan struct{}), make(chan struct{})
+	ending := make(chan struct{})
+	started := make(chan struct{})
 	_, err := cleanup.OnSignal(func() {
 		close(ending)
 		<-started

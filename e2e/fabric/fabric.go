@@ -63,7 +63,8 @@ func New(name string) (*Fabric, error) {
 		names: map[string]string{}, loss: map[[2]string]int{}, frames: map[string]*Way{}}
 	f.tick = sync.NewCond(&f.mu)
 	attributes := netlink.NewLinkAttrs()
-	attributes.Name, attributes.MTU = bridge, 1500
+	attributes.Name = bridge
+	attributes.MTU = 1500
 	err = s.Do(func() error {
 		// The fabric is a wire: it has no address of its own, and does not learn for longer than a test lives.
 		return errors.Join(
@@ -104,7 +105,8 @@ func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error 
 		return err
 	}
 	f.mu.Lock()
-	f.ports[index], f.names[machine] = machine, port
+	f.ports[index] = machine
+	f.names[machine] = port
 	f.mu.Unlock()
 	return nil
 }
@@ -127,7 +129,10 @@ func (f *Fabric) addPort(port string, s *space.Space, device, mac string) (index
 	}
 	defer other.Close()
 	veth := netlink.NewVeth(netlink.NewLinkAttrs())
-	veth.Name, veth.PeerName, veth.PeerHardwareAddr, veth.PeerNamespace = port, device, address, netlink.NsFd(other)
+	veth.Name = port
+	veth.PeerName = device
+	veth.PeerHardwareAddr = address
+	veth.PeerNamespace = netlink.NsFd(other)
 	err = f.space.Do(func() error {
 		if old, err := netlink.LinkByName(port); err == nil {
 			_ = netlink.LinkDel(old) // that of the last boot may be going by itself
@@ -210,7 +215,8 @@ func (f *Fabric) Lossless() error {
 // filter writes the table anew.
 func (f *Fabric) filter() error {
 	f.mu.Lock()
-	if f.filtered = f.filtered || len(f.groups) > 0 || len(f.loss) > 0; !f.filtered {
+	f.filtered = f.filtered || len(f.groups) > 0 || len(f.loss) > 0
+	if !f.filtered {
 		f.mu.Unlock()
 		return nil
 	}

@@ -28,7 +28,8 @@ func newFabric(t *testing.T) *Fabric {
 }
 
 func TestSyncEndsIfItsFrameIsLost(t *testing.T) {
-	g, f := NewWithT(t), newFabric(t)
+	g := NewWithT(t)
+	f := newFabric(t)
 	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
 	g.Expect(unix.SetsockoptSockFprog(f.sniff, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)).To(Succeed())
 	ended := make(chan error, 1)
@@ -49,14 +50,16 @@ func burst(g *WithT, f *Fabric, frames int) {
 }
 
 func TestBurstWaitsForTheReader(t *testing.T) {
-	g, f := NewWithT(t), newFabric(t)
+	g := NewWithT(t)
+	f := newFabric(t)
 	burst(g, f, 2000)
 	g.Expect(f.Sync()).To(Succeed())
 }
 
 // Follow ignores the error of its own Sync, so later calls must report the loss too.
 func TestSyncReportsLostFrames(t *testing.T) {
-	g, f := NewWithT(t), newFabric(t)
+	g := NewWithT(t)
+	f := newFabric(t)
 	burst(g, f, 2*sniffBuffer/1400) // the kernel doubles the size that was set
 	f.Follow("token")()
 	g.Expect(f.Sync()).To(MatchError(ContainSubstring("the capture has lost")))

@@ -78,7 +78,8 @@ func newBaseline(tb testing.TB, c *cluster, name string, pods podNetwork) *testb
 	script(tb, t.nodes[0], overlay, 1, 2)
 	script(tb, t.nodes[1], overlay, 2, 1)
 	for i, p := range testbedPods {
-		pod, veth := namespace(p.name), fmt.Sprint("veth", i)
+		pod := namespace(p.name)
+		veth := fmt.Sprint("veth", i)
 		t.hosts[p.name] = pod
 		script(tb, t.nodes[p.node-1], "ip link add %s mtu 1450 up type veth peer name eth0 mtu 1450 netns %s\n%s",
 			veth, pod.Name, pods.attach(veth, p.node, p.address))
@@ -133,7 +134,8 @@ func newKubeProxy(tb testing.TB, c *cluster, program, name, mode string) *testbe
 	t := newBaseline(tb, c, name, bridgedPods)
 	for i, node := range t.nodes {
 		dir := tb.TempDir()
-		config, kubeconfig := filepath.Join(dir, "config"), filepath.Join(dir, "kubeconfig")
+		config := filepath.Join(dir, "config")
+		kubeconfig := filepath.Join(dir, "kubeconfig")
 		l, err := c.serveAPI(node)
 		if err == nil {
 			err = c.api.WriteKubeconfig(kubeconfig, fmt.Sprint(name, i), "https://"+l.Addr().String())

@@ -68,7 +68,8 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 	slices.Sort(wired)
 	b.ReportMetric(0, "ns/op")
 	for _, percent := range []int{50, 99} {
-		add, floor := percentile(added, percent), percentile(wired, percent)
+		add := percentile(added, percent)
+		floor := percentile(wired, percent)
 		b.ReportMetric(add.Seconds()*1000, fmt.Sprintf("add-ms-p%d", percent))
 		b.ReportMetric(floor.Seconds()*1000, fmt.Sprintf("bare-ms-p%d", percent))
 		b.ReportMetric(float64(add)/float64(floor), fmt.Sprintf("add/bare-p%d", percent))
@@ -100,7 +101,8 @@ func podToWire(b *testing.B, c *cluster, i int) *sandbox {
 // together calls f for all Pods at once, and returns how long each took since then.
 func together(b *testing.B, pods []*sandbox, f func(i int) error) []time.Duration {
 	b.Helper()
-	took, errs := make([]time.Duration, len(pods)), make([]error, len(pods))
+	took := make([]time.Duration, len(pods))
+	errs := make([]error, len(pods))
 	var all sync.WaitGroup
 	began := time.Now()
 	for i := range pods {
@@ -127,7 +129,7 @@ func reachNeighbours(b *testing.B, pods []*sandbox, proto string, address func(i
 		if err != nil {
 			b.Fatal(err)
 		}
-		if r.Verdict != peer.OK || proto == "tcp" && r.Name != pods[next].Pod {
+		if r.Verdict != peer.OK || (proto == "tcp" && r.Name != pods[next].Pod) {
 			silent = append(silent, fmt.Sprintf("%s to %s at %s: %s %s %s", p.Pod, pods[next].Pod, address(next),
 				r.Verdict, r.Name, r.Note))
 		}

@@ -40,7 +40,8 @@ spec:
 // short outage shows too.
 func TestLoadChanges(t *testing.T) {
 	bed := newTestbed(t)
-	c, hosts := bed.cluster, bed.hosts
+	c := bed.cluster
+	hosts := bed.hosts
 	allowed := map[string]load{
 		"Pod to Pod":       {from: hosts["client"], to: always("10.10.2.21:9000")},
 		"local ClusterIP":  {from: hosts["client"], to: clusterIPs(groupLocal, 80)},
@@ -72,7 +73,8 @@ func TestLoadChanges(t *testing.T) {
 	traffic.repeat("requests on open connections", keepOpen(t, allowed["remote ClusterIP"]))
 
 	for round := range 4 {
-		node, app := fmt.Sprint("n", round%2+1), []string{"local", "remote"}[round%2]
+		node := fmt.Sprint("n", round%2+1)
+		app := []string{"local", "remote"}[round%2]
 		pod := fmt.Sprint("extra", round)
 		traffic.after("a new endpoint", func() { addServer(t, c, pod, node, app) })
 		traffic.after("an unready endpoint", func() { setServing(t, c, app+"2", false) })
@@ -161,7 +163,8 @@ type background struct {
 
 // repeat runs a batch every 100 ms.
 func (b *background) repeat(name string, batch func() error) {
-	count, ended := &atomic.Int64{}, make(chan struct{})
+	count := &atomic.Int64{}
+	ended := make(chan struct{})
 	b.batches[name] = count
 	go func() {
 		defer close(ended)

@@ -127,7 +127,8 @@ func (c *cluster) start() (err error) {
 		return err
 	}
 	c.wire, c.egressSources = newWire(c), newEgressSources(c)
-	c.containers, c.invariants = newContainers(c), &invariant.Judge{}
+	c.containers = newContainers(c)
+	c.invariants = &invariant.Judge{}
 	return c.controller.start(c)
 }
 
@@ -282,7 +283,8 @@ func (c *cluster) addNode(n kube.NodeConfig) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	n.IPs, n.PodCIDRs = m.addresses(), m.podCIDRs
+	n.IPs = m.addresses()
+	n.PodCIDRs = m.podCIDRs
 	if err := c.do(func(k *kube.Cluster) error { return k.RegisterNode(n) }); err != nil {
 		return err
 	}
@@ -311,7 +313,8 @@ func (c *cluster) addExternal(e sim.ExternalConfig) error {
 	}
 	var next *machine
 	if e.Next != "" && e.Next != sim.NoNext {
-		if next = c.machine(e.Next); next == nil {
+		next = c.machine(e.Next)
+		if next == nil {
 			return fmt.Errorf("external %s: node %s does not exist", e.Name, e.Next)
 		}
 	}
@@ -323,7 +326,8 @@ func (c *cluster) addExternal(e sim.ExternalConfig) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	x.next, x.alone = next, e.Next == sim.NoNext
+	x.next = next
+	x.alone = e.Next == sim.NoNext
 	c.externals = append(c.externals, x)
 	return nil
 }

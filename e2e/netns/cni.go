@@ -133,7 +133,8 @@ func (m *machine) sysfs() (dir string, err error) {
 		f := sysfs.Function{Representor: representor}
 		if out, err := m.netns().Run("ip", "-brief", "link", "show", "dev", device); err == nil { // else a container has it
 			if w := strings.Fields(out); len(w) > 2 {
-				f.Device, f.MAC = device, w[2]
+				f.Device = device
+				f.MAC = w[2]
 			}
 		}
 		card.Functions = append(card.Functions, f)
@@ -200,7 +201,8 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 	cmd.Stdin = bytes.NewReader(in)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var out, complaint bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &complaint
+	cmd.Stdout = &out
+	cmd.Stderr = &complaint
 	err = run(cmd.Run)
 	if err == nil {
 		return out.Bytes(), nil
@@ -297,7 +299,8 @@ func (c *cluster) cni(t lang.CNI) error {
 			valid := attachments(k.Collect(m.name, t.Settings, t.Keep))
 			var conf map[string]any
 			if conf, err = m.settings(t.Settings); err == nil {
-				conf["cniVersion"], conf["cni.dev/valid-attachments"] = cniVersion, valid
+				conf["cniVersion"] = cniVersion
+				conf["cni.dev/valid-attachments"] = valid
 				c.containers.bare(m, conf, boundary.CNIGC, done)
 			}
 		case "status":

@@ -83,7 +83,9 @@ func TestRealResolvers(t *testing.T) {
 	if coreDNS == "" {
 		t.Skip("part of make test-resolvers") // that needs CoreDNS and dig
 	}
-	g, c, dir := NewWithT(t), nodesOf(t, freshNames), t.TempDir()
+	g := NewWithT(t)
+	c := nodesOf(t, freshNames)
+	dir := t.TempDir()
 	config := strings.ReplaceAll(corefile, "DIR", dir)
 	g.Expect(os.WriteFile(filepath.Join(dir, "Corefile"), []byte(config), 0o600)).To(Succeed())
 	g.Expect(os.WriteFile(filepath.Join(dir, "resolv.conf"), []byte("nameserver 10.96.0.10\n"), 0o600)).To(Succeed())

@@ -75,7 +75,7 @@ func (w *wire) inClear(from string, p *packet.Packet) {
 	if p.IsICMPError() && p.Inner != nil {
 		tunnel = p.Inner
 	}
-	if tunnel.Proto != packet.ProtoUDP || tunnel.DstPort != vxlanPort && tunnel.DstPort != genevePort {
+	if tunnel.Proto != packet.ProtoUDP || (tunnel.DstPort != vxlanPort && tunnel.DstPort != genevePort) {
 		return
 	}
 	for node, must := range w.encrypted {

@@ -24,7 +24,9 @@ const endpointHost = "endpoints"
 func endpointAddress(i int, v6 bool) netip.Addr {
 	if v6 {
 		b := netip.MustParseAddr("fd00:18::1:0").As16()
-		b[13], b[14], b[15] = byte(1+i>>16), byte(i>>8), byte(i)
+		b[13] = byte(1 + i>>16)
+		b[14] = byte(i >> 8)
+		b[15] = byte(i)
 		return netip.AddrFrom16(b)
 	}
 	return netip.AddrFrom4([4]byte{172, 18, byte(128 + i>>8), byte(i)})
@@ -45,9 +47,11 @@ func (c *cluster) startEndpoints() (err error) {
 	var addrs []netip.Addr
 	var routes []string
 	for _, v6 := range c.families() {
-		via, net := endpointVia4, endpointNet4
+		via := endpointVia4
+		net := endpointNet4
 		if v6 {
-			via, net = endpointVia6, endpointNet6
+			via = endpointVia6
+			net = endpointNet6
 		}
 		addrs = append(addrs, via)
 		routes = append(routes, fmt.Sprintf("route replace %s via %s dev %s", net.Masked(), via, uplink))
@@ -77,7 +81,9 @@ func (c *cluster) startEndpoints() (err error) {
 
 // setEndpoints gives a Service without selector endpoints that answer, spread over nodes in turn.
 func (c *cluster) setEndpoints(t lang.Endpoints) error {
-	namespace, service, count := t.Namespace, t.Service, t.Count
+	namespace := t.Namespace
+	service := t.Service
+	count := t.Count
 	if count < 0 || c.given+count > maxEndpoints {
 		return fmt.Errorf("endpoints of %s/%s: %d: there are %d addresses left", namespace, service, count,
 			maxEndpoints-c.given)

@@ -247,7 +247,8 @@ func (c *cluster) reachable(a, b string) bool {
 	of := func(name string) int {
 		return slices.IndexFunc(c.groups, func(g []string) bool { return slices.Contains(g, name) })
 	}
-	ga, gb := of(a), of(b)
+	ga := of(a)
+	gb := of(b)
 	return ga < 0 || gb < 0 || ga == gb
 }
 

@@ -64,7 +64,8 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 	}
 	d := &hostDump{}
 	ours := map[string]bool{} // links
-	kind, table := "", ""
+	kind := ""
+	table := ""
 	for rest := range strings.SplitSeq(out, "\n") {
 		words := strings.Fields(rest)
 		if k, ok := strings.CutPrefix(rest, "@"); ok {
@@ -78,7 +79,8 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 			words = words[1:] // without the number of the link
 		}
 		line := kind + " " + strings.Join(words, " ")
-		owned, mine := true, false
+		owned := true
+		mine := false
 		switch kind {
 		case "link":
 			name, _, _ := strings.Cut(strings.TrimSuffix(words[0], ":"), "@")
@@ -92,7 +94,7 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 		case "address":
 			a, _, _ := strings.Cut(words[2], "/")
 			ip, err := netip.ParseAddr(a)
-			if err != nil || ip.IsLinkLocalUnicast() && ip.Is6() {
+			if err != nil || (ip.IsLinkLocalUnicast() && ip.Is6()) {
 				continue // the kernel's own
 			}
 			mine = ours[words[0]] || addrs[a]
@@ -122,9 +124,11 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 			owned = has(datapath.KindIPTables, func(t string) bool { return t == line })
 		case "ipset":
 			mine = strings.HasPrefix(words[1], ourNames)
-			kind, prefix := datapath.KindIPSet, "create "+words[1]+" "
+			kind := datapath.KindIPSet
+			prefix := "create " + words[1] + " "
 			if words[0] == "add" {
-				kind, prefix = datapath.KindIPSetEntry, rest
+				kind = datapath.KindIPSetEntry
+				prefix = rest
 			}
 			owned = has(kind, func(t string) bool { return strings.HasPrefix(t, prefix) })
 		case "nft":

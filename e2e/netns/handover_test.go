@@ -135,7 +135,8 @@ type pair struct {
 // open opens 1,000 connections from some Pods in turn. Every 50th has the port of the one before, which is translated.
 // No Pod uses a port that another one was translated to: docs/reference/egress.md has that limit.
 func (m *moving) open(port int, pods []*space.Space) []pair {
-	pairs, taken := make([]pair, 1000), map[int]bool{}
+	pairs := make([]pair, 1000)
+	taken := map[int]bool{}
 	for i := range pairs {
 		if i%50 == 49 {
 			pairs[i].shared, pairs[i-1].shared = true, true
@@ -156,7 +157,8 @@ func (m *moving) open(port int, pods []*space.Space) []pair {
 
 // exchange sends a byte each way. The server begins on every other connection.
 func (p pair) exchange(i int) error {
-	first, second := p.pod, p.server
+	first := p.pod
+	second := p.server
 	if i%2 == 1 {
 		first, second = second, first
 	}
@@ -281,8 +283,10 @@ func BenchmarkHandover(b *testing.B) {
 		b.Cleanup(func() { _ = c.Close() })
 		return c
 	}
-	pod, server := m.pods("n1")[0], netip.MustParseAddr(m.server)
-	client, echo := socket(pod, 0), socket(m.c.external("ext").space, 9000)
+	pod := m.pods("n1")[0]
+	server := netip.MustParseAddr(m.server)
+	client := socket(pod, 0)
+	echo := socket(m.c.external("ext").space, 9000)
 	move := func() (took, pause time.Duration) {
 		holder, standby := m.holders()
 		defer m.cordon(holder, false)

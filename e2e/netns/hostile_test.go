@@ -81,8 +81,11 @@ settle
 probe default/good -> svc/default/web:tcp expect ok
 probe default/good -> ext expect ok
 `+hostile)
-	bad, good, n1 := podOf(t, c, "default/bad"), podOf(t, c, "default/good"), c.machine("n1")
-	web, none := netip.MustParseAddr("10.96.0.99"), netip.MustParseAddr("10.96.0.98")
+	bad := podOf(t, c, "default/bad")
+	good := podOf(t, c, "default/good")
+	n1 := c.machine("n1")
+	web := netip.MustParseAddr("10.96.0.99")
+	none := netip.MustParseAddr("10.96.0.98")
 	ext := c.external("ext").addr(false)
 	victims := []victim{
 		{"to a Pod", peer.Flow{Proto: "udp", To: podOf(t, c, "default/near").addr(false), Port: defaultPort}, peer.OK},
@@ -153,7 +156,7 @@ probe default/good -> ext expect ok
 		lost := good.suffer(victims, triesFull)
 		t.Logf("full: %s: of %d tries the neighbour lost %v", f.what, triesFull, lost)
 		for name, n := range lost {
-			if all := slices.Contains(f.lost, name); all && n < triesFull || !all && n > triesFull/10 {
+			if all := slices.Contains(f.lost, name); (all && n < triesFull) || (!all && n > triesFull/10) {
 				t.Errorf("full: %s: %s: %d of %d were lost", f.what, name, n, triesFull)
 			}
 		}
@@ -184,7 +187,9 @@ apply h.yaml
 settle
 probe ext -> node/n1:30081/udp expect ok
 `+sticky)
-	n1, ext, a := c.machine("n1"), c.external("ext"), podOf(t, c, "default/a").addr(false)
+	n1 := c.machine("n1")
+	ext := c.external("ext")
+	a := podOf(t, c, "default/a").addr(false)
 	own, err := packet.ParseMAC(macOf("ext"))
 	if err != nil {
 		t.Fatal(err)
@@ -225,7 +230,8 @@ probe ext -> node/n1:30081/udp expect ok
 		send(netip.AddrFrom4([4]byte{172, 18, byte(64 + i>>8), byte(i)}), 30080, nil)
 	}
 	flows := n1.say(t, "ovs-ofctl -O OpenFlow15 dump-flows "+bridge+" table=32")
-	learned, other := strings.Count(flows, "tp_dst=30080"), strings.Count(flows, "tp_dst=30081")
+	learned := strings.Count(flows, "tp_dst=30080")
+	other := strings.Count(flows, "tp_dst=30081")
 	t.Logf("%d addresses dialled a Service with session affinity: the switch has %d flows for them", clients, learned)
 	if learned != room-1 || other != 1 {
 		t.Errorf("%d flows for the port that was flooded and %d for the other, want %d and 1", learned, other, room-1)
@@ -351,10 +357,12 @@ func (s *source) flood(t *testing.T, rate int, proto uint8, to func(i int) netip
 	if err != nil {
 		t.Fatal(err)
 	}
-	quit, sent := make(chan struct{}), make(chan int)
+	quit := make(chan struct{})
+	sent := make(chan int)
 	go func() {
 		defer unix.Close(fd) //nolint:errcheck // it was only written to
-		n, began := 0, time.Now()
+		n := 0
+		began := time.Now()
 		for i := 0; ; i++ {
 			if ahead := time.Duration(i)*time.Second/time.Duration(rate) - time.Since(began); ahead > time.Millisecond {
 				time.Sleep(ahead)

@@ -81,7 +81,8 @@ func (i *inside) Exec(namespace, pod string, command ...string) (io.WriteCloser,
 		return nil, nil, err
 	}
 	go func() {
-		if <-p.Ended; p.Err != nil {
+		<-p.Ended
+		if p.Err != nil {
 			i.Logf("%s: %v: %s", command, p.Err, p.Log)
 		}
 	}()

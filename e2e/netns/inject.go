@@ -58,7 +58,7 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	last := text[strings.LastIndex(text, "bridge("):]
 	_, actions, _ := strings.Cut(last, "Datapath actions: ")
 	toAgent := strings.Contains(actions, "controller(")
-	out.Left = !strings.HasPrefix(actions, "drop") && !toAgent || strings.Contains(last, "output port is ")
+	out.Left = (!strings.HasPrefix(actions, "drop") && !toAgent) || strings.Contains(last, "output port is ")
 	before := c.neighbours()
 	if err := src.space.Peer.Transmit(uplink, frame); err != nil {
 		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)

@@ -135,7 +135,8 @@ func (k *containers) one() bool {
 func (k *containers) count(busy, later int) {
 	k.queue.Lock()
 	defer k.queue.Unlock()
-	k.busy, k.later = k.busy+busy, k.later+later
+	k.busy = k.busy + busy
+	k.later = k.later + later
 }
 
 // async runs f as something that is under way.
@@ -179,7 +180,8 @@ func (k *containers) Addresses(node string) []netip.Addr { return k.c.machine(no
 func (k *containers) Make(s *sandbox, ports []kube.PodPort) {
 	b := &box{made: make(chan struct{})}
 	s.Net = b
-	id, pod := s.ID, s.Pod
+	id := s.ID
+	pod := s.Pod
 	k.async(func() {
 		defer close(b.made)
 		sp, err := space.New(k.c.prefix + id)
@@ -287,7 +289,8 @@ func (k *containers) startTimer(d time.Duration, weight int, f func()) boundary.
 func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.CNIReply)) {
 	m := k.c.machine(s.Node)
 	var ips []netip.Addr
-	wait, end := func() {}, func() {}
+	wait := func() {}
+	end := func() {}
 	if verb == boundary.CNIAdd {
 		ips = k.kubelet.Requested(s.ID)
 		wait, end = m.turn(len(ips) > 0)

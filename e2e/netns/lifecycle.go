@@ -133,7 +133,8 @@ func (m *machine) setMTU() error {
 }
 
 func (m *machine) replaceAddress(address netip.Addr) error {
-	old, s := m.transport(address.Is6()), m.netns()
+	old := m.transport(address.Is6())
+	s := m.netns()
 	m.setTransport(address)
 	onLink := func(a netip.Addr) string { return netip.PrefixFrom(a, transportBits(a)).String() }
 	if m.hasAddress(old) { // it may have been deleted by hand
@@ -173,7 +174,8 @@ func (c *cluster) restoreAPI(lang.APIRestore) (err error) {
 		}
 		c.deleteRemovedNodes()
 		for _, m := range c.nodes() {
-			registration, up := m.registration(), m.isUp()
+			registration := m.registration()
+			up := m.isUp()
 			err = errors.Join(err, c.do(func(k *kube.Cluster) error { return k.ReportNode(registration, up) }))
 		}
 		l.Resync()

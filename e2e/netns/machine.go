@@ -296,8 +296,13 @@ func (m *machine) listen() error {
 // name are there when it boots.
 func (m *machine) powerOff() error {
 	m.mu.Lock()
-	agent, s, api := m.agent, m.space, m.api
-	m.up, m.agent, m.paused, m.api = false, nil, false, nil
+	agent := m.agent
+	s := m.space
+	api := m.api
+	m.up = false
+	m.agent = nil
+	m.paused = false
+	m.api = nil
 	m.mu.Unlock()
 	if api != nil {
 		_ = api.Close()

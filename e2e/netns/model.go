@@ -28,7 +28,7 @@ func referenceOptions(o lang.Options) *reference.Options {
 	}
 	r.Machines = []netip.Prefix{netip.MustParsePrefix("172.18.0.0/16"), netip.MustParsePrefix("fd00:18::/64")}
 	for _, p := range o.ServiceCIDRs {
-		if p.Addr().Is6() && o.IPv6() || p.Addr().Is4() && o.IPv4() {
+		if (p.Addr().Is6() && o.IPv6()) || (p.Addr().Is4() && o.IPv4()) {
 			r.ServiceCIDRs = append(r.ServiceCIDRs, p)
 		}
 	}

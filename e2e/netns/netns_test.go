@@ -74,7 +74,8 @@ func TestTwoNodes(t *testing.T) {
 // TestNothingIsLeftBehind ends a run of two scenarios at once in the middle of it: by a signal, and at once.
 func TestNothingIsLeftBehind(t *testing.T) {
 	requireNodes(t)
-	dir, bin := t.TempDir(), os.Getenv("TOWTANK_PROGRAMS")
+	dir := t.TempDir()
+	bin := os.Getenv("TOWTANK_PROGRAMS")
 	if bin == "" {
 		bin = dir
 		if out, err := exec.Command("go", "build", "-o", bin, "towtank/cmd/...").CombinedOutput(); err != nil {

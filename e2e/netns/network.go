@@ -124,7 +124,8 @@ func (c *cluster) routeToNetworks(s *space.Space, own *network) error {
 
 // address returns the address of the k-th external host, as in the simulator.
 func (n *network) address(k int) netip.Addr {
-	a, number := n.CIDR.Addr(), offsetExternals+k
+	a := n.CIDR.Addr()
+	number := offsetExternals + k
 	if a.Is6() { // its decimal digits
 		number = number/100<<8 | number/10%10<<4 | number%10
 	}

@@ -102,7 +102,8 @@ probe default/a -> default/c expect ok
 probe default/a -> svc/default/web:tcp expect ok
 probe default/a -> ext expect ok source=172.18.0.50
 `+service+egress)
-	a, m := podOf(b, c, "default/a"), c.machine("n1")
+	a := podOf(b, c, "default/a")
+	m := c.machine("n1")
 	streams := []struct {
 		name  string
 		to    peer.Flow
@@ -119,7 +120,8 @@ probe default/a -> ext expect ok source=172.18.0.50
 	restart := func(putBack func()) []time.Duration {
 		var all []*beats
 		for _, s := range streams {
-			s.to.Proto, s.to.Token = "udp", "r"
+			s.to.Proto = "udp"
+			s.to.Token = "r"
 			all = append(all, ask(a, s.to, s.right))
 		}
 		time.Sleep(warmUp) // sleep, so that there are answers from before
@@ -134,7 +136,8 @@ probe default/a -> ext expect ok source=172.18.0.50
 		}
 		return silent
 	}
-	with, bare := make([][]time.Duration, len(streams)), make([][]time.Duration, len(streams))
+	with := make([][]time.Duration, len(streams))
+	bare := make([][]time.Duration, len(streams))
 	for b.Loop() {
 		for i, d := range restart(flowsToAwait(b, m)) {
 			with[i] = append(with[i], d)

@@ -230,7 +230,8 @@ func benchmarkPath(b *testing.B, p loadPath, all []*testbed) {
 
 // switchShare returns the share of a processor that ovs-vswitchd uses on all nodes, at 100 connections a second.
 func (t *testbed) switchShare(tb testing.TB, l load) float64 {
-	began, used := time.Now(), t.switchTime(tb)
+	began := time.Now()
+	used := t.switchTime(tb)
 	if err := l.paced(300, 10*time.Millisecond); err != nil {
 		tb.Fatal(err)
 	}

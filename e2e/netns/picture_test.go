@@ -30,7 +30,8 @@ func TestPictureIsTakenBetweenWrites(t *testing.T) {
 		}
 		reads := 0
 		last, err := betweenWrites(status, func() error {
-			if reads++; reads < 3 {
+			reads++
+			if reads < 3 {
 				return errors.New("a link has just gone")
 			}
 			return nil

@@ -90,10 +90,11 @@ func (m *machine) startAgent() error {
 func (m *machine) launchAgent() (started bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.up || m.agent != nil && m.agent.Running() {
+	if !m.up || (m.agent != nil && m.agent.Running()) {
 		return false, nil
 	}
-	kubeconfig, conf := filepath.Join(m.dir, "kubeconfig"), filepath.Join(m.dir, "settings.yaml")
+	kubeconfig := filepath.Join(m.dir, "kubeconfig")
+	conf := filepath.Join(m.dir, "settings.yaml")
 	booted := m.api == nil
 	if booted {
 		l, err := m.c.serveAPI(m.space)
@@ -128,8 +129,10 @@ func (m *machine) launchAgent() (started bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	m.agent, m.paused = p, false
-	m.ledger.since, m.ledger.refused = 0, 0
+	m.agent = p
+	m.paused = false
+	m.ledger.since = 0
+	m.ledger.refused = 0
 	return true, nil
 }
 
@@ -146,7 +149,8 @@ func (m *machine) endAgent(sig syscall.Signal) {
 		m.c.problem(m.harvest())
 	}
 	m.mu.Lock()
-	p, paused := m.agent, m.paused
+	p := m.agent
+	paused := m.paused
 	m.paused = false
 	m.mu.Unlock()
 	if p == nil {

@@ -55,11 +55,15 @@ func profile(tb testing.TB, name string, run func()) {
 		tb.Fatal(err)
 	}
 
-	kernel, programs, samples, total := kernelSymbols(tb), map[uint32]symbolTable{}, map[string]int{}, 0
+	kernel := kernelSymbols(tb)
+	programs := map[uint32]symbolTable{}
+	samples := map[string]int{}
+	total := 0
 	written := (*unix.PerfEventMmapPage)(unsafe.Pointer(&ring[0])).Data_head
 	for records := ring[os.Getpagesize():][:written]; len(records) > 0; {
 		if binary.NativeEndian.Uint32(records) == unix.PERF_RECORD_SAMPLE {
-			address, pid := binary.NativeEndian.Uint64(records[8:]), binary.NativeEndian.Uint32(records[16:])
+			address := binary.NativeEndian.Uint64(records[8:])
+			pid := binary.NativeEndian.Uint32(records[16:])
 			symbols := kernel
 			if address < kernel[0].address {
 				if programs[pid] == nil {

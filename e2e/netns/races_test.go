@@ -267,7 +267,8 @@ pod default/c node=n2 app=web
 apply web.yaml
 settle
 `+balancedService("ClientIP"), "a", "b", "c")
-			split, reached := 0, map[string]bool{}
+			split := 0
+			reached := map[string]bool{}
 			for i := range clients {
 				to := balancers[i%2]
 				client := addClient(t, c.external("ext"), i, to.Is6())

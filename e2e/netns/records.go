@@ -44,7 +44,8 @@ func (c *cluster) Conntrack(node string, zones []uint16) (all []datapath.Conntra
 				return err
 			}
 			entries, strange := unixctl.ParseConntrack(text)
-			if all = append(all, entries...); strange != nil {
+			all = append(all, entries...)
+			if strange != nil {
 				return strange
 			}
 		}

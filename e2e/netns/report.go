@@ -53,7 +53,8 @@ func (m *machine) harvest() error {
 		return err
 	}
 	if r.LastWrite < l.since || r.Refused+r.Denied < l.refused { // the agent has started itself again
-		l.since, l.refused = 0, 0
+		l.since = 0
+		l.refused = 0
 	}
 	var list shell.WriteList
 	if err := m.ask(fmt.Sprintf("/writes?after=%d", l.since), &list); err != nil {
@@ -80,7 +81,9 @@ func (c *cluster) mark(lang.Mark) error {
 			c.problem(m.harvest())
 		}
 		m.mu.Lock()
-		m.ledger.writes, m.ledger.packets, m.ledger.gap = nil, 0, false
+		m.ledger.writes = nil
+		m.ledger.packets = 0
+		m.ledger.gap = false
 		m.mu.Unlock()
 	}
 	return nil
@@ -124,7 +127,8 @@ func (c *cluster) Writes(node string, match func(units []string) bool) (scenario
 		if effects.SeamOf(string(w.Class)) == "" {
 			continue
 		}
-		if out.Count[w.Seam]++; out.Count[w.Seam] <= maxFirstWrites {
+		out.Count[w.Seam]++
+		if out.Count[w.Seam] <= maxFirstWrites {
 			out.First[w.Seam] = append(out.First[w.Seam], fmt.Sprintf("%s %v %v", w.Class, w.Units, w.About))
 		}
 	}

@@ -149,7 +149,8 @@ func (s Settings) unable(f *lang.File, p platform) (string, error) {
 		case lang.Encryption:
 			why = p.lacksWireGuard(step.Mode)
 		case lang.Advance:
-			if advance += step.Duration; advance > s.maxAdvance(p) {
+			advance += step.Duration
+			if advance > s.maxAdvance(p) {
 				why = fmt.Sprintf("more than %s pass in all advances of the file together, and real nodes sleep "+
 					"(--max-advance)", s.maxAdvance(p))
 			}

@@ -37,7 +37,8 @@ func (s seen) State() []check.NodeState {
 	var out []check.NodeState
 	for _, m := range s.c.nodes() {
 		n := check.NodeState{Name: m.name, UnquietHost: m.unquiet()}
-		if n.Unquiet = n.UnquietHost; n.Unquiet == "" && !m.ovs.Running() {
+		n.Unquiet = n.UnquietHost
+		if n.Unquiet == "" && !m.ovs.Running() {
 			n.Unquiet = "its vswitchd does not run"
 		}
 		out = append(out, n)

@@ -45,7 +45,8 @@ func (m *machine) touched() bool {
 func (c *cluster) decides(f scenarios.Flow, from *source) (*machine, reference.Client) {
 	v6 := f.To.Is6()
 	caller := check.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
-	at, next := "", f.Next
+	at := ""
+	next := f.Next
 	for _, m := range c.nodes() {
 		if m.transport(v6) == f.To {
 			at = m.name
@@ -79,7 +80,8 @@ func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 	if decider == nil || !client.Addr.IsValid() {
 		return nil
 	}
-	v, at := seen{c}.Told(decider.name), netip.AddrPortFrom(f.To, f.Port)
+	v := seen{c}.Told(decider.name)
+	at := netip.AddrPortFrom(f.To, f.Port)
 	a := v.Dial(client, at, f.Proto)
 	probe := &connection.Remote{Result: r, Policies: c.policies(), Way: c.wayOf(f, from, nil),
 		Listens: func(b netip.AddrPort) bool { return c.serves(b, f.Proto) }}
@@ -122,7 +124,8 @@ func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 			c.find([]check.Result{{ID: 5, Detail: err.Error()}})
 			return
 		}
-		if probe = c.observe(f, k.last); probe != nil {
+		probe = c.observe(f, k.last)
+		if probe != nil {
 			probe.Retried = true
 		}
 	}

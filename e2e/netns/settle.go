@@ -41,8 +41,10 @@ var errRetry = errors.New("a retry of the kubelet waits")
 // the API.
 func (c *cluster) settle(within time.Duration) error {
 	// What the simulator does at once takes a real node a moment: a limit below that says nothing.
-	deadline, retries := time.Now().Add(max(within, lang.DefaultSettle)), time.Now().Add(max(within, minRetries))
-	good, began := 0, time.Now()
+	deadline := time.Now().Add(max(within, lang.DefaultSettle))
+	retries := time.Now().Add(max(within, minRetries))
+	good := 0
+	began := time.Now()
 	var last uint64
 	for {
 		version := c.version()
@@ -57,7 +59,8 @@ func (c *cluster) settle(within time.Duration) error {
 			calm := c.undisturbed()
 			c.noteEgressSources(calm)
 			c.mu.Lock()
-			if c.settled = version; !calm {
+			c.settled = version
+			if !calm {
 				c.settled = 0
 			}
 			c.mu.Unlock()

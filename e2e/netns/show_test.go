@@ -72,7 +72,9 @@ func nodesWith(t testing.TB, p *programs, opts scenarios.Options, text string) *
 		}
 	})
 	var b bytes.Buffer
-	opts.NoEnd, opts.Backend, opts.Cannot = true, "netns", cannot
+	opts.NoEnd = true
+	opts.Backend = "netns"
+	opts.Cannot = cannot
 	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (scenarios.Tank, error) {
 		var err error
 		c, err = newCluster(o, p)
@@ -110,7 +112,8 @@ const transferBytes = 100 << 20
 
 func TestShowTransfers(t *testing.T) {
 	c := build(t, "nodes n1 n2\npod default/a node=n1\npod default/b node=n2 app=b\napply s.yaml\nsettle\nprobe default/a -> svc/default/web:tcp expect ok\n"+service)
-	a, b := podOf(t, c, "default/a"), podOf(t, c, "default/b")
+	a := podOf(t, c, "default/a")
+	b := podOf(t, c, "default/b")
 	for name, to := range map[string]netip.AddrPort{
 		"Pod": netip.AddrPortFrom(b.addr(false), defaultPort), "Service": netip.MustParseAddrPort("10.96.0.99:80"),
 	} {
@@ -201,11 +204,13 @@ func TestShowEgressFailover(t *testing.T) {
 			announced.Add(1)
 		}
 	})
-	a, ext := podOf(t, c, "default/a"), c.external("ext")
+	a := podOf(t, c, "default/a")
+	ext := c.external("ext")
 	const deaths = 5
 	var away []time.Duration
 	for range deaths {
-		old, said := c.Holders(eip)[0], announced.Load()
+		old := c.Holders(eip)[0]
+		said := announced.Load()
 		if err := c.fabric.SetUp(old, false); err != nil {
 			t.Fatal(err)
 		}
@@ -285,7 +290,8 @@ func spread(t *testing.T, a *source, proto string, count int) {
 	}
 	close(work)
 	all.Wait()
-	least, most := slices.Min(got[:]), slices.Max(got[:])
+	least := slices.Min(got[:])
+	most := slices.Max(got[:])
 	t.Logf("%d endpoints, %s: of %d connections %d to %d for each eighth of the endpoints, %d lost", count, proto,
 		classes*perClass, least, most, lost)
 	if lost > maxLost || float64(least) < (1-tolerance)*perClass || float64(most) > (1+tolerance)*perClass {

@@ -64,7 +64,8 @@ func TestGuardedChild(t *testing.T) {
 func TestOnlyMarkedDirectoriesAreSwept(t *testing.T) {
 	for name, sweeper := range sweepers {
 		t.Run(name, func(t *testing.T) {
-			g, tmp := NewWithT(t), t.TempDir()
+			g := NewWithT(t)
+			tmp := t.TempDir()
 			t.Setenv("TMPDIR", tmp)
 			marked := func(prefix string) string {
 				dir, err := marker.MkdirTemp(prefix)
@@ -88,7 +89,8 @@ func TestOnlyMarkedDirectoriesAreSwept(t *testing.T) {
 				g.Expect(os.CopyFS(copied, os.DirFS(leftover))).To(Succeed())
 				kept["a copy"] = copied
 
-				link, target := marked(prefix), filepath.Join(tmp, "saved")
+				link := marked(prefix)
+				target := filepath.Join(tmp, "saved")
 				g.Expect(os.Rename(link, target)).To(Succeed())
 				g.Expect(os.Symlink(target, link)).To(Succeed())
 				kept["the target of a link"] = filepath.Join(link, marker.File)
@@ -121,7 +123,8 @@ func TestOnlyMarkedNamespacesAreSwept(t *testing.T) {
 			var leftover, foreign string
 			running := cleanup.Prefix(os.Getpid()) + "running"
 			sweeper(t, func(prefix string) {
-				leftover, foreign = prefix+"leftover", prefix+"foreign"
+				leftover = prefix + "leftover"
+				foreign = prefix + "foreign"
 				for _, ns := range []string{leftover, foreign, running} {
 					t.Cleanup(func() { g.Expect(namespace.Delete(ns)).To(Succeed()) })
 				}

@@ -37,7 +37,7 @@ func (m *machine) tables(s sighting, later []sighting) (lines []scenarios.TraceL
 		if hash == 1 {
 			first = p
 		}
-		if !p.balanced || ends && !p.outputs || !ends && p.to == later[0].inner.Dst {
+		if !p.balanced || (ends && !p.outputs) || (!ends && p.to == later[0].inner.Dst) {
 			return m.lines(p), ends
 		}
 	}
@@ -72,9 +72,13 @@ func uplinkDevice() string {
 // fields describes a packet in the syntax of ovs-ofctl. With the frame itself, ofproto/trace would execute learn
 // actions.
 func fields(p *packet.Packet) string {
-	family, prefix, icmp := "ip", "nw", "icmp"
+	family := "ip"
+	prefix := "nw"
+	icmp := "icmp"
 	if p.Dst.Is6() {
-		family, prefix, icmp = "ipv6", "ipv6", "icmpv6"
+		family = "ipv6"
+		prefix = "ipv6"
+		icmp = "icmpv6"
 	}
 	text := fmt.Sprintf("dl_src=%s,dl_dst=%s,%s,nw_proto=%d,nw_ttl=%d,%s_src=%s,%[6]s_dst=%[8]s", p.EthSrc, p.EthDst,
 		family, p.Proto, p.TTL, prefix, p.Src, p.Dst)

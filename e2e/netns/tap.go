@@ -68,7 +68,8 @@ func (t *tap) drain() (seen []sighting) {
 		}
 		return err
 	})
-	data, control := make([]byte, 1<<16), make([]byte, 64)
+	data := make([]byte, 1<<16)
+	control := make([]byte, 64)
 	for {
 		n, controlBytes, _, from, err := unix.Recvmsg(t.socket, data, control, 0)
 		if err != nil {
@@ -85,7 +86,8 @@ func (t *tap) drain() (seen []sighting) {
 			sent: link.Pkttype == unix.PACKET_OUTGOING, frame: frame, outer: p, inner: p,
 		}
 		if inner := tunnelled(p, frame); inner != nil {
-			p.Inner, s.inner = inner, inner
+			p.Inner = inner
+			s.inner = inner
 		}
 		seen = append(seen, s)
 	}
@@ -108,7 +110,8 @@ func (c *cluster) captured(do func()) (seen []sighting) {
 			return
 		}
 		t, err := openTap(machine, s)
-		if c.problem(err); err == nil {
+		c.problem(err)
+		if err == nil {
 			taps = append(taps, t)
 		}
 	}

@@ -198,14 +198,15 @@ func (k *conn) ask(send func() (peer.Result, error), keep bool) error {
 	w := seen()
 	switch {
 	case errors.Is(err, peer.ErrGone):
-		r, err = peer.Result{Verdict: peer.Drop, Note: k.from.name + " has ended"}, nil
+		r = peer.Result{Verdict: peer.Drop, Note: k.from.name + " has ended"}
+		err = nil
 	case err != nil:
 		return fmt.Errorf("%w: %s to %s: %w", scenarios.ErrTank, k.from.name, k.to.To, err)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.open = keep && (k.id != 0 || k.to.Proto == "icmp")
-	k.rst = k.rst || r.Reset || r.Verdict == peer.Reject && k.to.Proto == "tcp"
+	k.rst = k.rst || r.Reset || (r.Verdict == peer.Reject && k.to.Proto == "tcp")
 	k.last = k.c.judge(k.flow, k.from, r, w)
 	return nil
 }
@@ -220,9 +221,14 @@ func (c *cluster) judge(f scenarios.Flow, from *source, r peer.Result, w fabric.
 		return out
 	}
 	out.Arrived = true
-	out.Backend, out.Port, out.Source, out.To = r.Name, r.Port, r.Source, r.To
+	out.Backend = r.Name
+	out.Port = r.Port
+	out.Source = r.Source
+	out.To = r.To
 	if r.Name == "" { // the kernel answered, or a health port
-		out.Backend, out.Port, out.To = c.owner(f.To), f.Port, f.To
+		out.Backend = c.owner(f.To)
+		out.Port = f.Port
+		out.To = f.To
 	}
 	if r.Name == endpointHost {
 		out.Backend = r.To.String()
@@ -302,7 +308,8 @@ func (k *conn) WasReset() bool {
 }
 
 func (k *conn) Send(size int, df bool) sim.Result {
-	k.to.Size, k.to.DF = size, df
+	k.to.Size = size
+	k.to.DF = df
 	k.mu.Lock()
 	open := k.open
 	if !open {
@@ -328,7 +335,8 @@ func (k *conn) Send(size int, df bool) sim.Result {
 func (k *conn) Close() {
 	k.mu.Lock()
 	id := k.id
-	k.open, k.id = false, 0
+	k.open = false
+	k.id = 0
 	k.mu.Unlock()
 	if id != 0 {
 		_ = k.from.space.Peer.Close(id) // a peer that is gone has closed it

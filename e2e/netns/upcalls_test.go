@@ -13,7 +13,8 @@ import (
 // TestLoadUpcalls counts the packets that miss the kernel's flow cache. Each connection has an address that no earlier
 // one had, so a cached flow that matches the whole address costs at least one upcall for each.
 func TestLoadUpcalls(t *testing.T) {
-	bed, fresh := newTestbed(t), newAddresses()
+	bed := newTestbed(t)
+	fresh := newAddresses()
 	expectFew := func(t *testing.T, l load) {
 		upcalls := bed.measure(t, l).upcalls
 		t.Logf("%.3f upcalls per connection", upcalls)

@@ -88,12 +88,14 @@ func TestRollingUpdate(t *testing.T) {
 		}
 		return dir
 	}
-	release, secret := programsIn(dir), keys(1)
+	release := programsIn(dir)
+	secret := keys(1)
 	help, err := exec.Command(release.agent, "--help").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	shipped, keyed := []string{"--gossip-keys", secret}, []string{"--gossip-keys", secret}
+	shipped := []string{"--gossip-keys", secret}
+	keyed := []string{"--gossip-keys", secret}
 	format1 := !bytes.Contains(help, []byte("--gossip-keys"))
 	if format1 {
 		shipped, keyed = nil, []string{"--gossip-key", filepath.Join(secret, "1")}
@@ -216,7 +218,7 @@ func (w *updateWatch) renumbers(ips []netip.Addr) {
 func (w *updateWatch) isRightSource(got, want netip.Addr) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return !want.IsValid() || got == want || slices.Contains(w.renumbered, got) && slices.Contains(w.renumbered, want)
+	return !want.IsValid() || got == want || (slices.Contains(w.renumbered, got) && slices.Contains(w.renumbered, want))
 }
 
 func (w *updateWatch) during(step string) {

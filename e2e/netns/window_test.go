@@ -22,8 +22,10 @@ func TestLoadReplyOutsideTheWindow(t *testing.T) {
 	bed := newTestbed(t)
 	applyManifest(t, bed.cluster, "{apiVersion: v1, kind: Service, metadata: {name: one}, "+
 		"spec: {clusterIP: 10.96.104.1, selector: {name: remote1}, ports: [{port: 80, targetPort: 9000}]}}")
-	endpoint, marker := netip.MustParseAddrPort("10.10.2.21:9000"), []byte("late")
-	received, sender := rawTCP(t, bed.hosts["client"]), rawTCP(t, bed.hosts["remote1"])
+	endpoint := netip.MustParseAddrPort("10.10.2.21:9000")
+	marker := []byte("late")
+	received := rawTCP(t, bed.hosts["client"])
+	sender := rawTCP(t, bed.hosts["remote1"])
 	conn := dialLoad(t, bed.hosts["client"], "10.96.104.1:80")
 	client := conn.LocalAddr().(*net.TCPAddr).AddrPort()
 
@@ -41,7 +43,8 @@ func TestLoadReplyOutsideTheWindow(t *testing.T) {
 	askLoad(t, conn) // its reply comes after those segments
 	askLoad(t, conn)
 
-	translated, b := 0, make([]byte, 1500)
+	translated := 0
+	b := make([]byte, 1500)
 	_ = received.SetReadDeadline(time.Now().Add(time.Second)) // it fails only if the socket is closed
 	for n, from, err := received.ReadFrom(b); err == nil; n, from, err = received.ReadFrom(b) {
 		if from.String() == endpoint.Addr().String() {

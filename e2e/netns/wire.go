@@ -148,7 +148,8 @@ func (w *wire) address(node string, a netip.Addr, link int, has bool) {
 	case has:
 		s.links[link] = true
 	case s != nil:
-		if delete(s.links, link); len(s.links) == 0 && s.to.IsZero() {
+		delete(s.links, link)
+		if len(s.links) == 0 && s.to.IsZero() {
 			s.to = time.Now()
 		}
 	}
@@ -196,7 +197,7 @@ func in(list []netip.Prefix, a netip.Addr) bool {
 // hear looks at a frame that a machine sends.
 func (w *wire) hear(from string, frame []byte) {
 	p, _, err := packet.Unmarshal(frame)
-	if err != nil || p.EthType != packet.EthARP && !p.IsIP() {
+	if err != nil || (p.EthType != packet.EthARP && !p.IsIP()) {
 		return
 	}
 	w.mu.Lock()
@@ -204,7 +205,7 @@ func (w *wire) hear(from string, frame []byte) {
 	if w.held[from] == nil {
 		return // an external host
 	}
-	if p.IsIP() && (p.Src.Is6() && p.Src.IsLinkLocalUnicast() || p.Src.IsUnspecified()) {
+	if p.IsIP() && ((p.Src.Is6() && p.Src.IsLinkLocalUnicast()) || p.Src.IsUnspecified()) {
 		return
 	}
 	w.inClear(from, p)
@@ -273,7 +274,7 @@ const (
 
 // tunnelled returns what is in a tunnel's packet, an empty packet if that cannot be read; nil if it is none.
 func tunnelled(p *packet.Packet, frame []byte) *packet.Packet {
-	if p.Proto != packet.ProtoUDP || p.Frag != 0 || p.DstPort != vxlanPort && p.DstPort != genevePort {
+	if p.Proto != packet.ProtoUDP || p.Frag != 0 || (p.DstPort != vxlanPort && p.DstPort != genevePort) {
 		return nil
 	}
 	head := 14 + 40 + 8

@@ -132,7 +132,8 @@ func output(input string, args ...string) (string, error) {
 	c.Stdin = strings.NewReader(input)
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	var out, complaint bytes.Buffer
-	c.Stdout, c.Stderr = &out, &complaint
+	c.Stdout = &out
+	c.Stderr = &complaint
 	if err := c.Run(); err != nil {
 		return out.String(), fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err,
 			strings.TrimSpace(complaint.String()))
@@ -164,7 +165,9 @@ func (s *Space) start(launch func(*exec.Cmd) error, env []string, in io.Reader, 
 	p := &Process{Ended: make(chan struct{}), Log: &Tail{}}
 	c := exec.Command(args[0], args[1:]...)
 	c.Env = append(os.Environ(), env...)
-	c.Stdin, c.Stdout, c.Stderr = in, out, p.Log
+	c.Stdin = in
+	c.Stdout = out
+	c.Stderr = p.Log
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
 	p.cmd = c
 	if err := s.Do(func() error { return launch(c) }); err != nil {
