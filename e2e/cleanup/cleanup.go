@@ -52,11 +52,11 @@ func Ending() error {
 func OnSignal(do func()) (done func(), err error) {
 	pending.begin.Do(func() {
 		// What whoever started this process had it ignore stays ignored: SIGHUP under nohup, SIGINT in the background.
-		heeded := slices.DeleteFunc([]os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP}, signal.Ignored)
-		if len(heeded) > 0 { // none would be all
+		handled := slices.DeleteFunc([]os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP}, signal.Ignored)
+		if len(handled) > 0 { // none would be all
 			ch := make(chan os.Signal, 1)
-			signal.Notify(ch, heeded...)
-			go wait(ch)
+			signal.Notify(ch, handled...)
+			go handleSignal(ch)
 		}
 		pending.guard = startGuard()
 	})
@@ -74,10 +74,10 @@ func OnSignal(do func()) (done func(), err error) {
 	}, nil
 }
 
-// sweep is the guard's script. Its standard input ends with the process that it guards. $0 is the Prefix of that
+// guardScript is the guard's script. Its standard input ends with the process that it guards. $0 is the Prefix of that
 // process, and $1 is os.TempDir(). It deletes only what has a marker, with the checks of marker.IsMarkedDir. It tries
 // three times, because programs that are still ending may write more files.
-const sweep = `cat >/dev/null
+const guardScript = `cat >/dev/null
 tmp=$1
 set --
 for dir in "$tmp/$0"*; do
@@ -100,7 +100,7 @@ func startGuard() *os.File {
 		return nil // what is left is removed by the next run
 	}
 	defer func() { _ = in.Close() }()
-	c := exec.Command("sh", "-c", sweep, Prefix(os.Getpid()), os.TempDir())
+	c := exec.Command("sh", "-c", guardScript, Prefix(os.Getpid()), os.TempDir())
 	c.Stdin = in
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := c.Start(); err != nil {
@@ -115,13 +115,13 @@ func startGuard() *os.File {
 // it. If a signal is ending the process it does not return: what went wrong meanwhile is the signal's doing, and no
 // result.
 func Run() {
-	takeDown()
+	runTasks()
 	if Ending() != nil {
 		select {}
 	}
 }
 
-func takeDown() {
+func runTasks() {
 	pending.running.Lock()
 	defer pending.running.Unlock()
 	pending.Lock()
@@ -133,13 +133,13 @@ func takeDown() {
 	}
 }
 
-// wait ends what is there on a signal, and then lets the signal end the process as it would have.
-func wait(ch chan os.Signal) {
+// handleSignal ends what is there on a signal, and then lets the signal end the process as it would have.
+func handleSignal(ch chan os.Signal) {
 	sig := <-ch
 	pending.Lock()
 	pending.ending = true
 	pending.Unlock()
-	takeDown()
+	runTasks()
 	signal.Reset(sig)
 	if n, ok := sig.(syscall.Signal); ok {
 		_ = syscall.Kill(os.Getpid(), n)

@@ -27,23 +27,23 @@ import (
 // Fabric is the nodes' subnet: a bridge of the kernel in a namespace of its own, with a port for each machine.
 // Who reaches whom, and how much of it is lost, is one table of nft's bridge family, replaced as a whole.
 type Fabric struct {
-	space *space.Space
-	sniff int // socket that sees every frame; -1: none
-	stop  sync.Once
-	quit  chan struct{}
-	ended chan struct{} // closed when nobody reads from sniff any more
+	space     *space.Space
+	captureFD int // socket that sees every frame; -1: none
+	stop      sync.Once
+	quit      chan struct{}
+	ended     chan struct{} // closed when nobody reads from sniff any more
 
-	mu     sync.Mutex
-	ports  map[int]string    // machine by index of its port
-	names  map[string]string // port by machine
-	groups [][]string
-	loss   map[[2]string]int
-	frames map[string]*Way // of the tokens that are watched
-	hear   []func(from string, frame []byte)
-	synced uint64 // the last frame of sync that was seen
-	asked  uint64
-	lost   uint64 // frames that did not fit into the socket's buffer
-	tick   *sync.Cond
+	mu             sync.Mutex
+	machineByIndex map[int]string    // machine by index of its port
+	portByMachine  map[string]string // port by machine
+	groups         [][]string
+	loss           map[[2]string]int
+	wayByToken     map[string]*Way // of the tokens that are watched
+	listeners      []func(from string, frame []byte)
+	syncSeen       uint64 // the last frame of sync that was seen
+	syncSent       uint64
+	lost           uint64 // frames that did not fit into the socket's buffer
+	syncCond       *sync.Cond
 	// filtered is set once the table is needed.
 	filtered bool
 }
@@ -59,9 +59,9 @@ func New(name string) (*Fabric, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Fabric{space: s, sniff: -1, quit: make(chan struct{}), ended: make(chan struct{}), ports: map[int]string{},
-		names: map[string]string{}, loss: map[[2]string]int{}, frames: map[string]*Way{}}
-	f.tick = sync.NewCond(&f.mu)
+	f := &Fabric{space: s, captureFD: -1, quit: make(chan struct{}), ended: make(chan struct{}), machineByIndex: map[int]string{},
+		portByMachine: map[string]string{}, loss: map[[2]string]int{}, wayByToken: map[string]*Way{}}
+	f.syncCond = sync.NewCond(&f.mu)
 	attributes := netlink.NewLinkAttrs()
 	attributes.Name = bridge
 	attributes.MTU = 1500
@@ -72,7 +72,7 @@ func New(name string) (*Fabric, error) {
 			space.Sysctl("net/ipv6/conf/all/disable_ipv6", "1"),
 			link.SetUp(bridge),
 			bypassIPTables(),
-			f.openSniffer(),
+			f.openCapture(),
 		)
 	})
 	if err != nil {
@@ -80,7 +80,7 @@ func New(name string) (*Fabric, error) {
 		f.Close()
 		return nil, fmt.Errorf("fabric: %w", err)
 	}
-	go f.watch()
+	go f.capture()
 	return f, nil
 }
 
@@ -95,8 +95,8 @@ func bypassIPTables() error {
 // Plug gives a machine a device on the fabric, with that name and address in its namespace.
 func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error {
 	f.mu.Lock()
-	port := fmt.Sprintf("p%d", len(f.names)+1)
-	if old := f.names[machine]; old != "" {
+	port := fmt.Sprintf("p%d", len(f.portByMachine)+1)
+	if old := f.portByMachine[machine]; old != "" {
 		port = old // the machine boots again
 	}
 	f.mu.Unlock()
@@ -105,8 +105,8 @@ func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error 
 		return err
 	}
 	f.mu.Lock()
-	f.ports[index] = machine
-	f.names[machine] = port
+	f.machineByIndex[index] = machine
+	f.portByMachine[machine] = port
 	f.mu.Unlock()
 	return nil
 }
@@ -156,7 +156,7 @@ func (f *Fabric) addPort(port string, s *space.Space, device, mac string) (index
 // SetUp cuts or connects the link of a machine.
 func (f *Fabric) SetUp(machine string, up bool) error {
 	f.mu.Lock()
-	port := f.names[machine]
+	port := f.portByMachine[machine]
 	f.mu.Unlock()
 	state := "down"
 	if up {
@@ -169,7 +169,7 @@ func (f *Fabric) SetUp(machine string, up bool) error {
 // SetMTU sets the MTU of a machine's port, in bytes.
 func (f *Fabric) SetMTU(machine string, mtu int) error {
 	f.mu.Lock()
-	port := f.names[machine]
+	port := f.portByMachine[machine]
 	f.mu.Unlock()
 	_, err := f.space.Run("ip", "link", "set", port, "mtu", fmt.Sprint(mtu))
 	return err
@@ -180,21 +180,21 @@ func (f *Fabric) Partition(groups [][]string) error {
 	f.mu.Lock()
 	f.groups = groups
 	f.mu.Unlock()
-	return f.filter()
+	return f.writeFilter()
 }
 
 // SetLoss has a percentage of the frames between two machines lost.
 func (f *Fabric) SetLoss(a, b string, percent int) error {
 	f.mu.Lock()
 	for _, m := range []string{a, b} {
-		if f.names[m] == "" {
+		if f.portByMachine[m] == "" {
 			f.mu.Unlock()
 			return fmt.Errorf("loss: %s is not on the fabric", m)
 		}
 	}
 	f.loss[[2]string{a, b}] = percent
 	f.mu.Unlock()
-	return f.filter()
+	return f.writeFilter()
 }
 
 // Lossy reports whether frames are lost anywhere.
@@ -209,11 +209,11 @@ func (f *Fabric) Lossless() error {
 	f.mu.Lock()
 	clear(f.loss)
 	f.mu.Unlock()
-	return f.filter()
+	return f.writeFilter()
 }
 
-// filter writes the table anew.
-func (f *Fabric) filter() error {
+// writeFilter writes the table anew.
+func (f *Fabric) writeFilter() error {
 	f.mu.Lock()
 	f.filtered = f.filtered || len(f.groups) > 0 || len(f.loss) > 0
 	if !f.filtered {
@@ -224,9 +224,9 @@ func (f *Fabric) filter() error {
 	b.WriteString("table bridge towtank\ndelete table bridge towtank\ntable bridge towtank {\nchain forward {\ntype " +
 		"filter hook forward priority 0; policy accept;\n")
 	rule := func(a, b string, what string) string {
-		return fmt.Sprintf("iifname %q oifname %q %s\niifname %q oifname %q %s\n", f.names[a], f.names[b], what,
-			f.names[b],
-			f.names[a], what)
+		return fmt.Sprintf("iifname %q oifname %q %s\niifname %q oifname %q %s\n", f.portByMachine[a], f.portByMachine[b], what,
+			f.portByMachine[b],
+			f.portByMachine[a], what)
 	}
 	for i, g := range f.groups {
 		for _, other := range f.groups[i+1:] {
@@ -248,37 +248,37 @@ func (f *Fabric) filter() error {
 	return f.space.Feed(b.String(), "nft", "-f", "-")
 }
 
-// sniffBuffer is how many bytes of frames may wait for the reader. Linux's default holds only a few hundred frames.
-const sniffBuffer = 16 << 20
+// captureBuffer is how many bytes of frames may wait for the reader. Linux's default holds only a few hundred frames.
+const captureBuffer = 16 << 20
 
-// openSniffer opens the socket that sees what machines send. It runs inside the fabric's namespace.
-func (f *Fabric) openSniffer() (err error) {
+// openCapture opens the socket that sees what machines send. It runs inside the fabric's namespace.
+func (f *Fabric) openCapture() (err error) {
 	all := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.ETH_P_ALL))
-	f.sniff, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(all))
+	f.captureFD, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(all))
 	if err != nil {
 		return fmt.Errorf("socket for frames: %w", err)
 	}
-	if unix.SetsockoptInt(f.sniff, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, sniffBuffer) != nil {
+	if unix.SetsockoptInt(f.captureFD, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, captureBuffer) != nil {
 		// The root of a user namespace may only ask for as much as net.core.rmem_max.
-		if err := unix.SetsockoptInt(f.sniff, unix.SOL_SOCKET, unix.SO_RCVBUF, sniffBuffer); err != nil {
+		if err := unix.SetsockoptInt(f.captureFD, unix.SOL_SOCKET, unix.SO_RCVBUF, captureBuffer); err != nil {
 			return fmt.Errorf("socket for frames: %w", err)
 		}
 	}
 	// The bridge's copies of a frame would only fill the buffer.
-	if err := unix.SetsockoptInt(f.sniff, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1); err != nil {
+	if err := unix.SetsockoptInt(f.captureFD, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1); err != nil {
 		return fmt.Errorf("socket for frames: %w", err)
 	}
 	// The kernel starts to timestamp packets a moment after the first socket asks for it. This socket keeps that on, so
 	// that a short capture can order its first frames too.
-	if err := unix.SetsockoptInt(f.sniff, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1); err != nil {
+	if err := unix.SetsockoptInt(f.captureFD, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1); err != nil {
 		return fmt.Errorf("socket for frames: %w", err)
 	}
 	// A wait ends now and then, so that it is noticed when it is no use any more.
-	return unix.SetsockoptTimeval(f.sniff, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 200_000})
+	return unix.SetsockoptTimeval(f.captureFD, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 200_000})
 }
 
-// watch notes who sends the packets of the tokens that are watched.
-func (f *Fabric) watch() {
+// capture notes who sends the packets of the tokens that are watched.
+func (f *Fabric) capture() {
 	defer close(f.ended)
 	b := make([]byte, 1<<16)
 	for {
@@ -287,7 +287,7 @@ func (f *Fabric) watch() {
 			return
 		default:
 		}
-		n, from, err := unix.Recvfrom(f.sniff, b, 0)
+		n, from, err := unix.Recvfrom(f.captureFD, b, 0)
 		if err != nil {
 			continue // nothing came for a while, or a device went down
 		}
@@ -295,34 +295,34 @@ func (f *Fabric) watch() {
 		if !ok {
 			continue
 		}
-		f.saw(l.Ifindex, b[:n])
+		f.handleFrame(l.Ifindex, b[:n])
 	}
 }
 
-func (f *Fabric) saw(index int, frame []byte) {
+func (f *Fabric) handleFrame(index int, frame []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	machine := f.ports[index]
+	machine := f.machineByIndex[index]
 	if machine == "" {
 		if len(frame) >= syncLength && binary.BigEndian.Uint16(frame[12:]) == syncType {
-			f.synced = max(f.synced, binary.BigEndian.Uint64(frame[14:]))
-			f.tick.Broadcast()
+			f.syncSeen = max(f.syncSeen, binary.BigEndian.Uint64(frame[14:]))
+			f.syncCond.Broadcast()
 		}
 		return
 	}
-	for _, hear := range f.hear {
-		hear(machine, frame)
+	for _, listener := range f.listeners {
+		listener(machine, frame)
 	}
-	if len(f.frames) == 0 {
+	if len(f.wayByToken) == 0 {
 		return
 	}
-	question, echoed := peer.Question(frame)
-	if w := f.frames[question]; w != nil && echoed {
+	token, echoed := peer.Question(frame)
+	if w := f.wayByToken[token]; w != nil && echoed {
 		w.Answer = machine
 	} else if w != nil {
 		w.Question = machine
 	}
-	if w := f.frames[peer.Answer(frame)]; w != nil {
+	if w := f.wayByToken[peer.Answer(frame)]; w != nil {
 		w.Answer = machine
 	}
 }
@@ -340,26 +340,26 @@ const syncRetry = 100 * time.Millisecond
 func (f *Fabric) Sync() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.asked++
-	mine := f.asked
+	f.syncSent++
+	number := f.syncSent
 	b := make([]byte, 60)
 	binary.BigEndian.PutUint16(b[12:], syncType)
-	binary.BigEndian.PutUint64(b[14:], mine)
-	for f.synced < mine {
-		if f.sniff < 0 {
+	binary.BigEndian.PutUint64(b[14:], number)
+	for f.syncSeen < number {
+		if f.captureFD < 0 {
 			return errors.New("fabric: the capture is stopped")
 		}
-		if err := unix.Sendto(f.sniff, b, 0, &unix.SockaddrLinklayer{Ifindex: 1}); err != nil {
+		if err := unix.Sendto(f.captureFD, b, 0, &unix.SockaddrLinklayer{Ifindex: 1}); err != nil {
 			return fmt.Errorf("fabric: %w", err)
 		}
-		f.awaitSync(mine)
+		f.awaitSync(number)
 	}
 	return f.checkLoss()
 }
 
 // checkLoss returns an error if the socket's buffer has ever overflowed. The caller holds f.mu.
 func (f *Fabric) checkLoss() error {
-	stats, err := unix.GetsockoptTpacketStats(f.sniff, unix.SOL_PACKET, unix.PACKET_STATISTICS)
+	stats, err := unix.GetsockoptTpacketStats(f.captureFD, unix.SOL_PACKET, unix.PACKET_STATISTICS)
 	if err != nil {
 		return fmt.Errorf("fabric: %w", err)
 	}
@@ -377,32 +377,32 @@ func (f *Fabric) awaitSync(number uint64) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		expired = true
-		f.tick.Broadcast()
+		f.syncCond.Broadcast()
 	})
 	defer timer.Stop()
-	for f.synced < number && !expired {
-		f.tick.Wait()
+	for f.syncSeen < number && !expired {
+		f.syncCond.Wait()
 	}
 }
 
 // Listen has every frame that a machine sends handed over. Whoever hears it must not call the fabric.
-func (f *Fabric) Listen(hear func(from string, frame []byte)) {
+func (f *Fabric) Listen(listener func(from string, frame []byte)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.hear = append(f.hear, hear)
+	f.listeners = append(f.listeners, listener)
 }
 
 // Follow begins to watch a token; the returned function ends that and says what was seen until then.
 func (f *Fabric) Follow(token string) func() Way {
 	w := &Way{}
 	f.mu.Lock()
-	f.frames[token] = w
+	f.wayByToken[token] = w
 	f.mu.Unlock()
 	return func() Way {
 		_ = f.Sync() // without it the last frame may be missing
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		delete(f.frames, token)
+		delete(f.wayByToken, token)
 		return *w
 	}
 }
@@ -415,10 +415,10 @@ func (f *Fabric) StopCapture() {
 		<-f.ended // else it would read from whatever gets the number of the socket next
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if f.sniff >= 0 {
-			_ = unix.Close(f.sniff)
+		if f.captureFD >= 0 {
+			_ = unix.Close(f.captureFD)
 		}
-		f.sniff = -1
+		f.captureFD = -1
 	})
 }
 

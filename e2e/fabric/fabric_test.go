@@ -31,12 +31,12 @@ func TestSyncEndsIfItsFrameIsLost(t *testing.T) {
 	g := NewWithT(t)
 	f := newFabric(t)
 	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
-	g.Expect(unix.SetsockoptSockFprog(f.sniff, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)).To(Succeed())
+	g.Expect(unix.SetsockoptSockFprog(f.captureFD, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)).To(Succeed())
 	ended := make(chan error, 1)
 	go func() { ended <- f.Sync() }()
 	g.Consistently(ended, 2*syncRetry).ShouldNot(Receive())
 
-	g.Expect(unix.SetsockoptInt(f.sniff, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0)).To(Succeed())
+	g.Expect(unix.SetsockoptInt(f.captureFD, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0)).To(Succeed())
 	g.Eventually(ended, time.Minute).Should(Receive(Succeed()))
 }
 
@@ -45,7 +45,7 @@ func burst(g *WithT, f *Fabric, frames int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for range frames {
-		g.Expect(unix.Sendto(f.sniff, make([]byte, 1400), 0, &unix.SockaddrLinklayer{Ifindex: 1})).To(Succeed())
+		g.Expect(unix.Sendto(f.captureFD, make([]byte, 1400), 0, &unix.SockaddrLinklayer{Ifindex: 1})).To(Succeed())
 	}
 }
 
@@ -60,7 +60,7 @@ func TestBurstWaitsForTheReader(t *testing.T) {
 func TestSyncReportsLostFrames(t *testing.T) {
 	g := NewWithT(t)
 	f := newFabric(t)
-	burst(g, f, 2*sniffBuffer/1400) // the kernel doubles the size that was set
+	burst(g, f, 2*captureBuffer/1400) // the kernel doubles the size that was set
 	f.Follow("token")()
 	g.Expect(f.Sync()).To(MatchError(ContainSubstring("the capture has lost")))
 }

@@ -16,9 +16,9 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// leaveToAntrea has a node be as Antrea's agent left it. Files of ours are gone, too.
-func (m *machine) leaveToAntrea() error {
-	objs, err := m.wanted()
+// simulateAntrea has a node be as Antrea's agent left it. Files of ours are gone, too.
+func (m *machine) simulateAntrea() error {
+	objs, err := m.wantedObjects()
 	if err != nil {
 		return err
 	}
@@ -29,15 +29,15 @@ func (m *machine) leaveToAntrea() error {
 	m.mu.Lock()
 	for _, o := range objs {
 		if l, ok := o.(host.Link); ok && l.Type == host.LinkVeth {
-			m.ofAntrea = append(m.ofAntrea, "link "+l.Name)
+			m.antreaLinks = append(m.antreaLinks, "link "+l.Name)
 		}
 	}
 	m.mu.Unlock()
 	m.killAgent()
-	m.byHand(true)
+	m.swapManualChange(true)
 	defer m.forgetForeign()
 	script := filepath.Join(m.dir, "antrea.sh")
-	if err := os.WriteFile(script, []byte(strings.Join(atOnce(commands), "\n")), 0o644); err != nil {
+	if err := os.WriteFile(script, []byte(strings.Join(batchFlowCommands(commands), "\n")), 0o644); err != nil {
 		return err
 	}
 	if _, err := m.exec("sh -e " + script); err != nil {
@@ -47,23 +47,23 @@ func (m *machine) leaveToAntrea() error {
 		return err
 	}
 	var pods []*sandbox
-	m.c.containers.do(func(k *kubelet.Kubelet[*box]) {
+	m.c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		for _, s := range k.Sandboxes() {
-			if s.Node == m.name && s.Runs() && s.Net.now() != nil {
+			if s.Node == m.name && s.Runs() && s.Net.spaceIfReady() != nil {
 				pods = append(pods, s)
 			}
 		}
 	})
 	for _, s := range pods {
-		if _, err := s.Net.now().Run("sh", "-c", sim.AntreaInPod); err != nil {
+		if _, err := s.Net.spaceIfReady().Run("sh", "-c", sim.AntreaInPod); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// atOnce has all flows added by one command: the others would take the node for dead meanwhile.
-func atOnce(commands []string) []string {
+// batchFlowCommands has all flows added by one command: the others would take the node for dead meanwhile.
+func batchFlowCommands(commands []string) []string {
 	const one = "ovs-ofctl -O OpenFlow15 add-flow " + bridge + " "
 	var out []string
 	flows := ""
@@ -81,8 +81,8 @@ func atOnce(commands []string) []string {
 	return out
 }
 
-// wanted returns what the agent of a node wants there, each object once.
-func (m *machine) wanted() ([]datapath.Object, error) {
+// wantedObjects returns what the agent of a node wants there, each object once.
+func (m *machine) wantedObjects() ([]datapath.Object, error) {
 	units, err := m.store()
 	if err != nil {
 		return nil, err

@@ -6,7 +6,7 @@ import "testing"
 
 // A fault can be spent between the end of a settle step and the audit that follows it.
 func TestShowRetryIsNoWriteOfTheAudit(t *testing.T) {
-	c := build(t, `nodes n1
+	c := e2eNodes(t, `nodes n1
 external ext
 pod default/a node=n1 app=web
 address n1 add 172.18.0.50/32
@@ -24,7 +24,7 @@ spec:
   egressIP: 172.18.0.50
 `)
 	m := c.machine("n1")
-	before, err := m.written()
+	before, err := m.lastWrite()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ spec:
 	if failures := newInvariants(c).AfterSettle(); len(failures) > 0 {
 		t.Error(failures)
 	}
-	if after, err := m.written(); err != nil || after == before {
+	if after, err := m.lastWrite(); err != nil || after == before {
 		t.Errorf("the agent has not repeated its flush: %d writes before, %d after, error %v", before, after, err)
 	}
 }

@@ -30,12 +30,12 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 		podsAtOnce))
 	pods := make([]*sandbox, podsAtOnce)
 	for i := range pods {
-		pods[i] = podToWire(b, c, i+1)
+		pods[i] = newBenchSandbox(b, c, i+1)
 	}
 	bare := newBareNode(b, c)
 	var added, wired []time.Duration
 	for b.Loop() {
-		added = append(added, together(b, pods, func(i int) error {
+		added = append(added, timeConcurrently(b, pods, func(i int) error {
 			r := c.containers.call(c.machine("n1"), boundary.CNIAdd, pods[i], nil)
 			if r.Err != nil {
 				return r.Err
@@ -45,7 +45,7 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 		})...)
 		b.StopTimer()
 		reachNeighbours(b, pods, "tcp", func(i int) netip.Addr { return pods[i].Addresses()[0] })
-		together(b, pods, func(i int) error {
+		timeConcurrently(b, pods, func(i int) error {
 			r := c.containers.call(c.machine("n1"), boundary.CNIDel, pods[i], nil)
 			if r.Err != nil {
 				return r.Err
@@ -53,7 +53,7 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 			pods[i].Result = nil
 			return nil
 		})
-		wired = append(wired, together(b, pods, func(i int) error { return bare.wire(i, pods[i]) })...)
+		wired = append(wired, timeConcurrently(b, pods, func(i int) error { return bare.connect(i, pods[i]) })...)
 		if err := bare.sh("ovs-ofctl add-flow " + bareBridge + " actions=normal"); err != nil {
 			b.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 		if err := bare.sh("ovs-ofctl del-flows " + bareBridge); err != nil {
 			b.Fatal(err)
 		}
-		together(b, pods, func(i int) error { return bare.unwire(i) })
+		timeConcurrently(b, pods, func(i int) error { return bare.disconnect(i) })
 		b.StartTimer()
 	}
 	slices.Sort(added)
@@ -81,8 +81,8 @@ func percentile(d []time.Duration, percent int) time.Duration {
 	return d[min(len(d)*percent/100, len(d)-1)]
 }
 
-// podToWire makes the namespace of a Pod, where its process serves already.
-func podToWire(b *testing.B, c *cluster, i int) *sandbox {
+// newBenchSandbox makes the namespace of a Pod, where its process serves already.
+func newBenchSandbox(b *testing.B, c *cluster, i int) *sandbox {
 	s := &sandbox{ID: fmt.Sprintf("bench-%d", i), Pod: fmt.Sprintf("default/p%d", i), Node: "n1",
 		Ifname: boundary.FirstInterface}
 	sp, err := space.New(c.prefix + s.ID)
@@ -93,13 +93,13 @@ func podToWire(b *testing.B, c *cluster, i int) *sandbox {
 	if err := errors.Join(sp.StartPeer(c.programs.peer), c.serve(sp, s.Pod, kubelet.Served(nil))); err != nil {
 		b.Fatal(err)
 	}
-	s.Net = &box{made: make(chan struct{}), space: sp}
-	close(s.Net.made)
+	s.Net = &podNetns{ready: make(chan struct{}), space: sp}
+	close(s.Net.ready)
 	return s
 }
 
-// together calls f for all Pods at once, and returns how long each took since then.
-func together(b *testing.B, pods []*sandbox, f func(i int) error) []time.Duration {
+// timeConcurrently calls f for all Pods at once, and returns how long each took since then.
+func timeConcurrently(b *testing.B, pods []*sandbox, f func(i int) error) []time.Duration {
 	b.Helper()
 	took := make([]time.Duration, len(pods))
 	errs := make([]error, len(pods))
@@ -163,7 +163,7 @@ func newBareNode(b *testing.B, c *cluster) *bareNode {
 		}
 		s.Close()
 	})
-	forwards, err := forwarding()
+	forwards, err := datapathType()
 	if err == nil {
 		err = s.Do(func() (err error) {
 			n.ovs, err = vswitchd.StartReal()
@@ -196,8 +196,8 @@ func (n *bareNode) sh(script string) error {
 
 func (n *bareNode) address(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 11, 0, byte(i + 2)}) }
 
-// wire does by a shell what an ADD does at least.
-func (n *bareNode) wire(i int, s *sandbox) error {
+// connect does by a shell what an ADD does at least.
+func (n *bareNode) connect(i int, s *sandbox) error {
 	return n.sh(fmt.Sprintf(`ip link add veth%[1]d type veth peer name eth0 netns %[2]s
 ip -n %[2]s addr add %[3]s/24 dev eth0
 ip -n %[2]s link set eth0 up
@@ -206,6 +206,6 @@ ip link set veth%[1]d up
 ovs-vsctl --retry add-port %[4]s veth%[1]d`, i, s.Net.space.Name, n.address(i), bareBridge))
 }
 
-func (n *bareNode) unwire(i int) error {
+func (n *bareNode) disconnect(i int) error {
 	return n.sh(fmt.Sprintf("ovs-vsctl --retry del-port %s veth%[2]d\nip link del veth%[2]d", bareBridge, i))
 }

@@ -16,24 +16,24 @@ import (
 	"towtank/sim/kube"
 )
 
-// bundled compares each node as a bundle does, where a restart is expected to write nothing.
-func (i invariants) bundled() (out []check.Result) {
-	if _, retries := i.c.containers.idle(); retries || !i.c.calm() {
+// checkBundles compares each node as a bundle does, where a restart is expected to write nothing.
+func (i invariants) checkBundles() (out []check.Result) {
+	if _, retries := i.c.containers.idle(); retries || !i.c.isStable() {
 		return nil
 	}
 	for _, m := range i.c.nodes() {
-		if why := m.asInBundle(); why != "" {
+		if why := m.bundleDifferences(); why != "" {
 			out = append(out, check.Result{ID: 1, Node: m.name, Detail: why})
 		}
 	}
 	return out
 }
 
-// asInBundle says where a bundle would show the node to differ from what its agent should have written, but for the
+// bundleDifferences says where a bundle would show the node to differ from what its agent should have written, but for the
 // flows of others. It notices if an agent reads what a bundle does not keep.
-func (m *machine) asInBundle() string {
+func (m *machine) bundleDifferences() string {
 	var snapshot json.RawMessage
-	if err := m.ask("/node", &snapshot); err != nil {
+	if err := m.getJSON("/node", &snapshot); err != nil {
 		return err.Error()
 	}
 	var objects []*unstructured.Unstructured
@@ -59,5 +59,5 @@ func (m *machine) asInBundle() string {
 	if len(wrong) == 0 {
 		return ""
 	}
-	return "a bundle would say:\n  " + strings.Join(wrong[:min(len(wrong), maxTold)], "\n  ")
+	return "a bundle would say:\n  " + strings.Join(wrong[:min(len(wrong), maxReported)], "\n  ")
 }

@@ -51,58 +51,58 @@ type cluster struct {
 	programs      *programs
 	prefix        string // of the names of namespaces
 	dir           string
-	lot           int // differs between files, and picks the node on which to restart an agent
+	restartSeed   int // differs between files, and picks the node on which to restart an agent
 	began         time.Time
 	api           *apiserver.Server
 	fabric        *fabric.Fabric
-	wire          *wire
+	wire          *wireChecker
 	egressSources *egressSources
 	invariants    *invariant.Judge
 	containers    *containers
 	// machines is replaced as a whole, because nodes join and leave while other goroutines read it. See nodes.
-	machines atomic.Pointer[[]*machine]
-	made     int      // counts the machines that there have been
-	removed  []string // the names of those that were removed
+	machines        atomic.Pointer[[]*machine]
+	machinesCreated int      // counts the machines that there have been
+	removed         []string // the names of those that were removed
 
 	// externals and endpoints are written by the goroutine that runs the scenario, before anything that reads them
 	// from another one is started.
-	externals  []*external
-	networks   []*network
-	endpoints  *external // the machine behind Services without selector
-	given      int       // addresses of it
-	controller controller
+	externals     []*external
+	networks      []*network
+	endpoints     *external // the machine behind Services without selector
+	endpointsUsed int       // addresses of it
+	controller    controller
 
-	mu       sync.Mutex
-	groups   [][]string // of the partition
-	problems []string
-	found    []check.Result    // of invariants, between two checks
-	settled  uint64            // version of the API at which everybody was done last, 0 if somebody was disturbed
-	cut      bool              // there was a partition, or loss
-	ports    map[string]uint16 // next source port by source
-	tokens   uint64
-	answers  netpol.Answers
-	// changing is how many CNI calls are under way that change ports, portsChanged when the last one ended.
-	changing     int
+	mu             sync.Mutex
+	groups         [][]string // of the partition
+	problems       []string
+	violations     []check.Result    // of invariants, between two checks
+	settledVersion uint64            // version of the API at which everybody was done last, 0 if somebody was disturbed
+	networkFaulted bool              // there was a partition, or loss
+	lastSourcePort map[string]uint16 // next source port by source
+	tokens         uint64
+	answers        netpol.Answers
+	// portChanges is how many CNI calls are under way that change ports, portsChanged when the last one ended.
+	portChanges  int
 	portsChanged time.Time
 	routes       link.Changes
 	streams      []*traffic.Stream
-	traces       *[]dialled // what is dialled while a trace is on
+	traces       *[]tracedRequest // what is dialled while a trace is on
 	timers       map[string]*time.Timer
 
-	forget func() // the signals
-	once   sync.Once
+	cancelCleanup func() // the signals
+	once          sync.Once
 }
 
-// runs counts the clusters of this process.
-var runs atomic.Uint64
+// clusterCount counts the clusters of this process.
+var clusterCount atomic.Uint64
 
 func newCluster(o lang.Options, p *programs) (*cluster, error) {
 	c := &cluster{
-		opts: o, programs: p, prefix: fmt.Sprintf("%s%d-", cleanup.Prefix(os.Getpid()), runs.Add(1)), began: time.Now(),
-		ports: map[string]uint16{}, timers: map[string]*time.Timer{},
+		opts: o, programs: p, prefix: fmt.Sprintf("%s%d-", cleanup.Prefix(os.Getpid()), clusterCount.Add(1)), began: time.Now(),
+		lastSourcePort: map[string]uint16{}, timers: map[string]*time.Timer{},
 	}
 	var err error
-	if c.forget, err = cleanup.OnSignal(c.takeDown); err != nil {
+	if c.cancelCleanup, err = cleanup.OnSignal(c.tearDown); err != nil {
 		return nil, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
 	if err := c.start(); err != nil {
@@ -118,7 +118,7 @@ func (c *cluster) start() (err error) {
 	}
 	c.api, err = apiserver.New(apiserver.Config{
 		IPv4: c.opts.IPv4(), IPv6: c.opts.IPv6(), ServiceCIDRs: c.opts.ServiceCIDRs, NodePorts: c.opts.NodePorts,
-		Kill: c.killed,
+		Kill: c.killClient,
 	})
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (c *cluster) start() (err error) {
 	if c.fabric, err = fabric.New(c.prefix + "fabric"); err != nil {
 		return err
 	}
-	c.wire, c.egressSources = newWire(c), newEgressSources(c)
+	c.wire, c.egressSources = newWireChecker(c), newEgressSources(c)
 	c.containers = newContainers(c)
 	c.invariants = &invariant.Judge{}
 	return c.controller.start(c)
@@ -134,11 +134,11 @@ func (c *cluster) start() (err error) {
 
 // close takes everything down.
 func (c *cluster) close() {
-	c.takeDown()
-	c.forget()
+	c.tearDown()
+	c.cancelCleanup()
 }
 
-func (c *cluster) takeDown() {
+func (c *cluster) tearDown() {
 	c.once.Do(func() {
 		for _, t := range c.timers {
 			t.Stop()
@@ -184,8 +184,8 @@ func (c *cluster) do(f func(k *kube.Cluster) error) error {
 	return err
 }
 
-// problem notes something that went wrong in the tank: it fails the run.
-func (c *cluster) problem(err error) {
+// recordProblem notes something that went wrong in the tank: it fails the run.
+func (c *cluster) recordProblem(err error) {
 	if err == nil {
 		return
 	}
@@ -194,19 +194,19 @@ func (c *cluster) problem(err error) {
 	c.problems = append(c.problems, err.Error())
 }
 
-// find notes what does not hold, for the next check of the invariants.
-func (c *cluster) find(list []check.Result) {
+// recordViolations notes what does not hold, for the next check of the invariants.
+func (c *cluster) recordViolations(list []check.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.found = append(c.found, list...)
+	c.violations = append(c.violations, list...)
 }
 
-// noticed returns what was found since the last check.
-func (c *cluster) noticed() []check.Result {
+// takeViolations returns what was found since the last check.
+func (c *cluster) takeViolations() []check.Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	list := c.found
-	c.found = nil
+	list := c.violations
+	c.violations = nil
 	return list
 }
 
@@ -252,8 +252,8 @@ func (c *cluster) addNode(n kube.NodeConfig) error {
 	if c.machine(n.Name) != nil {
 		return fmt.Errorf("node %s exists", n.Name)
 	}
-	c.made++
-	k := c.made
+	c.machinesCreated++
+	k := c.machinesCreated
 	m := &machine{c: c, name: n.Name, index: k, mac: macOf(n.Name), dir: filepath.Join(c.dir, fmt.Sprint(k))}
 	if slices.Contains(c.removed, n.Name) {
 		m.mac = macOf(fmt.Sprint(n.Name, " ", k))
@@ -320,14 +320,14 @@ func (c *cluster) addExternal(e sim.ExternalConfig) error {
 	}
 	serve := e.Serve
 	if len(serve) == 0 {
-		serve = defaultServed
+		serve = defaultServedPorts
 	}
 	x, err := c.newExternal(e.Name, addrs, network, serve)
 	if err != nil {
 		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
 	x.next = next
-	x.alone = e.Next == sim.NoNext
+	x.noNextHop = e.Next == sim.NoNext
 	c.externals = append(c.externals, x)
 	return nil
 }
@@ -335,7 +335,7 @@ func (c *cluster) addExternal(e sim.ExternalConfig) error {
 func (c *cluster) Nodes() []scenarios.Machine {
 	var out []scenarios.Machine
 	for _, m := range c.nodes() {
-		out = append(out, m.described())
+		out = append(out, m.describe())
 	}
 	return out
 }
@@ -382,14 +382,14 @@ func (c *cluster) serveAPI(s *space.Space) (net.Listener, error) {
 	}
 	go func() {
 		if err := c.api.Serve(l); err != nil && !errors.Is(err, net.ErrClosed) {
-			c.problem(err)
+			c.recordProblem(err)
 		}
 	}()
 	return l, nil
 }
 
-// killed ends a process that a fault of the API server is to end.
-func (c *cluster) killed(client string) {
+// killClient ends a process that a fault of the API server is to end.
+func (c *cluster) killClient(client string) {
 	if client == sim.ControllerName {
 		go c.controller.kill()
 		return

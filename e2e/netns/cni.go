@@ -30,8 +30,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// cniLimit is how long the runtime waits for an answer.
-const cniLimit = 2 * time.Minute
+// cniTimeout is how long the runtime waits for an answer.
+const cniTimeout = 2 * time.Minute
 
 // cniVersion is that of the configuration: the first with GC and STATUS.
 const cniVersion = "1.1.0"
@@ -43,14 +43,14 @@ const pluginVersion = "1.0.0"
 func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []netip.Addr) boundary.CNIReply {
 	plugins, err := netconf.Plugins(s.Conf)
 	if err != nil {
-		return failure(err)
+		return tryAgainReply(err)
 	}
 	path := "/run/netns/" + k.c.prefix + s.ID
 	var prev any
 	switch {
 	case verb == boundary.CNIAdd:
 	case s.Result != nil && !s.Lost():
-		raw, _ := s.Net.raw.Load(s.Ifname)
+		raw, _ := s.Net.rawResults.Load(s.Ifname)
 		prev = json.RawMessage(raw.([]byte))
 	case verb == boundary.CNICheck:
 		prev = emptyResult(path, s.Ifname)
@@ -68,7 +68,7 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 	if len(ips) > 0 {
 		m.adding.Lock() // nobody else is given the address that was asked for
 		defer m.adding.Unlock()
-		undo, err := m.request(ips)
+		undo, err := m.reserveAddresses(ips)
 		defer undo()
 		if err != nil {
 			return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIIPAMFailure, Msg: err.Error()}}
@@ -79,19 +79,19 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 	}
 	ns, name, _ := strings.Cut(s.Pod, "/")
 	var out []byte
-	for _, one := range plugins {
-		conf, err := m.settings(one)
+	for _, pluginConf := range plugins {
+		conf, err := m.networkConfig(pluginConf)
 		if err != nil {
-			return failure(err)
+			return tryAgainReply(err)
 		}
 		if prev != nil {
 			conf["prevResult"] = prev
 		}
-		out, err = k.plugin(m, conf,
+		out, err = k.runPlugin(m, conf,
 			"CNI_COMMAND="+string(verb), "CNI_CONTAINERID="+s.ID, "CNI_NETNS="+path, "CNI_IFNAME="+s.Ifname,
 			"CNI_ARGS=IgnoreUnknown=1;K8S_POD_NAMESPACE="+ns+";K8S_POD_NAME="+name+";K8S_POD_UID="+string(s.UID))
 		if err != nil {
-			return answered(err)
+			return replyFromError(err)
 		}
 		if verb == boundary.CNIAdd {
 			prev = json.RawMessage(out)
@@ -100,16 +100,16 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 	if verb != boundary.CNIAdd {
 		return boundary.CNIReply{}
 	}
-	result, err := resultOf(out, s.Ifname)
+	result, err := parseAddResult(out, s.Ifname)
 	if err != nil {
-		return failure(err)
+		return tryAgainReply(err)
 	}
-	s.Net.raw.Store(s.Ifname, out)
+	s.Net.rawResults.Store(s.Ifname, out)
 	return boundary.CNIReply{Result: result}
 }
 
-// settings is the network configuration of an interface, as a scenario writes it.
-func (m *machine) settings(text string) (map[string]any, error) {
+// networkConfig is the network configuration of an interface, as a scenario writes it.
+func (m *machine) networkConfig(text string) (map[string]any, error) {
 	conf := map[string]any{"cniVersion": cniVersion}
 	if text == "" {
 		return conf, nil
@@ -125,8 +125,8 @@ func (m *machine) settings(text string) (map[string]any, error) {
 	return conf, nil
 }
 
-// sysfs writes what the plugin is to find below /sys on a node with virtual functions. Pairs of links stand in for them.
-func (m *machine) sysfs() (dir string, err error) {
+// writeSysfs writes what the plugin is to find below /sys on a node with virtual functions. Pairs of links stand in for them.
+func (m *machine) writeSysfs() (dir string, err error) {
 	card := sysfs.Card{Address: "0000:03:00", Device: "card", Switch: "1"}
 	for i := range m.c.opts.Functions {
 		_, device, representor := sim.Function(i)
@@ -154,8 +154,8 @@ func emptyResult(path, ifname string) map[string]any {
 		"interfaces": []any{map[string]any{"name": ifname, "sandbox": path}}}
 }
 
-// plugin runs a CNI plugin on a node: the agent's, if the configuration names no other.
-func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]byte, error) {
+// runPlugin runs a CNI plugin on a node: the agent's, if the configuration names no other.
+func (k *containers) runPlugin(m *machine, conf map[string]any, env ...string) ([]byte, error) {
 	program, run := k.c.programs.cni, func(f func() error) error { return f() }
 	if name, _ := conf["type"].(string); name != "" && name != agentPlugin {
 		found, err := invoke.FindInPath(name, filepath.SplitList(prereq.CNIPath))
@@ -165,7 +165,7 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 		program, run = found, m.netns().Do
 		defer m.forgetForeign()
 		if name == "portmap" {
-			m.byHand(true) // its masquerading comes before the agent's, until an audit
+			m.swapManualChange(true) // its masquerading comes before the agent's, until an audit
 		}
 	} else {
 		conf["type"], conf["socket"] = agentPlugin, m.socket()
@@ -186,11 +186,11 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), cniLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), cniTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program)
 	if conf["deviceID"] != nil {
-		dir, err := m.sysfs()
+		dir, err := m.writeSysfs()
 		if err != nil {
 			return nil, err
 		}
@@ -200,9 +200,9 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 	cmd.Env = append(append(os.Environ(), "CNI_PATH="+prereq.CNIPath), env...)
 	cmd.Stdin = bytes.NewReader(in)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	var out, complaint bytes.Buffer
+	var out, stderr bytes.Buffer
 	cmd.Stdout = &out
-	cmd.Stderr = &complaint
+	cmd.Stderr = &stderr
 	err = run(cmd.Run)
 	if err == nil {
 		return out.Bytes(), nil
@@ -211,10 +211,10 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 	if json.Unmarshal(out.Bytes(), &e) == nil && e.Code != 0 {
 		return nil, &e
 	}
-	return nil, fmt.Errorf("CNI plugin: %w: %s%s", err, out.String(), complaint.String())
+	return nil, fmt.Errorf("CNI plugin: %w: %s%s", err, out.String(), stderr.String())
 }
 
-func answered(err error) boundary.CNIReply {
+func replyFromError(err error) boundary.CNIReply {
 	if err == nil {
 		return boundary.CNIReply{}
 	}
@@ -222,15 +222,15 @@ func answered(err error) boundary.CNIReply {
 	if errors.As(err, &e) {
 		return boundary.CNIReply{Err: e}
 	}
-	return failure(err)
+	return tryAgainReply(err)
 }
 
-func failure(err error) boundary.CNIReply {
+func tryAgainReply(err error) boundary.CNIReply {
 	return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNITryAgainLater, Msg: err.Error()}}
 }
 
-// resultOf reads what an ADD printed.
-func resultOf(out []byte, ifname string) (*boundary.CNIResult, error) {
+// parseAddResult reads what an ADD printed.
+func parseAddResult(out []byte, ifname string) (*boundary.CNIResult, error) {
 	r, err := current.NewResult(out)
 	if err != nil {
 		return nil, fmt.Errorf("the result of ADD: %w", err)
@@ -248,14 +248,14 @@ func resultOf(out []byte, ifname string) (*boundary.CNIResult, error) {
 	return got, nil
 }
 
-// request makes the node's host-local allocate certain addresses next, by changing its record of the last allocation.
+// reserveAddresses makes the node's host-local allocate certain addresses next, by changing its record of the last allocation.
 // undo restores that record: as in the simulator, a fixed address does not change which addresses other Pods get.
-func (m *machine) request(ips []netip.Addr) (undo func(), err error) {
+func (m *machine) reserveAddresses(ips []netip.Addr) (undo func(), err error) {
 	dir := filepath.Join(m.addressDir(), "towtank")
 	before := map[string][]byte{}
 	undo = func() {
 		for path, text := range before {
-			m.c.problem(os.WriteFile(path, text, 0o644))
+			m.c.recordProblem(os.WriteFile(path, text, 0o644))
 		}
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -293,18 +293,18 @@ func (c *cluster) cni(t lang.CNI) error {
 	answer := make(chan boundary.CNIReply, 1)
 	done := func(r boundary.CNIReply) { answer <- r }
 	var err error
-	c.containers.do(func(k *kubelet.Kubelet[*box]) {
+	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		switch t.Op {
 		case "gc":
 			valid := attachments(k.Collect(m.name, t.Settings, t.Keep))
 			var conf map[string]any
-			if conf, err = m.settings(t.Settings); err == nil {
+			if conf, err = m.networkConfig(t.Settings); err == nil {
 				conf["cniVersion"] = cniVersion
 				conf["cni.dev/valid-attachments"] = valid
-				c.containers.bare(m, conf, boundary.CNIGC, done)
+				c.containers.callWithoutContainer(m, conf, boundary.CNIGC, done)
 			}
 		case "status":
-			c.containers.bare(m, map[string]any{}, boundary.CNIStatus, done)
+			c.containers.callWithoutContainer(m, map[string]any{}, boundary.CNIStatus, done)
 		default:
 			err = k.Call(m.name, scenarios.BareOf(t), done)
 		}
@@ -327,10 +327,10 @@ func attachments(list []boundary.Attachment) []map[string]string {
 	return out
 }
 
-// bare makes a call that is about no container.
-func (k *containers) bare(m *machine, conf map[string]any, verb boundary.CNIVerb, done func(boundary.CNIReply)) {
+// callWithoutContainer makes a call that is about no container.
+func (k *containers) callWithoutContainer(m *machine, conf map[string]any, verb boundary.CNIVerb, done func(boundary.CNIReply)) {
 	k.async(func() {
-		_, err := k.plugin(m, conf, "CNI_COMMAND="+string(verb))
-		done(answered(err))
+		_, err := k.runPlugin(m, conf, "CNI_COMMAND="+string(verb))
+		done(replyFromError(err))
 	})
 }

@@ -39,7 +39,7 @@ func (m *machine) options() lang.Options {
 // missingHandshake returns an error while the node has no session yet with a node that could have one. The agent
 // learns of a handshake a moment later, and may then write a route.
 func (m *machine) missingHandshake(e *agent.Encryption) error {
-	if e == nil || e.Mode == config.EncryptionOff || m.c.wasCut() || !m.c.undisturbed() {
+	if e == nil || e.Mode == config.EncryptionOff || m.c.hadNetworkFault() || !m.c.allQuiet() {
 		return nil
 	}
 	if !e.Published {
@@ -53,23 +53,23 @@ func (m *machine) missingHandshake(e *agent.Encryption) error {
 	return nil
 }
 
-// demand is what a node must encrypt: see EnforcesEncryption and GuardsHost of sim.Node.
-type demand struct{ tunnels, toPods bool }
+// encryptionRequirement is what a node must encrypt: see EnforcesEncryption and GuardsHost of sim.Node.
+type encryptionRequirement struct{ tunnels, toPods bool }
 
-// requires notes what a node must encrypt from now on.
-func (w *wire) requires(node string, must demand) {
+// setRequirement notes what a node must encrypt from now on.
+func (w *wireChecker) setRequirement(node string, must encryptionRequirement) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.encrypted[node] = must
+	w.requirements[node] = must
 }
 
-// inClear checks invariant 14 on a frame that a node sends. The caller holds w.mu.
-func (w *wire) inClear(from string, p *packet.Packet) {
+// checkEncrypted checks invariant 14 on a frame that a node sends. The caller holds w.mu.
+func (w *wireChecker) checkEncrypted(from string, p *packet.Packet) {
 	hasDst := func(pods netip.Prefix) bool { return pods.Contains(p.Dst) }
 	pods := slices.Concat(w.opts.pods, w.c.opts.ClusterCIDRs)
-	if w.encrypted[from].toPods && p.IsIP() && slices.ContainsFunc(pods, hasDst) {
+	if w.requirements[from].toPods && p.IsIP() && slices.ContainsFunc(pods, hasDst) {
 		const why = "a packet for a Pod leaves the node outside the tunnel"
-		w.found = append(w.found, w.told.Unencrypted(from, why, p)...)
+		w.violations = append(w.violations, w.reported.Unencrypted(from, why, p)...)
 	}
 	tunnel := p
 	if p.IsICMPError() && p.Inner != nil {
@@ -78,10 +78,10 @@ func (w *wire) inClear(from string, p *packet.Packet) {
 	if tunnel.Proto != packet.ProtoUDP || (tunnel.DstPort != vxlanPort && tunnel.DstPort != genevePort) {
 		return
 	}
-	for node, must := range w.encrypted {
-		if must.tunnels && w.had(node, tunnel.Src, time.Now()) {
+	for node, must := range w.requirements {
+		if must.tunnels && w.hadAddress(node, tunnel.Src, time.Now()) {
 			why := from + " sends a tunnel packet of the node unencrypted"
-			w.found = append(w.found, w.told.Unencrypted(node, why, p)...)
+			w.violations = append(w.violations, w.reported.Unencrypted(node, why, p)...)
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (c *cluster) Forge(from, pod scenarios.Machine, v6 bool) (bool, error) {
 	}
 	defer func() { _ = listener.Close() }()
 	err = sender.space.Do(func() (err error) {
-		out, err = net.Dial("udp", netip.AddrPortFrom(target.m.described().Addr(v6), port).String())
+		out, err = net.Dial("udp", netip.AddrPortFrom(target.m.describe().Addr(v6), port).String())
 		return err
 	})
 	if err == nil {

@@ -86,8 +86,8 @@ func TestEncryptionOnTheWire(t *testing.T) {
 		t.Errorf("only %d packets were sent meanwhile", sent)
 	}
 
-	var told json.RawMessage
-	if err := c.machine("n1").ask("/node", &told); err != nil {
+	var snapshot json.RawMessage
+	if err := c.machine("n1").getJSON("/node", &snapshot); err != nil {
 		t.Fatal(err)
 	}
 	var private wgtypes.Key
@@ -98,7 +98,7 @@ func TestEncryptionOnTheWire(t *testing.T) {
 		}
 		return err
 	})
-	text := []byte(string(told) + c.machine("n1").agent.Log.String())
+	text := []byte(string(snapshot) + c.machine("n1").agent.Log.String())
 	if !bytes.Contains(text, []byte(private.PublicKey().String())) {
 		t.Error("the snapshot for bundles lacks the public key")
 	}

@@ -84,9 +84,9 @@ func (c *cluster) setEndpoints(t lang.Endpoints) error {
 	namespace := t.Namespace
 	service := t.Service
 	count := t.Count
-	if count < 0 || c.given+count > maxEndpoints {
+	if count < 0 || c.endpointsUsed+count > maxEndpoints {
 		return fmt.Errorf("endpoints of %s/%s: %d: there are %d addresses left", namespace, service, count,
-			maxEndpoints-c.given)
+			maxEndpoints-c.endpointsUsed)
 	}
 	svc, ok := c.get(kube.KindService, namespace, service).(*corev1.Service)
 	if !ok {
@@ -101,7 +101,7 @@ func (c *cluster) setEndpoints(t lang.Endpoints) error {
 	var batch strings.Builder
 	for i := range count {
 		for _, f := range svc.Spec.IPFamilies {
-			a := endpointAddress(c.given+i, f == corev1.IPv6Protocol)
+			a := endpointAddress(c.endpointsUsed+i, f == corev1.IPv6Protocol)
 			fmt.Fprintf(&batch, "addr add %s dev %s\n", netip.PrefixFrom(a, transportBits(a)), uplink)
 			list = append(list, kube.SliceEndpoint{IP: a, Node: t.Nodes[i%len(t.Nodes)].Name})
 		}
@@ -109,7 +109,7 @@ func (c *cluster) setEndpoints(t lang.Endpoints) error {
 	if err := c.endpoints.space.Feed(batch.String(), "ip", "-batch", "-"); err != nil {
 		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	c.given += count
+	c.endpointsUsed += count
 	for _, p := range svc.Spec.Ports {
 		port := uint16(p.TargetPort.IntVal)
 		if port == 0 {

@@ -16,23 +16,23 @@ import (
 	"towtank/sim/packet"
 )
 
-// defaultServed are the ports that a host serves if nothing is said.
-var defaultServed = []sim.Port{{Proto: packet.ProtoTCP, Port: defaultPort}, {Proto: packet.ProtoUDP, Port: defaultPort}}
+// defaultServedPorts are the ports that a host serves if nothing is said.
+var defaultServedPorts = []sim.Port{{Proto: packet.ProtoTCP, Port: defaultPort}, {Proto: packet.ProtoUDP, Port: defaultPort}}
 
 // external is a host outside the cluster.
 type external struct {
-	c     *cluster
-	name  string
-	space *space.Space
-	addrs []netip.Addr
-	next  *machine // nil: the first node, or nobody if alone
-	alone bool
+	c         *cluster
+	name      string
+	space     *space.Space
+	addrs     []netip.Addr
+	next      *machine // nil: the first node, or nobody if alone
+	noNextHop bool
 
 	network *network // nil: the nodes' subnet
 
-	mu    sync.Mutex
-	near  map[netip.Addr]bool // addresses of other networks to which there is a route on the link
-	marks map[netip.Addr]int  // of packets by next hop
+	mu            sync.Mutex
+	onLinkRoutes  map[netip.Addr]bool // addresses of other networks to which there is a route on the link
+	markByNextHop map[netip.Addr]int  // of packets by next hop
 }
 
 // addr is invalid if the host has none of the family.
@@ -50,9 +50,9 @@ func (c *cluster) newExternal(name string, addrs []netip.Addr, in *network, serv
 	if err != nil {
 		return nil, err
 	}
-	c.wire.client(addrs)
-	x := &external{c: c, name: name, space: s, addrs: addrs, network: in, near: map[netip.Addr]bool{},
-		marks: map[netip.Addr]int{}}
+	c.wire.addClient(addrs)
+	x := &external{c: c, name: name, space: s, addrs: addrs, network: in, onLinkRoutes: map[netip.Addr]bool{},
+		markByNextHop: map[netip.Addr]int{}}
 	if err := x.start(serve); err != nil {
 		s.Close()
 		return nil, fmt.Errorf("external host %s: %w", name, err)
@@ -69,7 +69,7 @@ func (x *external) plugIntoNetwork() error {
 	return x.space.Do(func() error {
 		return errors.Join(space.Command("", "ip", "link", "set", physical, "addrgenmode", "none", "up"),
 			space.Sysctl("net/ipv4/conf/"+physical+"/arp_ignore", "8"), x.network.join(physical, uplink, x.addrs...),
-			space.Command("", ip(router, "route", "add", "default", "via", router.String())...))
+			space.Command("", ipCommand(router, "route", "add", "default", "via", router.String())...))
 	})
 }
 
@@ -107,26 +107,26 @@ func (x *external) start(serve []sim.Port) error {
 	return nil
 }
 
-// prepare gives the host a way to an address. What nobody on its link answers for (load-balancer addresses, Pods)
+// prepareRoute gives the host a way to an address. What nobody on its link answers for (load-balancer addresses, Pods)
 // goes to a next hop: those packets have a mark, which prepare returns, and each next hop a routing table of its own,
 // so that connections by different ones do not disturb each other.
-func (x *external) prepare(dst netip.Addr, next *machine) (mark int, err error) {
+func (x *external) prepareRoute(dst netip.Addr, next *machine) (mark int, err error) {
 	if x.network != nil || x.c.routed(dst) {
 		return 0, nil
 	}
-	if x.c.answersFor(x, dst) {
-		return 0, x.reach(dst, !x.onLink(dst))
+	if x.c.isOnSegment(x, dst) {
+		return 0, x.setOnLinkRoute(dst, !x.onLink(dst))
 	}
 	if next == nil {
 		next = x.next
 	}
-	if next == nil && !x.alone && len(x.c.nodes()) > 0 {
+	if next == nil && !x.noNextHop && len(x.c.nodes()) > 0 {
 		next = x.c.nodes()[0]
 	}
 	if next == nil || !next.transport(dst.Is6()).IsValid() {
 		return 0, nil
 	}
-	return x.by(next.transport(dst.Is6()))
+	return x.markForNextHop(next.transport(dst.Is6()))
 }
 
 func (x *external) onLink(dst netip.Addr) bool {
@@ -135,57 +135,57 @@ func (x *external) onLink(dst netip.Addr) bool {
 	})
 }
 
-// ip is the program for the family of an address.
-func ip(a netip.Addr, args ...string) []string {
+// ipCommand is the program for the family of an address.
+func ipCommand(a netip.Addr, args ...string) []string {
 	if a.Is6() {
 		return append([]string{"ip", "-6"}, args...)
 	}
 	return append([]string{"ip"}, args...)
 }
 
-// reach says whether an address outside the host's own networks is on its link.
-func (x *external) reach(dst netip.Addr, here bool) error {
+// setOnLinkRoute says whether an address outside the host's own networks is on its link.
+func (x *external) setOnLinkRoute(dst netip.Addr, onLink bool) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.near[dst] == here {
+	if x.onLinkRoutes[dst] == onLink {
 		return nil
 	}
-	x.near[dst] = here
+	x.onLinkRoutes[dst] = onLink
 	to := netip.PrefixFrom(dst, dst.BitLen()).String()
-	if !here {
-		_, _ = x.space.Run(ip(dst, "route", "del", to)...) // somebody may have deleted it by hand
+	if !onLink {
+		_, _ = x.space.Run(ipCommand(dst, "route", "del", to)...) // somebody may have deleted it by hand
 		return nil
 	}
-	_, err := x.space.Run(ip(dst, "route", "replace", to, "dev", uplink)...)
+	_, err := x.space.Run(ipCommand(dst, "route", "replace", to, "dev", uplink)...)
 	return err
 }
 
 // firstTable is the routing table of the first next hop.
 const firstTable = 1000
 
-// by returns the mark of packets that go by a next hop.
-func (x *external) by(via netip.Addr) (int, error) {
+// markForNextHop returns the mark of packets that go by a next hop.
+func (x *external) markForNextHop(via netip.Addr) (int, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if mark := x.marks[via]; mark != 0 {
+	if mark := x.markByNextHop[via]; mark != 0 {
 		return mark, nil
 	}
-	mark := len(x.marks) + 1
+	mark := len(x.markByNextHop) + 1
 	table := fmt.Sprint(firstTable + mark)
-	if _, err := x.space.Run(ip(via, "route", "replace", "default", "via", via.String(), "dev", uplink, "table",
+	if _, err := x.space.Run(ipCommand(via, "route", "replace", "default", "via", via.String(), "dev", uplink, "table",
 		table)...); err != nil {
 		return 0, err
 	}
-	if _, err := x.space.Run(ip(via, "rule", "add", "fwmark", fmt.Sprint(mark), "lookup", table)...); err != nil {
+	if _, err := x.space.Run(ipCommand(via, "rule", "add", "fwmark", fmt.Sprint(mark), "lookup", table)...); err != nil {
 		return 0, err
 	}
-	x.marks[via] = mark
+	x.markByNextHop[via] = mark
 	return mark, nil
 }
 
-// answersFor reports whether a machine answers ARP for an address, or is known to own it while it is off or cut
+// isOnSegment reports whether a machine answers ARP for an address, or is known to own it while it is off or cut
 // off.
-func (c *cluster) answersFor(x *external, dst netip.Addr) bool {
+func (c *cluster) isOnSegment(x *external, dst netip.Addr) bool {
 	for _, m := range c.nodes() {
 		if slices.Contains(m.addresses(), dst) {
 			return true

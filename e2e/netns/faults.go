@@ -46,7 +46,7 @@ func (c *cluster) agentOp(name, op string) error {
 		case "resume":
 			m.pauseAgent(false)
 		case "antrea":
-			return m.leaveToAntrea()
+			return m.simulateAntrea()
 		default:
 			return fmt.Errorf("agent %s: want start, stop, kill, restart, pause, resume or antrea", op)
 		}
@@ -59,11 +59,11 @@ func (o *controller) op(op string) error {
 	case "start":
 		return o.run()
 	case "stop":
-		o.end(syscall.SIGTERM)
+		o.signalAndWait(syscall.SIGTERM)
 	case "kill":
 		o.kill()
 	case "restart":
-		o.end(syscall.SIGTERM)
+		o.signalAndWait(syscall.SIGTERM)
 		return o.run()
 	case "pause":
 		o.paused = true
@@ -116,15 +116,15 @@ func (m *machine) waitsForFlows() bool {
 	return m.restoring.Load()
 }
 
-// disconnectLimit is how long an agent may take to notice that its switch is gone.
-const disconnectLimit = 5 * time.Second
+// disconnectTimeout is how long an agent may take to notice that its switch is gone.
+const disconnectTimeout = 5 * time.Second
 
 // awaitDisconnect returns when the agent knows that its switch is gone: else what follows would be taken for
 // settled before it begins.
 func (m *machine) awaitDisconnect() {
-	for end := time.Now().Add(disconnectLimit); m.agentRuns() && time.Now().Before(end); time.Sleep(pollEvery) {
+	for end := time.Now().Add(disconnectTimeout); m.agentRuns() && time.Now().Before(end); time.Sleep(pollEvery) {
 		var r shell.Report
-		if err := m.ask("/status", &r); err == nil && !r.Connected {
+		if err := m.getJSON("/status", &r); err == nil && !r.Connected {
 			return
 		}
 	}
@@ -144,9 +144,9 @@ func (c *cluster) nodeDown(t lang.NodeDown) error {
 			return nil
 		}
 		err := errors.Join(c.fabric.SetUp(m.name, false), m.powerOff())
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { k.NodeDown(m.name) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.NodeDown(m.name) })
 		c.timers[m.name] = time.AfterFunc(notReadyAfter, func() {
-			c.problem(c.do(func(k *kube.Cluster) error { return k.SetNodeReady(m.name, false) }))
+			c.recordProblem(c.do(func(k *kube.Cluster) error { return k.SetNodeReady(m.name, false) }))
 		})
 		if err != nil {
 			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
@@ -171,7 +171,7 @@ func (c *cluster) nodeUp(t lang.NodeUp) error {
 		if err := m.startAgent(); err != nil {
 			return err
 		}
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { c.containers.changed(k.NodeUp(m.name)...) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { c.containers.enqueue(k.NodeUp(m.name)...) })
 		return nil
 	})
 }
@@ -185,14 +185,14 @@ func (c *cluster) setPartition(groups [][]string) error {
 	for _, g := range groups {
 		named = append(named, g...)
 	}
-	everybody := []string{apiServer}
+	allNames := []string{apiServer}
 	for _, m := range c.nodes() {
-		everybody = append(everybody, m.name)
+		allNames = append(allNames, m.name)
 	}
 	for _, x := range c.externals {
-		everybody = append(everybody, x.name)
+		allNames = append(allNames, x.name)
 	}
-	for _, name := range everybody {
+	for _, name := range allNames {
 		if !slices.Contains(named, name) {
 			rest = append(rest, name)
 		}
@@ -204,7 +204,7 @@ func (c *cluster) setPartition(groups [][]string) error {
 			switch {
 			case name == "*":
 				members = append(members, rest...)
-			case !slices.Contains(everybody, name):
+			case !slices.Contains(allNames, name):
 				return fmt.Errorf("partition: %s is not known", name)
 			default:
 				members = append(members, name)
@@ -218,7 +218,7 @@ func (c *cluster) setPartition(groups [][]string) error {
 func (c *cluster) partition(groups [][]string) error {
 	c.mu.Lock()
 	c.groups = groups
-	c.cut = true
+	c.networkFaulted = true
 	c.mu.Unlock()
 	var machines [][]string // the API server has no port on the fabric
 	for _, g := range groups {
@@ -233,28 +233,28 @@ func (c *cluster) partition(groups [][]string) error {
 	return nil
 }
 
-// wasCut reports whether there ever was a partition or loss.
-func (c *cluster) wasCut() bool {
+// hadNetworkFault reports whether there ever was a partition or loss.
+func (c *cluster) hadNetworkFault() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.cut
+	return c.networkFaulted
 }
 
 // reachable reports whether two machines (or the API server) are not cut off from each other.
 func (c *cluster) reachable(a, b string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	of := func(name string) int {
+	groupOf := func(name string) int {
 		return slices.IndexFunc(c.groups, func(g []string) bool { return slices.Contains(g, name) })
 	}
-	ga := of(a)
-	gb := of(b)
+	ga := groupOf(a)
+	gb := groupOf(b)
 	return ga < 0 || gb < 0 || ga == gb
 }
 
 func (c *cluster) setLoss(a, b string, percent int) error {
 	c.mu.Lock()
-	c.cut = true
+	c.networkFaulted = true
 	c.mu.Unlock()
 	return c.fabric.SetLoss(a, b, percent)
 }
@@ -263,10 +263,10 @@ func (c *cluster) setLoss(a, b string, percent int) error {
 func (c *cluster) exec(name, command string) (string, error) {
 	var out string
 	err := c.onMachine(name, "host", func(m *machine) (err error) {
-		if m.quiet() && !m.touched() {
-			c.find(m.owned(true)) // what comes after is not the agent's doing
+		if m.isQuiet() && !m.hasManualChange() {
+			c.recordViolations(m.checkOwnership(true)) // what comes after is not the agent's doing
 		}
-		m.byHand(true)
+		m.swapManualChange(true)
 		out, err = m.exec(command)
 		m.forgetForeign()
 		return err
@@ -287,11 +287,11 @@ func (m *machine) exec(command string) (string, error) {
 	return s.Run("env", "OVS_RUNDIR="+m.ovs.Dir(), "sh", "-c", command)
 }
 
-// byHand notes whether somebody changed the machine since the last audit, and returns whether somebody had.
-func (m *machine) byHand(now bool) bool {
+// swapManualChange notes whether somebody changed the machine since the last audit, and returns whether somebody had.
+func (m *machine) swapManualChange(changed bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	was := m.hand
-	m.hand = now
+	was := m.manualChange
+	m.manualChange = changed
 	return was
 }

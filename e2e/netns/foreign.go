@@ -24,13 +24,13 @@ var functionName = regexp.MustCompile(`^(vf|rep)\d$`)
 
 // Marks of ours on the host: of routes and rules, in names of chains and sets, of comments, of links and OVS ports.
 const (
-	ourProtocol = "proto 116"
-	ourNames    = "TOWTANK-"
-	ourMark     = "towtank"
+	ourProtocol   = "proto 116"
+	ourNamePrefix = "TOWTANK-"
+	ourMark       = "towtank"
 )
 
 // hostDump is what is on a host: of others, and with our mark but not wanted.
-type hostDump struct{ foreign, unowned []string }
+type hostDump struct{ foreign, unwanted []string }
 
 // dumpHost reads the host of a node; units is what its agent wants.
 func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
@@ -38,16 +38,16 @@ func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := sortHost(out, units)
+	d := classifyHost(out, units)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	// The kernel ends a namespace when its last connection has timed out.
-	d.foreign = slices.DeleteFunc(d.foreign, func(line string) bool { return slices.Contains(m.ofAntrea, line) })
+	d.foreign = slices.DeleteFunc(d.foreign, func(line string) bool { return slices.Contains(m.antreaLinks, line) })
 	return d, nil
 }
 
-// sortHost tells what is ours from what is not.
-func sortHost(out string, units []inspect.Unit) *hostDump {
+// classifyHost tells what is ours from what is not.
+func classifyHost(out string, units []inspect.Unit) *hostDump {
 	wanted := map[datapath.Kind][]string{}
 	addrs := map[string]bool{}
 	for _, u := range units {
@@ -119,11 +119,11 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 			if words[0] != "-A" {
 				continue
 			}
-			mine = strings.HasPrefix(words[1], ourNames) || strings.Contains(rest, "--comment "+ourMark+"-")
+			mine = strings.HasPrefix(words[1], ourNamePrefix) || strings.Contains(rest, "--comment "+ourMark+"-")
 			line = kind + " -t " + table + " " + rest
 			owned = has(datapath.KindIPTables, func(t string) bool { return t == line })
 		case "ipset":
-			mine = strings.HasPrefix(words[1], ourNames)
+			mine = strings.HasPrefix(words[1], ourNamePrefix)
 			kind := datapath.KindIPSet
 			prefix := "create " + words[1] + " "
 			if words[0] == "add" {
@@ -149,10 +149,10 @@ func sortHost(out string, units []inspect.Unit) *hostDump {
 		case !mine:
 			d.foreign = append(d.foreign, line)
 		case !owned:
-			d.unowned = append(d.unowned, line)
+			d.unwanted = append(d.unwanted, line)
 		}
 	}
 	slices.Sort(d.foreign)
-	slices.Sort(d.unowned)
+	slices.Sort(d.unwanted)
 	return d
 }

@@ -31,7 +31,7 @@ func TestGuestsRunWhatNetnsSkips(t *testing.T) {
 	g.Expect(err).NotTo(HaveOccurred())
 	listed := strings.Split(string(list), "\n")
 	runs := func(f *lang.File, s Settings, p platform) bool {
-		why, err := s.unable(f, p)
+		why, err := s.skipReason(f, p)
 		g.Expect(err).NotTo(HaveOccurred())
 		return f.RunsOn(p.backend) && why == ""
 	}

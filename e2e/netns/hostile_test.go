@@ -69,7 +69,7 @@ spec:
 // meanwhile. Then it fills at once what a Pod can fill with time, and with a friend outside who answers. What the
 // neighbour loses then is in docs/reference/security.md.
 func TestShowHostilePod(t *testing.T) {
-	c := build(t, `nodes n1 n2
+	c := e2eNodes(t, `nodes n1 n2
 external ext
 external other
 pod default/bad node=n1
@@ -87,7 +87,7 @@ probe default/good -> ext expect ok
 	web := netip.MustParseAddr("10.96.0.99")
 	none := netip.MustParseAddr("10.96.0.98")
 	ext := c.external("ext").addr(false)
-	victims := []victim{
+	victims := []neighbourProbe{
 		{"to a Pod", peer.Flow{Proto: "udp", To: podOf(t, c, "default/near").addr(false), Port: defaultPort}, peer.OK},
 		{"to a Service", peer.Flow{Proto: "tcp", To: web, Port: 80}, peer.OK},
 		{"in fragments", peer.Flow{Proto: "udp", To: web, Port: 80, Size: 3000}, peer.OK},
@@ -99,11 +99,11 @@ probe default/good -> ext expect ok
 		return func(int) netip.AddrPort { return netip.AddrPortFrom(a, port) }
 	}
 	for _, f := range []struct {
-		what  string
-		rate  int
-		most  int // that may be lost; but for packets to the agent the processor decides
-		proto uint8
-		to    func(i int) netip.AddrPort
+		what    string
+		rate    int
+		maxLost int // that may be lost; but for packets to the agent the processor decides
+		proto   uint8
+		to      func(i int) netip.AddrPort
 	}{
 		{"a Service without endpoints", toAgentRate, tries / 10, packet.ProtoUDP, to(none, 80)},
 		{"a Service", connectionRate, tries / 2, packet.ProtoTCP, to(web, 80)},
@@ -113,28 +113,28 @@ probe default/good -> ext expect ok
 		}},
 	} {
 		stop := bad.flood(t, f.rate, f.proto, f.to)
-		lost := good.suffer(victims, tries)
+		lost := good.countLosses(victims, tries)
 		sent := stop()
 		t.Logf("%d frames to %s: of %d tries the neighbour lost %v", sent, f.what, tries, lost)
-		t.Logf("connections and neighbours of the kernel, connections and flows of Open vSwitch: %s", n1.say(t,
+		t.Logf("connections and neighbours of the kernel, connections and flows of Open vSwitch: %s", n1.mustExec(t,
 			"cat /proc/sys/net/netfilter/nf_conntrack_count; ip neigh | wc -l; ovs-appctl dpctl/ct-get-nconns; "+
 				"ovs-appctl dpctl/dump-flows | wc -l"))
 		for name, n := range lost {
-			if n > f.most {
+			if n > f.maxLost {
 				t.Errorf("flood to %s: %s: %d of %d were lost", f.what, name, n, tries)
 			}
 		}
 	}
 
-	if n, err := strconv.Atoi(n1.say(t, "ip neigh | wc -l")); err != nil || n < 1000 {
+	if n, err := strconv.Atoi(n1.mustExec(t, "ip neigh | wc -l")); err != nil || n < 1000 {
 		t.Errorf("want a neighbour for each address that the Pod sent to, got %d, %v", n, err)
 	}
 	const most = httplimit.PerClient
-	if held := bad.hold(t, netip.AddrPortFrom(n1.transport(false), 32000), 2*most); held != most {
+	if held := bad.countIdleConnections(t, netip.AddrPortFrom(n1.transport(false), 32000), 2*most); held != most {
 		t.Errorf("the Pod holds %d connections to the agent, want %d", held, most)
 	}
 
-	known, err := strconv.Atoi(n1.say(t, "cat /proc/sys/net/netfilter/nf_conntrack_max"))
+	known, err := strconv.Atoi(n1.mustExec(t, "cat /proc/sys/net/netfilter/nf_conntrack_max"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,16 +144,16 @@ probe default/good -> ext expect ok
 		lost []string // all of it, and nothing else
 	}{
 		{"the node's ports to one port of a machine",
-			func() { n1.connect(t, 1<<16-1, netip.AddrPortFrom(ext, defaultPort)) }, []string{"outside"}},
-		{"the kernel's connections", func() { n1.connect(t, known, netip.MustParseAddrPort("198.18.0.1:9")) },
+			func() { n1.fillConntrack(t, 1<<16-1, netip.AddrPortFrom(ext, defaultPort)) }, []string{"outside"}},
+		{"the kernel's connections", func() { n1.fillConntrack(t, known, netip.MustParseAddrPort("198.18.0.1:9")) },
 			[]string{"outside", "elsewhere outside"}},
 		{"the connections of Open vSwitch", func() {
 			// Without the flush a try could draw the source port of an earlier one, and use its entry.
-			n1.say(t, "conntrack -F; ovs-appctl dpctl/ct-set-maxconns 0; ovs-appctl dpctl/flush-conntrack")
+			n1.mustExec(t, "conntrack -F; ovs-appctl dpctl/ct-set-maxconns 0; ovs-appctl dpctl/flush-conntrack")
 		}, []string{"to a Service", "in fragments", "outside", "elsewhere outside"}},
 	} {
 		f.fill()
-		lost := good.suffer(victims, triesFull)
+		lost := good.countLosses(victims, triesFull)
 		t.Logf("full: %s: of %d tries the neighbour lost %v", f.what, triesFull, lost)
 		for name, n := range lost {
 			if all := slices.Contains(f.lost, name); (all && n < triesFull) || (!all && n > triesFull/10) {
@@ -180,7 +180,7 @@ spec:
 // TestShowHostileMachine has a machine of the nodes' network do what no Pod can: speak to Pods in the name of one, by a
 // tunnel, and come from many addresses: with room for few clients, that of another port is still remembered.
 func TestShowHostileMachine(t *testing.T) {
-	c := build(t, `nodes n1
+	c := e2eNodes(t, `nodes n1
 external ext
 pod default/a node=n1 app=a
 apply h.yaml
@@ -217,19 +217,19 @@ probe ext -> node/n1:30081/udp expect ok
 	}
 	geneve := []byte{0, 0, 0x65, 0x58, 0, 0, 0, 0} // an Ethernet frame, network 0 (RFC 8926, section 3.4)
 	send(ext.addr(false), genevePort, append(geneve, inside...))
-	gomega.NewWithT(t).Eventually(func() string { return n1.say(t, "ovs-appctl dpctl/dump-conntrack") }, "5s").
+	gomega.NewWithT(t).Eventually(func() string { return n1.mustExec(t, "ovs-appctl dpctl/dump-conntrack") }, "5s").
 		Should(gomega.ContainSubstring("src=10.10.2.9,dst="+a.String()), "a connection in the name of a Pod")
 
 	const clients, room = 500, 100
 	table := "Flow_Table $(ovs-vsctl --bare --columns=_uuid list Flow_Table) "
-	if most := n1.say(t, "ovs-vsctl get "+table+"flow_limit"); most != strconv.Itoa(pipeline.MostLearned) {
+	if most := n1.mustExec(t, "ovs-vsctl get "+table+"flow_limit"); most != strconv.Itoa(pipeline.MostLearned) {
 		t.Errorf("the switch remembers %s clients at the most, want %d", most, pipeline.MostLearned)
 	}
-	n1.say(t, fmt.Sprintf("ovs-vsctl set %s flow_limit=%d", table, room))
+	n1.mustExec(t, fmt.Sprintf("ovs-vsctl set %s flow_limit=%d", table, room))
 	for i := range clients {
 		send(netip.AddrFrom4([4]byte{172, 18, byte(64 + i>>8), byte(i)}), 30080, nil)
 	}
-	flows := n1.say(t, "ovs-ofctl -O OpenFlow15 dump-flows "+bridge+" table=32")
+	flows := n1.mustExec(t, "ovs-ofctl -O OpenFlow15 dump-flows "+bridge+" table=32")
 	learned := strings.Count(flows, "tp_dst=30080")
 	other := strings.Count(flows, "tp_dst=30081")
 	t.Logf("%d addresses dialled a Service with session affinity: the switch has %d flows for them", clients, learned)
@@ -242,8 +242,8 @@ probe ext -> node/n1:30081/udp expect ok
 	}, "10s").Should(gomega.Equal(peer.OK), "a client after the flood")
 }
 
-// say runs a command on the node and returns what it prints, on one line.
-func (m *machine) say(t *testing.T, command string) string {
+// mustExec runs a command on the node and returns what it prints, on one line.
+func (m *machine) mustExec(t *testing.T, command string) string {
 	t.Helper()
 	out, err := m.exec(command)
 	if err != nil {
@@ -252,9 +252,9 @@ func (m *machine) say(t *testing.T, command string) string {
 	return strings.Join(strings.Fields(out), " ")
 }
 
-// connect has the kernel of the node know n connections of a Pod that were answered, or as many as it can, and no
+// fillConntrack has the kernel of the node know n connections of a Pod that were answered, or as many as it can, and no
 // others: 65,535 to each machine from the first one on.
-func (m *machine) connect(t *testing.T, n int, first netip.AddrPort) {
+func (m *machine) fillConntrack(t *testing.T, n int, first netip.AddrPort) {
 	t.Helper()
 	var b strings.Builder
 	for i, to := 0, first.Addr(); i < n; to = to.Next() {
@@ -265,13 +265,13 @@ func (m *machine) connect(t *testing.T, n int, first netip.AddrPort) {
 			i++
 		}
 	}
-	m.say(t, "conntrack -F")
+	m.mustExec(t, "conntrack -F")
 	_ = m.space.Feed(b.String(), "conntrack", "-R", "-") // when the table is full it fails, which is wanted
-	t.Logf("the kernel has %s connections", m.say(t, "cat /proc/sys/net/netfilter/nf_conntrack_count"))
+	t.Logf("the kernel has %s connections", m.mustExec(t, "cat /proc/sys/net/netfilter/nf_conntrack_count"))
 }
 
-// hold opens n connections and says nothing on them. It returns how many stay open.
-func (s *source) hold(t *testing.T, to netip.AddrPort, n int) int {
+// countIdleConnections opens n connections and says nothing on them. It returns how many stay open.
+func (s *source) countIdleConnections(t *testing.T, to netip.AddrPort, n int) int {
 	t.Helper()
 	var all []net.Conn
 	err := s.space.Do(func() error {
@@ -308,15 +308,15 @@ func (s *source) hold(t *testing.T, to netip.AddrPort, n int) int {
 	return int(open.Load())
 }
 
-// victim is what a neighbour tries, and how it should end.
-type victim struct {
+// neighbourProbe is what a neighbour tries, and how it should end.
+type neighbourProbe struct {
 	name string
 	flow peer.Flow
 	want peer.Verdict
 }
 
-// suffer has everything tried so often. It returns how many of each were lost.
-func (s *source) suffer(victims []victim, tries int) map[string]int {
+// countLosses has everything tried so often. It returns how many of each were lost.
+func (s *source) countLosses(victims []neighbourProbe, tries int) map[string]int {
 	var all sync.WaitGroup
 	lost := make([]atomic.Int64, len(victims))
 	for range tries {
@@ -341,7 +341,7 @@ func (s *source) suffer(victims []victim, tries int) map[string]int {
 // flood sends frames from random ports until stop is called, which returns how many.
 func (s *source) flood(t *testing.T, rate int, proto uint8, to func(i int) netip.AddrPort) (stop func() int) {
 	t.Helper()
-	raw, err := s.raw()
+	raw, err := s.rawSender()
 	if err != nil {
 		t.Fatal(err)
 	}

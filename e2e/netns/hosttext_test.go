@@ -8,9 +8,9 @@ import (
 	"github.com/onsi/gomega"
 )
 
-func TestLinesOfIPAreSorted(t *testing.T) {
+func TestLinesOfIPAreClassified(t *testing.T) {
 	g := gomega.NewWithT(t)
-	d := sortHost("@ovsport\nvpn0,\n"+withKinds(`2: wan@if4: <BROADCAST,UP> mtu 1500 \    link/ether 02:00:00:00:00:01
+	d := classifyHost("@ovsport\nvpn0,\n"+withKinds(`2: wan@if4: <BROADCAST,UP> mtu 1500 \    link/ether 02:00:00:00:00:01
 3: genev_sys_6081: <BROADCAST,UP> mtu 65000 master ovs-system
 2: wan    inet 192.0.2.1/24 scope global wan\       valid_lft forever
 2: wan    inet6 2001:db8::1/64 scope global \       valid_lft forever
@@ -20,5 +20,5 @@ func TestLinesOfIPAreSorted(t *testing.T) {
 	g.Expect(d.foreign).To(gomega.ConsistOf("OVS port vpn0", "link wan", "link genev_sys_6081",
 		"address 192.0.2.1/24 dev wan", "address 2001:db8::1/64 dev wan", "route 2001:db8:1::/48 dev wan metric 1024",
 		"rule 100: from all lookup 7"))
-	g.Expect(d.unowned).To(gomega.ConsistOf("route 10.1.0.0/24 dev wan table 7 proto 116"))
+	g.Expect(d.unwanted).To(gomega.ConsistOf("route 10.1.0.0/24 dev wan table 7 proto 116"))
 }

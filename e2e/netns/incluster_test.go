@@ -28,15 +28,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// inside reaches processes in the Pods of a cluster of ours, where no kubelet has an exec.
-type inside struct {
+// podAccess reaches processes in the Pods of a cluster of ours, where no kubelet has an exec.
+type podAccess struct {
 	*testing.T
 	c    *cluster
 	path string // of programs that Pods have
 }
 
 // spaceOf returns the namespace of a Pod, or that of its node.
-func (i *inside) spaceOf(namespace, pod string) (*space.Space, error) {
+func (i *podAccess) spaceOf(namespace, pod string) (*space.Space, error) {
 	o, _ := i.c.get(kube.KindPod, namespace, pod).(*corev1.Pod)
 	if o == nil {
 		return nil, fmt.Errorf("there is no Pod %s/%s", namespace, pod)
@@ -51,7 +51,7 @@ func (i *inside) spaceOf(namespace, pod string) (*space.Space, error) {
 }
 
 // Peer returns the one that serves there already: Pods have theirs from the start.
-func (i *inside) Peer(namespace, pod string) (*peer.Client, int, error) {
+func (i *podAccess) Peer(namespace, pod string) (*peer.Client, int, error) {
 	s, err := i.spaceOf(namespace, pod)
 	if err != nil {
 		return nil, 0, err
@@ -59,7 +59,7 @@ func (i *inside) Peer(namespace, pod string) (*peer.Client, int, error) {
 	return s.Peer, 1450, nil
 }
 
-func (i *inside) Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error) {
+func (i *podAccess) Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error) {
 	s, err := i.spaceOf(namespace, pod)
 	if err != nil {
 		return nil, nil, err
@@ -89,13 +89,13 @@ func (i *inside) Exec(namespace, pod string, command ...string) (io.WriteCloser,
 	return toCommand, bufio.NewReader(fromCommand), nil
 }
 
-func (i *inside) Here(netip.Addr) (*peer.Client, netip.Addr, error) {
+func (i *podAccess) Here(netip.Addr) (*peer.Client, netip.Addr, error) {
 	x := i.c.external("here")
 	return x.space.Peer, x.addr(false), nil
 }
 
-// likeACluster has two nodes, with what a real cluster has beside them: the agents' Pods and their settings.
-func likeACluster(t *testing.T) (*cluster, *inside) {
+// newRealisticCluster has two nodes, with what a real cluster has beside them: the agents' Pods and their settings.
+func newRealisticCluster(t *testing.T) (*cluster, *podAccess) {
 	t.Helper()
 	p, err := ourPrograms()
 	if err != nil {
@@ -106,7 +106,7 @@ func likeACluster(t *testing.T) (*cluster, *inside) {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.close)
-	i := &inside{T: t, c: c, path: t.TempDir()}
+	i := &podAccess{T: t, c: c, path: t.TempDir()}
 	shim := fmt.Sprintf("#!/bin/sh\nexec %s \"$@\" --status-socket \"$AGENT\"\n", p.agent)
 	if err := os.WriteFile(filepath.Join(i.path, "towtank-agent"), []byte(shim), 0o755); err != nil {
 		t.Fatal(err)
@@ -150,8 +150,8 @@ spec:
 	return c, i
 }
 
-// openGates does what the kubelet here does not know: a Pod is ready when its gates say so, too.
-func openGates(c *cluster, quit <-chan struct{}) {
+// applyReadinessGates does what the kubelet here does not know: a Pod is ready when its gates say so, too.
+func applyReadinessGates(c *cluster, quit <-chan struct{}) {
 	for {
 		select {
 		case <-quit:
@@ -179,10 +179,10 @@ func openGates(c *cluster, quit <-chan struct{}) {
 // other files.
 func TestInACluster(t *testing.T) {
 	requireNodes(t)
-	c, in := likeACluster(t)
+	c, in := newRealisticCluster(t)
 	quit := make(chan struct{})
 	defer close(quit)
-	go openGates(c, quit)
+	go applyReadinessGates(c, quit)
 	l, err := c.serveAPI(nil)
 	if err != nil {
 		t.Fatal(err)

@@ -33,7 +33,7 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	if src.pod == "" {
 		return out, fmt.Errorf("%s: raw packets are sent by Pods", src.name)
 	}
-	sender, err := src.raw()
+	sender, err := src.rawSender()
 	if err != nil {
 		return out, err
 	}
@@ -75,14 +75,14 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	return out, nil
 }
 
-// raw returns the source as the sender of a raw packet.
-func (s *source) raw() (sim.RawSender, error) {
+// rawSender returns the source as the sender of a raw packet.
+func (s *source) rawSender() (sim.RawSender, error) {
 	mac, err := s.mac()
 	if err != nil {
 		return sim.RawSender{}, err
 	}
 	return sim.RawSender{
-		MAC: mac, Addr: s.addr, Gateway: s.m.described().Gateway,
+		MAC: mac, Addr: s.addr, Gateway: s.m.describe().Gateway,
 		Neighbour: func(netip.Addr) (packet.MAC, bool) {
 			gateway, err := s.m.gatewayMAC()
 			if err != nil {
@@ -127,8 +127,8 @@ func (c *cluster) neighbours() map[string]string {
 	for _, x := range c.externals {
 		note(x.name, x.space)
 	}
-	for _, s := range c.containers.all() {
-		note(s.ID, s.Net.now())
+	for _, s := range c.containers.sandboxes() {
+		note(s.ID, s.Net.spaceIfReady())
 	}
 	return out
 }

@@ -47,75 +47,75 @@ type invariants struct {
 
 func (c *cluster) Invariants() scenarios.Invariants { return newInvariants(c) }
 
-func newInvariants(c *cluster) invariants { return invariants{check.Common{Cluster: seen{c}}, c} }
+func newInvariants(c *cluster) invariants { return invariants{check.Common{Cluster: clusterView{c}}, c} }
 
 func (i invariants) AfterSettle() []check.Result {
-	out := i.c.noticed()
+	out := i.c.takeViolations()
 	for _, m := range i.c.nodes() {
-		if !m.quiet() {
+		if !m.isQuiet() {
 			continue
 		}
 		// The fault has been spent since. The agent's retry must not count as a write of the audit.
-		if m.excused.Swap(false) {
-			if err := m.finish("the work that a fault has delayed"); err != nil {
+		if m.unsettledByFault.Swap(false) {
+			if err := m.awaitSettled("the work that a fault has delayed"); err != nil {
 				out = append(out, check.Result{ID: 1, Node: m.name, Detail: err.Error()})
 			}
 		}
-		if m.byHand(false) {
+		if m.swapManualChange(false) {
 			_ = m.auditOnce() // what people broke is repaired
 		}
 		// Before the next audit: it would remove what nobody wants.
-		out = append(out, m.owned(false)...)
+		out = append(out, m.checkOwnership(false)...)
 		if why := m.auditOnce(); why != "" {
 			out = append(out, check.Result{ID: 1, Node: m.name, Detail: why})
 		}
-		i.c.problem(m.knowForeign())
+		i.c.recordProblem(m.recordForeign())
 	}
 	addresses.Check(i.Cluster, i.c.invariants)
-	return slices.Concat(out, i.c.invariants.Take(), i.c.wire.noticed())
+	return slices.Concat(out, i.c.invariants.Take(), i.c.wire.takeViolations())
 }
 
-// restarted restarts one agent, another one in each file, and says what the new one wrote: a start from what is on
+// checkRestart restarts one agent, another one in each file, and says what the new one wrote: a start from what is on
 // the node is to find it as it wants it. It is done where nothing comes after that it could disturb, and where no Pod
 // is still tried by its kubelet: a call that the new agent takes is written, too.
-func (i invariants) restarted() []check.Result {
-	if _, retries := i.c.containers.idle(); retries || !i.c.calm() || len(i.c.nodes()) == 0 {
+func (i invariants) checkRestart() []check.Result {
+	if _, retries := i.c.containers.idle(); retries || !i.c.isStable() || len(i.c.nodes()) == 0 {
 		return nil
 	}
-	m := i.c.nodes()[i.c.lot%len(i.c.nodes())]
+	m := i.c.nodes()[i.c.restartSeed%len(i.c.nodes())]
 	fail := func(why string) []check.Result { return []check.Result{{ID: 1, Node: m.name, Detail: why}} }
 	if m.isWatched() { // the next agent has no lease, and removes the flows that copy connections
 		return nil
 	}
 	err := i.c.agentOp(m.name, "restart")
 	if err == nil {
-		err = i.c.settle(endSettle)
+		err = i.c.settle(finalSettleTimeout)
 	}
 	var list shell.WriteList
 	if err == nil {
-		err = m.ask("/writes?after=0", &list)
+		err = m.getJSON("/writes?after=0", &list)
 	}
 	if err != nil {
 		return fail("after a restart: " + err.Error())
 	}
 	if i.c.opts.ResolveNames {
-		list.Writes = slices.DeleteFunc(list.Writes, isOfLookup)
+		list.Writes = slices.DeleteFunc(list.Writes, isDNSWrite)
 	}
-	if wrote := repairs(list.Writes); len(wrote) > 0 {
-		return fail("a restart wrote:\n  " + strings.Join(wrote[:min(len(wrote), maxTold)], "\n  "))
+	if wrote := repairWrites(list.Writes); len(wrote) > 0 {
+		return fail("a restart wrote:\n  " + strings.Join(wrote[:min(len(wrote), maxReported)], "\n  "))
 	}
 	return nil
 }
 
-// isOfLookup reports whether a write only allows addresses from DNS. With resolveNames, a new agent asks for them.
-func isOfLookup(w shell.Write) bool {
+// isDNSWrite reports whether a write only allows addresses from DNS. With resolveNames, a new agent asks for them.
+func isDNSWrite(w shell.Write) bool {
 	return len(w.Units) > 0 &&
 		!slices.ContainsFunc(w.Units, func(u string) bool { return unit.KindOf(u).Name != unit.PolicyDomain.Name })
 }
 
-// repairs are the writes to the node itself, as text. The listeners of health ports end with their process.
+// repairWrites are the writes to the node itself, as text. The listeners of health ports end with their process.
 // Announcements change nothing on the node, and go on as long as a member is away.
-func repairs(list []shell.Write) (out []string) {
+func repairWrites(list []shell.Write) (out []string) {
 	for _, w := range list {
 		if w.Seam != shell.SeamAPI && w.Class != datapath.ClassAnnounce &&
 			string(w.Class) != string(datapath.KindHealth) && effects.SeamOf(string(w.Class)) != "" {
@@ -125,31 +125,31 @@ func repairs(list []shell.Write) (out []string) {
 	return out
 }
 
-// auditLimit is how long an audit, or the work before it, may take.
-const auditLimit = 20 * time.Second
+// auditTimeout is how long an audit, or the work before it, may take.
+const auditTimeout = 20 * time.Second
 
 // audit has the agent compare its node with what it wants, and says what it repaired; what somebody had typed
 // there is repaired before.
 func (m *machine) audit() string {
-	if m.byHand(false) {
+	if m.swapManualChange(false) {
 		_ = m.auditOnce()
 	}
 	return m.auditOnce()
 }
 
 func (m *machine) auditOnce() string {
-	before, err := m.written()
+	before, err := m.lastWrite()
 	if err == nil {
 		err = m.post("/audit")
 	}
 	if err == nil {
-		err = m.finish("an audit")
+		err = m.awaitSettled("an audit")
 	}
 	if err != nil {
 		return err.Error()
 	}
 	var list shell.WriteList
-	if err := m.ask(fmt.Sprintf("/writes?after=%d", before), &list); err != nil {
+	if err := m.getJSON(fmt.Sprintf("/writes?after=%d", before), &list); err != nil {
 		return err.Error()
 	}
 	var wrote []string
@@ -162,31 +162,31 @@ func (m *machine) auditOnce() string {
 		return ""
 	}
 	return "the dump is not what is wanted; an audit wrote:\n  " +
-		strings.Join(wrote[:min(len(wrote), maxTold)], "\n  ")
+		strings.Join(wrote[:min(len(wrote), maxReported)], "\n  ")
 }
 
-// finish waits until the agent is settled. work names what it is doing, for the error.
-func (m *machine) finish(work string) error {
-	for end := time.Now().Add(auditLimit); ; time.Sleep(settleEvery) { // it polls: the agent does not report the end
+// awaitSettled waits until the agent is settled. work names what it is doing, for the error.
+func (m *machine) awaitSettled(work string) error {
+	for end := time.Now().Add(auditTimeout); ; time.Sleep(settleEvery) { // it polls: the agent does not report the end
 		var r shell.Report
-		if err := m.ask("/status", &r); err != nil || r.Settled {
+		if err := m.getJSON("/status", &r); err != nil || r.Settled {
 			return err
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("%s does not end: %s", work, unsettled(r))
+			return fmt.Errorf("%s does not end: %s", work, describeUnsettled(r))
 		}
 	}
 }
 
-// written returns the number of the agent's last write.
-func (m *machine) written() (uint64, error) {
+// lastWrite returns the number of the agent's last write.
+func (m *machine) lastWrite() (uint64, error) {
 	var r shell.Report
-	err := m.ask("/status", &r)
+	err := m.getJSON("/status", &r)
 	return r.LastWrite, err
 }
 
 func (m *machine) post(path string) error {
-	client := &http.Client{Timeout: askLimit, Transport: &http.Transport{
+	client := &http.Client{Timeout: requestTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", m.statusSocket())
@@ -222,19 +222,19 @@ func (i invariants) Clean(node string) []string {
 	return append(out, units.Unclean(list, i.Orphaned)...)
 }
 
-// endSettle is how long the end of a file may take to settle, what gossip takes to find everybody included.
-const endSettle = 2 * time.Minute
+// finalSettleTimeout is how long the end of a file may take to settle, what gossip takes to find everybody included.
+const finalSettleTimeout = 2 * time.Minute
 
 // End checks the frames since the last settle even with keep, which leaves out all other final checks.
 func (i invariants) End(keep bool) []check.Result {
-	return append(i.Common.End(i, keep), i.c.wire.noticed()...)
+	return append(i.Common.End(i, keep), i.c.wire.takeViolations()...)
 }
 
-func (i invariants) Settle() error { return i.c.settle(endSettle) }
+func (i invariants) Settle() error { return i.c.settle(finalSettleTimeout) }
 
 // Last checks, when the scenario is over, what would have disturbed it.
 func (i invariants) Last() []check.Result {
-	return slices.Concat(i.AfterSettle(), i.c.tryServices(), i.bundled(), i.restarted())
+	return slices.Concat(i.AfterSettle(), i.c.tryServices(), i.checkBundles(), i.checkRestart())
 }
 
 func (i invariants) EndFaults() error { return i.c.endFaults() }
@@ -253,20 +253,20 @@ func (c *cluster) endFaults() error {
 			c.switchOp(lang.OVS{Node: n, Op: "start"}), c.agentOp(m.name, "start"))
 	}
 	c.mu.Lock()
-	c.cut = false // everybody must be found again
+	c.networkFaulted = false // everybody must be found again
 	c.mu.Unlock()
 	return errors.Join(errs...)
 }
 
 func (i invariants) RemoveContainers() {
-	i.c.containers.do(func(k *kubelet.Kubelet[*box]) { k.RemoveAll() })
+	i.c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.RemoveAll() })
 }
 
 // Empty checks that nothing is left on any node but what the nodes themselves need.
 func (i invariants) Empty() []check.Result {
 	var out []check.Result
 	for _, m := range i.c.nodes() {
-		out = append(out, m.owned(true)...)
+		out = append(out, m.checkOwnership(true)...)
 		var wrong []string
 		units, err := m.store()
 		if err != nil {
@@ -280,17 +280,17 @@ func (i invariants) Empty() []check.Result {
 		if why := m.audit(); why != "" {
 			wrong = append(wrong, why)
 		}
-		wrong = append(wrong, m.given()...)
+		wrong = append(wrong, m.allocatedAddresses()...)
 		if len(wrong) > 0 {
 			out = append(out, check.Result{ID: 6, Node: m.name,
 				Detail: "after everything was deleted:\n  " + strings.Join(wrong, "\n  ")})
 		}
 	}
-	return append(out, i.c.noticed()...)
+	return append(out, i.c.takeViolations()...)
 }
 
-// given returns the addresses that host-local has given out.
-func (m *machine) given() []string {
+// allocatedAddresses returns the addresses that host-local has given out.
+func (m *machine) allocatedAddresses() []string {
 	list, err := os.ReadDir(filepath.Join(m.addressDir(), "towtank"))
 	if err != nil {
 		return nil // no address was ever given

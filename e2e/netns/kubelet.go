@@ -27,37 +27,37 @@ import (
 type containers struct {
 	c       *cluster
 	mu      sync.Mutex
-	kubelet *kubelet.Kubelet[*box]
+	kubelet *kubelet.Kubelet[*podNetns]
 	closed  bool // emptyResult is begun any more
 
-	queue sync.Mutex       // of what follows; taken after mu, and where the API tells of a Pod
-	work  []string         // Pods to look at, as they changed
-	busy  int              // calls and namespaces that are under way
-	later int              // retries that wait
-	calls map[*machine]int // those of busy that are CNI calls
-	wake  chan struct{}
-	quit  chan struct{}
-	ended chan struct{}
+	queueMu        sync.Mutex       // of what follows; taken after mu, and where the API tells of a Pod
+	work           []string         // Pods to look at, as they changed
+	busy           int              // calls and namespaces that are under way
+	waitingRetries int              // retries that wait
+	calls          map[*machine]int // those of busy that are CNI calls
+	wake           chan struct{}
+	quit           chan struct{}
+	ended          chan struct{}
 }
 
 // sandbox is a container with a namespace of the kernel.
-type sandbox = kubelet.Sandbox[*box]
+type sandbox = kubelet.Sandbox[*podNetns]
 
-// box is the namespace of a container, which takes a moment to make.
-type box struct {
-	made  chan struct{} // closed when it is there, or could not be made
-	space *space.Space
-	err   error
-	raw   sync.Map // what the plugin printed to an ADD, by interface
+// podNetns is the namespace of a container, which takes a moment to make.
+type podNetns struct {
+	ready      chan struct{} // closed when it is there, or could not be made
+	space      *space.Space
+	err        error
+	rawResults sync.Map // what the plugin printed to an ADD, by interface
 }
 
-// now returns the namespace, nil if it is not there yet.
-func (b *box) now() *space.Space {
+// spaceIfReady returns the namespace, nil if it is not there yet.
+func (b *podNetns) spaceIfReady() *space.Space {
 	if b == nil {
 		return nil
 	}
 	select {
-	case <-b.made:
+	case <-b.ready:
 		return b.space
 	default:
 		return nil
@@ -67,11 +67,11 @@ func (b *box) now() *space.Space {
 func newContainers(c *cluster) *containers {
 	k := &containers{c: c, wake: make(chan struct{}, 1), quit: make(chan struct{}), ended: make(chan struct{}),
 		calls: map[*machine]int{}}
-	k.kubelet = kubelet.New[*box](k)
+	k.kubelet = kubelet.New[*podNetns](k)
 	c.api.Do(func(cl *kube.Cluster) {
 		cl.AddObserver(func(e kube.Event) {
 			if e.Kind == kube.KindPod {
-				k.changed(e.Key)
+				k.enqueue(e.Key)
 			}
 		})
 	})
@@ -80,7 +80,7 @@ func newContainers(c *cluster) *containers {
 }
 
 // do calls f with the Kubelet, under its lock.
-func (k *containers) do(f func(k *kubelet.Kubelet[*box])) {
+func (k *containers) do(f func(k *kubelet.Kubelet[*podNetns])) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !k.closed {
@@ -88,15 +88,15 @@ func (k *containers) do(f func(k *kubelet.Kubelet[*box])) {
 	}
 }
 
-// changed has the kubelet look at Pods.
-func (k *containers) changed(keys ...string) {
-	k.queue.Lock()
+// enqueue has the kubelet look at Pods.
+func (k *containers) enqueue(keys ...string) {
+	k.queueMu.Lock()
 	for _, key := range keys {
 		if !slices.Contains(k.work, key) {
 			k.work = append(k.work, key)
 		}
 	}
-	k.queue.Unlock()
+	k.queueMu.Unlock()
 	select {
 	case k.wake <- struct{}{}:
 	default:
@@ -111,32 +111,32 @@ func (k *containers) run() {
 			return
 		case <-k.wake:
 		}
-		for k.one() {
+		for k.processNext() {
 		}
 	}
 }
 
-// one looks at one Pod that changed; false if there is none.
-func (k *containers) one() bool {
-	k.queue.Lock()
+// processNext looks at one Pod that changed; false if there is none.
+func (k *containers) processNext() bool {
+	k.queueMu.Lock()
 	if len(k.work) == 0 {
-		k.queue.Unlock()
+		k.queueMu.Unlock()
 		return false
 	}
 	key := k.work[0]
 	k.work = k.work[1:]
 	k.busy++
-	k.queue.Unlock()
-	k.do(func(l *kubelet.Kubelet[*box]) { l.Look(key) })
+	k.queueMu.Unlock()
+	k.do(func(l *kubelet.Kubelet[*podNetns]) { l.Look(key) })
 	k.count(-1, 0)
 	return true
 }
 
 func (k *containers) count(busy, later int) {
-	k.queue.Lock()
-	defer k.queue.Unlock()
+	k.queueMu.Lock()
+	defer k.queueMu.Unlock()
 	k.busy = k.busy + busy
-	k.later = k.later + later
+	k.waitingRetries = k.waitingRetries + later
 }
 
 // async runs f as something that is under way.
@@ -149,28 +149,28 @@ func (k *containers) async(f func()) {
 }
 
 func (k *containers) countCall(m *machine, delta int) {
-	k.queue.Lock()
-	defer k.queue.Unlock()
+	k.queueMu.Lock()
+	defer k.queueMu.Unlock()
 	k.calls[m] += delta
 }
 
 // idle reports whether nothing is under way, no call and no Pod to look at, and whether a retry waits. A call that
 // may hang because of a fault of the scenario counts as a retry: it ends only with its timeout.
 func (k *containers) idle() (idle, later bool) {
-	sound := func(m *machine) bool { return !m.away() && !k.c.api.Unspent(m.name) }
-	faulty := slices.DeleteFunc(slices.Clone(k.c.nodes()), sound)
-	k.queue.Lock()
-	defer k.queue.Unlock()
+	healthy := func(m *machine) bool { return !m.isUnavailable() && !k.c.api.Unspent(m.name) }
+	faulty := slices.DeleteFunc(slices.Clone(k.c.nodes()), healthy)
+	k.queueMu.Lock()
+	defer k.queueMu.Unlock()
 	hanging := 0
 	for _, m := range faulty {
 		hanging += k.calls[m]
 	}
-	return k.busy == hanging && len(k.work) == 0, k.later+hanging > 0
+	return k.busy == hanging && len(k.work) == 0, k.waitingRetries+hanging > 0
 }
 
 func (k *containers) API(f func(k *kube.Cluster)) { k.c.api.Do(f) }
 
-func (k *containers) Node(name string) (there, up, online bool) {
+func (k *containers) Node(name string) (exists, up, online bool) {
 	m := k.c.machine(name)
 	return m != nil, m != nil && m.isUp(), k.c.api.Reachable(name)
 }
@@ -178,12 +178,12 @@ func (k *containers) Node(name string) (there, up, online bool) {
 func (k *containers) Addresses(node string) []netip.Addr { return k.c.machine(node).addresses() }
 
 func (k *containers) Make(s *sandbox, ports []kube.PodPort) {
-	b := &box{made: make(chan struct{})}
+	b := &podNetns{ready: make(chan struct{})}
 	s.Net = b
 	id := s.ID
 	pod := s.Pod
 	k.async(func() {
-		defer close(b.made)
+		defer close(b.ready)
 		sp, err := space.New(k.c.prefix + id)
 		if err == nil {
 			if err = sp.StartPeer(k.c.programs.peer); err == nil {
@@ -195,7 +195,7 @@ func (k *containers) Make(s *sandbox, ports []kube.PodPort) {
 		}
 		if err != nil {
 			b.err = fmt.Errorf("sandbox of %s: %w", pod, err)
-			k.c.problem(b.err)
+			k.c.recordProblem(b.err)
 			return
 		}
 		b.space = sp
@@ -207,8 +207,8 @@ func (k *containers) Drop(s *sandbox) {
 	k.async(b.close)
 }
 
-func (b *box) close() {
-	<-b.made
+func (b *podNetns) close() {
+	<-b.ready
 	if b.space != nil {
 		b.space.Close()
 	}
@@ -242,20 +242,20 @@ func (k *containers) Serve(node, pod string, ports []kube.PodPort) {
 	if pod == "" {
 		err = errors.Join(err, m.listen())
 	}
-	k.c.problem(err)
+	k.c.recordProblem(err)
 }
 
-// retry is a timer of the kubelet.
-type retry struct {
-	k      *containers
-	timer  *time.Timer
-	weight int  // 1 if the cluster is not settled while it runs, else 0
-	over   bool // under the lock of the Kubelet
+// kubeletTimer is a timer of the kubelet.
+type kubeletTimer struct {
+	k       *containers
+	timer   *time.Timer
+	weight  int  // 1 if the cluster is not settled while it runs, else 0
+	stopped bool // under the lock of the Kubelet
 }
 
-func (r *retry) Stop() {
-	if !r.over {
-		r.over = true
+func (r *kubeletTimer) Stop() {
+	if !r.stopped {
+		r.stopped = true
 		r.timer.Stop()
 		r.k.count(0, -r.weight)
 	}
@@ -271,11 +271,11 @@ func (k *containers) Later(d time.Duration, _ string, f func()) boundary.Timer {
 }
 
 func (k *containers) startTimer(d time.Duration, weight int, f func()) boundary.Timer {
-	r := &retry{k: k, weight: weight}
+	r := &kubeletTimer{k: k, weight: weight}
 	k.count(0, weight)
 	r.timer = time.AfterFunc(d, func() {
-		k.do(func(*kubelet.Kubelet[*box]) {
-			if !r.over {
+		k.do(func(*kubelet.Kubelet[*podNetns]) {
+			if !r.stopped {
 				k.count(1, 0) // what f begins follows at once
 				r.Stop()
 				f()
@@ -293,16 +293,16 @@ func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.
 	end := func() {}
 	if verb == boundary.CNIAdd {
 		ips = k.kubelet.Requested(s.ID)
-		wait, end = m.turn(len(ips) > 0)
+		wait, end = m.orderAdd(len(ips) > 0)
 	}
 	call := *s // as it is now: it may be lost meanwhile
 	k.async(func() {
 		defer end()
 		var reply boundary.CNIReply
 		if b := call.Net; b != nil {
-			<-b.made
+			<-b.ready
 			if b.err != nil {
-				reply = failure(b.err)
+				reply = tryAgainReply(b.err)
 			}
 		}
 		if reply.Err == nil {
@@ -311,31 +311,31 @@ func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.
 			reply = k.call(m, verb, &call, ips)
 			k.countCall(m, -1)
 		}
-		k.do(func(*kubelet.Kubelet[*box]) { done(reply) })
+		k.do(func(*kubelet.Kubelet[*podNetns]) { done(reply) })
 	})
 }
 
-// turn orders the ADDs of a node. host-local gives out the next free address, so an ADD waits for the last one before
+// orderAdd orders the ADDs of a node. host-local gives out the next free address, so an ADD waits for the last one before
 // it that asks for a certain address (asks). wait blocks until then, and done lets the next one go on. The caller has
 // the kubelet's lock.
-func (m *machine) turn(asks bool) (wait, done func()) {
-	before := m.last
+func (m *machine) orderAdd(fixedAddress bool) (wait, done func()) {
+	before := m.lastFixedAdd
 	wait = func() {
 		if before != nil {
 			<-before
 		}
 	}
-	if !asks {
+	if !fixedAddress {
 		return wait, func() {}
 	}
 	mine := make(chan struct{})
-	m.last = mine
+	m.lastFixedAdd = mine
 	return wait, func() { close(mine) }
 }
 
-// all returns the sandboxes that are not lost, as they are now.
-func (k *containers) all() (out []sandbox) {
-	k.do(func(l *kubelet.Kubelet[*box]) {
+// sandboxes returns the sandboxes that are not lost, as they are now.
+func (k *containers) sandboxes() (out []sandbox) {
+	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		for _, s := range l.Sandboxes() {
 			out = append(out, *s)
 		}
@@ -345,9 +345,9 @@ func (k *containers) all() (out []sandbox) {
 
 // spaceOf returns the namespace of a Pod's newest sandbox, nil if none runs.
 func (k *containers) spaceOf(key string) (s *space.Space) {
-	k.do(func(l *kubelet.Kubelet[*box]) {
+	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		if found := l.SandboxOf(key); found != nil {
-			s = found.Net.now()
+			s = found.Net.spaceIfReady()
 		}
 	})
 	return s
@@ -364,8 +364,8 @@ func (k *containers) exec(key, text string) (string, error) {
 
 // StopServers is called by the kubelet when the containers of a deleted Pod have stopped.
 func (k *containers) StopServers(s *sandbox, ports []kube.PodPort) {
-	if sp := s.Net.now(); sp != nil {
-		k.c.problem(k.c.serve(sp, "", ports))
+	if sp := s.Net.spaceIfReady(); sp != nil {
+		k.c.recordProblem(k.c.serve(sp, "", ports))
 	}
 }
 
@@ -373,9 +373,9 @@ func (k *containers) StopServers(s *sandbox, ports []kube.PodPort) {
 func (k *containers) endServers(key string) error {
 	var errs []error
 	ports := kubelet.Served(k.kubelet.Pod(key))
-	k.do(func(l *kubelet.Kubelet[*box]) {
+	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		for _, s := range l.EndServers(key) {
-			if sp := s.Net.now(); sp != nil {
+			if sp := s.Net.spaceIfReady(); sp != nil {
 				errs = append(errs, k.c.serve(sp, "", ports))
 			}
 		}
@@ -391,7 +391,7 @@ func (k *containers) close() {
 	close(k.quit)
 	<-k.ended
 	var all []*sandbox
-	k.do(func(l *kubelet.Kubelet[*box]) {
+	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		all = l.Sandboxes()
 		k.closed = true
 	})

@@ -45,15 +45,15 @@ func (c *cluster) joinNode(t lang.NodeJoin) error {
 	if err := c.addNode(n); err != nil {
 		return err
 	}
-	c.containers.do(func(k *kubelet.Kubelet[*box]) { c.containers.changed(k.NodeUp(t.Name)...) })
+	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { c.containers.enqueue(k.NodeUp(t.Name)...) })
 	return c.machine(t.Name).announce()
 }
 
-// deletionOf is the key in cluster.timers of the timer that deletes a Node.
-func deletionOf(node string) string { return "delete " + node }
+// deletionTimerKey is the key in cluster.timers of the timer that deletes a Node.
+func deletionTimerKey(node string) string { return "delete " + node }
 
 func (c *cluster) stopTimers(node string) {
-	for _, key := range []string{node, deletionOf(node)} {
+	for _, key := range []string{node, deletionTimerKey(node)} {
 		if t := c.timers[key]; t != nil {
 			t.Stop()
 		}
@@ -68,12 +68,12 @@ func (c *cluster) removeNode(t lang.NodeRemove) error {
 		c.setNodes(slices.DeleteFunc(slices.Clone(c.nodes()), func(o *machine) bool { return o == m }))
 		c.removed = append(c.removed, m.name)
 		m.close()
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { k.NodeGone(m.name) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.NodeGone(m.name) })
 		remove := func() { c.api.Do(func(k *kube.Cluster) { k.RemoveNode(m.name) }) }
 		if t.DeleteAfter == 0 {
 			remove()
 		} else {
-			c.timers[deletionOf(m.name)] = time.AfterFunc(t.DeleteAfter, remove)
+			c.timers[deletionTimerKey(m.name)] = time.AfterFunc(t.DeleteAfter, remove)
 		}
 		c.api.ClearFaults(m.name)
 		return c.api.Watch(m.name, "release", nil, 0)
@@ -110,7 +110,7 @@ func (c *cluster) changeNode(t lang.NodeChange) error {
 			return nil
 		}
 		err := c.do(func(k *kube.Cluster) error { return k.RegisterNode(m.registration()) })
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { k.NodeMoved(m.name) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.NodeMoved(m.name) })
 		return errors.Join(err, m.announce())
 	})
 }
@@ -138,11 +138,11 @@ func (m *machine) replaceAddress(address netip.Addr) error {
 	m.setTransport(address)
 	onLink := func(a netip.Addr) string { return netip.PrefixFrom(a, transportBits(a)).String() }
 	if m.hasAddress(old) { // it may have been deleted by hand
-		if _, err := s.Run(ip(old, "address", "del", onLink(old), "dev", uplink)...); err != nil {
+		if _, err := s.Run(ipCommand(old, "address", "del", onLink(old), "dev", uplink)...); err != nil {
 			return err
 		}
 	}
-	if _, err := s.Run(ip(address, "address", "add", onLink(address), "dev", uplink)...); err != nil {
+	if _, err := s.Run(ipCommand(address, "address", "add", onLink(address), "dev", uplink)...); err != nil {
 		return err
 	}
 	for _, n := range m.c.networks {
@@ -168,7 +168,7 @@ func (m *machine) announce() error {
 // restoreAPI is sim.World.RestoreAPI.
 func (c *cluster) restoreAPI(lang.APIRestore) (err error) {
 	// The kubelet must not look at a Pod before it knows of the restore.
-	c.containers.do(func(l *kubelet.Kubelet[*box]) {
+	c.containers.do(func(l *kubelet.Kubelet[*podNetns]) {
 		if err = c.api.Restore(); err != nil {
 			return
 		}

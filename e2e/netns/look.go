@@ -83,6 +83,6 @@ func (c *cluster) Service(node, of string, client netip.Addr) (s inspect.Service
 	if client.IsValid() {
 		query.Set("from", client.String())
 	}
-	err = c.onMachine(node, "get", func(m *machine) error { return m.ask("/service?"+query.Encode(), &s) })
+	err = c.onMachine(node, "get", func(m *machine) error { return m.getJSON("/service?"+query.Encode(), &s) })
 	return s, err
 }

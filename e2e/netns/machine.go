@@ -35,9 +35,9 @@ const (
 	bridge   = sim.Bridge
 )
 
-// forwarding is what forwards on the nodes: ovs-vswitchd itself (netdev), or the kernel (system), as in most
+// datapathType is what forwards on the nodes: ovs-vswitchd itself (netdev), or the kernel (system), as in most
 // clusters. Few machines for tests have the module; the guests of internal/real/guest do.
-var forwarding = sync.OnceValues(func() (string, error) {
+var datapathType = sync.OnceValues(func() (string, error) {
 	switch d := os.Getenv("TOWTANK_DATAPATH"); d {
 	case "", "netdev":
 		return "netdev", nil
@@ -50,41 +50,41 @@ var forwarding = sync.OnceValues(func() (string, error) {
 
 // onKernel reports whether the kernel forwards.
 func onKernel() bool {
-	forwards, _ := forwarding()
+	forwards, _ := datapathType()
 	return forwards == "system"
 }
 
 // machine is one node: a namespace, an Open vSwitch, a process that serves and dials, and an agent.
 type machine struct {
-	c        *cluster
-	name     string
-	index    int // of the nodes, from 1
-	podCIDRs []netip.Prefix
-	mac      string // of the uplink
-	mtu      int    // of the uplink, in bytes; 0 unless a step has changed it
-	dir      string
-	last     chan struct{} // closed when the last that asked for an address is done
-	adding   sync.RWMutex  // written while an ADD asks for a certain address
+	c            *cluster
+	name         string
+	index        int // of the nodes, from 1
+	podCIDRs     []netip.Prefix
+	mac          string // of the uplink
+	mtu          int    // of the uplink, in bytes; 0 unless a step has changed it
+	dir          string
+	lastFixedAdd chan struct{} // closed when the last that asked for an address is done
+	adding       sync.RWMutex  // written while an ADD asks for a certain address
 
-	restoring atomic.Bool // see waitsForFlows
-	excused   atomic.Bool // a fault explained why the agent had work left when the cluster last settled
+	restoring        atomic.Bool // see waitsForFlows
+	unsettledByFault atomic.Bool // a fault explained why the agent had work left when the cluster last settled
 
-	mu     sync.Mutex // of what follows
-	v4, v6 netip.Addr
-	space  *space.Space
-	ovs    *vswitchd.Server
-	agent  *space.Process
-	api    net.Listener // of the API server, in the namespace
-	up     bool
-	paused bool
-	hand   bool // see byHand
+	mu           sync.Mutex // of what follows
+	v4, v6       netip.Addr
+	space        *space.Space
+	ovs          *vswitchd.Server
+	agent        *space.Process
+	api          net.Listener // of the API server, in the namespace
+	up           bool
+	paused       bool
+	manualChange bool // see byHand
 	// foreign is what is on the node that is not ours, nil if that is not known; see foreign.go.
 	foreign []string
-	// ofAntrea are the links that Antrea's agent left, as foreign has them. Each goes with its Pod's namespace.
-	ofAntrea   []string
-	ledger     ledger
-	encryption string     // as the step of that name has set it, "" if none has
-	flowLog    space.Tail // the end of the agents' standard output
+	// antreaLinks are the links that Antrea's agent left, as foreign has them. Each goes with its Pod's namespace.
+	antreaLinks []string
+	writeLog    writeLog
+	encryption  string     // as the step of that name has set it, "" if none has
+	flowLog     space.Tail // the end of the agents' standard output
 }
 
 func (m *machine) isUp() bool {
@@ -131,8 +131,8 @@ func (m *machine) addresses() []netip.Addr {
 	return out
 }
 
-// described returns what a Runner knows of the node.
-func (m *machine) described() scenarios.Machine {
+// describe returns what a Runner knows of the node.
+func (m *machine) describe() scenarios.Machine {
 	x := scenarios.Machine{Name: m.name, Addrs: m.addresses()}
 	for _, cidr := range m.podCIDRs {
 		x.Gateways = append(x.Gateways, config.GatewayOf(cidr))
@@ -185,7 +185,7 @@ func (m *machine) boot() error {
 	m.mu.Lock()
 	m.space = s
 	m.mu.Unlock()
-	if err := m.c.wire.watch(m.name, s); err != nil {
+	if err := m.c.wire.watchAddresses(m.name, s); err != nil {
 		return err
 	}
 	if !onKernel() && m.c.opts.Traffic != "noEncap" {
@@ -193,7 +193,7 @@ func (m *machine) boot() error {
 			return err
 		}
 	}
-	forwards, err := forwarding()
+	forwards, err := datapathType()
 	if err != nil {
 		return err
 	}
@@ -235,7 +235,7 @@ func (m *machine) boot() error {
 	if err := s.Do(func() error { return link.SetUp(uplink, onSubnet(m.addresses())...) }); err != nil {
 		return fmt.Errorf("node %s: %w", m.name, err)
 	}
-	if err := errors.Join(m.c.routeToNetworks(s, nil), m.leaveDirt(s)); err != nil {
+	if err := errors.Join(m.c.routeToNetworks(s, nil), m.addForeignState(s)); err != nil {
 		return err
 	}
 	if err := s.StartPeer(m.c.programs.peer); err != nil {
@@ -247,8 +247,8 @@ func (m *machine) boot() error {
 	return errors.Join(m.setMTU(), m.listen())
 }
 
-// leaveDirt leaves the dirt of others on the node, if the scenario is to have it.
-func (m *machine) leaveDirt(s *space.Space) error {
+// addForeignState leaves the dirt of others on the node, if the scenario is to have it.
+func (m *machine) addForeignState(s *space.Space) error {
 	if !m.c.opts.Dirty {
 		return nil
 	}

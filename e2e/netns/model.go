@@ -106,21 +106,21 @@ type podFamily struct {
 // does not see which state of the API an agent has applied. So all are allowed that some state asks for, from the one
 // that all nodes were done with last up to now.
 type egressSources struct {
-	opts  lang.Options
-	state string // of the API and the members when leaving was asked last; it is of who has the API alone
-	mu    sync.Mutex
-	may   map[podFamily]map[netip.Addr]bool
+	opts    lang.Options
+	state   string // of the API and the members when leaving was asked last; it is of who has the API alone
+	mu      sync.Mutex
+	allowed map[podFamily]map[netip.Addr]bool
 }
 
-// relevant are the kinds of objects that decide it. Services with addresses from pools take places on nodes.
-var relevant = []kube.Kind{kube.KindEgress, kube.KindExternalIPPool, kube.KindEgressGroup, kube.KindNode, kube.KindPod,
+// egressKinds are the kinds of objects that decide it. Services with addresses from pools take places on nodes.
+var egressKinds = []kube.Kind{kube.KindEgress, kube.KindExternalIPPool, kube.KindEgressGroup, kube.KindNode, kube.KindPod,
 	kube.KindNamespace, kube.KindService}
 
 func newEgressSources(c *cluster) *egressSources {
-	l := &egressSources{opts: c.opts, may: map[podFamily]map[netip.Addr]bool{}}
+	l := &egressSources{opts: c.opts, allowed: map[podFamily]map[netip.Addr]bool{}}
 	c.api.Do(func(k *kube.Cluster) {
 		k.AddObserver(func(e kube.Event) {
-			if slices.Contains(relevant, e.Kind) {
+			if slices.Contains(egressKinds, e.Kind) {
 				l.add(k, nil, false)
 			}
 		})
@@ -129,28 +129,28 @@ func newEgressSources(c *cluster) *egressSources {
 }
 
 // add notes what may be now: alive are the members, nil for all nodes. anew forgets what was before.
-func (l *egressSources) add(k *kube.Cluster, alive []string, anew bool) {
+func (l *egressSources) add(k *kube.Cluster, alive []string, reset bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if anew {
-		clear(l.may)
+	if reset {
+		clear(l.allowed)
 	}
 	for _, x := range k.List(kube.KindNode) {
 		name := x.(*corev1.Node).Name
 		v := withServices(k, viewOf(k, name, l.opts, alive))
 		for pod := range v.Pods {
 			for _, v6 := range []bool{false, true} {
-				l.note(v, podFamily{pod, v6})
+				l.addForPod(v, podFamily{pod, v6})
 			}
 		}
 	}
 }
 
-func (l *egressSources) note(v *reference.View, f podFamily) {
-	set := l.may[f]
+func (l *egressSources) addForPod(v *reference.View, f podFamily) {
+	set := l.allowed[f]
 	if set == nil {
 		set = map[netip.Addr]bool{}
-		l.may[f] = set
+		l.allowed[f] = set
 	}
 	a := v.Leaves(f.pod, f.v6)
 	for _, ip := range a.IPs {
@@ -173,7 +173,7 @@ func (l *egressSources) note(v *reference.View, f podFamily) {
 func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	set := l.may[f]
+	set := l.allowed[f]
 	if set == nil || set[src] {
 		return true, ""
 	}
@@ -185,8 +185,8 @@ func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
 	return false, fmt.Sprint(list)
 }
 
-// alive are the nodes whose agents run.
-func (c *cluster) alive() []string {
+// aliveNodes are the nodes whose agents run.
+func (c *cluster) aliveNodes() []string {
 	out := []string{}
 	for _, m := range c.nodes() {
 		if m.agentRuns() {
@@ -196,17 +196,17 @@ func (c *cluster) alive() []string {
 	return out
 }
 
-// noteEgressSources adds what the API asks for now. With anew all nodes are done with that, and what was before is
+// updateEgressSources adds what the API asks for now. With anew all nodes are done with that, and what was before is
 // forgotten.
-func (c *cluster) noteEgressSources(anew bool) {
-	alive := c.alive()
+func (c *cluster) updateEgressSources(reset bool) {
+	alive := c.aliveNodes()
 	c.api.Do(func(k *kube.Cluster) {
 		state := fmt.Sprint(k.Version(), alive)
-		if !anew && state == c.egressSources.state {
+		if !reset && state == c.egressSources.state {
 			return // as it was
 		}
 		c.egressSources.state = state
-		c.egressSources.add(k, alive, anew)
+		c.egressSources.add(k, alive, reset)
 		c.egressSources.add(k, nil, false)
 	})
 }

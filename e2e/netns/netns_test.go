@@ -96,13 +96,13 @@ func TestNothingIsLeftBehind(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			if c.sig != syscall.SIGKILL {
 				// A signal that this process ignores, as one in the background does, its child ignores, too; not one that it heeds.
-				heeded := make(chan os.Signal, 1)
-				signal.Notify(heeded, c.sig)
-				defer signal.Stop(heeded)
+				handled := make(chan os.Signal, 1)
+				signal.Notify(handled, c.sig)
+				defer signal.Stop(handled)
 			}
 			cmd := exec.Command(filepath.Join(bin, "towtank"), "run", "--backend", "netns", "--jobs", "2", dir)
-			var said strings.Builder
-			cmd.Stdout = &said
+			var output strings.Builder
+			cmd.Stdout = &output
 			cmd.Stderr = cmd.Stdout
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
@@ -127,8 +127,8 @@ func TestNothingIsLeftBehind(t *testing.T) {
 			}
 			g.Eventually(ended, "30s").Should(gomega.Receive(gomega.HaveOccurred()), "the end by a signal")
 			g.Expect(cmd.ProcessState.Sys().(syscall.WaitStatus).Signal()).To(gomega.Equal(c.sig), "what ended it; it said %s",
-				said.String())
-			g.Expect(said.String()).NotTo(gomega.ContainSubstring("FAIL"), "an end by a signal is no result")
+				output.String())
+			g.Expect(output.String()).NotTo(gomega.ContainSubstring("FAIL"), "an end by a signal is no result")
 			g.Eventually(left, "10s", "50ms").Should(gomega.BeEmpty(), "what is left")
 		})
 	}
@@ -167,7 +167,7 @@ func TestFilesThatNeedAMissingKernelFeatureAreSkipped(t *testing.T) {
 	} {
 		f, err := lang.Parse("x.scenario", []byte(text))
 		g.Expect(err).NotTo(gomega.HaveOccurred())
-		g.Expect(Settings{}.unable(f, bareKernel)).To(gomega.Equal(want), text)
-		g.Expect(Settings{}.unable(f, inGuest)).To(gomega.BeEmpty(), text)
+		g.Expect(Settings{}.skipReason(f, bareKernel)).To(gomega.Equal(want), text)
+		g.Expect(Settings{}.skipReason(f, inGuest)).To(gomega.BeEmpty(), text)
 	}
 }

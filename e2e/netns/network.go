@@ -106,7 +106,7 @@ func (n *network) join(parent, device string, addrs ...netip.Addr) error {
 
 // routeFrom gives a machine of the nodes' subnet its route. Of two networks with one prefix the first is used.
 func (n *network) routeFrom(s *space.Space) error {
-	_, err := s.Run(ip(n.router, "route", "append", n.CIDR.String(), "via", n.router.String(), "dev", uplink,
+	_, err := s.Run(ipCommand(n.router, "route", "append", n.CIDR.String(), "via", n.router.String(), "dev", uplink,
 		"onlink")...)
 	return err
 }

@@ -21,11 +21,11 @@ import (
 	"towtank/sim/kube"
 )
 
-// beatEvery is how often a stream asks: the time without traffic is known as exactly as that.
-const beatEvery = 5 * time.Millisecond
+// requestEvery is how often a stream asks: the time without traffic is known as exactly as that.
+const requestEvery = 5 * time.Millisecond
 
-// beats is a stream of questions, each on a new connection.
-type beats struct {
+// requestStream is a stream of questions, each on a new connection.
+type requestStream struct {
 	quit     chan struct{}
 	all      sync.WaitGroup
 	mu       sync.Mutex
@@ -33,25 +33,25 @@ type beats struct {
 	wrong    error       // an answer that may not be
 }
 
-// ask begins to ask from a Pod; right judges an answer.
-func ask(from *source, f peer.Flow, right func(peer.Result) bool) *beats {
-	s := &beats{quit: make(chan struct{})}
+// startRequestStream begins to ask from a Pod; right judges an answer.
+func startRequestStream(from *source, f peer.Flow, right func(peer.Result) bool) *requestStream {
+	s := &requestStream{quit: make(chan struct{})}
 	s.all.Go(func() {
-		t := time.NewTicker(beatEvery)
+		t := time.NewTicker(requestEvery)
 		defer t.Stop()
 		for {
 			select {
 			case <-s.quit:
 				return
 			case <-t.C:
-				s.all.Go(func() { s.one(from, f, right) })
+				s.all.Go(func() { s.send(from, f, right) })
 			}
 		}
 	})
 	return s
 }
 
-func (s *beats) one(from *source, f peer.Flow, right func(peer.Result) bool) {
+func (s *requestStream) send(from *source, f peer.Flow, right func(peer.Result) bool) {
 	asked := time.Now()
 	r, err := from.space.Peer.Dial(f)
 	s.mu.Lock()
@@ -66,8 +66,8 @@ func (s *beats) one(from *source, f peer.Flow, right func(peer.Result) bool) {
 	}
 }
 
-// end ends the stream and returns the longest time without traffic.
-func (s *beats) end(b *testing.B) (silence time.Duration) {
+// stop ends the stream and returns the longest time without traffic.
+func (s *requestStream) stop(b *testing.B) (silence time.Duration) {
 	b.Helper()
 	close(s.quit)
 	s.all.Wait()
@@ -118,11 +118,11 @@ probe default/a -> ext expect ok source=172.18.0.50
 	}
 	// restart kills ovs-vswitchd, starts it and has its flows put back; it returns how long each stream was silent.
 	restart := func(putBack func()) []time.Duration {
-		var all []*beats
+		var all []*requestStream
 		for _, s := range streams {
 			s.to.Proto = "udp"
 			s.to.Token = "r"
-			all = append(all, ask(a, s.to, s.right))
+			all = append(all, startRequestStream(a, s.to, s.right))
 		}
 		time.Sleep(warmUp) // sleep, so that there are answers from before
 		if err := errors.Join(m.ovs.Kill(), m.space.Do(m.ovs.StartAgain)); err != nil {
@@ -132,18 +132,18 @@ probe default/a -> ext expect ok source=172.18.0.50
 		time.Sleep(warmUp) // and after it
 		var silent []time.Duration
 		for _, s := range all {
-			silent = append(silent, s.end(b))
+			silent = append(silent, s.stop(b))
 		}
 		return silent
 	}
 	with := make([][]time.Duration, len(streams))
 	bare := make([][]time.Duration, len(streams))
 	for b.Loop() {
-		for i, d := range restart(flowsToAwait(b, m)) {
+		for i, d := range restart(prepareAwaitFlows(b, m)) {
 			with[i] = append(with[i], d)
 		}
 		m.killAgent()
-		for i, d := range restart(flowsToPutBack(b, m)) {
+		for i, d := range restart(saveFlows(b, m)) {
 			bare[i] = append(bare[i], d)
 		}
 		if err := errors.Join(m.startAgent(), c.settle(time.Minute)); err != nil {
@@ -163,9 +163,9 @@ probe default/a -> ext expect ok source=172.18.0.50
 // warmUp is how long a stream runs before and after what it is to show.
 const warmUp = 200 * time.Millisecond
 
-// flowsToAwait returns what waits until the agent says that all flows are back: in its status, and by another Event.
-func flowsToAwait(b *testing.B, m *machine) (await func()) {
-	said := func() (n int) {
+// prepareAwaitFlows returns what waits until the agent says that all flows are back: in its status, and by another Event.
+func prepareAwaitFlows(b *testing.B, m *machine) (await func()) {
+	restoredEvents := func() (n int) {
 		m.c.api.Do(func(k *kube.Cluster) {
 			for _, e := range k.Events(kube.KindNode, "", m.name) {
 				if e.Reason == "FlowsRestored" {
@@ -175,12 +175,12 @@ func flowsToAwait(b *testing.B, m *machine) (await func()) {
 		})
 		return n
 	}
-	before := said()
+	before := restoredEvents()
 	return func() {
 		b.Helper()
-		for end := time.Now().Add(startLimit); time.Now().Before(end); time.Sleep(pollEvery) {
+		for end := time.Now().Add(startTimeout); time.Now().Before(end); time.Sleep(pollEvery) {
 			var r shell.Report
-			if err := m.ask("/status", &r); err == nil && r.Connected && !r.Restoring && said() > before {
+			if err := m.getJSON("/status", &r); err == nil && r.Connected && !r.Restoring && restoredEvents() > before {
 				return
 			}
 		}
@@ -188,8 +188,8 @@ func flowsToAwait(b *testing.B, m *machine) (await func()) {
 	}
 }
 
-// flowsToPutBack reads what a restart loses, as ovs-save does, and returns what puts it back.
-func flowsToPutBack(b *testing.B, m *machine) (put func()) {
+// saveFlows reads what a restart loses, as ovs-save does, and returns what puts it back.
+func saveFlows(b *testing.B, m *machine) (put func()) {
 	b.Helper()
 	dir := b.TempDir()
 	var script strings.Builder
@@ -220,8 +220,8 @@ func flowsToPutBack(b *testing.B, m *machine) (put func()) {
 	}
 }
 
-// deathsMost ends a death that nobody makes up for.
-const deathsMost = 20 * time.Second
+// failoverTimeout ends a death that nobody makes up for.
+const failoverTimeout = 20 * time.Second
 
 // BenchmarkEgressDeath has the node die that holds an Egress IP, by its link and by its processes in turn, and measures
 // how long it takes until a new connection of a Pod to the outside is answered. The floor is how long it takes until
@@ -247,22 +247,22 @@ probe default/a -> ext expect ok source=172.18.0.50
 			b.Fatal(err)
 		}
 	}
-	var found, detected, told []time.Duration
+	var outages, detected, unlabelled []time.Duration
 	for i := 0; b.Loop(); i++ {
-		for _, tell := range []bool{false, true} {
+		for _, unlabel := range []bool{false, true} {
 			node := awaitHolder(b, c, netip.MustParseAddr("172.18.0.50"))
-			live := die(b, c, node, i%2 == 1)
+			live := failNode(b, c, node, i%2 == 1)
 			missed := make(chan time.Duration, 1)
-			if tell {
+			if unlabel {
 				label(node, "no")
 			} else {
-				go func() { missed <- untilMissed(c.machine(map[string]string{"n2": "n3", "n3": "n2"}[node]), node) }()
+				go func() { missed <- timeUntilDeclaredDead(c.machine(map[string]string{"n2": "n3", "n3": "n2"}[node]), node) }()
 			}
-			d := until(b, deathsMost, to, a)
-			if tell {
-				told = append(told, d)
+			d := timeUntilReply(b, failoverTimeout, to, a)
+			if unlabel {
+				unlabelled = append(unlabelled, d)
 			} else {
-				found, detected = append(found, d), append(detected, <-missed)
+				outages, detected = append(outages, d), append(detected, <-missed)
 				b.Logf("death %d of %s: %s", i, node, d.Round(time.Millisecond))
 			}
 			live()
@@ -272,23 +272,23 @@ probe default/a -> ext expect ok source=172.18.0.50
 			}
 		}
 	}
-	slices.Sort(found)
+	slices.Sort(outages)
 	slices.Sort(detected)
-	slices.Sort(told)
+	slices.Sort(unlabelled)
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(percentile(found, 50).Seconds()*1000, "ms-median")
-	b.ReportMetric(percentile(found, 100).Seconds()*1000, "ms-worst")
-	b.ReportMetric(percentile(told, 50).Seconds()*1000, "told-ms-median")
-	b.ReportMetric(percentile(told, 100).Seconds()*1000, "told-ms-worst")
+	b.ReportMetric(percentile(outages, 50).Seconds()*1000, "ms-median")
+	b.ReportMetric(percentile(outages, 100).Seconds()*1000, "ms-worst")
+	b.ReportMetric(percentile(unlabelled, 50).Seconds()*1000, "told-ms-median")
+	b.ReportMetric(percentile(unlabelled, 100).Seconds()*1000, "told-ms-worst")
 	b.ReportMetric(percentile(detected, 50).Seconds()*1000, "detected-ms-median")
 }
 
-// untilMissed returns how long it takes until an agent does not count a node as alive.
-func untilMissed(m *machine, node string) time.Duration {
+// timeUntilDeclaredDead returns how long it takes until an agent does not count a node as alive.
+func timeUntilDeclaredDead(m *machine, node string) time.Duration {
 	began := time.Now()
-	for ; time.Since(began) < deathsMost; time.Sleep(2 * beatEvery) { // sleep and ask again: it tells nobody
+	for ; time.Since(began) < failoverTimeout; time.Sleep(2 * requestEvery) { // sleep and ask again: it tells nobody
 		var r shell.Report
-		if m.ask("/status", &r) == nil && !slices.Contains(r.Alive, node) {
+		if m.getJSON("/status", &r) == nil && !slices.Contains(r.Alive, node) {
 			break
 		}
 	}
@@ -298,17 +298,17 @@ func untilMissed(m *machine, node string) time.Duration {
 // awaitHolder returns the node that has an address: on its way from one to another nobody has it.
 func awaitHolder(b testing.TB, c *cluster, ip netip.Addr) string {
 	b.Helper()
-	for end := time.Now().Add(deathsMost); time.Now().Before(end); time.Sleep(pollEvery) {
+	for end := time.Now().Add(failoverTimeout); time.Now().Before(end); time.Sleep(pollEvery) {
 		if h := c.Holders(ip); len(h) == 1 {
 			return h[0]
 		}
 	}
-	b.Fatalf("%s is not on one node after %s", ip, deathsMost)
+	b.Fatalf("%s is not on one node after %s", ip, failoverTimeout)
 	return ""
 }
 
-// die ends a node: its link, or its processes at once. live brings it back.
-func die(b *testing.B, c *cluster, node string, byProcesses bool) (live func()) {
+// failNode ends a node: its link, or its processes at once. live brings it back.
+func failNode(b *testing.B, c *cluster, node string, byProcesses bool) (live func()) {
 	b.Helper()
 	must := func(err error) {
 		if err != nil {

@@ -26,7 +26,7 @@ kind: NetworkPolicy
 metadata: {name: deny}
 spec: {podSelector: {}, policyTypes: [Egress]}
 `)
-	before, err := c.machine("n1").written()
+	before, err := c.machine("n1").lastWrite()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ spec: {podSelector: {}, policyTypes: [Egress]}
 			t.Fatalf("%d bytes: got %s (%s): %v", size, r.Verdict, r.Note, err)
 		}
 	}
-	if after, err := c.machine("n1").written(); err != nil || after != before {
+	if after, err := c.machine("n1").lastWrite(); err != nil || after != before {
 		t.Errorf("the agent has made %d writes: %v", after-before, err)
 	}
 }

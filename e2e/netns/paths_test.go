@@ -127,14 +127,14 @@ func (t *testbed) measure(tb testing.TB, l load) (s sample) {
 	s.connectionsPerSecond = measuredConnections / timed(measuredConnections, 0)
 	s.upcalls = float64(t.upcalls(tb)-upcalls) / measuredConnections
 	s.entries = float64(t.entries(tb)-entries) / measuredConnections
-	t.forget(tb)
+	t.flushCaches(tb)
 	return s
 }
 
 // profile prints where the processor's time goes during a load.
 func (t *testbed) profile(tb testing.TB, l load) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	defer t.forget(tb)
+	defer t.flushCaches(tb)
 	run := func(connections int) {
 		if err := l.run(connections, 0); err != nil {
 			tb.Fatalf("%s: %v", t.name, err)
@@ -144,8 +144,8 @@ func (t *testbed) profile(tb testing.TB, l load) {
 	profile(tb, tb.Name()+" in "+t.name, func() { run(measuredConnections) })
 }
 
-// forget removes what a measurement has left, so that the next one does not pay for it.
-func (t *testbed) forget(tb testing.TB) {
+// flushCaches removes what a measurement has left, so that the next one does not pay for it.
+func (t *testbed) flushCaches(tb testing.TB) {
 	time.Sleep(100 * time.Millisecond) // the last connections close
 	for _, node := range t.nodes {
 		script(tb, node, "conntrack -F")
@@ -235,6 +235,6 @@ func (t *testbed) switchShare(tb testing.TB, l load) float64 {
 	if err := l.paced(300, 10*time.Millisecond); err != nil {
 		tb.Fatal(err)
 	}
-	defer t.forget(tb)
+	defer t.flushCaches(tb)
 	return float64(t.switchTime(tb)-used) / float64(time.Since(began))
 }

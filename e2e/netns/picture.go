@@ -13,8 +13,8 @@ import (
 	"towtank/scenarios/check"
 )
 
-// picture is what a node has and what its agent wants, at one moment.
-type picture struct {
+// nodeSnapshot is what a node has and what its agent wants, at one moment.
+type nodeSnapshot struct {
 	units []inspect.Unit
 	sw    *switchDump
 	host  *hostDump // nil if the host was not read
@@ -23,19 +23,19 @@ type picture struct {
 }
 
 // foreign returns what is not ours. The host must have been read.
-func (p *picture) foreign() []string {
+func (p *nodeSnapshot) foreign() []string {
 	return append(append([]string{}, p.host.foreign...), p.sw.foreign()...)
 }
 
-// restLimit is how long an agent that nothing disturbs may go on writing.
-const restLimit = 30 * time.Second
+// idleTimeout is how long an agent that nothing disturbs may go on writing.
+const idleTimeout = 30 * time.Second
 
-// takePicture reads a node between two writes of its agent. Reading takes several steps, and so does a write: a Pod's
+// takeSnapshot reads a node between two writes of its agent. Reading takes several steps, and so does a write: a Pod's
 // link, for example, exists a moment before it has our mark. So a picture that overlaps a write is taken again.
-func (m *machine) takePicture(withHost bool) (p *picture, err error) {
-	status := func() (r shell.Report, err error) { return r, m.ask("/status", &r) }
+func (m *machine) takeSnapshot(withHost bool) (p *nodeSnapshot, err error) {
+	status := func() (r shell.Report, err error) { return r, m.getJSON("/status", &r) }
 	last, err := betweenWrites(status, func() (err error) {
-		p, err = m.read(withHost)
+		p, err = m.readSnapshot(withHost)
 		return err
 	})
 	if err != nil {
@@ -47,7 +47,7 @@ func (m *machine) takePicture(withHost bool) (p *picture, err error) {
 
 // betweenWrites calls read until the agent has written nothing from before the call until after it.
 func betweenWrites(status func() (shell.Report, error), read func() error) (shell.Report, error) {
-	for end := time.Now().Add(restLimit); ; time.Sleep(settleEvery) { // nobody reports the end of a write
+	for end := time.Now().Add(idleTimeout); ; time.Sleep(settleEvery) { // nobody reports the end of a write
 		before, err := status()
 		if err != nil {
 			return before, err
@@ -63,7 +63,7 @@ func betweenWrites(status func() (shell.Report, error), read func() error) (shel
 			}
 		}
 		if time.Now().After(end) {
-			return after, fmt.Errorf("its agent does not stop writing: %s", unsettled(after))
+			return after, fmt.Errorf("its agent does not stop writing: %s", describeUnsettled(after))
 		}
 	}
 }
@@ -74,8 +74,8 @@ func isAtRest(r shell.Report) bool {
 	return r.Connected && !writes && len(r.Dirty) == 0 && (r.Idle || len(r.Quarantined) > 0)
 }
 
-func (m *machine) read(withHost bool) (p *picture, err error) {
-	p = &picture{}
+func (m *machine) readSnapshot(withHost bool) (p *nodeSnapshot, err error) {
+	p = &nodeSnapshot{}
 	if p.units, err = m.store(); err != nil {
 		return nil, err
 	}
@@ -88,16 +88,16 @@ func (m *machine) read(withHost bool) (p *picture, err error) {
 	return p, err
 }
 
-// lookAgain is how long to wait before a difference counts. The kernel removes the links of a namespace a moment after
+// recheckDelay is how long to wait before a difference counts. The kernel removes the links of a namespace a moment after
 // the namespace, and nobody reports that.
-const lookAgain = 500 * time.Millisecond
+const recheckDelay = 500 * time.Millisecond
 
-// owned checks invariant 2 of a quiet node; host: the host, too.
-func (m *machine) owned(host bool) []check.Result {
-	wrong := m.wrongObjects(host)
+// checkOwnership checks invariant 2 of a quiet node; host: the host, too.
+func (m *machine) checkOwnership(withHost bool) []check.Result {
+	wrong := m.wrongObjects(withHost)
 	if len(wrong) > 0 {
-		time.Sleep(lookAgain)
-		wrong = m.wrongObjects(host)
+		time.Sleep(recheckDelay)
+		wrong = m.wrongObjects(withHost)
 	}
 	var out []check.Result
 	for _, w := range wrong {
@@ -108,8 +108,8 @@ func (m *machine) owned(host bool) []check.Result {
 
 // wrongObjects returns what is wrong with the objects on the node: ours that nobody wants, flows that lead nowhere, and
 // changes to those of others.
-func (m *machine) wrongObjects(host bool) []string {
-	p, err := m.takePicture(host)
+func (m *machine) wrongObjects(withHost bool) []string {
+	p, err := m.takeSnapshot(withHost)
 	if err != nil {
 		return []string{err.Error()}
 	}
@@ -121,37 +121,37 @@ func (m *machine) wrongObjects(host bool) []string {
 	}
 	objs, unowned := p.sw.ours()
 	for _, o := range objs {
-		if !wanted[text(o)] {
-			unowned = append(unowned, text(o))
+		if !wanted[objectText(o)] {
+			unowned = append(unowned, objectText(o))
 		}
 	}
 	var out []string
-	say := func(what string, list []string) {
+	report := func(what string, list []string) {
 		if len(list) > 0 {
-			out = append(out, what+":\n  "+strings.Join(list[:min(len(list), maxTold)], "\n  "))
+			out = append(out, what+":\n  "+strings.Join(list[:min(len(list), maxReported)], "\n  "))
 		}
 	}
-	say("flows and groups that name what is not there", p.sw.dangling(objs))
-	if host {
-		unowned = slices.Concat(unowned, p.host.unowned)
+	report("flows and groups that name what is not there", p.sw.dangling(objs))
+	if withHost {
+		unowned = slices.Concat(unowned, p.host.unwanted)
 		if before := m.knownForeign(); before != nil {
-			say("foreign objects changed", check.Changes(before, p.foreign()))
+			report("foreign objects changed", check.Changes(before, p.foreign()))
 		}
 	}
-	say("objects of ours that nobody wants", unowned)
+	report("objects of ours that nobody wants", unowned)
 	return out
 }
 
-// maxTold is how many objects of one sort are told.
-const maxTold = 8
+// maxReported is how many objects of one sort are told.
+const maxReported = 8
 
-// knowForeign notes what is foreign on a node, if that is not known: what is there later must be the same. It waits for
+// recordForeign notes what is foreign on a node, if that is not known: what is there later must be the same. It waits for
 // a complete picture, because Open vSwitch creates devices of its own for the agent's ports.
-func (m *machine) knowForeign() error {
+func (m *machine) recordForeign() error {
 	if m.knownForeign() != nil {
 		return nil
 	}
-	p, err := m.takePicture(true)
+	p, err := m.takeSnapshot(true)
 	if err != nil || !p.complete {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // A picture of a node must not overlap a CNI ADD, nor come before the agent's first writes.
-func TestPictureIsTakenBetweenWrites(t *testing.T) {
+func TestSnapshotIsTakenBetweenWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := gomega.NewWithT(t)
 		idle := func(lastWrite uint64) shell.Report {

@@ -19,8 +19,8 @@ func thisPlatform() platform {
 	return platform{backend: backend(), has: func(f prereq.Feature) bool { return f.Probe() == nil }}
 }
 
-// lacks returns why a step that needs the kernel datapath and a feature cannot run, or "" if it can.
-func (p platform) lacks(f prereq.Feature) string {
+// missingFeature returns why a step that needs the kernel datapath and a feature cannot run, or "" if it can.
+func (p platform) missingFeature(f prereq.Feature) string {
 	switch {
 	case p.backend != "kernel":
 		return f.Name + " need the kernel datapath"
@@ -30,11 +30,11 @@ func (p platform) lacks(f prereq.Feature) string {
 	return ""
 }
 
-// lacksWireGuard returns why nodes cannot run with an encryption mode, or "" if they can. On the userspace datapath,
+// missingWireGuard returns why nodes cannot run with an encryption mode, or "" if they can. On the userspace datapath,
 // the agent refuses encryption before it needs WireGuard.
-func (p platform) lacksWireGuard(mode string) string {
+func (p platform) missingWireGuard(mode string) string {
 	if mode == "" || mode == config.EncryptionOff || p.backend != "kernel" {
 		return ""
 	}
-	return p.lacks(prereq.WireGuard)
+	return p.missingFeature(prereq.WireGuard)
 }

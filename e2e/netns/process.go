@@ -22,14 +22,14 @@ import (
 
 // settings is what the option lines of a scenario say, as the agents' settings file.
 func settings(o lang.Options) ([]byte, error) {
-	most := o.MaxEgressIPsPerNode
+	maxIPs := o.MaxEgressIPsPerNode
 	proxy := o.ProxyLoadBalancerIPs
 	return json.Marshal(daemon.Settings{ // YAML reads JSON
 		ServiceCIDRs: o.ServiceCIDRs, TrafficMode: o.Traffic, TunnelType: o.Tunnel, ProxyAll: o.ProxyAll,
 		ProxyLoadBalancerIPs: &proxy,
 		SkipServices:         o.SkipServices, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		LoadBalancerMode:    o.LoadBalancerMode,
-		MaxEgressIPsPerNode: &most, AuditEvery: o.AuditEvery.String(), Membership: o.Membership,
+		MaxEgressIPsPerNode: &maxIPs, AuditEvery: o.AuditEvery.String(), Membership: o.Membership,
 		MemberTimeout: o.MemberTimeout.String(), MemberRejoin: o.MemberRejoin.String(),
 		NetworkPolicy: policyMode(o.NetworkPolicy),
 		FlowLog:       policyMode(o.FlowLog),
@@ -66,9 +66,9 @@ func policyMode(mode string) daemon.Mode {
 	return daemon.Mode(mode)
 }
 
-// startLimit is how long an agent may take until it takes calls. One that cannot (without its switch, or the API)
+// startTimeout is how long an agent may take until it takes calls. One that cannot (without its switch, or the API)
 // is not waited for.
-const startLimit = time.Minute
+const startTimeout = time.Minute
 
 // startAgent starts the node's agent, if it does not run, and returns when it takes calls: what the simulator's
 // does at once.
@@ -77,13 +77,13 @@ func (m *machine) startAgent() error {
 	if err != nil || !started || !m.ovs.Running() || !m.c.api.Reachable(m.name) {
 		return err
 	}
-	for end := time.Now().Add(startLimit); time.Now().Before(end) && m.agentRuns(); time.Sleep(pollEvery) {
+	for end := time.Now().Add(startTimeout); time.Now().Before(end) && m.agentRuns(); time.Sleep(pollEvery) {
 		conn, err := net.Dial("unix", m.socket())
 		if err == nil {
 			return conn.Close()
 		}
 	}
-	return fmt.Errorf("%w: the agent of %s takes no calls after %s:\n%s", scenarios.ErrTank, m.name, startLimit,
+	return fmt.Errorf("%w: the agent of %s takes no calls after %s:\n%s", scenarios.ErrTank, m.name, startTimeout,
 		m.agent.Log)
 }
 
@@ -115,7 +115,7 @@ func (m *machine) launchAgent() (started bool, err error) {
 		return false, fmt.Errorf("agent of %s: %w", m.name, err)
 	}
 	if required := opts.Encryption == config.EncryptionRequired; booted || !required {
-		m.c.wire.requires(m.name, demand{tunnels: required}) // otherwise settle says so, once the agent is ready
+		m.c.wire.setRequirement(m.name, encryptionRequirement{tunnels: required}) // otherwise settle says so, once the agent is ready
 	}
 	thresholds, err := json.Marshal(opts.Thresholds)
 	if err != nil {
@@ -131,8 +131,8 @@ func (m *machine) launchAgent() (started bool, err error) {
 	}
 	m.agent = p
 	m.paused = false
-	m.ledger.since = 0
-	m.ledger.refused = 0
+	m.writeLog.lastNumber = 0
+	m.writeLog.refused = 0
 	return true, nil
 }
 
@@ -146,7 +146,7 @@ func (m *machine) killAgent() { m.endAgent(syscall.SIGKILL) }
 
 func (m *machine) endAgent(sig syscall.Signal) {
 	if m.agentRuns() {
-		m.c.problem(m.harvest())
+		m.c.recordProblem(m.collectWrites())
 	}
 	m.mu.Lock()
 	p := m.agent
@@ -192,7 +192,7 @@ type controller struct {
 	dir    string
 	api    net.Listener
 	proc   *space.Process
-	home   *space.Space
+	space  *space.Space
 	paused bool
 }
 
@@ -202,10 +202,10 @@ func (o *controller) start(c *cluster) (err error) {
 	if err := os.MkdirAll(o.dir, 0o755); err != nil {
 		return err
 	}
-	if o.home, err = space.New(c.prefix + sim.ControllerName); err != nil {
+	if o.space, err = space.New(c.prefix + sim.ControllerName); err != nil {
 		return err
 	}
-	if o.api, err = c.serveAPI(o.home); err != nil {
+	if o.api, err = c.serveAPI(o.space); err != nil {
 		return err
 	}
 	if err := c.api.WriteKubeconfig(o.kubeconfig(), sim.ControllerName, "https://"+o.api.Addr().String()); err != nil {
@@ -223,7 +223,7 @@ func (o *controller) run() (err error) {
 		return nil
 	}
 	o.paused = false
-	o.proc, err = o.home.Start(nil, nil, nil, o.c.programs.controller, "--kubeconfig", o.kubeconfig(),
+	o.proc, err = o.space.Start(nil, nil, nil, o.c.programs.controller, "--kubeconfig", o.kubeconfig(),
 		"--status-socket",
 		o.statusSocket(),
 		"--leader-elect=false", "--membership", o.c.opts.Membership)
@@ -236,8 +236,8 @@ func (o *controller) signal(sig syscall.Signal) {
 	}
 }
 
-// end ends the process, so or so.
-func (o *controller) end(sig syscall.Signal) {
+// signalAndWait ends the process, so or so.
+func (o *controller) signalAndWait(sig syscall.Signal) {
 	if o.proc == nil {
 		return
 	}
@@ -246,12 +246,12 @@ func (o *controller) end(sig syscall.Signal) {
 	<-o.proc.Ended
 }
 
-func (o *controller) kill() { o.end(syscall.SIGKILL) }
+func (o *controller) kill() { o.signalAndWait(syscall.SIGKILL) }
 
 // close ends the process for good.
 func (o *controller) close() {
 	o.kill()
-	if o.home != nil {
-		o.home.Close()
+	if o.space != nil {
+		o.space.Close()
 	}
 }

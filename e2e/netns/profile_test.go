@@ -20,8 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// profileIfAsked calls run, under profile if TOWTANK_PROFILE is set.
-func profileIfAsked(tb testing.TB, name string, run func()) {
+// profileIfEnabled calls run, under profile if TOWTANK_PROFILE is set.
+func profileIfEnabled(tb testing.TB, name string, run func()) {
 	if os.Getenv("TOWTANK_PROFILE") == "" {
 		run()
 	} else {

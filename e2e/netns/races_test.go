@@ -25,8 +25,8 @@ import (
 // Open vSwitch forwards by cached flows, which follow a learned flow only a moment later. The simulator has no such
 // cache, so these tests need the real switch. They judge who answered, never when: a lost packet is sent again.
 
-// patience bounds what the tests wait for. It is only reached if something is broken.
-const patience = time.Minute
+// waitTimeout bounds what the tests wait for. It is only reached if something is broken.
+const waitTimeout = time.Minute
 
 // namePort is where Pods answer each connection with their name, and each datagram with its data and their name.
 const namePort = 9000
@@ -38,7 +38,7 @@ func raceNodes(t *testing.T, p *programs, text string, pods ...string) *cluster 
 	t.Helper()
 	c := nodesWith(t, p, scenarios.Options{NoInvariants: true}, text)
 	for _, to := range balancers {
-		route := ip(to, "route", "add", to.String(), "via", c.machine("n1").transport(to.Is6()).String())
+		route := ipCommand(to, "route", "add", to.String(), "via", c.machine("n1").transport(to.Is6()).String())
 		if _, err := c.external("ext").space.Run(route...); err != nil {
 			t.Fatal(err)
 		}
@@ -94,9 +94,9 @@ func serveName(t *testing.T, s *space.Space, name string) {
 
 // exchange is a UDP socket, and the Pods that have answered it.
 type exchange struct {
-	conn     net.Conn
-	asked    byte // numbers the requests, so that a late answer does not count for a later one
-	answered map[string]bool
+	conn        net.Conn
+	lastRequest byte // numbers the requests, so that a late answer does not count for a later one
+	answered    map[string]bool
 }
 
 // openExchange returns a socket that stays open until the test ends, so that no later one has its port.
@@ -114,21 +114,21 @@ func openExchange(t *testing.T, from *space.Space, to netip.AddrPort) *exchange 
 	return x
 }
 
-// ask sends datagrams at once, and notes who answers. It sends again until there is an answer.
-func (x *exchange) ask(datagrams int) error {
+// request sends datagrams at once, and notes who answers. It sends again until there is an answer.
+func (x *exchange) request(datagrams int) error {
 	const resendAfter = 200 * time.Millisecond
-	x.asked++
+	x.lastRequest++
 	b := make([]byte, 64)
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); {
 		for range datagrams {
-			if _, err := x.conn.Write([]byte{x.asked}); err != nil {
+			if _, err := x.conn.Write([]byte{x.lastRequest}); err != nil {
 				return err
 			}
 		}
 		_ = x.conn.SetReadDeadline(time.Now().Add(resendAfter)) // it fails only if the socket is closed
 		for n, err := x.conn.Read(b); err == nil; n, err = x.conn.Read(b) {
 			x.answered[string(b[1:n])] = true
-			if b[0] == x.asked {
+			if b[0] == x.lastRequest {
 				return nil
 			}
 		}
@@ -136,14 +136,14 @@ func (x *exchange) ask(datagrams int) error {
 	return fmt.Errorf("no answer from %s to %s", x.conn.RemoteAddr(), x.conn.LocalAddr())
 }
 
-// askAll has exchanges ask in parallel, so few at a time that no socket's buffer overflows.
-func askAll(t *testing.T, list []*exchange, datagrams int) {
+// requestAll has exchanges ask in parallel, so few at a time that no socket's buffer overflows.
+func requestAll(t *testing.T, list []*exchange, datagrams int) {
 	t.Helper()
 	for some := range slices.Chunk(list, 16) {
 		var all sync.WaitGroup
 		for _, x := range some {
 			all.Go(func() {
-				if err := x.ask(datagrams); err != nil {
+				if err := x.request(datagrams); err != nil {
 					t.Error(err)
 				}
 			})
@@ -155,8 +155,8 @@ func askAll(t *testing.T, list []*exchange, datagrams int) {
 	}
 }
 
-// moved returns how many exchanges were answered by several Pods.
-func moved(list []*exchange) (n int) {
+// countMoved returns how many exchanges were answered by several Pods.
+func countMoved(list []*exchange) (n int) {
 	for _, x := range list {
 		if len(x.answered) > 1 {
 			n++
@@ -217,7 +217,7 @@ settle
 		// Sleep until the agent's rate limit lets the next change pass at once. Otherwise the test is only longer.
 		time.Sleep(time.Second)
 		var opened []*exchange
-		deadline := time.Now().Add(patience)
+		deadline := time.Now().Add(waitTimeout)
 		for reachedB := false; !reachedB; {
 			if time.Now().After(deadline) {
 				t.Fatalf("none of %d exchanges reached the second endpoint", len(opened))
@@ -229,12 +229,12 @@ settle
 			for i := range batch {
 				batch[i] = openExchange(t, c.external("ext").space, netip.AddrPortFrom(balancers[i%2], 80))
 			}
-			askAll(t, batch, 3)
+			requestAll(t, batch, 3)
 			opened = append(opened, batch...)
 			reachedB = slices.ContainsFunc(batch, func(x *exchange) bool { return x.answered["b"] })
 		}
 		mustSettle(t, c)
-		askAll(t, opened, 1)
+		requestAll(t, opened, 1)
 		for _, x := range opened {
 			if x.answered["a"] {
 				stay = append(stay, x)
@@ -243,11 +243,11 @@ settle
 	}
 	setReady(t, c, "b", false)
 	mustSettle(t, c)
-	askAll(t, stay, 1)
+	requestAll(t, stay, 1)
 	if len(stay) < 1000 {
 		t.Errorf("only %d exchanges reached the first endpoint", len(stay))
 	}
-	if n := moved(stay); n > 0 {
+	if n := countMoved(stay); n > 0 {
 		t.Errorf("%d of %d exchanges changed their endpoint", n, len(stay))
 	}
 }
@@ -294,7 +294,7 @@ func addClient(t *testing.T, x *external, i int, v6 bool) netip.Addr {
 	b := x.addr(v6).AsSlice()
 	b[len(b)-1] = byte(120 + i)
 	a, _ := netip.AddrFromSlice(b)
-	add := ip(a, "address", "add", a.String(), "dev", uplink)
+	add := ipCommand(a, "address", "add", a.String(), "dev", uplink)
 	if v6 {
 		add = append(add, "nodad")
 	}
@@ -322,7 +322,7 @@ func burst(t *testing.T, from *space.Space, client netip.Addr, to netip.AddrPort
 	for _, s := range sockets {
 		name := make([]byte, 1)
 		if err == nil {
-			err = s.SetReadDeadline(time.Now().Add(patience))
+			err = s.SetReadDeadline(time.Now().Add(waitTimeout))
 		}
 		if err == nil {
 			_, err = s.Read(name)

@@ -12,16 +12,16 @@ import (
 	record "towtank/internal/plugin/seen"
 )
 
-// reportsArrive is how long a node must make no record before all reports are taken to have reached its agent. The
+// reportQuietPeriod is how long a node must make no record before all reports are taken to have reached its agent. The
 // kernel and ovs-vswitchd queue them, and no request waits for those queues.
-const reportsArrive = 100 * time.Millisecond
+const reportQuietPeriod = 100 * time.Millisecond
 
 func (c *cluster) Connections(node string, q record.Query) (p record.Page, err error) {
 	err = c.onMachine(node, "records", func(m *machine) error {
 		// No request waits for queued reports, so this polls until the records stop growing.
-		for before := ^uint64(0); ; time.Sleep(reportsArrive) {
+		for before := ^uint64(0); ; time.Sleep(reportQuietPeriod) {
 			p = record.Page{}
-			if err := m.ask("/connections?"+q.Encode(), &p); err != nil || q.Watch || p.Next == before {
+			if err := m.getJSON("/connections?"+q.Encode(), &p); err != nil || q.Watch || p.Next == before {
 				return err
 			}
 			before = p.Next
@@ -33,7 +33,7 @@ func (c *cluster) Connections(node string, q record.Query) (p record.Page, err e
 // isWatched reports whether a node records allowed connections only because of a step observe.
 func (m *machine) isWatched() bool {
 	var p record.Page
-	return m.c.opts.FlowLog != config.FlowLogAll && m.ask("/connections?last=-1", &p) == nil && p.Recording
+	return m.c.opts.FlowLog != config.FlowLogAll && m.getJSON("/connections?last=-1", &p) == nil && p.Recording
 }
 
 func (c *cluster) Conntrack(node string, zones []uint16) (all []datapath.ConntrackEntry, err error) {
@@ -43,10 +43,10 @@ func (c *cluster) Conntrack(node string, zones []uint16) (all []datapath.Conntra
 			if err != nil {
 				return err
 			}
-			entries, strange := unixctl.ParseConntrack(text)
+			entries, parseErr := unixctl.ParseConntrack(text)
 			all = append(all, entries...)
-			if strange != nil {
-				return strange
+			if parseErr != nil {
+				return parseErr
 			}
 		}
 		return nil

@@ -17,15 +17,15 @@ import (
 	"towtank/sim/effects"
 )
 
-// askLimit bounds a question to an agent.
-const askLimit = 10 * time.Second
+// requestTimeout bounds a question to an agent.
+const requestTimeout = 10 * time.Second
 
 // statusSocket is where the agent answers questions about itself.
 func (m *machine) statusSocket() string { return filepath.Join(m.dir, "status.sock") }
 
-// ask asks the agent of a node.
-func (m *machine) ask(path string, into any) error {
-	ctx, cancel := context.WithTimeout(context.Background(), askLimit)
+// getJSON asks the agent of a node.
+func (m *machine) getJSON(path string, into any) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	if err := shell.Ask(ctx, m.statusSocket(), path, into); err != nil {
 		return fmt.Errorf("node %s: %w", m.name, err)
@@ -33,42 +33,42 @@ func (m *machine) ask(path string, into any) error {
 	return nil
 }
 
-// ledger has what the agents of a node wrote since the last mark.
-type ledger struct {
-	since   uint64 // number of the write before, of the process that runs
-	refused uint64 // packets that this process had refused then
-	writes  []shell.Write
-	packets uint64 // refused by earlier processes since the mark
-	gap     bool   // some are not known
+// writeLog has what the agents of a node wrote since the last mark.
+type writeLog struct {
+	lastNumber uint64 // number of the write before, of the process that runs
+	refused    uint64 // packets that this process had refused then
+	writes     []shell.Write
+	packets    uint64 // refused by earlier processes since the mark
+	incomplete bool   // some are not known
 }
 
-// harvest takes over what the agent wrote since it was asked last. It is asked before its process ends, too; what
+// collectWrites takes over what the agent wrote since it was asked last. It is asked before its process ends, too; what
 // that writes in its last moment is lost.
-func (m *machine) harvest() error {
+func (m *machine) collectWrites() error {
 	m.mu.Lock()
-	l := m.ledger
+	l := m.writeLog
 	m.mu.Unlock()
 	var r shell.Report
-	if err := m.ask("/status", &r); err != nil {
+	if err := m.getJSON("/status", &r); err != nil {
 		return err
 	}
-	if r.LastWrite < l.since || r.Refused+r.Denied < l.refused { // the agent has started itself again
-		l.since = 0
+	if r.LastWrite < l.lastNumber || r.Refused+r.Denied < l.refused { // the agent has started itself again
+		l.lastNumber = 0
 		l.refused = 0
 	}
 	var list shell.WriteList
-	if err := m.ask(fmt.Sprintf("/writes?after=%d", l.since), &list); err != nil {
+	if err := m.getJSON(fmt.Sprintf("/writes?after=%d", l.lastNumber), &list); err != nil {
 		return err
 	}
 	l.writes = append(l.writes[:len(l.writes):len(l.writes)], list.Writes...)
-	l.gap = l.gap || !list.Complete
+	l.incomplete = l.incomplete || !list.Complete
 	if n := len(list.Writes); n > 0 {
-		l.since = list.Writes[n-1].Number
+		l.lastNumber = list.Writes[n-1].Number
 	}
 	l.packets += r.Refused + r.Denied - l.refused
 	l.refused = r.Refused + r.Denied
 	m.mu.Lock()
-	m.ledger = l
+	m.writeLog = l
 	m.mu.Unlock()
 	return nil
 }
@@ -78,36 +78,36 @@ func (c *cluster) mark(lang.Mark) error {
 	c.api.Mark()
 	for _, m := range c.nodes() {
 		if m.agentRuns() {
-			c.problem(m.harvest())
+			c.recordProblem(m.collectWrites())
 		}
 		m.mu.Lock()
-		m.ledger.writes = nil
-		m.ledger.packets = 0
-		m.ledger.gap = false
+		m.writeLog.writes = nil
+		m.writeLog.packets = 0
+		m.writeLog.incomplete = false
 		m.mu.Unlock()
 	}
 	return nil
 }
 
-// since returns the writes since the last mark that match.
-func (m *machine) since(match func(units []string) bool) ([]shell.Write, uint64, error) {
+// writesSinceMark returns the writes since the last mark that match.
+func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Write, uint64, error) {
 	if m.agentRuns() {
-		if err := m.harvest(); err != nil {
+		if err := m.collectWrites(); err != nil {
 			return nil, 0, err
 		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.ledger.gap {
+	if m.writeLog.incomplete {
 		return nil, 0, fmt.Errorf("node %s: more was written than its agent remembers", m.name)
 	}
 	var out []shell.Write
-	for _, w := range m.ledger.writes {
+	for _, w := range m.writeLog.writes {
 		if match == nil || match(w.Units) || match(w.About) {
 			out = append(out, w)
 		}
 	}
-	return out, m.ledger.packets, nil
+	return out, m.writeLog.packets, nil
 }
 
 // maxFirstWrites is how many writes are told in text.
@@ -118,7 +118,7 @@ func (c *cluster) Writes(node string, match func(units []string) bool) (scenario
 	if m == nil {
 		return c.controller.writes(match), nil
 	}
-	list, packets, err := m.since(match)
+	list, packets, err := m.writesSinceMark(match)
 	out := scenarios.Writes{
 		Count: map[string]int{shell.SeamSwitch: 0, shell.SeamHost: 0, shell.SeamAPI: 0, "packet-in": int(packets)},
 		First: map[string][]string{},
@@ -138,7 +138,7 @@ func (c *cluster) Writes(node string, match func(units []string) bool) (scenario
 // store asks what each unit wants.
 func (m *machine) store() ([]inspect.Unit, error) {
 	var out []inspect.Unit
-	return out, m.ask("/store", &out)
+	return out, m.getJSON("/store", &out)
 }
 
 func (c *cluster) Objects(node string, match func(unit string) bool) ([]string, error) {

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// revalidated waits until no switch forwards packets by flows that it cached before the last change. That change must
+// awaitRevalidation waits until no switch forwards packets by flows that it cached before the last change. That change must
 // be at least settleEvery old.
-func (c *cluster) revalidated() error { return c.onSwitches((*machine).awaitRevalidation) }
+func (c *cluster) awaitRevalidation() error { return c.onSwitches((*machine).awaitRevalidation) }
 
 // awaitRevalidation waits for a round of the revalidators that began after the last change. Open vSwitch can only wait
 // for the end of the present round, which on a busy machine may have begun before.

@@ -46,8 +46,8 @@ var supportedOptions = []string{
 }
 
 var (
-	swept sync.Once
-	gate  pressure.Gate // of the files of this process
+	sweepOnce sync.Once
+	gate      pressure.Gate // of the files of this process
 )
 
 // Run runs a file as scenarios.Run does, on real nodes.
@@ -57,10 +57,10 @@ func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenario
 
 // Run is the function Run with these settings.
 func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-	swept.Do(sweep)
+	sweepOnce.Do(sweep)
 	opts.Backend = backend()
-	opts.Cannot = cannot
-	why, err := s.unable(f, thisPlatform())
+	opts.Cannot = unsupportedFlow
+	why, err := s.skipReason(f, thisPlatform())
 	if err == nil && why == "" {
 		why, err = vswitchd.TooOld(f.Options(opts.Backend))
 	}
@@ -84,7 +84,7 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 	var c *cluster
 	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (t scenarios.Tank, err error) {
 		if c, err = newCluster(o, p); err == nil {
-			c.lot = int(crc32.ChecksumIEEE([]byte(f.Name))>>1) + int(opts.Seed%64)
+			c.restartSeed = int(crc32.ChecksumIEEE([]byte(f.Name))>>1) + int(opts.Seed%64)
 			c.invariants = cmp.Or(opts.Judge, c.invariants)
 		}
 		return c, err
@@ -105,8 +105,8 @@ func backend() string {
 	return "netns"
 }
 
-// cannot says why traffic to an address cannot be made.
-func cannot(_ lang.Address, f scenarios.Flow) string {
+// unsupportedFlow says why traffic to an address cannot be made.
+func unsupportedFlow(_ lang.Address, f scenarios.Flow) string {
 	switch {
 	case f.Proto == packet.ProtoSCTP && !onKernel():
 		return "the kernel has no SCTP, and Open vSwitch's userspace datapath does not translate its ports"
@@ -122,9 +122,9 @@ func cannot(_ lang.Address, f scenarios.Flow) string {
 const maxSegment = 1430
 
 // Unable says why a file cannot run on real nodes, "" if it can.
-func Unable(f *lang.File) (string, error) { return Settings{}.unable(f, thisPlatform()) }
+func Unable(f *lang.File) (string, error) { return Settings{}.skipReason(f, thisPlatform()) }
 
-func (s Settings) unable(f *lang.File, p platform) (string, error) {
+func (s Settings) skipReason(f *lang.File, p platform) (string, error) {
 	list, err := f.Expand()
 	if err != nil {
 		return "", err
@@ -143,11 +143,11 @@ func (s Settings) unable(f *lang.File, p platform) (string, error) {
 					why = fmt.Sprintf("real nodes do not have the option %s", setting.Key)
 				}
 			}
-			why = cmp.Or(why, p.lacksWireGuard(f.Options(p.backend).Encryption))
+			why = cmp.Or(why, p.missingWireGuard(f.Options(p.backend).Encryption))
 		case lang.Network:
-			why = p.lacks(prereq.VLAN)
+			why = p.missingFeature(prereq.VLAN)
 		case lang.Encryption:
-			why = p.lacksWireGuard(step.Mode)
+			why = p.missingWireGuard(step.Mode)
 		case lang.Advance:
 			advance += step.Duration
 			if advance > s.maxAdvance(p) {

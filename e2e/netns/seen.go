@@ -11,32 +11,32 @@ import (
 	"towtank/sim/kube"
 )
 
-// seen is the cluster as the invariants of all backends (check.Common) see it.
-type seen struct{ c *cluster }
+// clusterView is the cluster as the invariants of all backends (check.Common) see it.
+type clusterView struct{ c *cluster }
 
-func (s seen) API(f func(k *kube.Cluster)) { s.c.api.Do(f) }
+func (s clusterView) API(f func(k *kube.Cluster)) { s.c.api.Do(f) }
 
 // Told returns all that is in the API: from outside one sees only whether an agent has heard everything.
-func (s seen) Told(node string) (v *reference.View) {
-	alive := s.c.alive()
+func (s clusterView) Told(node string) (v *reference.View) {
+	alive := s.c.aliveNodes()
 	s.API(func(k *kube.Cluster) { v = withServices(k, viewOf(k, node, s.c.opts, alive)) })
 	return v
 }
 
-func (s seen) Holders(ip netip.Addr) []string {
+func (s clusterView) Holders(ip netip.Addr) []string {
 	var out []string
 	for _, m := range s.c.nodes() {
-		if m.isUp() && (s.c.wire.has(m.name, ip) || m.isProxyFor(ip)) {
+		if m.isUp() && (s.c.wire.hasAddress(m.name, ip) || m.isProxyFor(ip)) {
 			out = append(out, m.name)
 		}
 	}
 	return out
 }
 
-func (s seen) State() []check.NodeState {
+func (s clusterView) State() []check.NodeState {
 	var out []check.NodeState
 	for _, m := range s.c.nodes() {
-		n := check.NodeState{Name: m.name, UnquietHost: m.unquiet()}
+		n := check.NodeState{Name: m.name, UnquietHost: m.unquietReason()}
 		n.Unquiet = n.UnquietHost
 		if n.Unquiet == "" && !m.ovs.Running() {
 			n.Unquiet = "its vswitchd does not run"
@@ -48,19 +48,19 @@ func (s seen) State() []check.NodeState {
 
 // MembersSettled is false once there was a partition: when the nodes have found each other again is not seen from
 // outside.
-func (s seen) MembersSettled() bool { return !s.c.wasCut() }
+func (s clusterView) MembersSettled() bool { return !s.c.hadNetworkFault() }
 
-func (s seen) GroupsKept() bool {
+func (s clusterView) GroupsKept() bool {
 	o := &s.c.controller
 	return s.c.opts.Membership == "egressgroup" && o.proc != nil && o.proc.Running() && !o.paused &&
 		!s.c.api.Faulted(sim.ControllerName) && !s.c.api.Unspent(sim.ControllerName)
 }
 
-// quiet reports whether nothing disturbs a node.
-func (m *machine) quiet() bool { return m.unquiet() == "" && m.ovs.Running() }
+// isQuiet reports whether nothing disturbs a node.
+func (m *machine) isQuiet() bool { return m.unquietReason() == "" && m.ovs.Running() }
 
-// unquiet says what disturbs a node, its switch left out; "" if nothing does.
-func (m *machine) unquiet() string {
+// unquietReason says what disturbs a node, its switch left out; "" if nothing does.
+func (m *machine) unquietReason() string {
 	switch {
 	case !m.agentRuns():
 		return "its agent does not run"

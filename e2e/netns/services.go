@@ -22,27 +22,27 @@ import (
 // the scenario, and at its end, when nothing comes after that they could disturb, some of the connections that there
 // could be. In between none is tried: a real node cannot take back what a packet did.
 
-// triedAtEnd is how many connections are tried at the end of a file.
-const triedAtEnd = 12
+// finalConnections is how many connections are tried at the end of a file.
+const finalConnections = 12
 
-// calm reports whether what connections experience can be told from the API.
-func (c *cluster) calm() bool {
+// isStable reports whether what connections experience can be told from the API.
+func (c *cluster) isStable() bool {
 	c.mu.Lock()
-	at := c.settled
+	at := c.settledVersion
 	c.mu.Unlock()
-	return at != 0 && at == c.version() && !c.wasCut() &&
-		!slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.quiet() || m.touched() })
+	return at != 0 && at == c.version() && !c.hadNetworkFault() &&
+		!slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.isQuiet() || m.hasManualChange() })
 }
 
-// touched reports whether somebody changed the machine since the last audit.
-func (m *machine) touched() bool {
+// hasManualChange reports whether somebody changed the machine since the last audit.
+func (m *machine) hasManualChange() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.hand
+	return m.manualChange
 }
 
-// decides says which node decides what becomes of a connection, and as whom it sees the client; nil: nothing is said.
-func (c *cluster) decides(f scenarios.Flow, from *source) (*machine, reference.Client) {
+// decidingNode says which node decides what becomes of a connection, and as whom it sees the client; nil: nothing is said.
+func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, reference.Client) {
 	v6 := f.To.Is6()
 	caller := check.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
 	at := ""
@@ -52,13 +52,13 @@ func (c *cluster) decides(f scenarios.Flow, from *source) (*machine, reference.C
 			at = m.name
 		}
 	}
-	if at == "" && len(seen{c}.Holders(f.To)) > 0 {
+	if at == "" && len(clusterView{c}.Holders(f.To)) > 0 {
 		return nil, reference.Client{} // of an Egress and of a Service: who is asked depends on who asks
 	}
 	switch {
 	case from.m != nil:
 		caller.Node, caller.NodeAddr = from.m.name, from.m.transport(v6)
-	case in(referenceOptions(c.opts).ServiceCIDRs, f.To) || !c.opts.ProxyAll || len(c.nodes()) == 0:
+	case containsAddr(referenceOptions(c.opts).ServiceCIDRs, f.To) || !c.opts.ProxyAll || len(c.nodes()) == 0:
 		return nil, reference.Client{}
 	case next == "" && from.x.next != nil:
 		next = from.x.next.name
@@ -73,14 +73,14 @@ func (c *cluster) decides(f scenarios.Flow, from *source) (*machine, reference.C
 func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 	from, err := c.source(f.From)
 	plain := !f.HTTP && f.Size == 0 && f.SPort == 0 && (f.Proto == packet.ProtoTCP || f.Proto == packet.ProtoUDP)
-	if err != nil || from.space == nil || !plain || !c.calm() {
+	if err != nil || from.space == nil || !plain || !c.isStable() {
 		return nil
 	}
-	decider, client := c.decides(f, from)
+	decider, client := c.decidingNode(f, from)
 	if decider == nil || !client.Addr.IsValid() {
 		return nil
 	}
-	v := seen{c}.Told(decider.name)
+	v := clusterView{c}.Told(decider.name)
 	at := netip.AddrPortFrom(f.To, f.Port)
 	a := v.Dial(client, at, f.Proto)
 	probe := &connection.Remote{Result: r, Policies: c.policies(), Way: c.wayOf(f, from, nil),
@@ -97,7 +97,7 @@ func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 		probe.Dial = &connection.Dial{From: from.name, At: at, Proto: f.Proto, Client: client, View: v, Answer: &a,
 			Itself: true}
 		if from.pod != "" {
-			own := seen{c}.Told(from.m.name)
+			own := clusterView{c}.Told(from.m.name)
 			probe.Dial.ForPod(from.pod, from.addr(f.To.Is6()), own)
 		}
 	}
@@ -118,10 +118,10 @@ func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 // judgeProbe applies the rules to a probe. It sends a silent one again, because first packets of a path may be lost.
 func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 	probe := c.observe(f, r)
-	for try := 1; try < firstPackets && probe != nil && probe.Result.Verdict == sim.Drop && probe.Unexplained(); try++ {
+	for try := 1; try < maxProbeAttempts && probe != nil && probe.Result.Verdict == sim.Drop && probe.Unexplained(); try++ {
 		k, err := c.dial(f, finished)
 		if err != nil {
-			c.find([]check.Result{{ID: 5, Detail: err.Error()}})
+			c.recordViolations([]check.Result{{ID: 5, Detail: err.Error()}})
 			return
 		}
 		probe = c.observe(f, k.last)
@@ -129,22 +129,22 @@ func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 			probe.Retried = true
 		}
 	}
-	if probe != nil && c.calm() {
+	if probe != nil && c.isStable() {
 		probe.Judge(c.invariants, f.From.Name)
-		c.find(c.invariants.Take())
+		c.recordViolations(c.invariants.Take())
 	}
 }
 
 // tryServices tries some of the connections that there could be, others with each number of Pods and Services.
 func (c *cluster) tryServices() []check.Result {
-	if !c.calm() {
+	if !c.isStable() {
 		return nil
 	}
 	var nodes []check.Host
 	for _, m := range c.nodes() {
 		nodes = append(nodes, check.Host{Name: m.name, Addrs: m.addresses()})
 	}
-	common := check.Common{Cluster: seen{c}}
+	common := check.Common{Cluster: clusterView{c}}
 	targets := common.Targets(nodes, referenceOptions(c.opts).ServiceCIDRs)
 	var flows []scenarios.Flow
 	for _, from := range c.clients() {
@@ -155,28 +155,28 @@ func (c *cluster) tryServices() []check.Result {
 		}
 	}
 	var all sync.WaitGroup
-	count := min(len(flows), triedAtEnd)
+	count := min(len(flows), finalConnections)
 	for i := range count {
 		f := flows[i*len(flows)/count]
 		all.Go(func() {
 			if k, err := c.dial(f, finished); err != nil {
-				c.find([]check.Result{{ID: 5, Detail: err.Error()}})
+				c.recordViolations([]check.Result{{ID: 5, Detail: err.Error()}})
 			} else {
 				c.judgeProbe(f, k.last)
 			}
 		})
 	}
 	all.Wait()
-	return c.noticed()
+	return c.takeViolations()
 }
 
-// firstPackets is how often a connection is tried before it counts.
-const firstPackets = 3
+// maxProbeAttempts is how often a connection is tried before it counts.
+const maxProbeAttempts = 3
 
 // clients are who can dial: Pods and nodes.
 func (c *cluster) clients() []scenarios.Machine {
 	var pods []string
-	c.containers.do(func(k *kubelet.Kubelet[*box]) { pods = k.Running() })
+	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { pods = k.Running() })
 	var out []scenarios.Machine
 	for _, key := range pods {
 		if m, err := c.Pod(key); err == nil && len(m.Addrs) > 0 {

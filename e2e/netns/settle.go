@@ -48,7 +48,7 @@ func (c *cluster) settle(within time.Duration) error {
 	var last uint64
 	for {
 		version := c.version()
-		why := c.busy(retries)
+		why := c.pendingWork(retries)
 		if why == nil && c.version() == version && (good == 0 || version == last) {
 			good++
 		} else {
@@ -56,15 +56,15 @@ func (c *cluster) settle(within time.Duration) error {
 		}
 		last = version
 		if good == settleChecks {
-			calm := c.undisturbed()
-			c.noteEgressSources(calm)
+			undisturbed := c.allQuiet()
+			c.updateEgressSources(undisturbed)
 			c.mu.Lock()
-			c.settled = version
-			if !calm {
-				c.settled = 0
+			c.settledVersion = version
+			if !undisturbed {
+				c.settledVersion = 0
 			}
 			c.mu.Unlock()
-			return c.revalidated()
+			return c.awaitRevalidation()
 		}
 		if late := time.Since(deadline); late > settleGrace && (late > contendedGrace || !pressure.Contended()) {
 			if why == nil {
@@ -80,9 +80,9 @@ func (c *cluster) settle(within time.Duration) error {
 	}
 }
 
-// undisturbed reports whether every node is done with everything, and nothing keeps it from that.
-func (c *cluster) undisturbed() bool {
-	return !slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.quiet() })
+// allQuiet reports whether every node is done with everything, and nothing keeps it from that.
+func (c *cluster) allQuiet() bool {
+	return !slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.isQuiet() })
 }
 
 func (c *cluster) version() (v uint64) {
@@ -90,9 +90,9 @@ func (c *cluster) version() (v uint64) {
 	return v
 }
 
-// busy returns somebody who still has work, nil if nobody has. A retry counts as work if it is due before the given
+// pendingWork returns somebody who still has work, nil if nobody has. A retry counts as work if it is due before the given
 // time.
-func (c *cluster) busy(retries time.Time) error {
+func (c *cluster) pendingWork(retries time.Time) error {
 	idle, later := c.containers.idle()
 	if !idle {
 		return errors.New("the kubelet still works")
@@ -100,19 +100,19 @@ func (c *cluster) busy(retries time.Time) error {
 	if later && time.Now().Before(retries) {
 		return errRetry
 	}
-	if err := c.controller.busy(); err != nil {
+	if err := c.controller.pendingWork(); err != nil {
 		return err
 	}
 	reports := map[string]shell.Report{}
 	for _, m := range c.nodes() {
-		if m.away() {
+		if m.isUnavailable() {
 			continue
 		}
 		var r shell.Report
-		if err := m.ask("/status", &r); err != nil {
+		if err := m.getJSON("/status", &r); err != nil {
 			return err
 		}
-		if err := m.busy(r, retries); err != nil {
+		if err := m.pendingWork(r, retries); err != nil {
 			return err
 		}
 		if r.Isolated && m.reachesAnotherNode() {
@@ -140,21 +140,21 @@ func (m *machine) reachesAnotherNode() bool {
 	return slices.ContainsFunc(m.c.nodes(), func(o *machine) bool { return o != m && m.c.reachable(m.name, o.name) })
 }
 
-// away reports whether the node's agent does not run, or is cut off from its switch or the API.
-func (m *machine) away() bool {
+// isUnavailable reports whether the node's agent does not run, or is cut off from its switch or the API.
+func (m *machine) isUnavailable() bool {
 	return !m.agentRuns() || !m.ovs.Running() || !m.c.api.Reachable(m.name)
 }
 
-// explained reports whether the scenario itself keeps an agent from being done: it holds a watch that the agent
+// isBlockedByFault reports whether the scenario itself keeps an agent from being done: it holds a watch that the agent
 // needs, or has set a fault that will hit again.
-func (m *machine) explained(r shell.Report) bool {
+func (m *machine) isBlockedByFault(r shell.Report) bool {
 	if m.c.api.Faulted(m.name) && waitsForAPI(r) {
 		return true
 	}
 	return m.c.api.Unspent(m.name) && r.InFlight == agent.InFlight{} && r.Requests == 0 && len(r.Dirty) == 0
 }
 
-func (m *machine) busy(r shell.Report, retries time.Time) error {
+func (m *machine) pendingWork(r shell.Report, retries time.Time) error {
 	if !r.Connected {
 		return fmt.Errorf("node %s: its agent is not connected to the switch yet", m.name)
 	}
@@ -163,15 +163,15 @@ func (m *machine) busy(r shell.Report, retries time.Time) error {
 	}
 	// An agent whose effects get no answer has one in flight nearly all the time.
 	stuck := m.c.api.Unspent(m.name) && time.Now().After(retries)
-	if !r.Settled && !m.explained(r) && !stuck {
-		return fmt.Errorf("node %s: %s", m.name, unsettled(r))
+	if !r.Settled && !m.isBlockedByFault(r) && !stuck {
+		return fmt.Errorf("node %s: %s", m.name, describeUnsettled(r))
 	}
-	m.excused.Store(!r.Settled)
+	m.unsettledByFault.Store(!r.Settled)
 	if len(r.Due) > 0 && r.Due[0].Before(retries) {
 		return fmt.Errorf("node %s: a retry is due at %s", m.name, r.Due[0].Format(time.TimeOnly))
 	}
 	if r.Ready && r.Encryption != nil && r.Encryption.Mode == config.EncryptionRequired {
-		m.c.wire.requires(m.name, demand{tunnels: true, toPods: true})
+		m.c.wire.setRequirement(m.name, encryptionRequirement{tunnels: true, toPods: true})
 	}
 	return errors.Join(m.missingHandshake(r.Encryption), m.unknownMembers(r.Alive))
 }
@@ -188,18 +188,18 @@ func waitsForAPI(r shell.Report) bool {
 // unknownMembers returns an error if the node does not know yet of an agent that is alive. An agent that starts finds
 // the others at once. After a partition that takes longer: scenarios let that time pass themselves.
 func (m *machine) unknownMembers(alive []string) error {
-	if m.c.wasCut() {
+	if m.c.hadNetworkFault() {
 		return nil
 	}
 	for _, o := range m.c.nodes() {
-		if !o.away() && !slices.Contains(alive, o.name) {
+		if !o.isUnavailable() && !slices.Contains(alive, o.name) {
 			return fmt.Errorf("node %s: it does not know yet that %s is alive", m.name, o.name)
 		}
 	}
 	return nil
 }
 
-func unsettled(r shell.Report) string {
+func describeUnsettled(r shell.Report) string {
 	var out []string
 	for name, list := range map[string][]string{"not heard": r.Unheard, "dirty": r.Dirty, "pending": r.Pending} {
 		if len(list) > 0 {
@@ -217,12 +217,12 @@ func unsettled(r shell.Report) string {
 	return strings.Join(out, "; ")
 }
 
-// busy returns what the controller has not done, nil if it has no work.
-func (o *controller) busy() error {
+// pendingWork returns what the controller has not done, nil if it has no work.
+func (o *controller) pendingWork() error {
 	if o.proc == nil || !o.proc.Running() || o.paused || o.c.api.Unspent(sim.ControllerName) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), askLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	var r shell.Report
 	if err := shell.Ask(ctx, o.statusSocket(), "/status", &r); err != nil {

@@ -22,8 +22,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// build runs a scenario and leaves its nodes for the test. These tests take minutes: make e2e runs them.
-func build(t *testing.T, text string) *cluster {
+// e2eNodes runs a scenario and leaves its nodes for the test. These tests take minutes: make e2e runs them.
+func e2eNodes(t *testing.T, text string) *cluster {
 	t.Helper()
 	if os.Getenv("TOWTANK_E2E") != "1" {
 		t.Skip("part of make e2e (TOWTANK_E2E=1)")
@@ -74,7 +74,7 @@ func nodesWith(t testing.TB, p *programs, opts scenarios.Options, text string) *
 	var b bytes.Buffer
 	opts.NoEnd = true
 	opts.Backend = "netns"
-	opts.Cannot = cannot
+	opts.Cannot = unsupportedFlow
 	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (scenarios.Tank, error) {
 		var err error
 		c, err = newCluster(o, p)
@@ -111,7 +111,7 @@ spec:
 const transferBytes = 100 << 20
 
 func TestShowTransfers(t *testing.T) {
-	c := build(t, "nodes n1 n2\npod default/a node=n1\npod default/b node=n2 app=b\napply s.yaml\nsettle\nprobe default/a -> svc/default/web:tcp expect ok\n"+service)
+	c := e2eNodes(t, "nodes n1 n2\npod default/a node=n1\npod default/b node=n2 app=b\napply s.yaml\nsettle\nprobe default/a -> svc/default/web:tcp expect ok\n"+service)
 	a := podOf(t, c, "default/a")
 	b := podOf(t, c, "default/b")
 	for name, to := range map[string]netip.AddrPort{
@@ -126,8 +126,8 @@ func TestShowTransfers(t *testing.T) {
 	}
 }
 
-// until tries every few milliseconds whether a new connection is answered, and returns when.
-func until(t testing.TB, limit time.Duration, f peer.Flow, from *source) time.Duration {
+// timeUntilReply tries every few milliseconds whether a new connection is answered, and returns when.
+func timeUntilReply(t testing.TB, limit time.Duration, f peer.Flow, from *source) time.Duration {
 	t.Helper()
 	began := time.Now()
 	answered := make(chan time.Duration, 1)
@@ -151,7 +151,7 @@ func until(t testing.TB, limit time.Duration, f peer.Flow, from *source) time.Du
 }
 
 func TestShowSwitchKilled(t *testing.T) {
-	c := build(t, "nodes n1 n2\npod default/a node=n1\npod default/b node=n2 app=b\napply s.yaml\nsettle\nprobe default/a -> svc/default/web:tcp expect ok\n"+service)
+	c := e2eNodes(t, "nodes n1 n2\npod default/a node=n1\npod default/b node=n2 app=b\napply s.yaml\nsettle\nprobe default/a -> svc/default/web:tcp expect ok\n"+service)
 	a := podOf(t, c, "default/a")
 	m := c.machine("n1")
 	agent := m.agent.PID()
@@ -162,7 +162,7 @@ func TestShowSwitchKilled(t *testing.T) {
 	if err := c.switchOp(lang.OVS{Node: lang.NodeRef{Name: "n1"}, Op: "start"}); err != nil {
 		t.Fatal(err)
 	}
-	until(t, 10*time.Second, peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "k"}, a)
+	timeUntilReply(t, 10*time.Second, peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "k"}, a)
 	took := time.Since(began)
 	t.Logf("ovs-vswitchd was killed: a new connection through a Service %s after it was started",
 		took.Round(time.Millisecond))
@@ -194,7 +194,7 @@ spec:
 // TestShowEgressFailover cuts the link of the node that holds the address, again and again: connections to the outside
 // are there again within a second, and the other node says on the wire that it has the address.
 func TestShowEgressFailover(t *testing.T) {
-	c := build(t, "option memberRejoin=1s\nnodes n1 n2 n3\nlabel node/n2 egress=yes\nlabel node/n3 egress=yes\nexternal ext\n"+
+	c := e2eNodes(t, "option memberRejoin=1s\nnodes n1 n2 n3\nlabel node/n2 egress=yes\nlabel node/n3 egress=yes\nexternal ext\n"+
 		"pod default/a node=n1 app=web\napply e.yaml\nsettle\nprobe default/a -> ext expect ok source=172.18.0.50\n"+egress)
 	eip := netip.MustParseAddr("172.18.0.50")
 	var announced atomic.Int64
@@ -207,15 +207,15 @@ func TestShowEgressFailover(t *testing.T) {
 	a := podOf(t, c, "default/a")
 	ext := c.external("ext")
 	const deaths = 5
-	var away []time.Duration
+	var outages []time.Duration
 	for range deaths {
 		old := c.Holders(eip)[0]
-		said := announced.Load()
+		announcedBefore := announced.Load()
 		if err := c.fabric.SetUp(old, false); err != nil {
 			t.Fatal(err)
 		}
-		away = append(away, until(t, 20*time.Second, peer.Flow{Proto: "tcp", To: ext.addr(false), Port: defaultPort, Token: "f"}, a))
-		if announced.Load() == said {
+		outages = append(outages, timeUntilReply(t, 20*time.Second, peer.Flow{Proto: "tcp", To: ext.addr(false), Port: defaultPort, Token: "f"}, a))
+		if announced.Load() == announcedBefore {
 			t.Error("nobody announced the address on the wire")
 		}
 		if err := c.fabric.SetUp(old, true); err != nil {
@@ -225,10 +225,10 @@ func TestShowEgressFailover(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	slices.Sort(away)
+	slices.Sort(outages)
 	t.Logf("link of the node with an Egress IP cut %d times: a new connection from the Pod to the outside was answered after "+
-		"%s (median), %s (worst)", deaths, away[deaths/2].Round(time.Millisecond), away[deaths-1].Round(time.Millisecond))
-	if away[deaths/2] > time.Second {
+		"%s (median), %s (worst)", deaths, outages[deaths/2].Round(time.Millisecond), outages[deaths-1].Round(time.Millisecond))
+	if outages[deaths/2] > time.Second {
 		t.Errorf("want a second")
 	}
 }
@@ -245,7 +245,7 @@ const (
 )
 
 func TestShowSpread(t *testing.T) {
-	c := build(t, "nodes n1 n2\npod default/a node=n1\napply s.yaml\nsettle\n"+strings.Replace(service,
+	c := e2eNodes(t, "nodes n1 n2\npod default/a node=n1\napply s.yaml\nsettle\n"+strings.Replace(service,
 		"  selector: {app: b}\n", "", 1))
 	a := podOf(t, c, "default/a")
 	for _, count := range []int{257, 1000, 5000} {
@@ -302,7 +302,7 @@ func spread(t *testing.T, a *source, proto string, count int) {
 
 // Every invariant is seen to fail here: something is broken by hand, behind the back of the agent and of the checks.
 func TestShowInvariantsFail(t *testing.T) {
-	c := build(t, "nodes n1 n2\nexternal ext\nlabel node/n2 egress=yes\npod default/a node=n1 app=web\npod default/plain node=n1\npod default/b node=n2 app=b\n"+
+	c := e2eNodes(t, "nodes n1 n2\nexternal ext\nlabel node/n2 egress=yes\npod default/a node=n1 app=web\npod default/plain node=n1\npod default/b node=n2 app=b\n"+
 		"apply s.yaml\napply e.yaml\nsettle\nprobe default/a -> ext expect ok source=172.18.0.50\nprobe default/a -> svc/default/web:tcp expect ok\n"+service+egress)
 	i := newInvariants(c)
 	run := func(node, command string) {
@@ -339,7 +339,7 @@ func TestShowInvariantsFail(t *testing.T) {
 		},
 		{
 			id: 1, what: "a flow is deleted, and a bundle is taken", node: "n1", with: "n1 lacks a flow",
-			do: func() { run("n1", "ovs-ofctl del-flows "+bridge+" table=41") }, check: i.bundled,
+			do: func() { run("n1", "ovs-ofctl del-flows "+bridge+" table=41") }, check: i.checkBundles,
 		},
 		{
 			id: 1, what: "a flow is deleted, and the agent starts anew", with: "a restart wrote",
@@ -348,7 +348,7 @@ func TestShowInvariantsFail(t *testing.T) {
 					run(m.name, "ovs-ofctl del-flows "+bridge+" table=41")
 				}
 			},
-			check: i.restarted,
+			check: i.checkRestart,
 		},
 		{
 			id: 2, what: "a flow of ours names a port that is not there", node: "n1",
@@ -366,17 +366,17 @@ func TestShowInvariantsFail(t *testing.T) {
 		{
 			id: 2, what: "nobody wants an ipset of ours", node: "n1", with: "ipset create TOWTANK-LOST",
 			do:    func() { run("n1", "ipset create TOWTANK-LOST hash:ip") },
-			check: func() []check.Result { return c.machine("n1").owned(true) }, undo: "ipset destroy TOWTANK-LOST",
+			check: func() []check.Result { return c.machine("n1").checkOwnership(true) }, undo: "ipset destroy TOWTANK-LOST",
 		},
 		{
 			id: 2, what: "a route of others is new", node: "n1", with: "new:  route 203.0.113.0/24 dev lo",
 			do:    func() { run("n1", "ip route add 203.0.113.0/24 dev lo") },
-			check: func() []check.Result { return c.machine("n1").owned(true) }, undo: "ip route del 203.0.113.0/24",
+			check: func() []check.Result { return c.machine("n1").checkOwnership(true) }, undo: "ip route del 203.0.113.0/24",
 		},
 		{
 			id: 2, what: "a flow of others is new", node: "n1", with: "new:  flow cookie=0x5",
 			do:    func() { run("n1", "ovs-ofctl add-flow "+bridge+" cookie=5,table=200,priority=9,actions=drop") },
-			check: func() []check.Result { return c.machine("n1").owned(true) },
+			check: func() []check.Result { return c.machine("n1").checkOwnership(true) },
 			undo:  "ovs-ofctl del-flows " + bridge + " cookie=5/-1",
 		},
 		{

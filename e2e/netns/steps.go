@@ -27,22 +27,22 @@ var steps = scenarios.NewSteps(
 	scenarios.Does((*cluster).setEndpoints),
 
 	scenarios.Does(func(c *cluster, t lang.Pod) error {
-		c.containers.do(func(k *kubelet.Kubelet[*box]) {
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 			k.Prepare(t.Namespace+"/"+t.Name, kubelet.Options{IPs: t.IPs, NotReady: t.NotReady, NoAdd: t.NoAdd})
 		})
 		return nil
 	}),
 	scenarios.Does(func(c *cluster, t lang.PodStart) (err error) {
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { err = k.Start(t.Pod.String()) })
-		c.containers.changed(t.Pod.String())
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { err = k.Start(t.Pod.String()) })
+		c.containers.enqueue(t.Pod.String())
 		return err
 	}),
 	scenarios.Does(func(c *cluster, t lang.PodStop) (err error) {
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { err = k.Stop(t.Pod.String()) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { err = k.Stop(t.Pod.String()) })
 		return err
 	}),
 	scenarios.Does(func(c *cluster, t lang.PodReady) error {
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { k.SetReady(t.Pod.String(), t.Ready) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.SetReady(t.Pod.String(), t.Ready) })
 		return nil
 	}),
 	scenarios.Does(func(c *cluster, t lang.PodTerminate) error {

@@ -35,11 +35,11 @@ func sweep() {
 // creatorHasEnded reports whether a name contains the ID of a process that no longer runs.
 func creatorHasEnded(name string) bool {
 	match := ownName.FindStringSubmatch(name)
-	return match != nil && !alive(match[1])
+	return match != nil && !processExists(match[1])
 }
 
-// alive reports whether a process exists and is no zombie.
-func alive(pid string) bool {
+// processExists reports whether a process exists and is no zombie.
+func processExists(pid string) bool {
 	stat, err := os.ReadFile("/proc/" + pid + "/stat")
 	_, after, _ := strings.Cut(string(stat), ") ")
 	return err == nil && !strings.HasPrefix(after, "Z")

@@ -22,8 +22,8 @@ type switchDump struct {
 	ports  []openflow.PortInfo
 }
 
-// dumpLimit bounds the reading of a switch.
-const dumpLimit = 10 * time.Second
+// dumpTimeout bounds the reading of a switch.
+const dumpTimeout = 10 * time.Second
 
 // dumpSwitch reads the integration bridge.
 func (m *machine) dumpSwitch() (*switchDump, error) {
@@ -40,16 +40,16 @@ func readSwitch(socket string) (*switchDump, error) {
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
-	if err := conn.SetDeadline(time.Now().Add(dumpLimit)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(dumpTimeout)); err != nil {
 		return nil, err
 	}
-	ask := openflow.AppendHello(nil, 1)
-	ask = openflow.AppendFlowDumpRequest(ask, 2)
-	ask = openflow.AppendGroupDescRequest(ask, 3)
-	ask = openflow.AppendMeterConfigRequest(ask, 4)
-	ask = openflow.AppendPortDescRequest(ask, 5)
-	ask = openflow.AppendBarrierRequest(ask, 6)
-	if _, err := conn.Write(ask); err != nil {
+	request := openflow.AppendHello(nil, 1)
+	request = openflow.AppendFlowDumpRequest(request, 2)
+	request = openflow.AppendGroupDescRequest(request, 3)
+	request = openflow.AppendMeterConfigRequest(request, 4)
+	request = openflow.AppendPortDescRequest(request, 5)
+	request = openflow.AppendBarrierRequest(request, 6)
+	if _, err := conn.Write(request); err != nil {
 		return nil, err
 	}
 	d := &switchDump{}
@@ -87,8 +87,8 @@ func readSwitch(socket string) (*switchDump, error) {
 	}
 }
 
-// learned reports whether a flow was made by another flow.
-func learned(f *openflow.Flow) bool { return f.Table() == pipeline.TableAffinity }
+// isLearned reports whether a flow was made by another flow.
+func isLearned(f *openflow.Flow) bool { return f.Table() == pipeline.TableAffinity }
 
 // ours are the flows, groups and meters that carry our mark, and what of ours cannot be read.
 func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
@@ -97,7 +97,7 @@ func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
 		case !openflow.OurCookie(e.Cookie):
 		case e.Err != nil:
 			unread = append(unread, fmt.Sprintf("flow with cookie %#x: %v", e.Cookie, e.Err))
-		case !learned(e.Flow):
+		case !isLearned(e.Flow):
 			objs = append(objs, e.Flow)
 		}
 	}
@@ -121,7 +121,7 @@ func (d *switchDump) foreign() (out []string) {
 		case openflow.OurCookie(e.Cookie):
 		case e.Err != nil:
 			out = append(out, fmt.Sprintf("flow with cookie %#x: %v", e.Cookie, e.Err))
-		case !learned(e.Flow):
+		case !isLearned(e.Flow):
 			out = append(out, "flow "+e.Flow.String())
 		}
 	}
@@ -137,4 +137,4 @@ func (d *switchDump) dangling(objs []datapath.Object) []string {
 	return check.Dangling(objs, ports)
 }
 
-func text(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }
+func objectText(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }

@@ -18,34 +18,34 @@ import (
 // maxHash is the highest value of dp_hash that a group of the agent tells apart.
 const maxHash = 256
 
-// tables returns the flows that a new connection matches if the sighting is its entry into the node's bridge. later are
+// traceTables returns the flows that a new connection matches if the sighting is its entry into the node's bridge. later are
 // the sightings that follow. ends reports that the packet did not come out of the bridge again.
-func (m *machine) tables(s sighting, later []sighting) (lines []scenarios.TraceLine, ends bool) {
-	port := m.entry(s)
+func (m *machine) traceTables(s capturedFrame, later []capturedFrame) (lines []scenarios.TraceLine, ends bool) {
+	port := m.entryFields(s)
 	if port == "" {
 		return nil, false
 	}
 	ends = len(later) == 0
 	// ofproto/trace cannot compute the datapath's hash. Find one that selects the real packet's endpoint.
-	var first passage
+	var first bridgeTrace
 	for hash := 1; hash <= maxHash; hash++ {
-		text, err := m.ovs.Call("ofproto/trace", bridge, fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, fields(s.inner)))
+		text, err := m.ovs.Call("ofproto/trace", bridge, fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, flowFields(s.inner)))
 		if err != nil {
-			return []scenarios.TraceLine{observed(m.name, "ofproto/trace", err.Error())}, ends
+			return []scenarios.TraceLine{observedLine(m.name, "ofproto/trace", err.Error())}, ends
 		}
 		p := parseTrace(text)
 		if hash == 1 {
 			first = p
 		}
 		if !p.balanced || (ends && !p.outputs) || (!ends && p.to == later[0].inner.Dst) {
-			return m.lines(p), ends
+			return m.traceLines(p), ends
 		}
 	}
-	return m.lines(first), ends
+	return m.traceLines(first), ends
 }
 
-// entry returns the fields of ofproto/trace for the port by which a frame enters the bridge, or "" if it does not.
-func (m *machine) entry(s sighting) string {
+// entryFields returns the fields of ofproto/trace for the port by which a frame enters the bridge, or "" if it does not.
+func (m *machine) entryFields(s capturedFrame) string {
 	if !m.ovs.Running() {
 		return ""
 	}
@@ -69,9 +69,9 @@ func uplinkDevice() string {
 	return physical
 }
 
-// fields describes a packet in the syntax of ovs-ofctl. With the frame itself, ofproto/trace would execute learn
+// flowFields describes a packet in the syntax of ovs-ofctl. With the frame itself, ofproto/trace would execute learn
 // actions.
-func fields(p *packet.Packet) string {
+func flowFields(p *packet.Packet) string {
 	family := "ip"
 	prefix := "nw"
 	icmp := "icmp"
@@ -91,17 +91,17 @@ func fields(p *packet.Packet) string {
 	return text + fmt.Sprintf(",%s_src=%d,%[1]s_dst=%[3]d", packet.ProtoName(p.Proto), p.SrcPort, p.DstPort)
 }
 
-// passage is the way of a packet through a bridge, as ofproto/trace prints it.
-type passage struct {
-	flows []matched
+// bridgeTrace is the way of a packet through a bridge, as ofproto/trace prints it.
+type bridgeTrace struct {
+	flows []matchedFlow
 	// balanced is set if a group chose a bucket, and outputs if the packet is sent to a port.
 	balanced, outputs bool
 	// to is the destination after NAT.
 	to netip.Addr
 }
 
-// matched is a flow of a passage.
-type matched struct {
+// matchedFlow is a flow of a passage.
+type matchedFlow struct {
 	table   uint8
 	match   string
 	cookie  uint64
@@ -121,7 +121,7 @@ var (
 //  31. No match.
 //     drop
 //     resubmit(,33)
-func parseTrace(text string) (p passage) {
+func parseTrace(text string) (p bridgeTrace) {
 	inColumn := map[int]int{} // the index of the latest flow
 	for line := range strings.SplitSeq(text, "\n") {
 		if found := tracedDestination.FindStringSubmatch(line); found != nil {
@@ -134,7 +134,7 @@ func parseTrace(text string) (p passage) {
 				table, _ := strconv.ParseUint(found[2], 10, 8)
 				cookie, _ := strconv.ParseUint(found[4], 16, 64)
 				inColumn[column] = len(p.flows)
-				p.flows = append(p.flows, matched{table: uint8(table), match: found[3], cookie: cookie})
+				p.flows = append(p.flows, matchedFlow{table: uint8(table), match: found[3], cookie: cookie})
 			}
 			continue
 		}
@@ -157,8 +157,8 @@ func parseTrace(text string) (p passage) {
 	return p
 }
 
-// lines leaves out the flows that only lead to the next table.
-func (m *machine) lines(p passage) (lines []scenarios.TraceLine) {
+// traceLines leaves out the flows that only lead to the next table.
+func (m *machine) traceLines(p bridgeTrace) (lines []scenarios.TraceLine) {
 	owners := map[uint64]string{}
 	units, _ := m.store() // without the agent, the flows have no owners
 	for _, u := range units {
@@ -170,7 +170,7 @@ func (m *machine) lines(p passage) (lines []scenarios.TraceLine) {
 		if f.match == "priority 0" && len(f.actions) == 1 && strings.HasPrefix(f.actions[0], "goto_table:") {
 			continue
 		}
-		line := observed(m.name, fmt.Sprintf("table %d %s", f.table, pipeline.TableName(f.table)),
+		line := observedLine(m.name, fmt.Sprintf("table %d %s", f.table, pipeline.TableName(f.table)),
 			f.match+" actions="+strings.Join(f.actions, ","))
 		line.Owner = owners[f.cookie]
 		lines = append(lines, line)

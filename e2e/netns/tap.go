@@ -24,8 +24,8 @@ type tap struct {
 	socket  int
 }
 
-// sighting is a frame at one device.
-type sighting struct {
+// capturedFrame is a frame at one device.
+type capturedFrame struct {
 	at              time.Time
 	machine, device string
 	// sent is set if the frame left the machine's kernel through the device.
@@ -57,7 +57,7 @@ func openTap(machine string, s *space.Space) (*tap, error) {
 }
 
 // drain returns the IP packets that the tap has captured, and closes it.
-func (t *tap) drain() (seen []sighting) {
+func (t *tap) drain() (seen []capturedFrame) {
 	// Closing a packet socket waits for the kernel's readers, which takes milliseconds.
 	defer func() { go unix.Close(t.socket) }()
 	devices := map[int]string{}
@@ -81,11 +81,11 @@ func (t *tap) drain() (seen []sighting) {
 		if !isLink || err != nil || !p.IsIP() {
 			continue
 		}
-		s := sighting{
+		s := capturedFrame{
 			at: timestampOf(control[:controlBytes]), machine: t.machine, device: devices[link.Ifindex],
 			sent: link.Pkttype == unix.PACKET_OUTGOING, frame: frame, outer: p, inner: p,
 		}
-		if inner := tunnelled(p, frame); inner != nil {
+		if inner := decapsulate(p, frame); inner != nil {
 			p.Inner = inner
 			s.inner = inner
 		}
@@ -102,15 +102,15 @@ func timestampOf(control []byte) time.Time {
 	return time.Unix((*unix.Timespec)(unsafe.Pointer(&messages[0].Data[0])).Unix())
 }
 
-// captured runs do, and returns the packets that passed the nodes and external hosts meanwhile, in order.
-func (c *cluster) captured(do func()) (seen []sighting) {
+// capture runs do, and returns the packets that passed the nodes and external hosts meanwhile, in order.
+func (c *cluster) capture(do func()) (seen []capturedFrame) {
 	var taps []*tap
 	open := func(machine string, s *space.Space) {
 		if s == nil {
 			return
 		}
 		t, err := openTap(machine, s)
-		c.problem(err)
+		c.recordProblem(err)
 		if err == nil {
 			taps = append(taps, t)
 		}
@@ -128,6 +128,6 @@ func (c *cluster) captured(do func()) (seen []sighting) {
 	for _, t := range taps {
 		seen = append(seen, t.drain()...)
 	}
-	slices.SortStableFunc(seen, func(a, b sighting) int { return a.at.Compare(b.at) })
+	slices.SortStableFunc(seen, func(a, b capturedFrame) int { return a.at.Compare(b.at) })
 	return seen
 }

@@ -12,53 +12,53 @@ import (
 	"towtank/sim/packet"
 )
 
-// dialled is a request that went out while a trace was on.
-type dialled struct {
+// tracedRequest is a request that went out while a trace was on.
+type tracedRequest struct {
 	flow   peer.Flow
 	result sim.Result
 }
 
-func (c *cluster) noteDialled(k *conn) {
+func (c *cluster) recordForTrace(k *conn) {
 	result := k.Last()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.traces != nil && k.to.Proto != "" {
-		*c.traces = append(*c.traces, dialled{k.to, result})
+		*c.traces = append(*c.traces, tracedRequest{k.to, result})
 	}
 }
 
 // Traced runs do, and returns the path of its packets: each device at which they were captured, and for the first
 // packet of a connection also the tables of each switch.
 func (c *cluster) Traced(do func()) (lines []scenarios.TraceLine) {
-	var list []dialled
-	record := func(to *[]dialled) {
+	var list []tracedRequest
+	record := func(to *[]tracedRequest) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.traces = to
 	}
 	record(&list)
-	seen := c.captured(do)
+	seen := c.capture(do)
 	record(nil)
 	for _, d := range list {
-		lines = append(lines, c.path(d, d.legs(seen))...)
+		lines = append(lines, c.traceLines(d, d.packetPaths(seen))...)
 	}
 	return lines
 }
 
-// leg is the way of one packet of an exchange.
-type leg struct {
-	seen []sighting
+// packetPath is the way of one packet of an exchange.
+type packetPath struct {
+	seen []capturedFrame
 	// opens is set if the packet may begin a connection.
 	opens bool
 }
 
-// legs picks the packets of an exchange from a capture. NAT changes their addresses and ports, so they are recognised
+// packetPaths picks the packets of an exchange from a capture. NAT changes their addresses and ports, so they are recognised
 // by the TCP sequence number and by the token in the payload.
-func (d dialled) legs(seen []sighting) []leg {
+func (d tracedRequest) packetPaths(seen []capturedFrame) []packetPath {
 	isSYN := func(p *packet.Packet) bool {
 		return p.Proto == packet.ProtoTCP && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
 	}
-	first := slices.IndexFunc(seen, func(s sighting) bool {
+	first := slices.IndexFunc(seen, func(s capturedFrame) bool {
 		return isSYN(s.inner) && s.inner.SrcPort == d.flow.SPort && s.inner.Dst == d.flow.To
 	})
 	isOurSYN := func(p *packet.Packet) bool { return first >= 0 && isSYN(p) && p.Seq == seen[first].inner.Seq }
@@ -69,7 +69,7 @@ func (d dialled) legs(seen []sighting) []leg {
 		return first >= 0 && p.TCPFlags&(packet.SYN|packet.RST) != 0 && p.Ack == seen[first].inner.Seq+1
 	}
 	const syn, synReply, request, reply = 0, 1, 2, 3
-	legs := []leg{syn: {opens: true}, request: {opens: d.flow.Proto != "tcp"}, reply: {}}
+	legs := []packetPath{syn: {opens: true}, request: {opens: d.flow.Proto != "tcp"}, reply: {}}
 	for _, s := range seen {
 		token, echoed := peer.Question(s.frame)
 		switch ours := token == d.flow.Token; {
@@ -83,12 +83,12 @@ func (d dialled) legs(seen []sighting) []leg {
 			legs[reply].add(s)
 		}
 	}
-	return slices.DeleteFunc(legs, func(l leg) bool { return len(l.seen) == 0 })
+	return slices.DeleteFunc(legs, func(l packetPath) bool { return len(l.seen) == 0 })
 }
 
 // add leaves out retransmissions.
-func (l *leg) add(s sighting) {
-	repeats := func(o sighting) bool {
+func (l *packetPath) add(s capturedFrame) {
+	repeats := func(o capturedFrame) bool {
 		return o.machine == s.machine && o.device == s.device && o.sent == s.sent &&
 			o.outer.String() == s.outer.String()
 	}
@@ -97,8 +97,8 @@ func (l *leg) add(s sighting) {
 	}
 }
 
-// path returns the lines of an exchange. Only the capture says where a packet ended. The tables explain it.
-func (c *cluster) path(d dialled, legs []leg) (lines []scenarios.TraceLine) {
+// traceLines returns the lines of an exchange. Only the capture says where a packet ended. The tables explain it.
+func (c *cluster) traceLines(d tracedRequest, legs []packetPath) (lines []scenarios.TraceLine) {
 	lost := d.result.Verdict == sim.Drop
 	for i, l := range legs {
 		endsInSwitch := false
@@ -107,11 +107,11 @@ func (c *cluster) path(d dialled, legs []leg) (lines []scenarios.TraceLine) {
 			if s.sent {
 				verb = "sent"
 			}
-			lines = append(lines, observed(s.machine, "link "+s.device, fmt.Sprintf("%s %s", verb, s.outer)))
+			lines = append(lines, observedLine(s.machine, "link "+s.device, fmt.Sprintf("%s %s", verb, s.outer)))
 			endsInSwitch = false
 			if m := c.machine(s.machine); m != nil && l.opens {
 				var tables []scenarios.TraceLine
-				tables, endsInSwitch = m.tables(s, l.seen[j+1:])
+				tables, endsInSwitch = m.traceTables(s, l.seen[j+1:])
 				lines = append(lines, tables...)
 			}
 		}
@@ -120,13 +120,13 @@ func (c *cluster) path(d dialled, legs []leg) (lines []scenarios.TraceLine) {
 		case i < len(legs)-1 || !lost:
 			delivered := packet.Delivered{Packet: last.inner.String()}
 			if !endsInSwitch { // the agent refuses some packets itself
-				lines = append(lines, observed(last.machine, "end", delivered.String()))
+				lines = append(lines, observedLine(last.machine, "end", delivered.String()))
 			}
 			lines[len(lines)-1].Event = delivered
 		case endsInSwitch:
 			lines[len(lines)-1].Drop = true
 		default:
-			line := observed(last.machine, "end", "no packet was seen after link "+last.device)
+			line := observedLine(last.machine, "end", "no packet was seen after link "+last.device)
 			line.Drop = true
 			lines = append(lines, line)
 		}
@@ -134,6 +134,6 @@ func (c *cluster) path(d dialled, legs []leg) (lines []scenarios.TraceLine) {
 	return lines
 }
 
-func observed(machine, where, text string) scenarios.TraceLine {
+func observedLine(machine, where, text string) scenarios.TraceLine {
 	return scenarios.TraceLine{Node: machine, Where: where, Text: text, Event: packet.Observed(text)}
 }

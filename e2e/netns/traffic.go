@@ -67,7 +67,7 @@ func (c *cluster) Pod(key string) (scenarios.Machine, error) {
 
 // podSource returns the newest sandbox of a Pod, or its node if it uses that one's network.
 func (c *cluster) podSource(key string) (src *source, err error) {
-	c.containers.do(func(k *kubelet.Kubelet[*box]) {
+	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		node, known, hostNet := k.NodeOf(key)
 		s := k.SandboxOf(key)
 		switch {
@@ -77,7 +77,7 @@ func (c *cluster) podSource(key string) (src *source, err error) {
 			src = &source{c: c, name: key, m: c.machine(s.Node), pod: key}
 			// The containers of a Pod start when its ADD has been answered.
 			if !s.Lost() && s.Result != nil {
-				src.space, src.addrs = s.Net.now(), s.Addresses()
+				src.space, src.addrs = s.Net.spaceIfReady(), s.Addresses()
 			}
 		case known:
 			src = &source{c: c, name: key, m: c.machine(node), pod: key}
@@ -107,8 +107,8 @@ type conn struct {
 	rst  bool
 }
 
-// token returns one that was not used.
-func (c *cluster) token() string {
+// newToken returns one that was not used.
+func (c *cluster) newToken() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.tokens++
@@ -118,32 +118,32 @@ func (c *cluster) token() string {
 // firstPort is the first that clients use, as in the simulator.
 const firstPort = 40000
 
-func (c *cluster) sport(name string) uint16 {
+func (c *cluster) nextSourcePort(name string) uint16 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := c.ports[name]
+	n := c.lastSourcePort[name]
 	if n < firstPort || n == 65535 {
 		n = firstPort - 1
 	}
 	n++
-	c.ports[name] = n
+	c.lastSourcePort[name] = n
 	return n
 }
 
-// ending is what becomes of a connection after its first answer.
-type ending int
+// closeMode is what becomes of a connection after its first answer.
+type closeMode int
 
 const (
-	aborted  ending = iota // by an RST
-	finished               // by FINs, which are judged
+	aborted  closeMode = iota // by an RST
+	finished                  // by FINs, which are judged
 	keptOpen
 )
 
 // dial makes a connection and asks once.
-func (c *cluster) dial(f scenarios.Flow, end ending) (*conn, error) { return c.dialFor(f, end, nil) }
+func (c *cluster) dial(f scenarios.Flow, end closeMode) (*conn, error) { return c.dialFor(f, end, nil) }
 
 // dialFor is dial with a reply that the client dictates, unless that is nil.
-func (c *cluster) dialFor(f scenarios.Flow, end ending, reply *peer.Reply) (*conn, error) {
+func (c *cluster) dialFor(f scenarios.Flow, end closeMode, reply *peer.Reply) (*conn, error) {
 	keep := end == keptOpen
 	from, err := c.source(f.From)
 	if err != nil {
@@ -165,24 +165,24 @@ func (c *cluster) dialFor(f scenarios.Flow, end ending, reply *peer.Reply) (*con
 	}
 	mark := 0
 	if from.x != nil {
-		if mark, err = from.x.prepare(f.To, c.machine(f.Next)); err != nil {
+		if mark, err = from.x.prepareRoute(f.To, c.machine(f.Next)); err != nil {
 			return nil, fmt.Errorf("%w: %s: next hop for %s: %w", scenarios.ErrTank, from.name, f.To, err)
 		}
 	}
 	sport := f.SPort
 	if sport == 0 {
-		sport = c.sport(from.name)
+		sport = c.nextSourcePort(from.name)
 	}
 	k.to = peer.Flow{
 		Proto: protocols[f.Proto], To: f.To, Port: f.Port, SPort: sport, Size: f.Size, DF: f.DF, HTTP: f.HTTP,
-		Token: c.token(), Mark: mark, Finish: end == finished, Reply: reply,
+		Token: c.newToken(), Mark: mark, Finish: end == finished, Reply: reply,
 	}
 	if k.to.Proto == "" {
 		return nil, fmt.Errorf("protocol %s: the kernel has none", packet.ProtoName(f.Proto))
 	}
-	c.noteEgressSources(false)
-	c.wire.ask(from, f, k.to.Token, keep)
-	return k, k.ask(func() (r peer.Result, err error) {
+	c.updateEgressSources(false)
+	c.wire.recordDial(from, f, k.to.Token, keep)
+	return k, k.exchange(func() (r peer.Result, err error) {
 		if !keep || k.to.Proto == "icmp" {
 			return from.space.Peer.Dial(k.to)
 		}
@@ -191,11 +191,11 @@ func (c *cluster) dialFor(f scenarios.Flow, end ending, reply *peer.Reply) (*con
 	}, keep)
 }
 
-// ask has the peer send once, and judges.
-func (k *conn) ask(send func() (peer.Result, error), keep bool) error {
-	seen := k.c.fabric.Follow(k.to.Token)
+// exchange has the peer send once, and judges.
+func (k *conn) exchange(send func() (peer.Result, error), keep bool) error {
+	stopFollowing := k.c.fabric.Follow(k.to.Token)
 	r, err := send()
-	w := seen()
+	w := stopFollowing()
 	switch {
 	case errors.Is(err, peer.ErrGone):
 		r = peer.Result{Verdict: peer.Drop, Note: k.from.name + " has ended"}
@@ -207,12 +207,12 @@ func (k *conn) ask(send func() (peer.Result, error), keep bool) error {
 	defer k.mu.Unlock()
 	k.open = keep && (k.id != 0 || k.to.Proto == "icmp")
 	k.rst = k.rst || r.Reset || (r.Verdict == peer.Reject && k.to.Proto == "tcp")
-	k.last = k.c.judge(k.flow, k.from, r, w)
+	k.last = k.c.completeResult(k.flow, k.from, r, w)
 	return nil
 }
 
-// judge fills in what the peer does not know.
-func (c *cluster) judge(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
+// completeResult fills in what the peer does not know.
+func (c *cluster) completeResult(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP, Via: w.Question, ReplyVia: w.Answer}
 	if out.Via == "" && from.m != nil {
 		out.Via = from.m.name
@@ -234,7 +234,7 @@ func (c *cluster) judge(f scenarios.Flow, from *source, r peer.Result, w fabric.
 		out.Backend = r.To.String()
 	}
 	if out.ReplyVia == "" {
-		out.ReplyVia = c.home(out.Backend)
+		out.ReplyVia = c.machineOf(out.Backend)
 	}
 	return out
 }
@@ -251,7 +251,7 @@ func (c *cluster) owner(a netip.Addr) string {
 			return x.name
 		}
 	}
-	for _, s := range c.containers.all() {
+	for _, s := range c.containers.sandboxes() {
 		if slices.Contains(s.Addresses(), a) {
 			return s.Pod
 		}
@@ -259,13 +259,13 @@ func (c *cluster) owner(a netip.Addr) string {
 	return ""
 }
 
-// home returns the node on which who answered runs, or the external's name.
-func (c *cluster) home(backend string) string {
+// machineOf returns the node on which who answered runs, or the external's name.
+func (c *cluster) machineOf(backend string) string {
 	if name, ok := strings.CutPrefix(backend, "node/"); ok {
 		return name
 	}
 	node := backend
-	c.containers.do(func(k *kubelet.Kubelet[*box]) {
+	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		if n, known, _ := k.NodeOf(backend); known {
 			node = n
 		}
@@ -282,7 +282,7 @@ func (c *cluster) Probe(f scenarios.Flow) (sim.Result, error) {
 	if err != nil {
 		return sim.Result{}, err
 	}
-	c.noteDialled(k)
+	c.recordForTrace(k)
 	c.judgeProbe(f, k.last)
 	return k.last, nil
 }
@@ -320,15 +320,15 @@ func (k *conn) Send(size int, df bool) sim.Result {
 	if !open {
 		return last
 	}
-	k.to.Token = k.c.token()
-	defer k.c.noteDialled(k)
-	err := k.ask(func() (peer.Result, error) {
+	k.to.Token = k.c.newToken()
+	defer k.c.recordForTrace(k)
+	err := k.exchange(func() (peer.Result, error) {
 		if k.to.Proto == "icmp" {
 			return k.from.space.Peer.Dial(k.to)
 		}
 		return k.from.space.Peer.Send(k.id, k.to)
 	}, true)
-	k.c.problem(err)
+	k.c.recordProblem(err)
 	return k.Last()
 }
 
@@ -345,13 +345,13 @@ func (k *conn) Close() {
 
 // Stream sends in real time. What Open vSwitch loses while ports or routes change (README.md) is sent once more: what
 // is lost for good is lost again.
-func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bool) scenarios.Stream {
+func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, sameConn bool) scenarios.Stream {
 	var kept *conn
 	end := aborted
-	if one {
+	if sameConn {
 		end = keptOpen
 	}
-	ask := func() sim.Result {
+	send := func() sim.Result {
 		if kept != nil {
 			return kept.Send(f.Size, f.DF)
 		}
@@ -359,16 +359,16 @@ func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bo
 		if err != nil {
 			return sim.Result{Verdict: sim.Drop, Note: err.Error()}
 		}
-		if one {
+		if sameConn {
 			kept = k
 		}
 		return k.Last()
 	}
-	s := traffic.NewStream(every, one, func() sim.Result {
+	s := traffic.NewStream(every, sameConn, func() sim.Result {
 		began := time.Now()
-		r := ask()
+		r := send()
 		if r.Verdict == sim.Drop && (c.portsChangedSince(began) || c.routes.Disturbed(began, began.Add(roundTrip))) {
-			r = ask()
+			r = send()
 		}
 		return r
 	}, func() {
@@ -389,21 +389,21 @@ const roundTrip = 50 * time.Millisecond
 func (c *cluster) changingPorts() (done func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.changing++
+	c.portChanges++
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.changing--
+		c.portChanges--
 		c.portsChanged = time.Now()
 	}
 }
 
-// portsLater is how long after a CNI call the switch may still be taking its port out.
-const portsLater = 300 * time.Millisecond
+// portRemovalDelay is how long after a CNI call the switch may still be taking its port out.
+const portRemovalDelay = 300 * time.Millisecond
 
 // portsChangedSince reports whether ports came or went since a time.
 func (c *cluster) portsChangedSince(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.changing > 0 || c.portsChanged.Add(portsLater).After(t)
+	return c.portChanges > 0 || c.portsChanged.Add(portRemovalDelay).After(t)
 }

@@ -33,7 +33,7 @@ func TestLoadUpcalls(t *testing.T) {
 		if err := clients.run(2000, 0); err != nil {
 			t.Fatal(err)
 		}
-		bed.forget(t)
+		bed.flushCaches(t)
 		clients.to = always(plainNodePort)
 		expectFew(t, clients)
 	})

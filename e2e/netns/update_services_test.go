@@ -44,11 +44,11 @@ settle
 						had[client] = burst(t, ext.space, client, at)
 					}
 				}
-				askAll(t, exchanges, 1)
+				requestAll(t, exchanges, 1)
 				setReady(t, c, []string{"b", "c"}[round], true)
 				c.programs = to
-				replaceAgents(t, c, func() { askAll(t, exchanges, 1) })
-				if n := moved(exchanges); n > 0 {
+				replaceAgents(t, c, func() { requestAll(t, exchanges, 1) })
+				if n := countMoved(exchanges); n > 0 {
 					t.Errorf("round %d: %d of %d exchanges changed their endpoint", round, n, len(exchanges))
 				}
 				for client, first := range had {
@@ -88,7 +88,7 @@ settle
 		c.programs = to
 		replaceAgents(t, c, func() {
 			for _, conn := range open {
-				askLoad(t, conn)
+				requestLoad(t, conn)
 			}
 		})
 	}

@@ -127,15 +127,15 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 
 	for i := range updated {
 		pod := podOf(t, c, fmt.Sprintf("default/p%d", i+1))
 		outside := peer.Flow{Proto: "tcp", To: c.external("ext").addr(false), Port: defaultPort, Token: "u"}
-		until(t, time.Minute, outside, pod)
+		timeUntilReply(t, time.Minute, outside, pod)
 		awaitHolder(t, c, egressIPOf(i))
 		web := peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "u"}
-		w.traffic(pod, web, netip.Addr{})
+		w.watchTraffic(pod, web, netip.Addr{})
 		if sameKeys {
-			w.oneHolder(c, egressIPOf(i), 0)
-			w.traffic(pod, outside, egressIPOf(i))
+			w.watchSingleHolder(c, egressIPOf(i), 0)
+			w.watchTraffic(pod, outside, egressIPOf(i))
 		} else {
-			w.oneHolder(c, egressIPOf(i), plannedMove)
+			w.watchSingleHolder(c, egressIPOf(i), plannedMove)
 		}
 	}
 	for round, to := range []*programs{current, release} {
@@ -145,18 +145,18 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 
 			t.Fatal(err)
 		}
 		for i, name := range updated {
-			w.during(fmt.Sprintf("%s of %s", []string{"the update", "the rollback"}[round], name))
+			w.setStep(fmt.Sprintf("%s of %s", []string{"the update", "the rollback"}[round], name))
 			c.machine(name).killAgent()
 			time.Sleep(2 * time.Second) // sleep for as long as a kubelet takes to start the next one
 			if format1 && to == release {
-				w.renumbers(egressIPsOn(c, name))
+				w.setRenumbered(egressIPsOn(c, name))
 			}
 			if err := c.machine(name).startAgent(); err != nil {
 				t.Fatal(err)
 			}
 			// Sleep while agents of both kinds run: what must not happen takes timeouts to happen.
 			time.Sleep([]time.Duration{takeOverTime / 7, takeOverTime}[i%2])
-			w.renumbers(nil)
+			w.setRenumbered(nil)
 		}
 		if to == current { // an earlier release may not watch all that settle asks for
 			if err := c.settle(lang.DefaultSettle); err != nil {
@@ -193,9 +193,9 @@ type updateWatch struct {
 	retries int
 }
 
-// mostRetries limits what changed routes can excuse. A gap at every start of this version's agent could stay below it,
+// maxRetries limits what changed routes can excuse. A gap at every start of this version's agent could stay below it,
 // but it would fail the updates from the later releases with the same key, which get no retries.
-const mostRetries = 6
+const maxRetries = 6
 
 // mayRetry reports whether a route has changed since a connection began, and counts the retry.
 func (w *updateWatch) mayRetry(began time.Time) bool {
@@ -205,10 +205,10 @@ func (w *updateWatch) mayRetry(began time.Time) bool {
 		return false
 	}
 	w.retries++
-	return w.retries <= mostRetries
+	return w.retries <= maxRetries
 }
 
-func (w *updateWatch) renumbers(ips []netip.Addr) {
+func (w *updateWatch) setRenumbered(ips []netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.renumbered = ips
@@ -221,7 +221,7 @@ func (w *updateWatch) isRightSource(got, want netip.Addr) bool {
 	return !want.IsValid() || got == want || (slices.Contains(w.renumbered, got) && slices.Contains(w.renumbered, want))
 }
 
-func (w *updateWatch) during(step string) {
+func (w *updateWatch) setStep(step string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.step = step
@@ -244,7 +244,7 @@ func (w *updateWatch) repeat(look func() error) {
 // plannedMove is how long the old holder is given to hear that the next one has an address, and to release it.
 const plannedMove = 3 * time.Second
 
-func (w *updateWatch) oneHolder(c *cluster, ip netip.Addr, overlap time.Duration) {
+func (w *updateWatch) watchSingleHolder(c *cluster, ip netip.Addr, overlap time.Duration) {
 	single := time.Now()
 	w.repeat(func() error {
 		if holders := c.Holders(ip); len(holders) <= 1 {
@@ -256,8 +256,8 @@ func (w *updateWatch) oneHolder(c *cluster, ip netip.Addr, overlap time.Duration
 	})
 }
 
-// traffic opens new connections, and sends on one that stays open. The server sees a source, if that is valid.
-func (w *updateWatch) traffic(from *source, f peer.Flow, source netip.Addr) {
+// watchTraffic opens new connections, and sends on one that stays open. The server sees a source, if that is valid.
+func (w *updateWatch) watchTraffic(from *source, f peer.Flow, source netip.Addr) {
 	judge := func(what string, r peer.Result, err error) error {
 		if err != nil || r.Verdict != peer.OK || !w.isRightSource(r.Source, source) {
 			return fmt.Errorf("%s from %s to %s: %+v, error %v", what, from.addr(false), f.To, r, err)

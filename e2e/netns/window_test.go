@@ -40,8 +40,8 @@ func TestLoadReplyOutsideTheWindow(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	askLoad(t, conn) // its reply comes after those segments
-	askLoad(t, conn)
+	requestLoad(t, conn) // its reply comes after those segments
+	requestLoad(t, conn)
 
 	translated := 0
 	b := make([]byte, 1500)
@@ -74,20 +74,20 @@ func rawTCP(t *testing.T, s *space.Space) (c net.PacketConn) {
 func dialLoad(t *testing.T, from *space.Space, to string) (c net.Conn) {
 	t.Helper()
 	err := from.Do(func() (err error) {
-		c, err = net.DialTimeout("tcp4", to, patience)
+		c, err = net.DialTimeout("tcp4", to, waitTimeout)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	askLoad(t, c)
+	requestLoad(t, c)
 	return c
 }
 
-func askLoad(t *testing.T, c net.Conn) {
+func requestLoad(t *testing.T, c net.Conn) {
 	t.Helper()
-	err := c.SetDeadline(time.Now().Add(patience))
+	err := c.SetDeadline(time.Now().Add(waitTimeout))
 	if err == nil {
 		_, err = c.Write([]byte{endOfRequest})
 	}

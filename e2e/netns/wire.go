@@ -29,24 +29,24 @@ import (
 //	a Pod's question   to an external host, on a new connection: from an address that the Pod may leave with
 //
 // Other packets of connections go on with the address that the connection has, or die of it: as in the simulator.
-type wire struct {
+type wireChecker struct {
 	c    *cluster
 	opts *wireOptions
 	stop chan struct{}
 
-	mu      sync.Mutex
-	held    map[string]map[netip.Addr]*span // by node
-	dialled map[netip.Addr]bool
-	clients map[netip.Addr]bool // addresses of external hosts
-	asked   map[string]asked    // by token
-	// opened has the node that opened each connection from an address of its own. Another node, which has just given up
+	mu           sync.Mutex
+	addressSpans map[string]map[netip.Addr]*addressSpan // by node
+	dialled      map[netip.Addr]bool
+	clients      map[netip.Addr]bool    // addresses of external hosts
+	egressProbes map[string]egressProbe // by token
+	// openerBySYN has the node that opened each connection from an address of its own. Another node, which has just given up
 	// the destination address, may pass the packet on.
-	opened map[opening]string
-	unsure []suspect
-	told   check.BadFrames
-	found  []check.Result
+	openerBySYN map[synTuple]string
+	suspects    []suspectSYN
+	reported    check.BadFrames
+	violations  []check.Result
 
-	encrypted map[string]demand // by node, see requires
+	requirements map[string]encryptionRequirement // by node, see requires
 }
 
 type wireOptions struct {
@@ -54,28 +54,28 @@ type wireOptions struct {
 	tunnelled bool
 }
 
-// span is the time for which a node had an address: to is zero while it has.
-type span struct {
+// addressSpan is the time for which a node had an address: to is zero while it has.
+type addressSpan struct {
 	from, to time.Time
 	links    map[int]bool // that have it, by index: one that goes from a link may still be on another
 }
 
-// asked is a new connection of a Pod to an external host.
-type asked struct {
+// egressProbe is a new connection of a Pod to an external host.
+type egressProbe struct {
 	from podFamily
 	node string
 	to   netip.Addr
 }
 
-// opening identifies the first packet of a TCP connection.
-type opening struct{ from, to netip.AddrPort }
+// synTuple identifies the first packet of a TCP connection.
+type synTuple struct{ from, to netip.AddrPort }
 
-func openingOf(p *packet.Packet) opening {
-	return opening{netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
+func synTupleOf(p *packet.Packet) synTuple {
+	return synTuple{netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
 }
 
-// suspect is a first packet from an address that its node did not have, as far as was known.
-type suspect struct {
+// suspectSYN is a first packet from an address that its node did not have, as far as was known.
+type suspectSYN struct {
 	at   time.Time
 	node string
 	p    *packet.Packet
@@ -84,22 +84,22 @@ type suspect struct {
 // Times around that at which a node had an address: a frame may come before the news that it has it, and after it
 // went what the kernel had under way.
 const (
-	heldBefore = time.Second
-	heldAfter  = 1500 * time.Millisecond
+	graceBefore = time.Second
+	graceAfter  = 1500 * time.Millisecond
 )
 
-func newWire(c *cluster) *wire {
-	w := &wire{c: c, stop: make(chan struct{}), held: map[string]map[netip.Addr]*span{}, dialled: map[netip.Addr]bool{},
-		clients: map[netip.Addr]bool{}, asked: map[string]asked{}, told: check.BadFrames{},
-		encrypted: map[string]demand{}, opened: map[opening]string{}}
+func newWireChecker(c *cluster) *wireChecker {
+	w := &wireChecker{c: c, stop: make(chan struct{}), addressSpans: map[string]map[netip.Addr]*addressSpan{}, dialled: map[netip.Addr]bool{},
+		clients: map[netip.Addr]bool{}, egressProbes: map[string]egressProbe{}, reported: check.BadFrames{},
+		requirements: map[string]encryptionRequirement{}, openerBySYN: map[synTuple]string{}}
 	w.opts = &wireOptions{pods: []netip.Prefix{netip.MustParsePrefix("10.10.0.0/16"),
 		netip.MustParsePrefix("fd00:10::/32")}, tunnelled: c.opts.Traffic == "encap"}
-	c.fabric.Listen(w.hear)
+	c.fabric.Listen(w.checkFrame)
 	return w
 }
 
-// watch follows which addresses a node has, from its boot until its namespace goes.
-func (w *wire) watch(node string, s *space.Space) error {
+// watchAddresses follows which addresses a node has, from its boot until its namespace goes.
+func (w *wireChecker) watchAddresses(node string, s *space.Space) error {
 	h, err := vnetns.GetFromName(s.Name)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (w *wire) watch(node string, s *space.Space) error {
 		return fmt.Errorf("addresses of %s: %w", node, err)
 	}
 	w.mu.Lock()
-	w.held[node] = map[netip.Addr]*span{}
+	w.addressSpans[node] = map[netip.Addr]*addressSpan{}
 	w.mu.Unlock()
 	go func() {
 		defer close(done)
@@ -123,7 +123,7 @@ func (w *wire) watch(node string, s *space.Space) error {
 					return
 				}
 				if a, is := netip.AddrFromSlice(u.LinkAddress.IP); is {
-					w.address(node, a.Unmap(), u.LinkIndex, u.NewAddr)
+					w.updateAddress(node, a.Unmap(), u.LinkIndex, u.NewAddr)
 				}
 			case <-w.stop:
 				return
@@ -135,14 +135,14 @@ func (w *wire) watch(node string, s *space.Space) error {
 	return nil
 }
 
-// address hears that a link of a node has an address, or has it no more.
-func (w *wire) address(node string, a netip.Addr, link int, has bool) {
+// updateAddress hears that a link of a node has an address, or has it no more.
+func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, has bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s := w.held[node][a]
+	s := w.addressSpans[node][a]
 	if has && (s == nil || !s.to.IsZero()) {
-		s = &span{from: time.Now(), links: map[int]bool{}}
-		w.held[node][a] = s
+		s = &addressSpan{from: time.Now(), links: map[int]bool{}}
+		w.addressSpans[node][a] = s
 	}
 	switch {
 	case has:
@@ -155,22 +155,22 @@ func (w *wire) address(node string, a netip.Addr, link int, has bool) {
 	}
 }
 
-// had reports whether a node had an address about then.
-func (w *wire) had(node string, a netip.Addr, at time.Time) bool {
-	s := w.held[node][a]
-	return s != nil && s.from.Before(at.Add(heldBefore)) && (s.to.IsZero() || s.to.Add(heldAfter).After(at))
+// hadAddress reports whether a node had an address about then.
+func (w *wireChecker) hadAddress(node string, a netip.Addr, at time.Time) bool {
+	s := w.addressSpans[node][a]
+	return s != nil && s.from.Before(at.Add(graceBefore)) && (s.to.IsZero() || s.to.Add(graceAfter).After(at))
 }
 
-// has reports whether a node has an address now.
-func (w *wire) has(node string, a netip.Addr) bool {
+// hasAddress reports whether a node has an address now.
+func (w *wireChecker) hasAddress(node string, a netip.Addr) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s := w.held[node][a]
+	s := w.addressSpans[node][a]
 	return s != nil && s.to.IsZero()
 }
 
-// ask notes a new connection before its first packet.
-func (w *wire) ask(from *source, f scenarios.Flow, token string, kept bool) {
+// recordDial notes a new connection before its first packet.
+func (w *wireChecker) recordDial(from *source, f scenarios.Flow, token string, kept bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dialled[f.To] = true
@@ -178,11 +178,11 @@ func (w *wire) ask(from *source, f scenarios.Flow, token string, kept bool) {
 	if from.pod == "" || from.m == nil || f.SPort != 0 || kept || !w.clients[f.To] {
 		return
 	}
-	w.asked[token] = asked{podFamily{from.pod, f.To.Is6()}, from.m.name, f.To}
+	w.egressProbes[token] = egressProbe{podFamily{from.pod, f.To.Is6()}, from.m.name, f.To}
 }
 
-// client notes the addresses of a host outside the cluster.
-func (w *wire) client(addrs []netip.Addr) {
+// addClient notes the addresses of a host outside the cluster.
+func (w *wireChecker) addClient(addrs []netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, a := range addrs {
@@ -190,69 +190,69 @@ func (w *wire) client(addrs []netip.Addr) {
 	}
 }
 
-func in(list []netip.Prefix, a netip.Addr) bool {
+func containsAddr(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// hear looks at a frame that a machine sends.
-func (w *wire) hear(from string, frame []byte) {
+// checkFrame looks at a frame that a machine sends.
+func (w *wireChecker) checkFrame(from string, frame []byte) {
 	p, _, err := packet.Unmarshal(frame)
 	if err != nil || (p.EthType != packet.EthARP && !p.IsIP()) {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.held[from] == nil {
+	if w.addressSpans[from] == nil {
 		return // an external host
 	}
 	if p.IsIP() && ((p.Src.Is6() && p.Src.IsLinkLocalUnicast()) || p.Src.IsUnspecified()) {
 		return
 	}
-	w.inClear(from, p)
-	p.Inner = tunnelled(p, frame)
-	has := func(a netip.Addr) bool { return w.had(from, a, time.Now()) }
+	w.checkEncrypted(from, p)
+	p.Inner = decapsulate(p, frame)
+	has := func(a netip.Addr) bool { return w.hadAddress(from, a, time.Now()) }
 	why := check.BadSource(p, has, w.isTransport)
-	w.bad(from, why, p)
+	w.recordViolation(from, why, p)
 	if why == "" && p.IsIP() && p.Inner == nil {
-		w.outside(from, p, frame)
+		w.checkUntunnelled(from, p, frame)
 	}
 }
 
-// outside looks at a packet that is in no tunnel.
-func (w *wire) outside(from string, p *packet.Packet, frame []byte) {
-	pod := in(w.opts.pods, p.Src)
+// checkUntunnelled looks at a packet that is in no tunnel.
+func (w *wireChecker) checkUntunnelled(from string, p *packet.Packet, frame []byte) {
+	pod := containsAddr(w.opts.pods, p.Src)
 	first := p.Proto == packet.ProtoTCP && p.Frag < 2 && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
 	switch {
 	case w.dialled[p.Src]: // an answer in the name of the address that was dialled
 	case pod && w.opts.tunnelled:
-		w.bad(from, "an address of a Pod network leaves the node outside the tunnel", p)
+		w.recordViolation(from, "an address of a Pod network leaves the node outside the tunnel", p)
 		return
-	case pod && first && !in(w.opts.pods, p.Dst) && !w.isTransport(p.Dst):
-		w.bad(from, "an address of a Pod network leaves the cluster", p)
+	case pod && first && !containsAddr(w.opts.pods, p.Dst) && !w.isTransport(p.Dst):
+		w.recordViolation(from, "an address of a Pod network leaves the cluster", p)
 		return
-	case first && w.had(from, p.Src, time.Now()):
-		w.opened[openingOf(p)] = from
+	case first && w.hadAddress(from, p.Src, time.Now()):
+		w.openerBySYN[synTupleOf(p)] = from
 	case !pod && first && !w.isClient(p.Src):
-		w.unsure = append(w.unsure, suspect{time.Now(), from, p})
+		w.suspects = append(w.suspects, suspectSYN{time.Now(), from, p})
 	}
-	question, echoed := peer.Question(frame)
+	token, echoed := peer.Question(frame)
 	if echoed {
 		return
 	}
-	a, ok := w.asked[question]
+	a, ok := w.egressProbes[token]
 	if !ok || a.to != p.Dst || a.node == "" {
 		return
 	}
 	if ok, want := w.c.egressSources.allows(a.from, p.Src); !ok {
-		w.bad(from, fmt.Sprintf("a new connection of Pod %s to %s has source %s; it may have %s", a.from.pod, a.to,
+		w.recordViolation(from, fmt.Sprintf("a new connection of Pod %s to %s has source %s; it may have %s", a.from.pod, a.to,
 			p.Src,
 			want), p)
 	}
 }
 
 // isTransport reports whether an address is a node's.
-func (w *wire) isTransport(a netip.Addr) bool {
-	for _, held := range w.held {
+func (w *wireChecker) isTransport(a netip.Addr) bool {
+	for _, held := range w.addressSpans {
 		if held[a] != nil {
 			return true
 		}
@@ -261,7 +261,7 @@ func (w *wire) isTransport(a netip.Addr) bool {
 }
 
 // isClient reports whether an address is that of a host outside the cluster: a node passes such packets on.
-func (w *wire) isClient(a netip.Addr) bool {
+func (w *wireChecker) isClient(a netip.Addr) bool {
 	return a == endpointVia4 || a == endpointVia6 || endpointNet4.Contains(a) || endpointNet6.Contains(a) ||
 		w.clients[a]
 }
@@ -272,8 +272,8 @@ const (
 	tunnelHeader          = 8
 )
 
-// tunnelled returns what is in a tunnel's packet, an empty packet if that cannot be read; nil if it is none.
-func tunnelled(p *packet.Packet, frame []byte) *packet.Packet {
+// decapsulate returns what is in a tunnel's packet, an empty packet if that cannot be read; nil if it is none.
+func decapsulate(p *packet.Packet, frame []byte) *packet.Packet {
 	if p.Proto != packet.ProtoUDP || p.Frag != 0 || (p.DstPort != vxlanPort && p.DstPort != genevePort) {
 		return nil
 	}
@@ -292,33 +292,33 @@ func tunnelled(p *packet.Packet, frame []byte) *packet.Packet {
 	return &packet.Packet{}
 }
 
-// bad notes a frame that must not be.
-func (w *wire) bad(node, why string, p *packet.Packet) {
-	w.found = append(w.found, w.told.Note(node, why, p)...)
+// recordViolation notes a frame that must not be.
+func (w *wireChecker) recordViolation(node, why string, p *packet.Packet) {
+	w.violations = append(w.violations, w.reported.Note(node, why, p)...)
 }
 
-// noticed returns what was found since it was asked last. A frame that the capture has missed is a finding too.
-func (w *wire) noticed() []check.Result {
+// takeViolations returns what was found since it was asked last. A frame that the capture has missed is a finding too.
+func (w *wireChecker) takeViolations() []check.Result {
 	err := w.c.fabric.Sync()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
-		w.found = append(w.found, check.Result{ID: 4, Detail: "not all frames could be checked: " + err.Error()})
+		w.violations = append(w.violations, check.Result{ID: 4, Detail: "not all frames could be checked: " + err.Error()})
 	}
-	for len(w.unsure) > 0 {
-		s := w.unsure[0]
-		if d := heldBefore - time.Since(s.at); d > 0 { // the news that the node has it may still come
+	for len(w.suspects) > 0 {
+		s := w.suspects[0]
+		if d := graceBefore - time.Since(s.at); d > 0 { // the news that the node has it may still come
 			w.mu.Unlock()
 			time.Sleep(d)
 			w.mu.Lock()
 		}
-		w.unsure = w.unsure[1:]
-		opener := w.opened[openingOf(s.p)]
-		if !w.had(s.node, s.p.Src, s.at) && !w.dialled[s.p.Src] && (opener == "" || opener == s.node) {
-			w.bad(s.node, "the node does not have the source address, and nobody dialled it", s.p)
+		w.suspects = w.suspects[1:]
+		opener := w.openerBySYN[synTupleOf(s.p)]
+		if !w.hadAddress(s.node, s.p.Src, s.at) && !w.dialled[s.p.Src] && (opener == "" || opener == s.node) {
+			w.recordViolation(s.node, "the node does not have the source address, and nobody dialled it", s.p)
 		}
 	}
-	out := w.found
-	w.found = nil
+	out := w.violations
+	w.violations = nil
 	return out
 }

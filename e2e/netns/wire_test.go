@@ -11,13 +11,13 @@ import (
 // another one's device has.
 func TestAddressOnTwoLinks(t *testing.T) {
 	ip := netip.MustParseAddr("172.18.0.50")
-	w := &wire{held: map[string]map[netip.Addr]*span{"n1": {}}}
+	w := &wireChecker{addressSpans: map[string]map[netip.Addr]*addressSpan{"n1": {}}}
 	for _, s := range []struct {
 		link     int
 		has, now bool
 	}{{7, true, true}, {4, true, true}, {7, false, true}, {4, false, false}, {4, true, true}, {9, false, true}} {
-		w.address("n1", ip, s.link, s.has)
-		if now := w.has("n1", ip); now != s.now {
+		w.updateAddress("n1", ip, s.link, s.has)
+		if now := w.hasAddress("n1", ip); now != s.now {
 			t.Errorf("after link %d: has %t, the node has the address: %t, want %t", s.link, s.has, now, s.now)
 		}
 	}

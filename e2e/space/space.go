@@ -43,12 +43,12 @@ func New(name string) (*Space, error) {
 		return nil, err
 	}
 	s := &Space{Name: name, work: make(chan func()), quit: make(chan struct{}), done: make(chan struct{})}
-	made := make(chan error)
+	created := make(chan error)
 	go func() {
 		defer close(s.done)
 		runtime.LockOSThread() // for good: the thread ends with the goroutine
 		err := namespace.AddAndEnter(name)
-		made <- err
+		created <- err
 		if err != nil {
 			return
 		}
@@ -61,12 +61,12 @@ func New(name string) (*Space, error) {
 			}
 		}
 	}()
-	if err := <-made; err != nil {
+	if err := <-created; err != nil {
 		return nil, fmt.Errorf("network namespace %s: %w", name, err)
 	}
 	// Ports that the kernel chooses are none that scenarios use.
 	err := s.Do(func() error {
-		return errors.Join(noDetection(), Sysctl("net/ipv4/ip_local_port_range", "20000 29999"), link.SetUp("lo"))
+		return errors.Join(disableDADAndRA(), Sysctl("net/ipv4/ip_local_port_range", "20000 29999"), link.SetUp("lo"))
 	})
 	if err != nil {
 		s.Close()
@@ -75,8 +75,8 @@ func New(name string) (*Space, error) {
 	return s, nil
 }
 
-// noDetection has IPv6 addresses of devices that are made later of use at once, and no routers asked for.
-func noDetection() error {
+// disableDADAndRA has IPv6 addresses of devices that are made later of use at once, and no routers asked for.
+func disableDADAndRA() error {
 	var errs []error
 	for _, where := range []string{"all", "default"} {
 		errs = append(errs, Sysctl("net/ipv6/conf/"+where+"/accept_dad", "0"),
@@ -131,12 +131,12 @@ func output(input string, args ...string) (string, error) {
 	c := exec.Command(args[0], args[1:]...)
 	c.Stdin = strings.NewReader(input)
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
-	var out, complaint bytes.Buffer
+	var out, stderr bytes.Buffer
 	c.Stdout = &out
-	c.Stderr = &complaint
+	c.Stderr = &stderr
 	if err := c.Run(); err != nil {
 		return out.String(), fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err,
-			strings.TrimSpace(complaint.String()))
+			strings.TrimSpace(stderr.String()))
 	}
 	return out.String(), nil
 }

@@ -17,15 +17,15 @@ type Stream struct {
 
 	began time.Time
 
-	mu    sync.Mutex
-	beats []sim.Result
+	mu      sync.Mutex
+	results []sim.Result
 }
 
 // NewStream calls send at once, and then again each time that every has passed. A call does not wait for the ones before
 // it, unless inOrder is set: one connection has one question at a time. end is called after the last one.
 func NewStream(every time.Duration, inOrder bool, send func() sim.Result, end func()) *Stream {
 	s := &Stream{end: end, quit: make(chan struct{}), ended: make(chan struct{}), began: time.Now()}
-	s.beat(send)
+	s.sendOnce(send)
 	go s.run(every, inOrder, send)
 	return s
 }
@@ -34,34 +34,34 @@ func (s *Stream) run(every time.Duration, inOrder bool, send func() sim.Result) 
 	defer close(s.ended)
 	t := time.NewTicker(every)
 	defer t.Stop()
-	var beats sync.WaitGroup
-	defer beats.Wait()
+	var sends sync.WaitGroup
+	defer sends.Wait()
 	for {
 		select {
 		case <-s.quit:
 			return
 		case <-t.C:
 			if inOrder {
-				s.beat(send)
+				s.sendOnce(send)
 			} else {
-				beats.Go(func() { s.beat(send) })
+				sends.Go(func() { s.sendOnce(send) })
 			}
 		}
 	}
 }
 
-// beat sends once and notes what became of it, in the order of the questions.
-func (s *Stream) beat(send func() sim.Result) {
+// sendOnce sends once and notes what became of it, in the order of the questions.
+func (s *Stream) sendOnce(send func() sim.Result) {
 	s.mu.Lock()
-	at := len(s.beats)
-	s.beats = append(s.beats, sim.Result{Verdict: sim.Drop, Note: "not answered yet"})
+	at := len(s.results)
+	s.results = append(s.results, sim.Result{Verdict: sim.Drop, Note: "not answered yet"})
 	s.mu.Unlock()
 	sent := time.Since(s.began)
 	r := send()
 	r.At = sent
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.beats[at] = r
+	s.results[at] = r
 }
 
 // Stop ends the stream and returns what became of each question. It may be called again.
@@ -71,5 +71,5 @@ func (s *Stream) Stop() []sim.Result {
 		<-s.ended
 		s.end()
 	})
-	return s.beats
+	return s.results
 }

@@ -35,28 +35,28 @@ var schemas = []string{"/usr/share/openvswitch/vswitch.ovsschema", "/usr/local/s
 
 // Server is a running pair of processes.
 type Server struct {
-	dir         string
-	db, switchd *exec.Cmd
-	ctl         *unixctl.Client
-	bridges     []string
-	real        bool
-	forget      func() // the signals
+	dir           string
+	db, switchd   *exec.Cmd
+	ctl           *unixctl.Client
+	bridges       []string
+	realDevices   bool
+	cancelCleanup func() // the signals
 }
 
 // Available says what is missing on this machine, nil if nothing is.
 func Available() error {
 	for _, p := range []string{"ovsdb-tool", "ovsdb-server", "ovs-vswitchd"} {
-		if _, err := program(p); err != nil {
+		if _, err := findProgram(p); err != nil {
 			return err
 		}
 	}
-	_, err := schema()
+	_, err := findSchema()
 	return err
 }
 
 // Version returns the version of the one that is installed.
 func Version() (unixctl.Version, error) {
-	p, err := program("ovs-vswitchd")
+	p, err := findProgram("ovs-vswitchd")
 	if err != nil {
 		return unixctl.Version{}, err
 	}
@@ -86,8 +86,8 @@ func TooOld(o lang.Options) (string, error) {
 	return "", nil
 }
 
-// program finds a program, in sbin too: it is not in the PATH of every user.
-func program(name string) (string, error) {
+// findProgram finds a program, in sbin too: it is not in the PATH of every user.
+func findProgram(name string) (string, error) {
 	if p, err := exec.LookPath(name); err == nil {
 		return p, nil
 	}
@@ -100,7 +100,7 @@ func program(name string) (string, error) {
 	return "", fmt.Errorf("%s is not installed (Debian: openvswitch-switch)", name)
 }
 
-func schema() (string, error) {
+func findSchema() (string, error) {
 	for _, p := range schemas {
 		if _, err := os.Stat(p); err == nil {
 			return p, nil
@@ -124,8 +124,8 @@ func start(real bool) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{dir: dir, real: real}
-	s.forget, err = cleanup.OnSignal(func() {
+	s := &Server{dir: dir, realDevices: real}
+	s.cancelCleanup, err = cleanup.OnSignal(func() {
 		s.kill()
 		os.RemoveAll(s.dir)
 	})
@@ -157,7 +157,7 @@ func (s *Server) Dir() string { return s.dir }
 // Control returns the path of ovs-vswitchd's control socket: with real devices its usual one, which has another
 // name after each start.
 func (s *Server) Control() string {
-	if s.real {
+	if s.realDevices {
 		return s.path(fmt.Sprintf("ovs-vswitchd.%d.ctl", s.PID()))
 	}
 	return s.path("ovs-vswitchd.ctl")
@@ -173,11 +173,11 @@ func (s *Server) PID() int { return s.switchd.Process.Pid }
 func (s *Server) DatabasePID() int { return s.db.Process.Pid }
 
 func (s *Server) start() error {
-	sch, err := schema()
+	sch, err := findSchema()
 	if err != nil {
 		return err
 	}
-	tool, err := program("ovsdb-tool")
+	tool, err := findProgram("ovsdb-tool")
 	if err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (s *Server) startDatabase() (err error) {
 
 func (s *Server) startSwitch() (err error) {
 	args := []string{"unix:" + s.Database(), "--pidfile=" + s.path("ovs-vswitchd.pid")}
-	if !s.real {
+	if !s.realDevices {
 		args = append(args, "--enable-dummy", "--disable-system", "--unixctl="+s.Control())
 	}
 	if s.switchd, err = s.run("ovs-vswitchd", args...); err != nil {
@@ -232,7 +232,7 @@ func (s *Server) env() []string {
 
 // run starts a program that ends with us, whatever way that is.
 func (s *Server) run(name string, args ...string) (*exec.Cmd, error) {
-	p, err := program(name)
+	p, err := findProgram(name)
 	if err != nil {
 		return nil, err
 	}
@@ -242,7 +242,7 @@ func (s *Server) run(name string, args ...string) (*exec.Cmd, error) {
 	c.Env = s.env()
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
 	start := c.Start
-	if s.real {
+	if s.realDevices {
 		start = func() error { return pressure.Urgently(c.Start) }
 	}
 	if err := start(); err != nil {
@@ -430,7 +430,7 @@ func (s *Server) Close() {
 		}
 	}
 	os.RemoveAll(s.dir)
-	s.forget()
+	s.cancelCleanup()
 }
 
 // kill kills the processes that run.
