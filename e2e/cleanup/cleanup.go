@@ -1,7 +1,9 @@
-// Package cleanup takes down what a process started outside itself (processes, namespaces, directories) however it
-// ends. On a signal (SIGINT, SIGTERM, SIGHUP) that is done in order, and nothing new begins. What is left then, or when
-// the process is killed, a guard removes: a process that waits for the end of this one. Started processes end with the
-// thread that started them (PR_SET_PDEATHSIG).
+// Package cleanup removes the processes, network namespaces and directories that a process has created, however that
+// process ends. Start reading at OnSignal.
+//
+// On SIGINT, SIGTERM or SIGHUP, the registered cleanup functions run in reverse order, and new registrations are
+// refused. A separate guard process waits until this process exits, and then removes any leftovers, even after SIGKILL.
+// Child processes end with the thread that started them (PR_SET_PDEATHSIG).
 package cleanup
 
 import (
@@ -17,26 +19,26 @@ import (
 	"towtank/internal/real/marker"
 )
 
-// task is one thing to take down.
+// task is a registered cleanup function.
 type task struct{ do func() }
 
 var pending struct {
-	running sync.Mutex // held while tasks are done
+	running sync.Mutex // held while tasks run
 	sync.Mutex
 	list   []*task
 	ending bool
 	begin  sync.Once
-	guard  *os.File // closed by the end of this process
+	guard  *os.File // write end of the guard's standard input, which closes when this process exits
 }
 
-// Prefix begins the names of the directories in os.TempDir() and of the network namespaces that a process creates. The
-// guard deletes those that Towtank's own packages have created and marked. It leaves others with such a name alone.
+// Prefix returns the name prefix for the directories in os.TempDir() and the network namespaces that process pid
+// creates. The guard deletes such an object only if Towtank's own packages have created and marked it.
 func Prefix(pid int) string { return fmt.Sprintf("tt%d-", pid) }
 
-// ErrEnding says that a signal is ending this process: nothing is started any more.
+// ErrEnding means that the process has received a terminating signal, so no new resources may be created.
 var ErrEnding = errors.New("a signal is ending this process")
 
-// Ending returns ErrEnding once a signal came.
+// Ending returns ErrEnding if a terminating signal has been received, and nil otherwise.
 func Ending() error {
 	pending.Lock()
 	defer pending.Unlock()
@@ -46,14 +48,16 @@ func Ending() error {
 	return nil
 }
 
-// OnSignal has do called if a signal ends this process, after what was added later. done says that there is
-// nothing to take down any more. Once a signal came it is ErrEnding: do is not called, and the caller takes down what
-// it has made. It must not wait for the end there: what is taken down may be waiting for the caller.
+// OnSignal registers do to be called when a signal terminates this process, or by Run. Functions are called in the
+// reverse order of their registration. Calling done unregisters do.
+//
+// If a signal has already been received, OnSignal returns ErrEnding and never calls do. The caller must then clean up
+// by itself. It must not block until the process exits, because a running cleanup function may be waiting for it.
 func OnSignal(do func()) (done func(), err error) {
 	pending.begin.Do(func() {
-		// What whoever started this process had it ignore stays ignored: SIGHUP under nohup, SIGINT in the background.
+		// Signals that were ignored at startup stay ignored: SIGHUP under nohup, and SIGINT in a background job.
 		handled := slices.DeleteFunc([]os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP}, signal.Ignored)
-		if len(handled) > 0 { // none would be all
+		if len(handled) > 0 { // Notify without signals would relay all signals
 			ch := make(chan os.Signal, 1)
 			signal.Notify(ch, handled...)
 			go handleSignal(ch)
@@ -74,9 +78,10 @@ func OnSignal(do func()) (done func(), err error) {
 	}, nil
 }
 
-// guardScript is the guard's script. Its standard input ends with the process that it guards. $0 is the Prefix of that
-// process, and $1 is os.TempDir(). It deletes only what has a marker, with the checks of marker.IsMarkedDir. It tries
-// three times, because programs that are still ending may write more files.
+// guardScript is the shell script of the guard process. It waits for the end of its standard input, which comes when
+// the guarded process exits. $0 is the Prefix of that process, and $1 is os.TempDir(). The script deletes only
+// namespaces and directories that have a marker, with the checks of marker.IsMarkedDir. It tries three times, because
+// programs that are still exiting may write more files.
 const guardScript = `cat >/dev/null
 tmp=$1
 set --
@@ -93,11 +98,12 @@ for round in 1 2 3; do
   sleep 0.2
 done`
 
-// startGuard starts the guard in a session of its own, where no signal of a terminal comes.
+// startGuard starts the guard process in its own session, so that it receives no signals from the terminal. It returns
+// the write end of the guard's standard input, or nil if the guard could not be started.
 func startGuard() *os.File {
 	in, out, err := os.Pipe()
 	if err != nil {
-		return nil // what is left is removed by the next run
+		return nil // the next run removes any leftovers
 	}
 	defer func() { _ = in.Close() }()
 	c := exec.Command("sh", "-c", guardScript, Prefix(os.Getpid()), os.TempDir())
@@ -111,9 +117,9 @@ func startGuard() *os.File {
 	return out
 }
 
-// Run takes down what is still there: programs call it before they end. If that is under way already, it waits for
-// it. If a signal is ending the process it does not return: what went wrong meanwhile is the signal's doing, and no
-// result.
+// Run calls all cleanup functions that are still registered. Programs call it before they exit. If cleanup is already
+// in progress, Run waits for it. After a terminating signal, Run never returns, so that the caller cannot report
+// failures that the signal has caused.
 func Run() {
 	runTasks()
 	if Ending() != nil {
@@ -133,7 +139,8 @@ func runTasks() {
 	}
 }
 
-// handleSignal ends what is there on a signal, and then lets the signal end the process as it would have.
+// handleSignal waits for a signal and runs the cleanup functions. It then raises the signal again with its default
+// action, which terminates the process.
 func handleSignal(ch chan os.Signal) {
 	sig := <-ch
 	pending.Lock()

@@ -15,11 +15,11 @@ import (
 	"towtank/e2e/cleanup"
 )
 
-// asChild makes a process of this test the one that is ended.
+// asChild is the environment variable that makes the test binary act as the child that receives the signal.
 const asChild = "TOWTANK_TEST_CLEANUP_CHILD"
 
-// A signal falls between the start of something and its being noted: what is taken down waits for whoever starts it,
-// as the end of a namespace waits for its thread. The process ends all the same.
+// A signal may arrive after a resource is created but before its cleanup is registered. A running cleanup function may
+// then wait for the creator, as closing a namespace waits for its thread. The process must still exit.
 func TestSignalWhileSomethingIsStarted(t *testing.T) {
 	if os.Getenv(asChild) != "" {
 		child()

@@ -1,6 +1,7 @@
 //go:build linux
 
-// Package fabric is the subnet of real nodes: a bridge that loses packets, cuts machines off and sees every frame.
+// Package fabric provides the Ethernet segment that connects real nodes in tests. It is a Linux bridge that can drop
+// frames, partition machines, and capture every frame. Start reading at New and Fabric.Plug.
 package fabric
 
 import (
@@ -24,36 +25,37 @@ import (
 	"towtank/internal/real/link"
 )
 
-// Fabric is the nodes' subnet: a bridge of the kernel in a namespace of its own, with a port for each machine.
-// Who reaches whom, and how much of it is lost, is one table of nft's bridge family, replaced as a whole.
+// Fabric is the nodes' subnet: a Linux bridge in its own network namespace, with one port for each machine. Partitions
+// and packet loss are rules in one nftables table of the bridge family, which is always replaced as a whole.
 type Fabric struct {
 	space     *space.Space
-	captureFD int // socket that sees every frame; -1: none
+	captureFD int // packet socket that captures every frame, or -1 if there is none
 	stop      sync.Once
 	quit      chan struct{}
-	ended     chan struct{} // closed when nobody reads from sniff any more
+	ended     chan struct{} // closed when the capture goroutine has stopped reading captureFD
 
 	mu             sync.Mutex
-	machineByIndex map[int]string    // machine by index of its port
-	portByMachine  map[string]string // port by machine
+	machineByIndex map[int]string    // by interface index of the machine's port
+	portByMachine  map[string]string // name of each machine's bridge port
 	groups         [][]string
 	loss           map[[2]string]int
-	wayByToken     map[string]*Way // of the tokens that are watched
+	wayByToken     map[string]*Way // only for the tokens that Follow is tracking
 	listeners      []func(from string, frame []byte)
-	syncSeen       uint64 // the last frame of sync that was seen
+	syncSeen       uint64 // highest number of a Sync frame that has been captured
 	syncSent       uint64
 	lost           uint64 // frames that did not fit into the socket's buffer
 	syncCond       *sync.Cond
-	// filtered is set once the table is needed.
+	// filtered is set by the first partition or loss. Until then, the nftables table is not written.
 	filtered bool
 }
 
-// Way is where the packets of a token were seen last.
+// Way names the machines that last sent the request (Question) and the reply (Answer) of a probe onto the fabric. A
+// field is empty if no such frame was captured.
 type Way struct{ Question, Answer string }
 
 const bridge = "br0"
 
-// New makes a fabric without machines, in a network namespace with that name.
+// New creates a fabric without machines, in a new network namespace with the given name.
 func New(name string) (*Fabric, error) {
 	s, err := space.New(name)
 	if err != nil {
@@ -66,7 +68,7 @@ func New(name string) (*Fabric, error) {
 	attributes.Name = bridge
 	attributes.MTU = 1500
 	err = s.Do(func() error {
-		// The fabric is a wire: it has no address of its own, and does not learn for longer than a test lives.
+		// The fabric acts as a plain wire, so it has no address of its own.
 		return errors.Join(
 			netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attributes, MulticastSnooping: new(false)}),
 			space.Sysctl("net/ipv6/conf/all/disable_ipv6", "1"),
@@ -92,7 +94,8 @@ func bypassIPTables() error {
 	return nil
 }
 
-// Plug gives a machine a device on the fabric, with that name and address in its namespace.
+// Plug connects a machine to the fabric with a veth pair. The machine's end is created in namespace s, with the given
+// device name and MAC address.
 func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error {
 	f.mu.Lock()
 	port := fmt.Sprintf("p%d", len(f.portByMachine)+1)
@@ -111,13 +114,15 @@ func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error 
 	return nil
 }
 
-// PlugSpare gives the k-th node a second network card, which is down. What it sends is not looked at.
+// PlugSpare creates an extra device on the fabric in namespace s, such as the second NIC of node number k. The device
+// starts down. Listen and Follow ignore the frames that it sends.
 func (f *Fabric) PlugSpare(k int, s *space.Space, device, mac string) error {
 	_, err := f.addPort(fmt.Sprintf("spare%d", k), s, device, mac)
 	return err
 }
 
-// addPort adds a port to the bridge, whose other end is a device in a namespace. It returns the port's index.
+// addPort creates a veth pair with one end as a port of the bridge, and the other end as device in namespace s. It
+// returns the interface index of the port.
 func (f *Fabric) addPort(port string, s *space.Space, device, mac string) (index int, err error) {
 	address, err := net.ParseMAC(mac)
 	if err != nil {
@@ -135,7 +140,7 @@ func (f *Fabric) addPort(port string, s *space.Space, device, mac string) (index
 	veth.PeerNamespace = netlink.NsFd(other)
 	err = f.space.Do(func() error {
 		if old, err := netlink.LinkByName(port); err == nil {
-			_ = netlink.LinkDel(old) // that of the last boot may be going by itself
+			_ = netlink.LinkDel(old) // the kernel may already be removing the port of the previous boot
 		}
 		master, err := netlink.LinkByName(bridge)
 		if err != nil {
@@ -153,7 +158,7 @@ func (f *Fabric) addPort(port string, s *space.Space, device, mac string) (index
 	return veth.Index, nil
 }
 
-// SetUp cuts or connects the link of a machine.
+// SetUp sets the bridge port of a machine up or down, which connects or cuts the machine's link.
 func (f *Fabric) SetUp(machine string, up bool) error {
 	f.mu.Lock()
 	port := f.portByMachine[machine]
@@ -175,7 +180,8 @@ func (f *Fabric) SetMTU(machine string, mtu int) error {
 	return err
 }
 
-// Partition says who is cut off from whom: members of different groups are. nil: nobody.
+// Partition drops all frames between machines in different groups. It replaces the previous partition, and nil heals
+// it. Machines that are in no group are not affected.
 func (f *Fabric) Partition(groups [][]string) error {
 	f.mu.Lock()
 	f.groups = groups
@@ -183,7 +189,7 @@ func (f *Fabric) Partition(groups [][]string) error {
 	return f.writeFilter()
 }
 
-// SetLoss has a percentage of the frames between two machines lost.
+// SetLoss randomly drops the given percentage of frames between machines a and b, in both directions.
 func (f *Fabric) SetLoss(a, b string, percent int) error {
 	f.mu.Lock()
 	for _, m := range []string{a, b} {
@@ -197,14 +203,14 @@ func (f *Fabric) SetLoss(a, b string, percent int) error {
 	return f.writeFilter()
 }
 
-// Lossy reports whether frames are lost anywhere.
+// Lossy reports whether SetLoss has configured loss between any two machines.
 func (f *Fabric) Lossy() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.ContainsFunc(slices.Collect(maps.Values(f.loss)), func(percent int) bool { return percent > 0 })
 }
 
-// Lossless ends all loss.
+// Lossless removes all packet loss that SetLoss has configured.
 func (f *Fabric) Lossless() error {
 	f.mu.Lock()
 	clear(f.loss)
@@ -212,7 +218,7 @@ func (f *Fabric) Lossless() error {
 	return f.writeFilter()
 }
 
-// writeFilter writes the table anew.
+// writeFilter replaces the nftables table with rules for the current partition and packet loss.
 func (f *Fabric) writeFilter() error {
 	f.mu.Lock()
 	f.filtered = f.filtered || len(f.groups) > 0 || len(f.loss) > 0
@@ -251,7 +257,7 @@ func (f *Fabric) writeFilter() error {
 // captureBuffer is how many bytes of frames may wait for the reader. Linux's default holds only a few hundred frames.
 const captureBuffer = 16 << 20
 
-// openCapture opens the socket that sees what machines send. It runs inside the fabric's namespace.
+// openCapture opens the packet socket that captures the frames sent by machines. It runs inside the fabric's namespace.
 func (f *Fabric) openCapture() (err error) {
 	all := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.ETH_P_ALL))
 	f.captureFD, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(all))
@@ -273,11 +279,11 @@ func (f *Fabric) openCapture() (err error) {
 	if err := unix.SetsockoptInt(f.captureFD, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1); err != nil {
 		return fmt.Errorf("socket for frames: %w", err)
 	}
-	// A wait ends now and then, so that it is noticed when it is no use any more.
+	// Reads time out periodically, so that the capture goroutine notices when it should stop.
 	return unix.SetsockoptTimeval(f.captureFD, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 200_000})
 }
 
-// capture notes who sends the packets of the tokens that are watched.
+// capture reads frames from the packet socket and passes them to handleFrame, until StopCapture is called.
 func (f *Fabric) capture() {
 	defer close(f.ended)
 	b := make([]byte, 1<<16)
@@ -289,7 +295,7 @@ func (f *Fabric) capture() {
 		}
 		n, from, err := unix.Recvfrom(f.captureFD, b, 0)
 		if err != nil {
-			continue // nothing came for a while, or a device went down
+			continue // the read timed out, or a device went down
 		}
 		l, ok := from.(*unix.SockaddrLinklayer)
 		if !ok {
@@ -327,7 +333,8 @@ func (f *Fabric) handleFrame(index int, frame []byte) {
 	}
 }
 
-// The frames that sync sends on the namespace's own loopback: a type for experiments (IEEE 802) and a number.
+// Sync sends marker frames on the loopback device of the fabric's namespace. They have the IEEE 802 experimental
+// EtherType, followed by a sequence number.
 const (
 	syncType   = 0x88b5
 	syncLength = 14 + 8
@@ -336,7 +343,8 @@ const (
 // syncRetry is how long Sync waits before it sends its frame again. The socket drops frames when its buffer is full.
 const syncRetry = 100 * time.Millisecond
 
-// Sync returns when every frame that passed before has been seen. It fails if the capture has ever lost a frame.
+// Sync blocks until the capture has processed all frames that were sent before the call. It returns an error if the
+// capture is stopped, or has ever lost a frame.
 func (f *Fabric) Sync() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -370,7 +378,8 @@ func (f *Fabric) checkLoss() error {
 	return nil
 }
 
-// awaitSync waits until the frame of Sync with that number is seen, but at most for syncRetry. The caller holds f.mu.
+// awaitSync waits until the Sync frame with the given number is captured, or until syncRetry has passed. The caller
+// holds f.mu.
 func (f *Fabric) awaitSync(number uint64) {
 	expired := false
 	timer := time.AfterFunc(syncRetry, func() {
@@ -385,14 +394,16 @@ func (f *Fabric) awaitSync(number uint64) {
 	}
 }
 
-// Listen has every frame that a machine sends handed over. Whoever hears it must not call the fabric.
+// Listen registers a function that is called with every frame that a machine sends, and with that machine's name. The
+// function runs under the fabric's lock, so it must not call methods of Fabric.
 func (f *Fabric) Listen(listener func(from string, frame []byte)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.listeners = append(f.listeners, listener)
 }
 
-// Follow begins to watch a token; the returned function ends that and says what was seen until then.
+// Follow starts tracking the frames that carry a probe's token. The returned function stops tracking, and returns the
+// machines that last sent the probe's request and reply.
 func (f *Fabric) Follow(token string) func() Way {
 	w := &Way{}
 	f.mu.Lock()
@@ -407,12 +418,12 @@ func (f *Fabric) Follow(token string) func() Way {
 	}
 }
 
-// StopCapture stops the capture of frames for good, because it costs more than forwarding them. Afterwards Listen and
-// Follow see nothing, and Sync fails.
+// StopCapture permanently stops capturing frames, which costs more than forwarding them. Afterwards Listen and Follow
+// see no frames, and Sync fails.
 func (f *Fabric) StopCapture() {
 	f.stop.Do(func() {
 		close(f.quit)
-		<-f.ended // else it would read from whatever gets the number of the socket next
+		<-f.ended // otherwise the goroutine could read from another file that reuses the descriptor
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if f.captureFD >= 0 {

@@ -16,7 +16,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// simulateAntrea has a node be as Antrea's agent left it. Files of ours are gone, too.
+// simulateAntrea kills the agent, and rewrites the node and its Pods to the state that Antrea's agent would have left.
+// It also removes Towtank's state and IPAM directories.
 func (m *machine) simulateAntrea() error {
 	objs, err := m.wantedObjects()
 	if err != nil {
@@ -62,7 +63,8 @@ func (m *machine) simulateAntrea() error {
 	return nil
 }
 
-// batchFlowCommands has all flows added by one command: the others would take the node for dead meanwhile.
+// batchFlowCommands merges consecutive "ovs-ofctl add-flow" commands into one "add-flows" command. Adding the flows one
+// by one takes so long that the other agents would declare the node dead.
 func batchFlowCommands(commands []string) []string {
 	const one = "ovs-ofctl -O OpenFlow15 add-flow " + bridge + " "
 	var out []string
@@ -81,7 +83,7 @@ func batchFlowCommands(commands []string) []string {
 	return out
 }
 
-// wantedObjects returns what the agent of a node wants there, each object once.
+// wantedObjects returns the objects that the node's agent wants, sorted, and without duplicates or effects.
 func (m *machine) wantedObjects() ([]datapath.Object, error) {
 	units, err := m.store()
 	if err != nil {

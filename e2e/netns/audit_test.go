@@ -4,7 +4,8 @@ package netns
 
 import "testing"
 
-// A fault can be spent between the end of a settle step and the audit that follows it.
+// A fault can be used up between the end of a settle step and the audit that follows. The agent's retry must then not
+// count as a write of the audit.
 func TestShowRetryIsNoWriteOfTheAudit(t *testing.T) {
 	c := e2eNodes(t, `nodes n1
 external ext

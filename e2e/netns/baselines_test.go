@@ -107,7 +107,8 @@ const floorServices = `table ip services {
 }
 `
 
-// newFloor creates the least that carries the same connections: routed veth pairs, VXLAN and a few NAT rules.
+// newFloor creates the minimal baseline that carries the same connections: routed veth pairs, VXLAN and a few NAT
+// rules.
 func newFloor(tb testing.TB, c *cluster) *testbed {
 	t := newBaseline(tb, c, "floor", routedPods)
 	if err := t.nodes[0].Feed(floorServices, "nft", "-f", "-"); err != nil {
@@ -116,7 +117,7 @@ func newFloor(tb testing.TB, c *cluster) *testbed {
 	return t
 }
 
-// kubeProxyConfig has kube-proxy write once, and leave the size of conntrack alone.
+// kubeProxyConfig keeps kube-proxy from resyncing, and from changing the size of the conntrack table.
 const kubeProxyConfig = `apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
 mode: %s
@@ -177,7 +178,7 @@ func hasSynced(log string) bool {
 	return strings.Contains(strings.ToLower(log), `"syncproxyrules complete" ipfamily="ipv4"`)
 }
 
-// addServices adds Services with two endpoints each, which no connection uses, until there are that many.
+// addServices adds unused Services with two endpoints each, until the cluster has total Services.
 func addServices(tb testing.TB, c *cluster, total int) {
 	var have int
 	c.API(func(k *kube.Cluster) { have = len(k.List(kube.KindService)) })

@@ -19,12 +19,12 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// podsAtOnce is how many Pods a node gets at once: about as many as a kubelet runs (maxPods is 110).
+// podsAtOnce is how many Pods are added to a node concurrently. It is close to the kubelet's default maxPods of 110.
 const podsAtOnce = 100
 
-// BenchmarkPodsAtOnce has a node get 100 Pods at once: 100 ADDs of the CNI plugin, in namespaces that are there, until
-// the last is answered. Then each Pod has to answer its neighbour. The floor is what a shell does for the same
-// namespaces, at once, too, on an Open vSwitch that has no agent: a link, an address, a route, a port.
+// BenchmarkPodsAtOnce measures the latency of 100 concurrent CNI ADDs on one node, in existing namespaces. It then
+// checks that each Pod reaches its neighbour. The baseline is a shell script that concurrently gives the same
+// namespaces a link, an address, a route and a port on an Open vSwitch without an agent.
 func BenchmarkPodsAtOnce(b *testing.B) {
 	c := nodesOf(b, fmt.Sprintf("nodes n1\nfor I in 1..%d {\n  pod default/p$I node=n1 add=no\n}\nsettle\n",
 		podsAtOnce))
@@ -57,7 +57,7 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 		if err := bare.sh("ovs-ofctl add-flow " + bareBridge + " actions=normal"); err != nil {
 			b.Fatal(err)
 		}
-		reachNeighbours(b, pods, "icmp", bare.address) // TCP would need the checksum offload off, as an agent sets it
+		reachNeighbours(b, pods, "icmp", bare.address) // TCP would need checksum offload turned off, as an agent does
 		if err := bare.sh("ovs-ofctl del-flows " + bareBridge); err != nil {
 			b.Fatal(err)
 		}
@@ -76,12 +76,12 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 	}
 }
 
-// percentile returns that of sorted values.
+// percentile returns the given percentile of d, which must be sorted.
 func percentile(d []time.Duration, percent int) time.Duration {
 	return d[min(len(d)*percent/100, len(d)-1)]
 }
 
-// newBenchSandbox makes the namespace of a Pod, where its process serves already.
+// newBenchSandbox creates the namespace of Pod number i and starts its servers, without a CNI ADD.
 func newBenchSandbox(b *testing.B, c *cluster, i int) *sandbox {
 	s := &sandbox{ID: fmt.Sprintf("bench-%d", i), Pod: fmt.Sprintf("default/p%d", i), Node: "n1",
 		Ifname: boundary.FirstInterface}
@@ -98,7 +98,8 @@ func newBenchSandbox(b *testing.B, c *cluster, i int) *sandbox {
 	return s
 }
 
-// timeConcurrently calls f for all Pods at once, and returns how long each took since then.
+// timeConcurrently calls f for all Pods concurrently, and returns the time from the common start to the end of each
+// call.
 func timeConcurrently(b *testing.B, pods []*sandbox, f func(i int) error) []time.Duration {
 	b.Helper()
 	took := make([]time.Duration, len(pods))
@@ -118,7 +119,7 @@ func timeConcurrently(b *testing.B, pods []*sandbox, f func(i int) error) []time
 	return took
 }
 
-// reachNeighbours has each Pod dial the next one.
+// reachNeighbours checks that each Pod can connect to the next one.
 func reachNeighbours(b *testing.B, pods []*sandbox, proto string, address func(i int) netip.Addr) {
 	b.Helper()
 	var silent []string
@@ -140,15 +141,15 @@ func reachNeighbours(b *testing.B, pods []*sandbox, proto string, address func(i
 	}
 }
 
-// bareNode is a namespace with an Open vSwitch, without an agent. Its bridge forwards nothing until all are wired: as an
-// ordinary switch it would ask every Pod what each one wants to know, and be slower for it.
+// bareNode is a namespace with an Open vSwitch, but without an agent. Its bridge forwards nothing until all Pods are
+// connected, because a learning switch would flood each Pod's broadcasts to all others, and slow the baseline down.
 type bareNode struct {
 	c     *cluster
 	space *space.Space
 	ovs   *vswitchd.Server
 }
 
-// bareBridge is its bridge, with the address that is the Pods' gateway.
+// bareBridge is the bridge of a bareNode. It has the Pods' gateway address.
 const bareBridge = "br0"
 
 func newBareNode(b *testing.B, c *cluster) *bareNode {
@@ -181,7 +182,7 @@ ip link set %[1]s up`, bareBridge, forwards))
 	return n
 }
 
-// sh runs a script on the node, several at once.
+// sh runs a shell script on the node. Several scripts can run concurrently.
 func (n *bareNode) sh(script string) error {
 	p, err := n.space.Start([]string{"OVS_RUNDIR=" + n.ovs.Dir()}, nil, nil, "sh", "-ec", script)
 	if err != nil {
@@ -196,7 +197,7 @@ func (n *bareNode) sh(script string) error {
 
 func (n *bareNode) address(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 11, 0, byte(i + 2)}) }
 
-// connect does by a shell what an ADD does at least.
+// connect does the minimum work of a CNI ADD with shell commands.
 func (n *bareNode) connect(i int, s *sandbox) error {
 	return n.sh(fmt.Sprintf(`ip link add veth%[1]d type veth peer name eth0 netns %[2]s
 ip -n %[2]s addr add %[3]s/24 dev eth0

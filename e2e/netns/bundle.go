@@ -16,7 +16,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// checkBundles compares each node as a bundle does, where a restart is expected to write nothing.
+// checkBundles reports a violation of invariant 1 for each node on which a diagnostic bundle would show differences. It
+// checks nothing unless the cluster is stable and the kubelet has no retry waiting.
 func (i invariants) checkBundles() (out []check.Result) {
 	if _, retries := i.c.containers.idle(); retries || !i.c.isStable() {
 		return nil
@@ -29,8 +30,9 @@ func (i invariants) checkBundles() (out []check.Result) {
 	return out
 }
 
-// bundleDifferences says where a bundle would show the node to differ from what its agent should have written, but for the
-// flows of others. It notices if an agent reads what a bundle does not keep.
+// bundleDifferences compares the node with its expected state in the same way as a diagnostic bundle. It returns a
+// description of the differences, ignoring foreign flows, or "" if there are none. This detects an agent that depends
+// on input which bundles do not record.
 func (m *machine) bundleDifferences() string {
 	var snapshot json.RawMessage
 	if err := m.getJSON("/node", &snapshot); err != nil {
@@ -40,7 +42,7 @@ func (m *machine) bundleDifferences() string {
 	m.c.api.Do(func(k *kube.Cluster) {
 		for _, kind := range sim.Kinds() {
 			for _, x := range k.List(kind) {
-				fields, _ := runtime.DefaultUnstructuredConverter.ToUnstructured(x) // it is an object of the API
+				fields, _ := runtime.DefaultUnstructuredConverter.ToUnstructured(x) // API objects always convert
 				fields["kind"] = string(kind)
 				objects = append(objects, &unstructured.Unstructured{Object: fields})
 			}

@@ -181,7 +181,7 @@ func (b *background) repeat(name string, batch func() error) {
 	})
 }
 
-// after takes a step, and waits until all traffic has run a whole batch that began after it.
+// after runs step, and waits until each kind of traffic has run a whole batch that began after it.
 func (b *background) after(what string, step func()) {
 	step()
 	want := map[string]int64{}

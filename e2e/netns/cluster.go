@@ -1,7 +1,10 @@
 //go:build linux
 
-// Package netns runs scenarios on real nodes: one network namespace and one Open vSwitch (userspace datapath)
-// for each, with the production agent as a process of its own, on an API server of the simulator's Kubernetes.
+// Package netns runs scenarios on real nodes. Each node is a network namespace with its own Open vSwitch, and runs the
+// production agent as a separate process. The agents connect to an API server that serves the simulator's model of
+// Kubernetes. The switches use the userspace datapath, unless TOWTANK_DATAPATH=system selects the kernel's.
+//
+// Start reading at Run in run.go. steps.go maps each scenario step to the function that executes it.
 //
 //	towtank run ──▶ cluster ──Do──▶ e2e/apiserver ◀──HTTPS── towtank-agent n1, n2, …   towtank-controller
 //	                  │  kubelet ──exec──▶ towtank-cni ──unix──▶    │
@@ -45,13 +48,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// cluster is what a scenario runs in.
+// cluster implements scenarios.Tank with real nodes. It owns the API server, the fabric and all machines of one run.
 type cluster struct {
 	opts          lang.Options
 	programs      *programs
-	prefix        string // of the names of namespaces
+	prefix        string // name prefix of the cluster's network namespaces
 	dir           string
-	restartSeed   int // differs between files, and picks the node on which to restart an agent
+	restartSeed   int // differs between files and seeds; selects the node for checkRestart
 	began         time.Time
 	api           *apiserver.Server
 	fabric        *fabric.Fabric
@@ -61,39 +64,39 @@ type cluster struct {
 	containers    *containers
 	// machines is replaced as a whole, because nodes join and leave while other goroutines read it. See nodes.
 	machines        atomic.Pointer[[]*machine]
-	machinesCreated int      // counts the machines that there have been
-	removed         []string // the names of those that were removed
+	machinesCreated int      // includes the machines that were removed
+	removed         []string // names of the removed nodes
 
-	// externals and endpoints are written by the goroutine that runs the scenario, before anything that reads them
-	// from another one is started.
+	// externals and endpoints need no lock. The scenario's goroutine writes them before it starts any other goroutine
+	// that reads them.
 	externals     []*external
 	networks      []*network
-	endpoints     *external // the machine behind Services without selector
-	endpointsUsed int       // addresses of it
+	endpoints     *external // the host that serves the endpoints of Services without a selector
+	endpointsUsed int       // number of endpoint addresses allocated so far
 	controller    controller
 
 	mu             sync.Mutex
-	groups         [][]string // of the partition
+	groups         [][]string // the groups of the current partition
 	problems       []string
-	violations     []check.Result    // of invariants, between two checks
-	settledVersion uint64            // version of the API at which everybody was done last, 0 if somebody was disturbed
-	networkFaulted bool              // there was a partition, or loss
-	lastSourcePort map[string]uint16 // next source port by source
+	violations     []check.Result    // invariant violations since the last check
+	settledVersion uint64            // API version at the last settle, or 0 if a node was not quiet then
+	networkFaulted bool              // set by a partition, heal or loss step
+	lastSourcePort map[string]uint16 // by client name
 	tokens         uint64
 	answers        netpol.Answers
-	// portChanges is how many CNI calls are under way that change ports, portsChanged when the last one ended.
+	// portChanges counts the running CNI calls that add or remove ports. portsChanged is when the last such call ended.
 	portChanges  int
 	portsChanged time.Time
 	routes       link.Changes
 	streams      []*traffic.Stream
-	traces       *[]tracedRequest // what is dialled while a trace is on
+	traces       *[]tracedRequest // collects requests while Traced runs; otherwise nil
 	timers       map[string]*time.Timer
 
-	cancelCleanup func() // the signals
+	cancelCleanup func() // unregisters the cleanup that runs on a signal
 	once          sync.Once
 }
 
-// clusterCount counts the clusters of this process.
+// clusterCount counts the clusters that this process has created, to give their namespaces unique names.
 var clusterCount atomic.Uint64
 
 func newCluster(o lang.Options, p *programs) (*cluster, error) {
@@ -132,7 +135,7 @@ func (c *cluster) start() (err error) {
 	return c.controller.start(c)
 }
 
-// close takes everything down.
+// close tears the cluster down and unregisters its signal cleanup.
 func (c *cluster) close() {
 	c.tearDown()
 	c.cancelCleanup()
@@ -177,14 +180,14 @@ func (c *cluster) tearDown() {
 	})
 }
 
-// do runs f alone with the objects of the API.
+// do calls f with exclusive access to the API server's objects.
 func (c *cluster) do(f func(k *kube.Cluster) error) error {
 	var err error
 	c.api.Do(func(k *kube.Cluster) { err = f(k) })
 	return err
 }
 
-// recordProblem notes something that went wrong in the tank: it fails the run.
+// recordProblem records an error of the test environment, which fails the run. It ignores nil.
 func (c *cluster) recordProblem(err error) {
 	if err == nil {
 		return
@@ -194,14 +197,14 @@ func (c *cluster) recordProblem(err error) {
 	c.problems = append(c.problems, err.Error())
 }
 
-// recordViolations notes what does not hold, for the next check of the invariants.
+// recordViolations stores invariant violations, which the next invariant check reports.
 func (c *cluster) recordViolations(list []check.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.violations = append(c.violations, list...)
 }
 
-// takeViolations returns what was found since the last check.
+// takeViolations returns the recorded invariant violations and clears them.
 func (c *cluster) takeViolations() []check.Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -220,8 +223,8 @@ func (c *cluster) Problems() []string {
 
 func (c *cluster) Now() time.Duration { return time.Since(c.began) }
 
-// addressOf returns the address that scenarios give the k-th node (offset 10) or external host (offset 100),
-// counted from 1.
+// addressOf returns the default address of the k-th node or external host, counting from 1. offset selects the kind of
+// machine, such as offsetNodes or offsetExternals.
 func addressOf(offset, k int, v6 bool) netip.Addr {
 	if v6 {
 		return netip.MustParseAddr(fmt.Sprintf("fd00:18::%d", offset+k))
@@ -235,7 +238,7 @@ const (
 	offsetExternals = 100
 )
 
-// families returns the address families of the cluster: false is IPv4.
+// families returns one value for each IP family of the cluster: false for IPv4, and true for IPv6.
 func (c *cluster) families() []bool {
 	var out []bool
 	if c.opts.IPv4() {
@@ -247,7 +250,8 @@ func (c *cluster) families() []bool {
 	return out
 }
 
-// addNode boots a node and has it register. The address plan gives the addresses and Pod CIDRs that n lacks.
+// addNode boots a machine, registers its Node and starts its agent. Addresses and Pod CIDRs that n does not set get
+// their defaults.
 func (c *cluster) addNode(n kube.NodeConfig) error {
 	if c.machine(n.Name) != nil {
 		return fmt.Errorf("node %s exists", n.Name)
@@ -364,7 +368,8 @@ func (c *cluster) external(name string) *external {
 	return nil
 }
 
-// serveAPI has the API server listen on the loopback of a namespace; nil is that of this process.
+// serveAPI makes the API server listen on a free loopback port in namespace s, or in this process's namespace if s is
+// nil.
 func (c *cluster) serveAPI(s *space.Space) (net.Listener, error) {
 	var l net.Listener
 	listen := func() (err error) {
@@ -388,7 +393,8 @@ func (c *cluster) serveAPI(s *space.Space) (net.Listener, error) {
 	return l, nil
 }
 
-// killClient ends a process that a fault of the API server is to end.
+// killClient kills the controller, or the agent of the named node, in the background. The API server calls it when an
+// injected fault kills a client.
 func (c *cluster) killClient(client string) {
 	if client == sim.ControllerName {
 		go c.controller.kill()
@@ -401,7 +407,7 @@ func (c *cluster) killClient(client string) {
 
 func (c *cluster) API(f func(k *kube.Cluster)) { c.api.Do(f) }
 
-// get returns an object of the API, nil if there is none.
+// get returns an object from the API server, or nil if it does not exist.
 func (c *cluster) get(kind kube.Kind, namespace, name string) (o runtime.Object) {
 	c.api.Do(func(k *kube.Cluster) {
 		if found, err := k.Get(kind, namespace, name); err == nil {
@@ -411,7 +417,7 @@ func (c *cluster) get(kind kube.Kind, namespace, name string) (o runtime.Object)
 	return o
 }
 
-// Report has no hash of a log: on real nodes no two runs are the same.
+// Report returns the faults that were never triggered. It has no log hash, because real runs are not deterministic.
 func (c *cluster) Report() scenarios.Report {
 	return scenarios.Report{FaultsUnused: c.api.UnusedFaults()}
 }

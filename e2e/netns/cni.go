@@ -30,16 +30,18 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// cniTimeout is how long the runtime waits for an answer.
+// cniTimeout is how long a CNI plugin may run before it is killed.
 const cniTimeout = 2 * time.Minute
 
-// cniVersion is that of the configuration: the first with GC and STATUS.
+// cniVersion is the CNI version of the default network configuration. It is the first version with GC and STATUS.
 const cniVersion = "1.1.0"
 
-// pluginVersion is that of configurations that name reference plugins: distributions have some that know no later one.
+// pluginVersion is the default CNI version for configurations that a scenario provides. These may name reference
+// plugins, and some distributions ship plugins that support no later version.
 const pluginVersion = "1.0.0"
 
-// call makes a CNI call for a sandbox; ips are addresses that an ADD asks for.
+// call runs a CNI command for sandbox s on node m through the sandbox's chain of plugins, as a container runtime does.
+// ips are the fixed addresses that an ADD requests, if any.
 func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []netip.Addr) boundary.CNIReply {
 	plugins, err := netconf.Plugins(s.Conf)
 	if err != nil {
@@ -59,14 +61,14 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 		slices.Reverse(plugins)
 	}
 	if s.Lost() && verb == boundary.CNIDel {
-		path = "" // the runtime knows that it is gone
+		path = "" // the runtime knows that the namespace is gone
 	}
 	if verb == boundary.CNIAdd && len(ips) == 0 {
 		m.adding.RLock()
 		defer m.adding.RUnlock()
 	}
 	if len(ips) > 0 {
-		m.adding.Lock() // nobody else is given the address that was asked for
+		m.adding.Lock() // keeps other ADDs from taking the requested addresses
 		defer m.adding.Unlock()
 		undo, err := m.reserveAddresses(ips)
 		defer undo()
@@ -108,7 +110,8 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 	return boundary.CNIReply{Result: result}
 }
 
-// networkConfig is the network configuration of an interface, as a scenario writes it.
+// networkConfig parses a scenario's JSON network configuration, and adapts it to this node. An empty text gives the
+// default configuration.
 func (m *machine) networkConfig(text string) (map[string]any, error) {
 	conf := map[string]any{"cniVersion": cniVersion}
 	if text == "" {
@@ -118,20 +121,22 @@ func (m *machine) networkConfig(text string) (map[string]any, error) {
 	if err := json.Unmarshal([]byte(text), &conf); err != nil {
 		return nil, fmt.Errorf("network configuration: %w", err)
 	}
-	// The nodes share the disk of this machine.
+	// All nodes share one file system, so each needs its own IPAM directory.
 	if ipam, ok := conf["ipam"].(map[string]any); ok && ipam["type"] == "host-local" && len(ipam) > 1 {
 		ipam["dataDir"] = filepath.Join(m.addressDir(), "plugin")
 	}
 	return conf, nil
 }
 
-// writeSysfs writes what the plugin is to find below /sys on a node with virtual functions. Pairs of links stand in for them.
+// writeSysfs writes a fake /sys tree with an SR-IOV card into a new temporary directory, and returns that directory.
+// Veth pairs stand in for the card's virtual functions.
 func (m *machine) writeSysfs() (dir string, err error) {
 	card := sysfs.Card{Address: "0000:03:00", Device: "card", Switch: "1"}
 	for i := range m.c.opts.Functions {
 		_, device, representor := sim.Function(i)
 		f := sysfs.Function{Representor: representor}
-		if out, err := m.netns().Run("ip", "-brief", "link", "show", "dev", device); err == nil { // else a container has it
+		// otherwise it is in a Pod
+		if out, err := m.netns().Run("ip", "-brief", "link", "show", "dev", device); err == nil {
 			if w := strings.Fields(out); len(w) > 2 {
 				f.Device = device
 				f.MAC = w[2]
@@ -145,16 +150,17 @@ func (m *machine) writeSysfs() (dir string, err error) {
 	return dir, sysfs.Write(dir, card)
 }
 
-// agentPlugin is the type of the agent's plugin.
+// agentPlugin is the "type" of Towtank's own plugin in a network configuration.
 const agentPlugin = "towtank-cni"
 
-// emptyResult is what a runtime would have to have for a container that it never added.
+// emptyResult returns a minimal prevResult, which a CHECK needs for a sandbox that has no ADD result.
 func emptyResult(path, ifname string) map[string]any {
 	return map[string]any{"cniVersion": cniVersion,
 		"interfaces": []any{map[string]any{"name": ifname, "sandbox": path}}}
 }
 
-// runPlugin runs a CNI plugin on a node: the agent's, if the configuration names no other.
+// runPlugin executes the CNI plugin that conf names, or towtank-cni by default, for node m. It returns the plugin's
+// standard output. The first entry of env must set CNI_COMMAND.
 func (k *containers) runPlugin(m *machine, conf map[string]any, env ...string) ([]byte, error) {
 	program, run := k.c.programs.cni, func(f func() error) error { return f() }
 	if name, _ := conf["type"].(string); name != "" && name != agentPlugin {
@@ -165,15 +171,15 @@ func (k *containers) runPlugin(m *machine, conf map[string]any, env ...string) (
 		program, run = found, m.netns().Do
 		defer m.forgetForeign()
 		if name == "portmap" {
-			m.swapManualChange(true) // its masquerading comes before the agent's, until an audit
+			m.swapManualChange(true) // portmap's masquerade rule precedes the agent's rules until the next audit
 		}
 	} else {
 		conf["type"], conf["socket"] = agentPlugin, m.socket()
 		if conf["prevResult"] != nil && env[0] == "CNI_COMMAND="+string(boundary.CNIAdd) {
-			run = m.netns().Do // it looks for the device that the plugin before it made
+			run = m.netns().Do // the plugin looks for the device that the previous plugin created
 		}
 		if env[0] == "CNI_COMMAND="+string(boundary.CNIStatus) {
-			run = m.netns().Do // it looks for the links of Pods
+			run = m.netns().Do // the plugin looks for the links of Pods
 		}
 	}
 	if conf["name"] == nil {
@@ -229,7 +235,7 @@ func tryAgainReply(err error) boundary.CNIReply {
 	return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNITryAgainLater, Msg: err.Error()}}
 }
 
-// parseAddResult reads what an ADD printed.
+// parseAddResult extracts the IP addresses from the output of a CNI ADD.
 func parseAddResult(out []byte, ifname string) (*boundary.CNIResult, error) {
 	r, err := current.NewResult(out)
 	if err != nil {
@@ -248,8 +254,9 @@ func parseAddResult(out []byte, ifname string) (*boundary.CNIResult, error) {
 	return got, nil
 }
 
-// reserveAddresses makes the node's host-local allocate certain addresses next, by changing its record of the last allocation.
-// undo restores that record: as in the simulator, a fixed address does not change which addresses other Pods get.
+// reserveAddresses makes the node's host-local IPAM allocate ips next, by changing its record of the last allocation.
+// undo restores that record, so that a fixed address does not change which addresses other Pods get, as in the
+// simulator.
 func (m *machine) reserveAddresses(ips []netip.Addr) (undo func(), err error) {
 	dir := filepath.Join(m.addressDir(), "towtank")
 	before := map[string][]byte{}
@@ -281,10 +288,11 @@ func (m *machine) reserveAddresses(ips []netip.Addr) (undo func(), err error) {
 	return undo, nil
 }
 
-// pollEvery is how often a condition is looked at that nobody tells of.
+// pollEvery is the interval for polling conditions that have no notification.
 const pollEvery = 5 * time.Millisecond
 
-// cni makes a bare CNI call, and waits for the answer if somebody wants to see it.
+// cni executes a cni step, which makes a CNI call outside the normal Pod lifecycle. It waits for the reply only if the
+// step has an expectation.
 func (c *cluster) cni(t lang.CNI) error {
 	m := c.machine(t.Node.Name)
 	if m == nil {
@@ -318,7 +326,7 @@ func (c *cluster) cni(t lang.CNI) error {
 	return nil
 }
 
-// attachments are the interfaces that stay, as the CNI specification writes them for GC.
+// attachments converts list to the format of cni.dev/valid-attachments, which names the interfaces that a GC must keep.
 func attachments(list []boundary.Attachment) []map[string]string {
 	out := []map[string]string{}
 	for _, a := range list {
@@ -327,7 +335,8 @@ func attachments(list []boundary.Attachment) []map[string]string {
 	return out
 }
 
-// callWithoutContainer makes a call that is about no container.
+// callWithoutContainer makes a CNI call that refers to no container (GC or STATUS) in the background, and passes the
+// reply to done.
 func (k *containers) callWithoutContainer(m *machine, conf map[string]any, verb boundary.CNIVerb, done func(boundary.CNIReply)) {
 	k.async(func() {
 		_, err := k.runPlugin(m, conf, "CNI_COMMAND="+string(verb))

@@ -13,9 +13,9 @@ import (
 	record "towtank/internal/plugin/seen"
 )
 
-// BenchmarkDatapath sets a Service between two Pods of a node beside the least that does the same: veth pairs to a
-// namespace that routes, with one DNAT rule of nftables. It reports Towtank's figure divided by that one's. Both have
-// the same client and server, whose own work is in both figures. make bench-kernel runs it in a guest.
+// BenchmarkDatapath compares a Service between two Pods on one node with a minimal baseline: veth pairs to a router
+// namespace with one nftables DNAT rule. It reports Towtank's figures divided by the baseline's. Both use the same
+// client and server, whose own work is part of both figures. make bench-kernel runs it in a guest.
 func BenchmarkDatapath(b *testing.B) {
 	if !onKernel() {
 		b.Skip("for the kernel's datapath: make bench-kernel")
@@ -39,7 +39,7 @@ spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort:
 	for b.Loop() {
 		for i, l := range loads {
 			for side, from := range clients {
-				err := request(from, service, 1, 1, 1) // neighbours are known, and flows cached
+				err := request(from, service, 1, 1, 1) // warms up the neighbour and flow caches
 				began := time.Now()
 				if err := errors.Join(err, request(from, service, l.connections, l.requests, l.bytes)); err != nil {
 					b.Fatal(err)
@@ -87,7 +87,8 @@ spec:
 	b.ReportMetric(float64(b.N)*bytes*8/b.Elapsed().Seconds()/rate, "throughput/rate")
 }
 
-// plainRouter makes a client and a server, and between them what translates the Service's address.
+// plainRouter creates a client and a server namespace, and between them a router that applies DNAT to the Service's
+// address.
 func plainRouter(b *testing.B, c *cluster) (client, server *space.Space) {
 	var all [3]*space.Space
 	for i, name := range []string{"client", "server", "router"} {
@@ -116,7 +117,7 @@ nft 'add table ip t; add chain ip t c { type nat hook prerouting priority -100; 
 	return all[0], all[1]
 }
 
-// serveRequests answers each request, which ends with a byte 1, with that byte.
+// serveRequests starts a TCP server on port 9000. Each request ends with a byte 1, and the reply is that byte.
 func serveRequests(b *testing.B, s *space.Space) {
 	var l net.Listener
 	if err := s.Do(func() (err error) { l, err = net.Listen("tcp4", ":9000"); return err }); err != nil {
@@ -128,7 +129,7 @@ func serveRequests(b *testing.B, s *space.Space) {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
 			for n, err := c.Read(buffer); err == nil; n, err = c.Read(buffer) {
 				if buffer[n-1] == 1 {
-					_, _ = c.Write(buffer[n-1 : n]) // the client misses it
+					_, _ = c.Write(buffer[n-1 : n]) // the client detects a missing reply
 				}
 			}
 			_ = c.Close()
@@ -136,7 +137,7 @@ func serveRequests(b *testing.B, s *space.Space) {
 	}()
 }
 
-// request makes connections to an address, one after the other, with requests of a size on each.
+// request opens the given number of connections one after another, and sends requests of the given size on each.
 func request(from *space.Space, to string, connections, requests, bytes int) error {
 	text := make([]byte, bytes)
 	text[bytes-1] = 1

@@ -29,15 +29,17 @@ func (c *cluster) setEncryption(t lang.Encryption) error {
 	})
 }
 
-// options returns those of the node's next agent. The caller holds m.mu.
+// options returns the scenario options for the node's next agent process, with the node's own encryption mode. The
+// caller holds m.mu.
 func (m *machine) options() lang.Options {
 	o := m.c.opts
 	o.Encryption = cmp.Or(m.encryption, o.Encryption)
 	return o
 }
 
-// missingHandshake returns an error while the node has no session yet with a node that could have one. The agent
-// learns of a handshake a moment later, and may then write a route.
+// missingHandshake returns an error while an encrypting node has not published its key, or lacks a WireGuard handshake
+// with another node of the cluster. Settling must wait for this, because the agent may write a route after a handshake.
+// It returns nil after a network fault, and while any node is not quiet.
 func (m *machine) missingHandshake(e *agent.Encryption) error {
 	if e == nil || e.Mode == config.EncryptionOff || m.c.hadNetworkFault() || !m.c.allQuiet() {
 		return nil
@@ -53,17 +55,19 @@ func (m *machine) missingHandshake(e *agent.Encryption) error {
 	return nil
 }
 
-// encryptionRequirement is what a node must encrypt: see EnforcesEncryption and GuardsHost of sim.Node.
+// encryptionRequirement describes which traffic a node must encrypt: its tunnel packets, and its traffic to Pods. The
+// fields correspond to EnforcesEncryption and GuardsHost of sim.Node.
 type encryptionRequirement struct{ tunnels, toPods bool }
 
-// setRequirement notes what a node must encrypt from now on.
+// setRequirement sets which traffic a node must encrypt from now on.
 func (w *wireChecker) setRequirement(node string, must encryptionRequirement) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.requirements[node] = must
 }
 
-// checkEncrypted checks invariant 14 on a frame that a node sends. The caller holds w.mu.
+// checkEncrypted records a violation of invariant 14 if packet p, sent by node from, should have been encrypted. The
+// caller holds w.mu.
 func (w *wireChecker) checkEncrypted(from string, p *packet.Packet) {
 	hasDst := func(pods netip.Prefix) bool { return pods.Contains(p.Dst) }
 	pods := slices.Concat(w.opts.pods, w.c.opts.ClusterCIDRs)
@@ -86,10 +90,11 @@ func (w *wireChecker) checkEncrypted(from string, p *packet.Packet) {
 	}
 }
 
-// forgedWait is how long a forged datagram gets to arrive. Nothing says that it was dropped.
+// forgedWait is how long Forge waits for its datagram before it concludes that the datagram was dropped.
 const forgedWait = time.Second
 
-// Forge sends a tunnel packet from an ordinary socket of an external host, and listens in the Pod.
+// Forge sends a forged tunnel packet from an ordinary UDP socket of the external host from to the node of pod. It
+// reports whether the inner datagram reached the Pod.
 func (c *cluster) Forge(from, pod scenarios.Machine, v6 bool) (bool, error) {
 	sender, err := c.source(from)
 	if err != nil {

@@ -27,8 +27,8 @@ import (
 
 const twoPods = "nodes n1 n2\npod default/a node=n1\npod default/b node=n2\nsettle\n"
 
-// The capture searches every frame between the nodes for the bytes of probes, and knows nothing of tunnels. That it
-// finds them with encryption off shows that it can.
+// The test searches every frame between the nodes for the payload of probes, without decoding tunnels. As a control, it
+// first checks that the payload is found while encryption is off.
 func TestEncryptionOnTheWire(t *testing.T) {
 	if !onKernel() {
 		t.Skip("for the kernel's datapath: make test-encryption")
@@ -44,7 +44,7 @@ func TestEncryptionOnTheWire(t *testing.T) {
 		target := podOf(t, c, to).addr(false)
 		return scenarios.Flow{From: scenarios.Machine{Name: from}, To: target, Port: 8080, Proto: packet.ProtoUDP}
 	}
-	// after does steps and settles, and returns how many frames were readable since the last call.
+	// after runs steps, settles and probes. It returns how many frames had a readable payload since the last call.
 	after := func(steps ...string) int64 {
 		t.Helper()
 		for _, text := range append(steps, "settle") {
@@ -143,7 +143,7 @@ func BenchmarkDatapathEncryption(b *testing.B) {
 	var took [2]time.Duration
 	for b.Loop() {
 		for i, side := range sides {
-			err := request(side.from, side.to, 1, 1, 1) // there is a session, and flows are cached
+			err := request(side.from, side.to, 1, 1, 1) // warms up the WireGuard session and the flow caches
 			began := time.Now()
 			if err := errors.Join(err, request(side.from, side.to, 1, 32, 1<<18)); err != nil {
 				b.Fatal(err)

@@ -16,11 +16,11 @@ import (
 	"towtank/sim/packet"
 )
 
-// endpointHost is the machine that answers for the endpoints of Services without selector.
+// endpointHost is the name of the external host that serves the endpoints of Services without a selector.
 const endpointHost = "endpoints"
 
-// endpointAddress returns the i-th address of such endpoints, in a part of the nodes' subnet that nothing else
-// uses.
+// endpointAddress returns the i-th address of the endpoint host. These addresses are in an otherwise unused part of the
+// nodes' subnet.
 func endpointAddress(i int, v6 bool) netip.Addr {
 	if v6 {
 		b := netip.MustParseAddr("fd00:18::1:0").As16()
@@ -35,14 +35,15 @@ func endpointAddress(i int, v6 bool) netip.Addr {
 // maxEndpoints is how many addresses there are for endpoints.
 const maxEndpoints = 32000
 
-// The endpoints' machine has an address of each family through which the nodes reach all others: the kernel's table
-// of neighbours, which all namespaces share, has room for a thousand.
+// Other machines route all endpoint addresses (endpointNet) through one next hop per IP family (endpointVia). Resolving
+// each address would overflow the kernel's neighbour table, which all namespaces share, and which holds about a
+// thousand entries.
 var (
 	endpointVia4, endpointNet4 = netip.MustParseAddr("172.18.127.254"), netip.MustParsePrefix("172.18.128.0/17")
 	endpointVia6, endpointNet6 = netip.MustParseAddr("fd00:18::ffff"), netip.MustParsePrefix("fd00:18::1:0/112")
 )
 
-// startEndpoints makes the endpoints' machine, and the routes to it.
+// startEndpoints creates the endpoint host, and adds routes to its addresses on the nodes and external hosts.
 func (c *cluster) startEndpoints() (err error) {
 	var addrs []netip.Addr
 	var routes []string
@@ -70,7 +71,7 @@ func (c *cluster) startEndpoints() (err error) {
 	}
 	for _, x := range c.externals {
 		if x.network != nil {
-			continue // all goes by its router
+			continue // a host in a VLAN sends everything through its router
 		}
 		if err := x.space.Feed(text, "ip", "-batch", "-"); err != nil {
 			return err
@@ -79,7 +80,8 @@ func (c *cluster) startEndpoints() (err error) {
 	return nil
 }
 
-// setEndpoints gives a Service without selector endpoints that answer, spread over nodes in turn.
+// setEndpoints gives a Service without a selector t.Count endpoints, which the endpoint host serves. The endpoints are
+// assigned to t.Nodes round-robin.
 func (c *cluster) setEndpoints(t lang.Endpoints) error {
 	namespace := t.Namespace
 	service := t.Service

@@ -12,7 +12,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// internal/invariant/simulator has this test for the exemptions of the simulator.
+// Each exemption for netns must be necessary: its scenario fails without it. internal/invariant/simulator has the same
+// test for the simulator's exemptions.
 func TestEachExemptionIsNeeded(t *testing.T) {
 	requireNodes(t)
 	for _, e := range invariant.Exemptions() {

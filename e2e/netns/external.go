@@ -16,7 +16,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// defaultServedPorts are the ports that a host serves if nothing is said.
+// defaultServedPorts are the ports that an external host serves unless the scenario lists others.
 var defaultServedPorts = []sim.Port{{Proto: packet.ProtoTCP, Port: defaultPort}, {Proto: packet.ProtoUDP, Port: defaultPort}}
 
 // external is a host outside the cluster.
@@ -25,17 +25,17 @@ type external struct {
 	name      string
 	space     *space.Space
 	addrs     []netip.Addr
-	next      *machine // nil: the first node, or nobody if alone
+	next      *machine // default next hop; nil means the first node, unless noNextHop is set
 	noNextHop bool
 
-	network *network // nil: the nodes' subnet
+	network *network // the host's VLAN, or nil if it is in the nodes' subnet
 
 	mu            sync.Mutex
-	onLinkRoutes  map[netip.Addr]bool // addresses of other networks to which there is a route on the link
-	markByNextHop map[netip.Addr]int  // of packets by next hop
+	onLinkRoutes  map[netip.Addr]bool // addresses outside the host's subnets that have an on-link route
+	markByNextHop map[netip.Addr]int  // the fwmark that selects each next hop
 }
 
-// addr is invalid if the host has none of the family.
+// addr returns the host's IPv4 or IPv6 address, or an invalid address if it has none of that family.
 func (x *external) addr(v6 bool) netip.Addr {
 	for _, a := range x.addrs {
 		if a.Is6() == v6 {
@@ -60,7 +60,7 @@ func (c *cluster) newExternal(name string, addrs []netip.Addr, in *network, serv
 	return x, nil
 }
 
-// plugIntoNetwork puts the host into its VLAN, from which everything goes by the router.
+// plugIntoNetwork connects the host to its VLAN, and adds a default route through the VLAN's router.
 func (x *external) plugIntoNetwork() error {
 	if err := x.c.fabric.Plug(x.name, x.space, physical, macOf(x.name)); err != nil {
 		return err
@@ -81,7 +81,7 @@ func (x *external) plug() error {
 		return err
 	}
 	err := x.space.Do(func() error {
-		// Open vSwitch's userspace datapath takes frames as they are: they need their checksums.
+		// The userspace datapath forwards frames unchanged, so turn checksum offload off.
 		return errors.Join(space.Command("", "ethtool", "-K", uplink, "tx", "off"),
 			link.SetUp(uplink, onSubnet(x.addrs)...))
 	})
@@ -97,7 +97,7 @@ func (x *external) start(serve []sim.Port) error {
 	}
 	for _, p := range serve {
 		if p.Proto == packet.ProtoSCTP && !onKernel() {
-			continue // the kernel has none: probes of it are skipped with that reason
+			continue // SCTP probes are skipped on the userspace datapath
 		}
 		if err := x.space.Peer.Serve(peer.Port{Proto: packet.ProtoName(p.Proto), Port: p.Port,
 			Name: x.name, ZoneFile: x.c.zoneFile()}); err != nil {
@@ -107,9 +107,11 @@ func (x *external) start(serve []sim.Port) error {
 	return nil
 }
 
-// prepareRoute gives the host a way to an address. What nobody on its link answers for (load-balancer addresses, Pods)
-// goes to a next hop: those packets have a mark, which prepare returns, and each next hop a routing table of its own,
-// so that connections by different ones do not disturb each other.
+// prepareRoute sets up the host's route to dst, and returns the fwmark that the connection must use, or 0 for none.
+//
+// An address that no machine on the segment owns, such as a load balancer IP or a Pod IP, is routed through the node
+// next, or through the host's default next hop if next is nil. Each next hop has its own mark and routing table, so
+// that connections through different nodes do not interfere.
 func (x *external) prepareRoute(dst netip.Addr, next *machine) (mark int, err error) {
 	if x.network != nil || x.c.routed(dst) {
 		return 0, nil
@@ -135,7 +137,7 @@ func (x *external) onLink(dst netip.Addr) bool {
 	})
 }
 
-// ipCommand is the program for the family of an address.
+// ipCommand returns the command line of ip(8) with args, for the IP family of a.
 func ipCommand(a netip.Addr, args ...string) []string {
 	if a.Is6() {
 		return append([]string{"ip", "-6"}, args...)
@@ -143,7 +145,7 @@ func ipCommand(a netip.Addr, args ...string) []string {
 	return append([]string{"ip"}, args...)
 }
 
-// setOnLinkRoute says whether an address outside the host's own networks is on its link.
+// setOnLinkRoute adds a host route to dst on the uplink if onLink is true, and otherwise removes that route.
 func (x *external) setOnLinkRoute(dst netip.Addr, onLink bool) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -153,17 +155,18 @@ func (x *external) setOnLinkRoute(dst netip.Addr, onLink bool) error {
 	x.onLinkRoutes[dst] = onLink
 	to := netip.PrefixFrom(dst, dst.BitLen()).String()
 	if !onLink {
-		_, _ = x.space.Run(ipCommand(dst, "route", "del", to)...) // somebody may have deleted it by hand
+		_, _ = x.space.Run(ipCommand(dst, "route", "del", to)...) // a scenario may have deleted the route already
 		return nil
 	}
 	_, err := x.space.Run(ipCommand(dst, "route", "replace", to, "dev", uplink)...)
 	return err
 }
 
-// firstTable is the routing table of the first next hop.
+// firstTable is the base number of the next hops' routing tables. Each table's number is firstTable plus its mark.
 const firstTable = 1000
 
-// markForNextHop returns the mark of packets that go by a next hop.
+// markForNextHop returns the fwmark that routes packets through via. On first use, it creates the routing table and
+// rule.
 func (x *external) markForNextHop(via netip.Addr) (int, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -183,8 +186,9 @@ func (x *external) markForNextHop(via netip.Addr) (int, error) {
 	return mark, nil
 }
 
-// isOnSegment reports whether a machine answers ARP for an address, or is known to own it while it is off or cut
-// off.
+// isOnSegment reports whether host x should treat dst as on-link. That is the case for the primary address of any node
+// or external host, even one that is down or unreachable, and for any address that a node reachable from x currently
+// holds.
 func (c *cluster) isOnSegment(x *external, dst netip.Addr) bool {
 	for _, m := range c.nodes() {
 		if slices.Contains(m.addresses(), dst) {

@@ -17,7 +17,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// onMachine runs f on a node's machine; the pool allocation has none.
+// onMachine calls f with the named node's machine. If there is no such node (the controller is not one), it returns an
+// error that starts with what.
 func (c *cluster) onMachine(name, what string, f func(m *machine) error) error {
 	m := c.machine(name)
 	if m == nil {
@@ -39,7 +40,7 @@ func (c *cluster) agentOp(name, op string) error {
 		case "kill":
 			m.killAgent()
 		case "restart":
-			m.killAgent() // the process is replaced: it does not leave the membership
+			m.killAgent() // killed, so that it does not leave the gossip membership
 			return m.startAgent()
 		case "pause":
 			m.pauseAgent(true)
@@ -82,7 +83,7 @@ func (c *cluster) switchOp(t lang.OVS) error {
 		return errors.New("only the simulator can restore the flows of a switch")
 	}
 	return c.onMachine(t.Node.Name, "ovs", func(m *machine) error {
-		m.forgetForeign() // flows that people added go with it
+		m.forgetForeign() // foreign flows are lost with ovs-vswitchd
 		if t.Op == "kill" || t.Op == "restart" {
 			_ = m.ovs.Kill() // it may have been killed before
 			m.awaitDisconnect()
@@ -107,7 +108,8 @@ func (c *cluster) switchOp(t lang.OVS) error {
 	})
 }
 
-// waitsForFlows reports whether flow-restore-wait is still set. Such a switch has no revalidators to answer.
+// waitsForFlows reports whether flow-restore-wait is still set after a restart of the switch. In that state the switch
+// runs no revalidators, so it cannot answer commands for them.
 func (m *machine) waitsForFlows() bool {
 	if m.restoring.Load() {
 		out, _ := m.exec("ovs-vsctl get open_vswitch . other_config")
@@ -119,8 +121,8 @@ func (m *machine) waitsForFlows() bool {
 // disconnectTimeout is how long an agent may take to notice that its switch is gone.
 const disconnectTimeout = 5 * time.Second
 
-// awaitDisconnect returns when the agent knows that its switch is gone: else what follows would be taken for
-// settled before it begins.
+// awaitDisconnect waits up to disconnectTimeout until the agent reports that it has lost its switch. Otherwise a
+// following settle could succeed before the agent has noticed.
 func (m *machine) awaitDisconnect() {
 	for end := time.Now().Add(disconnectTimeout); m.agentRuns() && time.Now().Before(end); time.Sleep(pollEvery) {
 		var r shell.Report
@@ -130,8 +132,8 @@ func (m *machine) awaitDisconnect() {
 	}
 }
 
-// notReadyAfter is when the control plane calls a node that does not report not ready
-// (kube-controller-manager, --node-monitor-grace-period).
+// notReadyAfter is how long after a node goes down the control plane marks it NotReady (--node-monitor-grace-period of
+// kube-controller-manager).
 const notReadyAfter = 40 * time.Second
 
 func (c *cluster) nodeDown(t lang.NodeDown) error {
@@ -158,7 +160,7 @@ func (c *cluster) nodeDown(t lang.NodeDown) error {
 func (c *cluster) nodeUp(t lang.NodeUp) error {
 	return c.onMachine(t.Node.Name, "node-up", func(m *machine) error {
 		if m.isUp() {
-			return m.startAgent() // after a silent death only that has to start
+			return m.startAgent() // a silent node-down has only killed the agent
 		}
 		c.stopTimers(m.name)
 		m.setTransport(t.IPs...)
@@ -176,10 +178,11 @@ func (c *cluster) nodeUp(t lang.NodeUp) error {
 	})
 }
 
-// apiServer is how a partition names the API server.
+// apiServer is the name of the API server in the groups of a partition.
 const apiServer = "api"
 
-// setPartition cuts groups off from each other: "*" is everybody who is not named.
+// setPartition validates the groups of a partition step and applies them. The name "*" stands for all nodes, external
+// hosts and the API server, except those that a group names.
 func (c *cluster) setPartition(groups [][]string) error {
 	var named, rest []string
 	for _, g := range groups {
@@ -233,14 +236,15 @@ func (c *cluster) partition(groups [][]string) error {
 	return nil
 }
 
-// hadNetworkFault reports whether there ever was a partition or loss.
+// hadNetworkFault reports whether the scenario has used a partition or packet loss. It stays true after a heal, until
+// endFaults resets it.
 func (c *cluster) hadNetworkFault() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.networkFaulted
 }
 
-// reachable reports whether two machines (or the API server) are not cut off from each other.
+// reachable reports whether the current partition lets a and b communicate. Each names a machine or the API server.
 func (c *cluster) reachable(a, b string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -259,12 +263,12 @@ func (c *cluster) setLoss(a, b string, percent int) error {
 	return c.fabric.SetLoss(a, b, percent)
 }
 
-// exec has somebody type a command on a node.
+// exec runs a scenario's shell command on the named node, and marks the node as manually changed.
 func (c *cluster) exec(name, command string) (string, error) {
 	var out string
 	err := c.onMachine(name, "host", func(m *machine) (err error) {
 		if m.isQuiet() && !m.hasManualChange() {
-			c.recordViolations(m.checkOwnership(true)) // what comes after is not the agent's doing
+			c.recordViolations(m.checkOwnership(true)) // check now, because later changes may be the command's
 		}
 		m.swapManualChange(true)
 		out, err = m.exec(command)
@@ -274,7 +278,7 @@ func (c *cluster) exec(name, command string) (string, error) {
 	return out, err
 }
 
-// exec runs a command on the machine.
+// exec runs a shell command in the node's namespace. Open vSwitch's tools connect to the node's own switch.
 func (m *machine) exec(command string) (string, error) {
 	s := m.netns()
 	if s == nil {
@@ -287,7 +291,8 @@ func (m *machine) exec(command string) (string, error) {
 	return s.Run("env", "OVS_RUNDIR="+m.ovs.Dir(), "sh", "-c", command)
 }
 
-// swapManualChange notes whether somebody changed the machine since the last audit, and returns whether somebody had.
+// swapManualChange sets whether the node was changed behind the agent's back since the last audit, and returns the
+// previous value.
 func (m *machine) swapManualChange(changed bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

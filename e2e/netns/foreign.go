@@ -14,25 +14,29 @@ import (
 	"towtank/sim"
 )
 
-// Invariant 2 on a real node: no flow or group of ours names what is not there, everything on the node that carries
-// our mark is wanted by somebody, and what is not ours is as people left it. The switch is read on a connection of its
-// own after each settle. The host is read in the words of its own programs, which costs more: once to begin with,
-// before somebody types something, and at the end. What changed in between shows there, too.
+// This file and snapshot.go check invariant 2 on real nodes: no Towtank flow or group refers to something that does not
+// exist, some unit wants every object that has Towtank's mark, and foreign objects are unchanged.
+//
+// The switch is read over a separate OpenFlow connection after each settle. The host is read with command-line tools,
+// which is slower. So it is read only at the start, before a host step, and at the end. Changes in between show up in
+// the next reading.
 
-// functionName are the names that sim.Function gives.
+// functionName matches the names that sim.Function gives to virtual functions and their representors.
 var functionName = regexp.MustCompile(`^(vf|rep)\d$`)
 
-// Marks of ours on the host: of routes and rules, in names of chains and sets, of comments, of links and OVS ports.
+// These identify Towtank's objects on the host. ourProtocol marks routes and rules, ourNamePrefix marks chains and
+// ipsets, and ourMark appears in iptables comments, link aliases and the external IDs of OVS ports.
 const (
 	ourProtocol   = "proto 116"
 	ourNamePrefix = "TOWTANK-"
 	ourMark       = "towtank"
 )
 
-// hostDump is what is on a host: of others, and with our mark but not wanted.
+// hostDump lists the host's objects that no unit of the agent accounts for, as sorted lines. foreign objects belong to
+// other software. unwanted objects have Towtank's mark, but no unit wants them.
 type hostDump struct{ foreign, unwanted []string }
 
-// dumpHost reads the host of a node; units is what its agent wants.
+// dumpHost reads the node's host objects, and classifies them against the agent's units.
 func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
 	out, err := m.hostText()
 	if err != nil {
@@ -41,12 +45,14 @@ func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
 	d := classifyHost(out, units)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// The kernel ends a namespace when its last connection has timed out.
+	// Antrea's links disappear at an unpredictable time: the kernel frees a Pod's namespace only when its last
+	// connection has timed out.
 	d.foreign = slices.DeleteFunc(d.foreign, func(line string) bool { return slices.Contains(m.antreaLinks, line) })
 	return d, nil
 }
 
-// classifyHost tells what is ours from what is not.
+// classifyHost parses the output of hostText, and returns the foreign objects, and those of Towtank's objects that none
+// of the units wants.
 func classifyHost(out string, units []inspect.Unit) *hostDump {
 	wanted := map[datapath.Kind][]string{}
 	addrs := map[string]bool{}
@@ -63,7 +69,7 @@ func classifyHost(out string, units []inspect.Unit) *hostDump {
 		return slices.ContainsFunc(wanted[kind], match)
 	}
 	d := &hostDump{}
-	ours := map[string]bool{} // links
+	ours := map[string]bool{} // whether a link belongs to Towtank, by name
 	kind := ""
 	table := ""
 	for rest := range strings.SplitSeq(out, "\n") {
@@ -76,7 +82,7 @@ func classifyHost(out string, units []inspect.Unit) *hostDump {
 			continue
 		}
 		if kind == "link" || kind == "address" {
-			words = words[1:] // without the number of the link
+			words = words[1:] // drop the interface index
 		}
 		line := kind + " " + strings.Join(words, " ")
 		owned := true
@@ -85,7 +91,7 @@ func classifyHost(out string, units []inspect.Unit) *hostDump {
 		case "link":
 			name, _, _ := strings.Cut(strings.TrimSuffix(words[0], ":"), "@")
 			if name == sim.Spare || functionName.MatchString(name) {
-				continue // the agent borrows them
+				continue // the agent only borrows these devices
 			}
 			mine = ours[name] || strings.Contains(rest, "alias "+ourMark+":")
 			ours[name] = mine
@@ -95,13 +101,13 @@ func classifyHost(out string, units []inspect.Unit) *hostDump {
 			a, _, _ := strings.Cut(words[2], "/")
 			ip, err := netip.ParseAddr(a)
 			if err != nil || (ip.IsLinkLocalUnicast() && ip.Is6()) {
-				continue // the kernel's own
+				continue // the kernel assigns link-local addresses
 			}
 			mine = ours[words[0]] || addrs[a]
 			line = "address " + words[2] + " dev " + words[0]
 		case "route":
 			if strings.Contains(rest, "proto kernel") || strings.Contains(rest, "proto ra") {
-				continue // they come and go with addresses and links
+				continue // the kernel manages these routes together with addresses and links
 			}
 			mine = strings.Contains(rest, ourProtocol)
 			owned = has(datapath.KindRoute, func(t string) bool { return strings.HasPrefix(t, words[0]+" ") })
@@ -132,7 +138,7 @@ func classifyHost(out string, units []inspect.Unit) *hostDump {
 			}
 			owned = has(kind, func(t string) bool { return strings.HasPrefix(t, prefix) })
 		case "nft":
-			// those of iptables
+			// The tables of the families ip and ip6 belong to iptables, whose rules are checked above.
 			mine = strings.HasPrefix(words[len(words)-1], ourMark) || words[1] == "ip" || words[1] == "ip6"
 			if link, ok := strings.CutPrefix(words[len(words)-1], ourMark+"-guard-"); ok {
 				owned = has(datapath.KindLink, func(t string) bool { return strings.HasPrefix(t, "dev "+link+" ") })
@@ -140,7 +146,7 @@ func classifyHost(out string, units []inspect.Unit) *hostDump {
 		case "ovsport":
 			name, ids, _ := strings.Cut(rest, ",")
 			mine = strings.Contains(ids, ourMark+"-")
-			// A tunnel has no device: a link of that name is a VPN's.
+			// A tunnel port has no device, so a link with the same name belongs to other software, such as a VPN.
 			ours[name] = mine && !strings.Contains(ids, "towtank-type="+ovsdb.RoleTunnel)
 			owned = has(datapath.KindPort, func(t string) bool { return strings.HasPrefix(t, name+" ") })
 			line = "OVS port " + name

@@ -52,7 +52,7 @@ settle
 	m.listen(t, ":9000", func(c net.Conn) { m.accepted <- c })
 	m.listen(t, ":9001", func(c net.Conn) {
 		for b := []byte{0}; receive(c, time.Minute) == nil; {
-			_, _ = c.Write(b) // the client misses it
+			_, _ = c.Write(b) // the client detects a missing reply
 		}
 		_ = c.Close()
 	})
@@ -132,8 +132,9 @@ type connPair struct {
 	shared bool
 }
 
-// open opens 1,000 connections from some Pods in turn. Every 50th has the port of the one before, which is translated.
-// No Pod uses a port that another one was translated to: docs/reference/egress.md has that limit.
+// open opens 1,000 connections from pods in turn. Every 50th reuses the previous connection's source port, so SNAT must
+// change it. No Pod uses a port that SNAT has assigned to another connection, a limit that docs/reference/egress.md
+// describes.
 func (m *handoverCluster) open(port int, pods []*space.Space) []connPair {
 	pairs := make([]connPair, 1000)
 	taken := map[int]bool{}
@@ -234,7 +235,8 @@ func plannedMoves(t *testing.T, m *handoverCluster) {
 	}
 }
 
-// After each of five deaths, every connection goes on or its Pod has been reset, although neither end has sent.
+// After each of five failures of the holder, every connection either survives or has been reset at the Pod, although
+// neither end has sent anything.
 func TestHandoverAfterDeaths(t *testing.T) { inEachMode(t, deaths) }
 
 func deaths(t *testing.T, m *handoverCluster) {
@@ -245,7 +247,7 @@ func deaths(t *testing.T, m *handoverCluster) {
 		stop := m.churn(pods)
 		m.do("advance 300ms")
 		m.Expect(m.c.fabric.SetUp(holder, false)).To(Succeed())
-		m.do("advance 2s") // the promise; a guest's clock does not depend on the load of the machine
+		m.do("advance 2s") // the promised failover time; a guest's clock does not depend on the machine's load
 		reset := map[int]bool{}
 		for i, p := range pairs {
 			if p.shared && errors.Is(receive(p.pod, time.Millisecond), syscall.ECONNRESET) {

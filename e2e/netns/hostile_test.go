@@ -26,13 +26,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// What a hostile Pod sends, frames a second: three times what the switch hands to the agent, and new connections for
-// which a busy machine has time, too.
+// These are the flood rates in frames per second. toAgentRate is three times the rate at which the switch passes
+// packets to the agent. connectionRate is a rate of new connections that even a busy machine can handle.
 const (
 	toAgentRate, connectionRate = 3000, 1000
-	// Its neighbour tries everything so often meanwhile.
+	// During a flood, a neighbouring Pod runs each of its probes tries times, tryEvery apart.
 	tries, tryEvery = 60, 50 * time.Millisecond
-	// triesFull is how often it tries when something is full.
+	// triesFull is the number of tries while a table is full.
 	triesFull = 10
 )
 
@@ -65,9 +65,9 @@ spec:
   ports: [{port: 80, targetPort: 8080}]
 `
 
-// TestShowHostilePod has a Pod flood its node in several ways, and counts what its neighbour on that node loses
-// meanwhile. Then it fills at once what a Pod can fill with time, and with a friend outside who answers. What the
-// neighbour loses then is in docs/reference/security.md.
+// TestShowHostilePod floods a node from a Pod in several ways, and counts the connections that another Pod on that node
+// loses. It then directly fills the tables that a Pod could fill over time, with the help of an external host that
+// replies. docs/reference/security.md describes the expected losses.
 func TestShowHostilePod(t *testing.T) {
 	c := e2eNodes(t, `nodes n1 n2
 external ext
@@ -101,7 +101,7 @@ probe default/good -> ext expect ok
 	for _, f := range []struct {
 		what    string
 		rate    int
-		maxLost int // that may be lost; but for packets to the agent the processor decides
+		maxLost int // except for packets to the agent, losses depend on the CPU
 		proto   uint8
 		to      func(i int) netip.AddrPort
 	}{
@@ -141,7 +141,7 @@ probe default/good -> ext expect ok
 	for _, f := range []struct {
 		what string
 		fill func()
-		lost []string // all of it, and nothing else
+		lost []string // these probes always fail, and the others must not
 	}{
 		{"the node's ports to one port of a machine",
 			func() { n1.fillConntrack(t, 1<<16-1, netip.AddrPortFrom(ext, defaultPort)) }, []string{"outside"}},
@@ -177,8 +177,9 @@ spec:
   - {name: other, protocol: UDP, port: 81, targetPort: 8080, nodePort: 30081}
 `
 
-// TestShowHostileMachine has a machine of the nodes' network do what no Pod can: speak to Pods in the name of one, by a
-// tunnel, and come from many addresses: with room for few clients, that of another port is still remembered.
+// TestShowHostileMachine checks two things that only a machine in the nodes' subnet can do. It can impersonate a Pod
+// with a tunnel packet. It can also fill the session affinity table from many source addresses, which must not evict
+// the client of another Service port.
 func TestShowHostileMachine(t *testing.T) {
 	c := e2eNodes(t, `nodes n1
 external ext
@@ -252,8 +253,8 @@ func (m *machine) mustExec(t *testing.T, command string) string {
 	return strings.Join(strings.Fields(out), " ")
 }
 
-// fillConntrack has the kernel of the node know n connections of a Pod that were answered, or as many as it can, and no
-// others: 65,535 to each machine from the first one on.
+// fillConntrack replaces the node's conntrack entries with n established connections of a Pod, or as many as fit. It
+// creates 65,535 for each destination address, starting at first.
 func (m *machine) fillConntrack(t *testing.T, n int, first netip.AddrPort) {
 	t.Helper()
 	var b strings.Builder
@@ -270,7 +271,7 @@ func (m *machine) fillConntrack(t *testing.T, n int, first netip.AddrPort) {
 	t.Logf("the kernel has %s connections", m.mustExec(t, "cat /proc/sys/net/netfilter/nf_conntrack_count"))
 }
 
-// countIdleConnections opens n connections and says nothing on them. It returns how many stay open.
+// countIdleConnections opens n connections and sends nothing on them. It returns how many are still open after 5 s.
 func (s *source) countIdleConnections(t *testing.T, to netip.AddrPort, n int) int {
 	t.Helper()
 	var all []net.Conn
@@ -308,14 +309,14 @@ func (s *source) countIdleConnections(t *testing.T, to netip.AddrPort, n int) in
 	return int(open.Load())
 }
 
-// neighbourProbe is what a neighbour tries, and how it should end.
+// neighbourProbe is a connection that a neighbouring Pod tries during a flood, with its expected verdict.
 type neighbourProbe struct {
 	name string
 	flow peer.Flow
 	want peer.Verdict
 }
 
-// countLosses has everything tried so often. It returns how many of each were lost.
+// countLosses runs each probe tries times, and returns the number of unexpected results by probe name.
 func (s *source) countLosses(victims []neighbourProbe, tries int) map[string]int {
 	var all sync.WaitGroup
 	lost := make([]atomic.Int64, len(victims))
@@ -338,7 +339,7 @@ func (s *source) countLosses(victims []neighbourProbe, tries int) map[string]int
 	return out
 }
 
-// flood sends frames from random ports until stop is called, which returns how many.
+// flood sends frames from random source ports at the given rate, until stop is called. stop returns the number sent.
 func (s *source) flood(t *testing.T, rate int, proto uint8, to func(i int) netip.AddrPort) (stop func() int) {
 	t.Helper()
 	raw, err := s.rawSender()

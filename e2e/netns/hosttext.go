@@ -14,8 +14,9 @@ import (
 	"towtank/datapath/ovsdb/database"
 )
 
-// hostText returns what is on the host, one thing a line. A line "@KIND" comes before the things of that kind. It runs
-// few programs, because starting them is much of the cost of a short scenario.
+// hostText returns the node's OVS ports, links, addresses, routes, rules, iptables rules, ipsets and nftables tables,
+// one per line. A line "@KIND" gives the kind of the lines that follow. It starts as few programs as possible, because
+// starting them is much of the cost of a short scenario.
 func (m *machine) hostText() (string, error) {
 	s := m.netns()
 	if s == nil {
@@ -43,14 +44,14 @@ func (m *machine) hostText() (string, error) {
 	return text, nil
 }
 
-// These match the lines of ip -oneline. All others are routes, of both families.
+// These patterns classify the output lines of ip -oneline. Any other line is an IPv4 or IPv6 route.
 var (
 	linkLine    = regexp.MustCompile(`^\d+: \S+: <`)
 	addressLine = regexp.MustCompile(`^\d+: \S+\s+inet6? `)
 	ruleLine    = regexp.MustCompile(`^\d+:\t`)
 )
 
-// withKinds puts its kind before each line of ip -oneline.
+// withKinds inserts a line "@KIND" before each line of the output of ip -oneline.
 func withKinds(out string) string {
 	var text strings.Builder
 	for line := range strings.Lines(out) {
@@ -89,7 +90,7 @@ func (m *machine) portsText() (string, error) {
 		}
 	}
 	if err := json.Unmarshal(raw, &results); err != nil || len(results) != 1 || len(results[0].Rows) == 0 {
-		return "", errors.Join(fmt.Errorf("unexpected answer %s", raw), err) // a bridge is a port of itself
+		return "", errors.Join(fmt.Errorf("unexpected answer %s", raw), err) // each bridge has at least its own port
 	}
 	var text strings.Builder
 	for _, row := range results[0].Rows {

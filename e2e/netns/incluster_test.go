@@ -28,11 +28,11 @@ import (
 	"towtank/sim/kube"
 )
 
-// podAccess reaches processes in the Pods of a cluster of ours, where no kubelet has an exec.
+// podAccess gives the incluster backend access to the Pods of a netns cluster, whose kubelet does not implement exec.
 type podAccess struct {
 	*testing.T
 	c    *cluster
-	path string // of programs that Pods have
+	path string // directory with the programs that are available in Pods
 }
 
 // spaceOf returns the namespace of a Pod, or that of its node.
@@ -50,7 +50,7 @@ func (i *podAccess) spaceOf(namespace, pod string) (*space.Space, error) {
 	return nil, fmt.Errorf("Pod %s/%s does not run", namespace, pod)
 }
 
-// Peer returns the one that serves there already: Pods have theirs from the start.
+// Peer returns the peer process that already runs in the Pod, and the Pod's MTU.
 func (i *podAccess) Peer(namespace, pod string) (*peer.Client, int, error) {
 	s, err := i.spaceOf(namespace, pod)
 	if err != nil {
@@ -94,7 +94,7 @@ func (i *podAccess) Here(netip.Addr) (*peer.Client, netip.Addr, error) {
 	return x.space.Peer, x.addr(false), nil
 }
 
-// newRealisticCluster has two nodes, with what a real cluster has beside them: the agents' Pods and their settings.
+// newRealisticCluster creates two nodes, and the agent's DaemonSet and ConfigMap that a real cluster would have.
 func newRealisticCluster(t *testing.T) (*cluster, *podAccess) {
 	t.Helper()
 	p, err := ourPrograms()
@@ -150,7 +150,8 @@ spec:
 	return c, i
 }
 
-// applyReadinessGates does what the kubelet here does not know: a Pod is ready when its gates say so, too.
+// applyReadinessGates keeps the Ready condition of Pods in line with their readiness gates until quit is closed. The
+// simulated kubelet does not implement these gates.
 func applyReadinessGates(c *cluster, quit <-chan struct{}) {
 	for {
 		select {
@@ -175,8 +176,8 @@ func applyReadinessGates(c *cluster, quit <-chan struct{}) {
 	}
 }
 
-// The backend for real clusters is tried on nodes of ours, by the API of Kubernetes alone. TOWTANK_SCENARIOS names
-// other files.
+// TestInACluster runs the backend for real clusters against netns nodes, using only the Kubernetes API.
+// TOWTANK_SCENARIOS selects other scenario files.
 func TestInACluster(t *testing.T) {
 	requireNodes(t)
 	c, in := newRealisticCluster(t)

@@ -19,8 +19,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// Inject sends one raw packet. Whether it leaves the switch is asked of ofproto/trace: on the port itself one could not
-// tell it from others.
+// Inject sends one raw packet from a Pod. It reports whether the packet left the switch, and which existing neighbour
+// entries changed. The first answer comes from ofproto/trace, because the packet cannot be told from others on the
+// output port.
 func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Injected, error) {
 	var out sim.Injected
 	src, err := c.source(from)
@@ -53,8 +54,8 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	if err != nil {
 		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	// Each pass through conntrack has actions of its own: the last ones say where the packet goes. A trace says drop
-	// where the packet goes into a tunnel, too.
+	// The trace has one section for each pass through conntrack, and the last section decides where the packet goes.
+	// Its datapath actions are also "drop" when the packet goes into a tunnel.
 	last := text[strings.LastIndex(text, "bridge("):]
 	_, actions, _ := strings.Cut(last, "Datapath actions: ")
 	toAgent := strings.Contains(actions, "controller(")
@@ -75,7 +76,7 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	return out, nil
 }
 
-// rawSender returns the source as the sender of a raw packet.
+// rawSender returns the addresses of s that sim.RawPacket needs. Every neighbour resolves to the gateway's MAC address.
 func (s *source) rawSender() (sim.RawSender, error) {
 	mac, err := s.mac()
 	if err != nil {
@@ -104,7 +105,8 @@ func (s *source) mac() (packet.MAC, error) {
 	return packet.ParseMAC(mac)
 }
 
-// neighbours returns the Ethernet addresses that machines and Pods know, by where and for which address.
+// neighbours returns the MAC addresses in the neighbour tables of all nodes, external hosts and sandboxes. Each key is
+// "NAME IP", where NAME identifies the machine or sandbox.
 func (c *cluster) neighbours() map[string]string {
 	out := map[string]string{}
 	note := func(name string, s *space.Space) {
@@ -133,7 +135,7 @@ func (c *cluster) neighbours() map[string]string {
 	return out
 }
 
-// gatewayMAC returns the address of the gateway port.
+// gatewayMAC returns the MAC address of the node's gateway port, from the agent's Store.
 func (m *machine) gatewayMAC() (string, error) {
 	units, err := m.store()
 	if err != nil {
@@ -152,7 +154,8 @@ func (m *machine) gatewayMAC() (string, error) {
 	return "", errors.New("there is no gateway port")
 }
 
-// portOf returns the number of a Pod's port, by the flow that lets its packets in.
+// portOf returns the OpenFlow port number of a Pod. It takes the number from the in_port match of one of the Pod's
+// installed flows.
 func (m *machine) portOf(s *source) (string, error) {
 	units, err := m.store()
 	if err != nil {

@@ -29,17 +29,16 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// invariants are those that real nodes show:
+// invariants implements scenarios.Invariants for real nodes. It checks these invariants, by number:
 //
-//	1  an audit, in which the agent reads its node anew, writes nothing; nor does an agent that starts anew, and a
-//	   bundle shows no difference
-//	2  nothing of ours dangles or is unwanted, nothing of others has changed: see picture.go
-//	3  an address of a pool is on at most one node
-//	4  no frame leaves a node with a source that it may not have: see wire.go
-//	5  connections to Services experience what the reference model says: see services.go
-//	6  after everything is deleted, only what the nodes themselves need is wanted, and an audit writes nothing
-//	8  no probe arrives that policies forbid: see policies.go
-//	14 with encryption required, no tunnel packet is sent unencrypted: see encryption.go
+//	1  neither an audit nor a restarted agent writes anything, and a bundle shows no differences
+//	2  no Towtank object is dangling or unwanted, and foreign objects are unchanged (snapshot.go)
+//	3  an address from a pool is on at most one node
+//	4  no frame leaves a node with a forbidden source address (wire.go)
+//	5  connections to Services behave as the reference model predicts (services.go)
+//	6  after everything is deleted, the agent wants only what the nodes need, and an audit writes nothing
+//	8  no probe that policies forbid arrives (policies.go)
+//	14 if encryption is required, no tunnel packet is sent unencrypted (encryption.go)
 type invariants struct {
 	check.Common
 	c *cluster
@@ -47,7 +46,9 @@ type invariants struct {
 
 func (c *cluster) Invariants() scenarios.Invariants { return newInvariants(c) }
 
-func newInvariants(c *cluster) invariants { return invariants{check.Common{Cluster: clusterView{c}}, c} }
+func newInvariants(c *cluster) invariants {
+	return invariants{check.Common{Cluster: clusterView{c}}, c}
+}
 
 func (i invariants) AfterSettle() []check.Result {
 	out := i.c.takeViolations()
@@ -55,16 +56,17 @@ func (i invariants) AfterSettle() []check.Result {
 		if !m.isQuiet() {
 			continue
 		}
-		// The fault has been spent since. The agent's retry must not count as a write of the audit.
+		// The fault that kept the agent from settling is now spent. Let the agent finish its retry first, so that the
+		// retry does not count as a write of the audit.
 		if m.unsettledByFault.Swap(false) {
 			if err := m.awaitSettled("the work that a fault has delayed"); err != nil {
 				out = append(out, check.Result{ID: 1, Node: m.name, Detail: err.Error()})
 			}
 		}
 		if m.swapManualChange(false) {
-			_ = m.auditOnce() // what people broke is repaired
+			_ = m.auditOnce() // lets the agent repair the manual changes
 		}
-		// Before the next audit: it would remove what nobody wants.
+		// Check ownership before the next audit, which would remove unwanted objects.
 		out = append(out, m.checkOwnership(false)...)
 		if why := m.auditOnce(); why != "" {
 			out = append(out, check.Result{ID: 1, Node: m.name, Detail: why})
@@ -75,16 +77,16 @@ func (i invariants) AfterSettle() []check.Result {
 	return slices.Concat(out, i.c.invariants.Take(), i.c.wire.takeViolations())
 }
 
-// checkRestart restarts one agent, another one in each file, and says what the new one wrote: a start from what is on
-// the node is to find it as it wants it. It is done where nothing comes after that it could disturb, and where no Pod
-// is still tried by its kubelet: a call that the new agent takes is written, too.
+// checkRestart restarts the agent of one node, chosen by restartSeed, and reports a violation of invariant 1 if the new
+// process has to repair anything. It must be the last check, because the restart could disturb others. It checks
+// nothing if the cluster is not stable, or if the kubelet is still retrying a Pod, whose CNI call would cause writes.
 func (i invariants) checkRestart() []check.Result {
 	if _, retries := i.c.containers.idle(); retries || !i.c.isStable() || len(i.c.nodes()) == 0 {
 		return nil
 	}
 	m := i.c.nodes()[i.c.restartSeed%len(i.c.nodes())]
 	fail := func(why string) []check.Result { return []check.Result{{ID: 1, Node: m.name, Detail: why}} }
-	if m.isWatched() { // the next agent has no lease, and removes the flows that copy connections
+	if m.isWatched() { // the new agent would have no observer, and would remove the flows that copy connections
 		return nil
 	}
 	err := i.c.agentOp(m.name, "restart")
@@ -107,14 +109,16 @@ func (i invariants) checkRestart() []check.Result {
 	return nil
 }
 
-// isDNSWrite reports whether a write only allows addresses from DNS. With resolveNames, a new agent asks for them.
+// isDNSWrite reports whether a write belongs only to units that allow the addresses of domain names. With resolveNames,
+// a restarted agent looks these names up again, so such writes are expected.
 func isDNSWrite(w shell.Write) bool {
 	return len(w.Units) > 0 &&
 		!slices.ContainsFunc(w.Units, func(u string) bool { return unit.KindOf(u).Name != unit.PolicyDomain.Name })
 }
 
-// repairWrites are the writes to the node itself, as text. The listeners of health ports end with their process.
-// Announcements change nothing on the node, and go on as long as a member is away.
+// repairWrites returns the writes in list that repair the node's state, as text. It leaves out API writes, health check
+// listeners, which each new process must open, and announcements, which change nothing on the node and continue while a
+// member is down.
 func repairWrites(list []shell.Write) (out []string) {
 	for _, w := range list {
 		if w.Seam != shell.SeamAPI && w.Class != datapath.ClassAnnounce &&
@@ -128,8 +132,8 @@ func repairWrites(list []shell.Write) (out []string) {
 // auditTimeout is how long an audit, or the work before it, may take.
 const auditTimeout = 20 * time.Second
 
-// audit has the agent compare its node with what it wants, and says what it repaired; what somebody had typed
-// there is repaired before.
+// audit triggers an audit by the agent, and returns a description of its repairs, or "" if there were none. If the node
+// was changed manually, an earlier audit repairs that first, and is not reported.
 func (m *machine) audit() string {
 	if m.swapManualChange(false) {
 		_ = m.auditOnce()
@@ -165,9 +169,10 @@ func (m *machine) auditOnce() string {
 		strings.Join(wrote[:min(len(wrote), maxReported)], "\n  ")
 }
 
-// awaitSettled waits until the agent is settled. work names what it is doing, for the error.
+// awaitSettled polls the agent until it is settled, for at most auditTimeout. work describes the awaited work in the
+// error.
 func (m *machine) awaitSettled(work string) error {
-	for end := time.Now().Add(auditTimeout); ; time.Sleep(settleEvery) { // it polls: the agent does not report the end
+	for end := time.Now().Add(auditTimeout); ; time.Sleep(settleEvery) {
 		var r shell.Report
 		if err := m.getJSON("/status", &r); err != nil || r.Settled {
 			return err
@@ -178,7 +183,7 @@ func (m *machine) awaitSettled(work string) error {
 	}
 }
 
-// lastWrite returns the number of the agent's last write.
+// lastWrite returns the sequence number of the agent's last write.
 func (m *machine) lastWrite() (uint64, error) {
 	var r shell.Report
 	err := m.getJSON("/status", &r)
@@ -203,13 +208,13 @@ func (m *machine) post(path string) error {
 	return nil
 }
 
-// Probed finds nothing: judgeProbe compares each probe with the reference model while it is made.
+// Probed returns nil, because judgeProbe has already compared the probe with the reference model.
 func (i invariants) Probed(scenarios.Flow, sim.Result) []check.Result { return nil }
 
 func (i invariants) Clean(node string) []string {
 	m := i.c.machine(node)
 	if m == nil {
-		return nil // the pool allocation has nothing that could be left
+		return nil // the controller has no datapath objects
 	}
 	var out []string
 	if why := m.audit(); why != "" {
@@ -222,24 +227,25 @@ func (i invariants) Clean(node string) []string {
 	return append(out, units.Unclean(list, i.Orphaned)...)
 }
 
-// finalSettleTimeout is how long the end of a file may take to settle, what gossip takes to find everybody included.
+// finalSettleTimeout limits settling at the end of a file. It includes the time that gossip needs to find all members.
 const finalSettleTimeout = 2 * time.Minute
 
-// End checks the frames since the last settle even with keep, which leaves out all other final checks.
+// End runs the final checks. If keep is set, it skips most of them, but still checks the frames since the last settle.
 func (i invariants) End(keep bool) []check.Result {
 	return append(i.Common.End(i, keep), i.c.wire.takeViolations()...)
 }
 
 func (i invariants) Settle() error { return i.c.settle(finalSettleTimeout) }
 
-// Last checks, when the scenario is over, what would have disturbed it.
+// Last runs the checks of AfterSettle, and then the checks that would disturb a running scenario.
 func (i invariants) Last() []check.Result {
 	return slices.Concat(i.AfterSettle(), i.c.tryServices(), i.checkBundles(), i.checkRestart())
 }
 
 func (i invariants) EndFaults() error { return i.c.endFaults() }
 
-// endFaults ends what a scenario did, and has everybody run.
+// endFaults clears all partitions, packet loss, injected faults and held watches. It also starts or resumes the
+// controller, and every node, switch and agent.
 func (c *cluster) endFaults() error {
 	errs := []error{c.partition(nil), c.fabric.Lossless(), c.controller.op("resume"), c.controller.op("start")}
 	c.deleteRemovedNodes()
@@ -253,7 +259,7 @@ func (c *cluster) endFaults() error {
 			c.switchOp(lang.OVS{Node: n, Op: "start"}), c.agentOp(m.name, "start"))
 	}
 	c.mu.Lock()
-	c.networkFaulted = false // everybody must be found again
+	c.networkFaulted = false // from now on, settle waits until all members have found each other
 	c.mu.Unlock()
 	return errors.Join(errs...)
 }
@@ -262,7 +268,7 @@ func (i invariants) RemoveContainers() {
 	i.c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.RemoveAll() })
 }
 
-// Empty checks that nothing is left on any node but what the nodes themselves need.
+// Empty checks invariant 6: after everything is deleted, each node has only the objects that the nodes themselves need.
 func (i invariants) Empty() []check.Result {
 	var out []check.Result
 	for _, m := range i.c.nodes() {
@@ -289,11 +295,11 @@ func (i invariants) Empty() []check.Result {
 	return append(out, i.c.takeViolations()...)
 }
 
-// allocatedAddresses returns the addresses that host-local has given out.
+// allocatedAddresses returns one message for each address that host-local still has allocated on the node.
 func (m *machine) allocatedAddresses() []string {
 	list, err := os.ReadDir(filepath.Join(m.addressDir(), "towtank"))
 	if err != nil {
-		return nil // no address was ever given
+		return nil // no address was ever allocated
 	}
 	var out []string
 	for _, e := range list {

@@ -22,36 +22,36 @@ import (
 	"towtank/sim/packet"
 )
 
-// containers is the kubelet.Shell of real nodes: Pods get network namespaces of the kernel, by the CNI plugin. The
-// Kubelet itself is that of the simulator. One lock guards it. CNI calls run without the lock, several at a time.
+// containers implements kubelet.Shell for real nodes: it gives each Pod a real network namespace, and runs the CNI
+// plugin. It drives the simulator's Kubelet, which mu guards. CNI calls run concurrently, without that lock.
 type containers struct {
 	c       *cluster
 	mu      sync.Mutex
 	kubelet *kubelet.Kubelet[*podNetns]
-	closed  bool // emptyResult is begun any more
+	closed  bool // set by close; do then no longer calls its function
 
-	queueMu        sync.Mutex       // of what follows; taken after mu, and where the API tells of a Pod
-	work           []string         // Pods to look at, as they changed
-	busy           int              // calls and namespaces that are under way
-	waitingRetries int              // retries that wait
-	calls          map[*machine]int // those of busy that are CNI calls
+	queueMu        sync.Mutex       // guards the fields below; may be taken while mu or the API server's lock is held
+	work           []string         // keys of the Pods to sync, in the order of their changes
+	busy           int              // operations in progress, such as CNI calls and the creation of namespaces
+	waitingRetries int              // running timers that settle waits for
+	calls          map[*machine]int // CNI calls in progress, by node; busy includes them
 	wake           chan struct{}
 	quit           chan struct{}
 	ended          chan struct{}
 }
 
-// sandbox is a container with a namespace of the kernel.
+// sandbox is a Pod sandbox with a real network namespace.
 type sandbox = kubelet.Sandbox[*podNetns]
 
-// podNetns is the namespace of a container, which takes a moment to make.
+// podNetns is the network namespace of a sandbox, which is created asynchronously.
 type podNetns struct {
-	ready      chan struct{} // closed when it is there, or could not be made
+	ready      chan struct{} // closed when creation has succeeded or failed
 	space      *space.Space
 	err        error
-	rawResults sync.Map // what the plugin printed to an ADD, by interface
+	rawResults sync.Map // the plugin's output for the ADD, by interface name
 }
 
-// spaceIfReady returns the namespace, nil if it is not there yet.
+// spaceIfReady returns the namespace without blocking, or nil if it has not been created.
 func (b *podNetns) spaceIfReady() *space.Space {
 	if b == nil {
 		return nil
@@ -88,7 +88,7 @@ func (k *containers) do(f func(k *kubelet.Kubelet[*podNetns])) {
 	}
 }
 
-// enqueue has the kubelet look at Pods.
+// enqueue queues the Pods with the given keys for the kubelet to sync.
 func (k *containers) enqueue(keys ...string) {
 	k.queueMu.Lock()
 	for _, key := range keys {
@@ -116,7 +116,7 @@ func (k *containers) run() {
 	}
 }
 
-// processNext looks at one Pod that changed; false if there is none.
+// processNext syncs the next queued Pod. It returns false if the queue is empty.
 func (k *containers) processNext() bool {
 	k.queueMu.Lock()
 	if len(k.work) == 0 {
@@ -139,7 +139,7 @@ func (k *containers) count(busy, later int) {
 	k.waitingRetries = k.waitingRetries + later
 }
 
-// async runs f as something that is under way.
+// async runs f in a new goroutine. The kubelet is not idle until f returns.
 func (k *containers) async(f func()) {
 	k.count(1, 0)
 	go func() {
@@ -154,8 +154,9 @@ func (k *containers) countCall(m *machine, delta int) {
 	k.calls[m] += delta
 }
 
-// idle reports whether nothing is under way, no call and no Pod to look at, and whether a retry waits. A call that
-// may hang because of a fault of the scenario counts as a retry: it ends only with its timeout.
+// idle reports whether the kubelet has no queued Pod and no operation in progress. later reports whether a retry is
+// waiting. A CNI call on a node that is unavailable or has an injected fault counts as a waiting retry, because it may
+// hang until its timeout.
 func (k *containers) idle() (idle, later bool) {
 	healthy := func(m *machine) bool { return !m.isUnavailable() && !k.c.api.Unspent(m.name) }
 	faulty := slices.DeleteFunc(slices.Clone(k.c.nodes()), healthy)
@@ -214,7 +215,7 @@ func (b *podNetns) close() {
 	}
 }
 
-// serve has a Pod serve ports in a namespace; nobody does if pod is "".
+// serve starts servers on ports in namespace s, which reply with the name pod. If pod is "", it stops those servers.
 func (c *cluster) serve(s *space.Space, pod string, ports []kube.PodPort) error {
 	for _, p := range ports {
 		port := peer.Port{Proto: packet.ProtoName(kube.ProtocolNumber(p.Protocol)), Port: p.Port, Name: pod,
@@ -222,7 +223,7 @@ func (c *cluster) serve(s *space.Space, pod string, ports []kube.PodPort) error 
 		do := s.Peer.Serve
 		switch {
 		case p.Protocol == corev1.ProtocolSCTP && !onKernel():
-			continue // the kernel has none
+			continue // SCTP is only available with the kernel datapath
 		case pod == "":
 			do = s.Peer.Stop
 		}
@@ -245,12 +246,12 @@ func (k *containers) Serve(node, pod string, ports []kube.PodPort) {
 	k.c.recordProblem(err)
 }
 
-// kubeletTimer is a timer of the kubelet.
+// kubeletTimer implements boundary.Timer for the kubelet with the real clock.
 type kubeletTimer struct {
 	k       *containers
 	timer   *time.Timer
-	weight  int  // 1 if the cluster is not settled while it runs, else 0
-	stopped bool // under the lock of the Kubelet
+	weight  int  // 1 if settle waits for the timer, otherwise 0
+	stopped bool // guarded by containers.mu
 }
 
 func (r *kubeletTimer) Stop() {
@@ -276,7 +277,7 @@ func (k *containers) startTimer(d time.Duration, weight int, f func()) boundary.
 	r.timer = time.AfterFunc(d, func() {
 		k.do(func(*kubelet.Kubelet[*podNetns]) {
 			if !r.stopped {
-				k.count(1, 0) // what f begins follows at once
+				k.count(1, 0) // stay busy until f has started its own work
 				r.Stop()
 				f()
 				k.count(-1, 0)
@@ -295,7 +296,7 @@ func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.
 		ips = k.kubelet.Requested(s.ID)
 		wait, end = m.orderAdd(len(ips) > 0)
 	}
-	call := *s // as it is now: it may be lost meanwhile
+	call := *s // a copy, because the sandbox may be lost during the call
 	k.async(func() {
 		defer end()
 		var reply boundary.CNIReply
@@ -315,9 +316,9 @@ func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.
 	})
 }
 
-// orderAdd orders the ADDs of a node. host-local gives out the next free address, so an ADD waits for the last one before
-// it that asks for a certain address (asks). wait blocks until then, and done lets the next one go on. The caller has
-// the kubelet's lock.
+// orderAdd orders the CNI ADDs of a node. host-local allocates the next free address, so each ADD must wait for the
+// latest earlier ADD that requests a fixed address. wait blocks until that ADD has finished. The caller must call done
+// when its own ADD has finished, and must hold the kubelet's lock when it calls orderAdd.
 func (m *machine) orderAdd(fixedAddress bool) (wait, done func()) {
 	before := m.lastFixedAdd
 	wait = func() {
@@ -333,7 +334,7 @@ func (m *machine) orderAdd(fixedAddress bool) (wait, done func()) {
 	return wait, func() { close(mine) }
 }
 
-// sandboxes returns the sandboxes that are not lost, as they are now.
+// sandboxes returns copies of all sandboxes that are not lost.
 func (k *containers) sandboxes() (out []sandbox) {
 	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		for _, s := range l.Sandboxes() {
@@ -343,7 +344,7 @@ func (k *containers) sandboxes() (out []sandbox) {
 	return out
 }
 
-// spaceOf returns the namespace of a Pod's newest sandbox, nil if none runs.
+// spaceOf returns the namespace of a Pod's newest sandbox, or nil if there is none.
 func (k *containers) spaceOf(key string) (s *space.Space) {
 	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		if found := l.SandboxOf(key); found != nil {
@@ -353,7 +354,7 @@ func (k *containers) spaceOf(key string) (s *space.Space) {
 	return s
 }
 
-// exec has somebody type a command in a Pod.
+// exec runs the shell command text in the network namespace of the Pod with the given key.
 func (k *containers) exec(key, text string) (string, error) {
 	s := k.spaceOf(key)
 	if s == nil {
@@ -369,7 +370,7 @@ func (k *containers) StopServers(s *sandbox, ports []kube.PodPort) {
 	}
 }
 
-// endServers ends the processes of a Pod, whose network stays: its ports are refused.
+// endServers stops the servers of a Pod but keeps its network, so connections to its ports are refused.
 func (k *containers) endServers(key string) error {
 	var errs []error
 	ports := kubelet.Served(k.kubelet.Pod(key))
@@ -386,7 +387,7 @@ func (k *containers) endServers(key string) error {
 	return nil
 }
 
-// close ends what was started.
+// close stops the kubelet and deletes the namespaces of all sandboxes.
 func (k *containers) close() {
 	close(k.quit)
 	<-k.ended

@@ -49,7 +49,7 @@ func (c *cluster) joinNode(t lang.NodeJoin) error {
 	return c.machine(t.Name).announce()
 }
 
-// deletionTimerKey is the key in cluster.timers of the timer that deletes a Node.
+// deletionTimerKey returns the key in cluster.timers of the timer that deletes a removed node's Node object.
 func deletionTimerKey(node string) string { return "delete " + node }
 
 func (c *cluster) stopTimers(node string) {
@@ -115,7 +115,7 @@ func (c *cluster) changeNode(t lang.NodeChange) error {
 	})
 }
 
-// setMTU gives the uplink of a running machine its MTU, if a step has changed that.
+// setMTU applies m.mtu to the node's uplink and its fabric port. It does nothing unless a step has set an MTU.
 func (m *machine) setMTU() error {
 	if m.mtu == 0 {
 		return nil
@@ -146,13 +146,13 @@ func (m *machine) replaceAddress(address netip.Addr) error {
 		return err
 	}
 	for _, n := range m.c.networks {
-		_ = n.routeFrom(s) // the route exists, unless it went with the link's last IPv4 address
+		_ = n.routeFrom(s) // fails if the route still exists; it is lost only with the link's last IPv4 address
 	}
 	return nil
 }
 
-// announce tells the neighbours where the machine's addresses are, as network managers do. Another machine may have had
-// them a moment ago.
+// announce sends a gratuitous ARP or an unsolicited neighbour advertisement for each of the node's addresses, as
+// network managers do. Another machine may have had the address a moment ago.
 func (m *machine) announce() error {
 	mac, err := packet.ParseMAC(m.mac)
 	for _, ip := range m.addresses() {
@@ -165,9 +165,10 @@ func (m *machine) announce() error {
 	return nil
 }
 
-// restoreAPI is sim.World.RestoreAPI.
+// restoreAPI restores the API server from its backup, as sim.World.RestoreAPI does. The nodes then report themselves
+// again, and the kubelet resyncs.
 func (c *cluster) restoreAPI(lang.APIRestore) (err error) {
-	// The kubelet must not look at a Pod before it knows of the restore.
+	// Hold the kubelet's lock throughout, so that it syncs no Pod before it knows of the restore.
 	c.containers.do(func(l *kubelet.Kubelet[*podNetns]) {
 		if err = c.api.Restore(); err != nil {
 			return

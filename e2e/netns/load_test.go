@@ -53,7 +53,7 @@ func serveLoad(tb testing.TB, s *space.Space) {
 			if err != nil {
 				return
 			}
-			_, _ = udp.WriteToUDPAddrPort(from.Addr().Unmap().AsSlice(), from) // the client misses it
+			_, _ = udp.WriteToUDPAddrPort(from.Addr().Unmap().AsSlice(), from) // the client detects a missing reply
 		}
 	}()
 }
@@ -63,7 +63,7 @@ func replyToRequests(c net.Conn) {
 	buffer := make([]byte, 64)
 	for n, err := c.Read(buffer); err == nil; n, err = c.Read(buffer) {
 		if buffer[n-1] == endOfRequest {
-			_, _ = c.Write(c.RemoteAddr().(*net.TCPAddr).IP.To4()) // the client misses it
+			_, _ = c.Write(c.RemoteAddr().(*net.TCPAddr).IP.To4()) // the client detects a missing reply
 		} else if len(buffer) < chunkBytes {
 			buffer = make([]byte, chunkBytes)
 		}
@@ -222,7 +222,7 @@ func (l load) paced(connections int, interval time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// always is a load's destination that never changes.
+// always returns a function for load.to that always returns the given address.
 func always(address string) func() netip.AddrPort {
 	to := netip.MustParseAddrPort(address)
 	return func() netip.AddrPort { return to }

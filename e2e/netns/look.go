@@ -15,7 +15,8 @@ import (
 	"towtank/sim"
 )
 
-// writes returns what the pool allocation wrote: it does so at the API alone.
+// writes counts the controller's writes since the last mark whose units match, or all if match is nil. The controller
+// writes only to the API server.
 func (o *controller) writes(match func([]string) bool) scenarios.Writes {
 	n := 0
 	for _, e := range o.c.api.MarkedJournal(sim.ControllerName) {
@@ -27,7 +28,7 @@ func (o *controller) writes(match func([]string) bool) scenarios.Writes {
 		"packet-in": 0}}
 }
 
-// What Dump runs: the switch's and the kernel's own words.
+// These are the commands whose output Dump prints for the switch and for the host.
 var (
 	dumpSwitch = []string{
 		"ovs-ofctl -O OpenFlow15 --no-stats --no-names dump-flows " + bridge,

@@ -14,7 +14,8 @@ import (
 	"towtank/sim/dns"
 )
 
-// Ask has the server of a flow send a reply of DNS.
+// Ask sends a request on flow f, to which the server responds with the DNS reply in x. It records the reply's addresses
+// for the checks of policies with domain names.
 func (c *cluster) Ask(f scenarios.Flow, x dns.Exchange) (sim.Result, error) {
 	k, err := c.dialFor(f, aborted, &peer.Reply{Pieces: x.Reply, Cached: x.Cached})
 	if err != nil {
@@ -28,7 +29,8 @@ func (c *cluster) Ask(f scenarios.Flow, x dns.Exchange) (sim.Result, error) {
 	return k.last, nil
 }
 
-// Publish writes the file from which all servers answer the queries of agents.
+// Publish writes zone z to the file from which all servers answer the agents' own DNS queries. It does nothing unless
+// the option resolveNames is set.
 func (c *cluster) Publish(z dns.Zone) error {
 	if !c.opts.ResolveNames {
 		return nil
@@ -45,10 +47,11 @@ func (c *cluster) Publish(z dns.Zone) error {
 
 func (c *cluster) zoneFile() string { return filepath.Join(c.dir, "zone") }
 
-// anyClient has the answers that an agent may have looked up for any Pod.
+// anyClient is the client key in cluster.answers for DNS answers that an agent may have looked up for any Pod.
 var anyClient netip.Addr
 
-// names is netpol.State.Names. On real nodes, any answer that a client has asked for may count, and none has to.
+// names implements netpol.State.Names: it returns the domain names that may have resolved to server for client. Real
+// timing is unknown, so every name is only possible (Maybe), and none is certain.
 func (c *cluster) names(client, server netip.Addr) netpol.Names {
 	c.mu.Lock()
 	defer c.mu.Unlock()

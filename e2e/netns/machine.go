@@ -26,17 +26,18 @@ import (
 	"towtank/sim/kube"
 )
 
-// Devices of a node. Tunnels of the userspace datapath can end only at the local port of a bridge. So the node's
-// addresses are there, the physical device is a port of that bridge, and the bridge has the name that the uplink has in
-// scenarios. With the kernel's datapath the uplink is the device itself.
+// These are the device names on a node. The userspace datapath can terminate tunnels only at a bridge's local port. So
+// there, uplink is an OVS bridge that has the node's addresses, and the real device, physical, is one of its ports.
+// With the kernel datapath, uplink is the real device.
 const (
 	uplink   = sim.Uplink
 	physical = "phy0"
 	bridge   = sim.Bridge
 )
 
-// datapathType is what forwards on the nodes: ovs-vswitchd itself (netdev), or the kernel (system), as in most
-// clusters. Few machines for tests have the module; the guests of internal/real/guest do.
+// datapathType returns the OVS datapath type of all nodes, from TOWTANK_DATAPATH. The default is netdev, the userspace
+// datapath. system, the kernel datapath that most clusters use, needs a module that few test machines have. The guests
+// of internal/real/guest have it.
 var datapathType = sync.OnceValues(func() (string, error) {
 	switch d := os.Getenv("TOWTANK_DATAPATH"); d {
 	case "", "netdev":
@@ -48,42 +49,43 @@ var datapathType = sync.OnceValues(func() (string, error) {
 	}
 })
 
-// onKernel reports whether the kernel forwards.
+// onKernel reports whether the nodes use the kernel datapath.
 func onKernel() bool {
 	forwards, _ := datapathType()
 	return forwards == "system"
 }
 
-// machine is one node: a namespace, an Open vSwitch, a process that serves and dials, and an agent.
+// machine is one node. It consists of a network namespace, an Open vSwitch, a towtank-peer process and an agent.
 type machine struct {
 	c            *cluster
 	name         string
-	index        int // of the nodes, from 1
+	index        int // order of creation, starting at 1
 	podCIDRs     []netip.Prefix
 	mac          string // of the uplink
 	mtu          int    // of the uplink, in bytes; 0 unless a step has changed it
 	dir          string
-	lastFixedAdd chan struct{} // closed when the last that asked for an address is done
-	adding       sync.RWMutex  // written while an ADD asks for a certain address
+	lastFixedAdd chan struct{} // closed when the latest ADD with a fixed address has finished
+	adding       sync.RWMutex  // held exclusively by an ADD with a fixed address, and shared by other ADDs
 
 	restoring        atomic.Bool // see waitsForFlows
 	unsettledByFault atomic.Bool // a fault explained why the agent had work left when the cluster last settled
 
-	mu           sync.Mutex // of what follows
+	mu           sync.Mutex // guards the fields below
 	v4, v6       netip.Addr
 	space        *space.Space
 	ovs          *vswitchd.Server
 	agent        *space.Process
-	api          net.Listener // of the API server, in the namespace
+	api          net.Listener // the API server's listener in the node's namespace
 	up           bool
 	paused       bool
-	manualChange bool // see byHand
-	// foreign is what is on the node that is not ours, nil if that is not known; see foreign.go.
+	manualChange bool // see swapManualChange
+	// foreign is the baseline of the node's foreign objects, or nil if none is recorded. See foreign.go.
 	foreign []string
-	// antreaLinks are the links that Antrea's agent left, as foreign has them. Each goes with its Pod's namespace.
+	// antreaLinks are the links that simulateAntrea left, in the format of foreign. Each disappears with its Pod's
+	// namespace.
 	antreaLinks []string
 	writeLog    writeLog
-	encryption  string     // as the step of that name has set it, "" if none has
+	encryption  string     // the mode set by an encryption step, or "" for the scenario's option
 	flowLog     space.Tail // the end of the agents' standard output
 }
 
@@ -93,7 +95,7 @@ func (m *machine) isUp() bool {
 	return m.up
 }
 
-// transport returns the address by which the other nodes reach it, invalid if it has none of the family.
+// transport returns the node's IPv4 or IPv6 address on the fabric, or an invalid address if it has none of that family.
 func (m *machine) transport(v6 bool) netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -103,7 +105,7 @@ func (m *machine) transport(v6 bool) netip.Addr {
 	return m.v4
 }
 
-// setTransport replaces the addresses of the given families.
+// setTransport records each of ips as the node's address for its IP family. It does not configure the uplink.
 func (m *machine) setTransport(ips ...netip.Addr) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,7 +118,7 @@ func (m *machine) setTransport(ips ...netip.Addr) {
 	}
 }
 
-// registration is the node as its kubelet registers it.
+// registration returns the name, addresses and Pod CIDRs with which the kubelet registers the Node.
 func (m *machine) registration() kube.NodeConfig {
 	return kube.NodeConfig{Name: m.name, IPs: m.addresses(), PodCIDRs: m.podCIDRs}
 }
@@ -131,7 +133,7 @@ func (m *machine) addresses() []netip.Addr {
 	return out
 }
 
-// describe returns what a Runner knows of the node.
+// describe returns the node's name, addresses and gateway addresses for the scenario runner.
 func (m *machine) describe() scenarios.Machine {
 	x := scenarios.Machine{Name: m.name, Addrs: m.addresses()}
 	for _, cidr := range m.podCIDRs {
@@ -155,7 +157,7 @@ func (m *machine) hasAddress(ip netip.Addr) bool {
 	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(ip.AsSlice()) }) || m.isProxyFor(ip)
 }
 
-// isProxyFor reports whether the node answers for an address that it does not have.
+// isProxyFor reports whether the node has a proxy neighbour entry for ip, so that it answers ARP or NDP for it.
 func (m *machine) isProxyFor(ip netip.Addr) bool {
 	s := m.netns()
 	var proxies []netlink.Neigh
@@ -165,7 +167,7 @@ func (m *machine) isProxyFor(ip netip.Addr) bool {
 	}) == nil && slices.ContainsFunc(proxies, func(n netlink.Neigh) bool { return n.IP.Equal(ip.AsSlice()) })
 }
 
-// netns returns the node's namespace, nil while it is off.
+// netns returns the node's network namespace, or nil while the node is off.
 func (m *machine) netns() *space.Space {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -175,7 +177,8 @@ func (m *machine) netns() *space.Space {
 	return m.space
 }
 
-// boot starts the machine: kernel, switch, and the processes that serve.
+// boot creates the node's namespace, connects it to the fabric, and starts Open vSwitch and the node's own servers. It
+// does not start the agent.
 func (m *machine) boot() error {
 	m.forgetForeign()
 	s, err := space.New(m.c.prefix + m.name)
@@ -218,7 +221,8 @@ func (m *machine) boot() error {
 				"protocols=OpenFlow15")
 		}
 		return errors.Join(
-			// The kernel must not answer what Open vSwitch takes from the device.
+			// Drop frames on ingress, so that the kernel does not also answer frames that Open vSwitch reads from the
+			// device.
 			space.Command("table netdev uplink {\n chain ingress {\n type filter hook ingress device \""+physical+
 				"\" priority 0; policy drop;\n }\n}\n", "nft", "-f", "-"),
 			space.Command("", "ip", "link", "set", physical, "addrgenmode", "none", "up"),
@@ -247,13 +251,13 @@ func (m *machine) boot() error {
 	return errors.Join(m.setMTU(), m.listen())
 }
 
-// addForeignState leaves the dirt of others on the node, if the scenario is to have it.
+// addForeignState creates the objects that other software might have left on the node, if the option dirty is set.
 func (m *machine) addForeignState(s *space.Space) error {
 	if !m.c.opts.Dirty {
 		return nil
 	}
 	for _, c := range sim.Dirt(m.index, m.podCIDRs, m.c.opts.ServiceCIDRs) {
-		// A kernel without VLAN devices leaves those out.
+		// Ignore failures of the commands for the VLAN device, which some kernels do not support.
 		if _, err := s.Run("sh", "-c", c); err != nil && !strings.Contains(c, uplink+".99") {
 			return err
 		}
@@ -261,8 +265,8 @@ func (m *machine) addForeignState(s *space.Space) error {
 	return nil
 }
 
-// startSwitch starts Open vSwitch, for the first time with the bridges that the words for ovs-vsctl make. It runs
-// inside.
+// startSwitch starts Open vSwitch. On the first boot, it also runs ovs-vsctl with the arguments bridges to create the
+// bridges. It must run on the thread of the node's namespace.
 func (m *machine) startSwitch(bridges ...string) error {
 	if m.ovs != nil {
 		return m.ovs.PowerOn()
@@ -272,7 +276,7 @@ func (m *machine) startSwitch(bridges ...string) error {
 		return err
 	}
 	m.ovs = server
-	// Without a limit it would wait for ever, and this run with it, if a signal takes Open vSwitch away meanwhile.
+	// Without a timeout, ovs-vsctl and this run would hang if a signal stopped Open vSwitch in the meantime.
 	err = space.Command("", append([]string{"ovs-vsctl", "--timeout=60", "--db=unix:" + server.Database()},
 		bridges...)...)
 	for i, word := range bridges {
@@ -283,7 +287,7 @@ func (m *machine) startSwitch(bridges ...string) error {
 	return err
 }
 
-// listen has the processes of the node serve, under the node's own name.
+// listen starts the node's own TCP and UDP servers on defaultPort, which reply with the name "node/NAME".
 func (m *machine) listen() error {
 	var errs []error
 	for _, proto := range []string{"tcp", "udp"} {
@@ -292,8 +296,8 @@ func (m *machine) listen() error {
 	return errors.Join(errs...)
 }
 
-// powerOff ends everything on the machine at once. The database, the files of the addresses and the namespace's
-// name are there when it boots.
+// powerOff kills the node's processes, and deletes its namespace and the agent's state directory. The OVS database and
+// the IPAM files are kept for the next boot.
 func (m *machine) powerOff() error {
 	m.mu.Lock()
 	agent := m.agent
@@ -324,10 +328,10 @@ func (m *machine) stateDir() string { return filepath.Join(m.dir, "run") }
 
 func (m *machine) addressDir() string { return filepath.Join(m.dir, "addresses") }
 
-// socket is where the CNI plugin calls the agent.
+// socket returns the path of the Unix socket on which the agent serves the CNI plugin.
 func (m *machine) socket() string { return filepath.Join(m.dir, "cni.sock") }
 
-// close ends everything for good.
+// close kills the node's processes, and permanently removes its Open vSwitch and its namespace.
 func (m *machine) close() {
 	if m.agent != nil {
 		m.agent.Kill()
@@ -340,10 +344,10 @@ func (m *machine) close() {
 	}
 }
 
-// defaultPort is what Pods and machines serve if nothing is said.
+// defaultPort is the port that Pods and machines serve unless the scenario lists others.
 const defaultPort = 8080
 
-// Lengths of the nodes' subnets.
+// These are the prefix lengths of the nodes' subnets.
 const (
 	transportBits4 = 16
 	transportBits6 = 64
@@ -356,7 +360,7 @@ func transportBits(a netip.Addr) int {
 	return transportBits4
 }
 
-// onSubnet returns addresses with the length of the nodes' subnet.
+// onSubnet returns addrs as prefixes with the prefix length of the nodes' subnet.
 func onSubnet(addrs []netip.Addr) (prefixes []netip.Prefix) {
 	for _, a := range addrs {
 		prefixes = append(prefixes, netip.PrefixFrom(a, transportBits(a)))
@@ -364,7 +368,7 @@ func onSubnet(addrs []netip.Addr) (prefixes []netip.Prefix) {
 	return prefixes
 }
 
-// macOf returns the address of a machine on the fabric, made from its name.
+// macOf derives a locally administered MAC address from a hash of name.
 func macOf(name string) string {
 	h := uint64(14695981039346656037)
 	for i := range len(name) {

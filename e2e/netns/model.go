@@ -17,7 +17,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// referenceOptions are the options as the reference model reads them.
+// referenceOptions converts scenario options to the options of the reference model.
 func referenceOptions(o lang.Options) *reference.Options {
 	r := &reference.Options{
 		ProxyAll: o.ProxyAll, ProxyLoadBalancerIPs: o.ProxyLoadBalancerIPs, SkipServices: o.SkipServices,
@@ -35,8 +35,8 @@ func referenceOptions(o lang.Options) *reference.Options {
 	return r
 }
 
-// viewOf returns what a node knows that was told everything in the API, Services left out. It is for who has the API
-// alone; alive are the members, nil for all nodes.
+// viewOf returns the reference model's view for a node that has received all API objects, except Services and
+// EndpointSlices. alive lists the live members; nil means all nodes. The caller must have exclusive access to k.
 func viewOf(k *kube.Cluster, node string, o lang.Options, alive []string) *reference.View {
 	v := &reference.View{
 		Node: node, Options: referenceOptions(o), Services: map[string]*corev1.Service{},
@@ -79,7 +79,7 @@ func viewOf(k *kube.Cluster, node string, o lang.Options, alive []string) *refer
 	return v
 }
 
-// withServices adds what a node was told of Services.
+// withServices adds all Services and EndpointSlices in k to v, and returns v.
 func withServices(k *kube.Cluster, v *reference.View) *reference.View {
 	for _, x := range k.List(kube.KindService) {
 		s := x.(*corev1.Service)
@@ -96,23 +96,24 @@ func withServices(k *kube.Cluster, v *reference.View) *reference.View {
 	return v
 }
 
-// podFamily is one family of one Pod.
+// podFamily identifies a Pod and an IP family.
 type podFamily struct {
 	pod string
 	v6  bool
 }
 
-// egressSources has the source addresses with which new connections of Pods may leave the cluster. From outside one
-// does not see which state of the API an agent has applied. So all are allowed that some state asks for, from the one
-// that all nodes were done with last up to now.
+// egressSources tracks the source addresses with which each Pod's new connections may leave the cluster. The test
+// cannot see which API state an agent has applied. So it allows the addresses of every state since the last settle at
+// which all nodes were quiet.
 type egressSources struct {
 	opts    lang.Options
-	state   string // of the API and the members when leaving was asked last; it is of who has the API alone
+	state   string // API version and live nodes at the last updateEgressSources; guarded by the API server's lock
 	mu      sync.Mutex
 	allowed map[podFamily]map[netip.Addr]bool
 }
 
-// egressKinds are the kinds of objects that decide it. Services with addresses from pools take places on nodes.
+// egressKinds are the kinds of API objects that affect a Pod's egress source address. Services are included because
+// their addresses from pools use up the capacity of nodes.
 var egressKinds = []kube.Kind{kube.KindEgress, kube.KindExternalIPPool, kube.KindEgressGroup, kube.KindNode, kube.KindPod,
 	kube.KindNamespace, kube.KindService}
 
@@ -128,7 +129,8 @@ func newEgressSources(c *cluster) *egressSources {
 	return l
 }
 
-// add notes what may be now: alive are the members, nil for all nodes. anew forgets what was before.
+// add allows the source addresses that follow from the current objects in k. alive lists the live members; nil means
+// all nodes. If reset is set, the previously allowed addresses are dropped first.
 func (l *egressSources) add(k *kube.Cluster, alive []string, reset bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -168,8 +170,8 @@ func (l *egressSources) addForPod(v *reference.View, f podFamily) {
 	}
 }
 
-// allows reports whether a connection may leave with an address, and what it may leave with. A Pod that is not
-// known may with any.
+// allows reports whether a connection of f may leave the cluster with source address src. If not, it also returns the
+// allowed addresses as text. An unknown Pod may use any address.
 func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -185,7 +187,7 @@ func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
 	return false, fmt.Sprint(list)
 }
 
-// aliveNodes are the nodes whose agents run.
+// aliveNodes returns the names of the nodes whose agents are running and not paused.
 func (c *cluster) aliveNodes() []string {
 	out := []string{}
 	for _, m := range c.nodes() {
@@ -196,14 +198,14 @@ func (c *cluster) aliveNodes() []string {
 	return out
 }
 
-// updateEgressSources adds what the API asks for now. With anew all nodes are done with that, and what was before is
-// forgotten.
+// updateEgressSources allows the egress source addresses of the current API state. reset means that all nodes have
+// applied this state, so the addresses of earlier states are dropped.
 func (c *cluster) updateEgressSources(reset bool) {
 	alive := c.aliveNodes()
 	c.api.Do(func(k *kube.Cluster) {
 		state := fmt.Sprint(k.Version(), alive)
 		if !reset && state == c.egressSources.state {
-			return // as it was
+			return // nothing has changed
 		}
 		c.egressSources.state = state
 		c.egressSources.add(k, alive, reset)

@@ -71,7 +71,8 @@ func TestTwoNodes(t *testing.T) {
 	}
 }
 
-// TestNothingIsLeftBehind ends a run of two scenarios at once in the middle of it: by a signal, and at once.
+// TestNothingIsLeftBehind interrupts a run of two parallel scenarios with SIGTERM, SIGINT or SIGKILL, and checks that
+// no namespace or directory remains.
 func TestNothingIsLeftBehind(t *testing.T) {
 	requireNodes(t)
 	dir := t.TempDir()
@@ -90,12 +91,13 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		sig  os.Signal
-		at   int // how many namespaces are there when it comes
+		at   int // how many namespaces and directories must exist before the signal is sent
 	}{{"SIGTERM while nodes are built", syscall.SIGTERM, 2}, {"SIGINT while they run", syscall.SIGINT, 8},
 		{"SIGKILL", syscall.SIGKILL, 8}} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.sig != syscall.SIGKILL {
-				// A signal that this process ignores, as one in the background does, its child ignores, too; not one that it heeds.
+				// A child inherits ignored signals, such as SIGINT in a background job. Handle the signal here, so that
+				// the child gets the default action.
 				handled := make(chan os.Signal, 1)
 				signal.Notify(handled, c.sig)
 				defer signal.Stop(handled)

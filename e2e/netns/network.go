@@ -13,15 +13,16 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// network is a VLAN on the nodes' uplinks. Its router has the first address there, and another in the nodes' subnet, by
-// which all machines of that subnet have a route to it.
+// network is a VLAN on the fabric, with a router in its own namespace. The router has the first address of the VLAN's
+// CIDR, and another address in the nodes' subnet. All machines in the nodes' subnet reach the VLAN through that
+// address.
 type network struct {
 	lang.Network
 	router netip.Addr // in the nodes' subnet
 	space  *space.Space
 }
 
-// offsetRouters is that of the routers' addresses in the nodes' subnet.
+// offsetRouters is the offset of the routers' addresses in the nodes' subnet. See addressOf.
 const offsetRouters = 250
 
 func (c *cluster) network(name string) *network {
@@ -31,7 +32,7 @@ func (c *cluster) network(name string) *network {
 	return nil
 }
 
-// routed reports whether an address is in a network.
+// routed reports whether a is in the CIDR of one of the VLANs.
 func (c *cluster) routed(a netip.Addr) bool {
 	return slices.ContainsFunc(c.networks, func(n *network) bool { return n.CIDR.Contains(a) })
 }
@@ -54,7 +55,7 @@ func (c *cluster) addNetwork(t lang.Network) error {
 }
 
 func (c *cluster) startRouter(n *network) error {
-	// As a spare card, so that via names the node that a packet came from, and not its router.
+	// The capture ignores spare ports, so via names the node that a packet came from, and not the router.
 	const firstPort = 10_000
 	if err := c.fabric.PlugSpare(firstPort+len(c.networks), n.space, uplink, macOf("network/"+n.Name)); err != nil {
 		return err
@@ -90,7 +91,8 @@ func (c *cluster) startRouter(n *network) error {
 	return errors.Join(errs...)
 }
 
-// join makes a device in the VLAN on top of another. It runs inside.
+// join creates the VLAN device named device on top of parent, and assigns addrs to it. It must run on the thread of the
+// target namespace.
 func (n *network) join(parent, device string, addrs ...netip.Addr) error {
 	errs := []error{space.Command("", "ip", "link", "add", device, "up", "link", parent, "type", "vlan", "id",
 		fmt.Sprint(n.VLAN))}
@@ -104,14 +106,15 @@ func (n *network) join(parent, device string, addrs ...netip.Addr) error {
 	return errors.Join(errs...)
 }
 
-// routeFrom gives a machine of the nodes' subnet its route. Of two networks with one prefix the first is used.
+// routeFrom adds a route to the network in namespace s, which must be in the nodes' subnet. If two networks have the
+// same CIDR, the route that was added first wins.
 func (n *network) routeFrom(s *space.Space) error {
 	_, err := s.Run(ipCommand(n.router, "route", "append", n.CIDR.String(), "via", n.router.String(), "dev", uplink,
 		"onlink")...)
 	return err
 }
 
-// routeToNetworks gives a new machine of the nodes' subnet its routes, but for that to its own network.
+// routeToNetworks adds routes to all networks except own in namespace s, which must be in the nodes' subnet.
 func (c *cluster) routeToNetworks(s *space.Space, own *network) error {
 	var errs []error
 	for _, n := range c.networks {
@@ -122,11 +125,11 @@ func (c *cluster) routeToNetworks(s *space.Space, own *network) error {
 	return errors.Join(errs...)
 }
 
-// address returns the address of the k-th external host, as in the simulator.
+// address returns the default address of the k-th external host in this network, as in the simulator.
 func (n *network) address(k int) netip.Addr {
 	a := n.CIDR.Addr()
 	number := offsetExternals + k
-	if a.Is6() { // its decimal digits
+	if a.Is6() { // write the decimal digits as hexadecimal ones, so that 101 becomes ::101
 		number = number/100<<8 | number/10%10<<4 | number%10
 	}
 	for range number {

@@ -21,19 +21,19 @@ import (
 	"towtank/sim/kube"
 )
 
-// requestEvery is how often a stream asks: the time without traffic is known as exactly as that.
+// requestEvery is the interval of a requestStream, and therefore the resolution of the measured outages.
 const requestEvery = 5 * time.Millisecond
 
-// requestStream is a stream of questions, each on a new connection.
+// requestStream sends requests at a fixed interval, each on a new connection.
 type requestStream struct {
 	quit     chan struct{}
 	all      sync.WaitGroup
 	mu       sync.Mutex
-	answered []time.Time // when those questions were asked that were answered
-	wrong    error       // an answer that may not be
+	answered []time.Time // send times of the requests that got a reply
+	wrong    error       // an error or an unacceptable reply
 }
 
-// startRequestStream begins to ask from a Pod; right judges an answer.
+// startRequestStream starts sending requests on flow f. right reports whether a reply is acceptable.
 func startRequestStream(from *source, f peer.Flow, right func(peer.Result) bool) *requestStream {
 	s := &requestStream{quit: make(chan struct{})}
 	s.all.Go(func() {
@@ -66,7 +66,7 @@ func (s *requestStream) send(from *source, f peer.Flow, right func(peer.Result) 
 	}
 }
 
-// stop ends the stream and returns the longest time without traffic.
+// stop stops the stream, and returns the longest gap between two requests that got a reply.
 func (s *requestStream) stop(b *testing.B) (silence time.Duration) {
 	b.Helper()
 	close(s.quit)
@@ -84,10 +84,10 @@ func (s *requestStream) stop(b *testing.B) (silence time.Duration) {
 	return silence
 }
 
-// BenchmarkSwitchRestart kills ovs-vswitchd and starts it, while a Pod asks another one, a Service and the outside all
-// the time. It measures how long nothing is answered. The floor is the same restart without an agent: ovs-ofctl puts the
-// flows, groups and meters back. Nothing half made may forward: what is answered is answered by who should, and the
-// outside sees the Egress IP.
+// BenchmarkSwitchRestart kills and restarts ovs-vswitchd while a Pod keeps sending requests to another Pod, a Service
+// and an external host. It measures the outage. The baseline is the same restart without an agent, where ovs-ofctl
+// restores the flows, groups and meters. A partly restored switch must not forward wrongly: every reply must come from
+// the right backend, and the external host must see the Egress IP.
 func BenchmarkSwitchRestart(b *testing.B) {
 	c := nodesOf(b, `nodes n1 n2 n3
 label node/n2 egress=yes
@@ -116,7 +116,7 @@ probe default/a -> ext expect ok source=172.18.0.50
 		{"egress", peer.Flow{To: c.external("ext").addr(false), Port: defaultPort},
 			func(r peer.Result) bool { return r.Source == netip.MustParseAddr("172.18.0.50") }},
 	}
-	// restart kills ovs-vswitchd, starts it and has its flows put back; it returns how long each stream was silent.
+	// restart restarts ovs-vswitchd, calls putBack to restore its flows, and returns the outage of each stream.
 	restart := func(putBack func()) []time.Duration {
 		var all []*requestStream
 		for _, s := range streams {
@@ -124,12 +124,12 @@ probe default/a -> ext expect ok source=172.18.0.50
 			s.to.Token = "r"
 			all = append(all, startRequestStream(a, s.to, s.right))
 		}
-		time.Sleep(warmUp) // sleep, so that there are answers from before
+		time.Sleep(warmUp) // sleep, to get replies from before the restart
 		if err := errors.Join(m.ovs.Kill(), m.space.Do(m.ovs.StartAgain)); err != nil {
 			b.Fatal(err)
 		}
 		putBack()
-		time.Sleep(warmUp) // and after it
+		time.Sleep(warmUp) // sleep, to get replies from after the restart
 		var silent []time.Duration
 		for _, s := range all {
 			silent = append(silent, s.stop(b))
@@ -160,10 +160,11 @@ probe default/a -> ext expect ok source=172.18.0.50
 	}
 }
 
-// warmUp is how long a stream runs before and after what it is to show.
+// warmUp is how long a stream runs before and after the measured event.
 const warmUp = 200 * time.Millisecond
 
-// prepareAwaitFlows returns what waits until the agent says that all flows are back: in its status, and by another Event.
+// prepareAwaitFlows returns a function that waits until the agent reports that all flows are restored, both in its
+// status and with a new FlowsRestored Event.
 func prepareAwaitFlows(b *testing.B, m *machine) (await func()) {
 	restoredEvents := func() (n int) {
 		m.c.api.Do(func(k *kube.Cluster) {
@@ -188,7 +189,7 @@ func prepareAwaitFlows(b *testing.B, m *machine) (await func()) {
 	}
 }
 
-// saveFlows reads what a restart loses, as ovs-save does, and returns what puts it back.
+// saveFlows dumps the meters, groups and flows of a node as ovs-save does, and returns a function that restores them.
 func saveFlows(b *testing.B, m *machine) (put func()) {
 	b.Helper()
 	dir := b.TempDir()
@@ -220,13 +221,13 @@ func saveFlows(b *testing.B, m *machine) (put func()) {
 	}
 }
 
-// failoverTimeout ends a death that nobody makes up for.
+// failoverTimeout limits the wait for a failover.
 const failoverTimeout = 20 * time.Second
 
-// BenchmarkEgressDeath has the node die that holds an Egress IP, by its link and by its processes in turn, and measures
-// how long it takes until a new connection of a Pod to the outside is answered. The floor is how long it takes until
-// the heir has detected the death. Then it does the same with a node that loses the pool's label at that moment: all
-// agents are told, and nobody has to find out. Run it with -benchtime 30x.
+// BenchmarkEgressDeath fails the node that holds an Egress IP, alternately by cutting its link and by killing its
+// processes. It measures the time until a Pod's new connection to an external host succeeds. The lower bound is the
+// time that the next holder needs to detect the failure. It then repeats this while removing the pool's label from the
+// node, so that no failure detection is needed. Run it with -benchtime 30x.
 func BenchmarkEgressDeath(b *testing.B) {
 	c := nodesOf(b, `option memberRejoin=1s
 nodes n1 n2 n3
@@ -256,7 +257,9 @@ probe default/a -> ext expect ok source=172.18.0.50
 			if unlabel {
 				label(node, "no")
 			} else {
-				go func() { missed <- timeUntilDeclaredDead(c.machine(map[string]string{"n2": "n3", "n3": "n2"}[node]), node) }()
+				go func() {
+					missed <- timeUntilDeclaredDead(c.machine(map[string]string{"n2": "n3", "n3": "n2"}[node]), node)
+				}()
 			}
 			d := timeUntilReply(b, failoverTimeout, to, a)
 			if unlabel {
@@ -283,10 +286,11 @@ probe default/a -> ext expect ok source=172.18.0.50
 	b.ReportMetric(percentile(detected, 50).Seconds()*1000, "detected-ms-median")
 }
 
-// timeUntilDeclaredDead returns how long it takes until an agent does not count a node as alive.
+// timeUntilDeclaredDead returns how long it takes until the agent of m no longer lists node as alive.
 func timeUntilDeclaredDead(m *machine, node string) time.Duration {
 	began := time.Now()
-	for ; time.Since(began) < failoverTimeout; time.Sleep(2 * requestEvery) { // sleep and ask again: it tells nobody
+	// sleep and poll; the agent sends no notification
+	for ; time.Since(began) < failoverTimeout; time.Sleep(2 * requestEvery) {
 		var r shell.Report
 		if m.getJSON("/status", &r) == nil && !slices.Contains(r.Alive, node) {
 			break
@@ -295,7 +299,7 @@ func timeUntilDeclaredDead(m *machine, node string) time.Duration {
 	return time.Since(began)
 }
 
-// awaitHolder returns the node that has an address: on its way from one to another nobody has it.
+// awaitHolder waits until exactly one node has ip, and returns that node. During a move, no node may have it.
 func awaitHolder(b testing.TB, c *cluster, ip netip.Addr) string {
 	b.Helper()
 	for end := time.Now().Add(failoverTimeout); time.Now().Before(end); time.Sleep(pollEvery) {
@@ -307,7 +311,7 @@ func awaitHolder(b testing.TB, c *cluster, ip netip.Addr) string {
 	return ""
 }
 
-// failNode ends a node: its link, or its processes at once. live brings it back.
+// failNode cuts a node's link, or kills its agent and switch if byProcesses is set. live undoes the failure.
 func failNode(b *testing.B, c *cluster, node string, byProcesses bool) (live func()) {
 	b.Helper()
 	must := func(err error) {

@@ -14,7 +14,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// loadPath is one way through a testbed.
+// loadPath is one traffic path through a testbed.
 type loadPath struct {
 	name string
 	// client is the name of a Pod, or ext.
@@ -144,7 +144,7 @@ func (t *testbed) profile(tb testing.TB, l load) {
 	profile(tb, tb.Name()+" in "+t.name, func() { run(measuredConnections) })
 }
 
-// flushCaches removes what a measurement has left, so that the next one does not pay for it.
+// flushCaches flushes conntrack and the datapath's flow caches, so that a measurement does not slow the next one.
 func (t *testbed) flushCaches(tb testing.TB) {
 	time.Sleep(100 * time.Millisecond) // the last connections close
 	for _, node := range t.nodes {

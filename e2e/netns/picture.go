@@ -13,25 +13,26 @@ import (
 	"towtank/scenarios/check"
 )
 
-// nodeSnapshot is what a node has and what its agent wants, at one moment.
+// nodeSnapshot holds a node's actual state and the state that its agent wants, read with no write of the agent in
+// between.
 type nodeSnapshot struct {
 	units []inspect.Unit
 	sw    *switchDump
 	host  *hostDump // nil if the host was not read
-	// complete is false if the agent has yet to repeat a write that was refused.
+	// complete is false if the agent still has to retry a rejected write.
 	complete bool
 }
 
-// foreign returns what is not ours. The host must have been read.
+// foreign returns the foreign objects on the host and on the switch. The snapshot must include the host.
 func (p *nodeSnapshot) foreign() []string {
 	return append(append([]string{}, p.host.foreign...), p.sw.foreign()...)
 }
 
-// idleTimeout is how long an agent that nothing disturbs may go on writing.
+// idleTimeout is how long betweenWrites waits for the agent to stop writing.
 const idleTimeout = 30 * time.Second
 
-// takeSnapshot reads a node between two writes of its agent. Reading takes several steps, and so does a write: a Pod's
-// link, for example, exists a moment before it has our mark. So a picture that overlaps a write is taken again.
+// takeSnapshot reads the node between two writes of its agent. Neither reads nor writes are atomic: a Pod's link, for
+// example, exists for a moment before it gets Towtank's mark. So a snapshot that overlaps a write is taken again.
 func (m *machine) takeSnapshot(withHost bool) (p *nodeSnapshot, err error) {
 	status := func() (r shell.Report, err error) { return r, m.getJSON("/status", &r) }
 	last, err := betweenWrites(status, func() (err error) {
@@ -45,9 +46,11 @@ func (m *machine) takeSnapshot(withHost bool) (p *nodeSnapshot, err error) {
 	return p, nil
 }
 
-// betweenWrites calls read until the agent has written nothing from before the call until after it.
+// betweenWrites repeats read until one call overlaps no write of the agent, according to status. It returns the last
+// status and the error of that call. It gives up after idleTimeout.
 func betweenWrites(status func() (shell.Report, error), read func() error) (shell.Report, error) {
-	for end := time.Now().Add(idleTimeout); ; time.Sleep(settleEvery) { // nobody reports the end of a write
+	// the agent does not signal the end of a write, so poll
+	for end := time.Now().Add(idleTimeout); ; time.Sleep(settleEvery) {
 		before, err := status()
 		if err != nil {
 			return before, err
@@ -68,7 +71,8 @@ func betweenWrites(status func() (shell.Report, error), read func() error) (shel
 	}
 }
 
-// isAtRest reports whether an agent has written all that it can for now. A refused write waits for its retry.
+// isAtRest reports whether an agent has nothing to write at the moment. Quarantined units may still be waiting for a
+// retry.
 func isAtRest(r shell.Report) bool {
 	writes := r.InFlight.Change || r.InFlight.Links > 0
 	return r.Connected && !writes && len(r.Dirty) == 0 && (r.Idle || len(r.Quarantined) > 0)
@@ -88,11 +92,11 @@ func (m *machine) readSnapshot(withHost bool) (p *nodeSnapshot, err error) {
 	return p, err
 }
 
-// recheckDelay is how long to wait before a difference counts. The kernel removes the links of a namespace a moment after
-// the namespace, and nobody reports that.
+// recheckDelay is how long checkOwnership waits before it reads a node again to confirm a violation. The kernel removes
+// the links of a deleted namespace a moment later, without a notification.
 const recheckDelay = 500 * time.Millisecond
 
-// checkOwnership checks invariant 2 of a quiet node; host: the host, too.
+// checkOwnership checks invariant 2 on a quiet node. It always reads the switch, and also the host if withHost is set.
 func (m *machine) checkOwnership(withHost bool) []check.Result {
 	wrong := m.wrongObjects(withHost)
 	if len(wrong) > 0 {
@@ -106,8 +110,8 @@ func (m *machine) checkOwnership(withHost bool) []check.Result {
 	return out
 }
 
-// wrongObjects returns what is wrong with the objects on the node: ours that nobody wants, flows that lead nowhere, and
-// changes to those of others.
+// wrongObjects describes the node's violations of invariant 2: Towtank objects that no unit wants, flows and groups
+// with dangling references, and, if withHost is set, changes to foreign objects.
 func (m *machine) wrongObjects(withHost bool) []string {
 	p, err := m.takeSnapshot(withHost)
 	if err != nil {
@@ -142,11 +146,12 @@ func (m *machine) wrongObjects(withHost bool) []string {
 	return out
 }
 
-// maxReported is how many objects of one sort are told.
+// maxReported is the maximum number of objects or writes that one violation message lists.
 const maxReported = 8
 
-// recordForeign notes what is foreign on a node, if that is not known: what is there later must be the same. It waits for
-// a complete picture, because Open vSwitch creates devices of its own for the agent's ports.
+// recordForeign records the node's foreign objects as the baseline for later checks, unless a baseline exists. It
+// records nothing while the agent has pending writes, because Open vSwitch creates devices of its own for the agent's
+// ports.
 func (m *machine) recordForeign() error {
 	if m.knownForeign() != nil {
 		return nil
@@ -167,7 +172,8 @@ func (m *machine) knownForeign() []string {
 	return m.foreign
 }
 
-// forgetForeign is called when somebody else changes the node, or it starts anew.
+// forgetForeign discards the baseline of foreign objects. It is called when the node boots, or when something other
+// than the agent changes it.
 func (m *machine) forgetForeign() {
 	m.mu.Lock()
 	m.foreign = nil

@@ -13,7 +13,7 @@ import (
 	"towtank/agent/shell"
 )
 
-// A picture of a node must not overlap a CNI ADD, nor come before the agent's first writes.
+// A snapshot of a node must neither overlap a CNI ADD nor precede the agent's first writes.
 func TestSnapshotIsTakenBetweenWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := gomega.NewWithT(t)

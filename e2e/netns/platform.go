@@ -7,7 +7,7 @@ import (
 	"towtank/internal/real/prereq"
 )
 
-// platform is where real nodes run.
+// platform describes the datapath and the kernel features that are available to real nodes.
 type platform struct {
 	// backend is "kernel" on the kernel datapath, and "netns" on the userspace datapath.
 	backend string
@@ -19,7 +19,7 @@ func thisPlatform() platform {
 	return platform{backend: backend(), has: func(f prereq.Feature) bool { return f.Probe() == nil }}
 }
 
-// missingFeature returns why a step that needs the kernel datapath and a feature cannot run, or "" if it can.
+// missingFeature returns why a step that needs the kernel datapath and feature f cannot run, or "" if it can.
 func (p platform) missingFeature(f prereq.Feature) string {
 	switch {
 	case p.backend != "kernel":

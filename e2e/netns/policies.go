@@ -11,7 +11,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// policies returns what is in force while the cluster is calm, nil if nothing is.
+// policies returns the network policies in the API server, or nil if the scenario does not enforce policies. The result
+// matches the nodes only while the cluster is stable.
 func (c *cluster) policies() (s *netpol.State) {
 	if c.opts.NetworkPolicy == config.PolicyEnforce {
 		c.api.Do(func(k *kube.Cluster) { s = netpol.Read(k).WithNames(c.names) })
@@ -19,7 +20,8 @@ func (c *cluster) policies() (s *netpol.State) {
 	return s
 }
 
-// wayOf returns the way of a flow that enters by a node, without its endpoint.
+// wayOf describes flow f for the evaluation of policies, without the backend that it reaches. entry is the node that
+// load-balances the flow, or nil.
 func (c *cluster) wayOf(f scenarios.Flow, from *source, entry *machine) netpol.Way {
 	w := netpol.Way{Client: netpol.End{Addr: from.addr(f.To.Is6()), Pod: from.pod},
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto), Kept: true}

@@ -20,7 +20,7 @@ import (
 	"towtank/sim"
 )
 
-// settings is what the option lines of a scenario say, as the agents' settings file.
+// settings converts scenario options to the contents of the agent's settings file.
 func settings(o lang.Options) ([]byte, error) {
 	maxIPs := o.MaxEgressIPsPerNode
 	proxy := o.ProxyLoadBalancerIPs
@@ -42,7 +42,8 @@ func settings(o lang.Options) ([]byte, error) {
 	})
 }
 
-// falseIf turns off a setting that is on by default. Otherwise it leaves it out, as released agents do not know it.
+// falseIf returns a pointer to false if off is set, to disable a setting that is on by default. Otherwise it returns
+// nil, which omits the setting, because released agents do not know it.
 func falseIf(off bool) *bool {
 	if off {
 		return new(bool)
@@ -50,7 +51,7 @@ func falseIf(off bool) *bool {
 	return nil
 }
 
-// unlessZero leaves out a setting that released agents do not know.
+// unlessZero formats d, or returns "" if d is 0. That omits the setting, which released agents do not know.
 func unlessZero(d time.Duration) string {
 	if d == 0 {
 		return ""
@@ -58,7 +59,8 @@ func unlessZero(d time.Duration) string {
 	return d.String()
 }
 
-// policyMode leaves the setting out if policies are off: that is the default, and agents of version 0.1 refuse the key.
+// policyMode converts mode to a setting, and returns "" for "off". That omits the setting: off is the default, and
+// agents of version 0.1 reject the key.
 func policyMode(mode string) daemon.Mode {
 	if mode == config.PolicyOff {
 		return ""
@@ -66,12 +68,11 @@ func policyMode(mode string) daemon.Mode {
 	return daemon.Mode(mode)
 }
 
-// startTimeout is how long an agent may take until it takes calls. One that cannot (without its switch, or the API)
-// is not waited for.
+// startTimeout is how long to wait for a new agent to accept CNI calls.
 const startTimeout = time.Minute
 
-// startAgent starts the node's agent, if it does not run, and returns when it takes calls: what the simulator's
-// does at once.
+// startAgent starts the node's agent unless it is running, and waits until it accepts CNI calls, as a simulated agent
+// does at once. It does not wait if the switch is down or the API server is unreachable.
 func (m *machine) startAgent() error {
 	started, err := m.launchAgent()
 	if err != nil || !started || !m.ovs.Running() || !m.c.api.Reachable(m.name) {
@@ -115,7 +116,8 @@ func (m *machine) launchAgent() (started bool, err error) {
 		return false, fmt.Errorf("agent of %s: %w", m.name, err)
 	}
 	if required := opts.Encryption == config.EncryptionRequired; booted || !required {
-		m.c.wire.setRequirement(m.name, encryptionRequirement{tunnels: required}) // otherwise settle says so, once the agent is ready
+		// otherwise settle sets it, once the agent is ready
+		m.c.wire.setRequirement(m.name, encryptionRequirement{tunnels: required})
 	}
 	thresholds, err := json.Marshal(opts.Thresholds)
 	if err != nil {
@@ -136,12 +138,12 @@ func (m *machine) launchAgent() (started bool, err error) {
 	return true, nil
 }
 
-// stopAgent ends the agent on purpose: it may say that it goes.
+// stopAgent stops the agent gracefully with SIGTERM, so that it can leave the membership.
 func (m *machine) stopAgent() {
 	m.endAgent(syscall.SIGTERM)
 }
 
-// killAgent ends the agent at once.
+// killAgent kills the agent with SIGKILL.
 func (m *machine) killAgent() { m.endAgent(syscall.SIGKILL) }
 
 func (m *machine) endAgent(sig syscall.Signal) {
@@ -163,7 +165,7 @@ func (m *machine) endAgent(sig syscall.Signal) {
 	<-p.Ended
 }
 
-// pauseAgent stops the agent where it is, or lets it go on.
+// pauseAgent suspends the agent with SIGSTOP, or resumes it if paused is false.
 func (m *machine) pauseAgent(paused bool) {
 	m.mu.Lock()
 	p := m.agent
@@ -186,7 +188,7 @@ func (m *machine) agentRuns() bool {
 	return m.up && !m.paused && m.agent != nil && m.agent.Running()
 }
 
-// controller is the process of the pool allocation.
+// controller manages the towtank-controller process, which allocates addresses from pools.
 type controller struct {
 	c      *cluster
 	dir    string
@@ -196,7 +198,7 @@ type controller struct {
 	paused bool
 }
 
-// start makes the controller's home and starts it.
+// start creates the controller's directory, network namespace and kubeconfig, and starts its process.
 func (o *controller) start(c *cluster) (err error) {
 	o.c, o.dir = c, filepath.Join(c.dir, "c")
 	if err := os.MkdirAll(o.dir, 0o755); err != nil {
@@ -236,7 +238,7 @@ func (o *controller) signal(sig syscall.Signal) {
 	}
 }
 
-// signalAndWait ends the process, so or so.
+// signalAndWait resumes the process in case it is paused, sends sig, and waits until it has exited.
 func (o *controller) signalAndWait(sig syscall.Signal) {
 	if o.proc == nil {
 		return
@@ -248,7 +250,7 @@ func (o *controller) signalAndWait(sig syscall.Signal) {
 
 func (o *controller) kill() { o.signalAndWait(syscall.SIGKILL) }
 
-// close ends the process for good.
+// close kills the process and deletes its namespace.
 func (o *controller) close() {
 	o.kill()
 	if o.space != nil {

@@ -14,13 +14,13 @@ import (
 	ours "towtank/internal/real/programs"
 )
 
-// programs are the paths of our programs that run on nodes.
+// programs holds the paths of the Towtank executables that a cluster runs.
 type programs struct {
 	agent, controller, cni, peer string
-	agentFlags                   []string // beside those that say where things are
+	agentFlags                   []string // in addition to the flags for the node name and paths
 }
 
-// ourPrograms finds our programs beside this one, or builds them.
+// ourPrograms finds Towtank's executables next to the running one, or builds them.
 func ourPrograms() (*programs, error) {
 	dir, err := ours.Dir()
 	if err != nil {
@@ -31,7 +31,7 @@ func ourPrograms() (*programs, error) {
 	return p, nil
 }
 
-// Programs returns an error if our programs are not there and cannot be built: Run needs them.
+// Programs returns an error if the Towtank executables that Run needs can neither be found nor built.
 func Programs() error {
 	_, err := ourPrograms()
 	return err
@@ -42,7 +42,8 @@ func programsIn(dir string) *programs {
 	return &programs{at("agent"), at("controller"), at("cni"), at("peer"), []string{"--faults"}}
 }
 
-// Available says what is missing on this machine, nil if nothing is.
+// Available returns an error if this machine cannot run real nodes, because the process is not root or a tool is
+// missing.
 func Available() error {
 	if os.Geteuid() != 0 {
 		return errors.New("it needs root")

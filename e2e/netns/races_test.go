@@ -22,8 +22,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// Open vSwitch forwards by cached flows, which follow a learned flow only a moment later. The simulator has no such
-// cache, so these tests need the real switch. They judge who answered, never when: a lost packet is sent again.
+// Open vSwitch forwards with cached flows, which reflect a learned flow only a moment later. The simulator has no such
+// cache, so these tests need the real switch. They check which Pod replied, never when, and resend lost packets.
 
 // waitTimeout bounds what the tests wait for. It is only reached if something is broken.
 const waitTimeout = time.Minute
@@ -49,7 +49,7 @@ func raceNodes(t *testing.T, p *programs, text string, pods ...string) *cluster 
 	return c
 }
 
-// currentPrograms returns those of the working tree.
+// currentPrograms returns the executables built from the working tree.
 func currentPrograms(t *testing.T) *programs {
 	t.Helper()
 	requireNodes(t)
@@ -114,7 +114,7 @@ func openExchange(t *testing.T, from *space.Space, to netip.AddrPort) *exchange 
 	return x
 }
 
-// request sends datagrams at once, and notes who answers. It sends again until there is an answer.
+// request sends the given number of datagrams at once, and records which Pods reply. It resends until it gets a reply.
 func (x *exchange) request(datagrams int) error {
 	const resendAfter = 200 * time.Millisecond
 	x.lastRequest++
@@ -136,7 +136,7 @@ func (x *exchange) request(datagrams int) error {
 	return fmt.Errorf("no answer from %s to %s", x.conn.RemoteAddr(), x.conn.LocalAddr())
 }
 
-// requestAll has exchanges ask in parallel, so few at a time that no socket's buffer overflows.
+// requestAll sends a request on each exchange. It runs only 16 in parallel, so that no socket buffer overflows.
 func requestAll(t *testing.T, list []*exchange, datagrams int) {
 	t.Helper()
 	for some := range slices.Chunk(list, 16) {
@@ -252,8 +252,9 @@ settle
 	}
 }
 
-// TestBurstsKeepTheirEndpoint has each of 100 new clients open six connections at once, as a browser does, to a Service
-// with session affinity. Each client must reach one endpoint, and all clients together must reach every endpoint.
+// TestBurstsKeepTheirEndpoint opens six connections at once, as a browser does, from each of 100 new clients to a
+// Service with session affinity. Each client must reach one endpoint, and all clients together must reach every
+// endpoint.
 func TestBurstsKeepTheirEndpoint(t *testing.T) {
 	const clients = 100
 	for _, mode := range []string{"nat", "dsr"} {

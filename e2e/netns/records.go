@@ -12,8 +12,8 @@ import (
 	record "towtank/internal/plugin/seen"
 )
 
-// reportQuietPeriod is how long a node must make no record before all reports are taken to have reached its agent. The
-// kernel and ovs-vswitchd queue them, and no request waits for those queues.
+// reportQuietPeriod is how long a node must add no connection record before Connections assumes that all packet reports
+// have reached the agent. The kernel and ovs-vswitchd queue these reports, and there is no way to flush the queues.
 const reportQuietPeriod = 100 * time.Millisecond
 
 func (c *cluster) Connections(node string, q record.Query) (p record.Page, err error) {
@@ -30,7 +30,7 @@ func (c *cluster) Connections(node string, q record.Query) (p record.Page, err e
 	return p, err
 }
 
-// isWatched reports whether a node records allowed connections only because of a step observe.
+// isWatched reports whether the node records allowed connections only because of an observe step.
 func (m *machine) isWatched() bool {
 	var p record.Page
 	return m.c.opts.FlowLog != config.FlowLogAll && m.getJSON("/connections?last=-1", &p) == nil && p.Recording

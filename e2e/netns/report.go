@@ -17,13 +17,13 @@ import (
 	"towtank/sim/effects"
 )
 
-// requestTimeout bounds a question to an agent.
+// requestTimeout limits each request to the status socket of an agent or the controller.
 const requestTimeout = 10 * time.Second
 
-// statusSocket is where the agent answers questions about itself.
+// statusSocket returns the path of the Unix socket on which the agent serves its status API.
 func (m *machine) statusSocket() string { return filepath.Join(m.dir, "status.sock") }
 
-// getJSON asks the agent of a node.
+// getJSON requests path from the agent's status API, and decodes the response into the value that into points to.
 func (m *machine) getJSON(path string, into any) error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
@@ -33,17 +33,17 @@ func (m *machine) getJSON(path string, into any) error {
 	return nil
 }
 
-// writeLog has what the agents of a node wrote since the last mark.
+// writeLog collects the writes of a node's agent since the last mark step, across restarts of the agent.
 type writeLog struct {
-	lastNumber uint64 // number of the write before, of the process that runs
-	refused    uint64 // packets that this process had refused then
+	lastNumber uint64 // number of the last write collected from the current process
+	refused    uint64 // the current process's count of refused and denied packets at the last collection
 	writes     []shell.Write
-	packets    uint64 // refused by earlier processes since the mark
-	incomplete bool   // some are not known
+	packets    uint64 // packets refused or denied since the mark, by all processes
+	incomplete bool   // the agent discarded some writes before they were collected
 }
 
-// collectWrites takes over what the agent wrote since it was asked last. It is asked before its process ends, too; what
-// that writes in its last moment is lost.
+// collectWrites appends the agent's writes since the previous call to m.writeLog. It is also called just before the
+// agent is stopped. Writes between that call and the exit are lost.
 func (m *machine) collectWrites() error {
 	m.mu.Lock()
 	l := m.writeLog
@@ -52,7 +52,7 @@ func (m *machine) collectWrites() error {
 	if err := m.getJSON("/status", &r); err != nil {
 		return err
 	}
-	if r.LastWrite < l.lastNumber || r.Refused+r.Denied < l.refused { // the agent has started itself again
+	if r.LastWrite < l.lastNumber || r.Refused+r.Denied < l.refused { // the agent has restarted itself
 		l.lastNumber = 0
 		l.refused = 0
 	}
@@ -73,7 +73,7 @@ func (m *machine) collectWrites() error {
 	return nil
 }
 
-// mark begins a new count of writes on every node, and of the controller's.
+// mark resets the recorded writes of every node and of the controller, so that later expectations count from here.
 func (c *cluster) mark(lang.Mark) error {
 	c.api.Mark()
 	for _, m := range c.nodes() {
@@ -89,7 +89,8 @@ func (c *cluster) mark(lang.Mark) error {
 	return nil
 }
 
-// writesSinceMark returns the writes since the last mark that match.
+// writesSinceMark returns the agent's writes since the last mark whose units or Kubernetes objects match, or all if
+// match is nil. It also returns the number of packets that the agent has refused or denied since then.
 func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Write, uint64, error) {
 	if m.agentRuns() {
 		if err := m.collectWrites(); err != nil {
@@ -110,7 +111,7 @@ func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Writ
 	return out, m.writeLog.packets, nil
 }
 
-// maxFirstWrites is how many writes are told in text.
+// maxFirstWrites is how many writes per seam Writes describes in text. Further writes are only counted.
 const maxFirstWrites = 5
 
 func (c *cluster) Writes(node string, match func(units []string) bool) (scenarios.Writes, error) {
@@ -135,7 +136,7 @@ func (c *cluster) Writes(node string, match func(units []string) bool) (scenario
 	return out, err
 }
 
-// store asks what each unit wants.
+// store returns the agent's units, with the objects that each wants.
 func (m *machine) store() ([]inspect.Unit, error) {
 	var out []inspect.Unit
 	return out, m.getJSON("/store", &out)
@@ -144,7 +145,7 @@ func (m *machine) store() ([]inspect.Unit, error) {
 func (c *cluster) Objects(node string, match func(unit string) bool) ([]string, error) {
 	m := c.machine(node)
 	if m == nil {
-		return nil, nil // the pool allocation has none
+		return nil, nil // the controller has no datapath objects
 	}
 	list, err := m.store()
 	return units.Known(list, match), err

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// awaitRevalidation waits until no switch forwards packets by flows that it cached before the last change. That change must
-// be at least settleEvery old.
+// awaitRevalidation waits until no switch forwards packets with datapath flows that it cached before the last change.
+// That change must be at least settleEvery old.
 func (c *cluster) awaitRevalidation() error { return c.onSwitches((*machine).awaitRevalidation) }
 
 // awaitRevalidation waits for a round of the revalidators that began after the last change. Open vSwitch can only wait
@@ -41,7 +41,7 @@ func roundDuration(status string) (time.Duration, error) {
 	return 0, fmt.Errorf("upcall/show has no dump duration: %q", status)
 }
 
-// onSwitches calls f for all nodes whose switch runs, in parallel.
+// onSwitches calls f in parallel for all nodes whose switch is running and not in flow-restore-wait.
 func (c *cluster) onSwitches(f func(*machine) error) error {
 	errs := make([]error, len(c.nodes()))
 	var all sync.WaitGroup

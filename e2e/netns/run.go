@@ -23,8 +23,9 @@ import (
 
 // Settings change which files the backend runs.
 type Settings struct {
-	// MaxAdvance is how much time all the advance steps of a file may take together, because real nodes sleep. 0 stands
-	// for a minute, and for 30 minutes in an emulated guest, which skips idle time.
+	// MaxAdvance limits the total duration of a file's advance steps, because real nodes have to sleep through them. A
+	// file above the limit is skipped. 0 means one minute, or 30 minutes on the kernel datapath, whose emulated guests
+	// skip idle time.
 	MaxAdvance time.Duration
 }
 
@@ -47,15 +48,15 @@ var supportedOptions = []string{
 
 var (
 	sweepOnce sync.Once
-	gate      pressure.Gate // of the files of this process
+	gate      pressure.Gate // limits how many files this process runs at once
 )
 
-// Run runs a file as scenarios.Run does, on real nodes.
+// Run runs a scenario file on real nodes with the default Settings, as scenarios.Run does in the simulator.
 func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	return Settings{}.Run(f, opts, obs)
 }
 
-// Run is the function Run with these settings.
+// Run runs a scenario file on real nodes. It skips a file that needs something which real nodes lack.
 func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	sweepOnce.Do(sweep)
 	opts.Backend = backend()
@@ -97,7 +98,7 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 	return scenarios.Run(f, opts, obs)
 }
 
-// backend is the name of this backend in scenarios and results.
+// backend returns the name of this backend in scenarios and results: "kernel" or "netns", depending on the datapath.
 func backend() string {
 	if onKernel() {
 		return "kernel"
@@ -105,7 +106,7 @@ func backend() string {
 	return "netns"
 }
 
-// unsupportedFlow says why traffic to an address cannot be made.
+// unsupportedFlow returns the reason why real nodes cannot send flow f, or "" if they can.
 func unsupportedFlow(_ lang.Address, f scenarios.Flow) string {
 	switch {
 	case f.Proto == packet.ProtoSCTP && !onKernel():
@@ -118,10 +119,10 @@ func unsupportedFlow(_ lang.Address, f scenarios.Flow) string {
 	return ""
 }
 
-// maxSegment is the most that a TCP packet has that is sent in one, in bytes.
+// maxSegment is the largest size of a TCP probe, in bytes, that is sent as a single segment.
 const maxSegment = 1430
 
-// Unable says why a file cannot run on real nodes, "" if it can.
+// Unable returns the reason why a file cannot run on real nodes with the default Settings, or "" if it can.
 func Unable(f *lang.File) (string, error) { return Settings{}.skipReason(f, thisPlatform()) }
 
 func (s Settings) skipReason(f *lang.File, p platform) (string, error) {
@@ -168,7 +169,7 @@ func (s Settings) skipReason(f *lang.File, p platform) (string, error) {
 	return "", nil
 }
 
-// needsRouter says why a real node cannot have one of these addresses, or returns "".
+// needsRouter returns a reason to skip the file if one of ips is outside the nodes' subnet, and "" otherwise.
 func needsRouter(ips []netip.Addr) string {
 	if i := slices.IndexFunc(ips, func(a netip.Addr) bool { return !sim.InFirstSubnet(a) }); i >= 0 {
 		return fmt.Sprintf("%s is in another subnet, and real nodes have no router", ips[i])

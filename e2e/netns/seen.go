@@ -11,12 +11,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// clusterView is the cluster as the invariants of all backends (check.Common) see it.
+// clusterView adapts a cluster for check.Common, which has the invariant checks that all backends share.
 type clusterView struct{ c *cluster }
 
 func (s clusterView) API(f func(k *kube.Cluster)) { s.c.api.Do(f) }
 
-// Told returns all that is in the API: from outside one sees only whether an agent has heard everything.
+// Told returns the node's view with all current API objects. The test cannot see which of them a real agent has
+// received, only whether it has caught up with all of them.
 func (s clusterView) Told(node string) (v *reference.View) {
 	alive := s.c.aliveNodes()
 	s.API(func(k *kube.Cluster) { v = withServices(k, viewOf(k, node, s.c.opts, alive)) })
@@ -46,8 +47,8 @@ func (s clusterView) State() []check.NodeState {
 	return out
 }
 
-// MembersSettled is false once there was a partition: when the nodes have found each other again is not seen from
-// outside.
+// MembersSettled reports whether the gossip membership can be assumed to have converged. It is false after any
+// partition or packet loss, because the test cannot see when the nodes have found each other again.
 func (s clusterView) MembersSettled() bool { return !s.c.hadNetworkFault() }
 
 func (s clusterView) GroupsKept() bool {
@@ -56,10 +57,10 @@ func (s clusterView) GroupsKept() bool {
 		!s.c.api.Faulted(sim.ControllerName) && !s.c.api.Unspent(sim.ControllerName)
 }
 
-// isQuiet reports whether nothing disturbs a node.
+// isQuiet reports whether the node's agent and switch are running, and no fault or partition affects the node.
 func (m *machine) isQuiet() bool { return m.unquietReason() == "" && m.ovs.Running() }
 
-// unquietReason says what disturbs a node, its switch left out; "" if nothing does.
+// unquietReason returns why the node is not quiet, or "" if it is. It ignores the state of the switch.
 func (m *machine) unquietReason() string {
 	switch {
 	case !m.agentRuns():

@@ -17,15 +17,17 @@ import (
 	"towtank/sim/packet"
 )
 
-// Invariant 5 on real nodes: what a new connection to a Service experiences is compared with the reference model, if
-// everybody was done with everything, nothing was written since, and nothing disturbs a node. That are the probes of
-// the scenario, and at its end, when nothing comes after that they could disturb, some of the connections that there
-// could be. In between none is tried: a real node cannot take back what a packet did.
+// This file checks invariant 5 on real nodes: the outcome of a new connection to a Service must match the reference
+// model. The comparison is made only while the cluster is stable (see isStable). It covers the scenario's own probes,
+// and a sample of all possible connections at the end of the file. No extra connections are made earlier, because a
+// real node cannot undo the effects of a packet.
 
-// finalConnections is how many connections are tried at the end of a file.
+// finalConnections is the maximum number of connections that tryServices makes at the end of a file.
 const finalConnections = 12
 
-// isStable reports whether what connections experience can be told from the API.
+// isStable reports whether the API objects alone predict the outcome of connections. That requires that the API is
+// unchanged since the last settle, that there was no network fault, and that every node is quiet and has no manual
+// change.
 func (c *cluster) isStable() bool {
 	c.mu.Lock()
 	at := c.settledVersion
@@ -34,14 +36,15 @@ func (c *cluster) isStable() bool {
 		!slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.isQuiet() || m.hasManualChange() })
 }
 
-// hasManualChange reports whether somebody changed the machine since the last audit.
+// hasManualChange reports whether the node was changed behind the agent's back since the last audit.
 func (m *machine) hasManualChange() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.manualChange
 }
 
-// decidingNode says which node decides what becomes of a connection, and as whom it sees the client; nil: nothing is said.
+// decidingNode returns the node that load-balances flow f, and the client as that node sees it. The node is nil if the
+// reference model cannot predict the flow.
 func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, reference.Client) {
 	v6 := f.To.Is6()
 	caller := check.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
@@ -53,7 +56,7 @@ func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, refere
 		}
 	}
 	if at == "" && len(clusterView{c}.Holders(f.To)) > 0 {
-		return nil, reference.Client{} // of an Egress and of a Service: who is asked depends on who asks
+		return nil, reference.Client{} // an Egress or Service IP on a node: the deciding node depends on the client
 	}
 	switch {
 	case from.m != nil:
@@ -69,7 +72,8 @@ func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, refere
 	return c.machine(name), client
 }
 
-// observe returns a probe as the rules for Services and policies judge it, or nil if they have nothing to say.
+// observe combines a probe's result with the predictions for Services and policies, for the invariant rules to judge.
+// It returns nil if the outcome cannot be predicted.
 func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 	from, err := c.source(f.From)
 	plain := !f.HTTP && f.Size == 0 && f.SPort == 0 && (f.Proto == packet.ProtoTCP || f.Proto == packet.ProtoUDP)
@@ -90,10 +94,11 @@ func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 		return nil
 	case !a.Known:
 	case from.x != nil && (v.Serves(client.Addr) || c.external(c.owner(f.To)) != nil):
-		return nil // the host is the Service's load balancer: whose its address is on the nodes is the Service
+		return nil // the host is the Service's load balancer, and nodes treat its address as the Service's
 	default:
 		probe.Way = c.wayOf(f, from, decider)
-		// The node's kernel may answer with the dialled address, and with direct server return its holder does.
+		// The reply may come from the dialled address itself: from the node's kernel, or from the endpoint with direct
+		// server return.
 		probe.Dial = &connection.Dial{From: from.name, At: at, Proto: f.Proto, Client: client, View: v, Answer: &a,
 			Itself: true}
 		if from.pod != "" {
@@ -104,7 +109,8 @@ func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 	return probe
 }
 
-// serves reports whether a Pod with that address serves a port: what else is an endpoint need not answer.
+// serves reports whether the address in at belongs to a Pod that listens on that port and protocol. Other endpoints are
+// not required to reply.
 func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 	pod := c.owner(at.Addr())
 	if pod == "" || c.external(pod) != nil {
@@ -115,7 +121,8 @@ func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 	})
 }
 
-// judgeProbe applies the rules to a probe. It sends a silent one again, because first packets of a path may be lost.
+// judgeProbe checks the result r of a probe against the invariant rules, and records any violations. It repeats a probe
+// that was dropped for no known reason, because the first packets on a path may be lost.
 func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 	probe := c.observe(f, r)
 	for try := 1; try < maxProbeAttempts && probe != nil && probe.Result.Verdict == sim.Drop && probe.Unexplained(); try++ {
@@ -135,7 +142,8 @@ func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 	}
 }
 
-// tryServices tries some of the connections that there could be, others with each number of Pods and Services.
+// tryServices probes an evenly spaced sample of all connections from Pods and nodes to Services, and returns the
+// violations. It does nothing unless the cluster is stable.
 func (c *cluster) tryServices() []check.Result {
 	if !c.isStable() {
 		return nil
@@ -170,10 +178,10 @@ func (c *cluster) tryServices() []check.Result {
 	return c.takeViolations()
 }
 
-// maxProbeAttempts is how often a connection is tried before it counts.
+// maxProbeAttempts is how many times judgeProbe tries a connection before an unexplained drop counts as a violation.
 const maxProbeAttempts = 3
 
-// clients are who can dial: Pods and nodes.
+// clients returns all running Pods that have an address, followed by all nodes.
 func (c *cluster) clients() []scenarios.Machine {
 	var pods []string
 	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { pods = k.Running() })

@@ -20,27 +20,29 @@ import (
 	"towtank/sim/kube"
 )
 
-// The cluster is settled when everybody was done in settleChecks checks in a row, one each settleEvery.
+// The cluster is settled when settleChecks consecutive checks, settleEvery apart, find no pending work.
 const (
 	settleEvery  = 30 * time.Millisecond
 	settleChecks = 2
-	// settleEveryLater applies after slowAfter, when an agent waits for a timer. Each check costs processor time.
+	// After slowAfter, an agent is probably waiting for a timer, so the interval grows to settleEveryLater to save CPU
+	// time.
 	settleEveryLater, slowAfter = 100 * time.Millisecond, 500 * time.Millisecond
-	// minRetries is how long to wait for retries at least.
+	// minRetries is the minimum time for which settle waits for scheduled retries.
 	minRetries = time.Second
-	// settleGrace is how much longer something may take that began just before the time was up.
+	// settleGrace is the extra time after the deadline, for work that began just before it.
 	settleGrace = 3 * time.Second
-	// contendedGrace replaces it while programs wait for a processor, because the nodes then work more slowly.
+	// contendedGrace replaces settleGrace while the CPUs are overloaded, because the nodes then work more slowly.
 	contendedGrace = 3 * time.Minute
 )
 
-// errRetry says that the kubelet will try a Pod again. That is no failure while there is time.
+// errRetry means that the kubelet is waiting to retry a Pod. settle waits for such retries only for a limited time.
 var errRetry = errors.New("a retry of the kubelet waits")
 
-// settle waits until the kubelet, the controller and every agent have done all that follows from the last write to
-// the API.
+// settle waits until the kubelet, the controller and all available agents have finished the work that follows from the
+// last API write. Retries that are due within the given duration count as work. On a timeout, the error describes the
+// pending work.
 func (c *cluster) settle(within time.Duration) error {
-	// What the simulator does at once takes a real node a moment: a limit below that says nothing.
+	// Real nodes need time for work that is instant in the simulator, so the timeout is at least the default.
 	deadline := time.Now().Add(max(within, lang.DefaultSettle))
 	retries := time.Now().Add(max(within, minRetries))
 	good := 0
@@ -76,11 +78,11 @@ func (c *cluster) settle(within time.Duration) error {
 		if good == 0 && time.Since(began) > slowAfter {
 			pause = settleEveryLater
 		}
-		time.Sleep(pause) // nobody reports the end of work
+		time.Sleep(pause) // nothing signals the end of work, so poll
 	}
 }
 
-// allQuiet reports whether every node is done with everything, and nothing keeps it from that.
+// allQuiet reports whether every node is quiet.
 func (c *cluster) allQuiet() bool {
 	return !slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.isQuiet() })
 }
@@ -90,8 +92,8 @@ func (c *cluster) version() (v uint64) {
 	return v
 }
 
-// pendingWork returns somebody who still has work, nil if nobody has. A retry counts as work if it is due before the given
-// time.
+// pendingWork returns an error that describes unfinished work of the kubelet, the controller or an agent, or nil if
+// there is none. A retry counts as work only until the time retries.
 func (c *cluster) pendingWork(retries time.Time) error {
 	idle, later := c.containers.idle()
 	if !idle {
@@ -123,7 +125,8 @@ func (c *cluster) pendingWork(retries time.Time) error {
 	return c.unknownReadiness(reports)
 }
 
-// unknownReadiness returns an error if an agent has not heard yet that another one is ready.
+// unknownReadiness returns an error if an agent still lists another agent as not ready, although that agent reports
+// being ready. reports holds the agents' status by node name.
 func (c *cluster) unknownReadiness(reports map[string]shell.Report) error {
 	for name, r := range reports {
 		for other := range r.NotReady {
@@ -135,18 +138,20 @@ func (c *cluster) unknownReadiness(reports map[string]shell.Report) error {
 	return nil
 }
 
-// reachesAnotherNode is false while a partition cuts a node off from all others, so that its agent cannot catch up.
+// reachesAnotherNode reports whether the partition lets this node reach any other node. If not, its agent cannot catch
+// up with the other agents.
 func (m *machine) reachesAnotherNode() bool {
 	return slices.ContainsFunc(m.c.nodes(), func(o *machine) bool { return o != m && m.c.reachable(m.name, o.name) })
 }
 
-// isUnavailable reports whether the node's agent does not run, or is cut off from its switch or the API.
+// isUnavailable reports whether the node's agent is stopped or paused, its switch is down, or it cannot reach the API
+// server.
 func (m *machine) isUnavailable() bool {
 	return !m.agentRuns() || !m.ovs.Running() || !m.c.api.Reachable(m.name)
 }
 
-// isBlockedByFault reports whether the scenario itself keeps an agent from being done: it holds a watch that the agent
-// needs, or has set a fault that will hit again.
+// isBlockedByFault reports whether a fault of the scenario explains why the agent with status r is not settled: either
+// a watch that the agent needs is held, or an injected failure will hit again.
 func (m *machine) isBlockedByFault(r shell.Report) bool {
 	if m.c.api.Faulted(m.name) && waitsForAPI(r) {
 		return true
@@ -161,7 +166,7 @@ func (m *machine) pendingWork(r shell.Report, retries time.Time) error {
 	if behind := m.c.api.Behind(m.name, r.Kinds); len(behind) > 0 {
 		return fmt.Errorf("node %s: %s", m.name, strings.Join(behind, ", "))
 	}
-	// An agent whose effects get no answer has one in flight nearly all the time.
+	// If a fault keeps the agent's operations from being answered, one is in flight nearly all the time.
 	stuck := m.c.api.Unspent(m.name) && time.Now().After(retries)
 	if !r.Settled && !m.isBlockedByFault(r) && !stuck {
 		return fmt.Errorf("node %s: %s", m.name, describeUnsettled(r))
@@ -176,7 +181,7 @@ func (m *machine) pendingWork(r shell.Report, retries time.Time) error {
 	return errors.Join(m.missingHandshake(r.Encryption), m.unknownMembers(r.Alive))
 }
 
-// waitsForAPI reports whether an agent has only work left for which it must hear more from the API.
+// waitsForAPI reports whether all the remaining work of an agent is waiting for watches that have not synced.
 func waitsForAPI(r shell.Report) bool {
 	return r.InFlight == agent.InFlight{} && r.Calls == 0 && r.Requests == 0 &&
 		!slices.ContainsFunc(r.Dirty, func(unit string) bool {
@@ -185,8 +190,9 @@ func waitsForAPI(r shell.Report) bool {
 		})
 }
 
-// unknownMembers returns an error if the node does not know yet of an agent that is alive. An agent that starts finds
-// the others at once. After a partition that takes longer: scenarios let that time pass themselves.
+// unknownMembers returns an error if an available node is missing from alive, which is this agent's list of live
+// members. A starting agent finds the others at once. After a network fault that takes longer, so the check is skipped,
+// and scenarios must advance the time themselves.
 func (m *machine) unknownMembers(alive []string) error {
 	if m.c.hadNetworkFault() {
 		return nil
@@ -217,7 +223,8 @@ func describeUnsettled(r shell.Report) string {
 	return strings.Join(out, "; ")
 }
 
-// pendingWork returns what the controller has not done, nil if it has no work.
+// pendingWork returns an error that describes the controller's unfinished work. It returns nil if there is none, or if
+// the controller is stopped, paused or subject to an injected failure.
 func (o *controller) pendingWork() error {
 	if o.proc == nil || !o.proc.Running() || o.paused || o.c.api.Unspent(sim.ControllerName) {
 		return nil

@@ -22,7 +22,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// e2eNodes runs a scenario and leaves its nodes for the test. These tests take minutes: make e2e runs them.
+// e2eNodes is like nodesOf, but skips the test unless TOWTANK_E2E=1. These tests take minutes, and make e2e runs them.
 func e2eNodes(t *testing.T, text string) *cluster {
 	t.Helper()
 	if os.Getenv("TOWTANK_E2E") != "1" {
@@ -47,7 +47,7 @@ func requireNodes(t testing.TB) {
 	t.Skip("cannot run real nodes:", err)
 }
 
-// nodesOf runs a scenario and leaves its nodes until the test ends.
+// nodesOf runs the scenario text, and returns its cluster, which keeps running until the test ends.
 func nodesOf(t testing.TB, text string) *cluster {
 	t.Helper()
 	requireNodes(t)
@@ -58,7 +58,7 @@ func nodesOf(t testing.TB, text string) *cluster {
 	return nodesWith(t, p, scenarios.Options{}, text)
 }
 
-// nodesWith is nodesOf with other programs, or options.
+// nodesWith is like nodesOf, but uses the given executables and options.
 func nodesWith(t testing.TB, p *programs, opts scenarios.Options, text string) *cluster {
 	t.Helper()
 	f, err := lang.Parse("show.scenario", []byte(text))
@@ -107,7 +107,7 @@ spec:
   ports: [{name: tcp, port: 80, targetPort: 8080}, {name: udp, protocol: UDP, port: 80, targetPort: 8080}]
 `
 
-// transferBytes is what a transfer has.
+// transferBytes is the size of each transfer in TestShowTransfers.
 const transferBytes = 100 << 20
 
 func TestShowTransfers(t *testing.T) {
@@ -126,7 +126,8 @@ func TestShowTransfers(t *testing.T) {
 	}
 }
 
-// timeUntilReply tries every few milliseconds whether a new connection is answered, and returns when.
+// timeUntilReply opens a new connection every 10 ms, and returns the time until the first one succeeds. After limit,
+// the test fails.
 func timeUntilReply(t testing.TB, limit time.Duration, f peer.Flow, from *source) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -191,8 +192,8 @@ spec:
   externalIPPool: pool
 `
 
-// TestShowEgressFailover cuts the link of the node that holds the address, again and again: connections to the outside
-// are there again within a second, and the other node says on the wire that it has the address.
+// TestShowEgressFailover repeatedly cuts the link of the node that holds an Egress IP. In the median, connections to an
+// external host must work again within a second. The new holder must announce the address with ARP.
 func TestShowEgressFailover(t *testing.T) {
 	c := e2eNodes(t, "option memberRejoin=1s\nnodes n1 n2 n3\nlabel node/n2 egress=yes\nlabel node/n3 egress=yes\nexternal ext\n"+
 		"pod default/a node=n1 app=web\napply e.yaml\nsettle\nprobe default/a -> ext expect ok source=172.18.0.50\n"+egress)
@@ -233,14 +234,14 @@ func TestShowEgressFailover(t *testing.T) {
 	}
 }
 
-// Numbers of the test of how a Service spreads: classes of its endpoints, and connections for each class. By chance
-// alone the standard deviation would be 5 %; of 96 classes on real nodes it was 7.5 %.
+// TestShowSpread divides a Service's endpoints into classes, and expects about perClass connections for each. A uniform
+// random choice would give a standard deviation of 5 %; on real nodes it is about 7.5 %.
 const (
 	classes  = 8
 	perClass = 400
-	// tolerance is how far a class may be off: more than four standard deviations.
+	// tolerance is the allowed relative deviation of a class. It is more than four standard deviations.
 	tolerance = 0.35
-	// maxLost is what a burst of eight clients may lose in full socket buffers.
+	// maxLost is how many requests the eight parallel clients may lose to full socket buffers.
 	maxLost = classes * perClass / 200
 )
 
@@ -300,7 +301,8 @@ func spread(t *testing.T, a *source, proto string, count int) {
 	}
 }
 
-// Every invariant is seen to fail here: something is broken by hand, behind the back of the agent and of the checks.
+// TestShowInvariantsFail checks that the invariants can fail. Each case breaks a node without the knowledge of the
+// agent or the checks.
 func TestShowInvariantsFail(t *testing.T) {
 	c := e2eNodes(t, "nodes n1 n2\nexternal ext\nlabel node/n2 egress=yes\npod default/a node=n1 app=web\npod default/plain node=n1\npod default/b node=n2 app=b\n"+
 		"apply s.yaml\napply e.yaml\nsettle\nprobe default/a -> ext expect ok source=172.18.0.50\nprobe default/a -> svc/default/web:tcp expect ok\n"+service+egress)
@@ -469,7 +471,7 @@ func TestShowInvariantsFail(t *testing.T) {
 			run(node, tc.undo)
 		}
 		_ = i.AfterSettle()                           // audits repair the rest
-		if err := c.settle(time.Minute); err != nil { // an agent may have something to say of it
+		if err := c.settle(time.Minute); err != nil { // an agent may still be reacting to the repair
 			t.Fatal(err)
 		}
 		none(tc.what + ", undone")

@@ -12,7 +12,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// steps are those of scenarios on real nodes. Files with one that cannot be done are skipped, see Unable.
+// steps maps each type of scenario step to its implementation on real nodes. A file with an unsupported step is
+// skipped. See Unable.
 var steps = scenarios.NewSteps(
 	scenarios.Does(func(c *cluster, t lang.Nodes) error {
 		for _, name := range t.Names {
@@ -83,7 +84,7 @@ var steps = scenarios.NewSteps(
 	scenarios.Does(func(c *cluster, t lang.Watch) error {
 		return c.api.Watch(t.Node.Name, t.Op, scenarios.KindsOf(t), t.Count)
 	}),
-	// The agents ask the API server before each effect on their node (e2e/faults).
+	// Before each operation on its node, an agent asks the API server whether to inject a fault (see e2e/faults).
 	scenarios.Does(func(c *cluster, t lang.Fail) error {
 		if t.Clear {
 			c.api.ClearFaults(t.Node.Name)

@@ -14,7 +14,7 @@ import (
 	"towtank/scenarios/check"
 )
 
-// switchDump is what Open vSwitch has on a bridge, read on a connection of our own.
+// switchDump holds the flows, groups, meters and ports of a bridge, read directly from Open vSwitch.
 type switchDump struct {
 	flows  []openflow.FlowEntry
 	groups []openflow.GroupEntry
@@ -22,7 +22,7 @@ type switchDump struct {
 	ports  []openflow.PortInfo
 }
 
-// dumpTimeout bounds the reading of a switch.
+// dumpTimeout limits the time for reading a switch.
 const dumpTimeout = 10 * time.Second
 
 // dumpSwitch reads the integration bridge.
@@ -87,10 +87,11 @@ func readSwitch(socket string) (*switchDump, error) {
 	}
 }
 
-// isLearned reports whether a flow was made by another flow.
+// isLearned reports whether f is in the session affinity table, whose flows the switch adds with learn actions.
 func isLearned(f *openflow.Flow) bool { return f.Table() == pipeline.TableAffinity }
 
-// ours are the flows, groups and meters that carry our mark, and what of ours cannot be read.
+// ours returns Towtank's objects on the switch: the flows with its cookie, except learned ones, and all groups and
+// meters. unread describes the entries among them that could not be decoded.
 func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
 	for _, e := range d.flows {
 		switch {
@@ -114,7 +115,7 @@ func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
 	return objs, unread
 }
 
-// foreign are the flows of others, as text.
+// foreign returns the flows without Towtank's cookie as text, except learned ones.
 func (d *switchDump) foreign() (out []string) {
 	for _, e := range d.flows {
 		switch {
@@ -128,7 +129,7 @@ func (d *switchDump) foreign() (out []string) {
 	return out
 }
 
-// dangling are the objects of a list that name a group, meter or port that the switch does not have.
+// dangling describes the objects in objs that refer to a group, meter or port that does not exist.
 func (d *switchDump) dangling(objs []datapath.Object) []string {
 	ports := map[uint32]bool{}
 	for _, p := range d.ports {

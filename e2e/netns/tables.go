@@ -15,11 +15,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// maxHash is the highest value of dp_hash that a group of the agent tells apart.
+// maxHash is the number of dp_hash values that the agent's select groups can distinguish.
 const maxHash = 256
 
-// traceTables returns the flows that a new connection matches if the sighting is its entry into the node's bridge. later are
-// the sightings that follow. ends reports that the packet did not come out of the bridge again.
+// traceTables returns trace lines for the OpenFlow flows that the first packet of a connection matches. It returns
+// nothing unless s was captured where the packet enters this node's bridge. later are the following captures of the
+// same packet. ends reports that the packet did not come out of the bridge again.
 func (m *machine) traceTables(s capturedFrame, later []capturedFrame) (lines []scenarios.TraceLine, ends bool) {
 	port := m.entryFields(s)
 	if port == "" {
@@ -44,7 +45,8 @@ func (m *machine) traceTables(s capturedFrame, later []capturedFrame) (lines []s
 	return m.traceLines(first), ends
 }
 
-// entryFields returns the fields of ofproto/trace for the port by which a frame enters the bridge, or "" if it does not.
+// entryFields returns the ofproto/trace fields (input port and tunnel addresses) with which frame s enters the bridge.
+// It returns "" if s was not captured at an entry to the bridge.
 func (m *machine) entryFields(s capturedFrame) string {
 	if !m.ovs.Running() {
 		return ""
@@ -61,7 +63,7 @@ func (m *machine) entryFields(s capturedFrame) string {
 	return fmt.Sprintf("in_port=tun0,tun_src=%s,tun_dst=%s", s.outer.Src, s.outer.Dst)
 }
 
-// uplinkDevice is the device by which a node is plugged into the fabric.
+// uplinkDevice returns the name of the device that connects a node to the fabric.
 func uplinkDevice() string {
 	if onKernel() {
 		return uplink
@@ -69,8 +71,8 @@ func uplinkDevice() string {
 	return physical
 }
 
-// flowFields describes a packet in the syntax of ovs-ofctl. With the frame itself, ofproto/trace would execute learn
-// actions.
+// flowFields describes a packet in the flow syntax of ovs-ofctl. Given the frame itself, ofproto/trace would execute
+// learn actions.
 func flowFields(p *packet.Packet) string {
 	family := "ip"
 	prefix := "nw"
@@ -91,7 +93,7 @@ func flowFields(p *packet.Packet) string {
 	return text + fmt.Sprintf(",%s_src=%d,%[1]s_dst=%[3]d", packet.ProtoName(p.Proto), p.SrcPort, p.DstPort)
 }
 
-// bridgeTrace is the way of a packet through a bridge, as ofproto/trace prints it.
+// bridgeTrace is the parsed output of ofproto/trace, which shows the path of a packet through a bridge.
 type bridgeTrace struct {
 	flows []matchedFlow
 	// balanced is set if a group chose a bucket, and outputs if the packet is sent to a port.
@@ -100,7 +102,7 @@ type bridgeTrace struct {
 	to netip.Addr
 }
 
-// matchedFlow is a flow of a passage.
+// matchedFlow is a flow that the packet of a bridgeTrace matched.
 type matchedFlow struct {
 	table   uint8
 	match   string
@@ -122,7 +124,7 @@ var (
 //     drop
 //     resubmit(,33)
 func parseTrace(text string) (p bridgeTrace) {
-	inColumn := map[int]int{} // the index of the latest flow
+	inColumn := map[int]int{} // index in p.flows of the latest flow, by the column in which its match starts
 	for line := range strings.SplitSeq(text, "\n") {
 		if found := tracedDestination.FindStringSubmatch(line); found != nil {
 			p.to, _ = netip.ParseAddr(found[1])
@@ -157,7 +159,8 @@ func parseTrace(text string) (p bridgeTrace) {
 	return p
 }
 
-// traceLines leaves out the flows that only lead to the next table.
+// traceLines converts p to trace lines, each with the Kubernetes object that owns the flow. It omits default flows that
+// only go to another table.
 func (m *machine) traceLines(p bridgeTrace) (lines []scenarios.TraceLine) {
 	owners := map[uint64]string{}
 	units, _ := m.store() // without the agent, the flows have no owners

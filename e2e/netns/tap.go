@@ -24,7 +24,7 @@ type tap struct {
 	socket  int
 }
 
-// capturedFrame is a frame at one device.
+// capturedFrame is a frame that a tap has captured on one device.
 type capturedFrame struct {
 	at              time.Time
 	machine, device string
@@ -93,7 +93,8 @@ func (t *tap) drain() (seen []capturedFrame) {
 	}
 }
 
-// timestampOf reads the only control message of a tap's socket.
+// timestampOf returns the kernel's capture time from the control message of a tap's socket, or the zero time if there
+// is none.
 func timestampOf(control []byte) time.Time {
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err != nil || len(messages) == 0 || len(messages[0].Data) < int(unsafe.Sizeof(unix.Timespec{})) {
@@ -102,7 +103,8 @@ func timestampOf(control []byte) time.Time {
 	return time.Unix((*unix.Timespec)(unsafe.Pointer(&messages[0].Data[0])).Unix())
 }
 
-// capture runs do, and returns the packets that passed the nodes and external hosts meanwhile, in order.
+// capture runs do, and returns the IP packets that were captured on the nodes and external hosts meanwhile, sorted by
+// time.
 func (c *cluster) capture(do func()) (seen []capturedFrame) {
 	var taps []*tap
 	open := func(machine string, s *space.Space) {

@@ -160,7 +160,8 @@ func newTestbed(tb testing.TB) *testbed {
 	return t
 }
 
-// loadedNodes is nodesOf for a load: nothing captures frames, and ovs-vswitchd has the priority that the image sets.
+// loadedNodes is like nodesOf, but prepares the nodes for load tests: the frame capture is off, and ovs-vswitchd has
+// the same priority as in the container image.
 func loadedNodes(tb testing.TB, text string) *cluster {
 	if !onKernel() {
 		tb.Skip("for the kernel's datapath: make test-load, or make bench-kernel")

@@ -12,7 +12,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// tracedRequest is a request that went out while a trace was on.
+// tracedRequest is a request that was sent during Traced, with its result.
 type tracedRequest struct {
 	flow   peer.Flow
 	result sim.Result
@@ -45,15 +45,16 @@ func (c *cluster) Traced(do func()) (lines []scenarios.TraceLine) {
 	return lines
 }
 
-// packetPath is the way of one packet of an exchange.
+// packetPath follows one packet of an exchange, such as the SYN or the reply, across the devices that captured it.
 type packetPath struct {
 	seen []capturedFrame
 	// opens is set if the packet may begin a connection.
 	opens bool
 }
 
-// packetPaths picks the packets of an exchange from a capture. NAT changes their addresses and ports, so they are recognised
-// by the TCP sequence number and by the token in the payload.
+// packetPaths finds the request's SYN, the reply to that SYN, the request itself and its reply in the captured frames.
+// It returns a path for each that it finds. NAT changes addresses and ports, so the packets are recognised by the TCP
+// sequence number and by the token in the payload.
 func (d tracedRequest) packetPaths(seen []capturedFrame) []packetPath {
 	isSYN := func(p *packet.Packet) bool {
 		return p.Proto == packet.ProtoTCP && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
@@ -86,7 +87,7 @@ func (d tracedRequest) packetPaths(seen []capturedFrame) []packetPath {
 	return slices.DeleteFunc(legs, func(l packetPath) bool { return len(l.seen) == 0 })
 }
 
-// add leaves out retransmissions.
+// add appends s to the path, unless it is a retransmission of a frame that the path already has.
 func (l *packetPath) add(s capturedFrame) {
 	repeats := func(o capturedFrame) bool {
 		return o.machine == s.machine && o.device == s.device && o.sent == s.sent &&
@@ -97,7 +98,8 @@ func (l *packetPath) add(s capturedFrame) {
 	}
 }
 
-// traceLines returns the lines of an exchange. Only the capture says where a packet ended. The tables explain it.
+// traceLines returns the trace of request d from the paths of its packets. The captured frames alone decide where a
+// packet ended. The lines from ofproto/trace only explain why.
 func (c *cluster) traceLines(d tracedRequest, legs []packetPath) (lines []scenarios.TraceLine) {
 	lost := d.result.Verdict == sim.Drop
 	for i, l := range legs {

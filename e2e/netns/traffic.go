@@ -21,18 +21,18 @@ import (
 	"towtank/sim/packet"
 )
 
-// source is where traffic comes from: the newest sandbox of a Pod, a node, or an external host.
+// source is a client that sends traffic: the newest sandbox of a Pod, a node, or an external host.
 type source struct {
 	c     *cluster
-	name  string // node/N, a Pod, an external host
+	name  string // "node/NAME", a Pod's key, or the name of an external host
 	m     *machine
 	x     *external
 	pod   string
-	space *space.Space // nil: it does not run
+	space *space.Space // nil if the source is not running
 	addrs []netip.Addr
 }
 
-// addr is invalid if the source has none of the family.
+// addr returns the source's IPv4 or IPv6 address, or an invalid address if it has none of that family.
 func (s *source) addr(v6 bool) netip.Addr {
 	for _, a := range s.addrs {
 		if a.Is6() == v6 {
@@ -46,7 +46,7 @@ func (c *cluster) nodeSource(m *machine) *source {
 	return &source{c: c, name: "node/" + m.name, m: m, space: m.netns(), addrs: m.addresses()}
 }
 
-// source finds who sends as it is now: a Pod may have been started anew.
+// source looks up the current namespace and addresses of a client. They change when a Pod is restarted.
 func (c *cluster) source(who scenarios.Machine) (*source, error) {
 	if m := c.machine(who.Name); m != nil {
 		return c.nodeSource(m), nil
@@ -65,7 +65,7 @@ func (c *cluster) Pod(key string) (scenarios.Machine, error) {
 	return scenarios.Machine{Name: key, Addrs: s.addrs}, nil
 }
 
-// podSource returns the newest sandbox of a Pod, or its node if it uses that one's network.
+// podSource returns the newest sandbox of a Pod as a source, or the Pod's node if it uses hostNetwork.
 func (c *cluster) podSource(key string) (src *source, err error) {
 	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		node, known, hostNet := k.NodeOf(key)
@@ -89,11 +89,11 @@ func (c *cluster) podSource(key string) (src *source, err error) {
 	return src, nil
 }
 
-// protocols that a peer speaks.
+// protocols maps IP protocol numbers to their names in peer.Flow.
 var protocols = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp",
 	packet.ProtoICMPv6: "icmp", packet.ProtoSCTP: "sctp"}
 
-// conn is scenarios.Conn; also that of a probe, which is not kept.
+// conn implements scenarios.Conn. Probes use it too, for a single request.
 type conn struct {
 	c    *cluster
 	flow scenarios.Flow
@@ -101,13 +101,13 @@ type conn struct {
 	to   peer.Flow
 
 	mu   sync.Mutex
-	id   uint64 // at the peer of from; 0: not open
+	id   uint64 // the connection's ID in the client's peer process, or 0 if it is not open
 	open bool
 	last sim.Result
 	rst  bool
 }
 
-// newToken returns one that was not used.
+// newToken returns a unique token, which identifies the packets of one request.
 func (c *cluster) newToken() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -115,7 +115,7 @@ func (c *cluster) newToken() string {
 	return fmt.Sprintf("%d", c.tokens)
 }
 
-// firstPort is the first that clients use, as in the simulator.
+// firstPort is the lowest source port that clients use, as in the simulator.
 const firstPort = 40000
 
 func (c *cluster) nextSourcePort(name string) uint16 {
@@ -130,19 +130,19 @@ func (c *cluster) nextSourcePort(name string) uint16 {
 	return n
 }
 
-// closeMode is what becomes of a connection after its first answer.
+// closeMode selects what happens to a connection after its first reply.
 type closeMode int
 
 const (
-	aborted  closeMode = iota // by an RST
-	finished                  // by FINs, which are judged
+	aborted  closeMode = iota // closed with an RST
+	finished                  // closed with FINs, and the result reports a failed close
 	keptOpen
 )
 
-// dial makes a connection and asks once.
+// dial opens a connection for flow f and sends one request. The result is in the returned conn's field last.
 func (c *cluster) dial(f scenarios.Flow, end closeMode) (*conn, error) { return c.dialFor(f, end, nil) }
 
-// dialFor is dial with a reply that the client dictates, unless that is nil.
+// dialFor is like dial. If reply is not nil, the server responds with that reply instead of its usual one.
 func (c *cluster) dialFor(f scenarios.Flow, end closeMode, reply *peer.Reply) (*conn, error) {
 	keep := end == keptOpen
 	from, err := c.source(f.From)
@@ -191,7 +191,8 @@ func (c *cluster) dialFor(f scenarios.Flow, end closeMode, reply *peer.Reply) (*
 	}, keep)
 }
 
-// exchange has the peer send once, and judges.
+// exchange calls send to make one request, tracks its frames on the fabric, and stores the result in k.last. keep is
+// set if the connection stays open.
 func (k *conn) exchange(send func() (peer.Result, error), keep bool) error {
 	stopFollowing := k.c.fabric.Follow(k.to.Token)
 	r, err := send()
@@ -211,7 +212,8 @@ func (k *conn) exchange(send func() (peer.Result, error), keep bool) error {
 	return nil
 }
 
-// completeResult fills in what the peer does not know.
+// completeResult converts the peer's result r to a sim.Result. It adds what the peer cannot know: the machines through
+// which the request and the reply passed, and the backend if the reply does not name one.
 func (c *cluster) completeResult(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP, Via: w.Question, ReplyVia: w.Answer}
 	if out.Via == "" && from.m != nil {
@@ -239,7 +241,7 @@ func (c *cluster) completeResult(f scenarios.Flow, from *source, r peer.Result, 
 	return out
 }
 
-// owner names the machine or Pod that has an address.
+// owner returns the name of the node ("node/NAME"), external host or Pod that has address a, or "" if none has it.
 func (c *cluster) owner(a netip.Addr) string {
 	for _, m := range c.nodes() {
 		if m.hasAddress(a) {
@@ -259,7 +261,8 @@ func (c *cluster) owner(a netip.Addr) string {
 	return ""
 }
 
-// machineOf returns the node on which who answered runs, or the external's name.
+// machineOf returns the name of the machine on which a backend runs: the node of a Pod, or the node or external host
+// itself.
 func (c *cluster) machineOf(backend string) string {
 	if name, ok := strings.CutPrefix(backend, "node/"); ok {
 		return name
@@ -343,8 +346,9 @@ func (k *conn) Close() {
 	}
 }
 
-// Stream sends in real time. What Open vSwitch loses while ports or routes change (README.md) is sent once more: what
-// is lost for good is lost again.
+// Stream starts sending a request on flow f at the interval every, on one connection if sameConn is set. A request that
+// is dropped while ports or routes change is sent once more, because Open vSwitch may lose packets then (see
+// README.md). A lasting outage also drops the second request.
 func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, sameConn bool) scenarios.Stream {
 	var kept *conn
 	end := aborted
@@ -382,10 +386,10 @@ func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, sameCo
 	return s
 }
 
-// roundTrip is how long a packet and its reply may be under way on a busy machine.
+// roundTrip is the longest time that a request and its reply are assumed to take on a busy machine.
 const roundTrip = 50 * time.Millisecond
 
-// changingPorts notes that ports of a switch come or go until the function that it returns is called.
+// changingPorts records that switch ports are being added or removed, until the caller calls done.
 func (c *cluster) changingPorts() (done func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -398,10 +402,10 @@ func (c *cluster) changingPorts() (done func()) {
 	}
 }
 
-// portRemovalDelay is how long after a CNI call the switch may still be taking its port out.
+// portRemovalDelay is how long after a CNI call the switch may still be removing the port.
 const portRemovalDelay = 300 * time.Millisecond
 
-// portsChangedSince reports whether ports came or went since a time.
+// portsChangedSince reports whether any switch may have added or removed a port between t and now.
 func (c *cluster) portsChangedSince(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

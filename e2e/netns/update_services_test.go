@@ -21,9 +21,9 @@ pod default/c node=n1 app=web
 apply web.yaml
 `
 
-// TestRollingUpdateKeepsLearnedFlows updates the agents of a release one by one, and rolls them back. Exchanges by
-// direct server return and clients with session affinity, begun under either agent, keep their endpoints. An endpoint
-// is added after each beginning, so that a new pick would differ for many of them.
+// TestRollingUpdateKeepsLearnedFlows updates the agents of a release one by one, and rolls them back. UDP exchanges
+// with direct server return and clients with session affinity must keep their endpoints, whichever version they began
+// under. Each round adds an endpoint after opening them, so that a new selection would move many of them.
 func TestRollingUpdateKeepsLearnedFlows(t *testing.T) {
 	current, release := currentAndRelease(t)
 	for _, affinity := range []string{"None", "ClientIP"} {

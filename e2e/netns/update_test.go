@@ -28,8 +28,8 @@ var updated = []string{"n1", "n2", "n3", "n4"}
 
 func egressIPOf(i int) netip.Addr { return netip.AddrFrom4([4]byte{172, 18, 0, byte(50 + i)}) }
 
-// takeOverTime is how long agents are given to take each other for dead: the time for which they try their peers at
-// the start, then the member timeout of updateScenario, and a little more.
+// takeOverTime is long enough for agents to declare each other dead if they cannot communicate. It covers the initial
+// join attempts, the member timeout of updateScenario, and a margin.
 const takeOverTime = 14 * time.Second
 
 func updateScenario() string {
@@ -59,13 +59,13 @@ spec: {appliedTo: {podSelector: {matchLabels: {egress: e%[1]d}}}, externalIPPool
 	return text
 }
 
-// TestRollingUpdate has the programs of a release, in the directory TOWTANK_RELEASE, set up four nodes. Then their
-// agents are replaced one by one, and rolled back, while Pods talk to a Service and to the outside. With the flags of
-// the shipped manifests, or with the same key, no connection is lost or reset, and no Egress IP is ever on two nodes.
-// With another key the addresses have to move, and are on two nodes for no longer than a planned move takes.
+// TestRollingUpdate sets up four nodes with the release in the directory TOWTANK_RELEASE. It then replaces the agents
+// one by one and rolls them back, while Pods connect to a Service and to an external host. With the flags of the
+// shipped manifests, or with the same gossip key, no connection may be lost or reset, and no Egress IP may ever be on
+// two nodes. With another key the addresses have to move, and may be on two nodes for as long as a planned move takes.
 //
-// A release of format 1 cannot read the 13-bit marks of format 2. When it is rolled back to, it numbers the Egress IPs
-// of its node anew, and a connection that begins meanwhile may leave with another one of them.
+// A release of format 1 cannot read the 13-bit marks of format 2. After a rollback to it, the agent renumbers the
+// Egress IPs of its node, and a connection that begins meanwhile may leave with another one of them.
 //
 // The userspace datapath may lose a packet whenever a route changes. Routes have to change with a release of format 1,
 // which has them in another table, and with another key, because each address that moves has a local route.
@@ -154,11 +154,11 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 
 			if err := c.machine(name).startAgent(); err != nil {
 				t.Fatal(err)
 			}
-			// Sleep while agents of both kinds run: what must not happen takes timeouts to happen.
+			// Sleep while both versions run, because the failures to detect appear only after timeouts.
 			time.Sleep([]time.Duration{takeOverTime / 7, takeOverTime}[i%2])
 			w.setRenumbered(nil)
 		}
-		if to == current { // an earlier release may not watch all that settle asks for
+		if to == current { // an earlier release may lack some of the watches that settle waits for
 			if err := c.settle(lang.DefaultSettle); err != nil {
 				t.Error(err)
 			}
@@ -179,14 +179,14 @@ func egressIPsOn(c *cluster, node string) (ips []netip.Addr) {
 	return ips
 }
 
-// updateWatch fails a test for what happens until its context ends; each watcher says so once.
+// updateWatch runs background checks until its context ends. Each check fails the test and stops at its first error.
 type updateWatch struct {
 	t    *testing.T
 	ctx  context.Context
 	all  sync.WaitGroup
 	mu   sync.Mutex
 	step string
-	// renumbered are the Egress IPs whose marks an agent of format 1 gives out anew.
+	// renumbered are the Egress IPs whose marks an agent of format 1 is reassigning.
 	renumbered []netip.Addr
 	// routes is set if changed routes may excuse a delayed connection. retries counts those connections.
 	routes  *link.Changes
@@ -214,7 +214,7 @@ func (w *updateWatch) setRenumbered(ips []netip.Addr) {
 	w.renumbered = ips
 }
 
-// isRightSource reports whether a server may see a source. Any is right if none is wanted.
+// isRightSource reports whether got is an acceptable source address. Any address is acceptable if want is invalid.
 func (w *updateWatch) isRightSource(got, want netip.Addr) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -229,7 +229,7 @@ func (w *updateWatch) setStep(step string) {
 
 func (w *updateWatch) repeat(look func() error) {
 	w.all.Go(func() {
-		// Sleep between two looks, which leaves the processors to the agents.
+		// Sleep between checks, to leave CPU time for the agents.
 		for ; w.ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 			if err := look(); err != nil {
 				w.mu.Lock()
@@ -241,7 +241,7 @@ func (w *updateWatch) repeat(look func() error) {
 	})
 }
 
-// plannedMove is how long the old holder is given to hear that the next one has an address, and to release it.
+// plannedMove is how long the old holder may take to learn that the next holder has an address, and to release it.
 const plannedMove = 3 * time.Second
 
 func (w *updateWatch) watchSingleHolder(c *cluster, ip netip.Addr, overlap time.Duration) {
@@ -256,7 +256,8 @@ func (w *updateWatch) watchSingleHolder(c *cluster, ip netip.Addr, overlap time.
 	})
 }
 
-// watchTraffic opens new connections, and sends on one that stays open. The server sees a source, if that is valid.
+// watchTraffic keeps opening new connections on flow f, and keeps sending on one open connection. If source is valid,
+// the server must see it as the source address.
 func (w *updateWatch) watchTraffic(from *source, f peer.Flow, source netip.Addr) {
 	judge := func(what string, r peer.Result, err error) error {
 		if err != nil || r.Verdict != peer.OK || !w.isRightSource(r.Source, source) {

@@ -19,34 +19,34 @@ import (
 	"towtank/sim/packet"
 )
 
-// Invariant 4 on a real node: every frame that a node sends to the fabric is looked at. What is known of the one that
-// carries a question of a probe is who asks, and so with which addresses it may leave; of the others what is in them.
+// wireChecker checks invariant 4 on real nodes. It inspects the source address of every frame that a node sends to the
+// fabric. The token in a probe's payload also identifies the Pod that sent it. The rules for the source address are:
 //
-//	any frame          no address that exists between a bridge and its host only
-//	in a tunnel        from an address of the node; inside as above
-//	outside a tunnel   no Pod's address (with traffic=encap), but in an answer to who dialled it
-//	a first TCP packet from an address that the node has, or a client's or another node's that it passes on
-//	a Pod's question   to an external host, on a new connection: from an address that the Pod may leave with
+//	any frame            not an address that is only used between a bridge and its host
+//	a tunnel packet      an address of the node; the rule above also applies to the inner packet
+//	outside a tunnel     no Pod address (with traffic=encap), except in replies from a dialled address
+//	a TCP SYN            an address of the node, or of an external host or node whose packet it forwards
+//	a Pod's new request  to an external host: one of the Pod's allowed egress addresses
 //
-// Other packets of connections go on with the address that the connection has, or die of it: as in the simulator.
+// As in the simulator, later packets of a connection may keep its original address, even if that breaks the connection.
 type wireChecker struct {
 	c    *cluster
 	opts *wireOptions
 	stop chan struct{}
 
 	mu           sync.Mutex
-	addressSpans map[string]map[netip.Addr]*addressSpan // by node
+	addressSpans map[string]map[netip.Addr]*addressSpan // by node name and address
 	dialled      map[netip.Addr]bool
 	clients      map[netip.Addr]bool    // addresses of external hosts
 	egressProbes map[string]egressProbe // by token
-	// openerBySYN has the node that opened each connection from an address of its own. Another node, which has just given up
-	// the destination address, may pass the packet on.
+	// openerBySYN records the node that sent each SYN from one of its own addresses. Another node, which has just
+	// released the destination address, may forward that SYN.
 	openerBySYN map[synTuple]string
 	suspects    []suspectSYN
 	reported    check.BadFrames
 	violations  []check.Result
 
-	requirements map[string]encryptionRequirement // by node, see requires
+	requirements map[string]encryptionRequirement // by node name; see setRequirement
 }
 
 type wireOptions struct {
@@ -54,35 +54,36 @@ type wireOptions struct {
 	tunnelled bool
 }
 
-// addressSpan is the time for which a node had an address: to is zero while it has.
+// addressSpan is the period in which a node had an address. to is zero while the node still has it.
 type addressSpan struct {
 	from, to time.Time
-	links    map[int]bool // that have it, by index: one that goes from a link may still be on another
+	links    map[int]bool // indexes of the links that have the address, which can be on several at once
 }
 
-// egressProbe is a new connection of a Pod to an external host.
+// egressProbe is a new connection from a Pod to an external host.
 type egressProbe struct {
 	from podFamily
 	node string
 	to   netip.Addr
 }
 
-// synTuple identifies the first packet of a TCP connection.
+// synTuple identifies a TCP SYN by its source and destination.
 type synTuple struct{ from, to netip.AddrPort }
 
 func synTupleOf(p *packet.Packet) synTuple {
 	return synTuple{netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
 }
 
-// suspectSYN is a first packet from an address that its node did not have, as far as was known.
+// suspectSYN is a TCP SYN whose source address was not known to be on the sending node. takeViolations checks it again
+// later, because the address notification may still arrive.
 type suspectSYN struct {
 	at   time.Time
 	node string
 	p    *packet.Packet
 }
 
-// Times around that at which a node had an address: a frame may come before the news that it has it, and after it
-// went what the kernel had under way.
+// A node may use an address from graceBefore before it was reported to have it, because the netlink notification can
+// arrive after the frame. It may use it until graceAfter after its removal, because packets can still be in flight.
 const (
 	graceBefore = time.Second
 	graceAfter  = 1500 * time.Millisecond
@@ -98,7 +99,7 @@ func newWireChecker(c *cluster) *wireChecker {
 	return w
 }
 
-// watchAddresses follows which addresses a node has, from its boot until its namespace goes.
+// watchAddresses tracks the IP addresses in a node's namespace s through netlink, until the namespace is closed.
 func (w *wireChecker) watchAddresses(node string, s *space.Space) error {
 	h, err := vnetns.GetFromName(s.Name)
 	if err != nil {
@@ -135,7 +136,7 @@ func (w *wireChecker) watchAddresses(node string, s *space.Space) error {
 	return nil
 }
 
-// updateAddress hears that a link of a node has an address, or has it no more.
+// updateAddress records that address a was added to (if has is set) or removed from a link of a node.
 func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, has bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -155,13 +156,14 @@ func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, has boo
 	}
 }
 
-// hadAddress reports whether a node had an address about then.
+// hadAddress reports whether a node had address a at the time at, allowing for graceBefore and graceAfter. The caller
+// holds w.mu.
 func (w *wireChecker) hadAddress(node string, a netip.Addr, at time.Time) bool {
 	s := w.addressSpans[node][a]
 	return s != nil && s.from.Before(at.Add(graceBefore)) && (s.to.IsZero() || s.to.Add(graceAfter).After(at))
 }
 
-// hasAddress reports whether a node has an address now.
+// hasAddress reports whether a node has address a now.
 func (w *wireChecker) hasAddress(node string, a netip.Addr) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -169,19 +171,21 @@ func (w *wireChecker) hasAddress(node string, a netip.Addr) bool {
 	return s != nil && s.to.IsZero()
 }
 
-// recordDial notes a new connection before its first packet.
+// recordDial records the destination of a new connection, before its first packet is sent. For a Pod's probe to an
+// external host, it also records the token, so that the source address can be checked. kept is set if the connection
+// stays open.
 func (w *wireChecker) recordDial(from *source, f scenarios.Flow, token string, kept bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dialled[f.To] = true
-	// One whose client's port was used before may be known to conntrack from then.
+	// With a fixed source port, the connection may match an old conntrack entry, and keep that entry's source address.
 	if from.pod == "" || from.m == nil || f.SPort != 0 || kept || !w.clients[f.To] {
 		return
 	}
 	w.egressProbes[token] = egressProbe{podFamily{from.pod, f.To.Is6()}, from.m.name, f.To}
 }
 
-// addClient notes the addresses of a host outside the cluster.
+// addClient registers the addresses of an external host.
 func (w *wireChecker) addClient(addrs []netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -194,7 +198,7 @@ func containsAddr(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// checkFrame looks at a frame that a machine sends.
+// checkFrame checks a frame that the machine from has sent to the fabric. It ignores frames from external hosts.
 func (w *wireChecker) checkFrame(from string, frame []byte) {
 	p, _, err := packet.Unmarshal(frame)
 	if err != nil || (p.EthType != packet.EthARP && !p.IsIP()) {
@@ -218,12 +222,13 @@ func (w *wireChecker) checkFrame(from string, frame []byte) {
 	}
 }
 
-// checkUntunnelled looks at a packet that is in no tunnel.
+// checkUntunnelled checks the source address of an IP packet that node from has sent outside a tunnel. The caller holds
+// w.mu.
 func (w *wireChecker) checkUntunnelled(from string, p *packet.Packet, frame []byte) {
 	pod := containsAddr(w.opts.pods, p.Src)
 	first := p.Proto == packet.ProtoTCP && p.Frag < 2 && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
 	switch {
-	case w.dialled[p.Src]: // an answer in the name of the address that was dialled
+	case w.dialled[p.Src]: // a reply from the dialled address
 	case pod && w.opts.tunnelled:
 		w.recordViolation(from, "an address of a Pod network leaves the node outside the tunnel", p)
 		return
@@ -250,7 +255,7 @@ func (w *wireChecker) checkUntunnelled(from string, p *packet.Packet, frame []by
 	}
 }
 
-// isTransport reports whether an address is a node's.
+// isTransport reports whether any node has had address a since its last boot.
 func (w *wireChecker) isTransport(a netip.Addr) bool {
 	for _, held := range w.addressSpans {
 		if held[a] != nil {
@@ -260,19 +265,21 @@ func (w *wireChecker) isTransport(a netip.Addr) bool {
 	return false
 }
 
-// isClient reports whether an address is that of a host outside the cluster: a node passes such packets on.
+// isClient reports whether a belongs to an external host or to the endpoint host. Nodes may forward packets from such
+// addresses.
 func (w *wireChecker) isClient(a netip.Addr) bool {
 	return a == endpointVia4 || a == endpointVia6 || endpointNet4.Contains(a) || endpointNet6.Contains(a) ||
 		w.clients[a]
 }
 
-// Ports of tunnels, and what stands before the frame inside (RFC 7348, RFC 8926), in bytes.
+// These are the UDP ports of VXLAN (RFC 7348) and Geneve (RFC 8926), and the length of their fixed header in bytes.
 const (
 	vxlanPort, genevePort = 4789, 6081
 	tunnelHeader          = 8
 )
 
-// decapsulate returns what is in a tunnel's packet, an empty packet if that cannot be read; nil if it is none.
+// decapsulate returns the inner packet of p, which was parsed from frame. It returns nil if p is not a VXLAN or Geneve
+// packet, and an empty packet if the inner frame cannot be parsed.
 func decapsulate(p *packet.Packet, frame []byte) *packet.Packet {
 	if p.Proto != packet.ProtoUDP || p.Frag != 0 || (p.DstPort != vxlanPort && p.DstPort != genevePort) {
 		return nil
@@ -292,12 +299,13 @@ func decapsulate(p *packet.Packet, frame []byte) *packet.Packet {
 	return &packet.Packet{}
 }
 
-// recordViolation notes a frame that must not be.
+// recordViolation records that node has sent the forbidden packet p. It does nothing if why is empty.
 func (w *wireChecker) recordViolation(node, why string, p *packet.Packet) {
 	w.violations = append(w.violations, w.reported.Note(node, why, p)...)
 }
 
-// takeViolations returns what was found since it was asked last. A frame that the capture has missed is a finding too.
+// takeViolations waits until all frames sent so far are checked, and then returns and clears the violations. It is also
+// a violation if the capture has lost a frame.
 func (w *wireChecker) takeViolations() []check.Result {
 	err := w.c.fabric.Sync()
 	w.mu.Lock()
@@ -307,7 +315,7 @@ func (w *wireChecker) takeViolations() []check.Result {
 	}
 	for len(w.suspects) > 0 {
 		s := w.suspects[0]
-		if d := graceBefore - time.Since(s.at); d > 0 { // the news that the node has it may still come
+		if d := graceBefore - time.Since(s.at); d > 0 { // the address notification may still arrive
 			w.mu.Unlock()
 			time.Sleep(d)
 			w.mu.Lock()

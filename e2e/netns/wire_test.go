@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// An address that is on two links is on the node until it has left both: as when an agent takes an Egress IP over that
-// another one's device has.
+// An address on two links stays on the node until it has been removed from both. This happens when an agent takes over
+// an Egress IP that is still on another agent's device.
 func TestAddressOnTwoLinks(t *testing.T) {
 	ip := netip.MustParseAddr("172.18.0.50")
 	w := &wireChecker{addressSpans: map[string]map[netip.Addr]*addressSpan{"n1": {}}}

@@ -1,6 +1,7 @@
 //go:build linux
 
-// Package space makes network namespaces and runs programs in them. Each ends with the process that made it.
+// Package space creates network namespaces and runs programs in them. The programs are killed when the process that
+// created the namespace exits. Start reading at New and Space.Do.
 package space
 
 import (
@@ -23,17 +24,18 @@ import (
 	"towtank/internal/real/pressure"
 )
 
-// Space is a network namespace, with a thread inside it: what that starts is inside too, and ends with it
-// (PR_SET_PDEATHSIG), so that a killed run leaves no process behind.
+// Space is a network namespace with a dedicated OS thread inside it. Programs that this thread starts run in the
+// namespace too, and die with the thread (PR_SET_PDEATHSIG), so a killed run leaves no process behind.
 type Space struct {
 	Name string
-	// Peer is the process inside that serves and dials, once StartPeer has started it as Proc.
+	// Peer controls the towtank-peer process, which serves and opens connections in the namespace. Proc is that
+	// process. Both are nil until StartPeer is called.
 	Peer *peer.Client
 	Proc *Process
 
 	work chan func()
-	quit chan struct{} // closed to have the thread end
-	done chan struct{} // closed when it has
+	quit chan struct{} // closed to stop the thread
+	done chan struct{} // closed when the thread has stopped
 	once sync.Once
 }
 
@@ -46,7 +48,7 @@ func New(name string) (*Space, error) {
 	created := make(chan error)
 	go func() {
 		defer close(s.done)
-		runtime.LockOSThread() // for good: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		err := namespace.AddAndEnter(name)
 		created <- err
 		if err != nil {
@@ -64,7 +66,7 @@ func New(name string) (*Space, error) {
 	if err := <-created; err != nil {
 		return nil, fmt.Errorf("network namespace %s: %w", name, err)
 	}
-	// Ports that the kernel chooses are none that scenarios use.
+	// Keep the kernel's ephemeral ports apart from the ports that scenarios use.
 	err := s.Do(func() error {
 		return errors.Join(disableDADAndRA(), Sysctl("net/ipv4/ip_local_port_range", "20000 29999"), link.SetUp("lo"))
 	})
@@ -75,7 +77,8 @@ func New(name string) (*Space, error) {
 	return s, nil
 }
 
-// disableDADAndRA has IPv6 addresses of devices that are made later of use at once, and no routers asked for.
+// disableDADAndRA turns off IPv6 duplicate address detection, so that addresses on new devices are usable at once. It
+// also turns off router solicitations and the processing of router advertisements.
 func disableDADAndRA() error {
 	var errs []error
 	for _, where := range []string{"all", "default"} {
@@ -86,10 +89,10 @@ func disableDADAndRA() error {
 	return errors.Join(errs...)
 }
 
-// Done is closed when the namespace is gone.
+// Done returns a channel that is closed when Close has stopped the namespace's thread.
 func (s *Space) Done() <-chan struct{} { return s.done }
 
-// Do runs f on the thread inside.
+// Do runs f on the namespace's thread and returns its error. It fails if the Space is closed.
 func (s *Space) Do(f func() error) error {
 	result := make(chan error, 1)
 	select {
@@ -100,10 +103,10 @@ func (s *Space) Do(f func() error) error {
 	}
 }
 
-// Run runs a program inside and returns what it prints.
+// Run runs a program in the namespace and returns its standard output.
 func (s *Space) Run(args ...string) (string, error) { return s.Filter("", args...) }
 
-// Filter is Run with a standard input.
+// Filter is like Run, but passes input to the program's standard input.
 func (s *Space) Filter(input string, args ...string) (string, error) {
 	var out string
 	err := s.Do(func() (err error) {
@@ -116,12 +119,12 @@ func (s *Space) Filter(input string, args ...string) (string, error) {
 	return out, err
 }
 
-// Feed runs a program inside with a standard input.
+// Feed runs a program in the namespace with input as its standard input, and discards its output.
 func (s *Space) Feed(input string, args ...string) error {
 	return s.Do(func() error { return Command(input, args...) })
 }
 
-// Command runs a program where the thread is.
+// Command runs a program in the network namespace of the calling thread, with input as its standard input.
 func Command(input string, args ...string) error {
 	_, err := output(input, args...)
 	return err
@@ -146,15 +149,16 @@ func Sysctl(name, value string) error {
 	return os.WriteFile(filepath.Join("/proc/sys", name), []byte(value), 0)
 }
 
-// Process is a program that runs until it is told to end.
+// Process is a long-running program that was started in a namespace.
 type Process struct {
 	cmd   *exec.Cmd
 	Ended chan struct{}
-	Err   error // after Ended is closed
+	Err   error // the result of Wait; valid after Ended is closed
 	Log   *Tail
 }
 
-// Start starts a program inside. Its standard error is kept for people.
+// Start starts a program in the namespace, with env added to its environment. The end of its standard error is kept in
+// Process.Log.
 func (s *Space) Start(env []string, in io.Reader, out io.Writer, args ...string) (*Process, error) {
 	return s.start((*exec.Cmd).Start, env, in, out, args...)
 }
@@ -168,7 +172,8 @@ func (s *Space) start(launch func(*exec.Cmd) error, env []string, in io.Reader, 
 	c.Stdin = in
 	c.Stdout = out
 	c.Stderr = p.Log
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
+	// a new process group gets no Ctrl-C
+	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	p.cmd = c
 	if err := s.Do(func() error { return launch(c) }); err != nil {
 		return nil, fmt.Errorf("in %s: %s: %w", s.Name, args[0], err)
@@ -183,7 +188,7 @@ func (s *Space) start(launch func(*exec.Cmd) error, env []string, in io.Reader, 
 // PID is the id of the process.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Signal sends a signal; a process that has ended takes none.
+// Signal sends sig to the process. It does nothing if the process has exited.
 func (p *Process) Signal(sig syscall.Signal) {
 	select {
 	case <-p.Ended:
@@ -192,7 +197,7 @@ func (p *Process) Signal(sig syscall.Signal) {
 	}
 }
 
-// Kill ends the process at once and waits for that.
+// Kill sends SIGKILL and waits until the process has exited.
 func (p *Process) Kill() {
 	p.Signal(syscall.SIGKILL)
 	<-p.Ended
@@ -208,7 +213,7 @@ func (p *Process) Running() bool {
 	}
 }
 
-// Tail keeps the end of what is written to it.
+// Tail is an io.Writer that keeps only the last 64 KiB written to it.
 type Tail struct {
 	mu   sync.Mutex
 	text []byte
@@ -227,14 +232,14 @@ func (t *Tail) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// String returns what is kept.
+// String returns the retained output.
 func (t *Tail) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return string(t.text)
 }
 
-// StartPeer starts the process that serves and dials.
+// StartPeer starts program, which must be towtank-peer, in the namespace. It sets s.Peer and s.Proc.
 func (s *Space) StartPeer(program string) error {
 	inR, inW, err := os.Pipe()
 	if err != nil {
@@ -258,7 +263,7 @@ func (s *Space) StartPeer(program string) error {
 	return nil
 }
 
-// Close ends what was started inside and removes the namespace.
+// Close kills the programs that were started in the namespace, and deletes the namespace.
 func (s *Space) Close() {
 	s.once.Do(func() {
 		if s.Proc != nil {

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package suites has the Ginkgo suites run on real nodes.
+// Package suites lets the Ginkgo suites run on a backend other than the simulator. A suite calls Use to select it.
 package suites
 
 import (

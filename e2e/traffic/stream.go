@@ -1,4 +1,5 @@
-// Package traffic is what backends on real nodes share of the connections that scenarios make.
+// Package traffic implements scenario streams for the backends with real nodes. A Stream sends a request at a fixed
+// interval of real time, and collects the results.
 package traffic
 
 import (
@@ -8,7 +9,7 @@ import (
 	"towtank/sim"
 )
 
-// Stream is scenarios.Stream in real time.
+// Stream implements scenarios.Stream with the real clock.
 type Stream struct {
 	end   func()
 	quit  chan struct{}
@@ -21,8 +22,9 @@ type Stream struct {
 	results []sim.Result
 }
 
-// NewStream calls send at once, and then again each time that every has passed. A call does not wait for the ones before
-// it, unless inOrder is set: one connection has one question at a time. end is called after the last one.
+// NewStream calls send once before it returns, and then at the interval every until Stop is called. Calls may overlap
+// unless inOrder is set, which is needed when all requests share one connection. Stop calls end after the last call of
+// send has returned.
 func NewStream(every time.Duration, inOrder bool, send func() sim.Result, end func()) *Stream {
 	s := &Stream{end: end, quit: make(chan struct{}), ended: make(chan struct{}), began: time.Now()}
 	s.sendOnce(send)
@@ -50,7 +52,7 @@ func (s *Stream) run(every time.Duration, inOrder bool, send func() sim.Result) 
 	}
 }
 
-// sendOnce sends once and notes what became of it, in the order of the questions.
+// sendOnce calls send and records its result. Results are stored in the order in which the calls began.
 func (s *Stream) sendOnce(send func() sim.Result) {
 	s.mu.Lock()
 	at := len(s.results)
@@ -64,7 +66,8 @@ func (s *Stream) sendOnce(send func() sim.Result) {
 	s.results[at] = r
 }
 
-// Stop ends the stream and returns what became of each question. It may be called again.
+// Stop stops the stream, waits for outstanding requests, and returns the result of each request. It may be called more
+// than once.
 func (s *Stream) Stop() []sim.Result {
 	s.once.Do(func() {
 		close(s.quit)

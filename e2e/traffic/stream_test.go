@@ -9,7 +9,7 @@ import (
 	"towtank/sim"
 )
 
-// A question that is not answered holds up the next one only on a connection that they share.
+// A slow reply delays the next request only if the requests share a connection.
 func TestStream(t *testing.T) {
 	for _, inOrder := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

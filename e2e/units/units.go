@@ -1,4 +1,5 @@
-// Package units reads what the agents of real nodes say of their Store: the units, and the objects that each wants.
+// Package units evaluates the Store dump of a real agent, which lists the agent's units and the objects that each
+// wants.
 package units
 
 import (
@@ -9,7 +10,8 @@ import (
 	"towtank/agent/inspect"
 )
 
-// Known returns the objects that are on the node for the units that match, or for Kubernetes objects that do; sorted.
+// Known returns the installed objects of the matching units as sorted "KIND TEXT" strings, without duplicates. A unit
+// matches if match accepts its name, or the name of a Kubernetes object that the unit belongs to.
 func Known(units []inspect.Unit, match func(unit string) bool) []string {
 	seen := map[string]bool{}
 	for _, u := range units {
@@ -25,8 +27,9 @@ func Known(units []inspect.Unit, match func(unit string) bool) []string {
 	return slices.Sorted(maps.Keys(seen))
 }
 
-// Unclean returns what units want and do not have, and which of them are there for nothing. orphaned says why a unit,
-// and the Pod that it is for, has no object in Kubernetes; "" if it has one.
+// Unclean returns one line for each wanted object that is not installed yet, and one for each orphaned unit that still
+// wants objects. orphaned gets a unit's name and the key of its Pod, if any. It returns the reason why the unit has no
+// Kubernetes object, or "" if it has one.
 func Unclean(units []inspect.Unit, orphaned func(unit, pod string) string) (out []string) {
 	for _, u := range units {
 		for _, o := range u.Objects {

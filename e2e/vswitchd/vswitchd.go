@@ -1,5 +1,7 @@
-// Package vswitchd runs an Open vSwitch of its own: ovsdb-server and ovs-vswitchd in a directory of their own,
-// beside any other that runs. With the dummy datapath any user can, and time is virtual once it is stopped.
+// Package vswitchd runs a private instance of Open vSwitch for tests. ovsdb-server and ovs-vswitchd use their own
+// directory, so they do not disturb other instances. Start reading at Start and StartReal.
+//
+// The dummy datapath needs no root, and its clock becomes virtual after the command time/stop.
 package vswitchd
 
 import (
@@ -27,23 +29,23 @@ import (
 // maxSocketPath is the longest path of a unix socket (unix(7)).
 const maxSocketPath = 107
 
-// startTimeout is how long the processes may take until they listen.
+// startTimeout is how long to wait for a process to listen on its socket.
 const startTimeout = 20 * time.Second
 
-// schemas are where distributions put the database's schema.
+// schemas are the paths at which distributions install the database schema.
 var schemas = []string{"/usr/share/openvswitch/vswitch.ovsschema", "/usr/local/share/openvswitch/vswitch.ovsschema"}
 
-// Server is a running pair of processes.
+// Server is an instance of Open vSwitch, which consists of ovsdb-server and ovs-vswitchd.
 type Server struct {
 	dir           string
 	db, switchd   *exec.Cmd
 	ctl           *unixctl.Client
 	bridges       []string
 	realDevices   bool
-	cancelCleanup func() // the signals
+	cancelCleanup func() // unregisters the cleanup that runs on a signal
 }
 
-// Available says what is missing on this machine, nil if nothing is.
+// Available returns an error if a program or the database schema of Open vSwitch is not installed.
 func Available() error {
 	for _, p := range []string{"ovsdb-tool", "ovsdb-server", "ovs-vswitchd"} {
 		if _, err := findProgram(p); err != nil {
@@ -54,7 +56,7 @@ func Available() error {
 	return err
 }
 
-// Version returns the version of the one that is installed.
+// Version returns the version of the installed ovs-vswitchd.
 func Version() (unixctl.Version, error) {
 	p, err := findProgram("ovs-vswitchd")
 	if err != nil {
@@ -67,7 +69,8 @@ func Version() (unixctl.Version, error) {
 	return unixctl.ParseVersion(string(text))
 }
 
-// TooOld says why a scenario with an option openvswitch=VERSION cannot run here, "" if it can.
+// TooOld returns a reason to skip a scenario if the installed Open vSwitch is older than its option openvswitch=VERSION
+// requires. Otherwise it returns "".
 func TooOld(o lang.Options) (string, error) {
 	if o.OpenVSwitch == "" {
 		return "", nil
@@ -86,7 +89,8 @@ func TooOld(o lang.Options) (string, error) {
 	return "", nil
 }
 
-// findProgram finds a program, in sbin too: it is not in the PATH of every user.
+// findProgram returns the path of a program. It also searches directories such as /usr/sbin, which are not in every
+// user's PATH.
 func findProgram(name string) (string, error) {
 	if p, err := exec.LookPath(name); err == nil {
 		return p, nil
@@ -109,18 +113,18 @@ func findSchema() (string, error) {
 	return "", fmt.Errorf("%s is not there (Debian: openvswitch-common)", schemas[0])
 }
 
-// Start starts the processes with the dummy datapath in a new directory. Close removes it.
+// Start starts Open vSwitch with the dummy datapath, in a new temporary directory that Close removes.
 func Start() (*Server, error) { return start(false) }
 
-// StartReal starts the processes for real devices, as root, in the network namespace of the calling thread. They
-// end with that thread.
+// StartReal starts Open vSwitch for real network devices, in the network namespace of the calling thread. It needs
+// root. The processes are killed when that thread exits.
 func StartReal() (*Server, error) { return start(true) }
 
 func start(real bool) (*Server, error) {
 	if err := cleanup.Ending(); err != nil {
 		return nil, err
 	}
-	dir, err := marker.MkdirTemp(cleanup.Prefix(os.Getpid())) // the name says whose it is
+	dir, err := marker.MkdirTemp(cleanup.Prefix(os.Getpid())) // the prefix identifies this process
 	if err != nil {
 		return nil, err
 	}
@@ -154,8 +158,8 @@ func (s *Server) OpenFlow(bridge string) string { return s.path(bridge + ".mgmt"
 // Dir returns the directory of the processes' sockets and of the database.
 func (s *Server) Dir() string { return s.dir }
 
-// Control returns the path of ovs-vswitchd's control socket: with real devices its usual one, which has another
-// name after each start.
+// Control returns the path of ovs-vswitchd's control socket. After StartReal this is the default path, which contains
+// the process ID and therefore changes with each restart.
 func (s *Server) Control() string {
 	if s.realDevices {
 		return s.path(fmt.Sprintf("ovs-vswitchd.%d.ctl", s.PID()))
@@ -230,7 +234,7 @@ func (s *Server) env() []string {
 	return append(os.Environ(), "OVS_RUNDIR="+s.dir, "OVS_DBDIR="+s.dir, "OVS_LOGDIR="+s.dir, "OVS_SYSCONFDIR="+s.dir)
 }
 
-// run starts a program that ends with us, whatever way that is.
+// run starts a program of Open vSwitch. The kernel kills it when the calling thread exits, however this process ends.
 func (s *Server) run(name string, args ...string) (*exec.Cmd, error) {
 	p, err := findProgram(name)
 	if err != nil {
@@ -240,7 +244,8 @@ func (s *Server) run(name string, args ...string) (*exec.Cmd, error) {
 		s.path(name+".log"),
 		"--no-chdir")...)
 	c.Env = s.env()
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
+	// a new process group gets no Ctrl-C
+	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	start := c.Start
 	if s.realDevices {
 		start = func() error { return pressure.Urgently(c.Start) }
@@ -251,7 +256,8 @@ func (s *Server) run(name string, args ...string) (*exec.Cmd, error) {
 	return c, nil
 }
 
-// dial connects to a socket as soon as the process listens, which only trying tells.
+// dial connects to the Unix socket at path, and retries until process c listens on it. It fails if c exits or
+// startTimeout passes.
 func (s *Server) dial(c *exec.Cmd, path string) (net.Conn, error) {
 	for end := time.Now().Add(startTimeout); ; time.Sleep(2 * time.Millisecond) {
 		conn, err := net.Dial("unix", path)
@@ -280,9 +286,9 @@ func (s *Server) Call(command string, args ...string) (string, error) {
 	return s.ctl.Call(command, args...)
 }
 
-// Round returns when ovs-vswitchd's main loop has begun a new round. A loop takes connections before it runs
-// commands, so a connection that is made after an answer is for a later round; on one connection it would
-// answer several commands in one.
+// Round blocks until ovs-vswitchd's main loop has begun a new iteration. It sends a command on a new connection: each
+// iteration accepts connections before it runs commands, so a connection that is opened after a reply is served in a
+// later iteration. On an existing connection, one iteration could answer several commands.
 func (s *Server) Round() error {
 	c, err := unixctl.Dial(s.Control())
 	if err != nil {
@@ -293,16 +299,17 @@ func (s *Server) Round() error {
 	return err
 }
 
-// AddBridge makes a bridge on the dummy datapath that forwards nothing by itself.
+// AddBridge creates a bridge on the dummy datapath with fail mode secure, so it forwards nothing without flows.
 func (s *Server) AddBridge(name string) error { return s.addBridge(name, "secure", nil) }
 
-// KnowBridge notes a bridge that was made by other means, for StartAgain.
+// KnowBridge registers a bridge that was created by other means, so that StartAgain waits for it too. It returns when
+// the management sockets of all registered bridges accept connections.
 func (s *Server) KnowBridge(name string) error {
 	s.bridges = append(s.bridges, name)
 	return s.waitBridges()
 }
 
-// AddPlainBridge makes a bridge on the dummy datapath that is an ordinary switch, with other_config.
+// AddPlainBridge creates a bridge on the dummy datapath that acts as a learning switch. other is its other_config.
 func (s *Server) AddPlainBridge(name string, other map[string]string) error {
 	return s.addBridge(name, "standalone", other)
 }
@@ -341,7 +348,7 @@ func (s *Server) addBridge(name, failMode string, other map[string]string) error
 	return s.waitBridges()
 }
 
-// waitBridges returns when ovs-vswitchd listens for all bridges.
+// waitBridges blocks until the management sockets of all registered bridges accept connections.
 func (s *Server) waitBridges() error {
 	for _, b := range s.bridges {
 		mgmt, err := s.dial(s.switchd, s.OpenFlow(b))
@@ -353,7 +360,7 @@ func (s *Server) waitBridges() error {
 	return nil
 }
 
-// AddPort adds a port to a bridge and returns when ovs-vswitchd has it.
+// AddPort adds a port of the interface type kind to a bridge, and waits until ovs-vswitchd has applied the change.
 func (s *Server) AddPort(bridge, name, kind string, options map[string]string) error {
 	c, err := database.Dial("unix", s.Database(), bridge, nil)
 	if err != nil {
@@ -381,7 +388,7 @@ func (s *Server) Kill() error {
 	return err
 }
 
-// PowerOff kills both processes; what is in the database stays.
+// PowerOff kills both processes. The database file is kept.
 func (s *Server) PowerOff() error {
 	err := errors.Join(s.Kill(), s.db.Process.Kill())
 	_ = s.db.Wait()
@@ -418,7 +425,7 @@ func (s *Server) StartAgain() error {
 	return s.waitBridges()
 }
 
-// Close ends the processes and removes the directory.
+// Close kills both processes and removes their directory.
 func (s *Server) Close() {
 	if s.ctl != nil {
 		s.ctl.Close()
@@ -433,7 +440,7 @@ func (s *Server) Close() {
 	s.cancelCleanup()
 }
 
-// kill kills the processes that run.
+// kill sends SIGKILL to both processes, without waiting for them.
 func (s *Server) kill() {
 	for _, c := range []*exec.Cmd{s.switchd, s.db} {
 		if c != nil && c.Process != nil {
