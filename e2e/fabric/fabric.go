@@ -61,8 +61,16 @@ func New(name string) (*Fabric, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Fabric{space: s, captureFD: -1, quit: make(chan struct{}), ended: make(chan struct{}), machineByIndex: map[int]string{},
-		portByMachine: map[string]string{}, loss: map[[2]string]int{}, wayByToken: map[string]*Way{}}
+	f := &Fabric{
+		space:          s,
+		captureFD:      -1,
+		quit:           make(chan struct{}),
+		ended:          make(chan struct{}),
+		machineByIndex: map[int]string{},
+		portByMachine:  map[string]string{},
+		loss:           map[[2]string]int{},
+		wayByToken:     map[string]*Way{},
+	}
 	f.syncCond = sync.NewCond(&f.mu)
 	attributes := netlink.NewLinkAttrs()
 	attributes.Name = bridge
@@ -230,9 +238,10 @@ func (f *Fabric) writeFilter() error {
 	b.WriteString("table bridge towtank\ndelete table bridge towtank\ntable bridge towtank {\nchain forward {\ntype " +
 		"filter hook forward priority 0; policy accept;\n")
 	rule := func(a, b string, what string) string {
-		return fmt.Sprintf("iifname %q oifname %q %s\niifname %q oifname %q %s\n", f.portByMachine[a], f.portByMachine[b], what,
-			f.portByMachine[b],
-			f.portByMachine[a], what)
+		portA := f.portByMachine[a]
+		portB := f.portByMachine[b]
+		return fmt.Sprintf("iifname %q oifname %q %s\niifname %q oifname %q %s\n",
+			portA, portB, what, portB, portA, what)
 	}
 	for i, g := range f.groups {
 		for _, other := range f.groups[i+1:] {

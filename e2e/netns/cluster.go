@@ -100,8 +100,9 @@ type cluster struct {
 var clusterCount atomic.Uint64
 
 func newCluster(o lang.Options, p *programs) (*cluster, error) {
+	prefix := fmt.Sprintf("%s%d-", cleanup.Prefix(os.Getpid()), clusterCount.Add(1))
 	c := &cluster{
-		opts: o, programs: p, prefix: fmt.Sprintf("%s%d-", cleanup.Prefix(os.Getpid()), clusterCount.Add(1)), began: time.Now(),
+		opts: o, programs: p, prefix: prefix, began: time.Now(),
 		lastSourcePort: map[string]uint16{}, timers: map[string]*time.Timer{},
 	}
 	var err error
@@ -129,7 +130,8 @@ func (c *cluster) start() (err error) {
 	if c.fabric, err = fabric.New(c.prefix + "fabric"); err != nil {
 		return err
 	}
-	c.wire, c.egressSources = newWireChecker(c), newEgressSources(c)
+	c.wire = newWireChecker(c)
+	c.egressSources = newEgressSources(c)
 	c.containers = newContainers(c)
 	c.invariants = &invariant.Judge{}
 	return c.controller.start(c)

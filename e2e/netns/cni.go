@@ -135,7 +135,7 @@ func (m *machine) writeSysfs() (dir string, err error) {
 	for i := range m.c.opts.Functions {
 		_, device, representor := sim.Function(i)
 		f := sysfs.Function{Representor: representor}
-		// otherwise it is in a Pod
+		// The device is missing from the node while a Pod has it.
 		if out, err := m.netns().Run("ip", "-brief", "link", "show", "dev", device); err == nil {
 			if w := strings.Fields(out); len(w) > 2 {
 				f.Device = device
@@ -201,7 +201,8 @@ func (k *containers) runPlugin(m *machine, conf map[string]any, env ...string) (
 			return nil, err
 		}
 		defer os.RemoveAll(dir) //nolint:errcheck // a few files below the directory for temporary ones
-		cmd = exec.CommandContext(ctx, "unshare", "--mount", "sh", "-c", `mount --bind "$0" /sys && exec "$1"`, dir, program)
+		const withFakeSysfs = `mount --bind "$0" /sys && exec "$1"`
+		cmd = exec.CommandContext(ctx, "unshare", "--mount", "sh", "-c", withFakeSysfs, dir, program)
 	}
 	cmd.Env = append(append(os.Environ(), "CNI_PATH="+prereq.CNIPath), env...)
 	cmd.Stdin = bytes.NewReader(in)
@@ -337,7 +338,9 @@ func attachments(list []boundary.Attachment) []map[string]string {
 
 // callWithoutContainer makes a CNI call that refers to no container (GC or STATUS) in the background, and passes the
 // reply to done.
-func (k *containers) callWithoutContainer(m *machine, conf map[string]any, verb boundary.CNIVerb, done func(boundary.CNIReply)) {
+func (k *containers) callWithoutContainer(
+	m *machine, conf map[string]any, verb boundary.CNIVerb, done func(boundary.CNIReply),
+) {
 	k.async(func() {
 		_, err := k.runPlugin(m, conf, "CNI_COMMAND="+string(verb))
 		done(replyFromError(err))

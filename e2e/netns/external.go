@@ -17,7 +17,10 @@ import (
 )
 
 // defaultServedPorts are the ports that an external host serves unless the scenario lists others.
-var defaultServedPorts = []sim.Port{{Proto: packet.ProtoTCP, Port: defaultPort}, {Proto: packet.ProtoUDP, Port: defaultPort}}
+var defaultServedPorts = []sim.Port{
+	{Proto: packet.ProtoTCP, Port: defaultPort},
+	{Proto: packet.ProtoUDP, Port: defaultPort},
+}
 
 // external is a host outside the cluster.
 type external struct {
@@ -175,11 +178,12 @@ func (x *external) markForNextHop(via netip.Addr) (int, error) {
 	}
 	mark := len(x.markByNextHop) + 1
 	table := fmt.Sprint(firstTable + mark)
-	if _, err := x.space.Run(ipCommand(via, "route", "replace", "default", "via", via.String(), "dev", uplink, "table",
-		table)...); err != nil {
+	addRoute := ipCommand(via, "route", "replace", "default", "via", via.String(), "dev", uplink, "table", table)
+	if _, err := x.space.Run(addRoute...); err != nil {
 		return 0, err
 	}
-	if _, err := x.space.Run(ipCommand(via, "rule", "add", "fwmark", fmt.Sprint(mark), "lookup", table)...); err != nil {
+	addRule := ipCommand(via, "rule", "add", "fwmark", fmt.Sprint(mark), "lookup", table)
+	if _, err := x.space.Run(addRule...); err != nil {
 		return 0, err
 	}
 	x.markByNextHop[via] = mark

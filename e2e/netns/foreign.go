@@ -51,11 +51,10 @@ func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
 	return d, nil
 }
 
-// classifyHost parses the output of hostText, and returns the foreign objects, and those of Towtank's objects that none
-// of the units wants.
-func classifyHost(out string, units []inspect.Unit) *hostDump {
-	wanted := map[datapath.Kind][]string{}
-	addrs := map[string]bool{}
+// indexWanted returns the texts of the objects that units want, by kind, and the set of their wanted IP addresses.
+func indexWanted(units []inspect.Unit) (wanted map[datapath.Kind][]string, addrs map[string]bool) {
+	wanted = map[datapath.Kind][]string{}
+	addrs = map[string]bool{}
 	for _, u := range units {
 		for _, o := range u.Objects {
 			wanted[o.Kind] = append(wanted[o.Kind], o.Text)
@@ -65,6 +64,13 @@ func classifyHost(out string, units []inspect.Unit) *hostDump {
 			}
 		}
 	}
+	return wanted, addrs
+}
+
+// classifyHost parses the output of hostText. It returns the foreign objects, and the objects with Towtank's mark that
+// none of the units wants.
+func classifyHost(out string, units []inspect.Unit) *hostDump {
+	wanted, addrs := indexWanted(units)
 	has := func(kind datapath.Kind, match func(text string) bool) bool {
 		return slices.ContainsFunc(wanted[kind], match)
 	}

@@ -24,7 +24,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// handoverCluster is a cluster whose Egress IP can be on n2 or n3, with real sockets between its Pods and an external host.
+// handoverCluster is a cluster whose Egress IP can be on n2 or n3, with real sockets between its Pods and an
+// external host.
 type handoverCluster struct {
 	*WithT
 	c        *cluster

@@ -156,7 +156,8 @@ probe default/good -> ext expect ok
 		lost := good.countLosses(victims, triesFull)
 		t.Logf("full: %s: of %d tries the neighbour lost %v", f.what, triesFull, lost)
 		for name, n := range lost {
-			if all := slices.Contains(f.lost, name); (all && n < triesFull) || (!all && n > triesFull/10) {
+			wantAllLost := slices.Contains(f.lost, name)
+			if (wantAllLost && n < triesFull) || (!wantAllLost && n > triesFull/10) {
 				t.Errorf("full: %s: %s: %d of %d were lost", f.what, name, n, triesFull)
 			}
 		}

@@ -10,13 +10,14 @@ import (
 
 func TestLinesOfIPAreClassified(t *testing.T) {
 	g := gomega.NewWithT(t)
-	d := classifyHost("@ovsport\nvpn0,\n"+withKinds(`2: wan@if4: <BROADCAST,UP> mtu 1500 \    link/ether 02:00:00:00:00:01
+	ipLines := withKinds(`2: wan@if4: <BROADCAST,UP> mtu 1500 \    link/ether 02:00:00:00:00:01
 3: genev_sys_6081: <BROADCAST,UP> mtu 65000 master ovs-system
 2: wan    inet 192.0.2.1/24 scope global wan\       valid_lft forever
 2: wan    inet6 2001:db8::1/64 scope global \       valid_lft forever
 10.1.0.0/24 dev wan table 7 proto 116
 2001:db8:1::/48 dev wan metric 1024
-`+"100:\tfrom all lookup 7\n"), nil)
+` + "100:\tfrom all lookup 7\n")
+	d := classifyHost("@ovsport\nvpn0,\n"+ipLines, nil)
 	g.Expect(d.foreign).To(gomega.ConsistOf("OVS port vpn0", "link wan", "link genev_sys_6081",
 		"address 192.0.2.1/24 dev wan", "address 2001:db8::1/64 dev wan", "route 2001:db8:1::/48 dev wan metric 1024",
 		"rule 100: from all lookup 7"))

@@ -35,14 +35,20 @@ const (
 	bridge   = sim.Bridge
 )
 
+// These are the datapath types of Open vSwitch.
+const (
+	userspaceDatapath = "netdev"
+	kernelDatapath    = "system"
+)
+
 // datapathType returns the OVS datapath type of all nodes, from TOWTANK_DATAPATH. The default is netdev, the userspace
 // datapath. system, the kernel datapath that most clusters use, needs a module that few test machines have. The guests
 // of internal/real/guest have it.
 var datapathType = sync.OnceValues(func() (string, error) {
 	switch d := os.Getenv("TOWTANK_DATAPATH"); d {
-	case "", "netdev":
-		return "netdev", nil
-	case "system":
+	case "", userspaceDatapath:
+		return userspaceDatapath, nil
+	case kernelDatapath:
 		return d, nil
 	default:
 		return "", fmt.Errorf("TOWTANK_DATAPATH: found %q, allowed: netdev, system", d)
@@ -52,7 +58,7 @@ var datapathType = sync.OnceValues(func() (string, error) {
 // onKernel reports whether the nodes use the kernel datapath.
 func onKernel() bool {
 	forwards, _ := datapathType()
-	return forwards == "system"
+	return forwards == kernelDatapath
 }
 
 // machine is one node. It consists of a network namespace, an Open vSwitch, a towtank-peer process and an agent.
@@ -191,7 +197,7 @@ func (m *machine) boot() error {
 	if err := m.c.wire.watchAddresses(m.name, s); err != nil {
 		return err
 	}
-	if !onKernel() && m.c.opts.Traffic != "noEncap" {
+	if !onKernel() && m.c.opts.Traffic != string(config.NoEncap) {
 		if err := s.Do(func() error { return m.c.routes.WatchRoutes(s.Done()) }); err != nil {
 			return err
 		}
@@ -216,7 +222,7 @@ func (m *machine) boot() error {
 		}
 	}
 	err = s.Do(func() error {
-		if forwards == "system" {
+		if forwards == kernelDatapath {
 			return m.startSwitch("add-br", bridge, "--", "set", "bridge", bridge, "fail_mode=secure",
 				"protocols=OpenFlow15")
 		}

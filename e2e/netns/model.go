@@ -12,6 +12,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/config"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reference"
 	"towtank/sim/kube"
@@ -23,8 +24,8 @@ func referenceOptions(o lang.Options) *reference.Options {
 		ProxyAll: o.ProxyAll, ProxyLoadBalancerIPs: o.ProxyLoadBalancerIPs, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
-		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode,
-			0), Tunnelled: o.Traffic == "encap", DSR: o.LoadBalancerMode == "dsr",
+		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
+		Tunnelled:           o.Traffic == string(config.Encap), DSR: o.LoadBalancerMode == "dsr",
 	}
 	r.Machines = []netip.Prefix{netip.MustParsePrefix("172.18.0.0/16"), netip.MustParsePrefix("fd00:18::/64")}
 	for _, p := range o.ServiceCIDRs {
@@ -69,7 +70,7 @@ func viewOf(k *kube.Cluster, node string, o lang.Options, alive []string) *refer
 		p := x.(*v1beta1.ExternalIPPool)
 		v.Pools[p.Name] = p
 	}
-	if o.Membership == "egressgroup" {
+	if o.Membership == config.MembershipGroups {
 		v.Groups = map[string]*v1beta1.EgressGroup{}
 		for _, x := range k.List(kube.KindEgressGroup) {
 			g := x.(*v1beta1.EgressGroup)
@@ -114,8 +115,10 @@ type egressSources struct {
 
 // egressKinds are the kinds of API objects that affect a Pod's egress source address. Services are included because
 // their addresses from pools use up the capacity of nodes.
-var egressKinds = []kube.Kind{kube.KindEgress, kube.KindExternalIPPool, kube.KindEgressGroup, kube.KindNode, kube.KindPod,
-	kube.KindNamespace, kube.KindService}
+var egressKinds = []kube.Kind{
+	kube.KindEgress, kube.KindExternalIPPool, kube.KindEgressGroup, kube.KindNode, kube.KindPod, kube.KindNamespace,
+	kube.KindService,
+}
 
 func newEgressSources(c *cluster) *egressSources {
 	l := &egressSources{opts: c.opts, allowed: map[podFamily]map[netip.Addr]bool{}}

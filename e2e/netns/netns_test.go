@@ -128,8 +128,8 @@ func TestNothingIsLeftBehind(t *testing.T) {
 				t.Fatal(err)
 			}
 			g.Eventually(ended, "30s").Should(gomega.Receive(gomega.HaveOccurred()), "the end by a signal")
-			g.Expect(cmd.ProcessState.Sys().(syscall.WaitStatus).Signal()).To(gomega.Equal(c.sig), "what ended it; it said %s",
-				output.String())
+			status := cmd.ProcessState.Sys().(syscall.WaitStatus)
+			g.Expect(status.Signal()).To(gomega.Equal(c.sig), "what ended it; it said %s", output.String())
 			g.Expect(output.String()).NotTo(gomega.ContainSubstring("FAIL"), "an end by a signal is no result")
 			g.Eventually(left, "10s", "50ms").Should(gomega.BeEmpty(), "what is left")
 		})

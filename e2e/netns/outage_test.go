@@ -289,7 +289,7 @@ probe default/a -> ext expect ok source=172.18.0.50
 // timeUntilDeclaredDead returns how long it takes until the agent of m no longer lists node as alive.
 func timeUntilDeclaredDead(m *machine, node string) time.Duration {
 	began := time.Now()
-	// sleep and poll; the agent sends no notification
+	// Sleep and poll, because the agent sends no notification.
 	for ; time.Since(began) < failoverTimeout; time.Sleep(2 * requestEvery) {
 		var r shell.Report
 		if m.getJSON("/status", &r) == nil && !slices.Contains(r.Alive, node) {

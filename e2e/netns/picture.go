@@ -49,7 +49,7 @@ func (m *machine) takeSnapshot(withHost bool) (p *nodeSnapshot, err error) {
 // betweenWrites repeats read until one call overlaps no write of the agent, according to status. It returns the last
 // status and the error of that call. It gives up after idleTimeout.
 func betweenWrites(status func() (shell.Report, error), read func() error) (shell.Report, error) {
-	// the agent does not signal the end of a write, so poll
+	// The agent does not signal the end of a write, so poll.
 	for end := time.Now().Add(idleTimeout); ; time.Sleep(settleEvery) {
 		before, err := status()
 		if err != nil {
@@ -74,8 +74,9 @@ func betweenWrites(status func() (shell.Report, error), read func() error) (shel
 // isAtRest reports whether an agent has nothing to write at the moment. Quarantined units may still be waiting for a
 // retry.
 func isAtRest(r shell.Report) bool {
-	writes := r.InFlight.Change || r.InFlight.Links > 0
-	return r.Connected && !writes && len(r.Dirty) == 0 && (r.Idle || len(r.Quarantined) > 0)
+	writing := r.InFlight.Change || r.InFlight.Links > 0
+	idleOrBackingOff := r.Idle || len(r.Quarantined) > 0
+	return r.Connected && !writing && len(r.Dirty) == 0 && idleOrBackingOff
 }
 
 func (m *machine) readSnapshot(withHost bool) (p *nodeSnapshot, err error) {

@@ -116,7 +116,7 @@ func (m *machine) launchAgent() (started bool, err error) {
 		return false, fmt.Errorf("agent of %s: %w", m.name, err)
 	}
 	if required := opts.Encryption == config.EncryptionRequired; booted || !required {
-		// otherwise settle sets it, once the agent is ready
+		// In the remaining case, settle sets the requirement once the agent is ready.
 		m.c.wire.setRequirement(m.name, encryptionRequirement{tunnels: required})
 	}
 	thresholds, err := json.Marshal(opts.Thresholds)

@@ -5,6 +5,7 @@ package netns
 import (
 	"net/netip"
 
+	"towtank/agent/config"
 	"towtank/scenarios/check"
 	"towtank/scenarios/reference"
 	"towtank/sim"
@@ -53,8 +54,11 @@ func (s clusterView) MembersSettled() bool { return !s.c.hadNetworkFault() }
 
 func (s clusterView) GroupsKept() bool {
 	o := &s.c.controller
-	return s.c.opts.Membership == "egressgroup" && o.proc != nil && o.proc.Running() && !o.paused &&
-		!s.c.api.Faulted(sim.ControllerName) && !s.c.api.Unspent(sim.ControllerName)
+	if s.c.opts.Membership != config.MembershipGroups {
+		return false
+	}
+	running := o.proc != nil && o.proc.Running() && !o.paused
+	return running && !s.c.api.Faulted(sim.ControllerName) && !s.c.api.Unspent(sim.ControllerName)
 }
 
 // isQuiet reports whether the node's agent and switch are running, and no fault or partition affects the node.

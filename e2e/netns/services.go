@@ -76,7 +76,8 @@ func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, refere
 // It returns nil if the outcome cannot be predicted.
 func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 	from, err := c.source(f.From)
-	plain := !f.HTTP && f.Size == 0 && f.SPort == 0 && (f.Proto == packet.ProtoTCP || f.Proto == packet.ProtoUDP)
+	tcpOrUDP := f.Proto == packet.ProtoTCP || f.Proto == packet.ProtoUDP
+	plain := tcpOrUDP && !f.HTTP && f.Size == 0 && f.SPort == 0
 	if err != nil || from.space == nil || !plain || !c.isStable() {
 		return nil
 	}
@@ -125,7 +126,8 @@ func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 // that was dropped for no known reason, because the first packets on a path may be lost.
 func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 	probe := c.observe(f, r)
-	for try := 1; try < maxProbeAttempts && probe != nil && probe.Result.Verdict == sim.Drop && probe.Unexplained(); try++ {
+	unexplainedDrop := func() bool { return probe != nil && probe.Result.Verdict == sim.Drop && probe.Unexplained() }
+	for try := 1; try < maxProbeAttempts && unexplainedDrop(); try++ {
 		k, err := c.dial(f, finished)
 		if err != nil {
 			c.recordViolations([]check.Result{{ID: 5, Detail: err.Error()}})

@@ -51,7 +51,8 @@ func (c *cluster) settle(within time.Duration) error {
 	for {
 		version := c.version()
 		why := c.pendingWork(retries)
-		if why == nil && c.version() == version && (good == 0 || version == last) {
+		continuesStreak := good == 0 || version == last
+		if why == nil && c.version() == version && continuesStreak {
 			good++
 		} else {
 			good = 0

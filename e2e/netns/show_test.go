@@ -107,18 +107,28 @@ spec:
   ports: [{name: tcp, port: 80, targetPort: 8080}, {name: udp, protocol: UDP, port: 80, targetPort: 8080}]
 `
 
+// podsWithService is a scenario with the client Pod a on n1, and the Service's endpoint b on n2.
+const podsWithService = `nodes n1 n2
+pod default/a node=n1
+pod default/b node=n2 app=b
+apply s.yaml
+settle
+probe default/a -> svc/default/web:tcp expect ok
+` + service
+
 // transferBytes is the size of each transfer in TestShowTransfers.
 const transferBytes = 100 << 20
 
 func TestShowTransfers(t *testing.T) {
-	c := e2eNodes(t, "nodes n1 n2\npod default/a node=n1\npod default/b node=n2 app=b\napply s.yaml\nsettle\nprobe default/a -> svc/default/web:tcp expect ok\n"+service)
+	c := e2eNodes(t, podsWithService)
 	a := podOf(t, c, "default/a")
 	b := podOf(t, c, "default/b")
 	for name, to := range map[string]netip.AddrPort{
 		"Pod": netip.AddrPortFrom(b.addr(false), defaultPort), "Service": netip.MustParseAddrPort("10.96.0.99:80"),
 	} {
 		began := time.Now()
-		sent, received, err := a.space.Peer.Transfer(peer.Flow{Proto: "tcp", To: to.Addr(), Port: to.Port()}, transferBytes)
+		flow := peer.Flow{Proto: "tcp", To: to.Addr(), Port: to.Port()}
+		sent, received, err := a.space.Peer.Transfer(flow, transferBytes)
 		if err != nil || sent != received {
 			t.Errorf("to the %s: sent %s, received %s, %v", name, sent, received, err)
 		}
@@ -152,7 +162,7 @@ func timeUntilReply(t testing.TB, limit time.Duration, f peer.Flow, from *source
 }
 
 func TestShowSwitchKilled(t *testing.T) {
-	c := e2eNodes(t, "nodes n1 n2\npod default/a node=n1\npod default/b node=n2 app=b\napply s.yaml\nsettle\nprobe default/a -> svc/default/web:tcp expect ok\n"+service)
+	c := e2eNodes(t, podsWithService)
 	a := podOf(t, c, "default/a")
 	m := c.machine("n1")
 	agent := m.agent.PID()
@@ -163,7 +173,8 @@ func TestShowSwitchKilled(t *testing.T) {
 	if err := c.switchOp(lang.OVS{Node: lang.NodeRef{Name: "n1"}, Op: "start"}); err != nil {
 		t.Fatal(err)
 	}
-	timeUntilReply(t, 10*time.Second, peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "k"}, a)
+	toService := peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "k"}
+	timeUntilReply(t, 10*time.Second, toService, a)
 	took := time.Since(began)
 	t.Logf("ovs-vswitchd was killed: a new connection through a Service %s after it was started",
 		took.Round(time.Millisecond))
@@ -195,8 +206,16 @@ spec:
 // TestShowEgressFailover repeatedly cuts the link of the node that holds an Egress IP. In the median, connections to an
 // external host must work again within a second. The new holder must announce the address with ARP.
 func TestShowEgressFailover(t *testing.T) {
-	c := e2eNodes(t, "option memberRejoin=1s\nnodes n1 n2 n3\nlabel node/n2 egress=yes\nlabel node/n3 egress=yes\nexternal ext\n"+
-		"pod default/a node=n1 app=web\napply e.yaml\nsettle\nprobe default/a -> ext expect ok source=172.18.0.50\n"+egress)
+	c := e2eNodes(t, `option memberRejoin=1s
+nodes n1 n2 n3
+label node/n2 egress=yes
+label node/n3 egress=yes
+external ext
+pod default/a node=n1 app=web
+apply e.yaml
+settle
+probe default/a -> ext expect ok source=172.18.0.50
+`+egress)
 	eip := netip.MustParseAddr("172.18.0.50")
 	var announced atomic.Int64
 	c.fabric.Listen(func(_ string, frame []byte) {
@@ -215,7 +234,8 @@ func TestShowEgressFailover(t *testing.T) {
 		if err := c.fabric.SetUp(old, false); err != nil {
 			t.Fatal(err)
 		}
-		outages = append(outages, timeUntilReply(t, 20*time.Second, peer.Flow{Proto: "tcp", To: ext.addr(false), Port: defaultPort, Token: "f"}, a))
+		toExternal := peer.Flow{Proto: "tcp", To: ext.addr(false), Port: defaultPort, Token: "f"}
+		outages = append(outages, timeUntilReply(t, 20*time.Second, toExternal, a))
 		if announced.Load() == announcedBefore {
 			t.Error("nobody announced the address on the wire")
 		}
@@ -227,8 +247,10 @@ func TestShowEgressFailover(t *testing.T) {
 		}
 	}
 	slices.Sort(outages)
-	t.Logf("link of the node with an Egress IP cut %d times: a new connection from the Pod to the outside was answered after "+
-		"%s (median), %s (worst)", deaths, outages[deaths/2].Round(time.Millisecond), outages[deaths-1].Round(time.Millisecond))
+	median := outages[deaths/2].Round(time.Millisecond)
+	worst := outages[deaths-1].Round(time.Millisecond)
+	t.Logf("link of the node with an Egress IP cut %d times: a new connection from the Pod to the outside "+
+		"was answered after %s (median), %s (worst)", deaths, median, worst)
 	if outages[deaths/2] > time.Second {
 		t.Errorf("want a second")
 	}
@@ -304,8 +326,18 @@ func spread(t *testing.T, a *source, proto string, count int) {
 // TestShowInvariantsFail checks that the invariants can fail. Each case breaks a node without the knowledge of the
 // agent or the checks.
 func TestShowInvariantsFail(t *testing.T) {
-	c := e2eNodes(t, "nodes n1 n2\nexternal ext\nlabel node/n2 egress=yes\npod default/a node=n1 app=web\npod default/plain node=n1\npod default/b node=n2 app=b\n"+
-		"apply s.yaml\napply e.yaml\nsettle\nprobe default/a -> ext expect ok source=172.18.0.50\nprobe default/a -> svc/default/web:tcp expect ok\n"+service+egress)
+	c := e2eNodes(t, `nodes n1 n2
+external ext
+label node/n2 egress=yes
+pod default/a node=n1 app=web
+pod default/plain node=n1
+pod default/b node=n2 app=b
+apply s.yaml
+apply e.yaml
+settle
+probe default/a -> ext expect ok source=172.18.0.50
+probe default/a -> svc/default/web:tcp expect ok
+`+service+egress)
 	i := newInvariants(c)
 	run := func(node, command string) {
 		t.Helper()
@@ -356,11 +388,13 @@ func TestShowInvariantsFail(t *testing.T) {
 			id: 2, what: "a flow of ours names a port that is not there", node: "n1",
 			with: "port 77: flow cookie=0x100000000000007",
 			do: func() {
-				run("n1", "ovs-ofctl add-flow "+bridge+" cookie=0x0100000000000007,table=70,priority=9,in_port=77,actions=drop")
+				run("n1", "ovs-ofctl add-flow "+bridge+
+					" cookie=0x0100000000000007,table=70,priority=9,in_port=77,actions=drop")
 			},
 		},
 		{
-			id: 2, what: "nobody wants a flow of ours", node: "n2", with: "nobody wants:\n  flow cookie=0x100000000000008",
+			id: 2, what: "nobody wants a flow of ours", node: "n2",
+			with: "nobody wants:\n  flow cookie=0x100000000000008",
 			do: func() {
 				run("n2", "ovs-ofctl add-flow "+bridge+" cookie=0x0100000000000008,table=70,priority=9,actions=drop")
 			},
@@ -368,12 +402,14 @@ func TestShowInvariantsFail(t *testing.T) {
 		{
 			id: 2, what: "nobody wants an ipset of ours", node: "n1", with: "ipset create TOWTANK-LOST",
 			do:    func() { run("n1", "ipset create TOWTANK-LOST hash:ip") },
-			check: func() []check.Result { return c.machine("n1").checkOwnership(true) }, undo: "ipset destroy TOWTANK-LOST",
+			check: func() []check.Result { return c.machine("n1").checkOwnership(true) },
+			undo:  "ipset destroy TOWTANK-LOST",
 		},
 		{
 			id: 2, what: "a route of others is new", node: "n1", with: "new:  route 203.0.113.0/24 dev lo",
 			do:    func() { run("n1", "ip route add 203.0.113.0/24 dev lo") },
-			check: func() []check.Result { return c.machine("n1").checkOwnership(true) }, undo: "ip route del 203.0.113.0/24",
+			check: func() []check.Result { return c.machine("n1").checkOwnership(true) },
+			undo:  "ip route del 203.0.113.0/24",
 		},
 		{
 			id: 2, what: "a flow of others is new", node: "n1", with: "new:  flow cookie=0x5",
@@ -383,16 +419,19 @@ func TestShowInvariantsFail(t *testing.T) {
 		},
 		{
 			id: 3, what: "the Egress IP is on a second node", with: "172.18.0.50 is on n1 and n2",
-			do: func() { run("n1", "ip addr add 172.18.0.50/32 dev eth0") }, undo: "ip addr del 172.18.0.50/32 dev eth0",
+			do:   func() { run("n1", "ip addr add 172.18.0.50/32 dev eth0") },
+			undo: "ip addr del 172.18.0.50/32 dev eth0",
 		},
 		{
 			id: 4, what: "a Pod leaves with another address than its Egress'", node: "n2",
 			with: "a new connection of Pod default/a to " + ext.String() + " has source 172.18.0.77",
 			do: func() {
-				run("n2", "ip addr add 172.18.0.77/32 dev eth0 && iptables -t nat -I POSTROUTING -o eth0 -j SNAT --to-source 172.18.0.77")
+				run("n2", "ip addr add 172.18.0.77/32 dev eth0 && "+
+					"iptables -t nat -I POSTROUTING -o eth0 -j SNAT --to-source 172.18.0.77")
 				probe("default/a", ext, defaultPort)
 			},
-			undo: "iptables -t nat -D POSTROUTING -o eth0 -j SNAT --to-source 172.18.0.77; ip addr del 172.18.0.77/32 dev eth0",
+			undo: "iptables -t nat -D POSTROUTING -o eth0 -j SNAT --to-source 172.18.0.77; " +
+				"ip addr del 172.18.0.77/32 dev eth0",
 		},
 		{
 			id: 4, what: "a Pod's own address leaves its node", node: "n1",
@@ -426,7 +465,8 @@ func TestShowInvariantsFail(t *testing.T) {
 			with: "a tunnel packet has another source than the node's",
 			do: func() {
 				p := &packet.Packet{EthType: packet.EthIPv4, EthDst: packet.Broadcast, Src: ext,
-					Dst: c.machine("n2").transport(false), Proto: packet.ProtoUDP, TTL: 64, SrcPort: 999, DstPort: genevePort}
+					Dst: c.machine("n2").transport(false), Proto: packet.ProtoUDP, TTL: 64,
+					SrcPort: 999, DstPort: genevePort}
 				frame, err := packet.MarshalUDP(p, make([]byte, 60))
 				if err == nil {
 					err = c.machine("n1").space.Peer.Transmit(physical, frame)
@@ -442,7 +482,8 @@ func TestShowInvariantsFail(t *testing.T) {
 		{
 			id: 5, what: "a Service is silent", node: "n1", with: "default/a -> 10.96.0.99:80/tcp: silence",
 			do: func() {
-				run("n1", "ovs-ofctl add-flow "+bridge+" cookie=5,table=10,priority=65000,tcp,nw_dst=10.96.0.99,actions=drop")
+				run("n1", "ovs-ofctl add-flow "+bridge+
+					" cookie=5,table=10,priority=65000,tcp,nw_dst=10.96.0.99,actions=drop")
 				probe("default/a", netip.MustParseAddr("10.96.0.99"), 80)
 			},
 			undo: "ovs-ofctl del-flows " + bridge + " cookie=5/-1",
@@ -459,7 +500,8 @@ func TestShowInvariantsFail(t *testing.T) {
 		}
 		got := tc.check()
 		if !slices.ContainsFunc(got, func(r check.Result) bool {
-			return r.ID == tc.id && (tc.node == "" || r.Node == tc.node) && strings.Contains(r.Detail, tc.with)
+			nodeMatches := tc.node == "" || r.Node == tc.node
+			return r.ID == tc.id && nodeMatches && strings.Contains(r.Detail, tc.with)
 		}) {
 			t.Errorf("%s: invariant %d does not fail with %q: %v", tc.what, tc.id, tc.with, got)
 		}

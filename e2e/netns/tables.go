@@ -30,7 +30,8 @@ func (m *machine) traceTables(s capturedFrame, later []capturedFrame) (lines []s
 	// ofproto/trace cannot compute the datapath's hash. Find one that selects the real packet's endpoint.
 	var first bridgeTrace
 	for hash := 1; hash <= maxHash; hash++ {
-		text, err := m.ovs.Call("ofproto/trace", bridge, fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, flowFields(s.inner)))
+		flow := fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, flowFields(s.inner))
+		text, err := m.ovs.Call("ofproto/trace", bridge, flow)
 		if err != nil {
 			return []scenarios.TraceLine{observedLine(m.name, "ofproto/trace", err.Error())}, ends
 		}
@@ -38,7 +39,8 @@ func (m *machine) traceTables(s capturedFrame, later []capturedFrame) (lines []s
 		if hash == 1 {
 			first = p
 		}
-		if !p.balanced || (ends && !p.outputs) || (!ends && p.to == later[0].inner.Dst) {
+		matchesCapture := (ends && !p.outputs) || (!ends && p.to == later[0].inner.Dst)
+		if !p.balanced || matchesCapture {
 			return m.traceLines(p), ends
 		}
 	}

@@ -207,7 +207,8 @@ func (k *conn) exchange(send func() (peer.Result, error), keep bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.open = keep && (k.id != 0 || k.to.Proto == "icmp")
-	k.rst = k.rst || r.Reset || (r.Verdict == peer.Reject && k.to.Proto == "tcp")
+	refused := r.Verdict == peer.Reject && k.to.Proto == "tcp"
+	k.rst = k.rst || r.Reset || refused
 	k.last = k.c.completeResult(k.flow, k.from, r, w)
 	return nil
 }

@@ -104,7 +104,9 @@ func currentAndRelease(t *testing.T) (current, release programs) {
 	if err := exec.Command(release.agent, "--version").Run(); err != nil {
 		t.Skipf("version 0.1 has no --version, and does not report all that settle asks for: %v", err)
 	}
-	current.agentFlags, release.agentFlags, release.peer = nil, nil, current.peer
+	current.agentFlags = nil
+	release.agentFlags = nil
+	release.peer = current.peer
 	return current, release
 }
 

@@ -218,7 +218,8 @@ func (w *updateWatch) setRenumbered(ips []netip.Addr) {
 func (w *updateWatch) isRightSource(got, want netip.Addr) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return !want.IsValid() || got == want || (slices.Contains(w.renumbered, got) && slices.Contains(w.renumbered, want))
+	bothRenumbered := slices.Contains(w.renumbered, got) && slices.Contains(w.renumbered, want)
+	return !want.IsValid() || got == want || bothRenumbered
 }
 
 func (w *updateWatch) setStep(step string) {

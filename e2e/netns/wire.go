@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	vnetns "github.com/vishvananda/netns"
 
+	"towtank/agent/config"
 	"towtank/e2e/peer"
 	"towtank/e2e/space"
 	"towtank/scenarios"
@@ -90,11 +91,21 @@ const (
 )
 
 func newWireChecker(c *cluster) *wireChecker {
-	w := &wireChecker{c: c, stop: make(chan struct{}), addressSpans: map[string]map[netip.Addr]*addressSpan{}, dialled: map[netip.Addr]bool{},
-		clients: map[netip.Addr]bool{}, egressProbes: map[string]egressProbe{}, reported: check.BadFrames{},
-		requirements: map[string]encryptionRequirement{}, openerBySYN: map[synTuple]string{}}
-	w.opts = &wireOptions{pods: []netip.Prefix{netip.MustParsePrefix("10.10.0.0/16"),
-		netip.MustParsePrefix("fd00:10::/32")}, tunnelled: c.opts.Traffic == "encap"}
+	w := &wireChecker{
+		c:            c,
+		stop:         make(chan struct{}),
+		addressSpans: map[string]map[netip.Addr]*addressSpan{},
+		dialled:      map[netip.Addr]bool{},
+		clients:      map[netip.Addr]bool{},
+		egressProbes: map[string]egressProbe{},
+		reported:     check.BadFrames{},
+		requirements: map[string]encryptionRequirement{},
+		openerBySYN:  map[synTuple]string{},
+	}
+	w.opts = &wireOptions{
+		pods:      []netip.Prefix{netip.MustParsePrefix("10.10.0.0/16"), netip.MustParsePrefix("fd00:10::/32")},
+		tunnelled: c.opts.Traffic == string(config.Encap),
+	}
 	c.fabric.Listen(w.checkFrame)
 	return w
 }
@@ -160,7 +171,12 @@ func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, has boo
 // holds w.mu.
 func (w *wireChecker) hadAddress(node string, a netip.Addr, at time.Time) bool {
 	s := w.addressSpans[node][a]
-	return s != nil && s.from.Before(at.Add(graceBefore)) && (s.to.IsZero() || s.to.Add(graceAfter).After(at))
+	if s == nil {
+		return false
+	}
+	added := s.from.Before(at.Add(graceBefore))
+	notRemoved := s.to.IsZero() || s.to.Add(graceAfter).After(at)
+	return added && notRemoved
 }
 
 // hasAddress reports whether a node has address a now.
@@ -209,7 +225,8 @@ func (w *wireChecker) checkFrame(from string, frame []byte) {
 	if w.addressSpans[from] == nil {
 		return // an external host
 	}
-	if p.IsIP() && ((p.Src.Is6() && p.Src.IsLinkLocalUnicast()) || p.Src.IsUnspecified()) {
+	fromLinkLocal6 := p.Src.Is6() && p.Src.IsLinkLocalUnicast()
+	if p.IsIP() && (fromLinkLocal6 || p.Src.IsUnspecified()) {
 		return
 	}
 	w.checkEncrypted(from, p)
@@ -249,9 +266,9 @@ func (w *wireChecker) checkUntunnelled(from string, p *packet.Packet, frame []by
 		return
 	}
 	if ok, want := w.c.egressSources.allows(a.from, p.Src); !ok {
-		w.recordViolation(from, fmt.Sprintf("a new connection of Pod %s to %s has source %s; it may have %s", a.from.pod, a.to,
-			p.Src,
-			want), p)
+		why := fmt.Sprintf("a new connection of Pod %s to %s has source %s; it may have %s",
+			a.from.pod, a.to, p.Src, want)
+		w.recordViolation(from, why, p)
 	}
 }
 
@@ -281,7 +298,8 @@ const (
 // decapsulate returns the inner packet of p, which was parsed from frame. It returns nil if p is not a VXLAN or Geneve
 // packet, and an empty packet if the inner frame cannot be parsed.
 func decapsulate(p *packet.Packet, frame []byte) *packet.Packet {
-	if p.Proto != packet.ProtoUDP || p.Frag != 0 || (p.DstPort != vxlanPort && p.DstPort != genevePort) {
+	toTunnelPort := p.DstPort == vxlanPort || p.DstPort == genevePort
+	if p.Proto != packet.ProtoUDP || p.Frag != 0 || !toTunnelPort {
 		return nil
 	}
 	head := 14 + 40 + 8
@@ -311,7 +329,8 @@ func (w *wireChecker) takeViolations() []check.Result {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
-		w.violations = append(w.violations, check.Result{ID: 4, Detail: "not all frames could be checked: " + err.Error()})
+		detail := "not all frames could be checked: " + err.Error()
+		w.violations = append(w.violations, check.Result{ID: 4, Detail: detail})
 	}
 	for len(w.suspects) > 0 {
 		s := w.suspects[0]
@@ -322,7 +341,8 @@ func (w *wireChecker) takeViolations() []check.Result {
 		}
 		w.suspects = w.suspects[1:]
 		opener := w.openerBySYN[synTupleOf(s.p)]
-		if !w.hadAddress(s.node, s.p.Src, s.at) && !w.dialled[s.p.Src] && (opener == "" || opener == s.node) {
+		forwarded := opener != "" && opener != s.node
+		if !w.hadAddress(s.node, s.p.Src, s.at) && !w.dialled[s.p.Src] && !forwarded {
 			w.recordViolation(s.node, "the node does not have the source address, and nobody dialled it", s.p)
 		}
 	}

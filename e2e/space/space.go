@@ -172,7 +172,7 @@ func (s *Space) start(launch func(*exec.Cmd) error, env []string, in io.Reader, 
 	c.Stdin = in
 	c.Stdout = out
 	c.Stderr = p.Log
-	// a new process group gets no Ctrl-C
+	// In its own process group, the program does not receive the terminal's Ctrl-C.
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	p.cmd = c
 	if err := s.Do(func() error { return launch(c) }); err != nil {

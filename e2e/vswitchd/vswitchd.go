@@ -138,7 +138,8 @@ func start(real bool) (*Server, error) {
 	}
 	if n := len(s.path("ovs-vswitchd.ctl")) + 20; n > maxSocketPath {
 		s.Close()
-		return nil, fmt.Errorf("%s: the sockets' paths would have about %d bytes, at most %d are allowed: set TMPDIR to a shorter one", dir, n, maxSocketPath)
+		return nil, fmt.Errorf("%s: the sockets' paths would have about %d bytes, at most %d are allowed: "+
+			"set TMPDIR to a shorter one", dir, n, maxSocketPath)
 	}
 	if err := s.start(); err != nil {
 		s.Close()
@@ -244,7 +245,7 @@ func (s *Server) run(name string, args ...string) (*exec.Cmd, error) {
 		s.path(name+".log"),
 		"--no-chdir")...)
 	c.Env = s.env()
-	// a new process group gets no Ctrl-C
+	// In its own process group, the program does not receive the terminal's Ctrl-C.
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	start := c.Start
 	if s.realDevices {
