@@ -78,7 +78,8 @@ func newBaseline(tb testing.TB, c *cluster, name string, pods podNetwork) *testb
 	script(tb, t.nodes[0], overlay, 1, 2)
 	script(tb, t.nodes[1], overlay, 2, 1)
 	for i, p := range testbedPods {
-		pod, veth := namespace(p.name), fmt.Sprint("veth", i)
+		pod := namespace(p.name)
+		veth := fmt.Sprint("veth", i)
 		t.hosts[p.name] = pod
 		script(tb, t.nodes[p.node-1], "ip link add %s mtu 1450 up type veth peer name eth0 mtu 1450 netns %s\n%s",
 			veth, pod.Name, pods.attach(veth, p.node, p.address))
@@ -106,7 +107,8 @@ const floorServices = `table ip services {
 }
 `
 
-// newFloor creates the least that carries the same connections: routed veth pairs, VXLAN and a few NAT rules.
+// newFloor creates the minimal baseline that carries the same connections: routed veth pairs, VXLAN and a few NAT
+// rules.
 func newFloor(tb testing.TB, c *cluster) *testbed {
 	t := newBaseline(tb, c, "floor", routedPods)
 	if err := t.nodes[0].Feed(floorServices, "nft", "-f", "-"); err != nil {
@@ -115,7 +117,7 @@ func newFloor(tb testing.TB, c *cluster) *testbed {
 	return t
 }
 
-// kubeProxyConfig has kube-proxy write once, and leave the size of conntrack alone.
+// kubeProxyConfig keeps kube-proxy from resyncing, and from changing the size of the conntrack table.
 const kubeProxyConfig = `apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
 mode: %s
@@ -133,7 +135,8 @@ func newKubeProxy(tb testing.TB, c *cluster, program, name, mode string) *testbe
 	t := newBaseline(tb, c, name, bridgedPods)
 	for i, node := range t.nodes {
 		dir := tb.TempDir()
-		config, kubeconfig := filepath.Join(dir, "config"), filepath.Join(dir, "kubeconfig")
+		config := filepath.Join(dir, "config")
+		kubeconfig := filepath.Join(dir, "kubeconfig")
 		l, err := c.serveAPI(node)
 		if err == nil {
 			err = c.api.WriteKubeconfig(kubeconfig, fmt.Sprint(name, i), "https://"+l.Addr().String())
@@ -175,7 +178,7 @@ func hasSynced(log string) bool {
 	return strings.Contains(strings.ToLower(log), `"syncproxyrules complete" ipfamily="ipv4"`)
 }
 
-// addServices adds Services with two endpoints each, which no connection uses, until there are that many.
+// addServices adds unused Services with two endpoints each, until the cluster has total Services.
 func addServices(tb testing.TB, c *cluster, total int) {
 	var have int
 	c.API(func(k *kube.Cluster) { have = len(k.List(kube.KindService)) })

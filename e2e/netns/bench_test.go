@@ -19,23 +19,23 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// podsAtOnce is how many Pods a node gets at once: about as many as a kubelet runs (maxPods is 110).
+// podsAtOnce is how many Pods are added to a node concurrently. It is close to the kubelet's default maxPods of 110.
 const podsAtOnce = 100
 
-// BenchmarkPodsAtOnce has a node get 100 Pods at once: 100 ADDs of the CNI plugin, in namespaces that are there, until
-// the last is answered. Then each Pod has to answer its neighbour. The floor is what a shell does for the same
-// namespaces, at once, too, on an Open vSwitch that has no agent: a link, an address, a route, a port.
+// BenchmarkPodsAtOnce measures the latency of 100 concurrent CNI ADDs on one node, in existing namespaces. It then
+// checks that each Pod reaches its neighbour. The baseline is a shell script that concurrently gives the same
+// namespaces a link, an address, a route and a port on an Open vSwitch without an agent.
 func BenchmarkPodsAtOnce(b *testing.B) {
 	c := nodesOf(b, fmt.Sprintf("nodes n1\nfor I in 1..%d {\n  pod default/p$I node=n1 add=no\n}\nsettle\n",
 		podsAtOnce))
 	pods := make([]*sandbox, podsAtOnce)
 	for i := range pods {
-		pods[i] = podToWire(b, c, i+1)
+		pods[i] = newBenchSandbox(b, c, i+1)
 	}
 	bare := newBareNode(b, c)
 	var added, wired []time.Duration
 	for b.Loop() {
-		added = append(added, together(b, pods, func(i int) error {
+		added = append(added, timeConcurrently(b, pods, func(i int) error {
 			r := c.containers.call(c.machine("n1"), boundary.CNIAdd, pods[i], nil)
 			if r.Err != nil {
 				return r.Err
@@ -45,7 +45,7 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 		})...)
 		b.StopTimer()
 		reachNeighbours(b, pods, "tcp", func(i int) netip.Addr { return pods[i].Addresses()[0] })
-		together(b, pods, func(i int) error {
+		timeConcurrently(b, pods, func(i int) error {
 			r := c.containers.call(c.machine("n1"), boundary.CNIDel, pods[i], nil)
 			if r.Err != nil {
 				return r.Err
@@ -53,35 +53,36 @@ func BenchmarkPodsAtOnce(b *testing.B) {
 			pods[i].Result = nil
 			return nil
 		})
-		wired = append(wired, together(b, pods, func(i int) error { return bare.wire(i, pods[i]) })...)
+		wired = append(wired, timeConcurrently(b, pods, func(i int) error { return bare.connect(i, pods[i]) })...)
 		if err := bare.sh("ovs-ofctl add-flow " + bareBridge + " actions=normal"); err != nil {
 			b.Fatal(err)
 		}
-		reachNeighbours(b, pods, "icmp", bare.address) // TCP would need the checksum offload off, as an agent sets it
+		reachNeighbours(b, pods, "icmp", bare.address) // TCP would need checksum offload turned off, as an agent does
 		if err := bare.sh("ovs-ofctl del-flows " + bareBridge); err != nil {
 			b.Fatal(err)
 		}
-		together(b, pods, func(i int) error { return bare.unwire(i) })
+		timeConcurrently(b, pods, func(i int) error { return bare.disconnect(i) })
 		b.StartTimer()
 	}
 	slices.Sort(added)
 	slices.Sort(wired)
 	b.ReportMetric(0, "ns/op")
 	for _, percent := range []int{50, 99} {
-		add, floor := percentile(added, percent), percentile(wired, percent)
+		add := percentile(added, percent)
+		floor := percentile(wired, percent)
 		b.ReportMetric(add.Seconds()*1000, fmt.Sprintf("add-ms-p%d", percent))
 		b.ReportMetric(floor.Seconds()*1000, fmt.Sprintf("bare-ms-p%d", percent))
 		b.ReportMetric(float64(add)/float64(floor), fmt.Sprintf("add/bare-p%d", percent))
 	}
 }
 
-// percentile returns that of sorted values.
+// percentile returns the given percentile of d, which must be sorted.
 func percentile(d []time.Duration, percent int) time.Duration {
 	return d[min(len(d)*percent/100, len(d)-1)]
 }
 
-// podToWire makes the namespace of a Pod, where its process serves already.
-func podToWire(b *testing.B, c *cluster, i int) *sandbox {
+// newBenchSandbox creates the namespace of Pod number i and starts its servers, without a CNI ADD.
+func newBenchSandbox(b *testing.B, c *cluster, i int) *sandbox {
 	s := &sandbox{ID: fmt.Sprintf("bench-%d", i), Pod: fmt.Sprintf("default/p%d", i), Node: "n1",
 		Ifname: boundary.FirstInterface}
 	sp, err := space.New(c.prefix + s.ID)
@@ -92,15 +93,17 @@ func podToWire(b *testing.B, c *cluster, i int) *sandbox {
 	if err := errors.Join(sp.StartPeer(c.programs.peer), c.serve(sp, s.Pod, kubelet.Served(nil))); err != nil {
 		b.Fatal(err)
 	}
-	s.Net = &box{made: make(chan struct{}), space: sp}
-	close(s.Net.made)
+	s.Net = &podNetns{ready: make(chan struct{}), space: sp}
+	close(s.Net.ready)
 	return s
 }
 
-// together calls f for all Pods at once, and returns how long each took since then.
-func together(b *testing.B, pods []*sandbox, f func(i int) error) []time.Duration {
+// timeConcurrently calls f for all Pods concurrently, and returns the time from the common start to the end of each
+// call.
+func timeConcurrently(b *testing.B, pods []*sandbox, f func(i int) error) []time.Duration {
 	b.Helper()
-	took, errs := make([]time.Duration, len(pods)), make([]error, len(pods))
+	took := make([]time.Duration, len(pods))
+	errs := make([]error, len(pods))
 	var all sync.WaitGroup
 	began := time.Now()
 	for i := range pods {
@@ -116,7 +119,7 @@ func together(b *testing.B, pods []*sandbox, f func(i int) error) []time.Duratio
 	return took
 }
 
-// reachNeighbours has each Pod dial the next one.
+// reachNeighbours checks that each Pod can connect to the next one.
 func reachNeighbours(b *testing.B, pods []*sandbox, proto string, address func(i int) netip.Addr) {
 	b.Helper()
 	var silent []string
@@ -127,7 +130,7 @@ func reachNeighbours(b *testing.B, pods []*sandbox, proto string, address func(i
 		if err != nil {
 			b.Fatal(err)
 		}
-		if r.Verdict != peer.OK || proto == "tcp" && r.Name != pods[next].Pod {
+		if r.Verdict != peer.OK || (proto == "tcp" && r.Name != pods[next].Pod) {
 			silent = append(silent, fmt.Sprintf("%s to %s at %s: %s %s %s", p.Pod, pods[next].Pod, address(next),
 				r.Verdict, r.Name, r.Note))
 		}
@@ -138,15 +141,15 @@ func reachNeighbours(b *testing.B, pods []*sandbox, proto string, address func(i
 	}
 }
 
-// bareNode is a namespace with an Open vSwitch, without an agent. Its bridge forwards nothing until all are wired: as an
-// ordinary switch it would ask every Pod what each one wants to know, and be slower for it.
+// bareNode is a namespace with an Open vSwitch, but without an agent. Its bridge forwards nothing until all Pods are
+// connected, because a learning switch would flood each Pod's broadcasts to all others, and slow the baseline down.
 type bareNode struct {
 	c     *cluster
 	space *space.Space
 	ovs   *vswitchd.Server
 }
 
-// bareBridge is its bridge, with the address that is the Pods' gateway.
+// bareBridge is the bridge of a bareNode. It has the Pods' gateway address.
 const bareBridge = "br0"
 
 func newBareNode(b *testing.B, c *cluster) *bareNode {
@@ -161,7 +164,7 @@ func newBareNode(b *testing.B, c *cluster) *bareNode {
 		}
 		s.Close()
 	})
-	forwards, err := forwarding()
+	forwards, err := datapathType()
 	if err == nil {
 		err = s.Do(func() (err error) {
 			n.ovs, err = vswitchd.StartReal()
@@ -179,7 +182,7 @@ ip link set %[1]s up`, bareBridge, forwards))
 	return n
 }
 
-// sh runs a script on the node, several at once.
+// sh runs a shell script on the node. Several scripts can run concurrently.
 func (n *bareNode) sh(script string) error {
 	p, err := n.space.Start([]string{"OVS_RUNDIR=" + n.ovs.Dir()}, nil, nil, "sh", "-ec", script)
 	if err != nil {
@@ -194,8 +197,8 @@ func (n *bareNode) sh(script string) error {
 
 func (n *bareNode) address(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 11, 0, byte(i + 2)}) }
 
-// wire does by a shell what an ADD does at least.
-func (n *bareNode) wire(i int, s *sandbox) error {
+// connect does the minimum work of a CNI ADD with shell commands.
+func (n *bareNode) connect(i int, s *sandbox) error {
 	return n.sh(fmt.Sprintf(`ip link add veth%[1]d type veth peer name eth0 netns %[2]s
 ip -n %[2]s addr add %[3]s/24 dev eth0
 ip -n %[2]s link set eth0 up
@@ -204,6 +207,6 @@ ip link set veth%[1]d up
 ovs-vsctl --retry add-port %[4]s veth%[1]d`, i, s.Net.space.Name, n.address(i), bareBridge))
 }
 
-func (n *bareNode) unwire(i int) error {
+func (n *bareNode) disconnect(i int) error {
 	return n.sh(fmt.Sprintf("ovs-vsctl --retry del-port %s veth%[2]d\nip link del veth%[2]d", bareBridge, i))
 }

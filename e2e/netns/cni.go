@@ -30,27 +30,29 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// cniLimit is how long the runtime waits for an answer.
-const cniLimit = 2 * time.Minute
+// cniTimeout is how long a CNI plugin may run before it is killed.
+const cniTimeout = 2 * time.Minute
 
-// cniVersion is that of the configuration: the first with GC and STATUS.
+// cniVersion is the CNI version of the default network configuration. It is the first version with GC and STATUS.
 const cniVersion = "1.1.0"
 
-// pluginVersion is that of configurations that name reference plugins: distributions have some that know no later one.
+// pluginVersion is the default CNI version for configurations that a scenario provides. These may name reference
+// plugins, and some distributions ship plugins that support no later version.
 const pluginVersion = "1.0.0"
 
-// call makes a CNI call for a sandbox; ips are addresses that an ADD asks for.
+// call runs a CNI command for sandbox s on node m through the sandbox's chain of plugins, as a container runtime does.
+// ips are the fixed addresses that an ADD requests, if any.
 func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []netip.Addr) boundary.CNIReply {
 	plugins, err := netconf.Plugins(s.Conf)
 	if err != nil {
-		return failure(err)
+		return tryAgainReply(err)
 	}
 	path := "/run/netns/" + k.c.prefix + s.ID
 	var prev any
 	switch {
 	case verb == boundary.CNIAdd:
 	case s.Result != nil && !s.Lost():
-		raw, _ := s.Net.raw.Load(s.Ifname)
+		raw, _ := s.Net.rawResults.Load(s.Ifname)
 		prev = json.RawMessage(raw.([]byte))
 	case verb == boundary.CNICheck:
 		prev = emptyResult(path, s.Ifname)
@@ -59,16 +61,16 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 		slices.Reverse(plugins)
 	}
 	if s.Lost() && verb == boundary.CNIDel {
-		path = "" // the runtime knows that it is gone
+		path = "" // the runtime knows that the namespace is gone
 	}
 	if verb == boundary.CNIAdd && len(ips) == 0 {
 		m.adding.RLock()
 		defer m.adding.RUnlock()
 	}
 	if len(ips) > 0 {
-		m.adding.Lock() // nobody else is given the address that was asked for
+		m.adding.Lock() // keeps other ADDs from taking the requested addresses
 		defer m.adding.Unlock()
-		undo, err := m.request(ips)
+		undo, err := m.reserveAddresses(ips)
 		defer undo()
 		if err != nil {
 			return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIIPAMFailure, Msg: err.Error()}}
@@ -79,19 +81,19 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 	}
 	ns, name, _ := strings.Cut(s.Pod, "/")
 	var out []byte
-	for _, one := range plugins {
-		conf, err := m.settings(one)
+	for _, pluginConf := range plugins {
+		conf, err := m.networkConfig(pluginConf)
 		if err != nil {
-			return failure(err)
+			return tryAgainReply(err)
 		}
 		if prev != nil {
 			conf["prevResult"] = prev
 		}
-		out, err = k.plugin(m, conf,
+		out, err = k.runPlugin(m, conf,
 			"CNI_COMMAND="+string(verb), "CNI_CONTAINERID="+s.ID, "CNI_NETNS="+path, "CNI_IFNAME="+s.Ifname,
 			"CNI_ARGS=IgnoreUnknown=1;K8S_POD_NAMESPACE="+ns+";K8S_POD_NAME="+name+";K8S_POD_UID="+string(s.UID))
 		if err != nil {
-			return answered(err)
+			return replyFromError(err)
 		}
 		if verb == boundary.CNIAdd {
 			prev = json.RawMessage(out)
@@ -100,16 +102,17 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 	if verb != boundary.CNIAdd {
 		return boundary.CNIReply{}
 	}
-	result, err := resultOf(out, s.Ifname)
+	result, err := parseAddResult(out, s.Ifname)
 	if err != nil {
-		return failure(err)
+		return tryAgainReply(err)
 	}
-	s.Net.raw.Store(s.Ifname, out)
+	s.Net.rawResults.Store(s.Ifname, out)
 	return boundary.CNIReply{Result: result}
 }
 
-// settings is the network configuration of an interface, as a scenario writes it.
-func (m *machine) settings(text string) (map[string]any, error) {
+// networkConfig parses a scenario's JSON network configuration, and adapts it to this node. An empty text gives the
+// default configuration.
+func (m *machine) networkConfig(text string) (map[string]any, error) {
 	conf := map[string]any{"cniVersion": cniVersion}
 	if text == "" {
 		return conf, nil
@@ -118,22 +121,25 @@ func (m *machine) settings(text string) (map[string]any, error) {
 	if err := json.Unmarshal([]byte(text), &conf); err != nil {
 		return nil, fmt.Errorf("network configuration: %w", err)
 	}
-	// The nodes share the disk of this machine.
+	// All nodes share one file system, so each needs its own IPAM directory.
 	if ipam, ok := conf["ipam"].(map[string]any); ok && ipam["type"] == "host-local" && len(ipam) > 1 {
 		ipam["dataDir"] = filepath.Join(m.addressDir(), "plugin")
 	}
 	return conf, nil
 }
 
-// sysfs writes what the plugin is to find below /sys on a node with virtual functions. Pairs of links stand in for them.
-func (m *machine) sysfs() (dir string, err error) {
+// writeSysfs writes a fake /sys tree with an SR-IOV card into a new temporary directory, and returns that directory.
+// Veth pairs stand in for the card's virtual functions.
+func (m *machine) writeSysfs() (dir string, err error) {
 	card := sysfs.Card{Address: "0000:03:00", Device: "card", Switch: "1"}
 	for i := range m.c.opts.Functions {
 		_, device, representor := sim.Function(i)
 		f := sysfs.Function{Representor: representor}
-		if out, err := m.netns().Run("ip", "-brief", "link", "show", "dev", device); err == nil { // else a container has it
+		// The device is missing from the node while a Pod has it.
+		if out, err := m.netns().Run("ip", "-brief", "link", "show", "dev", device); err == nil {
 			if w := strings.Fields(out); len(w) > 2 {
-				f.Device, f.MAC = device, w[2]
+				f.Device = device
+				f.MAC = w[2]
 			}
 		}
 		card.Functions = append(card.Functions, f)
@@ -144,17 +150,18 @@ func (m *machine) sysfs() (dir string, err error) {
 	return dir, sysfs.Write(dir, card)
 }
 
-// agentPlugin is the type of the agent's plugin.
+// agentPlugin is the "type" of Towtank's own plugin in a network configuration.
 const agentPlugin = "towtank-cni"
 
-// emptyResult is what a runtime would have to have for a container that it never added.
+// emptyResult returns a minimal prevResult, which a CHECK needs for a sandbox that has no ADD result.
 func emptyResult(path, ifname string) map[string]any {
 	return map[string]any{"cniVersion": cniVersion,
 		"interfaces": []any{map[string]any{"name": ifname, "sandbox": path}}}
 }
 
-// plugin runs a CNI plugin on a node: the agent's, if the configuration names no other.
-func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]byte, error) {
+// runPlugin executes the CNI plugin that conf names, or towtank-cni by default, for node m. It returns the plugin's
+// standard output. The first entry of env must set CNI_COMMAND.
+func (k *containers) runPlugin(m *machine, conf map[string]any, env ...string) ([]byte, error) {
 	program, run := k.c.programs.cni, func(f func() error) error { return f() }
 	if name, _ := conf["type"].(string); name != "" && name != agentPlugin {
 		found, err := invoke.FindInPath(name, filepath.SplitList(prereq.CNIPath))
@@ -164,15 +171,15 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 		program, run = found, m.netns().Do
 		defer m.forgetForeign()
 		if name == "portmap" {
-			m.byHand(true) // its masquerading comes before the agent's, until an audit
+			m.swapManualChange(true) // portmap's masquerade rule precedes the agent's rules until the next audit
 		}
 	} else {
 		conf["type"], conf["socket"] = agentPlugin, m.socket()
 		if conf["prevResult"] != nil && env[0] == "CNI_COMMAND="+string(boundary.CNIAdd) {
-			run = m.netns().Do // it looks for the device that the plugin before it made
+			run = m.netns().Do // the plugin looks for the device that the previous plugin created
 		}
 		if env[0] == "CNI_COMMAND="+string(boundary.CNIStatus) {
-			run = m.netns().Do // it looks for the links of Pods
+			run = m.netns().Do // the plugin looks for the links of Pods
 		}
 	}
 	if conf["name"] == nil {
@@ -185,22 +192,24 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), cniLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), cniTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program)
 	if conf["deviceID"] != nil {
-		dir, err := m.sysfs()
+		dir, err := m.writeSysfs()
 		if err != nil {
 			return nil, err
 		}
 		defer os.RemoveAll(dir) //nolint:errcheck // a few files below the directory for temporary ones
-		cmd = exec.CommandContext(ctx, "unshare", "--mount", "sh", "-c", `mount --bind "$0" /sys && exec "$1"`, dir, program)
+		const withFakeSysfs = `mount --bind "$0" /sys && exec "$1"`
+		cmd = exec.CommandContext(ctx, "unshare", "--mount", "sh", "-c", withFakeSysfs, dir, program)
 	}
 	cmd.Env = append(append(os.Environ(), "CNI_PATH="+prereq.CNIPath), env...)
 	cmd.Stdin = bytes.NewReader(in)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	var out, complaint bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &complaint
+	var out, stderr bytes.Buffer
+	cmd.Stdout = &out
+	cmd.Stderr = &stderr
 	err = run(cmd.Run)
 	if err == nil {
 		return out.Bytes(), nil
@@ -209,10 +218,10 @@ func (k *containers) plugin(m *machine, conf map[string]any, env ...string) ([]b
 	if json.Unmarshal(out.Bytes(), &e) == nil && e.Code != 0 {
 		return nil, &e
 	}
-	return nil, fmt.Errorf("CNI plugin: %w: %s%s", err, out.String(), complaint.String())
+	return nil, fmt.Errorf("CNI plugin: %w: %s%s", err, out.String(), stderr.String())
 }
 
-func answered(err error) boundary.CNIReply {
+func replyFromError(err error) boundary.CNIReply {
 	if err == nil {
 		return boundary.CNIReply{}
 	}
@@ -220,15 +229,15 @@ func answered(err error) boundary.CNIReply {
 	if errors.As(err, &e) {
 		return boundary.CNIReply{Err: e}
 	}
-	return failure(err)
+	return tryAgainReply(err)
 }
 
-func failure(err error) boundary.CNIReply {
+func tryAgainReply(err error) boundary.CNIReply {
 	return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNITryAgainLater, Msg: err.Error()}}
 }
 
-// resultOf reads what an ADD printed.
-func resultOf(out []byte, ifname string) (*boundary.CNIResult, error) {
+// parseAddResult extracts the IP addresses from the output of a CNI ADD.
+func parseAddResult(out []byte, ifname string) (*boundary.CNIResult, error) {
 	r, err := current.NewResult(out)
 	if err != nil {
 		return nil, fmt.Errorf("the result of ADD: %w", err)
@@ -246,14 +255,15 @@ func resultOf(out []byte, ifname string) (*boundary.CNIResult, error) {
 	return got, nil
 }
 
-// request makes the node's host-local allocate certain addresses next, by changing its record of the last allocation.
-// undo restores that record: as in the simulator, a fixed address does not change which addresses other Pods get.
-func (m *machine) request(ips []netip.Addr) (undo func(), err error) {
+// reserveAddresses makes the node's host-local IPAM allocate ips next, by changing its record of the last allocation.
+// undo restores that record, so that a fixed address does not change which addresses other Pods get, as in the
+// simulator.
+func (m *machine) reserveAddresses(ips []netip.Addr) (undo func(), err error) {
 	dir := filepath.Join(m.addressDir(), "towtank")
 	before := map[string][]byte{}
 	undo = func() {
 		for path, text := range before {
-			m.c.problem(os.WriteFile(path, text, 0o644))
+			m.c.recordProblem(os.WriteFile(path, text, 0o644))
 		}
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -279,10 +289,11 @@ func (m *machine) request(ips []netip.Addr) (undo func(), err error) {
 	return undo, nil
 }
 
-// pollEvery is how often a condition is looked at that nobody tells of.
+// pollEvery is the interval for polling conditions that have no notification.
 const pollEvery = 5 * time.Millisecond
 
-// cni makes a bare CNI call, and waits for the answer if somebody wants to see it.
+// cni executes a cni step, which makes a CNI call outside the normal Pod lifecycle. It waits for the reply only if the
+// step has an expectation.
 func (c *cluster) cni(t lang.CNI) error {
 	m := c.machine(t.Node.Name)
 	if m == nil {
@@ -291,17 +302,18 @@ func (c *cluster) cni(t lang.CNI) error {
 	answer := make(chan boundary.CNIReply, 1)
 	done := func(r boundary.CNIReply) { answer <- r }
 	var err error
-	c.containers.do(func(k *kubelet.Kubelet[*box]) {
+	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		switch t.Op {
 		case "gc":
 			valid := attachments(k.Collect(m.name, t.Settings, t.Keep))
 			var conf map[string]any
-			if conf, err = m.settings(t.Settings); err == nil {
-				conf["cniVersion"], conf["cni.dev/valid-attachments"] = cniVersion, valid
-				c.containers.bare(m, conf, boundary.CNIGC, done)
+			if conf, err = m.networkConfig(t.Settings); err == nil {
+				conf["cniVersion"] = cniVersion
+				conf["cni.dev/valid-attachments"] = valid
+				c.containers.callWithoutContainer(m, conf, boundary.CNIGC, done)
 			}
 		case "status":
-			c.containers.bare(m, map[string]any{}, boundary.CNIStatus, done)
+			c.containers.callWithoutContainer(m, map[string]any{}, boundary.CNIStatus, done)
 		default:
 			err = k.Call(m.name, scenarios.BareOf(t), done)
 		}
@@ -315,7 +327,7 @@ func (c *cluster) cni(t lang.CNI) error {
 	return nil
 }
 
-// attachments are the interfaces that stay, as the CNI specification writes them for GC.
+// attachments converts list to the format of cni.dev/valid-attachments, which names the interfaces that a GC must keep.
 func attachments(list []boundary.Attachment) []map[string]string {
 	out := []map[string]string{}
 	for _, a := range list {
@@ -324,10 +336,13 @@ func attachments(list []boundary.Attachment) []map[string]string {
 	return out
 }
 
-// bare makes a call that is about no container.
-func (k *containers) bare(m *machine, conf map[string]any, verb boundary.CNIVerb, done func(boundary.CNIReply)) {
+// callWithoutContainer makes a CNI call that refers to no container (GC or STATUS) in the background, and passes the
+// reply to done.
+func (k *containers) callWithoutContainer(
+	m *machine, conf map[string]any, verb boundary.CNIVerb, done func(boundary.CNIReply),
+) {
 	k.async(func() {
-		_, err := k.plugin(m, conf, "CNI_COMMAND="+string(verb))
-		done(answered(err))
+		_, err := k.runPlugin(m, conf, "CNI_COMMAND="+string(verb))
+		done(replyFromError(err))
 	})
 }

@@ -16,15 +16,17 @@ import (
 	"towtank/sim/packet"
 )
 
-// endpointHost is the machine that answers for the endpoints of Services without selector.
+// endpointHost is the name of the external host that serves the endpoints of Services without a selector.
 const endpointHost = "endpoints"
 
-// endpointAddress returns the i-th address of such endpoints, in a part of the nodes' subnet that nothing else
-// uses.
+// endpointAddress returns the i-th address of the endpoint host. These addresses are in an otherwise unused part of the
+// nodes' subnet.
 func endpointAddress(i int, v6 bool) netip.Addr {
 	if v6 {
 		b := netip.MustParseAddr("fd00:18::1:0").As16()
-		b[13], b[14], b[15] = byte(1+i>>16), byte(i>>8), byte(i)
+		b[13] = byte(1 + i>>16)
+		b[14] = byte(i >> 8)
+		b[15] = byte(i)
 		return netip.AddrFrom16(b)
 	}
 	return netip.AddrFrom4([4]byte{172, 18, byte(128 + i>>8), byte(i)})
@@ -33,21 +35,24 @@ func endpointAddress(i int, v6 bool) netip.Addr {
 // maxEndpoints is how many addresses there are for endpoints.
 const maxEndpoints = 32000
 
-// The endpoints' machine has an address of each family through which the nodes reach all others: the kernel's table
-// of neighbours, which all namespaces share, has room for a thousand.
+// Other machines route all endpoint addresses (endpointNet) through one next hop per IP family (endpointVia). Resolving
+// each address would overflow the kernel's neighbour table, which all namespaces share, and which holds about a
+// thousand entries.
 var (
 	endpointVia4, endpointNet4 = netip.MustParseAddr("172.18.127.254"), netip.MustParsePrefix("172.18.128.0/17")
 	endpointVia6, endpointNet6 = netip.MustParseAddr("fd00:18::ffff"), netip.MustParsePrefix("fd00:18::1:0/112")
 )
 
-// startEndpoints makes the endpoints' machine, and the routes to it.
+// startEndpoints creates the endpoint host, and adds routes to its addresses on the nodes and external hosts.
 func (c *cluster) startEndpoints() (err error) {
 	var addrs []netip.Addr
 	var routes []string
 	for _, v6 := range c.families() {
-		via, net := endpointVia4, endpointNet4
+		via := endpointVia4
+		net := endpointNet4
 		if v6 {
-			via, net = endpointVia6, endpointNet6
+			via = endpointVia6
+			net = endpointNet6
 		}
 		addrs = append(addrs, via)
 		routes = append(routes, fmt.Sprintf("route replace %s via %s dev %s", net.Masked(), via, uplink))
@@ -66,7 +71,7 @@ func (c *cluster) startEndpoints() (err error) {
 	}
 	for _, x := range c.externals {
 		if x.network != nil {
-			continue // all goes by its router
+			continue // a host in a VLAN sends everything through its router
 		}
 		if err := x.space.Feed(text, "ip", "-batch", "-"); err != nil {
 			return err
@@ -75,12 +80,15 @@ func (c *cluster) startEndpoints() (err error) {
 	return nil
 }
 
-// setEndpoints gives a Service without selector endpoints that answer, spread over nodes in turn.
+// setEndpoints gives a Service without a selector t.Count endpoints, which the endpoint host serves. The endpoints are
+// assigned to t.Nodes round-robin.
 func (c *cluster) setEndpoints(t lang.Endpoints) error {
-	namespace, service, count := t.Namespace, t.Service, t.Count
-	if count < 0 || c.given+count > maxEndpoints {
+	namespace := t.Namespace
+	service := t.Service
+	count := t.Count
+	if count < 0 || c.endpointsUsed+count > maxEndpoints {
 		return fmt.Errorf("endpoints of %s/%s: %d: there are %d addresses left", namespace, service, count,
-			maxEndpoints-c.given)
+			maxEndpoints-c.endpointsUsed)
 	}
 	svc, ok := c.get(kube.KindService, namespace, service).(*corev1.Service)
 	if !ok {
@@ -95,7 +103,7 @@ func (c *cluster) setEndpoints(t lang.Endpoints) error {
 	var batch strings.Builder
 	for i := range count {
 		for _, f := range svc.Spec.IPFamilies {
-			a := endpointAddress(c.given+i, f == corev1.IPv6Protocol)
+			a := endpointAddress(c.endpointsUsed+i, f == corev1.IPv6Protocol)
 			fmt.Fprintf(&batch, "addr add %s dev %s\n", netip.PrefixFrom(a, transportBits(a)), uplink)
 			list = append(list, kube.SliceEndpoint{IP: a, Node: t.Nodes[i%len(t.Nodes)].Name})
 		}
@@ -103,7 +111,7 @@ func (c *cluster) setEndpoints(t lang.Endpoints) error {
 	if err := c.endpoints.space.Feed(batch.String(), "ip", "-batch", "-"); err != nil {
 		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	c.given += count
+	c.endpointsUsed += count
 	for _, p := range svc.Spec.Ports {
 		port := uint16(p.TargetPort.IntVal)
 		if port == 0 {

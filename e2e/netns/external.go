@@ -16,26 +16,29 @@ import (
 	"towtank/sim/packet"
 )
 
-// defaultServed are the ports that a host serves if nothing is said.
-var defaultServed = []sim.Port{{Proto: packet.ProtoTCP, Port: defaultPort}, {Proto: packet.ProtoUDP, Port: defaultPort}}
+// defaultServedPorts are the ports that an external host serves unless the scenario lists others.
+var defaultServedPorts = []sim.Port{
+	{Proto: packet.ProtoTCP, Port: defaultPort},
+	{Proto: packet.ProtoUDP, Port: defaultPort},
+}
 
 // external is a host outside the cluster.
 type external struct {
-	c     *cluster
-	name  string
-	space *space.Space
-	addrs []netip.Addr
-	next  *machine // nil: the first node, or nobody if alone
-	alone bool
+	c         *cluster
+	name      string
+	space     *space.Space
+	addrs     []netip.Addr
+	next      *machine // default next hop; nil means the first node, unless noNextHop is set
+	noNextHop bool
 
-	network *network // nil: the nodes' subnet
+	network *network // the host's VLAN, or nil if it is in the nodes' subnet
 
-	mu    sync.Mutex
-	near  map[netip.Addr]bool // addresses of other networks to which there is a route on the link
-	marks map[netip.Addr]int  // of packets by next hop
+	mu            sync.Mutex
+	onLinkRoutes  map[netip.Addr]bool // addresses outside the host's subnets that have an on-link route
+	markByNextHop map[netip.Addr]int  // the fwmark that selects each next hop
 }
 
-// addr is invalid if the host has none of the family.
+// addr returns the host's IPv4 or IPv6 address, or an invalid address if it has none of that family.
 func (x *external) addr(v6 bool) netip.Addr {
 	for _, a := range x.addrs {
 		if a.Is6() == v6 {
@@ -50,9 +53,9 @@ func (c *cluster) newExternal(name string, addrs []netip.Addr, in *network, serv
 	if err != nil {
 		return nil, err
 	}
-	c.wire.client(addrs)
-	x := &external{c: c, name: name, space: s, addrs: addrs, network: in, near: map[netip.Addr]bool{},
-		marks: map[netip.Addr]int{}}
+	c.wire.addClient(addrs)
+	x := &external{c: c, name: name, space: s, addrs: addrs, network: in, onLinkRoutes: map[netip.Addr]bool{},
+		markByNextHop: map[netip.Addr]int{}}
 	if err := x.start(serve); err != nil {
 		s.Close()
 		return nil, fmt.Errorf("external host %s: %w", name, err)
@@ -60,7 +63,7 @@ func (c *cluster) newExternal(name string, addrs []netip.Addr, in *network, serv
 	return x, nil
 }
 
-// plugIntoNetwork puts the host into its VLAN, from which everything goes by the router.
+// plugIntoNetwork connects the host to its VLAN, and adds a default route through the VLAN's router.
 func (x *external) plugIntoNetwork() error {
 	if err := x.c.fabric.Plug(x.name, x.space, physical, macOf(x.name)); err != nil {
 		return err
@@ -69,7 +72,7 @@ func (x *external) plugIntoNetwork() error {
 	return x.space.Do(func() error {
 		return errors.Join(space.Command("", "ip", "link", "set", physical, "addrgenmode", "none", "up"),
 			space.Sysctl("net/ipv4/conf/"+physical+"/arp_ignore", "8"), x.network.join(physical, uplink, x.addrs...),
-			space.Command("", ip(router, "route", "add", "default", "via", router.String())...))
+			space.Command("", ipCommand(router, "route", "add", "default", "via", router.String())...))
 	})
 }
 
@@ -81,7 +84,7 @@ func (x *external) plug() error {
 		return err
 	}
 	err := x.space.Do(func() error {
-		// Open vSwitch's userspace datapath takes frames as they are: they need their checksums.
+		// The userspace datapath forwards frames unchanged, so turn checksum offload off.
 		return errors.Join(space.Command("", "ethtool", "-K", uplink, "tx", "off"),
 			link.SetUp(uplink, onSubnet(x.addrs)...))
 	})
@@ -97,7 +100,7 @@ func (x *external) start(serve []sim.Port) error {
 	}
 	for _, p := range serve {
 		if p.Proto == packet.ProtoSCTP && !onKernel() {
-			continue // the kernel has none: probes of it are skipped with that reason
+			continue // SCTP probes are skipped on the userspace datapath
 		}
 		if err := x.space.Peer.Serve(peer.Port{Proto: packet.ProtoName(p.Proto), Port: p.Port,
 			Name: x.name, ZoneFile: x.c.zoneFile()}); err != nil {
@@ -107,26 +110,28 @@ func (x *external) start(serve []sim.Port) error {
 	return nil
 }
 
-// prepare gives the host a way to an address. What nobody on its link answers for (load-balancer addresses, Pods)
-// goes to a next hop: those packets have a mark, which prepare returns, and each next hop a routing table of its own,
-// so that connections by different ones do not disturb each other.
-func (x *external) prepare(dst netip.Addr, next *machine) (mark int, err error) {
+// prepareRoute sets up the host's route to dst, and returns the fwmark that the connection must use, or 0 for none.
+//
+// An address that no machine on the segment owns, such as a load balancer IP or a Pod IP, is routed through the node
+// next, or through the host's default next hop if next is nil. Each next hop has its own mark and routing table, so
+// that connections through different nodes do not interfere.
+func (x *external) prepareRoute(dst netip.Addr, next *machine) (mark int, err error) {
 	if x.network != nil || x.c.routed(dst) {
 		return 0, nil
 	}
-	if x.c.answersFor(x, dst) {
-		return 0, x.reach(dst, !x.onLink(dst))
+	if x.c.isOnSegment(x, dst) {
+		return 0, x.setOnLinkRoute(dst, !x.onLink(dst))
 	}
 	if next == nil {
 		next = x.next
 	}
-	if next == nil && !x.alone && len(x.c.nodes()) > 0 {
+	if next == nil && !x.noNextHop && len(x.c.nodes()) > 0 {
 		next = x.c.nodes()[0]
 	}
 	if next == nil || !next.transport(dst.Is6()).IsValid() {
 		return 0, nil
 	}
-	return x.by(next.transport(dst.Is6()))
+	return x.markForNextHop(next.transport(dst.Is6()))
 }
 
 func (x *external) onLink(dst netip.Addr) bool {
@@ -135,57 +140,60 @@ func (x *external) onLink(dst netip.Addr) bool {
 	})
 }
 
-// ip is the program for the family of an address.
-func ip(a netip.Addr, args ...string) []string {
+// ipCommand returns the command line of ip(8) with args, for the IP family of a.
+func ipCommand(a netip.Addr, args ...string) []string {
 	if a.Is6() {
 		return append([]string{"ip", "-6"}, args...)
 	}
 	return append([]string{"ip"}, args...)
 }
 
-// reach says whether an address outside the host's own networks is on its link.
-func (x *external) reach(dst netip.Addr, here bool) error {
+// setOnLinkRoute adds a host route to dst on the uplink if onLink is true, and otherwise removes that route.
+func (x *external) setOnLinkRoute(dst netip.Addr, onLink bool) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.near[dst] == here {
+	if x.onLinkRoutes[dst] == onLink {
 		return nil
 	}
-	x.near[dst] = here
+	x.onLinkRoutes[dst] = onLink
 	to := netip.PrefixFrom(dst, dst.BitLen()).String()
-	if !here {
-		_, _ = x.space.Run(ip(dst, "route", "del", to)...) // somebody may have deleted it by hand
+	if !onLink {
+		_, _ = x.space.Run(ipCommand(dst, "route", "del", to)...) // a scenario may have deleted the route already
 		return nil
 	}
-	_, err := x.space.Run(ip(dst, "route", "replace", to, "dev", uplink)...)
+	_, err := x.space.Run(ipCommand(dst, "route", "replace", to, "dev", uplink)...)
 	return err
 }
 
-// firstTable is the routing table of the first next hop.
+// firstTable is the base number of the next hops' routing tables. Each table's number is firstTable plus its mark.
 const firstTable = 1000
 
-// by returns the mark of packets that go by a next hop.
-func (x *external) by(via netip.Addr) (int, error) {
+// markForNextHop returns the fwmark that routes packets through via. On first use, it creates the routing table and
+// rule.
+func (x *external) markForNextHop(via netip.Addr) (int, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if mark := x.marks[via]; mark != 0 {
+	if mark := x.markByNextHop[via]; mark != 0 {
 		return mark, nil
 	}
-	mark := len(x.marks) + 1
+	mark := len(x.markByNextHop) + 1
 	table := fmt.Sprint(firstTable + mark)
-	if _, err := x.space.Run(ip(via, "route", "replace", "default", "via", via.String(), "dev", uplink, "table",
-		table)...); err != nil {
+	addRoute := ipCommand(via, "route", "replace", "default", "via", via.String(), "dev", uplink, "table", table)
+	if _, err := x.space.Run(addRoute...); err != nil {
 		return 0, err
 	}
-	if _, err := x.space.Run(ip(via, "rule", "add", "fwmark", fmt.Sprint(mark), "lookup", table)...); err != nil {
+	addRule := ipCommand(via, "rule", "add", "fwmark", fmt.Sprint(mark), "lookup", table)
+	if _, err := x.space.Run(addRule...); err != nil {
 		return 0, err
 	}
-	x.marks[via] = mark
+	x.markByNextHop[via] = mark
 	return mark, nil
 }
 
-// answersFor reports whether a machine answers ARP for an address, or is known to own it while it is off or cut
-// off.
-func (c *cluster) answersFor(x *external, dst netip.Addr) bool {
+// isOnSegment reports whether host x should treat dst as on-link. That is the case for the primary address of any node
+// or external host, even one that is down or unreachable, and for any address that a node reachable from x currently
+// holds.
+func (c *cluster) isOnSegment(x *external, dst netip.Addr) bool {
 	for _, m := range c.nodes() {
 		if slices.Contains(m.addresses(), dst) {
 			return true

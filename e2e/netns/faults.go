@@ -17,7 +17,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// onMachine runs f on a node's machine; the pool allocation has none.
+// onMachine calls f with the named node's machine. If there is no such node (the controller is not one), it returns an
+// error that starts with what.
 func (c *cluster) onMachine(name, what string, f func(m *machine) error) error {
 	m := c.machine(name)
 	if m == nil {
@@ -39,14 +40,14 @@ func (c *cluster) agentOp(name, op string) error {
 		case "kill":
 			m.killAgent()
 		case "restart":
-			m.killAgent() // the process is replaced: it does not leave the membership
+			m.killAgent() // killed, so that it does not leave the gossip membership
 			return m.startAgent()
 		case "pause":
 			m.pauseAgent(true)
 		case "resume":
 			m.pauseAgent(false)
 		case "antrea":
-			return m.leaveToAntrea()
+			return m.simulateAntrea()
 		default:
 			return fmt.Errorf("agent %s: want start, stop, kill, restart, pause, resume or antrea", op)
 		}
@@ -59,11 +60,11 @@ func (o *controller) op(op string) error {
 	case "start":
 		return o.run()
 	case "stop":
-		o.end(syscall.SIGTERM)
+		o.signalAndWait(syscall.SIGTERM)
 	case "kill":
 		o.kill()
 	case "restart":
-		o.end(syscall.SIGTERM)
+		o.signalAndWait(syscall.SIGTERM)
 		return o.run()
 	case "pause":
 		o.paused = true
@@ -82,7 +83,7 @@ func (c *cluster) switchOp(t lang.OVS) error {
 		return errors.New("only the simulator can restore the flows of a switch")
 	}
 	return c.onMachine(t.Node.Name, "ovs", func(m *machine) error {
-		m.forgetForeign() // flows that people added go with it
+		m.forgetForeign() // foreign flows are lost with ovs-vswitchd
 		if t.Op == "kill" || t.Op == "restart" {
 			_ = m.ovs.Kill() // it may have been killed before
 			m.awaitDisconnect()
@@ -107,7 +108,8 @@ func (c *cluster) switchOp(t lang.OVS) error {
 	})
 }
 
-// waitsForFlows reports whether flow-restore-wait is still set. Such a switch has no revalidators to answer.
+// waitsForFlows reports whether flow-restore-wait is still set after a restart of the switch. In that state the switch
+// runs no revalidators, so it cannot answer commands for them.
 func (m *machine) waitsForFlows() bool {
 	if m.restoring.Load() {
 		out, _ := m.exec("ovs-vsctl get open_vswitch . other_config")
@@ -116,22 +118,22 @@ func (m *machine) waitsForFlows() bool {
 	return m.restoring.Load()
 }
 
-// disconnectLimit is how long an agent may take to notice that its switch is gone.
-const disconnectLimit = 5 * time.Second
+// disconnectTimeout is how long an agent may take to notice that its switch is gone.
+const disconnectTimeout = 5 * time.Second
 
-// awaitDisconnect returns when the agent knows that its switch is gone: else what follows would be taken for
-// settled before it begins.
+// awaitDisconnect waits up to disconnectTimeout until the agent reports that it has lost its switch. Otherwise a
+// following settle could succeed before the agent has noticed.
 func (m *machine) awaitDisconnect() {
-	for end := time.Now().Add(disconnectLimit); m.agentRuns() && time.Now().Before(end); time.Sleep(pollEvery) {
+	for end := time.Now().Add(disconnectTimeout); m.agentRuns() && time.Now().Before(end); time.Sleep(pollEvery) {
 		var r shell.Report
-		if err := m.ask("/status", &r); err == nil && !r.Connected {
+		if err := m.getJSON("/status", &r); err == nil && !r.Connected {
 			return
 		}
 	}
 }
 
-// notReadyAfter is when the control plane calls a node that does not report not ready
-// (kube-controller-manager, --node-monitor-grace-period).
+// notReadyAfter is how long after a node goes down the control plane marks it NotReady (--node-monitor-grace-period of
+// kube-controller-manager).
 const notReadyAfter = 40 * time.Second
 
 func (c *cluster) nodeDown(t lang.NodeDown) error {
@@ -144,9 +146,9 @@ func (c *cluster) nodeDown(t lang.NodeDown) error {
 			return nil
 		}
 		err := errors.Join(c.fabric.SetUp(m.name, false), m.powerOff())
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { k.NodeDown(m.name) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.NodeDown(m.name) })
 		c.timers[m.name] = time.AfterFunc(notReadyAfter, func() {
-			c.problem(c.do(func(k *kube.Cluster) error { return k.SetNodeReady(m.name, false) }))
+			c.recordProblem(c.do(func(k *kube.Cluster) error { return k.SetNodeReady(m.name, false) }))
 		})
 		if err != nil {
 			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
@@ -158,7 +160,7 @@ func (c *cluster) nodeDown(t lang.NodeDown) error {
 func (c *cluster) nodeUp(t lang.NodeUp) error {
 	return c.onMachine(t.Node.Name, "node-up", func(m *machine) error {
 		if m.isUp() {
-			return m.startAgent() // after a silent death only that has to start
+			return m.startAgent() // a silent node-down has only killed the agent
 		}
 		c.stopTimers(m.name)
 		m.setTransport(t.IPs...)
@@ -171,28 +173,29 @@ func (c *cluster) nodeUp(t lang.NodeUp) error {
 		if err := m.startAgent(); err != nil {
 			return err
 		}
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { c.containers.changed(k.NodeUp(m.name)...) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { c.containers.enqueue(k.NodeUp(m.name)...) })
 		return nil
 	})
 }
 
-// apiServer is how a partition names the API server.
+// apiServer is the name of the API server in the groups of a partition.
 const apiServer = "api"
 
-// setPartition cuts groups off from each other: "*" is everybody who is not named.
+// setPartition validates the groups of a partition step and applies them. The name "*" stands for all nodes, external
+// hosts and the API server, except those that a group names.
 func (c *cluster) setPartition(groups [][]string) error {
 	var named, rest []string
 	for _, g := range groups {
 		named = append(named, g...)
 	}
-	everybody := []string{apiServer}
+	allNames := []string{apiServer}
 	for _, m := range c.nodes() {
-		everybody = append(everybody, m.name)
+		allNames = append(allNames, m.name)
 	}
 	for _, x := range c.externals {
-		everybody = append(everybody, x.name)
+		allNames = append(allNames, x.name)
 	}
-	for _, name := range everybody {
+	for _, name := range allNames {
 		if !slices.Contains(named, name) {
 			rest = append(rest, name)
 		}
@@ -204,7 +207,7 @@ func (c *cluster) setPartition(groups [][]string) error {
 			switch {
 			case name == "*":
 				members = append(members, rest...)
-			case !slices.Contains(everybody, name):
+			case !slices.Contains(allNames, name):
 				return fmt.Errorf("partition: %s is not known", name)
 			default:
 				members = append(members, name)
@@ -218,7 +221,7 @@ func (c *cluster) setPartition(groups [][]string) error {
 func (c *cluster) partition(groups [][]string) error {
 	c.mu.Lock()
 	c.groups = groups
-	c.cut = true
+	c.networkFaulted = true
 	c.mu.Unlock()
 	var machines [][]string // the API server has no port on the fabric
 	for _, g := range groups {
@@ -233,39 +236,41 @@ func (c *cluster) partition(groups [][]string) error {
 	return nil
 }
 
-// wasCut reports whether there ever was a partition or loss.
-func (c *cluster) wasCut() bool {
+// hadNetworkFault reports whether the scenario has used a partition or packet loss. It stays true after a heal, until
+// endFaults resets it.
+func (c *cluster) hadNetworkFault() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.cut
+	return c.networkFaulted
 }
 
-// reachable reports whether two machines (or the API server) are not cut off from each other.
+// reachable reports whether the current partition lets a and b communicate. Each names a machine or the API server.
 func (c *cluster) reachable(a, b string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	of := func(name string) int {
+	groupOf := func(name string) int {
 		return slices.IndexFunc(c.groups, func(g []string) bool { return slices.Contains(g, name) })
 	}
-	ga, gb := of(a), of(b)
+	ga := groupOf(a)
+	gb := groupOf(b)
 	return ga < 0 || gb < 0 || ga == gb
 }
 
 func (c *cluster) setLoss(a, b string, percent int) error {
 	c.mu.Lock()
-	c.cut = true
+	c.networkFaulted = true
 	c.mu.Unlock()
 	return c.fabric.SetLoss(a, b, percent)
 }
 
-// exec has somebody type a command on a node.
+// exec runs a scenario's shell command on the named node, and marks the node as manually changed.
 func (c *cluster) exec(name, command string) (string, error) {
 	var out string
 	err := c.onMachine(name, "host", func(m *machine) (err error) {
-		if m.quiet() && !m.touched() {
-			c.find(m.owned(true)) // what comes after is not the agent's doing
+		if m.isQuiet() && !m.hasManualChange() {
+			c.recordViolations(m.checkOwnership(true)) // check now, because later changes may be the command's
 		}
-		m.byHand(true)
+		m.swapManualChange(true)
 		out, err = m.exec(command)
 		m.forgetForeign()
 		return err
@@ -273,7 +278,7 @@ func (c *cluster) exec(name, command string) (string, error) {
 	return out, err
 }
 
-// exec runs a command on the machine.
+// exec runs a shell command in the node's namespace. Open vSwitch's tools connect to the node's own switch.
 func (m *machine) exec(command string) (string, error) {
 	s := m.netns()
 	if s == nil {
@@ -286,11 +291,12 @@ func (m *machine) exec(command string) (string, error) {
 	return s.Run("env", "OVS_RUNDIR="+m.ovs.Dir(), "sh", "-c", command)
 }
 
-// byHand notes whether somebody changed the machine since the last audit, and returns whether somebody had.
-func (m *machine) byHand(now bool) bool {
+// swapManualChange sets whether the node was changed behind the agent's back since the last audit, and returns the
+// previous value.
+func (m *machine) swapManualChange(changed bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	was := m.hand
-	m.hand = now
+	was := m.manualChange
+	m.manualChange = changed
 	return was
 }

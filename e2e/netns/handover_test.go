@@ -24,8 +24,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// moving is a cluster whose Egress IP can be on n2 or n3, with real sockets between its Pods and an external host.
-type moving struct {
+// handoverCluster is a cluster whose Egress IP can be on n2 or n3, with real sockets between its Pods and an
+// external host.
+type handoverCluster struct {
 	*WithT
 	c        *cluster
 	server   string
@@ -34,11 +35,11 @@ type moving struct {
 
 var movingIP = netip.MustParseAddr("172.18.0.50")
 
-func newMoving(t testing.TB, traffic string) *moving {
+func newHandoverCluster(t testing.TB, traffic string) *handoverCluster {
 	if !onKernel() {
 		t.Skip("for the kernel's datapath: make test-handover")
 	}
-	m := &moving{WithT: NewWithT(t), accepted: make(chan net.Conn)}
+	m := &handoverCluster{WithT: NewWithT(t), accepted: make(chan net.Conn)}
 	m.c = nodesOf(t, `option failback=false strictEgress=true memberRejoin=1s traffic=`+traffic+`
 nodes n1 n2 n3
 for N in n2,n3 { label node/$N egress=yes }
@@ -52,7 +53,7 @@ settle
 	m.listen(t, ":9000", func(c net.Conn) { m.accepted <- c })
 	m.listen(t, ":9001", func(c net.Conn) {
 		for b := []byte{0}; receive(c, time.Minute) == nil; {
-			_, _ = c.Write(b) // the client misses it
+			_, _ = c.Write(b) // the client detects a missing reply
 		}
 		_ = c.Close()
 	})
@@ -60,7 +61,7 @@ settle
 }
 
 // listen and dial turn keep-alives off, because their packets would restore conntrack entries.
-func (m *moving) listen(t testing.TB, port string, serve func(net.Conn)) {
+func (m *handoverCluster) listen(t testing.TB, port string, serve func(net.Conn)) {
 	var l net.Listener
 	m.Expect(m.c.external("ext").space.Do(func() (err error) {
 		l, err = (&net.ListenConfig{KeepAlive: -1}).Listen(t.Context(), "tcp4", port)
@@ -74,7 +75,7 @@ func (m *moving) listen(t testing.TB, port string, serve func(net.Conn)) {
 	}()
 }
 
-func (m *moving) dial(from *space.Space, sourcePort int, port string) (c net.Conn, err error) {
+func (m *handoverCluster) dial(from *space.Space, sourcePort int, port string) (c net.Conn, err error) {
 	d := net.Dialer{LocalAddr: &net.TCPAddr{Port: sourcePort}, KeepAlive: -1, Timeout: 10 * time.Second}
 	err = from.Do(func() (err error) {
 		c, err = d.Dial("tcp4", m.server+port)
@@ -83,7 +84,7 @@ func (m *moving) dial(from *space.Space, sourcePort int, port string) (c net.Con
 	return c, err
 }
 
-func (m *moving) pods(names ...string) (spaces []*space.Space) {
+func (m *handoverCluster) pods(names ...string) (spaces []*space.Space) {
 	for _, name := range names {
 		pod, err := m.c.podSource("default/" + name)
 		m.Expect(err).NotTo(HaveOccurred())
@@ -92,20 +93,20 @@ func (m *moving) pods(names ...string) (spaces []*space.Space) {
 	return spaces
 }
 
-func (m *moving) do(format string, args ...any) {
+func (m *handoverCluster) do(format string, args ...any) {
 	step, err := lang.ParseStep(fmt.Sprintf(format, args...))
 	m.Expect(err).NotTo(HaveOccurred())
 	m.Expect(m.c.Do(step)).Error().NotTo(HaveOccurred())
 }
 
-func (m *moving) holders() (holder, standby string) {
+func (m *handoverCluster) holders() (holder, standby string) {
 	m.do("settle")
 	all := m.c.Holders(movingIP)
 	m.Expect(all).To(HaveLen(1))
 	return all[0], map[string]string{"n2": "n3", "n3": "n2"}[all[0]]
 }
 
-func (m *moving) cordon(node string, on bool) {
+func (m *handoverCluster) cordon(node string, on bool) {
 	m.c.API(func(k *kube.Cluster) {
 		patch := fmt.Appendf(nil, `{"spec":{"unschedulable":%t}}`, on)
 		m.Expect(k.Patch(kube.KindNode, "", node, patch)).Error().NotTo(HaveOccurred())
@@ -118,24 +119,26 @@ func receive(c net.Conn, within time.Duration) error {
 	return err
 }
 
-func pass(from, to net.Conn) error {
+func sendByte(from, to net.Conn) error {
 	if _, err := from.Write([]byte{1}); err != nil {
 		return err
 	}
 	return receive(to, 10*time.Second)
 }
 
-// pair is both ends of a connection.
-type pair struct {
+// connPair is both ends of a connection.
+type connPair struct {
 	pod, server net.Conn
 	// shared is set if another Pod has used the same source port.
 	shared bool
 }
 
-// open opens 1,000 connections from some Pods in turn. Every 50th has the port of the one before, which is translated.
-// No Pod uses a port that another one was translated to: docs/reference/egress.md has that limit.
-func (m *moving) open(port int, pods []*space.Space) []pair {
-	pairs, taken := make([]pair, 1000), map[int]bool{}
+// open opens 1,000 connections from pods in turn. Every 50th reuses the previous connection's source port, so SNAT must
+// change it. No Pod uses a port that SNAT has assigned to another connection, a limit that docs/reference/egress.md
+// describes.
+func (m *handoverCluster) open(port int, pods []*space.Space) []connPair {
+	pairs := make([]connPair, 1000)
+	taken := map[int]bool{}
 	for i := range pairs {
 		if i%50 == 49 {
 			pairs[i].shared, pairs[i-1].shared = true, true
@@ -155,20 +158,21 @@ func (m *moving) open(port int, pods []*space.Space) []pair {
 }
 
 // exchange sends a byte each way. The server begins on every other connection.
-func (p pair) exchange(i int) error {
-	first, second := p.pod, p.server
+func (p connPair) exchange(i int) error {
+	first := p.pod
+	second := p.server
 	if i%2 == 1 {
 		first, second = second, first
 	}
-	if err := pass(first, second); err != nil {
+	if err := sendByte(first, second); err != nil {
 		return err
 	}
-	return pass(second, first)
+	return sendByte(second, first)
 }
 
 // churn opens 100 connections a second until stop is called, which returns their errors. Each lives for 0.3 s, so some
 // are opened in the middle of every move.
-func (m *moving) churn(pods []*space.Space) (stop func() []error) {
+func (m *handoverCluster) churn(pods []*space.Space) (stop func() []error) {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	var errs []error
@@ -178,7 +182,7 @@ func (m *moving) churn(pods []*space.Space) (stop func() []error) {
 		if err == nil {
 			defer func() { _ = c.Close() }()
 			time.Sleep(300 * time.Millisecond) // the life of the connection
-			err = pass(c, c)
+			err = sendByte(c, c)
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -201,13 +205,13 @@ func (m *moving) churn(pods []*space.Space) (stop func() []error) {
 // Ten planned moves break no connection of Pods on the old holder, on the new one, or elsewhere.
 func TestHandoverInPlannedMoves(t *testing.T) { inEachMode(t, plannedMoves) }
 
-func inEachMode(t *testing.T, test func(*testing.T, *moving)) {
+func inEachMode(t *testing.T, test func(*testing.T, *handoverCluster)) {
 	for _, traffic := range []string{"encap", "hybrid"} {
-		t.Run(traffic, func(t *testing.T) { test(t, newMoving(t, traffic)) })
+		t.Run(traffic, func(t *testing.T) { test(t, newHandoverCluster(t, traffic)) })
 	}
 }
 
-func plannedMoves(t *testing.T, m *moving) {
+func plannedMoves(t *testing.T, m *handoverCluster) {
 	pods := m.pods("n1", "n2", "n3")
 	pairs := m.open(10000, pods)
 	defer func() {
@@ -232,10 +236,11 @@ func plannedMoves(t *testing.T, m *moving) {
 	}
 }
 
-// After each of five deaths, every connection goes on or its Pod has been reset, although neither end has sent.
+// After each of five failures of the holder, every connection either survives or has been reset at the Pod, although
+// neither end has sent anything.
 func TestHandoverAfterDeaths(t *testing.T) { inEachMode(t, deaths) }
 
-func deaths(t *testing.T, m *moving) {
+func deaths(t *testing.T, m *handoverCluster) {
 	for death := range 5 {
 		holder, standby := m.holders()
 		pods := m.pods("n1", "beside", standby)
@@ -243,7 +248,7 @@ func deaths(t *testing.T, m *moving) {
 		stop := m.churn(pods)
 		m.do("advance 300ms")
 		m.Expect(m.c.fabric.SetUp(holder, false)).To(Succeed())
-		m.do("advance 2s") // the promise; a guest's clock does not depend on the load of the machine
+		m.do("advance 2s") // the promised failover time; a guest's clock does not depend on the machine's load
 		reset := map[int]bool{}
 		for i, p := range pairs {
 			if p.shared && errors.Is(receive(p.pod, time.Millisecond), syscall.ECONNRESET) {
@@ -266,7 +271,7 @@ func deaths(t *testing.T, m *moving) {
 // BenchmarkHandover drains the holder of an Egress IP that has 100,000 UDP flows. It reports how long the move
 // takes, also relative to a move without flows, and the longest pause of a Pod that sends a datagram every 5 ms.
 func BenchmarkHandover(b *testing.B) {
-	m := newMoving(b, "encap")
+	m := newHandoverCluster(b, "encap")
 	m.Expect(space.Sysctl("net/netfilter/nf_conntrack_max", "1000000")).To(Succeed())
 	// The nodes share the guest's hash table, whose size follows its small memory.
 	m.Expect(space.Sysctl("net/netfilter/nf_conntrack_buckets", "262144")).To(Succeed())
@@ -281,8 +286,10 @@ func BenchmarkHandover(b *testing.B) {
 		b.Cleanup(func() { _ = c.Close() })
 		return c
 	}
-	pod, server := m.pods("n1")[0], netip.MustParseAddr(m.server)
-	client, echo := socket(pod, 0), socket(m.c.external("ext").space, 9000)
+	pod := m.pods("n1")[0]
+	server := netip.MustParseAddr(m.server)
+	client := socket(pod, 0)
+	echo := socket(m.c.external("ext").space, 9000)
 	move := func() (took, pause time.Duration) {
 		holder, standby := m.holders()
 		defer m.cordon(holder, false)
@@ -290,10 +297,10 @@ func BenchmarkHandover(b *testing.B) {
 		last := began
 		m.cordon(holder, true)
 		for tick := time.Tick(5 * time.Millisecond); took == 0 || time.Since(began) < took+time.Second; <-tick {
-			if bounce(client, echo, netip.AddrPortFrom(server, 9000)) == nil {
+			if udpRoundTrip(client, echo, netip.AddrPortFrom(server, 9000)) == nil {
 				pause, last = max(pause, time.Since(last)), time.Now()
 			}
-			if took == 0 && m.named() == standby {
+			if took == 0 && m.statusNode() == standby {
 				took = time.Since(began)
 			}
 		}
@@ -307,7 +314,7 @@ func BenchmarkHandover(b *testing.B) {
 			}
 		}
 		var full, pauseWhenFull time.Duration
-		profileIfAsked(b, "the move", func() { full, pauseWhenFull = move() })
+		profileIfEnabled(b, "the move", func() { full, pauseWhenFull = move() })
 		holder, _ := m.holders()
 		count, err := m.c.machine(holder).netns().Run("sysctl", "-n", "net.netfilter.nf_conntrack_count")
 		m.Expect(err).NotTo(HaveOccurred())
@@ -320,8 +327,8 @@ func BenchmarkHandover(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// bounce sends a datagram to a server and back.
-func bounce(client, server *net.UDPConn, at netip.AddrPort) error {
+// udpRoundTrip sends a datagram to a server and back.
+func udpRoundTrip(client, server *net.UDPConn, at netip.AddrPort) error {
 	const patience = 10 * time.Millisecond
 	data := []byte{1}
 	_, sent := client.WriteToUDPAddrPort(data, at)
@@ -334,8 +341,8 @@ func bounce(client, server *net.UDPConn, at netip.AddrPort) error {
 	return errors.Join(sent, receive(client, patience))
 }
 
-// named returns the node in the status of the Egress.
-func (m *moving) named() (node string) {
+// statusNode returns the node in the status of the Egress.
+func (m *handoverCluster) statusNode() (node string) {
 	m.c.API(func(k *kube.Cluster) { node = k.List(kube.KindEgress)[0].(*v1beta1.Egress).Status.EgressNode })
 	return node
 }

@@ -26,13 +26,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// What a hostile Pod sends, frames a second: three times what the switch hands to the agent, and new connections for
-// which a busy machine has time, too.
+// These are the flood rates in frames per second. toAgentRate is three times the rate at which the switch passes
+// packets to the agent. connectionRate is a rate of new connections that even a busy machine can handle.
 const (
 	toAgentRate, connectionRate = 3000, 1000
-	// Its neighbour tries everything so often meanwhile.
+	// During a flood, a neighbouring Pod runs each of its probes tries times, tryEvery apart.
 	tries, tryEvery = 60, 50 * time.Millisecond
-	// triesFull is how often it tries when something is full.
+	// triesFull is the number of tries while a table is full.
 	triesFull = 10
 )
 
@@ -65,11 +65,11 @@ spec:
   ports: [{port: 80, targetPort: 8080}]
 `
 
-// TestShowHostilePod has a Pod flood its node in several ways, and counts what its neighbour on that node loses
-// meanwhile. Then it fills at once what a Pod can fill with time, and with a friend outside who answers. What the
-// neighbour loses then is in docs/reference/security.md.
+// TestShowHostilePod floods a node from a Pod in several ways, and counts the connections that another Pod on that node
+// loses. It then directly fills the tables that a Pod could fill over time, with the help of an external host that
+// replies. docs/reference/security.md describes the expected losses.
 func TestShowHostilePod(t *testing.T) {
-	c := build(t, `nodes n1 n2
+	c := e2eNodes(t, `nodes n1 n2
 external ext
 external other
 pod default/bad node=n1
@@ -81,10 +81,13 @@ settle
 probe default/good -> svc/default/web:tcp expect ok
 probe default/good -> ext expect ok
 `+hostile)
-	bad, good, n1 := podOf(t, c, "default/bad"), podOf(t, c, "default/good"), c.machine("n1")
-	web, none := netip.MustParseAddr("10.96.0.99"), netip.MustParseAddr("10.96.0.98")
+	bad := podOf(t, c, "default/bad")
+	good := podOf(t, c, "default/good")
+	n1 := c.machine("n1")
+	web := netip.MustParseAddr("10.96.0.99")
+	none := netip.MustParseAddr("10.96.0.98")
 	ext := c.external("ext").addr(false)
-	victims := []victim{
+	victims := []neighbourProbe{
 		{"to a Pod", peer.Flow{Proto: "udp", To: podOf(t, c, "default/near").addr(false), Port: defaultPort}, peer.OK},
 		{"to a Service", peer.Flow{Proto: "tcp", To: web, Port: 80}, peer.OK},
 		{"in fragments", peer.Flow{Proto: "udp", To: web, Port: 80, Size: 3000}, peer.OK},
@@ -96,11 +99,11 @@ probe default/good -> ext expect ok
 		return func(int) netip.AddrPort { return netip.AddrPortFrom(a, port) }
 	}
 	for _, f := range []struct {
-		what  string
-		rate  int
-		most  int // that may be lost; but for packets to the agent the processor decides
-		proto uint8
-		to    func(i int) netip.AddrPort
+		what    string
+		rate    int
+		maxLost int // except for packets to the agent, losses depend on the CPU
+		proto   uint8
+		to      func(i int) netip.AddrPort
 	}{
 		{"a Service without endpoints", toAgentRate, tries / 10, packet.ProtoUDP, to(none, 80)},
 		{"a Service", connectionRate, tries / 2, packet.ProtoTCP, to(web, 80)},
@@ -110,50 +113,51 @@ probe default/good -> ext expect ok
 		}},
 	} {
 		stop := bad.flood(t, f.rate, f.proto, f.to)
-		lost := good.suffer(victims, tries)
+		lost := good.countLosses(victims, tries)
 		sent := stop()
 		t.Logf("%d frames to %s: of %d tries the neighbour lost %v", sent, f.what, tries, lost)
-		t.Logf("connections and neighbours of the kernel, connections and flows of Open vSwitch: %s", n1.say(t,
+		t.Logf("connections and neighbours of the kernel, connections and flows of Open vSwitch: %s", n1.mustExec(t,
 			"cat /proc/sys/net/netfilter/nf_conntrack_count; ip neigh | wc -l; ovs-appctl dpctl/ct-get-nconns; "+
 				"ovs-appctl dpctl/dump-flows | wc -l"))
 		for name, n := range lost {
-			if n > f.most {
+			if n > f.maxLost {
 				t.Errorf("flood to %s: %s: %d of %d were lost", f.what, name, n, tries)
 			}
 		}
 	}
 
-	if n, err := strconv.Atoi(n1.say(t, "ip neigh | wc -l")); err != nil || n < 1000 {
+	if n, err := strconv.Atoi(n1.mustExec(t, "ip neigh | wc -l")); err != nil || n < 1000 {
 		t.Errorf("want a neighbour for each address that the Pod sent to, got %d, %v", n, err)
 	}
 	const most = httplimit.PerClient
-	if held := bad.hold(t, netip.AddrPortFrom(n1.transport(false), 32000), 2*most); held != most {
+	if held := bad.countIdleConnections(t, netip.AddrPortFrom(n1.transport(false), 32000), 2*most); held != most {
 		t.Errorf("the Pod holds %d connections to the agent, want %d", held, most)
 	}
 
-	known, err := strconv.Atoi(n1.say(t, "cat /proc/sys/net/netfilter/nf_conntrack_max"))
+	known, err := strconv.Atoi(n1.mustExec(t, "cat /proc/sys/net/netfilter/nf_conntrack_max"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range []struct {
 		what string
 		fill func()
-		lost []string // all of it, and nothing else
+		lost []string // these probes always fail, and the others must not
 	}{
 		{"the node's ports to one port of a machine",
-			func() { n1.connect(t, 1<<16-1, netip.AddrPortFrom(ext, defaultPort)) }, []string{"outside"}},
-		{"the kernel's connections", func() { n1.connect(t, known, netip.MustParseAddrPort("198.18.0.1:9")) },
+			func() { n1.fillConntrack(t, 1<<16-1, netip.AddrPortFrom(ext, defaultPort)) }, []string{"outside"}},
+		{"the kernel's connections", func() { n1.fillConntrack(t, known, netip.MustParseAddrPort("198.18.0.1:9")) },
 			[]string{"outside", "elsewhere outside"}},
 		{"the connections of Open vSwitch", func() {
 			// Without the flush a try could draw the source port of an earlier one, and use its entry.
-			n1.say(t, "conntrack -F; ovs-appctl dpctl/ct-set-maxconns 0; ovs-appctl dpctl/flush-conntrack")
+			n1.mustExec(t, "conntrack -F; ovs-appctl dpctl/ct-set-maxconns 0; ovs-appctl dpctl/flush-conntrack")
 		}, []string{"to a Service", "in fragments", "outside", "elsewhere outside"}},
 	} {
 		f.fill()
-		lost := good.suffer(victims, triesFull)
+		lost := good.countLosses(victims, triesFull)
 		t.Logf("full: %s: of %d tries the neighbour lost %v", f.what, triesFull, lost)
 		for name, n := range lost {
-			if all := slices.Contains(f.lost, name); all && n < triesFull || !all && n > triesFull/10 {
+			wantAllLost := slices.Contains(f.lost, name)
+			if (wantAllLost && n < triesFull) || (!wantAllLost && n > triesFull/10) {
 				t.Errorf("full: %s: %s: %d of %d were lost", f.what, name, n, triesFull)
 			}
 		}
@@ -174,17 +178,20 @@ spec:
   - {name: other, protocol: UDP, port: 81, targetPort: 8080, nodePort: 30081}
 `
 
-// TestShowHostileMachine has a machine of the nodes' network do what no Pod can: speak to Pods in the name of one, by a
-// tunnel, and come from many addresses: with room for few clients, that of another port is still remembered.
+// TestShowHostileMachine checks two things that only a machine in the nodes' subnet can do. It can impersonate a Pod
+// with a tunnel packet. It can also fill the session affinity table from many source addresses, which must not evict
+// the client of another Service port.
 func TestShowHostileMachine(t *testing.T) {
-	c := build(t, `nodes n1
+	c := e2eNodes(t, `nodes n1
 external ext
 pod default/a node=n1 app=a
 apply h.yaml
 settle
 probe ext -> node/n1:30081/udp expect ok
 `+sticky)
-	n1, ext, a := c.machine("n1"), c.external("ext"), podOf(t, c, "default/a").addr(false)
+	n1 := c.machine("n1")
+	ext := c.external("ext")
+	a := podOf(t, c, "default/a").addr(false)
 	own, err := packet.ParseMAC(macOf("ext"))
 	if err != nil {
 		t.Fatal(err)
@@ -212,20 +219,21 @@ probe ext -> node/n1:30081/udp expect ok
 	}
 	geneve := []byte{0, 0, 0x65, 0x58, 0, 0, 0, 0} // an Ethernet frame, network 0 (RFC 8926, section 3.4)
 	send(ext.addr(false), genevePort, append(geneve, inside...))
-	gomega.NewWithT(t).Eventually(func() string { return n1.say(t, "ovs-appctl dpctl/dump-conntrack") }, "5s").
+	gomega.NewWithT(t).Eventually(func() string { return n1.mustExec(t, "ovs-appctl dpctl/dump-conntrack") }, "5s").
 		Should(gomega.ContainSubstring("src=10.10.2.9,dst="+a.String()), "a connection in the name of a Pod")
 
 	const clients, room = 500, 100
 	table := "Flow_Table $(ovs-vsctl --bare --columns=_uuid list Flow_Table) "
-	if most := n1.say(t, "ovs-vsctl get "+table+"flow_limit"); most != strconv.Itoa(pipeline.MostLearned) {
+	if most := n1.mustExec(t, "ovs-vsctl get "+table+"flow_limit"); most != strconv.Itoa(pipeline.MostLearned) {
 		t.Errorf("the switch remembers %s clients at the most, want %d", most, pipeline.MostLearned)
 	}
-	n1.say(t, fmt.Sprintf("ovs-vsctl set %s flow_limit=%d", table, room))
+	n1.mustExec(t, fmt.Sprintf("ovs-vsctl set %s flow_limit=%d", table, room))
 	for i := range clients {
 		send(netip.AddrFrom4([4]byte{172, 18, byte(64 + i>>8), byte(i)}), 30080, nil)
 	}
-	flows := n1.say(t, "ovs-ofctl -O OpenFlow15 dump-flows "+bridge+" table=32")
-	learned, other := strings.Count(flows, "tp_dst=30080"), strings.Count(flows, "tp_dst=30081")
+	flows := n1.mustExec(t, "ovs-ofctl -O OpenFlow15 dump-flows "+bridge+" table=32")
+	learned := strings.Count(flows, "tp_dst=30080")
+	other := strings.Count(flows, "tp_dst=30081")
 	t.Logf("%d addresses dialled a Service with session affinity: the switch has %d flows for them", clients, learned)
 	if learned != room-1 || other != 1 {
 		t.Errorf("%d flows for the port that was flooded and %d for the other, want %d and 1", learned, other, room-1)
@@ -236,8 +244,8 @@ probe ext -> node/n1:30081/udp expect ok
 	}, "10s").Should(gomega.Equal(peer.OK), "a client after the flood")
 }
 
-// say runs a command on the node and returns what it prints, on one line.
-func (m *machine) say(t *testing.T, command string) string {
+// mustExec runs a command on the node and returns what it prints, on one line.
+func (m *machine) mustExec(t *testing.T, command string) string {
 	t.Helper()
 	out, err := m.exec(command)
 	if err != nil {
@@ -246,9 +254,9 @@ func (m *machine) say(t *testing.T, command string) string {
 	return strings.Join(strings.Fields(out), " ")
 }
 
-// connect has the kernel of the node know n connections of a Pod that were answered, or as many as it can, and no
-// others: 65,535 to each machine from the first one on.
-func (m *machine) connect(t *testing.T, n int, first netip.AddrPort) {
+// fillConntrack replaces the node's conntrack entries with n established connections of a Pod, or as many as fit. It
+// creates 65,535 for each destination address, starting at first.
+func (m *machine) fillConntrack(t *testing.T, n int, first netip.AddrPort) {
 	t.Helper()
 	var b strings.Builder
 	for i, to := 0, first.Addr(); i < n; to = to.Next() {
@@ -259,13 +267,13 @@ func (m *machine) connect(t *testing.T, n int, first netip.AddrPort) {
 			i++
 		}
 	}
-	m.say(t, "conntrack -F")
+	m.mustExec(t, "conntrack -F")
 	_ = m.space.Feed(b.String(), "conntrack", "-R", "-") // when the table is full it fails, which is wanted
-	t.Logf("the kernel has %s connections", m.say(t, "cat /proc/sys/net/netfilter/nf_conntrack_count"))
+	t.Logf("the kernel has %s connections", m.mustExec(t, "cat /proc/sys/net/netfilter/nf_conntrack_count"))
 }
 
-// hold opens n connections and says nothing on them. It returns how many stay open.
-func (s *source) hold(t *testing.T, to netip.AddrPort, n int) int {
+// countIdleConnections opens n connections and sends nothing on them. It returns how many are still open after 5 s.
+func (s *source) countIdleConnections(t *testing.T, to netip.AddrPort, n int) int {
 	t.Helper()
 	var all []net.Conn
 	err := s.space.Do(func() error {
@@ -302,15 +310,15 @@ func (s *source) hold(t *testing.T, to netip.AddrPort, n int) int {
 	return int(open.Load())
 }
 
-// victim is what a neighbour tries, and how it should end.
-type victim struct {
+// neighbourProbe is a connection that a neighbouring Pod tries during a flood, with its expected verdict.
+type neighbourProbe struct {
 	name string
 	flow peer.Flow
 	want peer.Verdict
 }
 
-// suffer has everything tried so often. It returns how many of each were lost.
-func (s *source) suffer(victims []victim, tries int) map[string]int {
+// countLosses runs each probe tries times, and returns the number of unexpected results by probe name.
+func (s *source) countLosses(victims []neighbourProbe, tries int) map[string]int {
 	var all sync.WaitGroup
 	lost := make([]atomic.Int64, len(victims))
 	for range tries {
@@ -332,10 +340,10 @@ func (s *source) suffer(victims []victim, tries int) map[string]int {
 	return out
 }
 
-// flood sends frames from random ports until stop is called, which returns how many.
+// flood sends frames from random source ports at the given rate, until stop is called. stop returns the number sent.
 func (s *source) flood(t *testing.T, rate int, proto uint8, to func(i int) netip.AddrPort) (stop func() int) {
 	t.Helper()
-	raw, err := s.raw()
+	raw, err := s.rawSender()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -351,10 +359,12 @@ func (s *source) flood(t *testing.T, rate int, proto uint8, to func(i int) netip
 	if err != nil {
 		t.Fatal(err)
 	}
-	quit, sent := make(chan struct{}), make(chan int)
+	quit := make(chan struct{})
+	sent := make(chan int)
 	go func() {
 		defer unix.Close(fd) //nolint:errcheck // it was only written to
-		n, began := 0, time.Now()
+		n := 0
+		began := time.Now()
 		for i := 0; ; i++ {
 			if ahead := time.Duration(i)*time.Second/time.Duration(rate) - time.Since(began); ahead > time.Millisecond {
 				time.Sleep(ahead)

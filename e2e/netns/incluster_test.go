@@ -28,15 +28,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// inside reaches processes in the Pods of a cluster of ours, where no kubelet has an exec.
-type inside struct {
+// podAccess gives the incluster backend access to the Pods of a netns cluster, whose kubelet does not implement exec.
+type podAccess struct {
 	*testing.T
 	c    *cluster
-	path string // of programs that Pods have
+	path string // directory with the programs that are available in Pods
 }
 
 // spaceOf returns the namespace of a Pod, or that of its node.
-func (i *inside) spaceOf(namespace, pod string) (*space.Space, error) {
+func (i *podAccess) spaceOf(namespace, pod string) (*space.Space, error) {
 	o, _ := i.c.get(kube.KindPod, namespace, pod).(*corev1.Pod)
 	if o == nil {
 		return nil, fmt.Errorf("there is no Pod %s/%s", namespace, pod)
@@ -50,8 +50,8 @@ func (i *inside) spaceOf(namespace, pod string) (*space.Space, error) {
 	return nil, fmt.Errorf("Pod %s/%s does not run", namespace, pod)
 }
 
-// Peer returns the one that serves there already: Pods have theirs from the start.
-func (i *inside) Peer(namespace, pod string) (*peer.Client, int, error) {
+// Peer returns the peer process that already runs in the Pod, and the Pod's MTU.
+func (i *podAccess) Peer(namespace, pod string) (*peer.Client, int, error) {
 	s, err := i.spaceOf(namespace, pod)
 	if err != nil {
 		return nil, 0, err
@@ -59,7 +59,7 @@ func (i *inside) Peer(namespace, pod string) (*peer.Client, int, error) {
 	return s.Peer, 1450, nil
 }
 
-func (i *inside) Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error) {
+func (i *podAccess) Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error) {
 	s, err := i.spaceOf(namespace, pod)
 	if err != nil {
 		return nil, nil, err
@@ -81,20 +81,21 @@ func (i *inside) Exec(namespace, pod string, command ...string) (io.WriteCloser,
 		return nil, nil, err
 	}
 	go func() {
-		if <-p.Ended; p.Err != nil {
+		<-p.Ended
+		if p.Err != nil {
 			i.Logf("%s: %v: %s", command, p.Err, p.Log)
 		}
 	}()
 	return toCommand, bufio.NewReader(fromCommand), nil
 }
 
-func (i *inside) Here(netip.Addr) (*peer.Client, netip.Addr, error) {
+func (i *podAccess) Here(netip.Addr) (*peer.Client, netip.Addr, error) {
 	x := i.c.external("here")
 	return x.space.Peer, x.addr(false), nil
 }
 
-// likeACluster has two nodes, with what a real cluster has beside them: the agents' Pods and their settings.
-func likeACluster(t *testing.T) (*cluster, *inside) {
+// newRealisticCluster creates two nodes, and the agent's DaemonSet and ConfigMap that a real cluster would have.
+func newRealisticCluster(t *testing.T) (*cluster, *podAccess) {
 	t.Helper()
 	p, err := ourPrograms()
 	if err != nil {
@@ -105,7 +106,7 @@ func likeACluster(t *testing.T) (*cluster, *inside) {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.close)
-	i := &inside{T: t, c: c, path: t.TempDir()}
+	i := &podAccess{T: t, c: c, path: t.TempDir()}
 	shim := fmt.Sprintf("#!/bin/sh\nexec %s \"$@\" --status-socket \"$AGENT\"\n", p.agent)
 	if err := os.WriteFile(filepath.Join(i.path, "towtank-agent"), []byte(shim), 0o755); err != nil {
 		t.Fatal(err)
@@ -149,8 +150,9 @@ spec:
 	return c, i
 }
 
-// openGates does what the kubelet here does not know: a Pod is ready when its gates say so, too.
-func openGates(c *cluster, quit <-chan struct{}) {
+// applyReadinessGates keeps the Ready condition of Pods in line with their readiness gates until quit is closed. The
+// simulated kubelet does not implement these gates.
+func applyReadinessGates(c *cluster, quit <-chan struct{}) {
 	for {
 		select {
 		case <-quit:
@@ -174,14 +176,14 @@ func openGates(c *cluster, quit <-chan struct{}) {
 	}
 }
 
-// The backend for real clusters is tried on nodes of ours, by the API of Kubernetes alone. TOWTANK_SCENARIOS names
-// other files.
+// TestInACluster runs the backend for real clusters against netns nodes, using only the Kubernetes API.
+// TOWTANK_SCENARIOS selects other scenario files.
 func TestInACluster(t *testing.T) {
 	requireNodes(t)
-	c, in := likeACluster(t)
+	c, in := newRealisticCluster(t)
 	quit := make(chan struct{})
 	defer close(quit)
-	go openGates(c, quit)
+	go applyReadinessGates(c, quit)
 	l, err := c.serveAPI(nil)
 	if err != nil {
 		t.Fatal(err)

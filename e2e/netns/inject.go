@@ -19,8 +19,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// Inject sends one raw packet. Whether it leaves the switch is asked of ofproto/trace: on the port itself one could not
-// tell it from others.
+// Inject sends one raw packet from a Pod. It reports whether the packet left the switch, and which existing neighbour
+// entries changed. The first answer comes from ofproto/trace, because the packet cannot be told from others on the
+// output port.
 func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Injected, error) {
 	var out sim.Injected
 	src, err := c.source(from)
@@ -33,7 +34,7 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	if src.pod == "" {
 		return out, fmt.Errorf("%s: raw packets are sent by Pods", src.name)
 	}
-	sender, err := src.raw()
+	sender, err := src.rawSender()
 	if err != nil {
 		return out, err
 	}
@@ -53,12 +54,12 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	if err != nil {
 		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	// Each pass through conntrack has actions of its own: the last ones say where the packet goes. A trace says drop
-	// where the packet goes into a tunnel, too.
+	// The trace has one section for each pass through conntrack, and the last section decides where the packet goes.
+	// Its datapath actions are also "drop" when the packet goes into a tunnel.
 	last := text[strings.LastIndex(text, "bridge("):]
 	_, actions, _ := strings.Cut(last, "Datapath actions: ")
 	toAgent := strings.Contains(actions, "controller(")
-	out.Left = !strings.HasPrefix(actions, "drop") && !toAgent || strings.Contains(last, "output port is ")
+	out.Left = (!strings.HasPrefix(actions, "drop") && !toAgent) || strings.Contains(last, "output port is ")
 	before := c.neighbours()
 	if err := src.space.Peer.Transmit(uplink, frame); err != nil {
 		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
@@ -75,14 +76,14 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	return out, nil
 }
 
-// raw returns the source as the sender of a raw packet.
-func (s *source) raw() (sim.RawSender, error) {
+// rawSender returns the addresses of s that sim.RawPacket needs. Every neighbour resolves to the gateway's MAC address.
+func (s *source) rawSender() (sim.RawSender, error) {
 	mac, err := s.mac()
 	if err != nil {
 		return sim.RawSender{}, err
 	}
 	return sim.RawSender{
-		MAC: mac, Addr: s.addr, Gateway: s.m.described().Gateway,
+		MAC: mac, Addr: s.addr, Gateway: s.m.describe().Gateway,
 		Neighbour: func(netip.Addr) (packet.MAC, bool) {
 			gateway, err := s.m.gatewayMAC()
 			if err != nil {
@@ -104,7 +105,8 @@ func (s *source) mac() (packet.MAC, error) {
 	return packet.ParseMAC(mac)
 }
 
-// neighbours returns the Ethernet addresses that machines and Pods know, by where and for which address.
+// neighbours returns the MAC addresses in the neighbour tables of all nodes, external hosts and sandboxes. Each key is
+// "NAME IP", where NAME identifies the machine or sandbox.
 func (c *cluster) neighbours() map[string]string {
 	out := map[string]string{}
 	note := func(name string, s *space.Space) {
@@ -127,13 +129,13 @@ func (c *cluster) neighbours() map[string]string {
 	for _, x := range c.externals {
 		note(x.name, x.space)
 	}
-	for _, s := range c.containers.all() {
-		note(s.ID, s.Net.now())
+	for _, s := range c.containers.sandboxes() {
+		note(s.ID, s.Net.spaceIfReady())
 	}
 	return out
 }
 
-// gatewayMAC returns the address of the gateway port.
+// gatewayMAC returns the MAC address of the node's gateway port, from the agent's Store.
 func (m *machine) gatewayMAC() (string, error) {
 	units, err := m.store()
 	if err != nil {
@@ -152,7 +154,8 @@ func (m *machine) gatewayMAC() (string, error) {
 	return "", errors.New("there is no gateway port")
 }
 
-// portOf returns the number of a Pod's port, by the flow that lets its packets in.
+// portOf returns the OpenFlow port number of a Pod. It takes the number from the in_port match of one of the Pod's
+// installed flows.
 func (m *machine) portOf(s *source) (string, error) {
 	units, err := m.store()
 	if err != nil {

@@ -22,42 +22,42 @@ import (
 	"towtank/sim/packet"
 )
 
-// containers is the kubelet.Shell of real nodes: Pods get network namespaces of the kernel, by the CNI plugin. The
-// Kubelet itself is that of the simulator. One lock guards it. CNI calls run without the lock, several at a time.
+// containers implements kubelet.Shell for real nodes: it gives each Pod a real network namespace, and runs the CNI
+// plugin. It drives the simulator's Kubelet, which mu guards. CNI calls run concurrently, without that lock.
 type containers struct {
 	c       *cluster
 	mu      sync.Mutex
-	kubelet *kubelet.Kubelet[*box]
-	closed  bool // emptyResult is begun any more
+	kubelet *kubelet.Kubelet[*podNetns]
+	closed  bool // set by close; do then no longer calls its function
 
-	queue sync.Mutex       // of what follows; taken after mu, and where the API tells of a Pod
-	work  []string         // Pods to look at, as they changed
-	busy  int              // calls and namespaces that are under way
-	later int              // retries that wait
-	calls map[*machine]int // those of busy that are CNI calls
-	wake  chan struct{}
-	quit  chan struct{}
-	ended chan struct{}
+	queueMu        sync.Mutex       // guards the fields below; may be taken while mu or the API server's lock is held
+	work           []string         // keys of the Pods to sync, in the order of their changes
+	busy           int              // operations in progress, such as CNI calls and the creation of namespaces
+	waitingRetries int              // running timers that settle waits for
+	calls          map[*machine]int // CNI calls in progress, by node; busy includes them
+	wake           chan struct{}
+	quit           chan struct{}
+	ended          chan struct{}
 }
 
-// sandbox is a container with a namespace of the kernel.
-type sandbox = kubelet.Sandbox[*box]
+// sandbox is a Pod sandbox with a real network namespace.
+type sandbox = kubelet.Sandbox[*podNetns]
 
-// box is the namespace of a container, which takes a moment to make.
-type box struct {
-	made  chan struct{} // closed when it is there, or could not be made
-	space *space.Space
-	err   error
-	raw   sync.Map // what the plugin printed to an ADD, by interface
+// podNetns is the network namespace of a sandbox, which is created asynchronously.
+type podNetns struct {
+	ready      chan struct{} // closed when creation has succeeded or failed
+	space      *space.Space
+	err        error
+	rawResults sync.Map // the plugin's output for the ADD, by interface name
 }
 
-// now returns the namespace, nil if it is not there yet.
-func (b *box) now() *space.Space {
+// spaceIfReady returns the namespace without blocking, or nil if it has not been created.
+func (b *podNetns) spaceIfReady() *space.Space {
 	if b == nil {
 		return nil
 	}
 	select {
-	case <-b.made:
+	case <-b.ready:
 		return b.space
 	default:
 		return nil
@@ -67,11 +67,11 @@ func (b *box) now() *space.Space {
 func newContainers(c *cluster) *containers {
 	k := &containers{c: c, wake: make(chan struct{}, 1), quit: make(chan struct{}), ended: make(chan struct{}),
 		calls: map[*machine]int{}}
-	k.kubelet = kubelet.New[*box](k)
+	k.kubelet = kubelet.New[*podNetns](k)
 	c.api.Do(func(cl *kube.Cluster) {
 		cl.AddObserver(func(e kube.Event) {
 			if e.Kind == kube.KindPod {
-				k.changed(e.Key)
+				k.enqueue(e.Key)
 			}
 		})
 	})
@@ -80,7 +80,7 @@ func newContainers(c *cluster) *containers {
 }
 
 // do calls f with the Kubelet, under its lock.
-func (k *containers) do(f func(k *kubelet.Kubelet[*box])) {
+func (k *containers) do(f func(k *kubelet.Kubelet[*podNetns])) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !k.closed {
@@ -88,15 +88,15 @@ func (k *containers) do(f func(k *kubelet.Kubelet[*box])) {
 	}
 }
 
-// changed has the kubelet look at Pods.
-func (k *containers) changed(keys ...string) {
-	k.queue.Lock()
+// enqueue queues the Pods with the given keys for the kubelet to sync.
+func (k *containers) enqueue(keys ...string) {
+	k.queueMu.Lock()
 	for _, key := range keys {
 		if !slices.Contains(k.work, key) {
 			k.work = append(k.work, key)
 		}
 	}
-	k.queue.Unlock()
+	k.queueMu.Unlock()
 	select {
 	case k.wake <- struct{}{}:
 	default:
@@ -111,34 +111,35 @@ func (k *containers) run() {
 			return
 		case <-k.wake:
 		}
-		for k.one() {
+		for k.processNext() {
 		}
 	}
 }
 
-// one looks at one Pod that changed; false if there is none.
-func (k *containers) one() bool {
-	k.queue.Lock()
+// processNext syncs the next queued Pod. It returns false if the queue is empty.
+func (k *containers) processNext() bool {
+	k.queueMu.Lock()
 	if len(k.work) == 0 {
-		k.queue.Unlock()
+		k.queueMu.Unlock()
 		return false
 	}
 	key := k.work[0]
 	k.work = k.work[1:]
 	k.busy++
-	k.queue.Unlock()
-	k.do(func(l *kubelet.Kubelet[*box]) { l.Look(key) })
+	k.queueMu.Unlock()
+	k.do(func(l *kubelet.Kubelet[*podNetns]) { l.Look(key) })
 	k.count(-1, 0)
 	return true
 }
 
 func (k *containers) count(busy, later int) {
-	k.queue.Lock()
-	defer k.queue.Unlock()
-	k.busy, k.later = k.busy+busy, k.later+later
+	k.queueMu.Lock()
+	defer k.queueMu.Unlock()
+	k.busy = k.busy + busy
+	k.waitingRetries = k.waitingRetries + later
 }
 
-// async runs f as something that is under way.
+// async runs f in a new goroutine. The kubelet is not idle until f returns.
 func (k *containers) async(f func()) {
 	k.count(1, 0)
 	go func() {
@@ -148,28 +149,29 @@ func (k *containers) async(f func()) {
 }
 
 func (k *containers) countCall(m *machine, delta int) {
-	k.queue.Lock()
-	defer k.queue.Unlock()
+	k.queueMu.Lock()
+	defer k.queueMu.Unlock()
 	k.calls[m] += delta
 }
 
-// idle reports whether nothing is under way, no call and no Pod to look at, and whether a retry waits. A call that
-// may hang because of a fault of the scenario counts as a retry: it ends only with its timeout.
+// idle reports whether the kubelet has no queued Pod and no operation in progress. later reports whether a retry is
+// waiting. A CNI call on a node that is unavailable or has an injected fault counts as a waiting retry, because it may
+// hang until its timeout.
 func (k *containers) idle() (idle, later bool) {
-	sound := func(m *machine) bool { return !m.away() && !k.c.api.Unspent(m.name) }
-	faulty := slices.DeleteFunc(slices.Clone(k.c.nodes()), sound)
-	k.queue.Lock()
-	defer k.queue.Unlock()
+	healthy := func(m *machine) bool { return !m.isUnavailable() && !k.c.api.Unspent(m.name) }
+	faulty := slices.DeleteFunc(slices.Clone(k.c.nodes()), healthy)
+	k.queueMu.Lock()
+	defer k.queueMu.Unlock()
 	hanging := 0
 	for _, m := range faulty {
 		hanging += k.calls[m]
 	}
-	return k.busy == hanging && len(k.work) == 0, k.later+hanging > 0
+	return k.busy == hanging && len(k.work) == 0, k.waitingRetries+hanging > 0
 }
 
 func (k *containers) API(f func(k *kube.Cluster)) { k.c.api.Do(f) }
 
-func (k *containers) Node(name string) (there, up, online bool) {
+func (k *containers) Node(name string) (exists, up, online bool) {
 	m := k.c.machine(name)
 	return m != nil, m != nil && m.isUp(), k.c.api.Reachable(name)
 }
@@ -177,11 +179,12 @@ func (k *containers) Node(name string) (there, up, online bool) {
 func (k *containers) Addresses(node string) []netip.Addr { return k.c.machine(node).addresses() }
 
 func (k *containers) Make(s *sandbox, ports []kube.PodPort) {
-	b := &box{made: make(chan struct{})}
+	b := &podNetns{ready: make(chan struct{})}
 	s.Net = b
-	id, pod := s.ID, s.Pod
+	id := s.ID
+	pod := s.Pod
 	k.async(func() {
-		defer close(b.made)
+		defer close(b.ready)
 		sp, err := space.New(k.c.prefix + id)
 		if err == nil {
 			if err = sp.StartPeer(k.c.programs.peer); err == nil {
@@ -193,7 +196,7 @@ func (k *containers) Make(s *sandbox, ports []kube.PodPort) {
 		}
 		if err != nil {
 			b.err = fmt.Errorf("sandbox of %s: %w", pod, err)
-			k.c.problem(b.err)
+			k.c.recordProblem(b.err)
 			return
 		}
 		b.space = sp
@@ -205,14 +208,14 @@ func (k *containers) Drop(s *sandbox) {
 	k.async(b.close)
 }
 
-func (b *box) close() {
-	<-b.made
+func (b *podNetns) close() {
+	<-b.ready
 	if b.space != nil {
 		b.space.Close()
 	}
 }
 
-// serve has a Pod serve ports in a namespace; nobody does if pod is "".
+// serve starts servers on ports in namespace s, which reply with the name pod. If pod is "", it stops those servers.
 func (c *cluster) serve(s *space.Space, pod string, ports []kube.PodPort) error {
 	for _, p := range ports {
 		port := peer.Port{Proto: packet.ProtoName(kube.ProtocolNumber(p.Protocol)), Port: p.Port, Name: pod,
@@ -220,7 +223,7 @@ func (c *cluster) serve(s *space.Space, pod string, ports []kube.PodPort) error 
 		do := s.Peer.Serve
 		switch {
 		case p.Protocol == corev1.ProtocolSCTP && !onKernel():
-			continue // the kernel has none
+			continue // SCTP is only available with the kernel datapath
 		case pod == "":
 			do = s.Peer.Stop
 		}
@@ -240,20 +243,20 @@ func (k *containers) Serve(node, pod string, ports []kube.PodPort) {
 	if pod == "" {
 		err = errors.Join(err, m.listen())
 	}
-	k.c.problem(err)
+	k.c.recordProblem(err)
 }
 
-// retry is a timer of the kubelet.
-type retry struct {
-	k      *containers
-	timer  *time.Timer
-	weight int  // 1 if the cluster is not settled while it runs, else 0
-	over   bool // under the lock of the Kubelet
+// kubeletTimer implements boundary.Timer for the kubelet with the real clock.
+type kubeletTimer struct {
+	k       *containers
+	timer   *time.Timer
+	weight  int  // 1 if settle waits for the timer, otherwise 0
+	stopped bool // guarded by containers.mu
 }
 
-func (r *retry) Stop() {
-	if !r.over {
-		r.over = true
+func (r *kubeletTimer) Stop() {
+	if !r.stopped {
+		r.stopped = true
 		r.timer.Stop()
 		r.k.count(0, -r.weight)
 	}
@@ -269,12 +272,12 @@ func (k *containers) Later(d time.Duration, _ string, f func()) boundary.Timer {
 }
 
 func (k *containers) startTimer(d time.Duration, weight int, f func()) boundary.Timer {
-	r := &retry{k: k, weight: weight}
+	r := &kubeletTimer{k: k, weight: weight}
 	k.count(0, weight)
 	r.timer = time.AfterFunc(d, func() {
-		k.do(func(*kubelet.Kubelet[*box]) {
-			if !r.over {
-				k.count(1, 0) // what f begins follows at once
+		k.do(func(*kubelet.Kubelet[*podNetns]) {
+			if !r.stopped {
+				k.count(1, 0) // stay busy until f has started its own work
 				r.Stop()
 				f()
 				k.count(-1, 0)
@@ -287,19 +290,20 @@ func (k *containers) startTimer(d time.Duration, weight int, f func()) boundary.
 func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.CNIReply)) {
 	m := k.c.machine(s.Node)
 	var ips []netip.Addr
-	wait, end := func() {}, func() {}
+	wait := func() {}
+	end := func() {}
 	if verb == boundary.CNIAdd {
 		ips = k.kubelet.Requested(s.ID)
-		wait, end = m.turn(len(ips) > 0)
+		wait, end = m.orderAdd(len(ips) > 0)
 	}
-	call := *s // as it is now: it may be lost meanwhile
+	call := *s // a copy, because the sandbox may be lost during the call
 	k.async(func() {
 		defer end()
 		var reply boundary.CNIReply
 		if b := call.Net; b != nil {
-			<-b.made
+			<-b.ready
 			if b.err != nil {
-				reply = failure(b.err)
+				reply = tryAgainReply(b.err)
 			}
 		}
 		if reply.Err == nil {
@@ -308,31 +312,31 @@ func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.
 			reply = k.call(m, verb, &call, ips)
 			k.countCall(m, -1)
 		}
-		k.do(func(*kubelet.Kubelet[*box]) { done(reply) })
+		k.do(func(*kubelet.Kubelet[*podNetns]) { done(reply) })
 	})
 }
 
-// turn orders the ADDs of a node. host-local gives out the next free address, so an ADD waits for the last one before
-// it that asks for a certain address (asks). wait blocks until then, and done lets the next one go on. The caller has
-// the kubelet's lock.
-func (m *machine) turn(asks bool) (wait, done func()) {
-	before := m.last
+// orderAdd orders the CNI ADDs of a node. host-local allocates the next free address, so each ADD must wait for the
+// latest earlier ADD that requests a fixed address. wait blocks until that ADD has finished. The caller must call done
+// when its own ADD has finished, and must hold the kubelet's lock when it calls orderAdd.
+func (m *machine) orderAdd(fixedAddress bool) (wait, done func()) {
+	before := m.lastFixedAdd
 	wait = func() {
 		if before != nil {
 			<-before
 		}
 	}
-	if !asks {
+	if !fixedAddress {
 		return wait, func() {}
 	}
 	mine := make(chan struct{})
-	m.last = mine
+	m.lastFixedAdd = mine
 	return wait, func() { close(mine) }
 }
 
-// all returns the sandboxes that are not lost, as they are now.
-func (k *containers) all() (out []sandbox) {
-	k.do(func(l *kubelet.Kubelet[*box]) {
+// sandboxes returns copies of all sandboxes that are not lost.
+func (k *containers) sandboxes() (out []sandbox) {
+	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		for _, s := range l.Sandboxes() {
 			out = append(out, *s)
 		}
@@ -340,17 +344,17 @@ func (k *containers) all() (out []sandbox) {
 	return out
 }
 
-// spaceOf returns the namespace of a Pod's newest sandbox, nil if none runs.
+// spaceOf returns the namespace of a Pod's newest sandbox, or nil if there is none.
 func (k *containers) spaceOf(key string) (s *space.Space) {
-	k.do(func(l *kubelet.Kubelet[*box]) {
+	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		if found := l.SandboxOf(key); found != nil {
-			s = found.Net.now()
+			s = found.Net.spaceIfReady()
 		}
 	})
 	return s
 }
 
-// exec has somebody type a command in a Pod.
+// exec runs the shell command text in the network namespace of the Pod with the given key.
 func (k *containers) exec(key, text string) (string, error) {
 	s := k.spaceOf(key)
 	if s == nil {
@@ -361,18 +365,18 @@ func (k *containers) exec(key, text string) (string, error) {
 
 // StopServers is called by the kubelet when the containers of a deleted Pod have stopped.
 func (k *containers) StopServers(s *sandbox, ports []kube.PodPort) {
-	if sp := s.Net.now(); sp != nil {
-		k.c.problem(k.c.serve(sp, "", ports))
+	if sp := s.Net.spaceIfReady(); sp != nil {
+		k.c.recordProblem(k.c.serve(sp, "", ports))
 	}
 }
 
-// endServers ends the processes of a Pod, whose network stays: its ports are refused.
+// endServers stops the servers of a Pod but keeps its network, so connections to its ports are refused.
 func (k *containers) endServers(key string) error {
 	var errs []error
 	ports := kubelet.Served(k.kubelet.Pod(key))
-	k.do(func(l *kubelet.Kubelet[*box]) {
+	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		for _, s := range l.EndServers(key) {
-			if sp := s.Net.now(); sp != nil {
+			if sp := s.Net.spaceIfReady(); sp != nil {
 				errs = append(errs, k.c.serve(sp, "", ports))
 			}
 		}
@@ -383,12 +387,12 @@ func (k *containers) endServers(key string) error {
 	return nil
 }
 
-// close ends what was started.
+// close stops the kubelet and deletes the namespaces of all sandboxes.
 func (k *containers) close() {
 	close(k.quit)
 	<-k.ended
 	var all []*sandbox
-	k.do(func(l *kubelet.Kubelet[*box]) {
+	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		all = l.Sandboxes()
 		k.closed = true
 	})

@@ -12,31 +12,32 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/config"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reference"
 	"towtank/sim/kube"
 )
 
-// referenceOptions are the options as the reference model reads them.
+// referenceOptions converts scenario options to the options of the reference model.
 func referenceOptions(o lang.Options) *reference.Options {
 	r := &reference.Options{
 		ProxyAll: o.ProxyAll, ProxyLoadBalancerIPs: o.ProxyLoadBalancerIPs, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
-		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode,
-			0), Tunnelled: o.Traffic == "encap", DSR: o.LoadBalancerMode == "dsr",
+		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
+		Tunnelled:           o.Traffic == string(config.Encap), DSR: o.LoadBalancerMode == "dsr",
 	}
 	r.Machines = []netip.Prefix{netip.MustParsePrefix("172.18.0.0/16"), netip.MustParsePrefix("fd00:18::/64")}
 	for _, p := range o.ServiceCIDRs {
-		if p.Addr().Is6() && o.IPv6() || p.Addr().Is4() && o.IPv4() {
+		if (p.Addr().Is6() && o.IPv6()) || (p.Addr().Is4() && o.IPv4()) {
 			r.ServiceCIDRs = append(r.ServiceCIDRs, p)
 		}
 	}
 	return r
 }
 
-// viewOf returns what a node knows that was told everything in the API, Services left out. It is for who has the API
-// alone; alive are the members, nil for all nodes.
+// viewOf returns the reference model's view for a node that has received all API objects, except Services and
+// EndpointSlices. alive lists the live members; nil means all nodes. The caller must have exclusive access to k.
 func viewOf(k *kube.Cluster, node string, o lang.Options, alive []string) *reference.View {
 	v := &reference.View{
 		Node: node, Options: referenceOptions(o), Services: map[string]*corev1.Service{},
@@ -69,7 +70,7 @@ func viewOf(k *kube.Cluster, node string, o lang.Options, alive []string) *refer
 		p := x.(*v1beta1.ExternalIPPool)
 		v.Pools[p.Name] = p
 	}
-	if o.Membership == "egressgroup" {
+	if o.Membership == config.MembershipGroups {
 		v.Groups = map[string]*v1beta1.EgressGroup{}
 		for _, x := range k.List(kube.KindEgressGroup) {
 			g := x.(*v1beta1.EgressGroup)
@@ -79,7 +80,7 @@ func viewOf(k *kube.Cluster, node string, o lang.Options, alive []string) *refer
 	return v
 }
 
-// withServices adds what a node was told of Services.
+// withServices adds all Services and EndpointSlices in k to v, and returns v.
 func withServices(k *kube.Cluster, v *reference.View) *reference.View {
 	for _, x := range k.List(kube.KindService) {
 		s := x.(*corev1.Service)
@@ -96,31 +97,34 @@ func withServices(k *kube.Cluster, v *reference.View) *reference.View {
 	return v
 }
 
-// podFamily is one family of one Pod.
+// podFamily identifies a Pod and an IP family.
 type podFamily struct {
 	pod string
 	v6  bool
 }
 
-// egressSources has the source addresses with which new connections of Pods may leave the cluster. From outside one
-// does not see which state of the API an agent has applied. So all are allowed that some state asks for, from the one
-// that all nodes were done with last up to now.
+// egressSources tracks the source addresses with which each Pod's new connections may leave the cluster. The test
+// cannot see which API state an agent has applied. So it allows the addresses of every state since the last settle at
+// which all nodes were quiet.
 type egressSources struct {
-	opts  lang.Options
-	state string // of the API and the members when leaving was asked last; it is of who has the API alone
-	mu    sync.Mutex
-	may   map[podFamily]map[netip.Addr]bool
+	opts    lang.Options
+	state   string // API version and live nodes at the last updateEgressSources; guarded by the API server's lock
+	mu      sync.Mutex
+	allowed map[podFamily]map[netip.Addr]bool
 }
 
-// relevant are the kinds of objects that decide it. Services with addresses from pools take places on nodes.
-var relevant = []kube.Kind{kube.KindEgress, kube.KindExternalIPPool, kube.KindEgressGroup, kube.KindNode, kube.KindPod,
-	kube.KindNamespace, kube.KindService}
+// egressKinds are the kinds of API objects that affect a Pod's egress source address. Services are included because
+// their addresses from pools use up the capacity of nodes.
+var egressKinds = []kube.Kind{
+	kube.KindEgress, kube.KindExternalIPPool, kube.KindEgressGroup, kube.KindNode, kube.KindPod, kube.KindNamespace,
+	kube.KindService,
+}
 
 func newEgressSources(c *cluster) *egressSources {
-	l := &egressSources{opts: c.opts, may: map[podFamily]map[netip.Addr]bool{}}
+	l := &egressSources{opts: c.opts, allowed: map[podFamily]map[netip.Addr]bool{}}
 	c.api.Do(func(k *kube.Cluster) {
 		k.AddObserver(func(e kube.Event) {
-			if slices.Contains(relevant, e.Kind) {
+			if slices.Contains(egressKinds, e.Kind) {
 				l.add(k, nil, false)
 			}
 		})
@@ -128,29 +132,30 @@ func newEgressSources(c *cluster) *egressSources {
 	return l
 }
 
-// add notes what may be now: alive are the members, nil for all nodes. anew forgets what was before.
-func (l *egressSources) add(k *kube.Cluster, alive []string, anew bool) {
+// add allows the source addresses that follow from the current objects in k. alive lists the live members; nil means
+// all nodes. If reset is set, the previously allowed addresses are dropped first.
+func (l *egressSources) add(k *kube.Cluster, alive []string, reset bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if anew {
-		clear(l.may)
+	if reset {
+		clear(l.allowed)
 	}
 	for _, x := range k.List(kube.KindNode) {
 		name := x.(*corev1.Node).Name
 		v := withServices(k, viewOf(k, name, l.opts, alive))
 		for pod := range v.Pods {
 			for _, v6 := range []bool{false, true} {
-				l.note(v, podFamily{pod, v6})
+				l.addForPod(v, podFamily{pod, v6})
 			}
 		}
 	}
 }
 
-func (l *egressSources) note(v *reference.View, f podFamily) {
-	set := l.may[f]
+func (l *egressSources) addForPod(v *reference.View, f podFamily) {
+	set := l.allowed[f]
 	if set == nil {
 		set = map[netip.Addr]bool{}
-		l.may[f] = set
+		l.allowed[f] = set
 	}
 	a := v.Leaves(f.pod, f.v6)
 	for _, ip := range a.IPs {
@@ -168,12 +173,12 @@ func (l *egressSources) note(v *reference.View, f podFamily) {
 	}
 }
 
-// allows reports whether a connection may leave with an address, and what it may leave with. A Pod that is not
-// known may with any.
+// allows reports whether a connection of f may leave the cluster with source address src. If not, it also returns the
+// allowed addresses as text. An unknown Pod may use any address.
 func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	set := l.may[f]
+	set := l.allowed[f]
 	if set == nil || set[src] {
 		return true, ""
 	}
@@ -185,8 +190,8 @@ func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
 	return false, fmt.Sprint(list)
 }
 
-// alive are the nodes whose agents run.
-func (c *cluster) alive() []string {
+// aliveNodes returns the names of the nodes whose agents are running and not paused.
+func (c *cluster) aliveNodes() []string {
 	out := []string{}
 	for _, m := range c.nodes() {
 		if m.agentRuns() {
@@ -196,17 +201,17 @@ func (c *cluster) alive() []string {
 	return out
 }
 
-// noteEgressSources adds what the API asks for now. With anew all nodes are done with that, and what was before is
-// forgotten.
-func (c *cluster) noteEgressSources(anew bool) {
-	alive := c.alive()
+// updateEgressSources allows the egress source addresses of the current API state. reset means that all nodes have
+// applied this state, so the addresses of earlier states are dropped.
+func (c *cluster) updateEgressSources(reset bool) {
+	alive := c.aliveNodes()
 	c.api.Do(func(k *kube.Cluster) {
 		state := fmt.Sprint(k.Version(), alive)
-		if !anew && state == c.egressSources.state {
-			return // as it was
+		if !reset && state == c.egressSources.state {
+			return // nothing has changed
 		}
 		c.egressSources.state = state
-		c.egressSources.add(k, alive, anew)
+		c.egressSources.add(k, alive, reset)
 		c.egressSources.add(k, nil, false)
 	})
 }

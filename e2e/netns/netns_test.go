@@ -71,10 +71,12 @@ func TestTwoNodes(t *testing.T) {
 	}
 }
 
-// TestNothingIsLeftBehind ends a run of two scenarios at once in the middle of it: by a signal, and at once.
+// TestNothingIsLeftBehind interrupts a run of two parallel scenarios with SIGTERM, SIGINT or SIGKILL, and checks that
+// no namespace or directory remains.
 func TestNothingIsLeftBehind(t *testing.T) {
 	requireNodes(t)
-	dir, bin := t.TempDir(), os.Getenv("TOWTANK_PROGRAMS")
+	dir := t.TempDir()
+	bin := os.Getenv("TOWTANK_PROGRAMS")
 	if bin == "" {
 		bin = dir
 		if out, err := exec.Command("go", "build", "-o", bin, "towtank/cmd/...").CombinedOutput(); err != nil {
@@ -89,19 +91,20 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		sig  os.Signal
-		at   int // how many namespaces are there when it comes
+		at   int // how many namespaces and directories must exist before the signal is sent
 	}{{"SIGTERM while nodes are built", syscall.SIGTERM, 2}, {"SIGINT while they run", syscall.SIGINT, 8},
 		{"SIGKILL", syscall.SIGKILL, 8}} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.sig != syscall.SIGKILL {
-				// A signal that this process ignores, as one in the background does, its child ignores, too; not one that it heeds.
-				heeded := make(chan os.Signal, 1)
-				signal.Notify(heeded, c.sig)
-				defer signal.Stop(heeded)
+				// A child inherits ignored signals, such as SIGINT in a background job. Handle the signal here, so that
+				// the child gets the default action.
+				handled := make(chan os.Signal, 1)
+				signal.Notify(handled, c.sig)
+				defer signal.Stop(handled)
 			}
 			cmd := exec.Command(filepath.Join(bin, "towtank"), "run", "--backend", "netns", "--jobs", "2", dir)
-			var said strings.Builder
-			cmd.Stdout = &said
+			var output strings.Builder
+			cmd.Stdout = &output
 			cmd.Stderr = cmd.Stdout
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
@@ -125,9 +128,9 @@ func TestNothingIsLeftBehind(t *testing.T) {
 				t.Fatal(err)
 			}
 			g.Eventually(ended, "30s").Should(gomega.Receive(gomega.HaveOccurred()), "the end by a signal")
-			g.Expect(cmd.ProcessState.Sys().(syscall.WaitStatus).Signal()).To(gomega.Equal(c.sig), "what ended it; it said %s",
-				said.String())
-			g.Expect(said.String()).NotTo(gomega.ContainSubstring("FAIL"), "an end by a signal is no result")
+			status := cmd.ProcessState.Sys().(syscall.WaitStatus)
+			g.Expect(status.Signal()).To(gomega.Equal(c.sig), "what ended it; it said %s", output.String())
+			g.Expect(output.String()).NotTo(gomega.ContainSubstring("FAIL"), "an end by a signal is no result")
 			g.Eventually(left, "10s", "50ms").Should(gomega.BeEmpty(), "what is left")
 		})
 	}
@@ -166,7 +169,7 @@ func TestFilesThatNeedAMissingKernelFeatureAreSkipped(t *testing.T) {
 	} {
 		f, err := lang.Parse("x.scenario", []byte(text))
 		g.Expect(err).NotTo(gomega.HaveOccurred())
-		g.Expect(Settings{}.unable(f, bareKernel)).To(gomega.Equal(want), text)
-		g.Expect(Settings{}.unable(f, inGuest)).To(gomega.BeEmpty(), text)
+		g.Expect(Settings{}.skipReason(f, bareKernel)).To(gomega.Equal(want), text)
+		g.Expect(Settings{}.skipReason(f, inGuest)).To(gomega.BeEmpty(), text)
 	}
 }

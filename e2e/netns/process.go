@@ -20,16 +20,16 @@ import (
 	"towtank/sim"
 )
 
-// settings is what the option lines of a scenario say, as the agents' settings file.
+// settings converts scenario options to the contents of the agent's settings file.
 func settings(o lang.Options) ([]byte, error) {
-	most := o.MaxEgressIPsPerNode
+	maxIPs := o.MaxEgressIPsPerNode
 	proxy := o.ProxyLoadBalancerIPs
 	return json.Marshal(daemon.Settings{ // YAML reads JSON
 		ServiceCIDRs: o.ServiceCIDRs, TrafficMode: o.Traffic, TunnelType: o.Tunnel, ProxyAll: o.ProxyAll,
 		ProxyLoadBalancerIPs: &proxy,
 		SkipServices:         o.SkipServices, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		LoadBalancerMode:    o.LoadBalancerMode,
-		MaxEgressIPsPerNode: &most, AuditEvery: o.AuditEvery.String(), Membership: o.Membership,
+		MaxEgressIPsPerNode: &maxIPs, AuditEvery: o.AuditEvery.String(), Membership: o.Membership,
 		MemberTimeout: o.MemberTimeout.String(), MemberRejoin: o.MemberRejoin.String(),
 		NetworkPolicy: policyMode(o.NetworkPolicy),
 		FlowLog:       policyMode(o.FlowLog),
@@ -42,7 +42,8 @@ func settings(o lang.Options) ([]byte, error) {
 	})
 }
 
-// falseIf turns off a setting that is on by default. Otherwise it leaves it out, as released agents do not know it.
+// falseIf returns a pointer to false if off is set, to disable a setting that is on by default. Otherwise it returns
+// nil, which omits the setting, because released agents do not know it.
 func falseIf(off bool) *bool {
 	if off {
 		return new(bool)
@@ -50,7 +51,7 @@ func falseIf(off bool) *bool {
 	return nil
 }
 
-// unlessZero leaves out a setting that released agents do not know.
+// unlessZero formats d, or returns "" if d is 0. That omits the setting, which released agents do not know.
 func unlessZero(d time.Duration) string {
 	if d == 0 {
 		return ""
@@ -58,7 +59,8 @@ func unlessZero(d time.Duration) string {
 	return d.String()
 }
 
-// policyMode leaves the setting out if policies are off: that is the default, and agents of version 0.1 refuse the key.
+// policyMode converts mode to a setting, and returns "" for "off". That omits the setting: off is the default, and
+// agents of version 0.1 reject the key.
 func policyMode(mode string) daemon.Mode {
 	if mode == config.PolicyOff {
 		return ""
@@ -66,34 +68,34 @@ func policyMode(mode string) daemon.Mode {
 	return daemon.Mode(mode)
 }
 
-// startLimit is how long an agent may take until it takes calls. One that cannot (without its switch, or the API)
-// is not waited for.
-const startLimit = time.Minute
+// startTimeout is how long to wait for a new agent to accept CNI calls.
+const startTimeout = time.Minute
 
-// startAgent starts the node's agent, if it does not run, and returns when it takes calls: what the simulator's
-// does at once.
+// startAgent starts the node's agent unless it is running, and waits until it accepts CNI calls, as a simulated agent
+// does at once. It does not wait if the switch is down or the API server is unreachable.
 func (m *machine) startAgent() error {
 	started, err := m.launchAgent()
 	if err != nil || !started || !m.ovs.Running() || !m.c.api.Reachable(m.name) {
 		return err
 	}
-	for end := time.Now().Add(startLimit); time.Now().Before(end) && m.agentRuns(); time.Sleep(pollEvery) {
+	for end := time.Now().Add(startTimeout); time.Now().Before(end) && m.agentRuns(); time.Sleep(pollEvery) {
 		conn, err := net.Dial("unix", m.socket())
 		if err == nil {
 			return conn.Close()
 		}
 	}
-	return fmt.Errorf("%w: the agent of %s takes no calls after %s:\n%s", scenarios.ErrTank, m.name, startLimit,
+	return fmt.Errorf("%w: the agent of %s takes no calls after %s:\n%s", scenarios.ErrTank, m.name, startTimeout,
 		m.agent.Log)
 }
 
 func (m *machine) launchAgent() (started bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.up || m.agent != nil && m.agent.Running() {
+	if !m.up || (m.agent != nil && m.agent.Running()) {
 		return false, nil
 	}
-	kubeconfig, conf := filepath.Join(m.dir, "kubeconfig"), filepath.Join(m.dir, "settings.yaml")
+	kubeconfig := filepath.Join(m.dir, "kubeconfig")
+	conf := filepath.Join(m.dir, "settings.yaml")
 	booted := m.api == nil
 	if booted {
 		l, err := m.c.serveAPI(m.space)
@@ -114,7 +116,8 @@ func (m *machine) launchAgent() (started bool, err error) {
 		return false, fmt.Errorf("agent of %s: %w", m.name, err)
 	}
 	if required := opts.Encryption == config.EncryptionRequired; booted || !required {
-		m.c.wire.requires(m.name, demand{tunnels: required}) // otherwise settle says so, once the agent is ready
+		// In the remaining case, settle sets the requirement once the agent is ready.
+		m.c.wire.setRequirement(m.name, encryptionRequirement{tunnels: required})
 	}
 	thresholds, err := json.Marshal(opts.Thresholds)
 	if err != nil {
@@ -128,25 +131,28 @@ func (m *machine) launchAgent() (started bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	m.agent, m.paused = p, false
-	m.ledger.since, m.ledger.refused = 0, 0
+	m.agent = p
+	m.paused = false
+	m.writeLog.lastNumber = 0
+	m.writeLog.refused = 0
 	return true, nil
 }
 
-// stopAgent ends the agent on purpose: it may say that it goes.
+// stopAgent stops the agent gracefully with SIGTERM, so that it can leave the membership.
 func (m *machine) stopAgent() {
 	m.endAgent(syscall.SIGTERM)
 }
 
-// killAgent ends the agent at once.
+// killAgent kills the agent with SIGKILL.
 func (m *machine) killAgent() { m.endAgent(syscall.SIGKILL) }
 
 func (m *machine) endAgent(sig syscall.Signal) {
 	if m.agentRuns() {
-		m.c.problem(m.harvest())
+		m.c.recordProblem(m.collectWrites())
 	}
 	m.mu.Lock()
-	p, paused := m.agent, m.paused
+	p := m.agent
+	paused := m.paused
 	m.paused = false
 	m.mu.Unlock()
 	if p == nil {
@@ -159,7 +165,7 @@ func (m *machine) endAgent(sig syscall.Signal) {
 	<-p.Ended
 }
 
-// pauseAgent stops the agent where it is, or lets it go on.
+// pauseAgent suspends the agent with SIGSTOP, or resumes it if paused is false.
 func (m *machine) pauseAgent(paused bool) {
 	m.mu.Lock()
 	p := m.agent
@@ -182,26 +188,26 @@ func (m *machine) agentRuns() bool {
 	return m.up && !m.paused && m.agent != nil && m.agent.Running()
 }
 
-// controller is the process of the pool allocation.
+// controller manages the towtank-controller process, which allocates addresses from pools.
 type controller struct {
 	c      *cluster
 	dir    string
 	api    net.Listener
 	proc   *space.Process
-	home   *space.Space
+	space  *space.Space
 	paused bool
 }
 
-// start makes the controller's home and starts it.
+// start creates the controller's directory, network namespace and kubeconfig, and starts its process.
 func (o *controller) start(c *cluster) (err error) {
 	o.c, o.dir = c, filepath.Join(c.dir, "c")
 	if err := os.MkdirAll(o.dir, 0o755); err != nil {
 		return err
 	}
-	if o.home, err = space.New(c.prefix + sim.ControllerName); err != nil {
+	if o.space, err = space.New(c.prefix + sim.ControllerName); err != nil {
 		return err
 	}
-	if o.api, err = c.serveAPI(o.home); err != nil {
+	if o.api, err = c.serveAPI(o.space); err != nil {
 		return err
 	}
 	if err := c.api.WriteKubeconfig(o.kubeconfig(), sim.ControllerName, "https://"+o.api.Addr().String()); err != nil {
@@ -219,7 +225,7 @@ func (o *controller) run() (err error) {
 		return nil
 	}
 	o.paused = false
-	o.proc, err = o.home.Start(nil, nil, nil, o.c.programs.controller, "--kubeconfig", o.kubeconfig(),
+	o.proc, err = o.space.Start(nil, nil, nil, o.c.programs.controller, "--kubeconfig", o.kubeconfig(),
 		"--status-socket",
 		o.statusSocket(),
 		"--leader-elect=false", "--membership", o.c.opts.Membership)
@@ -232,8 +238,8 @@ func (o *controller) signal(sig syscall.Signal) {
 	}
 }
 
-// end ends the process, so or so.
-func (o *controller) end(sig syscall.Signal) {
+// signalAndWait resumes the process in case it is paused, sends sig, and waits until it has exited.
+func (o *controller) signalAndWait(sig syscall.Signal) {
 	if o.proc == nil {
 		return
 	}
@@ -242,12 +248,12 @@ func (o *controller) end(sig syscall.Signal) {
 	<-o.proc.Ended
 }
 
-func (o *controller) kill() { o.end(syscall.SIGKILL) }
+func (o *controller) kill() { o.signalAndWait(syscall.SIGKILL) }
 
-// close ends the process for good.
+// close kills the process and deletes its namespace.
 func (o *controller) close() {
 	o.kill()
-	if o.home != nil {
-		o.home.Close()
+	if o.space != nil {
+		o.space.Close()
 	}
 }

@@ -23,8 +23,9 @@ import (
 
 // Settings change which files the backend runs.
 type Settings struct {
-	// MaxAdvance is how much time all the advance steps of a file may take together, because real nodes sleep. 0 stands
-	// for a minute, and for 30 minutes in an emulated guest, which skips idle time.
+	// MaxAdvance limits the total duration of a file's advance steps, because real nodes have to sleep through them. A
+	// file above the limit is skipped. 0 means one minute, or 30 minutes on the kernel datapath, whose emulated guests
+	// skip idle time.
 	MaxAdvance time.Duration
 }
 
@@ -46,21 +47,21 @@ var supportedOptions = []string{
 }
 
 var (
-	swept sync.Once
-	gate  pressure.Gate // of the files of this process
+	sweepOnce sync.Once
+	gate      pressure.Gate // limits how many files this process runs at once
 )
 
-// Run runs a file as scenarios.Run does, on real nodes.
+// Run runs a scenario file on real nodes with the default Settings, as scenarios.Run does in the simulator.
 func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	return Settings{}.Run(f, opts, obs)
 }
 
-// Run is the function Run with these settings.
+// Run runs a scenario file on real nodes. It skips a file that needs something which real nodes lack.
 func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-	swept.Do(sweep)
+	sweepOnce.Do(sweep)
 	opts.Backend = backend()
-	opts.Cannot = cannot
-	why, err := s.unable(f, thisPlatform())
+	opts.Cannot = unsupportedFlow
+	why, err := s.skipReason(f, thisPlatform())
 	if err == nil && why == "" {
 		why, err = vswitchd.TooOld(f.Options(opts.Backend))
 	}
@@ -84,7 +85,7 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 	var c *cluster
 	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (t scenarios.Tank, err error) {
 		if c, err = newCluster(o, p); err == nil {
-			c.lot = int(crc32.ChecksumIEEE([]byte(f.Name))>>1) + int(opts.Seed%64)
+			c.restartSeed = int(crc32.ChecksumIEEE([]byte(f.Name))>>1) + int(opts.Seed%64)
 			c.invariants = cmp.Or(opts.Judge, c.invariants)
 		}
 		return c, err
@@ -97,7 +98,7 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 	return scenarios.Run(f, opts, obs)
 }
 
-// backend is the name of this backend in scenarios and results.
+// backend returns the name of this backend in scenarios and results: "kernel" or "netns", depending on the datapath.
 func backend() string {
 	if onKernel() {
 		return "kernel"
@@ -105,8 +106,8 @@ func backend() string {
 	return "netns"
 }
 
-// cannot says why traffic to an address cannot be made.
-func cannot(_ lang.Address, f scenarios.Flow) string {
+// unsupportedFlow returns the reason why real nodes cannot send flow f, or "" if they can.
+func unsupportedFlow(_ lang.Address, f scenarios.Flow) string {
 	switch {
 	case f.Proto == packet.ProtoSCTP && !onKernel():
 		return "the kernel has no SCTP, and Open vSwitch's userspace datapath does not translate its ports"
@@ -118,13 +119,13 @@ func cannot(_ lang.Address, f scenarios.Flow) string {
 	return ""
 }
 
-// maxSegment is the most that a TCP packet has that is sent in one, in bytes.
+// maxSegment is the largest size of a TCP probe, in bytes, that is sent as a single segment.
 const maxSegment = 1430
 
-// Unable says why a file cannot run on real nodes, "" if it can.
-func Unable(f *lang.File) (string, error) { return Settings{}.unable(f, thisPlatform()) }
+// Unable returns the reason why a file cannot run on real nodes with the default Settings, or "" if it can.
+func Unable(f *lang.File) (string, error) { return Settings{}.skipReason(f, thisPlatform()) }
 
-func (s Settings) unable(f *lang.File, p platform) (string, error) {
+func (s Settings) skipReason(f *lang.File, p platform) (string, error) {
 	list, err := f.Expand()
 	if err != nil {
 		return "", err
@@ -143,13 +144,14 @@ func (s Settings) unable(f *lang.File, p platform) (string, error) {
 					why = fmt.Sprintf("real nodes do not have the option %s", setting.Key)
 				}
 			}
-			why = cmp.Or(why, p.lacksWireGuard(f.Options(p.backend).Encryption))
+			why = cmp.Or(why, p.missingWireGuard(f.Options(p.backend).Encryption))
 		case lang.Network:
-			why = p.lacks(prereq.VLAN)
+			why = p.missingFeature(prereq.VLAN)
 		case lang.Encryption:
-			why = p.lacksWireGuard(step.Mode)
+			why = p.missingWireGuard(step.Mode)
 		case lang.Advance:
-			if advance += step.Duration; advance > s.maxAdvance(p) {
+			advance += step.Duration
+			if advance > s.maxAdvance(p) {
 				why = fmt.Sprintf("more than %s pass in all advances of the file together, and real nodes sleep "+
 					"(--max-advance)", s.maxAdvance(p))
 			}
@@ -167,7 +169,7 @@ func (s Settings) unable(f *lang.File, p platform) (string, error) {
 	return "", nil
 }
 
-// needsRouter says why a real node cannot have one of these addresses, or returns "".
+// needsRouter returns a reason to skip the file if one of ips is outside the nodes' subnet, and "" otherwise.
 func needsRouter(ips []netip.Addr) string {
 	if i := slices.IndexFunc(ips, func(a netip.Addr) bool { return !sim.InFirstSubnet(a) }); i >= 0 {
 		return fmt.Sprintf("%s is in another subnet, and real nodes have no router", ips[i])

@@ -22,8 +22,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// build runs a scenario and leaves its nodes for the test. These tests take minutes: make e2e runs them.
-func build(t *testing.T, text string) *cluster {
+// e2eNodes is like nodesOf, but skips the test unless TOWTANK_E2E=1. These tests take minutes, and make e2e runs them.
+func e2eNodes(t *testing.T, text string) *cluster {
 	t.Helper()
 	if os.Getenv("TOWTANK_E2E") != "1" {
 		t.Skip("part of make e2e (TOWTANK_E2E=1)")
@@ -47,7 +47,7 @@ func requireNodes(t testing.TB) {
 	t.Skip("cannot run real nodes:", err)
 }
 
-// nodesOf runs a scenario and leaves its nodes until the test ends.
+// nodesOf runs the scenario text, and returns its cluster, which keeps running until the test ends.
 func nodesOf(t testing.TB, text string) *cluster {
 	t.Helper()
 	requireNodes(t)
@@ -58,7 +58,7 @@ func nodesOf(t testing.TB, text string) *cluster {
 	return nodesWith(t, p, scenarios.Options{}, text)
 }
 
-// nodesWith is nodesOf with other programs, or options.
+// nodesWith is like nodesOf, but uses the given executables and options.
 func nodesWith(t testing.TB, p *programs, opts scenarios.Options, text string) *cluster {
 	t.Helper()
 	f, err := lang.Parse("show.scenario", []byte(text))
@@ -72,7 +72,9 @@ func nodesWith(t testing.TB, p *programs, opts scenarios.Options, text string) *
 		}
 	})
 	var b bytes.Buffer
-	opts.NoEnd, opts.Backend, opts.Cannot = true, "netns", cannot
+	opts.NoEnd = true
+	opts.Backend = "netns"
+	opts.Cannot = unsupportedFlow
 	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (scenarios.Tank, error) {
 		var err error
 		c, err = newCluster(o, p)
@@ -105,17 +107,28 @@ spec:
   ports: [{name: tcp, port: 80, targetPort: 8080}, {name: udp, protocol: UDP, port: 80, targetPort: 8080}]
 `
 
-// transferBytes is what a transfer has.
+// podsWithService is a scenario with the client Pod a on n1, and the Service's endpoint b on n2.
+const podsWithService = `nodes n1 n2
+pod default/a node=n1
+pod default/b node=n2 app=b
+apply s.yaml
+settle
+probe default/a -> svc/default/web:tcp expect ok
+` + service
+
+// transferBytes is the size of each transfer in TestShowTransfers.
 const transferBytes = 100 << 20
 
 func TestShowTransfers(t *testing.T) {
-	c := build(t, "nodes n1 n2\npod default/a node=n1\npod default/b node=n2 app=b\napply s.yaml\nsettle\nprobe default/a -> svc/default/web:tcp expect ok\n"+service)
-	a, b := podOf(t, c, "default/a"), podOf(t, c, "default/b")
+	c := e2eNodes(t, podsWithService)
+	a := podOf(t, c, "default/a")
+	b := podOf(t, c, "default/b")
 	for name, to := range map[string]netip.AddrPort{
 		"Pod": netip.AddrPortFrom(b.addr(false), defaultPort), "Service": netip.MustParseAddrPort("10.96.0.99:80"),
 	} {
 		began := time.Now()
-		sent, received, err := a.space.Peer.Transfer(peer.Flow{Proto: "tcp", To: to.Addr(), Port: to.Port()}, transferBytes)
+		flow := peer.Flow{Proto: "tcp", To: to.Addr(), Port: to.Port()}
+		sent, received, err := a.space.Peer.Transfer(flow, transferBytes)
 		if err != nil || sent != received {
 			t.Errorf("to the %s: sent %s, received %s, %v", name, sent, received, err)
 		}
@@ -123,8 +136,9 @@ func TestShowTransfers(t *testing.T) {
 	}
 }
 
-// until tries every few milliseconds whether a new connection is answered, and returns when.
-func until(t testing.TB, limit time.Duration, f peer.Flow, from *source) time.Duration {
+// timeUntilReply opens a new connection every 10 ms, and returns the time until the first one succeeds. After limit,
+// the test fails.
+func timeUntilReply(t testing.TB, limit time.Duration, f peer.Flow, from *source) time.Duration {
 	t.Helper()
 	began := time.Now()
 	answered := make(chan time.Duration, 1)
@@ -148,7 +162,7 @@ func until(t testing.TB, limit time.Duration, f peer.Flow, from *source) time.Du
 }
 
 func TestShowSwitchKilled(t *testing.T) {
-	c := build(t, "nodes n1 n2\npod default/a node=n1\npod default/b node=n2 app=b\napply s.yaml\nsettle\nprobe default/a -> svc/default/web:tcp expect ok\n"+service)
+	c := e2eNodes(t, podsWithService)
 	a := podOf(t, c, "default/a")
 	m := c.machine("n1")
 	agent := m.agent.PID()
@@ -159,7 +173,8 @@ func TestShowSwitchKilled(t *testing.T) {
 	if err := c.switchOp(lang.OVS{Node: lang.NodeRef{Name: "n1"}, Op: "start"}); err != nil {
 		t.Fatal(err)
 	}
-	until(t, 10*time.Second, peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "k"}, a)
+	toService := peer.Flow{Proto: "tcp", To: netip.MustParseAddr("10.96.0.99"), Port: 80, Token: "k"}
+	timeUntilReply(t, 10*time.Second, toService, a)
 	took := time.Since(began)
 	t.Logf("ovs-vswitchd was killed: a new connection through a Service %s after it was started",
 		took.Round(time.Millisecond))
@@ -188,11 +203,19 @@ spec:
   externalIPPool: pool
 `
 
-// TestShowEgressFailover cuts the link of the node that holds the address, again and again: connections to the outside
-// are there again within a second, and the other node says on the wire that it has the address.
+// TestShowEgressFailover repeatedly cuts the link of the node that holds an Egress IP. In the median, connections to an
+// external host must work again within a second. The new holder must announce the address with ARP.
 func TestShowEgressFailover(t *testing.T) {
-	c := build(t, "option memberRejoin=1s\nnodes n1 n2 n3\nlabel node/n2 egress=yes\nlabel node/n3 egress=yes\nexternal ext\n"+
-		"pod default/a node=n1 app=web\napply e.yaml\nsettle\nprobe default/a -> ext expect ok source=172.18.0.50\n"+egress)
+	c := e2eNodes(t, `option memberRejoin=1s
+nodes n1 n2 n3
+label node/n2 egress=yes
+label node/n3 egress=yes
+external ext
+pod default/a node=n1 app=web
+apply e.yaml
+settle
+probe default/a -> ext expect ok source=172.18.0.50
+`+egress)
 	eip := netip.MustParseAddr("172.18.0.50")
 	var announced atomic.Int64
 	c.fabric.Listen(func(_ string, frame []byte) {
@@ -201,16 +224,19 @@ func TestShowEgressFailover(t *testing.T) {
 			announced.Add(1)
 		}
 	})
-	a, ext := podOf(t, c, "default/a"), c.external("ext")
+	a := podOf(t, c, "default/a")
+	ext := c.external("ext")
 	const deaths = 5
-	var away []time.Duration
+	var outages []time.Duration
 	for range deaths {
-		old, said := c.Holders(eip)[0], announced.Load()
+		old := c.Holders(eip)[0]
+		announcedBefore := announced.Load()
 		if err := c.fabric.SetUp(old, false); err != nil {
 			t.Fatal(err)
 		}
-		away = append(away, until(t, 20*time.Second, peer.Flow{Proto: "tcp", To: ext.addr(false), Port: defaultPort, Token: "f"}, a))
-		if announced.Load() == said {
+		toExternal := peer.Flow{Proto: "tcp", To: ext.addr(false), Port: defaultPort, Token: "f"}
+		outages = append(outages, timeUntilReply(t, 20*time.Second, toExternal, a))
+		if announced.Load() == announcedBefore {
 			t.Error("nobody announced the address on the wire")
 		}
 		if err := c.fabric.SetUp(old, true); err != nil {
@@ -220,27 +246,29 @@ func TestShowEgressFailover(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	slices.Sort(away)
-	t.Logf("link of the node with an Egress IP cut %d times: a new connection from the Pod to the outside was answered after "+
-		"%s (median), %s (worst)", deaths, away[deaths/2].Round(time.Millisecond), away[deaths-1].Round(time.Millisecond))
-	if away[deaths/2] > time.Second {
+	slices.Sort(outages)
+	median := outages[deaths/2].Round(time.Millisecond)
+	worst := outages[deaths-1].Round(time.Millisecond)
+	t.Logf("link of the node with an Egress IP cut %d times: a new connection from the Pod to the outside "+
+		"was answered after %s (median), %s (worst)", deaths, median, worst)
+	if outages[deaths/2] > time.Second {
 		t.Errorf("want a second")
 	}
 }
 
-// Numbers of the test of how a Service spreads: classes of its endpoints, and connections for each class. By chance
-// alone the standard deviation would be 5 %; of 96 classes on real nodes it was 7.5 %.
+// TestShowSpread divides a Service's endpoints into classes, and expects about perClass connections for each. A uniform
+// random choice would give a standard deviation of 5 %; on real nodes it is about 7.5 %.
 const (
 	classes  = 8
 	perClass = 400
-	// tolerance is how far a class may be off: more than four standard deviations.
+	// tolerance is the allowed relative deviation of a class. It is more than four standard deviations.
 	tolerance = 0.35
-	// maxLost is what a burst of eight clients may lose in full socket buffers.
+	// maxLost is how many requests the eight parallel clients may lose to full socket buffers.
 	maxLost = classes * perClass / 200
 )
 
 func TestShowSpread(t *testing.T) {
-	c := build(t, "nodes n1 n2\npod default/a node=n1\napply s.yaml\nsettle\n"+strings.Replace(service,
+	c := e2eNodes(t, "nodes n1 n2\npod default/a node=n1\napply s.yaml\nsettle\n"+strings.Replace(service,
 		"  selector: {app: b}\n", "", 1))
 	a := podOf(t, c, "default/a")
 	for _, count := range []int{257, 1000, 5000} {
@@ -285,7 +313,8 @@ func spread(t *testing.T, a *source, proto string, count int) {
 	}
 	close(work)
 	all.Wait()
-	least, most := slices.Min(got[:]), slices.Max(got[:])
+	least := slices.Min(got[:])
+	most := slices.Max(got[:])
 	t.Logf("%d endpoints, %s: of %d connections %d to %d for each eighth of the endpoints, %d lost", count, proto,
 		classes*perClass, least, most, lost)
 	if lost > maxLost || float64(least) < (1-tolerance)*perClass || float64(most) > (1+tolerance)*perClass {
@@ -294,10 +323,21 @@ func spread(t *testing.T, a *source, proto string, count int) {
 	}
 }
 
-// Every invariant is seen to fail here: something is broken by hand, behind the back of the agent and of the checks.
+// TestShowInvariantsFail checks that the invariants can fail. Each case breaks a node without the knowledge of the
+// agent or the checks.
 func TestShowInvariantsFail(t *testing.T) {
-	c := build(t, "nodes n1 n2\nexternal ext\nlabel node/n2 egress=yes\npod default/a node=n1 app=web\npod default/plain node=n1\npod default/b node=n2 app=b\n"+
-		"apply s.yaml\napply e.yaml\nsettle\nprobe default/a -> ext expect ok source=172.18.0.50\nprobe default/a -> svc/default/web:tcp expect ok\n"+service+egress)
+	c := e2eNodes(t, `nodes n1 n2
+external ext
+label node/n2 egress=yes
+pod default/a node=n1 app=web
+pod default/plain node=n1
+pod default/b node=n2 app=b
+apply s.yaml
+apply e.yaml
+settle
+probe default/a -> ext expect ok source=172.18.0.50
+probe default/a -> svc/default/web:tcp expect ok
+`+service+egress)
 	i := newInvariants(c)
 	run := func(node, command string) {
 		t.Helper()
@@ -333,7 +373,7 @@ func TestShowInvariantsFail(t *testing.T) {
 		},
 		{
 			id: 1, what: "a flow is deleted, and a bundle is taken", node: "n1", with: "n1 lacks a flow",
-			do: func() { run("n1", "ovs-ofctl del-flows "+bridge+" table=41") }, check: i.bundled,
+			do: func() { run("n1", "ovs-ofctl del-flows "+bridge+" table=41") }, check: i.checkBundles,
 		},
 		{
 			id: 1, what: "a flow is deleted, and the agent starts anew", with: "a restart wrote",
@@ -342,17 +382,19 @@ func TestShowInvariantsFail(t *testing.T) {
 					run(m.name, "ovs-ofctl del-flows "+bridge+" table=41")
 				}
 			},
-			check: i.restarted,
+			check: i.checkRestart,
 		},
 		{
 			id: 2, what: "a flow of ours names a port that is not there", node: "n1",
 			with: "port 77: flow cookie=0x100000000000007",
 			do: func() {
-				run("n1", "ovs-ofctl add-flow "+bridge+" cookie=0x0100000000000007,table=70,priority=9,in_port=77,actions=drop")
+				run("n1", "ovs-ofctl add-flow "+bridge+
+					" cookie=0x0100000000000007,table=70,priority=9,in_port=77,actions=drop")
 			},
 		},
 		{
-			id: 2, what: "nobody wants a flow of ours", node: "n2", with: "nobody wants:\n  flow cookie=0x100000000000008",
+			id: 2, what: "nobody wants a flow of ours", node: "n2",
+			with: "nobody wants:\n  flow cookie=0x100000000000008",
 			do: func() {
 				run("n2", "ovs-ofctl add-flow "+bridge+" cookie=0x0100000000000008,table=70,priority=9,actions=drop")
 			},
@@ -360,31 +402,36 @@ func TestShowInvariantsFail(t *testing.T) {
 		{
 			id: 2, what: "nobody wants an ipset of ours", node: "n1", with: "ipset create TOWTANK-LOST",
 			do:    func() { run("n1", "ipset create TOWTANK-LOST hash:ip") },
-			check: func() []check.Result { return c.machine("n1").owned(true) }, undo: "ipset destroy TOWTANK-LOST",
+			check: func() []check.Result { return c.machine("n1").checkOwnership(true) },
+			undo:  "ipset destroy TOWTANK-LOST",
 		},
 		{
 			id: 2, what: "a route of others is new", node: "n1", with: "new:  route 203.0.113.0/24 dev lo",
 			do:    func() { run("n1", "ip route add 203.0.113.0/24 dev lo") },
-			check: func() []check.Result { return c.machine("n1").owned(true) }, undo: "ip route del 203.0.113.0/24",
+			check: func() []check.Result { return c.machine("n1").checkOwnership(true) },
+			undo:  "ip route del 203.0.113.0/24",
 		},
 		{
 			id: 2, what: "a flow of others is new", node: "n1", with: "new:  flow cookie=0x5",
 			do:    func() { run("n1", "ovs-ofctl add-flow "+bridge+" cookie=5,table=200,priority=9,actions=drop") },
-			check: func() []check.Result { return c.machine("n1").owned(true) },
+			check: func() []check.Result { return c.machine("n1").checkOwnership(true) },
 			undo:  "ovs-ofctl del-flows " + bridge + " cookie=5/-1",
 		},
 		{
 			id: 3, what: "the Egress IP is on a second node", with: "172.18.0.50 is on n1 and n2",
-			do: func() { run("n1", "ip addr add 172.18.0.50/32 dev eth0") }, undo: "ip addr del 172.18.0.50/32 dev eth0",
+			do:   func() { run("n1", "ip addr add 172.18.0.50/32 dev eth0") },
+			undo: "ip addr del 172.18.0.50/32 dev eth0",
 		},
 		{
 			id: 4, what: "a Pod leaves with another address than its Egress'", node: "n2",
 			with: "a new connection of Pod default/a to " + ext.String() + " has source 172.18.0.77",
 			do: func() {
-				run("n2", "ip addr add 172.18.0.77/32 dev eth0 && iptables -t nat -I POSTROUTING -o eth0 -j SNAT --to-source 172.18.0.77")
+				run("n2", "ip addr add 172.18.0.77/32 dev eth0 && "+
+					"iptables -t nat -I POSTROUTING -o eth0 -j SNAT --to-source 172.18.0.77")
 				probe("default/a", ext, defaultPort)
 			},
-			undo: "iptables -t nat -D POSTROUTING -o eth0 -j SNAT --to-source 172.18.0.77; ip addr del 172.18.0.77/32 dev eth0",
+			undo: "iptables -t nat -D POSTROUTING -o eth0 -j SNAT --to-source 172.18.0.77; " +
+				"ip addr del 172.18.0.77/32 dev eth0",
 		},
 		{
 			id: 4, what: "a Pod's own address leaves its node", node: "n1",
@@ -418,7 +465,8 @@ func TestShowInvariantsFail(t *testing.T) {
 			with: "a tunnel packet has another source than the node's",
 			do: func() {
 				p := &packet.Packet{EthType: packet.EthIPv4, EthDst: packet.Broadcast, Src: ext,
-					Dst: c.machine("n2").transport(false), Proto: packet.ProtoUDP, TTL: 64, SrcPort: 999, DstPort: genevePort}
+					Dst: c.machine("n2").transport(false), Proto: packet.ProtoUDP, TTL: 64,
+					SrcPort: 999, DstPort: genevePort}
 				frame, err := packet.MarshalUDP(p, make([]byte, 60))
 				if err == nil {
 					err = c.machine("n1").space.Peer.Transmit(physical, frame)
@@ -434,7 +482,8 @@ func TestShowInvariantsFail(t *testing.T) {
 		{
 			id: 5, what: "a Service is silent", node: "n1", with: "default/a -> 10.96.0.99:80/tcp: silence",
 			do: func() {
-				run("n1", "ovs-ofctl add-flow "+bridge+" cookie=5,table=10,priority=65000,tcp,nw_dst=10.96.0.99,actions=drop")
+				run("n1", "ovs-ofctl add-flow "+bridge+
+					" cookie=5,table=10,priority=65000,tcp,nw_dst=10.96.0.99,actions=drop")
 				probe("default/a", netip.MustParseAddr("10.96.0.99"), 80)
 			},
 			undo: "ovs-ofctl del-flows " + bridge + " cookie=5/-1",
@@ -451,7 +500,8 @@ func TestShowInvariantsFail(t *testing.T) {
 		}
 		got := tc.check()
 		if !slices.ContainsFunc(got, func(r check.Result) bool {
-			return r.ID == tc.id && (tc.node == "" || r.Node == tc.node) && strings.Contains(r.Detail, tc.with)
+			nodeMatches := tc.node == "" || r.Node == tc.node
+			return r.ID == tc.id && nodeMatches && strings.Contains(r.Detail, tc.with)
 		}) {
 			t.Errorf("%s: invariant %d does not fail with %q: %v", tc.what, tc.id, tc.with, got)
 		}
@@ -463,7 +513,7 @@ func TestShowInvariantsFail(t *testing.T) {
 			run(node, tc.undo)
 		}
 		_ = i.AfterSettle()                           // audits repair the rest
-		if err := c.settle(time.Minute); err != nil { // an agent may have something to say of it
+		if err := c.settle(time.Minute); err != nil { // an agent may still be reacting to the repair
 			t.Fatal(err)
 		}
 		none(tc.what + ", undone")

@@ -12,7 +12,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// steps are those of scenarios on real nodes. Files with one that cannot be done are skipped, see Unable.
+// steps maps each type of scenario step to its implementation on real nodes. A file with an unsupported step is
+// skipped. See Unable.
 var steps = scenarios.NewSteps(
 	scenarios.Does(func(c *cluster, t lang.Nodes) error {
 		for _, name := range t.Names {
@@ -27,22 +28,22 @@ var steps = scenarios.NewSteps(
 	scenarios.Does((*cluster).setEndpoints),
 
 	scenarios.Does(func(c *cluster, t lang.Pod) error {
-		c.containers.do(func(k *kubelet.Kubelet[*box]) {
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 			k.Prepare(t.Namespace+"/"+t.Name, kubelet.Options{IPs: t.IPs, NotReady: t.NotReady, NoAdd: t.NoAdd})
 		})
 		return nil
 	}),
 	scenarios.Does(func(c *cluster, t lang.PodStart) (err error) {
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { err = k.Start(t.Pod.String()) })
-		c.containers.changed(t.Pod.String())
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { err = k.Start(t.Pod.String()) })
+		c.containers.enqueue(t.Pod.String())
 		return err
 	}),
 	scenarios.Does(func(c *cluster, t lang.PodStop) (err error) {
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { err = k.Stop(t.Pod.String()) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { err = k.Stop(t.Pod.String()) })
 		return err
 	}),
 	scenarios.Does(func(c *cluster, t lang.PodReady) error {
-		c.containers.do(func(k *kubelet.Kubelet[*box]) { k.SetReady(t.Pod.String(), t.Ready) })
+		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.SetReady(t.Pod.String(), t.Ready) })
 		return nil
 	}),
 	scenarios.Does(func(c *cluster, t lang.PodTerminate) error {
@@ -83,7 +84,7 @@ var steps = scenarios.NewSteps(
 	scenarios.Does(func(c *cluster, t lang.Watch) error {
 		return c.api.Watch(t.Node.Name, t.Op, scenarios.KindsOf(t), t.Count)
 	}),
-	// The agents ask the API server before each effect on their node (e2e/faults).
+	// Before each operation on its node, an agent asks the API server whether to inject a fault (see e2e/faults).
 	scenarios.Does(func(c *cluster, t lang.Fail) error {
 		if t.Clear {
 			c.api.ClearFaults(t.Node.Name)

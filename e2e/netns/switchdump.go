@@ -14,7 +14,7 @@ import (
 	"towtank/scenarios/check"
 )
 
-// switchDump is what Open vSwitch has on a bridge, read on a connection of our own.
+// switchDump holds the flows, groups, meters and ports of a bridge, read directly from Open vSwitch.
 type switchDump struct {
 	flows  []openflow.FlowEntry
 	groups []openflow.GroupEntry
@@ -22,8 +22,8 @@ type switchDump struct {
 	ports  []openflow.PortInfo
 }
 
-// dumpLimit bounds the reading of a switch.
-const dumpLimit = 10 * time.Second
+// dumpTimeout limits the time for reading a switch.
+const dumpTimeout = 10 * time.Second
 
 // dumpSwitch reads the integration bridge.
 func (m *machine) dumpSwitch() (*switchDump, error) {
@@ -40,16 +40,16 @@ func readSwitch(socket string) (*switchDump, error) {
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
-	if err := conn.SetDeadline(time.Now().Add(dumpLimit)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(dumpTimeout)); err != nil {
 		return nil, err
 	}
-	ask := openflow.AppendHello(nil, 1)
-	ask = openflow.AppendFlowDumpRequest(ask, 2)
-	ask = openflow.AppendGroupDescRequest(ask, 3)
-	ask = openflow.AppendMeterConfigRequest(ask, 4)
-	ask = openflow.AppendPortDescRequest(ask, 5)
-	ask = openflow.AppendBarrierRequest(ask, 6)
-	if _, err := conn.Write(ask); err != nil {
+	request := openflow.AppendHello(nil, 1)
+	request = openflow.AppendFlowDumpRequest(request, 2)
+	request = openflow.AppendGroupDescRequest(request, 3)
+	request = openflow.AppendMeterConfigRequest(request, 4)
+	request = openflow.AppendPortDescRequest(request, 5)
+	request = openflow.AppendBarrierRequest(request, 6)
+	if _, err := conn.Write(request); err != nil {
 		return nil, err
 	}
 	d := &switchDump{}
@@ -87,17 +87,18 @@ func readSwitch(socket string) (*switchDump, error) {
 	}
 }
 
-// learned reports whether a flow was made by another flow.
-func learned(f *openflow.Flow) bool { return f.Table() == pipeline.TableAffinity }
+// isLearned reports whether f is in the session affinity table, whose flows the switch adds with learn actions.
+func isLearned(f *openflow.Flow) bool { return f.Table() == pipeline.TableAffinity }
 
-// ours are the flows, groups and meters that carry our mark, and what of ours cannot be read.
+// ours returns Towtank's objects on the switch: the flows with its cookie, except learned ones, and all groups and
+// meters. unread describes the entries among them that could not be decoded.
 func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
 	for _, e := range d.flows {
 		switch {
 		case !openflow.OurCookie(e.Cookie):
 		case e.Err != nil:
 			unread = append(unread, fmt.Sprintf("flow with cookie %#x: %v", e.Cookie, e.Err))
-		case !learned(e.Flow):
+		case !isLearned(e.Flow):
 			objs = append(objs, e.Flow)
 		}
 	}
@@ -114,21 +115,21 @@ func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
 	return objs, unread
 }
 
-// foreign are the flows of others, as text.
+// foreign returns the flows without Towtank's cookie as text, except learned ones.
 func (d *switchDump) foreign() (out []string) {
 	for _, e := range d.flows {
 		switch {
 		case openflow.OurCookie(e.Cookie):
 		case e.Err != nil:
 			out = append(out, fmt.Sprintf("flow with cookie %#x: %v", e.Cookie, e.Err))
-		case !learned(e.Flow):
+		case !isLearned(e.Flow):
 			out = append(out, "flow "+e.Flow.String())
 		}
 	}
 	return out
 }
 
-// dangling are the objects of a list that name a group, meter or port that the switch does not have.
+// dangling describes the objects in objs that refer to a group, meter or port that does not exist.
 func (d *switchDump) dangling(objs []datapath.Object) []string {
 	ports := map[uint32]bool{}
 	for _, p := range d.ports {
@@ -137,4 +138,4 @@ func (d *switchDump) dangling(objs []datapath.Object) []string {
 	return check.Dangling(objs, ports)
 }
 
-func text(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }
+func objectText(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }

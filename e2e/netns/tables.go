@@ -15,37 +15,41 @@ import (
 	"towtank/sim/packet"
 )
 
-// maxHash is the highest value of dp_hash that a group of the agent tells apart.
+// maxHash is the number of dp_hash values that the agent's select groups can distinguish.
 const maxHash = 256
 
-// tables returns the flows that a new connection matches if the sighting is its entry into the node's bridge. later are
-// the sightings that follow. ends reports that the packet did not come out of the bridge again.
-func (m *machine) tables(s sighting, later []sighting) (lines []scenarios.TraceLine, ends bool) {
-	port := m.entry(s)
+// traceTables returns trace lines for the OpenFlow flows that the first packet of a connection matches. It returns
+// nothing unless s was captured where the packet enters this node's bridge. later are the following captures of the
+// same packet. ends reports that the packet did not come out of the bridge again.
+func (m *machine) traceTables(s capturedFrame, later []capturedFrame) (lines []scenarios.TraceLine, ends bool) {
+	port := m.entryFields(s)
 	if port == "" {
 		return nil, false
 	}
 	ends = len(later) == 0
 	// ofproto/trace cannot compute the datapath's hash. Find one that selects the real packet's endpoint.
-	var first passage
+	var first bridgeTrace
 	for hash := 1; hash <= maxHash; hash++ {
-		text, err := m.ovs.Call("ofproto/trace", bridge, fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, fields(s.inner)))
+		flow := fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, flowFields(s.inner))
+		text, err := m.ovs.Call("ofproto/trace", bridge, flow)
 		if err != nil {
-			return []scenarios.TraceLine{observed(m.name, "ofproto/trace", err.Error())}, ends
+			return []scenarios.TraceLine{observedLine(m.name, "ofproto/trace", err.Error())}, ends
 		}
 		p := parseTrace(text)
 		if hash == 1 {
 			first = p
 		}
-		if !p.balanced || ends && !p.outputs || !ends && p.to == later[0].inner.Dst {
-			return m.lines(p), ends
+		matchesCapture := (ends && !p.outputs) || (!ends && p.to == later[0].inner.Dst)
+		if !p.balanced || matchesCapture {
+			return m.traceLines(p), ends
 		}
 	}
-	return m.lines(first), ends
+	return m.traceLines(first), ends
 }
 
-// entry returns the fields of ofproto/trace for the port by which a frame enters the bridge, or "" if it does not.
-func (m *machine) entry(s sighting) string {
+// entryFields returns the ofproto/trace fields (input port and tunnel addresses) with which frame s enters the bridge.
+// It returns "" if s was not captured at an entry to the bridge.
+func (m *machine) entryFields(s capturedFrame) string {
 	if !m.ovs.Running() {
 		return ""
 	}
@@ -61,7 +65,7 @@ func (m *machine) entry(s sighting) string {
 	return fmt.Sprintf("in_port=tun0,tun_src=%s,tun_dst=%s", s.outer.Src, s.outer.Dst)
 }
 
-// uplinkDevice is the device by which a node is plugged into the fabric.
+// uplinkDevice returns the name of the device that connects a node to the fabric.
 func uplinkDevice() string {
 	if onKernel() {
 		return uplink
@@ -69,12 +73,16 @@ func uplinkDevice() string {
 	return physical
 }
 
-// fields describes a packet in the syntax of ovs-ofctl. With the frame itself, ofproto/trace would execute learn
-// actions.
-func fields(p *packet.Packet) string {
-	family, prefix, icmp := "ip", "nw", "icmp"
+// flowFields describes a packet in the flow syntax of ovs-ofctl. Given the frame itself, ofproto/trace would execute
+// learn actions.
+func flowFields(p *packet.Packet) string {
+	family := "ip"
+	prefix := "nw"
+	icmp := "icmp"
 	if p.Dst.Is6() {
-		family, prefix, icmp = "ipv6", "ipv6", "icmpv6"
+		family = "ipv6"
+		prefix = "ipv6"
+		icmp = "icmpv6"
 	}
 	text := fmt.Sprintf("dl_src=%s,dl_dst=%s,%s,nw_proto=%d,nw_ttl=%d,%s_src=%s,%[6]s_dst=%[8]s", p.EthSrc, p.EthDst,
 		family, p.Proto, p.TTL, prefix, p.Src, p.Dst)
@@ -87,17 +95,17 @@ func fields(p *packet.Packet) string {
 	return text + fmt.Sprintf(",%s_src=%d,%[1]s_dst=%[3]d", packet.ProtoName(p.Proto), p.SrcPort, p.DstPort)
 }
 
-// passage is the way of a packet through a bridge, as ofproto/trace prints it.
-type passage struct {
-	flows []matched
+// bridgeTrace is the parsed output of ofproto/trace, which shows the path of a packet through a bridge.
+type bridgeTrace struct {
+	flows []matchedFlow
 	// balanced is set if a group chose a bucket, and outputs if the packet is sent to a port.
 	balanced, outputs bool
 	// to is the destination after NAT.
 	to netip.Addr
 }
 
-// matched is a flow of a passage.
-type matched struct {
+// matchedFlow is a flow that the packet of a bridgeTrace matched.
+type matchedFlow struct {
 	table   uint8
 	match   string
 	cookie  uint64
@@ -117,8 +125,8 @@ var (
 //  31. No match.
 //     drop
 //     resubmit(,33)
-func parseTrace(text string) (p passage) {
-	inColumn := map[int]int{} // the index of the latest flow
+func parseTrace(text string) (p bridgeTrace) {
+	inColumn := map[int]int{} // index in p.flows of the latest flow, by the column in which its match starts
 	for line := range strings.SplitSeq(text, "\n") {
 		if found := tracedDestination.FindStringSubmatch(line); found != nil {
 			p.to, _ = netip.ParseAddr(found[1])
@@ -130,7 +138,7 @@ func parseTrace(text string) (p passage) {
 				table, _ := strconv.ParseUint(found[2], 10, 8)
 				cookie, _ := strconv.ParseUint(found[4], 16, 64)
 				inColumn[column] = len(p.flows)
-				p.flows = append(p.flows, matched{table: uint8(table), match: found[3], cookie: cookie})
+				p.flows = append(p.flows, matchedFlow{table: uint8(table), match: found[3], cookie: cookie})
 			}
 			continue
 		}
@@ -153,8 +161,9 @@ func parseTrace(text string) (p passage) {
 	return p
 }
 
-// lines leaves out the flows that only lead to the next table.
-func (m *machine) lines(p passage) (lines []scenarios.TraceLine) {
+// traceLines converts p to trace lines, each with the Kubernetes object that owns the flow. It omits default flows that
+// only go to another table.
+func (m *machine) traceLines(p bridgeTrace) (lines []scenarios.TraceLine) {
 	owners := map[uint64]string{}
 	units, _ := m.store() // without the agent, the flows have no owners
 	for _, u := range units {
@@ -166,7 +175,7 @@ func (m *machine) lines(p passage) (lines []scenarios.TraceLine) {
 		if f.match == "priority 0" && len(f.actions) == 1 && strings.HasPrefix(f.actions[0], "goto_table:") {
 			continue
 		}
-		line := observed(m.name, fmt.Sprintf("table %d %s", f.table, pipeline.TableName(f.table)),
+		line := observedLine(m.name, fmt.Sprintf("table %d %s", f.table, pipeline.TableName(f.table)),
 			f.match+" actions="+strings.Join(f.actions, ","))
 		line.Owner = owners[f.cookie]
 		lines = append(lines, line)

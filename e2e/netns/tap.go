@@ -24,8 +24,8 @@ type tap struct {
 	socket  int
 }
 
-// sighting is a frame at one device.
-type sighting struct {
+// capturedFrame is a frame that a tap has captured on one device.
+type capturedFrame struct {
 	at              time.Time
 	machine, device string
 	// sent is set if the frame left the machine's kernel through the device.
@@ -57,7 +57,7 @@ func openTap(machine string, s *space.Space) (*tap, error) {
 }
 
 // drain returns the IP packets that the tap has captured, and closes it.
-func (t *tap) drain() (seen []sighting) {
+func (t *tap) drain() (seen []capturedFrame) {
 	// Closing a packet socket waits for the kernel's readers, which takes milliseconds.
 	defer func() { go unix.Close(t.socket) }()
 	devices := map[int]string{}
@@ -68,7 +68,8 @@ func (t *tap) drain() (seen []sighting) {
 		}
 		return err
 	})
-	data, control := make([]byte, 1<<16), make([]byte, 64)
+	data := make([]byte, 1<<16)
+	control := make([]byte, 64)
 	for {
 		n, controlBytes, _, from, err := unix.Recvmsg(t.socket, data, control, 0)
 		if err != nil {
@@ -80,18 +81,20 @@ func (t *tap) drain() (seen []sighting) {
 		if !isLink || err != nil || !p.IsIP() {
 			continue
 		}
-		s := sighting{
+		s := capturedFrame{
 			at: timestampOf(control[:controlBytes]), machine: t.machine, device: devices[link.Ifindex],
 			sent: link.Pkttype == unix.PACKET_OUTGOING, frame: frame, outer: p, inner: p,
 		}
-		if inner := tunnelled(p, frame); inner != nil {
-			p.Inner, s.inner = inner, inner
+		if inner := decapsulate(p, frame); inner != nil {
+			p.Inner = inner
+			s.inner = inner
 		}
 		seen = append(seen, s)
 	}
 }
 
-// timestampOf reads the only control message of a tap's socket.
+// timestampOf returns the kernel's capture time from the control message of a tap's socket, or the zero time if there
+// is none.
 func timestampOf(control []byte) time.Time {
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err != nil || len(messages) == 0 || len(messages[0].Data) < int(unsafe.Sizeof(unix.Timespec{})) {
@@ -100,15 +103,17 @@ func timestampOf(control []byte) time.Time {
 	return time.Unix((*unix.Timespec)(unsafe.Pointer(&messages[0].Data[0])).Unix())
 }
 
-// captured runs do, and returns the packets that passed the nodes and external hosts meanwhile, in order.
-func (c *cluster) captured(do func()) (seen []sighting) {
+// capture runs do, and returns the IP packets that were captured on the nodes and external hosts meanwhile, sorted by
+// time.
+func (c *cluster) capture(do func()) (seen []capturedFrame) {
 	var taps []*tap
 	open := func(machine string, s *space.Space) {
 		if s == nil {
 			return
 		}
 		t, err := openTap(machine, s)
-		if c.problem(err); err == nil {
+		c.recordProblem(err)
+		if err == nil {
 			taps = append(taps, t)
 		}
 	}
@@ -125,6 +130,6 @@ func (c *cluster) captured(do func()) (seen []sighting) {
 	for _, t := range taps {
 		seen = append(seen, t.drain()...)
 	}
-	slices.SortStableFunc(seen, func(a, b sighting) int { return a.at.Compare(b.at) })
+	slices.SortStableFunc(seen, func(a, b capturedFrame) int { return a.at.Compare(b.at) })
 	return seen
 }

@@ -21,18 +21,18 @@ import (
 	"towtank/sim/packet"
 )
 
-// source is where traffic comes from: the newest sandbox of a Pod, a node, or an external host.
+// source is a client that sends traffic: the newest sandbox of a Pod, a node, or an external host.
 type source struct {
 	c     *cluster
-	name  string // node/N, a Pod, an external host
+	name  string // "node/NAME", a Pod's key, or the name of an external host
 	m     *machine
 	x     *external
 	pod   string
-	space *space.Space // nil: it does not run
+	space *space.Space // nil if the source is not running
 	addrs []netip.Addr
 }
 
-// addr is invalid if the source has none of the family.
+// addr returns the source's IPv4 or IPv6 address, or an invalid address if it has none of that family.
 func (s *source) addr(v6 bool) netip.Addr {
 	for _, a := range s.addrs {
 		if a.Is6() == v6 {
@@ -46,7 +46,7 @@ func (c *cluster) nodeSource(m *machine) *source {
 	return &source{c: c, name: "node/" + m.name, m: m, space: m.netns(), addrs: m.addresses()}
 }
 
-// source finds who sends as it is now: a Pod may have been started anew.
+// source looks up the current namespace and addresses of a client. They change when a Pod is restarted.
 func (c *cluster) source(who scenarios.Machine) (*source, error) {
 	if m := c.machine(who.Name); m != nil {
 		return c.nodeSource(m), nil
@@ -65,9 +65,9 @@ func (c *cluster) Pod(key string) (scenarios.Machine, error) {
 	return scenarios.Machine{Name: key, Addrs: s.addrs}, nil
 }
 
-// podSource returns the newest sandbox of a Pod, or its node if it uses that one's network.
+// podSource returns the newest sandbox of a Pod as a source, or the Pod's node if it uses hostNetwork.
 func (c *cluster) podSource(key string) (src *source, err error) {
-	c.containers.do(func(k *kubelet.Kubelet[*box]) {
+	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		node, known, hostNet := k.NodeOf(key)
 		s := k.SandboxOf(key)
 		switch {
@@ -77,7 +77,7 @@ func (c *cluster) podSource(key string) (src *source, err error) {
 			src = &source{c: c, name: key, m: c.machine(s.Node), pod: key}
 			// The containers of a Pod start when its ADD has been answered.
 			if !s.Lost() && s.Result != nil {
-				src.space, src.addrs = s.Net.now(), s.Addresses()
+				src.space, src.addrs = s.Net.spaceIfReady(), s.Addresses()
 			}
 		case known:
 			src = &source{c: c, name: key, m: c.machine(node), pod: key}
@@ -89,11 +89,11 @@ func (c *cluster) podSource(key string) (src *source, err error) {
 	return src, nil
 }
 
-// protocols that a peer speaks.
+// protocols maps IP protocol numbers to their names in peer.Flow.
 var protocols = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp",
 	packet.ProtoICMPv6: "icmp", packet.ProtoSCTP: "sctp"}
 
-// conn is scenarios.Conn; also that of a probe, which is not kept.
+// conn implements scenarios.Conn. Probes use it too, for a single request.
 type conn struct {
 	c    *cluster
 	flow scenarios.Flow
@@ -101,49 +101,49 @@ type conn struct {
 	to   peer.Flow
 
 	mu   sync.Mutex
-	id   uint64 // at the peer of from; 0: not open
+	id   uint64 // the connection's ID in the client's peer process, or 0 if it is not open
 	open bool
 	last sim.Result
 	rst  bool
 }
 
-// token returns one that was not used.
-func (c *cluster) token() string {
+// newToken returns a unique token, which identifies the packets of one request.
+func (c *cluster) newToken() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.tokens++
 	return fmt.Sprintf("%d", c.tokens)
 }
 
-// firstPort is the first that clients use, as in the simulator.
+// firstPort is the lowest source port that clients use, as in the simulator.
 const firstPort = 40000
 
-func (c *cluster) sport(name string) uint16 {
+func (c *cluster) nextSourcePort(name string) uint16 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := c.ports[name]
+	n := c.lastSourcePort[name]
 	if n < firstPort || n == 65535 {
 		n = firstPort - 1
 	}
 	n++
-	c.ports[name] = n
+	c.lastSourcePort[name] = n
 	return n
 }
 
-// ending is what becomes of a connection after its first answer.
-type ending int
+// closeMode selects what happens to a connection after its first reply.
+type closeMode int
 
 const (
-	aborted  ending = iota // by an RST
-	finished               // by FINs, which are judged
+	aborted  closeMode = iota // closed with an RST
+	finished                  // closed with FINs, and the result reports a failed close
 	keptOpen
 )
 
-// dial makes a connection and asks once.
-func (c *cluster) dial(f scenarios.Flow, end ending) (*conn, error) { return c.dialFor(f, end, nil) }
+// dial opens a connection for flow f and sends one request. The result is in the returned conn's field last.
+func (c *cluster) dial(f scenarios.Flow, end closeMode) (*conn, error) { return c.dialFor(f, end, nil) }
 
-// dialFor is dial with a reply that the client dictates, unless that is nil.
-func (c *cluster) dialFor(f scenarios.Flow, end ending, reply *peer.Reply) (*conn, error) {
+// dialFor is like dial. If reply is not nil, the server responds with that reply instead of its usual one.
+func (c *cluster) dialFor(f scenarios.Flow, end closeMode, reply *peer.Reply) (*conn, error) {
 	keep := end == keptOpen
 	from, err := c.source(f.From)
 	if err != nil {
@@ -165,24 +165,24 @@ func (c *cluster) dialFor(f scenarios.Flow, end ending, reply *peer.Reply) (*con
 	}
 	mark := 0
 	if from.x != nil {
-		if mark, err = from.x.prepare(f.To, c.machine(f.Next)); err != nil {
+		if mark, err = from.x.prepareRoute(f.To, c.machine(f.Next)); err != nil {
 			return nil, fmt.Errorf("%w: %s: next hop for %s: %w", scenarios.ErrTank, from.name, f.To, err)
 		}
 	}
 	sport := f.SPort
 	if sport == 0 {
-		sport = c.sport(from.name)
+		sport = c.nextSourcePort(from.name)
 	}
 	k.to = peer.Flow{
 		Proto: protocols[f.Proto], To: f.To, Port: f.Port, SPort: sport, Size: f.Size, DF: f.DF, HTTP: f.HTTP,
-		Token: c.token(), Mark: mark, Finish: end == finished, Reply: reply,
+		Token: c.newToken(), Mark: mark, Finish: end == finished, Reply: reply,
 	}
 	if k.to.Proto == "" {
 		return nil, fmt.Errorf("protocol %s: the kernel has none", packet.ProtoName(f.Proto))
 	}
-	c.noteEgressSources(false)
-	c.wire.ask(from, f, k.to.Token, keep)
-	return k, k.ask(func() (r peer.Result, err error) {
+	c.updateEgressSources(false)
+	c.wire.recordDial(from, f, k.to.Token, keep)
+	return k, k.exchange(func() (r peer.Result, err error) {
 		if !keep || k.to.Proto == "icmp" {
 			return from.space.Peer.Dial(k.to)
 		}
@@ -191,27 +191,31 @@ func (c *cluster) dialFor(f scenarios.Flow, end ending, reply *peer.Reply) (*con
 	}, keep)
 }
 
-// ask has the peer send once, and judges.
-func (k *conn) ask(send func() (peer.Result, error), keep bool) error {
-	seen := k.c.fabric.Follow(k.to.Token)
+// exchange calls send to make one request, tracks its frames on the fabric, and stores the result in k.last. keep is
+// set if the connection stays open.
+func (k *conn) exchange(send func() (peer.Result, error), keep bool) error {
+	stopFollowing := k.c.fabric.Follow(k.to.Token)
 	r, err := send()
-	w := seen()
+	w := stopFollowing()
 	switch {
 	case errors.Is(err, peer.ErrGone):
-		r, err = peer.Result{Verdict: peer.Drop, Note: k.from.name + " has ended"}, nil
+		r = peer.Result{Verdict: peer.Drop, Note: k.from.name + " has ended"}
+		err = nil
 	case err != nil:
 		return fmt.Errorf("%w: %s to %s: %w", scenarios.ErrTank, k.from.name, k.to.To, err)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.open = keep && (k.id != 0 || k.to.Proto == "icmp")
-	k.rst = k.rst || r.Reset || r.Verdict == peer.Reject && k.to.Proto == "tcp"
-	k.last = k.c.judge(k.flow, k.from, r, w)
+	refused := r.Verdict == peer.Reject && k.to.Proto == "tcp"
+	k.rst = k.rst || r.Reset || refused
+	k.last = k.c.completeResult(k.flow, k.from, r, w)
 	return nil
 }
 
-// judge fills in what the peer does not know.
-func (c *cluster) judge(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
+// completeResult converts the peer's result r to a sim.Result. It adds what the peer cannot know: the machines through
+// which the request and the reply passed, and the backend if the reply does not name one.
+func (c *cluster) completeResult(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP, Via: w.Question, ReplyVia: w.Answer}
 	if out.Via == "" && from.m != nil {
 		out.Via = from.m.name
@@ -220,20 +224,25 @@ func (c *cluster) judge(f scenarios.Flow, from *source, r peer.Result, w fabric.
 		return out
 	}
 	out.Arrived = true
-	out.Backend, out.Port, out.Source, out.To = r.Name, r.Port, r.Source, r.To
+	out.Backend = r.Name
+	out.Port = r.Port
+	out.Source = r.Source
+	out.To = r.To
 	if r.Name == "" { // the kernel answered, or a health port
-		out.Backend, out.Port, out.To = c.owner(f.To), f.Port, f.To
+		out.Backend = c.owner(f.To)
+		out.Port = f.Port
+		out.To = f.To
 	}
 	if r.Name == endpointHost {
 		out.Backend = r.To.String()
 	}
 	if out.ReplyVia == "" {
-		out.ReplyVia = c.home(out.Backend)
+		out.ReplyVia = c.machineOf(out.Backend)
 	}
 	return out
 }
 
-// owner names the machine or Pod that has an address.
+// owner returns the name of the node ("node/NAME"), external host or Pod that has address a, or "" if none has it.
 func (c *cluster) owner(a netip.Addr) string {
 	for _, m := range c.nodes() {
 		if m.hasAddress(a) {
@@ -245,7 +254,7 @@ func (c *cluster) owner(a netip.Addr) string {
 			return x.name
 		}
 	}
-	for _, s := range c.containers.all() {
+	for _, s := range c.containers.sandboxes() {
 		if slices.Contains(s.Addresses(), a) {
 			return s.Pod
 		}
@@ -253,13 +262,14 @@ func (c *cluster) owner(a netip.Addr) string {
 	return ""
 }
 
-// home returns the node on which who answered runs, or the external's name.
-func (c *cluster) home(backend string) string {
+// machineOf returns the name of the machine on which a backend runs: the node of a Pod, or the node or external host
+// itself.
+func (c *cluster) machineOf(backend string) string {
 	if name, ok := strings.CutPrefix(backend, "node/"); ok {
 		return name
 	}
 	node := backend
-	c.containers.do(func(k *kubelet.Kubelet[*box]) {
+	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		if n, known, _ := k.NodeOf(backend); known {
 			node = n
 		}
@@ -276,7 +286,7 @@ func (c *cluster) Probe(f scenarios.Flow) (sim.Result, error) {
 	if err != nil {
 		return sim.Result{}, err
 	}
-	c.noteDialled(k)
+	c.recordForTrace(k)
 	c.judgeProbe(f, k.last)
 	return k.last, nil
 }
@@ -302,7 +312,8 @@ func (k *conn) WasReset() bool {
 }
 
 func (k *conn) Send(size int, df bool) sim.Result {
-	k.to.Size, k.to.DF = size, df
+	k.to.Size = size
+	k.to.DF = df
 	k.mu.Lock()
 	open := k.open
 	if !open {
@@ -313,37 +324,39 @@ func (k *conn) Send(size int, df bool) sim.Result {
 	if !open {
 		return last
 	}
-	k.to.Token = k.c.token()
-	defer k.c.noteDialled(k)
-	err := k.ask(func() (peer.Result, error) {
+	k.to.Token = k.c.newToken()
+	defer k.c.recordForTrace(k)
+	err := k.exchange(func() (peer.Result, error) {
 		if k.to.Proto == "icmp" {
 			return k.from.space.Peer.Dial(k.to)
 		}
 		return k.from.space.Peer.Send(k.id, k.to)
 	}, true)
-	k.c.problem(err)
+	k.c.recordProblem(err)
 	return k.Last()
 }
 
 func (k *conn) Close() {
 	k.mu.Lock()
 	id := k.id
-	k.open, k.id = false, 0
+	k.open = false
+	k.id = 0
 	k.mu.Unlock()
 	if id != 0 {
 		_ = k.from.space.Peer.Close(id) // a peer that is gone has closed it
 	}
 }
 
-// Stream sends in real time. What Open vSwitch loses while ports or routes change (README.md) is sent once more: what
-// is lost for good is lost again.
-func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bool) scenarios.Stream {
+// Stream starts sending a request on flow f at the interval every, on one connection if sameConn is set. A request that
+// is dropped while ports or routes change is sent once more, because Open vSwitch may lose packets then (see
+// README.md). A lasting outage also drops the second request.
+func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, sameConn bool) scenarios.Stream {
 	var kept *conn
 	end := aborted
-	if one {
+	if sameConn {
 		end = keptOpen
 	}
-	ask := func() sim.Result {
+	send := func() sim.Result {
 		if kept != nil {
 			return kept.Send(f.Size, f.DF)
 		}
@@ -351,16 +364,16 @@ func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bo
 		if err != nil {
 			return sim.Result{Verdict: sim.Drop, Note: err.Error()}
 		}
-		if one {
+		if sameConn {
 			kept = k
 		}
 		return k.Last()
 	}
-	s := traffic.NewStream(every, one, func() sim.Result {
+	s := traffic.NewStream(every, sameConn, func() sim.Result {
 		began := time.Now()
-		r := ask()
+		r := send()
 		if r.Verdict == sim.Drop && (c.portsChangedSince(began) || c.routes.Disturbed(began, began.Add(roundTrip))) {
-			r = ask()
+			r = send()
 		}
 		return r
 	}, func() {
@@ -374,28 +387,28 @@ func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, one bo
 	return s
 }
 
-// roundTrip is how long a packet and its reply may be under way on a busy machine.
+// roundTrip is the longest time that a request and its reply are assumed to take on a busy machine.
 const roundTrip = 50 * time.Millisecond
 
-// changingPorts notes that ports of a switch come or go until the function that it returns is called.
+// changingPorts records that switch ports are being added or removed, until the caller calls done.
 func (c *cluster) changingPorts() (done func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.changing++
+	c.portChanges++
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.changing--
+		c.portChanges--
 		c.portsChanged = time.Now()
 	}
 }
 
-// portsLater is how long after a CNI call the switch may still be taking its port out.
-const portsLater = 300 * time.Millisecond
+// portRemovalDelay is how long after a CNI call the switch may still be removing the port.
+const portRemovalDelay = 300 * time.Millisecond
 
-// portsChangedSince reports whether ports came or went since a time.
+// portsChangedSince reports whether any switch may have added or removed a port between t and now.
 func (c *cluster) portsChangedSince(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.changing > 0 || c.portsChanged.Add(portsLater).After(t)
+	return c.portChanges > 0 || c.portsChanged.Add(portRemovalDelay).After(t)
 }

@@ -13,7 +13,8 @@ import (
 // TestLoadUpcalls counts the packets that miss the kernel's flow cache. Each connection has an address that no earlier
 // one had, so a cached flow that matches the whole address costs at least one upcall for each.
 func TestLoadUpcalls(t *testing.T) {
-	bed, fresh := newTestbed(t), newAddresses()
+	bed := newTestbed(t)
+	fresh := newAddresses()
 	expectFew := func(t *testing.T, l load) {
 		upcalls := bed.measure(t, l).upcalls
 		t.Logf("%.3f upcalls per connection", upcalls)
@@ -32,7 +33,7 @@ func TestLoadUpcalls(t *testing.T) {
 		if err := clients.run(2000, 0); err != nil {
 			t.Fatal(err)
 		}
-		bed.forget(t)
+		bed.flushCaches(t)
 		clients.to = always(plainNodePort)
 		expectFew(t, clients)
 	})

@@ -21,9 +21,9 @@ pod default/c node=n1 app=web
 apply web.yaml
 `
 
-// TestRollingUpdateKeepsLearnedFlows updates the agents of a release one by one, and rolls them back. Exchanges by
-// direct server return and clients with session affinity, begun under either agent, keep their endpoints. An endpoint
-// is added after each beginning, so that a new pick would differ for many of them.
+// TestRollingUpdateKeepsLearnedFlows updates the agents of a release one by one, and rolls them back. UDP exchanges
+// with direct server return and clients with session affinity must keep their endpoints, whichever version they began
+// under. Each round adds an endpoint after opening them, so that a new selection would move many of them.
 func TestRollingUpdateKeepsLearnedFlows(t *testing.T) {
 	current, release := currentAndRelease(t)
 	for _, affinity := range []string{"None", "ClientIP"} {
@@ -44,11 +44,11 @@ settle
 						had[client] = burst(t, ext.space, client, at)
 					}
 				}
-				askAll(t, exchanges, 1)
+				requestAll(t, exchanges, 1)
 				setReady(t, c, []string{"b", "c"}[round], true)
 				c.programs = to
-				replaceAgents(t, c, func() { askAll(t, exchanges, 1) })
-				if n := moved(exchanges); n > 0 {
+				replaceAgents(t, c, func() { requestAll(t, exchanges, 1) })
+				if n := countMoved(exchanges); n > 0 {
 					t.Errorf("round %d: %d of %d exchanges changed their endpoint", round, n, len(exchanges))
 				}
 				for client, first := range had {
@@ -88,7 +88,7 @@ settle
 		c.programs = to
 		replaceAgents(t, c, func() {
 			for _, conn := range open {
-				askLoad(t, conn)
+				requestLoad(t, conn)
 			}
 		})
 	}
@@ -104,7 +104,9 @@ func currentAndRelease(t *testing.T) (current, release programs) {
 	if err := exec.Command(release.agent, "--version").Run(); err != nil {
 		t.Skipf("version 0.1 has no --version, and does not report all that settle asks for: %v", err)
 	}
-	current.agentFlags, release.agentFlags, release.peer = nil, nil, current.peer
+	current.agentFlags = nil
+	release.agentFlags = nil
+	release.peer = current.peer
 	return current, release
 }
 

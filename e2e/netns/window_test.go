@@ -22,8 +22,10 @@ func TestLoadReplyOutsideTheWindow(t *testing.T) {
 	bed := newTestbed(t)
 	applyManifest(t, bed.cluster, "{apiVersion: v1, kind: Service, metadata: {name: one}, "+
 		"spec: {clusterIP: 10.96.104.1, selector: {name: remote1}, ports: [{port: 80, targetPort: 9000}]}}")
-	endpoint, marker := netip.MustParseAddrPort("10.10.2.21:9000"), []byte("late")
-	received, sender := rawTCP(t, bed.hosts["client"]), rawTCP(t, bed.hosts["remote1"])
+	endpoint := netip.MustParseAddrPort("10.10.2.21:9000")
+	marker := []byte("late")
+	received := rawTCP(t, bed.hosts["client"])
+	sender := rawTCP(t, bed.hosts["remote1"])
 	conn := dialLoad(t, bed.hosts["client"], "10.96.104.1:80")
 	client := conn.LocalAddr().(*net.TCPAddr).AddrPort()
 
@@ -38,10 +40,11 @@ func TestLoadReplyOutsideTheWindow(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	askLoad(t, conn) // its reply comes after those segments
-	askLoad(t, conn)
+	requestLoad(t, conn) // its reply comes after those segments
+	requestLoad(t, conn)
 
-	translated, b := 0, make([]byte, 1500)
+	translated := 0
+	b := make([]byte, 1500)
 	_ = received.SetReadDeadline(time.Now().Add(time.Second)) // it fails only if the socket is closed
 	for n, from, err := received.ReadFrom(b); err == nil; n, from, err = received.ReadFrom(b) {
 		if from.String() == endpoint.Addr().String() {
@@ -71,20 +74,20 @@ func rawTCP(t *testing.T, s *space.Space) (c net.PacketConn) {
 func dialLoad(t *testing.T, from *space.Space, to string) (c net.Conn) {
 	t.Helper()
 	err := from.Do(func() (err error) {
-		c, err = net.DialTimeout("tcp4", to, patience)
+		c, err = net.DialTimeout("tcp4", to, waitTimeout)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	askLoad(t, c)
+	requestLoad(t, c)
 	return c
 }
 
-func askLoad(t *testing.T, c net.Conn) {
+func requestLoad(t *testing.T, c net.Conn) {
 	t.Helper()
-	err := c.SetDeadline(time.Now().Add(patience))
+	err := c.SetDeadline(time.Now().Add(waitTimeout))
 	if err == nil {
 		_, err = c.Write([]byte{endOfRequest})
 	}

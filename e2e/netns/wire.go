@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	vnetns "github.com/vishvananda/netns"
 
+	"towtank/agent/config"
 	"towtank/e2e/peer"
 	"towtank/e2e/space"
 	"towtank/scenarios"
@@ -19,34 +20,34 @@ import (
 	"towtank/sim/packet"
 )
 
-// Invariant 4 on a real node: every frame that a node sends to the fabric is looked at. What is known of the one that
-// carries a question of a probe is who asks, and so with which addresses it may leave; of the others what is in them.
+// wireChecker checks invariant 4 on real nodes. It inspects the source address of every frame that a node sends to the
+// fabric. The token in a probe's payload also identifies the Pod that sent it. The rules for the source address are:
 //
-//	any frame          no address that exists between a bridge and its host only
-//	in a tunnel        from an address of the node; inside as above
-//	outside a tunnel   no Pod's address (with traffic=encap), but in an answer to who dialled it
-//	a first TCP packet from an address that the node has, or a client's or another node's that it passes on
-//	a Pod's question   to an external host, on a new connection: from an address that the Pod may leave with
+//	any frame            not an address that is only used between a bridge and its host
+//	a tunnel packet      an address of the node; the rule above also applies to the inner packet
+//	outside a tunnel     no Pod address (with traffic=encap), except in replies from a dialled address
+//	a TCP SYN            an address of the node, or of an external host or node whose packet it forwards
+//	a Pod's new request  to an external host: one of the Pod's allowed egress addresses
 //
-// Other packets of connections go on with the address that the connection has, or die of it: as in the simulator.
-type wire struct {
+// As in the simulator, later packets of a connection may keep its original address, even if that breaks the connection.
+type wireChecker struct {
 	c    *cluster
 	opts *wireOptions
 	stop chan struct{}
 
-	mu      sync.Mutex
-	held    map[string]map[netip.Addr]*span // by node
-	dialled map[netip.Addr]bool
-	clients map[netip.Addr]bool // addresses of external hosts
-	asked   map[string]asked    // by token
-	// opened has the node that opened each connection from an address of its own. Another node, which has just given up
-	// the destination address, may pass the packet on.
-	opened map[opening]string
-	unsure []suspect
-	told   check.BadFrames
-	found  []check.Result
+	mu           sync.Mutex
+	addressSpans map[string]map[netip.Addr]*addressSpan // by node name and address
+	dialled      map[netip.Addr]bool
+	clients      map[netip.Addr]bool    // addresses of external hosts
+	egressProbes map[string]egressProbe // by token
+	// openerBySYN records the node that sent each SYN from one of its own addresses. Another node, which has just
+	// released the destination address, may forward that SYN.
+	openerBySYN map[synTuple]string
+	suspects    []suspectSYN
+	reported    check.BadFrames
+	violations  []check.Result
 
-	encrypted map[string]demand // by node, see requires
+	requirements map[string]encryptionRequirement // by node name; see setRequirement
 }
 
 type wireOptions struct {
@@ -54,52 +55,63 @@ type wireOptions struct {
 	tunnelled bool
 }
 
-// span is the time for which a node had an address: to is zero while it has.
-type span struct {
+// addressSpan is the period in which a node had an address. to is zero while the node still has it.
+type addressSpan struct {
 	from, to time.Time
-	links    map[int]bool // that have it, by index: one that goes from a link may still be on another
+	links    map[int]bool // indexes of the links that have the address, which can be on several at once
 }
 
-// asked is a new connection of a Pod to an external host.
-type asked struct {
+// egressProbe is a new connection from a Pod to an external host.
+type egressProbe struct {
 	from podFamily
 	node string
 	to   netip.Addr
 }
 
-// opening identifies the first packet of a TCP connection.
-type opening struct{ from, to netip.AddrPort }
+// synTuple identifies a TCP SYN by its source and destination.
+type synTuple struct{ from, to netip.AddrPort }
 
-func openingOf(p *packet.Packet) opening {
-	return opening{netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
+func synTupleOf(p *packet.Packet) synTuple {
+	return synTuple{netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
 }
 
-// suspect is a first packet from an address that its node did not have, as far as was known.
-type suspect struct {
+// suspectSYN is a TCP SYN whose source address was not known to be on the sending node. takeViolations checks it again
+// later, because the address notification may still arrive.
+type suspectSYN struct {
 	at   time.Time
 	node string
 	p    *packet.Packet
 }
 
-// Times around that at which a node had an address: a frame may come before the news that it has it, and after it
-// went what the kernel had under way.
+// A node may use an address from graceBefore before it was reported to have it, because the netlink notification can
+// arrive after the frame. It may use it until graceAfter after its removal, because packets can still be in flight.
 const (
-	heldBefore = time.Second
-	heldAfter  = 1500 * time.Millisecond
+	graceBefore = time.Second
+	graceAfter  = 1500 * time.Millisecond
 )
 
-func newWire(c *cluster) *wire {
-	w := &wire{c: c, stop: make(chan struct{}), held: map[string]map[netip.Addr]*span{}, dialled: map[netip.Addr]bool{},
-		clients: map[netip.Addr]bool{}, asked: map[string]asked{}, told: check.BadFrames{},
-		encrypted: map[string]demand{}, opened: map[opening]string{}}
-	w.opts = &wireOptions{pods: []netip.Prefix{netip.MustParsePrefix("10.10.0.0/16"),
-		netip.MustParsePrefix("fd00:10::/32")}, tunnelled: c.opts.Traffic == "encap"}
-	c.fabric.Listen(w.hear)
+func newWireChecker(c *cluster) *wireChecker {
+	w := &wireChecker{
+		c:            c,
+		stop:         make(chan struct{}),
+		addressSpans: map[string]map[netip.Addr]*addressSpan{},
+		dialled:      map[netip.Addr]bool{},
+		clients:      map[netip.Addr]bool{},
+		egressProbes: map[string]egressProbe{},
+		reported:     check.BadFrames{},
+		requirements: map[string]encryptionRequirement{},
+		openerBySYN:  map[synTuple]string{},
+	}
+	w.opts = &wireOptions{
+		pods:      []netip.Prefix{netip.MustParsePrefix("10.10.0.0/16"), netip.MustParsePrefix("fd00:10::/32")},
+		tunnelled: c.opts.Traffic == string(config.Encap),
+	}
+	c.fabric.Listen(w.checkFrame)
 	return w
 }
 
-// watch follows which addresses a node has, from its boot until its namespace goes.
-func (w *wire) watch(node string, s *space.Space) error {
+// watchAddresses tracks the IP addresses in a node's namespace s through netlink, until the namespace is closed.
+func (w *wireChecker) watchAddresses(node string, s *space.Space) error {
 	h, err := vnetns.GetFromName(s.Name)
 	if err != nil {
 		return err
@@ -112,7 +124,7 @@ func (w *wire) watch(node string, s *space.Space) error {
 		return fmt.Errorf("addresses of %s: %w", node, err)
 	}
 	w.mu.Lock()
-	w.held[node] = map[netip.Addr]*span{}
+	w.addressSpans[node] = map[netip.Addr]*addressSpan{}
 	w.mu.Unlock()
 	go func() {
 		defer close(done)
@@ -123,7 +135,7 @@ func (w *wire) watch(node string, s *space.Space) error {
 					return
 				}
 				if a, is := netip.AddrFromSlice(u.LinkAddress.IP); is {
-					w.address(node, a.Unmap(), u.LinkIndex, u.NewAddr)
+					w.updateAddress(node, a.Unmap(), u.LinkIndex, u.NewAddr)
 				}
 			case <-w.stop:
 				return
@@ -135,53 +147,62 @@ func (w *wire) watch(node string, s *space.Space) error {
 	return nil
 }
 
-// address hears that a link of a node has an address, or has it no more.
-func (w *wire) address(node string, a netip.Addr, link int, has bool) {
+// updateAddress records that address a was added to (if has is set) or removed from a link of a node.
+func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, has bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s := w.held[node][a]
+	s := w.addressSpans[node][a]
 	if has && (s == nil || !s.to.IsZero()) {
-		s = &span{from: time.Now(), links: map[int]bool{}}
-		w.held[node][a] = s
+		s = &addressSpan{from: time.Now(), links: map[int]bool{}}
+		w.addressSpans[node][a] = s
 	}
 	switch {
 	case has:
 		s.links[link] = true
 	case s != nil:
-		if delete(s.links, link); len(s.links) == 0 && s.to.IsZero() {
+		delete(s.links, link)
+		if len(s.links) == 0 && s.to.IsZero() {
 			s.to = time.Now()
 		}
 	}
 }
 
-// had reports whether a node had an address about then.
-func (w *wire) had(node string, a netip.Addr, at time.Time) bool {
-	s := w.held[node][a]
-	return s != nil && s.from.Before(at.Add(heldBefore)) && (s.to.IsZero() || s.to.Add(heldAfter).After(at))
+// hadAddress reports whether a node had address a at the time at, allowing for graceBefore and graceAfter. The caller
+// holds w.mu.
+func (w *wireChecker) hadAddress(node string, a netip.Addr, at time.Time) bool {
+	s := w.addressSpans[node][a]
+	if s == nil {
+		return false
+	}
+	added := s.from.Before(at.Add(graceBefore))
+	notRemoved := s.to.IsZero() || s.to.Add(graceAfter).After(at)
+	return added && notRemoved
 }
 
-// has reports whether a node has an address now.
-func (w *wire) has(node string, a netip.Addr) bool {
+// hasAddress reports whether a node has address a now.
+func (w *wireChecker) hasAddress(node string, a netip.Addr) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s := w.held[node][a]
+	s := w.addressSpans[node][a]
 	return s != nil && s.to.IsZero()
 }
 
-// ask notes a new connection before its first packet.
-func (w *wire) ask(from *source, f scenarios.Flow, token string, kept bool) {
+// recordDial records the destination of a new connection, before its first packet is sent. For a Pod's probe to an
+// external host, it also records the token, so that the source address can be checked. kept is set if the connection
+// stays open.
+func (w *wireChecker) recordDial(from *source, f scenarios.Flow, token string, kept bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dialled[f.To] = true
-	// One whose client's port was used before may be known to conntrack from then.
+	// With a fixed source port, the connection may match an old conntrack entry, and keep that entry's source address.
 	if from.pod == "" || from.m == nil || f.SPort != 0 || kept || !w.clients[f.To] {
 		return
 	}
-	w.asked[token] = asked{podFamily{from.pod, f.To.Is6()}, from.m.name, f.To}
+	w.egressProbes[token] = egressProbe{podFamily{from.pod, f.To.Is6()}, from.m.name, f.To}
 }
 
-// client notes the addresses of a host outside the cluster.
-func (w *wire) client(addrs []netip.Addr) {
+// addClient registers the addresses of an external host.
+func (w *wireChecker) addClient(addrs []netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, a := range addrs {
@@ -189,69 +210,71 @@ func (w *wire) client(addrs []netip.Addr) {
 	}
 }
 
-func in(list []netip.Prefix, a netip.Addr) bool {
+func containsAddr(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// hear looks at a frame that a machine sends.
-func (w *wire) hear(from string, frame []byte) {
+// checkFrame checks a frame that the machine from has sent to the fabric. It ignores frames from external hosts.
+func (w *wireChecker) checkFrame(from string, frame []byte) {
 	p, _, err := packet.Unmarshal(frame)
-	if err != nil || p.EthType != packet.EthARP && !p.IsIP() {
+	if err != nil || (p.EthType != packet.EthARP && !p.IsIP()) {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.held[from] == nil {
+	if w.addressSpans[from] == nil {
 		return // an external host
 	}
-	if p.IsIP() && (p.Src.Is6() && p.Src.IsLinkLocalUnicast() || p.Src.IsUnspecified()) {
+	fromLinkLocal6 := p.Src.Is6() && p.Src.IsLinkLocalUnicast()
+	if p.IsIP() && (fromLinkLocal6 || p.Src.IsUnspecified()) {
 		return
 	}
-	w.inClear(from, p)
-	p.Inner = tunnelled(p, frame)
-	has := func(a netip.Addr) bool { return w.had(from, a, time.Now()) }
+	w.checkEncrypted(from, p)
+	p.Inner = decapsulate(p, frame)
+	has := func(a netip.Addr) bool { return w.hadAddress(from, a, time.Now()) }
 	why := check.BadSource(p, has, w.isTransport)
-	w.bad(from, why, p)
+	w.recordViolation(from, why, p)
 	if why == "" && p.IsIP() && p.Inner == nil {
-		w.outside(from, p, frame)
+		w.checkUntunnelled(from, p, frame)
 	}
 }
 
-// outside looks at a packet that is in no tunnel.
-func (w *wire) outside(from string, p *packet.Packet, frame []byte) {
-	pod := in(w.opts.pods, p.Src)
+// checkUntunnelled checks the source address of an IP packet that node from has sent outside a tunnel. The caller holds
+// w.mu.
+func (w *wireChecker) checkUntunnelled(from string, p *packet.Packet, frame []byte) {
+	pod := containsAddr(w.opts.pods, p.Src)
 	first := p.Proto == packet.ProtoTCP && p.Frag < 2 && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
 	switch {
-	case w.dialled[p.Src]: // an answer in the name of the address that was dialled
+	case w.dialled[p.Src]: // a reply from the dialled address
 	case pod && w.opts.tunnelled:
-		w.bad(from, "an address of a Pod network leaves the node outside the tunnel", p)
+		w.recordViolation(from, "an address of a Pod network leaves the node outside the tunnel", p)
 		return
-	case pod && first && !in(w.opts.pods, p.Dst) && !w.isTransport(p.Dst):
-		w.bad(from, "an address of a Pod network leaves the cluster", p)
+	case pod && first && !containsAddr(w.opts.pods, p.Dst) && !w.isTransport(p.Dst):
+		w.recordViolation(from, "an address of a Pod network leaves the cluster", p)
 		return
-	case first && w.had(from, p.Src, time.Now()):
-		w.opened[openingOf(p)] = from
+	case first && w.hadAddress(from, p.Src, time.Now()):
+		w.openerBySYN[synTupleOf(p)] = from
 	case !pod && first && !w.isClient(p.Src):
-		w.unsure = append(w.unsure, suspect{time.Now(), from, p})
+		w.suspects = append(w.suspects, suspectSYN{time.Now(), from, p})
 	}
-	question, echoed := peer.Question(frame)
+	token, echoed := peer.Question(frame)
 	if echoed {
 		return
 	}
-	a, ok := w.asked[question]
+	a, ok := w.egressProbes[token]
 	if !ok || a.to != p.Dst || a.node == "" {
 		return
 	}
 	if ok, want := w.c.egressSources.allows(a.from, p.Src); !ok {
-		w.bad(from, fmt.Sprintf("a new connection of Pod %s to %s has source %s; it may have %s", a.from.pod, a.to,
-			p.Src,
-			want), p)
+		why := fmt.Sprintf("a new connection of Pod %s to %s has source %s; it may have %s",
+			a.from.pod, a.to, p.Src, want)
+		w.recordViolation(from, why, p)
 	}
 }
 
-// isTransport reports whether an address is a node's.
-func (w *wire) isTransport(a netip.Addr) bool {
-	for _, held := range w.held {
+// isTransport reports whether any node has had address a since its last boot.
+func (w *wireChecker) isTransport(a netip.Addr) bool {
+	for _, held := range w.addressSpans {
 		if held[a] != nil {
 			return true
 		}
@@ -259,21 +282,24 @@ func (w *wire) isTransport(a netip.Addr) bool {
 	return false
 }
 
-// isClient reports whether an address is that of a host outside the cluster: a node passes such packets on.
-func (w *wire) isClient(a netip.Addr) bool {
+// isClient reports whether a belongs to an external host or to the endpoint host. Nodes may forward packets from such
+// addresses.
+func (w *wireChecker) isClient(a netip.Addr) bool {
 	return a == endpointVia4 || a == endpointVia6 || endpointNet4.Contains(a) || endpointNet6.Contains(a) ||
 		w.clients[a]
 }
 
-// Ports of tunnels, and what stands before the frame inside (RFC 7348, RFC 8926), in bytes.
+// These are the UDP ports of VXLAN (RFC 7348) and Geneve (RFC 8926), and the length of their fixed header in bytes.
 const (
 	vxlanPort, genevePort = 4789, 6081
 	tunnelHeader          = 8
 )
 
-// tunnelled returns what is in a tunnel's packet, an empty packet if that cannot be read; nil if it is none.
-func tunnelled(p *packet.Packet, frame []byte) *packet.Packet {
-	if p.Proto != packet.ProtoUDP || p.Frag != 0 || p.DstPort != vxlanPort && p.DstPort != genevePort {
+// decapsulate returns the inner packet of p, which was parsed from frame. It returns nil if p is not a VXLAN or Geneve
+// packet, and an empty packet if the inner frame cannot be parsed.
+func decapsulate(p *packet.Packet, frame []byte) *packet.Packet {
+	toTunnelPort := p.DstPort == vxlanPort || p.DstPort == genevePort
+	if p.Proto != packet.ProtoUDP || p.Frag != 0 || !toTunnelPort {
 		return nil
 	}
 	head := 14 + 40 + 8
@@ -291,33 +317,36 @@ func tunnelled(p *packet.Packet, frame []byte) *packet.Packet {
 	return &packet.Packet{}
 }
 
-// bad notes a frame that must not be.
-func (w *wire) bad(node, why string, p *packet.Packet) {
-	w.found = append(w.found, w.told.Note(node, why, p)...)
+// recordViolation records that node has sent the forbidden packet p. It does nothing if why is empty.
+func (w *wireChecker) recordViolation(node, why string, p *packet.Packet) {
+	w.violations = append(w.violations, w.reported.Note(node, why, p)...)
 }
 
-// noticed returns what was found since it was asked last. A frame that the capture has missed is a finding too.
-func (w *wire) noticed() []check.Result {
+// takeViolations waits until all frames sent so far are checked, and then returns and clears the violations. It is also
+// a violation if the capture has lost a frame.
+func (w *wireChecker) takeViolations() []check.Result {
 	err := w.c.fabric.Sync()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
-		w.found = append(w.found, check.Result{ID: 4, Detail: "not all frames could be checked: " + err.Error()})
+		detail := "not all frames could be checked: " + err.Error()
+		w.violations = append(w.violations, check.Result{ID: 4, Detail: detail})
 	}
-	for len(w.unsure) > 0 {
-		s := w.unsure[0]
-		if d := heldBefore - time.Since(s.at); d > 0 { // the news that the node has it may still come
+	for len(w.suspects) > 0 {
+		s := w.suspects[0]
+		if d := graceBefore - time.Since(s.at); d > 0 { // the address notification may still arrive
 			w.mu.Unlock()
 			time.Sleep(d)
 			w.mu.Lock()
 		}
-		w.unsure = w.unsure[1:]
-		opener := w.opened[openingOf(s.p)]
-		if !w.had(s.node, s.p.Src, s.at) && !w.dialled[s.p.Src] && (opener == "" || opener == s.node) {
-			w.bad(s.node, "the node does not have the source address, and nobody dialled it", s.p)
+		w.suspects = w.suspects[1:]
+		opener := w.openerBySYN[synTupleOf(s.p)]
+		forwarded := opener != "" && opener != s.node
+		if !w.hadAddress(s.node, s.p.Src, s.at) && !w.dialled[s.p.Src] && !forwarded {
+			w.recordViolation(s.node, "the node does not have the source address, and nobody dialled it", s.p)
 		}
 	}
-	out := w.found
-	w.found = nil
+	out := w.violations
+	w.violations = nil
 	return out
 }

@@ -1,4 +1,5 @@
-// Package traffic is what backends on real nodes share of the connections that scenarios make.
+// Package traffic implements scenario streams for the backends with real nodes. A Stream sends a request at a fixed
+// interval of real time, and collects the results.
 package traffic
 
 import (
@@ -8,7 +9,7 @@ import (
 	"towtank/sim"
 )
 
-// Stream is scenarios.Stream in real time.
+// Stream implements scenarios.Stream with the real clock.
 type Stream struct {
 	end   func()
 	quit  chan struct{}
@@ -17,15 +18,16 @@ type Stream struct {
 
 	began time.Time
 
-	mu    sync.Mutex
-	beats []sim.Result
+	mu      sync.Mutex
+	results []sim.Result
 }
 
-// NewStream calls send at once, and then again each time that every has passed. A call does not wait for the ones before
-// it, unless inOrder is set: one connection has one question at a time. end is called after the last one.
+// NewStream calls send once before it returns, and then at the interval every until Stop is called. Calls may overlap
+// unless inOrder is set, which is needed when all requests share one connection. Stop calls end after the last call of
+// send has returned.
 func NewStream(every time.Duration, inOrder bool, send func() sim.Result, end func()) *Stream {
 	s := &Stream{end: end, quit: make(chan struct{}), ended: make(chan struct{}), began: time.Now()}
-	s.beat(send)
+	s.sendOnce(send)
 	go s.run(every, inOrder, send)
 	return s
 }
@@ -34,42 +36,43 @@ func (s *Stream) run(every time.Duration, inOrder bool, send func() sim.Result) 
 	defer close(s.ended)
 	t := time.NewTicker(every)
 	defer t.Stop()
-	var beats sync.WaitGroup
-	defer beats.Wait()
+	var sends sync.WaitGroup
+	defer sends.Wait()
 	for {
 		select {
 		case <-s.quit:
 			return
 		case <-t.C:
 			if inOrder {
-				s.beat(send)
+				s.sendOnce(send)
 			} else {
-				beats.Go(func() { s.beat(send) })
+				sends.Go(func() { s.sendOnce(send) })
 			}
 		}
 	}
 }
 
-// beat sends once and notes what became of it, in the order of the questions.
-func (s *Stream) beat(send func() sim.Result) {
+// sendOnce calls send and records its result. Results are stored in the order in which the calls began.
+func (s *Stream) sendOnce(send func() sim.Result) {
 	s.mu.Lock()
-	at := len(s.beats)
-	s.beats = append(s.beats, sim.Result{Verdict: sim.Drop, Note: "not answered yet"})
+	at := len(s.results)
+	s.results = append(s.results, sim.Result{Verdict: sim.Drop, Note: "not answered yet"})
 	s.mu.Unlock()
 	sent := time.Since(s.began)
 	r := send()
 	r.At = sent
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.beats[at] = r
+	s.results[at] = r
 }
 
-// Stop ends the stream and returns what became of each question. It may be called again.
+// Stop stops the stream, waits for outstanding requests, and returns the result of each request. It may be called more
+// than once.
 func (s *Stream) Stop() []sim.Result {
 	s.once.Do(func() {
 		close(s.quit)
 		<-s.ended
 		s.end()
 	})
-	return s.beats
+	return s.results
 }

@@ -13,8 +13,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// A picture of a node must not overlap a CNI ADD, nor come before the agent's first writes.
-func TestPictureIsTakenBetweenWrites(t *testing.T) {
+// A snapshot of a node must neither overlap a CNI ADD nor precede the agent's first writes.
+func TestSnapshotIsTakenBetweenWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := gomega.NewWithT(t)
 		idle := func(lastWrite uint64) shell.Report {
@@ -30,7 +30,8 @@ func TestPictureIsTakenBetweenWrites(t *testing.T) {
 		}
 		reads := 0
 		last, err := betweenWrites(status, func() error {
-			if reads++; reads < 3 {
+			reads++
+			if reads < 3 {
 				return errors.New("a link has just gone")
 			}
 			return nil

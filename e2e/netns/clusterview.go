@@ -1,0 +1,85 @@
+//go:build linux
+
+package netns
+
+import (
+	"net/netip"
+
+	"towtank/agent/config"
+	"towtank/scenarios/check"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// clusterView adapts a cluster for check.Common, which has the invariant checks that all backends share.
+type clusterView struct{ c *cluster }
+
+func (s clusterView) API(f func(k *kube.Cluster)) { s.c.api.Do(f) }
+
+// Told returns the node's view with all current API objects. The test cannot see which of them a real agent has
+// received, only whether it has caught up with all of them.
+func (s clusterView) Told(node string) (v *reference.View) {
+	alive := s.c.aliveNodes()
+	s.API(func(k *kube.Cluster) { v = withServices(k, viewOf(k, node, s.c.opts, alive)) })
+	return v
+}
+
+func (s clusterView) Holders(ip netip.Addr) []string {
+	var out []string
+	for _, m := range s.c.nodes() {
+		if m.isUp() && (s.c.wire.hasAddress(m.name, ip) || m.isProxyFor(ip)) {
+			out = append(out, m.name)
+		}
+	}
+	return out
+}
+
+func (s clusterView) State() []check.NodeState {
+	var out []check.NodeState
+	for _, m := range s.c.nodes() {
+		n := check.NodeState{Name: m.name, UnquietHost: m.unquietReason()}
+		n.Unquiet = n.UnquietHost
+		if n.Unquiet == "" && !m.ovs.Running() {
+			n.Unquiet = "its vswitchd does not run"
+		}
+		out = append(out, n)
+	}
+	return out
+}
+
+// MembersSettled reports whether the gossip membership can be assumed to have converged. It is false after any
+// partition or packet loss, because the test cannot see when the nodes have found each other again.
+func (s clusterView) MembersSettled() bool { return !s.c.hadNetworkFault() }
+
+func (s clusterView) GroupsKept() bool {
+	o := &s.c.controller
+	if s.c.opts.Membership != config.MembershipGroups {
+		return false
+	}
+	running := o.proc != nil && o.proc.Running() && !o.paused
+	return running && !s.c.api.Faulted(sim.ControllerName) && !s.c.api.Unspent(sim.ControllerName)
+}
+
+// isQuiet reports whether the node's agent and switch are running, and no fault or partition affects the node.
+func (m *machine) isQuiet() bool { return m.unquietReason() == "" && m.ovs.Running() }
+
+// unquietReason returns why the node is not quiet, or "" if it is. It ignores the state of the switch.
+func (m *machine) unquietReason() string {
+	switch {
+	case !m.agentRuns():
+		return "its agent does not run"
+	case !m.c.api.Reachable(m.name):
+		return "it does not reach the API"
+	case m.c.api.Faulted(m.name):
+		return "a watch is held or closed"
+	case m.c.api.Unspent(m.name):
+		return "a fault is not spent"
+	}
+	for _, o := range m.c.nodes() {
+		if o.isUp() && !m.c.reachable(m.name, o.name) {
+			return "it does not reach node " + o.name
+		}
+	}
+	return ""
+}

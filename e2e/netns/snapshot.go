@@ -1,0 +1,182 @@
+//go:build linux
+
+package netns
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/agent/inspect"
+	"towtank/agent/shell"
+	"towtank/scenarios/check"
+)
+
+// nodeSnapshot holds a node's actual state and the state that its agent wants, read with no write of the agent in
+// between.
+type nodeSnapshot struct {
+	units []inspect.Unit
+	sw    *switchDump
+	host  *hostDump // nil if the host was not read
+	// complete is false if the agent still has to retry a rejected write.
+	complete bool
+}
+
+// foreign returns the foreign objects on the host and on the switch. The snapshot must include the host.
+func (p *nodeSnapshot) foreign() []string {
+	return append(append([]string{}, p.host.foreign...), p.sw.foreign()...)
+}
+
+// idleTimeout is how long betweenWrites waits for the agent to stop writing.
+const idleTimeout = 30 * time.Second
+
+// takeSnapshot reads the node between two writes of its agent. Neither reads nor writes are atomic: a Pod's link, for
+// example, exists for a moment before it gets Towtank's mark. So a snapshot that overlaps a write is taken again.
+func (m *machine) takeSnapshot(withHost bool) (p *nodeSnapshot, err error) {
+	status := func() (r shell.Report, err error) { return r, m.getJSON("/status", &r) }
+	last, err := betweenWrites(status, func() (err error) {
+		p, err = m.readSnapshot(withHost)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("reading node %s: %w", m.name, err)
+	}
+	p.complete = len(last.Pending) == 0
+	return p, nil
+}
+
+// betweenWrites repeats read until one call overlaps no write of the agent, according to status. It returns the last
+// status and the error of that call. It gives up after idleTimeout.
+func betweenWrites(status func() (shell.Report, error), read func() error) (shell.Report, error) {
+	// The agent does not signal the end of a write, so poll.
+	for end := time.Now().Add(idleTimeout); ; time.Sleep(settleEvery) {
+		before, err := status()
+		if err != nil {
+			return before, err
+		}
+		after := before
+		if isAtRest(before) {
+			failure := read()
+			if after, err = status(); err != nil {
+				return after, err
+			}
+			if isAtRest(after) && after.LastWrite == before.LastWrite {
+				return after, failure
+			}
+		}
+		if time.Now().After(end) {
+			return after, fmt.Errorf("its agent does not stop writing: %s", describeUnsettled(after))
+		}
+	}
+}
+
+// isAtRest reports whether an agent has nothing to write at the moment. Quarantined units may still be waiting for a
+// retry.
+func isAtRest(r shell.Report) bool {
+	writing := r.InFlight.Change || r.InFlight.Links > 0
+	idleOrBackingOff := r.Idle || len(r.Quarantined) > 0
+	return r.Connected && !writing && len(r.Dirty) == 0 && idleOrBackingOff
+}
+
+func (m *machine) readSnapshot(withHost bool) (p *nodeSnapshot, err error) {
+	p = &nodeSnapshot{}
+	if p.units, err = m.store(); err != nil {
+		return nil, err
+	}
+	if p.sw, err = m.dumpSwitch(); err != nil {
+		return nil, err
+	}
+	if withHost {
+		p.host, err = m.dumpHost(p.units)
+	}
+	return p, err
+}
+
+// recheckDelay is how long checkOwnership waits before it reads a node again to confirm a violation. The kernel removes
+// the links of a deleted namespace a moment later, without a notification.
+const recheckDelay = 500 * time.Millisecond
+
+// checkOwnership checks invariant 2 on a quiet node. It always reads the switch, and also the host if withHost is set.
+func (m *machine) checkOwnership(withHost bool) []check.Result {
+	wrong := m.wrongObjects(withHost)
+	if len(wrong) > 0 {
+		time.Sleep(recheckDelay)
+		wrong = m.wrongObjects(withHost)
+	}
+	var out []check.Result
+	for _, w := range wrong {
+		out = append(out, check.Result{ID: 2, Node: m.name, Detail: w})
+	}
+	return out
+}
+
+// wrongObjects describes the node's violations of invariant 2: Towtank objects that no unit wants, flows and groups
+// with dangling references, and, if withHost is set, changes to foreign objects.
+func (m *machine) wrongObjects(withHost bool) []string {
+	p, err := m.takeSnapshot(withHost)
+	if err != nil {
+		return []string{err.Error()}
+	}
+	wanted := map[string]bool{}
+	for _, u := range p.units {
+		for _, o := range u.Objects {
+			wanted[string(o.Kind)+" "+o.Text] = true
+		}
+	}
+	objs, unowned := p.sw.ours()
+	for _, o := range objs {
+		if !wanted[objectText(o)] {
+			unowned = append(unowned, objectText(o))
+		}
+	}
+	var out []string
+	report := func(what string, list []string) {
+		if len(list) > 0 {
+			out = append(out, what+":\n  "+strings.Join(list[:min(len(list), maxReported)], "\n  "))
+		}
+	}
+	report("flows and groups that name what is not there", p.sw.dangling(objs))
+	if withHost {
+		unowned = slices.Concat(unowned, p.host.unwanted)
+		if before := m.knownForeign(); before != nil {
+			report("foreign objects changed", check.Changes(before, p.foreign()))
+		}
+	}
+	report("objects of ours that nobody wants", unowned)
+	return out
+}
+
+// maxReported is the maximum number of objects or writes that one violation message lists.
+const maxReported = 8
+
+// recordForeign records the node's foreign objects as the baseline for later checks, unless a baseline exists. It
+// records nothing while the agent has pending writes, because Open vSwitch creates devices of its own for the agent's
+// ports.
+func (m *machine) recordForeign() error {
+	if m.knownForeign() != nil {
+		return nil
+	}
+	p, err := m.takeSnapshot(true)
+	if err != nil || !p.complete {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.foreign = p.foreign()
+	return nil
+}
+
+func (m *machine) knownForeign() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.foreign
+}
+
+// forgetForeign discards the baseline of foreign objects. It is called when the node boots, or when something other
+// than the agent changes it.
+func (m *machine) forgetForeign() {
+	m.mu.Lock()
+	m.foreign = nil
+	m.mu.Unlock()
+}

@@ -1,0 +1,162 @@
+//go:build linux
+
+package netns
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"time"
+
+	"towtank/agent/inspect"
+	"towtank/agent/shell"
+	"towtank/e2e/units"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim/effects"
+)
+
+// requestTimeout limits each request to the status socket of an agent or the controller.
+const requestTimeout = 10 * time.Second
+
+// statusSocket returns the path of the Unix socket on which the agent serves its status API.
+func (m *machine) statusSocket() string { return filepath.Join(m.dir, "status.sock") }
+
+// getJSON requests path from the agent's status API, and decodes the response into the value that into points to.
+func (m *machine) getJSON(path string, into any) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	if err := shell.Ask(ctx, m.statusSocket(), path, into); err != nil {
+		return fmt.Errorf("node %s: %w", m.name, err)
+	}
+	return nil
+}
+
+// writeLog collects the writes of a node's agent since the last mark step, across restarts of the agent.
+type writeLog struct {
+	lastNumber uint64 // number of the last write collected from the current process
+	refused    uint64 // the current process's count of refused and denied packets at the last collection
+	writes     []shell.Write
+	packets    uint64 // packets refused or denied since the mark, by all processes
+	incomplete bool   // the agent discarded some writes before they were collected
+}
+
+// collectWrites appends the agent's writes since the previous call to m.writeLog. It is also called just before the
+// agent is stopped. Writes between that call and the exit are lost.
+func (m *machine) collectWrites() error {
+	m.mu.Lock()
+	l := m.writeLog
+	m.mu.Unlock()
+	var r shell.Report
+	if err := m.getJSON("/status", &r); err != nil {
+		return err
+	}
+	if r.LastWrite < l.lastNumber || r.Refused+r.Denied < l.refused { // the agent has restarted itself
+		l.lastNumber = 0
+		l.refused = 0
+	}
+	var list shell.WriteList
+	if err := m.getJSON(fmt.Sprintf("/writes?after=%d", l.lastNumber), &list); err != nil {
+		return err
+	}
+	l.writes = append(l.writes[:len(l.writes):len(l.writes)], list.Writes...)
+	l.incomplete = l.incomplete || !list.Complete
+	if n := len(list.Writes); n > 0 {
+		l.lastNumber = list.Writes[n-1].Number
+	}
+	l.packets += r.Refused + r.Denied - l.refused
+	l.refused = r.Refused + r.Denied
+	m.mu.Lock()
+	m.writeLog = l
+	m.mu.Unlock()
+	return nil
+}
+
+// mark resets the recorded writes of every node and of the controller, so that later expectations count from here.
+func (c *cluster) mark(lang.Mark) error {
+	c.api.Mark()
+	for _, m := range c.nodes() {
+		if m.agentRuns() {
+			c.recordProblem(m.collectWrites())
+		}
+		m.mu.Lock()
+		m.writeLog.writes = nil
+		m.writeLog.packets = 0
+		m.writeLog.incomplete = false
+		m.mu.Unlock()
+	}
+	return nil
+}
+
+// writesSinceMark returns the agent's writes since the last mark whose units or Kubernetes objects match, or all if
+// match is nil. It also returns the number of packets that the agent has refused or denied since then.
+func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Write, uint64, error) {
+	if m.agentRuns() {
+		if err := m.collectWrites(); err != nil {
+			return nil, 0, err
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.writeLog.incomplete {
+		return nil, 0, fmt.Errorf("node %s: more was written than its agent remembers", m.name)
+	}
+	var out []shell.Write
+	for _, w := range m.writeLog.writes {
+		if match == nil || match(w.Units) || match(w.About) {
+			out = append(out, w)
+		}
+	}
+	return out, m.writeLog.packets, nil
+}
+
+// maxFirstWrites is how many writes per seam Writes describes in text. Further writes are only counted.
+const maxFirstWrites = 5
+
+func (c *cluster) Writes(node string, match func(units []string) bool) (scenarios.Writes, error) {
+	m := c.machine(node)
+	if m == nil {
+		return c.controller.writes(match), nil
+	}
+	list, packets, err := m.writesSinceMark(match)
+	out := scenarios.Writes{
+		Count: map[string]int{shell.SeamSwitch: 0, shell.SeamHost: 0, shell.SeamAPI: 0, "packet-in": int(packets)},
+		First: map[string][]string{},
+	}
+	for _, w := range list {
+		if effects.SeamOf(string(w.Class)) == "" {
+			continue
+		}
+		out.Count[w.Seam]++
+		if out.Count[w.Seam] <= maxFirstWrites {
+			out.First[w.Seam] = append(out.First[w.Seam], fmt.Sprintf("%s %v %v", w.Class, w.Units, w.About))
+		}
+	}
+	return out, err
+}
+
+// store returns the agent's units, with the objects that each wants.
+func (m *machine) store() ([]inspect.Unit, error) {
+	var out []inspect.Unit
+	return out, m.getJSON("/store", &out)
+}
+
+func (c *cluster) Objects(node string, match func(unit string) bool) ([]string, error) {
+	m := c.machine(node)
+	if m == nil {
+		return nil, nil // the controller has no datapath objects
+	}
+	list, err := m.store()
+	return units.Known(list, match), err
+}
+
+func (c *cluster) Holders(ip netip.Addr) []string {
+	var out []string
+	for _, m := range c.nodes() {
+		if m.hasAddress(ip) {
+			out = append(out, m.name)
+		}
+	}
+	return out
+}
