@@ -170,7 +170,8 @@ func (s *Source) list(ctx context.Context, kinds []resource, o metav1.ListOption
 	wanted func(*unstructured.Unstructured) bool) ([]byte, error) {
 	var items [][]byte
 	for _, r := range kinds {
-		o.Limit, o.Continue = pageSize, ""
+		o.Limit = pageSize
+		o.Continue = ""
 		for versions := r.versions; len(versions) > 0; {
 			within, cancel := context.WithTimeout(ctx, requestWithin)
 			page, err := s.Dynamic.Resource(r.at(versions[0])).List(within, o)
@@ -186,7 +187,8 @@ func (s *Source) list(ctx context.Context, kinds []resource, o metav1.ListOption
 					items = append(items, redacted(item))
 				}
 			}
-			if o.Continue = page.GetContinue(); o.Continue == "" {
+			o.Continue = page.GetContinue()
+			if o.Continue == "" {
 				break
 			}
 		}
@@ -253,7 +255,8 @@ func each(nodes []string, do func(node string) error) error {
 			}
 		})
 	}
-	if all.Wait(); first.Load() != nil {
+	all.Wait()
+	if first.Load() != nil {
 		return *first.Load()
 	}
 	return nil

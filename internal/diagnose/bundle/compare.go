@@ -144,7 +144,9 @@ func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Diff
 // compare returns where a node differs from what an agent would write that started there now, with these objects. Such
 // an agent reads port numbers, addresses and marks from the node, so they are no differences.
 func (n *node) compare(a *api) ([]plan.Difference, error) {
-	name, cfg, t := n.Config.NodeName, n.Config, a.Tables
+	name := n.Config.NodeName
+	cfg := n.Config
+	t := a.Tables
 	t.Cfg = &cfg
 	setMembers(&t, n.members())
 	t.Slices = map[string]map[string]*discoveryv1.EndpointSlice{"": a.slices}
@@ -180,7 +182,8 @@ func (n *node) compare(a *api) ([]plan.Difference, error) {
 		}
 	}
 	slices.SortFunc(out, func(x, y plan.Difference) int { // groups before the flows that name them
-		a, b := x.Object().Key(), y.Object().Key()
+		a := x.Object().Key()
+		b := y.Object().Key()
 		return cmp.Or(datapath.Rank(a.Kind)-datapath.Rank(b.Kind), a.Compare(b))
 	})
 	return out, nil

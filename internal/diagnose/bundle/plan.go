@@ -48,11 +48,14 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 			continue
 		}
 		if real.Compared == nil {
-			if settings, real.Datapath = &n.Config, lang.Userspace; n.Features.Datapath == "system" {
+			settings = &n.Config
+			real.Datapath = lang.Userspace
+			if n.Features.Datapath == "system" {
 				real.Datapath = lang.Kernel
 			}
 		}
-		real.Compared, real.Differences = append(real.Compared, name), append(real.Differences, found...)
+		real.Compared = append(real.Compared, name)
+		real.Differences = append(real.Differences, found...)
 		if n.Config.NetworkPolicy != config.PolicyEnforce {
 			real.NotEnforcing = append(real.NotEnforcing, name)
 		}
@@ -91,7 +94,8 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		real.KubeProxy = true
 	} else {
 		real.Settings, assumed = options(settings)
-		real.KubeProxy, real.SkipServices = !settings.ProxyAll, settings.SkipServices
+		real.KubeProxy = !settings.ProxyAll
+		real.SkipServices = settings.SkipServices
 		real.Doubts = append(real.Doubts, hiddenNodes(cluster, settings)...)
 	}
 	stale := cluster.staleSlices()
@@ -113,7 +117,8 @@ func (b *Bundle) parse() (objects []unstructured.Unstructured, cluster *api, err
 	if err := json.Unmarshal(b.objects, &list); err != nil {
 		return nil, nil, err
 	}
-	objects, cluster = make([]unstructured.Unstructured, len(list.Items)), &api{}
+	objects = make([]unstructured.Unstructured, len(list.Items))
+	cluster = &api{}
 	for i, data := range list.Items {
 		o := &objects[i]
 		if err := json.Unmarshal(data, &o.Object); err != nil {

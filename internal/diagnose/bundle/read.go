@@ -172,7 +172,8 @@ func (r *reading) file(name string, size int64, from io.Reader) error {
 	if base != snapshotName && size > reader.MaxBytes {
 		return fmt.Errorf("%s: %w", base, reader.ErrTooLarge)
 	}
-	if r.size += size; r.size > maxBytes {
+	r.size += size
+	if r.size > maxBytes {
 		return fmt.Errorf("found more than %d MiB of objects and nodes: collect fewer with --nodes", maxBytes>>20)
 	}
 	data, err := io.ReadAll(from)

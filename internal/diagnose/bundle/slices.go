@@ -18,7 +18,8 @@ import (
 // staleSlices says of Services, by key, whose EndpointSlices do not have the Pods that their selectors pick. The tank
 // would make such slices anew, and so hide what the agents were told.
 func (a *api) staleSlices() map[string]string {
-	listed, pods := map[string][]string{}, map[string][]*corev1.Pod{}
+	listed := map[string][]string{}
+	pods := map[string][]*corev1.Pod{}
 	for _, s := range a.slices {
 		if s.Labels[discoveryv1.LabelManagedBy] != "endpointslice-controller.k8s.io" {
 			continue

@@ -79,7 +79,8 @@ func TestSlowNodeKeepsItsOtherFiles(t *testing.T) {
 }
 
 func filesOf(t *testing.T, packed io.Reader) map[string]string {
-	g, files := NewWithT(t), map[string]string{}
+	g := NewWithT(t)
+	files := map[string]string{}
 	unpacked, err := gzip.NewReader(packed)
 	g.Expect(err).NotTo(HaveOccurred())
 	for r := tar.NewReader(unpacked); ; {

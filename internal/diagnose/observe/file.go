@@ -20,16 +20,21 @@ func File(o *Objects, answers []Answer, f *Filter) seen.File {
 	for _, a := range answers {
 		i := slices.IndexFunc(file.Nodes, func(n seen.Node) bool { return n.Name == a.Node })
 		if i < 0 {
-			i, file.Nodes = len(file.Nodes), append(file.Nodes, seen.Node{Name: a.Node})
+			i = len(file.Nodes)
+			file.Nodes = append(file.Nodes, seen.Node{Name: a.Node})
 		}
-		n, p := &file.Nodes[i], a.Page
+		n := &file.Nodes[i]
+		p := a.Page
 		if a.Err != nil {
 			n.Unread = plain.Line(a.Err.Error())
 			continue
 		}
-		n.Unread, n.Seconds, n.Lost = "", p.Seconds, p.Lost+p.Forgotten
+		n.Unread = ""
+		n.Seconds = p.Seconds
+		n.Lost = p.Lost + p.Forgotten
 		if !p.Since.IsZero() {
-			n.Since, n.Until = p.Since, p.Now
+			n.Since = p.Since
+			n.Until = p.Now
 		}
 		counts = append(counts, p.Counts...)
 	}
@@ -48,15 +53,19 @@ func During(first, last []Answer, length time.Duration) []Answer {
 			continue
 		}
 		p := *a.Page
-		p.Since, last[i].Page = p.Now.Add(-length), &p
+		p.Since = p.Now.Add(-length)
+		last[i].Page = &p
 		j := slices.IndexFunc(first, func(f Answer) bool {
 			return f.Node == a.Node && f.Err == nil && f.Page.Started.Equal(p.Started)
 		})
 		if j < 0 {
 			continue
 		}
-		before, counted := first[j].Page, map[seen.Edge]uint64{}
-		p.Seconds, p.Lost, p.Forgotten = p.Seconds-before.Seconds, p.Lost-before.Lost, p.Forgotten-before.Forgotten
+		before := first[j].Page
+		counted := map[seen.Edge]uint64{}
+		p.Seconds = p.Seconds - before.Seconds
+		p.Lost = p.Lost - before.Lost
+		p.Forgotten = p.Forgotten - before.Forgotten
 		for _, c := range before.Counts {
 			counted[c.Edge] = c.Count
 		}

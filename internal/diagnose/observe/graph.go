@@ -67,13 +67,17 @@ func (g *Graph) Add(c seen.Count, policy string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.edges == nil {
-		g.edges, g.has = map[edgeKey]*edge{}, map[string]bool{}
+		g.edges = map[edgeKey]*edge{}
+		g.has = map[string]bool{}
 	}
-	from, to, port := vertexOf(c.Client), vertexOf(c.Server), c.Port
+	from := vertexOf(c.Client)
+	to := vertexOf(c.Server)
+	port := c.Port
 	if namespace, name, _ := strings.Cut(c.Service, "/"); c.Service == seen.APIService {
 		to = vertex{ID: "api-server", Name: "API server", Kind: "api-server"}
 	} else if c.Verdict == seen.Rejected && name != "" {
-		to, port = vertex{"Service " + c.Service, "Service " + name, namespace, "workload"}, c.ServicePort
+		to = vertex{"Service " + c.Service, "Service " + name, namespace, "workload"}
+		port = c.ServicePort
 	}
 	label := strings.ToLower(c.Protocol)
 	if port != 0 {

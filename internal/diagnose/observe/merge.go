@@ -48,7 +48,8 @@ func (m *Merger) Add(r seen.Record, now time.Time) {
 	for _, h := range m.open[key] {
 		first, _ := inOrder(&h.Record, &r)
 		if d := h.Time.Sub(r.Time).Abs(); h.Node != r.Node && first.Verdict.Delivered() && d < apart {
-			other, apart = h, d
+			other = h
+			apart = d
 		}
 	}
 	if other == nil {
@@ -56,7 +57,8 @@ func (m *Merger) Add(r seen.Record, now time.Time) {
 		if m.open == nil {
 			m.open = map[tuple][]*half{}
 		}
-		m.queue, m.open[key] = append(m.queue, h), append(m.open[key], h)
+		m.queue = append(m.queue, h)
+		m.open[key] = append(m.open[key], h)
 		return
 	}
 	m.close(other)
@@ -69,7 +71,8 @@ func (m *Merger) Add(r seen.Record, now time.Time) {
 }
 
 func (m *Merger) close(h *half) {
-	if m.open[h.key] = slices.DeleteFunc(m.open[h.key], func(x *half) bool { return x == h }); len(m.open[h.key]) == 0 {
+	m.open[h.key] = slices.DeleteFunc(m.open[h.key], func(x *half) bool { return x == h })
+	if len(m.open[h.key]) == 0 {
 		delete(m.open, h.key)
 	}
 }
@@ -83,7 +86,8 @@ func (m *Merger) Take(until time.Time) (list []seen.Record) {
 	for m.taken > 0 && (m.taken > mostOpen || until.Sub(m.queue[0].arrived) > skew) {
 		m.close(m.queue[0])
 		m.queue[0] = nil
-		m.queue, m.taken = m.queue[1:], m.taken-1
+		m.queue = m.queue[1:]
+		m.taken = m.taken - 1
 	}
 	slices.SortStableFunc(list, func(a, b seen.Record) int { return a.Time.Compare(b.Time) })
 	return list
@@ -92,7 +96,7 @@ func (m *Merger) Take(until time.Time) (list []seen.Record) {
 // inOrder returns first the record of the node that the packet passed first.
 func inOrder(a, b *seen.Record) (first, second *seen.Record) {
 	begins := func(r *seen.Record) bool { return r.Client.Node == r.Node || r.Masqueraded.IsValid() }
-	if begins(b) && !begins(a) || begins(a) == begins(b) && a.Server.Node == a.Node {
+	if (begins(b) && !begins(a)) || (begins(a) == begins(b) && a.Server.Node == a.Node) {
 		return b, a
 	}
 	return a, b
@@ -104,8 +108,10 @@ func merged(first, second *seen.Record) seen.Record {
 	if second.Server.Node != "" {
 		r.Server = second.Server
 	}
-	if second.Verdict != seen.Allowed || first.Verdict == seen.Allowed && second.Policy != "" {
-		r.Verdict, r.Policy, r.Direction = second.Verdict, second.Policy, second.Direction
+	if second.Verdict != seen.Allowed || (first.Verdict == seen.Allowed && second.Policy != "") {
+		r.Verdict = second.Verdict
+		r.Policy = second.Policy
+		r.Direction = second.Direction
 	}
 	r.EgressIP = cmp.Or(second.EgressIP, first.EgressIP)
 	return r

@@ -25,10 +25,11 @@ func TestLateHalf(t *testing.T) {
 		arrives.Verdict = verdict
 		m.Add(arrives, now.Add(3*Hold))
 		got := m.Take(now.Add(3 * Hold))
-		if len(got) != more || more > 0 && (got[0].Verdict != verdict || got[0].Client.Node != "n1") {
+		if len(got) != more || (more > 0 && (got[0].Verdict != verdict || got[0].Client.Node != "n1")) {
 			t.Errorf("%s: got %+v", verdict, got)
 		}
-		if m.Take(now.Add(2 * skew)); len(m.queue)+len(m.open) > 0 {
+		m.Take(now.Add(2 * skew))
+		if len(m.queue)+len(m.open) > 0 {
 			t.Errorf("%s: %d records are kept for good", verdict, len(m.queue)+len(m.open))
 		}
 	}

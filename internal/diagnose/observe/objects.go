@@ -110,7 +110,9 @@ func (o *Objects) addAPIServer(s *discoveryv1.EndpointSlice) {
 func (o *Objects) Name(a netip.Addr, at time.Time) seen.End {
 	e := seen.End{Address: a, Node: o.nodeAt[a]}
 	if pods := o.podsAt[a]; len(pods) == 1 && !networkedAt(pods[0]).After(at) {
-		e.Namespace, e.Pod, e.Node = pods[0].Namespace, pods[0].Name, pods[0].Spec.NodeName
+		e.Namespace = pods[0].Namespace
+		e.Pod = pods[0].Name
+		e.Node = pods[0].Spec.NodeName
 		e.Kind, e.Workload = seen.WorkloadOf(pods[0])
 	}
 	return e
@@ -140,7 +142,7 @@ func (o *Objects) Complete(r *seen.Record) {
 		}
 		// A bare client with an address of the server's node is one that the node has masqueraded.
 		found := o.Name(e.Address, r.Time)
-		if found.IsPod() || found.IsNode() && (e == &r.Server || found.Node != r.Server.Node) {
+		if found.IsPod() || (found.IsNode() && (e == &r.Server || found.Node != r.Server.Node)) {
 			*e = found
 		}
 	}
@@ -180,12 +182,14 @@ func (o *Objects) inPodNetwork(a netip.Addr) bool {
 func (o *Objects) workloads(counts []seen.Count) (list []seen.Workload) {
 	named := map[seen.End]bool{}
 	for i := range counts {
-		named[counts[i].Client], named[counts[i].Server] = true, true
+		named[counts[i].Client] = true
+		named[counts[i].Server] = true
 	}
 	index := map[seen.End]int{}
 	for _, p := range o.pods {
 		key := seen.End{Namespace: p.Namespace}
-		if key.Kind, key.Workload = seen.WorkloadOf(p); !named[key] {
+		key.Kind, key.Workload = seen.WorkloadOf(p)
+		if !named[key] {
 			continue
 		}
 		i, known := index[key]

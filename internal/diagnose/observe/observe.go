@@ -83,10 +83,11 @@ func (r *Reader) read(ctx context.Context, node string, q seen.Query, length tim
 	return r.Cluster.Pages(ctx, node, q, length, func(p *seen.Page) {
 		a := Answer{Node: node, Page: p, Lost: p.LostSince(&last)}
 		since := seen.Node{Since: last.Now, Until: p.Now, Seconds: p.Seconds - last.Seconds}
-		a.Interrupted = !last.Now.IsZero() && (!last.Started.Equal(p.Started) || last.Recording && !p.Recording ||
+		a.Interrupted = !last.Now.IsZero() && (!last.Started.Equal(p.Started) || (last.Recording && !p.Recording) ||
 			since.Paused() > 0)
 		last = *p
-		last.Records, last.Counts = nil, nil
+		last.Records = nil
+		last.Counts = nil
 		r.mu.Lock()
 		if r.last == nil {
 			r.last = map[string]seen.Page{}
@@ -144,7 +145,8 @@ func (r *Reader) follow(ctx context.Context, node string, joined bool, answers c
 	for failing := false; ctx.Err() == nil; {
 		err := r.read(ctx, node, seen.Query{Watch: true}, streamFor, func(a Answer) {
 			a.Joined = joined
-			failing, joined = false, false
+			failing = false
+			joined = false
 			answers <- a
 		})
 		if err == nil || ctx.Err() != nil {

@@ -24,7 +24,8 @@ func AsInstalled(p *plan.Plan) *plan.Plan {
 	if settings == nil {
 		return p
 	}
-	copied, file := *p, *p.File
+	copied := *p
+	file := *p.File
 	at := slices.IndexFunc(file.Lines, func(l lang.Line) bool {
 		_, is := l.Step.(lang.Option)
 		return is
@@ -206,7 +207,8 @@ func (x *preparation) tryKubeProxy(f sim.Flow, at frontend, entries []*sim.Node)
 	var first sim.Result
 	for _, usual := range configurations {
 		for _, n := range entries {
-			s, p := x.ruleset(f, at, n), usual
+			s := x.ruleset(f, at, n)
+			p := usual
 			for ; p.endpoint < max(1, len(s.all), len(s.local)); p.endpoint++ {
 				sent, err := x.try(s, p)
 				if err != nil {

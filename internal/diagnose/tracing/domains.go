@@ -81,7 +81,8 @@ func (x *preparation) lookUpTarget() error {
 
 func (x *preparation) ask(client *sim.Source, name string, at netip.Addr, v6 bool) (paths.Lookup, error) {
 	l, err := paths.LookUp(x.live, x.plan, client.Pod, name, at, v6)
-	x.Setup, x.Files = append(x.Setup, l.Setup...), append(x.Files, l.Files...)
+	x.Setup = append(x.Setup, l.Setup...)
+	x.Files = append(x.Files, l.Files...)
 	if l.Unknown != "" {
 		x.Unknown = l.Unknown
 	}
@@ -111,7 +112,8 @@ func (x *preparation) dialDomain(client *sim.Source) error {
 		return fmt.Errorf("the cluster does not have the IP family in which to dial %s", x.domain)
 	case l.Failed:
 		x.note("%s cannot look up %s, so this is the trace of its DNS query.", client.Pod, x.domain)
-		x.To, x.Options = fmt.Sprintf("svc/%s:%d/%s", l.Server, dns.Port, lang.ProtoUDP), nil
+		x.To = fmt.Sprintf("svc/%s:%d/%s", l.Server, dns.Port, lang.ProtoUDP)
+		x.Options = nil
 		x.probe.To, err = lang.ParseTarget(x.To)
 		x.probe.Flow = lang.FlowOptions{SPort: FirstPort}
 		return err

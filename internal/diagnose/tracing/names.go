@@ -33,11 +33,14 @@ func (x *preparation) resolve() error {
 	if err == nil || strings.HasPrefix(x.To, "[") {
 		return nil
 	}
-	name, port := x.To, ""
+	name := x.To
+	port := ""
 	if before, after, ok := strings.Cut(name, ":"); ok {
-		name, port = before, ":"+after
+		name = before
+		port = ":" + after
 	} else if before, ok := strings.CutSuffix(name, "/"+lang.ProtoICMP); ok {
-		name, port = before, "/"+lang.ProtoICMP
+		name = before
+		port = "/" + lang.ProtoICMP
 	}
 	if _, err := netip.ParseAddr(name); err == nil {
 		return nil
@@ -153,7 +156,8 @@ func (x *preparation) dialAlias(svc *corev1.Service, port string) bool {
 	if svc.Spec.Type != corev1.ServiceTypeExternalName || x.plan == nil {
 		return false
 	}
-	if x.domain = paths.AliasName(x.live, x.plan, svc); x.domain == "" {
+	x.domain = paths.AliasName(x.live, x.plan, svc)
+	if x.domain == "" {
 		return false
 	}
 	if ports := svc.Spec.Ports; port == "" && len(ports) == 1 {
@@ -183,7 +187,7 @@ func (x *preparation) dial(svc *corev1.Service, host, port string) error {
 	ports := map[string]string{}
 	for _, s := range slicesOf(x.world, svc) {
 		for _, e := range s.Endpoints {
-			if !ptr.Deref(e.Conditions.Ready, true) || host != "" && ptr.Deref(e.Hostname, "") != host {
+			if !ptr.Deref(e.Conditions.Ready, true) || (host != "" && ptr.Deref(e.Hostname, "") != host) {
 				continue
 			}
 			target := "[" + e.Addresses[0] + "]"
@@ -198,7 +202,8 @@ func (x *preparation) dial(svc *corev1.Service, host, port string) error {
 		}
 	}
 	slices.Sort(targets)
-	switch targets = slices.Compact(targets); {
+	targets = slices.Compact(targets)
+	switch {
 	case len(targets) == 0 && host != "":
 		return fmt.Errorf("headless Service %s has no ready endpoint with the hostname %s", id, host)
 	case len(targets) == 0:

@@ -152,7 +152,8 @@ const maxUnready = 8
 // Nodes returns the nodes whose switches a packet and its reply have met. If there was no reply, it adds those of the
 // Pods at both ends that are not ready: their switches may be the reason.
 func Nodes(live *scenarios.Live, p lang.Probe, way []scenarios.TraceLine, answered bool) []string {
-	met, unready := map[string]bool{}, map[string]bool{}
+	met := map[string]bool{}
+	unready := map[string]bool{}
 	for _, l := range way {
 		switch l.Event.(type) {
 		case packet.Matched, packet.Missed:

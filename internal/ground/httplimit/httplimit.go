@@ -31,11 +31,13 @@ func Server(h http.Handler) *http.Server {
 			defer mu.Unlock()
 			switch s {
 			case http.StateNew:
-				if open[client]++; open[client] > PerClient {
+				open[client]++
+				if open[client] > PerClient {
 					_ = c.Close() // the server notices, and says so as for any other
 				}
 			case http.StateClosed, http.StateHijacked:
-				if open[client]--; open[client] == 0 {
+				open[client]--
+				if open[client] == 0 {
 					delete(open, client)
 				}
 			}

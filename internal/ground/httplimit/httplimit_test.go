@@ -84,7 +84,8 @@ func TestConnectionsThatAreHeld(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			serve(t, func(dial func() net.Conn) {
-				c, began := dial(), time.Now()
+				c := dial()
+				began := time.Now()
 				if _, err := io.WriteString(c, say); err != nil {
 					t.Fatal(err)
 				}

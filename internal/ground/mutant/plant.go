@@ -42,7 +42,8 @@ type insertion struct {
 
 // Plant returns the files that contain the mutants, by their paths below root.
 func Plant(root string, all []*Mutant) (map[string]string, error) {
-	files, insertions := map[string]string{}, map[string][]insertion{}
+	files := map[string]string{}
+	insertions := map[string][]insertion{}
 	for _, m := range all {
 		data, err := os.ReadFile(filepath.Join(root, m.File))
 		if err != nil {

@@ -18,8 +18,8 @@ func Line(s string) string { return escape(s, "") }
 
 func escape(s, kept string) string {
 	acts := func(r rune) bool {
-		return r == utf8.RuneError || unicode.IsControl(r) && !strings.ContainsRune(kept, r) ||
-			r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+		return r == utf8.RuneError || (unicode.IsControl(r) && !strings.ContainsRune(kept, r)) ||
+			(r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp))
 	}
 	if !strings.ContainsFunc(s, acts) {
 		return s

@@ -29,7 +29,8 @@ func (d *document) tree() *yaml.Node {
 	d.parsed = true
 	var first, second yaml.Node
 	stream := yaml.NewDecoder(bytes.NewReader(d.text))
-	if d.rest = stream.Decode(&first); d.rest != nil || len(first.Content) == 0 {
+	d.rest = stream.Decode(&first)
+	if d.rest != nil || len(first.Content) == 0 {
 		return nil
 	}
 	d.root = first.Content[0]
@@ -79,20 +80,26 @@ func (o Object) Find(path string) (line int, value string) {
 		var key, next *yaml.Node
 		taken := 1
 		if i, err := strconv.Atoi(parts[0]); err == nil && n.Kind == yaml.SequenceNode && i >= 0 && i < len(n.Content) {
-			key, next = n.Content[i], n.Content[i]
+			key = n.Content[i]
+			next = n.Content[i]
 		}
 		whole := strings.Join(parts, ".") // a key with dots
 		for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
 			if k := n.Content[i]; k.Value == whole {
-				key, next, taken = k, n.Content[i+1], len(parts)
+				key = k
+				next = n.Content[i+1]
+				taken = len(parts)
 			} else if k.Value == parts[0] && taken == 1 {
-				key, next = k, n.Content[i+1]
+				key = k
+				next = n.Content[i+1]
 			}
 		}
 		if next == nil {
 			return o.doc.line + line, ""
 		}
-		n, line, parts = next, key.Line, parts[taken:]
+		n = next
+		line = key.Line
+		parts = parts[taken:]
 	}
 	if n.Kind == yaml.ScalarNode {
 		value = n.Value

@@ -30,7 +30,8 @@ const maxAllAliasBytes = 2 * MaxAliasBytes
 
 // Spend counts a file, and returns an error if the input is too large with it.
 func (b *Budget) Spend(data []byte) error {
-	if b.size += len(data); b.size > MaxBytes {
+	b.size += len(data)
+	if b.size > MaxBytes {
 		return ErrTooLarge
 	}
 	return b.SpendAliases(data)
@@ -38,7 +39,8 @@ func (b *Budget) Spend(data []byte) error {
 
 // SpendAliases is Spend for the aliases of a file alone.
 func (b *Budget) SpendAliases(data []byte) error {
-	if b.aliased += Aliased(data); b.aliased > maxAllAliasBytes {
+	b.aliased += Aliased(data)
+	if b.aliased > maxAllAliasBytes {
 		return fmt.Errorf("with this file, aliases stand for more than %d MiB, allowed: %[1]d MiB in all files",
 			maxAllAliasBytes>>20)
 	}
@@ -77,7 +79,8 @@ const tooDeep = "found values nested more than %d deep, allowed: %[1]d"
 
 // tooDeep refuses JSON that is nested beyond the limit.
 func (f *File) tooDeep(d *document, data []byte) bool {
-	depth, quoted := 0, false
+	depth := 0
+	quoted := false
 	for i := 0; i < len(data); i++ {
 		switch c := data[i]; {
 		case c == '"':
@@ -88,7 +91,8 @@ func (f *File) tooDeep(d *document, data []byte) bool {
 		case c == '}', c == ']':
 			depth--
 		case c == '{', c == '[':
-			if depth++; depth > MaxDepth {
+			depth++
+			if depth > MaxDepth {
 				f.beyond(d, lines(d.text[:content(d.text)])+1, tooDeep, MaxDepth)
 				return true
 			}
@@ -107,14 +111,16 @@ func (f *File) tooManyAliases(d *document) bool {
 		return true
 	}
 	const ofValue = 16 // what a value costs, however short it is
-	sizes, line := map[*yaml.Node]int{}, 0
+	sizes := map[*yaml.Node]int{}
+	line := 0
 	var size func(n *yaml.Node) int
 	size = func(n *yaml.Node) int {
 		if line > 0 {
 			return 0
 		}
 		if n.Kind == yaml.AliasNode {
-			if f.aliased += sizes[n.Alias]; f.aliased > MaxAliasBytes {
+			f.aliased += sizes[n.Alias]
+			if f.aliased > MaxAliasBytes {
 				line = n.Line
 			}
 			return sizes[n.Alias]
@@ -128,7 +134,8 @@ func (f *File) tooManyAliases(d *document) bool {
 		}
 		return sum
 	}
-	if size(d.root); line > 0 {
+	size(d.root)
+	if line > 0 {
 		f.beyond(d, line, "found aliases that stand for more than %d MiB, allowed: %[1]d MiB in a file",
 			MaxAliasBytes>>20)
 	}
@@ -143,7 +150,8 @@ func Aliased(data []byte) int {
 		return 0
 	}
 	for _, d := range split(Text(data)) {
-		if f.tooManyAliases(d); f.aliased > MaxAliasBytes {
+		f.tooManyAliases(d)
+		if f.aliased > MaxAliasBytes {
 			return 0
 		}
 	}
@@ -152,10 +160,11 @@ func Aliased(data []byte) int {
 
 // beginsWord reports whether an anchor or an alias may begin with this sign somewhere in a text.
 func beginsWord(text []byte, sign byte) bool {
-	alphanumeric := func(c byte) bool { return c >= '0' && c <= '9' || c|' ' >= 'a' && c|' ' <= 'z' }
+	alphanumeric := func(c byte) bool { return (c >= '0' && c <= '9') || (c|' ' >= 'a' && c|' ' <= 'z') }
 	for at := 0; ; at++ {
 		i := bytes.IndexByte(text[at:], sign)
-		if at += i; i < 0 || at+1 == len(text) {
+		at += i
+		if i < 0 || at+1 == len(text) {
 			return false
 		}
 		if c := text[at+1]; (alphanumeric(c) || c == '_' || c == '-') && (at == 0 || !alphanumeric(text[at-1])) {

@@ -111,7 +111,8 @@ func (f *File) readJSON(d *document) bool {
 		begin := end - len(value)
 		line += lines(text[done:begin])
 		f.addJSON(&document{number: d.number, line: line, text: text[begin:end]})
-		line, done = line+lines(value), end
+		line = line + lines(value)
+		done = end
 	}
 	return true
 }
@@ -127,7 +128,7 @@ func (f *File) addJSON(d *document) {
 		o := &f.Objects[i]
 		var tree any
 		twice, err := kjson.UnmarshalStrict(o.JSON, &tree, kjson.DisallowDuplicateFields)
-		if err != nil || len(twice) == 0 && !hasPoint(tree) {
+		if err != nil || (len(twice) == 0 && !hasPoint(tree)) {
 			continue
 		}
 		for _, e := range twice {
@@ -167,7 +168,7 @@ func (f *File) readYAML(d *document) {
 	}
 	// The decoder stops without a word after a first value in brackets, or one that is indented.
 	if start := content(d.text); err == nil && (d.text[start] == '{' || d.text[start] == '[' ||
-		start > 0 && d.text[start-1] != '\n') {
+		(start > 0 && d.text[start-1] != '\n')) {
 		d.tree()
 		err = d.rest
 	}

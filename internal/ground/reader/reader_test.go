@@ -116,14 +116,15 @@ func FuzzRead(f *testing.F) {
 		f.Add([]byte(c.data))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		file, last := Read(data), lines(Text(data))+1
+		file := Read(data)
+		last := lines(Text(data)) + 1
 		for _, o := range file.Objects {
 			if line, _ := o.Find("metadata.name"); !json.Valid(o.JSON) || line < 1 {
 				t.Fatalf("found %q at line %d", o.JSON, line)
 			}
 		}
 		for _, p := range file.Errors {
-			if p.Line < 1 || p.Line > last && !strings.Contains(p.Text, "aliases") {
+			if p.Line < 1 || (p.Line > last && !strings.Contains(p.Text, "aliases")) {
 				t.Fatalf("found %+v in %d lines", p, last)
 			}
 		}

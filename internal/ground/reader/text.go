@@ -43,8 +43,12 @@ func Text(data []byte) []byte {
 // that kubectl cluster-info dump prints between the objects.
 func split(text []byte) []*document {
 	var out []*document
-	number, line, at := 1, 0, 0
-	begin, beginLine, inLogs := 0, 0, false
+	number := 1
+	line := 0
+	at := 0
+	begin := 0
+	beginLine := 0
+	inLogs := false
 	end := func(next, nextLine int) {
 		if !inLogs && content(text[begin:at]) >= 0 {
 			out = append(out, &document{number: number, line: beginLine, text: text[begin:at]})
@@ -52,7 +56,8 @@ func split(text []byte) []*document {
 		if at > 0 && !inLogs {
 			number++
 		}
-		begin, beginLine = next, nextLine
+		begin = next
+		beginLine = nextLine
 	}
 	for l := range bytes.Lines(text) {
 		switch {
@@ -67,9 +72,11 @@ func split(text []byte) []*document {
 		case marker(l, "---"), marker(l, "..."):
 			end(at+len("---"), line) // what follows on the line belongs to the next document
 		case l[0] == '%' && content(text[begin:at]) < 0: // a directive
-			begin, beginLine = at+len(l), line+1
+			begin = at + len(l)
+			beginLine = line + 1
 		}
-		line, at = line+1, at+len(l)
+		line = line + 1
+		at = at + len(l)
 	}
 	end(at, line)
 	return out

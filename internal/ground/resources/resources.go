@@ -89,7 +89,8 @@ func namespaced(apiVersion, kind, plural string, short ...string) Resource {
 func clusterWide(apiVersion, kind, plural string, short ...string) Resource {
 	group, versions, ok := strings.Cut(apiVersion, "/")
 	if !ok {
-		group, versions = "", apiVersion
+		group = ""
+		versions = apiVersion
 	}
 	return Resource{Kind: kind, Group: group, Versions: strings.Split(versions, ","), Plural: plural, Short: short}
 }

@@ -7,10 +7,12 @@ import "strings"
 // Closest returns the allowed word with the smallest edit distance to word, the first of several;
 // "" if none is close: at most one edit for each three letters, and at least one. Case is free.
 func Closest(word string, allowed []string) string {
-	best, bestDistance := "", max(1, len(word)/3)+1
+	best := ""
+	bestDistance := max(1, len(word)/3) + 1
 	for _, a := range allowed {
 		if d := Distance(strings.ToLower(word), strings.ToLower(a)); d < bestDistance {
-			best, bestDistance = a, d
+			best = a
+			bestDistance = d
 		}
 	}
 	return best
@@ -28,7 +30,8 @@ func Hint(word string, allowed []string) string {
 // turn a into b (optimal string alignment). Words longer than 64 bytes are cut.
 func Distance(a, b string) int {
 	const limit = 64
-	a, b = a[:min(len(a), limit)], b[:min(len(b), limit)]
+	a = a[:min(len(a), limit)]
+	b = b[:min(len(b), limit)]
 	var before, prev, cur [limit + 1]int
 	for j := range len(b) + 1 {
 		prev[j] = j
@@ -45,7 +48,8 @@ func Distance(a, b string) int {
 				cur[j] = min(cur[j], before[j-2]+1)
 			}
 		}
-		before, prev = prev, cur
+		before = prev
+		prev = cur
 	}
 	return prev[len(b)]
 }

@@ -16,7 +16,8 @@ const Image = "towtank:" + Release
 // Source is Release with the commit that Go noted when it built the program, and whether files were changed:
 // 0.6.0+3c1e34c01234.dirty.
 func Source() string {
-	commit, dirty := "", ""
+	commit := ""
+	dirty := ""
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
 			switch {

@@ -52,10 +52,11 @@ func (a *Addons) provision(ctx context.Context, claim object) error {
 	if claim.GetDeletionTimestamp() != nil {
 		return a.unprotect(ctx, claims, claim, "kubernetes.io/pvc-protection")
 	}
-	spec, name := part(claim.Object, "spec"), "pvc-"+string(claim.GetUID())
+	spec := part(claim.Object, "spec")
+	name := "pvc-" + string(claim.GetUID())
 	named := text(spec, "volumeName")
 	if text(claim.Object, "status", "phase") != "Pending" || text(spec, "storageClassName") == "" ||
-		named != "" && named != name {
+		(named != "" && named != name) {
 		return nil
 	}
 	class, err := a.client.Resource(classes).Get(ctx, text(spec, "storageClassName"), metav1.GetOptions{})
@@ -123,7 +124,7 @@ func (a *Addons) reclaim(ctx context.Context, key string) error {
 		}
 		claim, err := a.client.Resource(claims).Namespace(text(owner, "namespace")).
 			Get(ctx, text(owner, "name"), metav1.GetOptions{})
-		if apierrors.IsNotFound(err) || err == nil && string(claim.GetUID()) != text(owner, "uid") {
+		if apierrors.IsNotFound(err) || (err == nil && string(claim.GetUID()) != text(owner, "uid")) {
 			err = a.remove(ctx, reference{volumes, volume.GetName()})
 		}
 		if err != nil {

@@ -179,7 +179,8 @@ func (a *Addons) followServices(life context.Context, again []func()) {
 // simulated reports whether a Service leads into the simulator. An ExternalName Service names a real host, as a URL
 // does, and the API server answers its own Service itself.
 func (a *Addons) simulated(ctx context.Context, service fields) (bool, error) {
-	namespace, name := text(service, "namespace"), text(service, "name")
+	namespace := text(service, "namespace")
+	name := text(service, "name")
 	if namespace == metav1.NamespaceDefault && name == "kubernetes" {
 		return false, nil
 	}
@@ -202,7 +203,8 @@ func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 	if c.resource == apiServices && o.GetLabels()["kube-aggregator.kubernetes.io/automanaged"] == "true" {
 		return a.removePlaceholder(ctx, o.GetName())
 	}
-	adjusted, skipped := o.DeepCopy(), ""
+	adjusted := o.DeepCopy()
+	skipped := ""
 	c.adjust(adjusted, func(service fields) bool {
 		simulated, failed := a.simulated(ctx, service)
 		err = errors.Join(err, failed)

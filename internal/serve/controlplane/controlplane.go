@@ -84,7 +84,8 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	if err != nil {
 		return nil, err
 	}
-	store, peers := "https://127.0.0.1:"+ports[0], "https://127.0.0.1:"+ports[1]
+	store := "https://127.0.0.1:" + ports[0]
+	peers := "https://127.0.0.1:" + ports[1]
 	if err := p.writeCredentials("https://127.0.0.1:" + ports[2]); err != nil {
 		return nil, err
 	}
@@ -174,7 +175,9 @@ func (p *Plane) keep(program string, args ...string) {
 		for p.life.Err() == nil {
 			c := exec.CommandContext(p.life, program, args...)
 			said := &lastLines{}
-			c.Dir, c.Stdout, c.Stderr = p.dir, said, said
+			c.Dir = p.dir
+			c.Stdout = said
+			c.Stderr = said
 			err := runTied(c)
 			select {
 			case p.failed <- fmt.Errorf("%s ended (%v): %s", filepath.Base(program), err, bytes.TrimSpace(said.text)):

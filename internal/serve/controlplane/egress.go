@@ -68,7 +68,7 @@ func isReal(host string) bool {
 	}
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	last := host[strings.LastIndexByte(host, '.')+1:]
-	numeric := last == "" || '0' <= last[0] && last[0] <= '9' // a resolver may read it as an address
+	numeric := last == "" || ('0' <= last[0] && last[0] <= '9') // a resolver may read it as an address
 	return !numeric && last != "svc" && !strings.HasSuffix(host, ".cluster.local")
 }
 

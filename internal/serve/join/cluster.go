@@ -119,7 +119,8 @@ func (n *Nodes) Leave() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*requestLimit)
 	defer cancel()
 	var all sync.WaitGroup
-	slots, failed := make(chan struct{}, writers), make(chan error, 1)
+	slots := make(chan struct{}, writers)
+	failed := make(chan error, 1)
 	defer n.release(ctx, metav1.NamespaceSystem, tankLease)
 	n.mu.Lock() // an exec may still be under way
 	defer n.mu.Unlock()

@@ -40,7 +40,7 @@ func isShell(command []string) bool {
 // runsOnce reports whether a Pod belongs to a Job or is like those of kubectl run --restart=Never and helm test, and
 // has a command that can be simulated. The outcome of that command is then the outcome of the Pod.
 func runsOnce(pod *corev1.Pod) bool {
-	once := ofJob(pod) || pod.Spec.RestartPolicy == corev1.RestartPolicyNever && len(pod.OwnerReferences) == 0
+	once := ofJob(pod) || (pod.Spec.RestartPolicy == corev1.RestartPolicyNever && len(pod.OwnerReferences) == 0)
 	return once && pod.Status.Phase == corev1.PodRunning && simulates(&pod.Spec, pod.Annotations)
 }
 
@@ -88,7 +88,7 @@ func (n *Nodes) exited(key string, result podexec.Result) {
 	}
 	n.outputs[key] = output{result, pod.UID}
 	policy := pod.Spec.RestartPolicy
-	restarts := policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && result.Status != 0
+	restarts := policy == corev1.RestartPolicyAlways || (policy == corev1.RestartPolicyOnFailure && result.Status != 0)
 	if restarts && !ofJob(pod) { // a Job retries with another Pod, which counts as a restart would
 		return
 	}

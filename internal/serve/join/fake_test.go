@@ -65,7 +65,8 @@ func (f *fakeAPI) field(path string, field ...string) string {
 func split(path string) (resource, namespace, name, sub string) {
 	parts := strings.Split(strings.Replace(path, "/api/", "/apis/core/", 1), "/")[4:]
 	if len(parts) > 2 && parts[0] == "namespaces" {
-		namespace, parts = parts[1], parts[2:]
+		namespace = parts[1]
+		parts = parts[2:]
 	}
 	parts = append(parts, "", "")
 	return parts[0], namespace, parts[1], parts[2]
@@ -77,14 +78,16 @@ func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	before := f.before
 	f.mu.Unlock()
 	body, _ := io.ReadAll(r.Body)
-	status, answer := 0, any(nil)
+	status := 0
+	answer := any(nil)
 	if before != nil {
 		status = before(r)
 	}
 	switch {
 	case status != 0:
 	case r.URL.Path == "/version":
-		status, answer = http.StatusOK, map[string]string{"gitVersion": "v1.34.0"}
+		status = http.StatusOK
+		answer = map[string]string{"gitVersion": "v1.34.0"}
 	case strings.Contains(r.URL.Path, "admissionregistration"), strings.Contains(r.URL.Path, "/apiextensions"):
 		status = http.StatusNotFound
 	case r.URL.Query().Has("watch"):
@@ -138,7 +141,9 @@ func (f *fakeAPI) do(method, path string, body []byte) (int, any) {
 	if f.objects[resource] == nil {
 		f.objects[resource] = map[string]*unstructured.Unstructured{}
 	}
-	old, o, what := f.objects[resource][namespace+"/"+name], &unstructured.Unstructured{}, "MODIFIED"
+	old := f.objects[resource][namespace+"/"+name]
+	o := &unstructured.Unstructured{}
+	what := "MODIFIED"
 	switch {
 	case method == "GET" && name == "":
 		var items []any
@@ -165,7 +170,8 @@ func (f *fakeAPI) do(method, path string, body []byte) (int, any) {
 		if options.Preconditions != nil && *options.Preconditions.UID != old.GetUID() {
 			return http.StatusConflict, nil
 		}
-		o, what = old.DeepCopy(), "DELETED"
+		o = old.DeepCopy()
+		what = "DELETED"
 	default:
 		data, err := old.MarshalJSON()
 		if resource == "pods" {

@@ -15,7 +15,8 @@ import (
 func (n *Nodes) Do(text string) (output string, err error) {
 	var steps []lang.Step
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line == "" {
+		line = strings.TrimSpace(line)
+		if line == "" {
 			continue
 		}
 		step, err := lang.ParseStep(line)

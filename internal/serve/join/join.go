@@ -105,7 +105,8 @@ const (
 // Start returns when the nodes are Ready in the cluster. The context ends only the start.
 func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err error) {
 	config = rest.CopyConfig(config)
-	config.QPS, config.WarningHandler = -1, rest.NoWarnings{}
+	config.QPS = -1
+	config.WarningHandler = rest.NoWarnings{}
 	n := &Nodes{o: o, wake: make(chan struct{}, 1), pairs: map[name]*pair{}, changed: make(chan struct{}),
 		served: map[kube.Kind]dynamic.NamespaceableResourceInterface{}, seen: map[kube.Kind]uint64{},
 		missed: map[string]int{}, started: map[string]bool{}, outputs: map[string]output{}, writer: simulator,
@@ -189,7 +190,8 @@ func (n *Nodes) simulate(settings []string) error {
 	}
 	_, err = scenarios.Run(f, scenarios.Options{Seed: n.o.Seed, NoEnd: true, NoInvariants: true,
 		Hook: func(w *sim.World) {
-			n.world, w.OwnPodsOnly = w, true
+			n.world = w
+			w.OwnPodsOnly = true
 			w.Kube.Follow(n.StandsIn)
 			if n.o.Endless {
 				w.PodsInRealTime()

@@ -32,7 +32,8 @@ type joined struct {
 func joinFake(t *testing.T) *joined { return joinWith(t, Options{Own: true, Endless: true}) }
 
 func joinWith(t *testing.T, o Options) *joined {
-	o.Nodes, o.Seed = []string{"n1", "n2"}, 1
+	o.Nodes = []string{"n1", "n2"}
+	o.Seed = 1
 	j := &joined{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
 	j.SetDefaultEventuallyTimeout(time.Minute)
 	config := &rest.Config{Host: j.URL, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
@@ -54,7 +55,8 @@ func (j *joined) phase(name string) string { return j.field(pods+"/"+name, "stat
 
 // holdStatus stops the next write of a Pod's status until release is called. It returns when the request has arrived.
 func (j *joined) holdStatus(cause func()) (release func()) {
-	arrived, released := make(chan struct{}), make(chan struct{})
+	arrived := make(chan struct{})
+	released := make(chan struct{})
 	hold := sync.OnceFunc(func() {
 		close(arrived)
 		<-released

@@ -33,7 +33,8 @@ func newLease(name string) *coordinationv1.Lease {
 func (n *Nodes) claim(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
-	leases, lease := n.typed.CoordinationV1().Leases(metav1.NamespaceSystem), newLease(tankLease)
+	leases := n.typed.CoordinationV1().Leases(metav1.NamespaceSystem)
+	lease := newLease(tankLease)
 	held, err := leases.Get(ctx, tankLease, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):

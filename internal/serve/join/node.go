@@ -35,7 +35,8 @@ func (n *Nodes) chooseView(ctx context.Context) (nodeView, error) {
 	view := nodeView{version: info.GitVersion}
 	switch {
 	case n.cluster == ours:
-		view.podCIDRs, view.internalIPs = true, true
+		view.podCIDRs = true
+		view.internalIPs = true
 	case n.cluster == borrowed && !n.o.Beside:
 		view.podCIDRs, view.internalIPs = n.StandsIn.Controllers, n.prefersHostname(ctx)
 	}
@@ -82,9 +83,11 @@ func (n *Nodes) publish(node, real *corev1.Node) {
 	}
 	switch {
 	case real != nil: // they cannot be changed
-		node.Spec.PodCIDR, node.Spec.PodCIDRs = real.Spec.PodCIDR, real.Spec.PodCIDRs
+		node.Spec.PodCIDR = real.Spec.PodCIDR
+		node.Spec.PodCIDRs = real.Spec.PodCIDRs
 	case !n.view.podCIDRs:
-		node.Spec.PodCIDR, node.Spec.PodCIDRs = "", nil
+		node.Spec.PodCIDR = ""
+		node.Spec.PodCIDRs = nil
 	}
 	status := &node.Status
 	if !n.view.internalIPs {

@@ -65,7 +65,8 @@ func (n *Nodes) pair(at name) *pair {
 func (n *Nodes) local(at name) object {
 	namespace, objectName, namespaced := strings.Cut(at.key, "/")
 	if !namespaced {
-		namespace, objectName = "", at.key
+		namespace = ""
+		objectName = at.key
 	}
 	o, _ := n.world.Kube.Get(at.kind, namespace, objectName)
 	found, _ := o.(object)
@@ -173,7 +174,9 @@ func (n *Nodes) heard(at name, x news) {
 		p.copy = local.GetUID() // both have had it from the start
 		n.take(at, local, x.object)
 	default:
-		p.copy, p.state, p.creator = x.GetUID(), inSync, apiServer
+		p.copy = x.GetUID()
+		p.state = inSync
+		p.creator = apiServer
 		n.take(at, nil, x.object)
 	}
 }
@@ -192,7 +195,8 @@ func (n *Nodes) take(at name, base, real object) {
 	}
 	if pod, is := real.(*corev1.Pod); is && pod.Spec.NodeName != "" &&
 		pod.Spec.NodeName != merged.(*corev1.Pod).Spec.NodeName { // another scheduler was first
-		merged, p.state = pod.DeepCopy(), inSync
+		merged = pod.DeepCopy()
+		p.state = inSync
 		n.put(at, nil)
 		n.world.Kube.Sync()
 	}

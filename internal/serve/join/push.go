@@ -78,7 +78,8 @@ func (n *Nodes) pushOne(ctx context.Context, at name) error {
 		p.deleted = w.deleted
 	}
 	if w.created != "" {
-		p.copy, p.creator = w.local.GetUID(), simulator
+		p.copy = w.local.GetUID()
+		p.creator = simulator
 	}
 	if now := n.local(at); w.real != nil && now != nil && now.GetUID() == p.copy {
 		switch {
@@ -139,7 +140,8 @@ func (w *write) do(ctx context.Context) error {
 		patch = nil // what differs is the API server's defaults
 	}
 	if pod, is := wanted.(*corev1.Pod); is {
-		if delete(patch, "spec"); pod.Spec.NodeName != "" && w.real.(*corev1.Pod).Spec.NodeName == "" {
+		delete(patch, "spec")
+		if pod.Spec.NodeName != "" && w.real.(*corev1.Pod).Spec.NodeName == "" {
 			if err := w.bind(ctx, pod); err != nil {
 				return err
 			}
@@ -192,7 +194,9 @@ func (w *write) bind(ctx context.Context, pod *corev1.Pod) error {
 // patch is refused for a later object of the name. One that replaces whole lists is for a later version, too.
 func (w *write) patch(ctx context.Context, client dynamic.ResourceInterface, patch map[string]any,
 	sub ...string) error {
-	how, field, value := types.MergePatchType, "resourceVersion", w.real.GetResourceVersion()
+	how := types.MergePatchType
+	field := "resourceVersion"
+	value := w.real.GetResourceVersion()
 	if w.at.kind == kube.KindPod {
 		how, field, value = types.StrategicMergePatchType, "uid", string(w.real.GetUID())
 	}

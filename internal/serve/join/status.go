@@ -35,7 +35,8 @@ func conditionsOf(d *appsv1.Deployment) []appsv1.DeploymentCondition {
 		Reason: "NewReplicaSetAvailable"}
 	s, want := &d.Status, ptr.Deref(d.Spec.Replicas, 1)
 	if s.AvailableReplicas < want {
-		available.Status, available.Reason = corev1.ConditionFalse, "MinimumReplicasUnavailable"
+		available.Status = corev1.ConditionFalse
+		available.Reason = "MinimumReplicasUnavailable"
 	}
 	if s.AvailableReplicas < want || s.UpdatedReplicas < s.Replicas {
 		progressing.Reason = "ReplicaSetUpdated"
@@ -44,9 +45,10 @@ func conditionsOf(d *appsv1.Deployment) []appsv1.DeploymentCondition {
 }
 
 func runContainers(pod *corev1.Pod) {
-	ready, initialized := false, false
+	ready := false
+	initialized := false
 	for _, c := range pod.Status.Conditions {
-		ready = ready || c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+		ready = ready || (c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue)
 		initialized = initialized || c.Type == corev1.PodInitialized
 	}
 	began := ptr.Deref(pod.Status.StartTime, pod.CreationTimestamp)
@@ -60,12 +62,14 @@ func runContainers(pod *corev1.Pod) {
 			State: state}
 	}
 	known := pod.Status.ContainerStatuses // the simulated kubelet reports exits and restarts
-	pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses = nil, nil
+	pod.Status.ContainerStatuses = nil
+	pod.Status.InitContainerStatuses = nil
 	for _, c := range pod.Spec.Containers {
 		s := status(c, running)
 		if i := slices.IndexFunc(known, func(s corev1.ContainerStatus) bool { return s.Name == c.Name }); i >= 0 {
 			s = status(c, known[i].State)
-			s.RestartCount, s.LastTerminationState = known[i].RestartCount, known[i].LastTerminationState
+			s.RestartCount = known[i].RestartCount
+			s.LastTerminationState = known[i].LastTerminationState
 		}
 		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, s)
 	}

@@ -82,7 +82,8 @@ func (n *Nodes) catchUp(ctx context.Context, kind kube.Kind) error {
 		return err
 	}
 	version := number(list.GetResourceVersion())
-	newest, listed := uint64(0), map[name]bool{}
+	newest := uint64(0)
+	listed := map[name]bool{}
 	for i := range list.Items {
 		newest = max(newest, versionOf(&list.Items[i]))
 		listed[nameOf(kind, &list.Items[i])] = true

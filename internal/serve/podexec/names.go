@@ -65,7 +65,8 @@ func (p *process) search(host string) (name string, a netip.Addr, found bool) {
 	host = strings.ToLower(host)
 	for _, search := range []string{"." + p.namespace + domain, domain, ".cluster.local", ""} {
 		name = strings.TrimSuffix(host+search, ".")
-		if a, found = p.lookUp(name); found {
+		a, found = p.lookUp(name)
+		if found {
 			return name, a, true
 		}
 	}
@@ -82,8 +83,9 @@ func (p *process) lookUp(name string) (netip.Addr, bool) {
 	if !inCluster || len(labels) < 2 || len(labels) > 3 {
 		return netip.Addr{}, false
 	}
-	hostname, service, namespace := strings.Join(labels[:len(labels)-2], ""), labels[len(labels)-2],
-		labels[len(labels)-1]
+	hostname := strings.Join(labels[:len(labels)-2], "")
+	service := labels[len(labels)-2]
+	namespace := labels[len(labels)-1]
 	o, err := p.w.Kube.Get(kube.KindService, namespace, service)
 	if err != nil {
 		return netip.Addr{}, false

@@ -64,8 +64,8 @@ func Simulates(command []string) bool {
 	}
 	program := path.Base(command[0])
 	_, known := options[program]
-	return known && (program != "nc" || !listens(command[1:])) || program == "nslookup" ||
-		program == "agnhost" && len(command) > 1 && command[1] == "connect"
+	return (known && (program != "nc" || !listens(command[1:]))) || program == "nslookup" ||
+		(program == "agnhost" && len(command) > 1 && command[1] == "connect")
 }
 
 func listens(args []string) bool {
@@ -85,7 +85,8 @@ func Run(w *sim.World, pod string, command []string) Result {
 	if len(command) == 0 {
 		return failed(NotSimulated, "no command")
 	}
-	program, args := path.Base(command[0]), command[1:]
+	program := path.Base(command[0])
+	args := command[1:]
 	if known, is := options[program]; is {
 		_, set := flags(args, known.valued...)
 		for _, name := range slices.Sorted(maps.Keys(set)) {
@@ -163,7 +164,8 @@ func flags(args []string, valued ...string) (operands []string, set map[string]s
 		arg := args[0]
 		args = args[1:]
 		value := func(name, attached string) {
-			if set[name] = attached; attached == "" && slices.Contains(valued, name) && len(args) > 0 {
+			set[name] = attached
+			if attached == "" && slices.Contains(valued, name) && len(args) > 0 {
 				set[name], args = args[0], args[1:]
 			}
 		}
@@ -239,7 +241,8 @@ func (p *process) curl(args []string) (r Result) {
 	code := "000"
 	switch err {
 	case nil:
-		if code = "200"; has(set, "I", "head") {
+		code = "200"
+		if has(set, "I", "head") {
 			body = "HTTP/1.1 200 OK\n"
 		}
 		if cmp.Or(set["o"], set["output"], "-") == "-" {
@@ -284,9 +287,11 @@ func (p *process) nc(args []string) Result {
 	if len(operands) != 2 || has(set, "l") {
 		return failed(1, "usage: nc [-uvz] [-w SECONDS] HOST PORT; listening is not simulated")
 	}
-	proto, name := uint8(packet.ProtoTCP), "tcp"
+	proto := uint8(packet.ProtoTCP)
+	name := "tcp"
 	if has(set, "u", "udp") {
-		proto, name = packet.ProtoUDP, "udp"
+		proto = packet.ProtoUDP
+		name = "udp"
 	}
 	switch _, _, err := p.dial(operands[0], operands[1], proto); {
 	case err != nil:

@@ -75,7 +75,7 @@ func TestCommands(t *testing.T) {
 			words := strings.Fields(command)
 			got := Run(w, "default/"+words[0], words[1:])
 			if got.Status != want.Status || got.Stdout != want.Stdout || !strings.HasPrefix(got.Stderr, want.Stderr) ||
-				want.Stderr == "" && got.Stderr != "" {
+				(want.Stderr == "" && got.Stderr != "") {
 				t.Errorf("%s: want %+v, got %+v", command, want, got)
 			}
 		}
