@@ -14,22 +14,22 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// format is the version of the layout. Files and keys may be added without a new one.
-const format = 1
+// formatVersion is the version of the layout. Files and keys may be added without a new one.
+const formatVersion = 1
 
 // The files that are read again; the others are for people.
 const (
-	headFile     = "bundle.json"
+	headerFile   = "bundle.json"
 	objectsFile  = "objects.json"
 	settingsFile = "settings.yaml"
 	problemsFile = "problems.txt"
-	snapshotName = "node.json"
+	snapshotFile = "node.json"
 )
 
 func nodeFile(node, name string) string { return path.Join("nodes", node, name) }
 
-// head is the first file.
-type head struct {
+// header is the first file.
+type header struct {
 	Format  int       `json:"format"`
 	Towtank string    `json:"towtank"` // the version that wrote it
 	Taken   time.Time `json:"taken"`
@@ -42,9 +42,9 @@ type Bundle struct {
 	// Name is the file, or the address of the cluster.
 	Name string
 
-	objects  []byte            // a List
-	settings []byte            // of the ConfigMap; nil if it was not read
-	nodes    map[string][]byte // snapshots, by node
-	seen     []byte            // the counts of connections; nil if it has none
-	problems []string          // what could not be read
+	objects          []byte            // a List
+	settings         []byte            // of the ConfigMap; nil if it was not read
+	snapshotByNode   map[string][]byte // snapshots, by node
+	connectionCounts []byte            // the counts of connections; nil if it has none
+	problems         []string          // what could not be read
 }

@@ -27,11 +27,11 @@ import (
 
 // Limits of reading a cluster.
 const (
-	answerWithin  = 10 * time.Second // for the first request, or there is no cluster
-	requestWithin = time.Minute      // for any other
-	nodeWithin    = 30 * time.Second // for a command or a log of a node
+	connectTimeout  = 10 * time.Second // for the first request, or there is no cluster
+	requestTimeout = time.Minute      // for any other
+	defaultNodeTimeout    = 30 * time.Second // for a command or a log of a node
 	pageSize      = 500
-	nodesAtOnce   = 8
+	maxConcurrentNodes   = 8
 )
 
 // Source is a real cluster with agents.
@@ -44,40 +44,40 @@ type Source struct {
 	// Progress, if set, is told how many nodes a stage of Write has done. Calls do not overlap.
 	Progress func(stage string, done, of int)
 
-	agents map[string]*corev1.Pod
+	agentByNode map[string]*corev1.Pod
 }
 
 // Open finds the agents of a cluster.
 func Open(ctx context.Context, c *remote.Cluster) (*Source, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	s := &Source{Cluster: c, NodeWithin: nodeWithin}
+	s := &Source{Cluster: c, NodeWithin: defaultNodeTimeout}
 	s.Exec = s.exec
 	var err error
-	if s.agents, err = c.Agents(ctx); err != nil && !errors.Is(err, remote.ErrNoAgent) && !lacksRights(err) {
+	if s.agentByNode, err = c.Agents(ctx); err != nil && !errors.Is(err, remote.ErrNoAgent) && !isAccessDenied(err) {
 		err = fmt.Errorf("no cluster answers: %w", err)
 	}
-	return s, explained(err)
+	return s, wrapAccessDenied(err)
 }
 
 // Nodes returns those that have an agent, sorted.
-func (s *Source) Nodes() []string { return slices.Sorted(maps.Keys(s.agents)) }
+func (s *Source) Nodes() []string { return slices.Sorted(maps.Keys(s.agentByNode)) }
 
 // namespace returns the namespace that Towtank is installed in. Objects with its labels elsewhere may be a tenant's.
-func (s *Source) namespace() string { return s.agents[s.Nodes()[0]].Namespace }
+func (s *Source) namespace() string { return s.agentByNode[s.Nodes()[0]].Namespace }
 
-// lacksRights reports whether the API server has refused who asks.
-func lacksRights(err error) bool {
-	return apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) || mayNotExec(err)
+// isAccessDenied reports whether the API server has refused who asks.
+func isAccessDenied(err error) bool {
+	return apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) || isExecForbidden(err)
 }
 
-// mayNotExec goes by the text: a kubelet that refuses the API server gives the same status.
-func mayNotExec(err error) bool {
+// isExecForbidden goes by the text: a kubelet that refuses the API server gives the same status.
+func isExecForbidden(err error) bool {
 	return err != nil && strings.Contains(err.Error(), ` is forbidden: User "`)
 }
 
-func explained(err error) error {
-	if lacksRights(err) {
+func wrapAccessDenied(err error) error {
+	if isAccessDenied(err) {
 		return fmt.Errorf("missing rights: %w", err)
 	}
 	return err
@@ -91,18 +91,18 @@ func (s *Source) exec(ctx context.Context, agent *corev1.Pod, command ...string)
 
 // stream runs a command in an agent's container, and writes its output as it comes.
 func (s *Source) stream(ctx context.Context, agent *corev1.Pod, out io.Writer, command ...string) error {
-	how := &corev1.PodExecOptions{Container: "agent", Command: command, Stdout: true, Stderr: true}
+	execOptions := &corev1.PodExecOptions{Container: "agent", Command: command, Stdout: true, Stderr: true}
 	url := s.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(agent.Namespace).Name(agent.Name).
-		SubResource("exec").VersionedParams(how, scheme.ParameterCodec).URL()
+		SubResource("exec").VersionedParams(execOptions, scheme.ParameterCodec).URL()
 	e, err := remotecommand.NewWebSocketExecutor(s.Config, "GET", url.String())
 	if err != nil {
 		return err
 	}
-	var said lockedBuffer
-	if err = e.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: out, Stderr: &said}); ctx.Err() != nil {
+	var stderr lockedBuffer
+	if err = e.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: out, Stderr: &stderr}); ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if text := strings.TrimSpace(string(said.Bytes())); err != nil && text != "" {
+	if text := strings.TrimSpace(string(stderr.Bytes())); err != nil && text != "" {
 		err = errors.New(text)
 	}
 	return err
@@ -128,30 +128,30 @@ func (b *lockedBuffer) Bytes() []byte {
 	return slices.Clip(b.data)
 }
 
-// ask runs a command on a node. If that takes too long, it returns what was printed until then, and a slowError.
-func (s *Source) ask(ctx context.Context, node string, command ...string) ([]byte, error) {
-	if s.agents[node] == nil {
+// runOnNode runs a command on a node. If that takes too long, it returns what was printed until then, and a timeoutError.
+func (s *Source) runOnNode(ctx context.Context, node string, command ...string) ([]byte, error) {
+	if s.agentByNode[node] == nil {
 		return nil, errNoAgent
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.NodeWithin)
 	defer cancel()
-	out, err := s.Exec(ctx, s.agents[node], command...)
+	out, err := s.Exec(ctx, s.agentByNode[node], command...)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return out, slowError{s.NodeWithin}
+		return out, timeoutError{s.NodeWithin}
 	}
 	return out, err
 }
 
 var errNoAgent = errors.New("it has no agent")
 
-// slowError is the error of a command or a log that did not end in time.
-type slowError struct{ limit time.Duration }
+// timeoutError is the error of a command or a log that did not end in time.
+type timeoutError struct{ limit time.Duration }
 
-func (e slowError) Error() string { return fmt.Sprintf("the node has not answered within %s", e.limit) }
+func (e timeoutError) Error() string { return fmt.Sprintf("the node has not answered within %s", e.limit) }
 
 // snapshot reads a node.
 func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
-	data, err := s.ask(ctx, node, "towtank-agent", "node", "--json")
+	data, err := s.runOnNode(ctx, node, "towtank-agent", "node", "--json")
 	switch {
 	case err != nil && strings.Contains(err.Error(), "unknown flag: --json"):
 		err = errors.New("its agent is of release 0.1, which cannot tell what is on a node")
@@ -161,7 +161,7 @@ func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
 	return data, err
 }
 
-func notRead(what string, err error) string {
+func readProblem(what string, err error) string {
 	return plain.Line(what + " was not read: " + err.Error())
 }
 
@@ -173,18 +173,18 @@ func (s *Source) list(ctx context.Context, kinds []resource, o metav1.ListOption
 		o.Limit = pageSize
 		o.Continue = ""
 		for versions := r.versions; len(versions) > 0; {
-			within, cancel := context.WithTimeout(ctx, requestWithin)
-			page, err := s.Dynamic.Resource(r.at(versions[0])).List(within, o)
+			requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+			page, err := s.Dynamic.Resource(r.withVersion(versions[0])).List(requestCtx, o)
 			cancel()
 			if apierrors.IsNotFound(err) {
 				versions = versions[1:]
 				continue
 			} else if err != nil {
-				return nil, explained(err)
+				return nil, wrapAccessDenied(err)
 			}
 			for i := range page.Items {
 				if item := &page.Items[i]; wanted == nil || wanted(item) {
-					items = append(items, redacted(item))
+					items = append(items, redactedJSON(item))
 				}
 			}
 			o.Continue = page.GetContinue()
@@ -203,15 +203,15 @@ func asList(items [][]byte) []byte {
 
 // Read returns the objects of the cluster, as a bundle without nodes.
 func (s *Source) Read(ctx context.Context) (*Bundle, error) {
-	objects, err := s.list(ctx, networkKinds, metav1.ListOptions{}, nil)
+	objects, err := s.list(ctx, networkResources, metav1.ListOptions{}, nil)
 	if err != nil {
 		return nil, err
 	}
-	b := &Bundle{Name: s.Config.Host, objects: objects, nodes: map[string][]byte{}}
-	ctx, cancel := context.WithTimeout(ctx, requestWithin)
+	b := &Bundle{Name: s.Config.Host, objects: objects, snapshotByNode: map[string][]byte{}}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	// They are needed only if no node can be read, and Plan tells if they are missing then.
-	m, err := s.Kube.CoreV1().ConfigMaps(s.namespace()).Get(ctx, configMap, metav1.GetOptions{})
+	m, err := s.Kube.CoreV1().ConfigMaps(s.namespace()).Get(ctx, agentConfigMap, metav1.GetOptions{})
 	if err == nil {
 		b.settings = []byte(m.Data[settingsFile])
 	}
@@ -222,42 +222,42 @@ func (s *Source) Read(ctx context.Context) (*Bundle, error) {
 // error.
 func (s *Source) ReadNodes(ctx context.Context, b *Bundle, nodes []string) error {
 	var mu sync.Mutex
-	return each(nodes, func(node string) error {
+	return forEachNode(nodes, func(node string) error {
 		data, err := s.snapshot(ctx, node)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
-		case mayNotExec(err):
-			return explained(err)
+		case isExecForbidden(err):
+			return wrapAccessDenied(err)
 		case err != nil:
-			b.problems = append(b.problems, notRead("Node "+node, err))
+			b.problems = append(b.problems, readProblem("Node "+node, err))
 		default:
-			b.nodes[node] = data
+			b.snapshotByNode[node] = data
 		}
 		return nil
 	})
 }
 
-// each does something for a few nodes at a time, until it fails for one.
-func each(nodes []string, do func(node string) error) error {
-	var first atomic.Pointer[error]
+// forEachNode does something for a few nodes at a time, until it fails for one.
+func forEachNode(nodes []string, do func(node string) error) error {
+	var firstErr atomic.Pointer[error]
 	var all sync.WaitGroup
-	turns := make(chan struct{}, nodesAtOnce)
+	slots := make(chan struct{}, maxConcurrentNodes)
 	for _, node := range nodes {
-		turns <- struct{}{}
+		slots <- struct{}{}
 		all.Go(func() {
-			defer func() { <-turns }()
-			if first.Load() != nil {
+			defer func() { <-slots }()
+			if firstErr.Load() != nil {
 				return
 			}
 			if err := do(node); err != nil {
-				first.CompareAndSwap(nil, &err)
+				firstErr.CompareAndSwap(nil, &err)
 			}
 		})
 	}
 	all.Wait()
-	if first.Load() != nil {
-		return *first.Load()
+	if firstErr.Load() != nil {
+		return *firstErr.Load()
 	}
 	return nil
 }

@@ -28,42 +28,42 @@ import (
 	"towtank/sim/dryrun"
 )
 
-// api is the objects of a cluster as agents are told of them.
-type api struct {
+// apiObjects is the objects of a cluster as agents are told of them.
+type apiObjects struct {
 	tables.Tables
 	slices          map[string]*discoveryv1.EndpointSlice
 	clusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 }
 
-func (a *api) add(kind string, data []byte) error {
+func (a *apiObjects) add(kind string, data []byte) error {
 	switch kind {
 	case boundary.KindService:
-		return put(&a.Services, data)
+		return decodeInto(&a.Services, data)
 	case boundary.KindEndpointSlice:
-		return put(&a.slices, data)
+		return decodeInto(&a.slices, data)
 	case boundary.KindNode:
-		return put(&a.Nodes, data)
+		return decodeInto(&a.Nodes, data)
 	case boundary.KindPod:
-		return put(&a.Pods, data)
+		return decodeInto(&a.Pods, data)
 	case boundary.KindNamespace:
-		return put(&a.Namespaces, data)
+		return decodeInto(&a.Namespaces, data)
 	case boundary.KindEgress:
-		return put(&a.Egresses, data)
+		return decodeInto(&a.Egresses, data)
 	case boundary.KindEgressGroup:
-		return put(&a.EgressGroups, data)
+		return decodeInto(&a.EgressGroups, data)
 	case boundary.KindExternalIPPool:
-		return put(&a.Pools, data)
+		return decodeInto(&a.Pools, data)
 	case boundary.KindIPPool:
-		return put(&a.IPPools, data)
+		return decodeInto(&a.IPPools, data)
 	case boundary.KindNetworkPolicy:
-		return put(&a.NetworkPolicies, data)
+		return decodeInto(&a.NetworkPolicies, data)
 	case boundary.KindClusterNetworkPolicy:
-		return put(&a.clusterPolicies, data)
+		return decodeInto(&a.clusterPolicies, data)
 	}
 	return nil
 }
 
-func put[T any, P interface {
+func decodeInto[T any, P interface {
 	*T
 	metav1.Object
 }](into *map[string]P, data []byte) error {
@@ -76,8 +76,8 @@ func put[T any, P interface {
 	return err
 }
 
-// node is a snapshot with its objects parsed.
-type node struct {
+// parsedNode is a snapshot with its objects parsed.
+type parsedNode struct {
 	snapshot.Node
 	onSwitch, onHost []datapath.Object // what an agent takes for its own
 	foreign          []*openflow.Flow
@@ -94,8 +94,8 @@ const (
 
 func podOf(p *ovsdb.Port) string { return p.ExternalID(idNamespace) + "/" + p.ExternalID(idPod) }
 
-func parseNode(data []byte) (*node, error) {
-	n := &node{}
+func parseNode(data []byte) (*parsedNode, error) {
+	n := &parsedNode{}
 	if err := json.Unmarshal(data, &n.Node); err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func parseNode(data []byte) (*node, error) {
 		switch port, _ := o.(*ovsdb.Port); {
 		case datapath.OnHost(o.Kind()):
 			n.onHost = append(n.onHost, o)
-		case port != nil && !port.Ours(), flow != nil && learned(flow):
+		case port != nil && !port.Ours(), flow != nil && isLearnedFlow(flow):
 		case flow != nil && !openflow.OurCookie(flow.Cookie()):
 			n.foreign = append(n.foreign, flow)
 		case port != nil && port.ExternalID(idContainer) != "":
@@ -122,15 +122,15 @@ func parseNode(data []byte) (*node, error) {
 	return n, n.Config.Validate()
 }
 
-func learned(f *openflow.Flow) bool {
+func isLearnedFlow(f *openflow.Flow) bool {
 	return f.Table() == pipeline.TableAffinity && f.IdleTimeout()|f.HardTimeout() != 0
 }
 
 // Compare returns the differences of one node, as a bundle with these objects would show them.
 func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Difference, error) {
-	cluster := &api{}
+	cluster := &apiObjects{}
 	for _, o := range objects {
-		if err := cluster.add(o.GetKind(), redacted(o)); err != nil {
+		if err := cluster.add(o.GetKind(), redactedJSON(o)); err != nil {
 			return nil, err
 		}
 	}
@@ -143,7 +143,7 @@ func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Diff
 
 // compare returns where a node differs from what an agent would write that started there now, with these objects. Such
 // an agent reads port numbers, addresses and marks from the node, so they are no differences.
-func (n *node) compare(a *api) ([]plan.Difference, error) {
+func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	name := n.Config.NodeName
 	cfg := n.Config
 	t := a.Tables
@@ -164,20 +164,20 @@ func (n *node) compare(a *api) ([]plan.Difference, error) {
 	for _, op := range ops {
 		last[op.Key()] = op
 	}
-	is := map[datapath.Key]datapath.Object{}
+	actual := map[datapath.Key]datapath.Object{}
 	for _, o := range slices.Concat(n.onSwitch, n.onHost) {
-		is[o.Key()] = o
+		actual[o.Key()] = o
 	}
 	for _, f := range n.foreign {
 		if _, replaces := last[f.Key()]; !replaces {
 			last[f.Key()] = datapath.Op{Old: f}
 		}
-		is[f.Key()] = f
+		actual[f.Key()] = f
 	}
 	var out []plan.Difference
 	for key, op := range last {
-		if !datapath.IsEffect(key.Kind) && !datapath.Equal(is[key], op.New) {
-			out = append(out, plan.Difference{Node: name, Is: is[key], Should: op.New, For: n.owner(op.Units),
+		if !datapath.IsEffect(key.Kind) && !datapath.Equal(actual[key], op.New) {
+			out = append(out, plan.Difference{Node: name, Is: actual[key], Should: op.New, For: n.owner(op.Units),
 				Release: n.otherRelease()})
 		}
 	}
@@ -190,7 +190,7 @@ func (n *node) compare(a *api) ([]plan.Difference, error) {
 }
 
 // otherRelease returns the release of the node's agent, or "" if it is this one.
-func (n *node) otherRelease() string {
+func (n *parsedNode) otherRelease() string {
 	if release, _, _ := strings.Cut(n.Version, "+"); release != version.Release {
 		return cmp.Or(release, "unknown")
 	}
@@ -198,7 +198,7 @@ func (n *node) otherRelease() string {
 }
 
 // owner names the Kubernetes object that the first of some units is there for.
-func (n *node) owner(units []string) string {
+func (n *parsedNode) owner(units []string) string {
 	if len(units) == 0 {
 		return ""
 	}

@@ -14,7 +14,7 @@ var (
 )
 
 // members returns the membership as the node's agent saw it.
-func (n *node) members() boundary.MembersEvent {
+func (n *parsedNode) members() boundary.MembersEvent {
 	e := n.Members
 	e.HashOnly = e.HashOnly || hashOnlyRelease.MatchString(n.Version)
 	e.WithoutClaims = e.WithoutClaims || releaseWithoutClaims.MatchString(n.Version)

@@ -32,7 +32,7 @@ func TestMembershipKeepsEveryField(t *testing.T) {
 	ofAgent.Apply(want)
 	data, err := json.Marshal(snapshot.Node{Members: ofAgent.Members()})
 	g.Expect(err).NotTo(HaveOccurred())
-	n := &node{}
+	n := &parsedNode{}
 	g.Expect(json.Unmarshal(data, &n.Node)).To(Succeed())
 	var ofDryRun tables.Tables
 	setMembers(&ofDryRun, n.members())

@@ -13,22 +13,22 @@ import (
 	"towtank/agent/boundary"
 )
 
-// networkKinds decide what agents write. Of a resource with several versions the first that is served is read.
-var networkKinds = []resource{
+// networkResources decide what agents write. Of a resource with several versions the first that is served is read.
+var networkResources = []resource{
 	{"", "nodes", v1}, {"", "namespaces", v1}, {"", "pods", v1}, {"", "services", v1},
 	{"discovery.k8s.io", "endpointslices", v1}, {"networking.k8s.io", "networkpolicies", v1},
 	{"policy.networking.k8s.io", "clusternetworkpolicies", []string{"v1beta1", "v1alpha2"}},
-	{crds, "egresses", v1beta1s}, {crds, "egressgroups", v1beta1s}, {crds, "externalippools", v1beta1s},
-	{crds, "ippools", v1beta1s},
+	{crdGroup, "egresses", v1beta1s}, {crdGroup, "egressgroups", v1beta1s}, {crdGroup, "externalippools", v1beta1s},
+	{crdGroup, "ippools", v1beta1s},
 }
 
-// ownKinds are read as far as they have Towtank's label.
-var ownKinds = []resource{{"apps", "daemonsets", v1}, {"apps", "deployments", v1}, {"", "configmaps", v1}}
+// installationResources are read as far as they have Towtank's label.
+var installationResources = []resource{{"apps", "daemonsets", v1}, {"apps", "deployments", v1}, {"", "configmaps", v1}}
 
 const (
-	crds      = "crd.antrea.io"
-	configMap = "towtank-agent"
-	ownLabel  = "app.kubernetes.io/name=towtank"
+	crdGroup        = "crd.antrea.io"
+	agentConfigMap  = "towtank-agent"
+	towtankSelector = "app.kubernetes.io/name=towtank"
 )
 
 var v1, v1beta1s = []string{"v1"}, []string{"v1beta1"}
@@ -38,40 +38,40 @@ type resource struct {
 	versions    []string
 }
 
-func (r resource) at(version string) schema.GroupVersionResource {
+func (r resource) withVersion(version string) schema.GroupVersionResource {
 	return schema.GroupVersionResource{Group: r.group, Version: version, Resource: r.name}
 }
 
-// fields says what is kept of a map, or of each map of a list: the keys that it has, and of their values what it says
+// fieldAllowlist says what is kept of a map, or of each map of a list: the keys that it has, and of their values what it says
 // in turn. nil keeps all. What may hold a password is so left out also if a later Kubernetes adds it.
-type fields map[string]fields
+type fieldAllowlist map[string]fieldAllowlist
 
-func keys(names ...string) fields {
-	f := fields{}
+func allowKeys(names ...string) fieldAllowlist {
+	f := fieldAllowlist{}
 	for _, name := range names {
 		f[name] = nil
 	}
 	return f
 }
 
-func (f fields) and(more fields) fields {
+func (f fieldAllowlist) merge(more fieldAllowlist) fieldAllowlist {
 	maps.Copy(f, more)
 	return f
 }
 
-func (f fields) keep(v any) {
+func (f fieldAllowlist) prune(v any) {
 	if f == nil {
 		return
 	}
 	switch v := v.(type) {
 	case []any:
 		for _, item := range v {
-			f.keep(item)
+			f.prune(item)
 		}
 	case map[string]any:
 		for key, value := range v {
 			if inner, kept := f[key]; kept {
-				inner.keep(value)
+				inner.prune(value)
 			} else {
 				delete(v, key)
 			}
@@ -80,45 +80,45 @@ func (f fields) keep(v any) {
 }
 
 var (
-	probe     = fields{"httpGet": keys("port"), "tcpSocket": keys("port"), "grpc": keys("port")}
-	container = keys("name", "image", "ports", "restartPolicy", "resources").and(
-		fields{"readinessProbe": probe, "livenessProbe": probe, "startupProbe": probe})
-	podSpec = keys("nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork", "hostname", "subdomain",
-		"readinessGates", "schedulingGates").and(fields{"containers": container, "initContainers": container})
+	probeFields     = fieldAllowlist{"httpGet": allowKeys("port"), "tcpSocket": allowKeys("port"), "grpc": allowKeys("port")}
+	containerFields = allowKeys("name", "image", "ports", "restartPolicy", "resources").merge(
+		fieldAllowlist{"readinessProbe": probeFields, "livenessProbe": probeFields, "startupProbe": probeFields})
+	podSpecFields = allowKeys("nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork", "hostname", "subdomain",
+		"readinessGates", "schedulingGates").merge(fieldAllowlist{"containers": containerFields, "initContainers": containerFields})
 	// The message of a container that ended may be the end of its log.
-	state          = fields{"running": nil, "waiting": keys("reason"), "terminated": keys("reason", "exitCode")}
-	containerState = keys("name", "ready", "restartCount").and(fields{"state": state, "lastState": state})
-	workload       = fields{"status": nil, "spec": keys("replicas", "selector", "updateStrategy", "strategy").and(
-		fields{"template": fields{"metadata": keys("labels"), "spec": podSpec}})}
+	containerStateFields  = fieldAllowlist{"running": nil, "waiting": allowKeys("reason"), "terminated": allowKeys("reason", "exitCode")}
+	containerStatusFields = allowKeys("name", "ready", "restartCount").merge(fieldAllowlist{"state": containerStateFields, "lastState": containerStateFields})
+	workloadFields        = fieldAllowlist{"status": nil, "spec": allowKeys("replicas", "selector", "updateStrategy", "strategy").merge(
+		fieldAllowlist{"template": fieldAllowlist{"metadata": allowKeys("labels"), "spec": podSpecFields}})}
 
-	// kept has the kinds of which not all is kept.
-	kept = map[string]fields{
-		"Pod": {"spec": podSpec, "status": keys("phase", "podIP", "podIPs", "hostIP", "hostIPs").and(fields{
-			"conditions":        keys("type", "status", "reason", "lastTransitionTime"),
-			"containerStatuses": containerState, "initContainerStatuses": containerState,
+	// allowlistByKind has the kinds of which not all is kept.
+	allowlistByKind = map[string]fieldAllowlist{
+		"Pod": {"spec": podSpecFields, "status": allowKeys("phase", "podIP", "podIPs", "hostIP", "hostIPs").merge(fieldAllowlist{
+			"conditions":        allowKeys("type", "status", "reason", "lastTransitionTime"),
+			"containerStatuses": containerStatusFields, "initContainerStatuses": containerStatusFields,
 		})},
-		"Node":      {"spec": nil, "status": keys("addresses", "conditions", "daemonEndpoints", "nodeInfo")},
-		"DaemonSet": workload, "Deployment": workload,
+		"Node":      {"spec": nil, "status": allowKeys("addresses", "conditions", "daemonEndpoints", "nodeInfo")},
+		"DaemonSet": workloadFields, "Deployment": workloadFields,
 	}
 
-	// annotations are kept, besides those of Antrea's API. kubectl puts a whole object into one.
-	annotations = []string{
+	// allowedAnnotations are kept, besides those of Antrea's API. kubectl puts a whole object into one.
+	allowedAnnotations = []string{
 		corev1.MirrorPodAnnotationKey, corev1.AnnotationTopologyMode, corev1.DeprecatedAnnotationTopologyAwareHints,
 		"kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth", boundary.PublicKeyAnnotation,
 	}
 )
 
-// redacted takes from an object what no packet notices and may be secret, and returns its JSON.
-func redacted(o *unstructured.Unstructured) []byte {
+// redactedJSON takes from an object what no packet notices and may be secret, and returns its JSON.
+func redactedJSON(o *unstructured.Unstructured) []byte {
 	object := o.Object
 	meta, _ := object["metadata"].(map[string]any)
 	delete(meta, "managedFields")
-	notes, _ := meta["annotations"].(map[string]any)
-	maps.DeleteFunc(notes, func(key string, _ any) bool {
-		return !strings.Contains(key, ".antrea.io/") && !slices.Contains(annotations, key)
+	annotations, _ := meta["annotations"].(map[string]any)
+	maps.DeleteFunc(annotations, func(key string, _ any) bool {
+		return !strings.Contains(key, ".antrea.io/") && !slices.Contains(allowedAnnotations, key)
 	})
-	if f := kept[o.GetKind()]; f != nil {
-		keys("apiVersion", "kind", "metadata").and(f).keep(object)
+	if f := allowlistByKind[o.GetKind()]; f != nil {
+		allowKeys("apiVersion", "kind", "metadata").merge(f).prune(object)
 	}
 	data, _ := json.Marshal(object) // it came from JSON
 	return data

@@ -19,65 +19,65 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// agents is a real cluster as an observe.Cluster.
-type agents struct {
+// observedCluster is a real cluster as an observe.Cluster.
+type observedCluster struct {
 	*Source
 	// pods starts as Source.agents. It is read again, because nodes come and go, and an update replaces the Pods.
 	mu   sync.Mutex
 	pods map[string]*corev1.Pod
-	read time.Time
+	listedAt time.Time
 }
 
 // Observed returns the cluster for package observe.
 func (s *Source) Observed() observe.Cluster {
-	return &agents{Source: s, pods: s.agents, read: time.Now()}
+	return &observedCluster{Source: s, pods: s.agentByNode, listedAt: time.Now()}
 }
 
-func (a *agents) Nodes() []string { return slices.Sorted(maps.Keys(a.current(context.Background()))) }
+func (a *observedCluster) Nodes() []string { return slices.Sorted(maps.Keys(a.currentAgents(context.Background()))) }
 
-// current returns the agents by node. It lists them again if the last attempt is some seconds old.
-func (a *agents) current(ctx context.Context) map[string]*corev1.Pod {
+// currentAgents returns the agents by node. It lists them again if the last attempt is some seconds old.
+func (a *observedCluster) currentAgents(ctx context.Context) map[string]*corev1.Pod {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if time.Since(a.read) > answerWithin {
-		ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	if time.Since(a.listedAt) > connectTimeout {
+		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
 		if pods, err := a.Agents(ctx); err == nil {
 			a.pods = pods
 		}
-		a.read = time.Now()
+		a.listedAt = time.Now()
 	}
 	return a.pods
 }
 
-func (a *agents) Objects(ctx context.Context) ([]byte, error) {
-	kinds := slices.DeleteFunc(slices.Clone(networkKinds), func(r resource) bool {
+func (a *observedCluster) Objects(ctx context.Context) ([]byte, error) {
+	kinds := slices.DeleteFunc(slices.Clone(networkResources), func(r resource) bool {
 		return !slices.Contains([]string{"nodes", "namespaces", "pods", "endpointslices"}, r.name)
 	})
 	return a.list(ctx, kinds, metav1.ListOptions{}, nil)
 }
 
-func (a *agents) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
+func (a *observedCluster) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
 	each func(*seen.Page)) error {
-	pod := a.current(ctx)[node]
+	pod := a.currentAgents(ctx)[node]
 	err := errNoAgent
 	if pod != nil {
-		err = a.pages(ctx, pod, q, length, each)
+		err = a.readPages(ctx, pod, q, length, each)
 	}
 	switch {
 	case err == nil || ctx.Err() != nil:
 		return err
-	case mayNotExec(err):
+	case isExecForbidden(err):
 		return fmt.Errorf("%w: %w", observe.ErrRights, err)
 	case errors.Is(err, context.DeadlineExceeded):
-		err = slowError{a.NodeWithin}
+		err = timeoutError{a.NodeWithin}
 	case strings.Contains(err.Error(), "unknown flag"), strings.Contains(err.Error(), "unknown command"):
 		err = errors.New("its agent is of release 0.2 or earlier, which records no connections")
 	}
 	return err
 }
 
-func (a *agents) pages(ctx context.Context, pod *corev1.Pod, q seen.Query, length time.Duration,
+func (a *observedCluster) readPages(ctx context.Context, pod *corev1.Pod, q seen.Query, length time.Duration,
 	each func(*seen.Page)) error {
 	ctx, cancel := context.WithTimeout(ctx, length+a.NodeWithin)
 	defer cancel()
@@ -104,8 +104,8 @@ func (a *agents) pages(ctx context.Context, pod *corev1.Pod, q seen.Query, lengt
 	}
 }
 
-// writeSeen adds the counts of the connections that some nodes have seen.
-func (s *Source) writeSeen(ctx context.Context, a *archive, b *Bundle, nodes []string) error {
+// writeConnectionCounts adds the counts of the connections that some nodes have seen.
+func (s *Source) writeConnectionCounts(ctx context.Context, a *archive, b *Bundle, nodes []string) error {
 	objects, err := observe.ParseObjects(b.objects)
 	if err != nil {
 		return a.add(seen.BundleFile, seen.BundleFile, nil, err)

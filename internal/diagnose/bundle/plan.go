@@ -34,17 +34,17 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	doubt := func(format string, a ...any) {
 		real.Doubts = append(real.Doubts, plain.Line(fmt.Sprintf(format, a...)))
 	}
-	settings := b.configured()
-	notes := map[string]map[string]string{} // annotations, by kind and key
+	settings := b.configFromConfigMap()
+	annotationsByObject := map[string]map[string]string{} // annotations, by kind and key
 	versions := map[string][]string{}
-	for _, name := range slices.Sorted(maps.Keys(b.nodes)) {
-		n, err := parseNode(b.nodes[name])
+	for _, name := range slices.Sorted(maps.Keys(b.snapshotByNode)) {
+		n, err := parseNode(b.snapshotByNode[name])
 		var found []plan.Difference
 		if err == nil {
 			found, err = n.compare(cluster)
 		}
 		if err != nil {
-			doubt("Node %s was not compared: %s: %v", name, nodeFile(name, snapshotName), err)
+			doubt("Node %s was not compared: %s: %v", name, nodeFile(name, snapshotFile), err)
 			continue
 		}
 		if real.Compared == nil {
@@ -70,7 +70,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 				real.Answers = append(real.Answers, plan.Answer{Client: r.Client, Server: r.Server, Name: r.Name})
 			}
 		}
-		n.identify(notes)
+		n.addIdentityAnnotations(annotationsByObject)
 		isIPVS := func(l datapath.LinkEvent) bool { return l.Name == "kube-ipvs0" }
 		real.IPVS = real.IPVS || slices.ContainsFunc(n.Links, isIPVS)
 	}
@@ -93,14 +93,14 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		doubt("the agents' settings were not read: they are taken to be those of the manifests")
 		real.KubeProxy = true
 	} else {
-		real.Settings, assumed = options(settings)
+		real.Settings, assumed = scenarioSettings(settings)
 		real.KubeProxy = !settings.ProxyAll
 		real.SkipServices = settings.SkipServices
-		real.Doubts = append(real.Doubts, hiddenNodes(cluster, settings)...)
+		real.Doubts = append(real.Doubts, hiddenNodeWarnings(cluster, settings)...)
 	}
 	stale := cluster.staleSlices()
 	real.Doubts = append(real.Doubts, slices.Sorted(maps.Values(stale))...)
-	file := lang.Manifest{Name: b.Name, Data: forTheTank(objects, notes, stale)}
+	file := lang.Manifest{Name: b.Name, Data: simulationManifest(objects, annotationsByObject, stale)}
 	p, err := plan.OfReal(real, namespace, append([]lang.Manifest{file}, more...)...)
 	if err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	return p, reach.Imitate(p)
 }
 
-func (b *Bundle) parse() (objects []unstructured.Unstructured, cluster *api, err error) {
+func (b *Bundle) parse() (objects []unstructured.Unstructured, cluster *apiObjects, err error) {
 	if len(b.objects) > reader.MaxBytes {
 		return nil, nil, reader.ErrTooLarge
 	}
@@ -118,7 +118,7 @@ func (b *Bundle) parse() (objects []unstructured.Unstructured, cluster *api, err
 		return nil, nil, err
 	}
 	objects = make([]unstructured.Unstructured, len(list.Items))
-	cluster = &api{}
+	cluster = &apiObjects{}
 	for i, data := range list.Items {
 		o := &objects[i]
 		if err := json.Unmarshal(data, &o.Object); err != nil {
@@ -135,22 +135,22 @@ func idOf(o *unstructured.Unstructured) string {
 	return o.GetKind() + " " + strings.TrimPrefix(o.GetNamespace()+"/"+o.GetName(), "/")
 }
 
-// identify adds the annotations by which the simulated node gets the containers and port numbers of this one.
-func (n *node) identify(notes map[string]map[string]string) {
+// addIdentityAnnotations adds the annotations by which the simulated node gets the containers and port numbers of this one.
+func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[string]string) {
 	var numbers []string
 	for _, p := range n.sandboxes {
 		if p.ExternalID(idIfname) == boundary.FirstInterface {
-			notes["Pod "+podOf(p)] = map[string]string{kubelet.ContainerAnnotation: p.ExternalID(idContainer)}
+			annotationsByObject["Pod "+podOf(p)] = map[string]string{kubelet.ContainerAnnotation: p.ExternalID(idContainer)}
 		}
 	}
 	for _, p := range n.Ports {
 		numbers = append(numbers, fmt.Sprintf("%s=%d", p.Name, p.OFPort))
 	}
-	notes["Node "+n.Config.NodeName] = map[string]string{sim.PortsAnnotation: strings.Join(numbers, ",")}
+	annotationsByObject["Node "+n.Config.NodeName] = map[string]string{sim.PortsAnnotation: strings.Join(numbers, ",")}
 }
 
-// forTheTank returns the objects with more annotations, and Services with stale slices without their selectors.
-func forTheTank(objects []unstructured.Unstructured, notes map[string]map[string]string,
+// simulationManifest returns the objects with more annotations, and Services with stale slices without their selectors.
+func simulationManifest(objects []unstructured.Unstructured, annotationsByObject map[string]map[string]string,
 	stale map[string]string) []byte {
 	var items [][]byte
 	for i := range objects {
@@ -161,7 +161,7 @@ func forTheTank(objects []unstructured.Unstructured, notes map[string]map[string
 		if key, isService := strings.CutPrefix(idOf(o), "Service "); isService && stale[key] != "" {
 			unstructured.RemoveNestedField(o.Object, "spec", "selector")
 		}
-		if more := notes[idOf(o)]; more != nil {
+		if more := annotationsByObject[idOf(o)]; more != nil {
 			maps.Copy(more, o.GetAnnotations())
 			o.SetAnnotations(more)
 		}

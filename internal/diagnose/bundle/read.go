@@ -37,7 +37,7 @@ func Is(name string) bool {
 	case err != nil:
 		return false
 	case info.IsDir():
-		_, err := os.Stat(filepath.Join(name, headFile))
+		_, err := os.Stat(filepath.Join(name, headerFile))
 		_, other := os.Stat(filepath.Join(name, objectsFile))
 		return err == nil && other == nil
 	case !info.Mode().IsRegular(): // a pipe can be read only once
@@ -55,31 +55,31 @@ func Is(name string) bool {
 		return false
 	}
 	h, err := tar.NewReader(unpacked).Next()
-	return err == nil && strings.HasPrefix(path.Clean(h.Name), top)
+	return err == nil && strings.HasPrefix(path.Clean(h.Name), archiveRoot)
 }
 
 // Read reads a bundle, packed or not.
 func Read(name string) (*Bundle, error) {
-	r := &reading{Bundle: Bundle{Name: name, nodes: map[string][]byte{}}}
-	read := r.archive
+	r := &bundleReader{Bundle: Bundle{Name: name, snapshotByNode: map[string][]byte{}}}
+	read := r.readArchive
 	if info, err := os.Stat(name); err == nil && info.IsDir() {
-		read = r.directory
+		read = r.readDirectory
 	}
-	var h head
+	var h header
 	switch err := read(name); {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return nil, fmt.Errorf("%s: the bundle is cut off: copy or collect it again", name)
 	case errors.Is(err, gzip.ErrChecksum), errors.As(err, new(flate.CorruptInputError)):
 		return nil, fmt.Errorf("%s: the bundle is damaged: copy or collect it again", name)
-	case errors.Is(err, gzip.ErrHeader), errors.Is(err, tar.ErrHeader), err == nil && r.head == nil:
+	case errors.Is(err, gzip.ErrHeader), errors.Is(err, tar.ErrHeader), err == nil && r.headerJSON == nil:
 		return nil, fmt.Errorf("%s: found no bundle, allowed: what towtank bundle writes", name)
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", name, err)
-	case json.Unmarshal(reader.Text(r.head), &h) != nil || h.Format < 1 || r.objects == nil:
-		return nil, fmt.Errorf("%s: the bundle is damaged: it needs %s and %s", name, headFile, objectsFile)
-	case h.Format > format:
+	case json.Unmarshal(reader.Text(r.headerJSON), &h) != nil || h.Format < 1 || r.objects == nil:
+		return nil, fmt.Errorf("%s: the bundle is damaged: it needs %s and %s", name, headerFile, objectsFile)
+	case h.Format > formatVersion:
 		return nil, fmt.Errorf("%s: found a bundle of format %d, allowed: up to %d; open it with towtank %s", name,
-			h.Format, format, plain.Line(h.Towtank))
+			h.Format, formatVersion, plain.Line(h.Towtank))
 	}
 	return &r.Bundle, nil
 }
@@ -90,19 +90,19 @@ func Seen(name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.seen == nil {
+	if b.connectionCounts == nil {
 		return nil, fmt.Errorf("%s: the bundle has no %s, so it says nothing about connections", name, seen.BundleFile)
 	}
-	return b.seen, nil
+	return b.connectionCounts, nil
 }
 
-type reading struct {
+type bundleReader struct {
 	Bundle
-	head []byte
-	size int64
+	headerJSON []byte
+	size       int64
 }
 
-func (r *reading) archive(name string) error {
+func (r *bundleReader) readArchive(name string) error {
 	f, err := os.Open(name)
 	if err != nil {
 		return errors.Unwrap(err)
@@ -117,7 +117,7 @@ func (r *reading) archive(name string) error {
 		return err
 	}
 	limit := baseUnpacked + maxRatio*info.Size()
-	inflates := fmt.Errorf("it unpacks to more than %d MiB, allowed: %d MiB plus %d times the size of the archive",
+	errTooLarge := fmt.Errorf("it unpacks to more than %d MiB, allowed: %d MiB plus %d times the size of the archive",
 		limit>>20, baseUnpacked>>20, maxRatio)
 	rest := &io.LimitedReader{R: unpacked, N: limit}
 	announced := int64(0) // the holes of a sparse file are not in the stream
@@ -129,21 +129,21 @@ func (r *reading) archive(name string) error {
 			}
 		}
 		if rest.N == 0 {
-			return inflates
+			return errTooLarge
 		} else if err != nil {
 			return err
 		}
 		if h.Size > min(rest.N, limit-announced) {
-			return fmt.Errorf("%s: %w", plain.Line(h.Name), inflates)
+			return fmt.Errorf("%s: %w", plain.Line(h.Name), errTooLarge)
 		}
 		announced += h.Size
-		if err := r.file(h.Name, h.Size, files); err != nil {
+		if err := r.readFile(h.Name, h.Size, files); err != nil {
 			return err
 		}
 	}
 }
 
-func (r *reading) directory(name string) error {
+func (r *bundleReader) readDirectory(name string) error {
 	dir := os.DirFS(name)
 	return fs.WalkDir(dir, ".", func(file string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
@@ -158,18 +158,18 @@ func (r *reading) directory(name string) error {
 		if err != nil {
 			return err
 		}
-		return r.file(file, info.Size(), f)
+		return r.readFile(file, info.Size(), f)
 	})
 }
 
-// file keeps one of the files that the tank needs, in whichever directory somebody has packed them again.
-func (r *reading) file(name string, size int64, from io.Reader) error {
+// readFile keeps one of the files that the tank needs, in whichever directory somebody has packed them again.
+func (r *bundleReader) readFile(name string, size int64, from io.Reader) error {
 	base := path.Base(name)
-	if !slices.Contains([]string{headFile, objectsFile, settingsFile, problemsFile, snapshotName, seen.BundleFile},
+	if !slices.Contains([]string{headerFile, objectsFile, settingsFile, problemsFile, snapshotFile, seen.BundleFile},
 		base) {
 		return nil
 	}
-	if base != snapshotName && size > reader.MaxBytes {
+	if base != snapshotFile && size > reader.MaxBytes {
 		return fmt.Errorf("%s: %w", base, reader.ErrTooLarge)
 	}
 	r.size += size
@@ -178,16 +178,16 @@ func (r *reading) file(name string, size int64, from io.Reader) error {
 	}
 	data, err := io.ReadAll(from)
 	switch base {
-	case headFile:
-		r.head = data
+	case headerFile:
+		r.headerJSON = data
 	case objectsFile:
 		r.objects = reader.Text(data)
 	case settingsFile:
 		r.settings = reader.Text(data)
 	case seen.BundleFile:
-		r.seen = data
-	case snapshotName:
-		r.nodes[path.Base(path.Dir(name))] = reader.Text(data)
+		r.connectionCounts = data
+	case snapshotFile:
+		r.snapshotByNode[path.Base(path.Dir(name))] = reader.Text(data)
 	case problemsFile:
 		for line := range strings.Lines(string(reader.Text(data))) {
 			if strings.HasPrefix(line, "Node ") { // the others are about files for people

@@ -16,8 +16,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// configured returns what the ConfigMap says, for a cluster of which no node could be read; nil if it is not known.
-func (b *Bundle) configured() *config.Config {
+// configFromConfigMap returns what the ConfigMap says, for a cluster of which no node could be read; nil if it is not known.
+func (b *Bundle) configFromConfigMap() *config.Config {
 	var file settings.Settings
 	settings.Preset(b.settings, &file)
 	if b.settings == nil || yaml.Unmarshal(b.settings, &file) != nil { // a later release may have more settings
@@ -35,10 +35,10 @@ func (b *Bundle) configured() *config.Config {
 	return c
 }
 
-// options returns the settings of a node as those of a scenario, and what the tank cannot have of them.
-func options(c *config.Config) (list []lang.Setting, assumed []string) {
-	set := func(key, value, usual string) {
-		if value != usual && value != "" {
+// scenarioSettings returns the settings of a node as those of a scenario, and what the tank cannot have of them.
+func scenarioSettings(c *config.Config) (list []lang.Setting, assumed []string) {
+	set := func(key, value, defaultValue string) {
+		if value != defaultValue && value != "" {
 			list = append(list, lang.Setting{Key: key, Value: value})
 		}
 	}
@@ -51,8 +51,8 @@ func options(c *config.Config) (list []lang.Setting, assumed []string) {
 	set("maxEgressIPsPerNode", fmt.Sprint(c.MaxEgressIPsPerNode), "255")
 	set("failback", fmt.Sprint(!c.NoFailback), "true")
 	set("strictEgress", fmt.Sprint(c.StrictEgress), "false")
-	set("exceptCIDRs", joined(c.ExceptCIDRs), "")
-	set("nodePortAddresses", joined(c.NodePortAddresses), "")
+	set("exceptCIDRs", joinPrefixes(c.ExceptCIDRs), "")
+	set("nodePortAddresses", joinPrefixes(c.NodePortAddresses), "")
 	if c.Encrypts() {
 		assumed = append(assumed, "WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}
@@ -69,7 +69,7 @@ func options(c *config.Config) (list []lang.Setting, assumed []string) {
 	return list, assumed
 }
 
-func joined(list []netip.Prefix) string {
+func joinPrefixes(list []netip.Prefix) string {
 	var texts []string
 	for _, p := range list {
 		texts = append(texts, p.String())
@@ -77,8 +77,8 @@ func joined(list []netip.Prefix) string {
 	return strings.Join(texts, ",")
 }
 
-// hiddenNodes warns of machines that the setting serviceCIDRs hides: the tank chooses a network of its own.
-func hiddenNodes(cluster *api, c *config.Config) (out []string) {
+// hiddenNodeWarnings warns of machines that the setting serviceCIDRs hides: the tank chooses a network of its own.
+func hiddenNodeWarnings(cluster *apiObjects, c *config.Config) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(cluster.Nodes)) {
 		for _, a := range cluster.Nodes[name].Status.Addresses {
 			ip, _ := netip.ParseAddr(a.Address)

@@ -17,7 +17,7 @@ import (
 
 // staleSlices says of Services, by key, whose EndpointSlices do not have the Pods that their selectors pick. The tank
 // would make such slices anew, and so hide what the agents were told.
-func (a *api) staleSlices() map[string]string {
+func (a *apiObjects) staleSlices() map[string]string {
 	listed := map[string][]string{}
 	pods := map[string][]*corev1.Pod{}
 	for _, s := range a.slices {
@@ -48,7 +48,7 @@ func (a *api) staleSlices() map[string]string {
 				picked = append(picked, p.Name)
 			}
 		}
-		if has, should := names(listed[key]), names(picked); has != should {
+		if has, should := formatPodNames(listed[key]), formatPodNames(picked); has != should {
 			stale[key] = plain.Line(fmt.Sprintf("Service %s has %s in its EndpointSlices, and its selector picks %s: "+
 				"does kube-controller-manager run? It is simulated with these slices, without a selector", key, has,
 				should))
@@ -57,6 +57,6 @@ func (a *api) staleSlices() map[string]string {
 	return stale
 }
 
-func names(list []string) string {
+func formatPodNames(list []string) string {
 	return cmp.Or(strings.Join(slices.Compact(slices.Sorted(slices.Values(list))), ", "), "no ready Pod")
 }

@@ -24,11 +24,11 @@ import (
 	"towtank/internal/plugin/snapshot"
 )
 
-// top is the directory that all files of an archive are in.
-const top = "towtank-bundle"
+// archiveRoot is the directory that all files of an archive are in.
+const archiveRoot = "towtank-bundle"
 
-// logLines is how much of the end of each log is kept.
-const logLines = 20_000
+// maxLogLines is how much of the end of each log is kept.
+const maxLogLines = 20_000
 
 // hostScript prints the network of a node, whoever made it. A tool that fails says so in its place.
 const hostScript = `for c in "uname -a" "ip -d address" "ip route show table all" "ip rule" "ip -6 rule" \
@@ -36,8 +36,8 @@ const hostScript = `for c in "uname -a" "ip -d address" "ip route show table all
   echo "# $c"; $c 2>&1; echo
 done`
 
-// forPeople are the commands whose output is kept of each node.
-var forPeople = []struct {
+// nodeTextFiles are the commands whose output is kept of each node.
+var nodeTextFiles = []struct {
 	file    string
 	command []string
 }{
@@ -64,10 +64,10 @@ func (a *archive) add(name, what string, data []byte, err error) error {
 	case errors.Is(err, context.Canceled):
 		return err
 	case err != nil:
-		a.problems = append(a.problems, notRead(what, err))
+		a.problems = append(a.problems, readProblem(what, err))
 		return nil
 	}
-	h := &tar.Header{Name: path.Join(top, name), Mode: 0o600, Size: int64(len(data)), ModTime: a.now}
+	h := &tar.Header{Name: path.Join(archiveRoot, name), Mode: 0o600, Size: int64(len(data)), ModTime: a.now}
 	if err := a.tar.WriteHeader(h); err != nil {
 		return err
 	}
@@ -93,13 +93,13 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 	a := &archive{now: now, tar: tar.NewWriter(packed)}
 	if _, cluster, err := b.parse(); err == nil {
 		for name := range cluster.Nodes {
-			if s.agents[name] == nil {
-				a.problems = append(a.problems, notRead("Node "+name, errNoAgent))
+			if s.agentByNode[name] == nil {
+				a.problems = append(a.problems, readProblem("Node "+name, errNoAgent))
 			}
 		}
 	}
-	first, _ := json.Marshal(head{format, version.Source(), now.UTC().Truncate(time.Second)}) // plain data
-	err = cmp.Or(a.add(headFile, "", append(first, '\n'), nil), a.add(objectsFile, "", b.objects, nil))
+	first, _ := json.Marshal(header{formatVersion, version.Source(), now.UTC().Truncate(time.Second)}) // plain data
+	err = cmp.Or(a.add(headerFile, "", append(first, '\n'), nil), a.add(objectsFile, "", b.objects, nil))
 	if err == nil && b.settings != nil {
 		err = a.add(settingsFile, "", b.settings, nil)
 	}
@@ -107,13 +107,13 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 		return nil, err
 	}
 	// The nodes come right after the objects: what changes in between shows as a difference.
-	if err := s.stage("flows", nodes, func(node string) error { return s.writeSnapshot(ctx, a, node) }); err != nil {
+	if err := s.runStage("flows", nodes, func(node string) error { return s.writeSnapshot(ctx, a, node) }); err != nil {
 		return nil, err
 	}
-	if err := s.stage("status", nodes, func(node string) error { return s.writeTexts(ctx, a, node) }); err != nil {
+	if err := s.runStage("status", nodes, func(node string) error { return s.writeTexts(ctx, a, node) }); err != nil {
 		return nil, err
 	}
-	if err := s.writeSeen(ctx, a, b, nodes); err != nil {
+	if err := s.writeConnectionCounts(ctx, a, b, nodes); err != nil {
 		return nil, err
 	}
 	if err := s.writeInstallation(ctx, a, nodes); err != nil {
@@ -124,8 +124,8 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 		a.tar.Close(), packed.Close())
 }
 
-// stage does something for each node, and reports the progress.
-func (s *Source) stage(name string, nodes []string, do func(node string) error) error {
+// runStage does something for each node, and reports the progress.
+func (s *Source) runStage(name string, nodes []string, do func(node string) error) error {
 	var mu sync.Mutex
 	done := 0
 	report := func(more int) {
@@ -137,14 +137,14 @@ func (s *Source) stage(name string, nodes []string, do func(node string) error) 
 		}
 	}
 	report(0)
-	return each(nodes, func(node string) error {
+	return forEachNode(nodes, func(node string) error {
 		defer report(1)
 		return do(node)
 	})
 }
 
-// together runs the requests to one node at the same time, so that a node which does not answer costs one time-out.
-func together(requests []func() error) error {
+// runConcurrently runs the requests to one node at the same time, so that a node which does not answer costs one time-out.
+func runConcurrently(requests []func() error) error {
 	errs := make([]error, len(requests))
 	var all sync.WaitGroup
 	for i, do := range requests {
@@ -155,11 +155,11 @@ func together(requests []func() error) error {
 }
 
 func (s *Source) writeSnapshot(ctx context.Context, a *archive, node string) error {
-	data, unread := s.snapshot(ctx, node)
-	if mayNotExec(unread) {
-		return explained(unread)
+	data, readErr := s.snapshot(ctx, node)
+	if isExecForbidden(readErr) {
+		return wrapAccessDenied(readErr)
 	}
-	if err := a.add(nodeFile(node, snapshotName), "Node "+node, data, unread); err != nil || unread != nil {
+	if err := a.add(nodeFile(node, snapshotFile), "Node "+node, data, readErr); err != nil || readErr != nil {
 		return err
 	}
 	var n snapshot.Node
@@ -171,25 +171,25 @@ func (s *Source) writeSnapshot(ctx context.Context, a *archive, node string) err
 
 func (s *Source) writeTexts(ctx context.Context, a *archive, node string) error {
 	var requests []func() error
-	for _, f := range forPeople {
+	for _, f := range nodeTextFiles {
 		requests = append(requests, func() error {
-			data, err := s.ask(ctx, node, f.command...)
+			data, err := s.runOnNode(ctx, node, f.command...)
 			return a.addText(nodeFile(node, f.file), data, err)
 		})
 	}
-	return together(requests)
+	return runConcurrently(requests)
 }
 
 // writeInstallation adds Towtank's own objects, Events and logs.
 func (s *Source) writeInstallation(ctx context.Context, a *archive, nodes []string) error {
-	ours := metav1.ListOptions{LabelSelector: ownLabel}
-	own, err := s.list(ctx, ownKinds, ours, func(o *unstructured.Unstructured) bool {
-		return o.GetNamespace() == s.namespace() && (o.GetKind() != "ConfigMap" || o.GetName() == configMap)
+	ours := metav1.ListOptions{LabelSelector: towtankSelector}
+	own, err := s.list(ctx, installationResources, ours, func(o *unstructured.Unstructured) bool {
+		return o.GetNamespace() == s.namespace() && (o.GetKind() != "ConfigMap" || o.GetName() == agentConfigMap)
 	})
 	if err := a.add("installation.json", "The installation", own, err); err != nil {
 		return err
 	}
-	events, err := s.list(ctx, []resource{{"", "events", v1}}, metav1.ListOptions{}, ofTheNetwork)
+	events, err := s.list(ctx, []resource{{"", "events", v1}}, metav1.ListOptions{}, isNetworkEvent)
 	if err := a.add("events.json", "events.json", events, err); err != nil {
 		return err
 	}
@@ -210,11 +210,11 @@ func (s *Source) writeInstallation(ctx context.Context, a *archive, nodes []stri
 	if err := s.writeLogs(ctx, a, controllers); err != nil {
 		return err
 	}
-	return s.stage("logs", nodes, func(node string) error { return s.writeLogs(ctx, a, byNode[node]) })
+	return s.runStage("logs", nodes, func(node string) error { return s.writeLogs(ctx, a, byNode[node]) })
 }
 
-// ofTheNetwork reports whether an Event is Towtank's, or tells of a Pod without a network.
-func ofTheNetwork(e *unstructured.Unstructured) bool {
+// isNetworkEvent reports whether an Event is Towtank's, or tells of a Pod without a network.
+func isNetworkEvent(e *unstructured.Unstructured) bool {
 	from, _, _ := unstructured.NestedString(e.Object, "source", "component")
 	reason, _, _ := unstructured.NestedString(e.Object, "reason")
 	return strings.HasPrefix(from, "towtank") || reason == "FailedCreatePodSandBox" || reason == "NetworkNotReady"
@@ -236,21 +236,21 @@ func (s *Source) writeLogs(ctx context.Context, a *archive, pods []*corev1.Pod) 
 			}
 		}
 	}
-	return together(requests)
+	return runConcurrently(requests)
 }
 
 // log returns the end of a container's log. With an error it returns as much as has arrived.
 func (s *Source) log(ctx context.Context, p *corev1.Pod, container string, previous bool) (data []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.NodeWithin)
 	defer cancel()
-	o := &corev1.PodLogOptions{Container: container, Previous: previous, TailLines: ptr.To[int64](logLines)}
+	o := &corev1.PodLogOptions{Container: container, Previous: previous, TailLines: ptr.To[int64](maxLogLines)}
 	stream, err := s.Kube.CoreV1().Pods(p.Namespace).GetLogs(p.Name, o).Stream(ctx)
 	if err == nil {
 		data, err = io.ReadAll(stream)
 		_ = stream.Close() // it was only read
 	}
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = slowError{s.NodeWithin}
+		err = timeoutError{s.NodeWithin}
 	}
 	return data, err
 }

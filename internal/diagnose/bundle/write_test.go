@@ -51,7 +51,7 @@ func TestSlowNodeKeepsItsOtherFiles(t *testing.T) {
 
 	var progress []string
 	s := &Source{Cluster: c, NodeWithin: time.Minute}
-	s.agents = map[string]*corev1.Pod{"n1": {ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system"}}}
+	s.agentByNode = map[string]*corev1.Pod{"n1": {ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system"}}}
 	s.Progress = func(stage string, done, of int) { progress = append(progress, fmt.Sprint(stage, done, of)) }
 	s.Exec = func(_ context.Context, _ *corev1.Pod, command ...string) ([]byte, error) {
 		switch command[1] {
@@ -91,6 +91,6 @@ func filesOf(t *testing.T, packed io.Reader) map[string]string {
 		}
 		data, err := io.ReadAll(r)
 		g.Expect(err).NotTo(HaveOccurred())
-		files[strings.TrimPrefix(h.Name, top+"/")] = string(data)
+		files[strings.TrimPrefix(h.Name, archiveRoot+"/")] = string(data)
 	}
 }

@@ -13,19 +13,19 @@ import (
 
 // Limits of a Graph. A port scan must not make the page unusable.
 const (
-	mostEdges = 2000
-	mostPorts = 32 // and reasons, of one edge
+	maxEdges      = 2000
+	maxEdgeLabels = 32 // and reasons, of one edge
 )
 
 // Graph is the seen connections as the page's map draws them: see web/page/js/graph.js. Its methods may overlap.
 type Graph struct {
-	mu    sync.Mutex
-	drawn drawn
-	has   map[string]bool
-	edges map[edgeKey]*edge
+	mu        sync.Mutex
+	output    graphJSON
+	hasVertex map[string]bool
+	edges     map[edgeKey]*edge
 }
 
-type drawn struct {
+type graphJSON struct {
 	Nodes []vertex `json:"nodes"`
 	Edges []*edge  `json:"edges"`
 	// Lost counts the connections that nodes did not record, or that the map has no room for.
@@ -68,7 +68,7 @@ func (g *Graph) Add(c seen.Count, policy string) {
 	defer g.mu.Unlock()
 	if g.edges == nil {
 		g.edges = map[edgeKey]*edge{}
-		g.has = map[string]bool{}
+		g.hasVertex = map[string]bool{}
 	}
 	from := vertexOf(c.Client)
 	to := vertexOf(c.Server)
@@ -91,23 +91,23 @@ func (g *Graph) Add(c seen.Count, policy string) {
 		key.Verdict = "reached"
 	}
 	e := g.edges[key]
-	if e == nil && len(g.edges) == mostEdges {
-		g.drawn.Lost += c.Count
+	if e == nil && len(g.edges) == maxEdges {
+		g.output.Lost += c.Count
 		return
 	} else if e == nil {
 		e = &edge{edgeKey: key}
-		g.edges[key], g.drawn.Edges = e, append(g.drawn.Edges, e)
+		g.edges[key], g.output.Edges = e, append(g.output.Edges, e)
 	}
 	for _, v := range []vertex{from, to} {
-		if !g.has[v.ID] {
-			g.has[v.ID], g.drawn.Nodes = true, append(g.drawn.Nodes, v)
+		if !g.hasVertex[v.ID] {
+			g.hasVertex[v.ID], g.output.Nodes = true, append(g.output.Nodes, v)
 		}
 	}
-	e.Count, e.Ports, e.Reasons = e.Count+c.Count, with(e.Ports, label), with(e.Reasons, policy)
+	e.Count, e.Ports, e.Reasons = e.Count+c.Count, appendLabel(e.Ports, label), appendLabel(e.Reasons, policy)
 }
 
-func with(list []string, text string) []string {
-	if text == "" || len(list) == mostPorts || slices.Contains(list, text) {
+func appendLabel(list []string, text string) []string {
+	if text == "" || len(list) == maxEdgeLabels || slices.Contains(list, text) {
 		return list
 	}
 	return append(list, text)
@@ -128,10 +128,10 @@ func vertexOf(e seen.End) vertex {
 func (g *Graph) Note(a Answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.drawn.Lost += a.Lost
-	g.drawn.Unread = slices.DeleteFunc(g.drawn.Unread, func(node string) bool { return node == a.Node })
+	g.output.Lost += a.Lost
+	g.output.Unread = slices.DeleteFunc(g.output.Unread, func(node string) bool { return node == a.Node })
 	if a.Err != nil {
-		g.drawn.Unread = append(g.drawn.Unread, a.Node)
+		g.output.Unread = append(g.output.Unread, a.Node)
 	}
 }
 
@@ -139,6 +139,6 @@ func (g *Graph) Note(a Answer) {
 func (g *Graph) JSON() []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	data, _ := json.Marshal(g.drawn) // it is plain data
+	data, _ := json.Marshal(g.output) // it is plain data
 	return data
 }

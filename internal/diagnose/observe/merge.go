@@ -12,18 +12,18 @@ import (
 const (
 	// Hold is how long a record waits for that of the connection's other node.
 	Hold = time.Second
-	// skew is how far the clocks of two nodes may differ, and how late a node's record may arrive.
-	skew = time.Minute
-	// mostOpen limits the records that are remembered for that long.
-	mostOpen = 200_000
+	// maxClockSkew is how far the clocks of two nodes may differ, and how late a node's record may arrive.
+	maxClockSkew = time.Minute
+	// maxRemembered limits the records that are remembered for that long.
+	maxRemembered = 200_000
 )
 
 // Merger makes one record of the two that the client's node and the server's node have for a connection.
 type Merger struct {
 	// queue is in the order of arrival. Its first records have been returned by Take.
-	queue []*half
-	taken int
-	open  map[tuple][]*half
+	queue     []*halfRecord
+	taken     int
+	unmatched map[tuple][]*halfRecord
 }
 
 // tuple is a connection as it is between the nodes.
@@ -32,9 +32,9 @@ type tuple struct {
 	client, server netip.AddrPort
 }
 
-type half struct {
+type halfRecord struct {
 	seen.Record
-	key     tuple
+	tuple   tuple
 	arrived time.Time
 	taken   bool
 }
@@ -43,37 +43,37 @@ type half struct {
 func (m *Merger) Add(r seen.Record, now time.Time) {
 	key := tuple{r.Protocol, cmp.Or(r.Masqueraded, netip.AddrPortFrom(r.Client.Address, r.ClientPort)),
 		netip.AddrPortFrom(r.Server.Address, r.Port)}
-	var other *half
-	apart := skew
-	for _, h := range m.open[key] {
-		first, _ := inOrder(&h.Record, &r)
+	var other *halfRecord
+	apart := maxClockSkew
+	for _, h := range m.unmatched[key] {
+		first, _ := inPathOrder(&h.Record, &r)
 		if d := h.Time.Sub(r.Time).Abs(); h.Node != r.Node && first.Verdict.Delivered() && d < apart {
 			other = h
 			apart = d
 		}
 	}
 	if other == nil {
-		h := &half{Record: r, key: key, arrived: now}
-		if m.open == nil {
-			m.open = map[tuple][]*half{}
+		h := &halfRecord{Record: r, tuple: key, arrived: now}
+		if m.unmatched == nil {
+			m.unmatched = map[tuple][]*halfRecord{}
 		}
 		m.queue = append(m.queue, h)
-		m.open[key] = append(m.open[key], h)
+		m.unmatched[key] = append(m.unmatched[key], h)
 		return
 	}
-	m.close(other)
-	switch both := merged(inOrder(&other.Record, &r)); {
+	m.removeUnmatched(other)
+	switch both := mergeRecords(inPathOrder(&other.Record, &r)); {
 	case !other.taken:
 		other.Record = both
 	case both.Verdict != other.Verdict: // the line that was printed is wrong
-		m.queue = append(m.queue, &half{Record: both, arrived: now})
+		m.queue = append(m.queue, &halfRecord{Record: both, arrived: now})
 	}
 }
 
-func (m *Merger) close(h *half) {
-	m.open[h.key] = slices.DeleteFunc(m.open[h.key], func(x *half) bool { return x == h })
-	if len(m.open[h.key]) == 0 {
-		delete(m.open, h.key)
+func (m *Merger) removeUnmatched(h *halfRecord) {
+	m.unmatched[h.tuple] = slices.DeleteFunc(m.unmatched[h.tuple], func(x *halfRecord) bool { return x == h })
+	if len(m.unmatched[h.tuple]) == 0 {
+		delete(m.unmatched, h.tuple)
 	}
 }
 
@@ -83,8 +83,8 @@ func (m *Merger) Take(until time.Time) (list []seen.Record) {
 		m.queue[m.taken].taken = true
 		list = append(list, m.queue[m.taken].Record)
 	}
-	for m.taken > 0 && (m.taken > mostOpen || until.Sub(m.queue[0].arrived) > skew) {
-		m.close(m.queue[0])
+	for m.taken > 0 && (m.taken > maxRemembered || until.Sub(m.queue[0].arrived) > maxClockSkew) {
+		m.removeUnmatched(m.queue[0])
 		m.queue[0] = nil
 		m.queue = m.queue[1:]
 		m.taken = m.taken - 1
@@ -93,8 +93,8 @@ func (m *Merger) Take(until time.Time) (list []seen.Record) {
 	return list
 }
 
-// inOrder returns first the record of the node that the packet passed first.
-func inOrder(a, b *seen.Record) (first, second *seen.Record) {
+// inPathOrder returns first the record of the node that the packet passed first.
+func inPathOrder(a, b *seen.Record) (first, second *seen.Record) {
 	begins := func(r *seen.Record) bool { return r.Client.Node == r.Node || r.Masqueraded.IsValid() }
 	if (begins(b) && !begins(a)) || (begins(a) == begins(b) && a.Server.Node == a.Node) {
 		return b, a
@@ -102,8 +102,8 @@ func inOrder(a, b *seen.Record) (first, second *seen.Record) {
 	return a, b
 }
 
-// merged completes the record of the first node. The second node names the server, and may change the verdict.
-func merged(first, second *seen.Record) seen.Record {
+// mergeRecords completes the record of the first node. The second node names the server, and may change the verdict.
+func mergeRecords(first, second *seen.Record) seen.Record {
 	r := *first
 	if second.Server.Node != "" {
 		r.Server = second.Server

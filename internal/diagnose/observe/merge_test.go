@@ -9,7 +9,7 @@ import (
 )
 
 // The server's node may report after the line was printed. Its record is dropped, unless it changes the verdict.
-func TestLateHalf(t *testing.T) {
+func TestLateRecordFromServerNode(t *testing.T) {
 	client := seen.End{Address: netip.MustParseAddr("10.0.1.2")}
 	server := seen.End{Address: netip.MustParseAddr("10.0.2.2")}
 	leaves := seen.Record{Node: "n1", Edge: seen.Edge{Client: client, Server: server, Verdict: seen.Allowed}}
@@ -28,9 +28,9 @@ func TestLateHalf(t *testing.T) {
 		if len(got) != more || (more > 0 && (got[0].Verdict != verdict || got[0].Client.Node != "n1")) {
 			t.Errorf("%s: got %+v", verdict, got)
 		}
-		m.Take(now.Add(2 * skew))
-		if len(m.queue)+len(m.open) > 0 {
-			t.Errorf("%s: %d records are kept for good", verdict, len(m.queue)+len(m.open))
+		m.Take(now.Add(2 * maxClockSkew))
+		if len(m.queue)+len(m.unmatched) > 0 {
+			t.Errorf("%s: %d records are kept for good", verdict, len(m.queue)+len(m.unmatched))
 		}
 	}
 }

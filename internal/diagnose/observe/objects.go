@@ -19,13 +19,13 @@ import (
 
 // Objects is what the API knows about addresses and workloads.
 type Objects struct {
-	nodes      []*corev1.Node
-	namespaces map[string]map[string]string // their labels
-	pods       []*corev1.Pod
-	services   []string // those that have an EndpointSlice
-	apiServer  []netip.AddrPort
-	podsAt     map[netip.Addr][]*corev1.Pod
-	nodeAt     map[netip.Addr]string
+	nodes             []*corev1.Node
+	labelsByNamespace map[string]map[string]string // their labels
+	pods              []*corev1.Pod
+	services          []string // those that have an EndpointSlice
+	apiServer         []netip.AddrPort
+	podsByIP          map[netip.Addr][]*corev1.Pod
+	nodeByIP          map[netip.Addr]string
 }
 
 // ParseObjects reads the result of Cluster.Objects.
@@ -34,23 +34,23 @@ func ParseObjects(list []byte) (*Objects, error) {
 	if err := json.Unmarshal(list, &all); err != nil {
 		return nil, fmt.Errorf("the cluster's objects: %w", err)
 	}
-	o := &Objects{namespaces: map[string]map[string]string{}, podsAt: map[netip.Addr][]*corev1.Pod{},
-		nodeAt: map[netip.Addr]string{}}
+	o := &Objects{labelsByNamespace: map[string]map[string]string{}, podsByIP: map[netip.Addr][]*corev1.Pod{},
+		nodeByIP: map[netip.Addr]string{}}
 	for _, item := range all.Items {
 		var meta metav1.PartialObjectMetadata
 		err := json.Unmarshal(item, &meta)
 		service := meta.Namespace + "/" + meta.Labels[discoveryv1.LabelServiceName]
 		switch {
 		case meta.Kind == "Namespace":
-			o.namespaces[meta.Name] = meta.Labels
+			o.labelsByNamespace[meta.Name] = meta.Labels
 		case meta.Kind == "Node":
-			err = add(item, o.addNode)
+			err = decodeAndAdd(item, o.addNode)
 		case meta.Kind == "Pod":
-			err = add(item, o.addPod)
+			err = decodeAndAdd(item, o.addPod)
 		case meta.Kind == "EndpointSlice":
 			o.services = append(o.services, service)
 			if service == seen.APIService {
-				err = add(item, o.addAPIServer)
+				err = decodeAndAdd(item, o.addAPIServer)
 			}
 		}
 		if err != nil {
@@ -60,7 +60,7 @@ func ParseObjects(list []byte) (*Objects, error) {
 	return o, nil
 }
 
-func add[T any](data []byte, to func(*T)) error {
+func decodeAndAdd[T any](data []byte, to func(*T)) error {
 	object := new(T)
 	err := json.Unmarshal(data, object)
 	to(object)
@@ -70,10 +70,10 @@ func add[T any](data []byte, to func(*T)) error {
 func (o *Objects) addNode(n *corev1.Node) {
 	o.nodes = append(o.nodes, n)
 	for _, a := range tables.NodeAddresses(n) {
-		o.nodeAt[a] = n.Name
+		o.nodeByIP[a] = n.Name
 	}
 	for _, cidr := range tables.NodePodCIDRs(n) {
-		o.nodeAt[config.GatewayOf(cidr)] = n.Name
+		o.nodeByIP[config.GatewayOf(cidr)] = n.Name
 	}
 }
 
@@ -87,7 +87,7 @@ func (o *Objects) addPod(p *corev1.Pod) {
 	}
 	for _, ip := range p.Status.PodIPs {
 		if a, err := netip.ParseAddr(ip.IP); err == nil {
-			o.podsAt[a] = append(o.podsAt[a], p)
+			o.podsByIP[a] = append(o.podsByIP[a], p)
 		}
 	}
 }
@@ -108,8 +108,8 @@ func (o *Objects) addAPIServer(s *discoveryv1.EndpointSlice) {
 // Name is a seen.Namer. It names a Pod only if that had its network by then, because another Pod may have had the
 // address before.
 func (o *Objects) Name(a netip.Addr, at time.Time) seen.End {
-	e := seen.End{Address: a, Node: o.nodeAt[a]}
-	if pods := o.podsAt[a]; len(pods) == 1 && !networkedAt(pods[0]).After(at) {
+	e := seen.End{Address: a, Node: o.nodeByIP[a]}
+	if pods := o.podsByIP[a]; len(pods) == 1 && !networkReadyTime(pods[0]).After(at) {
 		e.Namespace = pods[0].Namespace
 		e.Pod = pods[0].Name
 		e.Node = pods[0].Spec.NodeName
@@ -118,7 +118,7 @@ func (o *Objects) Name(a netip.Addr, at time.Time) seen.End {
 	return e
 }
 
-func networkedAt(p *corev1.Pod) time.Time {
+func networkReadyTime(p *corev1.Pod) time.Time {
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodReadyToStartContainers && c.LastTransitionTime.After(p.CreationTimestamp.Time) {
 			return c.LastTransitionTime.Time
@@ -130,7 +130,7 @@ func networkedAt(p *corev1.Pod) time.Time {
 // NeedsPods reports whether a record has an address of a Pod that no agent has named. Old objects may misname it.
 func (o *Objects) NeedsPods(r *seen.Record) bool {
 	return slices.ContainsFunc([]seen.End{r.Client, r.Server}, func(e seen.End) bool {
-		return e.Node == "" && o.nodeAt[e.Address] == "" && (len(o.podsAt[e.Address]) > 0 || o.inPodNetwork(e.Address))
+		return e.Node == "" && o.nodeByIP[e.Address] == "" && (len(o.podsByIP[e.Address]) > 0 || o.inPodNetwork(e.Address))
 	})
 }
 
@@ -155,7 +155,7 @@ func (o *Objects) Has(f Filter) bool {
 		return slices.ContainsFunc(o.services, func(name string) bool { return f.Selects(&seen.Edge{Service: name}) })
 	}
 	if f.Pod == "" {
-		_, has := o.namespaces[f.Namespace]
+		_, has := o.labelsByNamespace[f.Namespace]
 		return has || f.Namespace == ""
 	}
 	return slices.ContainsFunc(o.pods, func(p *corev1.Pod) bool {
@@ -197,7 +197,7 @@ func (o *Objects) workloads(counts []seen.Count) (list []seen.Workload) {
 			i = len(list)
 			index[key] = i
 			list = append(list, seen.Workload{Namespace: p.Namespace, Kind: key.Kind, Name: key.Workload,
-				Labels: maps.Clone(p.Labels), NamespaceLabels: o.namespaces[p.Namespace], Ports: []seen.Port{}})
+				Labels: maps.Clone(p.Labels), NamespaceLabels: o.labelsByNamespace[p.Namespace], Ports: []seen.Port{}})
 		}
 		w := &list[i]
 		maps.DeleteFunc(w.Labels, func(name, value string) bool {

@@ -32,11 +32,11 @@ type Cluster interface {
 var ErrRights = errors.New("missing rights")
 
 const (
-	nodesAtOnce = 8
-	// streamFor limits a request, because a command in a container can outlive the client that started it.
-	streamFor = 30 * time.Second
-	// retryAfter is also how often a watch looks for new nodes.
-	retryAfter = 2 * time.Second
+	maxConcurrentNodes = 8
+	// streamDuration limits a request, because a command in a container can outlive the client that started it.
+	streamDuration = 30 * time.Second
+	// retryInterval is also how often a watch looks for new nodes.
+	retryInterval = 2 * time.Second
 )
 
 // Answer is a node's page, or why there is none.
@@ -54,10 +54,10 @@ type Answer struct {
 
 // Reader reads each record of a cluster once. Its methods must not overlap.
 type Reader struct {
-	Cluster Cluster
-	mu      sync.Mutex
-	last    map[string]seen.Page // without records and counts
-	nodes   []string
+	Cluster        Cluster
+	mu             sync.Mutex
+	lastPageByNode map[string]seen.Page // without records and counts
+	nodes          []string
 }
 
 // Nodes returns the nodes that had an agent at this call or an earlier one, in the order of their appearance. A node
@@ -75,7 +75,7 @@ func (r *Reader) Nodes() []string {
 // read asks a node for what follows its last page.
 func (r *Reader) read(ctx context.Context, node string, q seen.Query, length time.Duration, each func(Answer)) error {
 	r.mu.Lock()
-	last, known := r.last[node]
+	last, known := r.lastPageByNode[node]
 	r.mu.Unlock()
 	if known && q.Last == 0 {
 		q = q.Following(&last)
@@ -89,10 +89,10 @@ func (r *Reader) read(ctx context.Context, node string, q seen.Query, length tim
 		last.Records = nil
 		last.Counts = nil
 		r.mu.Lock()
-		if r.last == nil {
-			r.last = map[string]seen.Page{}
+		if r.lastPageByNode == nil {
+			r.lastPageByNode = map[string]seen.Page{}
 		}
-		r.last[node] = last
+		r.lastPageByNode[node] = last
 		r.mu.Unlock()
 		each(a)
 	})
@@ -101,12 +101,12 @@ func (r *Reader) read(ctx context.Context, node string, q seen.Query, length tim
 // Ask asks some nodes once. The answers are in the order of the nodes.
 func (r *Reader) Ask(ctx context.Context, nodes []string, q seen.Query) []Answer {
 	answers := make([]Answer, len(nodes))
-	turns := make(chan struct{}, nodesAtOnce)
+	slots := make(chan struct{}, maxConcurrentNodes)
 	var all sync.WaitGroup
 	for i, node := range nodes {
-		turns <- struct{}{}
+		slots <- struct{}{}
 		all.Go(func() {
-			defer func() { <-turns }()
+			defer func() { <-slots }()
 			answers[i] = Answer{Node: node, Err: errors.New("its agent gave no answer")}
 			if err := r.read(ctx, node, q, 0, func(a Answer) { answers[i] = a }); err != nil {
 				answers[i] = Answer{Node: node, Err: err}
@@ -131,7 +131,7 @@ func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 		for _, node := range r.nodes {
 			all.Go(func() { r.follow(ctx, node, false, answers) })
 		}
-		for pause(ctx) {
+		for waitToRetry(ctx) {
 			followed := len(r.nodes)
 			for _, node := range r.Nodes()[followed:] {
 				all.Go(func() { r.follow(ctx, node, true, answers) })
@@ -143,7 +143,7 @@ func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 
 func (r *Reader) follow(ctx context.Context, node string, joined bool, answers chan<- Answer) {
 	for failing := false; ctx.Err() == nil; {
-		err := r.read(ctx, node, seen.Query{Watch: true}, streamFor, func(a Answer) {
+		err := r.read(ctx, node, seen.Query{Watch: true}, streamDuration, func(a Answer) {
 			a.Joined = joined
 			failing = false
 			joined = false
@@ -156,16 +156,16 @@ func (r *Reader) follow(ctx context.Context, node string, joined bool, answers c
 			answers <- Answer{Node: node, Err: err}
 		}
 		failing = true
-		pause(ctx)
+		waitToRetry(ctx)
 	}
 }
 
-// pause waits for retryAfter. It returns false if ctx ends first.
-func pause(ctx context.Context) bool {
+// waitToRetry waits for retryInterval. It returns false if ctx ends first.
+func waitToRetry(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return false
-	case <-time.After(retryAfter):
+	case <-time.After(retryInterval):
 		return true
 	}
 }

@@ -38,7 +38,7 @@ func (c scalingCluster) Pages(_ context.Context, node string, _ seen.Query, leng
 func TestFollowReportsNodesThatComeAndGo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &Reader{Cluster: scalingCluster{at: time.Now().Add(5 * time.Second)}}
-		ctx, cancel := context.WithTimeout(t.Context(), streamFor+20*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), streamDuration+20*time.Second)
 		defer cancel()
 		var got []string
 		for a := range r.Follow(ctx) {

@@ -36,18 +36,18 @@ func AsInstalled(p *plan.Plan) *plan.Plan {
 	return &copied
 }
 
-// maxWays is for how many pairs of an entry node and an endpoint a connection is tried, if it has several entry nodes.
-const maxWays = 500
+// maxPaths is for how many pairs of an entry node and an endpoint a connection is tried, if it has several entry nodes.
+const maxPaths = 500
 
 // checkService handles a connection to a Service of a real cluster. It adds the rules of kube-proxy if they take the
 // connection. Then it tries each choice that the real cluster may make, and sets Unknown if their verdicts differ.
 func (x *preparation) checkService(f sim.Flow) error {
-	at := frontendAt(x.world, f)
-	if !x.plan.Real.IsSet() || at.service == nil {
+	target := frontendAt(x.world, f)
+	if !x.plan.Real.IsSet() || target.service == nil {
 		return nil
 	}
-	entries := x.entries(f, at)
-	if why := x.unknowable(f, at, entries); why != "" {
+	entries := x.entryNodes(f, target)
+	if why := x.whyUnpredictable(f, target, entries); why != "" {
 		x.Unknown = why
 		return nil
 	}
@@ -55,7 +55,7 @@ func (x *preparation) checkService(f sim.Flow) error {
 		x.probe.Flow.Next = lang.NodeRef{Name: entries[0].Name()}
 		x.Options = append(slices.Clip(x.Options), "next="+entries[0].Name())
 	}
-	taken, err := x.takenByKubeProxy(f, at, entries[0])
+	taken, err := x.isHandledByKubeProxy(f, target, entries[0])
 	if err != nil {
 		return err
 	}
@@ -64,23 +64,23 @@ func (x *preparation) checkService(f sim.Flow) error {
 	}
 	x.note("kube-proxy serves this connection. Its rules are not read, but derived from the Service.")
 	x.Nodes = append(x.Nodes, entries[0].Name()) // its links tell the mode of kube-proxy
-	if err := x.tryKubeProxy(f, at, entries); err != nil {
+	if err := x.tryKubeProxy(f, target, entries); err != nil {
 		return err
 	}
-	install, _ := x.ruleset(f, at, entries[0]).steps(proxy{})
+	install, _ := x.ruleset(f, target, entries[0]).steps(proxyConfig{})
 	for _, step := range install {
-		if err := x.do(step); err != nil {
+		if err := x.runSetup(step); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// entries returns the nodes of which one is the first to see the Service's address.
-func (x *preparation) entries(f sim.Flow, at frontend) []*sim.Node {
+// entryNodes returns the nodes of which one is the first to see the Service's address.
+func (x *preparation) entryNodes(f sim.Flow, target frontend) []*sim.Node {
 	holder := nodeAt(x.world, f)
 	switch {
-	case f.From.Node != nil && at.kind != nodePort:
+	case f.From.Node != nil && target.kind != nodePort:
 		return []*sim.Node{f.From.Node}
 	case holder != nil:
 		return []*sim.Node{holder}
@@ -89,7 +89,7 @@ func (x *preparation) entries(f sim.Flow, at frontend) []*sim.Node {
 	}
 	// A load balancer's health checks lead it to the nodes that have an endpoint.
 	healthy := slices.DeleteFunc(slices.Clone(x.world.Nodes()), func(n *sim.Node) bool {
-		return at.kind != balancerIP || !at.isLocal() || len(at.endpoints(x.world, f.To.Is6(), n.Name())) == 0
+		return target.kind != loadBalancerIP || !target.isLocal() || len(target.endpoints(x.world, f.To.Is6(), n.Name())) == 0
 	})
 	if len(healthy) > 0 {
 		return healthy
@@ -97,31 +97,31 @@ func (x *preparation) entries(f sim.Flow, at frontend) []*sim.Node {
 	return x.world.Nodes()
 }
 
-// unknowable says why no simulation can tell what becomes of a connection, or returns "".
-func (x *preparation) unknowable(f sim.Flow, at frontend, entries []*sim.Node) string {
+// whyUnpredictable says why no simulation can tell what becomes of a connection, or returns "".
+func (x *preparation) whyUnpredictable(f sim.Flow, target frontend, entries []*sim.Node) string {
 	const nameIt = "name the node that receives it with next=NODE"
-	id := at.service.Namespace + "/" + at.service.Name
-	proxyName, foreign := at.service.Labels["service.kubernetes.io/service-proxy-name"]
+	id := target.service.Namespace + "/" + target.service.Name
+	proxyName, foreign := target.service.Labels["service.kubernetes.io/service-proxy-name"]
 	switch {
 	case foreign:
 		return fmt.Sprintf("Service %s is served by the proxy %q, which is not simulated", id, proxyName)
-	case at.proxied:
+	case target.proxied:
 		return fmt.Sprintf("the load balancer of Service %s (ipMode Proxy) is not simulated; trace a node port", id)
-	case at.kind == clusterIP && f.From.Ext != nil && f.Next == nil:
+	case target.kind == clusterIP && f.From.Ext != nil && f.Next == nil:
 		return "an outside client reaches a ClusterIP only if it has a route to a node; " + nameIt
-	case len(entries) > 1 && len(entries)*len(at.endpoints(x.world, f.To.Is6(), "")) > maxWays:
+	case len(entries) > 1 && len(entries)*len(target.endpoints(x.world, f.To.Is6(), "")) > maxPaths:
 		return "there are too many nodes and endpoints to try each way of the connection; " + nameIt
 	}
 	return ""
 }
 
-func (x *preparation) ruleset(f sim.Flow, at frontend, n *sim.Node) *ruleset {
-	return &ruleset{node: n, flow: f, at: at,
-		all: at.endpoints(x.world, f.To.Is6(), ""), local: at.endpoints(x.world, f.To.Is6(), n.Name())}
+func (x *preparation) ruleset(f sim.Flow, target frontend, n *sim.Node) *ruleset {
+	return &ruleset{node: n, flow: f, frontend: target,
+		all: target.endpoints(x.world, f.To.Is6(), ""), local: target.endpoints(x.world, f.To.Is6(), n.Name())}
 }
 
-// try makes the connection while a node has the rules of kube-proxy.
-func (x *preparation) try(s *ruleset, p proxy) (sent scenarios.Sent, err error) {
+// tryWithRules makes the connection while a node has the rules of kube-proxy.
+func (x *preparation) tryWithRules(s *ruleset, p proxyConfig) (sent scenarios.Sent, err error) {
 	install, remove := s.steps(p)
 	run := func(steps []lang.Host) error {
 		for _, step := range steps {
@@ -144,21 +144,21 @@ func (x *preparation) try(s *ruleset, p proxy) (sent scenarios.Sent, err error) 
 	return sent, run(remove)
 }
 
-// takenByKubeProxy reports whether the connection comes to kube-proxy's rules before an agent translates it.
-func (x *preparation) takenByKubeProxy(f sim.Flow, at frontend, entry *sim.Node) (bool, error) {
+// isHandledByKubeProxy reports whether the connection comes to kube-proxy's rules before an agent translates it.
+func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *sim.Node) (bool, error) {
 	skipped := slices.ContainsFunc(x.plan.Real.SkipServices, func(s string) bool {
-		return s == at.service.Namespace+"/"+at.service.Name || slices.Contains(at.service.Spec.ClusterIPs, s)
+		return s == target.service.Namespace+"/"+target.service.Name || slices.Contains(target.service.Spec.ClusterIPs, s)
 	})
 	if !x.plan.Real.KubeProxy && !skipped {
 		return false, nil
 	}
 	// A node looks for a route before kube-proxy translates or refuses its connection.
-	if at.kind == externalIP || at.kind == balancerIP {
+	if target.kind == externalIP || target.kind == loadBalancerIP {
 		if err := x.addRoutesTo(f.To); err != nil {
 			return false, err
 		}
 	}
-	sent, err := x.try(x.ruleset(f, at, entry), proxy{first: true})
+	sent, err := x.tryWithRules(x.ruleset(f, target, entry), proxyConfig{chainsFirst: true})
 	return slices.ContainsFunc(sent.Way, func(l scenarios.TraceLine) bool {
 		return strings.HasPrefix(l.Text, "-A "+servicesChain+" ") // a rule in the syntax of iptables-save
 	}), err
@@ -182,9 +182,9 @@ func (x *preparation) tryAgents(f sim.Flow, entries []*sim.Node) error {
 			if b.Verdict == first.Verdict {
 				continue
 			}
-			x.Unknown = byEndpoint(first, b.Result)
+			x.Unknown = dependsOnEndpoint(first, b.Result)
 			if n != entries[0] {
-				x.Unknown = byEntry(first, entries[0], b.Result, n)
+				x.Unknown = dependsOnEntryNode(first, entries[0], b.Result, n)
 			}
 			return nil
 		}
@@ -193,24 +193,24 @@ func (x *preparation) tryAgents(f sim.Flow, entries []*sim.Node) error {
 }
 
 // tryKubeProxy tries each configuration of kube-proxy, and each endpoint that it may pick.
-func (x *preparation) tryKubeProxy(f sim.Flow, at frontend, entries []*sim.Node) error {
+func (x *preparation) tryKubeProxy(f sim.Flow, target frontend, entries []*sim.Node) error {
 	entry := entries[0]
 	switch {
 	case x.plan.Real.IPVS:
 		x.Unknown = "kube-proxy serves this connection in IPVS mode, which is not simulated"
 		return nil
-	case at.kind == nodePort && f.To != entry.Transport(f.To.Is6()):
+	case target.kind == nodePort && f.To != entry.Transport(f.To.Is6()):
 		const format = "whether kube-proxy serves node ports on %s depends on its mode and its nodePortAddresses"
 		x.Unknown = fmt.Sprintf(format, f.To)
 		return nil
 	}
 	var first sim.Result
-	for _, usual := range configurations {
+	for _, config := range proxyConfigs {
 		for _, n := range entries {
-			s := x.ruleset(f, at, n)
-			p := usual
+			s := x.ruleset(f, target, n)
+			p := config
 			for ; p.endpoint < max(1, len(s.all), len(s.local)); p.endpoint++ {
-				sent, err := x.try(s, p)
+				sent, err := x.tryWithRules(s, p)
 				if err != nil {
 					return err
 				}
@@ -220,9 +220,9 @@ func (x *preparation) tryKubeProxy(f sim.Flow, at frontend, entries []*sim.Node)
 				if sent.Result.Verdict == first.Verdict {
 					continue
 				}
-				x.Unknown = byProxy(first, sent.Result, p)
-				if usual == (proxy{}) && n != entry {
-					x.Unknown = byEntry(first, entry, sent.Result, n)
+				x.Unknown = dependsOnProxy(first, sent.Result, p)
+				if config == (proxyConfig{}) && n != entry {
+					x.Unknown = dependsOnEntryNode(first, entry, sent.Result, n)
 				}
 				return nil
 			}
@@ -231,31 +231,31 @@ func (x *preparation) tryKubeProxy(f sim.Flow, at frontend, entries []*sim.Node)
 	return nil
 }
 
-// configurations are those of kube-proxy, the usual one first.
-var configurations = []proxy{
-	{}, {first: true},
-	{masquerading: withoutClusterCIDR}, {masquerading: withoutClusterCIDR, first: true},
-	{masquerading: masqueradeAll}, {masquerading: masqueradeAll, first: true},
+// proxyConfigs are those of kube-proxy, the usual one first.
+var proxyConfigs = []proxyConfig{
+	{}, {chainsFirst: true},
+	{masquerading: withoutClusterCIDR}, {masquerading: withoutClusterCIDR, chainsFirst: true},
+	{masquerading: masqueradeAll}, {masquerading: masqueradeAll, chainsFirst: true},
 }
 
-// byProxy says on what of kube-proxy the verdict depends, given the first try whose verdict is not the usual one.
-func byProxy(usual, other sim.Result, p proxy) string {
+// dependsOnProxy says on what of kube-proxy the verdict depends, given the first try whose verdict is not the usual one.
+func dependsOnProxy(usual, other sim.Result, p proxyConfig) string {
 	switch {
 	case p.masquerading != withClusterCIDR:
 		return fmt.Sprintf("the verdict is %s if kube-proxy %s, as with kubeadm and k3s, but %s if it %s",
 			outcome(usual), withClusterCIDR, outcome(other), p.masquerading)
-	case p.first:
+	case p.chainsFirst:
 		return fmt.Sprintf("the verdict depends on the mode of kube-proxy and the order of its rules: %s, or %s",
 			outcome(usual), outcome(other))
 	}
-	return byEndpoint(usual, other)
+	return dependsOnEndpoint(usual, other)
 }
 
-func byEndpoint(a, b sim.Result) string {
+func dependsOnEndpoint(a, b sim.Result) string {
 	return fmt.Sprintf("the verdict depends on the endpoint that is picked: %s, but also %s", outcome(a), outcome(b))
 }
 
-func byEntry(a sim.Result, atA *sim.Node, b sim.Result, atB *sim.Node) string {
+func dependsOnEntryNode(a sim.Result, atA *sim.Node, b sim.Result, atB *sim.Node) string {
 	return fmt.Sprintf("the verdict depends on the node that receives the connection: %s at %s, but %s at %s; "+
 		"name one with next=NODE", outcome(a), atA.Name(), outcome(b), atB.Name())
 }

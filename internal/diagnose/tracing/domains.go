@@ -34,8 +34,8 @@ func (x *preparation) client() *sim.Source {
 	return nil
 }
 
-// stored returns the answers that the real node of a Pod has stored for it.
-func (x *preparation) stored(client *sim.Source) []plan.Answer {
+// storedDNSAnswers returns the answers that the real node of a Pod has stored for it.
+func (x *preparation) storedDNSAnswers(client *sim.Source) []plan.Answer {
 	own := x.plan.Workload("Pod " + client.Pod).Addresses
 	return slices.DeleteFunc(slices.Clone(x.plan.Real.Answers),
 		func(a plan.Answer) bool { return !slices.Contains(own, a.Client) })
@@ -47,7 +47,7 @@ func (x *preparation) lookUpTarget() error {
 	client := x.client()
 	switch {
 	case x.domain != "":
-		return x.dialDomain(client)
+		return x.targetDomain(client)
 	case client == nil:
 		return nil
 	}
@@ -56,13 +56,13 @@ func (x *preparation) lookUpTarget() error {
 		return nil // the trace reports it
 	}
 	found := false
-	for _, a := range x.stored(client) {
+	for _, a := range x.storedDNSAnswers(client) {
 		if a.Server != f.To {
 			continue
 		}
 		found = true
 		x.note("%s has received %s for %s, according to its node.", client.Pod, a.Server, a.Name)
-		l, err := x.ask(client, a.Name, a.Server, a.Server.Is6())
+		l, err := x.lookUpDomain(client, a.Name, a.Server, a.Server.Is6())
 		if err != nil {
 			return err
 		}
@@ -79,8 +79,8 @@ func (x *preparation) lookUpTarget() error {
 	return nil
 }
 
-func (x *preparation) ask(client *sim.Source, name string, at netip.Addr, v6 bool) (paths.Lookup, error) {
-	l, err := paths.LookUp(x.live, x.plan, client.Pod, name, at, v6)
+func (x *preparation) lookUpDomain(client *sim.Source, name string, answer netip.Addr, v6 bool) (paths.Lookup, error) {
+	l, err := paths.LookUp(x.live, x.plan, client.Pod, name, answer, v6)
 	x.Setup = append(x.Setup, l.Setup...)
 	x.Files = append(x.Files, l.Files...)
 	if l.Unknown != "" {
@@ -92,19 +92,19 @@ func (x *preparation) ask(client *sim.Source, name string, at netip.Addr, v6 boo
 	return l, err
 }
 
-// dialDomain replaces a name by its address. If the client cannot look it up, the query is traced instead.
-func (x *preparation) dialDomain(client *sim.Source) error {
+// targetDomain replaces a name by its address. If the client cannot look it up, the query is traced instead.
+func (x *preparation) targetDomain(client *sim.Source) error {
 	if client == nil {
 		client = &sim.Source{}
 	}
 	v6 := x.probe.Flow.Family == "v6" || !x.world.Options().V4
 	var real netip.Addr
-	for _, a := range x.stored(client) {
+	for _, a := range x.storedDNSAnswers(client) {
 		if a.Name == x.domain && a.Server.Is6() == v6 && !real.IsValid() {
 			real = a.Server
 		}
 	}
-	l, err := x.ask(client, x.domain, real, v6)
+	l, err := x.lookUpDomain(client, x.domain, real, v6)
 	switch {
 	case err != nil:
 		return err

@@ -19,7 +19,7 @@ const (
 	clusterIP addressKind = iota
 	nodePort
 	externalIP
-	balancerIP
+	loadBalancerIP
 )
 
 // frontend is the port of a Service that a connection dials. Its service is nil if the connection dials none.
@@ -50,7 +50,7 @@ func frontendAt(w *sim.World, f sim.Flow) frontend {
 			case dialled && slices.ContainsFunc(svc.Spec.ExternalIPs, is):
 				at.kind = externalIP
 			case dialled && balancer >= 0:
-				at.kind = balancerIP
+				at.kind = loadBalancerIP
 				at.proxied = ptr.Deref(ingress[balancer].IPMode, "") == corev1.LoadBalancerIPModeProxy
 			case onNode && p.NodePort != 0 && uint16(p.NodePort) == f.Port:
 				at.kind = nodePort

@@ -45,21 +45,21 @@ func (m masquerading) String() string {
 	return [...]string{"has clusterCIDR set", "has no clusterCIDR", "has masqueradeAll set"}[m]
 }
 
-// proxy is what trace cannot read of kube-proxy, and its choice for the connection. The zero value is how kubeadm and
+// proxyConfig is what trace cannot read of kube-proxy, and its choice for the connection. The zero value is how kubeadm and
 // k3s set it up.
-type proxy struct {
+type proxyConfig struct {
 	masquerading masquerading
-	// first is set if its chains come before Towtank's. In nftables mode they take effect in any case.
-	first bool
+	// chainsFirst is set if its chains come before Towtank's. In nftables mode they take effect in any case.
+	chainsFirst bool
 	// endpoint is the index of the endpoint that it picks.
 	endpoint int
 }
 
 // ruleset is the rules for one connection on one node.
 type ruleset struct {
-	node *sim.Node
-	flow sim.Flow
-	at   frontend
+	node     *sim.Node
+	flow     sim.Flow
+	frontend frontend
 	// all and local are the endpoints of the Service, and those on the node.
 	all, local []netip.AddrPort
 }
@@ -67,17 +67,17 @@ type ruleset struct {
 // rule is a rule at the end of a chain, or at its beginning if first is set.
 type rule struct {
 	table, chain, text string
-	first              bool
+	prepend            bool
 }
 
-func (s *ruleset) rules(p proxy) []rule {
+func (s *ruleset) rules(p proxyConfig) []rule {
 	out := []rule{
-		{"nat", "PREROUTING", "-j " + servicesChain, p.first},
-		{"nat", "OUTPUT", "-j " + servicesChain, p.first},
-		{"nat", "POSTROUTING", "-j " + postroutingChain, p.first},
-		{"filter", "INPUT", "-j " + servicesChain, p.first},
-		{"filter", "FORWARD", "-j " + servicesChain, p.first},
-		{"filter", "OUTPUT", "-j " + servicesChain, p.first},
+		{"nat", "PREROUTING", "-j " + servicesChain, p.chainsFirst},
+		{"nat", "OUTPUT", "-j " + servicesChain, p.chainsFirst},
+		{"nat", "POSTROUTING", "-j " + postroutingChain, p.chainsFirst},
+		{"filter", "INPUT", "-j " + servicesChain, p.chainsFirst},
+		{"filter", "FORWARD", "-j " + servicesChain, p.chainsFirst},
+		{"filter", "OUTPUT", "-j " + servicesChain, p.chainsFirst},
 		{"nat", postroutingChain, "-m mark ! --mark " + masqueradeMark + " -j RETURN", false},
 		{"nat", postroutingChain, "-j MARK --set-xmark 0x4000/0x0", false},
 		{"nat", postroutingChain, "-j MASQUERADE", false},
@@ -103,7 +103,7 @@ func (s *ruleset) rules(p proxy) []rule {
 		return out
 	}
 	endpoints := s.all
-	if s.at.isLocal() {
+	if s.frontend.isLocal() {
 		endpoints = s.local
 	}
 	for _, list := range [][]netip.AddrPort{s.all, s.local} {
@@ -114,10 +114,10 @@ func (s *ruleset) rules(p proxy) []rule {
 	}
 	pods := s.clientSubnet()
 	switch {
-	case s.at.kind == clusterIP && p.masquerading == withoutClusterCIDR:
-	case s.at.kind == clusterIP && p.masquerading == withClusterCIDR && pods != "":
+	case s.frontend.kind == clusterIP && p.masquerading == withoutClusterCIDR:
+	case s.frontend.kind == clusterIP && p.masquerading == withClusterCIDR && pods != "":
 		masquerade("! -s " + pods)
-	case s.at.kind == clusterIP || !s.at.isLocal():
+	case s.frontend.kind == clusterIP || !s.frontend.isLocal():
 		masquerade("")
 	default:
 		if p.masquerading != withoutClusterCIDR && pods != "" {
@@ -147,7 +147,7 @@ func (s *ruleset) clientSubnet() string {
 // IP family.
 func (s *ruleset) inSourceRanges() bool {
 	var ranges []netip.Prefix
-	for _, text := range s.at.service.Spec.LoadBalancerSourceRanges {
+	for _, text := range s.frontend.service.Spec.LoadBalancerSourceRanges {
 		if p, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil && p.Addr().Is6() == s.flow.To.Is6() {
 			ranges = append(ranges, p)
 		}
@@ -156,12 +156,12 @@ func (s *ruleset) inSourceRanges() bool {
 	if s.flow.Bind.IsValid() {
 		client = s.flow.Bind
 	}
-	return s.at.kind != balancerIP || len(ranges) == 0 ||
+	return s.frontend.kind != loadBalancerIP || len(ranges) == 0 ||
 		slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(client) })
 }
 
 // steps returns the commands that install the rules, and those that remove them again.
-func (s *ruleset) steps(p proxy) (install, remove []lang.Host) {
+func (s *ruleset) steps(p proxyConfig) (install, remove []lang.Host) {
 	tool := "iptables"
 	if s.flow.To.Is6() {
 		tool = "ip6tables"
@@ -176,7 +176,7 @@ func (s *ruleset) steps(p proxy) (install, remove []lang.Host) {
 	}
 	for _, r := range s.rules(p) {
 		op := "-A"
-		if r.first {
+		if r.prepend {
 			op = "-I"
 		}
 		install = append(install, command(r.table, op, r.chain+" "+r.text))

@@ -50,14 +50,14 @@ func (x *preparation) resolve() error {
 		to, _ := lang.ParseTarget(x.To)
 		svc := get[*corev1.Service](x.world, kube.KindService, to.Namespace, to.Name)
 		if to.Kind == lang.AddrService && svc != nil {
-			x.dialAlias(svc, port)
+			x.targetExternalName(svc, port)
 		}
 		return nil
 	}
-	svc, host := x.lookUp(strings.ToLower(name), namespace)
+	svc, host := x.lookUpService(strings.ToLower(name), namespace)
 	switch {
 	case svc != nil:
-		return x.dial(svc, host, port)
+		return x.targetService(svc, host, port)
 	case x.inNamespace(name, namespace) != name:
 		x.To = x.inNamespace(name, namespace) + port
 		return nil
@@ -125,9 +125,9 @@ func (x *preparation) podOfWorkload(namespace, name string) string {
 	return ""
 }
 
-// lookUp returns the Service of a DNS name, and the label before the Service's if the name is that of one endpoint. It
+// lookUpService returns the Service of a DNS name, and the label before the Service's if the name is that of one endpoint. It
 // tries the suffixes in the order of a Pod's search list. Any cluster domain is accepted after "svc".
-func (x *preparation) lookUp(name, namespace string) (svc *corev1.Service, host string) {
+func (x *preparation) lookUpService(name, namespace string) (svc *corev1.Service, host string) {
 	parts := strings.Split(strings.TrimSuffix(name, "."), ".")
 	candidates := [][]string{append(slices.Clone(parts), namespace), parts}
 	for i := 2; i <= 3 && i < len(parts); i++ {
@@ -150,9 +150,9 @@ func (x *preparation) lookUp(name, namespace string) (svc *corev1.Service, host 
 	return nil, ""
 }
 
-// dialAlias sets the target to the full name of a Service, if that is an ExternalName for a host outside the cluster.
+// targetExternalName sets the target to the full name of a Service, if that is an ExternalName for a host outside the cluster.
 // Rules with domainNames match that name, and not the host's. It reports whether it has set the target.
-func (x *preparation) dialAlias(svc *corev1.Service, port string) bool {
+func (x *preparation) targetExternalName(svc *corev1.Service, port string) bool {
 	if svc.Spec.Type != corev1.ServiceTypeExternalName || x.plan == nil {
 		return false
 	}
@@ -169,10 +169,10 @@ func (x *preparation) dialAlias(svc *corev1.Service, port string) bool {
 	return true
 }
 
-// dial sets the target to what the cluster's DNS answers for a Service, or for one host of a headless Service.
-func (x *preparation) dial(svc *corev1.Service, host, port string) error {
+// targetService sets the target to what the cluster's DNS answers for a Service, or for one host of a headless Service.
+func (x *preparation) targetService(svc *corev1.Service, host, port string) error {
 	id := svc.Namespace + "/" + svc.Name
-	if x.dialAlias(svc, port) {
+	if x.targetExternalName(svc, port) {
 		return nil
 	}
 	if svc.Spec.Type == corev1.ServiceTypeExternalName {

@@ -17,7 +17,7 @@ import (
 // addOutsideHosts adds a host for each end that is an IP address outside the cluster.
 func (x *preparation) addOutsideHosts() error {
 	if from := x.probe.From; from.Kind == lang.AddrIP && x.isOutside(from.IP) && x.ownerOf(from.IP) == "" {
-		if err := x.addHost(lang.External{Name: x.unused("outside-client"), IPs: []netip.Addr{from.IP}}); err != nil {
+		if err := x.addHost(lang.External{Name: x.unusedHostName("outside-client"), IPs: []netip.Addr{from.IP}}); err != nil {
 			return err
 		}
 		x.note("%s is assumed to be an outside host that reaches the nodes without NAT or a firewall.", from.IP)
@@ -30,7 +30,7 @@ func (x *preparation) addOutsideHosts() error {
 		x.Unknown = fmt.Sprintf("%s belongs to %s, which does not have this address in the simulation", to.IP, owner)
 		return nil
 	}
-	server := lang.External{Name: x.unused("outside-server"), IPs: []netip.Addr{to.IP}}
+	server := lang.External{Name: x.unusedHostName("outside-server"), IPs: []netip.Addr{to.IP}}
 	if proto := to.Proto; to.Port != 0 {
 		if proto == "" || proto == lang.ProtoHTTP {
 			proto = lang.ProtoTCP
@@ -41,12 +41,12 @@ func (x *preparation) addOutsideHosts() error {
 	return x.addHost(server)
 }
 
-func (x *preparation) addHost(host lang.External) error { return x.do(paths.FarHost(x.live, host)...) }
+func (x *preparation) addHost(host lang.External) error { return x.runSetup(paths.FarHost(x.live, host)...) }
 
 // addRoutesTo gives the nodes the default route that real nodes have, for an address that no host has.
 func (x *preparation) addRoutesTo(ip netip.Addr) error {
 	steps := paths.FarHost(x.live, lang.External{IPs: []netip.Addr{ip}})
-	return x.do(steps[1:]...) // the first step would add the host
+	return x.runSetup(steps[1:]...) // the first step would add the host
 }
 
 // isOutside reports whether an address is that of a host which the cluster does not know.
@@ -84,8 +84,8 @@ func (x *preparation) ownerOf(ip netip.Addr) string {
 	return ""
 }
 
-// unused returns a name that no machine has.
-func (x *preparation) unused(name string) string {
+// unusedHostName returns a name that no machine has.
+func (x *preparation) unusedHostName(name string) string {
 	for i, base := 2, name; x.isMachine(name); i++ {
 		name = fmt.Sprintf("%s-%d", base, i)
 	}

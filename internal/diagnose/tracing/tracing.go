@@ -101,7 +101,7 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 		if from := trace.From; p.Real.IsSet() && from.Kind == lang.AddrExternal && f.From.Ext != nil {
 			x.note("%s has a made-up address. If a rule names networks, give the client's IP address.", from)
 		}
-		x.doubtHostPorts(f)
+		x.checkLoopbackHostPort(f)
 		if err := x.checkService(f); err != nil {
 			return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 		}
@@ -117,8 +117,8 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	return x.Prepared, nil
 }
 
-// do runs steps now, and adds them to the setup.
-func (x *preparation) do(steps ...lang.Step) error {
+// runSetup runs steps now, and adds them to the setup.
+func (x *preparation) runSetup(steps ...lang.Step) error {
 	for _, step := range steps {
 		x.Setup = append(x.Setup, step)
 		if err := x.live.Do(lang.Line{Step: step}); err != nil {
@@ -132,8 +132,8 @@ func (x *preparation) note(format string, a ...any) {
 	x.Notes = append(x.Notes, fmt.Sprintf(format, a...))
 }
 
-// doubtHostPorts notes that the result is unknown if a host port is dialled on the loopback address.
-func (x *preparation) doubtHostPorts(f sim.Flow) {
+// checkLoopbackHostPort notes that the result is unknown if a host port is dialled on the loopback address.
+func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
 	dialled := func(p corev1.ContainerPort) bool { return uint16(p.HostPort) == f.Port }
 	for _, pod := range list[*corev1.Pod](x.world, kube.KindPod) {
 		n := x.world.Node(pod.Spec.NodeName)
@@ -146,29 +146,29 @@ func (x *preparation) doubtHostPorts(f sim.Flow) {
 	}
 }
 
-// maxUnready is how many nodes are read at most because a Pod on them is not ready.
-const maxUnready = 8
+// maxUnreadyNodes is how many nodes are read at most because a Pod on them is not ready.
+const maxUnreadyNodes = 8
 
 // Nodes returns the nodes whose switches a packet and its reply have met. If there was no reply, it adds those of the
 // Pods at both ends that are not ready: their switches may be the reason.
 func Nodes(live *scenarios.Live, p lang.Probe, way []scenarios.TraceLine, answered bool) []string {
-	met := map[string]bool{}
+	visited := map[string]bool{}
 	unready := map[string]bool{}
 	for _, l := range way {
 		switch l.Event.(type) {
 		case packet.Matched, packet.Missed:
-			met[l.Node] = true
+			visited[l.Node] = true
 		}
 	}
 	if !answered {
 		for _, pod := range podsAtEnds(live, p) {
-			if !isReady(pod) && pod.Spec.NodeName != "" && len(unready) < maxUnready {
+			if !isReady(pod) && pod.Spec.NodeName != "" && len(unready) < maxUnreadyNodes {
 				unready[pod.Spec.NodeName] = true
 			}
 		}
 	}
-	maps.Copy(met, unready)
-	return append([]string{}, slices.Sorted(maps.Keys(met))...)
+	maps.Copy(visited, unready)
+	return append([]string{}, slices.Sorted(maps.Keys(visited))...)
 }
 
 // podsAtEnds returns the client, the Pod that it dials, and the Pods that the dialled Service selects.
