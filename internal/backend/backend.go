@@ -1,4 +1,5 @@
-// Package backend says where the scenarios of a test process run. spec.On sets it.
+// Package backend selects where the scenarios of a test process run: in the simulator, or on another backend such as
+// netns. spec.On sets Run.
 package backend
 
 import (
@@ -9,7 +10,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Run runs a file somewhere else than in the simulator; nil: there.
+// Run runs a scenario file on the selected backend. If it is nil, scenarios run in the simulator.
 var Run func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
 // Variable is the environment variable that selects a backend.

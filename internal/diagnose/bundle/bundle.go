@@ -1,10 +1,13 @@
-// Package bundle collects from a real cluster what a bug report needs, and rebuilds that cluster in the tank.
+// Package bundle collects the state of a real cluster for a bug report, and rebuilds that cluster in the simulator.
+// Start with Source.Write, which creates an archive, and Bundle.Plan, which turns a bundle into a scenario.
 //
-//	cluster ─▶ collect.go, objects.go: what is read, and what of it is kept ─▶ write.go ─▶ FILE.tar.gz ─▶ read.go
-//	   └─▶ Source.Read, for towtank trace ─▶ Bundle ◀───────────────────────────────────────────────────────┘
-//	Bundle ─▶ compare.go: each node against a dry run of its agent ─▶ plan.go: a scenario with the real identities
+//   - collect.go reads the cluster, and objects.go removes the fields that may hold secrets.
+//   - write.go writes the archive (FILE.tar.gz), and read.go loads it as a Bundle. For towtank trace, Source.Read
+//     returns a Bundle without an archive.
+//   - compare.go compares each node with a dry run of its agent.
+//   - plan.go builds a scenario that has the real container IDs and port numbers.
 //
-// docs/reference/trace.md has the format.
+// docs/reference/trace.md describes the archive format.
 package bundle
 
 import (
@@ -14,10 +17,11 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// formatVersion is the version of the layout. Files and keys may be added without a new one.
+// formatVersion is the version of the archive layout. Adding files or JSON keys does not need a new version.
 const formatVersion = 1
 
-// The files that are read again; the others are for people.
+// Names of the files that Read loads from a bundle. Apart from seen.BundleFile, the other files are only for people to
+// read.
 const (
 	headerFile   = "bundle.json"
 	objectsFile  = "objects.json"
@@ -28,23 +32,24 @@ const (
 
 func nodeFile(node, name string) string { return path.Join("nodes", node, name) }
 
-// header is the first file.
+// header is the content of bundle.json, the first file of an archive.
 type header struct {
 	Format  int       `json:"format"`
 	Towtank string    `json:"towtank"` // the version that wrote it
 	Taken   time.Time `json:"taken"`
 }
 
-// Bundle is what the tank needs of a cluster.
+// Bundle holds the data needed to simulate a real cluster: its API objects, the agents' settings, and snapshots of its
+// nodes.
 type Bundle struct {
 	Mode plan.Mode
 
-	// Name is the file, or the address of the cluster.
+	// Name is the path of the bundle, or the API server's address if the bundle was read directly from a cluster.
 	Name string
 
-	objects          []byte            // a List
-	settings         []byte            // of the ConfigMap; nil if it was not read
-	snapshotByNode   map[string][]byte // snapshots, by node
-	connectionCounts []byte            // the counts of connections; nil if it has none
-	problems         []string          // what could not be read
+	objects          []byte            // the API objects, as a JSON List
+	settings         []byte            // settings.yaml of the agents' ConfigMap; nil if it was not read
+	snapshotByNode   map[string][]byte // the JSON of each snapshot.Node
+	connectionCounts []byte            // the content of seen.BundleFile; nil if the bundle has none
+	problems         []string          // a message for each node that could not be read
 }

@@ -25,29 +25,30 @@ import (
 	"towtank/internal/ground/plain"
 )
 
-// Limits of reading a cluster.
+// Timeouts and limits for reading a cluster.
 const (
-	connectTimeout  = 10 * time.Second // for the first request, or there is no cluster
-	requestTimeout = time.Minute      // for any other
-	defaultNodeTimeout    = 30 * time.Second // for a command or a log of a node
-	pageSize      = 500
-	maxConcurrentNodes   = 8
+	connectTimeout     = 10 * time.Second // for listing the agents, which is the first request
+	requestTimeout     = time.Minute      // for other API requests
+	defaultNodeTimeout = 30 * time.Second // for a command or a log of a node
+	pageSize           = 500
+	maxConcurrentNodes = 8
 )
 
-// Source is a real cluster with agents.
+// Source reads API objects, node state and logs from a real cluster that runs Towtank.
 type Source struct {
 	*remote.Cluster
-	// Exec runs a command in an agent's container, and returns what it prints.
+	// Exec runs a command in an agent's container, and returns its standard output.
 	Exec func(ctx context.Context, agent *corev1.Pod, command ...string) ([]byte, error)
-	// NodeWithin limits each command and each log of a node.
+	// NodeWithin is the timeout for running one command on a node, or for reading one container log.
 	NodeWithin time.Duration
-	// Progress, if set, is told how many nodes a stage of Write has done. Calls do not overlap.
+	// Progress, if set, is called with the number of nodes that a stage of Write has finished, and the total. Calls are
+	// never concurrent.
 	Progress func(stage string, done, of int)
 
 	agentByNode map[string]*corev1.Pod
 }
 
-// Open finds the agents of a cluster.
+// Open lists the agent Pods of the cluster c, and returns a Source that reads the nodes through them.
 func Open(ctx context.Context, c *remote.Cluster) (*Source, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
@@ -60,22 +61,24 @@ func Open(ctx context.Context, c *remote.Cluster) (*Source, error) {
 	return s, wrapAccessDenied(err)
 }
 
-// Nodes returns those that have an agent, sorted.
+// Nodes returns the sorted names of the nodes that have an agent.
 func (s *Source) Nodes() []string { return slices.Sorted(maps.Keys(s.agentByNode)) }
 
 // namespace returns the namespace that Towtank is installed in. Objects with its labels elsewhere may be a tenant's.
 func (s *Source) namespace() string { return s.agentByNode[s.Nodes()[0]].Namespace }
 
-// isAccessDenied reports whether the API server has refused who asks.
+// isAccessDenied reports whether err means that the API server did not authenticate or authorize the user.
 func isAccessDenied(err error) bool {
 	return apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) || isExecForbidden(err)
 }
 
-// isExecForbidden goes by the text: a kubelet that refuses the API server gives the same status.
+// isExecForbidden reports whether err means that the user may not exec into a Pod. It matches the error text, because
+// the status code is the same when a kubelet rejects the API server.
 func isExecForbidden(err error) bool {
 	return err != nil && strings.Contains(err.Error(), ` is forbidden: User "`)
 }
 
+// wrapAccessDenied prefixes an access error with "missing rights". It returns other errors unchanged.
 func wrapAccessDenied(err error) error {
 	if isAccessDenied(err) {
 		return fmt.Errorf("missing rights: %w", err)
@@ -89,7 +92,8 @@ func (s *Source) exec(ctx context.Context, agent *corev1.Pod, command ...string)
 	return out.Bytes(), err
 }
 
-// stream runs a command in an agent's container, and writes its output as it comes.
+// stream runs a command in an agent's container, and copies its standard output to out as it arrives. If the command
+// fails, the error is its standard error, unless that is empty.
 func (s *Source) stream(ctx context.Context, agent *corev1.Pod, out io.Writer, command ...string) error {
 	execOptions := &corev1.PodExecOptions{Container: "agent", Command: command, Stdout: true, Stderr: true}
 	url := s.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(agent.Namespace).Name(agent.Name).
@@ -108,7 +112,8 @@ func (s *Source) stream(ctx context.Context, agent *corev1.Pod, out io.Writer, c
 	return err
 }
 
-// lockedBuffer can be read while a stream that has timed out still writes to it.
+// lockedBuffer is a buffer that is safe for concurrent use, because a stream that has timed out may still write to it
+// while the caller reads it.
 type lockedBuffer struct {
 	mu   sync.Mutex
 	data []byte
@@ -128,7 +133,8 @@ func (b *lockedBuffer) Bytes() []byte {
 	return slices.Clip(b.data)
 }
 
-// runOnNode runs a command on a node. If that takes too long, it returns what was printed until then, and a timeoutError.
+// runOnNode runs a command in the agent container of a node, and returns its output. If the command times out,
+// runOnNode returns the partial output and a timeoutError.
 func (s *Source) runOnNode(ctx context.Context, node string, command ...string) ([]byte, error) {
 	if s.agentByNode[node] == nil {
 		return nil, errNoAgent
@@ -144,12 +150,14 @@ func (s *Source) runOnNode(ctx context.Context, node string, command ...string) 
 
 var errNoAgent = errors.New("it has no agent")
 
-// timeoutError is the error of a command or a log that did not end in time.
+// timeoutError is returned when running a command on a node, or reading a log, exceeds the timeout.
 type timeoutError struct{ limit time.Duration }
 
-func (e timeoutError) Error() string { return fmt.Sprintf("the node has not answered within %s", e.limit) }
+func (e timeoutError) Error() string {
+	return fmt.Sprintf("the node has not answered within %s", e.limit)
+}
 
-// snapshot reads a node.
+// snapshot returns the output of "towtank-agent node --json" on a node, which is the JSON of a snapshot.Node.
 func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
 	data, err := s.runOnNode(ctx, node, "towtank-agent", "node", "--json")
 	switch {
@@ -161,11 +169,13 @@ func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
 	return data, err
 }
 
+// readProblem formats a line of problems.txt: the item named by what could not be read because of err.
 func readProblem(what string, err error) string {
 	return plain.Line(what + " was not read: " + err.Error())
 }
 
-// list returns the redacted objects of some resources as a List, one a line. A resource that is not served has none.
+// list returns the redacted objects of the given resources as a JSON List, with one object per line. If wanted is not
+// nil, it selects the objects. Resources that the API server does not serve are skipped.
 func (s *Source) list(ctx context.Context, kinds []resource, o metav1.ListOptions,
 	wanted func(*unstructured.Unstructured) bool) ([]byte, error) {
 	var items [][]byte
@@ -201,7 +211,7 @@ func asList(items [][]byte) []byte {
 		bytes.Join(items, []byte(",\n")))
 }
 
-// Read returns the objects of the cluster, as a bundle without nodes.
+// Read returns a Bundle with the cluster's API objects and the agents' settings. ReadNodes adds the node snapshots.
 func (s *Source) Read(ctx context.Context) (*Bundle, error) {
 	objects, err := s.list(ctx, networkResources, metav1.ListOptions{}, nil)
 	if err != nil {
@@ -210,7 +220,7 @@ func (s *Source) Read(ctx context.Context) (*Bundle, error) {
 	b := &Bundle{Name: s.Config.Host, objects: objects, snapshotByNode: map[string][]byte{}}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	// They are needed only if no node can be read, and Plan tells if they are missing then.
+	// Ignore an error: the settings are needed only if no node can be read, and then Plan warns that they are missing.
 	m, err := s.Kube.CoreV1().ConfigMaps(s.namespace()).Get(ctx, agentConfigMap, metav1.GetOptions{})
 	if err == nil {
 		b.settings = []byte(m.Data[settingsFile])
@@ -218,8 +228,8 @@ func (s *Source) Read(ctx context.Context) (*Bundle, error) {
 	return b, nil
 }
 
-// ReadNodes adds nodes to a bundle. One that cannot be read is a problem of the bundle; only missing rights are an
-// error.
+// ReadNodes adds the snapshots of the given nodes to b. A node that cannot be read is recorded as a problem in b.
+// ReadNodes returns an error only if the user may not exec into the agent Pods.
 func (s *Source) ReadNodes(ctx context.Context, b *Bundle, nodes []string) error {
 	var mu sync.Mutex
 	return forEachNode(nodes, func(node string) error {
@@ -238,7 +248,8 @@ func (s *Source) ReadNodes(ctx context.Context, b *Bundle, nodes []string) error
 	})
 }
 
-// forEachNode does something for a few nodes at a time, until it fails for one.
+// forEachNode calls do for each node, for at most maxConcurrentNodes at a time. After a call fails, it skips the
+// remaining nodes, and returns the first error.
 func forEachNode(nodes []string, do func(node string) error) error {
 	var firstErr atomic.Pointer[error]
 	var all sync.WaitGroup

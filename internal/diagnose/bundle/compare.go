@@ -28,7 +28,7 @@ import (
 	"towtank/sim/dryrun"
 )
 
-// apiObjects is the objects of a cluster as agents are told of them.
+// apiObjects holds the API objects of a cluster, decoded into the types that the agent uses.
 type apiObjects struct {
 	tables.Tables
 	slices          map[string]*discoveryv1.EndpointSlice
@@ -63,6 +63,8 @@ func (a *apiObjects) add(kind string, data []byte) error {
 	return nil
 }
 
+// decodeInto decodes the JSON of an object, and stores it in the map under "namespace/name", or "name" if it is
+// cluster-scoped.
 func decodeInto[T any, P interface {
 	*T
 	metav1.Object
@@ -76,15 +78,16 @@ func decodeInto[T any, P interface {
 	return err
 }
 
-// parsedNode is a snapshot with its objects parsed.
+// parsedNode is the snapshot of a node, with its datapath objects parsed and classified.
 type parsedNode struct {
 	snapshot.Node
-	onSwitch, onHost []datapath.Object // what an agent takes for its own
+	onSwitch, onHost []datapath.Object // the objects that an agent treats as its own
 	foreign          []*openflow.Flow
 	sandboxes        []*ovsdb.Port
 }
 
-// The external ids of a sandbox's port that say whose it is. Agents of all releases write them.
+// External IDs on the OVS port of a sandbox that identify its container, interface and Pod. Agents of all releases
+// write them.
 const (
 	idContainer = "towtank-container-id"
 	idIfname    = "towtank-ifname"
@@ -122,11 +125,13 @@ func parseNode(data []byte) (*parsedNode, error) {
 	return n, n.Config.Validate()
 }
 
+// isLearnedFlow reports whether f is a session affinity flow that the switch has learned from traffic.
 func isLearnedFlow(f *openflow.Flow) bool {
 	return f.Table() == pipeline.TableAffinity && f.IdleTimeout()|f.HardTimeout() != 0
 }
 
-// Compare returns the differences of one node, as a bundle with these objects would show them.
+// Compare returns the differences between a node's snapshot and the state that its agent should install for the given
+// API objects. It redacts the objects in place first, so the result is the same as for a bundle.
 func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Difference, error) {
 	cluster := &apiObjects{}
 	for _, o := range objects {
@@ -141,8 +146,9 @@ func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Diff
 	return n.compare(cluster)
 }
 
-// compare returns where a node differs from what an agent would write that started there now, with these objects. Such
-// an agent reads port numbers, addresses and marks from the node, so they are no differences.
+// compare returns the differences between the node and a dry run of an agent that restarts on it with the API objects
+// in a. A restarted agent reads port numbers, addresses and marks from the node, so these values do not cause
+// differences.
 func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	name := n.Config.NodeName
 	cfg := n.Config
@@ -159,7 +165,7 @@ func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	if err != nil {
 		return nil, err
 	}
-	// An object may be written several times on the way: the last one counts.
+	// The dry run may write an object several times. Only the last write counts.
 	last := map[datapath.Key]datapath.Op{}
 	for _, op := range ops {
 		last[op.Key()] = op
@@ -181,7 +187,7 @@ func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 				Release: n.otherRelease()})
 		}
 	}
-	slices.SortFunc(out, func(x, y plan.Difference) int { // groups before the flows that name them
+	slices.SortFunc(out, func(x, y plan.Difference) int { // groups before the flows that refer to them
 		a := x.Object().Key()
 		b := y.Object().Key()
 		return cmp.Or(datapath.Rank(a.Kind)-datapath.Rank(b.Kind), a.Compare(b))
@@ -189,7 +195,7 @@ func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	return out, nil
 }
 
-// otherRelease returns the release of the node's agent, or "" if it is this one.
+// otherRelease returns the release of the node's agent, or "" if it is the same as this program's release.
 func (n *parsedNode) otherRelease() string {
 	if release, _, _ := strings.Cut(n.Version, "+"); release != version.Release {
 		return cmp.Or(release, "unknown")
@@ -197,7 +203,8 @@ func (n *parsedNode) otherRelease() string {
 	return ""
 }
 
-// owner names the Kubernetes object that the first of some units is there for.
+// owner returns the Kubernetes object that the first of units belongs to, such as "Service default/web". It returns ""
+// if units is empty or starts with the host unit.
 func (n *parsedNode) owner(units []string) string {
 	if len(units) == 0 {
 		return ""

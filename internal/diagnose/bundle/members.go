@@ -13,7 +13,8 @@ var (
 	releaseWithoutClaims = regexp.MustCompile(`^0\.[0-4]\.`)
 )
 
-// members returns the membership as the node's agent saw it.
+// members returns the cluster membership that the node's agent saw, including the flags that older agents do not
+// report.
 func (n *parsedNode) members() boundary.MembersEvent {
 	e := n.Members
 	e.HashOnly = e.HashOnly || hashOnlyRelease.MatchString(n.Version)
@@ -21,7 +22,7 @@ func (n *parsedNode) members() boundary.MembersEvent {
 	return e
 }
 
-// setMembers stores a membership in t. It is the inverse of t.Members.
+// setMembers stores the membership e in t. It is the inverse of t.Members.
 func setMembers(t *tables.Tables, e boundary.MembersEvent) {
 	t.Alive = e.Alive
 	t.MembersKnown = e.Joined

@@ -24,7 +24,7 @@ func TestMembershipKeepsEveryField(t *testing.T) {
 		WithoutClaims: true, Isolated: true, Unattended: []string{"n3"},
 	}
 	for field, value := range reflect.ValueOf(want).Fields() {
-		isState := field.Name != "Missed" // which reports something that has just happened
+		isState := field.Name != "Missed" // Missed reports a one-time event
 		g.Expect(value.IsZero()).To(Equal(!isState), "set the field %s in this test", field.Name)
 	}
 

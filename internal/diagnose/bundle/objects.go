@@ -13,7 +13,7 @@ import (
 	"towtank/agent/boundary"
 )
 
-// networkResources decide what agents write. Of a resource with several versions the first that is served is read.
+// networkResources are the API resources from which agents compute the state of a node.
 var networkResources = []resource{
 	{"", "nodes", v1}, {"", "namespaces", v1}, {"", "pods", v1}, {"", "services", v1},
 	{"discovery.k8s.io", "endpointslices", v1}, {"networking.k8s.io", "networkpolicies", v1},
@@ -22,7 +22,8 @@ var networkResources = []resource{
 	{crdGroup, "ippools", v1beta1s},
 }
 
-// installationResources are read as far as they have Towtank's label.
+// installationResources are the resources of Towtank's own installation. Only objects that match towtankSelector are
+// read.
 var installationResources = []resource{{"apps", "daemonsets", v1}, {"apps", "deployments", v1}, {"", "configmaps", v1}}
 
 const (
@@ -33,6 +34,8 @@ const (
 
 var v1, v1beta1s = []string{"v1"}, []string{"v1beta1"}
 
+// resource is an API resource with its versions in order of preference. The first version that the API server serves is
+// read.
 type resource struct {
 	group, name string
 	versions    []string
@@ -42,8 +45,9 @@ func (r resource) withVersion(version string) schema.GroupVersionResource {
 	return schema.GroupVersionResource{Group: r.group, Version: version, Resource: r.name}
 }
 
-// fieldAllowlist says what is kept of a map, or of each map of a list: the keys that it has, and of their values what it says
-// in turn. nil keeps all. What may hold a password is so left out also if a later Kubernetes adds it.
+// fieldAllowlist lists the keys to keep in a JSON object, or in each object of a JSON array. The value for a key is the
+// allowlist for that field; nil keeps the whole field. With an allowlist, a field that may hold a secret is omitted
+// even if a later Kubernetes version adds it.
 type fieldAllowlist map[string]fieldAllowlist
 
 func allowKeys(names ...string) fieldAllowlist {
@@ -59,6 +63,7 @@ func (f fieldAllowlist) merge(more fieldAllowlist) fieldAllowlist {
 	return f
 }
 
+// prune deletes from the decoded JSON value v, in place, the fields that f does not allow.
 func (f fieldAllowlist) prune(v any) {
 	if f == nil {
 		return
@@ -85,13 +90,13 @@ var (
 		fieldAllowlist{"readinessProbe": probeFields, "livenessProbe": probeFields, "startupProbe": probeFields})
 	podSpecFields = allowKeys("nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork", "hostname", "subdomain",
 		"readinessGates", "schedulingGates").merge(fieldAllowlist{"containers": containerFields, "initContainers": containerFields})
-	// The message of a container that ended may be the end of its log.
+	// The message of a terminated container is omitted, because it may be the end of the container's log.
 	containerStateFields  = fieldAllowlist{"running": nil, "waiting": allowKeys("reason"), "terminated": allowKeys("reason", "exitCode")}
 	containerStatusFields = allowKeys("name", "ready", "restartCount").merge(fieldAllowlist{"state": containerStateFields, "lastState": containerStateFields})
 	workloadFields        = fieldAllowlist{"status": nil, "spec": allowKeys("replicas", "selector", "updateStrategy", "strategy").merge(
 		fieldAllowlist{"template": fieldAllowlist{"metadata": allowKeys("labels"), "spec": podSpecFields}})}
 
-	// allowlistByKind has the kinds of which not all is kept.
+	// allowlistByKind has the allowlist for each kind that is pruned. Other kinds keep their whole spec and status.
 	allowlistByKind = map[string]fieldAllowlist{
 		"Pod": {"spec": podSpecFields, "status": allowKeys("phase", "podIP", "podIPs", "hostIP", "hostIPs").merge(fieldAllowlist{
 			"conditions":        allowKeys("type", "status", "reason", "lastTransitionTime"),
@@ -101,14 +106,16 @@ var (
 		"DaemonSet": workloadFields, "Deployment": workloadFields,
 	}
 
-	// allowedAnnotations are kept, besides those of Antrea's API. kubectl puts a whole object into one.
+	// allowedAnnotations are kept, in addition to the annotations of Antrea's API. All others are removed: kubectl, for
+	// example, stores a copy of the whole object in an annotation.
 	allowedAnnotations = []string{
 		corev1.MirrorPodAnnotationKey, corev1.AnnotationTopologyMode, corev1.DeprecatedAnnotationTopologyAwareHints,
 		"kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth", boundary.PublicKeyAnnotation,
 	}
 )
 
-// redactedJSON takes from an object what no packet notices and may be secret, and returns its JSON.
+// redactedJSON removes from o, in place, the fields and annotations that do not affect networking and may hold secrets.
+// It returns the JSON of the result.
 func redactedJSON(o *unstructured.Unstructured) []byte {
 	object := o.Object
 	meta, _ := object["metadata"].(map[string]any)

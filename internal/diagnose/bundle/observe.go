@@ -19,23 +19,27 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// observedCluster is a real cluster as an observe.Cluster.
+// observedCluster implements observe.Cluster for a real cluster.
 type observedCluster struct {
 	*Source
-	// pods starts as Source.agents. It is read again, because nodes come and go, and an update replaces the Pods.
-	mu   sync.Mutex
-	pods map[string]*corev1.Pod
+	// mu guards pods and listedAt. pods starts as Source.agentByNode, and is refreshed because nodes come and go, and
+	// an update replaces the agent Pods.
+	mu       sync.Mutex
+	pods     map[string]*corev1.Pod
 	listedAt time.Time
 }
 
-// Observed returns the cluster for package observe.
+// Observed returns an observe.Cluster that reads connection records from the agents of s.
 func (s *Source) Observed() observe.Cluster {
 	return &observedCluster{Source: s, pods: s.agentByNode, listedAt: time.Now()}
 }
 
-func (a *observedCluster) Nodes() []string { return slices.Sorted(maps.Keys(a.currentAgents(context.Background()))) }
+func (a *observedCluster) Nodes() []string {
+	return slices.Sorted(maps.Keys(a.currentAgents(context.Background())))
+}
 
-// currentAgents returns the agents by node. It lists them again if the last attempt is some seconds old.
+// currentAgents returns the agent Pods by node name. It lists them again if the last attempt is older than
+// connectTimeout, and keeps the previous list if that fails.
 func (a *observedCluster) currentAgents(ctx context.Context) map[string]*corev1.Pod {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -90,7 +94,7 @@ func (a *observedCluster) readPages(ctx context.Context, pod *corev1.Pod, q seen
 			return
 		}
 		out, err := a.Exec(ctx, pod, command...)
-		_, _ = w.Write(out) // if the reader is gone, it has an error of its own
+		_, _ = w.Write(out) // if the reader has stopped, it already has an error
 		_ = w.CloseWithError(err)
 	}()
 	for pages := json.NewDecoder(r); ; {
@@ -104,7 +108,8 @@ func (a *observedCluster) readPages(ctx context.Context, pod *corev1.Pod, q seen
 	}
 }
 
-// writeConnectionCounts adds the counts of the connections that some nodes have seen.
+// writeConnectionCounts adds the file seen.BundleFile to the archive, with the connection counts that the agents on the
+// given nodes have recorded.
 func (s *Source) writeConnectionCounts(ctx context.Context, a *archive, b *Bundle, nodes []string) error {
 	objects, err := observe.ParseObjects(b.objects)
 	if err != nil {

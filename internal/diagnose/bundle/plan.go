@@ -23,8 +23,9 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// Plan lays out the cluster of a bundle, with more manifests applied to it. Its Pods have the containers and port
-// numbers of the real ones, so a flow of a real switch means the same in the simulated one.
+// Plan returns the plan for simulating the bundle's cluster, with the manifests in more applied on top. The simulated
+// Pods get the container IDs and OVS port numbers of the real Pods, so a flow from a real switch has the same meaning
+// in the simulated switch.
 func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, error) {
 	objects, cluster, err := b.parse()
 	if err != nil {
@@ -35,7 +36,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		real.Doubts = append(real.Doubts, plain.Line(fmt.Sprintf(format, a...)))
 	}
 	settings := b.configFromConfigMap()
-	annotationsByObject := map[string]map[string]string{} // annotations, by kind and key
+	annotationsByObject := map[string]map[string]string{} // by kind and key, as returned by idOf
 	versions := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(b.snapshotByNode)) {
 		n, err := parseNode(b.snapshotByNode[name])
@@ -135,7 +136,8 @@ func idOf(o *unstructured.Unstructured) string {
 	return o.GetKind() + " " + strings.TrimPrefix(o.GetNamespace()+"/"+o.GetName(), "/")
 }
 
-// addIdentityAnnotations adds the annotations by which the simulated node gets the containers and port numbers of this one.
+// addIdentityAnnotations adds to annotationsByObject the Pod and Node annotations that give the simulated node the
+// container IDs and OVS port numbers of the real node n.
 func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[string]string) {
 	var numbers []string
 	for _, p := range n.sandboxes {
@@ -149,13 +151,15 @@ func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[s
 	annotationsByObject["Node "+n.Config.NodeName] = map[string]string{sim.PortsAnnotation: strings.Join(numbers, ",")}
 }
 
-// simulationManifest returns the objects with more annotations, and Services with stale slices without their selectors.
+// simulationManifest returns objects as a JSON List for the simulator. It adds the annotations in annotationsByObject,
+// omits EgressGroups, and removes the selector of each Service in stale, so that the Service keeps its real
+// EndpointSlices.
 func simulationManifest(objects []unstructured.Unstructured, annotationsByObject map[string]map[string]string,
 	stale map[string]string) []byte {
 	var items [][]byte
 	for i := range objects {
 		o := &objects[i]
-		if o.GetKind() == boundary.KindEgressGroup { // the simulated controller makes them anew
+		if o.GetKind() == boundary.KindEgressGroup { // the simulated controller recreates them
 			continue
 		}
 		if key, isService := strings.CutPrefix(idOf(o), "Service "); isService && stale[key] != "" {

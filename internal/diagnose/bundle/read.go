@@ -20,17 +20,19 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// maxBytes is how much of a bundle is read again: its objects and nodes together.
+// maxBytes limits the total size of the files that Read loads, which are mostly the API objects and node snapshots.
 const maxBytes = 1 << 30
 
-// An archive may unpack to baseUnpacked, plus maxRatio times its size. Logs and flows are packed to a few percent.
+// An archive may unpack to at most baseUnpacked bytes plus maxRatio times its compressed size. The ratio is high
+// because logs and flows compress to a few percent of their size.
 const (
 	baseUnpacked = 64 << 20
 	maxRatio     = 200
 )
 
-// Is reports whether a file is meant as a bundle, or a directory is an unpacked one. Charts are packed alike, and are
-// named *.tgz.
+// Is reports whether the path name looks like a bundle: a directory with bundle.json and objects.json, a file named
+// *.tar.gz, or a gzipped tar file that starts with the bundle's root directory. Helm charts are gzipped tar files too,
+// but are named *.tgz.
 func Is(name string) bool {
 	info, err := os.Stat(name)
 	switch {
@@ -58,7 +60,7 @@ func Is(name string) bool {
 	return err == nil && strings.HasPrefix(path.Clean(h.Name), archiveRoot)
 }
 
-// Read reads a bundle, packed or not.
+// Read loads a bundle from an archive, or from a directory into which an archive was unpacked.
 func Read(name string) (*Bundle, error) {
 	r := &bundleReader{Bundle: Bundle{Name: name, snapshotByNode: map[string][]byte{}}}
 	read := r.readArchive
@@ -84,7 +86,7 @@ func Read(name string) (*Bundle, error) {
 	return &r.Bundle, nil
 }
 
-// Seen returns the counts of connections that a bundle carries.
+// Seen returns the file of connection counts from the bundle at the path name. It fails if the bundle has no such file.
 func Seen(name string) ([]byte, error) {
 	b, err := Read(name)
 	if err != nil {
@@ -96,6 +98,7 @@ func Seen(name string) ([]byte, error) {
 	return b.connectionCounts, nil
 }
 
+// bundleReader fills a Bundle from the files of an archive or a directory.
 type bundleReader struct {
 	Bundle
 	headerJSON []byte
@@ -162,7 +165,8 @@ func (r *bundleReader) readDirectory(name string) error {
 	})
 }
 
-// readFile keeps one of the files that the tank needs, in whichever directory somebody has packed them again.
+// readFile loads one file of a bundle, or skips it if it is only for people to read. Files are recognised by their base
+// name, so a bundle that was repacked under another directory still opens.
 func (r *bundleReader) readFile(name string, size int64, from io.Reader) error {
 	base := path.Base(name)
 	if !slices.Contains([]string{headerFile, objectsFile, settingsFile, problemsFile, snapshotFile, seen.BundleFile},
@@ -190,7 +194,7 @@ func (r *bundleReader) readFile(name string, size int64, from io.Reader) error {
 		r.snapshotByNode[path.Base(path.Dir(name))] = reader.Text(data)
 	case problemsFile:
 		for line := range strings.Lines(string(reader.Text(data))) {
-			if strings.HasPrefix(line, "Node ") { // the others are about files for people
+			if strings.HasPrefix(line, "Node ") { // the other lines are about files that are not loaded
 				r.problems = append(r.problems, plain.Line(strings.TrimSpace(line)))
 			}
 		}

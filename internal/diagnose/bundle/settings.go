@@ -16,7 +16,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// configFromConfigMap returns what the ConfigMap says, for a cluster of which no node could be read; nil if it is not known.
+// configFromConfigMap returns the agent configuration from the bundle's copy of the ConfigMap, or nil if that is
+// missing or invalid. It is the fallback for a cluster in which no node could be read.
 func (b *Bundle) configFromConfigMap() *config.Config {
 	var file settings.Settings
 	settings.Preset(b.settings, &file)
@@ -35,7 +36,8 @@ func (b *Bundle) configFromConfigMap() *config.Config {
 	return c
 }
 
-// scenarioSettings returns the settings of a node as those of a scenario, and what the tank cannot have of them.
+// scenarioSettings converts an agent's configuration to scenario settings, omitting default values. assumed has a
+// message for each feature that the simulation only approximates, such as WireGuard or kube-proxy.
 func scenarioSettings(c *config.Config) (list []lang.Setting, assumed []string) {
 	set := func(key, value, defaultValue string) {
 		if value != defaultValue && value != "" {
@@ -77,7 +79,8 @@ func joinPrefixes(list []netip.Prefix) string {
 	return strings.Join(texts, ",")
 }
 
-// hiddenNodeWarnings warns of machines that the setting serviceCIDRs hides: the tank chooses a network of its own.
+// hiddenNodeWarnings returns a warning for the first Node that has an address inside the agents' serviceCIDRs. Real
+// Pods cannot reach such a Node, but the simulation does not show this because it chooses its own network.
 func hiddenNodeWarnings(cluster *apiObjects, c *config.Config) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(cluster.Nodes)) {
 		for _, a := range cluster.Nodes[name].Status.Addresses {

@@ -15,8 +15,9 @@ import (
 	"towtank/internal/try/model"
 )
 
-// staleSlices says of Services, by key, whose EndpointSlices do not have the Pods that their selectors pick. The tank
-// would make such slices anew, and so hide what the agents were told.
+// staleSlices returns a warning, by "namespace/name", for each Service whose EndpointSlices do not list exactly the
+// ready Pods that its selector matches. The simulated controller would regenerate such slices, and so hide the stale
+// data that the real agents received.
 func (a *apiObjects) staleSlices() map[string]string {
 	listed := map[string][]string{}
 	pods := map[string][]*corev1.Pod{}

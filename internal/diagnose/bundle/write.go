@@ -24,19 +24,21 @@ import (
 	"towtank/internal/plugin/snapshot"
 )
 
-// archiveRoot is the directory that all files of an archive are in.
+// archiveRoot is the directory that contains all files of an archive.
 const archiveRoot = "towtank-bundle"
 
-// maxLogLines is how much of the end of each log is kept.
+// maxLogLines is the number of lines that are kept from the end of each container log.
 const maxLogLines = 20_000
 
-// hostScript prints the network of a node, whoever made it. A tool that fails says so in its place.
+// hostScript prints a node's whole network configuration, including the parts that Towtank does not manage. If a tool
+// fails, its error message replaces its output.
 const hostScript = `for c in "uname -a" "ip -d address" "ip route show table all" "ip rule" "ip -6 rule" \
   "ip neighbour" "iptables-save -c" "ip6tables-save -c" "ipset save" "nft list ruleset"; do
   echo "# $c"; $c 2>&1; echo
 done`
 
-// nodeTextFiles are the commands whose output is kept of each node.
+// nodeTextFiles lists the commands that are run on each node, and the file that stores the output of each. These files
+// are only for people to read.
 var nodeTextFiles = []struct {
 	file    string
 	command []string
@@ -47,7 +49,7 @@ var nodeTextFiles = []struct {
 	{"host.txt", []string{"sh", "-c", hostScript}},
 }
 
-// archive is a bundle while it is written.
+// archive writes the tar file of a bundle, and collects the problems. It is safe for concurrent use.
 type archive struct {
 	now time.Time
 
@@ -56,7 +58,9 @@ type archive struct {
 	problems []string
 }
 
-// add writes a file, or notes why there is none. Only a signal, and that it cannot write, end a bundle.
+// add writes data to the archive as the file name. If err, the error from reading data, is not nil, add instead records
+// a problem for the item named by what. It returns an error, which aborts the bundle, only on cancellation or if the
+// write fails.
 func (a *archive) add(name, what string, data []byte, err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -75,7 +79,8 @@ func (a *archive) add(name, what string, data []byte, err error) error {
 	return err
 }
 
-// addText is add for a text, whose beginning is of use even if its end did not arrive.
+// addText is like add, but keeps partial output: if some data was read before err, it writes the data and records that
+// the end is missing.
 func (a *archive) addText(name string, data []byte, err error) error {
 	if err == nil || len(data) == 0 || errors.Is(err, context.Canceled) {
 		return a.add(name, name, data, err)
@@ -83,7 +88,8 @@ func (a *archive) addText(name string, data []byte, err error) error {
 	return cmp.Or(a.add(name, name, data, nil), a.add(name, "The end of "+name, nil, err))
 }
 
-// Write writes the bundle of the cluster with some of its nodes, and returns what could not be read.
+// Write writes a bundle of the cluster to w as a gzipped tar file, including the state and logs of the given nodes. It
+// returns a message for each item that could not be read.
 func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now time.Time) (problems []string, err error) {
 	b, err := s.Read(ctx)
 	if err != nil {
@@ -106,7 +112,7 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 	if err != nil {
 		return nil, err
 	}
-	// The nodes come right after the objects: what changes in between shows as a difference.
+	// Read the nodes right after the API objects, because any change in between shows up as a difference.
 	if err := s.runStage("flows", nodes, func(node string) error { return s.writeSnapshot(ctx, a, node) }); err != nil {
 		return nil, err
 	}
@@ -124,7 +130,7 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 		a.tar.Close(), packed.Close())
 }
 
-// runStage does something for each node, and reports the progress.
+// runStage calls do for each node, and reports the progress to s.Progress under the given stage name.
 func (s *Source) runStage(name string, nodes []string, do func(node string) error) error {
 	var mu sync.Mutex
 	done := 0
@@ -143,7 +149,8 @@ func (s *Source) runStage(name string, nodes []string, do func(node string) erro
 	})
 }
 
-// runConcurrently runs the requests to one node at the same time, so that a node which does not answer costs one time-out.
+// runConcurrently runs all requests in parallel, and returns the first of their errors. As a result, a node that does
+// not respond costs one timeout instead of one per request.
 func runConcurrently(requests []func() error) error {
 	errs := make([]error, len(requests))
 	var all sync.WaitGroup
@@ -165,7 +172,7 @@ func (s *Source) writeSnapshot(ctx context.Context, a *archive, node string) err
 	var n snapshot.Node
 	var text bytes.Buffer
 	err := json.Unmarshal(data, &n)
-	_ = n.Print(&text) // a buffer takes all
+	_ = n.Print(&text) // writing to a buffer cannot fail
 	return a.add(nodeFile(node, "flows.txt"), "Node "+node, text.Bytes(), err)
 }
 
@@ -213,7 +220,7 @@ func (s *Source) writeInstallation(ctx context.Context, a *archive, nodes []stri
 	return s.runStage("logs", nodes, func(node string) error { return s.writeLogs(ctx, a, byNode[node]) })
 }
 
-// isNetworkEvent reports whether an Event is Towtank's, or tells of a Pod without a network.
+// isNetworkEvent reports whether an Event comes from Towtank, or reports that a Pod's network could not be set up.
 func isNetworkEvent(e *unstructured.Unstructured) bool {
 	from, _, _ := unstructured.NestedString(e.Object, "source", "component")
 	reason, _, _ := unstructured.NestedString(e.Object, "reason")
@@ -239,7 +246,7 @@ func (s *Source) writeLogs(ctx context.Context, a *archive, pods []*corev1.Pod) 
 	return runConcurrently(requests)
 }
 
-// log returns the end of a container's log. With an error it returns as much as has arrived.
+// log returns the last maxLogLines lines of a container's log. On an error, it also returns the data received so far.
 func (s *Source) log(ctx context.Context, p *corev1.Pod, container string, previous bool) (data []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.NodeWithin)
 	defer cancel()

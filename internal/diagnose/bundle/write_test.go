@@ -23,7 +23,8 @@ import (
 	"towtank/e2e/remote"
 )
 
-// The snapshot of a node times out, and so does its store after one line. All else is in the bundle.
+// The command for a node's snapshot times out, and so does the command for its store, after one line. The bundle must
+// still have the node's other files, and the partial output.
 func TestSlowNodeKeepsItsOtherFiles(t *testing.T) {
 	g := NewWithT(t)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

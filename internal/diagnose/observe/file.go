@@ -9,7 +9,8 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// File joins the counts in the answers of nodes. It lists every node of the cluster, also one that has no answer.
+// File merges the connection counts that the nodes returned into a seen.File, keeping the connections that f selects.
+// The file lists every node of the cluster, and gives the reason for each node that was not read.
 func File(o *Objects, answers []Answer, f *Filter) seen.File {
 	file := seen.File{Filter: f.String(), APIServer: o.apiServer}
 	for _, n := range o.nodes {
@@ -44,8 +45,9 @@ func File(o *Objects, answers []Answer, f *Filter) seen.File {
 	return file
 }
 
-// During reduces the last answers of a watch to what has happened since the first ones, a length of time earlier. An
-// agent that has restarted or paused meanwhile has then recorded for less than that time.
+// During returns last, the nodes' results at the end of a watch, minus the counters in first, their results at its
+// start. length is the duration of the watch. If an agent restarted or paused during the watch, its result has a
+// recording time shorter than length.
 func During(first, last []Answer, length time.Duration) []Answer {
 	last = slices.Clone(last)
 	for i, a := range last {
@@ -71,7 +73,7 @@ func During(first, last []Answer, length time.Duration) []Answer {
 		}
 		p.Counts = nil
 		for _, c := range a.Page.Counts {
-			if p.Forgotten == 0 { // otherwise the count may have begun anew
+			if p.Forgotten == 0 { // otherwise the count may have restarted from zero
 				c.Count -= counted[c.Edge]
 			}
 			if c.Count > 0 {

@@ -9,14 +9,16 @@ import (
 
 // Filter selects connections. Its zero value selects all.
 type Filter struct {
-	// Namespace is that of the Pod or of the Service. Without these, either end or the Service has to be in it.
+	// Namespace is the namespace of Pod or Service. If both are empty, it selects the connections whose client, server
+	// or Service is in this namespace.
 	Namespace string
-	// Pod is the name of a Pod or of its workload, at either end.
+	// Pod is the name of a Pod or of its workload, as either client or server. Service is the name of a Service, and
+	// takes precedence over Pod.
 	Pod, Service string
 	Verdicts     []seen.Verdict
 }
 
-// Selects reports whether the filter selects the connections of an edge.
+// Selects reports whether the connections that e describes match the filter.
 func (f *Filter) Selects(e *seen.Edge) bool {
 	if len(f.Verdicts) > 0 && !slices.Contains(f.Verdicts, e.Verdict) {
 		return false

@@ -14,10 +14,11 @@ import (
 // Limits of a Graph. A port scan must not make the page unusable.
 const (
 	maxEdges      = 2000
-	maxEdgeLabels = 32 // and reasons, of one edge
+	maxEdgeLabels = 32 // ports of one edge, and likewise its reasons
 )
 
-// Graph is the seen connections as the page's map draws them: see web/page/js/graph.js. Its methods may overlap.
+// Graph aggregates observed connections into the vertices and edges that the web page draws; see web/page/js/graph.js.
+// It is safe for concurrent use.
 type Graph struct {
 	mu        sync.Mutex
 	output    graphJSON
@@ -25,10 +26,11 @@ type Graph struct {
 	edges     map[edgeKey]*edge
 }
 
+// graphJSON is the form in which a Graph is sent to the web page.
 type graphJSON struct {
 	Nodes []vertex `json:"nodes"`
 	Edges []*edge  `json:"edges"`
-	// Lost counts the connections that nodes did not record, or that the map has no room for.
+	// Lost counts the connections that the nodes did not record, or that were left out because of maxEdges.
 	Lost   uint64   `json:"lost"`
 	Unread []string `json:"unread"`
 }
@@ -53,7 +55,7 @@ type edge struct {
 	Count   uint64   `json:"count"`
 }
 
-// AddRecord counts a connection.
+// AddRecord adds the single connection r to the graph.
 func (g *Graph) AddRecord(r *seen.Record) {
 	why := ""
 	if r.Policy != "" {
@@ -62,7 +64,8 @@ func (g *Graph) AddRecord(r *seen.Record) {
 	g.Add(seen.Count{Edge: r.Edge, Count: 1}, why)
 }
 
-// Add counts the connections of an edge. policy may be empty.
+// Add adds c.Count connections to the edge between their client and server. policy describes the policy that decided
+// the verdict, and may be empty.
 func (g *Graph) Add(c seen.Count, policy string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -106,6 +109,7 @@ func (g *Graph) Add(c seen.Count, policy string) {
 	e.Count, e.Ports, e.Reasons = e.Count+c.Count, appendLabel(e.Ports, label), appendLabel(e.Reasons, policy)
 }
 
+// appendLabel appends text to list, unless text is empty or a duplicate, or list already has maxEdgeLabels entries.
 func appendLabel(list []string, text string) []string {
 	if text == "" || len(list) == maxEdgeLabels || slices.Contains(list, text) {
 		return list
@@ -113,7 +117,8 @@ func appendLabel(list []string, text string) []string {
 	return append(list, text)
 }
 
-// vertexOf returns the box of an end: its workload, the nodes, or all other addresses.
+// vertexOf returns the vertex for a client or server. A Pod maps to its workload. All nodes share one vertex, and all
+// other addresses share another.
 func vertexOf(e seen.End) vertex {
 	switch name := cmp.Or(e.Workload, e.Pod); {
 	case e.IsPod():
@@ -124,7 +129,7 @@ func vertexOf(e seen.End) vertex {
 	return vertex{ID: "outside", Name: "outside", Kind: "outside"}
 }
 
-// Note takes from a node's answer whether it was read, and what it has lost.
+// Note records whether the node of a could be read, and adds the records that the node lost to the graph's total.
 func (g *Graph) Note(a Answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -135,7 +140,7 @@ func (g *Graph) Note(a Answer) {
 	}
 }
 
-// JSON returns the graph as it is now.
+// JSON returns the current graph in the JSON form that the web page reads.
 func (g *Graph) JSON() []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()

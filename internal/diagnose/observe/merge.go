@@ -10,28 +10,32 @@ import (
 )
 
 const (
-	// Hold is how long a record waits for that of the connection's other node.
+	// Hold is how long a caller should leave a record in the Merger, so that the record from the connection's other
+	// node can arrive.
 	Hold = time.Second
-	// maxClockSkew is how far the clocks of two nodes may differ, and how late a node's record may arrive.
+	// maxClockSkew is the largest difference between the timestamps of two records that are merged. It is also how long
+	// a record is remembered in case the other node's record arrives late.
 	maxClockSkew = time.Minute
-	// maxRemembered limits the records that are remembered for that long.
+	// maxRemembered limits the number of records that are remembered after Take has returned them.
 	maxRemembered = 200_000
 )
 
-// Merger makes one record of the two that the client's node and the server's node have for a connection.
+// Merger combines the two records of a connection, one from the client's node and one from the server's node, into a
+// single record.
 type Merger struct {
-	// queue is in the order of arrival. Its first records have been returned by Take.
+	// queue holds the records in order of arrival. Take has already returned the first taken of them.
 	queue     []*halfRecord
 	taken     int
 	unmatched map[tuple][]*halfRecord
 }
 
-// tuple is a connection as it is between the nodes.
+// tuple is the 5-tuple of a connection as seen between the nodes, that is, after any masquerading.
 type tuple struct {
 	protocol       string
 	client, server netip.AddrPort
 }
 
+// halfRecord is one node's record of a connection, which may still be merged with the record from the other node.
 type halfRecord struct {
 	seen.Record
 	tuple   tuple
@@ -39,7 +43,8 @@ type halfRecord struct {
 	taken   bool
 }
 
-// Add takes a record that has just arrived.
+// Add queues the record r, which arrived at the time now, or merges it with the other node's record of the same
+// connection. If Take has already returned that other record, the merged record is queued only if its verdict differs.
 func (m *Merger) Add(r seen.Record, now time.Time) {
 	key := tuple{r.Protocol, cmp.Or(r.Masqueraded, netip.AddrPortFrom(r.Client.Address, r.ClientPort)),
 		netip.AddrPortFrom(r.Server.Address, r.Port)}
@@ -65,7 +70,7 @@ func (m *Merger) Add(r seen.Record, now time.Time) {
 	switch both := mergeRecords(inPathOrder(&other.Record, &r)); {
 	case !other.taken:
 		other.Record = both
-	case both.Verdict != other.Verdict: // the line that was printed is wrong
+	case both.Verdict != other.Verdict: // correct the record that Take has returned
 		m.queue = append(m.queue, &halfRecord{Record: both, arrived: now})
 	}
 }
@@ -77,7 +82,8 @@ func (m *Merger) removeUnmatched(h *halfRecord) {
 	}
 }
 
-// Take returns the records that arrived no later than a time, sorted by their own times.
+// Take returns the records that arrived at or before until and have not been returned yet, sorted by their timestamps.
+// It also forgets old records.
 func (m *Merger) Take(until time.Time) (list []seen.Record) {
 	for ; m.taken < len(m.queue) && !m.queue[m.taken].arrived.After(until); m.taken++ {
 		m.queue[m.taken].taken = true
@@ -93,7 +99,7 @@ func (m *Merger) Take(until time.Time) (list []seen.Record) {
 	return list
 }
 
-// inPathOrder returns first the record of the node that the packet passed first.
+// inPathOrder orders two records of one connection: first is from the node that the packet passed first.
 func inPathOrder(a, b *seen.Record) (first, second *seen.Record) {
 	begins := func(r *seen.Record) bool { return r.Client.Node == r.Node || r.Masqueraded.IsValid() }
 	if (begins(b) && !begins(a)) || (begins(a) == begins(b) && a.Server.Node == a.Node) {
@@ -102,7 +108,8 @@ func inPathOrder(a, b *seen.Record) (first, second *seen.Record) {
 	return a, b
 }
 
-// mergeRecords completes the record of the first node. The second node names the server, and may change the verdict.
+// mergeRecords returns the first node's record, completed with the server and Egress IP that the second node knows. The
+// second node's record may also override the verdict.
 func mergeRecords(first, second *seen.Record) seen.Record {
 	r := *first
 	if second.Server.Node != "" {

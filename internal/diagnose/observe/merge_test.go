@@ -8,7 +8,8 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// The server's node may report after the line was printed. Its record is dropped, unless it changes the verdict.
+// The record of the server's node may arrive after Take has returned the client's record. It is then dropped, unless it
+// changes the verdict.
 func TestLateRecordFromServerNode(t *testing.T) {
 	client := seen.End{Address: netip.MustParseAddr("10.0.1.2")}
 	server := seen.End{Address: netip.MustParseAddr("10.0.2.2")}
@@ -35,8 +36,8 @@ func TestLateRecordFromServerNode(t *testing.T) {
 	}
 }
 
-// Of an hour's watch, one agent has recorded all, one has restarted shortly before the end, and one has lost its lease.
-// The losses from before the watch do not count.
+// During a one-hour watch, one agent records all the time, one restarts shortly before the end, and one pauses because
+// it has lost its lease. Records that were lost before the watch do not count.
 func TestDuring(t *testing.T) {
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	end := start.Add(time.Hour)

@@ -17,18 +17,18 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// Objects is what the API knows about addresses and workloads.
+// Objects indexes a cluster's API objects, to map IP addresses to Pods, workloads and nodes.
 type Objects struct {
 	nodes             []*corev1.Node
-	labelsByNamespace map[string]map[string]string // their labels
+	labelsByNamespace map[string]map[string]string
 	pods              []*corev1.Pod
-	services          []string // those that have an EndpointSlice
+	services          []string // "namespace/name" of the Service of each EndpointSlice
 	apiServer         []netip.AddrPort
 	podsByIP          map[netip.Addr][]*corev1.Pod
 	nodeByIP          map[netip.Addr]string
 }
 
-// ParseObjects reads the result of Cluster.Objects.
+// ParseObjects builds an Objects from the JSON List that Cluster.Objects returns.
 func ParseObjects(list []byte) (*Objects, error) {
 	var all struct{ Items []json.RawMessage }
 	if err := json.Unmarshal(list, &all); err != nil {
@@ -83,7 +83,7 @@ func (o *Objects) addPod(p *corev1.Pod) {
 	}
 	o.pods = append(o.pods, p)
 	if p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
-		return // it still shows an address that it has given back
+		return // its status still shows the IP that it has released
 	}
 	for _, ip := range p.Status.PodIPs {
 		if a, err := netip.ParseAddr(ip.IP); err == nil {
@@ -105,8 +105,8 @@ func (o *Objects) addAPIServer(s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// Name is a seen.Namer. It names a Pod only if that had its network by then, because another Pod may have had the
-// address before.
+// Name returns the Pod or node that had the address a at the time at; it is a seen.Namer. It returns a Pod only if the
+// Pod's network was ready by that time, because the address may have belonged to another Pod before.
 func (o *Objects) Name(a netip.Addr, at time.Time) seen.End {
 	e := seen.End{Address: a, Node: o.nodeByIP[a]}
 	if pods := o.podsByIP[a]; len(pods) == 1 && !networkReadyTime(pods[0]).After(at) {
@@ -127,20 +127,22 @@ func networkReadyTime(p *corev1.Pod) time.Time {
 	return p.CreationTimestamp.Time
 }
 
-// NeedsPods reports whether a record has an address of a Pod that no agent has named. Old objects may misname it.
+// NeedsPods reports whether the client or server of r has a Pod address that no agent has identified. Looking up such
+// an address in outdated Objects may give the wrong Pod.
 func (o *Objects) NeedsPods(r *seen.Record) bool {
 	return slices.ContainsFunc([]seen.End{r.Client, r.Server}, func(e seen.End) bool {
 		return e.Node == "" && o.nodeByIP[e.Address] == "" && (len(o.podsByIP[e.Address]) > 0 || o.inPodNetwork(e.Address))
 	})
 }
 
-// Complete names the ends of a record that no agent has named.
+// Complete fills in the Pod or node for the client and the server of r, where no agent has identified them.
 func (o *Objects) Complete(r *seen.Record) {
 	for _, e := range []*seen.End{&r.Client, &r.Server} {
 		if e.Node != "" || !e.Address.IsValid() {
 			continue
 		}
-		// A bare client with an address of the server's node is one that the node has masqueraded.
+		// If an unidentified client has an address of the server's node, that node has masqueraded it. Leave it
+		// unidentified.
 		found := o.Name(e.Address, r.Time)
 		if found.IsPod() || (found.IsNode() && (e == &r.Server || found.Node != r.Server.Node)) {
 			*e = found
@@ -148,7 +150,7 @@ func (o *Objects) Complete(r *seen.Record) {
 	}
 }
 
-// Has reports whether the cluster has the namespace, and the Pod or Service, that a filter names.
+// Has reports whether the Service, the Pod or workload, or else the namespace that f names exists in the cluster.
 func (o *Objects) Has(f Filter) bool {
 	f.Verdicts = nil
 	if f.Service != "" {
@@ -178,7 +180,8 @@ func (o *Objects) inPodNetwork(a netip.Addr) bool {
 	})
 }
 
-// workloads describes the workloads that some counts name.
+// workloads returns each workload that is a client or server in counts, with its container ports and the labels that
+// all its Pods share.
 func (o *Objects) workloads(counts []seen.Count) (list []seen.Workload) {
 	named := map[seen.End]bool{}
 	for i := range counts {

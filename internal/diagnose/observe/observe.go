@@ -1,9 +1,10 @@
-// Package observe reads what the agents of a cluster have recorded, for towtank observe and for bundles.
+// Package observe reads the connections that the agents of a cluster have recorded, for towtank observe and for
+// bundles. Start with Reader.
 //
 //	agents ─▶ Reader ─┬─ records ─▶ Merger: one for each connection ─▶ Filter ─▶ lines, or a Graph for the page
 //	                  └─ counts ──▶ seen.Join ─▶ seen.File
 //
-// An agent names only its own Pods. What no agent has named is looked up in the objects of the API.
+// An agent identifies only the Pods on its own node. Other addresses are looked up in the API objects; see Objects.
 package observe
 
 import (
@@ -18,41 +19,45 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// Cluster is a real cluster, or that of towtank serve.
+// Cluster gives access to the agents and API objects of a real cluster, or of the simulated cluster of towtank serve.
 type Cluster interface {
 	// Nodes returns the nodes that have an agent. The list may be some seconds old.
 	Nodes() []string
-	// Objects returns a List with at least the Nodes, Namespaces, Pods and EndpointSlices.
+	// Objects returns a JSON List that has at least the Nodes, Namespaces, Pods and EndpointSlices.
 	Objects(ctx context.Context) ([]byte, error)
-	// Pages calls each with a node's answer to a query. For a length of time it goes on with the next pages.
+	// Pages sends the query q to the agent on node, and calls each with the page that it returns. If length is
+	// positive, Pages keeps streaming further pages for that long.
 	Pages(ctx context.Context, node string, q seen.Query, length time.Duration, each func(*seen.Page)) error
 }
 
-// ErrRights is wrapped by the errors of a Cluster that would be the same for all nodes.
+// ErrRights is wrapped by the error of a Cluster if the user lacks a permission, so that reading any other node would
+// fail too.
 var ErrRights = errors.New("missing rights")
 
 const (
 	maxConcurrentNodes = 8
-	// streamDuration limits a request, because a command in a container can outlive the client that started it.
+	// streamDuration limits each streaming request, because a command in a container can outlive the client that
+	// started it.
 	streamDuration = 30 * time.Second
-	// retryInterval is also how often a watch looks for new nodes.
+	// retryInterval is the delay before a failed node is read again. It is also how often a watch looks for new nodes.
 	retryInterval = 2 * time.Second
 )
 
-// Answer is a node's page, or why there is none.
+// Answer is the result of reading one node: either a page of records or counts, or an error.
 type Answer struct {
 	Node string
 	Page *seen.Page
 	Err  error
 	// Lost is how many records the node has lost since its previous page.
 	Lost uint64
-	// Interrupted is set if the node has not recorded all the time since its previous page.
+	// Interrupted is set if the node's agent has restarted or paused recording since its previous page.
 	Interrupted bool
-	// Joined is set in the first answer of a node that has appeared during a watch.
+	// Joined is set for the first page from a node that appeared during a watch.
 	Joined bool
 }
 
-// Reader reads each record of a cluster once. Its methods must not overlap.
+// Reader reads connection records from the agents of a cluster. It remembers its position on each node, so that it can
+// continue without repeating a record. It is not safe for concurrent use.
 type Reader struct {
 	Cluster        Cluster
 	mu             sync.Mutex
@@ -72,7 +77,8 @@ func (r *Reader) Nodes() []string {
 	return slices.Clone(r.nodes)
 }
 
-// read asks a node for what follows its last page.
+// read sends q to a node, and calls each for every page. Unless q.Last is set, the query continues after the last page
+// read from that node.
 func (r *Reader) read(ctx context.Context, node string, q seen.Query, length time.Duration, each func(Answer)) error {
 	r.mu.Lock()
 	last, known := r.lastPageByNode[node]
@@ -98,7 +104,7 @@ func (r *Reader) read(ctx context.Context, node string, q seen.Query, length tim
 	})
 }
 
-// Ask asks some nodes once. The answers are in the order of the nodes.
+// Ask sends q once to each of the given nodes, and returns the results in the same order.
 func (r *Reader) Ask(ctx context.Context, nodes []string, q seen.Query) []Answer {
 	answers := make([]Answer, len(nodes))
 	slots := make(chan struct{}, maxConcurrentNodes)
@@ -117,8 +123,8 @@ func (r *Reader) Ask(ctx context.Context, nodes []string, q seen.Query) []Answer
 	return answers
 }
 
-// Follow watches all nodes, also those that appear later. A node that fails is tried again, and its error is sent once.
-// The caller has to read the channel until it is closed, which happens after ctx has ended.
+// Follow streams pages from all nodes, including nodes that appear later. A failing node is retried, and only the first
+// of consecutive errors is sent. The caller must read the channel until it is closed, which happens after ctx is done.
 func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 	answers := make(chan Answer)
 	go func() {
@@ -160,7 +166,7 @@ func (r *Reader) follow(ctx context.Context, node string, joined bool, answers c
 	}
 }
 
-// waitToRetry waits for retryInterval. It returns false if ctx ends first.
+// waitToRetry waits for retryInterval. It returns false if ctx is done first.
 func waitToRetry(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():

@@ -11,8 +11,9 @@ import (
 	"towtank/sim"
 )
 
-// AsInstalled returns a copy of a plan whose agents leave to kube-proxy what the real ones do. In the plan itself they
-// stand in for kube-proxy.
+// AsInstalled returns a copy of p in which the agents have the real cluster's proxyAll and skipServices settings, and
+// so leave the same traffic to kube-proxy. In p itself, the agents also do the work of kube-proxy. If no traffic is
+// left to kube-proxy, AsInstalled returns p.
 func AsInstalled(p *plan.Plan) *plan.Plan {
 	var settings []lang.Setting
 	if p.Real.KubeProxy {
@@ -36,11 +37,13 @@ func AsInstalled(p *plan.Plan) *plan.Plan {
 	return &copied
 }
 
-// maxPaths is for how many pairs of an entry node and an endpoint a connection is tried, if it has several entry nodes.
+// maxPaths limits the combinations of entry node and endpoint that are tried for a connection with several possible
+// entry nodes. Above it, the verdict is reported as unknown.
 const maxPaths = 500
 
-// checkService handles a connection to a Service of a real cluster. It adds the rules of kube-proxy if they take the
-// connection. Then it tries each choice that the real cluster may make, and sets Unknown if their verdicts differ.
+// checkService checks whether a connection to a Service of a real cluster has a predictable verdict. It tries each
+// entry node, endpoint and kube-proxy configuration that may apply, and sets Unknown if the verdicts differ. If
+// kube-proxy handles the connection, its rules are added to the setup.
 func (x *preparation) checkService(f sim.Flow) error {
 	target := frontendAt(x.world, f)
 	if !x.plan.Real.IsSet() || target.service == nil {
@@ -63,7 +66,7 @@ func (x *preparation) checkService(f sim.Flow) error {
 		return x.tryAgents(f, entries)
 	}
 	x.note("kube-proxy serves this connection. Its rules are not read, but derived from the Service.")
-	x.Nodes = append(x.Nodes, entries[0].Name()) // its links tell the mode of kube-proxy
+	x.Nodes = append(x.Nodes, entries[0].Name()) // its links reveal the mode of kube-proxy
 	if err := x.tryKubeProxy(f, target, entries); err != nil {
 		return err
 	}
@@ -76,7 +79,7 @@ func (x *preparation) checkService(f sim.Flow) error {
 	return nil
 }
 
-// entryNodes returns the nodes of which one is the first to see the Service's address.
+// entryNodes returns the nodes at which the connection may first arrive with the Service's address as its destination.
 func (x *preparation) entryNodes(f sim.Flow, target frontend) []*sim.Node {
 	holder := nodeAt(x.world, f)
 	switch {
@@ -97,7 +100,8 @@ func (x *preparation) entryNodes(f sim.Flow, target frontend) []*sim.Node {
 	return x.world.Nodes()
 }
 
-// whyUnpredictable says why no simulation can tell what becomes of a connection, or returns "".
+// whyUnpredictable returns the reason why the simulation cannot predict the verdict of a connection to a Service, or ""
+// if it finds none.
 func (x *preparation) whyUnpredictable(f sim.Flow, target frontend, entries []*sim.Node) string {
 	const nameIt = "name the node that receives it with next=NODE"
 	id := target.service.Namespace + "/" + target.service.Name
@@ -120,7 +124,8 @@ func (x *preparation) ruleset(f sim.Flow, target frontend, n *sim.Node) *ruleset
 		all: target.endpoints(x.world, f.To.Is6(), ""), local: target.endpoints(x.world, f.To.Is6(), n.Name())}
 }
 
-// tryWithRules makes the connection while a node has the rules of kube-proxy.
+// tryWithRules installs the kube-proxy rules s for the configuration p, attempts the connection, and removes the rules
+// again.
 func (x *preparation) tryWithRules(s *ruleset, p proxyConfig) (sent scenarios.Sent, err error) {
 	install, remove := s.steps(p)
 	run := func(steps []lang.Host) error {
@@ -144,7 +149,7 @@ func (x *preparation) tryWithRules(s *ruleset, p proxyConfig) (sent scenarios.Se
 	return sent, run(remove)
 }
 
-// isHandledByKubeProxy reports whether the connection comes to kube-proxy's rules before an agent translates it.
+// isHandledByKubeProxy reports whether the connection reaches kube-proxy's rules before an agent translates it.
 func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *sim.Node) (bool, error) {
 	skipped := slices.ContainsFunc(x.plan.Real.SkipServices, func(s string) bool {
 		return s == target.service.Namespace+"/"+target.service.Name || slices.Contains(target.service.Spec.ClusterIPs, s)
@@ -152,7 +157,7 @@ func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *s
 	if !x.plan.Real.KubeProxy && !skipped {
 		return false, nil
 	}
-	// A node looks for a route before kube-proxy translates or refuses its connection.
+	// A node looks up a route before kube-proxy translates or rejects the node's own connection, so a route must exist.
 	if target.kind == externalIP || target.kind == loadBalancerIP {
 		if err := x.addRoutesTo(f.To); err != nil {
 			return false, err
@@ -164,7 +169,8 @@ func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *s
 	}), err
 }
 
-// tryAgents tries each endpoint that the agents may pick. A real switch has another hash than the simulator.
+// tryAgents tries each entry node and each endpoint that the agents may pick, and sets Unknown if the verdicts differ.
+// All endpoints matter, because a real switch uses a different hash than the simulator.
 func (x *preparation) tryAgents(f sim.Flow, entries []*sim.Node) error {
 	var first sim.Result
 	for _, n := range entries {
@@ -192,7 +198,8 @@ func (x *preparation) tryAgents(f sim.Flow, entries []*sim.Node) error {
 	return nil
 }
 
-// tryKubeProxy tries each configuration of kube-proxy, and each endpoint that it may pick.
+// tryKubeProxy tries each kube-proxy configuration with each entry node and endpoint. It sets Unknown if the verdicts
+// differ, or if the case is not simulated.
 func (x *preparation) tryKubeProxy(f sim.Flow, target frontend, entries []*sim.Node) error {
 	entry := entries[0]
 	switch {
@@ -231,14 +238,15 @@ func (x *preparation) tryKubeProxy(f sim.Flow, target frontend, entries []*sim.N
 	return nil
 }
 
-// proxyConfigs are those of kube-proxy, the usual one first.
+// proxyConfigs are the kube-proxy configurations to try. The first is the most common.
 var proxyConfigs = []proxyConfig{
 	{}, {chainsFirst: true},
 	{masquerading: withoutClusterCIDR}, {masquerading: withoutClusterCIDR, chainsFirst: true},
 	{masquerading: masqueradeAll}, {masquerading: masqueradeAll, chainsFirst: true},
 }
 
-// dependsOnProxy says on what of kube-proxy the verdict depends, given the first try whose verdict is not the usual one.
+// dependsOnProxy returns the message for a verdict that depends on kube-proxy's configuration or choice of endpoint.
+// usual is the result of the first attempt, and other is the differing result with the configuration p.
 func dependsOnProxy(usual, other sim.Result, p proxyConfig) string {
 	switch {
 	case p.masquerading != withClusterCIDR:
@@ -260,7 +268,7 @@ func dependsOnEntryNode(a sim.Result, atA *sim.Node, b sim.Result, atB *sim.Node
 		"name one with next=NODE", outcome(a), atA.Name(), outcome(b), atB.Name())
 }
 
-// outcome returns a verdict with who answered or denied the connection.
+// outcome formats the verdict of r, with the backend that answered or the reason for the denial.
 func outcome(r sim.Result) string {
 	switch {
 	case r.Verdict == sim.OK:

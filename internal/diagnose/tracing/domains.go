@@ -14,7 +14,8 @@ import (
 	"towtank/sim/dns"
 )
 
-// isDomain reports whether a name is that of a host outside the cluster. A scenario has only the names of its step dns.
+// isDomain reports whether name is the DNS name of a host outside the cluster. In a scenario, only names that a dns
+// step has defined count.
 func (x *preparation) isDomain(name string) bool {
 	if x.plan != nil {
 		return paths.IsOutsideName(x.live, x.plan, name)
@@ -25,7 +26,7 @@ func (x *preparation) isDomain(name string) bool {
 	return err == nil && f.To.IsValid()
 }
 
-// client returns the source of the connection, or nil if it is not there.
+// client returns the Pod that opens the connection, or nil if the client is not a Pod or does not exist.
 func (x *preparation) client() *sim.Source {
 	if from := x.probe.From; from.Kind == lang.AddrPod {
 		source, _ := x.world.PodSource(from.Namespace + "/" + from.Name) // the trace reports a missing Pod
@@ -34,15 +35,15 @@ func (x *preparation) client() *sim.Source {
 	return nil
 }
 
-// storedDNSAnswers returns the answers that the real node of a Pod has stored for it.
+// storedDNSAnswers returns the DNS answers that the real node has stored for the Pod client.
 func (x *preparation) storedDNSAnswers(client *sim.Source) []plan.Answer {
 	own := x.plan.Workload("Pod " + client.Pod).Addresses
 	return slices.DeleteFunc(slices.Clone(x.plan.Real.Answers),
 		func(a plan.Answer) bool { return !slices.Contains(own, a.Client) })
 }
 
-// lookUpTarget has the client ask for the target, if that is a domain name. If it is an address, the client asks
-// for the names for which the real Pod has received it.
+// lookUpTarget simulates the DNS lookups that precede the connection. If the target is a domain name, the client looks
+// it up. If it is an address, the client repeats each lookup that returned this address to the real Pod.
 func (x *preparation) lookUpTarget() error {
 	client := x.client()
 	switch {
@@ -92,7 +93,8 @@ func (x *preparation) lookUpDomain(client *sim.Source, name string, answer netip
 	return l, err
 }
 
-// targetDomain replaces a name by its address. If the client cannot look it up, the query is traced instead.
+// targetDomain looks up x.domain from the client, and makes the resulting address the target. If the lookup fails, the
+// target becomes the DNS Service, so that the trace shows the query.
 func (x *preparation) targetDomain(client *sim.Source) error {
 	if client == nil {
 		client = &sim.Source{}
@@ -127,7 +129,7 @@ func (x *preparation) targetDomain(client *sim.Source) error {
 		x.note("%s has the made-up address %s.", x.domain, l.Address)
 	}
 	x.probe.To.Address = lang.Address{Kind: lang.AddrIP, IP: l.Address}
-	if l.Server != config.DefaultResolver { // for a name, the step trace would ask that Service
+	if l.Server != config.DefaultResolver { // given a name, the trace step would query the default resolver
 		x.To = x.probe.To.String()
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// addressKind says which of a Service's addresses was dialled.
+// addressKind is the type of Service address that a connection targets.
 type addressKind int
 
 const (
@@ -22,7 +22,7 @@ const (
 	loadBalancerIP
 )
 
-// frontend is the port of a Service that a connection dials. Its service is nil if the connection dials none.
+// frontend is the Service port that a connection targets. Its service is nil if the target is not a Service.
 type frontend struct {
 	service *corev1.Service
 	port    corev1.ServicePort
@@ -63,7 +63,7 @@ func frontendAt(w *sim.World, f sim.Flow) frontend {
 	return frontend{}
 }
 
-// nodeAt returns the node that has the dialled address, or nil.
+// nodeAt returns the node that has the destination address of f, or nil.
 func nodeAt(w *sim.World, f sim.Flow) *sim.Node {
 	if f.To.IsLoopback() && f.From.Pod == "" {
 		return f.From.Node
@@ -76,8 +76,8 @@ func nodeAt(w *sim.World, f sim.Flow) *sim.Node {
 	return nil
 }
 
-// endpoints returns where a proxy may send the connections of a frontend: to the ready endpoints or, if there are none,
-// to those that still serve. With a node, only the endpoints on that node count.
+// endpoints returns the frontend's ready endpoints in one IP family, sorted. If none is ready, it returns the
+// terminating endpoints that are still serving. If node is not "", only endpoints on that node count.
 func (at frontend) endpoints(w *sim.World, v6 bool, node string) []netip.AddrPort {
 	var ready, serving []netip.AddrPort
 	for _, s := range slicesOf(w, at.service) {
@@ -105,7 +105,8 @@ func (at frontend) endpoints(w *sim.World, v6 bool, node string) []netip.AddrPor
 	return slices.Compact(ready)
 }
 
-// isLocal reports whether the traffic policy of the dialled address is Local.
+// isLocal reports whether the frontend's traffic policy is Local: internalTrafficPolicy for a ClusterIP, and
+// externalTrafficPolicy otherwise.
 func (at frontend) isLocal() bool {
 	if at.kind == clusterIP {
 		return ptr.Deref(at.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal

@@ -25,14 +25,14 @@ import (
 // An endpoint that dials itself is always masqueraded. A Service without endpoints rejects the connection. It is
 // dropped if only the node has no endpoint, or if the client is not in loadBalancerSourceRanges.
 
-// The chains, and the bit of the mark that asks for masquerading. They have kube-proxy's names.
+// The names of kube-proxy's chains, and the packet mark with which it requests masquerading.
 const (
 	servicesChain    = "KUBE-SERVICES"
 	postroutingChain = "KUBE-POSTROUTING"
 	masqueradeMark   = "0x4000/0x4000"
 )
 
-// masquerading is the part of kube-proxy's configuration that decides which clients keep their addresses.
+// masquerading is the part of kube-proxy's configuration that decides which clients keep their source address.
 type masquerading int
 
 const (
@@ -45,26 +45,26 @@ func (m masquerading) String() string {
 	return [...]string{"has clusterCIDR set", "has no clusterCIDR", "has masqueradeAll set"}[m]
 }
 
-// proxyConfig is what trace cannot read of kube-proxy, and its choice for the connection. The zero value is how kubeadm and
-// k3s set it up.
+// proxyConfig is a guess at the parts of kube-proxy's configuration that towtank trace cannot read, and at the endpoint
+// that kube-proxy picks. The zero value is the configuration of kubeadm and k3s.
 type proxyConfig struct {
 	masquerading masquerading
-	// chainsFirst is set if its chains come before Towtank's. In nftables mode they take effect in any case.
+	// chainsFirst is set if kube-proxy's chains come before Towtank's. In nftables mode they take effect in any case.
 	chainsFirst bool
-	// endpoint is the index of the endpoint that it picks.
+	// endpoint is the index of the endpoint that kube-proxy picks.
 	endpoint int
 }
 
-// ruleset is the rules for one connection on one node.
+// ruleset generates the iptables rules that kube-proxy would have on one node for one connection.
 type ruleset struct {
 	node     *sim.Node
 	flow     sim.Flow
 	frontend frontend
-	// all and local are the endpoints of the Service, and those on the node.
+	// all has every endpoint of the Service port, and local only the endpoints on node.
 	all, local []netip.AddrPort
 }
 
-// rule is a rule at the end of a chain, or at its beginning if first is set.
+// rule is an iptables rule. It is appended to its chain, unless prepend is set.
 type rule struct {
 	table, chain, text string
 	prepend            bool
@@ -93,7 +93,7 @@ func (s *ruleset) rules(p proxyConfig) []rule {
 			add("nat", client, "DNAT --to-destination "+endpoints[p.endpoint%len(endpoints)].String())
 		}
 	}
-	// Translated packets have another destination by the time that they are filtered.
+	// These filter rules match only packets without DNAT, because DNAT changes the destination before the filter table.
 	if len(s.all) == 0 {
 		add("filter", "", "REJECT")
 		return out

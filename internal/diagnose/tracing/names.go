@@ -20,7 +20,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// resolve replaces the names of both ends by addresses of a scenario. What is such an address already stays.
+// resolve rewrites From and To as addresses of the scenario language, by adding namespaces and resolving the names of
+// workloads and Services. IP addresses and complete scenario addresses are left unchanged.
 func (x *preparation) resolve() error {
 	x.From = x.inNamespace(x.From, cmp.Or(x.Namespace, "default"))
 	namespace := x.Namespace
@@ -66,7 +67,7 @@ func (x *preparation) resolve() error {
 		x.To = x.domain + port
 		return nil
 	case !strings.Contains(name, ".") && x.Namespace == "" && x.plan == nil:
-		return nil // in a scenario, a single word is first of all an external host
+		return nil // in a scenario, treat a single word as the name of an external host
 	}
 	var known []string
 	for _, s := range list[*corev1.Service](x.world, kube.KindService) {
@@ -84,8 +85,9 @@ func (x *preparation) isMachine(name string) bool {
 	return x.world.External(name) != nil || x.world.Node(name) != nil
 }
 
-// inNamespace adds a namespace to NAME or pod/NAME of a Pod, and to svc/NAME, lb/NAME or nodeport/NODE/NAME of a
-// Service. It returns any other word as it is.
+// inNamespace qualifies word with namespace if it refers to a Pod (NAME or pod/NAME) or a Service (svc/NAME, lb/NAME or
+// nodeport/NODE/NAME). It replaces the name of a workload by the workload's first Pod, and returns any other word
+// unchanged.
 func (x *preparation) inNamespace(word, namespace string) string {
 	isPod := func(namespace, name string) bool {
 		return get[*corev1.Pod](x.world, kube.KindPod, namespace, name) != nil
@@ -102,7 +104,7 @@ func (x *preparation) inNamespace(word, namespace string) string {
 	case len(parts) == 1 && isPod(namespace, name), len(parts) == 2 && parts[0] == "pod":
 		return namespace + "/" + name
 	case len(parts) == 1 && x.Namespace != "" && word == x.From && !strings.ContainsAny(word, ".:"):
-		return namespace + "/" + name // the trace says that there is no such Pod
+		return namespace + "/" + name // the trace reports that there is no such Pod
 	case len(parts) == 2 && (parts[0] == "svc" || parts[0] == "lb"), len(parts) == 3 && parts[0] == "nodeport":
 		if get[*corev1.Service](x.world, kube.KindService, namespace, name) != nil || x.Namespace != "" {
 			return strings.Join(slices.Insert(parts, len(parts)-1, namespace), "/")
@@ -111,7 +113,8 @@ func (x *preparation) inNamespace(word, namespace string) string {
 	return word
 }
 
-// podOfWorkload returns the first Pod of a workload, which has its name as in the output of towtank try, or "".
+// podOfWorkload returns "namespace/name" of a workload's first Pod, or "" if there is none. name is the workload's name
+// as towtank try prints it.
 func (x *preparation) podOfWorkload(namespace, name string) string {
 	if x.plan == nil {
 		return ""
@@ -125,8 +128,9 @@ func (x *preparation) podOfWorkload(namespace, name string) string {
 	return ""
 }
 
-// lookUpService returns the Service of a DNS name, and the label before the Service's if the name is that of one endpoint. It
-// tries the suffixes in the order of a Pod's search list. Any cluster domain is accepted after "svc".
+// lookUpService returns the Service that a DNS name refers to from namespace, or nil. If the name refers to one
+// endpoint of a headless Service, host is the endpoint's hostname. It tries the suffixes in the order of a Pod's search
+// list, and accepts any cluster domain after "svc".
 func (x *preparation) lookUpService(name, namespace string) (svc *corev1.Service, host string) {
 	parts := strings.Split(strings.TrimSuffix(name, "."), ".")
 	candidates := [][]string{append(slices.Clone(parts), namespace), parts}
@@ -150,8 +154,8 @@ func (x *preparation) lookUpService(name, namespace string) (svc *corev1.Service
 	return nil, ""
 }
 
-// targetExternalName sets the target to the full name of a Service, if that is an ExternalName for a host outside the cluster.
-// Rules with domainNames match that name, and not the host's. It reports whether it has set the target.
+// targetExternalName sets the target to the full DNS name of svc if svc is an ExternalName Service for a host outside
+// the cluster, and reports whether it did. Rules with domainNames match the Service's name, not the host's.
 func (x *preparation) targetExternalName(svc *corev1.Service, port string) bool {
 	if svc.Spec.Type != corev1.ServiceTypeExternalName || x.plan == nil {
 		return false
@@ -169,7 +173,8 @@ func (x *preparation) targetExternalName(svc *corev1.Service, port string) bool 
 	return true
 }
 
-// targetService sets the target to what the cluster's DNS answers for a Service, or for one host of a headless Service.
+// targetService sets the target to the address that cluster DNS returns for svc: its ClusterIP or, for a headless
+// Service, the first ready endpoint. If host is not "", the endpoint must have that hostname.
 func (x *preparation) targetService(svc *corev1.Service, host, port string) error {
 	id := svc.Namespace + "/" + svc.Name
 	if x.targetExternalName(svc, port) {

@@ -14,7 +14,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// addOutsideHosts adds a host for each end that is an IP address outside the cluster.
+// addOutsideHosts adds a simulated external host for the client and for the target, if they are IP addresses outside
+// the cluster.
 func (x *preparation) addOutsideHosts() error {
 	if from := x.probe.From; from.Kind == lang.AddrIP && x.isOutside(from.IP) && x.ownerOf(from.IP) == "" {
 		if err := x.addHost(lang.External{Name: x.unusedHostName("outside-client"), IPs: []netip.Addr{from.IP}}); err != nil {
@@ -41,15 +42,19 @@ func (x *preparation) addOutsideHosts() error {
 	return x.addHost(server)
 }
 
-func (x *preparation) addHost(host lang.External) error { return x.runSetup(paths.FarHost(x.live, host)...) }
+func (x *preparation) addHost(host lang.External) error {
+	return x.runSetup(paths.FarHost(x.live, host)...)
+}
 
-// addRoutesTo gives the nodes the default route that real nodes have, for an address that no host has.
+// addRoutesTo gives the simulated nodes a route to ip without adding a host that has this address. Real nodes have a
+// default route for it.
 func (x *preparation) addRoutesTo(ip netip.Addr) error {
 	steps := paths.FarHost(x.live, lang.External{IPs: []netip.Addr{ip}})
 	return x.runSetup(steps[1:]...) // the first step would add the host
 }
 
-// isOutside reports whether an address is that of a host which the cluster does not know.
+// isOutside reports whether ip is a global unicast address that is outside the Pod and Service CIDRs, and belongs to no
+// node, Pod, Service or external host of the simulation.
 func (x *preparation) isOutside(ip netip.Addr) bool {
 	w := x.world
 	contains := func(p netip.Prefix) bool { return p.Contains(ip) }
@@ -69,7 +74,8 @@ func (x *preparation) isOutside(ip netip.Addr) bool {
 		!slices.ContainsFunc(list[*corev1.Service](w, kube.KindService), ofService)
 }
 
-// ownerOf returns the Node or the Pod that has an address according to the input, or "".
+// ownerOf returns the Node or Pod that has the address ip in the user's input, such as "Node n1", or "" if there is
+// none.
 func (x *preparation) ownerOf(ip netip.Addr) string {
 	for _, name := range slices.Sorted(maps.Keys(x.plan.NodeAddresses)) {
 		if slices.Contains(x.plan.NodeAddresses[name], ip) {
@@ -84,7 +90,7 @@ func (x *preparation) ownerOf(ip netip.Addr) string {
 	return ""
 }
 
-// unusedHostName returns a name that no machine has.
+// unusedHostName returns name, with a numeric suffix if a node or an external host already has that name.
 func (x *preparation) unusedHostName(name string) string {
 	for i, base := 2, name; x.isMachine(name); i++ {
 		name = fmt.Sprintf("%s-%d", base, i)

@@ -1,6 +1,6 @@
-// Package tracing prepares the one connection that towtank trace follows. It resolves the names of both ends, adds what
-// the simulated cluster lacks for this connection (an outside host, host ports, the rules of kube-proxy), and finds out
-// whether a real cluster is certain to give the same verdict.
+// Package tracing prepares the connection that towtank trace follows. It resolves the names of the client and the
+// target, adds the parts that the simulated cluster lacks for this connection (an outside host, the rules of
+// kube-proxy), and checks whether a real cluster is certain to give the same verdict. Start with Prepare.
 package tracing
 
 import (
@@ -23,15 +23,16 @@ import (
 	"towtank/sim/packet"
 )
 
-// FirstPort is the source port of a trace that names none, in a cluster in which nothing has dialled yet.
+// FirstPort is the source port of a trace that does not specify a port, provided that the cluster has had no connection
+// yet.
 const FirstPort = 40000
 
-// Request is a connection as the user wrote it.
+// Request is the connection to trace, as the user wrote it.
 type Request struct {
 	From, To string
 	// Options are words such as sport=40001.
 	Options []string
-	// Namespace is that of names which have none, or "".
+	// Namespace is the namespace for names that are given without one. It may be empty.
 	Namespace string
 }
 
@@ -40,8 +41,8 @@ func (r Request) Command() string {
 	return fmt.Sprintf("trace %s -> %s", r.From, strings.Join(append([]string{r.To}, r.Options...), " "))
 }
 
-// IsPlain reports whether the request goes from a Pod to a Pod or a ClusterIP, and names both in full. Such a request
-// needs no preparation in a scenario.
+// IsPlain reports whether the request goes from a Pod to a Pod or a ClusterIP, and both names include their namespace.
+// Such a request needs no preparation in a scenario.
 func (r Request) IsPlain() bool {
 	from, _ := lang.ParseAddress(r.From)
 	to, _ := lang.ParseTarget(r.To)
@@ -50,35 +51,37 @@ func (r Request) IsPlain() bool {
 
 // Prepared is a connection that is ready to be traced.
 type Prepared struct {
-	// Request has the names of a scenario.
+	// Request has From and To resolved to addresses of the scenario language.
 	Request
 	// Setup are the steps to run before the trace.
 	Setup []lang.Step
-	// Files are those that Setup applies.
+	// Files are the manifests that the steps in Setup apply.
 	Files []lang.Manifest
-	// Notes say what was assumed.
+	// Notes describe the assumptions, for the user.
 	Notes []string
-	// Unknown says why a real connection may get another verdict than the trace. It is "" if that is not so.
+	// Unknown explains why a real connection may get a different verdict than the trace. It is "" if there is no such
+	// doubt.
 	Unknown string
 	// Nodes are the nodes that decide the verdict.
 	Nodes []string
 }
 
-// preparation is the work on one request.
+// preparation holds the state of one call to Prepare.
 type preparation struct {
 	Prepared
 	live  *scenarios.Live
 	world *sim.World
 	plan  *plan.Plan
 	probe lang.Probe
-	// domain is the target, if that is the name of a host outside the cluster.
+	// domain is the target's DNS name, if the target is a host outside the cluster.
 	domain string
-	// lookup is the client's lookup of the domain, if its address is made up.
+	// lookup is the client's DNS lookup of domain. It is set only if the simulation had to invent the address.
 	lookup paths.Lookup
 }
 
-// Prepare prepares a connection in a running cluster, which it changes. The plan is nil for a scenario, which gets no
-// setup. If a request makes no sense, Prepare passes it on, so that the trace reports the mistake.
+// Prepare resolves the request r, and changes the running simulation live so that the connection can be traced. p is
+// nil if the cluster comes from a scenario; then Prepare only resolves names. A malformed request is returned without
+// an error, so that the trace itself reports the mistake.
 func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	x := &preparation{Prepared: Prepared{Request: r}, live: live, world: live.World(), plan: p}
 	if err := x.resolve(); err != nil {
@@ -117,7 +120,7 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	return x.Prepared, nil
 }
 
-// runSetup runs steps now, and adds them to the setup.
+// runSetup runs steps in the simulation, and appends them to Setup.
 func (x *preparation) runSetup(steps ...lang.Step) error {
 	for _, step := range steps {
 		x.Setup = append(x.Setup, step)
@@ -132,7 +135,8 @@ func (x *preparation) note(format string, a ...any) {
 	x.Notes = append(x.Notes, fmt.Sprintf(format, a...))
 }
 
-// checkLoopbackHostPort notes that the result is unknown if a host port is dialled on the loopback address.
+// checkLoopbackHostPort sets Unknown if f goes from a node to a Pod's hostPort on the loopback address, which is not
+// simulated.
 func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
 	dialled := func(p corev1.ContainerPort) bool { return uint16(p.HostPort) == f.Port }
 	for _, pod := range list[*corev1.Pod](x.world, kube.KindPod) {
@@ -146,11 +150,11 @@ func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
 	}
 }
 
-// maxUnreadyNodes is how many nodes are read at most because a Pod on them is not ready.
+// maxUnreadyNodes limits the number of nodes that Nodes adds because they run a Pod that is not ready.
 const maxUnreadyNodes = 8
 
-// Nodes returns the nodes whose switches a packet and its reply have met. If there was no reply, it adds those of the
-// Pods at both ends that are not ready: their switches may be the reason.
+// Nodes returns the sorted names of the nodes whose switches processed a packet in the trace way. If answered is false,
+// it adds the nodes of client and target Pods that are not ready, because their switches may be the cause.
 func Nodes(live *scenarios.Live, p lang.Probe, way []scenarios.TraceLine, answered bool) []string {
 	visited := map[string]bool{}
 	unready := map[string]bool{}
@@ -171,7 +175,7 @@ func Nodes(live *scenarios.Live, p lang.Probe, way []scenarios.TraceLine, answer
 	return append([]string{}, slices.Sorted(maps.Keys(visited))...)
 }
 
-// podsAtEnds returns the client, the Pod that it dials, and the Pods that the dialled Service selects.
+// podsAtEnds returns the client Pod of p, its target Pod, and the Pods that its target Service selects.
 func podsAtEnds(live *scenarios.Live, p lang.Probe) []*corev1.Pod {
 	var svc *corev1.Service
 	f, err := live.Flow(p)
@@ -193,7 +197,7 @@ func isReady(pod *corev1.Pod) bool {
 	})
 }
 
-// list returns the objects of a kind.
+// list returns all objects of a kind from the simulated API server.
 func list[T any](w *sim.World, kind kube.Kind) (out []T) {
 	for _, o := range w.Kube.List(kind) {
 		out = append(out, o.(T))
@@ -201,7 +205,7 @@ func list[T any](w *sim.World, kind kube.Kind) (out []T) {
 	return out
 }
 
-// get returns an object, or nil.
+// get returns an object from the simulated API server, or nil if it does not exist.
 func get[T any](w *sim.World, kind kube.Kind, namespace, name string) T {
 	o, _ := w.Kube.Get(kind, namespace, name)
 	found, _ := o.(T)
