@@ -117,5 +117,6 @@ func (s *Source) writeConnectionCounts(ctx context.Context, a *archive, b *Bundl
 	}
 	reader := observe.Reader{Cluster: s.Observed()}
 	answers := reader.Ask(ctx, nodes, seen.Query{Last: -1, Counts: true})
-	return a.add(seen.BundleFile, seen.BundleFile, observe.File(objects, answers, &observe.Filter{}).Encode(), ctx.Err())
+	data := observe.File(objects, answers, &observe.Filter{}).Encode()
+	return a.add(seen.BundleFile, seen.BundleFile, data, ctx.Err())
 }

@@ -99,11 +99,13 @@ func (g *Graph) Add(c seen.Count, policy string) {
 		return
 	} else if e == nil {
 		e = &edge{edgeKey: key}
-		g.edges[key], g.output.Edges = e, append(g.output.Edges, e)
+		g.edges[key] = e
+		g.output.Edges = append(g.output.Edges, e)
 	}
 	for _, v := range []vertex{from, to} {
 		if !g.hasVertex[v.ID] {
-			g.hasVertex[v.ID], g.output.Nodes = true, append(g.output.Nodes, v)
+			g.hasVertex[v.ID] = true
+			g.output.Nodes = append(g.output.Nodes, v)
 		}
 	}
 	e.Count, e.Ports, e.Reasons = e.Count+c.Count, appendLabel(e.Ports, label), appendLabel(e.Reasons, policy)

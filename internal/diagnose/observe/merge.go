@@ -93,7 +93,7 @@ func (m *Merger) Take(until time.Time) (list []seen.Record) {
 		m.removeUnmatched(m.queue[0])
 		m.queue[0] = nil
 		m.queue = m.queue[1:]
-		m.taken = m.taken - 1
+		m.taken--
 	}
 	slices.SortStableFunc(list, func(a, b seen.Record) int { return a.Time.Compare(b.Time) })
 	return list

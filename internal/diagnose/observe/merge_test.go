@@ -15,7 +15,9 @@ func TestLateRecordFromServerNode(t *testing.T) {
 	server := seen.End{Address: netip.MustParseAddr("10.0.2.2")}
 	leaves := seen.Record{Node: "n1", Edge: seen.Edge{Client: client, Server: server, Verdict: seen.Allowed}}
 	arrives := leaves
-	leaves.Client.Node, arrives.Node, arrives.Server.Node = "n1", "n2", "n2"
+	leaves.Client.Node = "n1"
+	arrives.Node = "n2"
+	arrives.Server.Node = "n2"
 	for verdict, more := range map[seen.Verdict]int{seen.Allowed: 0, seen.Dropped: 1} {
 		var m Merger
 		now := time.Now()
