@@ -85,23 +85,39 @@ func (f fieldAllowlist) prune(v any) {
 }
 
 var (
-	probeFields     = fieldAllowlist{"httpGet": allowKeys("port"), "tcpSocket": allowKeys("port"), "grpc": allowKeys("port")}
+	probeFields = fieldAllowlist{
+		"httpGet":   allowKeys("port"),
+		"tcpSocket": allowKeys("port"),
+		"grpc":      allowKeys("port"),
+	}
 	containerFields = allowKeys("name", "image", "ports", "restartPolicy", "resources").merge(
 		fieldAllowlist{"readinessProbe": probeFields, "livenessProbe": probeFields, "startupProbe": probeFields})
-	podSpecFields = allowKeys("nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork", "hostname", "subdomain",
-		"readinessGates", "schedulingGates").merge(fieldAllowlist{"containers": containerFields, "initContainers": containerFields})
+	podSpecFields = allowKeys("nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork", "hostname",
+		"subdomain", "readinessGates", "schedulingGates").merge(
+		fieldAllowlist{"containers": containerFields, "initContainers": containerFields})
+
 	// The message of a terminated container is omitted, because it may be the end of the container's log.
-	containerStateFields  = fieldAllowlist{"running": nil, "waiting": allowKeys("reason"), "terminated": allowKeys("reason", "exitCode")}
-	containerStatusFields = allowKeys("name", "ready", "restartCount").merge(fieldAllowlist{"state": containerStateFields, "lastState": containerStateFields})
-	workloadFields        = fieldAllowlist{"status": nil, "spec": allowKeys("replicas", "selector", "updateStrategy", "strategy").merge(
-		fieldAllowlist{"template": fieldAllowlist{"metadata": allowKeys("labels"), "spec": podSpecFields}})}
+	containerStateFields = fieldAllowlist{
+		"running":    nil,
+		"waiting":    allowKeys("reason"),
+		"terminated": allowKeys("reason", "exitCode"),
+	}
+	containerStatusFields = allowKeys("name", "ready", "restartCount").merge(
+		fieldAllowlist{"state": containerStateFields, "lastState": containerStateFields})
+	podStatusFields = allowKeys("phase", "podIP", "podIPs", "hostIP", "hostIPs").merge(fieldAllowlist{
+		"conditions":            allowKeys("type", "status", "reason", "lastTransitionTime"),
+		"containerStatuses":     containerStatusFields,
+		"initContainerStatuses": containerStatusFields,
+	})
+	workloadFields = fieldAllowlist{
+		"status": nil,
+		"spec": allowKeys("replicas", "selector", "updateStrategy", "strategy").merge(
+			fieldAllowlist{"template": fieldAllowlist{"metadata": allowKeys("labels"), "spec": podSpecFields}}),
+	}
 
 	// allowlistByKind has the allowlist for each kind that is pruned. Other kinds keep their whole spec and status.
 	allowlistByKind = map[string]fieldAllowlist{
-		"Pod": {"spec": podSpecFields, "status": allowKeys("phase", "podIP", "podIPs", "hostIP", "hostIPs").merge(fieldAllowlist{
-			"conditions":        allowKeys("type", "status", "reason", "lastTransitionTime"),
-			"containerStatuses": containerStatusFields, "initContainerStatuses": containerStatusFields,
-		})},
+		"Pod":       {"spec": podSpecFields, "status": podStatusFields},
 		"Node":      {"spec": nil, "status": allowKeys("addresses", "conditions", "daemonEndpoints", "nodeInfo")},
 		"DaemonSet": workloadFields, "Deployment": workloadFields,
 	}

@@ -142,7 +142,8 @@ func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[s
 	var numbers []string
 	for _, p := range n.sandboxes {
 		if p.ExternalID(idIfname) == boundary.FirstInterface {
-			annotationsByObject["Pod "+podOf(p)] = map[string]string{kubelet.ContainerAnnotation: p.ExternalID(idContainer)}
+			containerID := p.ExternalID(idContainer)
+			annotationsByObject["Pod "+podOf(p)] = map[string]string{kubelet.ContainerAnnotation: containerID}
 		}
 	}
 	for _, p := range n.Ports {

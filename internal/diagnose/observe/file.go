@@ -65,9 +65,9 @@ func During(first, last []Answer, length time.Duration) []Answer {
 		}
 		before := first[j].Page
 		counted := map[seen.Edge]uint64{}
-		p.Seconds = p.Seconds - before.Seconds
-		p.Lost = p.Lost - before.Lost
-		p.Forgotten = p.Forgotten - before.Forgotten
+		p.Seconds -= before.Seconds
+		p.Lost -= before.Lost
+		p.Forgotten -= before.Forgotten
 		for _, c := range before.Counts {
 			counted[c.Edge] = c.Count
 		}

@@ -108,7 +108,9 @@ func (g *Graph) Add(c seen.Count, policy string) {
 			g.output.Nodes = append(g.output.Nodes, v)
 		}
 	}
-	e.Count, e.Ports, e.Reasons = e.Count+c.Count, appendLabel(e.Ports, label), appendLabel(e.Reasons, policy)
+	e.Count += c.Count
+	e.Ports = appendLabel(e.Ports, label)
+	e.Reasons = appendLabel(e.Reasons, policy)
 }
 
 // appendLabel appends text to list, unless text is empty or a duplicate, or list already has maxEdgeLabels entries.

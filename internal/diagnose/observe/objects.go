@@ -131,7 +131,10 @@ func networkReadyTime(p *corev1.Pod) time.Time {
 // an address in outdated Objects may give the wrong Pod.
 func (o *Objects) NeedsPods(r *seen.Record) bool {
 	return slices.ContainsFunc([]seen.End{r.Client, r.Server}, func(e seen.End) bool {
-		return e.Node == "" && o.nodeByIP[e.Address] == "" && (len(o.podsByIP[e.Address]) > 0 || o.inPodNetwork(e.Address))
+		if e.Node != "" || o.nodeByIP[e.Address] != "" {
+			return false
+		}
+		return len(o.podsByIP[e.Address]) > 0 || o.inPodNetwork(e.Address)
 	})
 }
 
@@ -144,7 +147,8 @@ func (o *Objects) Complete(r *seen.Record) {
 		// If an unidentified client has an address of the server's node, that node has masqueraded it. Leave it
 		// unidentified.
 		found := o.Name(e.Address, r.Time)
-		if found.IsPod() || (found.IsNode() && (e == &r.Server || found.Node != r.Server.Node)) {
+		maybeMasqueraded := e == &r.Client && found.Node == r.Server.Node
+		if found.IsPod() || (found.IsNode() && !maybeMasqueraded) {
 			*e = found
 		}
 	}

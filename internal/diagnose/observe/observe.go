@@ -89,8 +89,9 @@ func (r *Reader) read(ctx context.Context, node string, q seen.Query, length tim
 	return r.Cluster.Pages(ctx, node, q, length, func(p *seen.Page) {
 		a := Answer{Node: node, Page: p, Lost: p.LostSince(&last)}
 		since := seen.Node{Since: last.Now, Until: p.Now, Seconds: p.Seconds - last.Seconds}
-		a.Interrupted = !last.Now.IsZero() && (!last.Started.Equal(p.Started) || (last.Recording && !p.Recording) ||
-			since.Paused() > 0)
+		restarted := !last.Started.Equal(p.Started)
+		stopped := last.Recording && !p.Recording
+		a.Interrupted = !last.Now.IsZero() && (restarted || stopped || since.Paused() > 0)
 		last = *p
 		last.Records = nil
 		last.Counts = nil

@@ -87,7 +87,8 @@ func (at frontend) endpoints(w *sim.World, v6 bool, node string) []netip.AddrPor
 		})
 		for _, e := range s.Endpoints {
 			ip, err := netip.ParseAddr(e.Addresses[0])
-			if i < 0 || err != nil || ip.Is6() != v6 || (node != "" && ptr.Deref(e.NodeName, "") != node) {
+			onOtherNode := node != "" && ptr.Deref(e.NodeName, "") != node
+			if i < 0 || err != nil || ip.Is6() != v6 || onOtherNode {
 				continue
 			}
 			to := netip.AddrPortFrom(ip, uint16(*s.Ports[i].Port))

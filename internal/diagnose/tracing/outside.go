@@ -18,7 +18,8 @@ import (
 // the cluster.
 func (x *preparation) addOutsideHosts() error {
 	if from := x.probe.From; from.Kind == lang.AddrIP && x.isOutside(from.IP) && x.ownerOf(from.IP) == "" {
-		if err := x.addHost(lang.External{Name: x.unusedHostName("outside-client"), IPs: []netip.Addr{from.IP}}); err != nil {
+		client := lang.External{Name: x.unusedHostName("outside-client"), IPs: []netip.Addr{from.IP}}
+		if err := x.addHost(client); err != nil {
 			return err
 		}
 		x.note("%s is assumed to be an outside host that reaches the nodes without NAT or a firewall.", from.IP)

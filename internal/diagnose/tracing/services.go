@@ -92,7 +92,8 @@ func (x *preparation) entryNodes(f sim.Flow, target frontend) []*sim.Node {
 	}
 	// A load balancer's health checks lead it to the nodes that have an endpoint.
 	healthy := slices.DeleteFunc(slices.Clone(x.world.Nodes()), func(n *sim.Node) bool {
-		return target.kind != loadBalancerIP || !target.isLocal() || len(target.endpoints(x.world, f.To.Is6(), n.Name())) == 0
+		healthChecked := target.kind == loadBalancerIP && target.isLocal()
+		return !healthChecked || len(target.endpoints(x.world, f.To.Is6(), n.Name())) == 0
 	})
 	if len(healthy) > 0 {
 		return healthy
@@ -152,7 +153,8 @@ func (x *preparation) tryWithRules(s *ruleset, p proxyConfig) (sent scenarios.Se
 // isHandledByKubeProxy reports whether the connection reaches kube-proxy's rules before an agent translates it.
 func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *sim.Node) (bool, error) {
 	skipped := slices.ContainsFunc(x.plan.Real.SkipServices, func(s string) bool {
-		return s == target.service.Namespace+"/"+target.service.Name || slices.Contains(target.service.Spec.ClusterIPs, s)
+		svc := target.service
+		return s == svc.Namespace+"/"+svc.Name || slices.Contains(svc.Spec.ClusterIPs, s)
 	})
 	if !x.plan.Real.KubeProxy && !skipped {
 		return false, nil

@@ -46,7 +46,8 @@ func (r Request) Command() string {
 func (r Request) IsPlain() bool {
 	from, _ := lang.ParseAddress(r.From)
 	to, _ := lang.ParseTarget(r.To)
-	return r.Namespace == "" && from.Kind == lang.AddrPod && (to.Kind == lang.AddrPod || to.Kind == lang.AddrService)
+	toPodOrService := to.Kind == lang.AddrPod || to.Kind == lang.AddrService
+	return r.Namespace == "" && from.Kind == lang.AddrPod && toPodOrService
 }
 
 // Prepared is a connection that is ready to be traced.
