@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// clock translates virtual time into the machine's. Both run at the same speed, except that virtual time jumps ahead
+// clockMapper translates virtual time into the machine's. Both run at the same speed, except that virtual time jumps ahead
 // while agents have work. The clock has a mark for the end of each jump.
-type clock struct{ marks []mark }
+type clockMapper struct{ marks []clockMark }
 
-type mark struct {
+type clockMark struct {
 	virtual time.Duration
 	// unixNanos is the wall clock, which goes on while a laptop sleeps.
 	unixNanos int64
@@ -24,10 +24,12 @@ const (
 )
 
 // project returns the machine's time for a virtual time, if there was no jump after the mark.
-func (m mark) project(virtual time.Duration) int64 { return m.unixNanos + int64(virtual-m.virtual) }
+func (m clockMark) project(virtual time.Duration) int64 {
+	return m.unixNanos + int64(virtual-m.virtual)
+}
 
-// note records what both clocks show.
-func (c *clock) note(virtual time.Duration, now time.Time) {
+// record records what both clocks show.
+func (c *clockMapper) record(virtual time.Duration, now time.Time) {
 	if n := len(c.marks); n > 0 && time.Duration(c.marks[n-1].project(virtual)-now.UnixNano()).Abs() < maxDrift {
 		return
 	}
@@ -37,11 +39,11 @@ func (c *clock) note(virtual time.Duration, now time.Time) {
 		}
 		c.marks = slices.Delete(c.marks, maxMarks/4, maxMarks/2)
 	}
-	c.marks = append(c.marks, mark{virtual, now.UnixNano()})
+	c.marks = append(c.marks, clockMark{virtual, now.UnixNano()})
 }
 
-// at returns when the virtual clock has passed a time. There must be a mark.
-func (c *clock) at(virtual time.Duration) time.Time {
+// wallTime returns when the virtual clock has passed a time. There must be a mark.
+func (c *clockMapper) wallTime(virtual time.Duration) time.Time {
 	next := sort.Search(len(c.marks), func(i int) bool { return c.marks[i].virtual >= virtual })
 	switch next {
 	case 0:

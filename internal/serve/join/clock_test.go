@@ -7,14 +7,14 @@ import (
 
 // Each second has a jump of two seconds, for longer than the marks last.
 func TestClock(t *testing.T) {
-	var c clock
+	var c clockMapper
 	start := time.Unix(1e9, 0)
 	const seconds = maxMarks + 100
 	for i := range time.Duration(seconds) {
-		c.note(3*i*time.Second, start.Add(i*time.Second))
+		c.record(3*i*time.Second, start.Add(i*time.Second))
 	}
 	for _, i := range []time.Duration{0, 7, maxMarks / 2, seconds - 1} {
-		if off := c.at(3*i*time.Second - 1).Sub(start.Add(i * time.Second)); off.Abs() > time.Second {
+		if off := c.wallTime(3*i*time.Second - 1).Sub(start.Add(i * time.Second)); off.Abs() > time.Second {
 			t.Errorf("second %d is off by %s", i, off)
 		}
 	}

@@ -23,40 +23,40 @@ const simulatedLabel = "towtank.io/simulated"
 // ErrRealNodes is returned for a cluster that has nodes of its own.
 var ErrRealNodes = errors.New("it has real nodes, and their workloads would be scheduled to simulated ones")
 
-// look finds out what runs in the cluster, and returns its networks as options of a scenario.
-func (n *Nodes) look(ctx context.Context) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+// inspectCluster finds out what runs in the cluster, and returns its networks as options of a scenario.
+func (n *Nodes) inspectCluster(ctx context.Context) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	core := n.typed.CoreV1()
+	core := n.typedClient.CoreV1()
 	others, err := core.Nodes().List(ctx, metav1.ListOptions{LabelSelector: "!" + simulatedLabel})
 	if err != nil {
 		return nil, err
 	}
 	for _, node := range others.Items {
-		if !n.o.Beside {
+		if !n.options.Beside {
 			return nil, fmt.Errorf("%w, such as %s", ErrRealNodes, node.Name)
 		}
-		if slices.Contains(n.o.Nodes, node.Name) {
+		if slices.Contains(n.options.Nodes, node.Name) {
 			return nil, fmt.Errorf("it has a real node %s: give the simulated ones other names", node.Name)
 		}
 	}
 	// The controller manager makes this account. Each of the two has a Lease, unless it runs without an election.
 	_, err = core.ServiceAccounts(metav1.NamespaceSystem).Get(ctx, "default", metav1.GetOptions{})
 	account, errAccount := exists(err)
-	manager, errManager := n.leads(ctx, "kube-controller-manager")
-	scheduler, errScheduler := n.leads(ctx, "kube-scheduler")
+	manager, errManager := n.hasLeaderLease(ctx, "kube-controller-manager")
+	scheduler, errScheduler := n.hasLeaderLease(ctx, "kube-scheduler")
 	if err := cmp.Or(errAccount, errManager, errScheduler); err != nil {
 		return nil, err
 	}
 	n.StandsIn = kube.Following{Now: time.Now, Scheduler: !scheduler, Controllers: !account && !manager,
-		Schedules: n.schedules, Holds: n.holds}
+		Schedules: n.shouldSchedule, Holds: n.shouldHoldPod}
 	switch {
-	case n.o.Beside && !n.o.Own: // a cluster that was scaled to zero will have real nodes again
-		n.cluster = shared
-	case !n.o.Own:
-		n.cluster = borrowed
+	case n.options.Beside && !n.options.Own: // a cluster that was scaled to zero will have real nodes again
+		n.cluster = sharedCluster
+	case !n.options.Own:
+		n.cluster = borrowedCluster
 	}
-	if n.cluster == shared && (n.o.Volumes || n.o.LoadBalancers) {
+	if n.cluster == sharedCluster && (n.options.Volumes || n.options.LoadBalancers) {
 		return nil, errors.New("it has real nodes, whose workloads must not get simulated volumes or load balancers")
 	}
 
@@ -76,11 +76,11 @@ func (n *Nodes) look(ctx context.Context) ([]string, error) {
 // serviceNetworks are those of the first ServiceCIDR. Before Kubernetes 1.33 there is none, and the 256 addresses
 // around the API server's have to do: Services outside them work as well.
 func (n *Nodes) serviceNetworks(ctx context.Context) ([]string, error) {
-	first, err := n.typed.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{})
+	first, err := n.typedClient.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{})
 	if err == nil {
 		return first.Spec.CIDRs, nil
 	}
-	service, err := n.typed.CoreV1().Services(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
+	service, err := n.typedClient.CoreV1().Services(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -88,13 +88,13 @@ func (n *Nodes) serviceNetworks(ctx context.Context) ([]string, error) {
 	return []string{netip.PrefixFrom(a, a.BitLen()-8).Masked().String()}, err
 }
 
-// registered waits until the API server has all nodes, and they take Pods.
-func (n *Nodes) registered(ctx context.Context) error {
+// waitForNodes waits until the API server has all nodes, and they take Pods.
+func (n *Nodes) waitForNodes(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for _, node := range n.o.Nodes {
+	for _, node := range n.options.Nodes {
 		err := n.await(ctx, func() bool {
-			p := n.pairs[name{kube.KindNode, node}]
+			p := n.pairs[objectID{kube.KindNode, node}]
 			return p != nil && p.real != nil && p.state == inSync
 		})
 		if err != nil {
@@ -107,8 +107,8 @@ func (n *Nodes) registered(ctx context.Context) error {
 // Stop ends the tank, and leaves its objects in the cluster: that is about to end, too.
 func (n *Nodes) Stop() {
 	n.stop()
-	n.pushes.ShutDown()
-	_ = n.kubelet.Close() // nobody listens then, whatever it says
+	n.pushQueue.ShutDown()
+	_ = n.kubeletListener.Close() // nobody listens then, whatever it says
 	n.running.Wait()
 	n.addons.Wait()
 }
@@ -116,27 +116,27 @@ func (n *Nodes) Stop() {
 // Leave ends the tank, and deletes what it has made: its Nodes, and the Pods and EndpointSlices of its controllers.
 func (n *Nodes) Leave() error {
 	n.Stop()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*requestLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*requestTimeout)
 	defer cancel()
 	var all sync.WaitGroup
-	slots := make(chan struct{}, writers)
+	slots := make(chan struct{}, pushWorkers)
 	failed := make(chan error, 1)
-	defer n.release(ctx, metav1.NamespaceSystem, tankLease)
+	defer n.releaseLease(ctx, metav1.NamespaceSystem, tankLease)
 	n.mu.Lock() // an exec may still be under way
 	defer n.mu.Unlock()
-	for at, p := range n.pairs {
+	for id, p := range n.pairs {
 		if p.creator != simulator || p.real == nil {
 			continue
 		}
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
-			if at.kind == kube.KindNode { // it has one only beside a controller manager
-				n.release(ctx, corev1.NamespaceNodeLease, at.key)
+			if id.kind == kube.KindNode { // it has one only beside a controller manager
+				n.releaseLease(ctx, corev1.NamespaceNodeLease, id.key)
 			}
-			if err := remove(ctx, n.served[at.kind], p.real); err != nil {
+			if err := forceDelete(ctx, n.clientByKind[id.kind], p.real); err != nil {
 				select {
-				case failed <- fmt.Errorf("deleting %s %s: %w", at.kind, at.key, err):
+				case failed <- fmt.Errorf("deleting %s %s: %w", id.kind, id.key, err):
 				default: // one says it
 				}
 			}
@@ -145,7 +145,7 @@ func (n *Nodes) Leave() error {
 	all.Wait()
 	close(failed)
 	// A restored webhook would reject the deletions above, because its server does not run.
-	restoring, cancel := context.WithTimeout(context.Background(), 3*requestLimit)
+	restoring, cancel := context.WithTimeout(context.Background(), 3*requestTimeout)
 	defer cancel()
 	return errors.Join(<-failed, n.addons.Undo(restoring))
 }

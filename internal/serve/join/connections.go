@@ -31,12 +31,12 @@ func (n *Nodes) Connections(name string, q seen.Query) (seen.Page, error) {
 		n.settle()
 	}
 	p, err := node.Connections(q)
-	n.clock.note(n.world.Now(), time.Now())
+	n.clock.record(n.world.Now(), time.Now())
 	agentNow := p.Now
 	move := func(times ...*time.Time) {
 		for _, t := range times {
 			if !t.IsZero() {
-				*t = n.clock.at(n.world.Now() - agentNow.Sub(*t))
+				*t = n.clock.wallTime(n.world.Now() - agentNow.Sub(*t))
 			}
 		}
 	}

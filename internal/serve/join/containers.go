@@ -40,56 +40,56 @@ func isShell(command []string) bool {
 // runsOnce reports whether a Pod belongs to a Job or is like those of kubectl run --restart=Never and helm test, and
 // has a command that can be simulated. The outcome of that command is then the outcome of the Pod.
 func runsOnce(pod *corev1.Pod) bool {
-	once := ofJob(pod) || (pod.Spec.RestartPolicy == corev1.RestartPolicyNever && len(pod.OwnerReferences) == 0)
-	return once && pod.Status.Phase == corev1.PodRunning && simulates(&pod.Spec, pod.Annotations)
+	once := isJobPod(pod) || (pod.Spec.RestartPolicy == corev1.RestartPolicyNever && len(pod.OwnerReferences) == 0)
+	return once && pod.Status.Phase == corev1.PodRunning && canRunCommand(&pod.Spec, pod.Annotations)
 }
 
-// simulates reports whether the command of a Pod can be run. An annotation with an exit code takes its place.
-func simulates(pod *corev1.PodSpec, annotations map[string]string) bool {
+// canRunCommand reports whether the command of a Pod can be run. An annotation with an exit code takes its place.
+func canRunCommand(pod *corev1.PodSpec, annotations map[string]string) bool {
 	return len(pod.Containers) == 1 && !pod.HostNetwork && annotations[kube.ExitCodeAnnotation] == "" &&
 		podexec.Simulates(commandOf(pod))
 }
 
-func ofJob(pod *corev1.Pod) bool {
+func isJobPod(pod *corev1.Pod) bool {
 	owner := metav1.GetControllerOfNoCopy(pod)
 	return owner != nil && owner.Kind == string(kube.KindJob)
 }
 
 // runCommands runs the commands of the Pods that have started, and forgets the output of deleted Pods.
 func (n *Nodes) runCommands() {
-	for key := range n.started {
-		delete(n.started, key)
+	for key := range n.pendingCommands {
+		delete(n.pendingCommands, key)
 		if pod := n.pod(key); pod != nil && runsOnce(pod) && n.world.PodNetns(key) != "" {
-			n.exited(key, podexec.Run(n.world, key, commandOf(&pod.Spec)))
+			n.handleExit(key, podexec.Run(n.world, key, commandOf(&pod.Spec)))
 		}
 	}
-	maps.DeleteFunc(n.outputs, func(key string, o output) bool {
+	maps.DeleteFunc(n.outputByPod, func(key string, o commandOutput) bool {
 		pod := n.pod(key)
-		return pod == nil || pod.UID != o.pod
+		return pod == nil || pod.UID != o.podUID
 	})
 }
 
-// output is what the command of a Pod has left.
-type output struct {
+// commandOutput is what the command of a Pod has left.
+type commandOutput struct {
 	podexec.Result
-	pod types.UID
+	podUID types.UID
 }
 
 func (n *Nodes) pod(key string) *corev1.Pod {
-	pod, _ := n.local(name{kube.KindPod, key}).(*corev1.Pod)
+	pod, _ := n.local(objectID{kube.KindPod, key}).(*corev1.Pod)
 	return pod
 }
 
-// exited keeps the result of a Pod's command, and ends the Pod unless it would be restarted.
-func (n *Nodes) exited(key string, result podexec.Result) {
+// handleExit keeps the result of a Pod's command, and ends the Pod unless it would be restarted.
+func (n *Nodes) handleExit(key string, result podexec.Result) {
 	pod := n.pod(key)
 	if pod == nil {
 		return
 	}
-	n.outputs[key] = output{result, pod.UID}
+	n.outputByPod[key] = commandOutput{result, pod.UID}
 	policy := pod.Spec.RestartPolicy
 	restarts := policy == corev1.RestartPolicyAlways || (policy == corev1.RestartPolicyOnFailure && result.Status != 0)
-	if restarts && !ofJob(pod) { // a Job retries with another Pod, which counts as a restart would
+	if restarts && !isJobPod(pod) { // a Job retries with another Pod, which counts as a restart would
 		return
 	}
 	if err := n.world.ExitPod(key, int32(result.Status)); err != nil {
@@ -99,17 +99,17 @@ func (n *Nodes) exited(key string, result podexec.Result) {
 
 func podOf(r *http.Request) string { return r.PathValue("namespace") + "/" + r.PathValue("pod") }
 
-// logs returns the output of a Pod's simulated command. Other Pods have none.
-func (n *Nodes) logs(w http.ResponseWriter, r *http.Request) {
+// serveLogs returns the output of a Pod's simulated command. Other Pods have none.
+func (n *Nodes) serveLogs(w http.ResponseWriter, r *http.Request) {
 	n.Lock()
-	o := n.outputs[podOf(r)]
+	o := n.outputByPod[podOf(r)]
 	n.Unlock()
 	w.Header().Set("Content-Type", "text/plain")
 	fmt.Fprint(w, o.Stdout, o.Stderr)
 }
 
-// stream serves exec and attach.
-func (n *Nodes) stream(w http.ResponseWriter, r *http.Request) {
+// serveExecOrAttach serves exec and attach.
+func (n *Nodes) serveExecOrAttach(w http.ResponseWriter, r *http.Request) {
 	streams, err := remotecommand.NewOptions(r)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -117,11 +117,11 @@ func (n *Nodes) stream(w http.ResponseWriter, r *http.Request) {
 	}
 	protocols := remotecommand.SupportedStreamingProtocols
 	if strings.HasPrefix(r.URL.Path, "/attach/") {
-		remotecommand.ServeAttach(w, r, executor{n}, podOf(r), "", "", streams, time.Hour, requestLimit, protocols)
+		remotecommand.ServeAttach(w, r, executor{n}, podOf(r), "", "", streams, time.Hour, requestTimeout, protocols)
 		return
 	}
 	remotecommand.ServeExec(w, r, executor{n}, podOf(r), "", "", r.URL.Query()["command"], streams, time.Hour,
-		requestLimit, protocols)
+		requestTimeout, protocols)
 }
 
 type executor struct{ n *Nodes }
@@ -177,6 +177,6 @@ func (e executor) AttachContainer(_ context.Context, key, _, _ string, stdin io.
 	r := e.run(key, commandOf(&pod.Spec), stdin, stdout, stderr, tty)
 	e.n.Lock()
 	defer e.n.Unlock()
-	e.n.exited(key, r)
+	e.n.handleExit(key, r)
 	return nil
 }

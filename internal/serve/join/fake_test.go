@@ -110,7 +110,7 @@ func (f *fakeAPI) watch(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	f.watchers[events] = resource
 	for _, o := range f.objects[resource] {
-		if versionOf(o) > number(r.URL.Query().Get("resourceVersion")) {
+		if versionOf(o) > parseVersion(r.URL.Query().Get("resourceVersion")) {
 			events <- event("ADDED", o)
 		}
 	}

@@ -37,7 +37,7 @@ func (n *Nodes) Do(text string) (output string, err error) {
 	}
 	n.Lock()
 	defer n.Unlock()
-	defer n.announce()
+	defer n.notifyChanged()
 	for _, step := range steps {
 		if err := n.Live.Do(lang.Line{Number: 1, Step: step}); err != nil {
 			return output, fmt.Errorf("%s: %w", step, err)
@@ -91,9 +91,9 @@ func (n *Nodes) Faults() (lines []string) {
 	return lines
 }
 
-// lastStep is the observer of a simulator that nobody else observes.
-type lastStep struct{ last scenarios.Step }
+// lastStepObserver is the observer of a simulator that nobody else observes.
+type lastStepObserver struct{ last scenarios.Step }
 
-func (l *lastStep) Step(s scenarios.Step)       { l.last = s }
-func (*lastStep) Invariant(scenarios.Invariant) {}
-func (*lastStep) End(scenarios.End)             {}
+func (l *lastStepObserver) Step(s scenarios.Step)       { l.last = s }
+func (*lastStepObserver) Invariant(scenarios.Invariant) {}
+func (*lastStepObserver) End(scenarios.End)             {}

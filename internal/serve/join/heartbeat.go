@@ -11,8 +11,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// missedLimit is after how many seconds a node that is off or cut off from the API server becomes NotReady.
-const missedLimit = 2
+// notReadyAfterSeconds is after how many seconds a node that is off or cut off from the API server becomes NotReady.
+const notReadyAfterSeconds = 2
 
 // every calls f at an interval until the context ends.
 func every(ctx context.Context, interval time.Duration, f func()) {
@@ -28,29 +28,29 @@ func every(ctx context.Context, interval time.Duration, f func()) {
 	}
 }
 
-// monitor does the job of the node controller, once a second. The caller holds the lock.
-func (n *Nodes) monitor() {
-	var back []string
+// monitorNodes does the job of the node controller, once a second. The caller holds the lock.
+func (n *Nodes) monitorNodes() {
+	var recovered []string
 	for _, node := range n.world.Nodes() {
 		name := node.Name()
 		if node.Online() {
-			if n.missed[name] >= missedLimit {
-				back = append(back, name)
+			if n.offlineSeconds[name] >= notReadyAfterSeconds {
+				recovered = append(recovered, name)
 			}
-			delete(n.missed, name)
+			delete(n.offlineSeconds, name)
 			continue
 		}
-		n.missed[name]++
-		if n.missed[name] >= missedLimit {
+		n.offlineSeconds[name]++
+		if n.offlineSeconds[name] >= notReadyAfterSeconds {
 			_ = n.world.Kube.SetNodeReady(name, false) // a deleted Node needs no status
 		}
 	}
-	n.readyAgain(back)
+	n.markReady(recovered)
 }
 
 // heartbeat renews the simulator's Lease, and those of the nodes if a controller manager reads them.
 func (n *Nodes) heartbeat(ctx context.Context) {
-	n.renew(ctx, metav1.NamespaceSystem, tankLease)
+	n.renewLease(ctx, metav1.NamespaceSystem, tankLease)
 	if n.StandsIn.Controllers {
 		return
 	}
@@ -61,15 +61,15 @@ func (n *Nodes) heartbeat(ctx context.Context) {
 			online = append(online, node.Name())
 		}
 	}
-	n.readyAgain(online) // the controller manager treats them as dead after the API server was down
+	n.markReady(online) // the controller manager treats them as dead after the API server was down
 	n.mu.Unlock()
 	for _, node := range online {
-		n.renew(ctx, corev1.NamespaceNodeLease, node)
+		n.renewLease(ctx, corev1.NamespaceNodeLease, node)
 	}
 }
 
-// readyAgain reports nodes as ready, and those of their Pods whose containers are ready.
-func (n *Nodes) readyAgain(nodes []string) {
+// markReady reports nodes as ready, and those of their Pods whose containers are ready.
+func (n *Nodes) markReady(nodes []string) {
 	if len(nodes) == 0 {
 		return
 	}
@@ -97,7 +97,7 @@ func (n *Nodes) reportEvents(ctx context.Context) {
 	every(ctx, time.Second, func() {
 		n.mu.Lock()
 		events := n.world.Kube.AllEvents()
-		if n.o.Endless {
+		if n.options.Endless {
 			n.world.Forget()
 		}
 		n.mu.Unlock()
@@ -106,21 +106,21 @@ func (n *Nodes) reportEvents(ctx context.Context) {
 			e.Count, e.Last = 1, e.First
 			current[e] = true
 			if !reported[e] {
-				n.report(ctx, &e)
+				n.createEvent(ctx, &e)
 			}
 		}
 		reported = current
 	})
 }
 
-// report writes an Event, or loses it, as Kubernetes' own recorder would.
-func (n *Nodes) report(ctx context.Context, e *kube.RecordedEvent) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+// createEvent writes an Event, or loses it, as Kubernetes' own recorder would.
+func (n *Nodes) createEvent(ctx context.Context, e *kube.RecordedEvent) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	about := corev1.ObjectReference{APIVersion: e.Kind.APIVersion(), Kind: string(e.Kind), Namespace: e.Namespace,
 		Name: e.Name}
 	n.mu.Lock()
-	if p := n.pairs[name{e.Kind, kube.Key(e.Kind, e.Namespace, e.Name)}]; p != nil && p.real != nil {
+	if p := n.pairs[objectID{e.Kind, kube.Key(e.Kind, e.Namespace, e.Name)}]; p != nil && p.real != nil {
 		about.UID = p.real.GetUID()
 	}
 	n.mu.Unlock()
@@ -128,7 +128,7 @@ func (n *Nodes) report(ctx context.Context, e *kube.RecordedEvent) {
 	if namespace == "" {
 		namespace = metav1.NamespaceDefault
 	}
-	_, _ = n.typed.CoreV1().Events(namespace).Create(ctx, &corev1.Event{
+	_, _ = n.typedClient.CoreV1().Events(namespace).Create(ctx, &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: e.Name + "."}, InvolvedObject: about, Type: e.Type,
 		Reason:  e.Reason,
 		Message: e.Message, Source: corev1.EventSource{Component: e.Source}, Count: 1,

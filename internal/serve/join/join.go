@@ -63,43 +63,43 @@ type Nodes struct {
 	StandsIn kube.Following
 
 	// These fields do not change after Start.
-	o       Options
-	cluster ownership
-	view    nodeView
-	objects dynamic.Interface
-	typed   kubernetes.Interface
-	kubelet net.Listener
-	addons  *addons.Addons
-	stop    context.CancelFunc
-	wake    chan struct{}
-	pushes  workqueue.TypedRateLimitingInterface[name]
+	options         Options
+	cluster         ownership
+	view            nodeView
+	dynamicClient   dynamic.Interface
+	typedClient     kubernetes.Interface
+	kubeletListener net.Listener
+	addons          *addons.Addons
+	stop            context.CancelFunc
+	wake            chan struct{}
+	pushQueue       workqueue.TypedRateLimitingInterface[objectID]
 
 	running sync.WaitGroup
 	warned  warnings
 
 	// mu guards the remaining fields, and everything in the simulator.
-	mu         sync.Mutex
-	world      *sim.World
-	api        *sim.External
-	observer   lastStep
-	pairs      map[name]*pair
-	served     map[kube.Kind]dynamic.NamespaceableResourceInterface
-	seen       map[kube.Kind]uint64    // the resource version up to which the watch has delivered
-	writer     party                   // whose change the simulated API is storing
-	writes     uint64                  // how many changes the simulator has made
-	unassigned int                     // changes of Services that need a load balancer, since the last assignment
-	missed     map[string]int          // for how many seconds a node has been offline
-	started    map[string]bool         // Pods whose command is about to run
-	outputs    map[string]output       // of the commands of Pods
-	unchecked  map[string]*[]reference // by Pod, until checkReferences lets it start
-	clock      clock
-	changed    chan struct{} // closed at the next change of an object or fault
+	mu              sync.Mutex
+	world           *sim.World
+	apiServerHost   *sim.External
+	observer        lastStepObserver
+	pairs           map[objectID]*objectPair
+	clientByKind    map[kube.Kind]dynamic.NamespaceableResourceInterface
+	watchedVersion  map[kube.Kind]uint64     // the resource version up to which the watch has delivered
+	writer          actor                    // whose change the simulated API is storing
+	writeCount      uint64                   // how many changes the simulator has made
+	unassigned      int                      // changes of Services that need a load balancer, since the last assignment
+	offlineSeconds  map[string]int           // for how many seconds a node has been offline
+	pendingCommands map[string]bool          // Pods whose command is about to run
+	outputByPod     map[string]commandOutput // of the commands of Pods
+	uncheckedRefs   map[string]*[]reference  // by Pod, until checkReferences lets it start
+	clock           clockMapper
+	changed         chan struct{} // closed at the next change of an object or fault
 }
 
 // How many requests write at once, and how long one may take.
 const (
-	writers      = 16
-	requestLimit = 10 * time.Second
+	pushWorkers    = 16
+	requestTimeout = 10 * time.Second
 )
 
 // Start returns when the nodes are Ready in the cluster. The context ends only the start.
@@ -107,100 +107,100 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 	config = rest.CopyConfig(config)
 	config.QPS = -1
 	config.WarningHandler = rest.NoWarnings{}
-	n := &Nodes{o: o, wake: make(chan struct{}, 1), pairs: map[name]*pair{}, changed: make(chan struct{}),
-		served: map[kube.Kind]dynamic.NamespaceableResourceInterface{}, seen: map[kube.Kind]uint64{},
-		missed: map[string]int{}, started: map[string]bool{}, outputs: map[string]output{}, writer: simulator,
-		unchecked: map[string]*[]reference{}}
-	if n.objects, err = dynamic.NewForConfig(config); err != nil {
+	n := &Nodes{options: o, wake: make(chan struct{}, 1), pairs: map[objectID]*objectPair{}, changed: make(chan struct{}),
+		clientByKind: map[kube.Kind]dynamic.NamespaceableResourceInterface{}, watchedVersion: map[kube.Kind]uint64{},
+		offlineSeconds: map[string]int{}, pendingCommands: map[string]bool{}, outputByPod: map[string]commandOutput{}, writer: simulator,
+		uncheckedRefs: map[string]*[]reference{}}
+	if n.dynamicClient, err = dynamic.NewForConfig(config); err != nil {
 		return nil, err
 	}
-	if n.typed, err = kubernetes.NewForConfig(config); err != nil {
+	if n.typedClient, err = kubernetes.NewForConfig(config); err != nil {
 		return nil, err
 	}
-	found, err := n.look(ctx)
+	found, err := n.inspectCluster(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("the API server at %s: %w", config.Host, err)
 	}
-	if err := n.simulate(found); err != nil {
+	if err := n.createWorld(found); err != nil {
 		return nil, err
 	}
-	if n.kubelet, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+	if n.kubeletListener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		return nil, err
 	}
-	if err := n.claim(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("the API server at %s: %w", config.Host, err), n.kubelet.Close())
+	if err := n.acquireLease(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("the API server at %s: %w", config.Host, err), n.kubeletListener.Close())
 	}
-	life, stop := context.WithCancel(klog.NewContext(context.Background(), logr.Discard()))
+	lifetime, stop := context.WithCancel(klog.NewContext(context.Background(), logr.Discard()))
 	n.stop = stop
-	n.pushes = workqueue.NewTypedRateLimitingQueue(
-		workqueue.NewTypedItemExponentialFailureRateLimiter[name](50*time.Millisecond, 2*time.Second))
-	n.addons = addons.New(n.objects, addons.Options{Webhooks: n.cluster != shared, Volumes: o.Volumes,
-		ControllerManager: !n.StandsIn.Controllers, Simulates: simulates, Warn: n.warn})
-	if err := n.start(ctx, life); err != nil {
+	n.pushQueue = workqueue.NewTypedRateLimitingQueue(
+		workqueue.NewTypedItemExponentialFailureRateLimiter[objectID](50*time.Millisecond, 2*time.Second))
+	n.addons = addons.New(n.dynamicClient, addons.Options{Webhooks: n.cluster != sharedCluster, Volumes: o.Volumes,
+		ControllerManager: !n.StandsIn.Controllers, Simulates: canRunCommand, Warn: n.warn})
+	if err := n.start(ctx, lifetime); err != nil {
 		return nil, errors.Join(err, n.Leave())
 	}
 	return n, nil
 }
 
 // start starts the goroutines, which run until life ends.
-func (n *Nodes) start(ctx, life context.Context) (err error) {
-	n.running.Go(func() { every(life, leaseEvery*time.Second, func() { n.heartbeat(life) }) })
-	if err := n.serveKubelet(life); err != nil {
+func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
+	n.running.Go(func() { every(lifetime, leaseRenewSeconds*time.Second, func() { n.heartbeat(lifetime) }) })
+	if err := n.serveKubelet(lifetime); err != nil {
 		return err
 	}
-	if err := n.addons.Start(ctx, life); err != nil {
+	if err := n.addons.Start(ctx, lifetime); err != nil {
 		return err
 	}
 	if n.view, err = n.chooseView(ctx); err != nil {
 		return err
 	}
-	n.own()
-	if err := n.watch(ctx, life); err != nil {
+	n.observeSimulator()
+	if err := n.watch(ctx, lifetime); err != nil {
 		return err
 	}
-	n.serveAPI()
-	for range writers {
-		n.running.Go(func() { n.push(life) })
+	n.ensureAPIServerSlice()
+	for range pushWorkers {
+		n.running.Go(func() { n.runPushWorker(lifetime) })
 	}
-	n.running.Go(func() { n.reportEvents(life) })
-	n.running.Go(func() { every(life, checkReferencesEvery, func() { n.checkReferences(life) }) })
-	if err := n.registered(ctx); err != nil {
+	n.running.Go(func() { n.reportEvents(lifetime) })
+	n.running.Go(func() { every(lifetime, referenceCheckInterval, func() { n.checkReferences(lifetime) }) })
+	if err := n.waitForNodes(ctx); err != nil {
 		return err
 	}
-	n.running.Go(func() { n.run(life) })
+	n.running.Go(func() { n.run(lifetime) })
 	return n.addons.Ready(ctx)
 }
 
-// simulate makes the world, with its nodes.
-func (n *Nodes) simulate(settings []string) error {
+// createWorld makes the world, with its nodes.
+func (n *Nodes) createWorld(settings []string) error {
 	settings = slices.DeleteFunc(settings, func(found string) bool {
 		key, _, _ := strings.Cut(found, "=")
-		return slices.ContainsFunc(n.o.Settings, func(given string) bool { return strings.HasPrefix(given, key+"=") })
+		return slices.ContainsFunc(n.options.Settings, func(given string) bool { return strings.HasPrefix(given, key+"=") })
 	})
 	// Virtual time runs fast while there is work: audits by it would be most of that.
 	text := fmt.Sprintf("option auditEvery=1h\noption %s\nnodes %s\n",
-		strings.Join(slices.Concat(settings, n.o.Settings), "\noption "), strings.Join(n.o.Nodes, " "))
+		strings.Join(slices.Concat(settings, n.options.Settings), "\noption "), strings.Join(n.options.Nodes, " "))
 	f, err := lang.Parse("the tank", []byte(text))
 	if err != nil {
 		return err
 	}
-	observer := n.o.Observer
+	observer := n.options.Observer
 	if observer == nil {
 		observer = &n.observer
 	}
-	_, err = scenarios.Run(f, scenarios.Options{Seed: n.o.Seed, NoEnd: true, NoInvariants: true,
+	_, err = scenarios.Run(f, scenarios.Options{Seed: n.options.Seed, NoEnd: true, NoInvariants: true,
 		Hook: func(w *sim.World) {
 			n.world = w
 			w.OwnPodsOnly = true
 			w.Kube.Follow(n.StandsIn)
-			if n.o.Endless {
+			if n.options.Endless {
 				w.PodsInRealTime()
 			}
 		},
 		Live: func(l *scenarios.Live) { n.Live = l },
 	}, observer)
 	if err == nil {
-		n.api, err = n.world.AddAPIServer(apiPort)
+		n.apiServerHost, err = n.world.AddAPIServer(apiPort)
 	}
 	return err
 }
@@ -213,7 +213,7 @@ func (n *Nodes) Lock() {
 
 // Unlock gives the simulator back.
 func (n *Nodes) Unlock() {
-	n.clock.note(n.world.Now(), time.Now())
+	n.clock.record(n.world.Now(), time.Now())
 	n.mu.Unlock()
 }
 
@@ -231,17 +231,17 @@ func (n *Nodes) settle() {
 }
 
 func (n *Nodes) run(ctx context.Context) {
-	second := time.NewTicker(time.Second)
-	defer second.Stop()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-n.wake:
 			n.Lock()
-		case <-second.C:
+		case <-ticker.C:
 			n.Lock()
-			n.monitor()
+			n.monitorNodes()
 			_ = n.world.Advance(time.Second) // a livelock ends, and the next second goes on
 		}
 		n.Unlock()
@@ -263,12 +263,12 @@ func (n *Nodes) warn(format string, args ...any) {
 	w := &n.warned
 	w.Lock()
 	defer w.Unlock()
-	if w.known[text] || n.o.Warn == nil {
+	if w.known[text] || n.options.Warn == nil {
 		return
 	}
 	if w.known == nil || len(w.known) == maxWarnings {
 		w.known = map[string]bool{}
 	}
 	w.known[text] = true
-	n.o.Warn(text)
+	n.options.Warn(text)
 }

@@ -22,19 +22,19 @@ import (
 
 const pods = "/api/v1/namespaces/default/pods"
 
-type joined struct {
+type fixture struct {
 	*WithT
 	*fakeAPI
 	nodes *Nodes
 	t     *testing.T
 }
 
-func joinFake(t *testing.T) *joined { return joinWith(t, Options{Own: true, Endless: true}) }
+func joinFake(t *testing.T) *fixture { return joinWith(t, Options{Own: true, Endless: true}) }
 
-func joinWith(t *testing.T, o Options) *joined {
+func joinWith(t *testing.T, o Options) *fixture {
 	o.Nodes = []string{"n1", "n2"}
 	o.Seed = 1
-	j := &joined{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
+	j := &fixture{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
 	j.SetDefaultEventuallyTimeout(time.Minute)
 	config := &rest.Config{Host: j.URL, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
 	var err error
@@ -44,17 +44,17 @@ func joinWith(t *testing.T, o Options) *joined {
 	return j
 }
 
-func (j *joined) create(name string) {
+func (j *fixture) create(name string) {
 	j.must(j.t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"`+name+`","labels":{"app":"a"}},
 		"spec":{"nodeName":"n1","containers":[{"name":"c","image":"c"}]}}`)
 }
 
-func (j *joined) sync() { j.ExpectWithOffset(1, j.nodes.Sync(j.t.Context())).To(Succeed()) }
+func (j *fixture) sync() { j.ExpectWithOffset(1, j.nodes.Sync(j.t.Context())).To(Succeed()) }
 
-func (j *joined) phase(name string) string { return j.field(pods+"/"+name, "status", "phase") }
+func (j *fixture) phase(name string) string { return j.field(pods+"/"+name, "status", "phase") }
 
 // holdStatus stops the next write of a Pod's status until release is called. It returns when the request has arrived.
-func (j *joined) holdStatus(cause func()) (release func()) {
+func (j *fixture) holdStatus(cause func()) (release func()) {
 	arrived := make(chan struct{})
 	released := make(chan struct{})
 	hold := sync.OnceFunc(func() {
@@ -72,11 +72,11 @@ func (j *joined) holdStatus(cause func()) (release func()) {
 	return func() { close(released) }
 }
 
-func (j *joined) queued(key string) func() int {
+func (j *fixture) queuedEventCount(key string) func() int {
 	return func() int {
 		j.nodes.mu.Lock()
 		defer j.nodes.mu.Unlock()
-		return len(j.nodes.pairs[name{"Pod", key}].waiting)
+		return len(j.nodes.pairs[objectID{"Pod", key}].queuedEvents)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestBothSidesChangeAPodDuringAWrite(t *testing.T) {
 	j := joinFake(t)
 	release := j.holdStatus(func() { j.create("a") })
 	j.must(t, "PATCH", pods+"/a", `{"metadata":{"labels":{"new":"label"}}}`)
-	j.Eventually(j.queued("default/a")).Should(Equal(1))
+	j.Eventually(j.queuedEventCount("default/a")).Should(Equal(1))
 	j.Expect(j.nodes.Do("pod-ready default/a false")).To(BeEmpty())
 	release()
 	j.sync()
@@ -98,7 +98,7 @@ func TestAPodIsReplacedDuringAWrite(t *testing.T) {
 	release := j.holdStatus(func() { j.create("a") })
 	j.must(t, "DELETE", pods+"/a", "")
 	j.create("a")
-	j.Eventually(j.queued("default/a")).Should(Equal(2))
+	j.Eventually(j.queuedEventCount("default/a")).Should(Equal(2))
 	release()
 	j.sync()
 	j.Expect(j.field(pods+"/a", "status", "podIP")).To(Equal("10.10.1.3"), "the first Pod had 10.10.1.2")

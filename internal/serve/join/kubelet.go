@@ -22,40 +22,40 @@ func (n *Nodes) serveKubelet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	own, err := tls.X509KeyPair(certificate, key)
+	serverCert, err := tls.X509KeyPair(certificate, key)
 	if err != nil {
 		return err
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("/exec/{namespace}/{pod}/{container}", n.stream)
-	mux.HandleFunc("/attach/{namespace}/{pod}/{container}", n.stream)
-	mux.HandleFunc("/containerLogs/{namespace}/{pod}/{container}", n.logs)
+	mux.HandleFunc("/exec/{namespace}/{pod}/{container}", n.serveExecOrAttach)
+	mux.HandleFunc("/attach/{namespace}/{pod}/{container}", n.serveExecOrAttach)
+	mux.HandleFunc("/containerLogs/{namespace}/{pod}/{container}", n.serveLogs)
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "this is not simulated: simulated nodes run no containers", http.StatusBadRequest)
 	})
-	server := &http.Server{ReadHeaderTimeout: requestLimit, ErrorLog: log.New(io.Discard, "", 0),
+	server := &http.Server{ReadHeaderTimeout: requestTimeout, ErrorLog: log.New(io.Discard, "", 0),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if err := n.admit(r); err != nil {
+			if err := n.authorizeRequest(r); err != nil {
 				http.Error(w, err.Error(), http.StatusForbidden)
 				return
 			}
 			mux.ServeHTTP(w, r)
 		})}
-	secure := tls.NewListener(n.kubelet, &tls.Config{Certificates: []tls.Certificate{own}, MinVersion: tls.VersionTLS12,
+	secure := tls.NewListener(n.kubeletListener, &tls.Config{Certificates: []tls.Certificate{serverCert}, MinVersion: tls.VersionTLS12,
 		ClientAuth: tls.RequestClientCert})
 	context.AfterFunc(ctx, func() { _ = server.Close() })
 	n.running.Go(func() { _ = server.Serve(secure) }) // ends with Close
 	return nil
 }
 
-// admit lets in whom a real kubelet would: who has a certificate of the cluster's authority, and may use nodes/proxy.
-func (n *Nodes) admit(r *http.Request) error {
+// authorizeRequest lets in whom a real kubelet would: who has a certificate of the cluster's authority, and may use nodes/proxy.
+func (n *Nodes) authorizeRequest(r *http.Request) error {
 	chain := r.TLS.PeerCertificates
 	if len(chain) == 0 {
 		return errors.New("a simulated kubelet wants a client certificate: give the API server one by " +
 			"--kubelet-client-certificate and --kubelet-client-key")
 	}
-	published, err := n.typed.CoreV1().ConfigMaps(metav1.NamespaceSystem).Get(r.Context(),
+	published, err := n.typedClient.CoreV1().ConfigMaps(metav1.NamespaceSystem).Get(r.Context(),
 		"extension-apiserver-authentication", metav1.GetOptions{})
 	if err != nil {
 		return fmt.Errorf("the cluster's certificate authority: %w", err)
@@ -69,18 +69,18 @@ func (n *Nodes) admit(r *http.Request) error {
 	if _, err := chain[0].Verify(verify); err != nil {
 		return err
 	}
-	who := chain[0].Subject
-	review, err := n.objects.Resource(accessReviews).Create(r.Context(),
+	subject := chain[0].Subject
+	review, err := n.dynamicClient.Resource(accessReviews).Create(r.Context(),
 		&unstructured.Unstructured{Object: map[string]any{
 			"apiVersion": accessReviews.GroupVersion().String(), "kind": "SubjectAccessReview",
-			"spec": map[string]any{"user": who.CommonName, "groups": who.Organization,
+			"spec": map[string]any{"user": subject.CommonName, "groups": subject.Organization,
 				"resourceAttributes": map[string]any{"verb": "create", "resource": "nodes", "subresource": "proxy"}},
 		}}, metav1.CreateOptions{})
 	if err != nil {
 		return err
 	}
 	if allowed, _, _ := unstructured.NestedBool(review.Object, "status", "allowed"); !allowed {
-		return fmt.Errorf("%s may not use nodes/proxy", who.CommonName)
+		return fmt.Errorf("%s may not use nodes/proxy", subject.CommonName)
 	}
 	return nil
 }

@@ -16,12 +16,12 @@ import (
 // A cluster has one tank at a time: two would take each other's Nodes, and drop each other's endpoints. It holds this
 // Lease of kube-system. One that was killed is succeeded when that has run out.
 const (
-	tankLease    = "towtank-tank"
-	leaseSeconds = 40
-	leaseEvery   = 10 // seconds
+	tankLease         = "towtank-tank"
+	leaseSeconds      = 40
+	leaseRenewSeconds = 10 // seconds
 )
 
-var errTaken = fmt.Errorf("another tank has joined it, or had %d s ago (Lease kube-system/%s)", leaseSeconds, tankLease)
+var errLeaseHeld = fmt.Errorf("another tank has joined it, or had %d s ago (Lease kube-system/%s)", leaseSeconds, tankLease)
 
 func newLease(name string) *coordinationv1.Lease {
 	return &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: coordinationv1.LeaseSpec{
@@ -29,11 +29,11 @@ func newLease(name string) *coordinationv1.Lease {
 	}}
 }
 
-// claim takes the tank's Lease.
-func (n *Nodes) claim(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+// acquireLease takes the tank's Lease.
+func (n *Nodes) acquireLease(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	leases := n.typed.CoordinationV1().Leases(metav1.NamespaceSystem)
+	leases := n.typedClient.CoordinationV1().Leases(metav1.NamespaceSystem)
 	lease := newLease(tankLease)
 	held, err := leases.Get(ctx, tankLease, metav1.GetOptions{})
 	switch {
@@ -41,36 +41,36 @@ func (n *Nodes) claim(ctx context.Context) error {
 		_, err = leases.Create(ctx, lease, metav1.CreateOptions{})
 	case err != nil:
 	case held.Spec.RenewTime != nil && time.Since(held.Spec.RenewTime.Time) < leaseSeconds*time.Second:
-		return errTaken
+		return errLeaseHeld
 	default:
 		held.Spec = lease.Spec
 		_, err = leases.Update(ctx, held, metav1.UpdateOptions{})
 	}
 	if apierrors.IsAlreadyExists(err) || apierrors.IsConflict(err) {
-		return errors.Join(errTaken, err)
+		return errors.Join(errLeaseHeld, err)
 	}
 	return err
 }
 
-// renew renews a Lease or makes it, or does so the next time.
-func (n *Nodes) renew(ctx context.Context, namespace, name string) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+// renewLease renews a Lease or makes it, or does so the next time.
+func (n *Nodes) renewLease(ctx context.Context, namespace, name string) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	leases := n.typed.CoordinationV1().Leases(namespace)
+	leases := n.typedClient.CoordinationV1().Leases(namespace)
 	patch := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, metav1.NowMicro().Format(metav1.RFC3339Micro))
 	if _, err := leases.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{}); apierrors.IsNotFound(err) {
 		_, _ = leases.Create(ctx, newLease(name), metav1.CreateOptions{})
 	}
 }
 
-// release deletes a Lease. One that stays runs out.
-func (n *Nodes) release(ctx context.Context, namespace, name string) {
-	_ = n.typed.CoordinationV1().Leases(namespace).Delete(ctx, name, metav1.DeleteOptions{})
+// releaseLease deletes a Lease. One that stays runs out.
+func (n *Nodes) releaseLease(ctx context.Context, namespace, name string) {
+	_ = n.typedClient.CoordinationV1().Leases(namespace).Delete(ctx, name, metav1.DeleteOptions{})
 }
 
-// leads reports whether a program of the control plane has a Lease.
-func (n *Nodes) leads(ctx context.Context, program string) (bool, error) {
-	_, err := n.typed.CoordinationV1().Leases(metav1.NamespaceSystem).Get(ctx, program, metav1.GetOptions{})
+// hasLeaderLease reports whether a program of the control plane has a Lease.
+func (n *Nodes) hasLeaderLease(ctx context.Context, program string) (bool, error) {
+	_, err := n.typedClient.CoordinationV1().Leases(metav1.NamespaceSystem).Get(ctx, program, metav1.GetOptions{})
 	return exists(err)
 }
 

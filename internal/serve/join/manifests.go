@@ -15,7 +15,7 @@ import (
 func (n *Nodes) Manifests(others ...runtime.Object) (list []byte, changed <-chan struct{}, err error) {
 	n.Lock()
 	all := slices.Clone(others)
-	for _, kind := range ofNetwork {
+	for _, kind := range networkKinds {
 		if kind == kube.KindStatefulSet || kind == kube.KindEgressGroup {
 			continue
 		}

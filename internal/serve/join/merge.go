@@ -11,9 +11,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// difference returns the patch from one version of an object to another, without what an API server sets. That of a
+// createPatch returns the patch from one version of an object to another, without what an API server sets. That of a
 // Pod is a strategic merge patch, which leaves others' conditions alone; any other is a JSON merge patch.
-func difference(from, to object) ([]byte, error) {
+func createPatch(from, to object) ([]byte, error) {
 	to = to.DeepCopyObject().(object)
 	to.SetUID(from.GetUID())
 	to.SetResourceVersion(from.GetResourceVersion())
@@ -35,7 +35,7 @@ func difference(from, to object) ([]byte, error) {
 
 // rebase returns onto with what was changed from base to local.
 func rebase(kind kube.Kind, base, local, onto object) (object, error) {
-	patch, err := difference(base, local)
+	patch, err := createPatch(base, local)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"towtank/sim/kube"
 )
 
-func TestOthersConditionsStay(t *testing.T) {
+func TestRebaseKeepsConditionsOfOtherWriters(t *testing.T) {
 	pod := func(conditions ...corev1.PodConditionType) *corev1.Pod {
 		p := &corev1.Pod{}
 		for _, c := range conditions {

@@ -24,7 +24,7 @@ type nodeView struct {
 }
 
 func (n *Nodes) chooseView(ctx context.Context) (nodeView, error) {
-	data, err := n.typed.CoreV1().RESTClient().Get().AbsPath("/version").DoRaw(ctx)
+	data, err := n.typedClient.CoreV1().RESTClient().Get().AbsPath("/version").DoRaw(ctx)
 	var info version.Info
 	if err == nil {
 		err = json.Unmarshal(data, &info)
@@ -34,10 +34,10 @@ func (n *Nodes) chooseView(ctx context.Context) (nodeView, error) {
 	}
 	view := nodeView{version: info.GitVersion}
 	switch {
-	case n.cluster == ours:
+	case n.cluster == ownedCluster:
 		view.podCIDRs = true
 		view.internalIPs = true
-	case n.cluster == borrowed && !n.o.Beside:
+	case n.cluster == borrowedCluster && !n.options.Beside:
 		view.podCIDRs, view.internalIPs = n.StandsIn.Controllers, n.prefersHostname(ctx)
 	}
 	return view, nil
@@ -48,7 +48,7 @@ func (n *Nodes) chooseView(ctx context.Context) (nodeView, error) {
 // chosen. Neither address leaves the machine: the name is invalid, so no resolver looks it up.
 func (n *Nodes) prefersHostname(ctx context.Context) bool {
 	const invalidName = "towtank..invalid"
-	nodes := n.typed.CoreV1().Nodes()
+	nodes := n.typedClient.CoreV1().Nodes()
 	node, err := nodes.Create(ctx, &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "towtank-", Labels: map[string]string{simulatedLabel: "true"}},
 		Spec:       corev1.NodeSpec{Unschedulable: true},
@@ -59,26 +59,28 @@ func (n *Nodes) prefersHostname(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
-	answer := n.typed.CoreV1().RESTClient().Get().Resource("nodes").Name(node.Name).SubResource("proxy").Do(ctx).Error()
+	proxyErr := n.typedClient.CoreV1().RESTClient().Get().Resource("nodes").Name(node.Name).SubResource("proxy").Do(ctx).Error()
 	if err := nodes.Delete(context.WithoutCancel(ctx), node.Name, metav1.DeleteOptions{}); err != nil {
 		n.warn("deleting Node %s: %v", node.Name, err)
 	}
-	return answer != nil && strings.Contains(answer.Error(), invalidName)
+	return proxyErr != nil && strings.Contains(proxyErr.Error(), invalidName)
 }
 
 func (n *Nodes) kubeletEndpoint() corev1.NodeDaemonEndpoints {
-	port := n.kubelet.Addr().(*net.TCPAddr).Port
+	port := n.kubeletListener.Addr().(*net.TCPAddr).Port
 	return corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: int32(port)}}
 }
 
-// guest reports whether the cluster does real work, so that only Pods that ask for it come to the simulated nodes.
-func (n *Nodes) guest() bool { return n.cluster == shared && !n.StandsIn.Controllers }
+// requiresToleration reports whether the cluster does real work, so that only Pods that ask for it come to the simulated nodes.
+func (n *Nodes) requiresToleration() bool {
+	return n.cluster == sharedCluster && !n.StandsIn.Controllers
+}
 
-// publish turns the simulator's Node into the one for the API server. real is the one that is there, or nil.
-func (n *Nodes) publish(node, real *corev1.Node) {
+// prepareNodeForServer turns the simulator's Node into the one for the API server. real is the one that is there, or nil.
+func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
 	metav1.SetMetaDataLabel(&node.ObjectMeta, simulatedLabel, "true")
 	taint := corev1.Taint{Key: simulatedLabel, Effect: corev1.TaintEffectNoSchedule}
-	if n.guest() && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.MatchTaint(&taint) }) {
+	if n.requiresToleration() && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.MatchTaint(&taint) }) {
 		node.Spec.Taints = append(node.Spec.Taints, taint)
 	}
 	switch {
@@ -106,8 +108,8 @@ func (n *Nodes) publish(node, real *corev1.Node) {
 	status.Allocatable = status.Capacity
 }
 
-// adopt gives a Node from the API server the networks and addresses that its simulated machine has.
-func (n *Nodes) adopt(node *corev1.Node) {
+// setSimulatedAddresses gives a Node from the API server the networks and addresses that its simulated machine has.
+func (n *Nodes) setSimulatedAddresses(node *corev1.Node) {
 	machine := n.world.Node(node.Name)
 	node.Spec.PodCIDRs = nil
 	for _, network := range machine.PodCIDRs() {

@@ -17,102 +17,102 @@ import (
 	"towtank/sim/kube"
 )
 
-// push writes to the API server what the tank has written, until the queue ends.
-func (n *Nodes) push(ctx context.Context) {
+// runPushWorker writes to the API server what the tank has written, until the queue ends.
+func (n *Nodes) runPushWorker(ctx context.Context) {
 	for {
-		at, ended := n.pushes.Get()
-		if ended {
+		id, shutDown := n.pushQueue.Get()
+		if shutDown {
 			return
 		}
-		var answer apierrors.APIStatus
-		switch err := n.pushOne(ctx, at); {
+		var status apierrors.APIStatus
+		switch err := n.pushOne(ctx, id); {
 		case err == nil || ctx.Err() != nil:
-			n.pushes.Forget(at)
-		case errors.As(err, &answer) && n.pushes.NumRequeues(at) == patience:
-			n.warn("writing %s %s: %v", at.kind, at.key, err)
+			n.pushQueue.Forget(id)
+		case errors.As(err, &status) && n.pushQueue.NumRequeues(id) == quietRetries:
+			n.warn("writing %s %s: %v", id.kind, id.key, err)
 			fallthrough
 		default:
-			n.pushes.AddRateLimited(at)
+			n.pushQueue.AddRateLimited(id)
 		}
-		n.pushes.Done(at)
+		n.pushQueue.Done(id)
 	}
 }
 
-// patience is how often a write is refused before people hear of it: a watch may be about to explain it.
-const patience = 5
+// quietRetries is how often a write is refused before people hear of it: a watch may be about to explain it.
+const quietRetries = 5
 
-// write is the push of one pair, outside the lock.
-type write struct {
+// pushOp is the push of one pair, outside the lock.
+type pushOp struct {
 	n      *Nodes
-	at     name
+	id     objectID
 	client dynamic.NamespaceableResourceInterface
 	// local is the simulator's object, nil if it was deleted. real follows the API server's answers.
 	local, real object
-	// copy is the UID of the simulator's object that stands for real. With another UID, local replaces real.
-	copy types.UID
-	// created and deleted are the UIDs of the objects that this write has created and deleted.
-	created, deleted types.UID
+	// copyUID is the UID of the simulator's object that stands for real. With another UID, local replaces real.
+	copyUID types.UID
+	// createdUID and deleted are the UIDs of the objects that this write has created and deleted.
+	createdUID, deletedUID types.UID
 }
 
-func (n *Nodes) pushOne(ctx context.Context, at name) error {
+func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 	n.mu.Lock()
-	p := n.pairs[at]
+	p := n.pairs[id]
 	if p == nil || p.state != unwritten || ctx.Err() != nil {
 		n.mu.Unlock()
 		return nil
 	}
-	w := &write{n: n, at: at, client: n.served[at.kind], local: n.local(at), real: p.real, copy: p.copy}
+	w := &pushOp{n: n, id: id, client: n.clientByKind[id.kind], local: n.local(id), real: p.real, copyUID: p.copyUID}
 	p.state = writing
 	n.mu.Unlock()
 
 	// It is not cut short when the tank ends: what it makes has to be known, to be deleted.
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestLimit)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	err := w.do(limited)
 	cancel()
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	before := p.real
-	p.real, p.state, p.failure = w.real, p.state.ended(err), err
-	if w.deleted != "" {
-		p.deleted = w.deleted
+	p.real, p.state, p.lastErr = w.real, p.state.afterWrite(err), err
+	if w.deletedUID != "" {
+		p.deletedUID = w.deletedUID
 	}
-	if w.created != "" {
-		p.copy = w.local.GetUID()
+	if w.createdUID != "" {
+		p.copyUID = w.local.GetUID()
 		p.creator = simulator
 	}
-	if now := n.local(at); w.real != nil && now != nil && now.GetUID() == p.copy {
+	if current := n.local(id); w.real != nil && current != nil && current.GetUID() == p.copyUID {
 		switch {
 		case err == nil:
-			n.take(at, w.local, w.real)
-		case w.created != "": // but for its status
-			if base, err := withStatusOf(at.kind, w.local, w.real); err == nil {
-				n.take(at, base, w.real)
+			n.mergeFromServer(id, w.local, w.real)
+		case w.createdUID != "": // but for its status
+			if base, err := withStatusOf(id.kind, w.local, w.real); err == nil {
+				n.mergeFromServer(id, base, w.real)
 			}
 		case w.real != before: // a part was written
-			n.take(at, before, w.real)
+			n.mergeFromServer(id, before, w.real)
 		}
 	}
-	waiting := p.waiting
-	p.waiting = nil
-	n.tidy(at)
-	for _, x := range waiting {
-		n.heard(at, x)
+	waiting := p.queuedEvents
+	p.queuedEvents = nil
+	n.dropIfUnused(id)
+	for _, event := range waiting {
+		n.handleWatchEvent(id, event)
 	}
 	return err
 }
 
-func (w *write) do(ctx context.Context) error {
-	if w.real != nil && (w.local == nil || w.local.GetUID() != w.copy) {
-		if err := remove(ctx, w.client, w.real); err != nil {
+func (w *pushOp) do(ctx context.Context) error {
+	if w.real != nil && (w.local == nil || w.local.GetUID() != w.copyUID) {
+		if err := forceDelete(ctx, w.client, w.real); err != nil {
 			return err
 		}
-		w.real, w.deleted = nil, w.real.GetUID()
+		w.real, w.deletedUID = nil, w.real.GetUID()
 	}
 	if w.local == nil {
 		return nil
 	}
-	wanted := w.n.inFull(w.local.DeepCopyObject().(object), w.real)
+	wanted := w.n.prepareForServer(w.local.DeepCopyObject().(object), w.real)
 	client := w.client.Namespace(wanted.GetNamespace())
 	if w.real == nil {
 		if err := w.create(ctx, client, wanted); err != nil {
@@ -126,7 +126,7 @@ func (w *write) do(ctx context.Context) error {
 	}
 	wanted.SetDeletionTimestamp(w.real.GetDeletionTimestamp()) // only the API server writes them
 	wanted.SetDeletionGracePeriodSeconds(w.real.GetDeletionGracePeriodSeconds())
-	data, err := difference(w.real, wanted)
+	data, err := createPatch(w.real, wanted)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (w *write) do(ctx context.Context) error {
 	}
 	status := patch["status"]
 	delete(patch, "status")
-	if w.created != "" {
+	if w.createdUID != "" {
 		patch = nil // what differs is the API server's defaults
 	}
 	if pod, is := wanted.(*corev1.Pod); is {
@@ -158,20 +158,20 @@ func (w *write) do(ctx context.Context) error {
 	return w.patch(ctx, client, map[string]any{"status": status}, "status")
 }
 
-func (w *write) create(ctx context.Context, client dynamic.ResourceInterface, o object) error {
+func (w *pushOp) create(ctx context.Context, client dynamic.ResourceInterface, o object) error {
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o)
 	if err != nil {
 		return err
 	}
 	u := &unstructured.Unstructured{Object: fields}
-	u.SetAPIVersion(w.at.kind.APIVersion())
-	u.SetKind(string(w.at.kind))
+	u.SetAPIVersion(w.id.kind.APIVersion())
+	u.SetKind(string(w.id.kind))
 	u.SetUID("")
 	u.SetResourceVersion("")
-	if err = w.answer(client.Create(ctx, u, metav1.CreateOptions{})); err != nil {
+	if err = w.storeResponse(client.Create(ctx, u, metav1.CreateOptions{})); err != nil {
 		return err
 	}
-	w.created = w.real.GetUID()
+	w.createdUID = w.real.GetUID()
 	if pod, is := o.(*corev1.Pod); is {
 		pod.Status.QOSClass = w.real.(*corev1.Pod).Status.QOSClass // it cannot be changed
 	}
@@ -179,26 +179,26 @@ func (w *write) create(ctx context.Context, client dynamic.ResourceInterface, o 
 }
 
 // terminate begins the graceful deletion of a Pod that the simulator has deleted.
-func (w *write) terminate(ctx context.Context, client dynamic.ResourceInterface, o object) error {
+func (w *pushOp) terminate(ctx context.Context, client dynamic.ResourceInterface, o object) error {
 	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{GracePeriodSeconds: o.GetDeletionGracePeriodSeconds(),
 		Preconditions: metav1.NewUIDPreconditions(string(w.real.GetUID()))})
 }
 
-func (w *write) bind(ctx context.Context, pod *corev1.Pod) error {
-	return w.n.typed.CoreV1().Pods(pod.Namespace).Bind(ctx, &corev1.Binding{
+func (w *pushOp) bind(ctx context.Context, pod *corev1.Pod) error {
+	return w.n.typedClient.CoreV1().Pods(pod.Namespace).Bind(ctx, &corev1.Binding{
 		ObjectMeta: metav1.ObjectMeta{Name: pod.Name, UID: w.real.GetUID()},
 		Target:     corev1.ObjectReference{Kind: "Node", Name: pod.Spec.NodeName},
 	}, metav1.CreateOptions{})
 }
 
 // patch is refused for a later object of the name. One that replaces whole lists is for a later version, too.
-func (w *write) patch(ctx context.Context, client dynamic.ResourceInterface, patch map[string]any,
+func (w *pushOp) patch(ctx context.Context, client dynamic.ResourceInterface, patch map[string]any,
 	sub ...string) error {
-	how := types.MergePatchType
+	patchType := types.MergePatchType
 	field := "resourceVersion"
 	value := w.real.GetResourceVersion()
-	if w.at.kind == kube.KindPod {
-		how, field, value = types.StrategicMergePatchType, "uid", string(w.real.GetUID())
+	if w.id.kind == kube.KindPod {
+		patchType, field, value = types.StrategicMergePatchType, "uid", string(w.real.GetUID())
 	}
 	if err := unstructured.SetNestedField(patch, value, "metadata", field); err != nil {
 		return err
@@ -207,22 +207,22 @@ func (w *write) patch(ctx context.Context, client dynamic.ResourceInterface, pat
 	if err != nil {
 		return err
 	}
-	return w.answer(client.Patch(ctx, w.real.GetName(), how, data, metav1.PatchOptions{}, sub...))
+	return w.storeResponse(client.Patch(ctx, w.real.GetName(), patchType, data, metav1.PatchOptions{}, sub...))
 }
 
-func (w *write) answer(u *unstructured.Unstructured, err error) error {
+func (w *pushOp) storeResponse(u *unstructured.Unstructured, err error) error {
 	if err != nil {
 		return err
 	}
-	o, err := typed(w.at.kind, u)
+	o, err := toTyped(w.id.kind, u)
 	if err == nil {
 		w.real = o
 	}
 	return err
 }
 
-// remove deletes an object at once, unless it has gone.
-func remove(ctx context.Context, client dynamic.NamespaceableResourceInterface, o object) error {
+// forceDelete deletes an object at once, unless it has gone.
+func forceDelete(ctx context.Context, client dynamic.NamespaceableResourceInterface, o object) error {
 	err := client.Namespace(o.GetNamespace()).Delete(ctx, o.GetName(), metav1.DeleteOptions{
 		GracePeriodSeconds: ptr.To[int64](0), Preconditions: metav1.NewUIDPreconditions(string(o.GetUID())),
 	})

@@ -87,33 +87,33 @@ func referencesOf(pod *corev1.Pod) (all []reference) {
 	return all
 }
 
-// noteReferences queues a new Pod for checkReferences, and forgets one that is deleted.
-func (n *Nodes) noteReferences(e kube.Event, pod *corev1.Pod) {
+// trackReferences queues a new Pod for checkReferences, and forgets one that is deleted.
+func (n *Nodes) trackReferences(e kube.Event, pod *corev1.Pod) {
 	if e.Type == kube.Deleted {
-		delete(n.unchecked, e.Key)
+		delete(n.uncheckedRefs, e.Key)
 	} else if e.Type == kube.Added {
 		if all := referencesOf(pod); all != nil {
-			n.unchecked[e.Key] = &all
+			n.uncheckedRefs[e.Key] = &all
 		}
 	}
 }
 
-// holds reports whether a Pod must wait for checkReferences.
-func (n *Nodes) holds(pod *corev1.Pod) bool {
-	return n.o.Strict && n.unchecked[nameOf(kube.KindPod, pod).key] != nil
+// shouldHoldPod reports whether a Pod must wait for checkReferences.
+func (n *Nodes) shouldHoldPod(pod *corev1.Pod) bool {
+	return n.options.Strict && n.uncheckedRefs[idOf(kube.KindPod, pod).key] != nil
 }
 
-const checkReferencesEvery = 500 * time.Millisecond
+const referenceCheckInterval = 500 * time.Millisecond
 
 // checkReferences reports what the Pods on simulated nodes lack. Like a kubelet, it reads only what those Pods name.
 func (n *Nodes) checkReferences(ctx context.Context) {
 	n.mu.Lock()
-	pods := maps.Clone(n.unchecked)
+	pods := maps.Clone(n.uncheckedRefs)
 	maps.DeleteFunc(pods, func(key string, _ *[]reference) bool { return n.pod(key).Spec.NodeName == "" })
 	n.mu.Unlock()
-	read := map[dataSource]*unstructured.Unstructured{}
+	cache := map[dataSource]*unstructured.Unstructured{}
 	for key, references := range pods {
-		missing, text, err := n.firstMissing(ctx, *references, read)
+		missing, text, err := n.firstMissing(ctx, *references, cache)
 		if apierrors.IsForbidden(err) { // the Pod starts unchecked
 			n.warn("checking the Secrets and ConfigMaps of Pods: %v", err)
 			text = ""
@@ -121,7 +121,7 @@ func (n *Nodes) checkReferences(ctx context.Context) {
 			return
 		}
 		n.mu.Lock()
-		if n.unchecked[key] == references { // and not those of a later Pod with this name
+		if n.uncheckedRefs[key] == references { // and not those of a later Pod with this name
 			if text != "" {
 				pod := n.pod(key)
 				about := boundary.Ref{Kind: string(kube.KindPod), Namespace: pod.Namespace, Name: pod.Name}
@@ -129,8 +129,8 @@ func (n *Nodes) checkReferences(ctx context.Context) {
 				n.world.Kube.RecordEvent(kubelet, about, corev1.EventTypeWarning, missing.reason, text)
 				n.warn("A real kubelet would not start a Pod in namespace %s: %s.", pod.Namespace, text)
 			}
-			if text == "" || !n.o.Strict {
-				delete(n.unchecked, key)
+			if text == "" || !n.options.Strict {
+				delete(n.uncheckedRefs, key)
 			}
 		}
 		n.mu.Unlock()
@@ -139,19 +139,19 @@ func (n *Nodes) checkReferences(ctx context.Context) {
 
 // firstMissing returns the first reference that leads nowhere, and a text that says so. The text is "" if there is
 // none. read has the objects that were asked for before, with nil for those that do not exist.
-func (n *Nodes) firstMissing(ctx context.Context, all []reference, read map[dataSource]*unstructured.Unstructured) (
+func (n *Nodes) firstMissing(ctx context.Context, all []reference, cache map[dataSource]*unstructured.Unstructured) (
 	_ reference, text string, err error,
 ) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for _, r := range all {
-		o, known := read[r.dataSource]
+		o, known := cache[r.dataSource]
 		if !known {
-			client := n.objects.Resource(corev1.SchemeGroupVersion.WithResource(r.kind + "s")).Namespace(r.namespace)
+			client := n.dynamicClient.Resource(corev1.SchemeGroupVersion.WithResource(r.kind + "s")).Namespace(r.namespace)
 			if o, err = client.Get(ctx, r.name, metav1.GetOptions{}); err != nil && !apierrors.IsNotFound(err) {
 				return r, "", err
 			}
-			read[r.dataSource] = o
+			cache[r.dataSource] = o
 		}
 		has := func(field string) bool {
 			_, found, _ := unstructured.NestedFieldNoCopy(o.Object, field, r.key)

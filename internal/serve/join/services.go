@@ -15,11 +15,11 @@ import (
 // apiPort is the port of the simulated host that answers for the Service default/kubernetes.
 const apiPort = 6443
 
-var apiSlice = name{kube.KindEndpointSlice, "default/kubernetes"}
+var apiSlice = objectID{kube.KindEndpointSlice, "default/kubernetes"}
 
-// leadToAPIServer makes the simulated API server the only endpoint of a slice. The real one is not on this network.
-func (n *Nodes) leadToAPIServer(slice *discoveryv1.EndpointSlice) {
-	address := n.api.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6)
+// setAPIServerEndpoint makes the simulated API server the only endpoint of a slice. The real one is not on this network.
+func (n *Nodes) setAPIServerEndpoint(slice *discoveryv1.EndpointSlice) {
+	address := n.apiServerHost.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6)
 	if !address.IsValid() {
 		return
 	}
@@ -29,21 +29,21 @@ func (n *Nodes) leadToAPIServer(slice *discoveryv1.EndpointSlice) {
 		Protocol: ptr.To(corev1.ProtocolTCP)}}
 }
 
-// serveAPI gives the Service default/kubernetes an endpoint if the API server has published none.
-func (n *Nodes) serveAPI() {
+// ensureAPIServerSlice gives the Service default/kubernetes an endpoint if the API server has published none.
+func (n *Nodes) ensureAPIServerSlice() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	service, found := n.local(name{kube.KindService, apiSlice.key}).(*corev1.Service)
+	service, found := n.local(objectID{kube.KindService, apiSlice.key}).(*corev1.Service)
 	if !found || len(service.Spec.IPFamilies) == 0 || n.local(apiSlice) != nil {
 		return
 	}
 	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressType(service.Spec.IPFamilies[0]),
 		ObjectMeta: metav1.ObjectMeta{Namespace: service.Namespace, Name: service.Name, UID: "simulated",
 			Labels: map[string]string{discoveryv1.LabelServiceName: service.Name}}}
-	n.leadToAPIServer(slice)
-	n.put(apiSlice, slice)
-	if n.cluster == ours {
-		n.written(apiSlice)
+	n.setAPIServerEndpoint(slice)
+	n.storeLocal(apiSlice, slice)
+	if n.cluster == ownedCluster {
+		n.enqueuePush(apiSlice)
 	}
 }
 

@@ -1,6 +1,6 @@
 package join
 
-// state says how the simulator's copy of an object relates to the API server's.
+// syncState says how the simulator's copy of an object relates to the API server's.
 //
 //	          changed               begun                changed
 //	inSync ───────────▶ unwritten ───────────▶ writing ───────────▶ outdated
@@ -8,11 +8,11 @@ package join
 //	   │                  │    └────────────────┘  │                   │
 //	   │                  └────────────────────────┼───────ended───────┘
 //	   └───────────────────succeeded───────────────┘
-type state uint8
+type syncState uint8
 
 const (
 	// inSync: the copy has no change that the API server lacks.
-	inSync state = iota
+	inSync syncState = iota
 	// unwritten: the simulator has changed the copy, and the pair is in the queue of writes.
 	unwritten
 	// writing: a request is in flight. Only its goroutine may change pair.real, so watch events are queued.
@@ -21,29 +21,29 @@ const (
 	outdated
 )
 
-// changed returns the state after the simulator has changed the copy.
-func (s state) changed() state {
+// afterChange returns the state after the simulator has changed the copy.
+func (s syncState) afterChange() syncState {
 	if s.inFlight() {
 		return outdated
 	}
 	return unwritten
 }
 
-// ended returns the state after the request in flight has returned err.
-func (s state) ended(err error) state {
+// afterWrite returns the state after the request in flight has returned err.
+func (s syncState) afterWrite(err error) syncState {
 	if s == writing && err == nil {
 		return inSync
 	}
 	return unwritten
 }
 
-func (s state) inFlight() bool { return s == writing || s == outdated }
+func (s syncState) inFlight() bool { return s == writing || s == outdated }
 
-// party is who has created or is writing an object.
-type party uint8
+// actor is who has created or is writing an object.
+type actor uint8
 
 const (
-	apiServer party = iota
+	apiServer actor = iota
 	simulator
 )
 
@@ -52,9 +52,9 @@ type ownership uint8
 
 const (
 	// ours: package controlplane runs the API server, which cannot dial a simulated address.
-	ours ownership = iota
+	ownedCluster ownership = iota
 	// borrowed: another program runs the API server, and there are no real nodes.
-	borrowed
+	borrowedCluster
 	// shared: the cluster has real nodes.
-	shared
+	sharedCluster
 )

@@ -8,12 +8,12 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// inFull adds to a status what real kubelets and controllers report, and the simulated ones do not.
-func (n *Nodes) inFull(o, real object) object {
+// prepareForServer adds to a status what real kubelets and controllers report, and the simulated ones do not.
+func (n *Nodes) prepareForServer(o, real object) object {
 	switch o := o.(type) {
 	case *corev1.Node:
-		there, _ := real.(*corev1.Node)
-		n.publish(o, there)
+		existing, _ := real.(*corev1.Node)
+		n.prepareNodeForServer(o, existing)
 	case *appsv1.Deployment:
 		o.Status.Conditions = conditionsOf(o)
 	case *appsv1.StatefulSet:
@@ -22,7 +22,7 @@ func (n *Nodes) inFull(o, real object) object {
 		}
 	case *corev1.Pod:
 		if o.Status.Phase != corev1.PodPending && o.Status.StartTime != nil {
-			runContainers(o)
+			setContainerStatuses(o)
 		}
 	}
 	return o
@@ -44,7 +44,7 @@ func conditionsOf(d *appsv1.Deployment) []appsv1.DeploymentCondition {
 	return []appsv1.DeploymentCondition{available, progressing}
 }
 
-func runContainers(pod *corev1.Pod) {
+func setContainerStatuses(pod *corev1.Pod) {
 	ready := false
 	initialized := false
 	for _, c := range pod.Status.Conditions {

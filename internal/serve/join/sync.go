@@ -13,8 +13,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// syncRounds limits Sync in a cluster where another program reacts to each of the simulator's writes.
-const syncRounds = 20
+// maxSyncRounds limits Sync in a cluster where another program reacts to each of the simulator's writes.
+const maxSyncRounds = 20
 
 // Sync returns when the simulator has seen what the API server had at the call, and has written what follows from it.
 // If the API server keeps rejecting a write, that is an error, unless a controller owns the object: a real controller
@@ -22,9 +22,9 @@ const syncRounds = 20
 func (n *Nodes) Sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for range syncRounds {
+	for range maxSyncRounds {
 		n.mu.Lock()
-		before := n.writes
+		before := n.writeCount
 		n.mu.Unlock()
 		if err := n.await(ctx, n.allWritten); err != nil {
 			return fmt.Errorf("writing to the API server: %w", err)
@@ -35,38 +35,38 @@ func (n *Nodes) Sync(ctx context.Context) error {
 			}
 		}
 		n.Lock()
-		quiet := n.writes == before && n.allWritten()
+		quiet := n.writeCount == before && n.allWritten()
 		n.Unlock()
 		if quiet {
 			break
 		}
 	}
-	return n.rejected()
+	return n.rejectedWrites()
 }
 
-// rejected returns the errors of the writes that Sync does not wait for.
-func (n *Nodes) rejected() error {
+// rejectedWrites returns the errors of the writes that Sync does not wait for.
+func (n *Nodes) rejectedWrites() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var errs []error
-	for at, p := range n.pairs {
-		if p.state == inSync || p.failure == nil || n.pushes.NumRequeues(at) <= patience {
+	for id, p := range n.pairs {
+		if p.state == inSync || p.lastErr == nil || n.pushQueue.NumRequeues(id) <= quietRetries {
 			continue
 		}
-		o := n.local(at)
+		o := n.local(id)
 		if o == nil {
 			o = p.real
 		}
-		if o != nil && metav1.GetControllerOfNoCopy(o) == nil && !apierrors.IsConflict(p.failure) {
-			errs = append(errs, fmt.Errorf("writing %s %s to the API server: %w", at.kind, at.key, p.failure))
+		if o != nil && metav1.GetControllerOfNoCopy(o) == nil && !apierrors.IsConflict(p.lastErr) {
+			errs = append(errs, fmt.Errorf("writing %s %s to the API server: %w", id.kind, id.key, p.lastErr))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 func (n *Nodes) allWritten() bool {
-	for at, p := range n.pairs {
-		if p.state != inSync && n.pushes.NumRequeues(at) <= patience {
+	for id, p := range n.pairs {
+		if p.state != inSync && n.pushQueue.NumRequeues(id) <= quietRetries {
 			return false
 		}
 	}
@@ -81,20 +81,20 @@ func (n *Nodes) catchUp(ctx context.Context, kind kube.Kind) error {
 	} else if err != nil {
 		return err
 	}
-	version := number(list.GetResourceVersion())
+	version := parseVersion(list.GetResourceVersion())
 	newest := uint64(0)
-	listed := map[name]bool{}
+	listed := map[objectID]bool{}
 	for i := range list.Items {
 		newest = max(newest, versionOf(&list.Items[i]))
-		listed[nameOf(kind, &list.Items[i])] = true
+		listed[idOf(kind, &list.Items[i])] = true
 	}
 	return n.await(ctx, func() bool {
-		for at, p := range n.pairs {
-			if at.kind == kind && !listed[at] && p.real != nil && versionOf(p.real) <= version {
+		for id, p := range n.pairs {
+			if id.kind == kind && !listed[id] && p.real != nil && versionOf(p.real) <= version {
 				return false // its deletion has not arrived
 			}
 		}
-		return n.seen[kind] >= newest
+		return n.watchedVersion[kind] >= newest
 	})
 }
 

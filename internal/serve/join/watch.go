@@ -22,40 +22,40 @@ import (
 
 // The kinds that decide what a packet experiences, and those that only the stand-in controllers read.
 var (
-	ofNetwork = []kube.Kind{kube.KindNamespace, kube.KindNode, kube.KindPod, kube.KindService, kube.KindEndpointSlice,
+	networkKinds = []kube.Kind{kube.KindNamespace, kube.KindNode, kube.KindPod, kube.KindService, kube.KindEndpointSlice,
 		kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindExternalIPPool, kube.KindEgress,
 		kube.KindEgressGroup, kube.KindIPPool, kube.KindStatefulSet}
-	ofControllers = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindDaemonSet, kube.KindJob,
+	controllerKinds = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindDaemonSet, kube.KindJob,
 		kube.KindEndpoints}
-	// ofPlugin are the kinds that the simulated network plugin writes. It does not see real nodes and their Pods, so it
+	// pluginKinds are the kinds that the simulated network plugin writes. It does not see real nodes and their Pods, so it
 	// would free their addresses. Beside real nodes, its writes therefore stay in the simulator.
-	ofPlugin = []kube.Kind{kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
+	pluginKinds = []kube.Kind{kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
 		kube.KindExternalIPPool, kube.KindEgress, kube.KindEgressGroup, kube.KindIPPool}
 )
 
 func (n *Nodes) kinds() []kube.Kind {
 	if n.StandsIn.Controllers {
-		return slices.Concat(ofNetwork, ofControllers)
+		return slices.Concat(networkKinds, controllerKinds)
 	}
-	return ofNetwork
+	return networkKinds
 }
 
 // watch follows all kinds until life ends. It returns when each was listed, or is not installed.
-func (n *Nodes) watch(ctx, life context.Context) error {
+func (n *Nodes) watch(ctx, lifetime context.Context) error {
 	first := make(chan error, len(n.kinds()))
 	for _, kind := range n.kinds() {
 		var once sync.Once
-		s := &source{n: n, kind: kind, ctx: life, listed: func(err error) { once.Do(func() { first <- err }) }}
+		s := &kindWatcher{n: n, kind: kind, ctx: lifetime, reportFirstList: func(err error) { once.Do(func() { first <- err }) }}
 		r := cache.NewReflectorWithOptions(s, &unstructured.Unstructured{}, s, cache.ReflectorOptions{})
 		n.running.Go(func() {
-			for life.Err() == nil {
-				if err := r.ListAndWatchWithContext(life); apierrors.IsNotFound(err) {
+			for lifetime.Err() == nil {
+				if err := r.ListAndWatchWithContext(lifetime); apierrors.IsNotFound(err) {
 					_ = s.Replace(nil, "")
 				} else if err != nil {
-					s.listed(fmt.Errorf("listing %s: %w", kind, err))
+					s.reportFirstList(fmt.Errorf("listing %s: %w", kind, err))
 				}
 				select {
-				case <-life.Done():
+				case <-lifetime.Done():
 				case <-time.After(time.Second):
 				}
 			}
@@ -74,13 +74,13 @@ func (n *Nodes) watch(ctx, life context.Context) error {
 	return nil
 }
 
-// source is a reflector's way to one kind, and its store.
-type source struct {
-	n      *Nodes
-	kind   kube.Kind
-	ctx    context.Context
-	client dynamic.NamespaceableResourceInterface
-	listed func(error)
+// kindWatcher is a reflector's way to one kind, and its store.
+type kindWatcher struct {
+	n               *Nodes
+	kind            kube.Kind
+	ctx             context.Context
+	client          dynamic.NamespaceableResourceInterface
+	reportFirstList func(error)
 }
 
 // list lists a kind, and returns the client of the version in which it is served.
@@ -90,7 +90,7 @@ func (n *Nodes) list(ctx context.Context, kind kube.Kind, o metav1.ListOptions) 
 	r := resources.Named(string(kind))
 	o.ResourceVersion = "" // not from a cache that may lack what the tank has written
 	for _, version := range r.Versions {
-		client = n.objects.Resource(schema.GroupVersionResource{Group: r.Group, Version: version, Resource: r.Plural})
+		client = n.dynamicClient.Resource(schema.GroupVersionResource{Group: r.Group, Version: version, Resource: r.Plural})
 		if list, err = client.List(ctx, o); !apierrors.IsNotFound(err) {
 			break
 		}
@@ -98,12 +98,12 @@ func (n *Nodes) list(ctx context.Context, kind kube.Kind, o metav1.ListOptions) 
 	return list, client, err
 }
 
-func (s *source) List(o metav1.ListOptions) (list runtime.Object, err error) {
+func (s *kindWatcher) List(o metav1.ListOptions) (list runtime.Object, err error) {
 	list, s.client, err = s.n.list(s.ctx, s.kind, o)
 	return list, err
 }
 
-func (s *source) Watch(o metav1.ListOptions) (watch.Interface, error) {
+func (s *kindWatcher) Watch(o metav1.ListOptions) (watch.Interface, error) {
 	w, err := s.client.Watch(s.ctx, o)
 	if err != nil {
 		// Not one that the reflector would wait out for up to a minute.
@@ -113,61 +113,61 @@ func (s *source) Watch(o metav1.ListOptions) (watch.Interface, error) {
 }
 
 // IsWatchListSemanticsUnSupported has the reflector begin with List.
-func (*source) IsWatchListSemanticsUnSupported() bool { return true }
+func (*kindWatcher) IsWatchListSemanticsUnSupported() bool { return true }
 
-func (s *source) Add(o any) error    { return s.event(o, false) }
-func (s *source) Update(o any) error { return s.event(o, false) }
-func (s *source) Delete(o any) error { return s.event(o, true) }
-func (s *source) Resync() error      { return nil }
+func (s *kindWatcher) Add(o any) error    { return s.event(o, false) }
+func (s *kindWatcher) Update(o any) error { return s.event(o, false) }
+func (s *kindWatcher) Delete(o any) error { return s.event(o, true) }
+func (s *kindWatcher) Resync() error      { return nil }
 
-func (s *source) event(raw any, gone bool) error {
-	s.tell(raw, gone)
+func (s *kindWatcher) event(raw any, deleted bool) error {
+	s.deliver(raw, deleted)
 	s.n.mu.Lock()
 	defer s.n.mu.Unlock()
-	s.n.seen[s.kind] = versionOf(raw.(object))
+	s.n.watchedVersion[s.kind] = versionOf(raw.(object))
 	return nil
 }
 
-func (s *source) tell(raw any, gone bool) {
-	o, err := typed(s.kind, raw.(*unstructured.Unstructured))
+func (s *kindWatcher) deliver(raw any, deleted bool) {
+	o, err := toTyped(s.kind, raw.(*unstructured.Unstructured))
 	if err != nil {
 		s.n.warn("%v", err)
 		return
 	}
 	s.n.mu.Lock()
 	defer s.n.mu.Unlock()
-	s.n.heard(nameOf(s.kind, o), news{o, gone || !s.n.takes(o)})
+	s.n.handleWatchEvent(idOf(s.kind, o), watchEvent{o, deleted || !s.n.shouldMirror(o)})
 }
 
-func (s *source) Replace(list []any, version string) error {
-	there := map[name]bool{}
+func (s *kindWatcher) Replace(list []any, version string) error {
+	listed := map[objectID]bool{}
 	for _, raw := range list {
-		there[nameOf(s.kind, raw.(object))] = true
-		s.tell(raw, false)
+		listed[idOf(s.kind, raw.(object))] = true
+		s.deliver(raw, false)
 	}
 	s.n.mu.Lock()
 	defer s.n.mu.Unlock()
-	s.n.served[s.kind], s.n.seen[s.kind] = s.client, number(version)
-	for at, p := range s.n.pairs {
+	s.n.clientByKind[s.kind], s.n.watchedVersion[s.kind] = s.client, parseVersion(version)
+	for id, p := range s.n.pairs {
 		switch {
-		case at.kind != s.kind || there[at]:
+		case id.kind != s.kind || listed[id]:
 		case p.real == nil: // the event of a deletion may have been lost with the previous watch
-			p.deleted = ""
-			s.n.tidy(at)
-		case version == "" || versionOf(p.real) <= number(version):
-			s.n.heard(at, news{p.real, true})
+			p.deletedUID = ""
+			s.n.dropIfUnused(id)
+		case version == "" || versionOf(p.real) <= parseVersion(version):
+			s.n.handleWatchEvent(id, watchEvent{p.real, true})
 		}
 	}
-	s.listed(nil)
+	s.reportFirstList(nil)
 	return nil
 }
 
-// typed returns an object in the Go type that the tank has for it.
-func typed(kind kube.Kind, u *unstructured.Unstructured) (object, error) {
+// toTyped returns an object in the Go type that the tank has for it.
+func toTyped(kind kube.Kind, u *unstructured.Unstructured) (object, error) {
 	u.SetManagedFields(nil)
 	o := kind.New().(object)
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, o); err != nil {
-		return nil, fmt.Errorf("%s %s: %w", kind, nameOf(kind, u).key, err)
+		return nil, fmt.Errorf("%s %s: %w", kind, idOf(kind, u).key, err)
 	}
 	o.GetObjectKind().SetGroupVersionKind(schema.GroupVersionKind{})
 	return o, nil
