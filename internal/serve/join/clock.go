@@ -6,24 +6,25 @@ import (
 	"time"
 )
 
-// clockMapper translates virtual time into the machine's. Both run at the same speed, except that virtual time jumps ahead
-// while agents have work. The clock has a mark for the end of each jump.
+// clockMapper converts virtual time to wall-clock time. Both run at the same speed, except that virtual time jumps
+// ahead while agents have work. The mapper keeps a clockMark for the end of each jump.
 type clockMapper struct{ marks []clockMark }
 
+// clockMark is a reading of both clocks at the same moment.
 type clockMark struct {
 	virtual time.Duration
-	// unixNanos is the wall clock, which goes on while a laptop sleeps.
+	// unixNanos is the wall clock. Unlike the monotonic clock, it keeps running while a laptop sleeps.
 	unixNanos int64
 }
 
 const (
 	// maxDrift is how far the clocks may move apart without a new mark.
 	maxDrift = 100 * time.Millisecond
-	// maxMarks bounds the memory. Beyond it, the oldest times become less exact.
+	// maxMarks limits the number of marks. Beyond it, old marks are thinned out, so the oldest times become less exact.
 	maxMarks = 4096
 )
 
-// project returns the machine's time for a virtual time, if there was no jump after the mark.
+// project returns the wall-clock time, in Unix nanoseconds, for a virtual time. It assumes that no jump followed m.
 func (m clockMark) project(virtual time.Duration) int64 {
 	return m.unixNanos + int64(virtual-m.virtual)
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Each second has a jump of two seconds, for longer than the marks last.
+// Virtual time jumps ahead by two seconds in every second, which needs more than maxMarks marks.
 func TestClock(t *testing.T) {
 	var c clockMapper
 	start := time.Unix(1e9, 0)

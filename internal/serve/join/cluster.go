@@ -17,13 +17,14 @@ import (
 	"towtank/sim/kube"
 )
 
-// simulatedLabel marks the Nodes of a tank, and is the key of their taint in a cluster that does real work.
+// simulatedLabel is the label on simulated Nodes. In a cluster with real workloads, it is also the key of their taint.
 const simulatedLabel = "towtank.io/simulated"
 
-// ErrRealNodes is returned for a cluster that has nodes of its own.
+// ErrRealNodes is returned by Start if the cluster has real nodes and Options.Beside is not set.
 var ErrRealNodes = errors.New("it has real nodes, and their workloads would be scheduled to simulated ones")
 
-// inspectCluster finds out what runs in the cluster, and returns its networks as options of a scenario.
+// inspectCluster detects whether the cluster has real nodes, a scheduler and a controller manager, and sets n.StandsIn
+// and n.cluster. It returns the cluster's IP families and Service CIDRs as scenario options.
 func (n *Nodes) inspectCluster(ctx context.Context) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -40,7 +41,8 @@ func (n *Nodes) inspectCluster(ctx context.Context) ([]string, error) {
 			return nil, fmt.Errorf("it has a real node %s: give the simulated ones other names", node.Name)
 		}
 	}
-	// The controller manager makes this account. Each of the two has a Lease, unless it runs without an election.
+	// The controller manager and the scheduler each have a Lease, unless they run without leader election. The
+	// controller manager also reveals itself by creating this ServiceAccount.
 	_, err = core.ServiceAccounts(metav1.NamespaceSystem).Get(ctx, "default", metav1.GetOptions{})
 	account, errAccount := exists(err)
 	manager, errManager := n.hasLeaderLease(ctx, "kube-controller-manager")
@@ -73,8 +75,9 @@ func (n *Nodes) inspectCluster(ctx context.Context) ([]string, error) {
 	return []string{"ip=" + ip, "serviceCIDR=" + strings.Join(networks, ",")}, nil
 }
 
-// serviceNetworks are those of the first ServiceCIDR. Before Kubernetes 1.33 there is none, and the 256 addresses
-// around the API server's have to do: Services outside them work as well.
+// serviceNetworks returns the CIDRs of the default ServiceCIDR object. Before Kubernetes 1.33 that object does not
+// exist, and the result is the block of 256 addresses around the API server's ClusterIP. Services outside this block
+// still work.
 func (n *Nodes) serviceNetworks(ctx context.Context) ([]string, error) {
 	first, err := n.typedClient.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{})
 	if err == nil {
@@ -88,7 +91,8 @@ func (n *Nodes) serviceNetworks(ctx context.Context) ([]string, error) {
 	return []string{netip.PrefixFrom(a, a.BitLen()-8).Masked().String()}, err
 }
 
-// waitForNodes waits until the API server has all nodes, and they take Pods.
+// waitForNodes waits, for up to a minute, until every simulated Node exists in the API server and has no unwritten
+// changes.
 func (n *Nodes) waitForNodes(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -104,16 +108,18 @@ func (n *Nodes) waitForNodes(ctx context.Context) error {
 	return nil
 }
 
-// Stop ends the tank, and leaves its objects in the cluster: that is about to end, too.
+// Stop stops the simulator and its goroutines, but leaves its objects in the API server. Use it instead of Leave if the
+// cluster is about to be shut down too.
 func (n *Nodes) Stop() {
 	n.stop()
 	n.pushQueue.ShutDown()
-	_ = n.kubeletListener.Close() // nobody listens then, whatever it says
+	_ = n.kubeletListener.Close() // the listener is closed even if this fails
 	n.running.Wait()
 	n.addons.Wait()
 }
 
-// Leave ends the tank, and deletes what it has made: its Nodes, and the Pods and EndpointSlices of its controllers.
+// Leave stops the simulator and deletes the objects that it created: its Nodes and Leases, and the objects of its
+// controllers, such as Pods and EndpointSlices. It then undoes the changes of the add-ons.
 func (n *Nodes) Leave() error {
 	n.Stop()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*requestTimeout)
@@ -131,13 +137,13 @@ func (n *Nodes) Leave() error {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
-			if id.kind == kube.KindNode { // it has one only beside a controller manager
+			if id.kind == kube.KindNode { // a Node has a Lease only if a controller manager runs
 				n.releaseLease(ctx, corev1.NamespaceNodeLease, id.key)
 			}
 			if err := forceDelete(ctx, n.clientByKind[id.kind], p.real); err != nil {
 				select {
 				case failed <- fmt.Errorf("deleting %s %s: %w", id.kind, id.key, err):
-				default: // one says it
+				default: // the first error is enough
 				}
 			}
 		})

@@ -17,8 +17,8 @@ func (n *Nodes) Names() (names []string) {
 	return names
 }
 
-// Connections returns what the agent of a node has recorded. The simulator has a clock of its own, so all times but
-// Started, which identifies the agent, are moved to the machine's clock.
+// Connections queries the connection records of the agent on the named node. It converts the times in the result from
+// virtual time to wall-clock time, except Started, which identifies the agent.
 func (n *Nodes) Connections(name string, q seen.Query) (seen.Page, error) {
 	n.Lock()
 	defer n.Unlock()
@@ -26,8 +26,8 @@ func (n *Nodes) Connections(name string, q seen.Query) (seen.Page, error) {
 	if node == nil {
 		return seen.Page{}, fmt.Errorf("there is no simulated node %q", name)
 	}
-	if q.Watch { // the answer waits until the node has the flows
-		_, _ = node.Connections(seen.Query{Watch: true, Last: -1}) // the next call has the same error
+	if q.Watch { // start recording, and wait until the node has the flows for it
+		_, _ = node.Connections(seen.Query{Watch: true, Last: -1}) // the next call returns the same error
 		n.settle()
 	}
 	p, err := node.Connections(q)

@@ -22,7 +22,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// commandOf returns the command of a Pod's first container. The image curlimages/curl has curl as its entry point.
+// commandOf returns the command and arguments of a Pod's first container. It prepends "curl" if the container relies on
+// the entry point of an image such as curlimages/curl.
 func commandOf(pod *corev1.PodSpec) []string {
 	c := &pod.Containers[0]
 	command := slices.Concat(c.Command, c.Args)
@@ -37,14 +38,16 @@ func isShell(command []string) bool {
 	return len(command) == 1 && slices.Contains([]string{"sh", "bash", "ash"}, path.Base(command[0]))
 }
 
-// runsOnce reports whether a Pod belongs to a Job or is like those of kubectl run --restart=Never and helm test, and
-// has a command that can be simulated. The outcome of that command is then the outcome of the Pod.
+// runsOnce reports whether pod is a running one-shot Pod with a command that can be simulated. One-shot Pods belong to
+// a Job, or have no owner and restartPolicy Never, as with kubectl run --restart=Never and helm test. The command's
+// exit status decides the outcome of such a Pod.
 func runsOnce(pod *corev1.Pod) bool {
 	once := isJobPod(pod) || (pod.Spec.RestartPolicy == corev1.RestartPolicyNever && len(pod.OwnerReferences) == 0)
 	return once && pod.Status.Phase == corev1.PodRunning && canRunCommand(&pod.Spec, pod.Annotations)
 }
 
-// canRunCommand reports whether the command of a Pod can be run. An annotation with an exit code takes its place.
+// canRunCommand reports whether the simulator can run the command of a Pod. The Pod must have one container, no host
+// network, and no annotation that sets its exit code instead.
 func canRunCommand(pod *corev1.PodSpec, annotations map[string]string) bool {
 	return len(pod.Containers) == 1 && !pod.HostNetwork && annotations[kube.ExitCodeAnnotation] == "" &&
 		podexec.Simulates(commandOf(pod))
@@ -55,7 +58,7 @@ func isJobPod(pod *corev1.Pod) bool {
 	return owner != nil && owner.Kind == string(kube.KindJob)
 }
 
-// runCommands runs the commands of the Pods that have started, and forgets the output of deleted Pods.
+// runCommands runs the commands of the Pods in pendingCommands, and discards the output of deleted Pods.
 func (n *Nodes) runCommands() {
 	for key := range n.pendingCommands {
 		delete(n.pendingCommands, key)
@@ -69,7 +72,7 @@ func (n *Nodes) runCommands() {
 	})
 }
 
-// commandOutput is what the command of a Pod has left.
+// commandOutput is the result of a Pod's simulated command, which is served as the Pod's log.
 type commandOutput struct {
 	podexec.Result
 	podUID types.UID
@@ -80,7 +83,8 @@ func (n *Nodes) pod(key string) *corev1.Pod {
 	return pod
 }
 
-// handleExit keeps the result of a Pod's command, and ends the Pod unless it would be restarted.
+// handleExit stores the result of a Pod's command, and terminates the Pod unless its restartPolicy would restart the
+// container. The Pod of a Job is always terminated.
 func (n *Nodes) handleExit(key string, result podexec.Result) {
 	pod := n.pod(key)
 	if pod == nil {
@@ -89,7 +93,7 @@ func (n *Nodes) handleExit(key string, result podexec.Result) {
 	n.outputByPod[key] = commandOutput{result, pod.UID}
 	policy := pod.Spec.RestartPolicy
 	restarts := policy == corev1.RestartPolicyAlways || (policy == corev1.RestartPolicyOnFailure && result.Status != 0)
-	if restarts && !isJobPod(pod) { // a Job retries with another Pod, which counts as a restart would
+	if restarts && !isJobPod(pod) { // a Job retries with a new Pod, which counts like a restart
 		return
 	}
 	if err := n.world.ExitPod(key, int32(result.Status)); err != nil {
@@ -99,7 +103,7 @@ func (n *Nodes) handleExit(key string, result podexec.Result) {
 
 func podOf(r *http.Request) string { return r.PathValue("namespace") + "/" + r.PathValue("pod") }
 
-// serveLogs returns the output of a Pod's simulated command. Other Pods have none.
+// serveLogs serves a Pod's log: the output of its simulated command, or an empty response if it has run none.
 func (n *Nodes) serveLogs(w http.ResponseWriter, r *http.Request) {
 	n.Lock()
 	o := n.outputByPod[podOf(r)]
@@ -108,7 +112,7 @@ func (n *Nodes) serveLogs(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, o.Stdout, o.Stderr)
 }
 
-// serveExecOrAttach serves exec and attach.
+// serveExecOrAttach serves the kubelet's exec and attach endpoints.
 func (n *Nodes) serveExecOrAttach(w http.ResponseWriter, r *http.Request) {
 	streams, err := remotecommand.NewOptions(r)
 	if err != nil {
@@ -126,7 +130,8 @@ func (n *Nodes) serveExecOrAttach(w http.ResponseWriter, r *http.Request) {
 
 type executor struct{ n *Nodes }
 
-// run runs a command and prints its output. A shell without a terminal runs each line of its input.
+// run simulates command in a Pod, and writes its output to stdout and stderr. If command is a shell with stdin and no
+// terminal, each line of stdin is run as a command.
 func (e executor) run(pod string, command []string, stdin io.Reader, stdout, stderr io.Writer,
 	tty bool,
 ) podexec.Result {
@@ -164,7 +169,8 @@ func (e executor) ExecInContainer(_ context.Context, pod, _, _ string, command [
 	return nil
 }
 
-// AttachContainer runs the Pod's own command for the client that attaches.
+// AttachContainer runs the Pod's own command, and sends the output to the attached client. It supports only Pods
+// without an owner.
 func (e executor) AttachContainer(_ context.Context, key, _, _ string, stdin io.Reader, stdout, stderr io.WriteCloser,
 	tty bool, _ <-chan remotecommand.TerminalSize,
 ) error {

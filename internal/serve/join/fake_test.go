@@ -19,14 +19,15 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 )
 
-// fakeAPI is an API server for any resource, with versions, preconditions and watches, but without validation.
+// fakeAPI is an API server for any resource. It has resourceVersions, preconditions and watches, but no validation.
 type fakeAPI struct {
 	*httptest.Server
 	mu       sync.Mutex
 	version  int
 	objects  map[string]map[string]*unstructured.Unstructured // by resource, and namespace/name
 	watchers map[chan []byte]string
-	// before is called for each request without the lock. If it returns a status, the request fails with it.
+	// before is called for each request, without the lock. If it returns a non-zero HTTP status, the request fails with
+	// that status.
 	before func(r *http.Request) int
 }
 
@@ -46,7 +47,7 @@ func (f *fakeAPI) intercept(before func(*http.Request) int) {
 	f.before = before
 }
 
-// must makes a request that is not intercepted.
+// must sends a request that bypasses before, and fails the test on an error.
 func (f *fakeAPI) must(t *testing.T, method, path, body string) {
 	t.Helper()
 	if status, _ := f.do(method, path, []byte(body)); status != http.StatusOK {
@@ -103,7 +104,8 @@ func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(answer)
 }
 
-// watch begins with the objects that are newer than the list. No test deletes one between a list and its watch.
+// watch first sends the objects that are newer than the requested resourceVersion. It does not replay deletions,
+// because no test deletes an object between a list and its watch.
 func (f *fakeAPI) watch(w http.ResponseWriter, r *http.Request) {
 	resource, _, _, _ := split(r.URL.Path)
 	events := make(chan []byte, 4096)

@@ -10,8 +10,8 @@ import (
 	"towtank/sim"
 )
 
-// Do runs steps of the scenario language, one in each line, that inject or repair a fault or change a Pod. It returns
-// what they print. No step runs if one of them is invalid.
+// Do runs text, which has one scenario step per line, and returns the steps' output. Only steps that inject or repair a
+// fault, change a Pod or delete an object are allowed. If any line is invalid, no step runs.
 func (n *Nodes) Do(text string) (output string, err error) {
 	var steps []lang.Step
 	for line := range strings.Lines(text) {
@@ -53,7 +53,8 @@ func (n *Nodes) Do(text string) (output string, err error) {
 	return output, nil
 }
 
-// Faults returns scenario lines that give a copy of the cluster the faults that its nodes and links have now.
+// Faults returns the current faults of the simulated nodes and links, as scenario steps that reproduce them in a copy
+// of the cluster.
 func (n *Nodes) Faults() (lines []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -91,7 +92,7 @@ func (n *Nodes) Faults() (lines []string) {
 	return lines
 }
 
-// lastStepObserver is the observer of a simulator that nobody else observes.
+// lastStepObserver remembers the result of the last scenario step. It is used if Options.Observer is nil.
 type lastStepObserver struct{ last scenarios.Step }
 
 func (l *lastStepObserver) Step(s scenarios.Step)       { l.last = s }

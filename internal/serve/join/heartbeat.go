@@ -11,7 +11,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// notReadyAfterSeconds is after how many seconds a node that is off or cut off from the API server becomes NotReady.
+// notReadyAfterSeconds is how long a node may be down, or cut off from the API server, before it becomes NotReady.
 const notReadyAfterSeconds = 2
 
 // every calls f at an interval until the context ends.
@@ -28,7 +28,8 @@ func every(ctx context.Context, interval time.Duration, f func()) {
 	}
 }
 
-// monitorNodes does the job of the node controller, once a second. The caller holds the lock.
+// monitorNodes acts as the node lifecycle controller: it marks offline nodes NotReady, and recovered nodes Ready. It is
+// called once a second, with the lock held.
 func (n *Nodes) monitorNodes() {
 	var recovered []string
 	for _, node := range n.world.Nodes() {
@@ -48,7 +49,8 @@ func (n *Nodes) monitorNodes() {
 	n.markReady(recovered)
 }
 
-// heartbeat renews the simulator's Lease, and those of the nodes if a controller manager reads them.
+// heartbeat renews the simulator's Lease. If a real controller manager runs, it also marks the online nodes Ready and
+// renews their Leases.
 func (n *Nodes) heartbeat(ctx context.Context) {
 	n.renewLease(ctx, metav1.NamespaceSystem, tankLease)
 	if n.StandsIn.Controllers {
@@ -61,14 +63,14 @@ func (n *Nodes) heartbeat(ctx context.Context) {
 			online = append(online, node.Name())
 		}
 	}
-	n.markReady(online) // the controller manager treats them as dead after the API server was down
+	n.markReady(online) // the controller manager marks them NotReady after an API server outage
 	n.mu.Unlock()
 	for _, node := range online {
 		n.renewLease(ctx, corev1.NamespaceNodeLease, node)
 	}
 }
 
-// markReady reports nodes as ready, and those of their Pods whose containers are ready.
+// markReady marks the given nodes Ready, together with their Pods whose containers are ready.
 func (n *Nodes) markReady(nodes []string) {
 	if len(nodes) == 0 {
 		return
@@ -80,7 +82,7 @@ func (n *Nodes) markReady(nodes []string) {
 		pod := o.(*corev1.Pod)
 		markedDead := hasCondition(pod, corev1.ContainersReady) && !hasCondition(pod, corev1.PodReady)
 		if markedDead && slices.Contains(nodes, pod.Spec.NodeName) {
-			_ = n.world.Kube.SetPodReady(pod.Namespace, pod.Name, true) // it was just read
+			_ = n.world.Kube.SetPodReady(pod.Namespace, pod.Name, true) // the Pod exists, as it was just listed
 		}
 	}
 }
@@ -91,7 +93,8 @@ func hasCondition(pod *corev1.Pod, condition corev1.PodConditionType) bool {
 	})
 }
 
-// reportEvents writes each of the simulator's Events once.
+// reportEvents copies the simulator's new Events to the real API server every second, until ctx is done. An Event that
+// repeats is written only once.
 func (n *Nodes) reportEvents(ctx context.Context) {
 	var reported map[kube.RecordedEvent]bool
 	every(ctx, time.Second, func() {
@@ -113,7 +116,8 @@ func (n *Nodes) reportEvents(ctx context.Context) {
 	})
 }
 
-// createEvent writes an Event, or loses it, as Kubernetes' own recorder would.
+// createEvent writes e to the real API server. If that fails, the Event is dropped, as with Kubernetes' own event
+// recorder.
 func (n *Nodes) createEvent(ctx context.Context, e *kube.RecordedEvent) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -1,12 +1,13 @@
-// Package join puts simulated nodes under a real API server. The simulator keeps its own API as a copy of the real one,
-// so that agents, kubelets and controllers run as in any scenario:
+// Package join connects simulated nodes to a real API server. The simulator keeps a copy of the real API objects in
+// sim/kube, so that its agents, kubelets and controllers run as in any scenario. Begin reading at Start; pairs.go keeps
+// each object and its copy in sync.
 //
-//	real API server ──watch.go: all objects──▶ pairs.go ◀──▶ sim/kube ◀──▶ kubelets, agents, stand-in controllers
+//	real API server ──watch.go: all objects──▶ pairs.go ◀──▶ sim/kube ◀──▶ kubelets, agents, built-in controllers
 //	     ▲    │                                   │                              ▲
 //	     │    └──exec──▶ kubelet.go ──────────────┼───────simulated packets──────┘
-//	     └──────push.go: what the tank wrote──────┘
+//	     └──────push.go: the simulator's writes───┘
 //
-// One lock guards the simulator. Virtual time follows the clock, and jumps ahead while agents have work.
+// One lock guards the simulator. Virtual time follows the wall clock, and jumps ahead while agents have work.
 package join
 
 import (
@@ -33,33 +34,37 @@ import (
 	"towtank/sim/kube"
 )
 
-// Options say what joins.
+// Options configures the simulated nodes that Start adds to a cluster.
 type Options struct {
 	Nodes []string
-	// Settings are options of the scenario language. Families and Service networks are the cluster's by default.
+	// Settings are options of the scenario language, as key=value. The IP families and Service CIDRs default to the
+	// cluster's.
 	Settings []string
 	Seed     uint64
-	// Beside allows a cluster that has real nodes.
+	// Beside allows joining a cluster that has real nodes.
 	Beside bool
-	// Own says that package controlplane runs the API server.
+	// Own is set if package controlplane runs the API server.
 	Own bool
-	// Volumes binds claims to simulated volumes, and LoadBalancers gives such Services an address.
+	// Volumes binds PersistentVolumeClaims to simulated volumes. LoadBalancers assigns addresses to Services of type
+	// LoadBalancer.
 	Volumes, LoadBalancers bool
-	// Endless is for a cluster that people use, and not a test. Pods start and terminate in real time, and the history
-	// that only assertions read is dropped, so that memory does not grow.
+	// Endless is for a long-running, interactive cluster rather than a test. Pods start and terminate in real time, and
+	// the history that only assertions read is dropped, so that memory does not grow.
 	Endless bool
 	// Strict keeps a Pod from starting while a Secret or a ConfigMap that it needs is missing.
 	Strict bool
-	// Observer hears of the steps of Live; nil: nobody does.
+	// Observer, if not nil, receives the result of each step that runs in Nodes.Live.
 	Observer scenarios.Observer
-	// Warn is told what goes wrong, each text once.
+	// Warn, if not nil, is called with warnings. Repeated messages are suppressed.
 	Warn func(text string)
 }
 
-// Nodes are simulated nodes that have joined. Who uses Live holds their lock.
+// Nodes is a set of simulated nodes that have joined a real API server. Callers must hold its lock (see Lock) while
+// they use Live.
 type Nodes struct {
 	Live *scenarios.Live
-	// StandsIn says for which of the cluster's programs the tank does.
+	// StandsIn records which parts of the control plane, such as the scheduler and the controllers, the simulator
+	// provides because the cluster lacks them.
 	StandsIn kube.Following
 
 	// These fields do not change after Start.
@@ -78,31 +83,33 @@ type Nodes struct {
 	warned  warnings
 
 	// mu guards the remaining fields, and everything in the simulator.
-	mu              sync.Mutex
-	world           *sim.World
-	apiServerHost   *sim.External
-	observer        lastStepObserver
-	pairs           map[objectID]*objectPair
-	clientByKind    map[kube.Kind]dynamic.NamespaceableResourceInterface
-	watchedVersion  map[kube.Kind]uint64     // the resource version up to which the watch has delivered
-	writer          actor                    // whose change the simulated API is storing
-	writeCount      uint64                   // how many changes the simulator has made
-	unassigned      int                      // changes of Services that need a load balancer, since the last assignment
-	offlineSeconds  map[string]int           // for how many seconds a node has been offline
-	pendingCommands map[string]bool          // Pods whose command is about to run
-	outputByPod     map[string]commandOutput // of the commands of Pods
-	uncheckedRefs   map[string]*[]reference  // by Pod, until checkReferences lets it start
+	mu             sync.Mutex
+	world          *sim.World
+	apiServerHost  *sim.External
+	observer       lastStepObserver
+	pairs          map[objectID]*objectPair
+	clientByKind   map[kube.Kind]dynamic.NamespaceableResourceInterface
+	watchedVersion map[kube.Kind]uint64 // the resourceVersion of the last watch event or list
+	writer         actor                // the origin of the change that sim/kube is storing
+	writeCount     uint64               // how many changes the simulator has made
+	// updates of Services that need a load balancer address, since the last assignment
+	unassigned      int
+	offlineSeconds  map[string]int  // by node name
+	pendingCommands map[string]bool // keys of the Pods whose command is about to run
+	outputByPod     map[string]commandOutput
+	uncheckedRefs   map[string]*[]reference // by Pod key, until checkReferences lets the Pod start
 	clock           clockMapper
 	changed         chan struct{} // closed at the next change of an object or fault
 }
 
-// How many requests write at once, and how long one may take.
+// pushWorkers is the number of concurrent writes to the API server. requestTimeout limits each API request.
 const (
 	pushWorkers    = 16
 	requestTimeout = 10 * time.Second
 )
 
-// Start returns when the nodes are Ready in the cluster. The context ends only the start.
+// Start creates the simulated nodes, registers them with the API server in config, and returns when they are Ready. ctx
+// applies only to the startup; call Stop or Leave to stop the nodes.
 func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err error) {
 	config = rest.CopyConfig(config)
 	config.QPS = -1
@@ -142,7 +149,8 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 	return n, nil
 }
 
-// start starts the goroutines, which run until life ends.
+// start starts the background goroutines, which run until lifetime is done. It waits, within ctx, until the nodes are
+// registered and the add-ons are ready.
 func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
 	n.running.Go(func() { every(lifetime, leaseRenewSeconds*time.Second, func() { n.heartbeat(lifetime) }) })
 	if err := n.serveKubelet(lifetime); err != nil {
@@ -171,13 +179,14 @@ func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
 	return n.addons.Ready(ctx)
 }
 
-// createWorld makes the world, with its nodes.
+// createWorld creates the simulated world and its nodes. settings are the scenario options detected in the cluster;
+// Options.Settings override them.
 func (n *Nodes) createWorld(settings []string) error {
 	settings = slices.DeleteFunc(settings, func(found string) bool {
 		key, _, _ := strings.Cut(found, "=")
 		return slices.ContainsFunc(n.options.Settings, func(given string) bool { return strings.HasPrefix(given, key+"=") })
 	})
-	// Virtual time runs fast while there is work: audits by it would be most of that.
+	// Virtual time runs fast while there is work, so audits at the default interval would make up most of that work.
 	text := fmt.Sprintf("option auditEvery=1h\noption %s\nnodes %s\n",
 		strings.Join(slices.Concat(settings, n.options.Settings), "\noption "), strings.Join(n.options.Nodes, " "))
 	f, err := lang.Parse("the tank", []byte(text))
@@ -205,31 +214,33 @@ func (n *Nodes) createWorld(settings []string) error {
 	return err
 }
 
-// Lock takes the simulator, with all done that it has heard of.
+// Lock takes exclusive access to the simulator, and then lets it process all changes that it has received.
 func (n *Nodes) Lock() {
 	n.mu.Lock()
 	n.settle()
 }
 
-// Unlock gives the simulator back.
+// Unlock releases the simulator.
 func (n *Nodes) Unlock() {
 	n.clock.record(n.world.Now(), time.Now())
 	n.mu.Unlock()
 }
 
+// settle runs the simulator until it is idle, and reports its problems as warnings. The caller must hold the lock.
 func (n *Nodes) settle() {
 	n.world.Kube.Sync()
 	if n.unassigned > 0 {
 		n.unassigned = 0
 		n.assignLoadBalancers()
 	}
-	_ = n.world.Settle(2 * time.Second) // what is refused is tried again later, as on a real node
+	_ = n.world.Settle(2 * time.Second) // rejected writes are retried later, as on a real node
 	n.runCommands()
 	for _, p := range n.world.Problems() {
 		n.warn("in the simulator: %s", p)
 	}
 }
 
+// run settles the simulator after each change, and advances virtual time every second, until ctx is done.
 func (n *Nodes) run(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -242,20 +253,21 @@ func (n *Nodes) run(ctx context.Context) {
 		case <-ticker.C:
 			n.Lock()
 			n.monitorNodes()
-			_ = n.world.Advance(time.Second) // a livelock ends, and the next second goes on
+			_ = n.world.Advance(time.Second) // an error is a livelock; continue at the next tick
 		}
 		n.Unlock()
-		time.Sleep(5 * time.Millisecond) // what comes meanwhile is done together
+		time.Sleep(5 * time.Millisecond) // batch the changes that arrive meanwhile
 	}
 }
 
-// warnings are the texts that were printed lately.
+// warnings remembers the recently reported warnings, to suppress duplicates.
 type warnings struct {
 	sync.Mutex
 	known map[string]bool
 }
 
-// maxWarnings bounds the memory for warnings, many of which name a Pod.
+// maxWarnings limits the number of remembered warnings. Many warnings name a Pod, so the set could otherwise grow
+// forever.
 const maxWarnings = 1000
 
 func (n *Nodes) warn(format string, args ...any) {

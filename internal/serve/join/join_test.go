@@ -53,7 +53,8 @@ func (j *fixture) sync() { j.ExpectWithOffset(1, j.nodes.Sync(j.t.Context())).To
 
 func (j *fixture) phase(name string) string { return j.field(pods+"/"+name, "status", "phase") }
 
-// holdStatus stops the next write of a Pod's status until release is called. It returns when the request has arrived.
+// holdStatus calls cause, and returns once the resulting write of a Pod's status has reached the API server. The write
+// blocks until release is called.
 func (j *fixture) holdStatus(cause func()) (release func()) {
 	arrived := make(chan struct{})
 	released := make(chan struct{})
@@ -172,7 +173,7 @@ func TestSyncReportsARejectedWrite(t *testing.T) {
 	j.Expect(j.nodes.Sync(t.Context())).To(MatchError(ContainSubstring("writing Pod default/a to the API server")))
 }
 
-// The flag counts even while the cluster has no real node.
+// Options.Beside applies even while the cluster has no real node.
 func TestThePluginWritesNothingBesideRealNodes(t *testing.T) {
 	const pools = "/apis/crd.antrea.io/v1beta1/externalippools"
 	for beside, status := range map[bool]string{false: "map[total:2]", true: "<nil>"} {
@@ -186,7 +187,7 @@ func TestThePluginWritesNothingBesideRealNodes(t *testing.T) {
 
 var churn = flag.Int("churn", 900, "how many Pods come and go in TestDeletedPodsAreForgotten")
 
-// The limit is far below the size of the Pods, and above the noise of buffers.
+// The limit on heap growth is far below the total size of the Pods, and above the noise from buffers.
 func TestDeletedPodsAreForgotten(t *testing.T) {
 	slow.Test(t)
 	j := joinFake(t)
@@ -207,7 +208,7 @@ func TestDeletedPodsAreForgotten(t *testing.T) {
 			}
 		}
 		j.sync()
-		// The simulator forgets once a second.
+		// The simulator drops its history once a second.
 		j.Eventually(func() int {
 			j.nodes.Lock()
 			defer j.nodes.Unlock()
@@ -215,7 +216,7 @@ func TestDeletedPodsAreForgotten(t *testing.T) {
 		}).Should(BeZero())
 		var m runtime.MemStats
 		runtime.GC()
-		runtime.GC() // the first collection only moves what pools hold
+		runtime.GC() // the first collection only moves the contents of sync.Pools
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
@@ -225,7 +226,7 @@ func TestDeletedPodsAreForgotten(t *testing.T) {
 	j.Expect(after - before).To(BeNumerically("<", limitBytes))
 }
 
-// A Pod lacks a Secret, and then its key. Only a strict kubelet waits for them.
+// A Pod's Secret is missing, and then only its key. The Pod waits for them only with Options.Strict.
 func TestMissingSecret(t *testing.T) {
 	t.Parallel() // it waits for the kubelet's retries
 	const secrets, events = "/api/v1/namespaces/default/secrets", "/api/v1/namespaces/default/events"

@@ -16,7 +16,8 @@ import (
 	"k8s.io/client-go/util/cert"
 )
 
-// serveKubelet answers what the API server asks of the kubelets.
+// serveKubelet starts the HTTPS server that acts as the kubelet of all simulated nodes, until ctx is done. It serves
+// the API server's exec, attach and log requests.
 func (n *Nodes) serveKubelet(ctx context.Context) error {
 	certificate, key, err := cert.GenerateSelfSignedCertKey("localhost", nil, nil)
 	if err != nil {
@@ -48,7 +49,8 @@ func (n *Nodes) serveKubelet(ctx context.Context) error {
 	return nil
 }
 
-// authorizeRequest lets in whom a real kubelet would: who has a certificate of the cluster's authority, and may use nodes/proxy.
+// authorizeRequest checks a request as a real kubelet would. The client needs a certificate from the cluster's CA, and
+// permission to use nodes/proxy.
 func (n *Nodes) authorizeRequest(r *http.Request) error {
 	chain := r.TLS.PeerCertificates
 	if len(chain) == 0 {

@@ -13,12 +13,13 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// A cluster has one tank at a time: two would take each other's Nodes, and drop each other's endpoints. It holds this
-// Lease of kube-system. One that was killed is succeeded when that has run out.
+// Only one simulator may join a cluster at a time, because two would take over each other's Nodes and drop each other's
+// endpoints. The simulator therefore holds the Lease tankLease in kube-system. If it is killed, another can join once
+// the Lease has expired.
 const (
 	tankLease         = "towtank-tank"
 	leaseSeconds      = 40
-	leaseRenewSeconds = 10 // seconds
+	leaseRenewSeconds = 10
 )
 
 var errLeaseHeld = fmt.Errorf("another tank has joined it, or had %d s ago (Lease kube-system/%s)", leaseSeconds, tankLease)
@@ -29,7 +30,7 @@ func newLease(name string) *coordinationv1.Lease {
 	}}
 }
 
-// acquireLease takes the tank's Lease.
+// acquireLease takes the simulator's Lease. It returns errLeaseHeld if another simulator holds it.
 func (n *Nodes) acquireLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -52,7 +53,7 @@ func (n *Nodes) acquireLease(ctx context.Context) error {
 	return err
 }
 
-// renewLease renews a Lease or makes it, or does so the next time.
+// renewLease renews a Lease, or creates it if it is missing. It ignores errors, because the next heartbeat retries.
 func (n *Nodes) renewLease(ctx context.Context, namespace, name string) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -63,18 +64,19 @@ func (n *Nodes) renewLease(ctx context.Context, namespace, name string) {
 	}
 }
 
-// releaseLease deletes a Lease. One that stays runs out.
+// releaseLease deletes a Lease. It ignores errors, because a Lease that remains will expire.
 func (n *Nodes) releaseLease(ctx context.Context, namespace, name string) {
 	_ = n.typedClient.CoordinationV1().Leases(namespace).Delete(ctx, name, metav1.DeleteOptions{})
 }
 
-// hasLeaderLease reports whether a program of the control plane has a Lease.
+// hasLeaderLease reports whether a control plane component, such as kube-scheduler, has a leader election Lease in
+// kube-system.
 func (n *Nodes) hasLeaderLease(ctx context.Context, program string) (bool, error) {
 	_, err := n.typedClient.CoordinationV1().Leases(metav1.NamespaceSystem).Get(ctx, program, metav1.GetOptions{})
 	return exists(err)
 }
 
-// exists tells from the error of a Get whether there is such an object.
+// exists reports, from the error of a Get request, whether the object exists. It returns any error other than NotFound.
 func exists(err error) (bool, error) {
 	if apierrors.IsNotFound(err) {
 		return false, nil

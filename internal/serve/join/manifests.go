@@ -10,8 +10,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Manifests returns the objects that decide what packets experience, as kubectl get -o json prints them, and a channel
-// that is closed when one changes. The list also has the given objects, which the simulator does not follow.
+// Manifests returns the objects that affect networking as a JSON List, in the format of kubectl get -o json. The List
+// also includes others, which are objects that the simulator does not mirror. changed is closed at the next change of a
+// mirrored object or of a fault.
 func (n *Nodes) Manifests(others ...runtime.Object) (list []byte, changed <-chan struct{}, err error) {
 	n.Lock()
 	all := slices.Clone(others)

@@ -11,8 +11,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// createPatch returns the patch from one version of an object to another, without what an API server sets. That of a
-// Pod is a strategic merge patch, which leaves others' conditions alone; any other is a JSON merge patch.
+// createPatch returns the patch that turns from into to, ignoring the metadata that the API server sets. For a Pod it
+// is a strategic merge patch, which preserves the conditions of other writers. For other kinds it is a JSON merge
+// patch.
 func createPatch(from, to object) ([]byte, error) {
 	to = to.DeepCopyObject().(object)
 	to.SetUID(from.GetUID())
@@ -33,7 +34,7 @@ func createPatch(from, to object) ([]byte, error) {
 	return jsonpatch.CreateMergePatch(a, b)
 }
 
-// rebase returns onto with what was changed from base to local.
+// rebase returns a copy of onto with the changes from base to local applied to it.
 func rebase(kind kube.Kind, base, local, onto object) (object, error) {
 	patch, err := createPatch(base, local)
 	if err != nil {
@@ -55,7 +56,7 @@ func rebase(kind kube.Kind, base, local, onto object) (object, error) {
 	return merged, json.Unmarshal(data, merged)
 }
 
-// withStatusOf returns o with the status of another object.
+// withStatusOf returns a copy of o that has the status of other.
 func withStatusOf(kind kube.Kind, o, other object) (object, error) {
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o)
 	if err != nil {

@@ -14,12 +14,14 @@ import (
 	"k8s.io/apimachinery/pkg/version"
 )
 
-// nodeView says how the simulated Nodes appear in the API server.
+// nodeView controls how the simulated Nodes appear in the real API server.
 type nodeView struct {
-	version string // of the kubelets
-	// podCIDRs is false where a controller manager may allocate them: it exits if it finds one outside its range.
+	version string // the kubelet version to report
+	// podCIDRs is whether to publish the Pod CIDRs. It is false if a controller manager may allocate them, because that
+	// exits if it finds a CIDR outside its range.
 	podCIDRs bool
-	// internalIPs is false where the API server would dial them to reach a kubelet.
+	// internalIPs is whether to publish the InternalIP addresses. It is false if the API server would dial them to
+	// reach a kubelet.
 	internalIPs bool
 }
 
@@ -71,7 +73,8 @@ func (n *Nodes) kubeletEndpoint() corev1.NodeDaemonEndpoints {
 	return corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: int32(port)}}
 }
 
-// requiresToleration reports whether the cluster does real work, so that only Pods that ask for it come to the simulated nodes.
+// requiresToleration reports whether the cluster runs real workloads. The simulated Nodes are then tainted, and receive
+// only Pods that tolerate the taint.
 func (n *Nodes) requiresToleration() bool {
 	return n.cluster == sharedCluster && !n.StandsIn.Controllers
 }

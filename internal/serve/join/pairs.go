@@ -19,6 +19,7 @@ type object interface {
 	metav1.Object
 }
 
+// objectID identifies an object by its kind and its key, which is "namespace/name", or "name" if it is cluster-scoped.
 type objectID struct {
 	kind kube.Kind
 	key  string
@@ -28,20 +29,20 @@ func idOf(kind kube.Kind, o metav1.Object) objectID {
 	return objectID{kind, kube.Key(kind, o.GetNamespace(), o.GetName())}
 }
 
-// objectPair is an object of the API server and the tank's copy. The copy is the real one with those changes of the tank that
-// are not written yet: their difference is what is to be pushed.
+// objectPair links an object in the real API server with its copy in the simulator. The copy equals the real object
+// plus the simulator's changes that are not written yet, so the difference between the two is the patch to push.
 type objectPair struct {
-	real    object    // as the API server had it last; nil: it has none
-	copyUID types.UID // of the tank's object that stands for real. One that the tank has made keeps its own.
-	// creator has created real. Leave deletes what the simulator has created.
+	real    object    // the last known version in the API server; nil if there is none
+	copyUID types.UID // the copy's UID, which differs from real's if the simulator created the object
+	// creator is the side that created real. Leave deletes the objects that the simulator created.
 	creator      actor
 	state        syncState
 	queuedEvents []watchEvent // watch events that arrived during a write
-	deletedUID   types.UID    // by the tank: news of it are old
+	deletedUID   types.UID    // a real object that the simulator deleted; its watch events are ignored
 	lastErr      error        // of the last write
 }
 
-// watchEvent is a version of an object of the API server, or its last.
+// watchEvent is a new version of an object in the real API server or, if deleted is set, its final version.
 type watchEvent struct {
 	object
 	deleted bool
@@ -54,6 +55,7 @@ func parseVersion(version string) uint64 {
 
 func versionOf(o metav1.Object) uint64 { return parseVersion(o.GetResourceVersion()) }
 
+// pair returns the objectPair for id, and creates it if necessary.
 func (n *Nodes) pair(id objectID) *objectPair {
 	if n.pairs[id] == nil {
 		n.pairs[id] = &objectPair{}
@@ -61,7 +63,7 @@ func (n *Nodes) pair(id objectID) *objectPair {
 	return n.pairs[id]
 }
 
-// local returns the tank's object, nil if it has none.
+// local returns the simulator's copy of the object id, or nil if there is none.
 func (n *Nodes) local(id objectID) object {
 	namespace, objectName, namespaced := strings.Cut(id.key, "/")
 	if !namespaced {
@@ -73,7 +75,9 @@ func (n *Nodes) local(id objectID) object {
 	return found
 }
 
-// observeSimulator has all pushed that the tank writes from now on, and its Nodes.
+// observeSimulator subscribes to the changes in sim/kube, so that the simulator's own writes are queued for the real
+// API server. It also notes Services and Pods that need further work, and queues the simulated Nodes for their first
+// write.
 func (n *Nodes) observeSimulator() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -106,7 +110,7 @@ func (n *Nodes) observeSimulator() {
 	})
 	for _, node := range n.options.Nodes {
 		n.enqueuePush(objectID{kube.KindNode, node})
-		n.pair(objectID{kube.KindNode, node}).creator = simulator // also if a tank that was killed has left it
+		n.pair(objectID{kube.KindNode, node}).creator = simulator // even if a killed simulator left the Node behind
 	}
 }
 
@@ -118,6 +122,7 @@ func (n *Nodes) notifyChanged() {
 	}
 }
 
+// enqueuePush records that the simulator has changed its copy of id, and queues a write to the real API server.
 func (n *Nodes) enqueuePush(id objectID) {
 	p := n.pair(id)
 	p.state = p.state.afterChange()
@@ -125,7 +130,8 @@ func (n *Nodes) enqueuePush(id objectID) {
 	n.pushQueue.Add(id)
 }
 
-// shouldMirror reports whether an object is any of the tank's business.
+// shouldMirror reports whether o should be copied into the simulator. All objects are, except real Nodes and the Pods
+// bound to them.
 func (n *Nodes) shouldMirror(o object) bool {
 	switch o := o.(type) {
 	case *corev1.Node:
@@ -136,7 +142,9 @@ func (n *Nodes) shouldMirror(o object) bool {
 	return true
 }
 
-// shouldSchedule reports whether the tank's scheduler places a Pod: none that the API server has not admitted.
+// shouldSchedule reports whether the simulator's scheduler should place pod. The real API server must have admitted the
+// Pod, and the Pod must use the default scheduler. In a cluster with real workloads, it must also tolerate the taint of
+// the simulated Nodes.
 func (n *Nodes) shouldSchedule(pod *corev1.Pod) bool {
 	p := n.pairs[idOf(kube.KindPod, pod)]
 	if p == nil || p.real == nil || p.copyUID != pod.UID || pod.Spec.SchedulerName != corev1.DefaultSchedulerName {
@@ -147,7 +155,8 @@ func (n *Nodes) shouldSchedule(pod *corev1.Pod) bool {
 	})
 }
 
-// handleWatchEvent takes what a watch has brought.
+// handleWatchEvent applies an event from the real API server to the simulator's copy of id. It ignores stale events,
+// and queues the event if a write of the object is in flight.
 func (n *Nodes) handleWatchEvent(id objectID, event watchEvent) {
 	p := n.pair(id)
 	defer n.dropIfUnused(id)
@@ -167,11 +176,11 @@ func (n *Nodes) handleWatchEvent(id objectID, event watchEvent) {
 		}
 	case event.deleted, p.real != nil && versionOf(event) <= versionOf(p.real):
 	case same && (local == nil || local.GetUID() != p.copyUID):
-		p.real = event.object // the tank has deleted it
+		p.real = event.object // the simulator has deleted its copy
 	case same:
 		n.mergeFromServer(id, p.real, event.object)
 	case p.real == nil && local != nil && !id.kind.Namespaced():
-		p.copyUID = local.GetUID() // both have had it from the start
+		p.copyUID = local.GetUID() // the object exists on both sides from the start
 		n.mergeFromServer(id, local, event.object)
 	default:
 		p.copyUID = event.GetUID()
@@ -181,7 +190,8 @@ func (n *Nodes) handleWatchEvent(id objectID, event watchEvent) {
 	}
 }
 
-// mergeFromServer makes an object the real one of its pair. What the tank's differs in from base stays in the copy.
+// mergeFromServer records real as the API server's latest version of id, and updates the simulator's copy from it. If
+// the copy has unwritten changes, its differences from base are reapplied on top of real.
 func (n *Nodes) mergeFromServer(id objectID, base, real object) {
 	p := n.pair(id)
 	merged := real.DeepCopyObject().(object)
@@ -194,7 +204,7 @@ func (n *Nodes) mergeFromServer(id objectID, base, real object) {
 		}
 	}
 	if pod, is := real.(*corev1.Pod); is && pod.Spec.NodeName != "" &&
-		pod.Spec.NodeName != merged.(*corev1.Pod).Spec.NodeName { // another scheduler was first
+		pod.Spec.NodeName != merged.(*corev1.Pod).Spec.NodeName { // another scheduler bound it first
 		merged = pod.DeepCopy()
 		p.state = inSync
 		n.storeLocal(id, nil)
@@ -202,14 +212,14 @@ func (n *Nodes) mergeFromServer(id objectID, base, real object) {
 	}
 	merged.SetUID(p.copyUID)
 	if local := n.local(id); local != nil && local.GetUID() == p.copyUID && merged.GetDeletionTimestamp() == nil {
-		// The API server's version with the deletion is still to come.
+		// Keep the local deletion: the API server's version that shows it has not arrived yet.
 		merged.SetDeletionTimestamp(local.GetDeletionTimestamp())
 		merged.SetDeletionGracePeriodSeconds(local.GetDeletionGracePeriodSeconds())
 	}
 	switch o := merged.(type) {
 	case *corev1.Node:
 		n.setSimulatedAddresses(o)
-		// Admission gives this taint to each new Node, and the controller manager would take it away.
+		// Admission adds this taint to each new Node. Remove it, as the controller manager would.
 		if slices.ContainsFunc(o.Spec.Taints, isNotReadyTaint) && n.world.Node(o.Name).Online() {
 			o.Spec.Taints = slices.DeleteFunc(o.Spec.Taints, isNotReadyTaint)
 			n.enqueuePush(id)
@@ -222,22 +232,25 @@ func (n *Nodes) mergeFromServer(id objectID, base, real object) {
 	n.storeLocal(id, merged)
 	if pod, is := merged.(*corev1.Pod); is && len(pod.Spec.ReadinessGates) > 0 && pod.Spec.NodeName != "" &&
 		hasCondition(pod, corev1.ContainersReady) && n.world.Node(pod.Spec.NodeName).Online() {
-		_ = n.world.Kube.SetPodReady(pod.Namespace, pod.Name, true) // a gate may have changed; the Pod was just stored
+		// a readiness gate may have changed; the Pod exists
+		_ = n.world.Kube.SetPodReady(pod.Namespace, pod.Name, true)
 	}
 	if pod, is := merged.(*corev1.Pod); is && pod.DeletionTimestamp != nil && kube.Lingers(pod) == 0 {
-		n.world.Kube.Put(id.kind, id.key, nil) // its containers end at once, so its successor can have its name
+		n.world.Kube.Put(id.kind, id.key, nil) // its containers stop at once, which frees the name for a replacement
 	}
 }
 
 func isNotReadyTaint(t corev1.Taint) bool { return t.Key == corev1.TaintNodeNotReady }
 
+// storeLocal stores o in the simulator, or deletes the copy if o is nil, without pushing the change back to the real
+// API server.
 func (n *Nodes) storeLocal(id objectID, o object) {
 	n.writer = apiServer
 	defer func() { n.writer = simulator }()
 	n.world.Kube.Put(id.kind, id.key, o)
 }
 
-// dropIfUnused forgets a pair of which nothing is left.
+// dropIfUnused removes the pair for id if the real object is gone, and no write or deletion event is outstanding.
 func (n *Nodes) dropIfUnused(id objectID) {
 	if p := n.pairs[id]; p.real == nil && p.state == inSync && p.deletedUID == "" {
 		delete(n.pairs, id)

@@ -17,7 +17,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// runPushWorker writes to the API server what the tank has written, until the queue ends.
+// runPushWorker writes the simulator's changes to the real API server until pushQueue shuts down. Failed writes are
+// retried with backoff.
 func (n *Nodes) runPushWorker(ctx context.Context) {
 	for {
 		id, shutDown := n.pushQueue.Get()
@@ -38,22 +39,27 @@ func (n *Nodes) runPushWorker(ctx context.Context) {
 	}
 }
 
-// quietRetries is how often a write is refused before people hear of it: a watch may be about to explain it.
+// quietRetries is the number of times that a rejected write is retried before a warning is reported. A watch event that
+// resolves the rejection may be about to arrive.
 const quietRetries = 5
 
-// pushOp is the push of one pair, outside the lock.
+// pushOp is one attempt to write the simulator's copy of an object to the real API server. It runs without the lock.
 type pushOp struct {
 	n      *Nodes
 	id     objectID
 	client dynamic.NamespaceableResourceInterface
-	// local is the simulator's object, nil if it was deleted. real follows the API server's answers.
+	// local is the simulator's copy, or nil if that was deleted. real is the API server's version, and is updated from
+	// each response.
 	local, real object
-	// copyUID is the UID of the simulator's object that stands for real. With another UID, local replaces real.
+	// copyUID is the UID of the copy that corresponds to real. If local has a different UID, real is deleted and local
+	// is created.
 	copyUID types.UID
-	// createdUID and deleted are the UIDs of the objects that this write has created and deleted.
+	// createdUID and deletedUID identify the real objects that this operation has created and deleted.
 	createdUID, deletedUID types.UID
 }
 
+// pushOne writes the unwritten changes of id to the real API server, merges the response into the copy, and handles the
+// watch events that arrived meanwhile. It releases the lock during the requests.
 func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 	n.mu.Lock()
 	p := n.pairs[id]
@@ -65,7 +71,7 @@ func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 	p.state = writing
 	n.mu.Unlock()
 
-	// It is not cut short when the tank ends: what it makes has to be known, to be deleted.
+	// Do not cancel the write when the simulator stops: Leave must know each created object in order to delete it.
 	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	err := w.do(limited)
 	cancel()
@@ -85,11 +91,11 @@ func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 		switch {
 		case err == nil:
 			n.mergeFromServer(id, w.local, w.real)
-		case w.createdUID != "": // but for its status
+		case w.createdUID != "": // the object was created, but its status may not be written
 			if base, err := withStatusOf(id.kind, w.local, w.real); err == nil {
 				n.mergeFromServer(id, base, w.real)
 			}
-		case w.real != before: // a part was written
+		case w.real != before: // some of the changes were written
 			n.mergeFromServer(id, before, w.real)
 		}
 	}
@@ -102,6 +108,8 @@ func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 	return err
 }
 
+// do makes the real object match w.local. As needed, it deletes, creates, binds and patches the object, and patches its
+// status.
 func (w *pushOp) do(ctx context.Context) error {
 	if w.real != nil && (w.local == nil || w.local.GetUID() != w.copyUID) {
 		if err := forceDelete(ctx, w.client, w.real); err != nil {
@@ -124,7 +132,7 @@ func (w *pushOp) do(ctx context.Context) error {
 			return err
 		}
 	}
-	wanted.SetDeletionTimestamp(w.real.GetDeletionTimestamp()) // only the API server writes them
+	wanted.SetDeletionTimestamp(w.real.GetDeletionTimestamp()) // only the API server sets these fields
 	wanted.SetDeletionGracePeriodSeconds(w.real.GetDeletionGracePeriodSeconds())
 	data, err := createPatch(w.real, wanted)
 	if err != nil {
@@ -137,7 +145,7 @@ func (w *pushOp) do(ctx context.Context) error {
 	status := patch["status"]
 	delete(patch, "status")
 	if w.createdUID != "" {
-		patch = nil // what differs is the API server's defaults
+		patch = nil // the only differences are the API server's defaults
 	}
 	if pod, is := wanted.(*corev1.Pod); is {
 		delete(patch, "spec")
@@ -173,7 +181,7 @@ func (w *pushOp) create(ctx context.Context, client dynamic.ResourceInterface, o
 	}
 	w.createdUID = w.real.GetUID()
 	if pod, is := o.(*corev1.Pod); is {
-		pod.Status.QOSClass = w.real.(*corev1.Pod).Status.QOSClass // it cannot be changed
+		pod.Status.QOSClass = w.real.(*corev1.Pod).Status.QOSClass // it is immutable
 	}
 	return nil
 }
@@ -191,7 +199,9 @@ func (w *pushOp) bind(ctx context.Context, pod *corev1.Pod) error {
 	}, metav1.CreateOptions{})
 }
 
-// patch is refused for a later object of the name. One that replaces whole lists is for a later version, too.
+// patch patches the real object, or its subresource sub, with a precondition. For a Pod, the precondition is the UID,
+// so that a later Pod with the same name is not changed. For other kinds it is the resourceVersion, because a JSON
+// merge patch replaces whole lists.
 func (w *pushOp) patch(ctx context.Context, client dynamic.ResourceInterface, patch map[string]any,
 	sub ...string) error {
 	patchType := types.MergePatchType
@@ -221,7 +231,8 @@ func (w *pushOp) storeResponse(u *unstructured.Unstructured, err error) error {
 	return err
 }
 
-// forceDelete deletes an object at once, unless it has gone.
+// forceDelete deletes o without a grace period. It succeeds if o is already gone, or was replaced by an object with
+// another UID.
 func forceDelete(ctx context.Context, client dynamic.NamespaceableResourceInterface, o object) error {
 	err := client.Namespace(o.GetNamespace()).Delete(ctx, o.GetName(), metav1.DeleteOptions{
 		GracePeriodSeconds: ptr.To[int64](0), Preconditions: metav1.NewUIDPreconditions(string(o.GetUID())),

@@ -17,26 +17,27 @@ import (
 	"towtank/sim/kube"
 )
 
-// dataSource is a Secret or a ConfigMap.
+// dataSource identifies a Secret or a ConfigMap.
 type dataSource struct{ kind, namespace, name string }
 
-// reference is something without which a real kubelet does not start a Pod.
+// reference is a Secret or ConfigMap, or a key in one, that must exist before a real kubelet starts a Pod.
 type reference struct {
 	dataSource
-	// key is "" if the Pod uses whatever keys there are.
+	// key is the required key, or "" if only the object must exist.
 	key string
-	// reason is that of the kubelet's Event.
+	// reason is the reason of the Event that the kubelet records if the reference is missing.
 	reason string
 }
 
 const (
 	secret    = "secret"
 	configMap = "configmap"
-	// rootCA is mounted by nearly every Pod, and only a controller manager creates it.
+	// rootCA is not checked: nearly every Pod mounts this ConfigMap, and only a controller manager creates it.
 	rootCA = "kube-root-ca.crt"
 )
 
-// referencesOf returns the references of a Pod that are not optional.
+// referencesOf returns the Secrets, ConfigMaps and keys that the volumes and environment variables of pod require. It
+// skips optional references.
 func referencesOf(pod *corev1.Pod) (all []reference) {
 	add := func(reason, kind, name, key string, optional *bool) {
 		if !ptr.Deref(optional, false) && name != rootCA {
@@ -87,7 +88,7 @@ func referencesOf(pod *corev1.Pod) (all []reference) {
 	return all
 }
 
-// trackReferences queues a new Pod for checkReferences, and forgets one that is deleted.
+// trackReferences queues a new Pod for checkReferences, and removes a deleted Pod from that queue.
 func (n *Nodes) trackReferences(e kube.Event, pod *corev1.Pod) {
 	if e.Type == kube.Deleted {
 		delete(n.uncheckedRefs, e.Key)
@@ -98,14 +99,17 @@ func (n *Nodes) trackReferences(e kube.Event, pod *corev1.Pod) {
 	}
 }
 
-// shouldHoldPod reports whether a Pod must wait for checkReferences.
+// shouldHoldPod reports whether the simulated kubelet must delay starting pod. With Options.Strict, a Pod waits until
+// checkReferences has found all its references.
 func (n *Nodes) shouldHoldPod(pod *corev1.Pod) bool {
 	return n.options.Strict && n.uncheckedRefs[idOf(kube.KindPod, pod).key] != nil
 }
 
 const referenceCheckInterval = 500 * time.Millisecond
 
-// checkReferences reports what the Pods on simulated nodes lack. Like a kubelet, it reads only what those Pods name.
+// checkReferences records an Event and a warning for each scheduled Pod that lacks a Secret, a ConfigMap or a key. With
+// Options.Strict, such a Pod stays queued for the next check. Like a kubelet, it reads only the objects that the Pods
+// refer to.
 func (n *Nodes) checkReferences(ctx context.Context) {
 	n.mu.Lock()
 	pods := maps.Clone(n.uncheckedRefs)
@@ -121,7 +125,7 @@ func (n *Nodes) checkReferences(ctx context.Context) {
 			return
 		}
 		n.mu.Lock()
-		if n.uncheckedRefs[key] == references { // and not those of a later Pod with this name
+		if n.uncheckedRefs[key] == references { // otherwise the Pod was deleted or replaced meanwhile
 			if text != "" {
 				pod := n.pod(key)
 				about := boundary.Ref{Kind: string(kube.KindPod), Namespace: pod.Namespace, Name: pod.Name}
@@ -137,8 +141,9 @@ func (n *Nodes) checkReferences(ctx context.Context) {
 	}
 }
 
-// firstMissing returns the first reference that leads nowhere, and a text that says so. The text is "" if there is
-// none. read has the objects that were asked for before, with nil for those that do not exist.
+// firstMissing returns the first reference in all whose object or key does not exist, and a message that describes it.
+// The message is "" if nothing is missing. cache holds the objects already fetched, with nil for objects that do not
+// exist.
 func (n *Nodes) firstMissing(ctx context.Context, all []reference, cache map[dataSource]*unstructured.Unstructured) (
 	_ reference, text string, err error,
 ) {

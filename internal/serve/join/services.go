@@ -12,12 +12,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// apiPort is the port of the simulated host that answers for the Service default/kubernetes.
+// apiPort is the port of the simulated host behind the Service default/kubernetes.
 const apiPort = 6443
 
 var apiSlice = objectID{kube.KindEndpointSlice, "default/kubernetes"}
 
-// setAPIServerEndpoint makes the simulated API server the only endpoint of a slice. The real one is not on this network.
+// setAPIServerEndpoint makes the simulated API server host the only endpoint of slice, because the real API server is
+// not on the simulated network.
 func (n *Nodes) setAPIServerEndpoint(slice *discoveryv1.EndpointSlice) {
 	address := n.apiServerHost.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6)
 	if !address.IsValid() {
@@ -29,7 +30,8 @@ func (n *Nodes) setAPIServerEndpoint(slice *discoveryv1.EndpointSlice) {
 		Protocol: ptr.To(corev1.ProtocolTCP)}}
 }
 
-// ensureAPIServerSlice gives the Service default/kubernetes an endpoint if the API server has published none.
+// ensureAPIServerSlice creates an EndpointSlice for the Service default/kubernetes if the real API server has published
+// none.
 func (n *Nodes) ensureAPIServerSlice() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -53,13 +55,15 @@ var loadBalancerNetworks = map[corev1.IPFamily]netip.Prefix{
 	corev1.IPv6Protocol: netip.MustParsePrefix("2001:2::/48"),
 }
 
-// needsAddress reports whether a Service waits for a cloud provider, and not for a class or one of Towtank's pools.
+// needsAddress reports whether s is a LoadBalancer Service that waits for a cloud provider to assign its address.
+// Services with a loadBalancerClass, or with an annotation for one of Towtank's pools, get their address elsewhere.
 func needsAddress(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeLoadBalancer && len(s.Status.LoadBalancer.Ingress) == 0 &&
 		s.Spec.LoadBalancerClass == nil && s.Annotations[serviceip.PoolAnnotation] == "" && s.DeletionTimestamp == nil
 }
 
-// assignLoadBalancers gives each Service that waits for a load balancer one address of each of its families.
+// assignLoadBalancers gives each Service that waits for a load balancer one address per IP family. It uses
+// spec.loadBalancerIP if that is set, and otherwise a free address from loadBalancerNetworks.
 func (n *Nodes) assignLoadBalancers() {
 	var waiting []*corev1.Service
 	used := map[string]bool{}

@@ -1,6 +1,6 @@
 package join
 
-// syncState says how the simulator's copy of an object relates to the API server's.
+// syncState is the state of the simulator's copy of an object, relative to the object in the real API server.
 //
 //	          changed               begun                changed
 //	inSync ───────────▶ unwritten ───────────▶ writing ───────────▶ outdated
@@ -15,9 +15,9 @@ const (
 	inSync syncState = iota
 	// unwritten: the simulator has changed the copy, and the pair is in the queue of writes.
 	unwritten
-	// writing: a request is in flight. Only its goroutine may change pair.real, so watch events are queued.
+	// writing: a request is in flight. Only its goroutine may change objectPair.real, so watch events are queued.
 	writing
-	// outdated: as writing, but the simulator has changed the copy again since the request began.
+	// outdated: like writing, but the simulator has changed the copy again since the request began.
 	outdated
 )
 
@@ -39,7 +39,7 @@ func (s syncState) afterWrite(err error) syncState {
 
 func (s syncState) inFlight() bool { return s == writing || s == outdated }
 
-// actor is who has created or is writing an object.
+// actor is the side that created or is writing an object: the real API server or the simulator.
 type actor uint8
 
 const (
@@ -47,7 +47,7 @@ const (
 	simulator
 )
 
-// ownership says whose cluster the nodes have joined.
+// ownership classifies the joined cluster by who runs its API server, and by whether it has real nodes.
 type ownership uint8
 
 const (

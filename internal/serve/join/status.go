@@ -8,7 +8,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// prepareForServer adds to a status what real kubelets and controllers report, and the simulated ones do not.
+// prepareForServer adds to o, in place, the fields that real kubelets and controllers report but the simulated ones
+// omit, and returns o. real is the API server's current version of the object, or nil.
 func (n *Nodes) prepareForServer(o, real object) object {
 	switch o := o.(type) {
 	case *corev1.Node:
@@ -44,6 +45,7 @@ func conditionsOf(d *appsv1.Deployment) []appsv1.DeploymentCondition {
 	return []appsv1.DeploymentCondition{available, progressing}
 }
 
+// setContainerStatuses fills in the container statuses and the Initialized condition of a Pod that has started.
 func setContainerStatuses(pod *corev1.Pod) {
 	ready := false
 	initialized := false

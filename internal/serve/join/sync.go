@@ -13,12 +13,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// maxSyncRounds limits Sync in a cluster where another program reacts to each of the simulator's writes.
+// maxSyncRounds limits the iterations of Sync. Without it, Sync would never return if another program reacted to each
+// of the simulator's writes.
 const maxSyncRounds = 20
 
-// Sync returns when the simulator has seen what the API server had at the call, and has written what follows from it.
-// If the API server keeps rejecting a write, that is an error, unless a controller owns the object: a real controller
-// would also keep trying. The caller must not hold the lock.
+// Sync waits until the simulator has received the API server's current objects, and has written back all resulting
+// changes. It returns an error if the API server keeps rejecting a write, unless a controller owns the object: a real
+// controller would also keep retrying. The caller must not hold the lock.
 func (n *Nodes) Sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -44,7 +45,8 @@ func (n *Nodes) Sync(ctx context.Context) error {
 	return n.rejectedWrites()
 }
 
-// rejectedWrites returns the errors of the writes that Sync does not wait for.
+// rejectedWrites returns the errors of the writes that have failed more than quietRetries times. It ignores conflicts,
+// and objects that a controller owns.
 func (n *Nodes) rejectedWrites() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -64,6 +66,7 @@ func (n *Nodes) rejectedWrites() error {
 	return errors.Join(errs...)
 }
 
+// allWritten reports whether every change has been written, or has failed more than quietRetries times.
 func (n *Nodes) allWritten() bool {
 	for id, p := range n.pairs {
 		if p.state != inSync && n.pushQueue.NumRequeues(id) <= quietRetries {
@@ -73,7 +76,7 @@ func (n *Nodes) allWritten() bool {
 	return true
 }
 
-// catchUp waits until the watch of a kind has delivered what a list shows now.
+// catchUp lists kind from the real API server, and waits until the watch has delivered all changes up to that list.
 func (n *Nodes) catchUp(ctx context.Context, kind kube.Kind) error {
 	list, _, err := n.list(ctx, kind, metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
@@ -98,7 +101,7 @@ func (n *Nodes) catchUp(ctx context.Context, kind kube.Kind) error {
 	})
 }
 
-// await polls a condition under the lock.
+// await polls condition until it returns true or ctx is done. It holds the lock during each call.
 func (n *Nodes) await(ctx context.Context, condition func() bool) error {
 	return wait.PollUntilContextCancel(ctx, 5*time.Millisecond, true, func(context.Context) (bool, error) {
 		n.mu.Lock()

@@ -20,15 +20,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// The kinds that decide what a packet experiences, and those that only the stand-in controllers read.
+// networkKinds are always mirrored, and include all kinds that affect networking. controllerKinds are mirrored only if
+// the simulator's built-in controllers run, because nothing else reads them.
 var (
 	networkKinds = []kube.Kind{kube.KindNamespace, kube.KindNode, kube.KindPod, kube.KindService, kube.KindEndpointSlice,
 		kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindExternalIPPool, kube.KindEgress,
 		kube.KindEgressGroup, kube.KindIPPool, kube.KindStatefulSet}
 	controllerKinds = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindDaemonSet, kube.KindJob,
 		kube.KindEndpoints}
-	// pluginKinds are the kinds that the simulated network plugin writes. It does not see real nodes and their Pods, so it
-	// would free their addresses. Beside real nodes, its writes therefore stay in the simulator.
+	// pluginKinds are the kinds that the simulated network plugin writes. The plugin does not see real nodes and their
+	// Pods, so it would free their addresses. In a cluster with real nodes, its writes therefore stay in the simulator.
 	pluginKinds = []kube.Kind{kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
 		kube.KindExternalIPPool, kube.KindEgress, kube.KindEgressGroup, kube.KindIPPool}
 )
@@ -40,7 +41,8 @@ func (n *Nodes) kinds() []kube.Kind {
 	return networkKinds
 }
 
-// watch follows all kinds until life ends. It returns when each was listed, or is not installed.
+// watch starts a reflector for each mirrored kind, which runs until lifetime is done. It returns once every kind has
+// been listed or has turned out not to be installed.
 func (n *Nodes) watch(ctx, lifetime context.Context) error {
 	first := make(chan error, len(n.kinds()))
 	for _, kind := range n.kinds() {
@@ -74,7 +76,8 @@ func (n *Nodes) watch(ctx, lifetime context.Context) error {
 	return nil
 }
 
-// kindWatcher is a reflector's way to one kind, and its store.
+// kindWatcher is both the ListerWatcher and the store of the reflector for one kind. It passes the events to
+// Nodes.handleWatchEvent.
 type kindWatcher struct {
 	n               *Nodes
 	kind            kube.Kind
@@ -83,12 +86,13 @@ type kindWatcher struct {
 	reportFirstList func(error)
 }
 
-// list lists a kind, and returns the client of the version in which it is served.
+// list lists kind from the real API server, trying each API version in turn. It also returns the client for the version
+// that is served.
 func (n *Nodes) list(ctx context.Context, kind kube.Kind, o metav1.ListOptions) (
 	list *unstructured.UnstructuredList, client dynamic.NamespaceableResourceInterface, err error,
 ) {
 	r := resources.Named(string(kind))
-	o.ResourceVersion = "" // not from a cache that may lack what the tank has written
+	o.ResourceVersion = "" // avoid a stale cache that may lack the simulator's writes
 	for _, version := range r.Versions {
 		client = n.dynamicClient.Resource(schema.GroupVersionResource{Group: r.Group, Version: version, Resource: r.Plural})
 		if list, err = client.List(ctx, o); !apierrors.IsNotFound(err) {
@@ -106,13 +110,13 @@ func (s *kindWatcher) List(o metav1.ListOptions) (list runtime.Object, err error
 func (s *kindWatcher) Watch(o metav1.ListOptions) (watch.Interface, error) {
 	w, err := s.client.Watch(s.ctx, o)
 	if err != nil {
-		// Not one that the reflector would wait out for up to a minute.
+		// Report the watch as expired, because after some other errors the reflector backs off for up to a minute.
 		return nil, apierrors.NewResourceExpired(err.Error())
 	}
 	return w, nil
 }
 
-// IsWatchListSemanticsUnSupported has the reflector begin with List.
+// IsWatchListSemanticsUnSupported makes the reflector start with a List request instead of a streaming watch.
 func (*kindWatcher) IsWatchListSemanticsUnSupported() bool { return true }
 
 func (s *kindWatcher) Add(o any) error    { return s.event(o, false) }
@@ -139,6 +143,7 @@ func (s *kindWatcher) deliver(raw any, deleted bool) {
 	s.n.handleWatchEvent(idOf(s.kind, o), watchEvent{o, deleted || !s.n.shouldMirror(o)})
 }
 
+// Replace delivers the objects of a new list, and treats known objects that are missing from it as deleted.
 func (s *kindWatcher) Replace(list []any, version string) error {
 	listed := map[objectID]bool{}
 	for _, raw := range list {
@@ -151,7 +156,7 @@ func (s *kindWatcher) Replace(list []any, version string) error {
 	for id, p := range s.n.pairs {
 		switch {
 		case id.kind != s.kind || listed[id]:
-		case p.real == nil: // the event of a deletion may have been lost with the previous watch
+		case p.real == nil: // the deletion event may have been lost with the previous watch
 			p.deletedUID = ""
 			s.n.dropIfUnused(id)
 		case version == "" || versionOf(p.real) <= parseVersion(version):
@@ -162,7 +167,7 @@ func (s *kindWatcher) Replace(list []any, version string) error {
 	return nil
 }
 
-// toTyped returns an object in the Go type that the tank has for it.
+// toTyped converts u to the simulator's Go type for kind, without managedFields and type metadata.
 func toTyped(kind kube.Kind, u *unstructured.Unstructured) (object, error) {
 	u.SetManagedFields(nil)
 	o := kind.New().(object)
