@@ -75,7 +75,7 @@ func TestConnectionsOfOneClient(t *testing.T) {
 
 // A client that holds its connection, in whatever way, loses it.
 func TestConnectionsThatAreHeld(t *testing.T) {
-	for what, say := range map[string]string{
+	for what, request := range map[string]string{
 		"says nothing":               "",
 		"does not end the header":    "GET / HTTP/1.1\r\nHost: x\r\n",
 		"does not send the body":     "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9999\r\n\r\n",
@@ -86,7 +86,7 @@ func TestConnectionsThatAreHeld(t *testing.T) {
 			serve(t, func(dial func() net.Conn) {
 				c := dial()
 				began := time.Now()
-				if _, err := io.WriteString(c, say); err != nil {
+				if _, err := io.WriteString(c, request); err != nil {
 					t.Fatal(err)
 				}
 				if what == "does not read what it asks" {

@@ -17,16 +17,16 @@ func Text(s string) string { return escape(s, "\n\t") }
 func Line(s string) string { return escape(s, "") }
 
 func escape(s, kept string) string {
-	acts := func(r rune) bool {
+	needsEscape := func(r rune) bool {
 		return r == utf8.RuneError || (unicode.IsControl(r) && !strings.ContainsRune(kept, r)) ||
 			(r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp))
 	}
-	if !strings.ContainsFunc(s, acts) {
+	if !strings.ContainsFunc(s, needsEscape) {
 		return s
 	}
 	var b strings.Builder
 	for _, r := range s {
-		if acts(r) {
+		if needsEscape(r) {
 			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
 		} else {
 			b.WriteRune(r)

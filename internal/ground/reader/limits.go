@@ -110,7 +110,7 @@ func (f *File) tooManyAliases(d *document) bool {
 		f.notYAML(d, d.rest)
 		return true
 	}
-	const ofValue = 16 // what a value costs, however short it is
+	const valueOverhead = 16 // what a value costs, however short it is
 	sizes := map[*yaml.Node]int{}
 	line := 0
 	var size func(n *yaml.Node) int
@@ -125,7 +125,7 @@ func (f *File) tooManyAliases(d *document) bool {
 			}
 			return sizes[n.Alias]
 		}
-		sum := ofValue + len(n.Value)
+		sum := valueOverhead + len(n.Value)
 		for _, c := range n.Content {
 			sum += size(c)
 		}

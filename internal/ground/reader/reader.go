@@ -127,11 +127,11 @@ func (f *File) addJSON(d *document) {
 	for i := first; i < len(f.Objects); i++ {
 		o := &f.Objects[i]
 		var tree any
-		twice, err := kjson.UnmarshalStrict(o.JSON, &tree, kjson.DisallowDuplicateFields)
-		if err != nil || (len(twice) == 0 && !hasPoint(tree)) {
+		duplicates, err := kjson.UnmarshalStrict(o.JSON, &tree, kjson.DisallowDuplicateFields)
+		if err != nil || (len(duplicates) == 0 && !hasPoint(tree)) {
 			continue
 		}
-		for _, e := range twice {
+		for _, e := range duplicates {
 			var field kjson.FieldError
 			if errors.As(e, &field) {
 				line, _ := o.Find(field.FieldPath())

@@ -62,15 +62,15 @@ const manager = "towtank-serve"
 func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: client, o: o} }
 
 // Start starts the controllers, which run until life ends.
-func (a *Addons) Start(ctx, life context.Context) error {
-	a.control(life, jobs, a.warnOfTest, nil)
+func (a *Addons) Start(ctx, lifetime context.Context) error {
+	a.control(lifetime, jobs, a.warnOfTest, nil)
 	if a.o.Webhooks {
-		if err := a.startWebhooks(ctx, life); err != nil {
+		if err := a.startWebhooks(ctx, lifetime); err != nil {
 			return fmt.Errorf("passing over webhooks: %w", err)
 		}
 	}
 	if a.o.Volumes {
-		if err := a.startVolumes(ctx, life); err != nil {
+		if err := a.startVolumes(ctx, lifetime); err != nil {
 			return fmt.Errorf("creating the default StorageClass: %w", err)
 		}
 	}
@@ -143,10 +143,10 @@ var errLater = errors.New("waiting for another object")
 
 // control calls reconcile with a copy of each object of a resource whenever the object changes, and again after an
 // error. For a deleted object it calls deleted, if that is not nil. The result reconciles all objects again.
-func (a *Addons) control(life context.Context, resource schema.GroupVersionResource,
+func (a *Addons) control(lifetime context.Context, resource schema.GroupVersionResource,
 	reconcile func(context.Context, object) error, deleted func(ctx context.Context, key string) error,
-) (again func()) {
-	const patience = 5 // conflicts are normal, so the first errors are not printed
+) (resync func()) {
+	const quietRetries = 5 // conflicts are normal, so the first errors are not printed
 	queue := workqueue.NewTypedRateLimitingQueue(
 		workqueue.NewTypedItemExponentialFailureRateLimiter[string](20*time.Millisecond, 2*time.Second))
 	enqueue := func(o any) {
@@ -167,7 +167,7 @@ func (a *Addons) control(life context.Context, resource schema.GroupVersionResou
 			UpdateFunc: func(_, o any) { enqueue(o) }},
 	})
 	work := func(key string) error {
-		ctx, cancel := context.WithTimeout(life, 10*time.Second)
+		ctx, cancel := context.WithTimeout(lifetime, 10*time.Second)
 		defer cancel()
 		if o, exists, _ := store.GetByKey(key); exists { // a store in memory returns no errors
 			return ignoreNotFound(reconcile(ctx, o.(object).DeepCopy()))
@@ -177,14 +177,14 @@ func (a *Addons) control(life context.Context, resource schema.GroupVersionResou
 		}
 		return deleted(ctx, key)
 	}
-	context.AfterFunc(life, queue.ShutDown)
-	a.running.Go(func() { informer.RunWithContext(life) })
+	context.AfterFunc(lifetime, queue.ShutDown)
+	a.running.Go(func() { informer.RunWithContext(lifetime) })
 	a.running.Go(func() {
-		for key, ended := queue.Get(); !ended; key, ended = queue.Get() {
-			if err := work(key); err == nil || life.Err() != nil {
+		for key, shutDown := queue.Get(); !shutDown; key, shutDown = queue.Get() {
+			if err := work(key); err == nil || lifetime.Err() != nil {
 				queue.Forget(key)
 			} else {
-				if queue.NumRequeues(key) == patience && !errors.Is(err, errLater) {
+				if queue.NumRequeues(key) == quietRetries && !errors.Is(err, errLater) {
 					a.o.Warn("%s %s: %v", resource.Resource, key, err)
 				}
 				queue.AddRateLimited(key)

@@ -22,9 +22,9 @@ var (
 	classes = schema.GroupVersionResource{Group: "storage.k8s.io", Version: "v1", Resource: "storageclasses"}
 )
 
-func (a *Addons) startVolumes(ctx, life context.Context) error {
-	a.control(life, claims, a.provision, a.reclaim)
-	a.control(life, volumes, func(ctx context.Context, volume object) error {
+func (a *Addons) startVolumes(ctx, lifetime context.Context) error {
+	a.control(lifetime, claims, a.provision, a.reclaim)
+	a.control(lifetime, volumes, func(ctx context.Context, volume object) error {
 		return a.unprotect(ctx, volumes, volume, "kubernetes.io/pv-protection")
 	}, nil)
 	existing, err := a.client.Resource(classes).List(ctx, metav1.ListOptions{})

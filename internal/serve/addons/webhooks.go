@@ -129,7 +129,7 @@ func withoutFields(servicePath []string, names ...string) func(object, func(fiel
 	}
 }
 
-func (a *Addons) startWebhooks(ctx, life context.Context) error {
+func (a *Addons) startWebhooks(ctx, lifetime context.Context) error {
 	existing, err := a.client.Resource(definitions).List(ctx, metav1.ListOptions{})
 	if ignoreNotFound(err) != nil {
 		return err
@@ -142,36 +142,36 @@ func (a *Addons) startWebhooks(ctx, life context.Context) error {
 				"server dials the webhook's Service.", o.GetName())
 		}
 	}
-	var again []func()
+	var resyncs []func()
 	for _, c := range callers {
 		var deleted func(context.Context, string) error
 		if c.resource == apiServices {
 			deleted = a.removePlaceholder
 		}
 		reconcile := func(ctx context.Context, o object) error { return a.passOver(ctx, c, o) }
-		again = append(again, a.control(life, c.resource, reconcile, deleted))
+		resyncs = append(resyncs, a.control(lifetime, c.resource, reconcile, deleted))
 	}
-	a.followServices(life, again)
+	a.followServices(lifetime, resyncs)
 	return a.createPolicy(ctx)
 }
 
 // followServices calls each function of again when a Service begins or ceases to be of type ExternalName.
-func (a *Addons) followServices(life context.Context, again []func()) {
+func (a *Addons) followServices(lifetime context.Context, resyncs []func()) {
 	external := map[string]bool{}
-	set := func(key string, is bool) error {
-		if external[key] == is {
+	set := func(key string, isExternal bool) error {
+		if external[key] == isExternal {
 			return nil
 		}
 		delete(external, key)
-		if is {
+		if isExternal {
 			external[key] = true
 		}
-		for _, reconcile := range again {
+		for _, reconcile := range resyncs {
 			reconcile()
 		}
 		return nil
 	}
-	a.control(life, services, func(_ context.Context, o object) error {
+	a.control(lifetime, services, func(_ context.Context, o object) error {
 		return set(o.GetNamespace()+"/"+o.GetName(), text(o.Object, "spec", "type") == "ExternalName")
 	}, func(_ context.Context, key string) error { return set(key, false) })
 }

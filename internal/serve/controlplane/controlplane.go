@@ -84,8 +84,8 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	if err != nil {
 		return nil, err
 	}
-	store := "https://127.0.0.1:" + ports[0]
-	peers := "https://127.0.0.1:" + ports[1]
+	etcdURL := "https://127.0.0.1:" + ports[0]
+	etcdPeerURL := "https://127.0.0.1:" + ports[1]
 	if err := p.writeCredentials("https://127.0.0.1:" + ports[2]); err != nil {
 		return nil, err
 	}
@@ -101,12 +101,12 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	}
 	// Other users of the machine reach loopback, too: etcd wants a certificate as the API server does.
 	p.keep(etcd, "--data-dir=etcd", "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100",
-		"--listen-client-urls="+store, "--advertise-client-urls="+store, "--listen-peer-urls="+peers,
-		"--initial-advertise-peer-urls="+peers, "--initial-cluster=default="+peers,
+		"--listen-client-urls="+etcdURL, "--advertise-client-urls="+etcdURL, "--listen-peer-urls="+etcdPeerURL,
+		"--initial-advertise-peer-urls="+etcdPeerURL, "--initial-cluster=default="+etcdPeerURL,
 		"--client-cert-auth", "--trusted-ca-file=etcd-ca.crt", "--cert-file=etcd.crt", "--key-file=etcd.key",
 		"--peer-client-cert-auth", "--peer-trusted-ca-file=etcd-ca.crt", "--peer-cert-file=etcd.crt",
 		"--peer-key-file=etcd.key")
-	flags := []string{"--etcd-servers=" + store, "--etcd-cafile=etcd-ca.crt", "--etcd-certfile=etcd.crt",
+	flags := []string{"--etcd-servers=" + etcdURL, "--etcd-cafile=etcd-ca.crt", "--etcd-certfile=etcd.crt",
 		"--etcd-keyfile=etcd.key", "--bind-address=127.0.0.1", "--secure-port=" + ports[2],
 		"--advertise-address=" + advertised(serviceCIDRs), "--endpoint-reconciler-type=none",
 		"--tls-cert-file=admin.crt", "--tls-private-key-file=admin.key", "--client-ca-file=ca.crt",
@@ -174,13 +174,13 @@ func (p *Plane) keep(program string, args ...string) {
 	p.running.Go(func() {
 		for p.life.Err() == nil {
 			c := exec.CommandContext(p.life, program, args...)
-			said := &lastLines{}
+			output := &lastLines{}
 			c.Dir = p.dir
-			c.Stdout = said
-			c.Stderr = said
+			c.Stdout = output
+			c.Stderr = output
 			err := runTied(c)
 			select {
-			case p.failed <- fmt.Errorf("%s ended (%v): %s", filepath.Base(program), err, bytes.TrimSpace(said.text)):
+			case p.failed <- fmt.Errorf("%s ended (%v): %s", filepath.Base(program), err, bytes.TrimSpace(output.text)):
 			default: // only the start listens
 			}
 			select {
@@ -195,9 +195,9 @@ func (p *Plane) keep(program string, args ...string) {
 type lastLines struct{ text []byte }
 
 func (l *lastLines) Write(b []byte) (int, error) {
-	const most = 600
+	const maxBytes = 600
 	l.text = append(l.text, b...)
-	l.text = l.text[max(len(l.text)-most, 0):]
+	l.text = l.text[max(len(l.text)-maxBytes, 0):]
 	return len(b), nil
 }
 

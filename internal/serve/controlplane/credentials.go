@@ -50,7 +50,7 @@ func issue() (authority, certificate, key []byte, err error) {
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	own, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	leafKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -63,13 +63,13 @@ func issue() (authority, certificate, key []byte, err error) {
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: ca.NotAfter, KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}, ca, own.Public(), signer)
+	}, ca, leafKey.Public(), signer)
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	var errs [3]error
 	authority, errs[0] = cert.EncodeCertificates(ca)
 	certificate, errs[1] = cert.EncodeCertificates(&x509.Certificate{Raw: der})
-	key, errs[2] = keyutil.MarshalPrivateKeyToPEM(own)
+	key, errs[2] = keyutil.MarshalPrivateKeyToPEM(leafKey)
 	return authority, certificate, key, errors.Join(errs[:]...)
 }

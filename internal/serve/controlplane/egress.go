@@ -36,13 +36,13 @@ func (p *Plane) serveEgress() error {
 	if err != nil {
 		return err
 	}
-	own, err := tls.X509KeyPair(certificate, key)
+	serverCert, err := tls.X509KeyPair(certificate, key)
 	if err != nil {
 		return err
 	}
 	clients := x509.NewCertPool()
 	clients.AppendCertsFromPEM(authority)
-	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{own}, ClientCAs: clients,
+	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{serverCert}, ClientCAs: clients,
 		ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS12})
 	if err != nil {
 		return err
