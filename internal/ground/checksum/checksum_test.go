@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The example of RFC 1071, section 3, and what a receiver checks: with the checksum in its place the sum is 0.
+// TestSum checks the example of RFC 1071, section 3, and that a packet with its checksum filled in sums to 0.
 func TestSum(t *testing.T) {
 	if got := Sum(0).Add([]byte{0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7}).Fold(); got != ^uint16(0xddf2) {
 		t.Errorf("got %#x, want %#x", got, ^uint16(0xddf2))

@@ -3,7 +3,8 @@ package dedent
 
 import "strings"
 
-// Tabs takes away the tabs that all lines begin with.
+// Tabs removes the leading tabs that all non-blank lines share, and replaces each remaining leading tab with two
+// spaces. It also trims trailing white space.
 func Tabs(data []byte) []byte {
 	lines := strings.Split(string(data), "\n")
 	common := -1
@@ -21,14 +22,15 @@ func Tabs(data []byte) []byte {
 		if common > 0 && len(l) >= common {
 			l = l[common:]
 		}
-		// YAML does not take tabs: what is indented further in Go was indented by tabs.
+		// YAML does not allow tabs for indentation.
 		n := len(l) - len(strings.TrimLeft(l, "\t"))
 		lines[i] = strings.Repeat("  ", n) + l[n:]
 	}
 	return []byte(strings.Join(lines, "\n"))
 }
 
-// Spaces takes away the spaces that the first line begins with, if all lines do: go test indents what a test prints.
+// Spaces removes the first line's leading spaces from every line, such as the indentation that go test adds to a test's
+// output. It returns data unchanged if a non-blank line has less indentation.
 func Spaces(data []byte) []byte {
 	text := strings.TrimLeft(string(data), "\r\n")
 	indent := text[:len(text)-len(strings.TrimLeft(text, " "))]

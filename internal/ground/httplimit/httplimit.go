@@ -1,5 +1,5 @@
-// Package httplimit serves HTTP on ports that Pods can reach: no client can hold so many connections, or hold them for so
-// long, that the process lacks memory or files for its work.
+// Package httplimit provides an HTTP server for ports that Pods can reach. It limits the number and duration of each
+// client's connections, so that one client cannot exhaust the process's memory or file descriptors.
 package httplimit
 
 import (
@@ -9,14 +9,15 @@ import (
 	"time"
 )
 
-// What a client may have. Answers are short, and those who ask (kubelet, load balancers, Prometheus) need one or two
-// connections.
+// Limits for each client. They can be low, because responses are short, and the legitimate clients (kubelet, load
+// balancers, Prometheus) need only one or two connections.
 const (
-	PerClient = 50 // connections at a time from one address
+	PerClient = 50 // concurrent connections from one IP address
 	patience  = 10 * time.Second
 )
 
-// Server returns a server for h. What an address opens beyond PerClient is closed at once.
+// Server returns an HTTP server for h with read, write and idle timeouts. It immediately closes a new connection if the
+// client's IP address already has PerClient open connections.
 func Server(h http.Handler) *http.Server {
 	var mu sync.Mutex
 	open := map[string]int{}
@@ -33,7 +34,7 @@ func Server(h http.Handler) *http.Server {
 			case http.StateNew:
 				open[client]++
 				if open[client] > PerClient {
-					_ = c.Close() // the server notices, and says so as for any other
+					_ = c.Close() // the server notices, and reports StateClosed as usual
 				}
 			case http.StateClosed, http.StateHijacked:
 				open[client]--

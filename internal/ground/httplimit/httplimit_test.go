@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// pipes is a listener whose clients are pipes: they all have one address, and their time is virtual.
+// pipeListener accepts in-memory connections. They all have the same client address, and work with synctest's fake
+// clock.
 type pipes chan net.Conn
 
 func (p pipes) Accept() (net.Conn, error) {
@@ -38,7 +39,7 @@ func serve(t *testing.T, test func(dial func() net.Conn)) {
 	})
 }
 
-// answered asks once, and reports whether there was an answer.
+// getsResponse sends one request on c, and reports whether the response is "ok".
 func answered(c net.Conn) bool {
 	if _, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 		return false
@@ -51,7 +52,7 @@ func answered(c net.Conn) bool {
 	return err == nil && string(b) == "ok"
 }
 
-// A client that opens connection after connection has as many as it may, and room again when it closes one.
+// A client can open PerClient connections but no more, and can open another after it closes one.
 func TestConnectionsOfOneClient(t *testing.T) {
 	serve(t, func(dial func() net.Conn) {
 		var held []net.Conn
@@ -73,7 +74,7 @@ func TestConnectionsOfOneClient(t *testing.T) {
 	})
 }
 
-// A client that holds its connection, in whatever way, loses it.
+// The server closes a connection that the client stalls, at whatever stage.
 func TestConnectionsThatAreHeld(t *testing.T) {
 	for what, request := range map[string]string{
 		"says nothing":               "",

@@ -1,5 +1,6 @@
-// Package mutant builds one program that contains many known bugs, each behind a switch. A build takes much longer
-// than a run, and no file of the tree is changed.
+// Package mutant supports mutation testing. It builds one program that contains many known bugs, and an environment
+// variable enables one of them at run time. This saves time, because a build takes much longer than a run. The source
+// tree is not modified. Start with Load and Build.
 package mutant
 
 import (
@@ -13,24 +14,25 @@ import (
 	"golang.org/x/tools/txtar"
 )
 
-// Mutant is one bug: a text in one file, and the text that replaces it.
+// Mutant is one deliberate bug: the replacement of the text Old by New in the source file File.
 type Mutant struct {
-	Path  string // of the file that describes it
+	Path  string // the .txtar file that describes the mutant
 	Bug   int
 	Area  string
 	Cause string
 	File  string
-	// Profile names the seeds that are likely to catch it. BySeeds is set if generated seeds must catch it.
+	// Profile names the fuzzing profile whose seeds are likely to catch the bug. BySeeds is set if generated seeds must
+	// catch it.
 	Profile string
 	BySeeds bool
-	// Found is a text that the finding of such a seed must contain, so that an accident does not count.
+	// Found is text that the failure of such a seed must contain, so that an unrelated failure does not count.
 	Found string
-	// Survives says why no test can catch it; "": one has to.
+	// Survives explains why no test can catch the bug. If it is "", some test must catch it.
 	Survives string
 	Old, New string
 }
 
-// Load reads the mutants of a directory, sorted by bug.
+// Load reads all *.txtar files in dir as mutants, and returns them sorted by bug number.
 func Load(dir string) ([]*Mutant, error) {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.txtar"))
 	if err != nil {
@@ -54,7 +56,7 @@ func Load(dir string) ([]*Mutant, error) {
 	return out, nil
 }
 
-// Read reads one mutant.
+// Read parses the mutant in the .txtar file at path.
 func Read(path string) (*Mutant, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {

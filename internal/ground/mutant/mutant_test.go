@@ -29,7 +29,7 @@ func write(t *testing.T, dir, name, text string) string {
 	return path
 }
 
-// One program has all the bugs, and only the one that is switched on has an effect.
+// One program has all the bugs, and only the bug that is enabled has an effect.
 func TestSwitch(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "go.mod", "module m\n\ngo 1.22\n")
@@ -50,7 +50,7 @@ func TestSwitch(t *testing.T) {
 	}
 }
 
-// A mutant that does not apply is reported with its file, and so is a mistake in that file.
+// The error for a mutant that is malformed, or does not apply, names the mutant's file.
 func TestMistakes(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "a.go", program)

@@ -13,13 +13,13 @@ import (
 	"strings"
 )
 
-// Variable is the environment variable that switches one bug on, by its number.
+// Variable is the environment variable that enables a planted bug. Its value is the bug's number.
 const Variable = "TOWTANK_BUG"
 
-// Assertion is the name of the entry by which a Ginkgo report shows that a spec's own assertion has failed.
+// Assertion is the name of the Ginkgo report entry which marks that a spec failed in one of its own assertions.
 const Assertion = "failed assertion"
 
-// switchFile is added to each package that has a mutant.
+// switchFile is the template of the Go file that reads Variable. It is added to each package that has a mutant.
 const switchFile = `package %s
 
 import "os"
@@ -40,7 +40,8 @@ type insertion struct {
 	text string
 }
 
-// Plant returns the files that contain the mutants, by their paths below root.
+// Plant inserts the mutants in all into copies of their source files, and adds a switchFile to their packages. It
+// returns the contents of these files by path relative to root, and writes nothing to disk.
 func Plant(root string, all []*Mutant) (map[string]string, error) {
 	files := map[string]string{}
 	insertions := map[string][]insertion{}
@@ -65,8 +66,9 @@ func Plant(root string, all []*Mutant) (map[string]string, error) {
 	return files, nil
 }
 
-// insertions returns what puts the mutant into a file, and the file's package. A function begins with a mutated copy of
-// its body, which runs in its place. A variable gets one of two values, both of which are computed.
+// insertions returns the edits that add m to the source file text, and the file's package name. In a function, they
+// prepend a mutated copy of the body, which runs instead of the original if the bug is enabled. In a variable
+// declaration, both the mutated and the original value are computed, and one is selected.
 func (m *Mutant) insertions(text string) (pkg string, list []insertion, err error) {
 	if n := strings.Count(text, m.Old); n != 1 {
 		return "", nil, fmt.Errorf("the old text is in %s %d times, not once: adapt the mutant", m.File, n)
@@ -107,12 +109,14 @@ func (m *Mutant) insertions(text string) (pkg string, list []insertion, err erro
 	return "", nil, fmt.Errorf("want the old text inside one function's body or one variable's value in %s", m.File)
 }
 
-// Build builds a package of the module at root with the mutants, and writes the program to an absolute path.
+// Build builds the package pkg of the module at root with all mutants planted. It writes the executable to program,
+// which must be an absolute path.
 func Build(root string, all []*Mutant, pkg, program string) error {
 	return compile(root, all, pkg, program, "build")
 }
 
-// BuildTests is Build for the tests of the packages that a pattern matches. It writes each as NAME.test into dir.
+// BuildTests is like Build, but builds the test binaries of the packages that match pattern. It writes each to dir as
+// NAME.test.
 func BuildTests(root string, all []*Mutant, pattern, dir string) error {
 	return compile(root, all, pattern, dir+string(filepath.Separator), "test", "-c", "-vet=off")
 }

@@ -1,4 +1,4 @@
-// Package plain keeps what users wrote from acting: on a terminal, and in a shell.
+// Package plain escapes untrusted text, so that a terminal or a shell does not interpret it.
 package plain
 
 import (
@@ -9,11 +9,11 @@ import (
 	"unicode/utf8"
 )
 
-// Text writes as Go escapes what a terminal would obey: control characters other than line feed and tab, characters
-// that change the direction of text, and bytes that are no UTF-8.
+// Text returns s made safe for a terminal. Control characters other than newline and tab, Unicode line separators and
+// bidirectional controls become Go escape sequences. Invalid UTF-8 becomes U+FFFD.
 func Text(s string) string { return escape(s, "\n\t") }
 
-// Line is Text for what has to stay on one line, or in one cell of a table.
+// Line is like Text, but also escapes newlines and tabs, so that the result stays on one line or in one table cell.
 func Line(s string) string { return escape(s, "") }
 
 func escape(s, kept string) string {
@@ -37,7 +37,8 @@ func escape(s, kept string) string {
 
 var bare = regexp.MustCompile(`^[\pL\pN_@%+=:,./-]+$`)
 
-// Word returns the name of a file as one argument for a shell.
+// Word returns the file name s as a single shell argument, quoted if necessary. It prefixes "./" to a name that would
+// look like a flag.
 func Word(s string) string {
 	if len(s) > 1 && s[0] == '-' {
 		s = "./" + s

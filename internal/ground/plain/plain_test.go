@@ -19,7 +19,7 @@ func TestText(t *testing.T) {
 	}
 }
 
-// A shell reads each word back as it was.
+// bash must read each quoted word back as the original string.
 func TestWord(t *testing.T) {
 	if got := Word("a/b-1.scenario"); got != "a/b-1.scenario" {
 		t.Errorf("found %s", got)

@@ -10,18 +10,19 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// document is one YAML document of a file, or one value of a stream of JSON.
+// document is one YAML document of a file, or one value of a JSON stream.
 type document struct {
 	number int // from 1
-	line   int // how many lines of the file come before it
+	line   int // the number of lines in the file before the document
 	text   []byte
 
 	parsed bool
 	root   *yaml.Node
-	rest   error // what is wrong with the text after root
+	rest   error // the error from parsing root, or the text after it
 }
 
-// tree returns the document with the line of each value, nil if it is no YAML. Ordinary input does not need it.
+// tree returns the document's YAML syntax tree, which has the line of each value, or nil if the document is not valid
+// YAML. It parses on first use, because ordinary input does not need the tree.
 func (d *document) tree() *yaml.Node {
 	if d.parsed {
 		return d.root
@@ -40,7 +41,7 @@ func (d *document) tree() *yaml.Node {
 	return d.root
 }
 
-// keysTwice warns of each key that a map has twice.
+// warnDuplicateKeys adds a warning for each duplicate key in the YAML mappings at or below n.
 func (f *File) keysTwice(d *document, n *yaml.Node) {
 	if n == nil {
 		return
@@ -61,11 +62,11 @@ func (f *File) keysTwice(d *document, n *yaml.Node) {
 	}
 }
 
-// Of returns JSON that stood in no file as an object.
+// Of wraps JSON data that does not come from a file in an Object.
 func Of(data []byte) Object { return Object{JSON: data, doc: &document{text: data}} }
 
-// Find returns the line of a field in the file and, of a scalar, its value as it is written. If the field is missing,
-// it is the line of its nearest parent.
+// Find returns the line in the file of the field at path, such as spec.ports[0].name. For a scalar, it also returns the
+// value as written. If the field is missing, line is the line of its nearest existing parent.
 func (o Object) Find(path string) (line int, value string) {
 	n := o.doc.tree()
 	if n == nil {
@@ -107,7 +108,7 @@ func (o Object) Find(path string) (line int, value string) {
 	return o.doc.line + line, value
 }
 
-// PathParts splits spec.ports[0].name into its parts.
+// PathParts splits a field path such as spec.ports[0].name into "spec", "ports", "0" and "name".
 func PathParts(path string) []string {
 	return strings.FieldsFunc(path, func(r rune) bool { return r == '.' || r == '[' || r == ']' })
 }

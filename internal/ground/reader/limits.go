@@ -10,25 +10,27 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Limits of what is read. A dump of 5,000 Pods has about 100 MB in JSON; the schemas of custom resources are nested
-// some 50 deep.
+// Limits on the input. For comparison, a JSON dump of 5,000 Pods has about 100 MB, and the schemas of custom resources
+// are nested about 50 levels deep.
 const (
 	MaxBytes      = 128 << 20
-	MaxAliasBytes = 16 << 20 // what the aliases of a file stand for, in all
+	MaxAliasBytes = 16 << 20 // the total expanded size of the YAML aliases in one file
 	MaxDepth      = 200
-	maxErrors     = 20 // the rest of a file is not read after so many
+	maxErrors     = 20 // Read stops after this many errors in a file
 )
 
-// ErrTooLarge is the error of input beyond MaxBytes.
+// ErrTooLarge is returned for input that is larger than MaxBytes.
 var ErrTooLarge = fmt.Errorf("found more than %d MiB, allowed: %[1]d MiB of input", MaxBytes>>20)
 
-// Budget applies the limits to all files of an input together.
+// Budget limits the combined size of several input files, and of their expanded YAML aliases. The zero value is ready
+// to use.
 type Budget struct{ size, aliased int }
 
-// maxAllAliasBytes is what the aliases of all files may stand for.
+// maxAllAliasBytes limits the expanded size of the YAML aliases in all files of a Budget.
 const maxAllAliasBytes = 2 * MaxAliasBytes
 
-// Spend counts a file, and returns an error if the input is too large with it.
+// Spend adds the size of the file data, and of its expanded aliases, to the totals. It returns an error if a total
+// exceeds its limit.
 func (b *Budget) Spend(data []byte) error {
 	b.size += len(data)
 	if b.size > MaxBytes {
@@ -37,7 +39,7 @@ func (b *Budget) Spend(data []byte) error {
 	return b.SpendAliases(data)
 }
 
-// SpendAliases is Spend for the aliases of a file alone.
+// SpendAliases is like Spend, but counts only the expanded size of the file's YAML aliases.
 func (b *Budget) SpendAliases(data []byte) error {
 	b.aliased += Aliased(data)
 	if b.aliased > maxAllAliasBytes {
@@ -47,7 +49,7 @@ func (b *Budget) SpendAliases(data []byte) error {
 	return nil
 }
 
-// All reads to the end, or until it is too much.
+// All is like io.ReadAll, but returns ErrTooLarge if r has more than MaxBytes.
 func All(r io.Reader) ([]byte, error) {
 	if f, ok := r.(fs.File); ok {
 		if info, err := f.Stat(); err == nil && info.Size() > MaxBytes {
@@ -61,7 +63,7 @@ func All(r io.Reader) ([]byte, error) {
 	return data, err
 }
 
-// ReadFile is os.ReadFile within the limit.
+// ReadFile is like os.ReadFile, but fails if the file is larger than MaxBytes.
 func ReadFile(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -77,7 +79,7 @@ func ReadFile(path string) ([]byte, error) {
 
 const tooDeep = "found values nested more than %d deep, allowed: %[1]d"
 
-// tooDeep refuses JSON that is nested beyond the limit.
+// exceedsDepth reports whether the JSON in data is nested deeper than MaxDepth. If so, it records an error for d.
 func (f *File) tooDeep(d *document, data []byte) bool {
 	depth := 0
 	quoted := false
@@ -101,7 +103,8 @@ func (f *File) tooDeep(d *document, data []byte) bool {
 	return false
 }
 
-// tooManyAliases refuses a document whose aliases stand for too much, before they are replaced.
+// exceedsAliasLimit reports whether the aliases in d bring the file's expanded size above MaxAliasBytes, without
+// expanding them. If so, it records an error. It does the same if d seems to have aliases but is not valid YAML.
 func (f *File) tooManyAliases(d *document) bool {
 	if !beginsWord(d.text, '&') || !beginsWord(d.text, '*') {
 		return false
@@ -110,7 +113,7 @@ func (f *File) tooManyAliases(d *document) bool {
 		f.notYAML(d, d.rest)
 		return true
 	}
-	const valueOverhead = 16 // what a value costs, however short it is
+	const valueOverhead = 16 // the minimum cost of a value, in bytes
 	sizes := map[*yaml.Node]int{}
 	line := 0
 	var size func(n *yaml.Node) int
@@ -142,8 +145,8 @@ func (f *File) tooManyAliases(d *document) bool {
 	return line > 0
 }
 
-// Aliased returns how many bytes the aliases of a file stand for, without expanding them. It returns 0 for a file that
-// Read refuses because of its aliases.
+// Aliased returns the size in bytes that the YAML aliases in the file data would have when expanded, without expanding
+// them. It returns 0 if that exceeds MaxAliasBytes, because Read rejects such a file anyway.
 func Aliased(data []byte) int {
 	f := &File{}
 	if bytes.IndexByte(data, '&') < 0 {
@@ -158,7 +161,8 @@ func Aliased(data []byte) int {
 	return f.aliased
 }
 
-// beginsWord reports whether an anchor or an alias may begin with this sign somewhere in a text.
+// beginsWord reports whether sign starts a word anywhere in text. It is a cheap test for a possible YAML anchor ('&')
+// or alias ('*').
 func beginsWord(text []byte, sign byte) bool {
 	alphanumeric := func(c byte) bool { return (c >= '0' && c <= '9') || (c|' ' >= 'a' && c|' ' <= 'z') }
 	for at := 0; ; at++ {

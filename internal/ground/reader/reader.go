@@ -1,5 +1,5 @@
-// Package reader turns the bytes of a file into Kubernetes objects in JSON, as kubectl does and with its decoders. All
-// that takes manifests reads them here.
+// Package reader parses a file of Kubernetes manifests into JSON objects, as kubectl does and with the same decoders.
+// All code that accepts manifests uses it. Start with Read.
 //
 //	bytes ─text.go─▶ UTF-8 ─▶ documents ─┬─ YAML ──────────┬─▶ JSON ─▶ items of lists ─▶ Objects
 //	                                     └─ stream of JSON ┘
@@ -21,36 +21,37 @@ import (
 	sigsyaml "sigs.k8s.io/yaml"
 )
 
-// Object is a document of a file, or an item of a list in it.
+// Object is one manifest from a file: a whole document, or an item of a list.
 type Object struct {
-	// JSON need not be an object of JSON: who decodes it says what is wrong with it.
+	// JSON may be any JSON value. The code that decodes it reports an error if it is not an object.
 	JSON []byte
 	doc  *document
-	item string // where it is in the document: "" or .items[0]
+	item string // the path within the document, such as .items[0]; "" for the whole document
 }
 
-// Document counts the documents of the file from 1.
+// Document returns the number of the document that contains o. The first document of a file is number 1.
 func (o Object) Document() int { return o.doc.number }
 
 // InList reports whether the object is an item of a list.
 func (o Object) InList() bool { return o.item != "" }
 
-// Problem is what is wrong, or doubtful, at a line of a file.
+// Problem is an error or a warning, with its position in the file.
 type Problem struct {
 	Document, Line int
 	Text           string
-	// Limit is set if it is beyond a limit, and not wrong otherwise.
+	// Limit is set if the input only exceeds a limit, such as MaxDepth, rather than being malformed.
 	Limit bool
 }
 
-// File is what was read. Documents with an error have no objects; the others are there.
+// File is the result of Read. A document with an error contributes no objects, but the other documents still do.
 type File struct {
 	Objects          []Object
 	Errors, Warnings []Problem
-	aliased          int // bytes that aliases have added so far
+	aliased          int // the expanded size of the aliases so far, in bytes
 }
 
-// Read reads YAML documents and streams of JSON objects, in UTF-8 or UTF-16.
+// Read parses data as YAML documents or streams of JSON values, in UTF-8 or UTF-16. Lists are flattened into their
+// items.
 func Read(data []byte) *File {
 	f := &File{}
 	if len(data) > MaxBytes {
@@ -80,8 +81,8 @@ func (f *File) warn(d *document, line int, format string, a ...any) {
 	f.Warnings = append(f.Warnings, Problem{Document: d.number, Line: d.line + line, Text: fmt.Sprintf(format, a...)})
 }
 
-// readJSON reads a document that is a stream of JSON values. It reports false if the first is none: YAML's flow style
-// begins in the same way.
+// readJSON parses d as a stream of JSON values. It returns false if d does not start with a valid JSON object or array,
+// so that the caller can try YAML, whose flow style begins in the same way.
 func (f *File) readJSON(d *document) bool {
 	start := content(d.text)
 	if c := d.text[start]; c != '{' && c != '[' {
@@ -99,7 +100,7 @@ func (f *File) readJSON(d *document) bool {
 		case err != nil && done == 0:
 			return false
 		case err != nil:
-			// The stream's own offsets leave out white space.
+			// Parse the value again to find the error's position, because the decoder's offsets omit white space.
 			end := len(bytes.TrimRight(text[done:], " \t\n"))
 			if errors.As(json.Unmarshal(text[done:], &value), &syntax) {
 				end = min(end, int(syntax.Offset))
@@ -117,7 +118,8 @@ func (f *File) readJSON(d *document) bool {
 	return true
 }
 
-// addJSON adds a JSON value. Of a key that is there twice the last counts, as in YAML.
+// addJSON adds the objects in d, which is one JSON value. If a key is duplicated, it warns and keeps the last value, as
+// for YAML. It also rewrites numbers such as 80.0 as integers.
 func (f *File) addJSON(d *document) {
 	if f.tooDeep(d, d.text) {
 		return
@@ -142,7 +144,8 @@ func (f *File) addJSON(d *document) {
 	}
 }
 
-// hasPoint reports whether a number is written with a point or an exponent: 80.0 is a port, too.
+// hasFloat reports whether the decoded JSON v contains a number that was written with a decimal point or an exponent.
+// Such JSON is encoded again, so that 80.0 is accepted as a port.
 func hasPoint(v any) bool {
 	switch v := v.(type) {
 	case map[string]any:
@@ -166,7 +169,7 @@ func (f *File) readYAML(d *document) {
 			f.keysTwice(d, d.tree())
 		}
 	}
-	// The decoder stops without a word after a first value in brackets, or one that is indented.
+	// If the first value is in brackets or is indented, the decoder silently ignores the text after it.
 	if start := content(d.text); err == nil && (d.text[start] == '{' || d.text[start] == '[' ||
 		(start > 0 && d.text[start-1] != '\n')) {
 		d.tree()
@@ -182,7 +185,8 @@ func (f *File) readYAML(d *document) {
 
 var yamlLine = regexp.MustCompile(`line (\d+)`)
 
-// notYAML reports an error of the parser, which counts the lines of the document, with the line of the file.
+// addYAMLError records the parser error err for d. It converts the line number from the document to the file, and adds
+// a hint for common mistakes.
 func (f *File) notYAML(d *document, err error) {
 	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "error converting YAML to JSON: "), "yaml: ")
 	line := 1
@@ -213,20 +217,22 @@ func (f *File) notYAML(d *document, err error) {
 
 var template = regexp.MustCompile(`\{\{-?\s*(\.[A-Z]|if |include |range |with )`)
 
-// These match what text that was copied from a web page or an editor's settings may have.
+// These match Markdown code fences and // or /* comments, which are common in text copied from a web page or an
+// editor's settings.
 var (
 	fence        = regexp.MustCompile("(?m)^```")
 	slashComment = regexp.MustCompile(`(?m)\A\s*/[/*]|\A\s*[{\[](?s:.*)^\s*/[/*]`)
 )
 
-// header has the fields that tell a list from an object.
+// listHeader has the fields that distinguish a list from a single object.
 type header struct {
 	APIVersion string          `json:"apiVersion"`
 	Kind       string          `json:"kind"`
 	Items      json.RawMessage `json:"items"`
 }
 
-// add adds an object, or the items of a list. Those of a typed list, such as a PodList, have their kind from it.
+// add appends o to f.Objects or, if o is a list, appends its items. The items of a typed list, such as a PodList,
+// inherit their kind from the list.
 func (f *File) add(o Object) {
 	var list header
 	var items []json.RawMessage
@@ -250,7 +256,7 @@ func (f *File) add(o Object) {
 	}
 }
 
-// typed gives an item that has no kind or apiVersion those of its list.
+// withTypeMeta returns item with a missing kind or apiVersion filled in from the list.
 func (list *header) typed(item []byte) []byte {
 	kind := strings.TrimSuffix(list.Kind, "List")
 	var fields map[string]json.RawMessage

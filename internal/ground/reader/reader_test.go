@@ -10,13 +10,13 @@ import (
 	"unicode/utf8"
 )
 
-// found says what was read: kind/name@line of each object, then the warnings and the errors.
+// summarize reads data, and returns kind/name@line for each object, followed by the warnings and the errors.
 func found(data string) string {
 	f := Read([]byte(data))
 	var out []string
 	for _, o := range f.Objects {
 		var v struct{ APIVersion, Kind, Name string }
-		_ = json.Unmarshal(o.JSON, &v) // what is no object has no name
+		_ = json.Unmarshal(o.JSON, &v) // a value that is not an object has no name
 		line, _ := o.Find("")
 		out = append(out, fmt.Sprintf("%s%s/%s@%d", v.APIVersion, v.Kind, v.Name, line))
 	}
@@ -110,7 +110,8 @@ type endless struct{}
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
-// Whatever is read is JSON at a line of the file, and is the same when the file is saved in UTF-16.
+// Every object must be valid JSON, and every position must be a line of the file. The same text in UTF-16 must give as
+// many objects and errors.
 func FuzzRead(f *testing.F) {
 	for _, c := range cases {
 		f.Add([]byte(c.data))

@@ -9,8 +9,8 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-// Text returns a file in UTF-8, with line feeds at the ends of its lines. As in kubectl, a byte that is no character
-// becomes U+FFFD.
+// Text converts the content of a file from UTF-8 or UTF-16 to UTF-8, with "\n" line endings and no byte order mark. As
+// in kubectl, invalid bytes become U+FFFD.
 func Text(data []byte) []byte {
 	var order binary.ByteOrder
 	switch {
@@ -30,7 +30,7 @@ func Text(data []byte) []byte {
 	if !utf8.Valid(data) {
 		data = bytes.ToValidUTF8(data, []byte(string(utf8.RuneError)))
 	}
-	// Files that were put together have a mark where each began.
+	// Concatenated files have a byte order mark at the start of each part.
 	for _, r := range [][2]string{{"\r\n", "\n"}, {"\r", "\n"}, {"\n" + byteOrderMark, "\n"}} {
 		if bytes.Contains(data, []byte(r[0])) {
 			data = bytes.ReplaceAll(data, []byte(r[0]), []byte(r[1]))
@@ -39,8 +39,8 @@ func Text(data []byte) []byte {
 	return bytes.TrimPrefix(data, []byte(byteOrderMark))
 }
 
-// split separates a file at its --- and ... lines. It leaves out documents without content, and the logs of containers
-// that kubectl cluster-info dump prints between the objects.
+// splitDocuments splits text into documents at the YAML markers "---" and "...". It omits empty documents, and the
+// container logs that kubectl cluster-info dump prints between the objects.
 func split(text []byte) []*document {
 	var out []*document
 	number := 1
@@ -62,7 +62,7 @@ func split(text []byte) []*document {
 	for l := range bytes.Lines(text) {
 		switch {
 		case inLogs:
-			if bytes.Contains(l, []byte("==== END logs for container ")) { // a log need not end its last line
+			if bytes.Contains(l, []byte("==== END logs for container ")) { // a log need not end with a newline
 				end(at+len(l), line+1)
 				inLogs = false
 			}
@@ -87,7 +87,8 @@ func marker(line []byte, mark string) bool {
 	return ok && (len(rest) == 0 || rest[0] == ' ' || rest[0] == '\t' || rest[0] == '\n')
 }
 
-// content returns where the first byte is that is neither blank nor in a comment, -1 if there is none.
+// contentOffset returns the offset of the first byte in text that is neither white space nor in a comment, or -1 if
+// there is none.
 func content(text []byte) int {
 	at := 0
 	for l := range bytes.Lines(text) {

@@ -1,5 +1,5 @@
-// Package resources has the one list of all kinds of Kubernetes objects, with their names in manifests, in the API and
-// for kubectl. The simulated API server and the scenario language read it.
+// Package resources lists the kinds of Kubernetes objects that Towtank knows, with their names in manifests, in the API
+// and in kubectl. The simulated API server and the scenario language share this list, All.
 package resources
 
 import (
@@ -7,24 +7,25 @@ import (
 	"strings"
 )
 
-// Resource is a kind of objects.
+// Resource describes one kind of Kubernetes object and its API resource.
 type Resource struct {
-	// Kind is as manifests write it: EndpointSlice.
+	// Kind is the name that manifests use, such as EndpointSlice.
 	Kind  string
 	Group string
-	// Versions are those that manifests can have. Objects are stored in the first one.
+	// Versions are the API versions that manifests may use. Objects are stored in the first version.
 	Versions []string
 	Plural   string
 	// Short are the short names of kubectl.
 	Short      []string
 	Namespaced bool
-	// Untyped kinds have no Go type here; their fields are not checked.
+	// Untyped is set if Towtank has no Go type for the kind, so its fields are not validated.
 	Untyped bool
-	// Watched kinds are watched by agents or the controller: a scenario can delay their events.
+	// Watched is set if the agents or the controller watch the kind. A scenario can delay the watch events of such
+	// kinds.
 	Watched bool
 }
 
-// All are the kinds that a cluster can have objects of.
+// All lists every kind of object that a simulated cluster can store.
 var All = []Resource{
 	watched(namespaced("v1", "Service", "services", "svc")),
 	watched(namespaced("discovery.k8s.io/v1", "EndpointSlice", "endpointslices")),
@@ -77,15 +78,15 @@ var All = []Resource{
 	untyped(clusterWide("apiextensions.k8s.io/v1", "CustomResourceDefinition", "customresourcedefinitions", "crd")),
 }
 
-// namespaced is a kind whose objects are in namespaces. apiVersion is that of its manifests, such as apps/v1. Several
-// versions are separated by commas.
+// namespaced returns the Resource for a namespaced kind. apiVersion is written as in a manifest, such as apps/v1, and
+// may list several versions separated by commas.
 func namespaced(apiVersion, kind, plural string, short ...string) Resource {
 	r := clusterWide(apiVersion, kind, plural, short...)
 	r.Namespaced = true
 	return r
 }
 
-// clusterWide is a kind whose objects are in no namespace.
+// clusterWide is like namespaced, but for a cluster-scoped kind.
 func clusterWide(apiVersion, kind, plural string, short ...string) Resource {
 	group, versions, ok := strings.Cut(apiVersion, "/")
 	if !ok {
@@ -105,11 +106,11 @@ func untyped(r Resource) Resource {
 	return r
 }
 
-// Word is the kind in lower case, as scenarios write it.
+// Word returns the kind in lower case, as scenarios write it.
 func (r *Resource) Word() string { return strings.ToLower(r.Kind) }
 
-// Named returns the kind that a word means to kubectl: its name in any case, its plural, or a short name; nil if there
-// is none.
+// Named returns the Resource whose kind, plural or short name is word, ignoring case as kubectl does. It returns nil if
+// there is none.
 func Named(word string) *Resource {
 	w := strings.ToLower(word)
 	i := slices.IndexFunc(All,
@@ -120,7 +121,7 @@ func Named(word string) *Resource {
 	return &All[i]
 }
 
-// Words returns the kinds that take accepts, as scenarios write them, sorted.
+// Words returns the sorted, lower-case kinds of the resources for which take returns true.
 func Words(take func(*Resource) bool) []string {
 	var words []string
 	for i := range All {

@@ -1,11 +1,11 @@
-// Package spelling finds what somebody probably meant by a word that is not known, for the errors
-// of the scenario language and of the simulated API server.
+// Package spelling suggests a correction for a misspelled word, for error messages such as the errors of the scenario
+// language and of the simulated API server.
 package spelling
 
 import "strings"
 
-// Closest returns the allowed word with the smallest edit distance to word, the first of several;
-// "" if none is close: at most one edit for each three letters, and at least one. Case is free.
+// Closest returns the word in allowed with the smallest edit distance to word, ignoring case. The first wins a tie. It
+// returns "" if no word is within max(1, len(word)/3) edits.
 func Closest(word string, allowed []string) string {
 	best := ""
 	bestDistance := max(1, len(word)/3) + 1
@@ -18,7 +18,8 @@ func Closest(word string, allowed []string) string {
 	return best
 }
 
-// Hint returns `; did you mean "x"?` for the closest allowed word, or "".
+// Hint returns the error suffix `; did you mean "x"?`, where x is the result of Closest. It returns "" if no word is
+// close.
 func Hint(word string, allowed []string) string {
 	if c := Closest(word, allowed); c != "" {
 		return `; did you mean "` + c + `"?`
@@ -26,8 +27,8 @@ func Hint(word string, allowed []string) string {
 	return ""
 }
 
-// Distance is the number of letters to insert, delete, replace, or swap with the next one, that
-// turn a into b (optimal string alignment). Words longer than 64 bytes are cut.
+// Distance returns the edit distance between a and b: the number of insertions, deletions, replacements and swaps of
+// adjacent bytes that turn a into b (optimal string alignment). Only the first 64 bytes of each word count.
 func Distance(a, b string) int {
 	const limit = 64
 	a = a[:min(len(a), limit)]

@@ -1,4 +1,4 @@
-// Package version has the version that every program tells.
+// Package version holds the version that all Towtank programs report.
 package version
 
 import (
@@ -6,15 +6,15 @@ import (
 	"runtime/debug"
 )
 
-// Release is the version of the programs, the tag of the images and the version of the chart. A test holds deploy/ to
-// it.
+// Release is the version of the programs, the tag of the images and the version of the chart. A test checks that the
+// files in deploy/ match it.
 const Release = "0.6.0"
 
 // Image is the agent's image in the manifests.
 const Image = "towtank:" + Release
 
-// Source is Release with the commit that Go noted when it built the program, and whether files were changed:
-// 0.6.0+3c1e34c01234.dirty.
+// Source returns Release followed by the Git commit that the program was built from, and ".dirty" if there were
+// uncommitted changes, such as 0.6.0+3c1e34c01234.dirty. If the build has no VCS information, it returns only Release.
 func Source() string {
 	commit := ""
 	dirty := ""
@@ -31,5 +31,5 @@ func Source() string {
 	return Release + commit + dirty
 }
 
-// String is Source with the version of Go.
+// String returns the result of Source, followed by the Go version.
 func String() string { return Source() + " " + runtime.Version() }

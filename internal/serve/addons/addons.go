@@ -1,5 +1,6 @@
-// Package addons stands in for the programs that a chart expects in a cluster, and that cannot run on simulated nodes:
-// the servers behind webhooks and APIServices, and a provisioner of volumes. It works on the real API server only.
+// Package addons replaces programs that Helm charts expect in a cluster, but that cannot run on simulated nodes. It
+// bypasses webhooks and APIServices, whose servers do not run, and provisions simulated volumes. It uses only the real
+// API server, not the simulator. Begin reading at Addons.Start.
 package addons
 
 import (
@@ -22,29 +23,30 @@ import (
 	"k8s.io/client-go/util/workqueue"
 )
 
-// Options choose the add-ons.
+// Options selects and configures the add-ons.
 type Options struct {
-	// Webhooks makes the API server pass over webhooks and APIServices that are behind Services.
+	// Webhooks makes the API server bypass the webhooks and APIServices that are backed by Services.
 	Webhooks bool
-	// Volumes adds a default StorageClass, and binds claims.
+	// Volumes adds a default StorageClass, and binds PersistentVolumeClaims to simulated volumes.
 	Volumes bool
-	// ControllerManager says whether kube-controller-manager runs.
+	// ControllerManager is set if kube-controller-manager runs in the cluster.
 	ControllerManager bool
-	// Simulates reports whether the command of a Pod with these annotations is run.
+	// Simulates reports whether the simulator runs the command of a Pod with this spec and these annotations.
 	Simulates func(pod *corev1.PodSpec, annotations map[string]string) bool
 	Warn      func(format string, args ...any)
 }
 
-// Addons are the controllers of one cluster.
+// Addons runs the add-on controllers for one cluster.
 type Addons struct {
 	client  dynamic.Interface
 	o       Options
 	running sync.WaitGroup
-	// created are the objects that Start has created, and policy the one among them that Ready waits for.
+	// created lists the objects that Start has created and Undo deletes. policy is the MutatingAdmissionPolicy among
+	// them, which Ready waits for, or nil.
 	created []reference
 	policy  *reference
-	// converting are the CustomResourceDefinitions that had a conversion webhook before Start. They may have objects,
-	// which would be stored unconverted if the webhook were removed.
+	// preexistingConversions holds the UIDs of the CustomResourceDefinitions that had a conversion webhook before
+	// Start. Their webhooks stay, because existing objects would otherwise be stored unconverted.
 	converting map[types.UID]bool
 }
 
@@ -55,13 +57,14 @@ type reference struct {
 
 type object = *unstructured.Unstructured
 
-// manager is the field manager of all writes.
+// fieldManager is the field manager name for all writes of this package.
 const manager = "towtank-serve"
 
 // New returns add-ons that do nothing until Start.
 func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: client, o: o} }
 
-// Start starts the controllers, which run until life ends.
+// Start starts the controllers, which run until lifetime is done. ctx applies only to the requests that Start itself
+// makes.
 func (a *Addons) Start(ctx, lifetime context.Context) error {
 	a.control(lifetime, jobs, a.warnOfTest, nil)
 	if a.o.Webhooks {
@@ -79,7 +82,8 @@ func (a *Addons) Start(ctx, lifetime context.Context) error {
 
 var jobs = schema.GroupVersionResource{Group: "batch", Version: "v1", Resource: "jobs"}
 
-// warnOfTest reports a Job of helm test whose Pod succeeds without running. That Pod does not have the annotation.
+// warnIfTestNotSimulated warns about a Helm test Job whose command is not simulated, so that its Pod succeeds without
+// testing anything. It checks the Job because the Pod does not have the helm.sh/hook annotation.
 func (a *Addons) warnOfTest(_ context.Context, job object) error {
 	if !strings.Contains(job.GetAnnotations()["helm.sh/hook"], "test") {
 		return nil
@@ -96,10 +100,10 @@ func (a *Addons) warnOfTest(_ context.Context, job object) error {
 	return nil
 }
 
-// Wait returns when the controllers have stopped.
+// Wait blocks until the controllers have stopped.
 func (a *Addons) Wait() { a.running.Wait() }
 
-// Undo deletes what Start has created, and restores the webhooks and APIServices. Call it after Wait.
+// Undo deletes the objects that Start has created, and restores the webhooks and APIServices. Call it after Wait.
 func (a *Addons) Undo(ctx context.Context) error {
 	var errs []error
 	for _, r := range a.created {
@@ -111,7 +115,7 @@ func (a *Addons) Undo(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// create creates an object without a namespace, unless it exists.
+// create creates a cluster-scoped object, unless it already exists.
 func (a *Addons) create(ctx context.Context, resource schema.GroupVersionResource, o object) error {
 	_, err := a.client.Resource(resource).Create(ctx, o, metav1.CreateOptions{FieldManager: manager})
 	if apierrors.IsAlreadyExists(err) {
@@ -138,11 +142,12 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// errLater is returned by a controller that waits for another object. It is retried without a warning.
+// errRetryLater is returned by a controller that waits for another object. The reconcile is retried without a warning.
 var errLater = errors.New("waiting for another object")
 
-// control calls reconcile with a copy of each object of a resource whenever the object changes, and again after an
-// error. For a deleted object it calls deleted, if that is not nil. The result reconciles all objects again.
+// startController watches resource, and calls reconcile with a copy of each object that is added or changed. For a
+// deleted object it calls deleted, if that is not nil. Errors are retried with backoff. The returned function queues
+// all objects for another reconcile.
 func (a *Addons) control(lifetime context.Context, resource schema.GroupVersionResource,
 	reconcile func(context.Context, object) error, deleted func(ctx context.Context, key string) error,
 ) (resync func()) {
@@ -199,7 +204,7 @@ func (a *Addons) control(lifetime context.Context, resource schema.GroupVersionR
 	}
 }
 
-// fields is a part of an object.
+// fields is an unstructured object, or a nested map in one.
 type fields = map[string]any
 
 func newObject(resource schema.GroupVersionResource, kind, name string, content fields) object {
@@ -209,7 +214,7 @@ func newObject(resource schema.GroupVersionResource, kind, name string, content 
 	return o
 }
 
-// part returns nested fields without copying them, nil if they are absent.
+// nestedMap returns the map at path in f without copying it, or nil if there is none.
 func part(f fields, path ...string) fields {
 	value, _, _ := unstructured.NestedFieldNoCopy(f, path...)
 	found, _ := value.(fields)

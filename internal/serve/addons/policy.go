@@ -13,20 +13,23 @@ import (
 
 const policyName = "towtank-pass-over-webhooks"
 
-// markWebhooks is CEL that adds the match condition of adjustWebhooks to each webhook that names a Service.
+// disableWebhooksCEL is a CEL expression that disables each webhook backed by a Service. It adds the same always-false
+// match condition as adjustWebhooks.
 const markWebhooks = `object.webhooks.transformList(i, w,
 	has(w.clientConfig.service) && !w.?matchConditions.orValue([]).exists(c, c.name == "` + passedOver + `"),
 	has(w.matchConditions) && size(w.matchConditions) > 0
 		? JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions/-", value: ` + condition + `}
 		: JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions", value: [` + condition + `]})`
 
-// fromUser lets the controller take the condition away again.
+// notFromControllerCEL exempts this package's own writes from the policy, so that it can remove the match condition
+// again.
 const fromUser = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` + manager + `"`
 
 const condition = `{"name": "` + passedOver + `", "expression": "false"}`
 
-// createPolicy has the API server itself turn webhooks off before it stores them, if it serves MutatingAdmissionPolicy.
-// The controller alone is too late for a request that directly follows the creation of a webhook.
+// createPolicy creates a MutatingAdmissionPolicy that makes the API server disable webhooks before it stores them. The
+// controller alone would be too late for a request that directly follows the creation of a webhook. createPolicy does
+// nothing if the API server does not serve such policies.
 func (a *Addons) createPolicy(ctx context.Context) error {
 	for _, version := range []string{"v1", "v1beta1"} {
 		served := schema.GroupVersion{Group: admission.Group, Version: version}
@@ -54,7 +57,8 @@ func (a *Addons) createPolicy(ctx context.Context) error {
 	return nil
 }
 
-// Ready returns when the API server applies the policy, which takes it up to a second.
+// Ready waits until the API server applies the MutatingAdmissionPolicy that disables webhooks, which usually takes up
+// to a second. After 20 seconds it only warns. It returns at once if Start has created no policy.
 func (a *Addons) Ready(ctx context.Context) error {
 	if a.policy == nil {
 		return nil

@@ -33,7 +33,7 @@ func (a *Addons) startVolumes(ctx, lifetime context.Context) error {
 	}
 	for _, class := range existing.Items {
 		if class.GetName() == className && text(class.Object, "provisioner") == provisioner {
-			a.created = append(a.created, reference{classes, className}) // a simulator that was killed has left it
+			a.created = append(a.created, reference{classes, className}) // left behind by a simulator that was killed
 		}
 	}
 	for _, class := range existing.Items {
@@ -47,7 +47,8 @@ func (a *Addons) startVolumes(ctx, lifetime context.Context) error {
 	return a.create(ctx, classes, class)
 }
 
-// provision creates a volume for a claim. It does so for the provisioner of any class, because none of them can run.
+// provision creates and binds a simulated PersistentVolume for a pending claim. It acts for the provisioner of any
+// StorageClass, because no real provisioner can run on simulated nodes.
 func (a *Addons) provision(ctx context.Context, claim object) error {
 	if claim.GetDeletionTimestamp() != nil {
 		return a.unprotect(ctx, claims, claim, "kubernetes.io/pvc-protection")
@@ -89,7 +90,8 @@ func (a *Addons) provision(ctx context.Context, claim object) error {
 	return a.bind(ctx, claim, name, capacity)
 }
 
-// bind binds a claim at once. The controller manager would do so only at its next resync, if it runs.
+// bind binds claim to the PersistentVolume name immediately. The controller manager, if it runs, would do so only at
+// its next resync.
 func (a *Addons) bind(ctx context.Context, claim object, name string, capacity fields) error {
 	volume, err := a.client.Resource(volumes).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -109,7 +111,8 @@ func (a *Addons) bind(ctx context.Context, claim object, name string, capacity f
 	return err
 }
 
-// reclaim deletes the volumes of a deleted claim.
+// reclaim deletes the simulated volumes of the deleted claim with the given "namespace/name" key, if their reclaim
+// policy is Delete.
 func (a *Addons) reclaim(ctx context.Context, key string) error {
 	list, err := a.client.Resource(volumes).List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -134,7 +137,8 @@ func (a *Addons) reclaim(ctx context.Context, key string) error {
 	return nil
 }
 
-// unprotect removes a finalizer of a deleted object in place of the controller manager.
+// removeProtection removes a protection finalizer from a terminating object. It does nothing if the controller manager
+// runs, because that removes the finalizer itself.
 func (a *Addons) unprotect(ctx context.Context, resource schema.GroupVersionResource, o object,
 	finalizer string,
 ) error {

@@ -19,8 +19,9 @@ import (
 	"k8s.io/client-go/util/retry"
 )
 
-// passedOver names the match condition that turns a webhook off, the annotation that keeps the fields which were
-// removed from a CustomResourceDefinition or an APIService, and the finalizer of such an APIService.
+// bypassMarker marks the objects that this package has bypassed. It is the name of the match condition that disables a
+// webhook, of the annotation that saves the fields removed from a CustomResourceDefinition or an APIService, and of the
+// finalizer on such an APIService.
 const passedOver = "towtank.io/passed-over"
 
 var (
@@ -33,12 +34,13 @@ var (
 	apiServices = schema.GroupVersionResource{Group: "apiregistration.k8s.io", Version: "v1", Resource: "apiservices"}
 )
 
-// caller is a resource whose objects make the API server call a Service.
+// serviceCaller describes a resource, such as webhook configurations, whose objects make the API server call a Service.
 type caller struct {
 	resource schema.GroupVersionResource
-	// adjust changes an object so that exactly the Services for which skip returns true are not called.
+	// adjust changes o in place, so that the API server bypasses the Services for which skip returns true, and calls
+	// all others.
 	adjust func(o object, skip func(service fields) bool)
-	// effect is printed for an object that is passed over.
+	// effect tells the user, in a warning, the consequence of bypassing an object.
 	effect string
 }
 
@@ -67,7 +69,8 @@ func setFinalizer(o object, wanted bool) {
 	}
 }
 
-// AsWritten puts back the fields that were removed from an APIService to pass it over. It changes no other object.
+// AsWritten restores, in place, the fields that were removed from an APIService to bypass it. Objects of other kinds
+// are left unchanged.
 func AsWritten(o *unstructured.Unstructured) {
 	for _, c := range callers {
 		if c.resource == apiServices && o.GetKind() == "APIService" {
@@ -92,8 +95,9 @@ func adjustWebhooks(o object, skip func(service fields) bool) {
 	}
 }
 
-// withoutFields returns an adjust function that moves fields of the spec into an annotation, and back. servicePath is
-// where the spec names the Service.
+// withoutFields returns an adjust function for a serviceCaller. To bypass a Service, the function moves the named
+// fields of the spec into an annotation; otherwise it moves them back. servicePath is the path of the Service reference
+// within the spec.
 func withoutFields(servicePath []string, names ...string) func(object, func(fields) bool) {
 	return func(o object, skip func(service fields) bool) {
 		spec := part(o.Object, "spec")
@@ -155,7 +159,8 @@ func (a *Addons) startWebhooks(ctx, lifetime context.Context) error {
 	return a.createPolicy(ctx)
 }
 
-// followServices calls each function of again when a Service begins or ceases to be of type ExternalName.
+// watchExternalNames calls each function in resyncs whenever an ExternalName Service appears or disappears, including
+// by a change of type.
 func (a *Addons) followServices(lifetime context.Context, resyncs []func()) {
 	external := map[string]bool{}
 	set := func(key string, isExternal bool) error {
@@ -176,8 +181,8 @@ func (a *Addons) followServices(lifetime context.Context, resyncs []func()) {
 	}, func(_ context.Context, key string) error { return set(key, false) })
 }
 
-// simulated reports whether a Service leads into the simulator. An ExternalName Service names a real host, as a URL
-// does, and the API server answers its own Service itself.
+// isSimulatedService reports whether a Service reference leads to simulated Pods, where no server runs. That holds for
+// every Service, even a missing one, except default/kubernetes and ExternalName Services, which name real hosts.
 func (a *Addons) simulated(ctx context.Context, service fields) (bool, error) {
 	namespace := text(service, "namespace")
 	name := text(service, "name")
@@ -191,6 +196,8 @@ func (a *Addons) simulated(ctx context.Context, service fields) (bool, error) {
 	return text(o.Object, "spec", "type") != "ExternalName", nil
 }
 
+// bypass reconciles one object of c's resource, so that the API server does not call the simulated Services that it
+// names.
 func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 	if a.converting[o.GetUID()] {
 		return nil
@@ -198,8 +205,8 @@ func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 	if c.resource == apiServices && o.GetDeletionTimestamp() != nil {
 		return a.finalize(ctx, o)
 	}
-	// The API server registers a placeholder's group as soon as an APIService without the finalizer is deleted. That
-	// can be so soon that the deletion is never seen here.
+	// If an APIService without the finalizer is deleted, the API server at once registers its own APIService for the
+	// placeholder's group. This can happen so quickly that the controller never sees the deletion.
 	if c.resource == apiServices && o.GetLabels()["kube-aggregator.kubernetes.io/automanaged"] == "true" {
 		return a.removePlaceholder(ctx, o.GetName())
 	}
@@ -226,8 +233,8 @@ func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 	return nil
 }
 
-// save writes an object if it was adjusted, and gives up the ownership of its fields. Otherwise the next server-side
-// apply, such as a helm upgrade, would end in a conflict.
+// save writes adjusted if it differs from o, and then removes this package from the object's managedFields. Otherwise
+// the next server-side apply, such as a helm upgrade, would fail with a conflict.
 func (a *Addons) save(ctx context.Context, c caller, o, adjusted object) (err error) {
 	if !reflect.DeepEqual(o.Object, adjusted.Object) {
 		if o, err = a.update(ctx, c.resource, adjusted); err != nil {
@@ -255,7 +262,7 @@ func (a *Addons) restoreCallers(ctx context.Context) error {
 		}
 		for i := range list.Items {
 			o := &list.Items[i]
-			err := ignoreNotFound(a.restore(ctx, c, o)) // a deleted APIService goes with its finalizer
+			err := ignoreNotFound(a.restore(ctx, c, o)) // removing the finalizer completes a pending deletion
 			if err == nil && c.resource == apiServices && o.GetAnnotations()[passedOver] != "" {
 				err = a.removePlaceholder(ctx, o.GetName())
 			}
@@ -267,8 +274,8 @@ func (a *Addons) restoreCallers(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// restore undoes the changes to an object. Conflicts are usual, because the API server writes the status of an
-// APIService as soon as that has its Service again.
+// restore undoes this package's changes to o. It retries on conflicts, which are common: the API server writes the
+// status of an APIService as soon as its Service is restored.
 func (a *Addons) restore(ctx context.Context, c caller, o object) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		restored := o.DeepCopy()
@@ -283,8 +290,8 @@ func (a *Addons) restore(ctx context.Context, c caller, o object) error {
 	})
 }
 
-// addPlaceholder defines a resource in the group and version of an APIService. Without any resource there, discovery
-// fails, which makes kubectl print errors and keeps Namespaces from being deleted.
+// addPlaceholder creates a dummy CustomResourceDefinition in the group and version of a bypassed APIService. Without
+// any resource there, discovery fails, which makes kubectl print errors and keeps Namespaces from being deleted.
 func (a *Addons) addPlaceholder(ctx context.Context, apiService object) error {
 	version, group, _ := strings.Cut(apiService.GetName(), ".")
 	o := newObject(definitions, "CustomResourceDefinition", placeholderOf(apiService.GetName()), fields{"spec": fields{
@@ -300,14 +307,15 @@ func (a *Addons) addPlaceholder(ctx context.Context, apiService object) error {
 
 func (a *Addons) removePlaceholder(ctx context.Context, apiService string) error {
 	err := a.remove(ctx, reference{definitions, placeholderOf(apiService)})
-	if apierrors.IsBadRequest(err) { // the name is not that of a group and version
+	if apierrors.IsBadRequest(err) { // the name is not of the form VERSION.GROUP
 		return nil
 	}
 	return err
 }
 
-// finalize lets an APIService go once its placeholder is gone. Otherwise the API server would create an APIService of
-// the same name for the placeholder, and helm uninstall --wait would report that the APIService still exists.
+// finalize deletes the placeholder of a terminating APIService, and removes the finalizer once the placeholder is gone.
+// Otherwise the API server would create an APIService of the same name for the placeholder, and helm uninstall --wait
+// would report that the APIService still exists.
 func (a *Addons) finalize(ctx context.Context, apiService object) error {
 	if !slices.Contains(apiService.GetFinalizers(), passedOver) {
 		return nil

@@ -1,4 +1,5 @@
-// Package controlplane runs etcd, kube-apiserver and kube-controller-manager on loopback, in a temporary directory.
+// Package controlplane runs etcd, kube-apiserver and kube-controller-manager on loopback, with their files in a
+// temporary directory. Begin reading at Start.
 package controlplane
 
 import (
@@ -27,13 +28,13 @@ import (
 	"towtank/deploy"
 )
 
-// ErrMissing is returned if a program is not installed.
+// ErrMissing is wrapped by the error of Start if etcd or kube-apiserver is not installed.
 var ErrMissing = errors.New("is neither in KUBEBUILDER_ASSETS nor in the PATH: " +
 	"conda install -c conda-forge kubernetes-server etcd, or setup-envtest use")
 
-// Plane is a control plane that runs.
+// Plane is a running Kubernetes control plane.
 type Plane struct {
-	// Kubeconfig is the path of an administrator's, which only this user can read.
+	// Kubeconfig is the path of an administrator's kubeconfig file, which only the current user can read.
 	Kubeconfig string
 	Config     *rest.Config
 
@@ -57,8 +58,9 @@ func find(program string) (string, error) {
 	return path, nil
 }
 
-// Start returns when the API server is ready, and has Towtank's custom resources. With controllers it runs the
-// controller manager too, if that is installed. The context ends only the start.
+// Start starts etcd and the API server, and returns when the API server is ready and has Towtank's
+// CustomResourceDefinitions. If controllers is set, it also starts kube-controller-manager, provided that is installed.
+// ctx applies only to the startup; call Stop to stop the programs.
 func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane, err error) {
 	etcd, err := find("etcd")
 	if err != nil {
@@ -99,7 +101,7 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	if err != nil {
 		return nil, err
 	}
-	// Other users of the machine reach loopback, too: etcd wants a certificate as the API server does.
+	// Other users of the machine can reach loopback too, so etcd requires a client certificate, as the API server does.
 	p.keep(etcd, "--data-dir=etcd", "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100",
 		"--listen-client-urls="+etcdURL, "--advertise-client-urls="+etcdURL, "--listen-peer-urls="+etcdPeerURL,
 		"--initial-advertise-peer-urls="+etcdPeerURL, "--initial-cluster=default="+etcdPeerURL,
@@ -117,7 +119,7 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 		"--egress-selector-config-file=egress.yaml"}
 	// Simulated nodes are ready at once, so the taint of a new Node would only cost a second write.
 	disabled := "--disable-admission-plugins=TaintNodesByCondition"
-	if !controllers { // nobody makes the accounts that Pods would need
+	if !controllers { // nothing would create the ServiceAccounts that Pods need
 		disabled += ",ServiceAccount"
 	}
 	p.keep(server, slices.Concat(flags, []string{disabled}, policyFlags(ctx, server))...)
@@ -139,9 +141,10 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	})
 }
 
-// policyFlags turn on MutatingAdmissionPolicy in the versions that have it as a beta feature. Package addons uses it.
+// policyFlags returns the flags that enable MutatingAdmissionPolicy, if the kube-apiserver at the path server has it as
+// a beta feature. Package addons uses such a policy.
 func policyFlags(ctx context.Context, server string) []string {
-	version, _ := exec.CommandContext(ctx, server, "--version").Output() // the start reports a broken program
+	version, _ := exec.CommandContext(ctx, server, "--version").Output() // Start reports a broken program
 	if bytes.Contains(version, []byte(" v1.34.")) || bytes.Contains(version, []byte(" v1.35.")) {
 		return []string{"--feature-gates=MutatingAdmissionPolicy=true",
 			"--runtime-config=admissionregistration.k8s.io/v1beta1=true"}
@@ -149,7 +152,8 @@ func policyFlags(ctx context.Context, server string) []string {
 	return nil
 }
 
-// advertised is an address for documentation: the API server wants one of its Services' family, and nobody uses it.
+// advertiseAddress returns a value for --advertise-address. The API server requires an address in the IP family of the
+// first Service CIDR. Nothing connects to it, so it comes from a range reserved for documentation.
 func advertised(serviceCIDRs string) string {
 	if first, _, _ := strings.Cut(serviceCIDRs, ","); strings.Contains(first, ":") {
 		return "2001:db8::1"
@@ -169,7 +173,7 @@ func freePorts(n int) (ports []string, err error) {
 	return ports, nil
 }
 
-// keep runs a program until Stop, and starts it again whenever it ends.
+// supervise runs a program in the background until Stop, and restarts it whenever it exits.
 func (p *Plane) keep(program string, args ...string) {
 	p.running.Go(func() {
 		for p.life.Err() == nil {
@@ -181,7 +185,7 @@ func (p *Plane) keep(program string, args ...string) {
 			err := runTied(c)
 			select {
 			case p.failed <- fmt.Errorf("%s ended (%v): %s", filepath.Base(program), err, bytes.TrimSpace(output.text)):
-			default: // only the start listens
+			default: // only Start reads the channel
 			}
 			select {
 			case <-p.life.Done():
@@ -191,7 +195,7 @@ func (p *Plane) keep(program string, args ...string) {
 	})
 }
 
-// lastLines keeps the end of what a program says.
+// tailWriter keeps the last bytes written to it, to quote a program's output in an error.
 type lastLines struct{ text []byte }
 
 func (l *lastLines) Write(b []byte) (int, error) {
@@ -220,7 +224,7 @@ func (p *Plane) await(ctx context.Context, what string, ready func() error) erro
 	}
 }
 
-// define creates the definitions of Egresses and pools.
+// createCRDs creates the CustomResourceDefinitions in deploy.CRDs, such as Egress and the IP pools.
 func (p *Plane) define(ctx context.Context) error {
 	client, err := dynamic.NewForConfig(p.Config)
 	if err != nil {

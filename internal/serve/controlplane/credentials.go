@@ -43,8 +43,8 @@ func (p *Plane) writeCredentials(server string) error {
 	return err
 }
 
-// issue makes an authority, and the one certificate that it ever signs: of an administrator, and of a server on
-// loopback.
+// issueCertificate creates a new CA, and the only certificate that this CA ever signs. The certificate is valid both
+// for a cluster administrator and for a server on 127.0.0.1. All results are PEM-encoded.
 func issue() (authority, certificate, key []byte, err error) {
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -16,8 +16,9 @@ import (
 	"time"
 )
 
-// egressConfig sends every connection of the API server "into the cluster" to a proxy: those to webhooks and
-// APIServices behind Services, to kubelets, and those of the proxy subresources. A webhook's URL is dialled directly.
+// egressConfig is the EgressSelectorConfiguration that sends all the API server's connections into the cluster through
+// a proxy. These are the connections to kubelets, to webhooks and APIServices behind Services, and for proxy
+// subresources. A webhook with a URL is dialled directly.
 const egressConfig = `apiVersion: apiserver.k8s.io/v1beta1
 kind: EgressSelectorConfiguration
 egressSelections:
@@ -30,7 +31,8 @@ egressSelections:
         tlsConfig: {caBundle: egress-ca.crt, clientCert: egress.crt, clientKey: egress.key}
 `
 
-// serveEgress runs the proxy that keeps the API server from dialling simulated addresses on the real network.
+// serveEgress starts the proxy that keeps the API server from dialling simulated addresses on the real network, and
+// writes the files that the API server needs to use it.
 func (p *Plane) serveEgress() error {
 	authority, certificate, key, err := issue()
 	if err != nil {
@@ -60,8 +62,8 @@ func (p *Plane) serveEgress() error {
 	return nil
 }
 
-// isReal reports whether a host is outside the simulator. That is true of the simulated kubelet, which listens on
-// loopback, and of the name in an ExternalName Service unless it is a name in the cluster.
+// isRealHost reports whether host is outside the simulator, so that the proxy may dial it. The real hosts are 127.0.0.1
+// and ::1, for the simulated kubelet, and DNS names outside the cluster, as in an ExternalName Service.
 func isReal(host string) bool {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return a == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || a == netip.IPv6Loopback()
@@ -72,7 +74,8 @@ func isReal(host string) bool {
 	return !numeric && last != "svc" && !strings.HasSuffix(host, ".cluster.local")
 }
 
-// tunnel answers a CONNECT request. The API server passes the reason phrase of a refusal on to its client.
+// handleConnect serves an HTTP CONNECT request: it tunnels to a real host, and refuses any other. The reason for a
+// refusal is in the status line, which the API server passes on to its client.
 func tunnel(w http.ResponseWriter, r *http.Request) {
 	client, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -93,7 +96,7 @@ func tunnel(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(client, "HTTP/1.1 200 OK\r\n\r\n")
 	ended := make(chan struct{}, 2)
 	pipe := func(to, from net.Conn) {
-		_, _ = io.Copy(to, from) // the two ends see the error themselves
+		_, _ = io.Copy(to, from) // both peers notice the error themselves
 		ended <- struct{}{}
 	}
 	go pipe(target, client)

@@ -6,10 +6,10 @@ import (
 	"syscall"
 )
 
-// runTied runs a program that ends with this one, even if that is killed. Ctrl-C does not reach it: it is ended in
-// turn.
+// runChild runs c so that the kernel kills it when this process exits, even after SIGKILL. The child has its own
+// process group, so Ctrl-C does not reach it before Stop does.
 func runTied(c *exec.Cmd) error {
-	runtime.LockOSThread() // the signal comes when the thread ends that has started it
+	runtime.LockOSThread() // Pdeathsig is sent when the thread that started the child exits
 	defer runtime.UnlockOSThread()
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	return c.Run()

@@ -4,5 +4,5 @@ package controlplane
 
 import "os/exec"
 
-// runTied runs a program. Only Linux can end it when this one is killed.
+// runChild runs c. Unlike on Linux, the child survives if this process is killed.
 func runTied(c *exec.Cmd) error { return c.Run() }

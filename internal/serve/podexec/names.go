@@ -18,8 +18,8 @@ import (
 
 const domain = ".svc.cluster.local"
 
-// resolve looks a name up as the cluster's DNS would, with a Pod's search list. The Pod has to reach the Service
-// kube-dns: policies often cut that off. Without that Service, the policies must allow a query to a usual CoreDNS.
+// resolve returns the address of host as cluster DNS would, using the Pod's search list. The lookup of a name fails
+// unless the Pod can reach DNS, which network policies often block; see reachesDNS.
 func (p *process) resolve(host string) (netip.Addr, error) {
 	if host == "localhost" {
 		host = "127.0.0.1"
@@ -35,8 +35,8 @@ func (p *process) resolve(host string) (netip.Addr, error) {
 	return netip.Addr{}, errName
 }
 
-// hasRuleFor reports whether the answer for a host could allow the Pod its address. Names resolve here without packets,
-// so the agent never sees that answer.
+// matchesDomainRule reports whether a policy rule with domainNames applies to this Pod and matches host. Such a rule
+// cannot be simulated: this package resolves names without sending DNS replies, so the agent never learns the address.
 func (p *process) hasRuleFor(host string) bool {
 	policies := netpol.Read(p.w.Kube)
 	name, a, found := p.search(host)
@@ -48,6 +48,8 @@ func (p *process) hasRuleFor(host string) bool {
 		func(entry string) bool { return netpol.DomainMatches(entry, name) })
 }
 
+// reachesDNS reports whether the Pod can reach the Service kube-dns. If there is no such Service, it reports whether
+// the policies would allow a query to a typical CoreDNS.
 func (p *process) reachesDNS() bool {
 	dns, found := p.lookUp("kube-dns.kube-system" + domain)
 	if !found {
@@ -60,7 +62,8 @@ func (p *process) reachesDNS() bool {
 	return err == nil && r.Verdict == sim.OK
 }
 
-// search returns the full name and the address of a host.
+// search looks up host with each suffix of the Pod's DNS search list, and then among the simulated external hosts. It
+// returns the name that matched and its address.
 func (p *process) search(host string) (name string, a netip.Addr, found bool) {
 	host = strings.ToLower(host)
 	for _, search := range []string{"." + p.namespace + domain, domain, ".cluster.local", ""} {
@@ -76,7 +79,8 @@ func (p *process) search(host string) (name string, a netip.Addr, found bool) {
 	return "", netip.Addr{}, false
 }
 
-// lookUp finds [HOSTNAME.]SERVICE.NAMESPACE.svc.cluster.local.
+// lookUp resolves a name of the form [HOSTNAME.]SERVICE.NAMESPACE.svc.cluster.local to the Service's ClusterIP. For a
+// headless Service or a HOSTNAME, it returns the address of the first matching ready endpoint.
 func (p *process) lookUp(name string) (netip.Addr, bool) {
 	name, inCluster := strings.CutSuffix(name, domain)
 	labels := strings.Split(name, ".")

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// nslookup prints the address of a name, as BusyBox does.
+// nslookup simulates "nslookup NAME", with output like BusyBox's.
 func (p *process) nslookup(args []string) Result {
 	if len(args) != 1 || strings.HasPrefix(args[0], "-") {
 		return failed(NotSimulated, "usage: nslookup NAME; options and a server are not simulated")

@@ -1,5 +1,6 @@
-// Package podexec runs commands in simulated Pods. No process starts: the few programs that people test a network with
-// send simulated packets, and print and exit as the real ones do. A time-out takes no time.
+// Package podexec simulates commands in Pods. It starts no process: for a few network test tools, such as curl and
+// ping, it sends simulated packets, and imitates the real tool's output and exit status. A command that times out
+// returns at once. Start with Run.
 package podexec
 
 import (
@@ -19,7 +20,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Result is what a command leaves.
+// Result is the output and exit status of a simulated command.
 type Result struct {
 	Stdout, Stderr string
 	Status         int
@@ -29,10 +30,12 @@ func failed(status int, format string, args ...any) Result {
 	return Result{Stderr: fmt.Sprintf(format, args...) + "\n", Status: status}
 }
 
-// NotSimulated is the exit status of a shell for a command that it cannot run.
+// NotSimulated is the exit status for a command or option that is not simulated. It equals a shell's status for
+// "command not found".
 const NotSimulated = 127
 
-// options are those that are simulated, or change no packet. valued ones take a value.
+// supportedFlags lists, by program, the flags that are either simulated or have no effect on packets. The flags in
+// valued take a value, and the flags in plain do not.
 var options = map[string]struct{ valued, plain []string }{
 	"curl": {
 		strings.Fields("m max-time connect-timeout o output w write-out H header X request d data u user A " +
@@ -47,7 +50,8 @@ var options = map[string]struct{ valued, plain []string }{
 	"ping": {strings.Fields("c W w i"), strings.Fields("n q")},
 }
 
-// unwrapped returns the command of sh -c if that is a single one, and any other command as it is.
+// unwrapShell returns the words of SCRIPT if command is "sh -c SCRIPT" or "bash -c SCRIPT", and SCRIPT uses no shell
+// syntax such as pipes or quotes. It returns any other command unchanged.
 func unwrapped(command []string) []string {
 	if len(command) == 3 && slices.Contains([]string{"sh", "bash"}, path.Base(command[0])) && command[1] == "-c" &&
 		!strings.ContainsAny(command[2], "|&;<>$`\\\"'\n") {
@@ -56,7 +60,8 @@ func unwrapped(command []string) []string {
 	return command
 }
 
-// Simulates reports whether Run knows the program of a command.
+// Simulates reports whether Run supports the program in command. A listening nc is not supported. Other flags are not
+// checked.
 func Simulates(command []string) bool {
 	command = unwrapped(command)
 	if len(command) == 0 {
@@ -73,7 +78,7 @@ func listens(args []string) bool {
 	return has(set, "l")
 }
 
-// Run runs a command in a Pod, which is given by namespace/name.
+// Run simulates command in the Pod whose key, "namespace/name", is pod.
 func Run(w *sim.World, pod string, command []string) Result {
 	from, err := w.PodSource(pod)
 	if err != nil || from.NS == nil {
@@ -113,7 +118,7 @@ func Run(w *sim.World, pod string, command []string) Result {
 		"nslookup or ping, one at a time", strings.Join(command, " "))
 }
 
-// process is a command in a Pod.
+// process holds the Pod in which a simulated command runs.
 type process struct {
 	w         *sim.World
 	from      *sim.Source
@@ -121,14 +126,15 @@ type process struct {
 	name      string
 }
 
-// Why a connection fails.
+// Errors of process.dial, which each tool turns into its own message and exit status.
 var (
 	errName    = errors.New("no such host")
 	errTimeout = errors.New("timed out")
 	errRefused = errors.New("refused")
 )
 
-// dial makes a connection, and returns the address of the host and who has answered.
+// dial resolves host, and simulates a connection to it. It returns the resolved address, and the name of the Pod or
+// host that answered.
 func (p *process) dial(host, port string, proto uint8) (netip.Addr, string, error) {
 	number, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
@@ -157,7 +163,8 @@ func (p *process) dial(host, port string, proto uint8) (netip.Addr, string, erro
 	return to, path.Base(r.Backend), nil
 }
 
-// flags splits arguments into operands and flags by name. valued are the flags that take a value, short or long.
+// parseFlags splits args into operands and a map from flag name to value. valued names the short and long flags that
+// take a value.
 func flags(args []string, valued ...string) (operands []string, set map[string]string) {
 	set = map[string]string{}
 	for len(args) > 0 {
@@ -192,7 +199,7 @@ func has(set map[string]string, names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { _, is := set[name]; return is })
 }
 
-// connect is agnhost connect HOST:PORT [--protocol=tcp|udp|sctp].
+// connect simulates "agnhost connect HOST:PORT [--protocol=tcp|udp|sctp]".
 func (p *process) connect(args []string) Result {
 	operands, set := flags(args, "timeout", "protocol", "udp-data", "sctp-data")
 	proto := map[string]uint8{"tcp": packet.ProtoTCP, "udp": packet.ProtoUDP, "sctp": packet.ProtoSCTP}[strings.ToLower(
@@ -217,7 +224,8 @@ func (p *process) connect(args []string) Result {
 	return failed(1, "OTHER: %v", err)
 }
 
-// fetch connects to the one URL among the operands. Each server answers with its Pod's name.
+// fetch simulates an HTTP request to the URL in operands, which must have exactly one element. The response body is the
+// name of the Pod or host that answered.
 func (p *process) fetch(operands []string) (host, port, body string, err error) {
 	if len(operands) != 1 {
 		return "", "", "", errors.New("want one URL")
@@ -302,7 +310,7 @@ func (p *process) nc(args []string) Result {
 	return Result{}
 }
 
-// mostPings are sent, also without -c.
+// maxPings is the largest count that ping -c accepts.
 const mostPings = 100
 
 func (p *process) ping(args []string) Result {

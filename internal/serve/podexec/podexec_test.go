@@ -109,7 +109,8 @@ func TestPoliciesCutOffNamesWithoutADNSService(t *testing.T) {
 	})
 }
 
-// No agent sees how names resolve here, so a rule for a name would wrongly drop the connection.
+// The agent does not see the lookups of simulated commands, so a connection that a domainNames rule allows would
+// wrongly be dropped.
 func TestRulesWithDomainNamesAreNotSimulated(t *testing.T) {
 	const policy = `
 	{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: out},
