@@ -13,7 +13,7 @@ import (
 // balancers, Prometheus) need only one or two connections.
 const (
 	PerClient = 50 // concurrent connections from one IP address
-	patience  = 10 * time.Second
+	timeout   = 10 * time.Second
 )
 
 // Server returns an HTTP server for h with read, write and idle timeouts. It immediately closes a new connection if the
@@ -22,7 +22,7 @@ func Server(h http.Handler) *http.Server {
 	var mu sync.Mutex
 	open := map[string]int{}
 	return &http.Server{
-		Handler: h, ReadTimeout: patience, WriteTimeout: patience, IdleTimeout: patience,
+		Handler: h, ReadTimeout: timeout, WriteTimeout: timeout, IdleTimeout: timeout,
 		ConnState: func(c net.Conn, s http.ConnState) {
 			client := c.RemoteAddr().String()
 			if host, _, err := net.SplitHostPort(client); err == nil {

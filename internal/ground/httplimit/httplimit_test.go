@@ -12,22 +12,22 @@ import (
 
 // pipeListener accepts in-memory connections. They all have the same client address, and work with synctest's fake
 // clock.
-type pipes chan net.Conn
+type pipeListener chan net.Conn
 
-func (p pipes) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	c, ok := <-p
 	if !ok {
 		return nil, net.ErrClosed
 	}
 	return c, nil
 }
-func (p pipes) Close() error   { close(p); return nil }
-func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (p pipeListener) Close() error   { close(p); return nil }
+func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // serve runs a test with a server that answers "ok".
 func serve(t *testing.T, test func(dial func() net.Conn)) {
 	synctest.Test(t, func(t *testing.T) {
-		l := make(pipes)
+		l := make(pipeListener)
 		s := Server(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") }))
 		go func() { _ = s.Serve(l) }()
 		defer func() { _ = s.Close() }()
@@ -40,7 +40,7 @@ func serve(t *testing.T, test func(dial func() net.Conn)) {
 }
 
 // getsResponse sends one request on c, and reports whether the response is "ok".
-func answered(c net.Conn) bool {
+func getsResponse(c net.Conn) bool {
 	if _, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 		return false
 	}
@@ -58,17 +58,17 @@ func TestConnectionsOfOneClient(t *testing.T) {
 		var held []net.Conn
 		for i := range PerClient {
 			c := dial()
-			if !answered(c) {
+			if !getsResponse(c) {
 				t.Fatalf("connection %d has no answer", i)
 			}
 			held = append(held, c)
 		}
-		if answered(dial()) {
+		if getsResponse(dial()) {
 			t.Errorf("connection %d was answered", PerClient+1)
 		}
 		_ = held[0].Close()
 		synctest.Wait()
-		if !answered(dial()) {
+		if !getsResponse(dial()) {
 			t.Error("no answer, though one connection was closed")
 		}
 	})
@@ -91,10 +91,10 @@ func TestConnectionsThatAreHeld(t *testing.T) {
 					t.Fatal(err)
 				}
 				if what == "does not read what it asks" {
-					time.Sleep(2 * patience) // virtual
+					time.Sleep(2 * timeout) // virtual
 				}
 				_, _ = io.Copy(io.Discard, c) // until the server closes
-				if took := time.Since(began); took > 3*patience {
+				if took := time.Since(began); took > 3*timeout {
 					t.Errorf("the connection lasted %s", took)
 				}
 			})

@@ -36,8 +36,8 @@ func plantedValue[T any](bug string, mutated, original T) T {
 
 // insertion is a text to insert at an offset of a file.
 type insertion struct {
-	at   int
-	text string
+	offset int
+	text   string
 }
 
 // Plant inserts the mutants in all into copies of their source files, and adds a switchFile to their packages. It
@@ -58,9 +58,9 @@ func Plant(root string, all []*Mutant) (map[string]string, error) {
 		files[filepath.Join(filepath.Dir(m.File), "planted.go")] = fmt.Sprintf(switchFile, pkg, Variable)
 	}
 	for name, list := range insertions {
-		slices.SortStableFunc(list, func(a, b insertion) int { return b.at - a.at })
+		slices.SortStableFunc(list, func(a, b insertion) int { return b.offset - a.offset })
 		for _, i := range list {
-			files[name] = files[name][:i.at] + i.text + files[name][i.at:]
+			files[name] = files[name][:i.offset] + i.text + files[name][i.offset:]
 		}
 	}
 	return files, nil

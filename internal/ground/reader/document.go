@@ -16,9 +16,9 @@ type document struct {
 	line   int // the number of lines in the file before the document
 	text   []byte
 
-	parsed bool
-	root   *yaml.Node
-	rest   error // the error from parsing root, or the text after it
+	parsed   bool
+	root     *yaml.Node
+	parseErr error // the error from parsing root, or the text after it
 }
 
 // tree returns the document's YAML syntax tree, which has the line of each value, or nil if the document is not valid
@@ -30,19 +30,19 @@ func (d *document) tree() *yaml.Node {
 	d.parsed = true
 	var first, second yaml.Node
 	stream := yaml.NewDecoder(bytes.NewReader(d.text))
-	d.rest = stream.Decode(&first)
-	if d.rest != nil || len(first.Content) == 0 {
+	d.parseErr = stream.Decode(&first)
+	if d.parseErr != nil || len(first.Content) == 0 {
 		return nil
 	}
 	d.root = first.Content[0]
 	if err := stream.Decode(&second); !errors.Is(err, io.EOF) {
-		d.rest = err
+		d.parseErr = err
 	}
 	return d.root
 }
 
 // warnDuplicateKeys adds a warning for each duplicate key in the YAML mappings at or below n.
-func (f *File) keysTwice(d *document, n *yaml.Node) {
+func (f *File) warnDuplicateKeys(d *document, n *yaml.Node) {
 	if n == nil {
 		return
 	}
@@ -52,13 +52,13 @@ func (f *File) keysTwice(d *document, n *yaml.Node) {
 			switch {
 			case !seen[c.Value] || c.Value == "<<":
 			case n == d.root && c.Value == "kind":
-				f.warn(d, c.Line, givenTwice+", and an object is lost: is a line --- missing?", c.Value)
+				f.warn(d, c.Line, duplicateKeyFormat+", and an object is lost: is a line --- missing?", c.Value)
 			default:
-				f.warn(d, c.Line, givenTwice, c.Value)
+				f.warn(d, c.Line, duplicateKeyFormat, c.Value)
 			}
 			seen[c.Value] = true
 		}
-		f.keysTwice(d, c)
+		f.warnDuplicateKeys(d, c)
 	}
 }
 

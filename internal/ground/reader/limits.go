@@ -77,10 +77,10 @@ func ReadFile(path string) ([]byte, error) {
 	return data, err
 }
 
-const tooDeep = "found values nested more than %d deep, allowed: %[1]d"
+const tooDeepFormat = "found values nested more than %d deep, allowed: %[1]d"
 
 // exceedsDepth reports whether the JSON in data is nested deeper than MaxDepth. If so, it records an error for d.
-func (f *File) tooDeep(d *document, data []byte) bool {
+func (f *File) exceedsDepth(d *document, data []byte) bool {
 	depth := 0
 	quoted := false
 	for i := 0; i < len(data); i++ {
@@ -95,7 +95,7 @@ func (f *File) tooDeep(d *document, data []byte) bool {
 		case c == '{', c == '[':
 			depth++
 			if depth > MaxDepth {
-				f.beyond(d, lines(d.text[:content(d.text)])+1, tooDeep, MaxDepth)
+				f.failLimit(d, countLines(d.text[:contentOffset(d.text)])+1, tooDeepFormat, MaxDepth)
 				return true
 			}
 		}
@@ -105,12 +105,12 @@ func (f *File) tooDeep(d *document, data []byte) bool {
 
 // exceedsAliasLimit reports whether the aliases in d bring the file's expanded size above MaxAliasBytes, without
 // expanding them. If so, it records an error. It does the same if d seems to have aliases but is not valid YAML.
-func (f *File) tooManyAliases(d *document) bool {
+func (f *File) exceedsAliasLimit(d *document) bool {
 	if !beginsWord(d.text, '&') || !beginsWord(d.text, '*') {
 		return false
 	}
 	if d.tree() == nil {
-		f.notYAML(d, d.rest)
+		f.addYAMLError(d, d.parseErr)
 		return true
 	}
 	const valueOverhead = 16 // the minimum cost of a value, in bytes
@@ -139,7 +139,7 @@ func (f *File) tooManyAliases(d *document) bool {
 	}
 	size(d.root)
 	if line > 0 {
-		f.beyond(d, line, "found aliases that stand for more than %d MiB, allowed: %[1]d MiB in a file",
+		f.failLimit(d, line, "found aliases that stand for more than %d MiB, allowed: %[1]d MiB in a file",
 			MaxAliasBytes>>20)
 	}
 	return line > 0
@@ -152,8 +152,8 @@ func Aliased(data []byte) int {
 	if bytes.IndexByte(data, '&') < 0 {
 		return 0
 	}
-	for _, d := range split(Text(data)) {
-		f.tooManyAliases(d)
+	for _, d := range splitDocuments(Text(data)) {
+		f.exceedsAliasLimit(d)
 		if f.aliased > MaxAliasBytes {
 			return 0
 		}

@@ -58,7 +58,7 @@ func Read(data []byte) *File {
 		f.Errors = []Problem{{Document: 1, Line: 1, Text: ErrTooLarge.Error(), Limit: true}}
 		return f
 	}
-	for _, d := range split(Text(data)) {
+	for _, d := range splitDocuments(Text(data)) {
 		if len(f.Errors) >= maxErrors {
 			break
 		}
@@ -73,7 +73,7 @@ func (f *File) fail(d *document, line int, format string, a ...any) {
 	f.Errors = append(f.Errors, Problem{Document: d.number, Line: d.line + line, Text: fmt.Sprintf(format, a...)})
 }
 
-func (f *File) beyond(d *document, line int, format string, limit int) {
+func (f *File) failLimit(d *document, line int, format string, limit int) {
 	f.Errors = append(f.Errors, Problem{d.number, d.line + line, fmt.Sprintf(format, limit), true})
 }
 
@@ -84,18 +84,18 @@ func (f *File) warn(d *document, line int, format string, a ...any) {
 // readJSON parses d as a stream of JSON values. It returns false if d does not start with a valid JSON object or array,
 // so that the caller can try YAML, whose flow style begins in the same way.
 func (f *File) readJSON(d *document) bool {
-	start := content(d.text)
+	start := contentOffset(d.text)
 	if c := d.text[start]; c != '{' && c != '[' {
 		return false
 	}
-	text, line := d.text[start:], d.line+lines(d.text[:start])
+	text, line := d.text[start:], d.line+countLines(d.text[:start])
 	stream := json.NewDecoder(bytes.NewReader(text))
 	for done := 0; len(f.Errors) < maxErrors; {
 		var value json.RawMessage
 		err := stream.Decode(&value)
 		var syntax *json.SyntaxError
 		switch {
-		case errors.Is(err, io.EOF), err != nil && content(text[done:]) < 0:
+		case errors.Is(err, io.EOF), err != nil && contentOffset(text[done:]) < 0:
 			return true
 		case err != nil && done == 0:
 			return false
@@ -105,14 +105,14 @@ func (f *File) readJSON(d *document) bool {
 			if errors.As(json.Unmarshal(text[done:], &value), &syntax) {
 				end = min(end, int(syntax.Offset))
 			}
-			f.fail(d, line-d.line+lines(text[done:done+end])+1, "not JSON: %v", err)
+			f.fail(d, line-d.line+countLines(text[done:done+end])+1, "not JSON: %v", err)
 			return true
 		}
 		end := int(stream.InputOffset())
 		begin := end - len(value)
-		line += lines(text[done:begin])
+		line += countLines(text[done:begin])
 		f.addJSON(&document{number: d.number, line: line, text: text[begin:end]})
-		line = line + lines(value)
+		line = line + countLines(value)
 		done = end
 	}
 	return true
@@ -121,7 +121,7 @@ func (f *File) readJSON(d *document) bool {
 // addJSON adds the objects in d, which is one JSON value. If a key is duplicated, it warns and keeps the last value, as
 // for YAML. It also rewrites numbers such as 80.0 as integers.
 func (f *File) addJSON(d *document) {
-	if f.tooDeep(d, d.text) {
+	if f.exceedsDepth(d, d.text) {
 		return
 	}
 	first := len(f.Objects)
@@ -130,14 +130,14 @@ func (f *File) addJSON(d *document) {
 		o := &f.Objects[i]
 		var tree any
 		duplicates, err := kjson.UnmarshalStrict(o.JSON, &tree, kjson.DisallowDuplicateFields)
-		if err != nil || (len(duplicates) == 0 && !hasPoint(tree)) {
+		if err != nil || (len(duplicates) == 0 && !hasFloat(tree)) {
 			continue
 		}
 		for _, e := range duplicates {
 			var field kjson.FieldError
 			if errors.As(e, &field) {
 				line, _ := o.Find(field.FieldPath())
-				f.warn(d, line-d.line, givenTwice, field.FieldPath())
+				f.warn(d, line-d.line, duplicateKeyFormat, field.FieldPath())
 			}
 		}
 		o.JSON, _ = json.Marshal(tree) // it came from JSON
@@ -146,39 +146,39 @@ func (f *File) addJSON(d *document) {
 
 // hasFloat reports whether the decoded JSON v contains a number that was written with a decimal point or an exponent.
 // Such JSON is encoded again, so that 80.0 is accepted as a port.
-func hasPoint(v any) bool {
+func hasFloat(v any) bool {
 	switch v := v.(type) {
 	case map[string]any:
-		return slices.ContainsFunc(slices.Collect(maps.Values(v)), hasPoint)
+		return slices.ContainsFunc(slices.Collect(maps.Values(v)), hasFloat)
 	case []any:
-		return slices.ContainsFunc(v, hasPoint)
+		return slices.ContainsFunc(v, hasFloat)
 	}
 	_, ok := v.(float64)
 	return ok
 }
 
-const givenTwice = "the key %q is given twice: the last one counts"
+const duplicateKeyFormat = "the key %q is given twice: the last one counts"
 
 func (f *File) readYAML(d *document) {
-	if f.tooManyAliases(d) {
+	if f.exceedsAliasLimit(d) {
 		return
 	}
 	data, err := sigsyaml.YAMLToJSONStrict(d.text)
 	if err != nil {
 		if data, err = sigsyaml.YAMLToJSON(d.text); err == nil {
-			f.keysTwice(d, d.tree())
+			f.warnDuplicateKeys(d, d.tree())
 		}
 	}
 	// If the first value is in brackets or is indented, the decoder silently ignores the text after it.
-	if start := content(d.text); err == nil && (d.text[start] == '{' || d.text[start] == '[' ||
+	if start := contentOffset(d.text); err == nil && (d.text[start] == '{' || d.text[start] == '[' ||
 		(start > 0 && d.text[start-1] != '\n')) {
 		d.tree()
-		err = d.rest
+		err = d.parseErr
 	}
 	switch {
 	case err != nil:
-		f.notYAML(d, err)
-	case !f.tooDeep(d, data):
+		f.addYAMLError(d, err)
+	case !f.exceedsDepth(d, data):
 		f.add(Object{JSON: data, doc: d})
 	}
 }
@@ -187,25 +187,25 @@ var yamlLine = regexp.MustCompile(`line (\d+)`)
 
 // addYAMLError records the parser error err for d. It converts the line number from the document to the file, and adds
 // a hint for common mistakes.
-func (f *File) notYAML(d *document, err error) {
+func (f *File) addYAMLError(d *document, err error) {
 	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "error converting YAML to JSON: "), "yaml: ")
 	line := 1
 	if m := yamlLine.FindStringSubmatchIndex(text); m != nil {
 		line, _ = strconv.Atoi(text[m[2]:m[3]]) // digits
-		line = max(1, min(line, lines(d.text)+1))
+		line = max(1, min(line, countLines(d.text)+1))
 		text = text[:m[2]] + strconv.Itoa(d.line+line) + text[m[3]:]
 	}
 	text = strings.Join(strings.Fields(text), " ")
 	switch {
 	case strings.Contains(text, "exceeded max depth"):
-		f.beyond(d, line, tooDeep, MaxDepth)
+		f.failLimit(d, line, tooDeepFormat, MaxDepth)
 		return
 	case bytes.Contains(d.text, []byte("{{")) && template.Match(d.text):
 		text += "; this is a template: render it first, as helm template does"
 	case fence.Match(d.text):
 		text += "; remove the lines with ``` that Markdown puts around code"
 	case bytes.ContainsRune(d.text, '\u00a0'):
-		at := d.line + lines(d.text[:bytes.IndexRune(d.text, '\u00a0')]) + 1
+		at := d.line + countLines(d.text[:bytes.IndexRune(d.text, '\u00a0')]) + 1
 		text += fmt.Sprintf("; line %d has a no-break space (U+00A0), which is not a space in YAML", at)
 	case slashComment.Match(d.text):
 		text += "; neither JSON nor YAML has comments that start with // or /*"
@@ -225,7 +225,7 @@ var (
 )
 
 // listHeader has the fields that distinguish a list from a single object.
-type header struct {
+type listHeader struct {
 	APIVersion string          `json:"apiVersion"`
 	Kind       string          `json:"kind"`
 	Items      json.RawMessage `json:"items"`
@@ -234,7 +234,7 @@ type header struct {
 // add appends o to f.Objects or, if o is a list, appends its items. The items of a typed list, such as a PodList,
 // inherit their kind from the list.
 func (f *File) add(o Object) {
-	var list header
+	var list listHeader
 	var items []json.RawMessage
 	switch {
 	case string(o.JSON) == "null":
@@ -252,12 +252,12 @@ func (f *File) add(o Object) {
 		return
 	}
 	for i, item := range items {
-		f.add(Object{JSON: list.typed(item), doc: o.doc, item: fmt.Sprintf("%s.items[%d]", o.item, i)})
+		f.add(Object{JSON: list.withTypeMeta(item), doc: o.doc, item: fmt.Sprintf("%s.items[%d]", o.item, i)})
 	}
 }
 
 // withTypeMeta returns item with a missing kind or apiVersion filled in from the list.
-func (list *header) typed(item []byte) []byte {
+func (list *listHeader) withTypeMeta(item []byte) []byte {
 	kind := strings.TrimSuffix(list.Kind, "List")
 	var fields map[string]json.RawMessage
 	if kind == "" || json.Unmarshal(item, &fields) != nil || fields == nil {

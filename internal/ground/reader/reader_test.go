@@ -11,7 +11,7 @@ import (
 )
 
 // summarize reads data, and returns kind/name@line for each object, followed by the warnings and the errors.
-func found(data string) string {
+func summarize(data string) string {
 	f := Read([]byte(data))
 	var out []string
 	for _, o := range f.Objects {
@@ -70,7 +70,7 @@ var cases = []struct{ name, data, want string }{
 
 func TestRead(t *testing.T) {
 	for _, c := range cases {
-		if got := found(c.data); got != c.want {
+		if got := summarize(c.data); got != c.want {
 			t.Errorf("%s: found %s, want %s", c.name, got, c.want)
 		}
 	}
@@ -97,7 +97,7 @@ func TestLimits(t *testing.T) {
 		{"beyond the parsers' own limits", nested(20_000), "allowed: 200"},
 		{"at the limit", nested(MaxDepth), "/@1"},
 	} {
-		if got := found(c.data); !strings.HasSuffix(got, c.want) {
+		if got := summarize(c.data); !strings.HasSuffix(got, c.want) {
 			t.Errorf("%s: found %.200s, want %s", c.name, got, c.want)
 		}
 	}
@@ -118,7 +118,7 @@ func FuzzRead(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		file := Read(data)
-		last := lines(Text(data)) + 1
+		last := countLines(Text(data)) + 1
 		for _, o := range file.Objects {
 			if line, _ := o.Find("metadata.name"); !json.Valid(o.JSON) || line < 1 {
 				t.Fatalf("found %q at line %d", o.JSON, line)

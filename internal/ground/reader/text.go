@@ -41,7 +41,7 @@ func Text(data []byte) []byte {
 
 // splitDocuments splits text into documents at the YAML markers "---" and "...". It omits empty documents, and the
 // container logs that kubectl cluster-info dump prints between the objects.
-func split(text []byte) []*document {
+func splitDocuments(text []byte) []*document {
 	var out []*document
 	number := 1
 	line := 0
@@ -50,7 +50,7 @@ func split(text []byte) []*document {
 	beginLine := 0
 	inLogs := false
 	end := func(next, nextLine int) {
-		if !inLogs && content(text[begin:at]) >= 0 {
+		if !inLogs && contentOffset(text[begin:at]) >= 0 {
 			out = append(out, &document{number: number, line: beginLine, text: text[begin:at]})
 		}
 		if at > 0 && !inLogs {
@@ -69,9 +69,9 @@ func split(text []byte) []*document {
 		case bytes.HasPrefix(l, []byte("==== START logs for container ")):
 			end(at, line)
 			inLogs = true
-		case marker(l, "---"), marker(l, "..."):
+		case hasMarker(l, "---"), hasMarker(l, "..."):
 			end(at+len("---"), line) // what follows on the line belongs to the next document
-		case l[0] == '%' && content(text[begin:at]) < 0: // a directive
+		case l[0] == '%' && contentOffset(text[begin:at]) < 0: // a directive
 			begin = at + len(l)
 			beginLine = line + 1
 		}
@@ -82,14 +82,14 @@ func split(text []byte) []*document {
 	return out
 }
 
-func marker(line []byte, mark string) bool {
+func hasMarker(line []byte, mark string) bool {
 	rest, ok := bytes.CutPrefix(line, []byte(mark))
 	return ok && (len(rest) == 0 || rest[0] == ' ' || rest[0] == '\t' || rest[0] == '\n')
 }
 
 // contentOffset returns the offset of the first byte in text that is neither white space nor in a comment, or -1 if
 // there is none.
-func content(text []byte) int {
+func contentOffset(text []byte) int {
 	at := 0
 	for l := range bytes.Lines(text) {
 		if rest := bytes.TrimLeft(l, " \t\n"); len(rest) > 0 && rest[0] != '#' {
@@ -100,4 +100,4 @@ func content(text []byte) int {
 	return -1
 }
 
-func lines(text []byte) int { return bytes.Count(text, []byte("\n")) }
+func countLines(text []byte) int { return bytes.Count(text, []byte("\n")) }

@@ -39,18 +39,18 @@ type Options struct {
 // Addons runs the add-on controllers for one cluster.
 type Addons struct {
 	client  dynamic.Interface
-	o       Options
+	options Options
 	running sync.WaitGroup
 	// created lists the objects that Start has created and Undo deletes. policy is the MutatingAdmissionPolicy among
 	// them, which Ready waits for, or nil.
-	created []reference
-	policy  *reference
+	created []objectRef
+	policy  *objectRef
 	// preexistingConversions holds the UIDs of the CustomResourceDefinitions that had a conversion webhook before
 	// Start. Their webhooks stay, because existing objects would otherwise be stored unconverted.
-	converting map[types.UID]bool
+	preexistingConversions map[types.UID]bool
 }
 
-type reference struct {
+type objectRef struct {
 	resource schema.GroupVersionResource
 	name     string
 }
@@ -58,21 +58,21 @@ type reference struct {
 type object = *unstructured.Unstructured
 
 // fieldManager is the field manager name for all writes of this package.
-const manager = "towtank-serve"
+const fieldManager = "towtank-serve"
 
 // New returns add-ons that do nothing until Start.
-func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: client, o: o} }
+func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: client, options: o} }
 
 // Start starts the controllers, which run until lifetime is done. ctx applies only to the requests that Start itself
 // makes.
 func (a *Addons) Start(ctx, lifetime context.Context) error {
-	a.control(lifetime, jobs, a.warnOfTest, nil)
-	if a.o.Webhooks {
+	a.startController(lifetime, jobs, a.warnIfTestNotSimulated, nil)
+	if a.options.Webhooks {
 		if err := a.startWebhooks(ctx, lifetime); err != nil {
 			return fmt.Errorf("passing over webhooks: %w", err)
 		}
 	}
-	if a.o.Volumes {
+	if a.options.Volumes {
 		if err := a.startVolumes(ctx, lifetime); err != nil {
 			return fmt.Errorf("creating the default StorageClass: %w", err)
 		}
@@ -84,17 +84,17 @@ var jobs = schema.GroupVersionResource{Group: "batch", Version: "v1", Resource: 
 
 // warnIfTestNotSimulated warns about a Helm test Job whose command is not simulated, so that its Pod succeeds without
 // testing anything. It checks the Job because the Pod does not have the helm.sh/hook annotation.
-func (a *Addons) warnOfTest(_ context.Context, job object) error {
+func (a *Addons) warnIfTestNotSimulated(_ context.Context, job object) error {
 	if !strings.Contains(job.GetAnnotations()["helm.sh/hook"], "test") {
 		return nil
 	}
 	var pod corev1.PodTemplateSpec
-	template := part(job.Object, "spec", "template")
+	template := nestedMap(job.Object, "spec", "template")
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(template, &pod); err != nil {
 		return err
 	}
-	if !a.o.Simulates(&pod.Spec, pod.Annotations) {
-		a.o.Warn("Test Job %s/%s tests nothing on a simulated node: its command is not simulated.", job.GetNamespace(),
+	if !a.options.Simulates(&pod.Spec, pod.Annotations) {
+		a.options.Warn("Test Job %s/%s tests nothing on a simulated node: its command is not simulated.", job.GetNamespace(),
 			job.GetName())
 	}
 	return nil
@@ -109,7 +109,7 @@ func (a *Addons) Undo(ctx context.Context) error {
 	for _, r := range a.created {
 		errs = append(errs, a.remove(ctx, r))
 	}
-	if a.o.Webhooks {
+	if a.options.Webhooks {
 		errs = append(errs, a.restoreCallers(ctx))
 	}
 	return errors.Join(errs...)
@@ -117,14 +117,14 @@ func (a *Addons) Undo(ctx context.Context) error {
 
 // create creates a cluster-scoped object, unless it already exists.
 func (a *Addons) create(ctx context.Context, resource schema.GroupVersionResource, o object) error {
-	_, err := a.client.Resource(resource).Create(ctx, o, metav1.CreateOptions{FieldManager: manager})
+	_, err := a.client.Resource(resource).Create(ctx, o, metav1.CreateOptions{FieldManager: fieldManager})
 	if apierrors.IsAlreadyExists(err) {
 		return nil
 	}
 	return err
 }
 
-func (a *Addons) remove(ctx context.Context, r reference) error {
+func (a *Addons) remove(ctx context.Context, r objectRef) error {
 	return ignoreNotFound(a.client.Resource(r.resource).Delete(ctx, r.name, metav1.DeleteOptions{}))
 }
 
@@ -132,7 +132,7 @@ func (a *Addons) update(ctx context.Context, resource schema.GroupVersionResourc
 	object, error,
 ) {
 	return a.client.Resource(resource).Namespace(o.GetNamespace()).
-		Update(ctx, o, metav1.UpdateOptions{FieldManager: manager}, sub...)
+		Update(ctx, o, metav1.UpdateOptions{FieldManager: fieldManager}, sub...)
 }
 
 func ignoreNotFound(err error) error {
@@ -143,12 +143,12 @@ func ignoreNotFound(err error) error {
 }
 
 // errRetryLater is returned by a controller that waits for another object. The reconcile is retried without a warning.
-var errLater = errors.New("waiting for another object")
+var errRetryLater = errors.New("waiting for another object")
 
 // startController watches resource, and calls reconcile with a copy of each object that is added or changed. For a
 // deleted object it calls deleted, if that is not nil. Errors are retried with backoff. The returned function queues
 // all objects for another reconcile.
-func (a *Addons) control(lifetime context.Context, resource schema.GroupVersionResource,
+func (a *Addons) startController(lifetime context.Context, resource schema.GroupVersionResource,
 	reconcile func(context.Context, object) error, deleted func(ctx context.Context, key string) error,
 ) (resync func()) {
 	const quietRetries = 5 // conflicts are normal, so the first errors are not printed
@@ -189,8 +189,8 @@ func (a *Addons) control(lifetime context.Context, resource schema.GroupVersionR
 			if err := work(key); err == nil || lifetime.Err() != nil {
 				queue.Forget(key)
 			} else {
-				if queue.NumRequeues(key) == quietRetries && !errors.Is(err, errLater) {
-					a.o.Warn("%s %s: %v", resource.Resource, key, err)
+				if queue.NumRequeues(key) == quietRetries && !errors.Is(err, errRetryLater) {
+					a.options.Warn("%s %s: %v", resource.Resource, key, err)
 				}
 				queue.AddRateLimited(key)
 			}
@@ -215,13 +215,13 @@ func newObject(resource schema.GroupVersionResource, kind, name string, content 
 }
 
 // nestedMap returns the map at path in f without copying it, or nil if there is none.
-func part(f fields, path ...string) fields {
+func nestedMap(f fields, path ...string) fields {
 	value, _, _ := unstructured.NestedFieldNoCopy(f, path...)
 	found, _ := value.(fields)
 	return found
 }
 
-func text(f fields, path ...string) string {
+func nestedString(f fields, path ...string) string {
 	value, _, _ := unstructured.NestedString(f, path...)
 	return value
 }

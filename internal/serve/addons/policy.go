@@ -15,17 +15,17 @@ const policyName = "towtank-pass-over-webhooks"
 
 // disableWebhooksCEL is a CEL expression that disables each webhook backed by a Service. It adds the same always-false
 // match condition as adjustWebhooks.
-const markWebhooks = `object.webhooks.transformList(i, w,
-	has(w.clientConfig.service) && !w.?matchConditions.orValue([]).exists(c, c.name == "` + passedOver + `"),
+const disableWebhooksCEL = `object.webhooks.transformList(i, w,
+	has(w.clientConfig.service) && !w.?matchConditions.orValue([]).exists(c, c.name == "` + bypassMarker + `"),
 	has(w.matchConditions) && size(w.matchConditions) > 0
-		? JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions/-", value: ` + condition + `}
-		: JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions", value: [` + condition + `]})`
+		? JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions/-", value: ` + falseConditionCEL + `}
+		: JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions", value: [` + falseConditionCEL + `]})`
 
 // notFromControllerCEL exempts this package's own writes from the policy, so that it can remove the match condition
 // again.
-const fromUser = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` + manager + `"`
+const notFromControllerCEL = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` + fieldManager + `"`
 
-const condition = `{"name": "` + passedOver + `", "expression": "false"}`
+const falseConditionCEL = `{"name": "` + bypassMarker + `", "expression": "false"}`
 
 // createPolicy creates a MutatingAdmissionPolicy that makes the API server disable webhooks before it stores them. The
 // controller alone would be too late for a request that directly follows the creation of a webhook. createPolicy does
@@ -41,16 +41,16 @@ func (a *Addons) createPolicy(ctx context.Context) error {
 				"apiGroups": []any{admission.Group}, "apiVersions": []any{"v1"},
 				"operations": []any{"CREATE", "UPDATE"}, "resources": []any{validating.Resource, mutating.Resource},
 			}}},
-			"matchConditions": []any{fields{"name": "not-from-the-controller", "expression": fromUser}},
-			"mutations":       []any{fields{"patchType": "JSONPatch", "jsonPatch": fields{"expression": markWebhooks}}},
+			"matchConditions": []any{fields{"name": "not-from-the-controller", "expression": notFromControllerCEL}},
+			"mutations":       []any{fields{"patchType": "JSONPatch", "jsonPatch": fields{"expression": disableWebhooksCEL}}},
 		}}))
 		if apierrors.IsNotFound(err) {
 			continue
 		} else if err != nil {
 			return err
 		}
-		a.policy = &reference{policies, policyName}
-		a.created = append(a.created, reference{bindings, policyName}, *a.policy)
+		a.policy = &objectRef{policies, policyName}
+		a.created = append(a.created, objectRef{bindings, policyName}, *a.policy)
 		return a.create(ctx, bindings, newObject(bindings, "MutatingAdmissionPolicyBinding", policyName,
 			fields{"spec": fields{"policyName": policyName}}))
 	}
@@ -77,7 +77,7 @@ func (a *Addons) Ready(ctx context.Context) error {
 			return o.Object["webhooks"].([]any)[0].(fields)["matchConditions"] != nil, nil
 		})
 	if err != nil && ctx.Err() == nil {
-		a.o.Warn("The API server does not apply MutatingAdmissionPolicy %s. A request may fail if it directly follows "+
+		a.options.Warn("The API server does not apply MutatingAdmissionPolicy %s. A request may fail if it directly follows "+
 			"the creation of a webhook.", policyName)
 		return nil
 	}

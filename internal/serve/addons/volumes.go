@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	className     = "standard" // as in kind and minikube
-	provisioner   = "towtank.io/simulated"
-	isDefault     = "storageclass.kubernetes.io/is-default-class"
-	provisionedBy = "pv.kubernetes.io/provisioned-by"
+	className               = "standard" // as in kind and minikube
+	provisioner             = "towtank.io/simulated"
+	defaultClassAnnotation  = "storageclass.kubernetes.io/is-default-class"
+	provisionedByAnnotation = "pv.kubernetes.io/provisioned-by"
 )
 
 var (
@@ -23,27 +23,27 @@ var (
 )
 
 func (a *Addons) startVolumes(ctx, lifetime context.Context) error {
-	a.control(lifetime, claims, a.provision, a.reclaim)
-	a.control(lifetime, volumes, func(ctx context.Context, volume object) error {
-		return a.unprotect(ctx, volumes, volume, "kubernetes.io/pv-protection")
+	a.startController(lifetime, claims, a.provision, a.reclaim)
+	a.startController(lifetime, volumes, func(ctx context.Context, volume object) error {
+		return a.removeProtection(ctx, volumes, volume, "kubernetes.io/pv-protection")
 	}, nil)
 	existing, err := a.client.Resource(classes).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
 	}
 	for _, class := range existing.Items {
-		if class.GetName() == className && text(class.Object, "provisioner") == provisioner {
-			a.created = append(a.created, reference{classes, className}) // left behind by a simulator that was killed
+		if class.GetName() == className && nestedString(class.Object, "provisioner") == provisioner {
+			a.created = append(a.created, objectRef{classes, className}) // left behind by a simulator that was killed
 		}
 	}
 	for _, class := range existing.Items {
-		if class.GetAnnotations()[isDefault] == "true" || class.GetName() == className {
+		if class.GetAnnotations()[defaultClassAnnotation] == "true" || class.GetName() == className {
 			return nil
 		}
 	}
 	class := newObject(classes, "StorageClass", className, fields{"provisioner": provisioner})
-	annotate(class, isDefault, "true")
-	a.created = append(a.created, reference{classes, className})
+	annotate(class, defaultClassAnnotation, "true")
+	a.created = append(a.created, objectRef{classes, className})
 	return a.create(ctx, classes, class)
 }
 
@@ -51,30 +51,30 @@ func (a *Addons) startVolumes(ctx, lifetime context.Context) error {
 // StorageClass, because no real provisioner can run on simulated nodes.
 func (a *Addons) provision(ctx context.Context, claim object) error {
 	if claim.GetDeletionTimestamp() != nil {
-		return a.unprotect(ctx, claims, claim, "kubernetes.io/pvc-protection")
+		return a.removeProtection(ctx, claims, claim, "kubernetes.io/pvc-protection")
 	}
-	spec := part(claim.Object, "spec")
+	spec := nestedMap(claim.Object, "spec")
 	name := "pvc-" + string(claim.GetUID())
-	named := text(spec, "volumeName")
-	if text(claim.Object, "status", "phase") != "Pending" || text(spec, "storageClassName") == "" ||
+	named := nestedString(spec, "volumeName")
+	if nestedString(claim.Object, "status", "phase") != "Pending" || nestedString(spec, "storageClassName") == "" ||
 		(named != "" && named != name) {
 		return nil
 	}
-	class, err := a.client.Resource(classes).Get(ctx, text(spec, "storageClassName"), metav1.GetOptions{})
+	class, err := a.client.Resource(classes).Get(ctx, nestedString(spec, "storageClassName"), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		a.o.Warn("PersistentVolumeClaim %s/%s stays Pending: there is no StorageClass %s.", claim.GetNamespace(),
-			claim.GetName(), text(spec, "storageClassName"))
-		return errLater
+		a.options.Warn("PersistentVolumeClaim %s/%s stays Pending: there is no StorageClass %s.", claim.GetNamespace(),
+			claim.GetName(), nestedString(spec, "storageClassName"))
+		return errRetryLater
 	} else if err != nil {
 		return err
 	}
 	// The controller manager sets this annotation when it has found no existing volume for the claim.
-	searching := a.o.ControllerManager && text(class.Object, "volumeBindingMode") == "Immediate" &&
+	searching := a.options.ControllerManager && nestedString(class.Object, "volumeBindingMode") == "Immediate" &&
 		claim.GetAnnotations()["volume.kubernetes.io/storage-provisioner"] == ""
-	if searching || text(class.Object, "provisioner") == "kubernetes.io/no-provisioner" {
+	if searching || nestedString(class.Object, "provisioner") == "kubernetes.io/no-provisioner" {
 		return nil
 	}
-	capacity := fields{"storage": text(spec, "resources", "requests", "storage")}
+	capacity := fields{"storage": nestedString(spec, "resources", "requests", "storage")}
 	volume := newObject(volumes, "PersistentVolume", name, fields{"spec": fields{
 		"capacity": capacity, "accessModes": spec["accessModes"], "volumeMode": spec["volumeMode"],
 		"storageClassName": class.GetName(), "persistentVolumeReclaimPolicy": class.Object["reclaimPolicy"],
@@ -83,7 +83,7 @@ func (a *Addons) provision(ctx context.Context, claim object) error {
 		"claimRef": fields{"apiVersion": "v1", "kind": claim.GetKind(), "namespace": claim.GetNamespace(),
 			"name": claim.GetName(), "uid": string(claim.GetUID())},
 	}})
-	annotate(volume, provisionedBy, provisioner)
+	annotate(volume, provisionedByAnnotation, provisioner)
 	if err := a.create(ctx, volumes, volume); err != nil {
 		return err
 	}
@@ -101,9 +101,9 @@ func (a *Addons) bind(ctx context.Context, claim object, name string, capacity f
 	if _, err := a.update(ctx, volumes, volume, "status"); err != nil {
 		return err
 	}
-	spec := part(claim.Object, "spec")
+	spec := nestedMap(claim.Object, "spec")
 	spec["volumeName"] = name
-	if claim, err = a.update(ctx, claims, claim); err != nil || a.o.ControllerManager {
+	if claim, err = a.update(ctx, claims, claim); err != nil || a.options.ControllerManager {
 		return err
 	}
 	claim.Object["status"] = fields{"phase": "Bound", "accessModes": spec["accessModes"], "capacity": capacity}
@@ -119,16 +119,16 @@ func (a *Addons) reclaim(ctx context.Context, key string) error {
 		return err
 	}
 	for _, volume := range list.Items {
-		owner := part(volume.Object, "spec", "claimRef")
-		if volume.GetAnnotations()[provisionedBy] != provisioner ||
-			text(owner, "namespace")+"/"+text(owner, "name") != key ||
-			text(volume.Object, "spec", "persistentVolumeReclaimPolicy") != "Delete" {
+		owner := nestedMap(volume.Object, "spec", "claimRef")
+		if volume.GetAnnotations()[provisionedByAnnotation] != provisioner ||
+			nestedString(owner, "namespace")+"/"+nestedString(owner, "name") != key ||
+			nestedString(volume.Object, "spec", "persistentVolumeReclaimPolicy") != "Delete" {
 			continue
 		}
-		claim, err := a.client.Resource(claims).Namespace(text(owner, "namespace")).
-			Get(ctx, text(owner, "name"), metav1.GetOptions{})
-		if apierrors.IsNotFound(err) || (err == nil && string(claim.GetUID()) != text(owner, "uid")) {
-			err = a.remove(ctx, reference{volumes, volume.GetName()})
+		claim, err := a.client.Resource(claims).Namespace(nestedString(owner, "namespace")).
+			Get(ctx, nestedString(owner, "name"), metav1.GetOptions{})
+		if apierrors.IsNotFound(err) || (err == nil && string(claim.GetUID()) != nestedString(owner, "uid")) {
+			err = a.remove(ctx, objectRef{volumes, volume.GetName()})
 		}
 		if err != nil {
 			return err
@@ -139,10 +139,10 @@ func (a *Addons) reclaim(ctx context.Context, key string) error {
 
 // removeProtection removes a protection finalizer from a terminating object. It does nothing if the controller manager
 // runs, because that removes the finalizer itself.
-func (a *Addons) unprotect(ctx context.Context, resource schema.GroupVersionResource, o object,
+func (a *Addons) removeProtection(ctx context.Context, resource schema.GroupVersionResource, o object,
 	finalizer string,
 ) error {
-	if a.o.ControllerManager || o.GetDeletionTimestamp() == nil || !slices.Contains(o.GetFinalizers(), finalizer) {
+	if a.options.ControllerManager || o.GetDeletionTimestamp() == nil || !slices.Contains(o.GetFinalizers(), finalizer) {
 		return nil
 	}
 	o.SetFinalizers(slices.DeleteFunc(o.GetFinalizers(), func(f string) bool { return f == finalizer }))

@@ -22,20 +22,20 @@ import (
 // bypassMarker marks the objects that this package has bypassed. It is the name of the match condition that disables a
 // webhook, of the annotation that saves the fields removed from a CustomResourceDefinition or an APIService, and of the
 // finalizer on such an APIService.
-const passedOver = "towtank.io/passed-over"
+const bypassMarker = "towtank.io/passed-over"
 
 var (
-	admission   = schema.GroupVersion{Group: "admissionregistration.k8s.io", Version: "v1"}
-	validating  = admission.WithResource("validatingwebhookconfigurations")
-	mutating    = admission.WithResource("mutatingwebhookconfigurations")
-	services    = schema.GroupVersionResource{Version: "v1", Resource: "services"}
-	definitions = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
+	admission  = schema.GroupVersion{Group: "admissionregistration.k8s.io", Version: "v1"}
+	validating = admission.WithResource("validatingwebhookconfigurations")
+	mutating   = admission.WithResource("mutatingwebhookconfigurations")
+	services   = schema.GroupVersionResource{Version: "v1", Resource: "services"}
+	crds       = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
 		Resource: "customresourcedefinitions"}
 	apiServices = schema.GroupVersionResource{Group: "apiregistration.k8s.io", Version: "v1", Resource: "apiservices"}
 )
 
 // serviceCaller describes a resource, such as webhook configurations, whose objects make the API server call a Service.
-type caller struct {
+type serviceCaller struct {
 	resource schema.GroupVersionResource
 	// adjust changes o in place, so that the API server bypasses the Services for which skip returns true, and calls
 	// all others.
@@ -44,24 +44,24 @@ type caller struct {
 	effect string
 }
 
-var callers = []caller{
+var serviceCallers = []serviceCaller{
 	{validating, adjustWebhooks, "Requests are admitted without it."},
 	{mutating, adjustWebhooks, "Requests are admitted unchanged."},
-	{definitions, withoutFields([]string{"conversion", "webhook", "clientConfig", "service"}, "conversion"),
+	{crds, withoutFields([]string{"conversion", "webhook", "clientConfig", "service"}, "conversion"),
 		"A conversion changes only the apiVersion."},
 	{apiServices, adjustAPIService, "Its resources do not exist."},
 }
 
 func adjustAPIService(o object, skip func(service fields) bool) {
 	withoutFields([]string{"service"}, "service", "caBundle", "insecureSkipTLSVerify")(o, skip)
-	setFinalizer(o, o.GetAnnotations()[passedOver] != "")
+	setFinalizer(o, o.GetAnnotations()[bypassMarker] != "")
 }
 
 func setFinalizer(o object, wanted bool) {
 	all := o.GetFinalizers()
-	switch at := slices.Index(all, passedOver); {
+	switch at := slices.Index(all, bypassMarker); {
 	case wanted && at < 0:
-		o.SetFinalizers(append(all, passedOver))
+		o.SetFinalizers(append(all, bypassMarker))
 	case !wanted && at >= 0 && len(all) == 1:
 		o.SetFinalizers(nil)
 	case !wanted && at >= 0:
@@ -72,7 +72,7 @@ func setFinalizer(o object, wanted bool) {
 // AsWritten restores, in place, the fields that were removed from an APIService to bypass it. Objects of other kinds
 // are left unchanged.
 func AsWritten(o *unstructured.Unstructured) {
-	for _, c := range callers {
+	for _, c := range serviceCallers {
 		if c.resource == apiServices && o.GetKind() == "APIService" {
 			c.adjust(o, func(fields) bool { return false })
 		}
@@ -84,11 +84,11 @@ func adjustWebhooks(o object, skip func(service fields) bool) {
 	for _, w := range webhooks {
 		webhook := w.(fields)
 		conditions, _ := webhook["matchConditions"].([]any)
-		at := slices.IndexFunc(conditions, func(c any) bool { return c.(fields)["name"] == passedOver })
-		service := part(webhook, "clientConfig", "service")
+		at := slices.IndexFunc(conditions, func(c any) bool { return c.(fields)["name"] == bypassMarker })
+		service := nestedMap(webhook, "clientConfig", "service")
 		switch skipped := service != nil && skip(service); {
 		case skipped && at < 0:
-			webhook["matchConditions"] = append(conditions, fields{"name": passedOver, "expression": "false"})
+			webhook["matchConditions"] = append(conditions, fields{"name": bypassMarker, "expression": "false"})
 		case !skipped && at >= 0:
 			webhook["matchConditions"] = slices.Delete(conditions, at, at+1)
 		}
@@ -100,14 +100,14 @@ func adjustWebhooks(o object, skip func(service fields) bool) {
 // within the spec.
 func withoutFields(servicePath []string, names ...string) func(object, func(fields) bool) {
 	return func(o object, skip func(service fields) bool) {
-		spec := part(o.Object, "spec")
+		spec := nestedMap(o.Object, "spec")
 		if spec == nil {
 			return
 		}
 		saved := fields{}
-		if service := part(spec, servicePath...); service != nil {
+		if service := nestedMap(spec, servicePath...); service != nil {
 			if !skip(service) {
-				annotate(o, passedOver, "")
+				annotate(o, bypassMarker, "")
 				return
 			}
 			for _, name := range names {
@@ -117,51 +117,51 @@ func withoutFields(servicePath []string, names ...string) func(object, func(fiel
 				}
 			}
 			data, _ := json.Marshal(saved) // it was decoded from JSON
-			annotate(o, passedOver, string(data))
+			annotate(o, bypassMarker, string(data))
 			return
 		}
-		if json.Unmarshal([]byte(o.GetAnnotations()[passedOver]), &saved) != nil {
+		if json.Unmarshal([]byte(o.GetAnnotations()[bypassMarker]), &saved) != nil {
 			return
 		}
 		// The user may have replaced the Service with a URL.
-		if part(spec, names[0], "webhook") != nil {
-			annotate(o, passedOver, "")
-		} else if !skip(part(saved, servicePath...)) {
+		if nestedMap(spec, names[0], "webhook") != nil {
+			annotate(o, bypassMarker, "")
+		} else if !skip(nestedMap(saved, servicePath...)) {
 			maps.Copy(spec, saved)
-			annotate(o, passedOver, "")
+			annotate(o, bypassMarker, "")
 		}
 	}
 }
 
 func (a *Addons) startWebhooks(ctx, lifetime context.Context) error {
-	existing, err := a.client.Resource(definitions).List(ctx, metav1.ListOptions{})
+	existing, err := a.client.Resource(crds).List(ctx, metav1.ListOptions{})
 	if ignoreNotFound(err) != nil {
 		return err
 	}
-	a.converting = map[types.UID]bool{}
+	a.preexistingConversions = map[types.UID]bool{}
 	for i := 0; err == nil && i < len(existing.Items); i++ {
-		if o := &existing.Items[i]; part(o.Object, "spec", "conversion", "webhook", "clientConfig", "service") != nil {
-			a.converting[o.GetUID()] = true
-			a.o.Warn("CustomResourceDefinition %s keeps its conversion webhook, because it may have objects. The API "+
+		if o := &existing.Items[i]; nestedMap(o.Object, "spec", "conversion", "webhook", "clientConfig", "service") != nil {
+			a.preexistingConversions[o.GetUID()] = true
+			a.options.Warn("CustomResourceDefinition %s keeps its conversion webhook, because it may have objects. The API "+
 				"server dials the webhook's Service.", o.GetName())
 		}
 	}
 	var resyncs []func()
-	for _, c := range callers {
+	for _, c := range serviceCallers {
 		var deleted func(context.Context, string) error
 		if c.resource == apiServices {
 			deleted = a.removePlaceholder
 		}
-		reconcile := func(ctx context.Context, o object) error { return a.passOver(ctx, c, o) }
-		resyncs = append(resyncs, a.control(lifetime, c.resource, reconcile, deleted))
+		reconcile := func(ctx context.Context, o object) error { return a.bypass(ctx, c, o) }
+		resyncs = append(resyncs, a.startController(lifetime, c.resource, reconcile, deleted))
 	}
-	a.followServices(lifetime, resyncs)
+	a.watchExternalNames(lifetime, resyncs)
 	return a.createPolicy(ctx)
 }
 
 // watchExternalNames calls each function in resyncs whenever an ExternalName Service appears or disappears, including
 // by a change of type.
-func (a *Addons) followServices(lifetime context.Context, resyncs []func()) {
+func (a *Addons) watchExternalNames(lifetime context.Context, resyncs []func()) {
 	external := map[string]bool{}
 	set := func(key string, isExternal bool) error {
 		if external[key] == isExternal {
@@ -176,16 +176,16 @@ func (a *Addons) followServices(lifetime context.Context, resyncs []func()) {
 		}
 		return nil
 	}
-	a.control(lifetime, services, func(_ context.Context, o object) error {
-		return set(o.GetNamespace()+"/"+o.GetName(), text(o.Object, "spec", "type") == "ExternalName")
+	a.startController(lifetime, services, func(_ context.Context, o object) error {
+		return set(o.GetNamespace()+"/"+o.GetName(), nestedString(o.Object, "spec", "type") == "ExternalName")
 	}, func(_ context.Context, key string) error { return set(key, false) })
 }
 
 // isSimulatedService reports whether a Service reference leads to simulated Pods, where no server runs. That holds for
 // every Service, even a missing one, except default/kubernetes and ExternalName Services, which name real hosts.
-func (a *Addons) simulated(ctx context.Context, service fields) (bool, error) {
-	namespace := text(service, "namespace")
-	name := text(service, "name")
+func (a *Addons) isSimulatedService(ctx context.Context, service fields) (bool, error) {
+	namespace := nestedString(service, "namespace")
+	name := nestedString(service, "name")
 	if namespace == metav1.NamespaceDefault && name == "kubernetes" {
 		return false, nil
 	}
@@ -193,13 +193,13 @@ func (a *Addons) simulated(ctx context.Context, service fields) (bool, error) {
 	if err != nil {
 		return true, ignoreNotFound(err)
 	}
-	return text(o.Object, "spec", "type") != "ExternalName", nil
+	return nestedString(o.Object, "spec", "type") != "ExternalName", nil
 }
 
 // bypass reconciles one object of c's resource, so that the API server does not call the simulated Services that it
 // names.
-func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
-	if a.converting[o.GetUID()] {
+func (a *Addons) bypass(ctx context.Context, c serviceCaller, o object) (err error) {
+	if a.preexistingConversions[o.GetUID()] {
 		return nil
 	}
 	if c.resource == apiServices && o.GetDeletionTimestamp() != nil {
@@ -213,10 +213,10 @@ func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 	adjusted := o.DeepCopy()
 	skipped := ""
 	c.adjust(adjusted, func(service fields) bool {
-		simulated, failed := a.simulated(ctx, service)
+		simulated, failed := a.isSimulatedService(ctx, service)
 		err = errors.Join(err, failed)
 		if simulated {
-			skipped = text(service, "namespace") + "/" + text(service, "name")
+			skipped = nestedString(service, "namespace") + "/" + nestedString(service, "name")
 		}
 		return simulated
 	})
@@ -226,7 +226,7 @@ func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 	if err != nil || skipped == "" {
 		return err
 	}
-	a.o.Warn("Passing over %s %s: no server runs behind Service %s. %s", o.GetKind(), o.GetName(), skipped, c.effect)
+	a.options.Warn("Passing over %s %s: no server runs behind Service %s. %s", o.GetKind(), o.GetName(), skipped, c.effect)
 	if c.resource == apiServices {
 		return a.addPlaceholder(ctx, o)
 	}
@@ -235,7 +235,7 @@ func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 
 // save writes adjusted if it differs from o, and then removes this package from the object's managedFields. Otherwise
 // the next server-side apply, such as a helm upgrade, would fail with a conflict.
-func (a *Addons) save(ctx context.Context, c caller, o, adjusted object) (err error) {
+func (a *Addons) save(ctx context.Context, c serviceCaller, o, adjusted object) (err error) {
 	if !reflect.DeepEqual(o.Object, adjusted.Object) {
 		if o, err = a.update(ctx, c.resource, adjusted); err != nil {
 			return err
@@ -243,9 +243,9 @@ func (a *Addons) save(ctx context.Context, c caller, o, adjusted object) (err er
 	}
 	owners := o.GetManagedFields()
 	others := slices.DeleteFunc(slices.Clone(owners), func(e metav1.ManagedFieldsEntry) bool {
-		return e.Manager == manager
+		return e.Manager == fieldManager
 	})
-	if len(others) > 0 && len(others) < len(owners) && o.GetLabels()[passedOver] == "" {
+	if len(others) > 0 && len(others) < len(owners) && o.GetLabels()[bypassMarker] == "" {
 		o.SetManagedFields(others)
 		_, err = a.update(ctx, c.resource, o)
 	}
@@ -254,7 +254,7 @@ func (a *Addons) save(ctx context.Context, c caller, o, adjusted object) (err er
 
 func (a *Addons) restoreCallers(ctx context.Context) error {
 	var errs []error
-	for _, c := range callers {
+	for _, c := range serviceCallers {
 		list, err := a.client.Resource(c.resource).List(ctx, metav1.ListOptions{})
 		if err != nil {
 			errs = append(errs, ignoreNotFound(err))
@@ -263,7 +263,7 @@ func (a *Addons) restoreCallers(ctx context.Context) error {
 		for i := range list.Items {
 			o := &list.Items[i]
 			err := ignoreNotFound(a.restore(ctx, c, o)) // removing the finalizer completes a pending deletion
-			if err == nil && c.resource == apiServices && o.GetAnnotations()[passedOver] != "" {
+			if err == nil && c.resource == apiServices && o.GetAnnotations()[bypassMarker] != "" {
 				err = a.removePlaceholder(ctx, o.GetName())
 			}
 			if err != nil {
@@ -276,7 +276,7 @@ func (a *Addons) restoreCallers(ctx context.Context) error {
 
 // restore undoes this package's changes to o. It retries on conflicts, which are common: the API server writes the
 // status of an APIService as soon as its Service is restored.
-func (a *Addons) restore(ctx context.Context, c caller, o object) error {
+func (a *Addons) restore(ctx context.Context, c serviceCaller, o object) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		restored := o.DeepCopy()
 		c.adjust(restored, func(fields) bool { return false })
@@ -294,19 +294,19 @@ func (a *Addons) restore(ctx context.Context, c caller, o object) error {
 // any resource there, discovery fails, which makes kubectl print errors and keeps Namespaces from being deleted.
 func (a *Addons) addPlaceholder(ctx context.Context, apiService object) error {
 	version, group, _ := strings.Cut(apiService.GetName(), ".")
-	o := newObject(definitions, "CustomResourceDefinition", placeholderOf(apiService.GetName()), fields{"spec": fields{
+	o := newObject(crds, "CustomResourceDefinition", placeholderOf(apiService.GetName()), fields{"spec": fields{
 		"group": group, "scope": "Cluster",
 		"names": fields{"plural": "placeholders-" + version, "kind": "Placeholder" + version},
 		"versions": []any{fields{"name": version, "served": true, "storage": true,
 			"schema": fields{"openAPIV3Schema": fields{"type": "object"}}}},
 	}})
-	o.SetLabels(map[string]string{passedOver: "placeholder"})
+	o.SetLabels(map[string]string{bypassMarker: "placeholder"})
 	annotate(o, "api-approved.kubernetes.io", "unapproved, a placeholder of the simulator")
-	return a.create(ctx, definitions, o)
+	return a.create(ctx, crds, o)
 }
 
 func (a *Addons) removePlaceholder(ctx context.Context, apiService string) error {
-	err := a.remove(ctx, reference{definitions, placeholderOf(apiService)})
+	err := a.remove(ctx, objectRef{crds, placeholderOf(apiService)})
 	if apierrors.IsBadRequest(err) { // the name is not of the form VERSION.GROUP
 		return nil
 	}
@@ -317,16 +317,16 @@ func (a *Addons) removePlaceholder(ctx context.Context, apiService string) error
 // Otherwise the API server would create an APIService of the same name for the placeholder, and helm uninstall --wait
 // would report that the APIService still exists.
 func (a *Addons) finalize(ctx context.Context, apiService object) error {
-	if !slices.Contains(apiService.GetFinalizers(), passedOver) {
+	if !slices.Contains(apiService.GetFinalizers(), bypassMarker) {
 		return nil
 	}
-	err := a.remove(ctx, reference{definitions, placeholderOf(apiService.GetName())})
+	err := a.remove(ctx, objectRef{crds, placeholderOf(apiService.GetName())})
 	if err != nil {
 		return err
 	}
-	_, err = a.client.Resource(definitions).Get(ctx, placeholderOf(apiService.GetName()), metav1.GetOptions{})
+	_, err = a.client.Resource(crds).Get(ctx, placeholderOf(apiService.GetName()), metav1.GetOptions{})
 	if !apierrors.IsNotFound(err) {
-		return cmp.Or(err, errLater)
+		return cmp.Or(err, errRetryLater)
 	}
 	released := apiService.DeepCopy()
 	setFinalizer(released, false)

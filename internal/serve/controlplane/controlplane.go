@@ -38,14 +38,14 @@ type Plane struct {
 	Kubeconfig string
 	Config     *rest.Config
 
-	dir     string
-	life    context.Context
-	stop    context.CancelFunc
-	running sync.WaitGroup
-	failed  chan error
+	dir      string
+	lifetime context.Context
+	stop     context.CancelFunc
+	running  sync.WaitGroup
+	failed   chan error
 }
 
-func find(program string) (string, error) {
+func findProgram(program string) (string, error) {
 	if dir := os.Getenv("KUBEBUILDER_ASSETS"); dir != "" {
 		if path, err := exec.LookPath(filepath.Join(dir, program)); err == nil {
 			return path, nil
@@ -62,21 +62,21 @@ func find(program string) (string, error) {
 // CustomResourceDefinitions. If controllers is set, it also starts kube-controller-manager, provided that is installed.
 // ctx applies only to the startup; call Stop to stop the programs.
 func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane, err error) {
-	etcd, err := find("etcd")
+	etcd, err := findProgram("etcd")
 	if err != nil {
 		return nil, err
 	}
-	server, err := find("kube-apiserver")
+	server, err := findProgram("kube-apiserver")
 	if err != nil {
 		return nil, err
 	}
-	manager, missing := find("kube-controller-manager")
+	manager, missing := findProgram("kube-controller-manager")
 	controllers = controllers && missing == nil
 	p := &Plane{failed: make(chan error, 3)}
 	if p.dir, err = os.MkdirTemp("", "towtank-serve-"); err != nil {
 		return nil, err
 	}
-	p.life, p.stop = context.WithCancel(context.Background())
+	p.lifetime, p.stop = context.WithCancel(context.Background())
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, p.Stop())
@@ -102,7 +102,7 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 		return nil, err
 	}
 	// Other users of the machine can reach loopback too, so etcd requires a client certificate, as the API server does.
-	p.keep(etcd, "--data-dir=etcd", "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100",
+	p.supervise(etcd, "--data-dir=etcd", "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100",
 		"--listen-client-urls="+etcdURL, "--advertise-client-urls="+etcdURL, "--listen-peer-urls="+etcdPeerURL,
 		"--initial-advertise-peer-urls="+etcdPeerURL, "--initial-cluster=default="+etcdPeerURL,
 		"--client-cert-auth", "--trusted-ca-file=etcd-ca.crt", "--cert-file=etcd.crt", "--key-file=etcd.key",
@@ -110,7 +110,7 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 		"--peer-key-file=etcd.key")
 	flags := []string{"--etcd-servers=" + etcdURL, "--etcd-cafile=etcd-ca.crt", "--etcd-certfile=etcd.crt",
 		"--etcd-keyfile=etcd.key", "--bind-address=127.0.0.1", "--secure-port=" + ports[2],
-		"--advertise-address=" + advertised(serviceCIDRs), "--endpoint-reconciler-type=none",
+		"--advertise-address=" + advertiseAddress(serviceCIDRs), "--endpoint-reconciler-type=none",
 		"--tls-cert-file=admin.crt", "--tls-private-key-file=admin.key", "--client-ca-file=ca.crt",
 		"--kubelet-client-certificate=admin.crt", "--kubelet-client-key=admin.key",
 		"--kubelet-preferred-address-types=Hostname", "--authorization-mode=RBAC", "--allow-privileged",
@@ -122,18 +122,18 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	if !controllers { // nothing would create the ServiceAccounts that Pods need
 		disabled += ",ServiceAccount"
 	}
-	p.keep(server, slices.Concat(flags, []string{disabled}, policyFlags(ctx, server))...)
+	p.supervise(server, slices.Concat(flags, []string{disabled}, policyFlags(ctx, server))...)
 	err = p.await(ctx, "kube-apiserver", func() error {
 		_, err := client.CoreV1().Services(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
 		return errors.Join(err, client.CoreV1().RESTClient().Get().AbsPath("/readyz").Do(ctx).Error())
 	})
 	if err == nil {
-		err = p.define(ctx)
+		err = p.createCRDs(ctx)
 	}
 	if err != nil || !controllers {
 		return p, err
 	}
-	p.keep(manager, "--kubeconfig="+p.Kubeconfig, "--leader-elect=false", "--secure-port=0", "--root-ca-file=ca.crt",
+	p.supervise(manager, "--kubeconfig="+p.Kubeconfig, "--leader-elect=false", "--secure-port=0", "--root-ca-file=ca.crt",
 		"--service-account-private-key-file=accounts.key", "--kube-api-qps=1000", "--kube-api-burst=2000")
 	return p, p.await(ctx, "kube-controller-manager", func() error {
 		_, err := client.CoreV1().ServiceAccounts(metav1.NamespaceSystem).Get(ctx, "default", metav1.GetOptions{})
@@ -154,7 +154,7 @@ func policyFlags(ctx context.Context, server string) []string {
 
 // advertiseAddress returns a value for --advertise-address. The API server requires an address in the IP family of the
 // first Service CIDR. Nothing connects to it, so it comes from a range reserved for documentation.
-func advertised(serviceCIDRs string) string {
+func advertiseAddress(serviceCIDRs string) string {
 	if first, _, _ := strings.Cut(serviceCIDRs, ","); strings.Contains(first, ":") {
 		return "2001:db8::1"
 	}
@@ -174,21 +174,21 @@ func freePorts(n int) (ports []string, err error) {
 }
 
 // supervise runs a program in the background until Stop, and restarts it whenever it exits.
-func (p *Plane) keep(program string, args ...string) {
+func (p *Plane) supervise(program string, args ...string) {
 	p.running.Go(func() {
-		for p.life.Err() == nil {
-			c := exec.CommandContext(p.life, program, args...)
-			output := &lastLines{}
+		for p.lifetime.Err() == nil {
+			c := exec.CommandContext(p.lifetime, program, args...)
+			output := &tailWriter{}
 			c.Dir = p.dir
 			c.Stdout = output
 			c.Stderr = output
-			err := runTied(c)
+			err := runChild(c)
 			select {
 			case p.failed <- fmt.Errorf("%s ended (%v): %s", filepath.Base(program), err, bytes.TrimSpace(output.text)):
 			default: // only Start reads the channel
 			}
 			select {
-			case <-p.life.Done():
+			case <-p.lifetime.Done():
 			case <-time.After(time.Second):
 			}
 		}
@@ -196,9 +196,9 @@ func (p *Plane) keep(program string, args ...string) {
 }
 
 // tailWriter keeps the last bytes written to it, to quote a program's output in an error.
-type lastLines struct{ text []byte }
+type tailWriter struct{ text []byte }
 
-func (l *lastLines) Write(b []byte) (int, error) {
+func (l *tailWriter) Write(b []byte) (int, error) {
 	const maxBytes = 600
 	l.text = append(l.text, b...)
 	l.text = l.text[max(len(l.text)-maxBytes, 0):]
@@ -225,7 +225,7 @@ func (p *Plane) await(ctx context.Context, what string, ready func() error) erro
 }
 
 // createCRDs creates the CustomResourceDefinitions in deploy.CRDs, such as Egress and the IP pools.
-func (p *Plane) define(ctx context.Context) error {
+func (p *Plane) createCRDs(ctx context.Context) error {
 	client, err := dynamic.NewForConfig(p.Config)
 	if err != nil {
 		return err

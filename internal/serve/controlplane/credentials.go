@@ -22,8 +22,8 @@ import (
 func (p *Plane) writeCredentials(server string) error {
 	files := map[string][]byte{}
 	var errs [3]error
-	files["ca.crt"], files["admin.crt"], files["admin.key"], errs[0] = issue()
-	files["etcd-ca.crt"], files["etcd.crt"], files["etcd.key"], errs[1] = issue()
+	files["ca.crt"], files["admin.crt"], files["admin.key"], errs[0] = issueCertificate()
+	files["etcd-ca.crt"], files["etcd.crt"], files["etcd.key"], errs[1] = issueCertificate()
 	files["accounts.key"], errs[2] = keyutil.MakeEllipticPrivateKeyPEM()
 	err := errors.Join(errs[:]...)
 	if err != nil {
@@ -45,7 +45,7 @@ func (p *Plane) writeCredentials(server string) error {
 
 // issueCertificate creates a new CA, and the only certificate that this CA ever signs. The certificate is valid both
 // for a cluster administrator and for a server on 127.0.0.1. All results are PEM-encoded.
-func issue() (authority, certificate, key []byte, err error) {
+func issueCertificate() (authority, certificate, key []byte, err error) {
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, nil, err

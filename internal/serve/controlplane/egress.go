@@ -34,7 +34,7 @@ egressSelections:
 // serveEgress starts the proxy that keeps the API server from dialling simulated addresses on the real network, and
 // writes the files that the API server needs to use it.
 func (p *Plane) serveEgress() error {
-	authority, certificate, key, err := issue()
+	authority, certificate, key, err := issueCertificate()
 	if err != nil {
 		return err
 	}
@@ -49,9 +49,9 @@ func (p *Plane) serveEgress() error {
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: http.HandlerFunc(tunnel), ReadHeaderTimeout: 10 * time.Second,
+	server := &http.Server{Handler: http.HandlerFunc(handleConnect), ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog: log.New(io.Discard, "", 0)}
-	context.AfterFunc(p.life, func() { _ = server.Close() })
+	context.AfterFunc(p.lifetime, func() { _ = server.Close() })
 	p.running.Go(func() { _ = server.Serve(l) }) // ends with Close
 	for file, data := range map[string][]byte{"egress-ca.crt": authority, "egress.crt": certificate, "egress.key": key,
 		"egress.yaml": fmt.Appendf(nil, egressConfig, l.Addr())} {
@@ -64,7 +64,7 @@ func (p *Plane) serveEgress() error {
 
 // isRealHost reports whether host is outside the simulator, so that the proxy may dial it. The real hosts are 127.0.0.1
 // and ::1, for the simulated kubelet, and DNS names outside the cluster, as in an ExternalName Service.
-func isReal(host string) bool {
+func isRealHost(host string) bool {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return a == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || a == netip.IPv6Loopback()
 	}
@@ -76,14 +76,14 @@ func isReal(host string) bool {
 
 // handleConnect serves an HTTP CONNECT request: it tunnels to a real host, and refuses any other. The reason for a
 // refusal is in the status line, which the API server passes on to its client.
-func tunnel(w http.ResponseWriter, r *http.Request) {
+func handleConnect(w http.ResponseWriter, r *http.Request) {
 	client, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return
 	}
 	defer client.Close() //nolint:errcheck // the tunnel has ended
 	host, _, err := net.SplitHostPort(r.RequestURI)
-	if err != nil || r.Method != http.MethodConnect || !isReal(host) {
+	if err != nil || r.Method != http.MethodConnect || !isRealHost(host) {
 		fmt.Fprint(client, "HTTP/1.1 502 this address is simulated, and no server runs there\r\n\r\n")
 		return
 	}

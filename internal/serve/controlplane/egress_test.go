@@ -8,7 +8,7 @@ func TestOnlyRealHostsAreDialled(t *testing.T) {
 		"10.96.0.7": false, "fd00:96::7": false, "::ffff:10.10.1.2": false, "127.96.0.7": false, "10.96.0.7.": false,
 		"10.96.7": false, "0xa600007": false, "": false, "hook.shop.svc": false, "hook.shop.svc.Cluster.Local.": false,
 	} {
-		if got := isReal(host); got != want {
+		if got := isRealHost(host); got != want {
 			t.Errorf("%q: got %t, want %t", host, got, want)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"towtank/sim/packet"
 )
 
-const domain = ".svc.cluster.local"
+const serviceDomain = ".svc.cluster.local"
 
 // resolve returns the address of host as cluster DNS would, using the Pod's search list. The lookup of a name fails
 // unless the Pod can reach DNS, which network policies often block; see reachesDNS.
@@ -32,12 +32,12 @@ func (p *process) resolve(host string) (netip.Addr, error) {
 			return a, nil
 		}
 	}
-	return netip.Addr{}, errName
+	return netip.Addr{}, errNoSuchHost
 }
 
 // matchesDomainRule reports whether a policy rule with domainNames applies to this Pod and matches host. Such a rule
 // cannot be simulated: this package resolves names without sending DNS replies, so the agent never learns the address.
-func (p *process) hasRuleFor(host string) bool {
+func (p *process) matchesDomainRule(host string) bool {
 	policies := netpol.Read(p.w.Kube)
 	name, a, found := p.search(host)
 	if policies == nil || !found || p.w.Options().NetworkPolicy != config.PolicyEnforce ||
@@ -51,7 +51,7 @@ func (p *process) hasRuleFor(host string) bool {
 // reachesDNS reports whether the Pod can reach the Service kube-dns. If there is no such Service, it reports whether
 // the policies would allow a query to a typical CoreDNS.
 func (p *process) reachesDNS() bool {
-	dns, found := p.lookUp("kube-dns.kube-system" + domain)
+	dns, found := p.lookUp("kube-dns.kube-system" + serviceDomain)
 	if !found {
 		o, err := p.w.Kube.Get(kube.KindPod, p.namespace, p.name)
 		policies := netpol.Read(p.w.Kube)
@@ -66,7 +66,7 @@ func (p *process) reachesDNS() bool {
 // returns the name that matched and its address.
 func (p *process) search(host string) (name string, a netip.Addr, found bool) {
 	host = strings.ToLower(host)
-	for _, search := range []string{"." + p.namespace + domain, domain, ".cluster.local", ""} {
+	for _, search := range []string{"." + p.namespace + serviceDomain, serviceDomain, ".cluster.local", ""} {
 		name = strings.TrimSuffix(host+search, ".")
 		a, found = p.lookUp(name)
 		if found {
@@ -82,7 +82,7 @@ func (p *process) search(host string) (name string, a netip.Addr, found bool) {
 // lookUp resolves a name of the form [HOSTNAME.]SERVICE.NAMESPACE.svc.cluster.local to the Service's ClusterIP. For a
 // headless Service or a HOSTNAME, it returns the address of the first matching ready endpoint.
 func (p *process) lookUp(name string) (netip.Addr, bool) {
-	name, inCluster := strings.CutSuffix(name, domain)
+	name, inCluster := strings.CutSuffix(name, serviceDomain)
 	labels := strings.Split(name, ".")
 	if !inCluster || len(labels) < 2 || len(labels) > 3 {
 		return netip.Addr{}, false

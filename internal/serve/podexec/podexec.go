@@ -36,7 +36,7 @@ const NotSimulated = 127
 
 // supportedFlags lists, by program, the flags that are either simulated or have no effect on packets. The flags in
 // valued take a value, and the flags in plain do not.
-var options = map[string]struct{ valued, plain []string }{
+var supportedFlags = map[string]struct{ valued, plain []string }{
 	"curl": {
 		strings.Fields("m max-time connect-timeout o output w write-out H header X request d data u user A " +
 			"user-agent retry cacert"),
@@ -52,7 +52,7 @@ var options = map[string]struct{ valued, plain []string }{
 
 // unwrapShell returns the words of SCRIPT if command is "sh -c SCRIPT" or "bash -c SCRIPT", and SCRIPT uses no shell
 // syntax such as pipes or quotes. It returns any other command unchanged.
-func unwrapped(command []string) []string {
+func unwrapShell(command []string) []string {
 	if len(command) == 3 && slices.Contains([]string{"sh", "bash"}, path.Base(command[0])) && command[1] == "-c" &&
 		!strings.ContainsAny(command[2], "|&;<>$`\\\"'\n") {
 		return strings.Fields(command[2])
@@ -63,19 +63,19 @@ func unwrapped(command []string) []string {
 // Simulates reports whether Run supports the program in command. A listening nc is not supported. Other flags are not
 // checked.
 func Simulates(command []string) bool {
-	command = unwrapped(command)
+	command = unwrapShell(command)
 	if len(command) == 0 {
 		return false
 	}
 	program := path.Base(command[0])
-	_, known := options[program]
-	return (known && (program != "nc" || !listens(command[1:]))) || program == "nslookup" ||
+	_, known := supportedFlags[program]
+	return (known && (program != "nc" || !hasListenFlag(command[1:]))) || program == "nslookup" ||
 		(program == "agnhost" && len(command) > 1 && command[1] == "connect")
 }
 
-func listens(args []string) bool {
-	_, set := flags(args, options["nc"].valued...)
-	return has(set, "l")
+func hasListenFlag(args []string) bool {
+	_, set := parseFlags(args, supportedFlags["nc"].valued...)
+	return hasFlag(set, "l")
 }
 
 // Run simulates command in the Pod whose key, "namespace/name", is pod.
@@ -86,14 +86,14 @@ func Run(w *sim.World, pod string, command []string) Result {
 	}
 	namespace, name, _ := strings.Cut(pod, "/")
 	p := &process{w, from, namespace, name}
-	command = unwrapped(command)
+	command = unwrapShell(command)
 	if len(command) == 0 {
 		return failed(NotSimulated, "no command")
 	}
 	program := path.Base(command[0])
 	args := command[1:]
-	if known, is := options[program]; is {
-		_, set := flags(args, known.valued...)
+	if known, is := supportedFlags[program]; is {
+		_, set := parseFlags(args, known.valued...)
 		for _, name := range slices.Sorted(maps.Keys(set)) {
 			if !slices.Contains(known.valued, name) && !slices.Contains(known.plain, name) {
 				return failed(NotSimulated, "%s: the option %q is not simulated", program, name)
@@ -128,9 +128,9 @@ type process struct {
 
 // Errors of process.dial, which each tool turns into its own message and exit status.
 var (
-	errName    = errors.New("no such host")
-	errTimeout = errors.New("timed out")
-	errRefused = errors.New("refused")
+	errNoSuchHost = errors.New("no such host")
+	errTimeout    = errors.New("timed out")
+	errRefused    = errors.New("refused")
 )
 
 // dial resolves host, and simulates a connection to it. It returns the resolved address, and the name of the Pod or
@@ -144,7 +144,7 @@ func (p *process) dial(host, port string, proto uint8) (netip.Addr, string, erro
 	if err != nil {
 		return to, "", err
 	}
-	if p.hasRuleFor(host) {
+	if p.matchesDomainRule(host) {
 		return to, "", fmt.Errorf("a rule with domainNames matches %s, and the answers of DNS are not simulated "+
 			"here; use towtank trace", host)
 	}
@@ -165,7 +165,7 @@ func (p *process) dial(host, port string, proto uint8) (netip.Addr, string, erro
 
 // parseFlags splits args into operands and a map from flag name to value. valued names the short and long flags that
 // take a value.
-func flags(args []string, valued ...string) (operands []string, set map[string]string) {
+func parseFlags(args []string, valued ...string) (operands []string, set map[string]string) {
 	set = map[string]string{}
 	for len(args) > 0 {
 		arg := args[0]
@@ -195,13 +195,13 @@ func flags(args []string, valued ...string) (operands []string, set map[string]s
 	return operands, set
 }
 
-func has(set map[string]string, names ...string) bool {
+func hasFlag(set map[string]string, names ...string) bool {
 	return slices.ContainsFunc(names, func(name string) bool { _, is := set[name]; return is })
 }
 
 // connect simulates "agnhost connect HOST:PORT [--protocol=tcp|udp|sctp]".
 func (p *process) connect(args []string) Result {
-	operands, set := flags(args, "timeout", "protocol", "udp-data", "sctp-data")
+	operands, set := parseFlags(args, "timeout", "protocol", "udp-data", "sctp-data")
 	proto := map[string]uint8{"tcp": packet.ProtoTCP, "udp": packet.ProtoUDP, "sctp": packet.ProtoSCTP}[strings.ToLower(
 		cmp.Or(set["protocol"], "tcp"))]
 	if len(operands) != 1 || proto == 0 {
@@ -218,7 +218,7 @@ func (p *process) connect(args []string) Result {
 		return failed(1, "TIMEOUT")
 	case errRefused:
 		return failed(1, "REFUSED")
-	case errName:
+	case errNoSuchHost:
 		return failed(1, "DNS: lookup %s: %v", host, err)
 	}
 	return failed(1, "OTHER: %v", err)
@@ -244,19 +244,19 @@ func (p *process) fetch(operands []string) (host, port, body string, err error) 
 }
 
 func (p *process) curl(args []string) (r Result) {
-	operands, set := flags(args, options["curl"].valued...)
+	operands, set := parseFlags(args, supportedFlags["curl"].valued...)
 	host, port, body, err := p.fetch(operands)
 	code := "000"
 	switch err {
 	case nil:
 		code = "200"
-		if has(set, "I", "head") {
+		if hasFlag(set, "I", "head") {
 			body = "HTTP/1.1 200 OK\n"
 		}
 		if cmp.Or(set["o"], set["output"], "-") == "-" {
 			r.Stdout = body
 		}
-	case errName:
+	case errNoSuchHost:
 		r = failed(6, "curl: (6) Could not resolve host: %s", host)
 	case errRefused:
 		r = failed(7, "curl: (7) Failed to connect to %s port %s: Connection refused", host, port)
@@ -265,7 +265,7 @@ func (p *process) curl(args []string) (r Result) {
 	default:
 		return failed(2, "curl: %v", err)
 	}
-	if has(set, "s", "silent") && !has(set, "S", "show-error") {
+	if hasFlag(set, "s", "silent") && !hasFlag(set, "S", "show-error") {
 		r.Stderr = ""
 	}
 	r.Stdout += strings.NewReplacer("%{http_code}", code, `\n`, "\n").Replace(cmp.Or(set["w"], set["write-out"]))
@@ -273,10 +273,10 @@ func (p *process) curl(args []string) (r Result) {
 }
 
 func (p *process) wget(args []string) Result {
-	operands, set := flags(args, options["wget"].valued...)
+	operands, set := parseFlags(args, supportedFlags["wget"].valued...)
 	host, _, body, err := p.fetch(operands)
 	switch {
-	case err == errName:
+	case err == errNoSuchHost:
 		return failed(1, "wget: bad address '%s'", host)
 	case err == errRefused:
 		return failed(1, "wget: can't connect to remote host (%s): Connection refused", host)
@@ -291,33 +291,33 @@ func (p *process) wget(args []string) Result {
 }
 
 func (p *process) nc(args []string) Result {
-	operands, set := flags(args, options["nc"].valued...)
-	if len(operands) != 2 || has(set, "l") {
+	operands, set := parseFlags(args, supportedFlags["nc"].valued...)
+	if len(operands) != 2 || hasFlag(set, "l") {
 		return failed(1, "usage: nc [-uvz] [-w SECONDS] HOST PORT; listening is not simulated")
 	}
 	proto := uint8(packet.ProtoTCP)
 	name := "tcp"
-	if has(set, "u", "udp") {
+	if hasFlag(set, "u", "udp") {
 		proto = packet.ProtoUDP
 		name = "udp"
 	}
 	switch _, _, err := p.dial(operands[0], operands[1], proto); {
 	case err != nil:
 		return failed(1, "nc: connect to %s port %s (%s) failed: %v", operands[0], operands[1], name, err)
-	case has(set, "v"):
+	case hasFlag(set, "v"):
 		return failed(0, "Connection to %s %s port [%s] succeeded!", operands[0], operands[1], name)
 	}
 	return Result{}
 }
 
 // maxPings is the largest count that ping -c accepts.
-const mostPings = 100
+const maxPings = 100
 
 func (p *process) ping(args []string) Result {
-	operands, set := flags(args, options["ping"].valued...)
+	operands, set := parseFlags(args, supportedFlags["ping"].valued...)
 	count, err := strconv.Atoi(cmp.Or(set["c"], "1"))
-	if len(operands) != 1 || err != nil || count < 1 || count > mostPings {
-		return failed(2, "usage: ping [-c 1..%d] HOST", mostPings)
+	if len(operands) != 1 || err != nil || count < 1 || count > maxPings {
+		return failed(2, "usage: ping [-c 1..%d] HOST", maxPings)
 	}
 	var out strings.Builder
 	replies := 0
