@@ -5,4 +5,4 @@ package controlplane
 import "os/exec"
 
 // runChild runs c. Unlike on Linux, the child survives if this process is killed.
-func runTied(c *exec.Cmd) error { return c.Run() }
+func runChild(c *exec.Cmd) error { return c.Run() }

@@ -29,7 +29,7 @@ func (m clockMark) project(virtual time.Duration) int64 {
 	return m.unixNanos + int64(virtual-m.virtual)
 }
 
-// record records what both clocks show.
+// record adds a mark for the current readings of both clocks, unless the last mark predicts them to within maxDrift.
 func (c *clockMapper) record(virtual time.Duration, now time.Time) {
 	if n := len(c.marks); n > 0 && time.Duration(c.marks[n-1].project(virtual)-now.UnixNano()).Abs() < maxDrift {
 		return
@@ -43,7 +43,8 @@ func (c *clockMapper) record(virtual time.Duration, now time.Time) {
 	c.marks = append(c.marks, clockMark{virtual, now.UnixNano()})
 }
 
-// wallTime returns when the virtual clock has passed a time. There must be a mark.
+// wallTime returns the wall-clock time at which the virtual clock reached the given time. record must have been called
+// before.
 func (c *clockMapper) wallTime(virtual time.Duration) time.Time {
 	next := sort.Search(len(c.marks), func(i int) bool { return c.marks[i].virtual >= virtual })
 	switch next {

@@ -79,7 +79,8 @@ func (n *Nodes) requiresToleration() bool {
 	return n.cluster == sharedCluster && !n.StandsIn.Controllers
 }
 
-// prepareNodeForServer turns the simulator's Node into the one for the API server. real is the one that is there, or nil.
+// prepareNodeForServer changes the simulator's Node, in place, to the form in which it is written to the real API
+// server. real is the API server's existing Node, or nil.
 func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
 	metav1.SetMetaDataLabel(&node.ObjectMeta, simulatedLabel, "true")
 	taint := corev1.Taint{Key: simulatedLabel, Effect: corev1.TaintEffectNoSchedule}
@@ -87,7 +88,7 @@ func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
 		node.Spec.Taints = append(node.Spec.Taints, taint)
 	}
 	switch {
-	case real != nil: // they cannot be changed
+	case real != nil: // Pod CIDRs are immutable
 		node.Spec.PodCIDR = real.Spec.PodCIDR
 		node.Spec.PodCIDRs = real.Spec.PodCIDRs
 	case !n.view.podCIDRs:
@@ -111,7 +112,8 @@ func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
 	status.Allocatable = status.Capacity
 }
 
-// setSimulatedAddresses gives a Node from the API server the networks and addresses that its simulated machine has.
+// setSimulatedAddresses replaces the Pod CIDRs and InternalIPs of node, which came from the real API server, with the
+// values of its simulated machine.
 func (n *Nodes) setSimulatedAddresses(node *corev1.Node) {
 	machine := n.world.Node(node.Name)
 	node.Spec.PodCIDRs = nil
