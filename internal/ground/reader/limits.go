@@ -171,7 +171,10 @@ func beginsWord(text []byte, sign byte) bool {
 		if i < 0 || at+1 == len(text) {
 			return false
 		}
-		if c := text[at+1]; (alphanumeric(c) || c == '_' || c == '-') && (at == 0 || !alphanumeric(text[at-1])) {
+		next := text[at+1]
+		beforeName := alphanumeric(next) || next == '_' || next == '-'
+		afterWord := at > 0 && alphanumeric(text[at-1])
+		if beforeName && !afterWord {
 			return true
 		}
 	}

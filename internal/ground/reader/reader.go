@@ -112,7 +112,7 @@ func (f *File) readJSON(d *document) bool {
 		begin := end - len(value)
 		line += countLines(text[done:begin])
 		f.addJSON(&document{number: d.number, line: line, text: text[begin:end]})
-		line = line + countLines(value)
+		line += countLines(value)
 		done = end
 	}
 	return true
@@ -170,8 +170,7 @@ func (f *File) readYAML(d *document) {
 		}
 	}
 	// If the first value is in brackets or is indented, the decoder silently ignores the text after it.
-	if start := contentOffset(d.text); err == nil && (d.text[start] == '{' || d.text[start] == '[' ||
-		(start > 0 && d.text[start-1] != '\n')) {
+	if err == nil && startsBracketedOrIndented(d.text) {
 		d.tree()
 		err = d.parseErr
 	}
@@ -181,6 +180,15 @@ func (f *File) readYAML(d *document) {
 	case !f.exceedsDepth(d, data):
 		f.add(Object{JSON: data, doc: d})
 	}
+}
+
+// startsBracketedOrIndented reports whether the first value in text, which must have content, starts with a bracket or
+// is not at the start of its line.
+func startsBracketedOrIndented(text []byte) bool {
+	start := contentOffset(text)
+	bracketed := text[start] == '{' || text[start] == '['
+	indented := start > 0 && text[start-1] != '\n'
+	return bracketed || indented
 }
 
 var yamlLine = regexp.MustCompile(`line (\d+)`)

@@ -75,8 +75,8 @@ func splitDocuments(text []byte) []*document {
 			begin = at + len(l)
 			beginLine = line + 1
 		}
-		line = line + 1
-		at = at + len(l)
+		line++
+		at += len(l)
 	}
 	end(at, line)
 	return out

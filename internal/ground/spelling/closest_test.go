@@ -24,7 +24,9 @@ func TestDistance(t *testing.T) {
 
 func TestClosest(t *testing.T) {
 	words := []string{"probe", "settle", "expect-owner", "ok"}
-	for word, want := range map[string]string{"prob": "probe", "Settel": "settle", "expect-onwer": "expect-owner", "o": "ok", "xyzzy": ""} {
+	for word, want := range map[string]string{
+		"prob": "probe", "Settel": "settle", "expect-onwer": "expect-owner", "o": "ok", "xyzzy": "",
+	} {
 		if got := Closest(word, words); got != want {
 			t.Errorf("Closest(%q) = %q, want %q", word, got, want)
 		}

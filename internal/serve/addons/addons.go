@@ -94,8 +94,8 @@ func (a *Addons) warnIfTestNotSimulated(_ context.Context, job object) error {
 		return err
 	}
 	if !a.options.Simulates(&pod.Spec, pod.Annotations) {
-		a.options.Warn("Test Job %s/%s tests nothing on a simulated node: its command is not simulated.", job.GetNamespace(),
-			job.GetName())
+		a.options.Warn("Test Job %s/%s tests nothing on a simulated node: its command is not simulated.",
+			job.GetNamespace(), job.GetName())
 	}
 	return nil
 }

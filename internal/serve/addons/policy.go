@@ -23,7 +23,8 @@ const disableWebhooksCEL = `object.webhooks.transformList(i, w,
 
 // notFromControllerCEL exempts this package's own writes from the policy, so that it can remove the match condition
 // again.
-const notFromControllerCEL = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` + fieldManager + `"`
+const notFromControllerCEL = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` +
+	fieldManager + `"`
 
 const falseConditionCEL = `{"name": "` + bypassMarker + `", "expression": "false"}`
 
@@ -42,7 +43,9 @@ func (a *Addons) createPolicy(ctx context.Context) error {
 				"operations": []any{"CREATE", "UPDATE"}, "resources": []any{validating.Resource, mutating.Resource},
 			}}},
 			"matchConditions": []any{fields{"name": "not-from-the-controller", "expression": notFromControllerCEL}},
-			"mutations":       []any{fields{"patchType": "JSONPatch", "jsonPatch": fields{"expression": disableWebhooksCEL}}},
+			"mutations": []any{
+				fields{"patchType": "JSONPatch", "jsonPatch": fields{"expression": disableWebhooksCEL}},
+			},
 		}}))
 		if apierrors.IsNotFound(err) {
 			continue
@@ -77,8 +80,9 @@ func (a *Addons) Ready(ctx context.Context) error {
 			return o.Object["webhooks"].([]any)[0].(fields)["matchConditions"] != nil, nil
 		})
 	if err != nil && ctx.Err() == nil {
-		a.options.Warn("The API server does not apply MutatingAdmissionPolicy %s. A request may fail if it directly follows "+
-			"the creation of a webhook.", policyName)
+		const format = "The API server does not apply MutatingAdmissionPolicy %s. " +
+			"A request may fail if it directly follows the creation of a webhook."
+		a.options.Warn(format, policyName)
 		return nil
 	}
 	if err != nil {

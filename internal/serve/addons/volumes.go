@@ -56,8 +56,9 @@ func (a *Addons) provision(ctx context.Context, claim object) error {
 	spec := nestedMap(claim.Object, "spec")
 	name := "pvc-" + string(claim.GetUID())
 	named := nestedString(spec, "volumeName")
-	if nestedString(claim.Object, "status", "phase") != "Pending" || nestedString(spec, "storageClassName") == "" ||
-		(named != "" && named != name) {
+	pending := nestedString(claim.Object, "status", "phase") == "Pending"
+	wantsOtherVolume := named != "" && named != name
+	if !pending || nestedString(spec, "storageClassName") == "" || wantsOtherVolume {
 		return nil
 	}
 	class, err := a.client.Resource(classes).Get(ctx, nestedString(spec, "storageClassName"), metav1.GetOptions{})
@@ -142,7 +143,8 @@ func (a *Addons) reclaim(ctx context.Context, key string) error {
 func (a *Addons) removeProtection(ctx context.Context, resource schema.GroupVersionResource, o object,
 	finalizer string,
 ) error {
-	if a.options.ControllerManager || o.GetDeletionTimestamp() == nil || !slices.Contains(o.GetFinalizers(), finalizer) {
+	terminating := o.GetDeletionTimestamp() != nil
+	if a.options.ControllerManager || !terminating || !slices.Contains(o.GetFinalizers(), finalizer) {
 		return nil
 	}
 	o.SetFinalizers(slices.DeleteFunc(o.GetFinalizers(), func(f string) bool { return f == finalizer }))

@@ -140,10 +140,12 @@ func (a *Addons) startWebhooks(ctx, lifetime context.Context) error {
 	}
 	a.preexistingConversions = map[types.UID]bool{}
 	for i := 0; err == nil && i < len(existing.Items); i++ {
-		if o := &existing.Items[i]; nestedMap(o.Object, "spec", "conversion", "webhook", "clientConfig", "service") != nil {
+		o := &existing.Items[i]
+		if nestedMap(o.Object, "spec", "conversion", "webhook", "clientConfig", "service") != nil {
 			a.preexistingConversions[o.GetUID()] = true
-			a.options.Warn("CustomResourceDefinition %s keeps its conversion webhook, because it may have objects. The API "+
-				"server dials the webhook's Service.", o.GetName())
+			const format = "CustomResourceDefinition %s keeps its conversion webhook, because it may have objects. " +
+				"The API server dials the webhook's Service."
+			a.options.Warn(format, o.GetName())
 		}
 	}
 	var resyncs []func()
@@ -226,7 +228,8 @@ func (a *Addons) bypass(ctx context.Context, c serviceCaller, o object) (err err
 	if err != nil || skipped == "" {
 		return err
 	}
-	a.options.Warn("Passing over %s %s: no server runs behind Service %s. %s", o.GetKind(), o.GetName(), skipped, c.effect)
+	a.options.Warn("Passing over %s %s: no server runs behind Service %s. %s",
+		o.GetKind(), o.GetName(), skipped, c.effect)
 	if c.resource == apiServices {
 		return a.addPlaceholder(ctx, o)
 	}

@@ -133,8 +133,9 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	if err != nil || !controllers {
 		return p, err
 	}
-	p.supervise(manager, "--kubeconfig="+p.Kubeconfig, "--leader-elect=false", "--secure-port=0", "--root-ca-file=ca.crt",
-		"--service-account-private-key-file=accounts.key", "--kube-api-qps=1000", "--kube-api-burst=2000")
+	p.supervise(manager, "--kubeconfig="+p.Kubeconfig, "--leader-elect=false", "--secure-port=0",
+		"--root-ca-file=ca.crt", "--service-account-private-key-file=accounts.key",
+		"--kube-api-qps=1000", "--kube-api-burst=2000")
 	return p, p.await(ctx, "kube-controller-manager", func() error {
 		_, err := client.CoreV1().ServiceAccounts(metav1.NamespaceSystem).Get(ctx, "default", metav1.GetOptions{})
 		return err

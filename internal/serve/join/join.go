@@ -114,10 +114,19 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 	config = rest.CopyConfig(config)
 	config.QPS = -1
 	config.WarningHandler = rest.NoWarnings{}
-	n := &Nodes{options: o, wake: make(chan struct{}, 1), pairs: map[objectID]*objectPair{}, changed: make(chan struct{}),
-		clientByKind: map[kube.Kind]dynamic.NamespaceableResourceInterface{}, watchedVersion: map[kube.Kind]uint64{},
-		offlineSeconds: map[string]int{}, pendingCommands: map[string]bool{}, outputByPod: map[string]commandOutput{}, writer: simulator,
-		uncheckedRefs: map[string]*[]reference{}}
+	n := &Nodes{
+		options:         o,
+		wake:            make(chan struct{}, 1),
+		pairs:           map[objectID]*objectPair{},
+		changed:         make(chan struct{}),
+		clientByKind:    map[kube.Kind]dynamic.NamespaceableResourceInterface{},
+		watchedVersion:  map[kube.Kind]uint64{},
+		offlineSeconds:  map[string]int{},
+		pendingCommands: map[string]bool{},
+		outputByPod:     map[string]commandOutput{},
+		writer:          simulator,
+		uncheckedRefs:   map[string]*[]reference{},
+	}
 	if n.dynamicClient, err = dynamic.NewForConfig(config); err != nil {
 		return nil, err
 	}
@@ -184,7 +193,8 @@ func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
 func (n *Nodes) createWorld(settings []string) error {
 	settings = slices.DeleteFunc(settings, func(found string) bool {
 		key, _, _ := strings.Cut(found, "=")
-		return slices.ContainsFunc(n.options.Settings, func(given string) bool { return strings.HasPrefix(given, key+"=") })
+		overrides := func(given string) bool { return strings.HasPrefix(given, key+"=") }
+		return slices.ContainsFunc(n.options.Settings, overrides)
 	})
 	// Virtual time runs fast while there is work, so audits at the default interval would make up most of that work.
 	text := fmt.Sprintf("option auditEvery=1h\noption %s\nnodes %s\n",

@@ -191,7 +191,8 @@ var churn = flag.Int("churn", 900, "how many Pods come and go in TestDeletedPods
 func TestDeletedPodsAreForgotten(t *testing.T) {
 	slow.Test(t)
 	j := joinFake(t)
-	j.must(t, "POST", "/api/v1/namespaces/default/services", `{"apiVersion":"v1","kind":"Service","metadata":{"name":"s"},
+	const services = "/api/v1/namespaces/default/services"
+	j.must(t, "POST", services, `{"apiVersion":"v1","kind":"Service","metadata":{"name":"s"},
 		"spec":{"clusterIP":"10.96.0.2","clusterIPs":["10.96.0.2"],"ipFamilies":["IPv4"],"type":"ClusterIP",
 		"selector":{"app":"a"},"ports":[{"port":80,"targetPort":80,"protocol":"TCP"}]}}`)
 	const batch, limitBytes = 25, 300_000

@@ -22,7 +22,8 @@ const (
 	leaseRenewSeconds = 10
 )
 
-var errLeaseHeld = fmt.Errorf("another tank has joined it, or had %d s ago (Lease kube-system/%s)", leaseSeconds, tankLease)
+var errLeaseHeld = fmt.Errorf("another tank has joined it, or had %d s ago (Lease kube-system/%s)",
+	leaseSeconds, tankLease)
 
 func newLease(name string) *coordinationv1.Lease {
 	return &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: coordinationv1.LeaseSpec{
@@ -59,7 +60,8 @@ func (n *Nodes) renewLease(ctx context.Context, namespace, name string) {
 	defer cancel()
 	leases := n.typedClient.CoordinationV1().Leases(namespace)
 	patch := fmt.Appendf(nil, `{"spec":{"renewTime":%q}}`, metav1.NowMicro().Format(metav1.RFC3339Micro))
-	if _, err := leases.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{}); apierrors.IsNotFound(err) {
+	_, err := leases.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{})
+	if apierrors.IsNotFound(err) {
 		_, _ = leases.Create(ctx, newLease(name), metav1.CreateOptions{})
 	}
 }

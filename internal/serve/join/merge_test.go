@@ -20,5 +20,6 @@ func TestRebaseKeepsConditionsOfOtherWriters(t *testing.T) {
 	g := NewWithT(t)
 	merged, err := rebase(kube.KindPod, pod("PodScheduled"), pod("PodScheduled", "Ready"), pod("PodScheduled", "gate"))
 	g.Expect(err).NotTo(HaveOccurred())
-	g.Expect(merged.(*corev1.Pod).Status.Conditions).To(ConsistOf(pod("PodScheduled", "Ready", "gate").Status.Conditions))
+	want := pod("PodScheduled", "Ready", "gate").Status.Conditions
+	g.Expect(merged.(*corev1.Pod).Status.Conditions).To(ConsistOf(want))
 }

@@ -61,7 +61,8 @@ func (n *Nodes) prefersHostname(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
-	proxyErr := n.typedClient.CoreV1().RESTClient().Get().Resource("nodes").Name(node.Name).SubResource("proxy").Do(ctx).Error()
+	request := n.typedClient.CoreV1().RESTClient().Get().Resource("nodes").Name(node.Name).SubResource("proxy")
+	proxyErr := request.Do(ctx).Error()
 	if err := nodes.Delete(context.WithoutCancel(ctx), node.Name, metav1.DeleteOptions{}); err != nil {
 		n.warn("deleting Node %s: %v", node.Name, err)
 	}
@@ -84,7 +85,8 @@ func (n *Nodes) requiresToleration() bool {
 func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
 	metav1.SetMetaDataLabel(&node.ObjectMeta, simulatedLabel, "true")
 	taint := corev1.Taint{Key: simulatedLabel, Effect: corev1.TaintEffectNoSchedule}
-	if n.requiresToleration() && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.MatchTaint(&taint) }) {
+	isSimulatedTaint := func(t corev1.Taint) bool { return t.MatchTaint(&taint) }
+	if n.requiresToleration() && !slices.ContainsFunc(node.Spec.Taints, isSimulatedTaint) {
 		node.Spec.Taints = append(node.Spec.Taints, taint)
 	}
 	switch {

@@ -83,7 +83,8 @@ func (n *Nodes) observeSimulator() {
 	defer n.mu.Unlock()
 	kinds := n.kinds()
 	if n.cluster == sharedCluster {
-		kinds = slices.DeleteFunc(slices.Clone(kinds), func(k kube.Kind) bool { return slices.Contains(pluginKinds, k) })
+		isPluginKind := func(k kube.Kind) bool { return slices.Contains(pluginKinds, k) }
+		kinds = slices.DeleteFunc(slices.Clone(kinds), isPluginKind)
 	}
 	n.world.Kube.AddObserver(func(e kube.Event) {
 		if n.writer == simulator && slices.Contains(kinds, e.Kind) {

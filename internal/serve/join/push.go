@@ -79,7 +79,9 @@ func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	before := p.real
-	p.real, p.state, p.lastErr = w.real, p.state.afterWrite(err), err
+	p.real = w.real
+	p.state = p.state.afterWrite(err)
+	p.lastErr = err
 	if w.deletedUID != "" {
 		p.deletedUID = w.deletedUID
 	}
@@ -115,7 +117,8 @@ func (w *pushOp) do(ctx context.Context) error {
 		if err := forceDelete(ctx, w.client, w.real); err != nil {
 			return err
 		}
-		w.real, w.deletedUID = nil, w.real.GetUID()
+		w.deletedUID = w.real.GetUID()
+		w.real = nil
 	}
 	if w.local == nil {
 		return nil
@@ -208,7 +211,9 @@ func (w *pushOp) patch(ctx context.Context, client dynamic.ResourceInterface, pa
 	field := "resourceVersion"
 	value := w.real.GetResourceVersion()
 	if w.id.kind == kube.KindPod {
-		patchType, field, value = types.StrategicMergePatchType, "uid", string(w.real.GetUID())
+		patchType = types.StrategicMergePatchType
+		field = "uid"
+		value = string(w.real.GetUID())
 	}
 	if err := unstructured.SetNestedField(patch, value, "metadata", field); err != nil {
 		return err

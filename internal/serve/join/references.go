@@ -152,7 +152,8 @@ func (n *Nodes) firstMissing(ctx context.Context, all []reference, cache map[dat
 	for _, r := range all {
 		o, known := cache[r.dataSource]
 		if !known {
-			client := n.dynamicClient.Resource(corev1.SchemeGroupVersion.WithResource(r.kind + "s")).Namespace(r.namespace)
+			resource := corev1.SchemeGroupVersion.WithResource(r.kind + "s")
+			client := n.dynamicClient.Resource(resource).Namespace(r.namespace)
 			if o, err = client.Get(ctx, r.name, metav1.GetOptions{}); err != nil && !apierrors.IsNotFound(err) {
 				return r, "", err
 			}

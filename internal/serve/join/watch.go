@@ -47,7 +47,8 @@ func (n *Nodes) watch(ctx, lifetime context.Context) error {
 	first := make(chan error, len(n.kinds()))
 	for _, kind := range n.kinds() {
 		var once sync.Once
-		s := &kindWatcher{n: n, kind: kind, ctx: lifetime, reportFirstList: func(err error) { once.Do(func() { first <- err }) }}
+		reportOnce := func(err error) { once.Do(func() { first <- err }) }
+		s := &kindWatcher{n: n, kind: kind, ctx: lifetime, reportFirstList: reportOnce}
 		r := cache.NewReflectorWithOptions(s, &unstructured.Unstructured{}, s, cache.ReflectorOptions{})
 		n.running.Go(func() {
 			for lifetime.Err() == nil {
@@ -94,7 +95,8 @@ func (n *Nodes) list(ctx context.Context, kind kube.Kind, o metav1.ListOptions) 
 	r := resources.Named(string(kind))
 	o.ResourceVersion = "" // avoid a stale cache that may lack the simulator's writes
 	for _, version := range r.Versions {
-		client = n.dynamicClient.Resource(schema.GroupVersionResource{Group: r.Group, Version: version, Resource: r.Plural})
+		resource := schema.GroupVersionResource{Group: r.Group, Version: version, Resource: r.Plural}
+		client = n.dynamicClient.Resource(resource)
 		if list, err = client.List(ctx, o); !apierrors.IsNotFound(err) {
 			break
 		}

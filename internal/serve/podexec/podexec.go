@@ -68,9 +68,16 @@ func Simulates(command []string) bool {
 		return false
 	}
 	program := path.Base(command[0])
+	switch program {
+	case "nc":
+		return !hasListenFlag(command[1:])
+	case "nslookup":
+		return true
+	case "agnhost":
+		return len(command) > 1 && command[1] == "connect"
+	}
 	_, known := supportedFlags[program]
-	return (known && (program != "nc" || !hasListenFlag(command[1:]))) || program == "nslookup" ||
-		(program == "agnhost" && len(command) > 1 && command[1] == "connect")
+	return known
 }
 
 func hasListenFlag(args []string) bool {
