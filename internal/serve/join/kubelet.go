@@ -42,8 +42,11 @@ func (n *Nodes) serveKubelet(ctx context.Context) error {
 			}
 			mux.ServeHTTP(w, r)
 		})}
-	secure := tls.NewListener(n.kubeletListener, &tls.Config{Certificates: []tls.Certificate{serverCert}, MinVersion: tls.VersionTLS12,
-		ClientAuth: tls.RequestClientCert})
+	secure := tls.NewListener(n.kubeletListener, &tls.Config{
+		Certificates: []tls.Certificate{serverCert},
+		MinVersion:   tls.VersionTLS12,
+		ClientAuth:   tls.RequestClientCert,
+	})
 	context.AfterFunc(ctx, func() { _ = server.Close() })
 	n.running.Go(func() { _ = server.Serve(secure) }) // ends with Close
 	return nil

@@ -23,9 +23,11 @@ import (
 // networkKinds are always mirrored, and include all kinds that affect networking. controllerKinds are mirrored only if
 // the simulator's built-in controllers run, because nothing else reads them.
 var (
-	networkKinds = []kube.Kind{kube.KindNamespace, kube.KindNode, kube.KindPod, kube.KindService, kube.KindEndpointSlice,
+	networkKinds = []kube.Kind{
+		kube.KindNamespace, kube.KindNode, kube.KindPod, kube.KindService, kube.KindEndpointSlice,
 		kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindExternalIPPool, kube.KindEgress,
-		kube.KindEgressGroup, kube.KindIPPool, kube.KindStatefulSet}
+		kube.KindEgressGroup, kube.KindIPPool, kube.KindStatefulSet,
+	}
 	controllerKinds = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindDaemonSet, kube.KindJob,
 		kube.KindEndpoints}
 	// pluginKinds are the kinds that the simulated network plugin writes. The plugin does not see real nodes and their
