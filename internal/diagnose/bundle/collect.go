@@ -25,59 +25,62 @@ import (
 	"towtank/internal/ground/plain"
 )
 
-// Limits of reading a cluster.
+// Timeouts and limits for reading a cluster.
 const (
-	answerWithin  = 10 * time.Second // for the first request, or there is no cluster
-	requestWithin = time.Minute      // for any other
-	nodeWithin    = 30 * time.Second // for a command or a log of a node
-	pageSize      = 500
-	nodesAtOnce   = 8
+	connectTimeout     = 10 * time.Second // for listing the agents, which is the first request
+	requestTimeout     = time.Minute      // for other API requests
+	defaultNodeTimeout = 30 * time.Second // for a command or a log of a node
+	pageSize           = 500
+	maxConcurrentNodes = 8
 )
 
-// Source is a real cluster with agents.
+// Source reads API objects, node state and logs from a real cluster that runs Towtank.
 type Source struct {
 	*remote.Cluster
-	// Exec runs a command in an agent's container, and returns what it prints.
+	// Exec runs a command in an agent's container, and returns its standard output.
 	Exec func(ctx context.Context, agent *corev1.Pod, command ...string) ([]byte, error)
-	// NodeWithin limits each command and each log of a node.
+	// NodeWithin is the timeout for running one command on a node, or for reading one container log.
 	NodeWithin time.Duration
-	// Progress, if set, is told how many nodes a stage of Write has done. Calls do not overlap.
+	// Progress, if set, is called with the number of nodes that a stage of Write has finished, and the total. Calls are
+	// never concurrent.
 	Progress func(stage string, done, of int)
 
-	agents map[string]*corev1.Pod
+	agentByNode map[string]*corev1.Pod
 }
 
-// Open finds the agents of a cluster.
+// Open lists the agent Pods of the cluster c, and returns a Source that reads the nodes through them.
 func Open(ctx context.Context, c *remote.Cluster) (*Source, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	s := &Source{Cluster: c, NodeWithin: nodeWithin}
+	s := &Source{Cluster: c, NodeWithin: defaultNodeTimeout}
 	s.Exec = s.exec
 	var err error
-	if s.agents, err = c.Agents(ctx); err != nil && !errors.Is(err, remote.ErrNoAgent) && !lacksRights(err) {
+	if s.agentByNode, err = c.Agents(ctx); err != nil && !errors.Is(err, remote.ErrNoAgent) && !isAccessDenied(err) {
 		err = fmt.Errorf("no cluster answers: %w", err)
 	}
-	return s, explained(err)
+	return s, wrapAccessDenied(err)
 }
 
-// Nodes returns those that have an agent, sorted.
-func (s *Source) Nodes() []string { return slices.Sorted(maps.Keys(s.agents)) }
+// Nodes returns the sorted names of the nodes that have an agent.
+func (s *Source) Nodes() []string { return slices.Sorted(maps.Keys(s.agentByNode)) }
 
 // namespace returns the namespace that Towtank is installed in. Objects with its labels elsewhere may be a tenant's.
-func (s *Source) namespace() string { return s.agents[s.Nodes()[0]].Namespace }
+func (s *Source) namespace() string { return s.agentByNode[s.Nodes()[0]].Namespace }
 
-// lacksRights reports whether the API server has refused who asks.
-func lacksRights(err error) bool {
-	return apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) || mayNotExec(err)
+// isAccessDenied reports whether err means that the API server did not authenticate or authorize the user.
+func isAccessDenied(err error) bool {
+	return apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) || isExecForbidden(err)
 }
 
-// mayNotExec goes by the text: a kubelet that refuses the API server gives the same status.
-func mayNotExec(err error) bool {
+// isExecForbidden reports whether err means that the user may not exec into a Pod. It matches the error text, because
+// the status code is the same when a kubelet rejects the API server.
+func isExecForbidden(err error) bool {
 	return err != nil && strings.Contains(err.Error(), ` is forbidden: User "`)
 }
 
-func explained(err error) error {
-	if lacksRights(err) {
+// wrapAccessDenied prefixes an access error with "missing rights". It returns other errors unchanged.
+func wrapAccessDenied(err error) error {
+	if isAccessDenied(err) {
 		return fmt.Errorf("missing rights: %w", err)
 	}
 	return err
@@ -89,26 +92,28 @@ func (s *Source) exec(ctx context.Context, agent *corev1.Pod, command ...string)
 	return out.Bytes(), err
 }
 
-// stream runs a command in an agent's container, and writes its output as it comes.
+// stream runs a command in an agent's container, and copies its standard output to out as it arrives. If the command
+// fails, the error is its standard error, unless that is empty.
 func (s *Source) stream(ctx context.Context, agent *corev1.Pod, out io.Writer, command ...string) error {
-	how := &corev1.PodExecOptions{Container: "agent", Command: command, Stdout: true, Stderr: true}
+	execOptions := &corev1.PodExecOptions{Container: "agent", Command: command, Stdout: true, Stderr: true}
 	url := s.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(agent.Namespace).Name(agent.Name).
-		SubResource("exec").VersionedParams(how, scheme.ParameterCodec).URL()
+		SubResource("exec").VersionedParams(execOptions, scheme.ParameterCodec).URL()
 	e, err := remotecommand.NewWebSocketExecutor(s.Config, "GET", url.String())
 	if err != nil {
 		return err
 	}
-	var said lockedBuffer
-	if err = e.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: out, Stderr: &said}); ctx.Err() != nil {
+	var stderr lockedBuffer
+	if err = e.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: out, Stderr: &stderr}); ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if text := strings.TrimSpace(string(said.Bytes())); err != nil && text != "" {
+	if text := strings.TrimSpace(string(stderr.Bytes())); err != nil && text != "" {
 		err = errors.New(text)
 	}
 	return err
 }
 
-// lockedBuffer can be read while a stream that has timed out still writes to it.
+// lockedBuffer is a buffer that is safe for concurrent use, because a stream that has timed out may still write to it
+// while the caller reads it.
 type lockedBuffer struct {
 	mu   sync.Mutex
 	data []byte
@@ -128,30 +133,33 @@ func (b *lockedBuffer) Bytes() []byte {
 	return slices.Clip(b.data)
 }
 
-// ask runs a command on a node. If that takes too long, it returns what was printed until then, and a slowError.
-func (s *Source) ask(ctx context.Context, node string, command ...string) ([]byte, error) {
-	if s.agents[node] == nil {
+// runOnNode runs a command in the agent container of a node, and returns its output. If the command times out,
+// runOnNode returns the partial output and a timeoutError.
+func (s *Source) runOnNode(ctx context.Context, node string, command ...string) ([]byte, error) {
+	if s.agentByNode[node] == nil {
 		return nil, errNoAgent
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.NodeWithin)
 	defer cancel()
-	out, err := s.Exec(ctx, s.agents[node], command...)
+	out, err := s.Exec(ctx, s.agentByNode[node], command...)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return out, slowError{s.NodeWithin}
+		return out, timeoutError{s.NodeWithin}
 	}
 	return out, err
 }
 
 var errNoAgent = errors.New("it has no agent")
 
-// slowError is the error of a command or a log that did not end in time.
-type slowError struct{ limit time.Duration }
+// timeoutError is returned when running a command on a node, or reading a log, exceeds the timeout.
+type timeoutError struct{ limit time.Duration }
 
-func (e slowError) Error() string { return fmt.Sprintf("the node has not answered within %s", e.limit) }
+func (e timeoutError) Error() string {
+	return fmt.Sprintf("the node has not answered within %s", e.limit)
+}
 
-// snapshot reads a node.
+// snapshot returns the output of "towtank-agent node --json" on a node, which is the JSON of a snapshot.Node.
 func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
-	data, err := s.ask(ctx, node, "towtank-agent", "node", "--json")
+	data, err := s.runOnNode(ctx, node, "towtank-agent", "node", "--json")
 	switch {
 	case err != nil && strings.Contains(err.Error(), "unknown flag: --json"):
 		err = errors.New("its agent is of release 0.1, which cannot tell what is on a node")
@@ -161,32 +169,36 @@ func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
 	return data, err
 }
 
-func notRead(what string, err error) string {
+// readProblem formats a line of problems.txt: the item named by what could not be read because of err.
+func readProblem(what string, err error) string {
 	return plain.Line(what + " was not read: " + err.Error())
 }
 
-// list returns the redacted objects of some resources as a List, one a line. A resource that is not served has none.
+// list returns the redacted objects of the given resources as a JSON List, with one object per line. If wanted is not
+// nil, it selects the objects. Resources that the API server does not serve are skipped.
 func (s *Source) list(ctx context.Context, kinds []resource, o metav1.ListOptions,
 	wanted func(*unstructured.Unstructured) bool) ([]byte, error) {
 	var items [][]byte
 	for _, r := range kinds {
-		o.Limit, o.Continue = pageSize, ""
+		o.Limit = pageSize
+		o.Continue = ""
 		for versions := r.versions; len(versions) > 0; {
-			within, cancel := context.WithTimeout(ctx, requestWithin)
-			page, err := s.Dynamic.Resource(r.at(versions[0])).List(within, o)
+			requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+			page, err := s.Dynamic.Resource(r.withVersion(versions[0])).List(requestCtx, o)
 			cancel()
 			if apierrors.IsNotFound(err) {
 				versions = versions[1:]
 				continue
 			} else if err != nil {
-				return nil, explained(err)
+				return nil, wrapAccessDenied(err)
 			}
 			for i := range page.Items {
 				if item := &page.Items[i]; wanted == nil || wanted(item) {
-					items = append(items, redacted(item))
+					items = append(items, redactedJSON(item))
 				}
 			}
-			if o.Continue = page.GetContinue(); o.Continue == "" {
+			o.Continue = page.GetContinue()
+			if o.Continue == "" {
 				break
 			}
 		}
@@ -199,62 +211,64 @@ func asList(items [][]byte) []byte {
 		bytes.Join(items, []byte(",\n")))
 }
 
-// Read returns the objects of the cluster, as a bundle without nodes.
+// Read returns a Bundle with the cluster's API objects and the agents' settings. ReadNodes adds the node snapshots.
 func (s *Source) Read(ctx context.Context) (*Bundle, error) {
-	objects, err := s.list(ctx, networkKinds, metav1.ListOptions{}, nil)
+	objects, err := s.list(ctx, networkResources, metav1.ListOptions{}, nil)
 	if err != nil {
 		return nil, err
 	}
-	b := &Bundle{Name: s.Config.Host, objects: objects, nodes: map[string][]byte{}}
-	ctx, cancel := context.WithTimeout(ctx, requestWithin)
+	b := &Bundle{Name: s.Config.Host, objects: objects, snapshotByNode: map[string][]byte{}}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	// They are needed only if no node can be read, and Plan tells if they are missing then.
-	m, err := s.Kube.CoreV1().ConfigMaps(s.namespace()).Get(ctx, configMap, metav1.GetOptions{})
+	// Ignore an error: the settings are needed only if no node can be read, and then Plan warns that they are missing.
+	m, err := s.Kube.CoreV1().ConfigMaps(s.namespace()).Get(ctx, agentConfigMap, metav1.GetOptions{})
 	if err == nil {
 		b.settings = []byte(m.Data[settingsFile])
 	}
 	return b, nil
 }
 
-// ReadNodes adds nodes to a bundle. One that cannot be read is a problem of the bundle; only missing rights are an
-// error.
+// ReadNodes adds the snapshots of the given nodes to b. A node that cannot be read is recorded as a problem in b.
+// ReadNodes returns an error only if the user may not exec into the agent Pods.
 func (s *Source) ReadNodes(ctx context.Context, b *Bundle, nodes []string) error {
 	var mu sync.Mutex
-	return each(nodes, func(node string) error {
+	return forEachNode(nodes, func(node string) error {
 		data, err := s.snapshot(ctx, node)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
-		case mayNotExec(err):
-			return explained(err)
+		case isExecForbidden(err):
+			return wrapAccessDenied(err)
 		case err != nil:
-			b.problems = append(b.problems, notRead("Node "+node, err))
+			b.problems = append(b.problems, readProblem("Node "+node, err))
 		default:
-			b.nodes[node] = data
+			b.snapshotByNode[node] = data
 		}
 		return nil
 	})
 }
 
-// each does something for a few nodes at a time, until it fails for one.
-func each(nodes []string, do func(node string) error) error {
-	var first atomic.Pointer[error]
+// forEachNode calls do for each node, for at most maxConcurrentNodes at a time. After a call fails, it skips the
+// remaining nodes, and returns the first error.
+func forEachNode(nodes []string, do func(node string) error) error {
+	var firstErr atomic.Pointer[error]
 	var all sync.WaitGroup
-	turns := make(chan struct{}, nodesAtOnce)
+	slots := make(chan struct{}, maxConcurrentNodes)
 	for _, node := range nodes {
-		turns <- struct{}{}
+		slots <- struct{}{}
 		all.Go(func() {
-			defer func() { <-turns }()
-			if first.Load() != nil {
+			defer func() { <-slots }()
+			if firstErr.Load() != nil {
 				return
 			}
 			if err := do(node); err != nil {
-				first.CompareAndSwap(nil, &err)
+				firstErr.CompareAndSwap(nil, &err)
 			}
 		})
 	}
-	if all.Wait(); first.Load() != nil {
-		return *first.Load()
+	all.Wait()
+	if firstErr.Load() != nil {
+		return *firstErr.Load()
 	}
 	return nil
 }

@@ -28,42 +28,44 @@ import (
 	"towtank/sim/dryrun"
 )
 
-// api is the objects of a cluster as agents are told of them.
-type api struct {
+// apiObjects holds the API objects of a cluster, decoded into the types that the agent uses.
+type apiObjects struct {
 	tables.Tables
 	slices          map[string]*discoveryv1.EndpointSlice
 	clusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 }
 
-func (a *api) add(kind string, data []byte) error {
+func (a *apiObjects) add(kind string, data []byte) error {
 	switch kind {
 	case boundary.KindService:
-		return put(&a.Services, data)
+		return decodeInto(&a.Services, data)
 	case boundary.KindEndpointSlice:
-		return put(&a.slices, data)
+		return decodeInto(&a.slices, data)
 	case boundary.KindNode:
-		return put(&a.Nodes, data)
+		return decodeInto(&a.Nodes, data)
 	case boundary.KindPod:
-		return put(&a.Pods, data)
+		return decodeInto(&a.Pods, data)
 	case boundary.KindNamespace:
-		return put(&a.Namespaces, data)
+		return decodeInto(&a.Namespaces, data)
 	case boundary.KindEgress:
-		return put(&a.Egresses, data)
+		return decodeInto(&a.Egresses, data)
 	case boundary.KindEgressGroup:
-		return put(&a.EgressGroups, data)
+		return decodeInto(&a.EgressGroups, data)
 	case boundary.KindExternalIPPool:
-		return put(&a.Pools, data)
+		return decodeInto(&a.Pools, data)
 	case boundary.KindIPPool:
-		return put(&a.IPPools, data)
+		return decodeInto(&a.IPPools, data)
 	case boundary.KindNetworkPolicy:
-		return put(&a.NetworkPolicies, data)
+		return decodeInto(&a.NetworkPolicies, data)
 	case boundary.KindClusterNetworkPolicy:
-		return put(&a.clusterPolicies, data)
+		return decodeInto(&a.clusterPolicies, data)
 	}
 	return nil
 }
 
-func put[T any, P interface {
+// decodeInto decodes the JSON of an object, and stores it in the map under "namespace/name", or "name" if it is
+// cluster-scoped.
+func decodeInto[T any, P interface {
 	*T
 	metav1.Object
 }](into *map[string]P, data []byte) error {
@@ -76,15 +78,16 @@ func put[T any, P interface {
 	return err
 }
 
-// node is a snapshot with its objects parsed.
-type node struct {
+// parsedNode is the snapshot of a node, with its datapath objects parsed and classified.
+type parsedNode struct {
 	snapshot.Node
-	onSwitch, onHost []datapath.Object // what an agent takes for its own
+	onSwitch, onHost []datapath.Object // the objects that an agent treats as its own
 	foreign          []*openflow.Flow
 	sandboxes        []*ovsdb.Port
 }
 
-// The external ids of a sandbox's port that say whose it is. Agents of all releases write them.
+// External IDs on the OVS port of a sandbox that identify its container, interface and Pod. Agents of all releases
+// write them.
 const (
 	idContainer = "towtank-container-id"
 	idIfname    = "towtank-ifname"
@@ -94,8 +97,8 @@ const (
 
 func podOf(p *ovsdb.Port) string { return p.ExternalID(idNamespace) + "/" + p.ExternalID(idPod) }
 
-func parseNode(data []byte) (*node, error) {
-	n := &node{}
+func parseNode(data []byte) (*parsedNode, error) {
+	n := &parsedNode{}
 	if err := json.Unmarshal(data, &n.Node); err != nil {
 		return nil, err
 	}
@@ -109,7 +112,7 @@ func parseNode(data []byte) (*node, error) {
 		switch port, _ := o.(*ovsdb.Port); {
 		case datapath.OnHost(o.Kind()):
 			n.onHost = append(n.onHost, o)
-		case port != nil && !port.Ours(), flow != nil && learned(flow):
+		case port != nil && !port.Ours(), flow != nil && isLearnedFlow(flow):
 		case flow != nil && !openflow.OurCookie(flow.Cookie()):
 			n.foreign = append(n.foreign, flow)
 		case port != nil && port.ExternalID(idContainer) != "":
@@ -122,15 +125,17 @@ func parseNode(data []byte) (*node, error) {
 	return n, n.Config.Validate()
 }
 
-func learned(f *openflow.Flow) bool {
+// isLearnedFlow reports whether f is a session affinity flow that the switch has learned from traffic.
+func isLearnedFlow(f *openflow.Flow) bool {
 	return f.Table() == pipeline.TableAffinity && f.IdleTimeout()|f.HardTimeout() != 0
 }
 
-// Compare returns the differences of one node, as a bundle with these objects would show them.
+// Compare returns the differences between a node's snapshot and the state that its agent should install for the given
+// API objects. It redacts the objects in place first, so the result is the same as for a bundle.
 func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Difference, error) {
-	cluster := &api{}
+	cluster := &apiObjects{}
 	for _, o := range objects {
-		if err := cluster.add(o.GetKind(), redacted(o)); err != nil {
+		if err := cluster.add(o.GetKind(), redactedJSON(o)); err != nil {
 			return nil, err
 		}
 	}
@@ -141,10 +146,13 @@ func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Diff
 	return n.compare(cluster)
 }
 
-// compare returns where a node differs from what an agent would write that started there now, with these objects. Such
-// an agent reads port numbers, addresses and marks from the node, so they are no differences.
-func (n *node) compare(a *api) ([]plan.Difference, error) {
-	name, cfg, t := n.Config.NodeName, n.Config, a.Tables
+// compare returns the differences between the node and a dry run of an agent that restarts on it with the API objects
+// in a. A restarted agent reads port numbers, addresses and marks from the node, so these values do not cause
+// differences.
+func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
+	name := n.Config.NodeName
+	cfg := n.Config
+	t := a.Tables
 	t.Cfg = &cfg
 	setMembers(&t, n.members())
 	t.Slices = map[string]map[string]*discoveryv1.EndpointSlice{"": a.slices}
@@ -157,45 +165,47 @@ func (n *node) compare(a *api) ([]plan.Difference, error) {
 	if err != nil {
 		return nil, err
 	}
-	// An object may be written several times on the way: the last one counts.
+	// The dry run may write an object several times. Only the last write counts.
 	last := map[datapath.Key]datapath.Op{}
 	for _, op := range ops {
 		last[op.Key()] = op
 	}
-	is := map[datapath.Key]datapath.Object{}
+	actual := map[datapath.Key]datapath.Object{}
 	for _, o := range slices.Concat(n.onSwitch, n.onHost) {
-		is[o.Key()] = o
+		actual[o.Key()] = o
 	}
 	for _, f := range n.foreign {
 		if _, replaces := last[f.Key()]; !replaces {
 			last[f.Key()] = datapath.Op{Old: f}
 		}
-		is[f.Key()] = f
+		actual[f.Key()] = f
 	}
 	var out []plan.Difference
 	for key, op := range last {
-		if !datapath.IsEffect(key.Kind) && !datapath.Equal(is[key], op.New) {
-			out = append(out, plan.Difference{Node: name, Is: is[key], Should: op.New, For: n.owner(op.Units),
+		if !datapath.IsEffect(key.Kind) && !datapath.Equal(actual[key], op.New) {
+			out = append(out, plan.Difference{Node: name, Is: actual[key], Should: op.New, For: n.owner(op.Units),
 				Release: n.otherRelease()})
 		}
 	}
-	slices.SortFunc(out, func(x, y plan.Difference) int { // groups before the flows that name them
-		a, b := x.Object().Key(), y.Object().Key()
+	slices.SortFunc(out, func(x, y plan.Difference) int { // groups before the flows that refer to them
+		a := x.Object().Key()
+		b := y.Object().Key()
 		return cmp.Or(datapath.Rank(a.Kind)-datapath.Rank(b.Kind), a.Compare(b))
 	})
 	return out, nil
 }
 
-// otherRelease returns the release of the node's agent, or "" if it is this one.
-func (n *node) otherRelease() string {
+// otherRelease returns the release of the node's agent, or "" if it is the same as this program's release.
+func (n *parsedNode) otherRelease() string {
 	if release, _, _ := strings.Cut(n.Version, "+"); release != version.Release {
 		return cmp.Or(release, "unknown")
 	}
 	return ""
 }
 
-// owner names the Kubernetes object that the first of some units is there for.
-func (n *node) owner(units []string) string {
+// owner returns the Kubernetes object that the first of units belongs to, such as "Service default/web". It returns ""
+// if units is empty or starts with the host unit.
+func (n *parsedNode) owner(units []string) string {
 	if len(units) == 0 {
 		return ""
 	}

@@ -24,7 +24,7 @@ func TestMembershipKeepsEveryField(t *testing.T) {
 		WithoutClaims: true, Isolated: true, Unattended: []string{"n3"},
 	}
 	for field, value := range reflect.ValueOf(want).Fields() {
-		isState := field.Name != "Missed" // which reports something that has just happened
+		isState := field.Name != "Missed" // Missed reports a one-time event
 		g.Expect(value.IsZero()).To(Equal(!isState), "set the field %s in this test", field.Name)
 	}
 
@@ -32,7 +32,7 @@ func TestMembershipKeepsEveryField(t *testing.T) {
 	ofAgent.Apply(want)
 	data, err := json.Marshal(snapshot.Node{Members: ofAgent.Members()})
 	g.Expect(err).NotTo(HaveOccurred())
-	n := &node{}
+	n := &parsedNode{}
 	g.Expect(json.Unmarshal(data, &n.Node)).To(Succeed())
 	var ofDryRun tables.Tables
 	setMembers(&ofDryRun, n.members())

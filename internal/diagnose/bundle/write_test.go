@@ -23,7 +23,8 @@ import (
 	"towtank/e2e/remote"
 )
 
-// The snapshot of a node times out, and so does its store after one line. All else is in the bundle.
+// The command for a node's snapshot times out, and so does the command for its store, after one line. The bundle must
+// still have the node's other files, and the partial output.
 func TestSlowNodeKeepsItsOtherFiles(t *testing.T) {
 	g := NewWithT(t)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -51,7 +52,7 @@ func TestSlowNodeKeepsItsOtherFiles(t *testing.T) {
 
 	var progress []string
 	s := &Source{Cluster: c, NodeWithin: time.Minute}
-	s.agents = map[string]*corev1.Pod{"n1": {ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system"}}}
+	s.agentByNode = map[string]*corev1.Pod{"n1": {ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system"}}}
 	s.Progress = func(stage string, done, of int) { progress = append(progress, fmt.Sprint(stage, done, of)) }
 	s.Exec = func(_ context.Context, _ *corev1.Pod, command ...string) ([]byte, error) {
 		switch command[1] {
@@ -79,7 +80,8 @@ func TestSlowNodeKeepsItsOtherFiles(t *testing.T) {
 }
 
 func filesOf(t *testing.T, packed io.Reader) map[string]string {
-	g, files := NewWithT(t), map[string]string{}
+	g := NewWithT(t)
+	files := map[string]string{}
 	unpacked, err := gzip.NewReader(packed)
 	g.Expect(err).NotTo(HaveOccurred())
 	for r := tar.NewReader(unpacked); ; {
@@ -90,6 +92,6 @@ func filesOf(t *testing.T, packed io.Reader) map[string]string {
 		}
 		data, err := io.ReadAll(r)
 		g.Expect(err).NotTo(HaveOccurred())
-		files[strings.TrimPrefix(h.Name, top+"/")] = string(data)
+		files[strings.TrimPrefix(h.Name, archiveRoot+"/")] = string(data)
 	}
 }

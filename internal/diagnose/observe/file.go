@@ -9,7 +9,8 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// File joins the counts in the answers of nodes. It lists every node of the cluster, also one that has no answer.
+// File merges the connection counts that the nodes returned into a seen.File, keeping the connections that f selects.
+// The file lists every node of the cluster, and gives the reason for each node that was not read.
 func File(o *Objects, answers []Answer, f *Filter) seen.File {
 	file := seen.File{Filter: f.String(), APIServer: o.apiServer}
 	for _, n := range o.nodes {
@@ -20,16 +21,21 @@ func File(o *Objects, answers []Answer, f *Filter) seen.File {
 	for _, a := range answers {
 		i := slices.IndexFunc(file.Nodes, func(n seen.Node) bool { return n.Name == a.Node })
 		if i < 0 {
-			i, file.Nodes = len(file.Nodes), append(file.Nodes, seen.Node{Name: a.Node})
+			i = len(file.Nodes)
+			file.Nodes = append(file.Nodes, seen.Node{Name: a.Node})
 		}
-		n, p := &file.Nodes[i], a.Page
+		n := &file.Nodes[i]
+		p := a.Page
 		if a.Err != nil {
 			n.Unread = plain.Line(a.Err.Error())
 			continue
 		}
-		n.Unread, n.Seconds, n.Lost = "", p.Seconds, p.Lost+p.Forgotten
+		n.Unread = ""
+		n.Seconds = p.Seconds
+		n.Lost = p.Lost + p.Forgotten
 		if !p.Since.IsZero() {
-			n.Since, n.Until = p.Since, p.Now
+			n.Since = p.Since
+			n.Until = p.Now
 		}
 		counts = append(counts, p.Counts...)
 	}
@@ -39,8 +45,9 @@ func File(o *Objects, answers []Answer, f *Filter) seen.File {
 	return file
 }
 
-// During reduces the last answers of a watch to what has happened since the first ones, a length of time earlier. An
-// agent that has restarted or paused meanwhile has then recorded for less than that time.
+// During returns last, the nodes' results at the end of a watch, minus the counters in first, their results at its
+// start. length is the duration of the watch. If an agent restarted or paused during the watch, its result has a
+// recording time shorter than length.
 func During(first, last []Answer, length time.Duration) []Answer {
 	last = slices.Clone(last)
 	for i, a := range last {
@@ -48,21 +55,25 @@ func During(first, last []Answer, length time.Duration) []Answer {
 			continue
 		}
 		p := *a.Page
-		p.Since, last[i].Page = p.Now.Add(-length), &p
+		p.Since = p.Now.Add(-length)
+		last[i].Page = &p
 		j := slices.IndexFunc(first, func(f Answer) bool {
 			return f.Node == a.Node && f.Err == nil && f.Page.Started.Equal(p.Started)
 		})
 		if j < 0 {
 			continue
 		}
-		before, counted := first[j].Page, map[seen.Edge]uint64{}
-		p.Seconds, p.Lost, p.Forgotten = p.Seconds-before.Seconds, p.Lost-before.Lost, p.Forgotten-before.Forgotten
+		before := first[j].Page
+		counted := map[seen.Edge]uint64{}
+		p.Seconds -= before.Seconds
+		p.Lost -= before.Lost
+		p.Forgotten -= before.Forgotten
 		for _, c := range before.Counts {
 			counted[c.Edge] = c.Count
 		}
 		p.Counts = nil
 		for _, c := range a.Page.Counts {
-			if p.Forgotten == 0 { // otherwise the count may have begun anew
+			if p.Forgotten == 0 { // otherwise the count may have restarted from zero
 				c.Count -= counted[c.Edge]
 			}
 			if c.Count > 0 {

@@ -13,22 +13,24 @@ import (
 
 // Limits of a Graph. A port scan must not make the page unusable.
 const (
-	mostEdges = 2000
-	mostPorts = 32 // and reasons, of one edge
+	maxEdges      = 2000
+	maxEdgeLabels = 32 // ports of one edge, and likewise its reasons
 )
 
-// Graph is the seen connections as the page's map draws them: see web/page/js/graph.js. Its methods may overlap.
+// Graph aggregates observed connections into the vertices and edges that the web page draws; see web/page/js/graph.js.
+// It is safe for concurrent use.
 type Graph struct {
-	mu    sync.Mutex
-	drawn drawn
-	has   map[string]bool
-	edges map[edgeKey]*edge
+	mu        sync.Mutex
+	output    graphJSON
+	hasVertex map[string]bool
+	edges     map[edgeKey]*edge
 }
 
-type drawn struct {
+// graphJSON is the form in which a Graph is sent to the web page.
+type graphJSON struct {
 	Nodes []vertex `json:"nodes"`
 	Edges []*edge  `json:"edges"`
-	// Lost counts the connections that nodes did not record, or that the map has no room for.
+	// Lost counts the connections that the nodes did not record, or that were left out because of maxEdges.
 	Lost   uint64   `json:"lost"`
 	Unread []string `json:"unread"`
 }
@@ -53,7 +55,7 @@ type edge struct {
 	Count   uint64   `json:"count"`
 }
 
-// AddRecord counts a connection.
+// AddRecord adds the single connection r to the graph.
 func (g *Graph) AddRecord(r *seen.Record) {
 	why := ""
 	if r.Policy != "" {
@@ -62,18 +64,23 @@ func (g *Graph) AddRecord(r *seen.Record) {
 	g.Add(seen.Count{Edge: r.Edge, Count: 1}, why)
 }
 
-// Add counts the connections of an edge. policy may be empty.
+// Add adds c.Count connections to the edge between their client and server. policy describes the policy that decided
+// the verdict, and may be empty.
 func (g *Graph) Add(c seen.Count, policy string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.edges == nil {
-		g.edges, g.has = map[edgeKey]*edge{}, map[string]bool{}
+		g.edges = map[edgeKey]*edge{}
+		g.hasVertex = map[string]bool{}
 	}
-	from, to, port := vertexOf(c.Client), vertexOf(c.Server), c.Port
+	from := vertexOf(c.Client)
+	to := vertexOf(c.Server)
+	port := c.Port
 	if namespace, name, _ := strings.Cut(c.Service, "/"); c.Service == seen.APIService {
 		to = vertex{ID: "api-server", Name: "API server", Kind: "api-server"}
 	} else if c.Verdict == seen.Rejected && name != "" {
-		to, port = vertex{"Service " + c.Service, "Service " + name, namespace, "workload"}, c.ServicePort
+		to = vertex{"Service " + c.Service, "Service " + name, namespace, "workload"}
+		port = c.ServicePort
 	}
 	label := strings.ToLower(c.Protocol)
 	if port != 0 {
@@ -87,29 +94,35 @@ func (g *Graph) Add(c seen.Count, policy string) {
 		key.Verdict = "reached"
 	}
 	e := g.edges[key]
-	if e == nil && len(g.edges) == mostEdges {
-		g.drawn.Lost += c.Count
+	if e == nil && len(g.edges) == maxEdges {
+		g.output.Lost += c.Count
 		return
 	} else if e == nil {
 		e = &edge{edgeKey: key}
-		g.edges[key], g.drawn.Edges = e, append(g.drawn.Edges, e)
+		g.edges[key] = e
+		g.output.Edges = append(g.output.Edges, e)
 	}
 	for _, v := range []vertex{from, to} {
-		if !g.has[v.ID] {
-			g.has[v.ID], g.drawn.Nodes = true, append(g.drawn.Nodes, v)
+		if !g.hasVertex[v.ID] {
+			g.hasVertex[v.ID] = true
+			g.output.Nodes = append(g.output.Nodes, v)
 		}
 	}
-	e.Count, e.Ports, e.Reasons = e.Count+c.Count, with(e.Ports, label), with(e.Reasons, policy)
+	e.Count += c.Count
+	e.Ports = appendLabel(e.Ports, label)
+	e.Reasons = appendLabel(e.Reasons, policy)
 }
 
-func with(list []string, text string) []string {
-	if text == "" || len(list) == mostPorts || slices.Contains(list, text) {
+// appendLabel appends text to list, unless text is empty or a duplicate, or list already has maxEdgeLabels entries.
+func appendLabel(list []string, text string) []string {
+	if text == "" || len(list) == maxEdgeLabels || slices.Contains(list, text) {
 		return list
 	}
 	return append(list, text)
 }
 
-// vertexOf returns the box of an end: its workload, the nodes, or all other addresses.
+// vertexOf returns the vertex for a client or server. A Pod maps to its workload. All nodes share one vertex, and all
+// other addresses share another.
 func vertexOf(e seen.End) vertex {
 	switch name := cmp.Or(e.Workload, e.Pod); {
 	case e.IsPod():
@@ -120,21 +133,21 @@ func vertexOf(e seen.End) vertex {
 	return vertex{ID: "outside", Name: "outside", Kind: "outside"}
 }
 
-// Note takes from a node's answer whether it was read, and what it has lost.
+// Note records whether the node of a could be read, and adds the records that the node lost to the graph's total.
 func (g *Graph) Note(a Answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.drawn.Lost += a.Lost
-	g.drawn.Unread = slices.DeleteFunc(g.drawn.Unread, func(node string) bool { return node == a.Node })
+	g.output.Lost += a.Lost
+	g.output.Unread = slices.DeleteFunc(g.output.Unread, func(node string) bool { return node == a.Node })
 	if a.Err != nil {
-		g.drawn.Unread = append(g.drawn.Unread, a.Node)
+		g.output.Unread = append(g.output.Unread, a.Node)
 	}
 }
 
-// JSON returns the graph as it is now.
+// JSON returns the current graph in the JSON form that the web page reads.
 func (g *Graph) JSON() []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	data, _ := json.Marshal(g.drawn) // it is plain data
+	data, _ := json.Marshal(g.output) // it is plain data
 	return data
 }

@@ -10,102 +10,115 @@ import (
 )
 
 const (
-	// Hold is how long a record waits for that of the connection's other node.
+	// Hold is how long a caller should leave a record in the Merger, so that the record from the connection's other
+	// node can arrive.
 	Hold = time.Second
-	// skew is how far the clocks of two nodes may differ, and how late a node's record may arrive.
-	skew = time.Minute
-	// mostOpen limits the records that are remembered for that long.
-	mostOpen = 200_000
+	// maxClockSkew is the largest difference between the timestamps of two records that are merged. It is also how long
+	// a record is remembered in case the other node's record arrives late.
+	maxClockSkew = time.Minute
+	// maxRemembered limits the number of records that are remembered after Take has returned them.
+	maxRemembered = 200_000
 )
 
-// Merger makes one record of the two that the client's node and the server's node have for a connection.
+// Merger combines the two records of a connection, one from the client's node and one from the server's node, into a
+// single record.
 type Merger struct {
-	// queue is in the order of arrival. Its first records have been returned by Take.
-	queue []*half
-	taken int
-	open  map[tuple][]*half
+	// queue holds the records in order of arrival. Take has already returned the first taken of them.
+	queue     []*halfRecord
+	taken     int
+	unmatched map[tuple][]*halfRecord
 }
 
-// tuple is a connection as it is between the nodes.
+// tuple is the 5-tuple of a connection as seen between the nodes, that is, after any masquerading.
 type tuple struct {
 	protocol       string
 	client, server netip.AddrPort
 }
 
-type half struct {
+// halfRecord is one node's record of a connection, which may still be merged with the record from the other node.
+type halfRecord struct {
 	seen.Record
-	key     tuple
+	tuple   tuple
 	arrived time.Time
 	taken   bool
 }
 
-// Add takes a record that has just arrived.
+// Add queues the record r, which arrived at the time now, or merges it with the other node's record of the same
+// connection. If Take has already returned that other record, the merged record is queued only if its verdict differs.
 func (m *Merger) Add(r seen.Record, now time.Time) {
 	key := tuple{r.Protocol, cmp.Or(r.Masqueraded, netip.AddrPortFrom(r.Client.Address, r.ClientPort)),
 		netip.AddrPortFrom(r.Server.Address, r.Port)}
-	var other *half
-	apart := skew
-	for _, h := range m.open[key] {
-		first, _ := inOrder(&h.Record, &r)
+	var other *halfRecord
+	apart := maxClockSkew
+	for _, h := range m.unmatched[key] {
+		first, _ := inPathOrder(&h.Record, &r)
 		if d := h.Time.Sub(r.Time).Abs(); h.Node != r.Node && first.Verdict.Delivered() && d < apart {
-			other, apart = h, d
+			other = h
+			apart = d
 		}
 	}
 	if other == nil {
-		h := &half{Record: r, key: key, arrived: now}
-		if m.open == nil {
-			m.open = map[tuple][]*half{}
+		h := &halfRecord{Record: r, tuple: key, arrived: now}
+		if m.unmatched == nil {
+			m.unmatched = map[tuple][]*halfRecord{}
 		}
-		m.queue, m.open[key] = append(m.queue, h), append(m.open[key], h)
+		m.queue = append(m.queue, h)
+		m.unmatched[key] = append(m.unmatched[key], h)
 		return
 	}
-	m.close(other)
-	switch both := merged(inOrder(&other.Record, &r)); {
+	m.removeUnmatched(other)
+	switch both := mergeRecords(inPathOrder(&other.Record, &r)); {
 	case !other.taken:
 		other.Record = both
-	case both.Verdict != other.Verdict: // the line that was printed is wrong
-		m.queue = append(m.queue, &half{Record: both, arrived: now})
+	case both.Verdict != other.Verdict: // correct the record that Take has returned
+		m.queue = append(m.queue, &halfRecord{Record: both, arrived: now})
 	}
 }
 
-func (m *Merger) close(h *half) {
-	if m.open[h.key] = slices.DeleteFunc(m.open[h.key], func(x *half) bool { return x == h }); len(m.open[h.key]) == 0 {
-		delete(m.open, h.key)
+func (m *Merger) removeUnmatched(h *halfRecord) {
+	m.unmatched[h.tuple] = slices.DeleteFunc(m.unmatched[h.tuple], func(x *halfRecord) bool { return x == h })
+	if len(m.unmatched[h.tuple]) == 0 {
+		delete(m.unmatched, h.tuple)
 	}
 }
 
-// Take returns the records that arrived no later than a time, sorted by their own times.
+// Take returns the records that arrived at or before until and have not been returned yet, sorted by their timestamps.
+// It also forgets old records.
 func (m *Merger) Take(until time.Time) (list []seen.Record) {
 	for ; m.taken < len(m.queue) && !m.queue[m.taken].arrived.After(until); m.taken++ {
 		m.queue[m.taken].taken = true
 		list = append(list, m.queue[m.taken].Record)
 	}
-	for m.taken > 0 && (m.taken > mostOpen || until.Sub(m.queue[0].arrived) > skew) {
-		m.close(m.queue[0])
+	for m.taken > 0 && (m.taken > maxRemembered || until.Sub(m.queue[0].arrived) > maxClockSkew) {
+		m.removeUnmatched(m.queue[0])
 		m.queue[0] = nil
-		m.queue, m.taken = m.queue[1:], m.taken-1
+		m.queue = m.queue[1:]
+		m.taken--
 	}
 	slices.SortStableFunc(list, func(a, b seen.Record) int { return a.Time.Compare(b.Time) })
 	return list
 }
 
-// inOrder returns first the record of the node that the packet passed first.
-func inOrder(a, b *seen.Record) (first, second *seen.Record) {
+// inPathOrder orders two records of one connection: first is from the node that the packet passed first.
+func inPathOrder(a, b *seen.Record) (first, second *seen.Record) {
 	begins := func(r *seen.Record) bool { return r.Client.Node == r.Node || r.Masqueraded.IsValid() }
-	if begins(b) && !begins(a) || begins(a) == begins(b) && a.Server.Node == a.Node {
+	if (begins(b) && !begins(a)) || (begins(a) == begins(b) && a.Server.Node == a.Node) {
 		return b, a
 	}
 	return a, b
 }
 
-// merged completes the record of the first node. The second node names the server, and may change the verdict.
-func merged(first, second *seen.Record) seen.Record {
+// mergeRecords returns the first node's record, completed with the server and Egress IP that the second node knows. The
+// second node's record may also override the verdict.
+func mergeRecords(first, second *seen.Record) seen.Record {
 	r := *first
 	if second.Server.Node != "" {
 		r.Server = second.Server
 	}
-	if second.Verdict != seen.Allowed || first.Verdict == seen.Allowed && second.Policy != "" {
-		r.Verdict, r.Policy, r.Direction = second.Verdict, second.Policy, second.Direction
+	if second.Verdict != seen.Allowed || (first.Verdict == seen.Allowed && second.Policy != "") {
+		r.Verdict = second.Verdict
+		r.Policy = second.Policy
+		r.Direction = second.Direction
 	}
 	r.EgressIP = cmp.Or(second.EgressIP, first.EgressIP)
 	return r

@@ -8,13 +8,16 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// The server's node may report after the line was printed. Its record is dropped, unless it changes the verdict.
-func TestLateHalf(t *testing.T) {
+// The record of the server's node may arrive after Take has returned the client's record. It is then dropped, unless it
+// changes the verdict.
+func TestLateRecordFromServerNode(t *testing.T) {
 	client := seen.End{Address: netip.MustParseAddr("10.0.1.2")}
 	server := seen.End{Address: netip.MustParseAddr("10.0.2.2")}
 	leaves := seen.Record{Node: "n1", Edge: seen.Edge{Client: client, Server: server, Verdict: seen.Allowed}}
 	arrives := leaves
-	leaves.Client.Node, arrives.Node, arrives.Server.Node = "n1", "n2", "n2"
+	leaves.Client.Node = "n1"
+	arrives.Node = "n2"
+	arrives.Server.Node = "n2"
 	for verdict, more := range map[seen.Verdict]int{seen.Allowed: 0, seen.Dropped: 1} {
 		var m Merger
 		now := time.Now()
@@ -25,17 +28,18 @@ func TestLateHalf(t *testing.T) {
 		arrives.Verdict = verdict
 		m.Add(arrives, now.Add(3*Hold))
 		got := m.Take(now.Add(3 * Hold))
-		if len(got) != more || more > 0 && (got[0].Verdict != verdict || got[0].Client.Node != "n1") {
+		if len(got) != more || (more > 0 && (got[0].Verdict != verdict || got[0].Client.Node != "n1")) {
 			t.Errorf("%s: got %+v", verdict, got)
 		}
-		if m.Take(now.Add(2 * skew)); len(m.queue)+len(m.open) > 0 {
-			t.Errorf("%s: %d records are kept for good", verdict, len(m.queue)+len(m.open))
+		m.Take(now.Add(2 * maxClockSkew))
+		if len(m.queue)+len(m.unmatched) > 0 {
+			t.Errorf("%s: %d records are kept for good", verdict, len(m.queue)+len(m.unmatched))
 		}
 	}
 }
 
-// Of an hour's watch, one agent has recorded all, one has restarted shortly before the end, and one has lost its lease.
-// The losses from before the watch do not count.
+// During a one-hour watch, one agent records all the time, one restarts shortly before the end, and one pauses because
+// it has lost its lease. Records that were lost before the watch do not count.
 func TestDuring(t *testing.T) {
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	end := start.Add(time.Hour)

@@ -17,40 +17,40 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// Objects is what the API knows about addresses and workloads.
+// Objects indexes a cluster's API objects, to map IP addresses to Pods, workloads and nodes.
 type Objects struct {
-	nodes      []*corev1.Node
-	namespaces map[string]map[string]string // their labels
-	pods       []*corev1.Pod
-	services   []string // those that have an EndpointSlice
-	apiServer  []netip.AddrPort
-	podsAt     map[netip.Addr][]*corev1.Pod
-	nodeAt     map[netip.Addr]string
+	nodes             []*corev1.Node
+	labelsByNamespace map[string]map[string]string
+	pods              []*corev1.Pod
+	services          []string // "namespace/name" of the Service of each EndpointSlice
+	apiServer         []netip.AddrPort
+	podsByIP          map[netip.Addr][]*corev1.Pod
+	nodeByIP          map[netip.Addr]string
 }
 
-// ParseObjects reads the result of Cluster.Objects.
+// ParseObjects builds an Objects from the JSON List that Cluster.Objects returns.
 func ParseObjects(list []byte) (*Objects, error) {
 	var all struct{ Items []json.RawMessage }
 	if err := json.Unmarshal(list, &all); err != nil {
 		return nil, fmt.Errorf("the cluster's objects: %w", err)
 	}
-	o := &Objects{namespaces: map[string]map[string]string{}, podsAt: map[netip.Addr][]*corev1.Pod{},
-		nodeAt: map[netip.Addr]string{}}
+	o := &Objects{labelsByNamespace: map[string]map[string]string{}, podsByIP: map[netip.Addr][]*corev1.Pod{},
+		nodeByIP: map[netip.Addr]string{}}
 	for _, item := range all.Items {
 		var meta metav1.PartialObjectMetadata
 		err := json.Unmarshal(item, &meta)
 		service := meta.Namespace + "/" + meta.Labels[discoveryv1.LabelServiceName]
 		switch {
 		case meta.Kind == "Namespace":
-			o.namespaces[meta.Name] = meta.Labels
+			o.labelsByNamespace[meta.Name] = meta.Labels
 		case meta.Kind == "Node":
-			err = add(item, o.addNode)
+			err = decodeAndAdd(item, o.addNode)
 		case meta.Kind == "Pod":
-			err = add(item, o.addPod)
+			err = decodeAndAdd(item, o.addPod)
 		case meta.Kind == "EndpointSlice":
 			o.services = append(o.services, service)
 			if service == seen.APIService {
-				err = add(item, o.addAPIServer)
+				err = decodeAndAdd(item, o.addAPIServer)
 			}
 		}
 		if err != nil {
@@ -60,7 +60,7 @@ func ParseObjects(list []byte) (*Objects, error) {
 	return o, nil
 }
 
-func add[T any](data []byte, to func(*T)) error {
+func decodeAndAdd[T any](data []byte, to func(*T)) error {
 	object := new(T)
 	err := json.Unmarshal(data, object)
 	to(object)
@@ -70,10 +70,10 @@ func add[T any](data []byte, to func(*T)) error {
 func (o *Objects) addNode(n *corev1.Node) {
 	o.nodes = append(o.nodes, n)
 	for _, a := range tables.NodeAddresses(n) {
-		o.nodeAt[a] = n.Name
+		o.nodeByIP[a] = n.Name
 	}
 	for _, cidr := range tables.NodePodCIDRs(n) {
-		o.nodeAt[config.GatewayOf(cidr)] = n.Name
+		o.nodeByIP[config.GatewayOf(cidr)] = n.Name
 	}
 }
 
@@ -83,11 +83,11 @@ func (o *Objects) addPod(p *corev1.Pod) {
 	}
 	o.pods = append(o.pods, p)
 	if p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
-		return // it still shows an address that it has given back
+		return // its status still shows the IP that it has released
 	}
 	for _, ip := range p.Status.PodIPs {
 		if a, err := netip.ParseAddr(ip.IP); err == nil {
-			o.podsAt[a] = append(o.podsAt[a], p)
+			o.podsByIP[a] = append(o.podsByIP[a], p)
 		}
 	}
 }
@@ -105,18 +105,20 @@ func (o *Objects) addAPIServer(s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// Name is a seen.Namer. It names a Pod only if that had its network by then, because another Pod may have had the
-// address before.
+// Name returns the Pod or node that had the address a at the time at; it is a seen.Namer. It returns a Pod only if the
+// Pod's network was ready by that time, because the address may have belonged to another Pod before.
 func (o *Objects) Name(a netip.Addr, at time.Time) seen.End {
-	e := seen.End{Address: a, Node: o.nodeAt[a]}
-	if pods := o.podsAt[a]; len(pods) == 1 && !networkedAt(pods[0]).After(at) {
-		e.Namespace, e.Pod, e.Node = pods[0].Namespace, pods[0].Name, pods[0].Spec.NodeName
+	e := seen.End{Address: a, Node: o.nodeByIP[a]}
+	if pods := o.podsByIP[a]; len(pods) == 1 && !networkReadyTime(pods[0]).After(at) {
+		e.Namespace = pods[0].Namespace
+		e.Pod = pods[0].Name
+		e.Node = pods[0].Spec.NodeName
 		e.Kind, e.Workload = seen.WorkloadOf(pods[0])
 	}
 	return e
 }
 
-func networkedAt(p *corev1.Pod) time.Time {
+func networkReadyTime(p *corev1.Pod) time.Time {
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodReadyToStartContainers && c.LastTransitionTime.After(p.CreationTimestamp.Time) {
 			return c.LastTransitionTime.Time
@@ -125,35 +127,41 @@ func networkedAt(p *corev1.Pod) time.Time {
 	return p.CreationTimestamp.Time
 }
 
-// NeedsPods reports whether a record has an address of a Pod that no agent has named. Old objects may misname it.
+// NeedsPods reports whether the client or server of r has a Pod address that no agent has identified. Looking up such
+// an address in outdated Objects may give the wrong Pod.
 func (o *Objects) NeedsPods(r *seen.Record) bool {
 	return slices.ContainsFunc([]seen.End{r.Client, r.Server}, func(e seen.End) bool {
-		return e.Node == "" && o.nodeAt[e.Address] == "" && (len(o.podsAt[e.Address]) > 0 || o.inPodNetwork(e.Address))
+		if e.Node != "" || o.nodeByIP[e.Address] != "" {
+			return false
+		}
+		return len(o.podsByIP[e.Address]) > 0 || o.inPodNetwork(e.Address)
 	})
 }
 
-// Complete names the ends of a record that no agent has named.
+// Complete fills in the Pod or node for the client and the server of r, where no agent has identified them.
 func (o *Objects) Complete(r *seen.Record) {
 	for _, e := range []*seen.End{&r.Client, &r.Server} {
 		if e.Node != "" || !e.Address.IsValid() {
 			continue
 		}
-		// A bare client with an address of the server's node is one that the node has masqueraded.
+		// If an unidentified client has an address of the server's node, that node has masqueraded it. Leave it
+		// unidentified.
 		found := o.Name(e.Address, r.Time)
-		if found.IsPod() || found.IsNode() && (e == &r.Server || found.Node != r.Server.Node) {
+		maybeMasqueraded := e == &r.Client && found.Node == r.Server.Node
+		if found.IsPod() || (found.IsNode() && !maybeMasqueraded) {
 			*e = found
 		}
 	}
 }
 
-// Has reports whether the cluster has the namespace, and the Pod or Service, that a filter names.
+// Has reports whether the Service, the Pod or workload, or else the namespace that f names exists in the cluster.
 func (o *Objects) Has(f Filter) bool {
 	f.Verdicts = nil
 	if f.Service != "" {
 		return slices.ContainsFunc(o.services, func(name string) bool { return f.Selects(&seen.Edge{Service: name}) })
 	}
 	if f.Pod == "" {
-		_, has := o.namespaces[f.Namespace]
+		_, has := o.labelsByNamespace[f.Namespace]
 		return has || f.Namespace == ""
 	}
 	return slices.ContainsFunc(o.pods, func(p *corev1.Pod) bool {
@@ -176,16 +184,19 @@ func (o *Objects) inPodNetwork(a netip.Addr) bool {
 	})
 }
 
-// workloads describes the workloads that some counts name.
+// workloads returns each workload that is a client or server in counts, with its container ports and the labels that
+// all its Pods share.
 func (o *Objects) workloads(counts []seen.Count) (list []seen.Workload) {
 	named := map[seen.End]bool{}
 	for i := range counts {
-		named[counts[i].Client], named[counts[i].Server] = true, true
+		named[counts[i].Client] = true
+		named[counts[i].Server] = true
 	}
 	index := map[seen.End]int{}
 	for _, p := range o.pods {
 		key := seen.End{Namespace: p.Namespace}
-		if key.Kind, key.Workload = seen.WorkloadOf(p); !named[key] {
+		key.Kind, key.Workload = seen.WorkloadOf(p)
+		if !named[key] {
 			continue
 		}
 		i, known := index[key]
@@ -193,7 +204,7 @@ func (o *Objects) workloads(counts []seen.Count) (list []seen.Workload) {
 			i = len(list)
 			index[key] = i
 			list = append(list, seen.Workload{Namespace: p.Namespace, Kind: key.Kind, Name: key.Workload,
-				Labels: maps.Clone(p.Labels), NamespaceLabels: o.namespaces[p.Namespace], Ports: []seen.Port{}})
+				Labels: maps.Clone(p.Labels), NamespaceLabels: o.labelsByNamespace[p.Namespace], Ports: []seen.Port{}})
 		}
 		w := &list[i]
 		maps.DeleteFunc(w.Labels, func(name, value string) bool {

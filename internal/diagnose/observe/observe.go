@@ -1,9 +1,10 @@
-// Package observe reads what the agents of a cluster have recorded, for towtank observe and for bundles.
+// Package observe reads the connections that the agents of a cluster have recorded, for towtank observe and for
+// bundles. Start with Reader.
 //
 //	agents ─▶ Reader ─┬─ records ─▶ Merger: one for each connection ─▶ Filter ─▶ lines, or a Graph for the page
 //	                  └─ counts ──▶ seen.Join ─▶ seen.File
 //
-// An agent names only its own Pods. What no agent has named is looked up in the objects of the API.
+// An agent identifies only the Pods on its own node. Other addresses are looked up in the API objects; see Objects.
 package observe
 
 import (
@@ -18,46 +19,50 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// Cluster is a real cluster, or that of towtank serve.
+// Cluster gives access to the agents and API objects of a real cluster, or of the simulated cluster of towtank serve.
 type Cluster interface {
 	// Nodes returns the nodes that have an agent. The list may be some seconds old.
 	Nodes() []string
-	// Objects returns a List with at least the Nodes, Namespaces, Pods and EndpointSlices.
+	// Objects returns a JSON List that has at least the Nodes, Namespaces, Pods and EndpointSlices.
 	Objects(ctx context.Context) ([]byte, error)
-	// Pages calls each with a node's answer to a query. For a length of time it goes on with the next pages.
+	// Pages sends the query q to the agent on node, and calls each with the page that it returns. If length is
+	// positive, Pages keeps streaming further pages for that long.
 	Pages(ctx context.Context, node string, q seen.Query, length time.Duration, each func(*seen.Page)) error
 }
 
-// ErrRights is wrapped by the errors of a Cluster that would be the same for all nodes.
+// ErrRights is wrapped by the error of a Cluster if the user lacks a permission, so that reading any other node would
+// fail too.
 var ErrRights = errors.New("missing rights")
 
 const (
-	nodesAtOnce = 8
-	// streamFor limits a request, because a command in a container can outlive the client that started it.
-	streamFor = 30 * time.Second
-	// retryAfter is also how often a watch looks for new nodes.
-	retryAfter = 2 * time.Second
+	maxConcurrentNodes = 8
+	// streamDuration limits each streaming request, because a command in a container can outlive the client that
+	// started it.
+	streamDuration = 30 * time.Second
+	// retryInterval is the delay before a failed node is read again. It is also how often a watch looks for new nodes.
+	retryInterval = 2 * time.Second
 )
 
-// Answer is a node's page, or why there is none.
+// Answer is the result of reading one node: either a page of records or counts, or an error.
 type Answer struct {
 	Node string
 	Page *seen.Page
 	Err  error
 	// Lost is how many records the node has lost since its previous page.
 	Lost uint64
-	// Interrupted is set if the node has not recorded all the time since its previous page.
+	// Interrupted is set if the node's agent has restarted or paused recording since its previous page.
 	Interrupted bool
-	// Joined is set in the first answer of a node that has appeared during a watch.
+	// Joined is set for the first page from a node that appeared during a watch.
 	Joined bool
 }
 
-// Reader reads each record of a cluster once. Its methods must not overlap.
+// Reader reads connection records from the agents of a cluster. It remembers its position on each node, so that it can
+// continue without repeating a record. It is not safe for concurrent use.
 type Reader struct {
-	Cluster Cluster
-	mu      sync.Mutex
-	last    map[string]seen.Page // without records and counts
-	nodes   []string
+	Cluster        Cluster
+	mu             sync.Mutex
+	lastPageByNode map[string]seen.Page // without records and counts
+	nodes          []string
 }
 
 // Nodes returns the nodes that had an agent at this call or an earlier one, in the order of their appearance. A node
@@ -72,10 +77,11 @@ func (r *Reader) Nodes() []string {
 	return slices.Clone(r.nodes)
 }
 
-// read asks a node for what follows its last page.
+// read sends q to a node, and calls each for every page. Unless q.Last is set, the query continues after the last page
+// read from that node.
 func (r *Reader) read(ctx context.Context, node string, q seen.Query, length time.Duration, each func(Answer)) error {
 	r.mu.Lock()
-	last, known := r.last[node]
+	last, known := r.lastPageByNode[node]
 	r.mu.Unlock()
 	if known && q.Last == 0 {
 		q = q.Following(&last)
@@ -83,29 +89,31 @@ func (r *Reader) read(ctx context.Context, node string, q seen.Query, length tim
 	return r.Cluster.Pages(ctx, node, q, length, func(p *seen.Page) {
 		a := Answer{Node: node, Page: p, Lost: p.LostSince(&last)}
 		since := seen.Node{Since: last.Now, Until: p.Now, Seconds: p.Seconds - last.Seconds}
-		a.Interrupted = !last.Now.IsZero() && (!last.Started.Equal(p.Started) || last.Recording && !p.Recording ||
-			since.Paused() > 0)
+		restarted := !last.Started.Equal(p.Started)
+		stopped := last.Recording && !p.Recording
+		a.Interrupted = !last.Now.IsZero() && (restarted || stopped || since.Paused() > 0)
 		last = *p
-		last.Records, last.Counts = nil, nil
+		last.Records = nil
+		last.Counts = nil
 		r.mu.Lock()
-		if r.last == nil {
-			r.last = map[string]seen.Page{}
+		if r.lastPageByNode == nil {
+			r.lastPageByNode = map[string]seen.Page{}
 		}
-		r.last[node] = last
+		r.lastPageByNode[node] = last
 		r.mu.Unlock()
 		each(a)
 	})
 }
 
-// Ask asks some nodes once. The answers are in the order of the nodes.
+// Ask sends q once to each of the given nodes, and returns the results in the same order.
 func (r *Reader) Ask(ctx context.Context, nodes []string, q seen.Query) []Answer {
 	answers := make([]Answer, len(nodes))
-	turns := make(chan struct{}, nodesAtOnce)
+	slots := make(chan struct{}, maxConcurrentNodes)
 	var all sync.WaitGroup
 	for i, node := range nodes {
-		turns <- struct{}{}
+		slots <- struct{}{}
 		all.Go(func() {
-			defer func() { <-turns }()
+			defer func() { <-slots }()
 			answers[i] = Answer{Node: node, Err: errors.New("its agent gave no answer")}
 			if err := r.read(ctx, node, q, 0, func(a Answer) { answers[i] = a }); err != nil {
 				answers[i] = Answer{Node: node, Err: err}
@@ -116,8 +124,8 @@ func (r *Reader) Ask(ctx context.Context, nodes []string, q seen.Query) []Answer
 	return answers
 }
 
-// Follow watches all nodes, also those that appear later. A node that fails is tried again, and its error is sent once.
-// The caller has to read the channel until it is closed, which happens after ctx has ended.
+// Follow streams pages from all nodes, including nodes that appear later. A failing node is retried, and only the first
+// of consecutive errors is sent. The caller must read the channel until it is closed, which happens after ctx is done.
 func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 	answers := make(chan Answer)
 	go func() {
@@ -130,7 +138,7 @@ func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 		for _, node := range r.nodes {
 			all.Go(func() { r.follow(ctx, node, false, answers) })
 		}
-		for pause(ctx) {
+		for waitToRetry(ctx) {
 			followed := len(r.nodes)
 			for _, node := range r.Nodes()[followed:] {
 				all.Go(func() { r.follow(ctx, node, true, answers) })
@@ -142,9 +150,10 @@ func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 
 func (r *Reader) follow(ctx context.Context, node string, joined bool, answers chan<- Answer) {
 	for failing := false; ctx.Err() == nil; {
-		err := r.read(ctx, node, seen.Query{Watch: true}, streamFor, func(a Answer) {
+		err := r.read(ctx, node, seen.Query{Watch: true}, streamDuration, func(a Answer) {
 			a.Joined = joined
-			failing, joined = false, false
+			failing = false
+			joined = false
 			answers <- a
 		})
 		if err == nil || ctx.Err() != nil {
@@ -154,16 +163,16 @@ func (r *Reader) follow(ctx context.Context, node string, joined bool, answers c
 			answers <- Answer{Node: node, Err: err}
 		}
 		failing = true
-		pause(ctx)
+		waitToRetry(ctx)
 	}
 }
 
-// pause waits for retryAfter. It returns false if ctx ends first.
-func pause(ctx context.Context) bool {
+// waitToRetry waits for retryInterval. It returns false if ctx is done first.
+func waitToRetry(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return false
-	case <-time.After(retryAfter):
+	case <-time.After(retryInterval):
 		return true
 	}
 }

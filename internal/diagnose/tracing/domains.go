@@ -14,7 +14,8 @@ import (
 	"towtank/sim/dns"
 )
 
-// isDomain reports whether a name is that of a host outside the cluster. A scenario has only the names of its step dns.
+// isDomain reports whether name is the DNS name of a host outside the cluster. In a scenario, only names that a dns
+// step has defined count.
 func (x *preparation) isDomain(name string) bool {
 	if x.plan != nil {
 		return paths.IsOutsideName(x.live, x.plan, name)
@@ -25,7 +26,7 @@ func (x *preparation) isDomain(name string) bool {
 	return err == nil && f.To.IsValid()
 }
 
-// client returns the source of the connection, or nil if it is not there.
+// client returns the Pod that opens the connection, or nil if the client is not a Pod or does not exist.
 func (x *preparation) client() *sim.Source {
 	if from := x.probe.From; from.Kind == lang.AddrPod {
 		source, _ := x.world.PodSource(from.Namespace + "/" + from.Name) // the trace reports a missing Pod
@@ -34,20 +35,20 @@ func (x *preparation) client() *sim.Source {
 	return nil
 }
 
-// stored returns the answers that the real node of a Pod has stored for it.
-func (x *preparation) stored(client *sim.Source) []plan.Answer {
+// storedDNSAnswers returns the DNS answers that the real node has stored for the Pod client.
+func (x *preparation) storedDNSAnswers(client *sim.Source) []plan.Answer {
 	own := x.plan.Workload("Pod " + client.Pod).Addresses
 	return slices.DeleteFunc(slices.Clone(x.plan.Real.Answers),
 		func(a plan.Answer) bool { return !slices.Contains(own, a.Client) })
 }
 
-// lookUpTarget has the client ask for the target, if that is a domain name. If it is an address, the client asks
-// for the names for which the real Pod has received it.
+// lookUpTarget simulates the DNS lookups that precede the connection. If the target is a domain name, the client looks
+// it up. If it is an address, the client repeats each lookup that returned this address to the real Pod.
 func (x *preparation) lookUpTarget() error {
 	client := x.client()
 	switch {
 	case x.domain != "":
-		return x.dialDomain(client)
+		return x.targetDomain(client)
 	case client == nil:
 		return nil
 	}
@@ -56,13 +57,13 @@ func (x *preparation) lookUpTarget() error {
 		return nil // the trace reports it
 	}
 	found := false
-	for _, a := range x.stored(client) {
+	for _, a := range x.storedDNSAnswers(client) {
 		if a.Server != f.To {
 			continue
 		}
 		found = true
 		x.note("%s has received %s for %s, according to its node.", client.Pod, a.Server, a.Name)
-		l, err := x.ask(client, a.Name, a.Server, a.Server.Is6())
+		l, err := x.lookUpDomain(client, a.Name, a.Server, a.Server.Is6())
 		if err != nil {
 			return err
 		}
@@ -79,9 +80,10 @@ func (x *preparation) lookUpTarget() error {
 	return nil
 }
 
-func (x *preparation) ask(client *sim.Source, name string, at netip.Addr, v6 bool) (paths.Lookup, error) {
-	l, err := paths.LookUp(x.live, x.plan, client.Pod, name, at, v6)
-	x.Setup, x.Files = append(x.Setup, l.Setup...), append(x.Files, l.Files...)
+func (x *preparation) lookUpDomain(client *sim.Source, name string, answer netip.Addr, v6 bool) (paths.Lookup, error) {
+	l, err := paths.LookUp(x.live, x.plan, client.Pod, name, answer, v6)
+	x.Setup = append(x.Setup, l.Setup...)
+	x.Files = append(x.Files, l.Files...)
 	if l.Unknown != "" {
 		x.Unknown = l.Unknown
 	}
@@ -91,19 +93,20 @@ func (x *preparation) ask(client *sim.Source, name string, at netip.Addr, v6 boo
 	return l, err
 }
 
-// dialDomain replaces a name by its address. If the client cannot look it up, the query is traced instead.
-func (x *preparation) dialDomain(client *sim.Source) error {
+// targetDomain looks up x.domain from the client, and makes the resulting address the target. If the lookup fails, the
+// target becomes the DNS Service, so that the trace shows the query.
+func (x *preparation) targetDomain(client *sim.Source) error {
 	if client == nil {
 		client = &sim.Source{}
 	}
 	v6 := x.probe.Flow.Family == "v6" || !x.world.Options().V4
 	var real netip.Addr
-	for _, a := range x.stored(client) {
+	for _, a := range x.storedDNSAnswers(client) {
 		if a.Name == x.domain && a.Server.Is6() == v6 && !real.IsValid() {
 			real = a.Server
 		}
 	}
-	l, err := x.ask(client, x.domain, real, v6)
+	l, err := x.lookUpDomain(client, x.domain, real, v6)
 	switch {
 	case err != nil:
 		return err
@@ -111,7 +114,8 @@ func (x *preparation) dialDomain(client *sim.Source) error {
 		return fmt.Errorf("the cluster does not have the IP family in which to dial %s", x.domain)
 	case l.Failed:
 		x.note("%s cannot look up %s, so this is the trace of its DNS query.", client.Pod, x.domain)
-		x.To, x.Options = fmt.Sprintf("svc/%s:%d/%s", l.Server, dns.Port, lang.ProtoUDP), nil
+		x.To = fmt.Sprintf("svc/%s:%d/%s", l.Server, dns.Port, lang.ProtoUDP)
+		x.Options = nil
 		x.probe.To, err = lang.ParseTarget(x.To)
 		x.probe.Flow = lang.FlowOptions{SPort: FirstPort}
 		return err
@@ -125,7 +129,7 @@ func (x *preparation) dialDomain(client *sim.Source) error {
 		x.note("%s has the made-up address %s.", x.domain, l.Address)
 	}
 	x.probe.To.Address = lang.Address{Kind: lang.AddrIP, IP: l.Address}
-	if l.Server != config.DefaultResolver { // for a name, the step trace would ask that Service
+	if l.Server != config.DefaultResolver { // given a name, the trace step would query the default resolver
 		x.To = x.probe.To.String()
 	}
 	return nil

@@ -20,7 +20,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// resolve replaces the names of both ends by addresses of a scenario. What is such an address already stays.
+// resolve rewrites From and To as addresses of the scenario language, by adding namespaces and resolving the names of
+// workloads and Services. IP addresses and complete scenario addresses are left unchanged.
 func (x *preparation) resolve() error {
 	x.From = x.inNamespace(x.From, cmp.Or(x.Namespace, "default"))
 	namespace := x.Namespace
@@ -33,11 +34,14 @@ func (x *preparation) resolve() error {
 	if err == nil || strings.HasPrefix(x.To, "[") {
 		return nil
 	}
-	name, port := x.To, ""
+	name := x.To
+	port := ""
 	if before, after, ok := strings.Cut(name, ":"); ok {
-		name, port = before, ":"+after
+		name = before
+		port = ":" + after
 	} else if before, ok := strings.CutSuffix(name, "/"+lang.ProtoICMP); ok {
-		name, port = before, "/"+lang.ProtoICMP
+		name = before
+		port = "/" + lang.ProtoICMP
 	}
 	if _, err := netip.ParseAddr(name); err == nil {
 		return nil
@@ -47,14 +51,14 @@ func (x *preparation) resolve() error {
 		to, _ := lang.ParseTarget(x.To)
 		svc := get[*corev1.Service](x.world, kube.KindService, to.Namespace, to.Name)
 		if to.Kind == lang.AddrService && svc != nil {
-			x.dialAlias(svc, port)
+			x.targetExternalName(svc, port)
 		}
 		return nil
 	}
-	svc, host := x.lookUp(strings.ToLower(name), namespace)
+	svc, host := x.lookUpService(strings.ToLower(name), namespace)
 	switch {
 	case svc != nil:
-		return x.dial(svc, host, port)
+		return x.targetService(svc, host, port)
 	case x.inNamespace(name, namespace) != name:
 		x.To = x.inNamespace(name, namespace) + port
 		return nil
@@ -63,7 +67,7 @@ func (x *preparation) resolve() error {
 		x.To = x.domain + port
 		return nil
 	case !strings.Contains(name, ".") && x.Namespace == "" && x.plan == nil:
-		return nil // in a scenario, a single word is first of all an external host
+		return nil // in a scenario, treat a single word as the name of an external host
 	}
 	var known []string
 	for _, s := range list[*corev1.Service](x.world, kube.KindService) {
@@ -81,8 +85,9 @@ func (x *preparation) isMachine(name string) bool {
 	return x.world.External(name) != nil || x.world.Node(name) != nil
 }
 
-// inNamespace adds a namespace to NAME or pod/NAME of a Pod, and to svc/NAME, lb/NAME or nodeport/NODE/NAME of a
-// Service. It returns any other word as it is.
+// inNamespace qualifies word with namespace if it refers to a Pod (NAME or pod/NAME) or a Service (svc/NAME, lb/NAME or
+// nodeport/NODE/NAME). It replaces the name of a workload by the workload's first Pod, and returns any other word
+// unchanged.
 func (x *preparation) inNamespace(word, namespace string) string {
 	isPod := func(namespace, name string) bool {
 		return get[*corev1.Pod](x.world, kube.KindPod, namespace, name) != nil
@@ -99,7 +104,7 @@ func (x *preparation) inNamespace(word, namespace string) string {
 	case len(parts) == 1 && isPod(namespace, name), len(parts) == 2 && parts[0] == "pod":
 		return namespace + "/" + name
 	case len(parts) == 1 && x.Namespace != "" && word == x.From && !strings.ContainsAny(word, ".:"):
-		return namespace + "/" + name // the trace says that there is no such Pod
+		return namespace + "/" + name // the trace reports that there is no such Pod
 	case len(parts) == 2 && (parts[0] == "svc" || parts[0] == "lb"), len(parts) == 3 && parts[0] == "nodeport":
 		if get[*corev1.Service](x.world, kube.KindService, namespace, name) != nil || x.Namespace != "" {
 			return strings.Join(slices.Insert(parts, len(parts)-1, namespace), "/")
@@ -108,7 +113,8 @@ func (x *preparation) inNamespace(word, namespace string) string {
 	return word
 }
 
-// podOfWorkload returns the first Pod of a workload, which has its name as in the output of towtank try, or "".
+// podOfWorkload returns "namespace/name" of a workload's first Pod, or "" if there is none. name is the workload's name
+// as towtank try prints it.
 func (x *preparation) podOfWorkload(namespace, name string) string {
 	if x.plan == nil {
 		return ""
@@ -122,9 +128,10 @@ func (x *preparation) podOfWorkload(namespace, name string) string {
 	return ""
 }
 
-// lookUp returns the Service of a DNS name, and the label before the Service's if the name is that of one endpoint. It
-// tries the suffixes in the order of a Pod's search list. Any cluster domain is accepted after "svc".
-func (x *preparation) lookUp(name, namespace string) (svc *corev1.Service, host string) {
+// lookUpService returns the Service that a DNS name refers to from namespace, or nil. If the name refers to one
+// endpoint of a headless Service, host is the endpoint's hostname. It tries the suffixes in the order of a Pod's search
+// list, and accepts any cluster domain after "svc".
+func (x *preparation) lookUpService(name, namespace string) (svc *corev1.Service, host string) {
 	parts := strings.Split(strings.TrimSuffix(name, "."), ".")
 	candidates := [][]string{append(slices.Clone(parts), namespace), parts}
 	for i := 2; i <= 3 && i < len(parts); i++ {
@@ -147,13 +154,14 @@ func (x *preparation) lookUp(name, namespace string) (svc *corev1.Service, host 
 	return nil, ""
 }
 
-// dialAlias sets the target to the full name of a Service, if that is an ExternalName for a host outside the cluster.
-// Rules with domainNames match that name, and not the host's. It reports whether it has set the target.
-func (x *preparation) dialAlias(svc *corev1.Service, port string) bool {
+// targetExternalName sets the target to the full DNS name of svc if svc is an ExternalName Service for a host outside
+// the cluster, and reports whether it did. Rules with domainNames match the Service's name, not the host's.
+func (x *preparation) targetExternalName(svc *corev1.Service, port string) bool {
 	if svc.Spec.Type != corev1.ServiceTypeExternalName || x.plan == nil {
 		return false
 	}
-	if x.domain = paths.AliasName(x.live, x.plan, svc); x.domain == "" {
+	x.domain = paths.AliasName(x.live, x.plan, svc)
+	if x.domain == "" {
 		return false
 	}
 	if ports := svc.Spec.Ports; port == "" && len(ports) == 1 {
@@ -165,10 +173,11 @@ func (x *preparation) dialAlias(svc *corev1.Service, port string) bool {
 	return true
 }
 
-// dial sets the target to what the cluster's DNS answers for a Service, or for one host of a headless Service.
-func (x *preparation) dial(svc *corev1.Service, host, port string) error {
+// targetService sets the target to the address that cluster DNS returns for svc: its ClusterIP or, for a headless
+// Service, the first ready endpoint. If host is not "", the endpoint must have that hostname.
+func (x *preparation) targetService(svc *corev1.Service, host, port string) error {
 	id := svc.Namespace + "/" + svc.Name
-	if x.dialAlias(svc, port) {
+	if x.targetExternalName(svc, port) {
 		return nil
 	}
 	if svc.Spec.Type == corev1.ServiceTypeExternalName {
@@ -183,7 +192,7 @@ func (x *preparation) dial(svc *corev1.Service, host, port string) error {
 	ports := map[string]string{}
 	for _, s := range slicesOf(x.world, svc) {
 		for _, e := range s.Endpoints {
-			if !ptr.Deref(e.Conditions.Ready, true) || host != "" && ptr.Deref(e.Hostname, "") != host {
+			if !ptr.Deref(e.Conditions.Ready, true) || (host != "" && ptr.Deref(e.Hostname, "") != host) {
 				continue
 			}
 			target := "[" + e.Addresses[0] + "]"
@@ -198,7 +207,8 @@ func (x *preparation) dial(svc *corev1.Service, host, port string) error {
 		}
 	}
 	slices.Sort(targets)
-	switch targets = slices.Compact(targets); {
+	targets = slices.Compact(targets)
+	switch {
 	case len(targets) == 0 && host != "":
 		return fmt.Errorf("headless Service %s has no ready endpoint with the hostname %s", id, host)
 	case len(targets) == 0:

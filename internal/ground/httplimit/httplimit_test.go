@@ -10,23 +10,24 @@ import (
 	"time"
 )
 
-// pipes is a listener whose clients are pipes: they all have one address, and their time is virtual.
-type pipes chan net.Conn
+// pipeListener accepts in-memory connections. They all have the same client address, and work with synctest's fake
+// clock.
+type pipeListener chan net.Conn
 
-func (p pipes) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	c, ok := <-p
 	if !ok {
 		return nil, net.ErrClosed
 	}
 	return c, nil
 }
-func (p pipes) Close() error   { close(p); return nil }
-func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (p pipeListener) Close() error   { close(p); return nil }
+func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // serve runs a test with a server that answers "ok".
 func serve(t *testing.T, test func(dial func() net.Conn)) {
 	synctest.Test(t, func(t *testing.T) {
-		l := make(pipes)
+		l := make(pipeListener)
 		s := Server(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") }))
 		go func() { _ = s.Serve(l) }()
 		defer func() { _ = s.Close() }()
@@ -38,8 +39,8 @@ func serve(t *testing.T, test func(dial func() net.Conn)) {
 	})
 }
 
-// answered asks once, and reports whether there was an answer.
-func answered(c net.Conn) bool {
+// getsResponse sends one request on c, and reports whether the response is "ok".
+func getsResponse(c net.Conn) bool {
 	if _, err := io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 		return false
 	}
@@ -51,31 +52,31 @@ func answered(c net.Conn) bool {
 	return err == nil && string(b) == "ok"
 }
 
-// A client that opens connection after connection has as many as it may, and room again when it closes one.
+// A client can open PerClient connections but no more, and can open another after it closes one.
 func TestConnectionsOfOneClient(t *testing.T) {
 	serve(t, func(dial func() net.Conn) {
 		var held []net.Conn
 		for i := range PerClient {
 			c := dial()
-			if !answered(c) {
+			if !getsResponse(c) {
 				t.Fatalf("connection %d has no answer", i)
 			}
 			held = append(held, c)
 		}
-		if answered(dial()) {
+		if getsResponse(dial()) {
 			t.Errorf("connection %d was answered", PerClient+1)
 		}
 		_ = held[0].Close()
 		synctest.Wait()
-		if !answered(dial()) {
+		if !getsResponse(dial()) {
 			t.Error("no answer, though one connection was closed")
 		}
 	})
 }
 
-// A client that holds its connection, in whatever way, loses it.
+// The server closes a connection that the client stalls, at whatever stage.
 func TestConnectionsThatAreHeld(t *testing.T) {
-	for what, say := range map[string]string{
+	for what, request := range map[string]string{
 		"says nothing":               "",
 		"does not end the header":    "GET / HTTP/1.1\r\nHost: x\r\n",
 		"does not send the body":     "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9999\r\n\r\n",
@@ -84,15 +85,16 @@ func TestConnectionsThatAreHeld(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			serve(t, func(dial func() net.Conn) {
-				c, began := dial(), time.Now()
-				if _, err := io.WriteString(c, say); err != nil {
+				c := dial()
+				began := time.Now()
+				if _, err := io.WriteString(c, request); err != nil {
 					t.Fatal(err)
 				}
 				if what == "does not read what it asks" {
-					time.Sleep(2 * patience) // virtual
+					time.Sleep(2 * timeout) // virtual
 				}
 				_, _ = io.Copy(io.Discard, c) // until the server closes
-				if took := time.Since(began); took > 3*patience {
+				if took := time.Since(began); took > 3*timeout {
 					t.Errorf("the connection lasted %s", took)
 				}
 			})

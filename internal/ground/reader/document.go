@@ -10,18 +10,19 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// document is one YAML document of a file, or one value of a stream of JSON.
+// document is one YAML document of a file, or one value of a JSON stream.
 type document struct {
 	number int // from 1
-	line   int // how many lines of the file come before it
+	line   int // the number of lines in the file before the document
 	text   []byte
 
-	parsed bool
-	root   *yaml.Node
-	rest   error // what is wrong with the text after root
+	parsed   bool
+	root     *yaml.Node
+	parseErr error // the error from parsing root, or the text after it
 }
 
-// tree returns the document with the line of each value, nil if it is no YAML. Ordinary input does not need it.
+// tree returns the document's YAML syntax tree, which has the line of each value, or nil if the document is not valid
+// YAML. It parses on first use, because ordinary input does not need the tree.
 func (d *document) tree() *yaml.Node {
 	if d.parsed {
 		return d.root
@@ -29,18 +30,19 @@ func (d *document) tree() *yaml.Node {
 	d.parsed = true
 	var first, second yaml.Node
 	stream := yaml.NewDecoder(bytes.NewReader(d.text))
-	if d.rest = stream.Decode(&first); d.rest != nil || len(first.Content) == 0 {
+	d.parseErr = stream.Decode(&first)
+	if d.parseErr != nil || len(first.Content) == 0 {
 		return nil
 	}
 	d.root = first.Content[0]
 	if err := stream.Decode(&second); !errors.Is(err, io.EOF) {
-		d.rest = err
+		d.parseErr = err
 	}
 	return d.root
 }
 
-// keysTwice warns of each key that a map has twice.
-func (f *File) keysTwice(d *document, n *yaml.Node) {
+// warnDuplicateKeys adds a warning for each duplicate key in the YAML mappings at or below n.
+func (f *File) warnDuplicateKeys(d *document, n *yaml.Node) {
 	if n == nil {
 		return
 	}
@@ -50,21 +52,21 @@ func (f *File) keysTwice(d *document, n *yaml.Node) {
 			switch {
 			case !seen[c.Value] || c.Value == "<<":
 			case n == d.root && c.Value == "kind":
-				f.warn(d, c.Line, givenTwice+", and an object is lost: is a line --- missing?", c.Value)
+				f.warn(d, c.Line, duplicateKeyFormat+", and an object is lost: is a line --- missing?", c.Value)
 			default:
-				f.warn(d, c.Line, givenTwice, c.Value)
+				f.warn(d, c.Line, duplicateKeyFormat, c.Value)
 			}
 			seen[c.Value] = true
 		}
-		f.keysTwice(d, c)
+		f.warnDuplicateKeys(d, c)
 	}
 }
 
-// Of returns JSON that stood in no file as an object.
+// Of wraps JSON data that does not come from a file in an Object.
 func Of(data []byte) Object { return Object{JSON: data, doc: &document{text: data}} }
 
-// Find returns the line of a field in the file and, of a scalar, its value as it is written. If the field is missing,
-// it is the line of its nearest parent.
+// Find returns the line in the file of the field at path, such as spec.ports[0].name. For a scalar, it also returns the
+// value as written. If the field is missing, line is the line of its nearest existing parent.
 func (o Object) Find(path string) (line int, value string) {
 	n := o.doc.tree()
 	if n == nil {
@@ -79,20 +81,26 @@ func (o Object) Find(path string) (line int, value string) {
 		var key, next *yaml.Node
 		taken := 1
 		if i, err := strconv.Atoi(parts[0]); err == nil && n.Kind == yaml.SequenceNode && i >= 0 && i < len(n.Content) {
-			key, next = n.Content[i], n.Content[i]
+			key = n.Content[i]
+			next = n.Content[i]
 		}
 		whole := strings.Join(parts, ".") // a key with dots
 		for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
 			if k := n.Content[i]; k.Value == whole {
-				key, next, taken = k, n.Content[i+1], len(parts)
+				key = k
+				next = n.Content[i+1]
+				taken = len(parts)
 			} else if k.Value == parts[0] && taken == 1 {
-				key, next = k, n.Content[i+1]
+				key = k
+				next = n.Content[i+1]
 			}
 		}
 		if next == nil {
 			return o.doc.line + line, ""
 		}
-		n, line, parts = next, key.Line, parts[taken:]
+		n = next
+		line = key.Line
+		parts = parts[taken:]
 	}
 	if n.Kind == yaml.ScalarNode {
 		value = n.Value
@@ -100,7 +108,7 @@ func (o Object) Find(path string) (line int, value string) {
 	return o.doc.line + line, value
 }
 
-// PathParts splits spec.ports[0].name into its parts.
+// PathParts splits a field path such as spec.ports[0].name into "spec", "ports", "0" and "name".
 func PathParts(path string) []string {
 	return strings.FieldsFunc(path, func(r rune) bool { return r == '.' || r == '[' || r == ']' })
 }

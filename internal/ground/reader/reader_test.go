@@ -10,13 +10,13 @@ import (
 	"unicode/utf8"
 )
 
-// found says what was read: kind/name@line of each object, then the warnings and the errors.
-func found(data string) string {
+// summarize reads data, and returns kind/name@line for each object, followed by the warnings and the errors.
+func summarize(data string) string {
 	f := Read([]byte(data))
 	var out []string
 	for _, o := range f.Objects {
 		var v struct{ APIVersion, Kind, Name string }
-		_ = json.Unmarshal(o.JSON, &v) // what is no object has no name
+		_ = json.Unmarshal(o.JSON, &v) // a value that is not an object has no name
 		line, _ := o.Find("")
 		out = append(out, fmt.Sprintf("%s%s/%s@%d", v.APIVersion, v.Kind, v.Name, line))
 	}
@@ -70,7 +70,7 @@ var cases = []struct{ name, data, want string }{
 
 func TestRead(t *testing.T) {
 	for _, c := range cases {
-		if got := found(c.data); got != c.want {
+		if got := summarize(c.data); got != c.want {
 			t.Errorf("%s: found %s, want %s", c.name, got, c.want)
 		}
 	}
@@ -97,7 +97,7 @@ func TestLimits(t *testing.T) {
 		{"beyond the parsers' own limits", nested(20_000), "allowed: 200"},
 		{"at the limit", nested(MaxDepth), "/@1"},
 	} {
-		if got := found(c.data); !strings.HasSuffix(got, c.want) {
+		if got := summarize(c.data); !strings.HasSuffix(got, c.want) {
 			t.Errorf("%s: found %.200s, want %s", c.name, got, c.want)
 		}
 	}
@@ -110,20 +110,22 @@ type endless struct{}
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
-// Whatever is read is JSON at a line of the file, and is the same when the file is saved in UTF-16.
+// Every object must be valid JSON, and every position must be a line of the file. The same text in UTF-16 must give as
+// many objects and errors.
 func FuzzRead(f *testing.F) {
 	for _, c := range cases {
 		f.Add([]byte(c.data))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		file, last := Read(data), lines(Text(data))+1
+		file := Read(data)
+		last := countLines(Text(data)) + 1
 		for _, o := range file.Objects {
 			if line, _ := o.Find("metadata.name"); !json.Valid(o.JSON) || line < 1 {
 				t.Fatalf("found %q at line %d", o.JSON, line)
 			}
 		}
 		for _, p := range file.Errors {
-			if p.Line < 1 || p.Line > last && !strings.Contains(p.Text, "aliases") {
+			if p.Line < 1 || (p.Line > last && !strings.Contains(p.Text, "aliases")) {
 				t.Fatalf("found %+v in %d lines", p, last)
 			}
 		}

@@ -9,8 +9,8 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-// Text returns a file in UTF-8, with line feeds at the ends of its lines. As in kubectl, a byte that is no character
-// becomes U+FFFD.
+// Text converts the content of a file from UTF-8 or UTF-16 to UTF-8, with "\n" line endings and no byte order mark. As
+// in kubectl, invalid bytes become U+FFFD.
 func Text(data []byte) []byte {
 	var order binary.ByteOrder
 	switch {
@@ -30,7 +30,7 @@ func Text(data []byte) []byte {
 	if !utf8.Valid(data) {
 		data = bytes.ToValidUTF8(data, []byte(string(utf8.RuneError)))
 	}
-	// Files that were put together have a mark where each began.
+	// Concatenated files have a byte order mark at the start of each part.
 	for _, r := range [][2]string{{"\r\n", "\n"}, {"\r", "\n"}, {"\n" + byteOrderMark, "\n"}} {
 		if bytes.Contains(data, []byte(r[0])) {
 			data = bytes.ReplaceAll(data, []byte(r[0]), []byte(r[1]))
@@ -39,49 +39,57 @@ func Text(data []byte) []byte {
 	return bytes.TrimPrefix(data, []byte(byteOrderMark))
 }
 
-// split separates a file at its --- and ... lines. It leaves out documents without content, and the logs of containers
-// that kubectl cluster-info dump prints between the objects.
-func split(text []byte) []*document {
+// splitDocuments splits text into documents at the YAML markers "---" and "...". It omits empty documents, and the
+// container logs that kubectl cluster-info dump prints between the objects.
+func splitDocuments(text []byte) []*document {
 	var out []*document
-	number, line, at := 1, 0, 0
-	begin, beginLine, inLogs := 0, 0, false
+	number := 1
+	line := 0
+	at := 0
+	begin := 0
+	beginLine := 0
+	inLogs := false
 	end := func(next, nextLine int) {
-		if !inLogs && content(text[begin:at]) >= 0 {
+		if !inLogs && contentOffset(text[begin:at]) >= 0 {
 			out = append(out, &document{number: number, line: beginLine, text: text[begin:at]})
 		}
 		if at > 0 && !inLogs {
 			number++
 		}
-		begin, beginLine = next, nextLine
+		begin = next
+		beginLine = nextLine
 	}
 	for l := range bytes.Lines(text) {
 		switch {
 		case inLogs:
-			if bytes.Contains(l, []byte("==== END logs for container ")) { // a log need not end its last line
+			if bytes.Contains(l, []byte("==== END logs for container ")) { // a log need not end with a newline
 				end(at+len(l), line+1)
 				inLogs = false
 			}
 		case bytes.HasPrefix(l, []byte("==== START logs for container ")):
 			end(at, line)
 			inLogs = true
-		case marker(l, "---"), marker(l, "..."):
+		case hasMarker(l, "---"), hasMarker(l, "..."):
 			end(at+len("---"), line) // what follows on the line belongs to the next document
-		case l[0] == '%' && content(text[begin:at]) < 0: // a directive
-			begin, beginLine = at+len(l), line+1
+		case l[0] == '%' && contentOffset(text[begin:at]) < 0: // a directive
+			begin = at + len(l)
+			beginLine = line + 1
 		}
-		line, at = line+1, at+len(l)
+		line++
+		at += len(l)
 	}
 	end(at, line)
 	return out
 }
 
-func marker(line []byte, mark string) bool {
+func hasMarker(line []byte, mark string) bool {
 	rest, ok := bytes.CutPrefix(line, []byte(mark))
 	return ok && (len(rest) == 0 || rest[0] == ' ' || rest[0] == '\t' || rest[0] == '\n')
 }
 
-// content returns where the first byte is that is neither blank nor in a comment, -1 if there is none.
-func content(text []byte) int {
+// contentOffset returns the offset of the first byte in text that is neither white space nor in a comment, or -1 if
+// there is none.
+func contentOffset(text []byte) int {
 	at := 0
 	for l := range bytes.Lines(text) {
 		if rest := bytes.TrimLeft(l, " \t\n"); len(rest) > 0 && rest[0] != '#' {
@@ -92,4 +100,4 @@ func content(text []byte) int {
 	return -1
 }
 
-func lines(text []byte) int { return bytes.Count(text, []byte("\n")) }
+func countLines(text []byte) int { return bytes.Count(text, []byte("\n")) }

@@ -1,5 +1,6 @@
-// Package addons stands in for the programs that a chart expects in a cluster, and that cannot run on simulated nodes:
-// the servers behind webhooks and APIServices, and a provisioner of volumes. It works on the real API server only.
+// Package addons replaces programs that Helm charts expect in a cluster, but that cannot run on simulated nodes. It
+// bypasses webhooks and APIServices, whose servers do not run, and provisions simulated volumes. It uses only the real
+// API server, not the simulator. Begin reading at Addons.Start.
 package addons
 
 import (
@@ -22,55 +23,57 @@ import (
 	"k8s.io/client-go/util/workqueue"
 )
 
-// Options choose the add-ons.
+// Options selects and configures the add-ons.
 type Options struct {
-	// Webhooks makes the API server pass over webhooks and APIServices that are behind Services.
+	// Webhooks makes the API server bypass the webhooks and APIServices that are backed by Services.
 	Webhooks bool
-	// Volumes adds a default StorageClass, and binds claims.
+	// Volumes adds a default StorageClass, and binds PersistentVolumeClaims to simulated volumes.
 	Volumes bool
-	// ControllerManager says whether kube-controller-manager runs.
+	// ControllerManager is set if kube-controller-manager runs in the cluster.
 	ControllerManager bool
-	// Simulates reports whether the command of a Pod with these annotations is run.
+	// Simulates reports whether the simulator runs the command of a Pod with this spec and these annotations.
 	Simulates func(pod *corev1.PodSpec, annotations map[string]string) bool
 	Warn      func(format string, args ...any)
 }
 
-// Addons are the controllers of one cluster.
+// Addons runs the add-on controllers for one cluster.
 type Addons struct {
 	client  dynamic.Interface
-	o       Options
+	options Options
 	running sync.WaitGroup
-	// created are the objects that Start has created, and policy the one among them that Ready waits for.
-	created []reference
-	policy  *reference
-	// converting are the CustomResourceDefinitions that had a conversion webhook before Start. They may have objects,
-	// which would be stored unconverted if the webhook were removed.
-	converting map[types.UID]bool
+	// created lists the objects that Start has created and Undo deletes. policy is the MutatingAdmissionPolicy among
+	// them, which Ready waits for, or nil.
+	created []objectRef
+	policy  *objectRef
+	// preexistingConversions holds the UIDs of the CustomResourceDefinitions that had a conversion webhook before
+	// Start. Their webhooks stay, because existing objects would otherwise be stored unconverted.
+	preexistingConversions map[types.UID]bool
 }
 
-type reference struct {
+type objectRef struct {
 	resource schema.GroupVersionResource
 	name     string
 }
 
 type object = *unstructured.Unstructured
 
-// manager is the field manager of all writes.
-const manager = "towtank-serve"
+// fieldManager is the field manager name for all writes of this package.
+const fieldManager = "towtank-serve"
 
 // New returns add-ons that do nothing until Start.
-func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: client, o: o} }
+func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: client, options: o} }
 
-// Start starts the controllers, which run until life ends.
-func (a *Addons) Start(ctx, life context.Context) error {
-	a.control(life, jobs, a.warnOfTest, nil)
-	if a.o.Webhooks {
-		if err := a.startWebhooks(ctx, life); err != nil {
+// Start starts the controllers, which run until lifetime is done. ctx applies only to the requests that Start itself
+// makes.
+func (a *Addons) Start(ctx, lifetime context.Context) error {
+	a.startController(lifetime, jobs, a.warnIfTestNotSimulated, nil)
+	if a.options.Webhooks {
+		if err := a.startWebhooks(ctx, lifetime); err != nil {
 			return fmt.Errorf("passing over webhooks: %w", err)
 		}
 	}
-	if a.o.Volumes {
-		if err := a.startVolumes(ctx, life); err != nil {
+	if a.options.Volumes {
+		if err := a.startVolumes(ctx, lifetime); err != nil {
 			return fmt.Errorf("creating the default StorageClass: %w", err)
 		}
 	}
@@ -79,48 +82,49 @@ func (a *Addons) Start(ctx, life context.Context) error {
 
 var jobs = schema.GroupVersionResource{Group: "batch", Version: "v1", Resource: "jobs"}
 
-// warnOfTest reports a Job of helm test whose Pod succeeds without running. That Pod does not have the annotation.
-func (a *Addons) warnOfTest(_ context.Context, job object) error {
+// warnIfTestNotSimulated warns about a Helm test Job whose command is not simulated, so that its Pod succeeds without
+// testing anything. It checks the Job because the Pod does not have the helm.sh/hook annotation.
+func (a *Addons) warnIfTestNotSimulated(_ context.Context, job object) error {
 	if !strings.Contains(job.GetAnnotations()["helm.sh/hook"], "test") {
 		return nil
 	}
 	var pod corev1.PodTemplateSpec
-	template := part(job.Object, "spec", "template")
+	template := nestedMap(job.Object, "spec", "template")
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(template, &pod); err != nil {
 		return err
 	}
-	if !a.o.Simulates(&pod.Spec, pod.Annotations) {
-		a.o.Warn("Test Job %s/%s tests nothing on a simulated node: its command is not simulated.", job.GetNamespace(),
-			job.GetName())
+	if !a.options.Simulates(&pod.Spec, pod.Annotations) {
+		a.options.Warn("Test Job %s/%s tests nothing on a simulated node: its command is not simulated.",
+			job.GetNamespace(), job.GetName())
 	}
 	return nil
 }
 
-// Wait returns when the controllers have stopped.
+// Wait blocks until the controllers have stopped.
 func (a *Addons) Wait() { a.running.Wait() }
 
-// Undo deletes what Start has created, and restores the webhooks and APIServices. Call it after Wait.
+// Undo deletes the objects that Start has created, and restores the webhooks and APIServices. Call it after Wait.
 func (a *Addons) Undo(ctx context.Context) error {
 	var errs []error
 	for _, r := range a.created {
 		errs = append(errs, a.remove(ctx, r))
 	}
-	if a.o.Webhooks {
+	if a.options.Webhooks {
 		errs = append(errs, a.restoreCallers(ctx))
 	}
 	return errors.Join(errs...)
 }
 
-// create creates an object without a namespace, unless it exists.
+// create creates a cluster-scoped object, unless it already exists.
 func (a *Addons) create(ctx context.Context, resource schema.GroupVersionResource, o object) error {
-	_, err := a.client.Resource(resource).Create(ctx, o, metav1.CreateOptions{FieldManager: manager})
+	_, err := a.client.Resource(resource).Create(ctx, o, metav1.CreateOptions{FieldManager: fieldManager})
 	if apierrors.IsAlreadyExists(err) {
 		return nil
 	}
 	return err
 }
 
-func (a *Addons) remove(ctx context.Context, r reference) error {
+func (a *Addons) remove(ctx context.Context, r objectRef) error {
 	return ignoreNotFound(a.client.Resource(r.resource).Delete(ctx, r.name, metav1.DeleteOptions{}))
 }
 
@@ -128,7 +132,7 @@ func (a *Addons) update(ctx context.Context, resource schema.GroupVersionResourc
 	object, error,
 ) {
 	return a.client.Resource(resource).Namespace(o.GetNamespace()).
-		Update(ctx, o, metav1.UpdateOptions{FieldManager: manager}, sub...)
+		Update(ctx, o, metav1.UpdateOptions{FieldManager: fieldManager}, sub...)
 }
 
 func ignoreNotFound(err error) error {
@@ -138,15 +142,16 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// errLater is returned by a controller that waits for another object. It is retried without a warning.
-var errLater = errors.New("waiting for another object")
+// errRetryLater is returned by a controller that waits for another object. The reconcile is retried without a warning.
+var errRetryLater = errors.New("waiting for another object")
 
-// control calls reconcile with a copy of each object of a resource whenever the object changes, and again after an
-// error. For a deleted object it calls deleted, if that is not nil. The result reconciles all objects again.
-func (a *Addons) control(life context.Context, resource schema.GroupVersionResource,
+// startController watches resource, and calls reconcile with a copy of each object that is added or changed. For a
+// deleted object it calls deleted, if that is not nil. Errors are retried with backoff. The returned function queues
+// all objects for another reconcile.
+func (a *Addons) startController(lifetime context.Context, resource schema.GroupVersionResource,
 	reconcile func(context.Context, object) error, deleted func(ctx context.Context, key string) error,
-) (again func()) {
-	const patience = 5 // conflicts are normal, so the first errors are not printed
+) (resync func()) {
+	const quietRetries = 5 // conflicts are normal, so the first errors are not printed
 	queue := workqueue.NewTypedRateLimitingQueue(
 		workqueue.NewTypedItemExponentialFailureRateLimiter[string](20*time.Millisecond, 2*time.Second))
 	enqueue := func(o any) {
@@ -167,7 +172,7 @@ func (a *Addons) control(life context.Context, resource schema.GroupVersionResou
 			UpdateFunc: func(_, o any) { enqueue(o) }},
 	})
 	work := func(key string) error {
-		ctx, cancel := context.WithTimeout(life, 10*time.Second)
+		ctx, cancel := context.WithTimeout(lifetime, 10*time.Second)
 		defer cancel()
 		if o, exists, _ := store.GetByKey(key); exists { // a store in memory returns no errors
 			return ignoreNotFound(reconcile(ctx, o.(object).DeepCopy()))
@@ -177,15 +182,15 @@ func (a *Addons) control(life context.Context, resource schema.GroupVersionResou
 		}
 		return deleted(ctx, key)
 	}
-	context.AfterFunc(life, queue.ShutDown)
-	a.running.Go(func() { informer.RunWithContext(life) })
+	context.AfterFunc(lifetime, queue.ShutDown)
+	a.running.Go(func() { informer.RunWithContext(lifetime) })
 	a.running.Go(func() {
-		for key, ended := queue.Get(); !ended; key, ended = queue.Get() {
-			if err := work(key); err == nil || life.Err() != nil {
+		for key, shutDown := queue.Get(); !shutDown; key, shutDown = queue.Get() {
+			if err := work(key); err == nil || lifetime.Err() != nil {
 				queue.Forget(key)
 			} else {
-				if queue.NumRequeues(key) == patience && !errors.Is(err, errLater) {
-					a.o.Warn("%s %s: %v", resource.Resource, key, err)
+				if queue.NumRequeues(key) == quietRetries && !errors.Is(err, errRetryLater) {
+					a.options.Warn("%s %s: %v", resource.Resource, key, err)
 				}
 				queue.AddRateLimited(key)
 			}
@@ -199,7 +204,7 @@ func (a *Addons) control(life context.Context, resource schema.GroupVersionResou
 	}
 }
 
-// fields is a part of an object.
+// fields is an unstructured object, or a nested map in one.
 type fields = map[string]any
 
 func newObject(resource schema.GroupVersionResource, kind, name string, content fields) object {
@@ -209,14 +214,14 @@ func newObject(resource schema.GroupVersionResource, kind, name string, content 
 	return o
 }
 
-// part returns nested fields without copying them, nil if they are absent.
-func part(f fields, path ...string) fields {
+// nestedMap returns the map at path in f without copying it, or nil if there is none.
+func nestedMap(f fields, path ...string) fields {
 	value, _, _ := unstructured.NestedFieldNoCopy(f, path...)
 	found, _ := value.(fields)
 	return found
 }
 
-func text(f fields, path ...string) string {
+func nestedString(f fields, path ...string) string {
 	value, _, _ := unstructured.NestedString(f, path...)
 	return value
 }

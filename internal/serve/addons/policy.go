@@ -13,20 +13,24 @@ import (
 
 const policyName = "towtank-pass-over-webhooks"
 
-// markWebhooks is CEL that adds the match condition of adjustWebhooks to each webhook that names a Service.
-const markWebhooks = `object.webhooks.transformList(i, w,
-	has(w.clientConfig.service) && !w.?matchConditions.orValue([]).exists(c, c.name == "` + passedOver + `"),
+// disableWebhooksCEL is a CEL expression that disables each webhook backed by a Service. It adds the same always-false
+// match condition as adjustWebhooks.
+const disableWebhooksCEL = `object.webhooks.transformList(i, w,
+	has(w.clientConfig.service) && !w.?matchConditions.orValue([]).exists(c, c.name == "` + bypassMarker + `"),
 	has(w.matchConditions) && size(w.matchConditions) > 0
-		? JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions/-", value: ` + condition + `}
-		: JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions", value: [` + condition + `]})`
+		? JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions/-", value: ` + falseConditionCEL + `}
+		: JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions", value: [` + falseConditionCEL + `]})`
 
-// fromUser lets the controller take the condition away again.
-const fromUser = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` + manager + `"`
+// notFromControllerCEL exempts this package's own writes from the policy, so that it can remove the match condition
+// again.
+const notFromControllerCEL = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` +
+	fieldManager + `"`
 
-const condition = `{"name": "` + passedOver + `", "expression": "false"}`
+const falseConditionCEL = `{"name": "` + bypassMarker + `", "expression": "false"}`
 
-// createPolicy has the API server itself turn webhooks off before it stores them, if it serves MutatingAdmissionPolicy.
-// The controller alone is too late for a request that directly follows the creation of a webhook.
+// createPolicy creates a MutatingAdmissionPolicy that makes the API server disable webhooks before it stores them. The
+// controller alone would be too late for a request that directly follows the creation of a webhook. createPolicy does
+// nothing if the API server does not serve such policies.
 func (a *Addons) createPolicy(ctx context.Context) error {
 	for _, version := range []string{"v1", "v1beta1"} {
 		served := schema.GroupVersion{Group: admission.Group, Version: version}
@@ -38,23 +42,26 @@ func (a *Addons) createPolicy(ctx context.Context) error {
 				"apiGroups": []any{admission.Group}, "apiVersions": []any{"v1"},
 				"operations": []any{"CREATE", "UPDATE"}, "resources": []any{validating.Resource, mutating.Resource},
 			}}},
-			"matchConditions": []any{fields{"name": "not-from-the-controller", "expression": fromUser}},
-			"mutations":       []any{fields{"patchType": "JSONPatch", "jsonPatch": fields{"expression": markWebhooks}}},
+			"matchConditions": []any{fields{"name": "not-from-the-controller", "expression": notFromControllerCEL}},
+			"mutations": []any{
+				fields{"patchType": "JSONPatch", "jsonPatch": fields{"expression": disableWebhooksCEL}},
+			},
 		}}))
 		if apierrors.IsNotFound(err) {
 			continue
 		} else if err != nil {
 			return err
 		}
-		a.policy = &reference{policies, policyName}
-		a.created = append(a.created, reference{bindings, policyName}, *a.policy)
+		a.policy = &objectRef{policies, policyName}
+		a.created = append(a.created, objectRef{bindings, policyName}, *a.policy)
 		return a.create(ctx, bindings, newObject(bindings, "MutatingAdmissionPolicyBinding", policyName,
 			fields{"spec": fields{"policyName": policyName}}))
 	}
 	return nil
 }
 
-// Ready returns when the API server applies the policy, which takes it up to a second.
+// Ready waits until the API server applies the MutatingAdmissionPolicy that disables webhooks, which usually takes up
+// to a second. After 20 seconds it only warns. It returns at once if Start has created no policy.
 func (a *Addons) Ready(ctx context.Context) error {
 	if a.policy == nil {
 		return nil
@@ -73,8 +80,9 @@ func (a *Addons) Ready(ctx context.Context) error {
 			return o.Object["webhooks"].([]any)[0].(fields)["matchConditions"] != nil, nil
 		})
 	if err != nil && ctx.Err() == nil {
-		a.o.Warn("The API server does not apply MutatingAdmissionPolicy %s. A request may fail if it directly follows "+
-			"the creation of a webhook.", policyName)
+		const format = "The API server does not apply MutatingAdmissionPolicy %s. " +
+			"A request may fail if it directly follows the creation of a webhook."
+		a.options.Warn(format, policyName)
 		return nil
 	}
 	if err != nil {

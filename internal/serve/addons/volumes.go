@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	className     = "standard" // as in kind and minikube
-	provisioner   = "towtank.io/simulated"
-	isDefault     = "storageclass.kubernetes.io/is-default-class"
-	provisionedBy = "pv.kubernetes.io/provisioned-by"
+	className               = "standard" // as in kind and minikube
+	provisioner             = "towtank.io/simulated"
+	defaultClassAnnotation  = "storageclass.kubernetes.io/is-default-class"
+	provisionedByAnnotation = "pv.kubernetes.io/provisioned-by"
 )
 
 var (
@@ -22,57 +22,60 @@ var (
 	classes = schema.GroupVersionResource{Group: "storage.k8s.io", Version: "v1", Resource: "storageclasses"}
 )
 
-func (a *Addons) startVolumes(ctx, life context.Context) error {
-	a.control(life, claims, a.provision, a.reclaim)
-	a.control(life, volumes, func(ctx context.Context, volume object) error {
-		return a.unprotect(ctx, volumes, volume, "kubernetes.io/pv-protection")
+func (a *Addons) startVolumes(ctx, lifetime context.Context) error {
+	a.startController(lifetime, claims, a.provision, a.reclaim)
+	a.startController(lifetime, volumes, func(ctx context.Context, volume object) error {
+		return a.removeProtection(ctx, volumes, volume, "kubernetes.io/pv-protection")
 	}, nil)
 	existing, err := a.client.Resource(classes).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
 	}
 	for _, class := range existing.Items {
-		if class.GetName() == className && text(class.Object, "provisioner") == provisioner {
-			a.created = append(a.created, reference{classes, className}) // a simulator that was killed has left it
+		if class.GetName() == className && nestedString(class.Object, "provisioner") == provisioner {
+			a.created = append(a.created, objectRef{classes, className}) // left behind by a simulator that was killed
 		}
 	}
 	for _, class := range existing.Items {
-		if class.GetAnnotations()[isDefault] == "true" || class.GetName() == className {
+		if class.GetAnnotations()[defaultClassAnnotation] == "true" || class.GetName() == className {
 			return nil
 		}
 	}
 	class := newObject(classes, "StorageClass", className, fields{"provisioner": provisioner})
-	annotate(class, isDefault, "true")
-	a.created = append(a.created, reference{classes, className})
+	annotate(class, defaultClassAnnotation, "true")
+	a.created = append(a.created, objectRef{classes, className})
 	return a.create(ctx, classes, class)
 }
 
-// provision creates a volume for a claim. It does so for the provisioner of any class, because none of them can run.
+// provision creates and binds a simulated PersistentVolume for a pending claim. It acts for the provisioner of any
+// StorageClass, because no real provisioner can run on simulated nodes.
 func (a *Addons) provision(ctx context.Context, claim object) error {
 	if claim.GetDeletionTimestamp() != nil {
-		return a.unprotect(ctx, claims, claim, "kubernetes.io/pvc-protection")
+		return a.removeProtection(ctx, claims, claim, "kubernetes.io/pvc-protection")
 	}
-	spec, name := part(claim.Object, "spec"), "pvc-"+string(claim.GetUID())
-	named := text(spec, "volumeName")
-	if text(claim.Object, "status", "phase") != "Pending" || text(spec, "storageClassName") == "" ||
-		named != "" && named != name {
+	spec := nestedMap(claim.Object, "spec")
+	name := "pvc-" + string(claim.GetUID())
+	named := nestedString(spec, "volumeName")
+	pending := nestedString(claim.Object, "status", "phase") == "Pending"
+	wantsOtherVolume := named != "" && named != name
+	if !pending || nestedString(spec, "storageClassName") == "" || wantsOtherVolume {
 		return nil
 	}
-	class, err := a.client.Resource(classes).Get(ctx, text(spec, "storageClassName"), metav1.GetOptions{})
+	class, err := a.client.Resource(classes).Get(ctx, nestedString(spec, "storageClassName"), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		a.o.Warn("PersistentVolumeClaim %s/%s stays Pending: there is no StorageClass %s.", claim.GetNamespace(),
-			claim.GetName(), text(spec, "storageClassName"))
-		return errLater
+		a.options.Warn("PersistentVolumeClaim %s/%s stays Pending: there is no StorageClass %s.", claim.GetNamespace(),
+			claim.GetName(), nestedString(spec, "storageClassName"))
+		return errRetryLater
 	} else if err != nil {
 		return err
 	}
 	// The controller manager sets this annotation when it has found no existing volume for the claim.
-	searching := a.o.ControllerManager && text(class.Object, "volumeBindingMode") == "Immediate" &&
+	searching := a.options.ControllerManager && nestedString(class.Object, "volumeBindingMode") == "Immediate" &&
 		claim.GetAnnotations()["volume.kubernetes.io/storage-provisioner"] == ""
-	if searching || text(class.Object, "provisioner") == "kubernetes.io/no-provisioner" {
+	if searching || nestedString(class.Object, "provisioner") == "kubernetes.io/no-provisioner" {
 		return nil
 	}
-	capacity := fields{"storage": text(spec, "resources", "requests", "storage")}
+	capacity := fields{"storage": nestedString(spec, "resources", "requests", "storage")}
 	volume := newObject(volumes, "PersistentVolume", name, fields{"spec": fields{
 		"capacity": capacity, "accessModes": spec["accessModes"], "volumeMode": spec["volumeMode"],
 		"storageClassName": class.GetName(), "persistentVolumeReclaimPolicy": class.Object["reclaimPolicy"],
@@ -81,14 +84,15 @@ func (a *Addons) provision(ctx context.Context, claim object) error {
 		"claimRef": fields{"apiVersion": "v1", "kind": claim.GetKind(), "namespace": claim.GetNamespace(),
 			"name": claim.GetName(), "uid": string(claim.GetUID())},
 	}})
-	annotate(volume, provisionedBy, provisioner)
+	annotate(volume, provisionedByAnnotation, provisioner)
 	if err := a.create(ctx, volumes, volume); err != nil {
 		return err
 	}
 	return a.bind(ctx, claim, name, capacity)
 }
 
-// bind binds a claim at once. The controller manager would do so only at its next resync, if it runs.
+// bind binds claim to the PersistentVolume name immediately. The controller manager, if it runs, would do so only at
+// its next resync.
 func (a *Addons) bind(ctx context.Context, claim object, name string, capacity fields) error {
 	volume, err := a.client.Resource(volumes).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -98,9 +102,9 @@ func (a *Addons) bind(ctx context.Context, claim object, name string, capacity f
 	if _, err := a.update(ctx, volumes, volume, "status"); err != nil {
 		return err
 	}
-	spec := part(claim.Object, "spec")
+	spec := nestedMap(claim.Object, "spec")
 	spec["volumeName"] = name
-	if claim, err = a.update(ctx, claims, claim); err != nil || a.o.ControllerManager {
+	if claim, err = a.update(ctx, claims, claim); err != nil || a.options.ControllerManager {
 		return err
 	}
 	claim.Object["status"] = fields{"phase": "Bound", "accessModes": spec["accessModes"], "capacity": capacity}
@@ -108,23 +112,24 @@ func (a *Addons) bind(ctx context.Context, claim object, name string, capacity f
 	return err
 }
 
-// reclaim deletes the volumes of a deleted claim.
+// reclaim deletes the simulated volumes of the deleted claim with the given "namespace/name" key, if their reclaim
+// policy is Delete.
 func (a *Addons) reclaim(ctx context.Context, key string) error {
 	list, err := a.client.Resource(volumes).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
 	}
 	for _, volume := range list.Items {
-		owner := part(volume.Object, "spec", "claimRef")
-		if volume.GetAnnotations()[provisionedBy] != provisioner ||
-			text(owner, "namespace")+"/"+text(owner, "name") != key ||
-			text(volume.Object, "spec", "persistentVolumeReclaimPolicy") != "Delete" {
+		owner := nestedMap(volume.Object, "spec", "claimRef")
+		if volume.GetAnnotations()[provisionedByAnnotation] != provisioner ||
+			nestedString(owner, "namespace")+"/"+nestedString(owner, "name") != key ||
+			nestedString(volume.Object, "spec", "persistentVolumeReclaimPolicy") != "Delete" {
 			continue
 		}
-		claim, err := a.client.Resource(claims).Namespace(text(owner, "namespace")).
-			Get(ctx, text(owner, "name"), metav1.GetOptions{})
-		if apierrors.IsNotFound(err) || err == nil && string(claim.GetUID()) != text(owner, "uid") {
-			err = a.remove(ctx, reference{volumes, volume.GetName()})
+		claim, err := a.client.Resource(claims).Namespace(nestedString(owner, "namespace")).
+			Get(ctx, nestedString(owner, "name"), metav1.GetOptions{})
+		if apierrors.IsNotFound(err) || (err == nil && string(claim.GetUID()) != nestedString(owner, "uid")) {
+			err = a.remove(ctx, objectRef{volumes, volume.GetName()})
 		}
 		if err != nil {
 			return err
@@ -133,11 +138,13 @@ func (a *Addons) reclaim(ctx context.Context, key string) error {
 	return nil
 }
 
-// unprotect removes a finalizer of a deleted object in place of the controller manager.
-func (a *Addons) unprotect(ctx context.Context, resource schema.GroupVersionResource, o object,
+// removeProtection removes a protection finalizer from a terminating object. It does nothing if the controller manager
+// runs, because that removes the finalizer itself.
+func (a *Addons) removeProtection(ctx context.Context, resource schema.GroupVersionResource, o object,
 	finalizer string,
 ) error {
-	if a.o.ControllerManager || o.GetDeletionTimestamp() == nil || !slices.Contains(o.GetFinalizers(), finalizer) {
+	terminating := o.GetDeletionTimestamp() != nil
+	if a.options.ControllerManager || !terminating || !slices.Contains(o.GetFinalizers(), finalizer) {
 		return nil
 	}
 	o.SetFinalizers(slices.DeleteFunc(o.GetFinalizers(), func(f string) bool { return f == finalizer }))

@@ -19,47 +19,49 @@ import (
 	"k8s.io/client-go/util/retry"
 )
 
-// passedOver names the match condition that turns a webhook off, the annotation that keeps the fields which were
-// removed from a CustomResourceDefinition or an APIService, and the finalizer of such an APIService.
-const passedOver = "towtank.io/passed-over"
+// bypassMarker marks the objects that this package has bypassed. It is the name of the match condition that disables a
+// webhook, of the annotation that saves the fields removed from a CustomResourceDefinition or an APIService, and of the
+// finalizer on such an APIService.
+const bypassMarker = "towtank.io/passed-over"
 
 var (
-	admission   = schema.GroupVersion{Group: "admissionregistration.k8s.io", Version: "v1"}
-	validating  = admission.WithResource("validatingwebhookconfigurations")
-	mutating    = admission.WithResource("mutatingwebhookconfigurations")
-	services    = schema.GroupVersionResource{Version: "v1", Resource: "services"}
-	definitions = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
+	admission  = schema.GroupVersion{Group: "admissionregistration.k8s.io", Version: "v1"}
+	validating = admission.WithResource("validatingwebhookconfigurations")
+	mutating   = admission.WithResource("mutatingwebhookconfigurations")
+	services   = schema.GroupVersionResource{Version: "v1", Resource: "services"}
+	crds       = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
 		Resource: "customresourcedefinitions"}
 	apiServices = schema.GroupVersionResource{Group: "apiregistration.k8s.io", Version: "v1", Resource: "apiservices"}
 )
 
-// caller is a resource whose objects make the API server call a Service.
-type caller struct {
+// serviceCaller describes a resource, such as webhook configurations, whose objects make the API server call a Service.
+type serviceCaller struct {
 	resource schema.GroupVersionResource
-	// adjust changes an object so that exactly the Services for which skip returns true are not called.
+	// adjust changes o in place, so that the API server bypasses the Services for which skip returns true, and calls
+	// all others.
 	adjust func(o object, skip func(service fields) bool)
-	// effect is printed for an object that is passed over.
+	// effect tells the user, in a warning, the consequence of bypassing an object.
 	effect string
 }
 
-var callers = []caller{
+var serviceCallers = []serviceCaller{
 	{validating, adjustWebhooks, "Requests are admitted without it."},
 	{mutating, adjustWebhooks, "Requests are admitted unchanged."},
-	{definitions, withoutFields([]string{"conversion", "webhook", "clientConfig", "service"}, "conversion"),
+	{crds, withoutFields([]string{"conversion", "webhook", "clientConfig", "service"}, "conversion"),
 		"A conversion changes only the apiVersion."},
 	{apiServices, adjustAPIService, "Its resources do not exist."},
 }
 
 func adjustAPIService(o object, skip func(service fields) bool) {
 	withoutFields([]string{"service"}, "service", "caBundle", "insecureSkipTLSVerify")(o, skip)
-	setFinalizer(o, o.GetAnnotations()[passedOver] != "")
+	setFinalizer(o, o.GetAnnotations()[bypassMarker] != "")
 }
 
 func setFinalizer(o object, wanted bool) {
 	all := o.GetFinalizers()
-	switch at := slices.Index(all, passedOver); {
+	switch at := slices.Index(all, bypassMarker); {
 	case wanted && at < 0:
-		o.SetFinalizers(append(all, passedOver))
+		o.SetFinalizers(append(all, bypassMarker))
 	case !wanted && at >= 0 && len(all) == 1:
 		o.SetFinalizers(nil)
 	case !wanted && at >= 0:
@@ -67,9 +69,10 @@ func setFinalizer(o object, wanted bool) {
 	}
 }
 
-// AsWritten puts back the fields that were removed from an APIService to pass it over. It changes no other object.
+// AsWritten restores, in place, the fields that were removed from an APIService to bypass it. Objects of other kinds
+// are left unchanged.
 func AsWritten(o *unstructured.Unstructured) {
-	for _, c := range callers {
+	for _, c := range serviceCallers {
 		if c.resource == apiServices && o.GetKind() == "APIService" {
 			c.adjust(o, func(fields) bool { return false })
 		}
@@ -81,29 +84,30 @@ func adjustWebhooks(o object, skip func(service fields) bool) {
 	for _, w := range webhooks {
 		webhook := w.(fields)
 		conditions, _ := webhook["matchConditions"].([]any)
-		at := slices.IndexFunc(conditions, func(c any) bool { return c.(fields)["name"] == passedOver })
-		service := part(webhook, "clientConfig", "service")
+		at := slices.IndexFunc(conditions, func(c any) bool { return c.(fields)["name"] == bypassMarker })
+		service := nestedMap(webhook, "clientConfig", "service")
 		switch skipped := service != nil && skip(service); {
 		case skipped && at < 0:
-			webhook["matchConditions"] = append(conditions, fields{"name": passedOver, "expression": "false"})
+			webhook["matchConditions"] = append(conditions, fields{"name": bypassMarker, "expression": "false"})
 		case !skipped && at >= 0:
 			webhook["matchConditions"] = slices.Delete(conditions, at, at+1)
 		}
 	}
 }
 
-// withoutFields returns an adjust function that moves fields of the spec into an annotation, and back. servicePath is
-// where the spec names the Service.
+// withoutFields returns an adjust function for a serviceCaller. To bypass a Service, the function moves the named
+// fields of the spec into an annotation; otherwise it moves them back. servicePath is the path of the Service reference
+// within the spec.
 func withoutFields(servicePath []string, names ...string) func(object, func(fields) bool) {
 	return func(o object, skip func(service fields) bool) {
-		spec := part(o.Object, "spec")
+		spec := nestedMap(o.Object, "spec")
 		if spec == nil {
 			return
 		}
 		saved := fields{}
-		if service := part(spec, servicePath...); service != nil {
+		if service := nestedMap(spec, servicePath...); service != nil {
 			if !skip(service) {
-				annotate(o, passedOver, "")
+				annotate(o, bypassMarker, "")
 				return
 			}
 			for _, name := range names {
@@ -113,73 +117,77 @@ func withoutFields(servicePath []string, names ...string) func(object, func(fiel
 				}
 			}
 			data, _ := json.Marshal(saved) // it was decoded from JSON
-			annotate(o, passedOver, string(data))
+			annotate(o, bypassMarker, string(data))
 			return
 		}
-		if json.Unmarshal([]byte(o.GetAnnotations()[passedOver]), &saved) != nil {
+		if json.Unmarshal([]byte(o.GetAnnotations()[bypassMarker]), &saved) != nil {
 			return
 		}
 		// The user may have replaced the Service with a URL.
-		if part(spec, names[0], "webhook") != nil {
-			annotate(o, passedOver, "")
-		} else if !skip(part(saved, servicePath...)) {
+		if nestedMap(spec, names[0], "webhook") != nil {
+			annotate(o, bypassMarker, "")
+		} else if !skip(nestedMap(saved, servicePath...)) {
 			maps.Copy(spec, saved)
-			annotate(o, passedOver, "")
+			annotate(o, bypassMarker, "")
 		}
 	}
 }
 
-func (a *Addons) startWebhooks(ctx, life context.Context) error {
-	existing, err := a.client.Resource(definitions).List(ctx, metav1.ListOptions{})
+func (a *Addons) startWebhooks(ctx, lifetime context.Context) error {
+	existing, err := a.client.Resource(crds).List(ctx, metav1.ListOptions{})
 	if ignoreNotFound(err) != nil {
 		return err
 	}
-	a.converting = map[types.UID]bool{}
+	a.preexistingConversions = map[types.UID]bool{}
 	for i := 0; err == nil && i < len(existing.Items); i++ {
-		if o := &existing.Items[i]; part(o.Object, "spec", "conversion", "webhook", "clientConfig", "service") != nil {
-			a.converting[o.GetUID()] = true
-			a.o.Warn("CustomResourceDefinition %s keeps its conversion webhook, because it may have objects. The API "+
-				"server dials the webhook's Service.", o.GetName())
+		o := &existing.Items[i]
+		if nestedMap(o.Object, "spec", "conversion", "webhook", "clientConfig", "service") != nil {
+			a.preexistingConversions[o.GetUID()] = true
+			const format = "CustomResourceDefinition %s keeps its conversion webhook, because it may have objects. " +
+				"The API server dials the webhook's Service."
+			a.options.Warn(format, o.GetName())
 		}
 	}
-	var again []func()
-	for _, c := range callers {
+	var resyncs []func()
+	for _, c := range serviceCallers {
 		var deleted func(context.Context, string) error
 		if c.resource == apiServices {
 			deleted = a.removePlaceholder
 		}
-		reconcile := func(ctx context.Context, o object) error { return a.passOver(ctx, c, o) }
-		again = append(again, a.control(life, c.resource, reconcile, deleted))
+		reconcile := func(ctx context.Context, o object) error { return a.bypass(ctx, c, o) }
+		resyncs = append(resyncs, a.startController(lifetime, c.resource, reconcile, deleted))
 	}
-	a.followServices(life, again)
+	a.watchExternalNames(lifetime, resyncs)
 	return a.createPolicy(ctx)
 }
 
-// followServices calls each function of again when a Service begins or ceases to be of type ExternalName.
-func (a *Addons) followServices(life context.Context, again []func()) {
+// watchExternalNames calls each function in resyncs whenever an ExternalName Service appears or disappears, including
+// by a change of type.
+func (a *Addons) watchExternalNames(lifetime context.Context, resyncs []func()) {
 	external := map[string]bool{}
-	set := func(key string, is bool) error {
-		if external[key] == is {
+	set := func(key string, isExternal bool) error {
+		if external[key] == isExternal {
 			return nil
 		}
 		delete(external, key)
-		if is {
+		if isExternal {
 			external[key] = true
 		}
-		for _, reconcile := range again {
+		for _, reconcile := range resyncs {
 			reconcile()
 		}
 		return nil
 	}
-	a.control(life, services, func(_ context.Context, o object) error {
-		return set(o.GetNamespace()+"/"+o.GetName(), text(o.Object, "spec", "type") == "ExternalName")
+	a.startController(lifetime, services, func(_ context.Context, o object) error {
+		return set(o.GetNamespace()+"/"+o.GetName(), nestedString(o.Object, "spec", "type") == "ExternalName")
 	}, func(_ context.Context, key string) error { return set(key, false) })
 }
 
-// simulated reports whether a Service leads into the simulator. An ExternalName Service names a real host, as a URL
-// does, and the API server answers its own Service itself.
-func (a *Addons) simulated(ctx context.Context, service fields) (bool, error) {
-	namespace, name := text(service, "namespace"), text(service, "name")
+// isSimulatedService reports whether a Service reference leads to simulated Pods, where no server runs. That holds for
+// every Service, even a missing one, except default/kubernetes and ExternalName Services, which name real hosts.
+func (a *Addons) isSimulatedService(ctx context.Context, service fields) (bool, error) {
+	namespace := nestedString(service, "namespace")
+	name := nestedString(service, "name")
 	if namespace == metav1.NamespaceDefault && name == "kubernetes" {
 		return false, nil
 	}
@@ -187,27 +195,30 @@ func (a *Addons) simulated(ctx context.Context, service fields) (bool, error) {
 	if err != nil {
 		return true, ignoreNotFound(err)
 	}
-	return text(o.Object, "spec", "type") != "ExternalName", nil
+	return nestedString(o.Object, "spec", "type") != "ExternalName", nil
 }
 
-func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
-	if a.converting[o.GetUID()] {
+// bypass reconciles one object of c's resource, so that the API server does not call the simulated Services that it
+// names.
+func (a *Addons) bypass(ctx context.Context, c serviceCaller, o object) (err error) {
+	if a.preexistingConversions[o.GetUID()] {
 		return nil
 	}
 	if c.resource == apiServices && o.GetDeletionTimestamp() != nil {
 		return a.finalize(ctx, o)
 	}
-	// The API server registers a placeholder's group as soon as an APIService without the finalizer is deleted. That
-	// can be so soon that the deletion is never seen here.
+	// If an APIService without the finalizer is deleted, the API server at once registers its own APIService for the
+	// placeholder's group. This can happen so quickly that the controller never sees the deletion.
 	if c.resource == apiServices && o.GetLabels()["kube-aggregator.kubernetes.io/automanaged"] == "true" {
 		return a.removePlaceholder(ctx, o.GetName())
 	}
-	adjusted, skipped := o.DeepCopy(), ""
+	adjusted := o.DeepCopy()
+	skipped := ""
 	c.adjust(adjusted, func(service fields) bool {
-		simulated, failed := a.simulated(ctx, service)
+		simulated, failed := a.isSimulatedService(ctx, service)
 		err = errors.Join(err, failed)
 		if simulated {
-			skipped = text(service, "namespace") + "/" + text(service, "name")
+			skipped = nestedString(service, "namespace") + "/" + nestedString(service, "name")
 		}
 		return simulated
 	})
@@ -217,16 +228,17 @@ func (a *Addons) passOver(ctx context.Context, c caller, o object) (err error) {
 	if err != nil || skipped == "" {
 		return err
 	}
-	a.o.Warn("Passing over %s %s: no server runs behind Service %s. %s", o.GetKind(), o.GetName(), skipped, c.effect)
+	a.options.Warn("Passing over %s %s: no server runs behind Service %s. %s",
+		o.GetKind(), o.GetName(), skipped, c.effect)
 	if c.resource == apiServices {
 		return a.addPlaceholder(ctx, o)
 	}
 	return nil
 }
 
-// save writes an object if it was adjusted, and gives up the ownership of its fields. Otherwise the next server-side
-// apply, such as a helm upgrade, would end in a conflict.
-func (a *Addons) save(ctx context.Context, c caller, o, adjusted object) (err error) {
+// save writes adjusted if it differs from o, and then removes this package from the object's managedFields. Otherwise
+// the next server-side apply, such as a helm upgrade, would fail with a conflict.
+func (a *Addons) save(ctx context.Context, c serviceCaller, o, adjusted object) (err error) {
 	if !reflect.DeepEqual(o.Object, adjusted.Object) {
 		if o, err = a.update(ctx, c.resource, adjusted); err != nil {
 			return err
@@ -234,9 +246,9 @@ func (a *Addons) save(ctx context.Context, c caller, o, adjusted object) (err er
 	}
 	owners := o.GetManagedFields()
 	others := slices.DeleteFunc(slices.Clone(owners), func(e metav1.ManagedFieldsEntry) bool {
-		return e.Manager == manager
+		return e.Manager == fieldManager
 	})
-	if len(others) > 0 && len(others) < len(owners) && o.GetLabels()[passedOver] == "" {
+	if len(others) > 0 && len(others) < len(owners) && o.GetLabels()[bypassMarker] == "" {
 		o.SetManagedFields(others)
 		_, err = a.update(ctx, c.resource, o)
 	}
@@ -245,7 +257,7 @@ func (a *Addons) save(ctx context.Context, c caller, o, adjusted object) (err er
 
 func (a *Addons) restoreCallers(ctx context.Context) error {
 	var errs []error
-	for _, c := range callers {
+	for _, c := range serviceCallers {
 		list, err := a.client.Resource(c.resource).List(ctx, metav1.ListOptions{})
 		if err != nil {
 			errs = append(errs, ignoreNotFound(err))
@@ -253,8 +265,8 @@ func (a *Addons) restoreCallers(ctx context.Context) error {
 		}
 		for i := range list.Items {
 			o := &list.Items[i]
-			err := ignoreNotFound(a.restore(ctx, c, o)) // a deleted APIService goes with its finalizer
-			if err == nil && c.resource == apiServices && o.GetAnnotations()[passedOver] != "" {
+			err := ignoreNotFound(a.restore(ctx, c, o)) // removing the finalizer completes a pending deletion
+			if err == nil && c.resource == apiServices && o.GetAnnotations()[bypassMarker] != "" {
 				err = a.removePlaceholder(ctx, o.GetName())
 			}
 			if err != nil {
@@ -265,9 +277,9 @@ func (a *Addons) restoreCallers(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// restore undoes the changes to an object. Conflicts are usual, because the API server writes the status of an
-// APIService as soon as that has its Service again.
-func (a *Addons) restore(ctx context.Context, c caller, o object) error {
+// restore undoes this package's changes to o. It retries on conflicts, which are common: the API server writes the
+// status of an APIService as soon as its Service is restored.
+func (a *Addons) restore(ctx context.Context, c serviceCaller, o object) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		restored := o.DeepCopy()
 		c.adjust(restored, func(fields) bool { return false })
@@ -281,42 +293,43 @@ func (a *Addons) restore(ctx context.Context, c caller, o object) error {
 	})
 }
 
-// addPlaceholder defines a resource in the group and version of an APIService. Without any resource there, discovery
-// fails, which makes kubectl print errors and keeps Namespaces from being deleted.
+// addPlaceholder creates a dummy CustomResourceDefinition in the group and version of a bypassed APIService. Without
+// any resource there, discovery fails, which makes kubectl print errors and keeps Namespaces from being deleted.
 func (a *Addons) addPlaceholder(ctx context.Context, apiService object) error {
 	version, group, _ := strings.Cut(apiService.GetName(), ".")
-	o := newObject(definitions, "CustomResourceDefinition", placeholderOf(apiService.GetName()), fields{"spec": fields{
+	o := newObject(crds, "CustomResourceDefinition", placeholderOf(apiService.GetName()), fields{"spec": fields{
 		"group": group, "scope": "Cluster",
 		"names": fields{"plural": "placeholders-" + version, "kind": "Placeholder" + version},
 		"versions": []any{fields{"name": version, "served": true, "storage": true,
 			"schema": fields{"openAPIV3Schema": fields{"type": "object"}}}},
 	}})
-	o.SetLabels(map[string]string{passedOver: "placeholder"})
+	o.SetLabels(map[string]string{bypassMarker: "placeholder"})
 	annotate(o, "api-approved.kubernetes.io", "unapproved, a placeholder of the simulator")
-	return a.create(ctx, definitions, o)
+	return a.create(ctx, crds, o)
 }
 
 func (a *Addons) removePlaceholder(ctx context.Context, apiService string) error {
-	err := a.remove(ctx, reference{definitions, placeholderOf(apiService)})
-	if apierrors.IsBadRequest(err) { // the name is not that of a group and version
+	err := a.remove(ctx, objectRef{crds, placeholderOf(apiService)})
+	if apierrors.IsBadRequest(err) { // the name is not of the form VERSION.GROUP
 		return nil
 	}
 	return err
 }
 
-// finalize lets an APIService go once its placeholder is gone. Otherwise the API server would create an APIService of
-// the same name for the placeholder, and helm uninstall --wait would report that the APIService still exists.
+// finalize deletes the placeholder of a terminating APIService, and removes the finalizer once the placeholder is gone.
+// Otherwise the API server would create an APIService of the same name for the placeholder, and helm uninstall --wait
+// would report that the APIService still exists.
 func (a *Addons) finalize(ctx context.Context, apiService object) error {
-	if !slices.Contains(apiService.GetFinalizers(), passedOver) {
+	if !slices.Contains(apiService.GetFinalizers(), bypassMarker) {
 		return nil
 	}
-	err := a.remove(ctx, reference{definitions, placeholderOf(apiService.GetName())})
+	err := a.remove(ctx, objectRef{crds, placeholderOf(apiService.GetName())})
 	if err != nil {
 		return err
 	}
-	_, err = a.client.Resource(definitions).Get(ctx, placeholderOf(apiService.GetName()), metav1.GetOptions{})
+	_, err = a.client.Resource(crds).Get(ctx, placeholderOf(apiService.GetName()), metav1.GetOptions{})
 	if !apierrors.IsNotFound(err) {
-		return cmp.Or(err, errLater)
+		return cmp.Or(err, errRetryLater)
 	}
 	released := apiService.DeepCopy()
 	setFinalizer(released, false)

@@ -1,4 +1,5 @@
-// Package controlplane runs etcd, kube-apiserver and kube-controller-manager on loopback, in a temporary directory.
+// Package controlplane runs etcd, kube-apiserver and kube-controller-manager on loopback, with their files in a
+// temporary directory. Begin reading at Start.
 package controlplane
 
 import (
@@ -27,24 +28,24 @@ import (
 	"towtank/deploy"
 )
 
-// ErrMissing is returned if a program is not installed.
+// ErrMissing is wrapped by the error of Start if etcd or kube-apiserver is not installed.
 var ErrMissing = errors.New("is neither in KUBEBUILDER_ASSETS nor in the PATH: " +
 	"conda install -c conda-forge kubernetes-server etcd, or setup-envtest use")
 
-// Plane is a control plane that runs.
+// Plane is a running Kubernetes control plane.
 type Plane struct {
-	// Kubeconfig is the path of an administrator's, which only this user can read.
+	// Kubeconfig is the path of an administrator's kubeconfig file, which only the current user can read.
 	Kubeconfig string
 	Config     *rest.Config
 
-	dir     string
-	life    context.Context
-	stop    context.CancelFunc
-	running sync.WaitGroup
-	failed  chan error
+	dir      string
+	lifetime context.Context
+	stop     context.CancelFunc
+	running  sync.WaitGroup
+	failed   chan error
 }
 
-func find(program string) (string, error) {
+func findProgram(program string) (string, error) {
 	if dir := os.Getenv("KUBEBUILDER_ASSETS"); dir != "" {
 		if path, err := exec.LookPath(filepath.Join(dir, program)); err == nil {
 			return path, nil
@@ -57,24 +58,25 @@ func find(program string) (string, error) {
 	return path, nil
 }
 
-// Start returns when the API server is ready, and has Towtank's custom resources. With controllers it runs the
-// controller manager too, if that is installed. The context ends only the start.
+// Start starts etcd and the API server, and returns when the API server is ready and has Towtank's
+// CustomResourceDefinitions. If controllers is set, it also starts kube-controller-manager, provided that is installed.
+// ctx applies only to the startup; call Stop to stop the programs.
 func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane, err error) {
-	etcd, err := find("etcd")
+	etcd, err := findProgram("etcd")
 	if err != nil {
 		return nil, err
 	}
-	server, err := find("kube-apiserver")
+	server, err := findProgram("kube-apiserver")
 	if err != nil {
 		return nil, err
 	}
-	manager, missing := find("kube-controller-manager")
+	manager, missing := findProgram("kube-controller-manager")
 	controllers = controllers && missing == nil
 	p := &Plane{failed: make(chan error, 3)}
 	if p.dir, err = os.MkdirTemp("", "towtank-serve-"); err != nil {
 		return nil, err
 	}
-	p.life, p.stop = context.WithCancel(context.Background())
+	p.lifetime, p.stop = context.WithCancel(context.Background())
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, p.Stop())
@@ -84,7 +86,8 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	if err != nil {
 		return nil, err
 	}
-	store, peers := "https://127.0.0.1:"+ports[0], "https://127.0.0.1:"+ports[1]
+	etcdURL := "https://127.0.0.1:" + ports[0]
+	etcdPeerURL := "https://127.0.0.1:" + ports[1]
 	if err := p.writeCredentials("https://127.0.0.1:" + ports[2]); err != nil {
 		return nil, err
 	}
@@ -98,16 +101,16 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	if err != nil {
 		return nil, err
 	}
-	// Other users of the machine reach loopback, too: etcd wants a certificate as the API server does.
-	p.keep(etcd, "--data-dir=etcd", "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100",
-		"--listen-client-urls="+store, "--advertise-client-urls="+store, "--listen-peer-urls="+peers,
-		"--initial-advertise-peer-urls="+peers, "--initial-cluster=default="+peers,
+	// Other users of the machine can reach loopback too, so etcd requires a client certificate, as the API server does.
+	p.supervise(etcd, "--data-dir=etcd", "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100",
+		"--listen-client-urls="+etcdURL, "--advertise-client-urls="+etcdURL, "--listen-peer-urls="+etcdPeerURL,
+		"--initial-advertise-peer-urls="+etcdPeerURL, "--initial-cluster=default="+etcdPeerURL,
 		"--client-cert-auth", "--trusted-ca-file=etcd-ca.crt", "--cert-file=etcd.crt", "--key-file=etcd.key",
 		"--peer-client-cert-auth", "--peer-trusted-ca-file=etcd-ca.crt", "--peer-cert-file=etcd.crt",
 		"--peer-key-file=etcd.key")
-	flags := []string{"--etcd-servers=" + store, "--etcd-cafile=etcd-ca.crt", "--etcd-certfile=etcd.crt",
+	flags := []string{"--etcd-servers=" + etcdURL, "--etcd-cafile=etcd-ca.crt", "--etcd-certfile=etcd.crt",
 		"--etcd-keyfile=etcd.key", "--bind-address=127.0.0.1", "--secure-port=" + ports[2],
-		"--advertise-address=" + advertised(serviceCIDRs), "--endpoint-reconciler-type=none",
+		"--advertise-address=" + advertiseAddress(serviceCIDRs), "--endpoint-reconciler-type=none",
 		"--tls-cert-file=admin.crt", "--tls-private-key-file=admin.key", "--client-ca-file=ca.crt",
 		"--kubelet-client-certificate=admin.crt", "--kubelet-client-key=admin.key",
 		"--kubelet-preferred-address-types=Hostname", "--authorization-mode=RBAC", "--allow-privileged",
@@ -116,31 +119,33 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 		"--egress-selector-config-file=egress.yaml"}
 	// Simulated nodes are ready at once, so the taint of a new Node would only cost a second write.
 	disabled := "--disable-admission-plugins=TaintNodesByCondition"
-	if !controllers { // nobody makes the accounts that Pods would need
+	if !controllers { // nothing would create the ServiceAccounts that Pods need
 		disabled += ",ServiceAccount"
 	}
-	p.keep(server, slices.Concat(flags, []string{disabled}, policyFlags(ctx, server))...)
+	p.supervise(server, slices.Concat(flags, []string{disabled}, policyFlags(ctx, server))...)
 	err = p.await(ctx, "kube-apiserver", func() error {
 		_, err := client.CoreV1().Services(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
 		return errors.Join(err, client.CoreV1().RESTClient().Get().AbsPath("/readyz").Do(ctx).Error())
 	})
 	if err == nil {
-		err = p.define(ctx)
+		err = p.createCRDs(ctx)
 	}
 	if err != nil || !controllers {
 		return p, err
 	}
-	p.keep(manager, "--kubeconfig="+p.Kubeconfig, "--leader-elect=false", "--secure-port=0", "--root-ca-file=ca.crt",
-		"--service-account-private-key-file=accounts.key", "--kube-api-qps=1000", "--kube-api-burst=2000")
+	p.supervise(manager, "--kubeconfig="+p.Kubeconfig, "--leader-elect=false", "--secure-port=0",
+		"--root-ca-file=ca.crt", "--service-account-private-key-file=accounts.key",
+		"--kube-api-qps=1000", "--kube-api-burst=2000")
 	return p, p.await(ctx, "kube-controller-manager", func() error {
 		_, err := client.CoreV1().ServiceAccounts(metav1.NamespaceSystem).Get(ctx, "default", metav1.GetOptions{})
 		return err
 	})
 }
 
-// policyFlags turn on MutatingAdmissionPolicy in the versions that have it as a beta feature. Package addons uses it.
+// policyFlags returns the flags that enable MutatingAdmissionPolicy, if the kube-apiserver at the path server has it as
+// a beta feature. Package addons uses such a policy.
 func policyFlags(ctx context.Context, server string) []string {
-	version, _ := exec.CommandContext(ctx, server, "--version").Output() // the start reports a broken program
+	version, _ := exec.CommandContext(ctx, server, "--version").Output() // Start reports a broken program
 	if bytes.Contains(version, []byte(" v1.34.")) || bytes.Contains(version, []byte(" v1.35.")) {
 		return []string{"--feature-gates=MutatingAdmissionPolicy=true",
 			"--runtime-config=admissionregistration.k8s.io/v1beta1=true"}
@@ -148,8 +153,9 @@ func policyFlags(ctx context.Context, server string) []string {
 	return nil
 }
 
-// advertised is an address for documentation: the API server wants one of its Services' family, and nobody uses it.
-func advertised(serviceCIDRs string) string {
+// advertiseAddress returns a value for --advertise-address. The API server requires an address in the IP family of the
+// first Service CIDR. Nothing connects to it, so it comes from a range reserved for documentation.
+func advertiseAddress(serviceCIDRs string) string {
 	if first, _, _ := strings.Cut(serviceCIDRs, ","); strings.Contains(first, ":") {
 		return "2001:db8::1"
 	}
@@ -168,33 +174,35 @@ func freePorts(n int) (ports []string, err error) {
 	return ports, nil
 }
 
-// keep runs a program until Stop, and starts it again whenever it ends.
-func (p *Plane) keep(program string, args ...string) {
+// supervise runs a program in the background until Stop, and restarts it whenever it exits.
+func (p *Plane) supervise(program string, args ...string) {
 	p.running.Go(func() {
-		for p.life.Err() == nil {
-			c := exec.CommandContext(p.life, program, args...)
-			said := &lastLines{}
-			c.Dir, c.Stdout, c.Stderr = p.dir, said, said
-			err := runTied(c)
+		for p.lifetime.Err() == nil {
+			c := exec.CommandContext(p.lifetime, program, args...)
+			output := &tailWriter{}
+			c.Dir = p.dir
+			c.Stdout = output
+			c.Stderr = output
+			err := runChild(c)
 			select {
-			case p.failed <- fmt.Errorf("%s ended (%v): %s", filepath.Base(program), err, bytes.TrimSpace(said.text)):
-			default: // only the start listens
+			case p.failed <- fmt.Errorf("%s ended (%v): %s", filepath.Base(program), err, bytes.TrimSpace(output.text)):
+			default: // only Start reads the channel
 			}
 			select {
-			case <-p.life.Done():
+			case <-p.lifetime.Done():
 			case <-time.After(time.Second):
 			}
 		}
 	})
 }
 
-// lastLines keeps the end of what a program says.
-type lastLines struct{ text []byte }
+// tailWriter keeps the last bytes written to it, to quote a program's output in an error.
+type tailWriter struct{ text []byte }
 
-func (l *lastLines) Write(b []byte) (int, error) {
-	const most = 600
+func (l *tailWriter) Write(b []byte) (int, error) {
+	const maxBytes = 600
 	l.text = append(l.text, b...)
-	l.text = l.text[max(len(l.text)-most, 0):]
+	l.text = l.text[max(len(l.text)-maxBytes, 0):]
 	return len(b), nil
 }
 
@@ -217,8 +225,8 @@ func (p *Plane) await(ctx context.Context, what string, ready func() error) erro
 	}
 }
 
-// define creates the definitions of Egresses and pools.
-func (p *Plane) define(ctx context.Context) error {
+// createCRDs creates the CustomResourceDefinitions in deploy.CRDs, such as Egress and the IP pools.
+func (p *Plane) createCRDs(ctx context.Context) error {
 	client, err := dynamic.NewForConfig(p.Config)
 	if err != nil {
 		return err

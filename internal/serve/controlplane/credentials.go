@@ -22,8 +22,8 @@ import (
 func (p *Plane) writeCredentials(server string) error {
 	files := map[string][]byte{}
 	var errs [3]error
-	files["ca.crt"], files["admin.crt"], files["admin.key"], errs[0] = issue()
-	files["etcd-ca.crt"], files["etcd.crt"], files["etcd.key"], errs[1] = issue()
+	files["ca.crt"], files["admin.crt"], files["admin.key"], errs[0] = issueCertificate()
+	files["etcd-ca.crt"], files["etcd.crt"], files["etcd.key"], errs[1] = issueCertificate()
 	files["accounts.key"], errs[2] = keyutil.MakeEllipticPrivateKeyPEM()
 	err := errors.Join(errs[:]...)
 	if err != nil {
@@ -43,14 +43,14 @@ func (p *Plane) writeCredentials(server string) error {
 	return err
 }
 
-// issue makes an authority, and the one certificate that it ever signs: of an administrator, and of a server on
-// loopback.
-func issue() (authority, certificate, key []byte, err error) {
+// issueCertificate creates a new CA, and the only certificate that this CA ever signs. The certificate is valid both
+// for a cluster administrator and for a server on 127.0.0.1. All results are PEM-encoded.
+func issueCertificate() (authority, certificate, key []byte, err error) {
 	signer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	own, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	leafKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -63,13 +63,13 @@ func issue() (authority, certificate, key []byte, err error) {
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: ca.NotAfter, KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}, ca, own.Public(), signer)
+	}, ca, leafKey.Public(), signer)
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	var errs [3]error
 	authority, errs[0] = cert.EncodeCertificates(ca)
 	certificate, errs[1] = cert.EncodeCertificates(&x509.Certificate{Raw: der})
-	key, errs[2] = keyutil.MarshalPrivateKeyToPEM(own)
+	key, errs[2] = keyutil.MarshalPrivateKeyToPEM(leafKey)
 	return authority, certificate, key, errors.Join(errs[:]...)
 }

@@ -16,8 +16,9 @@ import (
 	"time"
 )
 
-// egressConfig sends every connection of the API server "into the cluster" to a proxy: those to webhooks and
-// APIServices behind Services, to kubelets, and those of the proxy subresources. A webhook's URL is dialled directly.
+// egressConfig is the EgressSelectorConfiguration that sends all the API server's connections into the cluster through
+// a proxy. These are the connections to kubelets, to webhooks and APIServices behind Services, and for proxy
+// subresources. A webhook with a URL is dialled directly.
 const egressConfig = `apiVersion: apiserver.k8s.io/v1beta1
 kind: EgressSelectorConfiguration
 egressSelections:
@@ -30,26 +31,31 @@ egressSelections:
         tlsConfig: {caBundle: egress-ca.crt, clientCert: egress.crt, clientKey: egress.key}
 `
 
-// serveEgress runs the proxy that keeps the API server from dialling simulated addresses on the real network.
+// serveEgress starts the proxy that keeps the API server from dialling simulated addresses on the real network, and
+// writes the files that the API server needs to use it.
 func (p *Plane) serveEgress() error {
-	authority, certificate, key, err := issue()
+	authority, certificate, key, err := issueCertificate()
 	if err != nil {
 		return err
 	}
-	own, err := tls.X509KeyPair(certificate, key)
+	serverCert, err := tls.X509KeyPair(certificate, key)
 	if err != nil {
 		return err
 	}
 	clients := x509.NewCertPool()
 	clients.AppendCertsFromPEM(authority)
-	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{own}, ClientCAs: clients,
-		ClientAuth: tls.RequireAndVerifyClientCert, MinVersion: tls.VersionTLS12})
+	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{
+		Certificates: []tls.Certificate{serverCert},
+		ClientCAs:    clients,
+		ClientAuth:   tls.RequireAndVerifyClientCert,
+		MinVersion:   tls.VersionTLS12,
+	})
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: http.HandlerFunc(tunnel), ReadHeaderTimeout: 10 * time.Second,
+	server := &http.Server{Handler: http.HandlerFunc(handleConnect), ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog: log.New(io.Discard, "", 0)}
-	context.AfterFunc(p.life, func() { _ = server.Close() })
+	context.AfterFunc(p.lifetime, func() { _ = server.Close() })
 	p.running.Go(func() { _ = server.Serve(l) }) // ends with Close
 	for file, data := range map[string][]byte{"egress-ca.crt": authority, "egress.crt": certificate, "egress.key": key,
 		"egress.yaml": fmt.Appendf(nil, egressConfig, l.Addr())} {
@@ -60,27 +66,28 @@ func (p *Plane) serveEgress() error {
 	return nil
 }
 
-// isReal reports whether a host is outside the simulator. That is true of the simulated kubelet, which listens on
-// loopback, and of the name in an ExternalName Service unless it is a name in the cluster.
-func isReal(host string) bool {
+// isRealHost reports whether host is outside the simulator, so that the proxy may dial it. The real hosts are 127.0.0.1
+// and ::1, for the simulated kubelet, and DNS names outside the cluster, as in an ExternalName Service.
+func isRealHost(host string) bool {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return a == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || a == netip.IPv6Loopback()
 	}
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	last := host[strings.LastIndexByte(host, '.')+1:]
-	numeric := last == "" || '0' <= last[0] && last[0] <= '9' // a resolver may read it as an address
+	numeric := last == "" || ('0' <= last[0] && last[0] <= '9') // a resolver may read it as an address
 	return !numeric && last != "svc" && !strings.HasSuffix(host, ".cluster.local")
 }
 
-// tunnel answers a CONNECT request. The API server passes the reason phrase of a refusal on to its client.
-func tunnel(w http.ResponseWriter, r *http.Request) {
+// handleConnect serves an HTTP CONNECT request: it tunnels to a real host, and refuses any other. The reason for a
+// refusal is in the status line, which the API server passes on to its client.
+func handleConnect(w http.ResponseWriter, r *http.Request) {
 	client, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return
 	}
 	defer client.Close() //nolint:errcheck // the tunnel has ended
 	host, _, err := net.SplitHostPort(r.RequestURI)
-	if err != nil || r.Method != http.MethodConnect || !isReal(host) {
+	if err != nil || r.Method != http.MethodConnect || !isRealHost(host) {
 		fmt.Fprint(client, "HTTP/1.1 502 this address is simulated, and no server runs there\r\n\r\n")
 		return
 	}
@@ -93,7 +100,7 @@ func tunnel(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(client, "HTTP/1.1 200 OK\r\n\r\n")
 	ended := make(chan struct{}, 2)
 	pipe := func(to, from net.Conn) {
-		_, _ = io.Copy(to, from) // the two ends see the error themselves
+		_, _ = io.Copy(to, from) // both peers notice the error themselves
 		ended <- struct{}{}
 	}
 	go pipe(target, client)

@@ -6,28 +6,31 @@ import (
 	"time"
 )
 
-// clock translates virtual time into the machine's. Both run at the same speed, except that virtual time jumps ahead
-// while agents have work. The clock has a mark for the end of each jump.
-type clock struct{ marks []mark }
+// clockMapper converts virtual time to wall-clock time. Both run at the same speed, except that virtual time jumps
+// ahead while agents have work. The mapper keeps a clockMark for the end of each jump.
+type clockMapper struct{ marks []clockMark }
 
-type mark struct {
+// clockMark is a reading of both clocks at the same moment.
+type clockMark struct {
 	virtual time.Duration
-	// unixNanos is the wall clock, which goes on while a laptop sleeps.
+	// unixNanos is the wall clock. Unlike the monotonic clock, it keeps running while a laptop sleeps.
 	unixNanos int64
 }
 
 const (
 	// maxDrift is how far the clocks may move apart without a new mark.
 	maxDrift = 100 * time.Millisecond
-	// maxMarks bounds the memory. Beyond it, the oldest times become less exact.
+	// maxMarks limits the number of marks. Beyond it, old marks are thinned out, so the oldest times become less exact.
 	maxMarks = 4096
 )
 
-// project returns the machine's time for a virtual time, if there was no jump after the mark.
-func (m mark) project(virtual time.Duration) int64 { return m.unixNanos + int64(virtual-m.virtual) }
+// project returns the wall-clock time, in Unix nanoseconds, for a virtual time. It assumes that no jump followed m.
+func (m clockMark) project(virtual time.Duration) int64 {
+	return m.unixNanos + int64(virtual-m.virtual)
+}
 
-// note records what both clocks show.
-func (c *clock) note(virtual time.Duration, now time.Time) {
+// record adds a mark for the current readings of both clocks, unless the last mark predicts them to within maxDrift.
+func (c *clockMapper) record(virtual time.Duration, now time.Time) {
 	if n := len(c.marks); n > 0 && time.Duration(c.marks[n-1].project(virtual)-now.UnixNano()).Abs() < maxDrift {
 		return
 	}
@@ -37,11 +40,12 @@ func (c *clock) note(virtual time.Duration, now time.Time) {
 		}
 		c.marks = slices.Delete(c.marks, maxMarks/4, maxMarks/2)
 	}
-	c.marks = append(c.marks, mark{virtual, now.UnixNano()})
+	c.marks = append(c.marks, clockMark{virtual, now.UnixNano()})
 }
 
-// at returns when the virtual clock has passed a time. There must be a mark.
-func (c *clock) at(virtual time.Duration) time.Time {
+// wallTime returns the wall-clock time at which the virtual clock reached the given time. record must have been called
+// before.
+func (c *clockMapper) wallTime(virtual time.Duration) time.Time {
 	next := sort.Search(len(c.marks), func(i int) bool { return c.marks[i].virtual >= virtual })
 	switch next {
 	case 0:

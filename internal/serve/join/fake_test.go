@@ -19,14 +19,15 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 )
 
-// fakeAPI is an API server for any resource, with versions, preconditions and watches, but without validation.
+// fakeAPI is an API server for any resource. It has resourceVersions, preconditions and watches, but no validation.
 type fakeAPI struct {
 	*httptest.Server
 	mu       sync.Mutex
 	version  int
 	objects  map[string]map[string]*unstructured.Unstructured // by resource, and namespace/name
 	watchers map[chan []byte]string
-	// before is called for each request without the lock. If it returns a status, the request fails with it.
+	// before is called for each request, without the lock. If it returns a non-zero HTTP status, the request fails with
+	// that status.
 	before func(r *http.Request) int
 }
 
@@ -46,7 +47,7 @@ func (f *fakeAPI) intercept(before func(*http.Request) int) {
 	f.before = before
 }
 
-// must makes a request that is not intercepted.
+// must sends a request that bypasses before, and fails the test on an error.
 func (f *fakeAPI) must(t *testing.T, method, path, body string) {
 	t.Helper()
 	if status, _ := f.do(method, path, []byte(body)); status != http.StatusOK {
@@ -65,7 +66,8 @@ func (f *fakeAPI) field(path string, field ...string) string {
 func split(path string) (resource, namespace, name, sub string) {
 	parts := strings.Split(strings.Replace(path, "/api/", "/apis/core/", 1), "/")[4:]
 	if len(parts) > 2 && parts[0] == "namespaces" {
-		namespace, parts = parts[1], parts[2:]
+		namespace = parts[1]
+		parts = parts[2:]
 	}
 	parts = append(parts, "", "")
 	return parts[0], namespace, parts[1], parts[2]
@@ -77,14 +79,16 @@ func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	before := f.before
 	f.mu.Unlock()
 	body, _ := io.ReadAll(r.Body)
-	status, answer := 0, any(nil)
+	status := 0
+	answer := any(nil)
 	if before != nil {
 		status = before(r)
 	}
 	switch {
 	case status != 0:
 	case r.URL.Path == "/version":
-		status, answer = http.StatusOK, map[string]string{"gitVersion": "v1.34.0"}
+		status = http.StatusOK
+		answer = map[string]string{"gitVersion": "v1.34.0"}
 	case strings.Contains(r.URL.Path, "admissionregistration"), strings.Contains(r.URL.Path, "/apiextensions"):
 		status = http.StatusNotFound
 	case r.URL.Query().Has("watch"):
@@ -100,14 +104,15 @@ func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(answer)
 }
 
-// watch begins with the objects that are newer than the list. No test deletes one between a list and its watch.
+// watch first sends the objects that are newer than the requested resourceVersion. It does not replay deletions,
+// because no test deletes an object between a list and its watch.
 func (f *fakeAPI) watch(w http.ResponseWriter, r *http.Request) {
 	resource, _, _, _ := split(r.URL.Path)
 	events := make(chan []byte, 4096)
 	f.mu.Lock()
 	f.watchers[events] = resource
 	for _, o := range f.objects[resource] {
-		if versionOf(o) > number(r.URL.Query().Get("resourceVersion")) {
+		if versionOf(o) > parseVersion(r.URL.Query().Get("resourceVersion")) {
 			events <- event("ADDED", o)
 		}
 	}
@@ -138,7 +143,9 @@ func (f *fakeAPI) do(method, path string, body []byte) (int, any) {
 	if f.objects[resource] == nil {
 		f.objects[resource] = map[string]*unstructured.Unstructured{}
 	}
-	old, o, what := f.objects[resource][namespace+"/"+name], &unstructured.Unstructured{}, "MODIFIED"
+	old := f.objects[resource][namespace+"/"+name]
+	o := &unstructured.Unstructured{}
+	what := "MODIFIED"
 	switch {
 	case method == "GET" && name == "":
 		var items []any
@@ -165,7 +172,8 @@ func (f *fakeAPI) do(method, path string, body []byte) (int, any) {
 		if options.Preconditions != nil && *options.Preconditions.UID != old.GetUID() {
 			return http.StatusConflict, nil
 		}
-		o, what = old.DeepCopy(), "DELETED"
+		o = old.DeepCopy()
+		what = "DELETED"
 	default:
 		data, err := old.MarshalJSON()
 		if resource == "pods" {

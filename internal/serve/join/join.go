@@ -1,12 +1,13 @@
-// Package join puts simulated nodes under a real API server. The simulator keeps its own API as a copy of the real one,
-// so that agents, kubelets and controllers run as in any scenario:
+// Package join connects simulated nodes to a real API server. The simulator keeps a copy of the real API objects in
+// sim/kube, so that its agents, kubelets and controllers run as in any scenario. Begin reading at Start; pairs.go keeps
+// each object and its copy in sync.
 //
-//	real API server ──watch.go: all objects──▶ pairs.go ◀──▶ sim/kube ◀──▶ kubelets, agents, stand-in controllers
+//	real API server ──watch.go: all objects──▶ pairs.go ◀──▶ sim/kube ◀──▶ kubelets, agents, built-in controllers
 //	     ▲    │                                   │                              ▲
 //	     │    └──exec──▶ kubelet.go ──────────────┼───────simulated packets──────┘
-//	     └──────push.go: what the tank wrote──────┘
+//	     └──────push.go: the simulator's writes───┘
 //
-// One lock guards the simulator. Virtual time follows the clock, and jumps ahead while agents have work.
+// One lock guards the simulator. Virtual time follows the wall clock, and jumps ahead while agents have work.
 package join
 
 import (
@@ -33,227 +34,250 @@ import (
 	"towtank/sim/kube"
 )
 
-// Options say what joins.
+// Options configures the simulated nodes that Start adds to a cluster.
 type Options struct {
 	Nodes []string
-	// Settings are options of the scenario language. Families and Service networks are the cluster's by default.
+	// Settings are options of the scenario language, as key=value. The IP families and Service CIDRs default to the
+	// cluster's.
 	Settings []string
 	Seed     uint64
-	// Beside allows a cluster that has real nodes.
+	// Beside allows joining a cluster that has real nodes.
 	Beside bool
-	// Own says that package controlplane runs the API server.
+	// Own is set if package controlplane runs the API server.
 	Own bool
-	// Volumes binds claims to simulated volumes, and LoadBalancers gives such Services an address.
+	// Volumes binds PersistentVolumeClaims to simulated volumes. LoadBalancers assigns addresses to Services of type
+	// LoadBalancer.
 	Volumes, LoadBalancers bool
-	// Endless is for a cluster that people use, and not a test. Pods start and terminate in real time, and the history
-	// that only assertions read is dropped, so that memory does not grow.
+	// Endless is for a long-running, interactive cluster rather than a test. Pods start and terminate in real time, and
+	// the history that only assertions read is dropped, so that memory does not grow.
 	Endless bool
 	// Strict keeps a Pod from starting while a Secret or a ConfigMap that it needs is missing.
 	Strict bool
-	// Observer hears of the steps of Live; nil: nobody does.
+	// Observer, if not nil, receives the result of each step that runs in Nodes.Live.
 	Observer scenarios.Observer
-	// Warn is told what goes wrong, each text once.
+	// Warn, if not nil, is called with warnings. Repeated messages are suppressed.
 	Warn func(text string)
 }
 
-// Nodes are simulated nodes that have joined. Who uses Live holds their lock.
+// Nodes is a set of simulated nodes that have joined a real API server. Callers must hold its lock (see Lock) while
+// they use Live.
 type Nodes struct {
 	Live *scenarios.Live
-	// StandsIn says for which of the cluster's programs the tank does.
+	// StandsIn records which parts of the control plane, such as the scheduler and the controllers, the simulator
+	// provides because the cluster lacks them.
 	StandsIn kube.Following
 
 	// These fields do not change after Start.
-	o       Options
-	cluster ownership
-	view    nodeView
-	objects dynamic.Interface
-	typed   kubernetes.Interface
-	kubelet net.Listener
-	addons  *addons.Addons
-	stop    context.CancelFunc
-	wake    chan struct{}
-	pushes  workqueue.TypedRateLimitingInterface[name]
+	options         Options
+	cluster         ownership
+	view            nodeView
+	dynamicClient   dynamic.Interface
+	typedClient     kubernetes.Interface
+	kubeletListener net.Listener
+	addons          *addons.Addons
+	stop            context.CancelFunc
+	wake            chan struct{}
+	pushQueue       workqueue.TypedRateLimitingInterface[objectID]
 
 	running sync.WaitGroup
 	warned  warnings
 
 	// mu guards the remaining fields, and everything in the simulator.
-	mu         sync.Mutex
-	world      *sim.World
-	api        *sim.External
-	observer   lastStep
-	pairs      map[name]*pair
-	served     map[kube.Kind]dynamic.NamespaceableResourceInterface
-	seen       map[kube.Kind]uint64    // the resource version up to which the watch has delivered
-	writer     party                   // whose change the simulated API is storing
-	writes     uint64                  // how many changes the simulator has made
-	unassigned int                     // changes of Services that need a load balancer, since the last assignment
-	missed     map[string]int          // for how many seconds a node has been offline
-	started    map[string]bool         // Pods whose command is about to run
-	outputs    map[string]output       // of the commands of Pods
-	unchecked  map[string]*[]reference // by Pod, until checkReferences lets it start
-	clock      clock
-	changed    chan struct{} // closed at the next change of an object or fault
+	mu             sync.Mutex
+	world          *sim.World
+	apiServerHost  *sim.External
+	observer       lastStepObserver
+	pairs          map[objectID]*objectPair
+	clientByKind   map[kube.Kind]dynamic.NamespaceableResourceInterface
+	watchedVersion map[kube.Kind]uint64 // the resourceVersion of the last watch event or list
+	writer         actor                // the origin of the change that sim/kube is storing
+	writeCount     uint64               // how many changes the simulator has made
+	// updates of Services that need a load balancer address, since the last assignment
+	unassigned      int
+	offlineSeconds  map[string]int  // by node name
+	pendingCommands map[string]bool // keys of the Pods whose command is about to run
+	outputByPod     map[string]commandOutput
+	uncheckedRefs   map[string]*[]reference // by Pod key, until checkReferences lets the Pod start
+	clock           clockMapper
+	changed         chan struct{} // closed at the next change of an object or fault
 }
 
-// How many requests write at once, and how long one may take.
+// pushWorkers is the number of concurrent writes to the API server. requestTimeout limits each API request.
 const (
-	writers      = 16
-	requestLimit = 10 * time.Second
+	pushWorkers    = 16
+	requestTimeout = 10 * time.Second
 )
 
-// Start returns when the nodes are Ready in the cluster. The context ends only the start.
+// Start creates the simulated nodes, registers them with the API server in config, and returns when they are Ready. ctx
+// applies only to the startup; call Stop or Leave to stop the nodes.
 func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err error) {
 	config = rest.CopyConfig(config)
-	config.QPS, config.WarningHandler = -1, rest.NoWarnings{}
-	n := &Nodes{o: o, wake: make(chan struct{}, 1), pairs: map[name]*pair{}, changed: make(chan struct{}),
-		served: map[kube.Kind]dynamic.NamespaceableResourceInterface{}, seen: map[kube.Kind]uint64{},
-		missed: map[string]int{}, started: map[string]bool{}, outputs: map[string]output{}, writer: simulator,
-		unchecked: map[string]*[]reference{}}
-	if n.objects, err = dynamic.NewForConfig(config); err != nil {
+	config.QPS = -1
+	config.WarningHandler = rest.NoWarnings{}
+	n := &Nodes{
+		options:         o,
+		wake:            make(chan struct{}, 1),
+		pairs:           map[objectID]*objectPair{},
+		changed:         make(chan struct{}),
+		clientByKind:    map[kube.Kind]dynamic.NamespaceableResourceInterface{},
+		watchedVersion:  map[kube.Kind]uint64{},
+		offlineSeconds:  map[string]int{},
+		pendingCommands: map[string]bool{},
+		outputByPod:     map[string]commandOutput{},
+		writer:          simulator,
+		uncheckedRefs:   map[string]*[]reference{},
+	}
+	if n.dynamicClient, err = dynamic.NewForConfig(config); err != nil {
 		return nil, err
 	}
-	if n.typed, err = kubernetes.NewForConfig(config); err != nil {
+	if n.typedClient, err = kubernetes.NewForConfig(config); err != nil {
 		return nil, err
 	}
-	found, err := n.look(ctx)
+	found, err := n.inspectCluster(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("the API server at %s: %w", config.Host, err)
 	}
-	if err := n.simulate(found); err != nil {
+	if err := n.createWorld(found); err != nil {
 		return nil, err
 	}
-	if n.kubelet, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+	if n.kubeletListener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		return nil, err
 	}
-	if err := n.claim(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("the API server at %s: %w", config.Host, err), n.kubelet.Close())
+	if err := n.acquireLease(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("the API server at %s: %w", config.Host, err), n.kubeletListener.Close())
 	}
-	life, stop := context.WithCancel(klog.NewContext(context.Background(), logr.Discard()))
+	lifetime, stop := context.WithCancel(klog.NewContext(context.Background(), logr.Discard()))
 	n.stop = stop
-	n.pushes = workqueue.NewTypedRateLimitingQueue(
-		workqueue.NewTypedItemExponentialFailureRateLimiter[name](50*time.Millisecond, 2*time.Second))
-	n.addons = addons.New(n.objects, addons.Options{Webhooks: n.cluster != shared, Volumes: o.Volumes,
-		ControllerManager: !n.StandsIn.Controllers, Simulates: simulates, Warn: n.warn})
-	if err := n.start(ctx, life); err != nil {
+	n.pushQueue = workqueue.NewTypedRateLimitingQueue(
+		workqueue.NewTypedItemExponentialFailureRateLimiter[objectID](50*time.Millisecond, 2*time.Second))
+	n.addons = addons.New(n.dynamicClient, addons.Options{Webhooks: n.cluster != sharedCluster, Volumes: o.Volumes,
+		ControllerManager: !n.StandsIn.Controllers, Simulates: canRunCommand, Warn: n.warn})
+	if err := n.start(ctx, lifetime); err != nil {
 		return nil, errors.Join(err, n.Leave())
 	}
 	return n, nil
 }
 
-// start starts the goroutines, which run until life ends.
-func (n *Nodes) start(ctx, life context.Context) (err error) {
-	n.running.Go(func() { every(life, leaseEvery*time.Second, func() { n.heartbeat(life) }) })
-	if err := n.serveKubelet(life); err != nil {
+// start starts the background goroutines, which run until lifetime is done. It waits, within ctx, until the nodes are
+// registered and the add-ons are ready.
+func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
+	n.running.Go(func() { every(lifetime, leaseRenewSeconds*time.Second, func() { n.heartbeat(lifetime) }) })
+	if err := n.serveKubelet(lifetime); err != nil {
 		return err
 	}
-	if err := n.addons.Start(ctx, life); err != nil {
+	if err := n.addons.Start(ctx, lifetime); err != nil {
 		return err
 	}
 	if n.view, err = n.chooseView(ctx); err != nil {
 		return err
 	}
-	n.own()
-	if err := n.watch(ctx, life); err != nil {
+	n.observeSimulator()
+	if err := n.watch(ctx, lifetime); err != nil {
 		return err
 	}
-	n.serveAPI()
-	for range writers {
-		n.running.Go(func() { n.push(life) })
+	n.ensureAPIServerSlice()
+	for range pushWorkers {
+		n.running.Go(func() { n.runPushWorker(lifetime) })
 	}
-	n.running.Go(func() { n.reportEvents(life) })
-	n.running.Go(func() { every(life, checkReferencesEvery, func() { n.checkReferences(life) }) })
-	if err := n.registered(ctx); err != nil {
+	n.running.Go(func() { n.reportEvents(lifetime) })
+	n.running.Go(func() { every(lifetime, referenceCheckInterval, func() { n.checkReferences(lifetime) }) })
+	if err := n.waitForNodes(ctx); err != nil {
 		return err
 	}
-	n.running.Go(func() { n.run(life) })
+	n.running.Go(func() { n.run(lifetime) })
 	return n.addons.Ready(ctx)
 }
 
-// simulate makes the world, with its nodes.
-func (n *Nodes) simulate(settings []string) error {
+// createWorld creates the simulated world and its nodes. settings are the scenario options detected in the cluster;
+// Options.Settings override them.
+func (n *Nodes) createWorld(settings []string) error {
 	settings = slices.DeleteFunc(settings, func(found string) bool {
 		key, _, _ := strings.Cut(found, "=")
-		return slices.ContainsFunc(n.o.Settings, func(given string) bool { return strings.HasPrefix(given, key+"=") })
+		overrides := func(given string) bool { return strings.HasPrefix(given, key+"=") }
+		return slices.ContainsFunc(n.options.Settings, overrides)
 	})
-	// Virtual time runs fast while there is work: audits by it would be most of that.
+	// Virtual time runs fast while there is work, so audits at the default interval would make up most of that work.
 	text := fmt.Sprintf("option auditEvery=1h\noption %s\nnodes %s\n",
-		strings.Join(slices.Concat(settings, n.o.Settings), "\noption "), strings.Join(n.o.Nodes, " "))
+		strings.Join(slices.Concat(settings, n.options.Settings), "\noption "), strings.Join(n.options.Nodes, " "))
 	f, err := lang.Parse("the tank", []byte(text))
 	if err != nil {
 		return err
 	}
-	observer := n.o.Observer
+	observer := n.options.Observer
 	if observer == nil {
 		observer = &n.observer
 	}
-	_, err = scenarios.Run(f, scenarios.Options{Seed: n.o.Seed, NoEnd: true, NoInvariants: true,
+	_, err = scenarios.Run(f, scenarios.Options{Seed: n.options.Seed, NoEnd: true, NoInvariants: true,
 		Hook: func(w *sim.World) {
-			n.world, w.OwnPodsOnly = w, true
+			n.world = w
+			w.OwnPodsOnly = true
 			w.Kube.Follow(n.StandsIn)
-			if n.o.Endless {
+			if n.options.Endless {
 				w.PodsInRealTime()
 			}
 		},
 		Live: func(l *scenarios.Live) { n.Live = l },
 	}, observer)
 	if err == nil {
-		n.api, err = n.world.AddAPIServer(apiPort)
+		n.apiServerHost, err = n.world.AddAPIServer(apiPort)
 	}
 	return err
 }
 
-// Lock takes the simulator, with all done that it has heard of.
+// Lock takes exclusive access to the simulator, and then lets it process all changes that it has received.
 func (n *Nodes) Lock() {
 	n.mu.Lock()
 	n.settle()
 }
 
-// Unlock gives the simulator back.
+// Unlock releases the simulator.
 func (n *Nodes) Unlock() {
-	n.clock.note(n.world.Now(), time.Now())
+	n.clock.record(n.world.Now(), time.Now())
 	n.mu.Unlock()
 }
 
+// settle runs the simulator until it is idle, and reports its problems as warnings. The caller must hold the lock.
 func (n *Nodes) settle() {
 	n.world.Kube.Sync()
 	if n.unassigned > 0 {
 		n.unassigned = 0
 		n.assignLoadBalancers()
 	}
-	_ = n.world.Settle(2 * time.Second) // what is refused is tried again later, as on a real node
+	_ = n.world.Settle(2 * time.Second) // rejected writes are retried later, as on a real node
 	n.runCommands()
 	for _, p := range n.world.Problems() {
 		n.warn("in the simulator: %s", p)
 	}
 }
 
+// run settles the simulator after each change, and advances virtual time every second, until ctx is done.
 func (n *Nodes) run(ctx context.Context) {
-	second := time.NewTicker(time.Second)
-	defer second.Stop()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-n.wake:
 			n.Lock()
-		case <-second.C:
+		case <-ticker.C:
 			n.Lock()
-			n.monitor()
-			_ = n.world.Advance(time.Second) // a livelock ends, and the next second goes on
+			n.monitorNodes()
+			_ = n.world.Advance(time.Second) // an error is a livelock; continue at the next tick
 		}
 		n.Unlock()
-		time.Sleep(5 * time.Millisecond) // what comes meanwhile is done together
+		time.Sleep(5 * time.Millisecond) // batch the changes that arrive meanwhile
 	}
 }
 
-// warnings are the texts that were printed lately.
+// warnings remembers the recently reported warnings, to suppress duplicates.
 type warnings struct {
 	sync.Mutex
 	known map[string]bool
 }
 
-// maxWarnings bounds the memory for warnings, many of which name a Pod.
+// maxWarnings limits the number of remembered warnings. Many warnings name a Pod, so the set could otherwise grow
+// forever.
 const maxWarnings = 1000
 
 func (n *Nodes) warn(format string, args ...any) {
@@ -261,12 +285,12 @@ func (n *Nodes) warn(format string, args ...any) {
 	w := &n.warned
 	w.Lock()
 	defer w.Unlock()
-	if w.known[text] || n.o.Warn == nil {
+	if w.known[text] || n.options.Warn == nil {
 		return
 	}
 	if w.known == nil || len(w.known) == maxWarnings {
 		w.known = map[string]bool{}
 	}
 	w.known[text] = true
-	n.o.Warn(text)
+	n.options.Warn(text)
 }

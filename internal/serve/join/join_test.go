@@ -22,18 +22,19 @@ import (
 
 const pods = "/api/v1/namespaces/default/pods"
 
-type joined struct {
+type fixture struct {
 	*WithT
 	*fakeAPI
 	nodes *Nodes
 	t     *testing.T
 }
 
-func joinFake(t *testing.T) *joined { return joinWith(t, Options{Own: true, Endless: true}) }
+func joinFake(t *testing.T) *fixture { return joinWith(t, Options{Own: true, Endless: true}) }
 
-func joinWith(t *testing.T, o Options) *joined {
-	o.Nodes, o.Seed = []string{"n1", "n2"}, 1
-	j := &joined{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
+func joinWith(t *testing.T, o Options) *fixture {
+	o.Nodes = []string{"n1", "n2"}
+	o.Seed = 1
+	j := &fixture{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
 	j.SetDefaultEventuallyTimeout(time.Minute)
 	config := &rest.Config{Host: j.URL, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
 	var err error
@@ -43,18 +44,20 @@ func joinWith(t *testing.T, o Options) *joined {
 	return j
 }
 
-func (j *joined) create(name string) {
+func (j *fixture) create(name string) {
 	j.must(j.t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"`+name+`","labels":{"app":"a"}},
 		"spec":{"nodeName":"n1","containers":[{"name":"c","image":"c"}]}}`)
 }
 
-func (j *joined) sync() { j.ExpectWithOffset(1, j.nodes.Sync(j.t.Context())).To(Succeed()) }
+func (j *fixture) sync() { j.ExpectWithOffset(1, j.nodes.Sync(j.t.Context())).To(Succeed()) }
 
-func (j *joined) phase(name string) string { return j.field(pods+"/"+name, "status", "phase") }
+func (j *fixture) phase(name string) string { return j.field(pods+"/"+name, "status", "phase") }
 
-// holdStatus stops the next write of a Pod's status until release is called. It returns when the request has arrived.
-func (j *joined) holdStatus(cause func()) (release func()) {
-	arrived, released := make(chan struct{}), make(chan struct{})
+// holdStatus calls cause, and returns once the resulting write of a Pod's status has reached the API server. The write
+// blocks until release is called.
+func (j *fixture) holdStatus(cause func()) (release func()) {
+	arrived := make(chan struct{})
+	released := make(chan struct{})
 	hold := sync.OnceFunc(func() {
 		close(arrived)
 		<-released
@@ -70,11 +73,11 @@ func (j *joined) holdStatus(cause func()) (release func()) {
 	return func() { close(released) }
 }
 
-func (j *joined) queued(key string) func() int {
+func (j *fixture) queuedEventCount(key string) func() int {
 	return func() int {
 		j.nodes.mu.Lock()
 		defer j.nodes.mu.Unlock()
-		return len(j.nodes.pairs[name{"Pod", key}].waiting)
+		return len(j.nodes.pairs[objectID{"Pod", key}].queuedEvents)
 	}
 }
 
@@ -82,7 +85,7 @@ func TestBothSidesChangeAPodDuringAWrite(t *testing.T) {
 	j := joinFake(t)
 	release := j.holdStatus(func() { j.create("a") })
 	j.must(t, "PATCH", pods+"/a", `{"metadata":{"labels":{"new":"label"}}}`)
-	j.Eventually(j.queued("default/a")).Should(Equal(1))
+	j.Eventually(j.queuedEventCount("default/a")).Should(Equal(1))
 	j.Expect(j.nodes.Do("pod-ready default/a false")).To(BeEmpty())
 	release()
 	j.sync()
@@ -96,7 +99,7 @@ func TestAPodIsReplacedDuringAWrite(t *testing.T) {
 	release := j.holdStatus(func() { j.create("a") })
 	j.must(t, "DELETE", pods+"/a", "")
 	j.create("a")
-	j.Eventually(j.queued("default/a")).Should(Equal(2))
+	j.Eventually(j.queuedEventCount("default/a")).Should(Equal(2))
 	release()
 	j.sync()
 	j.Expect(j.field(pods+"/a", "status", "podIP")).To(Equal("10.10.1.3"), "the first Pod had 10.10.1.2")
@@ -170,7 +173,7 @@ func TestSyncReportsARejectedWrite(t *testing.T) {
 	j.Expect(j.nodes.Sync(t.Context())).To(MatchError(ContainSubstring("writing Pod default/a to the API server")))
 }
 
-// The flag counts even while the cluster has no real node.
+// Options.Beside applies even while the cluster has no real node.
 func TestThePluginWritesNothingBesideRealNodes(t *testing.T) {
 	const pools = "/apis/crd.antrea.io/v1beta1/externalippools"
 	for beside, status := range map[bool]string{false: "map[total:2]", true: "<nil>"} {
@@ -184,11 +187,12 @@ func TestThePluginWritesNothingBesideRealNodes(t *testing.T) {
 
 var churn = flag.Int("churn", 900, "how many Pods come and go in TestDeletedPodsAreForgotten")
 
-// The limit is far below the size of the Pods, and above the noise of buffers.
+// The limit on heap growth is far below the total size of the Pods, and above the noise from buffers.
 func TestDeletedPodsAreForgotten(t *testing.T) {
 	slow.Test(t)
 	j := joinFake(t)
-	j.must(t, "POST", "/api/v1/namespaces/default/services", `{"apiVersion":"v1","kind":"Service","metadata":{"name":"s"},
+	const services = "/api/v1/namespaces/default/services"
+	j.must(t, "POST", services, `{"apiVersion":"v1","kind":"Service","metadata":{"name":"s"},
 		"spec":{"clusterIP":"10.96.0.2","clusterIPs":["10.96.0.2"],"ipFamilies":["IPv4"],"type":"ClusterIP",
 		"selector":{"app":"a"},"ports":[{"port":80,"targetPort":80,"protocol":"TCP"}]}}`)
 	const batch, limitBytes = 25, 300_000
@@ -205,7 +209,7 @@ func TestDeletedPodsAreForgotten(t *testing.T) {
 			}
 		}
 		j.sync()
-		// The simulator forgets once a second.
+		// The simulator drops its history once a second.
 		j.Eventually(func() int {
 			j.nodes.Lock()
 			defer j.nodes.Unlock()
@@ -213,7 +217,7 @@ func TestDeletedPodsAreForgotten(t *testing.T) {
 		}).Should(BeZero())
 		var m runtime.MemStats
 		runtime.GC()
-		runtime.GC() // the first collection only moves what pools hold
+		runtime.GC() // the first collection only moves the contents of sync.Pools
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
@@ -223,7 +227,7 @@ func TestDeletedPodsAreForgotten(t *testing.T) {
 	j.Expect(after - before).To(BeNumerically("<", limitBytes))
 }
 
-// A Pod lacks a Secret, and then its key. Only a strict kubelet waits for them.
+// A Pod's Secret is missing, and then only its key. The Pod waits for them only with Options.Strict.
 func TestMissingSecret(t *testing.T) {
 	t.Parallel() // it waits for the kubelet's retries
 	const secrets, events = "/api/v1/namespaces/default/secrets", "/api/v1/namespaces/default/events"

@@ -9,7 +9,7 @@ import (
 	"towtank/sim/kube"
 )
 
-func TestOthersConditionsStay(t *testing.T) {
+func TestRebaseKeepsConditionsOfOtherWriters(t *testing.T) {
 	pod := func(conditions ...corev1.PodConditionType) *corev1.Pod {
 		p := &corev1.Pod{}
 		for _, c := range conditions {
@@ -20,5 +20,6 @@ func TestOthersConditionsStay(t *testing.T) {
 	g := NewWithT(t)
 	merged, err := rebase(kube.KindPod, pod("PodScheduled"), pod("PodScheduled", "Ready"), pod("PodScheduled", "gate"))
 	g.Expect(err).NotTo(HaveOccurred())
-	g.Expect(merged.(*corev1.Pod).Status.Conditions).To(ConsistOf(pod("PodScheduled", "Ready", "gate").Status.Conditions))
+	want := pod("PodScheduled", "Ready", "gate").Status.Conditions
+	g.Expect(merged.(*corev1.Pod).Status.Conditions).To(ConsistOf(want))
 }

@@ -14,17 +14,19 @@ import (
 	"k8s.io/apimachinery/pkg/version"
 )
 
-// nodeView says how the simulated Nodes appear in the API server.
+// nodeView controls how the simulated Nodes appear in the real API server.
 type nodeView struct {
-	version string // of the kubelets
-	// podCIDRs is false where a controller manager may allocate them: it exits if it finds one outside its range.
+	version string // the kubelet version to report
+	// podCIDRs is whether to publish the Pod CIDRs. It is false if a controller manager may allocate them, because that
+	// exits if it finds a CIDR outside its range.
 	podCIDRs bool
-	// internalIPs is false where the API server would dial them to reach a kubelet.
+	// internalIPs is whether to publish the InternalIP addresses. It is false if the API server would dial them to
+	// reach a kubelet.
 	internalIPs bool
 }
 
 func (n *Nodes) chooseView(ctx context.Context) (nodeView, error) {
-	data, err := n.typed.CoreV1().RESTClient().Get().AbsPath("/version").DoRaw(ctx)
+	data, err := n.typedClient.CoreV1().RESTClient().Get().AbsPath("/version").DoRaw(ctx)
 	var info version.Info
 	if err == nil {
 		err = json.Unmarshal(data, &info)
@@ -34,9 +36,10 @@ func (n *Nodes) chooseView(ctx context.Context) (nodeView, error) {
 	}
 	view := nodeView{version: info.GitVersion}
 	switch {
-	case n.cluster == ours:
-		view.podCIDRs, view.internalIPs = true, true
-	case n.cluster == borrowed && !n.o.Beside:
+	case n.cluster == ownedCluster:
+		view.podCIDRs = true
+		view.internalIPs = true
+	case n.cluster == borrowedCluster && !n.options.Beside:
 		view.podCIDRs, view.internalIPs = n.StandsIn.Controllers, n.prefersHostname(ctx)
 	}
 	return view, nil
@@ -47,7 +50,7 @@ func (n *Nodes) chooseView(ctx context.Context) (nodeView, error) {
 // chosen. Neither address leaves the machine: the name is invalid, so no resolver looks it up.
 func (n *Nodes) prefersHostname(ctx context.Context) bool {
 	const invalidName = "towtank..invalid"
-	nodes := n.typed.CoreV1().Nodes()
+	nodes := n.typedClient.CoreV1().Nodes()
 	node, err := nodes.Create(ctx, &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "towtank-", Labels: map[string]string{simulatedLabel: "true"}},
 		Spec:       corev1.NodeSpec{Unschedulable: true},
@@ -58,33 +61,41 @@ func (n *Nodes) prefersHostname(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
-	answer := n.typed.CoreV1().RESTClient().Get().Resource("nodes").Name(node.Name).SubResource("proxy").Do(ctx).Error()
+	request := n.typedClient.CoreV1().RESTClient().Get().Resource("nodes").Name(node.Name).SubResource("proxy")
+	proxyErr := request.Do(ctx).Error()
 	if err := nodes.Delete(context.WithoutCancel(ctx), node.Name, metav1.DeleteOptions{}); err != nil {
 		n.warn("deleting Node %s: %v", node.Name, err)
 	}
-	return answer != nil && strings.Contains(answer.Error(), invalidName)
+	return proxyErr != nil && strings.Contains(proxyErr.Error(), invalidName)
 }
 
 func (n *Nodes) kubeletEndpoint() corev1.NodeDaemonEndpoints {
-	port := n.kubelet.Addr().(*net.TCPAddr).Port
+	port := n.kubeletListener.Addr().(*net.TCPAddr).Port
 	return corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: int32(port)}}
 }
 
-// guest reports whether the cluster does real work, so that only Pods that ask for it come to the simulated nodes.
-func (n *Nodes) guest() bool { return n.cluster == shared && !n.StandsIn.Controllers }
+// requiresToleration reports whether the cluster runs real workloads. The simulated Nodes are then tainted, and receive
+// only Pods that tolerate the taint.
+func (n *Nodes) requiresToleration() bool {
+	return n.cluster == sharedCluster && !n.StandsIn.Controllers
+}
 
-// publish turns the simulator's Node into the one for the API server. real is the one that is there, or nil.
-func (n *Nodes) publish(node, real *corev1.Node) {
+// prepareNodeForServer changes the simulator's Node, in place, to the form in which it is written to the real API
+// server. real is the API server's existing Node, or nil.
+func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
 	metav1.SetMetaDataLabel(&node.ObjectMeta, simulatedLabel, "true")
 	taint := corev1.Taint{Key: simulatedLabel, Effect: corev1.TaintEffectNoSchedule}
-	if n.guest() && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.MatchTaint(&taint) }) {
+	isSimulatedTaint := func(t corev1.Taint) bool { return t.MatchTaint(&taint) }
+	if n.requiresToleration() && !slices.ContainsFunc(node.Spec.Taints, isSimulatedTaint) {
 		node.Spec.Taints = append(node.Spec.Taints, taint)
 	}
 	switch {
-	case real != nil: // they cannot be changed
-		node.Spec.PodCIDR, node.Spec.PodCIDRs = real.Spec.PodCIDR, real.Spec.PodCIDRs
+	case real != nil: // Pod CIDRs are immutable
+		node.Spec.PodCIDR = real.Spec.PodCIDR
+		node.Spec.PodCIDRs = real.Spec.PodCIDRs
 	case !n.view.podCIDRs:
-		node.Spec.PodCIDR, node.Spec.PodCIDRs = "", nil
+		node.Spec.PodCIDR = ""
+		node.Spec.PodCIDRs = nil
 	}
 	status := &node.Status
 	if !n.view.internalIPs {
@@ -103,8 +114,9 @@ func (n *Nodes) publish(node, real *corev1.Node) {
 	status.Allocatable = status.Capacity
 }
 
-// adopt gives a Node from the API server the networks and addresses that its simulated machine has.
-func (n *Nodes) adopt(node *corev1.Node) {
+// setSimulatedAddresses replaces the Pod CIDRs and InternalIPs of node, which came from the real API server, with the
+// values of its simulated machine.
+func (n *Nodes) setSimulatedAddresses(node *corev1.Node) {
 	machine := n.world.Node(node.Name)
 	node.Spec.PodCIDRs = nil
 	for _, network := range machine.PodCIDRs() {

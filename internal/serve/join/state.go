@@ -1,6 +1,6 @@
 package join
 
-// state says how the simulator's copy of an object relates to the API server's.
+// syncState is the state of the simulator's copy of an object, relative to the object in the real API server.
 //
 //	          changed               begun                changed
 //	inSync ───────────▶ unwritten ───────────▶ writing ───────────▶ outdated
@@ -8,53 +8,53 @@ package join
 //	   │                  │    └────────────────┘  │                   │
 //	   │                  └────────────────────────┼───────ended───────┘
 //	   └───────────────────succeeded───────────────┘
-type state uint8
+type syncState uint8
 
 const (
 	// inSync: the copy has no change that the API server lacks.
-	inSync state = iota
+	inSync syncState = iota
 	// unwritten: the simulator has changed the copy, and the pair is in the queue of writes.
 	unwritten
-	// writing: a request is in flight. Only its goroutine may change pair.real, so watch events are queued.
+	// writing: a request is in flight. Only its goroutine may change objectPair.real, so watch events are queued.
 	writing
-	// outdated: as writing, but the simulator has changed the copy again since the request began.
+	// outdated: like writing, but the simulator has changed the copy again since the request began.
 	outdated
 )
 
-// changed returns the state after the simulator has changed the copy.
-func (s state) changed() state {
+// afterChange returns the state after the simulator has changed the copy.
+func (s syncState) afterChange() syncState {
 	if s.inFlight() {
 		return outdated
 	}
 	return unwritten
 }
 
-// ended returns the state after the request in flight has returned err.
-func (s state) ended(err error) state {
+// afterWrite returns the state after the request in flight has returned err.
+func (s syncState) afterWrite(err error) syncState {
 	if s == writing && err == nil {
 		return inSync
 	}
 	return unwritten
 }
 
-func (s state) inFlight() bool { return s == writing || s == outdated }
+func (s syncState) inFlight() bool { return s == writing || s == outdated }
 
-// party is who has created or is writing an object.
-type party uint8
+// actor is the side that created or is writing an object: the real API server or the simulator.
+type actor uint8
 
 const (
-	apiServer party = iota
+	apiServer actor = iota
 	simulator
 )
 
-// ownership says whose cluster the nodes have joined.
+// ownership classifies the joined cluster by who runs its API server, and by whether it has real nodes.
 type ownership uint8
 
 const (
 	// ours: package controlplane runs the API server, which cannot dial a simulated address.
-	ours ownership = iota
+	ownedCluster ownership = iota
 	// borrowed: another program runs the API server, and there are no real nodes.
-	borrowed
+	borrowedCluster
 	// shared: the cluster has real nodes.
-	shared
+	sharedCluster
 )

@@ -8,12 +8,13 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// inFull adds to a status what real kubelets and controllers report, and the simulated ones do not.
-func (n *Nodes) inFull(o, real object) object {
+// prepareForServer adds to o, in place, the fields that real kubelets and controllers report but the simulated ones
+// omit, and returns o. real is the API server's current version of the object, or nil.
+func (n *Nodes) prepareForServer(o, real object) object {
 	switch o := o.(type) {
 	case *corev1.Node:
-		there, _ := real.(*corev1.Node)
-		n.publish(o, there)
+		existing, _ := real.(*corev1.Node)
+		n.prepareNodeForServer(o, existing)
 	case *appsv1.Deployment:
 		o.Status.Conditions = conditionsOf(o)
 	case *appsv1.StatefulSet:
@@ -22,7 +23,7 @@ func (n *Nodes) inFull(o, real object) object {
 		}
 	case *corev1.Pod:
 		if o.Status.Phase != corev1.PodPending && o.Status.StartTime != nil {
-			runContainers(o)
+			setContainerStatuses(o)
 		}
 	}
 	return o
@@ -35,7 +36,8 @@ func conditionsOf(d *appsv1.Deployment) []appsv1.DeploymentCondition {
 		Reason: "NewReplicaSetAvailable"}
 	s, want := &d.Status, ptr.Deref(d.Spec.Replicas, 1)
 	if s.AvailableReplicas < want {
-		available.Status, available.Reason = corev1.ConditionFalse, "MinimumReplicasUnavailable"
+		available.Status = corev1.ConditionFalse
+		available.Reason = "MinimumReplicasUnavailable"
 	}
 	if s.AvailableReplicas < want || s.UpdatedReplicas < s.Replicas {
 		progressing.Reason = "ReplicaSetUpdated"
@@ -43,10 +45,12 @@ func conditionsOf(d *appsv1.Deployment) []appsv1.DeploymentCondition {
 	return []appsv1.DeploymentCondition{available, progressing}
 }
 
-func runContainers(pod *corev1.Pod) {
-	ready, initialized := false, false
+// setContainerStatuses fills in the container statuses and the Initialized condition of a Pod that has started.
+func setContainerStatuses(pod *corev1.Pod) {
+	ready := false
+	initialized := false
 	for _, c := range pod.Status.Conditions {
-		ready = ready || c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+		ready = ready || (c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue)
 		initialized = initialized || c.Type == corev1.PodInitialized
 	}
 	began := ptr.Deref(pod.Status.StartTime, pod.CreationTimestamp)
@@ -60,12 +64,14 @@ func runContainers(pod *corev1.Pod) {
 			State: state}
 	}
 	known := pod.Status.ContainerStatuses // the simulated kubelet reports exits and restarts
-	pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses = nil, nil
+	pod.Status.ContainerStatuses = nil
+	pod.Status.InitContainerStatuses = nil
 	for _, c := range pod.Spec.Containers {
 		s := status(c, running)
 		if i := slices.IndexFunc(known, func(s corev1.ContainerStatus) bool { return s.Name == c.Name }); i >= 0 {
 			s = status(c, known[i].State)
-			s.RestartCount, s.LastTerminationState = known[i].RestartCount, known[i].LastTerminationState
+			s.RestartCount = known[i].RestartCount
+			s.LastTerminationState = known[i].LastTerminationState
 		}
 		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, s)
 	}
