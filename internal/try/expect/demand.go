@@ -21,7 +21,8 @@ func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
 	if w == nil {
 		return e.To.needsRegion(l.Region)
 	}
-	isNamed, hasPort := e.To.Name == w.Name, e.To.Port.Protocol != ""
+	isNamed := e.To.Name == w.Name
+	hasPort := e.To.Port.Protocol != ""
 	switch {
 	case w.Assumed != nil && !e.To.needs(w):
 		return false
@@ -54,7 +55,7 @@ func (e *Expectation) Demands(f *facts.Facts, from *model.Client, l *facts.Line)
 
 // needs reports whether an allow line that matches a workload demands its connections.
 func (p Pattern) needs(w *model.Workload) bool {
-	return w.Assumed == nil || p.Name == w.Name || p.Lists(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled)
+	return w.Assumed == nil || p.Name == w.Name || (p.Lists(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled))
 }
 
 // needsRegion is needs for a region, which may be nil. No sample could show the networks that the simulator uses.

@@ -88,7 +88,8 @@ type Pattern struct {
 func (p Pattern) String() string {
 	text := p.Name + p.Domain + p.Dot
 	if p.Network.IsValid() {
-		if text = p.Network.String(); p.Network.Addr().Is6() && p.Port.Protocol != "" {
+		text = p.Network.String()
+		if p.Network.Addr().Is6() && p.Port.Protocol != "" {
 			text = "[" + text + "]"
 		}
 	}
@@ -190,7 +191,8 @@ func parsePattern(text string) (p Pattern, err error) {
 	name := text
 	if i := strings.LastIndexByte(text, ':'); i >= 0 &&
 		(strings.Count(text, ":") == 1 || strings.HasSuffix(text[:i], "]")) {
-		if name = strings.Trim(text[:i], "[]"); !parsePorts(text[i+1:], &p.Port) {
+		name = strings.Trim(text[:i], "[]")
+		if !parsePorts(text[i+1:], &p.Port) {
 			return p, fmt.Errorf("found the port %.40q, allowed: a number or a range, as in 443, 53/udp or 8000-8100",
 				text[i+1:])
 		}
@@ -211,7 +213,8 @@ func parsePattern(text string) (p Pattern, err error) {
 		return p, nil
 	}
 	words := []string{model.Anything, model.OutsideID, model.APIServerID, model.DNSID}
-	if p.Name = name; !slices.Contains(words, name) &&
+	p.Name = name
+	if !slices.Contains(words, name) &&
 		(!strings.Contains(name, "/") || strings.ContainsAny(name, " [\\:")) {
 		return p, fmt.Errorf("found %.80q, allowed: NAMESPACE/WORKLOAD, svc/NAMESPACE/SERVICE, a network, a "+
 			"domain name, %s%s", name, strings.Join(words, ", "), spelling.Hint(name, words))
@@ -236,6 +239,6 @@ func parsePorts(text string, p *policy.PortRange) bool {
 
 // IsMetBy reports whether an outcome is certain to be as the verb demands.
 func (v Verb) IsMetBy(o *facts.Outcome) bool {
-	return v == Ignore || v == Keep || v == Allow && o.IsOpen() || v == Deny && o.IsClosed() ||
-		v == Partial && (!o.IsOpen() || o.OnlyItself())
+	return v == Ignore || v == Keep || (v == Allow && o.IsOpen()) || (v == Deny && o.IsClosed()) ||
+		(v == Partial && (!o.IsOpen() || o.OnlyItself()))
 }

@@ -25,7 +25,7 @@ func (p Pattern) Names(name string) bool {
 
 // IsWorkload reports whether a pattern matches a workload. All of a namespace includes the Pods that the input lacks.
 func (p Pattern) IsWorkload(w *model.Workload) bool {
-	return p.Lists(w) || (w.IsAbsent() || !p.sampled) && p.isAllOf(w.Joins())
+	return p.Lists(w) || ((w.IsAbsent() || !p.sampled) && p.isAllOf(w.Joins()))
 }
 
 // Lists reports whether a pattern matches a workload by its name, and not only by its namespace.
@@ -46,12 +46,12 @@ func (p Pattern) IsClient(c *model.Client) bool {
 	case c.Workload != nil:
 		return p.IsWorkload(c.Workload)
 	case p.Network.IsValid():
-		return c.Region != nil && p.Network.Contains(c.Region.Addr) ||
-			p.Network.Bits() == 0 && (c.Kind == model.FromOutside || c.Kind == model.FromRouted)
+		return (c.Region != nil && p.Network.Contains(c.Region.Addr)) ||
+			(p.Network.Bits() == 0 && (c.Kind == model.FromOutside || c.Kind == model.FromRouted))
 	case c.Kind == model.FromRouted:
 		return p.Name == model.Anything || p.Name == model.OutsideID || p.Names(c.ID)
 	}
-	return p.Name == model.Anything || p.Name == c.ID || p.Name == model.OutsideID && c.Kind == model.FromNetwork
+	return p.Name == model.Anything || p.Name == c.ID || (p.Name == model.OutsideID && c.Kind == model.FromNetwork)
 }
 
 func (p Pattern) IsService(svc *corev1.Service) bool {
@@ -59,7 +59,7 @@ func (p Pattern) IsService(svc *corev1.Service) bool {
 }
 
 func (p Pattern) HasPort(port policy.PortRange) bool {
-	return p.Port.Protocol == "" || port.Protocol != "" && p.Port.Has(port.First, port.Protocol)
+	return p.Port.Protocol == "" || (port.Protocol != "" && p.Port.Has(port.First, port.Protocol))
 }
 
 // IsAbout reports whether an expectation is about a part. Every way to a workload goes by the workload's name, and
@@ -87,16 +87,16 @@ func (e *Expectation) IsAbout(l facts.Part) bool {
 	case l.Kind == facts.ToOutside:
 		return (p.Name == model.OutsideID || p.Name == model.Anything) && p.HasPort(l.Port)
 	case l.Kind == facts.ToAPIServer:
-		return p.Name == model.APIServerID || p.Name == model.Anything && p.Port.Protocol == ""
+		return p.Name == model.APIServerID || (p.Name == model.Anything && p.Port.Protocol == "")
 	case l.Kind == facts.ToRoute, l.Kind == facts.ToWebhook:
 		return p.Port.Protocol == "" && (p.Name == model.Anything ||
-			p.Names(l.PatternName()) && !strings.HasPrefix(p.Name, model.Anything))
+			(p.Names(l.PatternName()) && !strings.HasPrefix(p.Name, model.Anything)))
 	case l.Kind == facts.ToPods:
 		isBehind := (e.Verb == Allow || e.Verb == Deny) && slices.ContainsFunc(l.Services,
 			func(s *facts.Line) bool { return isService(s, cmp.Or(s.Port, l.Port)) })
-		return p.IsWorkload(l.Workload) && p.HasPort(l.Port) || isBehind
+		return (p.IsWorkload(l.Workload) && p.HasPort(l.Port)) || isBehind
 	}
-	return isService(l.Line, l.Port) || p.Name == model.Anything && l.Backend == nil && p.HasPort(l.Port)
+	return isService(l.Line, l.Port) || (p.Name == model.Anything && l.Backend == nil && p.HasPort(l.Port))
 }
 
 // Touches reports whether an expectation is about any part of a line.
@@ -215,7 +215,7 @@ func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
 
 // IsMetAt is IsMetBy for one backend, which may be nil. A load balancer blocks connections before they have a backend.
 func (e *Expectation) IsMetAt(o *facts.Outcome, b *facts.Backend) bool {
-	return e.IsMetBy(o.At(b)) || e.Verb == Partial && e.IsMetBy(o)
+	return e.IsMetBy(o.At(b)) || (e.Verb == Partial && e.IsMetBy(o))
 }
 
 // HasSources reports whether the client of an outcome leaves only as the expectation says.
@@ -259,14 +259,14 @@ func (p Pattern) IsWithin(other Pattern) bool {
 // hasDomain reports whether a target has all of a domain name, on some port.
 func (p Pattern) hasDomain(entry string) bool {
 	return p.Name == model.OutsideID || p.Name == model.Anything ||
-		p.Domain != "" && policy.DomainMatches(p.Domain, names.HostFor(entry))
+		(p.Domain != "" && policy.DomainMatches(p.Domain, names.HostFor(entry)))
 }
 
 // DeniesName reports whether a deny line has a name as its target, or the ExternalName Service with that name.
 func (x *Expectations) DeniesName(d *names.Domain) bool {
 	return slices.ContainsFunc(cmp.Or(x, &Expectations{}).Lines, func(e *Expectation) bool {
 		isName := e.To.Domain != "" && policy.DomainMatches(e.To.Domain, d.Host)
-		return e.Verb == Deny && (isName || d.Alias != nil && e.To.IsService(d.Alias))
+		return e.Verb == Deny && (isName || (d.Alias != nil && e.To.IsService(d.Alias)))
 	})
 }
 

@@ -49,17 +49,21 @@ type Reasons struct {
 // Number returns the number of a cause. Causes with the same key or the same text have one number.
 func (r *Reasons) Number(why *Cause) int {
 	if r.byKey == nil {
-		r.byKey, r.named = map[string]int{}, map[[2]string]bool{}
+		r.byKey = map[string]int{}
+		r.named = map[[2]string]bool{}
 	}
 	n := r.byKey[why.Key]
 	if n == 0 {
 		text := why.Text()
-		if n = r.byKey[text]; n == 0 {
-			r.texts, r.subjects, r.Verdicts = append(r.texts, text), append(r.subjects, nil),
-				append(r.Verdicts, why.Verdict)
+		n = r.byKey[text]
+		if n == 0 {
+			r.texts = append(r.texts, text)
+			r.subjects = append(r.subjects, nil)
+			r.Verdicts = append(r.Verdicts, why.Verdict)
 			n = len(r.texts)
 		}
-		r.byKey[why.Key], r.byKey[text] = n, n
+		r.byKey[why.Key] = n
+		r.byKey[text] = n
 	}
 	if k := [2]string{r.texts[n-1], why.Subject}; why.Subject != "" && !r.named[k] {
 		r.named[k], r.subjects[n-1] = true, append(r.subjects[n-1], why.Subject)

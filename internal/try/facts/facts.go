@@ -70,7 +70,8 @@ type Lookups struct {
 
 // AddLine adds the facts about a port of a target.
 func (f *Facts) AddLine(l *Line) {
-	f.Lines, f.ByID[l.ID] = append(f.Lines, l), l
+	f.Lines = append(f.Lines, l)
+	f.ByID[l.ID] = l
 	if l.Workload != nil {
 		f.LinesOf[l.Workload] = append(f.LinesOf[l.Workload], l)
 	}
@@ -78,7 +79,9 @@ func (f *Facts) AddLine(l *Line) {
 
 // AddClient gives a client the next index.
 func (f *Facts) AddClient(c *model.Client) *model.Client {
-	c.Index, f.Clients, f.ClientByID[c.ID] = len(f.Clients), append(f.Clients, c), c
+	c.Index = len(f.Clients)
+	f.Clients = append(f.Clients, c)
+	f.ClientByID[c.ID] = c
 	return c
 }
 
@@ -210,7 +213,7 @@ func (f *Facts) Spread(l *Line, into []*Outcome) []*Outcome {
 
 // IsTested reports whether the target of a line is a Service or a workload that is tested for its own sake.
 func (l *Line) IsTested() bool {
-	return l.Kind == ToService || l.Kind == ToPods && l.Workload.Rank() == 0
+	return l.Kind == ToService || (l.Kind == ToPods && l.Workload.Rank() == 0)
 }
 
 // IsElsewhere reports whether the target of a line is in another namespace than the one that is tested.
@@ -219,7 +222,7 @@ func (l *Line) IsElsewhere() bool { return l.Workload != nil && l.Workload.Elsew
 // IsEntryFor reports whether a client is no Pod, and needs no route to Pods to use the target of a line.
 func (l *Line) IsEntryFor(c *model.Client) bool {
 	return c.Kind == model.FromOutside || c.Kind == model.FromAPIServer ||
-		c.Kind == model.FromNetwork && l.Kind == ToService
+		(c.Kind == model.FromNetwork && l.Kind == ToService)
 }
 
 // Self returns the client that is the target itself, or nil.
@@ -232,8 +235,8 @@ func (l *Line) Self() *model.Client {
 
 // Guessed reports whether nothing says that a process listens on the port of a line.
 func (l *Line) Guessed() bool {
-	return l.Undeclared || l.Workload != nil && l.Workload.Assumed == nil && l.Port.Protocol == "" &&
-		l.Dialled.Protocol != ""
+	return l.Undeclared || (l.Workload != nil && l.Workload.Assumed == nil && l.Port.Protocol == "" &&
+		l.Dialled.Protocol != "")
 }
 
 // Part is a line, or the connections of a Service, a route or a webhook to one of its backends.

@@ -46,7 +46,8 @@ func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGro
 		with = clients.Or(bitset.Of(target.Index))
 	}
 	covers := func(s bitset.Set) bool { return with.Contains(s) && s.And(clients).Len() > fewWorkloads }
-	if out.All = covers(c.Given); out.All {
+	out.All = covers(c.Given)
+	if out.All {
 		clients = clients.Without(c.Given)
 	}
 	for _, namespace := range c.NamespaceOrder {
@@ -73,7 +74,9 @@ func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
 	if clients.Empty() {
 		return nil
 	}
-	self, namespace, other := l.Self(), "", ""
+	self := l.Self()
+	namespace := ""
+	other := ""
 	if l.Workload != nil {
 		namespace = l.Workload.Pods[0].Namespace
 	}

@@ -84,15 +84,19 @@ func (o *Outcome) Add(why *Cause, probe lang.Probe, got sim.Verdict) { o.Count(w
 // Count is add for a connection that stands for several.
 func (o *Outcome) Count(why *Cause, probe lang.Probe, got sim.Verdict, n int) {
 	broken := why != nil && why.Verdict == Unreached
-	failed := broken || why != nil && why.Verdict == Blocked
-	if failed && o.Failed == 0 || broken && !o.Broken || o.Tried == 0 {
-		o.Probe, o.Got = probe, got
+	failed := broken || (why != nil && why.Verdict == Blocked)
+	if (failed && o.Failed == 0) || (broken && !o.Broken) || o.Tried == 0 {
+		o.Probe = probe
+		o.Got = got
 	}
-	if o.Tried += n; failed {
+	o.Tried += n
+	if failed {
 		o.Failed += n
 	}
-	stopped := failed || why != nil && why.Empty
-	o.Broken, o.Stopped, o.Passed = o.Broken || broken, o.Stopped || stopped, o.Passed || !stopped
+	stopped := failed || (why != nil && why.Empty)
+	o.Broken = o.Broken || broken
+	o.Stopped = o.Stopped || stopped
+	o.Passed = o.Passed || !stopped
 	if why != nil && (len(o.Causes) == 0 || o.Causes[len(o.Causes)-1] != why) {
 		o.Causes = append(o.Causes, why)
 	}
@@ -127,7 +131,8 @@ func (o *Outcome) At(b *Backend) *Outcome {
 		return o
 	}
 	if !part.Stopped {
-		part.Failed, part.Broken = 0, false
+		part.Failed = 0
+		part.Broken = false
 		part.Causes = slices.DeleteFunc(slices.Clone(o.Causes), func(why *Cause) bool { return why.Verdict != Unknown })
 	}
 	return &part
@@ -154,14 +159,20 @@ func Sum(list []*Outcome) *Outcome {
 	if len(list) == 1 {
 		return list[0]
 	}
-	all, told := &Outcome{}, map[*Cause]bool{}
+	all := &Outcome{}
+	told := map[*Cause]bool{}
 	for i, o := range list {
-		if i == 0 || o.Failed > 0 && (all.Failed == 0 || o.Broken && !all.Broken) {
-			all.Probe, all.Got, all.Anyone = o.Probe, o.Got, o.Anyone
+		if i == 0 || (o.Failed > 0 && (all.Failed == 0 || (o.Broken && !all.Broken))) {
+			all.Probe = o.Probe
+			all.Got = o.Got
+			all.Anyone = o.Anyone
 		}
-		all.Tried, all.Failed = all.Tried+o.Tried, all.Failed+o.Failed
-		all.Passed, all.Itself = all.Passed || o.Passed, all.Itself || o.Itself
-		all.Stopped, all.Broken = all.Stopped || o.Stopped, all.Broken || o.Broken
+		all.Tried = all.Tried + o.Tried
+		all.Failed = all.Failed + o.Failed
+		all.Passed = all.Passed || o.Passed
+		all.Itself = all.Itself || o.Itself
+		all.Stopped = all.Stopped || o.Stopped
+		all.Broken = all.Broken || o.Broken
 		all.Certain = all.Certain || o.Certain
 		all.Open, all.Shut = lists.Union(all.Open, o.Open...), lists.Union(all.Shut, o.Shut...)
 		all.As, all.Seen = lists.Union(all.As, o.As...), lists.Union(all.Seen, o.Seen...)
@@ -184,9 +195,12 @@ func Merge(list []*Outcome) *Outcome {
 	if len(list) == 0 {
 		return &all
 	}
-	all.Tried, all.Failed, all.Anyone = list[0].Tried, list[0].Failed, false
+	all.Tried = list[0].Tried
+	all.Failed = list[0].Failed
+	all.Anyone = false
 	if slices.ContainsFunc(list, func(o *Outcome) bool { return o.Tried != all.Tried || o.Failed != all.Failed }) {
-		all.Tried, all.Failed = len(list), 0
+		all.Tried = len(list)
+		all.Failed = 0
 		for _, o := range list {
 			all.Failed += min(o.Failed, 1)
 		}

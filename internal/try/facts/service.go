@@ -77,7 +77,7 @@ func (sp *ServicePort) Lead() Lead {
 
 func Usable(e discoveryv1.Endpoint) bool {
 	return ptr.Deref(e.Conditions.Ready, true) ||
-		ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false)
+		(ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false))
 }
 
 // IsNameOnly reports whether a Service has no address that the simulated agents serve.
@@ -95,7 +95,7 @@ func (f *Facts) Needed(svc *Service, port int) (out []*Line) {
 	}
 	for _, l := range lines {
 		isPort := int(l.Port.First) <= port && port <= int(l.Port.Last) && !l.Unmentioned
-		if port == 0 && !l.Undeclared || port != 0 && isPort {
+		if (port == 0 && !l.Undeclared) || (port != 0 && isPort) {
 			out = append(out, l)
 		}
 	}

@@ -88,7 +88,7 @@ func (o *Outcome) isKnown() bool {
 }
 
 // IsOpen reports whether every connection is certain to get through.
-func (o *Outcome) IsOpen() bool { return o.OnlyItself() || o.isKnown() && o.Level() == AllWays }
+func (o *Outcome) IsOpen() bool { return o.OnlyItself() || (o.isKnown() && o.Level() == AllWays) }
 
 // IsClosed reports whether it is certain that none does. A Pod may always reach itself.
-func (o *Outcome) IsClosed() bool { return o.OnlyItself() || o.isKnown() && o.Level() == NoWay }
+func (o *Outcome) IsClosed() bool { return o.OnlyItself() || (o.isKnown() && o.Level() == NoWay) }

@@ -109,7 +109,8 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 			for k := range tolerated.All() {
 				warnings = append(warnings, c.undeclaredIsOpen(e, c.Clients[k], p.Line))
 			}
-			if wrong = wrong.Without(tolerated); !wrong.Empty() {
+			wrong = wrong.Without(tolerated)
+			if !wrong.Empty() {
 				c.fail(e, c.describe(e, p, g, wrong))
 			}
 		}
@@ -157,7 +158,8 @@ func (c *checker) undeclaredIsOpen(e *expect.Expectation, from *model.Client, l 
 
 // checkNames fails an expectation whose client or target does not exist.
 func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
-	clients, hasTarget := c.clientsOf(e.From), c.hasTarget[e]
+	clients := c.clientsOf(e.From)
+	hasTarget := c.hasTarget[e]
 	hasClient := !clients.Empty()
 	if e.Verb != expect.Allow && earlier != nil {
 		hasClient = hasClient || slices.ContainsFunc(earlier.Clients, e.From.IsClient)
@@ -172,7 +174,7 @@ func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
 		c.unmet[e] = []string{fmt.Sprintf("the input has no client %s%s", e.From, c.hint(e.From))}
 	case !hasTarget:
 		c.unmet[e] = []string{fmt.Sprintf("the input has no target %s%s", e.To, c.hint(e.To))}
-	case !c.hasFact[e] && (needsConnection || e.Verb == expect.Deny && e.To.Domain != "" && !clients.Empty()):
+	case !c.hasFact[e] && (needsConnection || (e.Verb == expect.Deny && e.To.Domain != "" && !clients.Empty())):
 		c.unmet[e] = []string{"nothing leads from that client to that target."}
 	default:
 		c.fail(e, c.untestedAliases(e, c.hasFact[e], c.clientsOf)...)
@@ -224,7 +226,7 @@ func (c *checker) strangers() (out bitset.Set) {
 // them does not have one of some verbs. Otherwise it returns nil.
 func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, accepting ...expect.Verb) *facts.Outcome {
 	if from == nil || from.Workload == nil || from.Kind == model.FromAbsent ||
-		from.Kind == model.FromAssumed && from.Workload.Assumed.StandsFor == "" {
+		(from.Kind == model.FromAssumed && from.Workload.Assumed.StandsFor == "") {
 		return nil
 	}
 	if _, own := c.OwnResolver(from.Workload); own {

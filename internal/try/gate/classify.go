@@ -27,19 +27,21 @@ func (c *comparison) classify(p pair, l *facts.Line) string {
 	if what == "" && p.was.IsEmpty() && c.how[l.Object] != "" && !c.relabelled[l.Object] {
 		return Unsure
 	}
-	if l.Guessed() && (what == Gained && !p.was.IsBroken() || what == Lost && !p.is.IsBroken()) {
+	if l.Guessed() && ((what == Gained && !p.was.IsBroken()) || (what == Lost && !p.is.IsBroken())) {
 		return Unsure
 	}
 	return what
 }
 
 func (c *comparison) difference(p pair) string {
-	was, is := p.was, p.is
-	a, b := was.Level(), is.Level()
+	was := p.was
+	is := p.is
+	a := was.Level()
+	b := is.Level()
 	switch {
 	case a == facts.Absent && b == facts.Absent:
 		return ""
-	case a == facts.Absent && (is.Broken || p.needed && is.Verdict() == facts.Blocked):
+	case a == facts.Absent && (is.Broken || (p.needed && is.Verdict() == facts.Blocked)):
 		return Broken
 	case a == facts.Absent && is.Verdict() == facts.Unknown && (b >= facts.SomeWays || is.Doubtful()):
 		return Unsure
@@ -56,12 +58,13 @@ func (c *comparison) difference(p pair) string {
 	case is.Broken && !was.Broken && a >= facts.SomeWays:
 		return Lost
 	}
-	worse, better := b < a, b > a
+	worse := b < a
+	better := b > a
 	if a == facts.SomeWays && b == facts.SomeWays {
 		worse, better = was.Closes(is), is.Closes(was)
 	}
 	if was.Doubtful() || is.Doubtful() {
-		edited := func(why *facts.Cause) bool { return why.Of != nil && p.retouched || len(c.among(why.Policies)) > 0 }
+		edited := func(why *facts.Cause) bool { return (why.Of != nil && p.retouched) || len(c.among(why.Policies)) > 0 }
 		switch {
 		case worse && !was.Doubtful() && is.Certain:
 			return Lost
@@ -71,7 +74,8 @@ func (c *comparison) difference(p pair) string {
 		}
 		return ""
 	}
-	wasKnown, isKnown := was.Simulated() != facts.Unknown, is.Simulated() != facts.Unknown
+	wasKnown := was.Simulated() != facts.Unknown
+	isKnown := is.Simulated() != facts.Unknown
 	switch seen := was.SeenAs(); {
 	case worse:
 		return Lost

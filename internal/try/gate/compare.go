@@ -70,7 +70,8 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 func (c *comparison) pairClients() {
 	for _, from := range c.after.Clients {
 		old := running(c.before, from.ID)
-		if c.earlier = append(c.earlier, old); old == nil || from.Workload == nil {
+		c.earlier = append(c.earlier, old)
+		if old == nil || from.Workload == nil {
 			continue
 		}
 		if from.Kind == model.FromWorkload {
@@ -90,7 +91,8 @@ func (c *comparison) pairClients() {
 		if is.Kind != facts.ToService || was == nil || len(was.Backends) != 1 || len(is.Backends) != 1 {
 			continue
 		}
-		old, now := was.Backends[0].Of.Client, is.Backends[0].Of.Client
+		old := was.Backends[0].Of.Client
+		now := is.Backends[0].Of.Client
 		if old != nil && now != nil && c.earlier[now.Index] == nil && running(c.after, old.ID) == nil {
 			c.earlier[now.Index] = old
 			c.staying.Add(now.Index)
@@ -123,7 +125,7 @@ type pair struct {
 func (c *comparison) line(was, is *facts.Line) {
 	there := cmp.Or(is, was)
 	alone := was == nil || is == nil
-	if alone && (there.Guessed() || there.IsElsewhere()) || there.Workload.IsIdle() {
+	if (alone && (there.Guessed() || there.IsElsewhere())) || there.Workload.IsIdle() {
 		return
 	}
 	// Ports that nothing mentions are news only if the rules of a workload open or close them, and nothing else.
@@ -149,7 +151,8 @@ func (c *comparison) line(was, is *facts.Line) {
 		c.was, c.is = c.before.Spread(was, c.was), c.after.Spread(is, c.is)
 	}
 	var pairs []pair
-	clients, last := map[pair]*bitset.Set{}, pair{}
+	clients := map[pair]*bitset.Set{}
+	last := pair{}
 	var members *bitset.Set
 	excuse := c.expect.Excuser(was, is)
 	for _, from := range c.after.Clients {
@@ -162,8 +165,11 @@ func (c *comparison) line(was, is *facts.Line) {
 		case speaker != nil && from.Kind == model.FromNetwork && successor != nil && was == nil:
 			continue // the line that is gone is compared with this one
 		}
-		if p.expected = excuse != nil && excuse(from, p.is); members == nil || p != last {
-			if members, last = clients[p], p; members == nil {
+		p.expected = excuse != nil && excuse(from, p.is)
+		if members == nil || p != last {
+			members = clients[p]
+			last = p
+			if members == nil {
 				members = &bitset.Set{}
 				clients[p], pairs = members, append(pairs, p)
 			}
@@ -190,13 +196,14 @@ func (c *comparison) line(was, is *facts.Line) {
 
 // pairOf returns what both clusters say of a client and a line, and reports whether that is worth comparing.
 func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (pair, bool) {
-	there, old := cmp.Or(is, was), c.earlier[from.Index]
+	there := cmp.Or(is, was)
+	old := c.earlier[from.Index]
 	p := pair{is: c.is[from.Index], outside: from.Workload == nil, retouched: c.retouched.Has(from.Index),
 		isNew: old == nil && from.Workload != nil}
 	p.absent = from.Kind == model.FromAbsent || there.Workload.IsAbsent()
 	p.needed = is != nil && from.Kind == model.FromWorkload &&
 		(is.Needing.Has(from.Index) ||
-			is.Workload != nil && is.Workload.Name == model.DNSID && is.Port.Protocol == "UDP")
+			(is.Workload != nil && is.Workload.Name == model.DNSID && is.Port.Protocol == "UDP"))
 	if old != nil {
 		p.was = c.was[old.Index]
 	}
@@ -205,7 +212,8 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (pair, bool
 	if c.staying.Empty() && from.Index == c.after.Given.First() && was != nil && (is == nil || p.is.IsBroken()) {
 		for i := range c.before.Given.All() {
 			if c.was[i].Level() > p.was.Level() {
-				p.was, p.isNew = c.was[i], false
+				p.was = c.was[i]
+				p.isNew = false
 			}
 		}
 	}
@@ -213,7 +221,7 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (pair, bool
 	case from.Workload.IsIdle(), from.Kind == model.FromRouted: // only expectations are about these
 		return p, false
 	case p.absent:
-		return p, p.is != nil && !p.is.Broken && (p.was != nil || was == nil && from.IsElsewhere())
+		return p, p.is != nil && !p.is.Broken && (p.was != nil || (was == nil && from.IsElsewhere()))
 	case from.Workload.IsTwin(), there.Workload.IsTwin():
 		return p, false
 	case p.isNew && !p.needed && p.is.IsBroken() && was != nil && c.wasBroken(was):
@@ -287,7 +295,8 @@ func (c *comparison) note(what string, p pair, clients bitset.Set, was, is *fact
 			change.Target, change.Network = change.Target+" at "+r.String(), r.Network.String()
 		}
 	} else if change.Target += there.Detail(); there.Kind != facts.ToService {
-		if change.Port = there.Port.String(); there.Region != nil && there.Region.Network.Bits() > 0 {
+		change.Port = there.Port.String()
+		if there.Region != nil && there.Region.Network.Bits() > 0 {
 			change.Network = there.Region.Network.String()
 		}
 	}
@@ -295,11 +304,14 @@ func (c *comparison) note(what string, p pair, clients bitset.Set, was, is *fact
 	var why []*facts.Cause
 	n := 0
 	for i := range clients.All() {
-		if n++; n > MostExplained {
+		n++
+		if n > MostExplained {
 			break
 		}
-		from, old := c.after.Clients[i], c.earlier[i]
-		if ofClient = append(ofClient, from.Related...); old != nil {
+		from := c.after.Clients[i]
+		old := c.earlier[i]
+		ofClient = append(ofClient, from.Related...)
+		if old != nil {
 			ofClient = append(ofClient, old.Related...)
 		}
 		why = lists.Union(why, p.is.Why(from)...)
@@ -330,7 +342,8 @@ func (c *comparison) note(what string, p pair, clients bitset.Set, was, is *fact
 	}
 	byPolicy := len(policies) > 0 || p.was.Doubtful() || p.is.Doubtful()
 	if p.isNew {
-		byPolicy, ofTarget = false, nil
+		byPolicy = false
+		ofTarget = nil
 	}
 	change.edited = c.causes(byPolicy, policies, ofTarget, ofClient)
 	c.add(change, p.outside || p.absent)
@@ -369,11 +382,14 @@ func (c *comparison) doors(was, is *facts.Line) {
 	for _, door := range keysOf(was.Doors, is.Doors) {
 		change := Change{What: Lost, To: is.Target + " at " + door, Before: "✓", After: "-", Line: is, Clients: clients,
 			edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
-		switch change.Target = change.To; {
+		change.Target = change.To
+		switch {
 		case clients.Empty() || slices.Contains(was.Doors, door) == slices.Contains(is.Doors, door):
 			continue
 		case slices.Contains(is.Doors, door):
-			change.What, change.Before, change.After = Gained, "-", "✓"
+			change.What = Gained
+			change.Before = "-"
+			change.After = "✓"
 		default:
 			change.Expected = c.excusesAll(clients, was, is)
 		}
@@ -429,7 +445,8 @@ func (c *comparison) nameClients(change *Change) {
 // place puts a change beside the first of its causes that the newer input has, or else beside its target.
 func (c *comparison) place(change *Change) {
 	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), MostExplained)]), change.Line.Object) {
-		change.object, change.field = id, c.field[id]
+		change.object = id
+		change.field = c.field[id]
 		if c.after.Plan == nil || c.after.Plan.Where(id, c.field[id]) != "" {
 			return
 		}

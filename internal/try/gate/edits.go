@@ -55,7 +55,8 @@ func findEdits(before, after *facts.Facts) *edits {
 			e.relabelled[id] = !slices.ContainsFunc(fields,
 				func(field string) bool { return !strings.HasPrefix(field, "metadata.labels") })
 		}
-		switch e.all = append(e.all, id); {
+		e.all = append(e.all, id)
+		switch {
 		case strings.HasPrefix(id, "Node "):
 			e.nodes = append(e.nodes, id)
 		case strings.Contains(id, "NetworkPolicy "):
@@ -115,7 +116,7 @@ func differences(path string, a, b any) (out []string) {
 	switch {
 	case isMap != bothMaps && len(am)+len(bm) == 0 && strings.HasSuffix(path, "Selector"):
 		out = []string{path} // an empty selector selects everything, and a missing one does not
-	case isMap && (bothMaps || b == nil) || bothMaps && a == nil:
+	case (isMap && (bothMaps || b == nil)) || (bothMaps && a == nil):
 		for _, k := range keys(am, bm) {
 			if k != "image" && k != kubelet.AddressesAnnotation {
 				out = append(out, differences(strings.TrimPrefix(path+"."+k, "."), am[k], bm[k])...)

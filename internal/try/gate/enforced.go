@@ -23,7 +23,8 @@ func WithEnforced(violations, enforced []Violation) []Violation {
 // WithEnforcedLosses adds to some changes the losses of the same comparison with enforced policies.
 func WithEnforcedLosses(changes, enforced []Change) []Change {
 	type connection struct{ from, line, to string }
-	known, losses := map[connection]bool{}, 0
+	known := map[connection]bool{}
+	losses := 0
 	for _, change := range changes {
 		if change.fails() {
 			losses++

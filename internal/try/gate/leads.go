@@ -18,7 +18,8 @@ func (c *comparison) leads(was, is *facts.Line) {
 	var clients bitset.Set
 	mayWork := func(o *facts.Outcome) bool { return o.MayPass() || o.IsEmpty() }
 	for _, from := range c.after.Clients {
-		old, now := was.Of(c.earlier[from.Index]), is.Of(from)
+		old := was.Of(c.earlier[from.Index])
+		now := is.Of(from)
 		// A connection that starts or stops to work is a change of its own.
 		if mayWork(old) && mayWork(now) && old.Broken == now.Broken && from.Kind != model.FromAssumed {
 			clients.Add(from.Index)
@@ -63,7 +64,7 @@ func (c *comparison) leadFor(m plan.Match, l *facts.Line) (best *facts.Lead) {
 	}
 	for _, other := range c.after.Lines {
 		for i, lead := range other.Leads {
-			isBeside := other == l || other.Kind == facts.ToRoute && lead.Host == m.Host && m.Host != plan.AnyHost
+			isBeside := other == l || (other.Kind == facts.ToRoute && lead.Host == m.Host && m.Host != plan.AnyHost)
 			if isBeside && lead.Covers(m) && (best == nil || best.Covers(lead.Match)) {
 				best = &other.Leads[i]
 			}

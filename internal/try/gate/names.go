@@ -25,7 +25,7 @@ import (
 func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 	clientsOf func(expect.Pattern) bitset.Set) (out []string) {
 	if e.Verb != expect.Deny || !strings.HasPrefix(e.To.Name, model.ServicePrefix) ||
-		hasFact && !e.To.IsServiceWildcard() {
+		(hasFact && !e.To.IsServiceWildcard()) {
 		return nil
 	}
 	for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
@@ -96,7 +96,8 @@ func openedHosts(lines []*expect.Expectation, l *facts.Line,
 	})
 	var byWildcard bitset.Set
 	for _, e := range lines {
-		isHost, isAbout := e.To.IsBehind(l.Domain.Chain) && e.To.HasPort(l.Port), e.IsAbout(facts.Part{Line: l})
+		isHost := e.To.IsBehind(l.Domain.Chain) && e.To.HasPort(l.Port)
+		isAbout := e.IsAbout(facts.Part{Line: l})
 		clients := clientsOf(e.From).And(left)
 		if e.To.Domain == "" {
 			clients = clients.Without(byWildcard)
@@ -125,7 +126,8 @@ func openedNetworks(lines []*expect.Expectation, l *facts.Line,
 		if left.Empty() {
 			break
 		}
-		clients, isAbout := clientsOf(e.From).And(left), e.IsAbout(facts.Part{Line: l})
+		clients := clientsOf(e.From).And(left)
+		isAbout := e.IsAbout(facts.Part{Line: l})
 		isDenied := func(at names.Place) bool {
 			return slices.ContainsFunc(e.To.Exits(), func(n netip.Prefix) bool { return n.Contains(at.Addr) })
 		}

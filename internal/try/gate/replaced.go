@@ -18,7 +18,8 @@ type replacement struct {
 }
 
 func findReplacements(before, after *facts.Facts) map[replacement]bool {
-	out, now := map[replacement]bool{}, map[string][]*policy.Policy{}
+	out := map[replacement]bool{}
+	now := map[string][]*policy.Policy{}
 	for _, p := range after.Enforced {
 		now[p.ID] = append(now[p.ID], p)
 	}
@@ -63,7 +64,7 @@ func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
 // for these ports does not count: that rule may only have moved.
 func takesRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *policy.Rule) bool {
 	hasSamePorts := len(is.Ports) > 0 && slices.Equal(is.Ports, was.Ports)
-	if is.Action != was.Action || is.Index != was.Index && !hasSamePorts {
+	if is.Action != was.Action || (is.Index != was.Index && !hasSamePorts) {
 		return false
 	}
 	for i := range after.SelectedBy(is).All() {

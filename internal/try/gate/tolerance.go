@@ -25,10 +25,10 @@ func (c *checker) tolerates(e *expect.Expectation, l *facts.Line, o *facts.Outco
 		return out
 	}
 	// The last line of such a file was not chosen by anybody, so it also tolerates a port that only a policy names.
-	isTargetNew := !hasPort && (isUnsampledTarget(l, o) || l.Undeclared && e.To.Name == model.Anything)
+	isTargetNew := !hasPort && (isUnsampledTarget(l, o) || (l.Undeclared && e.To.Name == model.Anything))
 	isWildcard := strings.HasSuffix(e.From.Name, model.Anything)
 	for i := range clients.All() {
-		if isTargetNew || isWildcard && isUnsampledClient(c.Clients[i]) {
+		if isTargetNew || (isWildcard && isUnsampledClient(c.Clients[i])) {
 			out.Add(i)
 		}
 	}
@@ -41,7 +41,7 @@ func isUnsampledTarget(l *facts.Line, o *facts.Outcome) bool {
 	if l.Undeclared && (!l.Workload.IsGuarded() || l.Workload.IsAbsent() || o.Doubtful()) {
 		return true
 	}
-	return l.Workload.IsIdle() || l.Region != nil && l.Region.IsTaken || l.Kind == facts.ToAPIServer && o.Doubtful()
+	return l.Workload.IsIdle() || (l.Region != nil && l.Region.IsTaken) || (l.Kind == facts.ToAPIServer && o.Doubtful())
 }
 
 // isUnsampledClient reports whether no sample came from a client. It excludes Pods that may be in any namespace.
@@ -49,5 +49,5 @@ func isUnsampledClient(from *model.Client) bool {
 	if from.Kind == model.FromAbsent {
 		return !from.Workload.Assumed.Class.InAnyNamespace()
 	}
-	return from.Kind == model.FromRouted || from.Workload.IsIdle() || from.Region != nil && from.Region.IsTaken
+	return from.Kind == model.FromRouted || from.Workload.IsIdle() || (from.Region != nil && from.Region.IsTaken)
 }

@@ -96,7 +96,7 @@ func (w *writing) cover(l *facts.Line, giveUp bool) {
 			clients := w.clientsOf(e.From).And(left)
 			if !clients.Empty() {
 				wrong = wrong.Or(clients.And(l.Where(func(o *facts.Outcome) bool {
-					return !e.IsMetAt(o, p.Backend) || !giveUp && understates(e, l, o)
+					return !e.IsMetAt(o, p.Backend) || (!giveUp && understates(e, l, o))
 				})))
 			}
 			left = left.Without(clients)
@@ -109,9 +109,11 @@ func (w *writing) cover(l *facts.Line, giveUp bool) {
 		w.add(expect.Expectation{Verb: expect.Keep}, wrong, l)
 		return
 	}
-	open, closed := wrong.And(l.Where(expect.Allow.IsMetBy)), wrong.And(l.Where(expect.Deny.IsMetBy))
+	open := wrong.And(l.Where(expect.Allow.IsMetBy))
+	closed := wrong.And(l.Where(expect.Deny.IsMetBy))
 	// What is denied at a Service is denied at its Pods too, where a connection may work that is broken here.
-	if closed = closed.Without(open); len(l.Backends) > 0 {
+	closed = closed.Without(open)
+	if len(l.Backends) > 0 {
 		closed = nil
 	}
 	// The client outside also matches the networks, so the line for it must stand below theirs.
@@ -120,7 +122,8 @@ func (w *writing) cover(l *facts.Line, giveUp bool) {
 		as := egressSources(g.Outcome)
 		same := open.And(l.Where(func(o *facts.Outcome) bool { return slices.Equal(egressSources(o), as) }))
 		w.add(expect.Expectation{Verb: expect.Allow, As: as}, same, l)
-		if open = open.Without(same); open.Empty() {
+		open = open.Without(same)
+		if open.Empty() {
 			break
 		}
 	}
@@ -133,7 +136,7 @@ func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
 		return o.IsClosed() && len(l.Backends) == 0
 	}
 	isIndirect := len(l.Leads) > 0 && e.To != patternOf(l) // a Service or a route can break while its Pods work
-	return e.Verb == expect.Allow && (isIndirect || e.As == nil && egressSources(o) != nil)
+	return e.Verb == expect.Allow && (isIndirect || (e.As == nil && egressSources(o) != nil))
 }
 
 // egressSources returns the sources of an outcome if an Egress gives one of them, and else nil.
@@ -180,7 +183,8 @@ func (w *writing) put(e expect.Expectation, clients ...expect.Pattern) {
 // patternsFor names some clients of a line. A wildcard also accepts Pods that come later, so it is used only where the
 // policies already admit those.
 func (w *writing) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) (out []expect.Pattern) {
-	others, left := l.Where((*facts.Outcome).Judged).Without(clients), clients
+	others := l.Where((*facts.Outcome).Judged).Without(clients)
+	left := clients
 	if routed := w.ClientByID[model.RoutedID]; routed != nil {
 		others = others.Without(bitset.Of(routed.Index)) // the next round denies it, if need be
 	}

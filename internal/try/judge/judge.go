@@ -68,11 +68,13 @@ func (c *Judge) Decide(k Link, see func(model.End) policy.Endpoint) (out Decisio
 		return out
 	}
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
-		subject, other := k.Client, k.To.End
+		subject := k.Client
+		other := k.To.End
 		if d == policy.Ingress {
-			subject, other = k.To.Pod, k.From
+			subject = k.To.Pod
+			other = k.From
 		}
-		if len(subject.Policies(d)) == 0 || d == policy.Ingress && k.Local {
+		if len(subject.Policies(d)) == 0 || (d == policy.Ingress && k.Local) {
 			continue
 		}
 		peer := see(other)

@@ -32,7 +32,7 @@ func (c *Judge) DoubtAddress(o *facts.Outcome, p *model.Pod, d *names.Domain, po
 	for _, madeUp := range d.Addrs {
 		simulated := isAllowed(madeUp)
 		for _, at := range places {
-			if at.Addr.Is6() != madeUp.Is6() || !p.HasFamily(at.Addr) || at.Unlikely && simulated {
+			if at.Addr.Is6() != madeUp.Is6() || !p.HasFamily(at.Addr) || (at.Unlikely && simulated) {
 				continue
 			}
 			allowed := isAllowed(at.Addr)

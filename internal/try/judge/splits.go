@@ -19,17 +19,20 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	var server *policy.Pod
 	var exits []*model.ExitRule
 	if d.Pod != nil {
-		server, exits = d.Pod.View, d.Pod.Entries
+		server = d.Pod.View
+		exits = d.Pod.Entries
 	}
 	// The rules of NetworkPolicies only allow, so it does not matter which of them matches.
 	var leaving, entering matching
-	real, simulated := c.Real(d.End), c.Simulated(d.End)
+	real := c.Real(d.End)
+	simulated := c.Simulated(d.End)
 	var selected [2]bitset.Set // those that need no rule with networks
 	for _, x := range slices.Concat(exits, c.ToAddresses) {
 		if !x.HasPort(d.Port, d.Protocol, server) {
 			continue
 		}
-		match, inSimulation := x.Matches(real), x.Matches(simulated)
+		match := x.Matches(real)
+		inSimulation := x.Matches(simulated)
 		if x.Policy.IsNetworkPolicy() {
 			leaving.add(x.Subjects, match, inSimulation)
 			if c.NamesAddresses && x.Matches(policy.Endpoint{Pod: server}) == policy.Yes {
@@ -124,7 +127,8 @@ func AdmitsByAddress(to ...model.Destination) bool {
 		for _, p := range d.Pod.Policies(policy.Ingress) {
 			for _, r := range p.Rules[policy.Ingress] {
 				if (r.Everybody || !r.Networks.IsEmpty()) && r.HasPort(d.Port, d.Protocol, d.Pod.View) {
-					if found = true; r.Everybody {
+					found = true
+					if r.Everybody {
 						return false
 					}
 				}

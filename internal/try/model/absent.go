@@ -136,7 +136,8 @@ func (f *classFinder) read(c *Cluster) {
 		if n := w.Assumed; n != nil && !n.twin && n.idle == nil {
 			example := policy.Pod{Namespace: n.Namespace, Labels: n.Labels}
 			if n.NamespaceLabels != nil && !n.NamespaceLabels.Has(corev1.LabelMetadataName) {
-				example.Namespace, example.NamespaceLabels = anyNamespace, n.NamespaceLabels
+				example.Namespace = anyNamespace
+				example.NamespaceLabels = n.NamespaceLabels
 			}
 			f.assumed[exampleKey(&example)] = true
 		}
@@ -150,7 +151,7 @@ func (f *classFinder) read(c *Cluster) {
 		}
 	}
 	for _, p := range c.Enforced {
-		if p.Tier != policy.Namespaced || p.Computed && p.Subject.Namespace == "" {
+		if p.Tier != policy.Namespaced || (p.Computed && p.Subject.Namespace == "") {
 			f.tiered = append(f.tiered, p)
 		}
 	}
@@ -206,13 +207,15 @@ func (f *classFinder) add(example *policy.Pod, s *policy.Selector, wider *Absent
 	for i := 2; f.ids[a.ID]; i++ {
 		a.ID = fmt.Sprint(base, "-", i)
 	}
-	f.ids[a.ID], f.byExample[key] = true, a
+	f.ids[a.ID] = true
+	f.byExample[key] = a
 	return a
 }
 
 // classes returns those that some rules of one direction may let through. Each comes after its wider class.
 func (f *classFinder) classes(d policy.Direction, rules []*policy.Rule) []*AbsentClass {
-	out, has := []*AbsentClass{f.root}, map[*AbsentClass]bool{nil: true, f.root: true}
+	out := []*AbsentClass{f.root}
+	has := map[*AbsentClass]bool{nil: true, f.root: true}
 	var keep func(a *AbsentClass)
 	keep = func(a *AbsentClass) {
 		if !has[a] {

@@ -108,7 +108,8 @@ func (c *Cluster) Simulated(e End) policy.Endpoint {
 
 // Real returns an end as policies may see it in the real cluster.
 func (c *Cluster) Real(e End) policy.Endpoint {
-	out, family := c.Simulated(e), policy.Family(e.Addr)
+	out := c.Simulated(e)
+	family := policy.Family(e.Addr)
 	var given []netip.Addr
 	switch node := c.NodeNameAt[e.Addr]; {
 	case c.Plan == nil:
@@ -117,11 +118,13 @@ func (c *Cluster) Real(e End) policy.Endpoint {
 	case e.StandsFor.IsValid():
 		return policy.Endpoint{Address: policy.Exactly(e.StandsFor)}
 	case e.Pod != nil && e.Pod.Network.HostNetwork:
-		out.Address, given = c.ofNodes[family], e.Pod.Given
+		out.Address = c.ofNodes[family]
+		given = e.Pod.Given
 	case e.Pod != nil && !e.Pod.Network.Pooled:
 		out.Address, given = c.ofPods[family], e.Pod.Given
 	case node != "":
-		out.Address, given = c.ofNodes[family], c.Plan.NodeAddresses[node]
+		out.Address = c.ofNodes[family]
+		given = c.Plan.NodeAddresses[node]
 	case c.GatewayOf[e.Addr] != "" && c.Plan.PodNetworks == nil:
 		out.Address = c.ofGateways[family]
 	}

@@ -32,7 +32,9 @@ func (c *Cluster) findOverBudget() {
 		}
 		u, subjects := used[p.Subject.Namespace], c.members(p.Subject).Len()
 		for _, r := range slices.Concat(p.Rules[:]...) {
-			u.rules, u.subjects, u.flows = u.rules+1, u.subjects+subjects, u.flows+len(r.Pods)
+			u.rules = u.rules + 1
+			u.subjects = u.subjects + subjects
+			u.flows = u.flows + len(r.Pods)
 			peers := 0
 			for _, s := range r.Pods {
 				peers += c.covered(s)
@@ -40,9 +42,11 @@ func (c *Cluster) findOverBudget() {
 			for _, port := range r.Ports {
 				switch {
 				case port.Name != "" && r.Everybody:
-					u.flows, u.peers = u.flows+subjects, u.peers+len(c.EveryPod)
+					u.flows = u.flows + subjects
+					u.peers = u.peers + len(c.EveryPod)
 				case port.Name != "":
-					u.flows, u.peers = u.flows+subjects, u.peers+max(peers, len(r.Networks.Blocks)*len(c.EveryPod))
+					u.flows = u.flows + subjects
+					u.peers = u.peers + max(peers, len(r.Networks.Blocks)*len(c.EveryPod))
 				case port.First != port.Last:
 					u.flows += flowsOfRange
 				default:

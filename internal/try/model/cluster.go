@@ -188,10 +188,12 @@ func (c *Cluster) findNodes() {
 		}
 	}
 	for i, n := range c.Machines {
-		if c.machineOf[n.Name] = &c.Machines[i]; n.IsUp && c.Unknown[n.Name] == "" {
+		c.machineOf[n.Name] = &c.Machines[i]
+		if n.IsUp && c.Unknown[n.Name] == "" {
 			c.NodeNames = append(c.NodeNames, n.Name)
 		}
-		c.NodeNameAt[n.Addrs[0]], c.NodeNameAt[n.Addrs[1]] = n.Name, n.Name
+		c.NodeNameAt[n.Addrs[0]] = n.Name
+		c.NodeNameAt[n.Addrs[1]] = n.Name
 		for _, network := range n.PodNetworks {
 			c.GatewayOf[network.Addr().Next()] = n.Name
 		}
@@ -222,7 +224,8 @@ func (c *Cluster) findSenders() {
 				p.has(ip, n)
 			}
 		}
-		w.Clients, c.Dialling = []*Pod{p}, append([]*Workload{w}, c.Dialling...)
+		w.Clients = []*Pod{p}
+		c.Dialling = append([]*Workload{w}, c.Dialling...)
 	}
 	kinds := map[Network]int{}
 	for i, w := range c.Dialling {
@@ -231,7 +234,8 @@ func (c *Cluster) findSenders() {
 				kinds[p.Network], c.Kinds = len(c.Kinds), append(c.Kinds, nil)
 			}
 			c.Kinds[kinds[p.Network]].Add(p.Index)
-			c.Senders, c.SenderAt[p.Index] = append(c.Senders, p), p
+			c.Senders = append(c.Senders, p)
+			c.SenderAt[p.Index] = p
 		}
 		c.newClient(w, i)
 	}

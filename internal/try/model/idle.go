@@ -8,7 +8,8 @@ import (
 // IdlePods returns a Pod to assume for each workload of the input that has none, such as a Deployment with no replicas
 // or a CronJob between two runs. Its policies apply as soon as it starts one, so expectations must cover it.
 func (c *Cluster) IdlePods() (out []*Neighbour) {
-	running, named := map[string]bool{}, map[string]bool{}
+	running := map[string]bool{}
+	named := map[string]bool{}
 	for _, p := range c.EveryPod {
 		running[p.Of.ID], running[p.Object()], named[p.Of.Name] = true, true, true
 	}

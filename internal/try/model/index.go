@@ -95,7 +95,8 @@ func (c *Cluster) indexPolicies() {
 			p.View.Ports = append(p.View.Ports,
 				policy.PortRange{Protocol: q.Protocol, First: q.Port, Last: q.Port, Name: q.Name})
 		}
-		if c.addForeign(p.View); len(p.View.Policies[policy.Egress]) > 0 {
+		c.addForeign(p.View)
+		if len(p.View.Policies[policy.Egress]) > 0 {
 			c.UnderForeign.Add(p.Index)
 		}
 	}

@@ -102,10 +102,13 @@ func FindNeighbours(clusters []*Cluster, servers bool) (list []*Neighbour, beyon
 		created: map[string]labels.Set{}}
 	restricted := servers || slices.ContainsFunc(clusters, (*Cluster).RestrictsEgress)
 	stranger := h.add(h.newNamespace(nil), nil, StrangerName)
-	stranger.Title, stranger.Server = "a Pod in another namespace", restricted
+	stranger.Title = "a Pod in another namespace"
+	stranger.Server = restricted
 	if restricted && slices.ContainsFunc(clusters, func(c *Cluster) bool { return c.DNSPods().Empty() }) {
 		n := h.add(DNSNamespace, DNSLabels, DNSName)
-		n.Title, n.Server, h.hasDNS = "the cluster's DNS", true, true
+		n.Title = "the cluster's DNS"
+		n.Server = true
+		h.hasDNS = true
 	}
 	for _, c := range clusters {
 		for _, p := range c.Enforced {
@@ -149,8 +152,8 @@ func (h *neighbourhood) assume(c *Cluster, s *policy.Selector, server bool, rule
 		return s.InNamespace(namespace, c.Namespaces[namespace]) && s.Pods.Matches(has)
 	}
 	has, ok := policy.Satisfy(s.Pods)
-	if !ok || !c.members(s).Empty() || takes(DNSNamespace, DNSLabels) && h.hasDNS &&
-		(has["k8s-app"] != "" || server && onlyDNS(rules)) {
+	if !ok || !c.members(s).Empty() || (takes(DNSNamespace, DNSLabels) && h.hasDNS &&
+		(has["k8s-app"] != "" || (server && onlyDNS(rules)))) {
 		return
 	}
 	// A selector for Pods on their node's network is a mistake, of which there is a warning.
@@ -285,8 +288,9 @@ func (n *Neighbour) Manifest(node string) any {
 	}
 	spec := corev1.PodSpec{NodeName: node}
 	if n.idle != nil {
-		ports, spec.HostNetwork = kube.ServedPorts(n.idle.Pod), n.idle.Pod.Spec.HostNetwork
-	} else if n.Name == DNSName || n.StandsFor != "" && n.Labels["k8s-app"] == DNSLabels["k8s-app"] {
+		ports = kube.ServedPorts(n.idle.Pod)
+		spec.HostNetwork = n.idle.Pod.Spec.HostNetwork
+	} else if n.Name == DNSName || (n.StandsFor != "" && n.Labels["k8s-app"] == DNSLabels["k8s-app"]) {
 		ports = append(ports, kube.PodPort{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP},
 			kube.PodPort{Name: "dns-tcp", Port: 53, Protocol: corev1.ProtocolTCP})
 	}
@@ -336,7 +340,7 @@ func (w *Workload) IsStranger() bool {
 func (w *Workload) Joins() string {
 	n := w.Assumed
 	if n == nil || n.StandsFor != "" || n.Name == DNSName || n.IsReplica || n.NamespaceLabels != nil ||
-		n.Class != nil && n.Class.Selector != nil {
+		(n.Class != nil && n.Class.Selector != nil) {
 		return ""
 	}
 	return n.Namespace

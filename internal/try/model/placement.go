@@ -49,5 +49,5 @@ func takesPods(n *corev1.Node) bool {
 // SharesNode reports whether the input puts two Pods on one node, and not merely the simulated scheduler.
 func SharesNode(a, b *Pod) bool {
 	return a.Node == b.Node &&
-		(a.Placement == onEach || b.Placement == onEach || a.Placement == Placed && b.Placement == Placed)
+		(a.Placement == onEach || b.Placement == onEach || (a.Placement == Placed && b.Placement == Placed))
 }

@@ -88,7 +88,8 @@ func (c *Cluster) Taken() []netip.Prefix {
 	out := slices.Concat(c.inside(), c.ServiceNetworks)
 	hosts := slices.Clone(c.OutsideAddrs[:])
 	for _, n := range c.Machines {
-		out, hosts = append(out, n.PodNetworks...), append(hosts, n.Addrs[:]...)
+		out = append(out, n.PodNetworks...)
+		hosts = append(hosts, n.Addrs[:]...)
 	}
 	for _, a := range hosts {
 		if a.IsValid() {
@@ -142,7 +143,8 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 		}
 	}
 	var parents []netip.Prefix
-	signatures, count := make([]string, len(named)), map[string]int{}
+	signatures := make([]string, len(named))
+	count := map[string]int{}
 	for i, p := range named {
 		for len(parents) > 0 && !policy.Within(p, parents[len(parents)-1]) {
 			parents = parents[:len(parents)-1]
@@ -162,7 +164,8 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 			end++
 		}
 		if r := regionOf(p, p.Addr().Next(), named[i+1:end]); r.Addr.IsValid() {
-			out, found[signatures[i]] = append(out, r), r
+			out = append(out, r)
+			found[signatures[i]] = r
 		}
 	}
 	for _, r := range out {

@@ -63,7 +63,8 @@ func (k Network) Plain() bool { return !k.HostNetwork && !k.Pooled }
 
 // findPods sorts the Pods into workloads: by what made them, and those that nothing made by their labels.
 func (c *Cluster) findPods() {
-	alike, named := map[string]*Workload{}, map[string]bool{}
+	alike := map[string]*Workload{}
+	named := map[string]bool{}
 	for _, object := range c.API.List(kube.KindPod) {
 		o := object.(*corev1.Pod)
 		if o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed {
@@ -85,7 +86,8 @@ func (c *Cluster) findPods() {
 				}
 			}
 		}
-		id, assumed := c.GivenAs(p.Object()), c.Assumed[p.Key]
+		id := c.GivenAs(p.Object())
+		assumed := c.Assumed[p.Key]
 		group := id
 		if id == "Pod "+p.Key && len(o.Labels) > 0 && assumed == nil {
 			group = fmt.Sprint(o.Namespace, o.Spec.HostNetwork, labels.Set(o.Labels), c.OtherLabels[p.Key])
@@ -93,7 +95,8 @@ func (c *Cluster) findPods() {
 		if alike[group] == nil {
 			w := newWorkload(id, assumed, named)
 			w.Elsewhere = assumed == nil && !c.Tried(o.Namespace)
-			if alike[group] = w; !w.Elsewhere || c.Across {
+			alike[group] = w
+			if !w.Elsewhere || c.Across {
 				c.Workloads = append(c.Workloads, w)
 			}
 		}
@@ -131,9 +134,11 @@ func (c *Cluster) readWorld() {
 	last := map[*plan.Workload]*Pod{}
 	for _, p := range c.EveryPod {
 		last[p.Input] = p
-		p.Placement, p.Given = c.placementOf(p), p.Input.Addresses
+		p.Placement = c.placementOf(p)
+		p.Given = p.Input.Addresses
 		if p.Network.HostNetwork {
-			if p.Given = nil; p.Placement == Placed || p.Placement == onEach {
+			p.Given = nil
+			if p.Placement == Placed || p.Placement == onEach {
 				p.Given = c.Plan.NodeAddresses[p.Node]
 			}
 		}
@@ -153,7 +158,7 @@ func (p *Pod) has(ip netip.Addr, on *Machine) {
 }
 
 func (p *Pod) HasFamily(ip netip.Addr) bool {
-	return ip.Is4() && p.Network.V4 || ip.Is6() && p.Network.v6
+	return (ip.Is4() && p.Network.V4) || (ip.Is6() && p.Network.v6)
 }
 
 // Object is the controller of a Pod, or the Pod itself.

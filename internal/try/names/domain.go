@@ -66,7 +66,7 @@ func (d *Domain) FindPorts(rules []*policy.Rule) {
 		switch {
 		case r.HasDomain(d.Host):
 			d.Named = append(d.Named, r.Ports...)
-			d.AnyPort = d.AnyPort || len(r.Ports) == 0 && r.Policy != nil
+			d.AnyPort = d.AnyPort || (len(r.Ports) == 0 && r.Policy != nil)
 			everyPort = everyPort || len(r.Ports) == 0
 		case r.Everybody || r.MayMatch >= policy.NonPods || slices.ContainsFunc(d.Addrs, r.Networks.Contains):
 			all = append(all, r.Ports...)
@@ -175,7 +175,8 @@ func (c *Zones) FindPlaces(d *Domain, regions []*model.Region, recorded []SeenNa
 		}
 	}
 	d.Places = KnownPlaces(known)
-	excluded, ending := slices.Clone(reservedNetworks), lastLabel(d.Entry)
+	excluded := slices.Clone(reservedNetworks)
+	ending := lastLabel(d.Entry)
 	if d.Alias != nil {
 		ending = lastLabel(d.Chain.host())
 	}

@@ -58,7 +58,7 @@ var (
 func hasCommonEnding(name string) bool {
 	last := lastLabel(name)
 	isCountry := len(last) == 2 && strings.Trim(last, "abcdefghijklmnopqrstuvwxyz") == ""
-	return isCountry && !slices.Contains(namespaceEndings, last) || slices.Contains(commonEndings, last)
+	return (isCountry && !slices.Contains(namespaceEndings, last)) || slices.Contains(commonEndings, last)
 }
 
 // inClusterDomain reports whether a complete name is in the zone of the cluster's DNS, which need not be cluster.local.
@@ -66,7 +66,7 @@ func hasCommonEnding(name string) bool {
 func (c *Zones) inClusterDomain(name string) bool {
 	before, _, found := strings.Cut(name+".", ".svc.")
 	return strings.HasSuffix("."+name, "."+clusterDomain) ||
-		found && (c.Namespaces[lastLabel(before)] != nil || !hasCommonEnding(name))
+		(found && (c.Namespaces[lastLabel(before)] != nil || !hasCommonEnding(name)))
 }
 
 // IsClusterName reports whether the cluster's DNS may answer a complete name with the address of a Service or a Pod.
@@ -96,7 +96,8 @@ var statefulPodName = regexp.MustCompile(`^[^.]+-\d+\.[^.]+\.[^.]+$`)
 
 // looksOutside reports whether the form of a name suggests a host outside the cluster.
 func (c *Zones) looksOutside(name string) bool {
-	last, labels := lastLabel(name), strings.Split(name, ".")
+	last := lastLabel(name)
+	labels := strings.Split(name, ".")
 	switch {
 	case c.Namespaces[last] != nil, slices.Contains(namespaceEndings, last):
 		return false
@@ -105,7 +106,7 @@ func (c *Zones) looksOutside(name string) bool {
 	case c.ServiceNamed(labels[0]+"."+labels[1]) != nil: // a misspelt full name, such as db.prod.scv
 		return false
 	}
-	return slices.Contains(localEndings, last) || len(labels) > 2 && !statefulPodName.MatchString(name)
+	return slices.Contains(localEndings, last) || (len(labels) > 2 && !statefulPodName.MatchString(name))
 }
 
 // ServiceNamed returns the Service for a name of the form SERVICE.NAMESPACE, or nil.

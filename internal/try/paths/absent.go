@@ -109,7 +109,8 @@ func (c *Dialler) absentLine(l *facts.Line) {
 	w := l.Workload
 	a := w.Assumed.Class
 	l.Kind, l.Target, l.ID = facts.ToPods, w.ID, w.Name+" "+l.Port.String()
-	l.Undeclared, l.Optional = true, true
+	l.Undeclared = true
+	l.Optional = true
 	c.Facts.AddLine(l)
 	at := func(a *model.AbsentClass, family int) model.Destination {
 		return c.absentPod(a).At(model.FarAway[family], l.Dialled) // only the family of the address counts

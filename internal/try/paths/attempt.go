@@ -62,11 +62,13 @@ func (c *Dialler) Compute(o *facts.Outcome, k judge.Link) {
 
 func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination, result judge.Decision,
 	probe lang.Probe, got sim.Verdict) {
-	why, server := result.Blocked, to.Pod
+	why := result.Blocked
+	server := to.Pod
 	if server != nil && server.Network.HostNetwork {
 		server = nil
 	}
-	passed, weight := o.Passed, 1
+	passed := o.Passed
+	weight := 1
 	if server != nil && server != from {
 		weight = server.Weight
 	}
@@ -82,7 +84,8 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	}
 	switch {
 	case server != nil && server == from && why == nil:
-		o.Passed, o.Itself = passed, true
+		o.Passed = passed
+		o.Itself = true
 	case !to.Addr.IsValid():
 	case why == nil || why.Verdict == facts.Unknown:
 		o.Open = lists.Union(o.Open, at)
@@ -94,7 +97,8 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 // linkSeen returns an attempt as the policies of the simulation saw it.
 func (c *Dialler) linkSeen(a *attempt) judge.Link {
 	f, family := a.flow, policy.Family(a.to.Addr)
-	own, seen := cmp.Or(f.Bind, f.From.Addr(f.To.Is6())), a.Source
+	own := cmp.Or(f.Bind, f.From.Addr(f.To.Is6()))
+	seen := a.Source
 	if a.Denied != nil {
 		seen = a.Denied.From
 	}
@@ -102,10 +106,11 @@ func (c *Dialler) linkSeen(a *attempt) judge.Link {
 	switch {
 	case f.From.Ext != nil:
 		// A node checks its own Pods' policies before it masquerades a client.
-		if !seen.IsValid() || a.Denied == nil && a.to.Pod != nil && a.proxy == a.to.Pod.Node {
+		if !seen.IsValid() || (a.Denied == nil && a.to.Pod != nil && a.proxy == a.to.Pod.Node) {
 			seen = own
 		}
-		if k.From.Addr = seen; seen == own {
+		k.From.Addr = seen
+		if seen == own {
 			k.From.StandsFor = a.source
 		}
 	case a.from == nil || a.from.Network.HostNetwork:
@@ -147,7 +152,9 @@ func (c *Dialler) settle(a *attempt) *facts.Cause {
 		}
 	case denied != (real.Blocked != nil):
 		c.overruled = true
-		a.why, a.probe, a.Verdict = cmp.Or(real.Blocked, a.closed), lang.Probe{}, ""
+		a.why = cmp.Or(real.Blocked, a.closed)
+		a.probe = lang.Probe{}
+		a.Verdict = ""
 	}
 	if a.why != nil && a.why.Verdict != facts.Blocked && !a.why.Leaves {
 		return nil
@@ -163,7 +170,9 @@ func (c *Dialler) settleComputed(a *attempt, k judge.Link, real judge.Decision) 
 	if dropped := a.why != nil && a.why.Verdict == facts.Blocked; dropped {
 		a.why = a.closed
 	}
-	a.why, a.probe, a.Verdict = cmp.Or(real.Blocked, a.why), lang.Probe{}, ""
+	a.why = cmp.Or(real.Blocked, a.why)
+	a.probe = lang.Probe{}
+	a.Verdict = ""
 	switch {
 	case c.tracing:
 		return c.Sets.Once("A policy of Cilium or Calico applies, which no simulated switch enforces. towtank try " +
@@ -202,14 +211,15 @@ func (c *Dialler) byProxy(a *attempt, k judge.Link) *facts.Cause {
 // ownNode handles a connection that passed only because a node always reaches its own Pods, where nothing in the input
 // puts client and server on one node. It turns it into the connection from another node, and may return a doubt.
 func (c *Dialler) ownNode(a *attempt) (doubt *facts.Cause) {
-	from, server := a.from, a.to.Pod
+	from := a.from
+	server := a.to.Pod
 	if from == nil || !from.Network.HostNetwork || len(server.Policies(policy.Ingress)) == 0 ||
 		server.Node != from.Node ||
 		a.why != nil || a.onNode || model.SharesNode(from, server) {
 		return nil
 	}
 	far, ok := c.fromAnotherNode(a.to)
-	if !ok || far.why != nil && far.why.Verdict != facts.Blocked ||
+	if !ok || (far.why != nil && far.why.Verdict != facts.Blocked) ||
 		c.Sets.Decide(c.linkSeen(&far), c.Cluster.Real) == (judge.Decision{}) {
 		return nil
 	}
@@ -248,7 +258,8 @@ func (c *Dialler) blocked(b sim.Branch) *facts.Cause {
 // Doubt says why a real cluster may give another verdict for one connection than the simulation of a plan does. It
 // returns "" if there is no such reason.
 func Doubt(live *scenarios.Live, p *plan.Plan, f sim.Flow) string {
-	c, o := New(live, Options{Plan: p}), &facts.Outcome{}
+	c := New(live, Options{Plan: p})
+	o := &facts.Outcome{}
 	if c.Cluster.Policies == nil && p.Foreign == nil {
 		return ""
 	}

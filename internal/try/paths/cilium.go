@@ -54,7 +54,8 @@ func (c *Dialler) toCiliumProxy(proxy *model.Pod, ports []uint16) (out judge.Dec
 	}
 	for _, port := range ports {
 		to := model.Destination{End: model.End{Pod: proxy}, Port: port, Protocol: corev1.ProtocolTCP}
-		switch out = c.Sets.Decide(judge.Link{To: to}, anybody); {
+		out = c.Sets.Decide(judge.Link{To: to}, anybody)
+		switch {
 		case out.Blocked == nil:
 			return out
 		case judge.AdmitsByAddress(to):

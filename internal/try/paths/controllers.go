@@ -63,7 +63,8 @@ func isController(p *model.Pod, route plan.Route) policy.Match {
 			return policy.Maybe
 		}
 	}
-	wanted, match := productsIn(route.Classes...), policy.No
+	wanted := productsIn(route.Classes...)
+	match := policy.No
 	for _, key := range nameLabels {
 		switch product := products[p.Labels[key]]; {
 		case product == "", product == "envoy": // Envoy is also used for other things
@@ -114,12 +115,14 @@ func (c *Dialler) resembles(n *model.Neighbour, route plan.Route) policy.Match {
 	if n.Name == model.StrangerName {
 		return policy.Yes
 	}
-	ofPod, ofNamespace := n.Labels.String(), n.Namespace+" "+c.Cluster.Namespaces[n.Namespace].String()
+	ofPod := n.Labels.String()
+	ofNamespace := n.Namespace + " " + c.Cluster.Namespaces[n.Namespace].String()
 	best := policy.Yes
 	if slices.ContainsFunc(c.Cluster.ByNamespace[n.Namespace], func(p *model.Pod) bool { return p.Of.Assumed == nil }) {
 		ofNamespace, best = "", policy.Maybe
 	}
-	wanted, named := productsIn(route.Classes...), productsIn(ofPod, ofNamespace)
+	wanted := productsIn(route.Classes...)
+	named := productsIn(ofPod, ofNamespace)
 	isWanted := func(product string) bool { return wanted == nil || slices.Contains(wanted, product) }
 	isGeneric := func(word string) bool {
 		return strings.HasPrefix(word, "ingress") || strings.HasPrefix(word, "gateway")
@@ -233,7 +236,8 @@ func (c *Dialler) fromController(from *model.Pod, sp *facts.ServicePort) *facts.
 			continue
 		}
 		a := c.dialPod(sim.Flow{From: source}, from.Address, d)
-		if a.from = from; a.why == nil || a.why.Verdict == facts.Blocked {
+		a.from = from
+		if a.why == nil || a.why.Verdict == facts.Blocked {
 			c.Record(o, a)
 		}
 	}

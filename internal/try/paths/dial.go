@@ -95,7 +95,8 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 		shared = map[sharedFlow][]sim.Branch{}
 	}
 	// Only the Pods outside the largest class are visited one by one, so that a line costs little in a large cluster.
-	of, largest := c.scratch, 0
+	of := c.scratch
+	largest := 0
 	var usual *facts.Outcome
 	var visited bitset.Set
 	for i, class := range classes {
@@ -118,11 +119,12 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 		one, two := c.witnesses(class, home, isNear)
 		var agreed *facts.Outcome
 		switch {
-		case q.byNode || !c.alike() || first.Network.HostNetwork && byAddress:
+		case q.byNode || !c.alike() || (first.Network.HostNetwork && byAddress):
 		case !isNear && plain && first.Network.Plain():
 			agreed = dial(two)
 		default:
-			if agreed = dial(one); two != one && !agreed.Same(dial(two)) {
+			agreed = dial(one)
+			if two != one && !agreed.Same(dial(two)) {
 				agreed = nil
 			}
 		}
@@ -133,13 +135,14 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 		visited = visited.Or(class)
 		byNode := map[string]*facts.Outcome{}
 		for i := range class.All() {
-			if of[i] = agreed; agreed != nil {
+			of[i] = agreed
+			if agreed != nil {
 				continue
 			}
 			p := c.Cluster.SenderAt[i]
 			where := p.Node
-			if !c.alike() && len(c.Cluster.Pods) <= eachPod || c.differs(p.Node) ||
-				isNear && len(c.Cluster.Enforced) > 0 && class.Len() <= eachPod {
+			if (!c.alike() && len(c.Cluster.Pods) <= eachPod) || c.differs(p.Node) ||
+				(isNear && len(c.Cluster.Enforced) > 0 && class.Len() <= eachPod) {
 				where = "Pod " + p.Key
 			}
 			if byNode[where] == nil {

@@ -41,7 +41,8 @@ func (c *Dialler) byTrace(key string, probe lang.Probe, b sim.Branch) *facts.Cau
 		}
 	}
 	return &facts.Cause{Verdict: facts.Unreached, Key: key + " " + string(got), Text: sync.OnceValue(func() string {
-		if c.traced++; c.traced <= maxTraced {
+		c.traced++
+		if c.traced <= maxTraced {
 			if sent, err := c.live.Try(probe); err == nil && sent.Why != "" {
 				return sent.Why
 			}
@@ -110,7 +111,7 @@ func New(live *scenarios.Live, o Options) *Dialler {
 		differences: simulated(o.Plan), examples: map[*model.AbsentClass]*model.Pod{}}
 	from := model.Source{Plan: o.Plan, Namespace: o.Namespace, API: w.Kube, Assumed: map[string]*model.Neighbour{},
 		Families: [2]bool{w.Options().V4, w.Options().V6}, ServiceNetworks: w.Options().ServiceCIDRs,
-		Enforces: w.Options().NetworkPolicy == config.PolicyEnforce || o.Plan != nil && o.Plan.SetsAlone}
+		Enforces: w.Options().NetworkPolicy == config.PolicyEnforce || (o.Plan != nil && o.Plan.SetsAlone)}
 	from.CanDial = func(name string) bool {
 		_, err := w.PodSource(name)
 		return err == nil
@@ -133,8 +134,11 @@ func (c *Dialler) Read(from model.Source) {
 	c.Cluster = model.Read(from)
 	c.Cluster.ExceptCIDRs = c.World.Options().ExceptCIDRs
 	c.Zones = names.FindZones(c.Cluster)
-	c.Facts.Cluster, c.Facts.Zones = c.Cluster, c.Zones
-	c.Sets, c.sources, c.Nodes = judge.New(c.Zones), map[*model.Pod]*sim.Source{}, nil
+	c.Facts.Cluster = c.Cluster
+	c.Facts.Zones = c.Zones
+	c.Sets = judge.New(c.Zones)
+	c.sources = map[*model.Pod]*sim.Source{}
+	c.Nodes = nil
 	c.why = &reason.Cluster{Objects: c.Cluster, StrictEgress: c.World.Options().StrictEgress}
 	c.scratch = make([]*facts.Outcome, len(c.Cluster.EveryPod)+1)
 	for _, name := range c.Cluster.NodeNames {

@@ -64,12 +64,13 @@ func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []
 func (c *Dialler) aliasRules() (out []*policy.Rule) {
 	hasRules := len(c.Cluster.ToDomains) > 0
 	for _, svc := range c.Zones.Aliases() {
-		full, chain := c.Zones.FullNames(svc), c.Zones.ChainOf(svc)
+		full := c.Zones.FullNames(svc)
+		chain := c.Zones.ChainOf(svc)
 		isAllowed := slices.ContainsFunc(full, func(name string) bool { return !c.Zones.AllowedName(name).Empty() })
-		isTested := isAllowed || hasRules && c.Cluster.Tried(svc.Namespace)
+		isTested := isAllowed || (hasRules && c.Cluster.Tried(svc.Namespace))
 		for _, e := range cmp.Or(c.Expect, &expect.Expectations{}).Lines {
-			matches := hasRules && e.To.IsBehind(chain) || e.To.IsService(svc) && c.Cluster.Tried(svc.Namespace)
-			isTested = isTested || matches && e.Verb != expect.Keep
+			matches := (hasRules && e.To.IsBehind(chain)) || (e.To.IsService(svc) && c.Cluster.Tried(svc.Namespace))
+			isTested = isTested || (matches && e.Verb != expect.Keep)
 			if matches && e.To.Port.Protocol != "" {
 				out = append(out, &policy.Rule{Domains: full, Ports: []policy.PortRange{e.To.Port}})
 			}

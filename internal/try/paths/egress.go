@@ -56,8 +56,10 @@ func (c *Dialler) namesOutsideHost() bool {
 }
 
 func (c *Dialler) addWayOut(l *facts.Line) {
-	l.Kind, l.Target = facts.ToOutside, facts.OutsideTarget
-	if l.ID = facts.OutsideTarget + " " + l.Port.String(); l.Region != nil {
+	l.Kind = facts.ToOutside
+	l.Target = facts.OutsideTarget
+	l.ID = facts.OutsideTarget + " " + l.Port.String()
+	if l.Region != nil {
 		l.ID += l.Region.Network.String()
 	}
 	c.Facts.AddLine(l)
@@ -160,12 +162,14 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 		a := attempt{from: p, flow: f, Branch: b, to: d, probe: probe}
 		// A machine that refuses the connection was reached: only the host that is there for it listens on every port.
 		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {
-			if a.why = c.stopped(f, b); a.why == nil && (usual || c.byGateway(applied) == nil) {
+			a.why = c.stopped(f, b)
+			if a.why == nil && (usual || c.byGateway(applied) == nil) {
 				a.why = cmp.Or(c.byGateway(applied), c.byTrace(p.Of.ID+" leaves", probe, b))
 			}
 		}
 		failed := o.Failed
-		if c.Record(o, a); b.Verdict != sim.OK || o.Failed > failed || c.Cluster.NodeNameAt[to] != "" {
+		c.Record(o, a)
+		if b.Verdict != sim.OK || o.Failed > failed || c.Cluster.NodeNameAt[to] != "" {
 			continue
 		}
 		if isStoodIn {
@@ -199,7 +203,7 @@ func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Exit) [
 // apiServer adds the line of the API server, at the endpoints of its Service. If the input does not have them, an
 // address that no rule names stands for them, with both ports that API servers usually have.
 func (c *Dialler) apiServer() {
-	if !c.asked.egress || !c.asked.policies && c.Expect == nil {
+	if !c.asked.egress || (!c.asked.policies && c.Expect == nil) {
 		return
 	}
 	var to []model.Destination
@@ -220,7 +224,11 @@ func (c *Dialler) apiServer() {
 		c.Facts.AddLine(l)
 		c.dialOut(l, to...)
 		for _, g := range l.Groups {
-			g.As, g.Seen, g.Sources, g.Open, g.Shut = nil, nil, nil, nil, nil
+			g.As = nil
+			g.Seen = nil
+			g.Sources = nil
+			g.Open = nil
+			g.Shut = nil
 		}
 	}
 }

@@ -37,12 +37,12 @@ func (c *Dialler) byLuck(sp *facts.ServicePort) (clients bitset.Set, doubt *fact
 	is := func(how model.Placement) bool {
 		return slices.ContainsFunc(sp.Pods, func(p *model.Pod) bool { return p.Placement == how })
 	}
-	if is(model.Attracted) || !is(model.Floating) &&
-		!slices.ContainsFunc(c.Cluster.Open, func(n string) bool { return !sp.On[n] }) {
+	if is(model.Attracted) || (!is(model.Floating) &&
+		!slices.ContainsFunc(c.Cluster.Open, func(n string) bool { return !sp.On[n] })) {
 		return nil, nil
 	}
 	for _, p := range c.Cluster.Senders {
-		if p.Placement == model.Floating || p.Placement == model.Placed && is(model.Floating) {
+		if p.Placement == model.Floating || (p.Placement == model.Placed && is(model.Floating)) {
 			clients.Add(p.Index)
 		}
 	}

@@ -38,7 +38,7 @@ func (c *Dialler) hostPorts(p *model.Pod) (out []corev1.ContainerPort) {
 // mappedAt reports whether a host port is on an address of its node.
 func mappedAt(q corev1.ContainerPort, of netip.Addr) bool {
 	ip, err := netip.ParseAddr(q.HostIP)
-	return err != nil || ip == of || ip.IsUnspecified() && ip.Is6() == of.Is6()
+	return err != nil || ip == of || (ip.IsUnspecified() && ip.Is6() == of.Is6())
 }
 
 // atHostPorts dials from outside the host ports that lead to the port of a line.
@@ -49,7 +49,8 @@ func (c *Dialler) atHostPorts(l *facts.Line, pods []*model.Pod) {
 			if c.Outside == nil || !l.Port.Has(uint16(q.ContainerPort), q.Protocol) {
 				continue
 			}
-			door, n := fmt.Sprintf("host port %d/%s", q.HostPort, q.Protocol), c.World.Node(p.Node)
+			door := fmt.Sprintf("host port %d/%s", q.HostPort, q.Protocol)
+			n := c.World.Node(p.Node)
 			l.Doors = lists.Union(l.Doors, door)
 			before := o.Tried
 			for _, ip := range p.Addresses {

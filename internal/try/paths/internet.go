@@ -19,11 +19,13 @@ func (c *Dialler) connectInternet(regions []*model.Region) {
 	c.Facts.Regions = regions
 	var own []netip.Addr
 	serve := []policy.PortRange{policy.Port(443, corev1.ProtocolTCP), policy.Port(6443, corev1.ProtocolTCP)}
-	has, serves := map[netip.Addr]bool{}, map[policy.PortRange]bool{}
+	has := map[netip.Addr]bool{}
+	serves := map[policy.PortRange]bool{}
 	add := func(a netip.Addr) {
 		if !has[a] && c.Cluster.NodeNameAt[a] == "" && a != c.Outside.Addr(a.Is6()) &&
 			c.Outside.Addr(a.Is6()).IsValid() {
-			own, has[a] = append(own, a), true
+			own = append(own, a)
+			has[a] = true
 		}
 	}
 	for _, r := range regions {
@@ -49,7 +51,8 @@ func (c *Dialler) connectInternet(regions []*model.Region) {
 		host.Name += "-host"
 	}
 	for _, p := range serve {
-		if p = policy.Port(p.First, p.Protocol); p.Protocol != "" && !serves[p] {
+		p = policy.Port(p.First, p.Protocol)
+		if p.Protocol != "" && !serves[p] {
 			serves[p] = true
 			host.Serve = append(host.Serve, lang.PortProto{Port: p.First, Proto: protoName(p.Protocol)})
 		}
@@ -119,7 +122,8 @@ func (c *Dialler) unnamed(family int) netip.Addr {
 func (c *Dialler) outsiderAt(a netip.Addr) outsider {
 	at := c.StandIn(a).Addr
 	o := outsider{host: c.Outside}
-	if o.real[policy.Family(at)] = a; c.internet != nil && c.internet.Netns().HasAddress(at) {
+	o.real[policy.Family(at)] = a
+	if c.internet != nil && c.internet.Netns().HasAddress(at) {
 		o.host, o.bind[policy.Family(at)] = c.internet, at
 	}
 	return o
@@ -154,7 +158,7 @@ func (c *Dialler) outsiders(named []netip.Prefix) []outsider {
 			return out
 		case r.OfMachine, !c.Outside.Addr(r.Addr.Is6()).IsValid():
 		case slices.ContainsFunc(named, func(p netip.Prefix) bool {
-			return p == r.Network || policy.Within(r.Network, p) && !c.hasRegion(p)
+			return p == r.Network || (policy.Within(r.Network, p) && !c.hasRegion(p))
 		}):
 			o := c.outsiderAt(r.Addr)
 			o.Client = c.clientOf(r)

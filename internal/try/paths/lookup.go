@@ -147,8 +147,10 @@ func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRang
 // received an answer that the agent trusts.
 func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRange,
 	connect func(o *facts.Outcome, answered bool)) *facts.Outcome {
-	r, o := c.resolver(), &facts.Outcome{}
-	query, hasRule := &facts.Outcome{}, c.hasRuleFor(p, d, port)
+	r := c.resolver()
+	o := &facts.Outcome{}
+	query := &facts.Outcome{}
+	hasRule := c.hasRuleFor(p, d, port)
 	// No policy applies to a Pod on its node's network, and it asks the servers of its node.
 	if !p.Network.HostNetwork && c.Cluster.Pinned(p, d.Host) == nil {
 		query = c.query(p)
@@ -160,11 +162,14 @@ func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRang
 	case !open && !hasRule: // no answer would allow the connection
 	case query.Tried == 0 && !hasRule && !c.Cluster.Restricted.Has(p.Index) && !c.lacksTCP(p): // no query is blocked
 	case len(query.Doubts) > 0:
-		o.Doubts, o.Certain = lists.Union(o.Doubts, query.Doubts...), false
+		o.Doubts = lists.Union(o.Doubts, query.Doubts...)
+		o.Certain = false
 	case answered && hasRule && c.untrusted(p) != nil && slices.ContainsFunc(d.Addrs, needsAnswer):
-		o.Doubts, o.Certain = lists.Union(o.Doubts, c.untrusted(p)), false
+		o.Doubts = lists.Union(o.Doubts, c.untrusted(p))
+		o.Certain = false
 	case answered && open && r.cutOff != nil:
-		o.Doubts, o.Certain = lists.Union(o.Doubts, r.cutOff), false
+		o.Doubts = lists.Union(o.Doubts, r.cutOff)
+		o.Certain = false
 	case answered || query.Tried == 0:
 	case open:
 		o.Doubts = lists.Union(o.Doubts,
@@ -268,7 +273,8 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 		out.Unknown = query.Doubts[0].Text()
 	}
 	if query.Tried > 0 && len(query.Doubts) == 0 {
-		out.Server, out.Failed = model.Key(c.dns.service), query.Stopped
+		out.Server = model.Key(c.dns.service)
+		out.Failed = query.Stopped
 		if query.Stopped && query.Passed {
 			out.Unknown = "the client reaches only some Pods of the cluster's DNS"
 		} else if !query.Stopped && c.dns.cutOff != nil {
@@ -299,7 +305,9 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			}
 		}
 	}
-	out.Setup, out.Files, out.Notes = c.Facts.Setup, c.Facts.Files, c.Facts.Assumptions
+	out.Setup = c.Facts.Setup
+	out.Files = c.Facts.Files
+	out.Notes = c.Facts.Assumptions
 	return out, c.Err
 }
 
@@ -324,7 +332,8 @@ func (c *Dialler) findLookups() {
 	c.Facts.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, CutOff: c.dns.cutOff}
 	for _, w := range c.Cluster.Dialling {
 		if p := w.Clients[0]; w.Rank() == 0 && c.hasNameRules(p) {
-			if c.Facts.Lookups.Untrusted[w] = c.untrusted(p); c.query(p).Passed && c.tcpIsBlocked(p) {
+			c.Facts.Lookups.Untrusted[w] = c.untrusted(p)
+			if c.query(p).Passed && c.tcpIsBlocked(p) {
 				c.Facts.Lookups.OnlyUDP = append(c.Facts.Lookups.OnlyUDP, w)
 			}
 		}

@@ -134,7 +134,8 @@ func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
 	o := facts.Merge(ways)
 	if balanced && note != "" && sp.Port.NodePort != 0 {
 		why := facts.Because(facts.Reached, "%s: its node port %d was tested instead", note, sp.Port.NodePort)
-		why.Key, why.Subject = "no load balancer", sp.ID
+		why.Key = "no load balancer"
+		why.Subject = sp.ID
 		o.Causes = append(o.Causes, why)
 	}
 	return o
@@ -216,7 +217,8 @@ func (c *Dialler) enter(e entering, n *sim.Node, ip netip.Addr, to lang.Target) 
 	sp := e.ServicePort
 	f, from, ok := e.flow(c, ip)
 	probe := lang.Probe{From: from, To: to}
-	switch f.Port = to.Port; {
+	f.Port = to.Port
+	switch {
 	case !ok:
 		return &facts.Outcome{}
 	case to.Kind == lang.AddrNodePort:

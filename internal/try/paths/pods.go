@@ -27,7 +27,7 @@ func podTarget(a lang.Address, port uint16, protocol corev1.Protocol) lang.Targe
 func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
 	tunnel := map[string]uint16{"geneve": 6081, "vxlan": 4789}[c.World.Options().Tunnel]
 	for _, q := range p.Ports {
-		if !p.Network.HostNetwork || q.Port != gossipPort && (q.Protocol != corev1.ProtocolUDP || q.Port != tunnel) {
+		if !p.Network.HostNetwork || (q.Port != gossipPort && (q.Protocol != corev1.ProtocolUDP || q.Port != tunnel)) {
 			out = append(out, policy.Port(q.Port, q.Protocol))
 		}
 	}
@@ -56,17 +56,19 @@ func (c *Dialler) workload(w *model.Workload) {
 	}
 	// An assumed Pod declares only the ports that rules give by name.
 	onHost := w.Pods[0].Network.HostNetwork
-	guessed := !onHost && (len(declared) == 0 || w.Assumed != nil && !w.IsIdle())
+	guessed := !onHost && (len(declared) == 0 || (w.Assumed != nil && !w.IsIdle()))
 	if onHost && len(declared) == 0 {
 		c.podLine(&facts.Line{Workload: w}, w.Pods)
 	}
 	listed := slices.Concat(c.asked.ports[w.Name], c.asked.declared[w.Name])
-	isListed, isRuled := policy.PortsOf(listed...), policy.PortsOf(c.asked.ruled[w.Name]...)
+	isListed := policy.PortsOf(listed...)
+	isRuled := policy.PortsOf(c.asked.ruled[w.Name]...)
 	pieces, other := policy.Partition(slices.Concat(listed, c.asked.ruled[w.Name]))
 	// Of a workload that declares no ports, one that no rule names for it stands for the port that it may use.
 	_, usual := policy.Partition(listed)
 	var undeclared []*facts.Line
-	named, rules := false, w.IngressRules()
+	named := false
+	rules := w.IngressRules()
 	for _, piece := range pieces {
 		l := &facts.Line{Workload: w, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)}
 		l.Ruled = isRuled.Has(piece.First, piece.Protocol)
@@ -90,11 +92,13 @@ func (c *Dialler) workload(w *model.Workload) {
 		l.IsRest, l.Optional = named, isRuled.Has(usual.First, usual.Protocol)
 		c.podLine(l, w.Pods)
 	default:
-		l.Unmentioned, l.Optional = true, true
+		l.Unmentioned = true
+		l.Optional = true
 		undeclared = slices.Insert(undeclared, 0, l)
 	}
 	for _, l := range undeclared {
-		if l.Undeclared = true; !l.Unmentioned || c.asked.everyPort {
+		l.Undeclared = true
+		if !l.Unmentioned || c.asked.everyPort {
 			c.podLine(l, w.Pods)
 		}
 	}
@@ -123,8 +127,10 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 	if w.IsIdle() {
 		l.ID += " idle" // a workload that loses its last replica is lost
 	}
-	if l.Related = w.Objects(); w.Assumed != nil {
-		l.Target, l.Object = w.ID, ""
+	l.Related = w.Objects()
+	if w.Assumed != nil {
+		l.Target = w.ID
+		l.Object = ""
 	}
 	known := map[*model.Pod]*facts.Cause{} // what is so without dialling
 	var running []*model.Pod
@@ -207,7 +213,7 @@ func (c *Dialler) asAnybody(l *facts.Line) {
 // isComputed reports whether the sets alone give the facts of a line. No process is known to listen on its port, so
 // a packet would show no more. If something has happened to the switches, only packets can tell.
 func (c *Dialler) isComputed(l *facts.Line) bool {
-	return l.Undeclared && c.alike() || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
+	return (l.Undeclared && c.alike()) || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
 }
 
 // Connect adds the connections to the port of a line, in each family that both Pods have.

@@ -48,7 +48,8 @@ func Decisive(w *sim.World, p *plan.Plan, same func() bool) string {
 		repaired[d] = true
 	}
 	defer repair(w, all, nil)
-	if repair(w, all, repaired); len(all) == 0 || same() {
+	repair(w, all, repaired)
+	if len(all) == 0 || same() {
 		return ""
 	}
 	if len(all) > maxSingled {
@@ -63,7 +64,8 @@ func Decisive(w *sim.World, p *plan.Plan, same func() bool) string {
 	for _, d := range slices.Concat(present, missing) {
 		repaired[d] = false
 		repair(w, all, repaired)
-		if repaired[d] = same(); repaired[d] {
+		repaired[d] = same()
+		if repaired[d] {
 			names = append(names, d.String())
 		}
 	}

@@ -107,7 +107,8 @@ func (c *Dialler) resolver() *resolver {
 func (c *Dialler) findDNSService() (found *corev1.Service) {
 	best := 0
 	for _, o := range c.World.Kube.List(kube.KindService) {
-		svc, rank := o.(*corev1.Service), 0
+		svc := o.(*corev1.Service)
+		rank := 0
 		// NodeLocal DNSCache forwards to kube-dns-upstream.
 		serves := slices.Contains(names.PortsOf(svc), model.DNSPorts[0])
 		isDNS := svc.Namespace == model.DNSNamespace && svc.Name != "kube-dns-upstream" && serves &&
@@ -123,7 +124,8 @@ func (c *Dialler) findDNSService() (found *corev1.Service) {
 			rank++
 		}
 		if rank > best && len(model.Addresses(svc.Spec.ClusterIPs)) > 0 {
-			found, best = svc, rank
+			found = svc
+			best = rank
 		}
 	}
 	return found
@@ -152,7 +154,8 @@ func otherResolver() *facts.Cause {
 func (c *Dialler) untrusted(p *model.Pod) *facts.Cause {
 	const advice = "which is not in the agents' setting resolvers, so its answers allow nothing. Add it there, and " +
 		"add Towtank's ConfigMap to the input"
-	r, cache := c.resolver(), c.Plan.DNSCache
+	r := c.resolver()
+	cache := c.Plan.DNSCache
 	isUntrusted := func(a netip.Addr) bool { return !slices.Contains(r.trusted, a.String()) }
 	switch servers := p.Input.Resolvers; {
 	case c.usesOtherResolver(p) && (len(servers) == 0 || slices.ContainsFunc(servers, isUntrusted)):
@@ -204,7 +207,8 @@ func (c *Dialler) assumeDNSService(servers []*model.Pod) {
 
 // usesOtherResolver reports whether the dnsPolicy of a Pod leads to other servers than the cluster's DNS.
 func (c *Dialler) usesOtherResolver(p *model.Pod) bool {
-	servers, own := p.Input.Resolvers, p.Input.OwnResolver
+	servers := p.Input.Resolvers
+	own := p.Input.OwnResolver
 	svc := c.dns.service
 	return own && (svc == nil || len(servers) == 0 || !slices.Contains(svc.Spec.ClusterIPs, servers[0].String()))
 }

@@ -93,7 +93,8 @@ func (c *Dialler) webhooks() {
 		Title: "the API server"})
 	c.callers(facts.ToWebhook, called, caller, func(b plan.Backend) *facts.Outcome {
 		sp, why := c.portOf(b, corev1.ProtocolTCP)
-		if why = cmp.Or(why, c.LeadsNowhere(sp)); why != nil || sp == nil {
+		why = cmp.Or(why, c.LeadsNowhere(sp))
+		if why != nil || sp == nil {
 			return facts.Only(why)
 		}
 		o := &facts.Outcome{}
@@ -115,7 +116,8 @@ func (c *Dialler) webhooks() {
 func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
 	dial func(plan.Backend) *facts.Outcome) {
 	var order []*facts.Line
-	lines, outcomes := map[string]*facts.Line{}, map[*facts.Line][]*facts.Outcome{}
+	lines := map[string]*facts.Line{}
+	outcomes := map[*facts.Line][]*facts.Outcome{}
 	for _, b := range backends {
 		_, name, _ := strings.Cut(b.Of, " ")
 		if namespace, _, _ := strings.Cut(name, "/"); kind == facts.ToRoute && !c.Cluster.Tried(namespace) {
@@ -161,7 +163,8 @@ func addLead(l *facts.Line, matches []plan.Match, to facts.Lead) {
 	for _, m := range matches {
 		i := slices.IndexFunc(l.Leads, func(lead facts.Lead) bool { return lead.Match == m })
 		if i < 0 {
-			i, l.Leads = len(l.Leads), append(l.Leads, facts.Lead{Match: m})
+			i = len(l.Leads)
+			l.Leads = append(l.Leads, facts.Lead{Match: m})
 		}
 		lead := &l.Leads[i]
 		lead.Backends, lead.Others = lists.Union(lead.Backends, to.Backends...), lists.Union(lead.Others, to.Others...)
@@ -171,7 +174,8 @@ func addLead(l *facts.Line, matches []plan.Match, to facts.Lead) {
 // portOf returns the port of a Service that a backend names, or why the input has none. Both are nil if the backend
 // is right and leads to no Pod here. The protocol may be "" for any.
 func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.ServicePort, *facts.Cause) {
-	id, svc := "Service "+b.Namespace+"/"+b.Service, c.Facts.ServiceAt[b.Namespace+"/"+b.Service]
+	id := "Service " + b.Namespace + "/" + b.Service
+	svc := c.Facts.ServiceAt[b.Namespace+"/"+b.Service]
 	switch {
 	case id == "Service default/kubernetes":
 		return nil, nil
@@ -198,8 +202,8 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 	var has []string
 	for _, sp := range svc.Ports {
 		p := sp.Port
-		if b.Port == 0 && b.PortName == "" || (protocol == "" || p.Protocol == protocol) &&
-			(int(p.Port) == b.Port || b.PortName != "" && p.Name == b.PortName) {
+		if (b.Port == 0 && b.PortName == "") || ((protocol == "" || p.Protocol == protocol) &&
+			(int(p.Port) == b.Port || (b.PortName != "" && p.Name == b.PortName))) {
 			return sp, nil
 		}
 		has = append(has, strings.TrimSuffix(fmt.Sprintf("%d/%s (%s)", p.Port, p.Protocol, p.Name), " ()"))

@@ -64,7 +64,8 @@ func (c *Dialler) dialServices() {
 			c.findEndpoints(sp, sets[portKey(sp.Port.Name, sp.Port.Protocol)], others)
 			svc.Ports = append(svc.Ports, sp)
 		}
-		if c.Facts.ServiceAt[model.Key(o)] = svc; c.Cluster.Tried(o.Namespace) {
+		c.Facts.ServiceAt[model.Key(o)] = svc
+		if c.Cluster.Tried(o.Namespace) {
 			c.service(svc)
 		}
 	}
@@ -197,9 +198,13 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 		var template *corev1.PodTemplateSpec
 		switch w := o.(type) {
 		case *appsv1.Deployment:
-			id, replicas, template = "Deployment "+model.Key(w), w.Spec.Replicas, &w.Spec.Template
+			id = "Deployment " + model.Key(w)
+			replicas = w.Spec.Replicas
+			template = &w.Spec.Template
 		case *appsv1.StatefulSet:
-			id, replicas, template = "StatefulSet "+model.Key(w), w.Spec.Replicas, &w.Spec.Template
+			id = "StatefulSet " + model.Key(w)
+			replicas = w.Spec.Replicas
+			template = &w.Spec.Template
 		}
 		if *replicas == 0 && strings.Contains(id, " "+svc.Namespace+"/") && !selector.Empty() &&
 			selector.Matches(labels.Set(template.Labels)) {
@@ -210,7 +215,8 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 }
 
 func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, others map[netip.Addr]bool) {
-	sp.At, sp.On = map[netip.AddrPort]*model.Pod{}, map[string]bool{}
+	sp.At = map[netip.AddrPort]*model.Pod{}
+	sp.On = map[string]bool{}
 	for _, set := range sets {
 		for i := range set.slice.Endpoints {
 			e := &set.slice.Endpoints[i]
@@ -218,19 +224,23 @@ func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, other
 			if len(ips) == 0 || !facts.Usable(*e) {
 				continue
 			}
-			p, node := c.Cluster.PodOf(e), ptr.Deref(e.NodeName, "")
+			p := c.Cluster.PodOf(e)
+			node := ptr.Deref(e.NodeName, "")
 			sp.At[netip.AddrPortFrom(ips[0], set.port)], sp.On[node] = p, true
 			sp.Hinted = sp.Hinted || e.Hints != nil
 			switch {
 			case p != nil && c.Cluster.Unknown[p.Node] != "":
 				sp.Foreign = cmp.Or(sp.Foreign, c.onUnknownNode(p))
 			case p != nil:
-				if sp.Pods, sp.Within = append(sp.Pods, p), sp.Within+1; sp.Declared == nil && !p.Input.Undeclared {
+				sp.Pods = append(sp.Pods, p)
+				sp.Within = sp.Within + 1
+				if sp.Declared == nil && !p.Input.Undeclared {
 					sp.Declared = p
 				}
 			case others[ips[0]] || len(c.World.Holders(ips[0])) > 0 ||
-				c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank":
-				sp.Within, sp.Nested = sp.Within+1, true
+				(c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank"):
+				sp.Within = sp.Within + 1
+				sp.Nested = true
 			case sp.Foreign == nil:
 				sp.Foreign = facts.Because(facts.Unknown, "%s leads to %s, which is outside the simulation: not tested",
 					sp.ID,
@@ -257,7 +267,8 @@ func family(ip netip.Addr, all []netip.Addr) string {
 }
 
 func (c *Dialler) servicePort(sp *facts.ServicePort, related []string) *facts.Line {
-	to, port := sp.Target(lang.AddrService), policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
+	to := sp.Target(lang.AddrService)
+	port := policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
 	l := &facts.Line{Kind: facts.ToService, Target: sp.ID + ":" + port.String(), Object: sp.ID, Name: model.Key(sp),
 		Port:    port,
 		Dialled: port, Related: related, Backends: sp.Backends(), Leads: []facts.Lead{sp.Lead()}}
@@ -309,8 +320,11 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		return facts.Only(sp.Unready)
 	}
 	a.flow.Proto = kube.ProtocolNumber(sp.Port.Protocol)
-	f, probe, local := a.flow, a.probe, a.onNode
-	o, branches := &facts.Outcome{}, c.dial(f)
+	f := a.flow
+	probe := a.probe
+	local := a.onNode
+	o := &facts.Outcome{}
+	branches := c.dial(f)
 	for _, b := range branches {
 		p, isEndpoint := sp.At[b.At]
 		p = cmp.Or(p, c.Cluster.PodAt[b.At.Addr()])
@@ -318,7 +332,8 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		answered := b.Verdict == sim.OK &&
 			(c.Plan == nil || c.Cluster.NodeNameAt[b.At.Addr()] == "" ||
 				c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}])
-		why, shown := c.stopped(f, b), probe
+		why := c.stopped(f, b)
+		shown := probe
 		switch {
 		case why != nil:
 		case c.Plan != nil && p != nil && !isEndpoint && !sp.Nested:
@@ -389,7 +404,8 @@ func (c *Dialler) closed(sp *facts.ServicePort, p *model.Pod, port uint16, isEnd
 			var has []string
 			var protocol corev1.Protocol
 			for _, q := range kube.ServedPorts(p.Pod) {
-				if has = append(has, fmt.Sprintf("%d/%s", q.Port, q.Protocol)); q.Port == port {
+				has = append(has, fmt.Sprintf("%d/%s", q.Port, q.Protocol))
+				if q.Port == port {
 					protocol = q.Protocol
 				}
 			}

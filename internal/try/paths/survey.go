@@ -79,11 +79,14 @@ func Survey(clusters ...*Dialler) error {
 		findDomains(q, clusters, rules[policy.Egress], regions)
 	}
 	for _, c := range clusters {
-		c.asked, c.Facts.Domains, c.Facts.HasPolicies = q, q.domains, q.policies
+		c.asked = q
+		c.Facts.Domains = q.domains
+		c.Facts.HasPolicies = q.policies
 		if regions != nil {
 			c.connectInternet(regions)
 		}
-		if c.findFacts(); c.Err != nil {
+		c.findFacts()
+		if c.Err != nil {
 			return c.Err
 		}
 	}
@@ -168,8 +171,9 @@ func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.ExitRule]bool) (o
 
 // findFacts dials every target.
 func (c *Dialler) findFacts() {
-	c.Facts.ClientByID, c.Facts.ByID, c.Facts.LinesOf = map[string]*model.Client{}, map[string]*facts.Line{},
-		map[*model.Workload][]*facts.Line{}
+	c.Facts.ClientByID = map[string]*model.Client{}
+	c.Facts.ByID = map[string]*facts.Line{}
+	c.Facts.LinesOf = map[*model.Workload][]*facts.Line{}
 	for _, w := range c.Cluster.Dialling {
 		c.Facts.AddClient(w.Client)
 	}
@@ -183,7 +187,8 @@ func (c *Dialler) findFacts() {
 	}
 	c.meetOutside()
 	c.dialServices()
-	c.servedBy, c.Facts.Exposed = map[*model.Workload][]facts.Part{}, map[*model.Workload]bool{}
+	c.servedBy = map[*model.Workload][]facts.Part{}
+	c.Facts.Exposed = map[*model.Workload]bool{}
 	for _, l := range c.Facts.Lines {
 		for i, b := range l.Backends {
 			c.servedBy[b.Of] = append(c.servedBy[b.Of], facts.Part{Line: l, Backend: &l.Backends[i]})
@@ -252,14 +257,14 @@ func (c *Dialler) findNeeds() {
 	for _, n := range c.Zones.HostNeeds() {
 		isOther := func(l *facts.Line) bool {
 			return l.Domain == nil || l.Domain.Entry != n.Host ||
-				n.Port != 0 && !l.Port.Has(uint16(n.Port), corev1.ProtocolTCP)
+				(n.Port != 0 && !l.Port.Has(uint16(n.Port), corev1.ProtocolTCP))
 		}
 		c.Facts.Needs = append(c.Facts.Needs, facts.Need{Need: n.Need, From: n.From,
 			Lines: slices.DeleteFunc(slices.Clone(c.Facts.Lines), isOther)})
 	}
 	for _, n := range c.Facts.Needs {
 		for _, l := range n.Lines {
-			if n.Port != 0 || n.To != nil && len(n.Lines) == 1 {
+			if n.Port != 0 || (n.To != nil && len(n.Lines) == 1) {
 				l.Needing.Add(n.From.Client.Index)
 			}
 		}

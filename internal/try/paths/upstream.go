@@ -36,7 +36,8 @@ func (c *Dialler) findUpstream(servers []*model.Pod) *facts.Cause {
 		}
 		i := firstOpen(model.DNSPorts[0])
 		if i < 0 {
-			if i = firstOpen(dnsOverTLS); i >= 0 {
+			i = firstOpen(dnsOverTLS)
+			if i >= 0 {
 				c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
 					"the cluster's DNS is configured for DNS over TLS, because its "+
 						"policies block port 53/udp of every server outside the cluster")

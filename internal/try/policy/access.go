@@ -48,7 +48,8 @@ func Evaluate(d Direction, subject *Pod, peer Endpoint) Access {
 	var a Access
 	// A port is in each of these sets if it is there for some address of the peer, and some order of the policies.
 	var allowed, denied, passed PortSet
-	undecided, policies := AllPorts, subject.Policies[d]
+	undecided := AllPorts
+	policies := subject.Policies[d]
 	var start PortSet // what is undecided before the policies of one priority, any of which may come first
 	isolated := false
 	for i, p := range policies {
@@ -81,14 +82,17 @@ func Evaluate(d Direction, subject *Pod, peer Endpoint) Access {
 		}
 		if p.Tier == Namespaced && isolated {
 			a.Reasons = append(a.Reasons, Reason{undecided, nil, Yes})
-			denied, undecided = denied.Union(undecided), PortSet{}
+			denied = denied.Union(undecided)
+			undecided = PortSet{}
 		}
-		undecided, passed = undecided.Union(passed), PortSet{}
+		undecided = undecided.Union(passed)
+		passed = PortSet{}
 	}
 	a.Translated = allowed.Union(undecided)
 	a.Certain, a.Possible = a.Translated.Subtract(denied), a.Translated
 	if policies[0].Tier == Foreign {
-		a.Certain, a.Possible = PortSet{}, AllPorts
+		a.Certain = PortSet{}
+		a.Possible = AllPorts
 	}
 	return a
 }

@@ -34,7 +34,8 @@ func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 	}
 	for _, subject := range o.calicoSelectors(o.Namespace, spec.Selector, spec.NamespaceSelector) {
 		p := o.policy(subject, priority)
-		p.Restricts, out = restricts, append(out, p)
+		p.Restricts = restricts
+		out = append(out, p)
 		for d, rules := range [2][]json.RawMessage{spec.Ingress, spec.Egress} {
 			for _, data := range rules {
 				var given struct{ Action string }
@@ -69,7 +70,9 @@ func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 		}
 	}
 	ok := decodes(data, &given)
-	peer, own, ports := given.Source, given.Destination, given.Destination.Ports
+	peer := given.Source
+	own := given.Destination
+	ports := given.Destination.Ports
 	if d == Egress {
 		peer, own = own, peer
 	}
@@ -154,14 +157,17 @@ func calicoTerms(text string, ofNamespace bool) (out [][]term) {
 	for alternative := range strings.SplitSeq(cmp.Or(text, "all()"), "||") {
 		var all []term
 		for text := range strings.SplitSeq(alternative, "&&") {
-			if text = strings.TrimSpace(text); text == "all()" {
+			text = strings.TrimSpace(text)
+			if text == "all()" {
 				continue
 			}
 			t := calicoTerm(text)
-			switch t.ofNamespace = ofNamespace; {
+			t.ofNamespace = ofNamespace
+			switch {
 			case ofNamespace && t.key == "projectcalico.org/name",
 				!ofNamespace && t.key == "projectcalico.org/namespace":
-				t.key, t.ofNamespace = corev1.LabelMetadataName, true
+				t.key = corev1.LabelMetadataName
+				t.ofNamespace = true
 			case t.key == "", strings.Contains(t.key, "projectcalico.org"), strings.HasPrefix(t.key, "pcns."),
 				strings.HasPrefix(t.key, "pcsa."):
 				return nil

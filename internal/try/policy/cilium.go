@@ -100,7 +100,8 @@ func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
 		t.key = strings.TrimPrefix(strings.TrimPrefix(t.key, "k8s:"), "any:")
 		t.key, t.ofNamespace = strings.CutPrefix(t.key, "io.cilium.k8s.namespace.labels.")
 		if t.key == "io.kubernetes.pod.namespace" {
-			t.key, t.ofNamespace = corev1.LabelMetadataName, true
+			t.key = corev1.LabelMetadataName
+			t.ofNamespace = true
 		}
 		if t.ofNamespace {
 			namespace = ""
@@ -123,7 +124,8 @@ func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	maps.DeleteFunc(fields, func(_ string, value json.RawMessage) bool { return string(value) == "null" })
 	if ports := fields["toPorts"]; ports != nil {
 		delete(fields, "toPorts")
-		ok, r.Everybody = r.addCiliumPorts(ports), len(fields) == 0
+		ok = r.addCiliumPorts(ports)
+		r.Everybody = len(fields) == 0
 	}
 	if !ok || len(fields) > 1 { // a rule has one kind of peer
 		return nil, nil
@@ -206,7 +208,7 @@ func (r *Rule) addCiliumPorts(data []byte) bool {
 	ok := decodes(data, &list) && len(list) > 0
 	for _, entry := range list {
 		isAnyName := func(rule map[string]any) bool { return rule["matchPattern"] == "*" }
-		r.Conditional = r.Conditional || len(entry.Rules) > 0 && !slices.ContainsFunc(entry.Rules["dns"], isAnyName)
+		r.Conditional = r.Conditional || (len(entry.Rules) > 0 && !slices.ContainsFunc(entry.Rules["dns"], isAnyName))
 		ok = ok && len(entry.Ports) > 0
 		for _, p := range entry.Ports {
 			protocols := []string{p.Protocol}

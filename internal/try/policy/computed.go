@@ -31,7 +31,8 @@ func (o Origin) policy(subject *Selector, priority int32) *Policy {
 
 // addAPIServer adds the API server to the peers of a rule.
 func (o Origin) addAPIServer(r *Rule) {
-	r.APIServer, r.MayMatch = true, max(r.MayMatch, Machines)
+	r.APIServer = true
+	r.MayMatch = max(r.MayMatch, Machines)
 	if o.HasAPIAddress {
 		r.MayMatch = max(r.MayMatch, NonPods)
 	}
@@ -54,7 +55,8 @@ type term struct {
 
 // selector returns the Pods that meet all terms in a namespace, or in any for "". It is nil if a term cannot be used.
 func (o Origin) selector(namespace string, terms []term) *Selector {
-	namespaces, pods := labels.NewSelector(), labels.NewSelector()
+	namespaces := labels.NewSelector()
+	pods := labels.NewSelector()
 	for _, t := range terms {
 		switch r, err := labels.NewRequirement(t.key, t.op, t.values); {
 		case err != nil, slices.Contains(o.UnknownLabels, t.key):
@@ -96,7 +98,8 @@ func (p *Policy) addComputed(d Direction, action Action, r *Rule, blocks []Block
 	}
 	// Whether a client outside keeps its address or gets that of a node differs between plugins.
 	if d == Ingress && (blocks != nil || r.MayMatch > Nobody) {
-		r.dependsOnMasquerade, r.MayMatch = r.MayMatch < NonPods, max(r.MayMatch, NonPods)
+		r.dependsOnMasquerade = r.MayMatch < NonPods
+		r.MayMatch = max(r.MayMatch, NonPods)
 	}
 	r.Action = action
 	p.add(d, r, blocks)

@@ -31,15 +31,18 @@ func inAny(ranges []policy.PortRange, port uint16, protocol corev1.Protocol) boo
 func TestPortSets(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
-		a, b := randomRanges(r), randomRanges(r)
-		s, u := policy.PortsOf(a...), policy.PortsOf(b...)
+		a := randomRanges(r)
+		b := randomRanges(r)
+		s := policy.PortsOf(a...)
+		u := policy.PortsOf(b...)
 		pieces, other := policy.Partition(a)
 		if other.Protocol != "" && s.Has(other.First, other.Protocol) {
 			t.Fatalf("%v: the other port is %v", a, other)
 		}
 		for _, protocol := range policy.Protocols {
 			for _, port := range edges {
-				inA, inB := inAny(a, port, protocol), inAny(b, port, protocol)
+				inA := inAny(a, port, protocol)
+				inB := inAny(b, port, protocol)
 				if s.Union(u).Has(port, protocol) != (inA || inB) ||
 					s.Intersect(u).Has(port, protocol) != (inA && inB) ||
 					s.Subtract(u).Has(port, protocol) != (inA && !inB) || inAny(pieces, port, protocol) != inA {
@@ -59,7 +62,8 @@ func TestPortSets(t *testing.T) {
 
 func TestAddressesThatAreNotKnown(t *testing.T) {
 	private := policy.AddrsOf(policy.Prefixes("10.0.0.0/8", "192.168.0.0/16")...)
-	ofPod, ofNode := policy.Address{In: private, Coarse: true}, policy.Address{In: private}
+	ofPod := policy.Address{In: private, Coarse: true}
+	ofNode := policy.Address{In: private}
 	last := policy.Exactly(netip.MustParseAddr("255.255.255.255"))
 	for _, c := range []struct {
 		cidr, except string
@@ -114,7 +118,8 @@ func TestExampleIsInANewNamespace(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, got := policy.NewSelector("", namespaces, labels.Set{"app": "web"}.AsSelector()), "none"
+		s := policy.NewSelector("", namespaces, labels.Set{"app": "web"}.AsSelector())
+		got := "none"
 		if p := s.Example(func(name string) bool { return name == "a" }); p != nil && s.Matches(p) {
 			got = p.Namespace
 		}

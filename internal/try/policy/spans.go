@@ -19,7 +19,7 @@ func (s spans[T]) combine(t spans[T], keep func(inS, inT bool) bool) (out spans[
 	for i, k := 0, 0; i < len(s) || k < len(t); {
 		var at T
 		switch {
-		case k == len(t) || i < len(s) && s[i].compare(t[k]) < 0:
+		case k == len(t) || (i < len(s) && s[i].compare(t[k]) < 0):
 			at = s[i]
 			i++
 		case i == len(s) || s[i].compare(t[k]) > 0:
@@ -67,7 +67,8 @@ func (s spans[T]) relation(t spans[T]) (all, some bool) {
 			next++
 		}
 		inside, changes := next%2 == 1, next < len(s) && s[next].compare(t[k+1]) < 0
-		all, some = all && inside && !changes, some || inside || changes
+		all = all && inside && !changes
+		some = some || inside || changes
 	}
 	return all, some
 }

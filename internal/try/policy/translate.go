@@ -114,7 +114,10 @@ func OfClusterNetworkPolicy(o *policyv1beta1.ClusterNetworkPolicy) *Policy {
 		}
 		// Only an Accept may have domain names. Any other rule that has them denies everything.
 		if len(r.Domains) > 0 && r.Action != Allow {
-			r.Everybody, r.Action, r.Ports, r.Domains = true, Deny, nil, nil
+			r.Everybody = true
+			r.Action = Deny
+			r.Ports = nil
+			r.Domains = nil
 		}
 		p.add(Egress, r, blocks)
 	}
