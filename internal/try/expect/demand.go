@@ -19,12 +19,12 @@ func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
 		return true
 	}
 	if w == nil {
-		return e.To.needsRegion(l.Region)
+		return e.To.requiresRegion(l.Region)
 	}
 	isNamed := e.To.Name == w.Name
 	hasPort := e.To.Port.Protocol != ""
 	switch {
-	case w.Assumed != nil && !e.To.needs(w):
+	case w.Assumed != nil && !e.To.requiresWorkload(w):
 		return false
 	case !l.Optional && (!l.Undeclared || !hasPort):
 		return true
@@ -48,17 +48,17 @@ func (e *Expectation) Demands(f *facts.Facts, from *model.Client, l *facts.Line)
 		byNetwork := func(r *policy.Rule) bool { return !r.Networks.IsEmpty() }
 		return slices.ContainsFunc(l.Workload.IngressRules(), byNetwork) && !f.Exposed[l.Workload]
 	case from.Workload == nil:
-		return e.From.needsRegion(from.Region)
+		return e.From.requiresRegion(from.Region)
 	}
-	return e.From.needs(from.Workload)
+	return e.From.requiresWorkload(from.Workload)
 }
 
-// needs reports whether an allow line that matches a workload demands its connections.
-func (p Pattern) needs(w *model.Workload) bool {
+// requiresWorkload reports whether an allow line that matches a workload demands its connections.
+func (p Pattern) requiresWorkload(w *model.Workload) bool {
 	return w.Assumed == nil || p.Name == w.Name || (p.Lists(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled))
 }
 
-// needsRegion is needs for a region, which may be nil. No sample could show the networks that the simulator uses.
-func (p Pattern) needsRegion(r *model.Region) bool {
+// requiresRegion is needs for a region, which may be nil. No sample could show the networks that the simulator uses.
+func (p Pattern) requiresRegion(r *model.Region) bool {
 	return r == nil || !r.IsTaken || !p.sampled || p.Network == r.Network
 }

@@ -25,7 +25,7 @@ func (p Pattern) Names(name string) bool {
 
 // IsWorkload reports whether a pattern matches a workload. All of a namespace includes the Pods that the input lacks.
 func (p Pattern) IsWorkload(w *model.Workload) bool {
-	return p.Lists(w) || ((w.IsAbsent() || !p.sampled) && p.isAllOf(w.Joins()))
+	return p.Lists(w) || ((w.IsAbsent() || !p.sampled) && p.coversNamespace(w.Joins()))
 }
 
 // Lists reports whether a pattern matches a workload by its name, and not only by its namespace.
@@ -36,7 +36,7 @@ func (p Pattern) Lists(w *model.Workload) bool {
 	return p.Name == model.Anything || p.Names(w.Name)
 }
 
-func (p Pattern) isAllOf(namespace string) bool {
+func (p Pattern) coversNamespace(namespace string) bool {
 	const all = "/" + model.Anything
 	return namespace != "" && strings.HasSuffix(p.Name, all) && p.Names(namespace+all)
 }
@@ -171,7 +171,7 @@ func (e *Expectation) Hides(later *Expectation) bool {
 	if e.To.Domain == later.To.Domain {
 		return later.To.IsWithin(e.To)
 	}
-	return e.To.hasDomain(later.To.Domain) || e.To.Network.IsValid()
+	return e.To.coversDomain(later.To.Domain) || e.To.Network.IsValid()
 }
 
 // Excuser returns a function that reports whether the file accepts that a client loses a target, given what the client
@@ -252,12 +252,12 @@ func (p Pattern) Exits() []netip.Prefix {
 
 // IsWithin reports whether another target has all of a domain name and its ports.
 func (p Pattern) IsWithin(other Pattern) bool {
-	return other.hasDomain(p.Domain) && other.HasPort(p.Port) &&
+	return other.coversDomain(p.Domain) && other.HasPort(p.Port) &&
 		other.HasPort(policy.Port(p.Port.Last, p.Port.Protocol))
 }
 
-// hasDomain reports whether a target has all of a domain name, on some port.
-func (p Pattern) hasDomain(entry string) bool {
+// coversDomain reports whether a target has all of a domain name, on some port.
+func (p Pattern) coversDomain(entry string) bool {
 	return p.Name == model.OutsideID || p.Name == model.Anything ||
 		(p.Domain != "" && policy.DomainMatches(p.Domain, names.HostFor(entry)))
 }
@@ -275,7 +275,7 @@ func (x *Expectations) DeniedTo(l *facts.Line, namespaces []string) (out []strin
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
 		if e.Verb == Deny && !x.Sampled && strings.HasSuffix(e.From.Name, "/"+model.Anything) && e.Touches(l) {
 			for _, name := range namespaces {
-				if e.From.isAllOf(name) {
+				if e.From.coversNamespace(name) {
 					out = append(out, name)
 				}
 			}

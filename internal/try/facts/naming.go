@@ -36,8 +36,8 @@ type ClientGroup struct {
 	Others     []*model.Client
 }
 
-// fewWorkloads is up to how many workloads are listed by name, even if they are all that there are.
-const fewWorkloads = 2
+// maxListedWorkloads is up to how many workloads are listed by name, even if they are all that there are.
+const maxListedWorkloads = 2
 
 // GroupOf sums up clients that dial a target, which may be one of them.
 func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGroup) {
@@ -45,7 +45,7 @@ func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGro
 	if target != nil {
 		with = clients.Or(bitset.Of(target.Index))
 	}
-	covers := func(s bitset.Set) bool { return with.Contains(s) && s.And(clients).Len() > fewWorkloads }
+	covers := func(s bitset.Set) bool { return with.Contains(s) && s.And(clients).Len() > maxListedWorkloads }
 	out.All = covers(c.Given)
 	if out.All {
 		clients = clients.Without(c.Given)
@@ -83,11 +83,11 @@ func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
 	if l.Of(self) != nil && !clients.Has(self.Index) {
 		other = "other "
 	}
-	crowd := c.GroupOf(clients, self)
-	if crowd.All {
+	group := c.GroupOf(clients, self)
+	if group.All {
 		out = append(out, "every "+other+"workload")
 	}
-	for _, name := range crowd.Namespaces {
+	for _, name := range group.Namespaces {
 		if name == namespace {
 			out = append(out, "every "+other+"workload in "+name)
 		} else {
@@ -95,14 +95,14 @@ func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
 		}
 	}
 	// Assumed Pods that get through only because any Pod does are not worth naming.
-	open := slices.ContainsFunc(crowd.Others, func(from *model.Client) bool {
+	open := slices.ContainsFunc(group.Others, func(from *model.Client) bool {
 		return from.Workload.IsStranger()
 	})
-	for _, from := range crowd.Others {
+	for _, from := range group.Others {
 		switch {
 		case from.Workload.IsStranger():
 			out = append(out, "Pods of other namespaces")
-		case from.Kind == model.FromAssumed && open && crowd.All:
+		case from.Kind == model.FromAssumed && open && group.All:
 		case from == self:
 			out = append(out, "its own replicas")
 		case from.Kind == model.FromWorkload, from.Kind == model.FromElsewhere:

@@ -62,8 +62,8 @@ type Door struct {
 	Server, client string
 }
 
-// hasDoor reports whether a list has a door that may be the same as this one.
-func hasDoor(list []Door, d Door) bool {
+// containsPort reports whether a list has a door that may be the same as this one.
+func containsPort(list []Door, d Door) bool {
 	same := func(a, b string) bool { return a == b || a == "" || b == "" }
 	return slices.ContainsFunc(list, func(e Door) bool {
 		return e.Workload == d.Workload && e.Port == d.Port && e.V6 == d.V6 && same(e.Server, d.Server) &&
@@ -160,7 +160,7 @@ func Sum(list []*Outcome) *Outcome {
 		return list[0]
 	}
 	all := &Outcome{}
-	told := map[*Cause]bool{}
+	seen := map[*Cause]bool{}
 	for i, o := range list {
 		if i == 0 || (o.Failed > 0 && (all.Failed == 0 || (o.Broken && !all.Broken))) {
 			all.Probe = o.Probe
@@ -179,8 +179,8 @@ func Sum(list []*Outcome) *Outcome {
 		all.Sources = lists.Union(all.Sources, o.Sources...)
 		all.Doubts, all.Opens = lists.Union(all.Doubts, o.Doubts...), lists.Union(all.Opens, o.Opens...)
 		for _, why := range o.Causes {
-			if !told[why] {
-				told[why], all.Causes = true, append(all.Causes, why)
+			if !seen[why] {
+				seen[why], all.Causes = true, append(all.Causes, why)
 			}
 		}
 	}
@@ -258,17 +258,17 @@ func (o *Outcome) Why(c *model.Client) (out []*Cause) {
 	return out
 }
 
-// level is how many of the connections of an outcome get through.
-type level int
+// accessLevel is how many of the connections of an outcome get through.
+type accessLevel int
 
 const (
-	Absent level = iota // there is no such connection
+	Absent accessLevel = iota // there is no such connection
 	NoWay
 	SomeWays
 	AllWays
 )
 
-func (o *Outcome) Level() level {
+func (o *Outcome) Level() accessLevel {
 	switch {
 	case o == nil || o.Tried == 0:
 		return Absent

@@ -49,7 +49,7 @@ func (o *Outcome) OnlyItself() bool { return o.Itself && !o.Passed && !o.Stopped
 // Closes reports whether some door is less open in another outcome.
 func (o *Outcome) Closes(other *Outcome) bool {
 	return other.Dead > o.Dead || slices.ContainsFunc(other.Shut, func(d Door) bool {
-		return hasDoor(o.Open, d) && (!hasDoor(o.Shut, d) || !hasDoor(other.Open, d))
+		return containsPort(o.Open, d) && (!containsPort(o.Shut, d) || !containsPort(other.Open, d))
 	})
 }
 

@@ -61,7 +61,7 @@ func Check(x *expect.Expectations, f, earlier *facts.Facts, used Recorded) (unme
 			warnings = append(warnings, c.checkPart(p)...)
 		}
 		for _, o := range openedByName(x.Lines, l, c.clientsOf) {
-			c.fail(o.Expectation, c.describeOpening(o, l))
+			c.fail(o.Expectation, c.describeBypass(o, l))
 		}
 	}
 	for _, e := range x.Lines {
@@ -90,7 +90,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 	left, lines := all, expect.About(c.Expect.Lines, p)
 	for i, e := range lines {
 		clients := c.clientsOf(e.From)
-		judged := c.judgedBy(e, p.Line, clients)
+		judged := c.checkedClients(e, p.Line, clients)
 		if e.Judges(c.Facts, p.Line) {
 			c.hasTarget[e], c.hasFact[e] = true, c.hasFact[e] || !judged.And(all).Empty()
 		}
@@ -105,7 +105,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 			if wrong.Empty() || e.IsMetAt(g.Outcome, p.Backend) {
 				continue
 			}
-			tolerated := c.tolerates(e, p.Line, g.Outcome, wrong)
+			tolerated := c.toleratedClients(e, p.Line, g.Outcome, wrong)
 			for k := range tolerated.All() {
 				warnings = append(warnings, c.undeclaredIsOpen(e, c.Clients[k], p.Line))
 			}
@@ -193,8 +193,8 @@ func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.
 	return out
 }
 
-// judgedBy returns those of the clients of an expectation whose outcomes in a line can fail it.
-func (c *checker) judgedBy(e *expect.Expectation, l *facts.Line, clients bitset.Set) bitset.Set {
+// checkedClients returns those of the clients of an expectation whose outcomes in a line can fail it.
+func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients bitset.Set) bitset.Set {
 	switch named := c.ClientByID[e.From.Name]; {
 	case !e.Judges(c.Facts, l):
 		return nil
@@ -208,12 +208,12 @@ func (c *checker) judgedBy(e *expect.Expectation, l *facts.Line, clients bitset.
 		return demanded
 	case named != nil && e.Verb == expect.Deny && named.Kind == model.FromAbsent && l.Of(named) == nil:
 		// The class has no fact of its own where any Pod of another namespace gets through.
-		return c.strangers()
+		return c.foreignNamespaceClients()
 	}
 	return clients
 }
 
-func (c *checker) strangers() (out bitset.Set) {
+func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 	for _, from := range c.Clients {
 		if from.Workload.IsStranger() {
 			out.Add(from.Index)

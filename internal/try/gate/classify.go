@@ -9,7 +9,7 @@ import (
 // This file says what has become of the connections of some clients, from their outcomes in two clusters.
 
 // classify says what has become of some connections, "" if nothing has.
-func (c *comparison) classify(p pair, l *facts.Line) string {
+func (c *comparison) classify(p outcomePair, l *facts.Line) string {
 	what := c.difference(p)
 	if what == Unsure && l.Domain != nil {
 		// A rule for a name that no longer applies is a loss, even if some network might have the name's address.
@@ -24,7 +24,7 @@ func (c *comparison) classify(p pair, l *facts.Line) string {
 	if l.Workload.IsAbsent() {
 		return what
 	}
-	if what == "" && p.was.IsEmpty() && c.how[l.Object] != "" && !c.relabelled[l.Object] {
+	if what == "" && p.was.IsEmpty() && c.summary[l.Object] != "" && !c.relabelled[l.Object] {
 		return Unsure
 	}
 	if l.Guessed() && ((what == Gained && !p.was.IsBroken()) || (what == Lost && !p.is.IsBroken())) {
@@ -33,7 +33,7 @@ func (c *comparison) classify(p pair, l *facts.Line) string {
 	return what
 }
 
-func (c *comparison) difference(p pair) string {
+func (c *comparison) difference(p outcomePair) string {
 	was := p.was
 	is := p.is
 	a := was.Level()
@@ -64,7 +64,7 @@ func (c *comparison) difference(p pair) string {
 		worse, better = was.Closes(is), is.Closes(was)
 	}
 	if was.Doubtful() || is.Doubtful() {
-		edited := func(why *facts.Cause) bool { return (why.Of != nil && p.retouched) || len(c.among(why.Policies)) > 0 }
+		edited := func(why *facts.Cause) bool { return (why.Of != nil && p.foreignChanged) || len(c.changedAmong(why.Policies)) > 0 }
 		switch {
 		case worse && !was.Doubtful() && is.Certain:
 			return Lost

@@ -21,11 +21,11 @@ type comparison struct {
 	*edits
 	// earlier has, by the index of a client of the newer cluster, the same client of the older one, or nil.
 	earlier []*model.Client
-	// staying are the workloads of the input that both have, and retouched those whose policies of another network
+	// inBoth are the workloads of the input that both have, and retouched those whose policies of another network
 	// plugin differ.
-	staying, retouched bitset.Set
-	was, is            []*facts.Outcome
-	out                []Change
+	inBoth, foreignChanged bitset.Set
+	was, is                []*facts.Outcome
+	out                    []Change
 	// changed has the clients of which a change at a workload was noted.
 	changed  map[string]bitset.Set
 	replaced map[replacement]bool
@@ -39,11 +39,11 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 		merged: map[string]int{}, changed: map[string]bitset.Set{}, replaced: findReplacements(before, after)}
 	c.pairClients()
 	for _, l := range after.Lines {
-		c.line(before.ByID[l.ID], l)
+		c.compareLine(before.ByID[l.ID], l)
 	}
 	for _, l := range before.Lines {
 		if after.ByID[l.ID] == nil {
-			c.line(l, nil)
+			c.compareLine(l, nil)
 		}
 	}
 	order := []string{Lost, Rerouted, Broken, Unsure, Address, Gained}
@@ -54,14 +54,14 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 		return slices.Index(order, change.What)
 	}
 	slices.SortStableFunc(c.out, func(a, b Change) int { return rank(a) - rank(b) })
-	said := map[string]bool{}
+	reported := map[string]bool{}
 	for i := range c.out {
 		change := &c.out[i]
 		c.nameClients(change)
 		key := func(l *facts.Line) string { return fmt.Sprint(l.ID, change.Label(), change.Who, change.Reasons) }
-		said[key(change.Line)] = true
-		change.Echo = slices.ContainsFunc(change.Line.Services, func(s *facts.Line) bool { return said[key(s)] })
-		c.place(change)
+		reported[key(change.Line)] = true
+		change.Echo = slices.ContainsFunc(change.Line.Services, func(s *facts.Line) bool { return reported[key(s)] })
+		c.locateChange(change)
 	}
 	return c.out
 }
@@ -69,18 +69,18 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 // pairClients finds each client of the newer cluster in the older one.
 func (c *comparison) pairClients() {
 	for _, from := range c.after.Clients {
-		old := running(c.before, from.ID)
+		old := runningClient(c.before, from.ID)
 		c.earlier = append(c.earlier, old)
 		if old == nil || from.Workload == nil {
 			continue
 		}
 		if from.Kind == model.FromWorkload {
-			c.staying.Add(from.Index)
+			c.inBoth.Add(from.Index)
 		}
 		for _, p := range slices.Concat(old.Workload.Clients, from.Workload.Clients) {
 			for _, f := range p.Policies(policy.Egress) {
-				if f.Tier == policy.Foreign && c.how[f.ID] != "" {
-					c.retouched.Add(from.Index)
+				if f.Tier == policy.Foreign && c.summary[f.ID] != "" {
+					c.foreignChanged.Add(from.Index)
 				}
 			}
 		}
@@ -93,79 +93,79 @@ func (c *comparison) pairClients() {
 		}
 		old := was.Backends[0].Of.Client
 		now := is.Backends[0].Of.Client
-		if old != nil && now != nil && c.earlier[now.Index] == nil && running(c.after, old.ID) == nil {
+		if old != nil && now != nil && c.earlier[now.Index] == nil && runningClient(c.after, old.ID) == nil {
 			c.earlier[now.Index] = old
-			c.staying.Add(now.Index)
+			c.inBoth.Add(now.Index)
 		}
 	}
 }
 
-// running returns the client with an ID, or nil if there is none or it is a workload without Pods.
-func running(f *facts.Facts, id string) *model.Client {
+// runningClient returns the client with an ID, or nil if there is none or it is a workload without Pods.
+func runningClient(f *facts.Facts, id string) *model.Client {
 	if c := f.ClientByID[id]; c != nil && !c.Workload.IsIdle() {
 		return c
 	}
 	return nil
 }
 
-// pair is what two clusters say of the same connections.
-type pair struct {
+// outcomePair is what two clusters say of the same connections.
+type outcomePair struct {
 	// needed is set if the client is configured to dial the target, or that is the DNS.
-	needed                    bool
-	was, is                   *facts.Outcome
-	outside, retouched, isNew bool
-	expected                  bool
+	needed                         bool
+	was, is                        *facts.Outcome
+	outside, foreignChanged, isNew bool
+	expected                       bool
 	// absent is set if the client or the target is a class of absent Pods.
 	absent bool
 	// replaced is set if the client or the target was assumed for a selector that is now corrected.
 	replaced bool
 }
 
-// line compares the facts about a port of a target. One of the two lines may be nil.
-func (c *comparison) line(was, is *facts.Line) {
-	there := cmp.Or(is, was)
+// compareLine compares the facts about a port of a target. One of the two lines may be nil.
+func (c *comparison) compareLine(was, is *facts.Line) {
+	l := cmp.Or(is, was)
 	alone := was == nil || is == nil
-	if (alone && (there.Guessed() || there.IsElsewhere())) || there.Workload.IsIdle() {
+	if (alone && (l.Guessed() || l.IsElsewhere())) || l.Workload.IsIdle() {
 		return
 	}
 	// Ports that nothing mentions are news only if the rules of a workload open or close them, and nothing else.
-	if there.Unmentioned && !(was.Workload.IsGuarded() && is.Workload.IsGuarded()) {
+	if l.Unmentioned && !(was.Workload.IsGuarded() && is.Workload.IsGuarded()) {
 		return
 	}
 	// A Service that stays speaks for the ports of its Pods, which come and go with their workloads.
-	var speaker, successor *facts.Line
-	for _, s := range there.Services {
+	var service, successor *facts.Line
+	for _, s := range l.Services {
 		if old, now := c.before.ByID[s.ID], c.after.ByID[s.ID]; alone && s.Port.Protocol != "" &&
 			old != nil && now != nil {
-			speaker, successor = s, podsLine(c.before, old)
+			service, successor = s, podsLine(c.before, old)
 			if is == nil {
 				successor = podsLine(c.after, now)
 			}
 		}
 	}
-	if speaker != nil && is == nil {
+	if service != nil && is == nil {
 		c.was, c.is = c.before.Spread(was, c.was), c.after.Spread(successor, c.is)
-	} else if speaker != nil {
+	} else if service != nil {
 		c.was, c.is = c.before.Spread(successor, c.was), c.after.Spread(is, c.is)
 	} else {
 		c.was, c.is = c.before.Spread(was, c.was), c.after.Spread(is, c.is)
 	}
-	var pairs []pair
-	clients := map[pair]*bitset.Set{}
-	last := pair{}
+	var pairs []outcomePair
+	clients := map[outcomePair]*bitset.Set{}
+	last := outcomePair{}
 	var members *bitset.Set
-	excuse := c.expect.Excuser(was, is)
+	acceptsLoss := c.expect.Excuser(was, is)
 	for _, from := range c.after.Clients {
 		p, ok := c.pairOf(from, was, is)
 		switch {
-		case !ok, there.Unmentioned && c.changed[there.Workload.Name].Has(from.Index):
+		case !ok, l.Unmentioned && c.changed[l.Workload.Name].Has(from.Index):
 			continue
-		case speaker != nil && from.Workload != nil:
+		case service != nil && from.Workload != nil:
 			continue
-		case speaker != nil && from.Kind == model.FromNetwork && successor != nil && was == nil:
+		case service != nil && from.Kind == model.FromNetwork && successor != nil && was == nil:
 			continue // the line that is gone is compared with this one
 		}
-		p.expected = excuse != nil && excuse(from, p.is)
+		p.expected = acceptsLoss != nil && acceptsLoss(from, p.is)
 		if members == nil || p != last {
 			members = clients[p]
 			last = p
@@ -177,39 +177,39 @@ func (c *comparison) line(was, is *facts.Line) {
 		members.Add(from.Index)
 	}
 	for _, p := range pairs {
-		what := c.classify(p, there)
+		what := c.classify(p, l)
 		if what == Lost && is == nil && !p.outside && c.changesKind(was) {
 			what = Unsure
 		}
-		if what != "" && there.Workload != nil {
-			c.changed[there.Workload.Name] = c.changed[there.Workload.Name].Or(*clients[p])
+		if what != "" && l.Workload != nil {
+			c.changed[l.Workload.Name] = c.changed[l.Workload.Name].Or(*clients[p])
 		}
 		if what != "" {
-			c.note(what, p, *clients[p], was, is)
+			c.recordChange(what, p, *clients[p], was, is)
 		}
 	}
 	if !alone {
-		c.doors(was, is)
-		c.leads(was, is)
+		c.compareExposures(was, is)
+		c.compareRouting(was, is)
 	}
 }
 
 // pairOf returns what both clusters say of a client and a line, and reports whether that is worth comparing.
-func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (pair, bool) {
-	there := cmp.Or(is, was)
+func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePair, bool) {
+	l := cmp.Or(is, was)
 	old := c.earlier[from.Index]
-	p := pair{is: c.is[from.Index], outside: from.Workload == nil, retouched: c.retouched.Has(from.Index),
+	p := outcomePair{is: c.is[from.Index], outside: from.Workload == nil, foreignChanged: c.foreignChanged.Has(from.Index),
 		isNew: old == nil && from.Workload != nil}
-	p.absent = from.Kind == model.FromAbsent || there.Workload.IsAbsent()
+	p.absent = from.Kind == model.FromAbsent || l.Workload.IsAbsent()
 	p.needed = is != nil && from.Kind == model.FromWorkload &&
 		(is.Needing.Has(from.Index) ||
 			(is.Workload != nil && is.Workload.Name == model.DNSID && is.Port.Protocol == "UDP"))
 	if old != nil {
 		p.was = c.was[old.Index]
 	}
-	p.replaced = len(c.replaced) > 0 && p.is.Level() < p.was.Level() && c.isReplaced(from, there)
+	p.replaced = len(c.replaced) > 0 && p.is.Level() < p.was.Level() && c.isReplaced(from, l)
 	// If no workload stays, a new one stands for whoever dialled a target that is gone or broken.
-	if c.staying.Empty() && from.Index == c.after.Given.First() && was != nil && (is == nil || p.is.IsBroken()) {
+	if c.inBoth.Empty() && from.Index == c.after.Given.First() && was != nil && (is == nil || p.is.IsBroken()) {
 		for i := range c.before.Given.All() {
 			if c.was[i].Level() > p.was.Level() {
 				p.was = c.was[i]
@@ -217,25 +217,25 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (pair, bool
 			}
 		}
 	}
-	switch self := from.Workload != nil && there.Workload != nil && from.ID == there.Workload.Name; {
+	switch self := from.Workload != nil && l.Workload != nil && from.ID == l.Workload.Name; {
 	case from.Workload.IsIdle(), from.Kind == model.FromRouted: // only expectations are about these
 		return p, false
 	case p.absent:
 		return p, p.is != nil && !p.is.Broken && (p.was != nil || (was == nil && from.IsElsewhere()))
-	case from.Workload.IsTwin(), there.Workload.IsTwin():
+	case from.Workload.IsTwin(), l.Workload.IsTwin():
 		return p, false
 	case p.isNew && !p.needed && p.is.IsBroken() && was != nil && c.wasBroken(was):
 		return p, false // the new client does not use it, and is not why it fails
-	case p.was == nil && p.is == nil, p.isNew && there.Guessed(), self && (p.was == nil || p.is == nil),
-		there.IsElsewhere() && (p.was.IsBroken() || p.is.IsBroken()):
+	case p.was == nil && p.is == nil, p.isNew && l.Guessed(), self && (p.was == nil || p.is == nil),
+		l.IsElsewhere() && (p.was.IsBroken() || p.is.IsBroken()):
 		return p, false
 	case was == nil && agreesWithoutFamily(c.before, old, is, p.is),
 		is == nil && agreesWithoutFamily(c.after, from, was, p.was):
 		return p, len(c.nodes) > 0
 	case from.Kind == model.FromNetwork &&
-		there.Kind == facts.ToService: // a network that no rule names is like all others
+		l.Kind == facts.ToService: // a network that no rule names is like all others
 		p.was, p.is = cmp.Or(p.was, was.Of(c.before.Anybody)), cmp.Or(p.is, is.Of(c.after.Anybody))
-	case there.Workload != nil && there.Workload.Name == model.DNSID && from.Workload != nil:
+	case l.Workload != nil && l.Workload.Name == model.DNSID && from.Workload != nil:
 		_, own := c.after.OwnResolver(from.Workload)
 		return p, !own
 	}
@@ -283,8 +283,8 @@ func (c *comparison) changesKind(was *facts.Line) bool {
 // MostExplained is for how many clients of one change their own policies and objects are looked at.
 const MostExplained = 20
 
-// note adds a change of some clients.
-func (c *comparison) note(what string, p pair, clients bitset.Set, was, is *facts.Line) {
+// recordChange adds a change of some clients.
+func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set, was, is *facts.Line) {
 	there := cmp.Or(is, was)
 	change := Change{What: what, To: there.Target, Before: p.was.Sign(), After: p.is.Sign(), Line: there,
 		Clients: clients, NewClients: p.isNew, Expected: p.expected && what == Lost, Target: there.Target}
@@ -356,7 +356,7 @@ func (c *comparison) add(change Change, apart bool) {
 	change.Expected = change.Expected || c.after.Plan.Ignores(change.Line.Object, accepts[change.What])
 	change.Causes = []string{}
 	for _, id := range change.edited {
-		change.Causes = append(change.Causes, c.how[id])
+		change.Causes = append(change.Causes, c.summary[id])
 	}
 	key := fmt.Sprint(change.What, change.Target, change.Before, change.After, change.Reasons,
 		change.edited[:min(len(change.edited), MostExplained)], change.Expected, change.NewClients, apart)
@@ -367,8 +367,8 @@ func (c *comparison) add(change Change, apart bool) {
 	c.merged[key], c.out = len(c.out), append(c.out, change)
 }
 
-// doors notes the addresses and ports at which the manifests expose a target that stays exposed, and that come or go.
-func (c *comparison) doors(was, is *facts.Line) {
+// compareExposures notes the addresses and ports at which the manifests expose a target that stays exposed, and that come or go.
+func (c *comparison) compareExposures(was, is *facts.Line) {
 	if len(was.Doors)+len(is.Doors) == 0 {
 		return
 	}
@@ -379,7 +379,7 @@ func (c *comparison) doors(was, is *facts.Line) {
 			clients.Add(from.Index)
 		}
 	}
-	for _, door := range keysOf(was.Doors, is.Doors) {
+	for _, door := range unionOf(was.Doors, is.Doors) {
 		change := Change{What: Lost, To: is.Target + " at " + door, Before: "✓", After: "-", Line: is, Clients: clients,
 			edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
 		change.Target = change.To
@@ -391,24 +391,24 @@ func (c *comparison) doors(was, is *facts.Line) {
 			change.Before = "-"
 			change.After = "✓"
 		default:
-			change.Expected = c.excusesAll(clients, was, is)
+			change.Expected = c.acceptsLossOfAll(clients, was, is)
 		}
 		c.add(change, true)
 	}
 }
 
-// excusesAll reports whether the expectations accept that each of some clients loses a target.
-func (c *comparison) excusesAll(clients bitset.Set, was, is *facts.Line) bool {
-	excuse := c.expect.Excuser(was, is)
+// acceptsLossOfAll reports whether the expectations accept that each of some clients loses a target.
+func (c *comparison) acceptsLossOfAll(clients bitset.Set, was, is *facts.Line) bool {
+	acceptsLoss := c.expect.Excuser(was, is)
 	for i := range clients.All() {
-		if excuse == nil || !excuse(c.after.Clients[i], nil) {
+		if acceptsLoss == nil || !acceptsLoss(c.after.Clients[i], nil) {
 			return false
 		}
 	}
 	return true
 }
 
-func keysOf(a, b []string) []string { return lists.Union(slices.Clone(a), b...) }
+func unionOf(a, b []string) []string { return lists.Union(slices.Clone(a), b...) }
 
 // nameClients fills in the clients of a change. No name is left out, but every workload has one name.
 func (c *comparison) nameClients(change *Change) {
@@ -417,21 +417,21 @@ func (c *comparison) nameClients(change *Change) {
 		with = with.Or(bitset.Of(c.after.ClientByID[self.Name].Index))
 	}
 	given := change.Clients.And(c.after.Given)
-	change.All = given.Len() > 1 && c.staying.Len() > 1 && c.staying.Without(with).Empty()
+	change.All = given.Len() > 1 && c.inBoth.Len() > 1 && c.inBoth.Without(with).Empty()
 	var names []string
 	if change.All {
 		names = append(names, fmt.Sprintf("all %d workloads", given.Len()))
 	}
-	crowd := c.after.GroupOf(change.Clients, nil)
-	for _, namespace := range crowd.Namespaces {
+	group := c.after.GroupOf(change.Clients, nil)
+	for _, namespace := range group.Namespaces {
 		if !change.All {
 			names = append(names, "every workload in "+namespace)
 		}
 	}
-	if crowd.All && !change.All {
+	if group.All && !change.All {
 		names = append(names, "every workload")
 	}
-	for _, from := range crowd.Others {
+	for _, from := range group.Others {
 		if !change.All || from.Kind != model.FromWorkload {
 			names = append(names, from.Title)
 		}
@@ -442,8 +442,8 @@ func (c *comparison) nameClients(change *Change) {
 	change.Who = strings.Join(names, ", ")
 }
 
-// place puts a change beside the first of its causes that the newer input has, or else beside its target.
-func (c *comparison) place(change *Change) {
+// locateChange puts a change beside the first of its causes that the newer input has, or else beside its target.
+func (c *comparison) locateChange(change *Change) {
 	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), MostExplained)]), change.Line.Object) {
 		change.object = id
 		change.field = c.field[id]

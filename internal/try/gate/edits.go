@@ -15,8 +15,8 @@ import (
 
 // edits says which objects differ between two inputs, and so what may have caused a change.
 type edits struct {
-	// how says by object what differs, and field has the first field that does.
-	how, field map[string]string
+	// summary says by object what differs, and field has the first field that does.
+	summary, field map[string]string
 	// relabelled has the objects in which only their own labels differ.
 	relabelled map[string]bool
 	// all, nodes and policies are sorted.
@@ -38,20 +38,20 @@ func objectsOf(c *facts.Facts) map[string]plan.Fields {
 }
 
 func findEdits(before, after *facts.Facts) *edits {
-	e, old, now := &edits{how: map[string]string{}, field: map[string]string{}}, objectsOf(before), objectsOf(after)
+	e, old, now := &edits{summary: map[string]string{}, field: map[string]string{}}, objectsOf(before), objectsOf(after)
 	e.relabelled = map[string]bool{}
-	for _, id := range keys(old, now) {
+	for _, id := range sortedKeys(old, now) {
 		switch was, is := old[id], now[id]; {
 		case was == nil:
-			e.how[id] = id + " is new"
+			e.summary[id] = id + " is new"
 		case is == nil:
-			e.how[id] = id + " is gone"
+			e.summary[id] = id + " is gone"
 		default:
 			fields := differences("", map[string]any(was), map[string]any(is))
 			if len(fields) == 0 {
 				continue
 			}
-			e.how[id], e.field[id] = id+": "+lists.Some(fields), fields[0]
+			e.summary[id], e.field[id] = id+": "+lists.Some(fields), fields[0]
 			e.relabelled[id] = !slices.ContainsFunc(fields,
 				func(field string) bool { return !strings.HasPrefix(field, "metadata.labels") })
 		}
@@ -66,11 +66,11 @@ func findEdits(before, after *facts.Facts) *edits {
 	return e
 }
 
-// among returns those of some objects that differ, sorted.
-func (e *edits) among(ids []string) []string {
+// changedAmong returns those of some objects that differ, sorted.
+func (e *edits) changedAmong(ids []string) []string {
 	found := map[string]bool{}
 	for _, id := range ids {
-		if e.how[id] != "" {
+		if e.summary[id] != "" {
 			found[id] = true
 		}
 	}
@@ -93,7 +93,7 @@ func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []s
 		candidates = [][]string{policies, ends, e.policies}
 	}
 	for _, ids := range candidates {
-		if found := e.among(ids); len(found) > 0 {
+		if found := e.changedAmong(ids); len(found) > 0 {
 			return found
 		}
 	}
@@ -103,7 +103,7 @@ func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []s
 	return e.all
 }
 
-func keys[T any](a, b map[string]T) []string {
+func sortedKeys[T any](a, b map[string]T) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b)))))
 }
 
@@ -117,7 +117,7 @@ func differences(path string, a, b any) (out []string) {
 	case isMap != bothMaps && len(am)+len(bm) == 0 && strings.HasSuffix(path, "Selector"):
 		out = []string{path} // an empty selector selects everything, and a missing one does not
 	case (isMap && (bothMaps || b == nil)) || (bothMaps && a == nil):
-		for _, k := range keys(am, bm) {
+		for _, k := range sortedKeys(am, bm) {
 			if k != "image" && k != kubelet.AddressesAnnotation {
 				out = append(out, differences(strings.TrimPrefix(path+"."+k, "."), am[k], bm[k])...)
 			}

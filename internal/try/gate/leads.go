@@ -10,8 +10,8 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// leads notes the requests of a Service or a route that go elsewhere, and the paths that come or go.
-func (c *comparison) leads(was, is *facts.Line) {
+// compareRouting notes the requests of a Service or a route that go elsewhere, and the paths that come or go.
+func (c *comparison) compareRouting(was, is *facts.Line) {
 	if len(is.Leads) == 0 {
 		return
 	}
@@ -35,15 +35,15 @@ func (c *comparison) leads(was, is *facts.Line) {
 			change.To += " at " + m.String()
 		}
 		change.Target = change.To
-		change.Expected = (what == Lost || what == Rerouted) && c.excusesAll(clients, was, is)
+		change.Expected = (what == Lost || what == Rerouted) && c.acceptsLossOfAll(clients, was, is)
 		c.add(change, true)
 	}
 	for _, old := range was.Leads {
-		switch now := c.leadFor(old.Match, is); {
+		switch now := c.routingFor(old.Match, is); {
 		case now == nil:
 			note(Lost, old.Match, "✓", "-")
 		case c.isRerouted(old, *now):
-			note(Rerouted, old.Match, describeLead(old), describeLead(*now))
+			note(Rerouted, old.Match, describeRouting(old), describeRouting(*now))
 		case now.Match != old.Match:
 			why := "The rule is gone, and the rule for " + now.Match.String() + " takes its requests."
 			note(Unsure, old.Match, "✓", "✓", why)
@@ -56,9 +56,9 @@ func (c *comparison) leads(was, is *facts.Line) {
 	}
 }
 
-// leadFor returns the most specific lead of the newer cluster that takes some requests of a line, or nil. Another route
+// routingFor returns the most specific lead of the newer cluster that takes some requests of a line, or nil. Another route
 // counts only if it names the host, because a route for any host may belong to another controller.
-func (c *comparison) leadFor(m plan.Match, l *facts.Line) (best *facts.Lead) {
+func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Lead) {
 	if i := slices.IndexFunc(l.Leads, func(lead facts.Lead) bool { return lead.Match == m }); i >= 0 {
 		return &l.Leads[i]
 	}
@@ -80,7 +80,7 @@ func (c *comparison) isRerouted(was, is facts.Lead) bool {
 	movesTo := func(lead, other facts.Lead, of *facts.Facts) bool {
 		return slices.ContainsFunc(lead.Backends, func(b facts.Backend) bool {
 			isSame := func(o facts.Backend) bool { return o.Of.Name == b.Of.Name && o.Port == b.Port }
-			from := running(of, b.Of.Name)
+			from := runningClient(of, b.Of.Name)
 			return !slices.ContainsFunc(other.Backends, isSame) && from != nil && from.Kind != model.FromAssumed &&
 				slices.ContainsFunc(from.Workload.Pods, func(p *model.Pod) bool {
 					isOtherWorkload := !slices.ContainsFunc(other.Backends,
@@ -92,13 +92,13 @@ func (c *comparison) isRerouted(was, is facts.Lead) bool {
 	switch {
 	case len(was.Backends)+len(was.Others) == 0, len(is.Backends)+len(is.Others) == 0:
 		return false
-	case len(was.Others) > 0 && len(is.Others) > 0 && describeLead(was) != describeLead(is):
+	case len(was.Others) > 0 && len(is.Others) > 0 && describeRouting(was) != describeRouting(is):
 		return true
 	}
 	return movesTo(was, is, c.after) || movesTo(is, was, c.before)
 }
 
-func describeLead(lead facts.Lead) string {
+func describeRouting(lead facts.Lead) string {
 	names := slices.Clone(lead.Others)
 	for _, b := range lead.Backends {
 		names = append(names, strings.TrimSuffix(b.Of.Name+":"+b.Port.Short(), ":"))

@@ -58,16 +58,16 @@ func (c *checker) decidesForPods(e *expect.Expectation, svc *corev1.Service,
 	return slices.ContainsFunc(c.Clients, isLeft)
 }
 
-// opening is a deny line whose target some clients may reach by a domain name.
-type opening struct {
+// nameBypass is a deny line whose target some clients may reach by a domain name.
+type nameBypass struct {
 	*expect.Expectation
 	clients bitset.Set
 	// at is where the name may have its address, if the target is a network.
 	at names.Place
 }
 
-// describeOpening says how the name of a line opens a denied target.
-func (c *checker) describeOpening(o opening, l *facts.Line) string {
+// describeBypass says how the name of a line opens a denied target.
+func (c *checker) describeBypass(o nameBypass, l *facts.Line) string {
 	clients := strings.Join(c.Names(o.clients, l), ", ")
 	if !o.at.Addr.IsValid() {
 		return fmt.Sprintf("%s may reach it as %s%s, because Service %s is an alias of it.", clients, l.Target,
@@ -79,7 +79,7 @@ func (c *checker) describeOpening(o opening, l *facts.Line) string {
 
 // openedByName returns the deny lines whose targets clients may reach by the domain name of l. It skips the clients for
 // which an earlier expectation matches that name.
-func openedByName(lines []*expect.Expectation, l *facts.Line, clientsOf func(expect.Pattern) bitset.Set) []opening {
+func openedByName(lines []*expect.Expectation, l *facts.Line, clientsOf func(expect.Pattern) bitset.Set) []nameBypass {
 	return append(openedNetworks(lines, l, clientsOf), openedHosts(lines, l, clientsOf)...)
 }
 
@@ -87,7 +87,7 @@ func openedByName(lines []*expect.Expectation, l *facts.Line, clientsOf func(exp
 // Service's name. An allow line with a wildcard for Services makes no exception to a deny line for a domain name,
 // because anyone who can create a Service could then reach that host.
 func openedHosts(lines []*expect.Expectation, l *facts.Line,
-	clientsOf func(expect.Pattern) bitset.Set) (out []opening) {
+	clientsOf func(expect.Pattern) bitset.Set) (out []nameBypass) {
 	if l.Domain == nil || l.Domain.Alias == nil {
 		return nil
 	}
@@ -105,7 +105,7 @@ func openedHosts(lines []*expect.Expectation, l *facts.Line,
 		// For a line that matches the alias itself, check reports the clients that no earlier line has matched.
 		isReported := isAbout && e.To.Domain == ""
 		if isHost && !isReported && e.Verb == expect.Deny && !clients.Empty() {
-			out = append(out, opening{Expectation: e, clients: clients})
+			out = append(out, nameBypass{Expectation: e, clients: clients})
 		}
 		switch {
 		case !isHost && !isAbout:
@@ -120,7 +120,7 @@ func openedHosts(lines []*expect.Expectation, l *facts.Line,
 
 // openedNetworks returns the deny lines for networks in which the name of l may have an address.
 func openedNetworks(lines []*expect.Expectation, l *facts.Line,
-	clientsOf func(expect.Pattern) bitset.Set) (out []opening) {
+	clientsOf func(expect.Pattern) bitset.Set) (out []nameBypass) {
 	left := l.Where(func(o *facts.Outcome) bool { return len(o.Opens) > 0 })
 	for _, e := range lines {
 		if left.Empty() {
@@ -137,7 +137,7 @@ func openedNetworks(lines []*expect.Expectation, l *facts.Line,
 				continue
 			}
 			if i := slices.IndexFunc(g.Opens, isDenied); i >= 0 {
-				out = append(out, opening{Expectation: e, clients: g.Clients.And(clients), at: g.Opens[i]})
+				out = append(out, nameBypass{Expectation: e, clients: g.Clients.And(clients), at: g.Opens[i]})
 			}
 		}
 		if isAbout {

@@ -28,7 +28,7 @@ func findReplacements(before, after *facts.Facts) map[replacement]bool {
 			for _, was := range rules {
 				assumed := assumedIn(before, was)
 				for _, q := range now[p.ID] {
-					isSuccessor := func(is *policy.Rule) bool { return takesRealPod(after, rules, was, is) }
+					isSuccessor := func(is *policy.Rule) bool { return selectsNewRealPod(after, rules, was, is) }
 					if assumed == nil || !slices.ContainsFunc(q.Rules[d], isSuccessor) {
 						continue
 					}
@@ -59,10 +59,10 @@ func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
 	return names
 }
 
-// takesRealPod reports whether a rule is a later version of another one, and selects a real Pod that the other did not.
+// selectsNewRealPod reports whether a rule is a later version of another one, and selects a real Pod that the other did not.
 // Rules have no names, so it must have the same index or the same ports. A Pod that one of the earlier rules selected
 // for these ports does not count: that rule may only have moved.
-func takesRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *policy.Rule) bool {
+func selectsNewRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *policy.Rule) bool {
 	hasSamePorts := len(is.Ports) > 0 && slices.Equal(is.Ports, was.Ports)
 	if is.Action != was.Action || (is.Index != was.Index && !hasSamePorts) {
 		return false

@@ -9,10 +9,10 @@ import (
 	"towtank/internal/try/model"
 )
 
-// tolerates returns those of some clients whose open connections get only a warning from a deny line. If the line has
+// toleratedClients returns those of some clients whose open connections get only a warning from a deny line. If the line has
 // no port, these are the clients that may use a declared port of the target, on its other ports. The wildcards of a
 // file that was written from samples also tolerate what no sample could show.
-func (c *checker) tolerates(e *expect.Expectation, l *facts.Line, o *facts.Outcome, clients bitset.Set) bitset.Set {
+func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *facts.Outcome, clients bitset.Set) bitset.Set {
 	if e.Verb != expect.Deny {
 		return nil
 	}

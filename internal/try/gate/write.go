@@ -21,7 +21,7 @@ import (
 // The facts must have been found with expectations, if only empty ones, so that they have the neighbours and ports
 // which a file is checked with.
 func Write(c *facts.Facts) string {
-	w := &writing{Facts: c, clientsOf: expect.ClientsOf(c), sets: judge.New(c.Zones),
+	w := &fileWriter{Facts: c, clientsOf: expect.ClientsOf(c), sets: judge.New(c.Zones),
 		newPods: map[string]*model.Pod{}}
 	w.rules = []*expect.Expectation{{Verb: expect.Deny, From: expect.Pattern{Name: model.Anything},
 		To: expect.Pattern{Name: model.Anything}}}
@@ -75,8 +75,8 @@ func narrowness(l *facts.Line) int {
 	return l.Region.Network.Bits()
 }
 
-// writing is a file of expectations while it is written.
-type writing struct {
+// fileWriter is a file of expectations while it is written.
+type fileWriter struct {
 	*facts.Facts
 	rules     []*expect.Expectation
 	clientsOf func(expect.Pattern) bitset.Set
@@ -87,7 +87,7 @@ type writing struct {
 }
 
 // cover adds lines for the facts of a target that the file does not state yet. With giveUp, it only keeps what fails.
-func (w *writing) cover(l *facts.Line, giveUp bool) {
+func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
 	all := l.Where((*facts.Outcome).Judged)
 	var wrong bitset.Set
 	for _, p := range l.Parts() {
@@ -156,7 +156,7 @@ func sourcesOf(o *facts.Outcome) (out []string) {
 }
 
 // add puts lines for some clients of a target at the top of the file. e has their verb and their sources.
-func (w *writing) add(e expect.Expectation, clients bitset.Set, l *facts.Line) {
+func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line) {
 	if clients.Empty() {
 		return
 	}
@@ -171,7 +171,7 @@ func (w *writing) add(e expect.Expectation, clients bitset.Set, l *facts.Line) {
 	w.put(e, from...)
 }
 
-func (w *writing) put(e expect.Expectation, clients ...expect.Pattern) {
+func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
 	w.written++
 	var added []*expect.Expectation
 	for _, from := range clients {
@@ -182,7 +182,7 @@ func (w *writing) put(e expect.Expectation, clients ...expect.Pattern) {
 
 // patternsFor names some clients of a line. A wildcard also accepts Pods that come later, so it is used only where the
 // policies already admit those.
-func (w *writing) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) (out []expect.Pattern) {
+func (w *fileWriter) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) (out []expect.Pattern) {
 	others := l.Where((*facts.Outcome).Judged).Without(clients)
 	left := clients
 	if routed := w.ClientByID[model.RoutedID]; routed != nil {
@@ -191,7 +191,7 @@ func (w *writing) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) 
 	wildcard := func(name string, of bitset.Set, namespaces ...string) {
 		p := expect.Pattern{Name: name}
 		isClosed := func(namespace string) bool { return !w.admitsNewPod(namespace, l) }
-		if matched := w.clientsOf(p); v != expect.Deny && matched.And(left).And(of).Len() > fewClients &&
+		if matched := w.clientsOf(p); v != expect.Deny && matched.And(left).And(of).Len() > maxListedClients &&
 			matched.And(others).Empty() && !slices.ContainsFunc(namespaces, isClosed) {
 			out, left = append(out, p), left.Without(matched)
 		}
@@ -213,11 +213,11 @@ func (w *writing) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) 
 	return out
 }
 
-// fewClients is up to how many clients are listed by name, even if a wildcard would do.
-const fewClients = 2
+// maxListedClients is up to how many clients are listed by name, even if a wildcard would do.
+const maxListedClients = 2
 
 // admitsNewPod reports whether policies may let a Pod without labels reach all endpoints of a line.
-func (w *writing) admitsNewPod(namespace string, l *facts.Line) bool {
+func (w *fileWriter) admitsNewPod(namespace string, l *facts.Line) bool {
 	if w.newPods[namespace] == nil {
 		w.newPods[namespace] = w.ExampleOf(&model.AbsentClass{Example: policy.Pod{Namespace: namespace}})
 	}

@@ -10,8 +10,8 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// byComputed says why one direction is blocked or in doubt, for a Pod under a policy of Cilium or Calico.
-func (c *Judge) byComputed(d policy.Direction, subject *model.Pod, access policy.Access,
+// computedCause says why one direction is blocked or in doubt, for a Pod under a policy of Cilium or Calico.
+func (c *Judge) computedCause(d policy.Direction, subject *model.Pod, access policy.Access,
 	to model.Destination) *facts.Cause {
 	var ids []string
 	for _, p := range subject.Policies(d) {
@@ -22,7 +22,7 @@ func (c *Judge) byComputed(d policy.Direction, subject *model.Pod, access policy
 	var why *facts.Cause
 	switch open, decisive := access.Why(to.Port, to.Protocol); {
 	case subject.Policies(d)[0].Tier == policy.Foreign:
-		return c.doubt(d, subject, model.End{}, nil, nil)
+		return c.doubtCause(d, subject, model.End{}, nil, nil)
 	case subject.Of.IsAbsent():
 		why = facts.Because(facts.Unknown, "%s may or may not select a Pod that is not in the input", lists.Some(ids))
 	case !access.Possible.Has(to.Port, to.Protocol) && decisive != nil && decisive.Rule != nil:

@@ -24,26 +24,26 @@ type Judge struct {
 	*model.Cluster
 	// underClusterNames are the Pods that have a rule for a domain name of the cluster itself.
 	underClusterNames bitset.Set
-	// ByOwnPolicies is the cause where a client's NetworkPolicies do not allow its egress, and byOwnForeign where a
+	// ByOwnPolicies is the cause where a client's NetworkPolicies do not allow its egress, and clientForeignDoubt where a
 	// policy of another network plugin may decide it.
-	ByOwnPolicies, byOwnForeign *facts.Cause
+	ByOwnPolicies, clientForeignDoubt *facts.Cause
 	// These are caches.
-	splitsAt  map[model.Destination][]bitset.Set
-	addressed map[string]matching
-	blocks    map[*netpol.Block]*facts.Cause
-	doubts    map[string]*facts.Cause
+	splitsAt       map[model.Destination][]bitset.Set
+	networkMatches map[string]matchedPods
+	blocks         map[*netpol.Block]*facts.Cause
+	doubts         map[string]*facts.Cause
 }
 
 // New returns the judge of a cluster.
 func New(of *names.Zones) *Judge {
 	c := &Judge{Cluster: of.Cluster, underClusterNames: of.UnderClusterNames,
-		splitsAt:  map[model.Destination][]bitset.Set{},
-		addressed: map[string]matching{}, blocks: map[*netpol.Block]*facts.Cause{}, doubts: map[string]*facts.Cause{}}
+		splitsAt:       map[model.Destination][]bitset.Set{},
+		networkMatches: map[string]matchedPods{}, blocks: map[*netpol.Block]*facts.Cause{}, doubts: map[string]*facts.Cause{}}
 	c.ByOwnPolicies = facts.OfClients(facts.Blocked, "The client's own NetworkPolicies do not allow this egress",
 		func(p *model.Pod) *facts.Cause { return c.BlockedBy(c.Policies.Isolation(netpol.Egress, p.Pod)) })
-	c.byOwnForeign = facts.OfClients(facts.Unknown,
+	c.clientForeignDoubt = facts.OfClients(facts.Unknown,
 		"A policy of another network plugin applies to the client, and may allow or "+
-			"deny this", func(p *model.Pod) *facts.Cause { return c.byForeign(p, policy.Egress) })
+			"deny this", func(p *model.Pod) *facts.Cause { return c.foreignDoubt(p, policy.Egress) })
 	return c
 }
 
@@ -63,56 +63,56 @@ type Link struct {
 type Decision struct{ Blocked, Doubt *facts.Cause }
 
 // Decide evaluates both directions of a link. see is c.real or c.simulated.
-func (c *Judge) Decide(k Link, see func(model.End) policy.Endpoint) (out Decision) {
-	if k.Client != nil && k.Client == k.To.Pod {
+func (c *Judge) Decide(link Link, endpointOf func(model.End) policy.Endpoint) (out Decision) {
+	if link.Client != nil && link.Client == link.To.Pod {
 		return out
 	}
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
-		subject := k.Client
-		other := k.To.End
+		subject := link.Client
+		other := link.To.End
 		if d == policy.Ingress {
-			subject = k.To.Pod
-			other = k.From
+			subject = link.To.Pod
+			other = link.From
 		}
-		if len(subject.Policies(d)) == 0 || (d == policy.Ingress && k.Local) {
+		if len(subject.Policies(d)) == 0 || (d == policy.Ingress && link.Local) {
 			continue
 		}
-		peer := see(other)
+		peer := endpointOf(other)
 		if d == policy.Egress {
-			peer.Names = k.Names
+			peer.Names = link.Names
 		}
 		access := policy.Evaluate(d, subject.View, peer)
-		if access.Certain.Has(k.To.Port, k.To.Protocol) {
+		if access.Certain.Has(link.To.Port, link.To.Protocol) {
 			continue
 		}
-		open, decisive := access.Why(k.To.Port, k.To.Protocol)
+		open, decisive := access.Why(link.To.Port, link.To.Protocol)
 		if subject.IsComputed(d) {
-			why := c.byComputed(d, subject, access, k.To)
+			why := c.computedCause(d, subject, access, link.To)
 			if why.Verdict == facts.Blocked {
 				return Decision{Blocked: why}
 			}
 			out.Doubt = why
 			continue
 		}
-		if !access.Translated.Has(k.To.Port, k.To.Protocol) {
-			blocked := c.denial(d, subject, access, k.To)
+		if !access.Translated.Has(link.To.Port, link.To.Protocol) {
+			blocked := c.denialCause(d, subject, access, link.To)
 			switch {
-			case access.Possible.Has(k.To.Port, k.To.Protocol):
+			case access.Possible.Has(link.To.Port, link.To.Protocol):
 			case d == policy.Egress && peer.Pod != nil && c.underClusterNames.Has(subject.Index):
-				out = Decision{blocked, byClusterName}
+				out = Decision{blocked, clusterNameDoubt}
 				continue
 			default:
 				return Decision{Blocked: blocked}
 			}
 			out.Blocked = cmp.Or(out.Blocked, blocked)
 		}
-		out.Doubt = c.doubt(d, subject, other, open, decisive)
+		out.Doubt = c.doubtCause(d, subject, other, open, decisive)
 	}
 	return out
 }
 
-// denial is the cause where the translated policies deny a port.
-func (c *Judge) denial(d policy.Direction, subject *model.Pod, access policy.Access,
+// denialCause is the cause where the translated policies deny a port.
+func (c *Judge) denialCause(d policy.Direction, subject *model.Pod, access policy.Access,
 	to model.Destination) *facts.Cause {
 	direction := netpol.Direction(d.String())
 	for _, r := range slices.Backward(access.Reasons) {
@@ -128,19 +128,19 @@ func (c *Judge) denial(d policy.Direction, subject *model.Pod, access policy.Acc
 
 const AddNodes = "To settle this, add your Nodes to the input, or read them with --context"
 
-var byClusterName = facts.Because(facts.Unknown,
+var clusterNameDoubt = facts.Because(facts.Unknown,
 	"A rule with domainNames has a name of the cluster itself. It allows the Pods "+
 		"whose addresses the client receives for that name, and such answers are not simulated")
 
-// doubt says why the input does not decide one direction. open is the first rule that may or may not match.
-func (c *Judge) doubt(d policy.Direction, subject *model.Pod, peer model.End, open *policy.Rule,
+// doubtCause says why the input does not decide one direction. open is the first rule that may or may not match.
+func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.End, open *policy.Rule,
 	decisive *policy.Reason) *facts.Cause {
-	const made = "An egress rule names networks, and the simulation has made up the addresses of %s. " + AddNodes
+	const madeUpText = "An egress rule names networks, and the simulation has made up the addresses of %s. " + AddNodes
 	switch isForeign := subject.Policies(d)[0].Tier == policy.Foreign; {
 	case isForeign && d == policy.Egress && !subject.Of.IsAbsent():
-		return c.byOwnForeign
+		return c.clientForeignDoubt
 	case isForeign:
-		return c.byForeign(subject, d)
+		return c.foreignDoubt(subject, d)
 	case open == nil:
 		id := "A ClusterNetworkPolicy"
 		if decisive != nil && decisive.Rule != nil {
@@ -155,9 +155,9 @@ func (c *Judge) doubt(d policy.Direction, subject *model.Pod, peer model.End, op
 		return c.Once("An egress rule names networks or nodes, and the input does not say where the API server is. " +
 			"To settle this, add its address to the input: kubectl get endpointslices kubernetes -o yaml")
 	case peer.Pod == nil || peer.Pod.Network.HostNetwork:
-		return c.Once(made, "nodes")
+		return c.Once(madeUpText, "nodes")
 	}
-	return c.Once(made, "Pods")
+	return c.Once(madeUpText, "Pods")
 }
 
 // Once returns a doubt, and the same one for the same text.
@@ -167,8 +167,8 @@ func (c *Judge) Once(format string, a ...any) *facts.Cause {
 	return c.doubts[why.Key]
 }
 
-// byForeign is the doubt that the policies of other network plugins raise about a Pod, or nil.
-func (c *Judge) byForeign(p *model.Pod, d policy.Direction) *facts.Cause {
+// foreignDoubt is the doubt that the policies of other network plugins raise about a Pod, or nil.
+func (c *Judge) foreignDoubt(p *model.Pod, d policy.Direction) *facts.Cause {
 	var ids []string
 	for _, f := range p.Policies(d) {
 		if f.Tier == policy.Foreign {
@@ -205,8 +205,8 @@ func (c *Judge) LinkOf(from *model.Pod, to model.Destination) Link {
 	return Link{Client: from, From: model.End{Addr: model.OfFamily(from.Addresses, family), Pod: from}, To: to}
 }
 
-// toAddress says what policies make of a connection from a Pod to an address outside the cluster.
-func (c *Judge) toAddress(from *model.Pod, to netip.Addr, port policy.PortRange, names ...string) Decision {
+// decideAddress says what policies make of a connection from a Pod to an address outside the cluster.
+func (c *Judge) decideAddress(from *model.Pod, to netip.Addr, port policy.PortRange, names ...string) Decision {
 	k := c.LinkOf(from, model.Destination{End: model.End{Addr: to, StandsFor: to}, Port: port.First,
 		Protocol: port.Protocol})
 	k.Names = names
@@ -214,10 +214,10 @@ func (c *Judge) toAddress(from *model.Pod, to netip.Addr, port policy.PortRange,
 }
 
 // IsAllowedByNetwork reports whether a rule allows a connection between Pods only because it has their addresses.
-func (c *Judge) IsAllowedByNetwork(k Link) bool {
-	if k.From.Pod == nil || k.To.Pod == nil || k.To.Pod.View == nil {
+func (c *Judge) IsAllowedByNetwork(link Link) bool {
+	if link.From.Pod == nil || link.To.Pod == nil || link.To.Pod.View == nil {
 		return false
 	}
 	withoutAddress := func(e model.End) policy.Endpoint { return policy.Endpoint{Pod: e.Pod.View} }
-	return c.Decide(k, withoutAddress).Blocked != nil
+	return c.Decide(link, withoutAddress).Blocked != nil
 }

@@ -41,7 +41,7 @@ func (c *Judge) DoubtAddress(o *facts.Outcome, p *model.Pod, d *names.Domain, po
 			}
 			if allowed != simulated && doubt == nil {
 				doubt = facts.Because(facts.Unknown, "The name %s. There, %s", at,
-					c.verdictAt(p, at.Addr, port, received))
+					c.explainAddress(p, at.Addr, port, received))
 			}
 		}
 	}
@@ -56,9 +56,9 @@ func (c *Judge) DoubtAddress(o *facts.Outcome, p *model.Pod, d *names.Domain, po
 	}
 }
 
-// verdictAt says which rule decides a connection from a Pod to an address.
-func (c *Judge) verdictAt(p *model.Pod, to netip.Addr, port policy.PortRange, names []string) string {
-	if why := c.toAddress(p, to, port, names...).Blocked; why != nil && why.Of != nil {
+// explainAddress says which rule decides a connection from a Pod to an address.
+func (c *Judge) explainAddress(p *model.Pod, to netip.Addr, port policy.PortRange, names []string) string {
+	if why := c.decideAddress(p, to, port, names...).Blocked; why != nil && why.Of != nil {
 		return why.Of(p).Text()
 	} else if why != nil {
 		return why.Text()

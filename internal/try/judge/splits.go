@@ -23,7 +23,7 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 		exits = d.Pod.Entries
 	}
 	// The rules of NetworkPolicies only allow, so it does not matter which of them matches.
-	var leaving, entering matching
+	var leaving, entering matchedPods
 	real := c.Real(d.End)
 	simulated := c.Simulated(d.End)
 	var selected [2]bitset.Set // those that need no rule with networks
@@ -47,11 +47,11 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 			switch {
 			case !r.HasPort(d.Port, d.Protocol, server):
 			case !p.IsNetworkPolicy():
-				byAddress := c.byNetworks(r, d.Addr)
+				byAddress := c.matchNetworks(r, d.Addr)
 				out = append(append(out, c.SelectedBy(r)), byAddress.sets()...)
 			default:
 				selected[policy.Ingress] = selected[policy.Ingress].Or(c.SelectedBy(r))
-				entering.join(c.byNetworks(r, d.Addr))
+				entering.join(c.matchNetworks(r, d.Addr))
 			}
 		}
 	}
@@ -63,11 +63,11 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	return c.splitsAt[d]
 }
 
-// matching is the Pods that some rules match for certain, those that they may match, and those that they match in the
+// matchedPods is the Pods that some rules match for certain, those that they may match, and those that they match in the
 // simulation.
-type matching struct{ certain, possible, simulated bitset.Set }
+type matchedPods struct{ certain, possible, simulated bitset.Set }
 
-func (m *matching) add(pods bitset.Set, real, simulated policy.Match) {
+func (m *matchedPods) add(pods bitset.Set, real, simulated policy.Match) {
 	if real == policy.Yes {
 		m.certain = m.certain.Or(pods)
 	}
@@ -79,24 +79,24 @@ func (m *matching) add(pods bitset.Set, real, simulated policy.Match) {
 	}
 }
 
-func (m *matching) join(o matching) {
-	*m = matching{m.certain.Or(o.certain), m.possible.Or(o.possible), m.simulated.Or(o.simulated)}
+func (m *matchedPods) join(o matchedPods) {
+	*m = matchedPods{m.certain.Or(o.certain), m.possible.Or(o.possible), m.simulated.Or(o.simulated)}
 }
 
-func (m *matching) sets() []bitset.Set {
+func (m *matchedPods) sets() []bitset.Set {
 	if slices.Equal(m.certain, m.possible) && slices.Equal(m.certain, m.simulated) {
 		return []bitset.Set{m.certain}
 	}
 	return []bitset.Set{m.certain, m.possible, m.simulated}
 }
 
-// byNetworks returns the clients that the networks of an ingress rule match, when they dial the family of an address.
-func (c *Judge) byNetworks(r *policy.Rule, to netip.Addr) (m matching) {
+// matchNetworks returns the clients that the networks of an ingress rule match, when they dial the family of an address.
+func (c *Judge) matchNetworks(r *policy.Rule, to netip.Addr) (m matchedPods) {
 	if r.Networks.IsEmpty() {
 		return m
 	}
 	key := fmt.Sprint(to.Is6(), r.Networks.Blocks)
-	m, known := c.addressed[key]
+	m, known := c.networkMatches[key]
 	for _, p := range c.Senders {
 		if known {
 			break
@@ -116,7 +116,7 @@ func (c *Judge) byNetworks(r *policy.Rule, to netip.Addr) (m matching) {
 			m.simulated.Add(p.Index)
 		}
 	}
-	c.addressed[key] = m
+	c.networkMatches[key] = m
 	return m
 }
 

@@ -47,14 +47,14 @@ func (a *AbsentClass) InAnyNamespace() bool {
 // classFinder finds the classes of the rules of some clusters.
 type classFinder struct {
 	namespaces map[string]labels.Set
-	// tiered are the ClusterNetworkPolicies.
-	tiered []*policy.Policy
+	// clusterPolicies are the ClusterNetworkPolicies.
+	clusterPolicies []*policy.Policy
 	// assumed has the keys of the assumed Pods.
-	assumed          map[string]bool
-	bySelector       map[string]*AbsentClass
-	byExample        map[string]*AbsentClass
-	ids              map[string]bool
-	root, beyondMost *AbsentClass
+	assumed        map[string]bool
+	bySelector     map[string]*AbsentClass
+	byExample      map[string]*AbsentClass
+	ids            map[string]bool
+	root, overflow *AbsentClass
 }
 
 // AbsentPods are the classes of some clusters that are compared.
@@ -75,7 +75,7 @@ func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 		bySelector: map[string]*AbsentClass{}, byExample: map[string]*AbsentClass{}, ids: map[string]bool{}}
 	rules := map[string][]*policy.Rule{}
 	for _, c := range clusters {
-		f.read(c)
+		f.addCluster(c)
 		for _, w := range c.Workloads {
 			rules[w.Name] = append(rules[w.Name], w.IngressRules()...)
 		}
@@ -86,26 +86,26 @@ func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 			out.AnyPorts = append(out.AnyPorts, x.Ports...)
 		}
 	}
-	for _, p := range f.tiered {
+	for _, p := range f.clusterPolicies {
 		for _, r := range p.Rules[policy.Ingress] {
 			out.AnyPorts = append(out.AnyPorts, r.Ports...)
 		}
 	}
 	f.root = f.classOf(policy.PodsOf(nil, nil), nil)
-	f.beyondMost = &AbsentClass{ID: AssumedPrefix + anyNamespace + "/others", Title: "other Pods in other namespaces",
+	f.overflow = &AbsentClass{ID: AssumedPrefix + anyNamespace + "/others", Title: "other Pods in other namespaces",
 		Example: f.root.Example, Selector: f.root.Selector, Wider: f.root, Unbounded: true}
 	out.Clients = map[string][]*AbsentClass{}
 	for _, c := range clusters {
 		for _, w := range c.Workloads {
-			out.Clients[w.Name] = f.classes(policy.Ingress, rules[w.Name])
+			out.Clients[w.Name] = f.classesOfRules(policy.Ingress, rules[w.Name])
 		}
 	}
 	if servers {
-		out.Servers = f.classes(policy.Egress, out.Exits)
+		out.Servers = f.classesOfRules(policy.Egress, out.Exits)
 	}
 	out.Plain = map[string]*AbsentClass{}
 	for _, name := range lists.Sorted(f.namespaces) {
-		out.Plain[name] = f.selected(policy.PodsIn(name, nil))[0]
+		out.Plain[name] = f.classesOfSelector(policy.PodsIn(name, nil))[0]
 	}
 	return out
 }
@@ -130,10 +130,10 @@ func (c *Cluster) ExampleOf(a *AbsentClass) *Pod {
 	return w.Pods[0]
 }
 
-func (f *classFinder) read(c *Cluster) {
+func (f *classFinder) addCluster(c *Cluster) {
 	created := map[string]bool{}
 	for _, w := range c.Workloads {
-		if n := w.Assumed; n != nil && !n.twin && n.idle == nil {
+		if n := w.Assumed; n != nil && !n.isPlaceholder && n.idleWorkload == nil {
 			example := policy.Pod{Namespace: n.Namespace, Labels: n.Labels}
 			if n.NamespaceLabels != nil && !n.NamespaceLabels.Has(corev1.LabelMetadataName) {
 				example.Namespace = anyNamespace
@@ -152,13 +152,13 @@ func (f *classFinder) read(c *Cluster) {
 	}
 	for _, p := range c.Enforced {
 		if p.Tier != policy.Namespaced || (p.Computed && p.Subject.Namespace == "") {
-			f.tiered = append(f.tiered, p)
+			f.clusterPolicies = append(f.clusterPolicies, p)
 		}
 	}
 }
 
-// askedLabels returns the labels of the namespace of an example, without its name.
-func askedLabels(p *policy.Pod) labels.Set {
+// requiredNamespaceLabels returns the labels of the namespace of an example, without its name.
+func requiredNamespaceLabels(p *policy.Pod) labels.Set {
 	if p.Namespace != anyNamespace {
 		return nil
 	}
@@ -168,7 +168,7 @@ func askedLabels(p *policy.Pod) labels.Set {
 }
 
 func exampleKey(p *policy.Pod) string {
-	return fmt.Sprint(p.Namespace, " ", askedLabels(p), " ", p.Labels)
+	return fmt.Sprint(p.Namespace, " ", requiredNamespaceLabels(p), " ", p.Labels)
 }
 
 // classOf returns the class of the Pods that a selector takes in new namespaces, or nil if it takes none there.
@@ -194,7 +194,7 @@ func (f *classFinder) add(example *policy.Pod, s *policy.Selector, wider *Absent
 		a.Title += " with " + example.Labels.String()
 	}
 	namespace := example.Namespace
-	switch asked := askedLabels(example); {
+	switch asked := requiredNamespaceLabels(example); {
 	case len(asked) > 0:
 		namespace, a.Title = "any-"+slug(asked), a.Title+" in a namespace with "+asked.String()
 	case namespace == anyNamespace:
@@ -212,8 +212,8 @@ func (f *classFinder) add(example *policy.Pod, s *policy.Selector, wider *Absent
 	return a
 }
 
-// classes returns those that some rules of one direction may let through. Each comes after its wider class.
-func (f *classFinder) classes(d policy.Direction, rules []*policy.Rule) []*AbsentClass {
+// classesOfRules returns those that some rules of one direction may let through. Each comes after its wider class.
+func (f *classFinder) classesOfRules(d policy.Direction, rules []*policy.Rule) []*AbsentClass {
 	out := []*AbsentClass{f.root}
 	has := map[*AbsentClass]bool{nil: true, f.root: true}
 	var keep func(a *AbsentClass)
@@ -226,24 +226,24 @@ func (f *classFinder) classes(d policy.Direction, rules []*policy.Rule) []*Absen
 	// A Pod gets past a Deny if it leaves its selector, or enters that of an earlier rule. It needs at most one
 	// earlier rule of these rules, and one in each tier of its own policies.
 	var denying []*policy.Selector
-	var helping [3][]*policy.Selector
+	var bypassing [3][]*policy.Selector
 	for _, r := range rules {
 		for _, s := range r.Pods {
 			switch r.Action {
 			case policy.Deny:
 				denying = append(denying, s)
 			case policy.Pass:
-				helping[0] = append(helping[0], s)
+				bypassing[0] = append(bypassing[0], s)
 			default:
 				for _, narrower := range append(s.ByValue(), s) {
-					for _, a := range f.selected(narrower) {
+					for _, a := range f.classesOfSelector(narrower) {
 						keep(a)
 					}
 				}
 			}
 		}
 	}
-	for _, p := range f.tiered {
+	for _, p := range f.clusterPolicies {
 		if p.Computed && p.Restricts[1-d] { // it isolates its Pods
 			denying = lists.Union(denying, p.Subject)
 		}
@@ -253,21 +253,21 @@ func (f *classFinder) classes(d policy.Direction, rules []*policy.Rule) []*Absen
 			case r.Action == policy.Deny:
 				denying = lists.Union(denying, p.Subject)
 			case p.Tier == policy.Admin:
-				helping[1] = lists.Union(helping[1], p.Subject)
+				bypassing[1] = lists.Union(bypassing[1], p.Subject)
 			default:
-				helping[2] = lists.Union(helping[2], p.Subject)
+				bypassing[2] = lists.Union(bypassing[2], p.Subject)
 			}
 		}
 	}
-	most := len(out) + MaxClasses
+	limit := len(out) + MaxClasses
 	narrow := func(a *AbsentClass, by *policy.Selector) {
-		if a.Selector != nil && len(out) <= most {
+		if a.Selector != nil && len(out) <= limit {
 			for _, part := range a.Selector.Split(by) {
 				keep(f.classOf(part, a))
 			}
 		}
 	}
-	for _, selectors := range helping {
+	for _, selectors := range bypassing {
 		for _, a := range out { // those that are added meanwhile are not visited
 			for _, s := range selectors {
 				if len(denying) > 0 && !s.Matches(&a.Example) {
@@ -283,15 +283,15 @@ func (f *classFinder) classes(d policy.Direction, rules []*policy.Rule) []*Absen
 			}
 		}
 	}
-	if len(out) > most {
-		out = append(out, f.beyondMost)
+	if len(out) > limit {
+		out = append(out, f.overflow)
 	}
 	return out
 }
 
-// selected returns the class of a selector in new namespaces. If it takes Pods only in namespaces of the input, and
+// classesOfSelector returns the class of a selector in new namespaces. If it takes Pods only in namespaces of the input, and
 // asks for no label, it returns a class in each of those.
-func (f *classFinder) selected(s *policy.Selector) (out []*AbsentClass) {
+func (f *classFinder) classesOfSelector(s *policy.Selector) (out []*AbsentClass) {
 	if a := f.classOf(s, f.root); a != nil {
 		return []*AbsentClass{a}
 	}

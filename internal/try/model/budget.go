@@ -30,14 +30,14 @@ func (c *Cluster) findOverBudget() {
 		if p.Computed {
 			continue
 		}
-		u, subjects := used[p.Subject.Namespace], c.members(p.Subject).Len()
+		u, subjects := used[p.Subject.Namespace], c.selectedPods(p.Subject).Len()
 		for _, r := range slices.Concat(p.Rules[:]...) {
 			u.rules = u.rules + 1
 			u.subjects = u.subjects + subjects
 			u.flows = u.flows + len(r.Pods)
 			peers := 0
 			for _, s := range r.Pods {
-				peers += c.covered(s)
+				peers += c.chargedPods(s)
 			}
 			for _, port := range r.Ports {
 				switch {
@@ -64,14 +64,14 @@ func (c *Cluster) findOverBudget() {
 		u := used[namespace]
 		if namespace != "" && (u.rules > budgetRules || u.flows > budgetFlows || u.subjects > budgetSubjects ||
 			u.peers > max(budgetPeers, budgetPeersPerPod*len(c.EveryPod))) {
-			c.OverBudget = append(c.OverBudget, c.members(policy.PodsIn(namespace, nil)))
+			c.OverBudget = append(c.OverBudget, c.selectedPods(policy.PodsIn(namespace, nil)))
 		}
 	}
 }
 
-// covered is at least the number of Pods that an agent charges for a selector.
-func (c *Cluster) covered(s *policy.Selector) int {
-	n := c.members(policy.NewSelector(s.Namespace, s.Namespaces, labels.Everything())).Len()
+// chargedPods is at least the number of Pods that an agent charges for a selector.
+func (c *Cluster) chargedPods(s *policy.Selector) int {
+	n := c.selectedPods(policy.NewSelector(s.Namespace, s.Namespaces, labels.Everything())).Len()
 	needs, _ := s.Pods.Requirements() // sorted by key
 	for _, r := range needs {
 		if values := r.ValuesUnsorted(); policy.IsPositive(r) && len(values) > 0 {

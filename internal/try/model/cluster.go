@@ -119,7 +119,7 @@ type Cluster struct {
 	OfAssumed, OfElsewhere bitset.Set
 
 	realAddresses
-	index
+	policyIndex
 }
 
 // Read takes the census of a cluster, and reads its policies.
@@ -141,7 +141,7 @@ func Read(from Source) *Cluster {
 	c.findRealAddresses()
 	c.findPods()
 	c.findSenders()
-	c.findExits()
+	c.findEgresses()
 	c.indexPolicies()
 	return c
 }
@@ -183,7 +183,7 @@ func (c *Cluster) findNodes() {
 			c.Unknown[n.Name] = "runs Windows, where Towtank does not"
 		case !slices.ContainsFunc(n.Status.Conditions, isReady):
 			c.Unknown[n.Name] = "is not ready"
-		case takesPods(n):
+		case acceptsAnyPod(n):
 			c.Open = append(c.Open, n.Name)
 		}
 	}
@@ -221,7 +221,7 @@ func (c *Cluster) findSenders() {
 			Network: Network{HostNetwork: true}, Weight: 1, Input: &plan.Workload{}}
 		for _, ip := range n.Addrs {
 			if ip.IsValid() {
-				p.has(ip, n)
+				p.addAddress(ip, n)
 			}
 		}
 		w.Clients = []*Pod{p}

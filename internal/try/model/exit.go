@@ -22,7 +22,7 @@ type Exit struct {
 	To policy.Networks
 }
 
-func (c *Cluster) findExits() {
+func (c *Cluster) findEgresses() {
 	for _, e := range List[*v1beta1.Egress](c, kube.KindEgress) {
 		to := e.Spec.AppliedTo
 		if to.PodSelector == nil && to.NamespaceSelector == nil {

@@ -15,17 +15,17 @@ func (c *Cluster) IdlePods() (out []*Neighbour) {
 	}
 	for _, t := range c.Plan.Templates(running) {
 		name := t.Namespace + "/" + t.Name
-		isGuest := slices.ContainsFunc(c.ByNamespace[t.Namespace], func(p *Pod) bool {
+		isAssumed := slices.ContainsFunc(c.ByNamespace[t.Namespace], func(p *Pod) bool {
 			return p.Of.Assumed != nil && p.Of.Name == name
 		})
-		if c.Tried(t.Namespace) && !isGuest {
+		if c.Tried(t.Namespace) && !isAssumed {
 			out = append(out, &Neighbour{Namespace: t.Namespace, Name: fmt.Sprint("idle-assumed-", len(out)),
 				Labels: t.Pod.Labels, Title: t.ID(), StandsFor: newWorkload(t.ID(), nil, named).Name, Server: true,
-				idle: t})
+				idleWorkload: t})
 		}
 	}
 	return out
 }
 
 // IsIdle reports whether a workload, which may be nil, is one of the input whose only Pod is assumed.
-func (w *Workload) IsIdle() bool { return w != nil && w.Assumed != nil && w.Assumed.idle != nil }
+func (w *Workload) IsIdle() bool { return w != nil && w.Assumed != nil && w.Assumed.idleWorkload != nil }

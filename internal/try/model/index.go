@@ -12,12 +12,12 @@ import (
 	"towtank/sim/kube"
 )
 
-// index says which Pods each policy and each rule is about. It is worked out once, so that the cost of a target
+// policyIndex says which Pods each policy and each rule is about. It is worked out once, so that the cost of a target
 // follows the rules that concern it.
-type index struct {
+type policyIndex struct {
 	// Enforced are in the order of evaluation, and ForeignPolicies are those of other network plugins.
 	Enforced, ForeignPolicies []*policy.Policy
-	selected                  map[string]bitset.Set // by the key of a selector
+	podsBySelector            map[string]bitset.Set // by the key of a selector
 	// byLabel has Pods by "KEY=VALUE".
 	byLabel     map[string][]*Pod
 	ByNamespace map[string][]*Pod
@@ -42,9 +42,9 @@ type ExitRule struct {
 	Subjects bitset.Set
 }
 
-// members returns the Pods that a selector takes. Policies do not see Pods that use their node's network.
-func (c *Cluster) members(s *policy.Selector) bitset.Set {
-	if found, ok := c.selected[s.Key]; ok {
+// selectedPods returns the Pods that a selector takes. Policies do not see Pods that use their node's network.
+func (c *Cluster) selectedPods(s *policy.Selector) bitset.Set {
+	if found, ok := c.podsBySelector[s.Key]; ok {
 		return found
 	}
 	candidates := c.EveryPod
@@ -66,22 +66,22 @@ func (c *Cluster) members(s *policy.Selector) bitset.Set {
 			found.Add(p.Index)
 		}
 	}
-	c.selected[s.Key] = found
+	c.podsBySelector[s.Key] = found
 	return found
 }
 
 // SelectedBy returns the Pods that the selectors of a rule take.
 func (c *Cluster) SelectedBy(r *policy.Rule) (out bitset.Set) {
 	for _, s := range r.Pods {
-		out = out.Or(c.members(s))
+		out = out.Or(c.selectedPods(s))
 	}
 	return out
 }
 
 // indexPolicies notes at each Pod which policies select it, and which egress rules lead to it.
 func (c *Cluster) indexPolicies() {
-	c.index = index{selected: map[string]bitset.Set{}, byLabel: map[string][]*Pod{}, ByNamespace: map[string][]*Pod{}}
-	c.translate()
+	c.policyIndex = policyIndex{podsBySelector: map[string]bitset.Set{}, byLabel: map[string][]*Pod{}, ByNamespace: map[string][]*Pod{}}
+	c.translatePolicies()
 	for _, p := range c.EveryPod {
 		c.ByNamespace[p.Namespace] = append(c.ByNamespace[p.Namespace], p)
 		for k, v := range p.Labels {
@@ -102,7 +102,7 @@ func (c *Cluster) indexPolicies() {
 	}
 	equal := map[string]*ExitRule{}
 	for _, p := range c.Enforced {
-		subjects := c.members(p.Subject)
+		subjects := c.selectedPods(p.Subject)
 		for i := range subjects.All() {
 			c.EveryPod[i].View.Add(p)
 		}
@@ -122,9 +122,9 @@ func (c *Cluster) indexPolicies() {
 		for _, r := range p.Rules[policy.Egress] {
 			switch key := ruleKey(r); {
 			case !p.IsNetworkPolicy():
-				c.addExitRule(r, subjects)
+				c.addEgressRule(r, subjects)
 			case equal[key] == nil:
-				equal[key] = c.addExitRule(r, subjects)
+				equal[key] = c.addEgressRule(r, subjects)
 			default:
 				equal[key].Subjects = equal[key].Subjects.Or(subjects)
 			}
@@ -133,7 +133,7 @@ func (c *Cluster) indexPolicies() {
 	c.findOverBudget()
 }
 
-func (c *Cluster) translate() {
+func (c *Cluster) translatePolicies() {
 	if c.Policies != nil {
 		for _, o := range List[*networkingv1.NetworkPolicy](c, kube.KindNetworkPolicy) {
 			c.Enforced = append(c.Enforced, policy.OfNetworkPolicy(o))
@@ -172,7 +172,7 @@ func ruleKey(r *policy.Rule) string {
 	return key
 }
 
-func (c *Cluster) addExitRule(r *policy.Rule, subjects bitset.Set) *ExitRule {
+func (c *Cluster) addEgressRule(r *policy.Rule, subjects bitset.Set) *ExitRule {
 	x := &ExitRule{r, subjects}
 	if r.Everybody || r.MayMatch > policy.Nobody || len(r.Nodes) > 0 || !r.Networks.IsEmpty() {
 		c.ToAddresses = append(c.ToAddresses, x)
@@ -214,9 +214,9 @@ func (p *Pod) IsComputed(d policy.Direction) bool {
 func (w *Workload) IngressRules() (out []*policy.Rule) {
 	seen := map[*policy.Policy]bool{}
 	for _, p := range w.Pods {
-		for _, guard := range p.Policies(policy.Ingress) {
-			if !seen[guard] {
-				seen[guard], out = true, append(out, guard.Rules[policy.Ingress]...)
+		for _, selecting := range p.Policies(policy.Ingress) {
+			if !seen[selecting] {
+				seen[selecting], out = true, append(out, selecting.Rules[policy.Ingress]...)
 			}
 		}
 	}

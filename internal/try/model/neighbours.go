@@ -29,11 +29,11 @@ type Neighbour struct {
 	Title                   string
 	// Server is set if it is dialled, too: policies select it, or restrict what may dial it.
 	Server bool
-	// twin is set if the other one of two inputs has real Pods in its place. Then they are compared, and it is not.
-	twin bool
+	// isPlaceholder is set if the other one of two inputs has real Pods in its place. Then they are compared, and it is not.
+	isPlaceholder bool
 	// StandsFor names the workload that the Pod is there for: one of a recording, or with idle, one of the input.
-	StandsFor string
-	idle      *plan.Workload
+	StandsFor    string
+	idleWorkload *plan.Workload
 	// IsReplica is set if it is there as a second Pod of such a workload.
 	IsReplica bool
 	// Class is set if the Pod is not started, and only the sets know it.
@@ -42,7 +42,7 @@ type Neighbour struct {
 
 func (n *Neighbour) Key() string { return n.Namespace + "/" + n.Name }
 
-func (w *Workload) IsTwin() bool { return w != nil && w.Assumed != nil && w.Assumed.twin }
+func (w *Workload) IsTwin() bool { return w != nil && w.Assumed != nil && w.Assumed.isPlaceholder }
 
 func (w *Workload) IsReplica() bool { return w != nil && w.Assumed != nil && w.Assumed.IsReplica }
 
@@ -80,25 +80,25 @@ const (
 
 var DNSLabels = labels.Set{"k8s-app": "kube-dns"}
 
-// maxNeighbours is how many Pods are assumed at most.
-const maxNeighbours = 500
+// maxAssumedPods is how many Pods are assumed at most.
+const maxAssumedPods = 500
 
-// neighbourhood collects the Pods to assume.
-type neighbourhood struct {
+// assumedPodFinder collects the Pods to assume.
+type assumedPodFinder struct {
 	clusters []*Cluster
 	list     []*Neighbour
-	alike    map[string]*Neighbour
-	names    map[string]bool
+	byLabels map[string]*Neighbour
+	usedKeys map[string]bool
 	// created has the labels of the namespaces that only assumed Pods are in.
 	created map[string]labels.Set
 	hasDNS  bool
-	beyond  int // how many are not assumed, because there are too many
+	skipped int // how many are not assumed, because there are too many
 }
 
-// FindNeighbours returns the Pods to assume, and how many more there would be without maxNeighbours. With servers, it
+// FindNeighbours returns the Pods to assume, and how many more there would be without maxAssumedPods. With servers, it
 // includes those that are only dialled, even if no policy restricts egress.
 func FindNeighbours(clusters []*Cluster, servers bool) (list []*Neighbour, beyond int) {
-	h := &neighbourhood{clusters: clusters, alike: map[string]*Neighbour{}, names: map[string]bool{},
+	h := &assumedPodFinder{clusters: clusters, byLabels: map[string]*Neighbour{}, usedKeys: map[string]bool{},
 		created: map[string]labels.Set{}}
 	restricted := servers || slices.ContainsFunc(clusters, (*Cluster).RestrictsEgress)
 	stranger := h.add(h.newNamespace(nil), nil, StrangerName)
@@ -129,7 +129,7 @@ func FindNeighbours(clusters []*Cluster, servers bool) (list []*Neighbour, beyon
 			}
 		}
 	}
-	return h.list, h.beyond
+	return h.list, h.skipped
 }
 
 // RestrictsEgress reports whether some policy may stop connections at their client.
@@ -139,7 +139,7 @@ func (c *Cluster) RestrictsEgress() bool {
 }
 
 // assumeEach is assume for a selection, and for each value that one of its expressions lists.
-func (h *neighbourhood) assumeEach(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
+func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
 	h.assume(c, s, server, rules)
 	for _, narrower := range s.ByValue() {
 		h.assume(c, narrower, server, rules)
@@ -147,32 +147,32 @@ func (h *neighbourhood) assumeEach(c *Cluster, s *policy.Selector, server bool, 
 }
 
 // assume adds a Pod for a selection that takes none in a cluster. A server has the ports that the rules name.
-func (h *neighbourhood) assume(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
-	takes := func(namespace string, has labels.Set) bool {
+func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
+	matches := func(namespace string, has labels.Set) bool {
 		return s.InNamespace(namespace, c.Namespaces[namespace]) && s.Pods.Matches(has)
 	}
 	has, ok := policy.Satisfy(s.Pods)
-	if !ok || !c.members(s).Empty() || (takes(DNSNamespace, DNSLabels) && h.hasDNS &&
+	if !ok || !c.selectedPods(s).Empty() || (matches(DNSNamespace, DNSLabels) && h.hasDNS &&
 		(has["k8s-app"] != "" || (server && onlyDNS(rules)))) {
 		return
 	}
 	// A selector for Pods on their node's network is a mistake, of which there is a warning.
 	if !s.Pods.Empty() && slices.ContainsFunc(c.EveryPod,
-		func(p *Pod) bool { return p.Network.HostNetwork && takes(p.Namespace, p.Labels) }) {
+		func(p *Pod) bool { return p.Network.HostNetwork && matches(p.Namespace, p.Labels) }) {
 		return
 	}
 	namespace, ok := h.namespaceFor(c, s)
-	n := h.alike[namespace+" "+has.String()]
+	n := h.byLabels[namespace+" "+has.String()]
 	switch {
 	case !ok:
 		return
-	case n == nil && len(h.list) == maxNeighbours:
-		h.beyond++
+	case n == nil && len(h.list) == maxAssumedPods:
+		h.skipped++
 		return
 	case n == nil:
 		n = h.add(namespace, has, "assumed-"+cmp.Or(slug(has), "pod"))
-		n.twin = len(has) > 0 &&
-			slices.ContainsFunc(h.clusters, func(other *Cluster) bool { return !other.members(s).Empty() })
+		n.isPlaceholder = len(has) > 0 &&
+			slices.ContainsFunc(h.clusters, func(other *Cluster) bool { return !other.selectedPods(s).Empty() })
 	}
 	n.Server = n.Server || server
 	for _, r := range rules {
@@ -197,9 +197,9 @@ func onlyDNS(rules []*policy.Rule) bool {
 		})
 }
 
-func (h *neighbourhood) add(namespace string, has labels.Set, name string) *Neighbour {
+func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *Neighbour {
 	n := &Neighbour{Namespace: namespace, Name: name, Labels: has, NamespaceLabels: h.created[namespace]}
-	for i := 2; h.names[n.Key()] ||
+	for i := 2; h.usedKeys[n.Key()] ||
 		slices.ContainsFunc(h.clusters, func(c *Cluster) bool { return c.Pods[n.Key()] != nil }); i++ {
 		n.Name = fmt.Sprint(name, "-", i)
 	}
@@ -215,13 +215,13 @@ func (h *neighbourhood) add(namespace string, has labels.Set, name string) *Neig
 	default:
 		n.Title += " in a namespace with " + own.String()
 	}
-	h.list, h.alike[namespace+" "+has.String()], h.names[n.Key()] = append(h.list, n), n, true
+	h.list, h.byLabels[namespace+" "+has.String()], h.usedKeys[n.Key()] = append(h.list, n), n, true
 	return n
 }
 
 // namespaceFor returns where to assume the Pod of a selection, and reports whether any namespace will do. One of the
 // input comes first, if the selector asks for labels that it has, so that a change of these labels shows.
-func (h *neighbourhood) namespaceFor(c *Cluster, s *policy.Selector) (string, bool) {
+func (h *assumedPodFinder) namespaceFor(c *Cluster, s *policy.Selector) (string, bool) {
 	if s.Namespace != "" {
 		return s.Namespace, true
 	}
@@ -244,7 +244,7 @@ func (h *neighbourhood) namespaceFor(c *Cluster, s *policy.Selector) (string, bo
 }
 
 // newNamespace returns a namespace that has these labels, and that no input has.
-func (h *neighbourhood) newNamespace(has labels.Set) string {
+func (h *assumedPodFinder) newNamespace(has labels.Set) string {
 	base := otherNamespace
 	if len(has) > 0 {
 		base = "assumed-" + slug(has)
@@ -287,9 +287,9 @@ func (n *Neighbour) Manifest(node string) any {
 		ports = append(ports, kube.PodPort{Name: p.Name, Port: uint16(firstNamedPort + i), Protocol: protocol})
 	}
 	spec := corev1.PodSpec{NodeName: node}
-	if n.idle != nil {
-		ports = kube.ServedPorts(n.idle.Pod)
-		spec.HostNetwork = n.idle.Pod.Spec.HostNetwork
+	if n.idleWorkload != nil {
+		ports = kube.ServedPorts(n.idleWorkload.Pod)
+		spec.HostNetwork = n.idleWorkload.Pod.Spec.HostNetwork
 	} else if n.Name == DNSName || (n.StandsFor != "" && n.Labels["k8s-app"] == DNSLabels["k8s-app"]) {
 		ports = append(ports, kube.PodPort{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP},
 			kube.PodPort{Name: "dns-tcp", Port: 53, Protocol: corev1.ProtocolTCP})
@@ -327,7 +327,7 @@ func (c *Cluster) AssumedDNS() *Neighbour {
 
 // DNSPods returns the Pods of the cluster's DNS.
 func (c *Cluster) DNSPods() bitset.Set {
-	return c.members(policy.NewSelector(DNSNamespace, nil, DNSLabels.AsSelector()))
+	return c.selectedPods(policy.NewSelector(DNSNamespace, nil, DNSLabels.AsSelector()))
 }
 
 // IsStranger reports whether a workload, which may be nil, is the assumed Pod without labels in another namespace.

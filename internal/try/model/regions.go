@@ -38,8 +38,8 @@ func (r *Region) String() string {
 	return r.Network.String()
 }
 
-// manyNetworks is how many networks of the same rules get a region each. Beyond that, one stands for all.
-const manyNetworks = 20
+// maxAlikeNetworks is how many networks of the same rules get a region each. Beyond that, one stands for all.
+const maxAlikeNetworks = 20
 
 // unroutable are networks that no packet of a Pod leaves for.
 var unroutable = policy.Prefixes("0.0.0.0/8", "127.0.0.0/8", "224.0.0.0/3", "::/8", "fe80::/10", "ff00::/8")
@@ -47,12 +47,12 @@ var unroutable = policy.Prefixes("0.0.0.0/8", "127.0.0.0/8", "224.0.0.0/3", "::/
 // byStart orders prefixes by their first address, the wider one first.
 func byStart(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits()) }
 
-// usualDNS is the ClusterIP that kubeadm gives to the cluster's DNS.
-var usualDNS = netip.MustParsePrefix("10.96.0.10/32")
+// kubeadmDNS is the ClusterIP that kubeadm gives to the cluster's DNS.
+var kubeadmDNS = netip.MustParsePrefix("10.96.0.10/32")
 
-// inside returns the addresses that the input gives to Pods, Services and Egresses, and those that no packet is for.
-func (c *Cluster) inside() []netip.Prefix {
-	out := slices.Concat(unroutable, c.Plan.PodNetworks, []netip.Prefix{usualDNS})
+// internalPrefixes returns the addresses that the input gives to Pods, Services and Egresses, and those that no packet is for.
+func (c *Cluster) internalPrefixes() []netip.Prefix {
+	out := slices.Concat(unroutable, c.Plan.PodNetworks, []netip.Prefix{kubeadmDNS})
 	for _, a := range c.APIServiceIPs() {
 		out = append(out, policy.Host(a))
 	}
@@ -85,7 +85,7 @@ func (c *Cluster) inside() []netip.Prefix {
 
 // Taken returns all addresses that the simulation uses.
 func (c *Cluster) Taken() []netip.Prefix {
-	out := slices.Concat(c.inside(), c.ServiceNetworks)
+	out := slices.Concat(c.internalPrefixes(), c.ServiceNetworks)
 	hosts := slices.Clone(c.OutsideAddrs[:])
 	for _, n := range c.Machines {
 		out = append(out, n.PodNetworks...)
@@ -110,7 +110,7 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 				given = append(given, policy.Host(a))
 			}
 		}
-		inside, taken = inside.Union(policy.AddrsOf(c.inside()...)), taken.Union(policy.AddrsOf(c.Taken()...))
+		inside, taken = inside.Union(policy.AddrsOf(c.internalPrefixes()...)), taken.Union(policy.AddrsOf(c.Taken()...))
 		machines = machines.Union(policy.AddrsOf(given...))
 		families[0], families[1] = families[0] || c.Families[0], families[1] || c.Families[1]
 	}
@@ -155,7 +155,7 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 	}
 	found := map[string]*Region{}
 	for i, p := range named {
-		if r := found[signatures[i]]; count[signatures[i]] > manyNetworks && r != nil {
+		if r := found[signatures[i]]; count[signatures[i]] > maxAlikeNetworks && r != nil {
 			r.Alike = append(r.Alike, p)
 			continue
 		}

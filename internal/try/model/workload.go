@@ -63,7 +63,7 @@ func (k Network) Plain() bool { return !k.HostNetwork && !k.Pooled }
 
 // findPods sorts the Pods into workloads: by what made them, and those that nothing made by their labels.
 func (c *Cluster) findPods() {
-	alike := map[string]*Workload{}
+	byGroup := map[string]*Workload{}
 	named := map[string]bool{}
 	for _, object := range c.API.List(kube.KindPod) {
 		o := object.(*corev1.Pod)
@@ -76,7 +76,7 @@ func (c *Cluster) findPods() {
 		p.Address = lang.Address{Kind: lang.AddrPod, Namespace: o.Namespace, Name: o.Name}
 		for _, text := range o.Status.PodIPs {
 			if ip, err := netip.ParseAddr(text.IP); err == nil {
-				p.has(ip, c.machineOf[p.Node])
+				p.addAddress(ip, c.machineOf[p.Node])
 				if !o.Spec.HostNetwork {
 					c.PodAt[ip] = p
 					continue
@@ -92,20 +92,20 @@ func (c *Cluster) findPods() {
 		if id == "Pod "+p.Key && len(o.Labels) > 0 && assumed == nil {
 			group = fmt.Sprint(o.Namespace, o.Spec.HostNetwork, labels.Set(o.Labels), c.OtherLabels[p.Key])
 		}
-		if alike[group] == nil {
+		if byGroup[group] == nil {
 			w := newWorkload(id, assumed, named)
 			w.Elsewhere = assumed == nil && !c.Tried(o.Namespace)
-			alike[group] = w
+			byGroup[group] = w
 			if !w.Elsewhere || c.Across {
 				c.Workloads = append(c.Workloads, w)
 			}
 		}
-		c.Pods[p.Key], p.Of, c.EveryPod = p, alike[group], append(c.EveryPod, p)
+		c.Pods[p.Key], p.Of, c.EveryPod = p, byGroup[group], append(c.EveryPod, p)
 		p.Of.Pods = append(p.Of.Pods, p)
 	}
 	slices.SortStableFunc(c.Workloads, func(a, b *Workload) int { return cmp.Compare(a.Rank(), b.Rank()) })
 	if c.Plan != nil {
-		c.readWorld()
+		c.copyInputToPods()
 	}
 }
 
@@ -129,8 +129,8 @@ func (w *Workload) Rank() int {
 	return 0
 }
 
-// readWorld notes at each Pod what the input says of it.
-func (c *Cluster) readWorld() {
+// copyInputToPods notes at each Pod what the input says of it.
+func (c *Cluster) copyInputToPods() {
 	last := map[*plan.Workload]*Pod{}
 	for _, p := range c.EveryPod {
 		last[p.Input] = p
@@ -138,7 +138,7 @@ func (c *Cluster) readWorld() {
 		p.Given = p.Input.Addresses
 		if p.Network.HostNetwork {
 			p.Given = nil
-			if p.Placement == Placed || p.Placement == onEach {
+			if p.Placement == Placed || p.Placement == onEveryNode {
 				p.Given = c.Plan.NodeAddresses[p.Node]
 			}
 		}
@@ -148,7 +148,7 @@ func (c *Cluster) readWorld() {
 	}
 }
 
-func (p *Pod) has(ip netip.Addr, on *Machine) {
+func (p *Pod) addAddress(ip netip.Addr, on *Machine) {
 	p.Addresses = append(p.Addresses, ip)
 	p.Network.V4, p.Network.v6 = p.Network.V4 || ip.Is4(), p.Network.v6 || ip.Is6()
 	if on != nil && !p.Network.HostNetwork {

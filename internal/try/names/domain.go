@@ -87,14 +87,14 @@ func (d *Domain) FindPorts(rules []*policy.Rule) {
 	d.Region.Ports, d.Region.Other = policy.Partition(append(all, d.Named...))
 }
 
-// spares hands out addresses that nothing in the simulation has.
-type spares struct {
+// addressPool hands out addresses that nothing in the simulation has.
+type addressPool struct {
 	families    [2]bool
 	free, named policy.AddrSet
 }
 
-func NewSpares(clusters []*model.Cluster, rules []*policy.Rule, regions []*model.Region) *spares {
-	s := &spares{}
+func NewSpares(clusters []*model.Cluster, rules []*policy.Rule, regions []*model.Region) *addressPool {
+	s := &addressPool{}
 	var taken, named []netip.Prefix
 	for _, c := range clusters {
 		taken = append(taken, c.Taken()...)
@@ -115,7 +115,7 @@ func NewSpares(clusters []*model.Cluster, rules []*policy.Rule, regions []*model
 
 // Take returns an address that no rule names or, if rules name them all, a public one. It is invalid if the cluster
 // lacks the family.
-func (s *spares) Take(family int) netip.Addr {
+func (s *addressPool) Take(family int) netip.Addr {
 	if !s.families[family] {
 		return netip.Addr{}
 	}
@@ -153,10 +153,10 @@ func KnownPlaces(addrs []netip.Addr) (out []Place) {
 }
 
 var (
-	// reservedNetworks have no host with a name. The names of hosts in localNetworks usually have one of localEndings.
+	// reservedNetworks have no host with a name. The names of hosts in localNetworks usually have one of localTLDs.
 	reservedNetworks = policy.Prefixes("169.254.0.0/16", "192.0.0.0/24", "198.18.0.0/15")
 	localNetworks    = slices.Concat(model.Private[0], model.Private[1], policy.Prefixes("100.64.0.0/10"))
-	localEndings     = []string{"internal", "local", "corp", "lan"}
+	localTLDs        = []string{"internal", "local", "corp", "lan"}
 )
 
 // FindPlaces lists where a name may have its addresses. In an IP family for which a recording or a bundle has
@@ -180,7 +180,7 @@ func (c *Zones) FindPlaces(d *Domain, regions []*model.Region, recorded []SeenNa
 	if d.Alias != nil {
 		ending = lastLabel(d.Chain.host())
 	}
-	isLocal := slices.Contains(localEndings, ending)
+	isLocal := slices.Contains(localTLDs, ending)
 	for _, at := range c.Plan.APIServer {
 		excluded = append(excluded, policy.Host(at.Addr()))
 	}

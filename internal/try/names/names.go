@@ -49,16 +49,16 @@ func (c *Zones) AllowedName(host string) (out bitset.Set) {
 }
 
 var (
-	commonEndings = strings.Fields("com net org edu gov mil info biz xyz tech online cloud goog aws internal example")
-	// namespaceEndings have two letters like a country code, but are more often the names of namespaces or Services.
-	namespaceEndings = strings.Fields("qa ci cd db ml mq ns ui")
+	commonTLDs = strings.Fields("com net org edu gov mil info biz xyz tech online cloud goog aws internal example")
+	// namespaceLikeTLDs have two letters like a country code, but are more often the names of namespaces or Services.
+	namespaceLikeTLDs = strings.Fields("qa ci cd db ml mq ns ui")
 )
 
-// hasCommonEnding reports whether a name ends in a country code or a common top-level domain.
-func hasCommonEnding(name string) bool {
+// hasCommonTLD reports whether a name ends in a country code or a common top-level domain.
+func hasCommonTLD(name string) bool {
 	last := lastLabel(name)
 	isCountry := len(last) == 2 && strings.Trim(last, "abcdefghijklmnopqrstuvwxyz") == ""
-	return (isCountry && !slices.Contains(namespaceEndings, last)) || slices.Contains(commonEndings, last)
+	return (isCountry && !slices.Contains(namespaceLikeTLDs, last)) || slices.Contains(commonTLDs, last)
 }
 
 // inClusterDomain reports whether a complete name is in the zone of the cluster's DNS, which need not be cluster.local.
@@ -66,7 +66,7 @@ func hasCommonEnding(name string) bool {
 func (c *Zones) inClusterDomain(name string) bool {
 	before, _, found := strings.Cut(name+".", ".svc.")
 	return strings.HasSuffix("."+name, "."+clusterDomain) ||
-		(found && (c.Namespaces[lastLabel(before)] != nil || !hasCommonEnding(name)))
+		(found && (c.Namespaces[lastLabel(before)] != nil || !hasCommonTLD(name)))
 }
 
 // IsClusterName reports whether the cluster's DNS may answer a complete name with the address of a Service or a Pod.
@@ -99,14 +99,14 @@ func (c *Zones) looksOutside(name string) bool {
 	last := lastLabel(name)
 	labels := strings.Split(name, ".")
 	switch {
-	case c.Namespaces[last] != nil, slices.Contains(namespaceEndings, last):
+	case c.Namespaces[last] != nil, slices.Contains(namespaceLikeTLDs, last):
 		return false
-	case hasCommonEnding(name):
+	case hasCommonTLD(name):
 		return true
 	case c.ServiceNamed(labels[0]+"."+labels[1]) != nil: // a misspelt full name, such as db.prod.scv
 		return false
 	}
-	return slices.Contains(localEndings, last) || (len(labels) > 2 && !statefulPodName.MatchString(name))
+	return slices.Contains(localTLDs, last) || (len(labels) > 2 && !statefulPodName.MatchString(name))
 }
 
 // ServiceNamed returns the Service for a name of the form SERVICE.NAMESPACE, or nil.
@@ -177,20 +177,20 @@ func (c *Zones) FullNames(svc *corev1.Service) []string {
 		}
 		return names
 	}
-	names := allowedIn(c.known)
+	names := allowedIn(c.knownZones)
 	if usual := prefix + clusterDomain; names == nil || !c.AllowedName(usual).Empty() {
 		names = lists.Union(names, usual)
 	}
-	return lists.Union(names, allowedIn(c.possible)...)
+	return lists.Union(names, allowedIn(c.possibleZones)...)
 }
 
 // Zones says which domain names belong to a cluster.
 type Zones struct {
 	*model.Cluster
 	services map[string]*corev1.Service
-	// known are the domains of the cluster that rules name. possible are those of entries such as *.svc.example.com,
+	// knownZones are the domains of the cluster that rules name. possible are those of entries such as *.svc.example.com,
 	// which may also be public.
-	known, possible []string
+	knownZones, possibleZones []string
 	// UnderClusterNames are the Pods that have a rule for a name of the cluster itself.
 	UnderClusterNames bitset.Set
 }
@@ -206,9 +206,9 @@ func FindZones(of *model.Cluster) *Zones {
 			switch short, zone, found := strings.Cut(entry, ".svc."); {
 			case !found:
 			case c.inClusterDomain(entry), c.ServiceNamed(short) != nil:
-				c.known = lists.Union(c.known, zone)
+				c.knownZones = lists.Union(c.knownZones, zone)
 			case short == "*":
-				c.possible = lists.Union(c.possible, zone)
+				c.possibleZones = lists.Union(c.possibleZones, zone)
 			}
 		}
 	}
@@ -222,7 +222,7 @@ func FindZones(of *model.Cluster) *Zones {
 
 // coversZone reports whether an entry of domainNames matches the names of all Services in a zone.
 func (c *Zones) coversZone(entry string) bool {
-	zones := slices.Concat(c.known, c.possible, []string{clusterDomain})
+	zones := slices.Concat(c.knownZones, c.possibleZones, []string{clusterDomain})
 	return slices.ContainsFunc(zones, func(zone string) bool {
 		return policy.DomainMatches(entry, HostFor("*.svc."+zone))
 	})

@@ -31,9 +31,9 @@ func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts
 	return o
 }
 
-// fromAbsent adds to a line the facts of the classes that its workload's rules tell apart, and those of the namespaces
+// addAbsentClients adds to a line the facts of the classes that its workload's rules tell apart, and those of the namespaces
 // that a deny line asks about.
-func (c *Dialler) fromAbsent(l *facts.Line) {
+func (c *Dialler) addAbsentClients(l *facts.Line) {
 	add := func(a *model.AbsentClass) *facts.Outcome {
 		p := c.absentPod(a)
 		var links []judge.Link
@@ -46,7 +46,7 @@ func (c *Dialler) fromAbsent(l *facts.Line) {
 		}
 		return o
 	}
-	if classes := c.asked.absent.Clients[l.Workload.Name]; len(classes) != 1 || !classes[0].IsAssumed {
+	if classes := c.scope.absent.Clients[l.Workload.Name]; len(classes) != 1 || !classes[0].IsAssumed {
 		open := map[*model.AbsentClass]bool{}
 		for _, a := range classes {
 			c.absentClient(a) // expectations may name it, even if it has no facts
@@ -54,7 +54,7 @@ func (c *Dialler) fromAbsent(l *facts.Line) {
 		}
 	}
 	for _, namespace := range c.Expect.DeniedTo(l, c.Cluster.NamespaceOrder) {
-		if a := c.asked.absent.Plain[namespace]; a != nil && l.Workload.IsGuarded() {
+		if a := c.scope.absent.Plain[namespace]; a != nil && l.Workload.IsGuarded() {
 			add(a)
 		}
 	}
@@ -72,9 +72,9 @@ func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 	return w.Client
 }
 
-// toAbsent adds the lines of the classes that egress rules tell apart. Their Pods may listen on any port.
-func (c *Dialler) toAbsent() {
-	for _, a := range c.asked.absent.Servers {
+// addAbsentServers adds the lines of the classes that egress rules tell apart. Their Pods may listen on any port.
+func (c *Dialler) addAbsentServers() {
+	for _, a := range c.scope.absent.Servers {
 		p := c.absentPod(a)
 		for _, x := range c.Cluster.ToPods {
 			if x.Matches(policy.Endpoint{Pod: p.View}) == policy.Yes {
@@ -86,26 +86,26 @@ func (c *Dialler) toAbsent() {
 			continue
 		}
 		var ports []policy.PortRange
-		for _, r := range c.asked.absent.Exits {
+		for _, r := range c.scope.absent.Exits {
 			if r.Matches(policy.Endpoint{Pod: p.View}) == policy.Yes {
 				ports = append(ports, p.Declare(r.Ports)...)
 			}
 		}
-		ports = append(ports, c.asked.absent.AnyPorts...)
+		ports = append(ports, c.scope.absent.AnyPorts...)
 		ruled := policy.PortsOf(ports...)
 		pieces, other := policy.Partition(slices.Concat(ports, c.Expect.PortsTo(p.Of)))
 		if other.Protocol != "" {
-			c.absentLine(&facts.Line{Workload: p.Of, Dialled: other})
+			c.addAbsentLine(&facts.Line{Workload: p.Of, Dialled: other})
 		}
 		for _, piece := range pieces {
-			c.absentLine(&facts.Line{Workload: p.Of, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol),
+			c.addAbsentLine(&facts.Line{Workload: p.Of, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol),
 				Ruled: ruled.Has(piece.First, piece.Protocol)})
 		}
 	}
 }
 
-// absentLine has no fact about a client that may also reach the wider class.
-func (c *Dialler) absentLine(l *facts.Line) {
+// addAbsentLine has no fact about a client that may also reach the wider class.
+func (c *Dialler) addAbsentLine(l *facts.Line) {
 	w := l.Workload
 	a := w.Assumed.Class
 	l.Kind, l.Target, l.ID = facts.ToPods, w.ID, w.Name+" "+l.Port.String()
@@ -122,7 +122,7 @@ func (c *Dialler) absentLine(l *facts.Line) {
 		}
 		return c.absentOutcome(a, links)
 	}
-	q := dialling{dial: func(from *model.Pod) *facts.Outcome {
+	spec := dialSpec{dial: func(from *model.Pod) *facts.Outcome {
 		for wider := a.Wider; wider != nil; wider = wider.Wider {
 			if reaches(from, wider).MayPass() {
 				return &facts.Outcome{}
@@ -131,7 +131,7 @@ func (c *Dialler) absentLine(l *facts.Line) {
 		return reaches(from, a)
 	}}
 	for class := a; class != nil; class = class.Wider {
-		q.to = append(q.to, at(class, 0), at(class, 1))
+		spec.to = append(spec.to, at(class, 0), at(class, 1))
 	}
-	c.fromInside(l, q)
+	c.dialFromPods(l, spec)
 }

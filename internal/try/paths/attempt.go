@@ -30,12 +30,12 @@ type attempt struct {
 	// source is the address outside that the flow's source stands for, if that is another one.
 	source netip.Addr
 	// probe repeats it, and why is nil if it was answered. closed is why it would fail if no policy had dropped it.
-	probe       lang.Probe
-	why, closed *facts.Cause
+	probe                 lang.Probe
+	cause, causeIfAllowed *facts.Cause
 	// onNode is set if the connection is meant to stay on the client's node.
 	onNode bool
-	// proxy is the node by which it enters a Service whose externalTrafficPolicy is Cluster.
-	proxy string
+	// proxyNode is the node by which it enters a Service whose externalTrafficPolicy is Cluster.
+	proxyNode string
 }
 
 // arrival returns where a branch came to, or where it was going when a policy dropped it.
@@ -48,11 +48,11 @@ func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destinat
 
 // Record adds a connection to an outcome.
 func (c *Dialler) Record(o *facts.Outcome, a attempt) {
-	doubt := c.ownNode(&a)
+	doubt := c.retryFromOtherNode(&a)
 	if a.to.Addr.IsValid() && c.Plan != nil && len(c.Cluster.Enforced)+len(c.Cluster.ForeignPolicies) > 0 {
-		doubt = cmp.Or(doubt, c.settle(&a))
+		doubt = cmp.Or(doubt, c.reconcile(&a))
 	}
-	c.tally(o, a.from, a.to, judge.Decision{Blocked: a.why, Doubt: doubt}, a.probe, a.Verdict)
+	c.tally(o, a.from, a.to, judge.Decision{Blocked: a.cause, Doubt: doubt}, a.probe, a.Verdict)
 }
 
 // Compute adds a connection to an outcome without sending a packet.
@@ -80,7 +80,7 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	}
 	at := facts.Door{Port: to.Port, V6: to.Addr.Is6()}
 	if server != nil {
-		at.Workload, at.Server = server.Of.Name, c.ordinal(server)
+		at.Workload, at.Server = server.Of.Name, c.statefulPodName(server)
 	}
 	switch {
 	case server != nil && server == from && why == nil:
@@ -94,8 +94,8 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	}
 }
 
-// linkSeen returns an attempt as the policies of the simulation saw it.
-func (c *Dialler) linkSeen(a *attempt) judge.Link {
+// observedLink returns an attempt as the policies of the simulation saw it.
+func (c *Dialler) observedLink(a *attempt) judge.Link {
 	f, family := a.flow, policy.Family(a.to.Addr)
 	own := cmp.Or(f.Bind, f.From.Addr(f.To.Is6()))
 	seen := a.Source
@@ -106,7 +106,7 @@ func (c *Dialler) linkSeen(a *attempt) judge.Link {
 	switch {
 	case f.From.Ext != nil:
 		// A node checks its own Pods' policies before it masquerades a client.
-		if !seen.IsValid() || (a.Denied == nil && a.to.Pod != nil && a.proxy == a.to.Pod.Node) {
+		if !seen.IsValid() || (a.Denied == nil && a.to.Pod != nil && a.proxyNode == a.to.Pod.Node) {
 			seen = own
 		}
 		k.From.Addr = seen
@@ -126,51 +126,51 @@ func (c *Dialler) linkSeen(a *attempt) judge.Link {
 	return k
 }
 
-// settle replaces the verdict of the switches with that of the sets, if a made-up address has decided it. It returns
+// reconcile replaces the verdict of the switches with that of the sets, if a made-up address has decided it. It returns
 // what puts the verdict in doubt, or nil.
-func (c *Dialler) settle(a *attempt) *facts.Cause {
-	k := c.linkSeen(a)
+func (c *Dialler) reconcile(a *attempt) *facts.Cause {
+	k := c.observedLink(a)
 	real := c.Sets.Decide(k, c.Cluster.Real)
 	if k.Client.IsComputed(policy.Egress) || k.To.Pod.IsComputed(policy.Ingress) {
-		return c.settleComputed(a, k, real)
+		return c.reconcileComputed(a, k, real)
 	}
 	simulated := real
 	if c.Cluster.NamesAddresses {
 		simulated = c.Sets.Decide(k, c.Cluster.Simulated)
 	}
 	if c.Plan.SetsAlone && simulated.Blocked != nil { // as the switches would
-		a.why, a.closed, a.Verdict = simulated.Blocked, a.why, sim.Drop
+		a.cause, a.causeIfAllowed, a.Verdict = simulated.Blocked, a.cause, sim.Drop
 	}
-	dropped := a.why != nil && a.why.Verdict == facts.Blocked
+	dropped := a.cause != nil && a.cause.Verdict == facts.Blocked
 	isTie := simulated.Doubt != nil && simulated.Doubt.Of == nil && simulated.Doubt.Policies == nil
 	switch denied := simulated.Blocked != nil; {
-	case (dropped || a.why == nil) && dropped != denied && !isTie:
-		if !c.isSampled(k) {
+	case (dropped || a.cause == nil) && dropped != denied && !isTie:
+		if !c.switchesMayDiffer(k) {
 			c.Facts.Disagreements = lists.Union(c.Facts.Disagreements,
 				fmt.Sprintf("%s -> %s", a.probe.From, a.probe.To))
 			return c.Sets.Once("The simulated switch and the computed policies disagree. This is a bug in Towtank")
 		}
 	case denied != (real.Blocked != nil):
 		c.overruled = true
-		a.why = cmp.Or(real.Blocked, a.closed)
+		a.cause = cmp.Or(real.Blocked, a.causeIfAllowed)
 		a.probe = lang.Probe{}
 		a.Verdict = ""
 	}
-	if a.why != nil && a.why.Verdict != facts.Blocked && !a.why.Leaves {
+	if a.cause != nil && a.cause.Verdict != facts.Blocked && !a.cause.Leaves {
 		return nil
 	}
 	if c.Cluster.NamesAddresses && !c.podsByAddress && real == (judge.Decision{}) {
 		c.podsByAddress = c.Sets.IsAllowedByNetwork(k)
 	}
-	return cmp.Or(real.Doubt, c.byProxy(a, k))
+	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// settleComputed is settle where the switches lack some of the policies, so that the sets alone decide.
-func (c *Dialler) settleComputed(a *attempt, k judge.Link, real judge.Decision) *facts.Cause {
-	if dropped := a.why != nil && a.why.Verdict == facts.Blocked; dropped {
-		a.why = a.closed
+// reconcileComputed is settle where the switches lack some of the policies, so that the sets alone decide.
+func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decision) *facts.Cause {
+	if dropped := a.cause != nil && a.cause.Verdict == facts.Blocked; dropped {
+		a.cause = a.causeIfAllowed
 	}
-	a.why = cmp.Or(real.Blocked, a.why)
+	a.cause = cmp.Or(real.Blocked, a.cause)
 	a.probe = lang.Probe{}
 	a.Verdict = ""
 	switch {
@@ -180,47 +180,47 @@ func (c *Dialler) settleComputed(a *attempt, k judge.Link, real judge.Decision) 
 	case real == judge.Decision{} && c.Plan.RunsCilium && c.Sets.IsAllowedByNetwork(k):
 		return c.Sets.Once("Only an ipBlock allows this, and Cilium does not match Pods by their addresses")
 	}
-	return cmp.Or(real.Doubt, c.byProxy(a, k))
+	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// isSampled reports whether the switches may rightly differ from the sets. Then the packet decides.
-func (c *Dialler) isSampled(k judge.Link) bool {
+// switchesMayDiffer reports whether the switches may rightly differ from the sets. Then the packet decides.
+func (c *Dialler) switchesMayDiffer(k judge.Link) bool {
 	// A trace has looked up its name before, and its answers are not known here.
 	if c.tracing && len(c.Cluster.ToDomains) > 0 {
 		return true
 	}
 	// Whether a client is masqueraded before or after the policies see it depends on its path.
 	isMasqueraded := k.Client == nil || k.From.Pod != k.Client
-	return !c.alike() || isMasqueraded || c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
+	return !c.nodesAreUniform() || isMasqueraded || c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
 }
 
-// byProxy is the doubt about a client outside whose address the simulated agent has kept, where kube-proxy would put
+// kubeProxyDoubt is the doubt about a client outside whose address the simulated agent has kept, where kube-proxy would put
 // that of the node in its place, if policies treat the two differently. Otherwise it is nil.
-func (c *Dialler) byProxy(a *attempt, k judge.Link) *facts.Cause {
-	if a.proxy == "" || c.Cluster.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
+func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
+	if a.proxyNode == "" || c.Cluster.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
 		return nil
 	}
 	k.From = model.End{Addr: c.Cluster.Gateway(k.To.Pod.Node, policy.Family(k.To.Addr))}
-	if asNode := c.Sets.Decide(k, c.Cluster.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.why == nil) {
+	if asNode := c.Sets.Decide(k, c.Cluster.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.cause == nil) {
 		return nil
 	}
 	return c.Sets.Once("The Pods of %s admit clients by their addresses, but kube-proxy hides the address of a client "+
 		"outside the cluster. To keep it, set externalTrafficPolicy: Local on the Service", k.To.Pod.Of.ID)
 }
 
-// ownNode handles a connection that passed only because a node always reaches its own Pods, where nothing in the input
+// retryFromOtherNode handles a connection that passed only because a node always reaches its own Pods, where nothing in the input
 // puts client and server on one node. It turns it into the connection from another node, and may return a doubt.
-func (c *Dialler) ownNode(a *attempt) (doubt *facts.Cause) {
+func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	from := a.from
 	server := a.to.Pod
 	if from == nil || !from.Network.HostNetwork || len(server.Policies(policy.Ingress)) == 0 ||
 		server.Node != from.Node ||
-		a.why != nil || a.onNode || model.SharesNode(from, server) {
+		a.cause != nil || a.onNode || model.SharesNode(from, server) {
 		return nil
 	}
 	far, ok := c.fromAnotherNode(a.to)
-	if !ok || (far.why != nil && far.why.Verdict != facts.Blocked) ||
-		c.Sets.Decide(c.linkSeen(&far), c.Cluster.Real) == (judge.Decision{}) {
+	if !ok || (far.cause != nil && far.cause.Verdict != facts.Blocked) ||
+		c.Sets.Decide(c.observedLink(&far), c.Cluster.Real) == (judge.Decision{}) {
 		return nil
 	}
 	far.from = from
@@ -243,8 +243,8 @@ func (c *Dialler) fromAnotherNode(d model.Destination) (a attempt, ok bool) {
 	return c.dialPod(sim.Flow{From: c.World.NodeSource(c.Nodes[i])}, from, d), true
 }
 
-// blocked is the cause where policies have dropped a connection as they are meant to; else nil.
-func (c *Dialler) blocked(b sim.Branch) *facts.Cause {
+// policyDropCause is the cause where policies have dropped a connection as they are meant to; else nil.
+func (c *Dialler) policyDropCause(b sim.Branch) *facts.Cause {
 	if b.Denied == nil || b.Verdict != sim.Drop {
 		return nil
 	}
@@ -266,8 +266,8 @@ func Doubt(live *scenarios.Live, p *plan.Plan, f sim.Flow) string {
 	c.tracing = true
 	from := c.Cluster.Pods[f.From.Pod]
 	for _, b := range c.dial(f) {
-		if why := c.blocked(b); why != nil || b.Verdict == sim.OK {
-			c.Record(o, attempt{from: from, flow: f, Branch: b, to: c.arrival(b, netpol.Protocol(f.Proto)), why: why})
+		if why := c.policyDropCause(b); why != nil || b.Verdict == sim.OK {
+			c.Record(o, attempt{from: from, flow: f, Branch: b, to: c.arrival(b, netpol.Protocol(f.Proto)), cause: why})
 		}
 	}
 	switch {

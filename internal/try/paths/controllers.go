@@ -109,9 +109,9 @@ func (c *Dialler) isExposed(p *model.Pod) bool {
 	return p.Network.HostNetwork || len(portmap.Ports(p.Pod)) > 0
 }
 
-// resembles says whether a policy that names an assumed Pod means the controller of a route. A controller that the
+// looksLikeController says whether a policy that names an assumed Pod means the controller of a route. A controller that the
 // input lacks rarely runs beside the input's workloads: a rule for it there has probably lost its namespaceSelector.
-func (c *Dialler) resembles(n *model.Neighbour, route plan.Route) policy.Match {
+func (c *Dialler) looksLikeController(n *model.Neighbour, route plan.Route) policy.Match {
 	if n.Name == model.StrangerName {
 		return policy.Yes
 	}
@@ -157,7 +157,7 @@ func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *fact
 		case o == nil:
 			o = own
 		case o.Verdict() != own.Verdict() || o.Level() != own.Level():
-			return uncertain(o, facts.Because(facts.Unknown,
+			return addDoubt(o, facts.Because(facts.Unknown,
 				"The input does not say whether %s or %s is the controller of the "+
 					"route, and policies treat them differently at %s", given[0].Of.ID, from.Of.ID, sp.ID))
 		}
@@ -172,20 +172,20 @@ func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *fact
 			node := model.End{Addr: c.Cluster.Gateway(d.Pod.Node, policy.Family(d.Addr))}
 			proxy := c.Sets.Decide(judge.Link{From: node, To: d}, c.Cluster.Real)
 			if proxy.Doubt != nil || (proxy.Blocked == nil) != o.Passed {
-				return uncertain(o, facts.Because(facts.Unknown, "The input does not say whether the controller "+
+				return addDoubt(o, facts.Because(facts.Unknown, "The input does not say whether the controller "+
 					"of the route to %s is a Pod, or a proxy on the nodes such as Cilium's", sp.ID))
 			}
 		}
 	}
 	if o.Stopped && judge.AdmitsByAddress(sp.Destinations()...) {
-		return uncertain(o, facts.Because(facts.Unknown,
+		return addDoubt(o, facts.Because(facts.Unknown,
 			"The Pods of %s admit networks by an ipBlock, and the input does not say "+
 				"from which address its controller or load balancer dials", sp.ID))
 	}
 	return o
 }
 
-func uncertain(o *facts.Outcome, why *facts.Cause) *facts.Outcome {
+func addDoubt(o *facts.Outcome, why *facts.Cause) *facts.Outcome {
 	o.Certain, o.Doubts = false, lists.Union(o.Doubts, why)
 	return o
 }
@@ -201,7 +201,7 @@ func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort)
 		if w.Assumed == nil || w.IsIdle() || len(w.Pods[0].Addresses) == 0 {
 			continue
 		}
-		match := c.resembles(w.Assumed, route)
+		match := c.looksLikeController(w.Assumed, route)
 		if match == policy.No {
 			continue
 		}
@@ -211,7 +211,7 @@ func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort)
 			if w.Assumed.Namespace == sp.Namespace {
 				advice = "If the controller runs in another namespace, select that with a namespaceSelector"
 			}
-			uncertain(o, facts.Because(facts.Unknown, "The Pods of %s admit %s, which may or may not be the "+
+			addDoubt(o, facts.Because(facts.Unknown, "The Pods of %s admit %s, which may or may not be the "+
 				"controller of the route. %s", sp.ID, w.Assumed.Title, advice))
 		}
 		if best == nil || rank(o) > rank(best) {
@@ -229,7 +229,7 @@ func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort)
 // in the line of the Service.
 func (c *Dialler) fromController(from *model.Pod, sp *facts.ServicePort) *facts.Outcome {
 	o := &facts.Outcome{}
-	source := c.socketOf(from)
+	source := c.sourceOf(from)
 	for _, d := range sp.Destinations() {
 		if source == nil || d.Pod == nil || d.Pod == from || c.Cluster.Unknown[d.Pod.Node] != "" ||
 			!from.HasFamily(d.Addr) {
@@ -237,7 +237,7 @@ func (c *Dialler) fromController(from *model.Pod, sp *facts.ServicePort) *facts.
 		}
 		a := c.dialPod(sim.Flow{From: source}, from.Address, d)
 		a.from = from
-		if a.why == nil || a.why.Verdict == facts.Blocked {
+		if a.cause == nil || a.cause.Verdict == facts.Blocked {
 			c.Record(o, a)
 		}
 	}

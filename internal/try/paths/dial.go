@@ -13,11 +13,11 @@ import (
 	"towtank/sim"
 )
 
-// dialling says how the Pods of the cluster dial a target.
-type dialling struct {
+// dialSpec says how the Pods of the cluster dial a target.
+type dialSpec struct {
 	to []model.Destination
-	// near are the Pods that the connections may lead to.
-	near []*model.Pod
+	// targetPods are the Pods that the connections may lead to.
+	targetPods []*model.Pod
 	// byNode is set if nodes may lead the connections to different Pods.
 	byNode bool
 	// splits are further sets of Pods that get other outcomes than the rest.
@@ -25,24 +25,24 @@ type dialling struct {
 	dial   func(from *model.Pod) *facts.Outcome
 }
 
-// eachPod is up to how many Pods of a scenario each dials for itself.
-const eachPod = 50
+// maxIndividualPods is up to how many Pods of a scenario each dials for itself.
+const maxIndividualPods = 50
 
-// classes sorts the Pods that can dial into classes that get one outcome on any one node.
-func (c *Dialler) classes(q *dialling) (classes []bitset.Set, near bitset.Set) {
+// clientClasses sorts the Pods that can dial into classes that get one outcome on any one node.
+func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bitset.Set) {
 	classes = bitset.Refine(bitset.Refine(slices.Clone(c.Cluster.Kinds), c.Cluster.UnderForeign),
 		c.Zones.UnderClusterNames)
-	for _, s := range q.splits {
+	for _, s := range spec.splits {
 		classes = bitset.Refine(classes, s)
 	}
-	for _, d := range q.to {
+	for _, d := range spec.to {
 		for _, s := range c.Sets.Splits(d) {
 			classes = bitset.Refine(classes, s)
 		}
 	}
 	ofWorkload := map[*model.Workload]bitset.Set{}
 	var order []*model.Workload
-	for _, p := range q.near {
+	for _, p := range spec.targetPods {
 		s, known := ofWorkload[p.Of]
 		if !known {
 			order = append(order, p.Of)
@@ -60,9 +60,9 @@ func (c *Dialler) classes(q *dialling) (classes []bitset.Set, near bitset.Set) {
 	return classes, near
 }
 
-// witnesses returns two Pods of a class, which may be the same one. Of the target's own Pods these are the first and
+// representatives returns two Pods of a class, which may be the same one. Of the target's own Pods these are the first and
 // the last. Of others, the first is on the target's node and the second is not, as far as the class has such Pods.
-func (c *Dialler) witnesses(class bitset.Set, home string, near bool) (one, two *model.Pod) {
+func (c *Dialler) representatives(class bitset.Set, home string, near bool) (one, two *model.Pod) {
 	one = c.Cluster.SenderAt[class.First()]
 	for i := range class.All() {
 		switch p := c.Cluster.SenderAt[i]; {
@@ -78,20 +78,20 @@ func (c *Dialler) witnesses(class bitset.Set, home string, near bool) (one, two 
 	return one, cmp.Or(two, one)
 }
 
-// fromInside adds to a line what becomes of the connections of every Pod. Of each class one Pod dials. Where nodes may
+// dialFromPods adds to a line what becomes of the connections of every Pod. Of each class one Pod dials. Where nodes may
 // matter two do, on different nodes, and if these disagree, one on each node.
-func (c *Dialler) fromInside(l *facts.Line, q dialling) {
-	l.To = q.to
-	classes, near := c.classes(&q)
+func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
+	l.To = spec.to
+	classes, near := c.clientClasses(&spec)
 	home := ""
-	if len(q.near) > 0 {
-		home = q.near[0].Node
+	if len(spec.targetPods) > 0 {
+		home = spec.targetPods[0].Node
 	}
-	byAddress := judge.AdmitsByAddress(q.to...)
-	plain := !slices.ContainsFunc(q.near, func(p *model.Pod) bool { return !p.Network.Plain() })
+	byAddress := judge.AdmitsByAddress(spec.to...)
+	plain := !slices.ContainsFunc(spec.targetPods, func(p *model.Pod) bool { return !p.Network.Plain() })
 	// Without policies in the switches, one packet shows the path from all ordinary Pods to others.
 	var shared map[sharedFlow][]sim.Branch
-	if c.alike() && c.Plan.SetsAlone && plain && len(q.near) > 0 && !q.byNode {
+	if c.nodesAreUniform() && c.Plan.SetsAlone && plain && len(spec.targetPods) > 0 && !spec.byNode {
 		shared = map[sharedFlow][]sim.Branch{}
 	}
 	// Only the Pods outside the largest class are visited one by one, so that a line costs little in a large cluster.
@@ -111,15 +111,15 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 			if first.Network.Plain() {
 				c.shared = shared
 			}
-			o := q.dial(p)
+			o := spec.dial(p)
 			c.shared = nil
 			o.Anyone = !isNear && o.Probe.From == p.Address
 			return o
 		}
-		one, two := c.witnesses(class, home, isNear)
+		one, two := c.representatives(class, home, isNear)
 		var agreed *facts.Outcome
 		switch {
-		case q.byNode || !c.alike() || (first.Network.HostNetwork && byAddress):
+		case spec.byNode || !c.nodesAreUniform() || (first.Network.HostNetwork && byAddress):
 		case !isNear && plain && first.Network.Plain():
 			agreed = dial(two)
 		default:
@@ -141,8 +141,8 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 			}
 			p := c.Cluster.SenderAt[i]
 			where := p.Node
-			if (!c.alike() && len(c.Cluster.Pods) <= eachPod) || c.differs(p.Node) ||
-				(isNear && len(c.Cluster.Enforced) > 0 && class.Len() <= eachPod) {
+			if (!c.nodesAreUniform() && len(c.Cluster.Pods) <= maxIndividualPods) || c.hasDifferences(p.Node) ||
+				(isNear && len(c.Cluster.Enforced) > 0 && class.Len() <= maxIndividualPods) {
 				where = "Pod " + p.Key
 			}
 			if byNode[where] == nil {
@@ -182,7 +182,7 @@ func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Ou
 		if slices.ContainsFunc(w.Clients[1:], func(p *model.Pod) bool { return of(p) != o }) {
 			var each []*facts.Outcome
 			for _, p := range w.Clients {
-				each = append(each, of(p).From(p.Address, c.ordinal(p)))
+				each = append(each, of(p).From(p.Address, c.statefulPodName(p)))
 			}
 			o = facts.Merge(each)
 		}
@@ -214,9 +214,9 @@ func (c *Dialler) dial(f sim.Flow) []sim.Branch {
 	return branches
 }
 
-// ordinal returns the name of a StatefulSet's Pod if some policy selects such Pods one by one, and else "".
-func (c *Dialler) ordinal(p *model.Pod) string {
-	if p.Pod == nil || !c.asked.singlePods {
+// statefulPodName returns the name of a StatefulSet's Pod if some policy selects such Pods one by one, and else "".
+func (c *Dialler) statefulPodName(p *model.Pod) string {
+	if p.Pod == nil || !c.scope.singlePods {
 		return ""
 	}
 	return p.Labels[model.PodNameLabel]

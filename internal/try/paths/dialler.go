@@ -26,8 +26,8 @@ import (
 // maxTraced is how many connections are followed to find a reason: that takes a walk over the whole cluster.
 const maxTraced = 100
 
-// byTrace is the cause of a failure that the objects do not explain by themselves.
-func (c *Dialler) byTrace(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
+// tracedCause is the cause of a failure that the objects do not explain by themselves.
+func (c *Dialler) tracedCause(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
 	got := b.Verdict
 	if d := b.Denied; d != nil {
 		subject := c.Cluster.PodAt[d.To.Addr()]
@@ -72,14 +72,14 @@ type Dialler struct {
 
 	Expect *expect.Expectations
 	Sets   *judge.Judge
-	asked  *asked
+	scope  *surveyScope
 	Err    error // the first of the simulator itself
 
-	live    *scenarios.Live
-	World   *sim.World
-	why     *reason.Cluster
-	Nodes   []*sim.Node // those that can be dialled
-	sources map[*model.Pod]*sim.Source
+	live      *scenarios.Live
+	World     *sim.World
+	explainer *reason.Cluster
+	Nodes     []*sim.Node // those that can be dialled
+	sources   map[*model.Pod]*sim.Source
 	// Outside is the host beside the nodes, and internet has an address in each region. Either may be nil.
 	Outside, internet *sim.External
 	dns               *resolver          // nil until a name is looked up
@@ -107,8 +107,8 @@ type Dialler struct {
 // New returns a dialler for a simulation.
 func New(live *scenarios.Live, o Options) *Dialler {
 	w := live.World()
-	c := &Dialler{Plan: o.Plan, Facts: &facts.Facts{}, Expect: o.Expect, asked: &asked{}, live: live, World: w,
-		differences: simulated(o.Plan), examples: map[*model.AbsentClass]*model.Pod{}}
+	c := &Dialler{Plan: o.Plan, Facts: &facts.Facts{}, Expect: o.Expect, scope: &surveyScope{}, live: live, World: w,
+		differences: simulatedDifferences(o.Plan), examples: map[*model.AbsentClass]*model.Pod{}}
 	from := model.Source{Plan: o.Plan, Namespace: o.Namespace, API: w.Kube, Assumed: map[string]*model.Neighbour{},
 		Families: [2]bool{w.Options().V4, w.Options().V6}, ServiceNetworks: w.Options().ServiceCIDRs,
 		Enforces: w.Options().NetworkPolicy == config.PolicyEnforce || (o.Plan != nil && o.Plan.SetsAlone)}
@@ -139,15 +139,15 @@ func (c *Dialler) Read(from model.Source) {
 	c.Sets = judge.New(c.Zones)
 	c.sources = map[*model.Pod]*sim.Source{}
 	c.Nodes = nil
-	c.why = &reason.Cluster{Objects: c.Cluster, StrictEgress: c.World.Options().StrictEgress}
+	c.explainer = &reason.Cluster{Objects: c.Cluster, StrictEgress: c.World.Options().StrictEgress}
 	c.scratch = make([]*facts.Outcome, len(c.Cluster.EveryPod)+1)
 	for _, name := range c.Cluster.NodeNames {
 		c.Nodes = append(c.Nodes, c.World.Node(name))
 	}
 }
 
-// socketOf returns where the packets of a Pod come from, or nil.
-func (c *Dialler) socketOf(p *model.Pod) *sim.Source {
+// sourceOf returns where the packets of a Pod come from, or nil.
+func (c *Dialler) sourceOf(p *model.Pod) *sim.Source {
 	switch {
 	case c.sources[p] != nil:
 	case p.Pod == nil:
@@ -158,7 +158,7 @@ func (c *Dialler) socketOf(p *model.Pod) *sim.Source {
 	return c.sources[p]
 }
 
-func censuses(clusters []*Dialler) (out []*model.Cluster) {
+func modelsOf(clusters []*Dialler) (out []*model.Cluster) {
 	for _, c := range clusters {
 		out = append(out, c.Cluster)
 	}

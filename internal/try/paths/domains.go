@@ -20,7 +20,7 @@ import (
 // considers its real address.
 
 // findDomains gives addresses to the names of some rules and containers.
-func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []*model.Region) {
+func findDomains(scope *surveyScope, clusters []*Dialler, rules []*policy.Rule, regions []*model.Region) {
 	rules = slices.Clone(rules)
 	for _, c := range clusters {
 		for _, need := range c.Zones.HostNeeds() {
@@ -42,7 +42,7 @@ func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []
 	if len(entries) == 0 {
 		return
 	}
-	spare := names.NewSpares(censuses(clusters), rules, regions)
+	spare := names.NewSpares(modelsOf(clusters), rules, regions)
 	for _, entry := range lists.Sorted(entries) {
 		if !entries[entry] {
 			continue
@@ -55,7 +55,7 @@ func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []
 			}
 		}
 		d.FindPorts(rules)
-		q.domains = append(q.domains, d)
+		scope.domains = append(scope.domains, d)
 	}
 }
 
@@ -92,31 +92,31 @@ func (c *Dialler) dialDomains() {
 			"link-local network or in the cluster, or in a private network unless a deny line has the name")
 	for _, d := range c.Facts.Domains {
 		for _, piece := range d.Region.Ports {
-			c.domainLine(&facts.Line{Domain: d, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
+			c.addDomainLine(&facts.Line{Domain: d, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
 		}
 		if d.Region.Other.Protocol != "" {
-			c.domainLine(&facts.Line{Domain: d, Dialled: d.Region.Other})
+			c.addDomainLine(&facts.Line{Domain: d, Dialled: d.Region.Other})
 		}
 	}
 }
 
-func (c *Dialler) domainLine(l *facts.Line) {
+func (c *Dialler) addDomainLine(l *facts.Line) {
 	d := l.Domain
 	l.Kind, l.Region, l.Target, l.ID = facts.ToOutside, d.Region, d.Entry, "name "+d.Entry+" "+l.Port.String()
 	c.Facts.AddLine(l)
-	q := dialling{splits: slices.Clone(c.resolver().splits), byNode: c.resolver().byNode}
+	spec := dialSpec{splits: slices.Clone(c.resolver().splits), byNode: c.resolver().byNode}
 	for _, a := range d.Addrs {
-		q.to = append(q.to, model.Destination{End: model.End{Addr: a}, Port: l.Dialled.First,
+		spec.to = append(spec.to, model.Destination{End: model.End{Addr: a}, Port: l.Dialled.First,
 			Protocol: l.Dialled.Protocol})
 	}
 	for _, x := range c.Cluster.ToDomains {
 		if x.HasDomain(d.Host) {
-			q.splits = append(q.splits, x.Subjects)
+			spec.splits = append(spec.splits, x.Subjects)
 		}
 	}
 	for _, x := range c.Cluster.ToAddresses {
 		if x.HasPort(l.Dialled.First, l.Dialled.Protocol, nil) && d.MayMatch(x.Rule) {
-			q.splits = append(q.splits, x.Subjects)
+			spec.splits = append(spec.splits, x.Subjects)
 		}
 	}
 	for _, w := range c.Cluster.Dialling {
@@ -127,18 +127,18 @@ func (c *Dialler) domainLine(l *facts.Line) {
 			}
 		}
 		if !pinning.Empty() {
-			q.splits = append(q.splits, pinning)
+			spec.splits = append(spec.splits, pinning)
 		}
 	}
 	for _, e := range c.Cluster.Exits {
-		q.splits = append(q.splits, e.Pods)
+		spec.splits = append(spec.splits, e.Pods)
 	}
 	c.publish(d)
-	q.dial = func(p *model.Pod) *facts.Outcome {
+	spec.dial = func(p *model.Pod) *facts.Outcome {
 		o := c.dialDomain(p, d, l.Dialled)
 		c.Sets.DoubtAddress(o, p, d, l.Dialled, c.mayUseName(p, d, l.Dialled))
 		o.As, o.Seen, o.Sources = nil, nil, nil // the lines of the outside have them
 		return o
 	}
-	c.fromInside(l, q)
+	c.dialFromPods(l, spec)
 }

@@ -22,13 +22,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// egress adds the lines of the world outside: one for each port that is named in each region, and one for the others.
-func (c *Dialler) egress() {
+// addOutsideLines adds the lines of the world outside: one for each port that is named in each region, and one for the others.
+func (c *Dialler) addOutsideLines() {
 	if c.Outside == nil {
 		return
 	}
-	if !c.asked.egress {
-		c.usualWayOut(&facts.Line{Dialled: policy.Port(policy.UsualPort, corev1.ProtocolTCP)})
+	if !c.scope.testsEgress {
+		c.dialOutsideHost(&facts.Line{Dialled: policy.Port(policy.UsualPort, corev1.ProtocolTCP)})
 		return
 	}
 	for _, r := range c.Facts.Regions {
@@ -36,14 +36,14 @@ func (c *Dialler) egress() {
 			continue
 		}
 		for _, piece := range r.Ports {
-			c.wayOut(&facts.Line{Region: r, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
+			c.dialRegion(&facts.Line{Region: r, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
 		}
 		switch l := (&facts.Line{Region: r, Dialled: r.Other}); {
 		case r.Other.Protocol == "":
 		case r.Network.Bits() == 0 && r.Other.Has(policy.UsualPort, corev1.ProtocolTCP) && !c.namesOutsideHost():
-			c.usualWayOut(l)
+			c.dialOutsideHost(l)
 		default:
-			c.wayOut(l)
+			c.dialRegion(l)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func (c *Dialler) namesOutsideHost() bool {
 	})
 }
 
-func (c *Dialler) addWayOut(l *facts.Line) {
+func (c *Dialler) addOutsideLine(l *facts.Line) {
 	l.Kind = facts.ToOutside
 	l.Target = facts.OutsideTarget
 	l.ID = facts.OutsideTarget + " " + l.Port.String()
@@ -65,9 +65,9 @@ func (c *Dialler) addWayOut(l *facts.Line) {
 	c.Facts.AddLine(l)
 }
 
-// usualWayOut has every Pod dial the host beside the nodes, to learn the address with which each one leaves.
-func (c *Dialler) usualWayOut(l *facts.Line) {
-	c.addWayOut(l)
+// dialOutsideHost has every Pod dial the host beside the nodes, to learn the address with which each one leaves.
+func (c *Dialler) dialOutsideHost(l *facts.Line) {
+	c.addOutsideLine(l)
 	if l.Region != nil {
 		l.To = []model.Destination{{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol}}
 	}
@@ -82,7 +82,7 @@ func (c *Dialler) usualWayOut(l *facts.Line) {
 			for i, ip := range p.Addresses {
 				if to := c.Outside.Addr(ip.Is6()); to.IsValid() &&
 					(l.Region == nil || l.Region.Addr.Is6() == ip.Is6()) {
-					host := model.End{Addr: to, StandsFor: c.unnamed(policy.Family(to))}
+					host := model.End{Addr: to, StandsFor: c.unnamedAddress(policy.Family(to))}
 					c.Leave(o, p, model.Destination{End: host, Port: policy.UsualPort, Protocol: corev1.ProtocolTCP},
 						i == 0)
 				}
@@ -101,9 +101,9 @@ func (c *Dialler) usualWayOut(l *facts.Line) {
 	}
 }
 
-// wayOut dials a port of the address that stands for a region.
-func (c *Dialler) wayOut(l *facts.Line) {
-	c.addWayOut(l)
+// dialRegion dials a port of the address that stands for a region.
+func (c *Dialler) dialRegion(l *facts.Line) {
+	c.addOutsideLine(l)
 	at := netip.AddrPortFrom(l.Region.Addr, l.Dialled.First)
 	l.IsAPI = l.Region.Network.IsSingleIP() && len(l.Region.Alike) == 0 &&
 		l.Port == policy.Port(at.Port(), corev1.ProtocolTCP) && slices.Contains(c.Plan.APIServer, at)
@@ -112,7 +112,7 @@ func (c *Dialler) wayOut(l *facts.Line) {
 
 // dialOut adds to a line what becomes of the connections to some addresses that no Pod has.
 func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
-	q := dialling{to: to, dial: func(p *model.Pod) *facts.Outcome {
+	spec := dialSpec{to: to, dial: func(p *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}
 		for _, d := range to {
 			if p.HasFamily(d.Addr) {
@@ -129,14 +129,14 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 		return o
 	}}
 	for _, e := range c.Cluster.Exits {
-		q.splits = append(q.splits, e.Pods)
+		spec.splits = append(spec.splits, e.Pods)
 		if len(e.Status.Holders()) > 1 { // the address depends on each Pod's placement
 			for i := range e.Pods.All() {
-				q.splits = append(q.splits, bitset.Of(i))
+				spec.splits = append(spec.splits, bitset.Of(i))
 			}
 		}
 	}
-	c.fromInside(l, q)
+	c.dialFromPods(l, spec)
 }
 
 // Leave has a Pod dial an address outside. With ofNode it notes the source address even if that is its node's.
@@ -153,18 +153,18 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 			probe.Flow.Family = "v6"
 		}
 	}
-	f := sim.Flow{From: c.socketOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
+	f := sim.Flow{From: c.sourceOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
 	branches := []sim.Branch{{Result: sim.Result{Verdict: sim.OK}}} // the sets block it, so it needs no packet
-	if k := c.Sets.LinkOf(p, d); !c.alike() || !c.Plan.SetsAlone || c.Sets.Decide(k, c.Cluster.Real).Blocked == nil {
+	if k := c.Sets.LinkOf(p, d); !c.nodesAreUniform() || !c.Plan.SetsAlone || c.Sets.Decide(k, c.Cluster.Real).Blocked == nil {
 		branches = c.dial(f)
 	}
 	for _, b := range branches {
 		a := attempt{from: p, flow: f, Branch: b, to: d, probe: probe}
 		// A machine that refuses the connection was reached: only the host that is there for it listens on every port.
 		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {
-			a.why = c.stopped(f, b)
-			if a.why == nil && (usual || c.byGateway(applied) == nil) {
-				a.why = cmp.Or(c.byGateway(applied), c.byTrace(p.Of.ID+" leaves", probe, b))
+			a.cause = c.dropCause(f, b)
+			if a.cause == nil && (usual || c.gatewayCause(applied) == nil) {
+				a.cause = cmp.Or(c.gatewayCause(applied), c.tracedCause(p.Of.ID+" leaves", probe, b))
 			}
 		}
 		failed := o.Failed
@@ -178,7 +178,7 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 			continue
 		}
 		for _, source := range possibleSources(p, b.Source, applied) {
-			seen, by := c.seenAs(source, applied)
+			seen, by := c.describeSource(source, applied)
 			if seen != facts.NodesAddress || ofNode {
 				o.As = lists.Union(o.As, source.String())
 			}
@@ -200,10 +200,10 @@ func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Exit) [
 	return []netip.Addr{simulated}
 }
 
-// apiServer adds the line of the API server, at the endpoints of its Service. If the input does not have them, an
+// addAPIServerLine adds the line of the API server, at the endpoints of its Service. If the input does not have them, an
 // address that no rule names stands for them, with both ports that API servers usually have.
-func (c *Dialler) apiServer() {
-	if !c.asked.egress || (!c.asked.policies && c.Expect == nil) {
+func (c *Dialler) addAPIServerLine() {
+	if !c.scope.testsEgress || (!c.scope.hasPolicies && c.Expect == nil) {
 		return
 	}
 	var to []model.Destination
@@ -235,7 +235,7 @@ func (c *Dialler) apiServer() {
 
 // findIdleEgresses finds the Egresses that have no node, or no Pod.
 func (c *Dialler) findIdleEgresses() {
-	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.why.StrictEgress}
+	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.explainer.StrictEgress}
 	withoutNode, withoutPod := tested.Egresses()
 	for _, why := range withoutNode {
 		c.Facts.General = append(c.Facts.General, facts.Because(facts.Unreached, "%s", why))
@@ -259,8 +259,8 @@ func (t testedPods) List(kind kube.Kind) []runtime.Object {
 		func(o runtime.Object) bool { return !t.Tried(o.(*corev1.Pod).Namespace) })
 }
 
-// seenAs says with which address a Pod leaves. One that a pool has given is another one in another cluster.
-func (c *Dialler) seenAs(source netip.Addr, applied []model.Exit) (string, facts.Source) {
+// describeSource says with which address a Pod leaves. One that a pool has given is another one in another cluster.
+func (c *Dialler) describeSource(source netip.Addr, applied []model.Exit) (string, facts.Source) {
 	for _, e := range applied {
 		for i, a := range e.Spec.Addresses() {
 			if ip, _ := netip.ParseAddr(a.IP); ip != source {
@@ -287,8 +287,8 @@ func (c *Dialler) seenAs(source netip.Addr, applied []model.Exit) (string, facts
 	return source.String(), facts.Source{Name: facts.NodeSource} // a Pod's own address is as little its choice
 }
 
-// byGateway is the cause where Pods leave by the gateway of a pool, and the simulation has no router there; else nil.
-func (c *Dialler) byGateway(applied []model.Exit) *facts.Cause {
+// gatewayCause is the cause where Pods leave by the gateway of a pool, and the simulation has no router there; else nil.
+func (c *Dialler) gatewayCause(applied []model.Exit) *facts.Cause {
 	for _, e := range applied {
 		for _, a := range e.Spec.Addresses() {
 			o, _ := c.World.Kube.Get(kube.KindExternalIPPool, "", a.Pool)

@@ -28,9 +28,9 @@ func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 	return why
 }
 
-// byLuck returns the clients for which it is mere luck whether their node has an endpoint of a Service port, and the
+// placementDoubt returns the clients for which it is mere luck whether their node has an endpoint of a Service port, and the
 // doubt that follows under the policy Local.
-func (c *Dialler) byLuck(sp *facts.ServicePort) (clients bitset.Set, doubt *facts.Cause) {
+func (c *Dialler) placementDoubt(sp *facts.ServicePort) (clients bitset.Set, doubt *facts.Cause) {
 	if c.Plan == nil || len(sp.Pods) == 0 || len(c.Cluster.Open) < 2 {
 		return nil, nil
 	}

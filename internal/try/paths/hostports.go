@@ -35,41 +35,41 @@ func (c *Dialler) hostPorts(p *model.Pod) (out []corev1.ContainerPort) {
 	})
 }
 
-// mappedAt reports whether a host port is on an address of its node.
-func mappedAt(q corev1.ContainerPort, of netip.Addr) bool {
+// isMappedAt reports whether a host port is on an address of its node.
+func isMappedAt(q corev1.ContainerPort, of netip.Addr) bool {
 	ip, err := netip.ParseAddr(q.HostIP)
 	return err != nil || ip == of || (ip.IsUnspecified() && ip.Is6() == of.Is6())
 }
 
-// atHostPorts dials from outside the host ports that lead to the port of a line.
-func (c *Dialler) atHostPorts(l *facts.Line, pods []*model.Pod) {
+// dialHostPorts dials from outside the host ports that lead to the port of a line.
+func (c *Dialler) dialHostPorts(l *facts.Line, pods []*model.Pod) {
 	o := &facts.Outcome{}
 	for _, p := range pods {
 		for _, q := range c.hostPorts(p) {
 			if c.Outside == nil || !l.Port.Has(uint16(q.ContainerPort), q.Protocol) {
 				continue
 			}
-			door := fmt.Sprintf("host port %d/%s", q.HostPort, q.Protocol)
+			exposure := fmt.Sprintf("host port %d/%s", q.HostPort, q.Protocol)
 			n := c.World.Node(p.Node)
-			l.Doors = lists.Union(l.Doors, door)
+			l.Doors = lists.Union(l.Doors, exposure)
 			before := o.Tried
 			for _, ip := range p.Addresses {
-				if to := n.Transport(ip.Is6()); mappedAt(q, to) {
-					c.dialHostPort(o, p, q, door, to)
+				if to := n.Transport(ip.Is6()); isMappedAt(q, to) {
+					c.dialHostPort(o, p, q, exposure, to)
 				}
 			}
 			if o.Tried == before {
 				o.Add(facts.Because(facts.Unknown,
 					"%s of %s is on %s (hostIP), which its node does not have here: not tested",
-					door, p.Of.ID, q.HostIP), lang.Probe{}, "")
+					exposure, p.Of.ID, q.HostIP), lang.Probe{}, "")
 			}
 		}
 	}
 	l.Add(c.Facts.Anybody, o)
 }
 
-func (c *Dialler) dialHostPort(o *facts.Outcome, p *model.Pod, q corev1.ContainerPort, door string, to netip.Addr) {
-	x := c.outsiders(c.asked.networks[p.Of.Name])[0]
+func (c *Dialler) dialHostPort(o *facts.Outcome, p *model.Pod, q corev1.ContainerPort, exposure string, to netip.Addr) {
+	x := c.outsideClients(c.scope.networks[p.Of.Name])[0]
 	f, from, ok := x.flow(c, to)
 	if !ok {
 		return
@@ -85,15 +85,15 @@ func (c *Dialler) dialHostPort(o *facts.Outcome, p *model.Pod, q corev1.Containe
 		var why *facts.Cause
 		switch {
 		case b.Verdict != sim.OK:
-			why = cmp.Or(c.stopped(f, b), c.byTrace(door+" of "+p.Of.ID, probe, b))
+			why = cmp.Or(c.dropCause(f, b), c.tracedCause(exposure+" of "+p.Of.ID, probe, b))
 		case p.Spec.HostNetwork && c.Cluster.Pods[b.Backend] != nil && c.Cluster.Pods[b.Backend].Spec.HostNetwork:
 		case b.Backend != p.Key:
 			why = facts.Because(facts.Unreached, "%s of node %s leads to %s, not to %s: change the hostPort of %s",
-				door, p.Node,
+				exposure, p.Node,
 				b.Backend, p.Key, p.Of.ID)
-			why.Key, why.Subject = door+" of "+p.Of.ID+" is taken", p.Key
+			why.Key, why.Subject = exposure+" of "+p.Of.ID+" is taken", p.Key
 		}
 		c.Record(o, attempt{flow: f, Branch: b, to: c.arrival(b, q.Protocol), source: x.source(to), probe: probe,
-			why: why})
+			cause: why})
 	}
 }

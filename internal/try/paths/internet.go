@@ -80,8 +80,8 @@ func FarHost(live *scenarios.Live, host lang.External) []lang.Step {
 	return steps
 }
 
-// outsider is a client outside the cluster, with the address that it dials from in each family.
-type outsider struct {
+// outsideClient is a client outside the cluster, with the address that it dials from in each family.
+type outsideClient struct {
 	*model.Client
 	host *sim.External
 	// bind is invalid where the host's own address is used. real are the addresses that these stand for.
@@ -89,7 +89,7 @@ type outsider struct {
 }
 
 // source returns the real address from which the outsider dials an address.
-func (o outsider) source(to netip.Addr) netip.Addr {
+func (o outsideClient) source(to netip.Addr) netip.Addr {
 	return cmp.Or(o.real[policy.Family(to)], o.host.Addr(to.Is6()))
 }
 
@@ -100,7 +100,7 @@ func (c *Dialler) StandIn(a netip.Addr) model.End {
 	if c.Cluster.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.Cluster.NodeNameAt[a]], a) {
 		return model.End{Addr: a}
 	}
-	for _, at := range []netip.Addr{a, c.unnamed(policy.Family(a))} {
+	for _, at := range []netip.Addr{a, c.unnamedAddress(policy.Family(a))} {
 		if has(at) {
 			return model.End{Addr: at, StandsFor: a}
 		}
@@ -108,8 +108,8 @@ func (c *Dialler) StandIn(a netip.Addr) model.End {
 	return model.End{Addr: cmp.Or(c.Outside.Addr(a.Is6()), c.Outside.Addr(!a.Is6())), StandsFor: a}
 }
 
-// unnamed returns an address of a family that no rule names. It is invalid if there is none, or no rule names any.
-func (c *Dialler) unnamed(family int) netip.Addr {
+// unnamedAddress returns an address of a family that no rule names. It is invalid if there is none, or no rule names any.
+func (c *Dialler) unnamedAddress(family int) netip.Addr {
 	for _, r := range c.Facts.Regions[:min(len(c.Facts.Regions), len(model.FarAway))] {
 		if r.Network == policy.Everywhere[family] {
 			return r.Addr
@@ -118,10 +118,10 @@ func (c *Dialler) unnamed(family int) netip.Addr {
 	return netip.Addr{}
 }
 
-// outsiderAt returns a client outside the cluster that has one address.
-func (c *Dialler) outsiderAt(a netip.Addr) outsider {
+// outsideClientAt returns a client outside the cluster that has one address.
+func (c *Dialler) outsideClientAt(a netip.Addr) outsideClient {
 	at := c.StandIn(a).Addr
-	o := outsider{host: c.Outside}
+	o := outsideClient{host: c.Outside}
 	o.real[policy.Family(at)] = a
 	if c.internet != nil && c.internet.Netns().HasAddress(at) {
 		o.host, o.bind[policy.Family(at)] = c.internet, at
@@ -130,7 +130,7 @@ func (c *Dialler) outsiderAt(a netip.Addr) outsider {
 }
 
 // flow returns a connection from the outsider, and how a probe names its client. It reports whether there is one.
-func (o outsider) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Address, ok bool) {
+func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Address, ok bool) {
 	f = sim.Flow{From: c.World.ExternalSource(o.host), To: to, Bind: o.bind[policy.Family(to)]}
 	if f.Bind.IsValid() {
 		return f, lang.Address{Kind: lang.AddrIP, IP: f.Bind}, true
@@ -140,13 +140,13 @@ func (o outsider) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Address
 			(o.Client == c.Facts.Anybody || o.real[policy.Family(to)].IsValid())
 }
 
-// outsiders returns the clients outside that the ingress rules of some workloads tell apart. The first one stands for
+// outsideClients returns the clients outside that the ingress rules of some workloads tell apart. The first one stands for
 // everybody else.
-func (c *Dialler) outsiders(named []netip.Prefix) []outsider {
+func (c *Dialler) outsideClients(named []netip.Prefix) []outsideClient {
 	if c.Outside == nil {
 		return nil
 	}
-	out := []outsider{{Client: c.Facts.Anybody, host: c.Outside, real: [2]netip.Addr{c.unnamed(0), c.unnamed(1)}}}
+	out := []outsideClient{{Client: c.Facts.Anybody, host: c.Outside, real: [2]netip.Addr{c.unnamedAddress(0), c.unnamedAddress(1)}}}
 	// The host beside the nodes has a made-up address, which a rule may name by chance.
 	chance := slices.ContainsFunc(named,
 		func(p netip.Prefix) bool { return p.Contains(c.Outside.Addr(p.Addr().Is6())) })
@@ -160,7 +160,7 @@ func (c *Dialler) outsiders(named []netip.Prefix) []outsider {
 		case slices.ContainsFunc(named, func(p netip.Prefix) bool {
 			return p == r.Network || (policy.Within(r.Network, p) && !c.hasRegion(p))
 		}):
-			o := c.outsiderAt(r.Addr)
+			o := c.outsideClientAt(r.Addr)
 			o.Client = c.clientOf(r)
 			out = append(out, o)
 		}

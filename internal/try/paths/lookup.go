@@ -48,7 +48,7 @@ func (c *Dialler) queryOf(p *model.Pod) (sim.Flow, bool) {
 	if r.service != nil {
 		for _, a := range model.Addresses(r.service.Spec.ClusterIPs) {
 			if p.HasFamily(a) {
-				return sim.Flow{From: c.socketOf(p), To: a, Port: dns.Port, Proto: packet.ProtoUDP}, true
+				return sim.Flow{From: c.sourceOf(p), To: a, Port: dns.Port, Proto: packet.ProtoUDP}, true
 			}
 		}
 	}
@@ -66,12 +66,12 @@ func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	f, ok := c.queryOf(p)
 	switch {
 	case c.usesOtherResolver(p):
-		o.Doubts = []*facts.Cause{otherResolver()}
+		o.Doubts = []*facts.Cause{otherResolverDoubt()}
 	case !ok:
 		o.Doubts = []*facts.Cause{facts.Because(facts.Unknown,
 			"The simulation has no DNS Service, so lookups are not simulated")}
-	case c.cacheIsBlocked(p) != nil:
-		o.Doubts = []*facts.Cause{c.cacheIsBlocked(p)}
+	case c.blockedCacheDoubt(p) != nil:
+		o.Doubts = []*facts.Cause{c.blockedCacheDoubt(p)}
 	case c.lacksTCP(p):
 		o.Doubts = []*facts.Cause{facts.Because(facts.Unknown,
 			"The client's dnsConfig has the option use-vc, and policies block DNS "+
@@ -80,9 +80,9 @@ func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 		for _, b := range c.dial(f) {
 			a := attempt{from: p, flow: f, Branch: b, to: c.arrival(b, corev1.ProtocolUDP)}
 			if b.Verdict != sim.OK {
-				a.why = c.stopped(f, b)
+				a.cause = c.dropCause(f, b)
 			}
-			if b.Verdict != sim.OK && (a.why == nil || r.hasRivals() || c.SeenOtherDNS) {
+			if b.Verdict != sim.OK && (a.cause == nil || r.trustsOtherServers() || c.SeenOtherDNS) {
 				o.Doubts = lists.Union(o.Doubts,
 					facts.Because(facts.Unknown, "The client gets no answer from Service %s in the "+
 						"simulation, but it may use a DNS server that is not simulated", model.Key(r.service)))
@@ -116,15 +116,15 @@ func (c *Dialler) lookUp(p *model.Pod, d *names.Domain) {
 		}
 	}
 	c.Err = cmp.Or(c.Err, c.World.Settle(lang.DefaultSettle))
-	repair(c.World, c.differences, nil) // time has passed, in which an agent may have undone them
+	applyDifferences(c.World, c.differences, nil) // time has passed, in which an agent may have undone them
 }
 
 // dialDomain has a Pod look up a name, and then dial each address that it can use.
 func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRange) *facts.Outcome {
 	r := c.resolver()
 	return c.WithLookup(p, d, port, func(o *facts.Outcome, answered bool) {
-		if answered && r.latest[p] != d && c.hasNameRules(p) {
-			r.latest[p] = d
+		if answered && r.lastLookup[p] != d && c.hasNameRules(p) {
+			r.lastLookup[p] = d
 			c.lookUp(p, d)
 		}
 		for _, a := range d.Addrs {
@@ -164,11 +164,11 @@ func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRang
 	case len(query.Doubts) > 0:
 		o.Doubts = lists.Union(o.Doubts, query.Doubts...)
 		o.Certain = false
-	case answered && hasRule && c.untrusted(p) != nil && slices.ContainsFunc(d.Addrs, needsAnswer):
-		o.Doubts = lists.Union(o.Doubts, c.untrusted(p))
+	case answered && hasRule && c.untrustedDoubt(p) != nil && slices.ContainsFunc(d.Addrs, needsAnswer):
+		o.Doubts = lists.Union(o.Doubts, c.untrustedDoubt(p))
 		o.Certain = false
-	case answered && open && r.cutOff != nil:
-		o.Doubts = lists.Union(o.Doubts, r.cutOff)
+	case answered && open && r.upstreamDoubt != nil:
+		o.Doubts = lists.Union(o.Doubts, r.upstreamDoubt)
 		o.Certain = false
 	case answered || query.Tried == 0:
 	case open:
@@ -255,7 +255,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			nil).Take(map[bool]int{true: 1}[v6])
 	}
 	from := c.Cluster.Pods[client]
-	if from == nil || from.Network.HostNetwork || c.socketOf(from) == nil || !out.Address.IsValid() {
+	if from == nil || from.Network.HostNetwork || c.sourceOf(from) == nil || !out.Address.IsValid() {
 		return out, nil
 	}
 	for _, a := range c.Cluster.Pinned(from, name) {
@@ -263,7 +263,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			return Lookup{Address: a, Pinned: true}, nil
 		}
 	}
-	if n := c.Cluster.AssumedDNS(); n != nil && c.alike() {
+	if n := c.Cluster.AssumedDNS(); n != nil && c.nodesAreUniform() {
 		c.MoveIn(n)
 		from = c.Cluster.Pods[client]
 	}
@@ -277,11 +277,11 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 		out.Failed = query.Stopped
 		if query.Stopped && query.Passed {
 			out.Unknown = "the client reaches only some Pods of the cluster's DNS"
-		} else if !query.Stopped && c.dns.cutOff != nil {
-			out.Unknown = c.dns.cutOff.Text()
+		} else if !query.Stopped && c.dns.upstreamDoubt != nil {
+			out.Unknown = c.dns.upstreamDoubt.Text()
 		}
 	}
-	if why := c.untrusted(from); why != nil && !out.Failed && c.Zones.AllowedName(name).Has(from.Index) {
+	if why := c.untrustedDoubt(from); why != nil && !out.Failed && c.Zones.AllowedName(name).Has(from.Index) {
 		out.Unknown = why.Text()
 	}
 	if !at.IsValid() && !out.Failed {
@@ -329,10 +329,10 @@ func (c *Dialler) findLookups() {
 	if c.dns == nil {
 		return
 	}
-	c.Facts.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, CutOff: c.dns.cutOff}
+	c.Facts.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, CutOff: c.dns.upstreamDoubt}
 	for _, w := range c.Cluster.Dialling {
 		if p := w.Clients[0]; w.Rank() == 0 && c.hasNameRules(p) {
-			c.Facts.Lookups.Untrusted[w] = c.untrusted(p)
+			c.Facts.Lookups.Untrusted[w] = c.untrustedDoubt(p)
 			if c.query(p).Passed && c.tcpIsBlocked(p) {
 				c.Facts.Lookups.OnlyUDP = append(c.Facts.Lookups.OnlyUDP, w)
 			}

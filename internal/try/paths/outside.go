@@ -22,9 +22,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// meetOutside has the nodes and the host outside resolve each other's MACs. Each connection would ask all machines
+// resolveOutsideMACs has the nodes and the host outside resolve each other's MACs. Each connection would ask all machines
 // anew.
-func (c *Dialler) meetOutside() {
+func (c *Dialler) resolveOutsideMACs() {
 	for _, n := range c.Nodes {
 		for _, v6 := range []bool{false, true} {
 			if c.Outside != nil && c.Outside.Addr(v6).IsValid() {
@@ -35,22 +35,22 @@ func (c *Dialler) meetOutside() {
 	}
 }
 
-// entering is a port of a Service with a client outside the cluster.
-type entering struct {
+// serviceEntry is a port of a Service with a client outside the cluster.
+type serviceEntry struct {
 	*facts.ServicePort
-	outsider
+	outsideClient
 }
 
 // fromOutside dials a port of a Service from the host outside: at its load balancers, its external IPs and its node
 // port. An address that it asks for and does not have, or that no node holds, is not reached in a cluster either.
-func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
+func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	sp := e.ServicePort
 	if len(c.Nodes) == 0 {
 		return &facts.Outcome{}
 	}
 	hasOtherBalancer := c.Plan != nil && !c.Plan.RunsTowtank && !c.Plan.IsFromCluster(sp.ID) &&
 		sp.Annotations[serviceip.PoolAnnotation] == ""
-	if why := c.why.NoAddress(sp.Service.Service); why != "" && !hasOtherBalancer {
+	if why := c.explainer.NoAddress(sp.Service.Service); why != "" && !hasOtherBalancer {
 		return facts.Only(facts.Because(facts.Unreached, "%s", why))
 	}
 	balanced := sp.Spec.Type == corev1.ServiceTypeLoadBalancer
@@ -84,8 +84,8 @@ func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
 		case err != nil: // a load balancer that has a name
 		case ptr.Deref(in.IPMode, "") == corev1.LoadBalancerIPModeProxy:
 		case pooled && len(c.World.Holders(ip)) == 0:
-			return facts.Only(facts.Because(facts.Unreached, "%s", c.why.NotHeld(sp.Service.Service, in.IP)))
-		case !e.admitted(ip), !e.isDialled(ip):
+			return facts.Only(facts.Because(facts.Unreached, "%s", c.explainer.NotHeld(sp.Service.Service, in.IP)))
+		case !e.isAdmitted(ip), !e.isSimulatedSourceAdmitted(ip):
 		case i == 0:
 			at(ip, sp.Target(lang.AddrLB))
 		default:
@@ -95,7 +95,7 @@ func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
 			note = ""
 		}
 	}
-	if balanced && !e.admitted(clusterIPs[0]) {
+	if balanced && !e.isAdmitted(clusterIPs[0]) {
 		why := facts.Because(facts.Blocked,
 			"The load balancer of %s admits only %s (spec.loadBalancerSourceRanges); that does "+
 				"not close its node ports", sp.ID, lists.Some(sp.Spec.LoadBalancerSourceRanges))
@@ -170,14 +170,14 @@ func sourceRanges(svc *corev1.Service) policy.Networks {
 	return policy.NetworksOf(blocks...)
 }
 
-// admitted reports whether the load balancer of a Service lets a client in that dials an address.
-func (e entering) admitted(to netip.Addr) bool {
+// isAdmitted reports whether the load balancer of a Service lets a client in that dials an address.
+func (e serviceEntry) isAdmitted(to netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
 	return ranges.IsEmpty() || ranges.Contains(e.source(to))
 }
 
-// isDialled reports whether the load balancer would also admit the address from which the simulation dials.
-func (e entering) isDialled(to netip.Addr) bool {
+// isSimulatedSourceAdmitted reports whether the load balancer would also admit the address from which the simulation dials.
+func (e serviceEntry) isSimulatedSourceAdmitted(to netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
 	return ranges.IsEmpty() || ranges.Contains(cmp.Or(e.bind[policy.Family(to)], e.host.Addr(to.Is6())))
 }
@@ -202,7 +202,7 @@ func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim
 	if sp.Local() && checked && len(with) > 0 {
 		return facts.Merge(all(with))
 	}
-	if !sp.Local() && !sp.Hinted && c.alike() && !judge.AdmitsByAddress(sp.Destinations()...) {
+	if !sp.Local() && !sp.Hinted && c.nodesAreUniform() && !judge.AdmitsByAddress(sp.Destinations()...) {
 		two := slices.Concat(with[:min(1, len(with))], without[:min(1, len(without))])
 		slices.SortFunc(two, func(a, b *sim.Node) int { return slices.Index(c.Nodes, a) - slices.Index(c.Nodes, b) })
 		if found := all(two); found[0].Same(found[len(found)-1]) {
@@ -213,7 +213,7 @@ func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim
 }
 
 // enter dials an address from outside, by way of a node.
-func (c *Dialler) enter(e entering, n *sim.Node, ip netip.Addr, to lang.Target) *facts.Outcome {
+func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, to lang.Target) *facts.Outcome {
 	sp := e.ServicePort
 	f, from, ok := e.flow(c, ip)
 	probe := lang.Probe{From: from, To: to}
@@ -231,12 +231,12 @@ func (c *Dialler) enter(e entering, n *sim.Node, ip netip.Addr, to lang.Target) 
 	}
 	a := attempt{flow: f, probe: probe, source: e.source(ip), onNode: sp.Local()}
 	if !sp.Local() {
-		a.proxy = n.Name()
+		a.proxyNode = n.Name()
 	}
 	return c.dialService(sp, a, n.Name())
 }
 
 // Enter dials a port of a Service from one address outside the cluster.
 func (c *Dialler) Enter(sp *facts.ServicePort, from netip.Addr) *facts.Outcome {
-	return c.fromOutside(entering{sp, c.outsiderAt(from)}, &facts.Line{})
+	return c.fromOutside(serviceEntry{sp, c.outsideClientAt(from)}, &facts.Line{})
 }

@@ -36,8 +36,8 @@ func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
 
 const gossipPort = 10351
 
-// workload adds a line for each port of a workload: those that its Pods declare, and those that rules name.
-func (c *Dialler) workload(w *model.Workload) {
+// addWorkloadLines adds a line for each port of a workload: those that its Pods declare, and those that rules name.
+func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	var declared []policy.PortRange
 	having := map[policy.PortRange][]*model.Pod{}
 	for _, p := range w.Pods {
@@ -52,18 +52,18 @@ func (c *Dialler) workload(w *model.Workload) {
 		}
 	}
 	for _, port := range declared {
-		c.podLine(&facts.Line{Workload: w, Port: port, Dialled: port}, having[port])
+		c.addPodLine(&facts.Line{Workload: w, Port: port, Dialled: port}, having[port])
 	}
 	// An assumed Pod declares only the ports that rules give by name.
 	onHost := w.Pods[0].Network.HostNetwork
 	guessed := !onHost && (len(declared) == 0 || (w.Assumed != nil && !w.IsIdle()))
 	if onHost && len(declared) == 0 {
-		c.podLine(&facts.Line{Workload: w}, w.Pods)
+		c.addPodLine(&facts.Line{Workload: w}, w.Pods)
 	}
-	listed := slices.Concat(c.asked.ports[w.Name], c.asked.declared[w.Name])
+	listed := slices.Concat(c.scope.namedPorts[w.Name], c.scope.declaredPorts[w.Name])
 	isListed := policy.PortsOf(listed...)
-	isRuled := policy.PortsOf(c.asked.ruled[w.Name]...)
-	pieces, other := policy.Partition(slices.Concat(listed, c.asked.ruled[w.Name]))
+	isRuled := policy.PortsOf(c.scope.rulePorts[w.Name]...)
+	pieces, other := policy.Partition(slices.Concat(listed, c.scope.rulePorts[w.Name]))
 	// Of a workload that declares no ports, one that no rule names for it stands for the port that it may use.
 	_, usual := policy.Partition(listed)
 	var undeclared []*facts.Line
@@ -79,7 +79,7 @@ func (c *Dialler) workload(w *model.Workload) {
 		case having[piece] != nil:
 		case shown && guessed:
 			named = true
-			c.podLine(l, w.Pods)
+			c.addPodLine(l, w.Pods)
 		default:
 			l.Optional = !guessed || w.Name == model.DNSID || !piece.Has(usual.First, usual.Protocol)
 			l.Unmentioned = !shown || c.servesWithin(w, piece)
@@ -90,7 +90,7 @@ func (c *Dialler) workload(w *model.Workload) {
 	case other.Protocol == "":
 	case guessed && w.Name != model.DNSID:
 		l.IsRest, l.Optional = named, isRuled.Has(usual.First, usual.Protocol)
-		c.podLine(l, w.Pods)
+		c.addPodLine(l, w.Pods)
 	default:
 		l.Unmentioned = true
 		l.Optional = true
@@ -98,8 +98,8 @@ func (c *Dialler) workload(w *model.Workload) {
 	}
 	for _, l := range undeclared {
 		l.Undeclared = true
-		if !l.Unmentioned || c.asked.everyPort {
-			c.podLine(l, w.Pods)
+		if !l.Unmentioned || c.scope.everyPort {
+			c.addPodLine(l, w.Pods)
 		}
 	}
 }
@@ -107,18 +107,18 @@ func (c *Dialler) workload(w *model.Workload) {
 // servesWithin reports whether a piece of the ports that are named for a workload belongs to a range in which it
 // declares a port. The rest of such a range is of no interest.
 func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
-	declared := c.asked.declared[w.Name]
+	declared := c.scope.declaredPorts[w.Name]
 	if slices.Contains(declared, piece) {
 		return true
 	}
-	return !slices.ContainsFunc(c.asked.ports[w.Name], func(named policy.PortRange) bool {
+	return !slices.ContainsFunc(c.scope.namedPorts[w.Name], func(named policy.PortRange) bool {
 		return named.Has(piece.First, piece.Protocol) &&
 			!slices.ContainsFunc(declared, func(d policy.PortRange) bool { return named.Has(d.First, d.Protocol) })
 	})
 }
 
-// podLine dials one port of some Pods of a workload.
-func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
+// addPodLine dials one port of some Pods of a workload.
+func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	w := l.Workload
 	l.Kind, l.Target, l.Object, l.ID = facts.ToPods, "Pods of "+w.ID, w.ID, "Pods of "+w.Name+" "+l.Port.String()
 	if l.Undeclared {
@@ -140,7 +140,7 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 		case c.Cluster.Unknown[p.Node] != "":
 			known[p] = c.onUnknownNode(p)
 		case len(p.Addresses) == 0 && p.DeletionTimestamp == nil && w.Assumed == nil:
-			why := c.why.Unready(p.Pod)
+			why := c.explainer.Unready(p.Pod)
 			known[p] = facts.Because(facts.Unreached, "Pod %s %s", p.Key, why)
 			known[p].Key, known[p].Subject = "Pod "+why, p.Key
 		case len(p.Addresses) > 0 && l.Dialled.Protocol != "":
@@ -159,7 +159,7 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 		}
 	}
 	c.Facts.AddLine(l)
-	c.fromInside(l, dialling{to: to, near: w.Clients, dial: func(from *model.Pod) *facts.Outcome {
+	c.dialFromPods(l, dialSpec{to: to, targetPods: w.Clients, dial: func(from *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}
 		for _, p := range pods {
 			if known[p] != nil {
@@ -179,9 +179,9 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 	if w.Elsewhere {
 		return
 	}
-	c.fromAbsent(l)
+	c.addAbsentClients(l)
 	if !l.Undeclared {
-		c.atHostPorts(l, running)
+		c.dialHostPorts(l, running)
 	}
 	c.fromNetworks(l)
 }
@@ -189,10 +189,10 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 // fromNetworks adds the clients outside the cluster that have a route to the Pods of a line.
 func (c *Dialler) fromNetworks(l *facts.Line) {
 	if l.Workload.Pods[0].Network.HostNetwork {
-		c.asAnybody(l)
+		c.copyOutsideOutcome(l)
 		return
 	}
-	for _, x := range c.outsiders(slices.Concat(c.asked.networks[l.Workload.Name], c.Expect.NetworksTo(l))) {
+	for _, x := range c.outsideClients(slices.Concat(c.scope.networks[l.Workload.Name], c.Expect.NetworksTo(l))) {
 		if x.Client != c.Facts.Anybody {
 			l.Add(x.Client, c.fromNetwork(x, l.To, c.isComputed(l)))
 		} else if routed := c.Facts.ClientByID[model.RoutedID]; routed != nil {
@@ -201,9 +201,9 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 	}
 }
 
-// asAnybody adds the networks that expectations name to a line that treats all clients outside the cluster alike.
-func (c *Dialler) asAnybody(l *facts.Line) {
-	for _, x := range c.outsiders(c.Expect.NetworksTo(l)) {
+// copyOutsideOutcome adds the networks that expectations name to a line that treats all clients outside the cluster alike.
+func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
+	for _, x := range c.outsideClients(c.Expect.NetworksTo(l)) {
 		if x.Client != c.Facts.Anybody {
 			l.Add(x.Client, l.Of(c.Facts.Anybody))
 		}
@@ -213,7 +213,7 @@ func (c *Dialler) asAnybody(l *facts.Line) {
 // isComputed reports whether the sets alone give the facts of a line. No process is known to listen on its port, so
 // a packet would show no more. If something has happened to the switches, only packets can tell.
 func (c *Dialler) isComputed(l *facts.Line) bool {
-	return (l.Undeclared && c.alike()) || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
+	return (l.Undeclared && c.nodesAreUniform()) || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
 }
 
 // Connect adds the connections to the port of a line, in each family that both Pods have.
@@ -225,7 +225,7 @@ func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) 
 		case c.isComputed(l):
 			c.Compute(o, c.Sets.LinkOf(from, d))
 		default:
-			a := c.dialPod(sim.Flow{From: c.socketOf(from)}, from.Address, d)
+			a := c.dialPod(sim.Flow{From: c.sourceOf(from)}, from.Address, d)
 			a.from = from
 			c.Record(o, a)
 		}
@@ -242,7 +242,7 @@ func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) at
 	to := d.Pod
 	f.To, f.Port, f.Proto = d.Addr, d.Port, kube.ProtocolNumber(d.Protocol)
 	a := attempt{flow: f, to: d, probe: lang.Probe{From: from,
-		To: podTarget(to.Address, f.Port, d.Protocol), Flow: lang.FlowOptions{Family: family(f.To, to.Addresses)}}}
+		To: podTarget(to.Address, f.Port, d.Protocol), Flow: lang.FlowOptions{Family: familyOption(f.To, to.Addresses)}}}
 	if f.Next != nil {
 		a.probe.Flow.Next = Ref(f.Next)
 	}
@@ -252,7 +252,7 @@ func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) at
 			if f.From.Node != nil {
 				where = f.From.Node.Name()
 			}
-			a.why = cmp.Or(c.stopped(f, a.Branch), c.byTrace("from "+where+" to "+to.Key, a.probe, a.Branch))
+			a.cause = cmp.Or(c.dropCause(f, a.Branch), c.tracedCause("from "+where+" to "+to.Key, a.probe, a.Branch))
 			break
 		}
 	}
@@ -260,7 +260,7 @@ func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) at
 }
 
 // fromNetwork connects to Pods from outside the cluster, as where the network has routes to them.
-func (c *Dialler) fromNetwork(x outsider, to []model.Destination, computed bool) *facts.Outcome {
+func (c *Dialler) fromNetwork(x outsideClient, to []model.Destination, computed bool) *facts.Outcome {
 	o := &facts.Outcome{}
 	for _, d := range to {
 		switch f, from, ok := x.flow(c, d.Addr); {

@@ -11,7 +11,7 @@ import (
 	"towtank/sim"
 )
 
-func simulated(p *plan.Plan) (out []*plan.Difference) {
+func simulatedDifferences(p *plan.Plan) (out []*plan.Difference) {
 	if p == nil {
 		return nil
 	}
@@ -23,8 +23,8 @@ func simulated(p *plan.Plan) (out []*plan.Difference) {
 	return out
 }
 
-// repair has the switches as they should be in some differences, and as the real ones are in the others.
-func repair(w *sim.World, all []*plan.Difference, repaired map[*plan.Difference]bool) {
+// applyDifferences has the switches as they should be in some differences, and as the real ones are in the others.
+func applyDifferences(w *sim.World, all []*plan.Difference, repaired map[*plan.Difference]bool) {
 	// A flow needs its group, and goes with it.
 	for _, kind := range []datapath.Kind{datapath.KindGroup, datapath.KindFlow} {
 		for _, d := range all {
@@ -41,18 +41,18 @@ func repair(w *sim.World, all []*plan.Difference, repaired map[*plan.Difference]
 
 // Decisive names the differences of real nodes without which a connection would fare otherwise, "" if there are none.
 // The function tries the connection, and reports whether it fares as it does with all of them.
-func Decisive(w *sim.World, p *plan.Plan, same func() bool) string {
-	all := simulated(p)
+func Decisive(w *sim.World, p *plan.Plan, sameResult func() bool) string {
+	all := simulatedDifferences(p)
 	repaired := map[*plan.Difference]bool{}
 	for _, d := range all {
 		repaired[d] = true
 	}
-	defer repair(w, all, nil)
-	repair(w, all, repaired)
-	if len(all) == 0 || same() {
+	defer applyDifferences(w, all, nil)
+	applyDifferences(w, all, repaired)
+	if len(all) == 0 || sameResult() {
 		return ""
 	}
-	if len(all) > maxSingled {
+	if len(all) > maxTestedDifferences {
 		return fmt.Sprintf("the switches differ in %d flows and groups from what their agents should have written",
 			len(all))
 	}
@@ -63,8 +63,8 @@ func Decisive(w *sim.World, p *plan.Plan, same func() bool) string {
 	var names []string
 	for _, d := range slices.Concat(present, missing) {
 		repaired[d] = false
-		repair(w, all, repaired)
-		repaired[d] = same()
+		applyDifferences(w, all, repaired)
+		repaired[d] = sameResult()
 		if repaired[d] {
 			names = append(names, d.String())
 		}
@@ -72,10 +72,10 @@ func Decisive(w *sim.World, p *plan.Plan, same func() bool) string {
 	return strings.Join(names, "; and ")
 }
 
-// stopped is the cause of a connection that a difference of a real node or a policy stops, nil of any other.
-func (c *Dialler) stopped(f sim.Flow, b sim.Branch) *facts.Cause {
+// dropCause is the cause of a connection that a difference of a real node or a policy stops, nil of any other.
+func (c *Dialler) dropCause(f sim.Flow, b sim.Branch) *facts.Cause {
 	if b.Verdict == sim.OK || len(c.differences) == 0 {
-		return c.blocked(b)
+		return c.policyDropCause(b)
 	}
 	why := Decisive(c.World, c.Plan, func() bool {
 		now := c.dial(f)
@@ -85,18 +85,18 @@ func (c *Dialler) stopped(f sim.Flow, b sim.Branch) *facts.Cause {
 			})
 	})
 	if why == "" {
-		return c.blocked(b)
+		return c.policyDropCause(b)
 	}
 	return facts.Because(facts.Unreached, "%s", why)
 }
 
-// alike reports whether nodes are taken to treat Pods alike: nothing has happened to any.
-func (c *Dialler) alike() bool { return c.Plan != nil && len(c.differences) == 0 }
+// nodesAreUniform reports whether nodes are taken to treat Pods alike: nothing has happened to any.
+func (c *Dialler) nodesAreUniform() bool { return c.Plan != nil && len(c.differences) == 0 }
 
-// differs reports whether the switch of a node is not as its agent has written it.
-func (c *Dialler) differs(node string) bool {
+// hasDifferences reports whether the switch of a node is not as its agent has written it.
+func (c *Dialler) hasDifferences(node string) bool {
 	return slices.ContainsFunc(c.differences, func(d *plan.Difference) bool { return d.Node == node })
 }
 
-// maxSingled is among how many differences of real nodes the decisive ones are looked for.
-const maxSingled = 30
+// maxTestedDifferences is among how many differences of real nodes the decisive ones are looked for.
+const maxTestedDifferences = 30

@@ -31,13 +31,13 @@ type resolver struct {
 	// splits and byNode are as in dialling.
 	splits []bitset.Set
 	byNode bool
-	// cutOff is set if its Pods may not reach the servers that know the names outside the cluster.
-	cutOff *facts.Cause
+	// upstreamDoubt is set if its Pods may not reach the servers that know the names outside the cluster.
+	upstreamDoubt *facts.Cause
 
-	queries   map[*model.Pod]*facts.Outcome
-	latest    map[*model.Pod]*names.Domain
-	published map[*names.Domain]bool
-	received  netpol.Answers
+	queries    map[*model.Pod]*facts.Outcome
+	lastLookup map[*model.Pod]*names.Domain
+	published  map[*names.Domain]bool
+	received   netpol.Answers
 }
 
 // resolver finds the cluster's DNS, and adds its Service if the input lacks it.
@@ -45,7 +45,7 @@ func (c *Dialler) resolver() *resolver {
 	if c.dns != nil {
 		return c.dns
 	}
-	r := &resolver{queries: map[*model.Pod]*facts.Outcome{}, latest: map[*model.Pod]*names.Domain{},
+	r := &resolver{queries: map[*model.Pod]*facts.Outcome{}, lastLookup: map[*model.Pod]*names.Domain{},
 		published: map[*names.Domain]bool{}}
 	c.dns = r
 	c.Cluster.Policies.WithNames(r.received.Sure)
@@ -64,7 +64,7 @@ func (c *Dialler) resolver() *resolver {
 	case r.service != nil:
 		c.Facts.Assumptions = append(c.Facts.Assumptions, "Pods look up domain names at Service "+model.Key(r.service))
 		r.byNode = ptr.Deref(r.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
-	case len(servers) > 0 && c.alike():
+	case len(servers) > 0 && c.nodesAreUniform():
 		c.assumeDNSService(servers)
 		r.service = c.findDNSService()
 	}
@@ -89,7 +89,7 @@ func (c *Dialler) resolver() *resolver {
 			servers = lists.Union(servers, server)
 		}
 	}
-	r.cutOff = c.findUpstream(servers)
+	r.upstreamDoubt = c.checkUpstream(servers)
 	var others, overTCP bitset.Set
 	for _, p := range c.Cluster.Senders {
 		if c.usesOtherResolver(p) {
@@ -139,19 +139,19 @@ func (r *resolver) trusts(svc *corev1.Service) bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return hasResolverName(svc, text) })
 }
 
-// hasRivals reports whether the agents trust other servers than the cluster's DNS, which Pods may use instead.
-func (r *resolver) hasRivals() bool {
+// trustsOtherServers reports whether the agents trust other servers than the cluster's DNS, which Pods may use instead.
+func (r *resolver) trustsOtherServers() bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return !hasResolverName(r.service, text) })
 }
 
-func otherResolver() *facts.Cause {
+func otherResolverDoubt() *facts.Cause {
 	return facts.Because(facts.Unknown,
 		"The client does not use the cluster's DNS (dnsPolicy), so its lookups are not "+
 			"simulated. Rules with domainNames count only the answers of the agents' resolvers")
 }
 
-// untrusted returns why the agents may ignore the answers that a Pod gets, or nil.
-func (c *Dialler) untrusted(p *model.Pod) *facts.Cause {
+// untrustedDoubt returns why the agents may ignore the answers that a Pod gets, or nil.
+func (c *Dialler) untrustedDoubt(p *model.Pod) *facts.Cause {
 	const advice = "which is not in the agents' setting resolvers, so its answers allow nothing. Add it there, and " +
 		"add Towtank's ConfigMap to the input"
 	r := c.resolver()
@@ -159,20 +159,20 @@ func (c *Dialler) untrusted(p *model.Pod) *facts.Cause {
 	isUntrusted := func(a netip.Addr) bool { return !slices.Contains(r.trusted, a.String()) }
 	switch servers := p.Input.Resolvers; {
 	case c.usesOtherResolver(p) && (len(servers) == 0 || slices.ContainsFunc(servers, isUntrusted)):
-		return otherResolver()
+		return otherResolverDoubt()
 	case c.usesOtherResolver(p), r.service == nil:
 	case cache.IsValid() && !hasResolverName(r.service, cache.String()) && isUntrusted(cache):
 		return facts.Because(facts.Unknown, "The client may ask NodeLocal DNSCache at %s, %s", cache, advice)
 	case !r.trusts(r.service):
 		return facts.Because(facts.Unknown, "The client probably asks Service %s, %s", model.Key(r.service), advice)
 	default:
-		return c.cacheIsBlocked(p)
+		return c.blockedCacheDoubt(p)
 	}
 	return nil
 }
 
-// cacheIsBlocked returns a doubt if the input has NodeLocal DNSCache, and policies keep a Pod from it, or else nil.
-func (c *Dialler) cacheIsBlocked(p *model.Pod) *facts.Cause {
+// blockedCacheDoubt returns a doubt if the input has NodeLocal DNSCache, and policies keep a Pod from it, or else nil.
+func (c *Dialler) blockedCacheDoubt(p *model.Pod) *facts.Cause {
 	cache := c.Plan.DNSCache
 	if !cache.IsValid() || c.Cluster.IsServiceAddress(cache) || p.Allows(cache, model.DNSPorts[0]) {
 		return nil

@@ -15,13 +15,13 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// routes adds a line for each Ingress and each route of the Gateway API. No controller runs here: a route works if its
+// addRouteLines adds a line for each Ingress and each route of the Gateway API. No controller runs here: a route works if its
 // Services have the ports that it names, and policies let a controller reach their Pods.
-func (c *Dialler) routes() {
+func (c *Dialler) addRouteLines() {
 	if c.Plan == nil || c.Facts.Anybody == nil {
 		return
 	}
-	c.callers(facts.ToRoute, c.Plan.Backends, c.Facts.Anybody, func(b plan.Backend) *facts.Outcome {
+	c.addBackendLines(facts.ToRoute, c.Plan.Backends, c.Facts.Anybody, func(b plan.Backend) *facts.Outcome {
 		protocol := corev1.ProtocolTCP
 		if strings.HasPrefix(b.Of, "UDPRoute ") {
 			protocol = corev1.ProtocolUDP
@@ -40,7 +40,7 @@ func (c *Dialler) routes() {
 			o = c.fromControllers(route, sp)
 		}
 		if route.Doubt != "" && o.Passed {
-			uncertain(o, c.Sets.Once("It is not known whether a Gateway accepts %s: %s", b.Of, route.Doubt))
+			addDoubt(o, c.Sets.Once("It is not known whether a Gateway accepts %s: %s", b.Of, route.Doubt))
 		}
 		return o
 	})
@@ -74,12 +74,12 @@ func (c *Dialler) LeadsNowhere(sp *facts.ServicePort) *facts.Cause {
 	}) {
 		return nil
 	}
-	return c.closed(sp, all[0].Pod, all[0].Port, true)
+	return c.closedPortCause(sp, all[0].Pod, all[0].Port, true)
 }
 
-// webhooks adds a line for each webhook and APIService whose Service is in the input. The API server is no Pod, and
+// addWebhookLines adds a line for each webhook and APIService whose Service is in the input. The API server is no Pod, and
 // dials from another machine than the Pod's.
-func (c *Dialler) webhooks() {
+func (c *Dialler) addWebhookLines() {
 	if c.Plan == nil {
 		return
 	}
@@ -91,7 +91,7 @@ func (c *Dialler) webhooks() {
 	}
 	caller := c.Facts.AddClient(&model.Client{Kind: model.FromAPIServer, ID: model.APIServerID,
 		Title: "the API server"})
-	c.callers(facts.ToWebhook, called, caller, func(b plan.Backend) *facts.Outcome {
+	c.addBackendLines(facts.ToWebhook, called, caller, func(b plan.Backend) *facts.Outcome {
 		sp, why := c.portOf(b, corev1.ProtocolTCP)
 		why = cmp.Or(why, c.LeadsNowhere(sp))
 		if why != nil || sp == nil {
@@ -100,7 +100,7 @@ func (c *Dialler) webhooks() {
 		o := &facts.Outcome{}
 		for _, d := range sp.Destinations() {
 			if p := d.Pod; p != nil && c.Cluster.Unknown[p.Node] == "" {
-				if a, ok := c.fromAnotherNode(d); ok && (a.why == nil || a.why.Verdict == facts.Blocked) {
+				if a, ok := c.fromAnotherNode(d); ok && (a.cause == nil || a.cause.Verdict == facts.Blocked) {
 					c.Record(o, a)
 				}
 			}
@@ -112,8 +112,8 @@ func (c *Dialler) webhooks() {
 	})
 }
 
-// callers adds a line for each object that has backends, with what a client makes of them all.
-func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
+// addBackendLines adds a line for each object that has backends, with what a client makes of them all.
+func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
 	dial func(plan.Backend) *facts.Outcome) {
 	var order []*facts.Line
 	lines := map[string]*facts.Line{}
@@ -136,7 +136,7 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 			lead = sp.Lead()
 		}
 		l.Backends = lists.Union(l.Backends, lead.Backends...)
-		addLead(l, b.Matches, lead)
+		addRouting(l, b.Matches, lead)
 		outcomes[l] = append(outcomes[l], dial(b))
 	}
 	for _, l := range order {
@@ -150,13 +150,13 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 			}
 		}
 		l.Add(from, o)
-		c.asAnybody(l)
+		c.copyOutsideOutcome(l)
 		c.Facts.AddLine(l)
 	}
 }
 
-// addLead notes that some requests of a line go to a backend. A webhook has no matches.
-func addLead(l *facts.Line, matches []plan.Match, to facts.Lead) {
+// addRouting notes that some requests of a line go to a backend. A webhook has no matches.
+func addRouting(l *facts.Line, matches []plan.Match, to facts.Lead) {
 	if matches == nil {
 		matches = []plan.Match{{}}
 	}

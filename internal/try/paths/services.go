@@ -66,19 +66,19 @@ func (c *Dialler) dialServices() {
 		}
 		c.Facts.ServiceAt[model.Key(o)] = svc
 		if c.Cluster.Tried(o.Namespace) {
-			c.service(svc)
+			c.addServiceLines(svc)
 		}
 	}
 }
 
-// service adds a line for each port of a Service, or one for all if it has only a name.
-func (c *Dialler) service(svc *facts.Service) {
-	related := c.related(svc)
+// addServiceLines adds a line for each port of a Service, or one for all if it has only a name.
+func (c *Dialler) addServiceLines(svc *facts.Service) {
+	related := c.relatedObjects(svc)
 	why := c.withoutAddress(svc)
 	if why == nil {
 		for _, sp := range svc.Ports {
 			sp.Unready = c.neverReady(sp)
-			l := c.servicePort(sp, related)
+			l := c.servicePortLine(sp, related)
 			svc.Lines = append(svc.Lines, l)
 			c.Facts.AddLine(l)
 		}
@@ -104,8 +104,8 @@ func (c *Dialler) service(svc *facts.Service) {
 
 func portKey(name string, protocol corev1.Protocol) string { return name + "/" + string(protocol) }
 
-// related returns the objects that decide where a Service leads.
-func (c *Dialler) related(svc *facts.Service) []string {
+// relatedObjects returns the objects that decide where a Service leads.
+func (c *Dialler) relatedObjects(svc *facts.Service) []string {
 	out := []string{svc.ID, "Endpoints " + model.Key(svc),
 		"ExternalIPPool " + svc.Annotations[serviceip.PoolAnnotation]}
 	seen := map[*model.Workload]bool{}
@@ -154,7 +154,7 @@ func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, 
 	}
 	why.Text = func() string {
 		return fmt.Sprintf("%s %s: %s", svc.ID, how, cmp.Or(c.mismatch(svc, port, index),
-			c.why.WithoutEndpoint(svc.Service, port)))
+			c.explainer.WithoutEndpoint(svc.Service, port)))
 	}
 	return why
 }
@@ -258,15 +258,15 @@ func (c *Dialler) onUnknownNode(p *model.Pod) *facts.Cause {
 	return why
 }
 
-// family returns the option by which a probe dials an address that is not the first of its target.
-func family(ip netip.Addr, all []netip.Addr) string {
+// familyOption returns the option by which a probe dials an address that is not the first of its target.
+func familyOption(ip netip.Addr, all []netip.Addr) string {
 	if len(all) == 0 || all[0].Is6() == ip.Is6() {
 		return ""
 	}
 	return map[bool]string{false: "v4", true: "v6"}[ip.Is6()]
 }
 
-func (c *Dialler) servicePort(sp *facts.ServicePort, related []string) *facts.Line {
+func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *facts.Line {
 	to := sp.Target(lang.AddrService)
 	port := policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
 	l := &facts.Line{Kind: facts.ToService, Target: sp.ID + ":" + port.String(), Object: sp.ID, Name: model.Key(sp),
@@ -275,21 +275,21 @@ func (c *Dialler) servicePort(sp *facts.ServicePort, related []string) *facts.Li
 	l.ID = l.Target
 	local := ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 	ips := model.Addresses(sp.Spec.ClusterIPs)
-	var lucky bitset.Set
-	var luck *facts.Cause
+	var uncertainClients bitset.Set
+	var doubt *facts.Cause
 	if local && sp.Unready == nil {
-		lucky, luck = c.byLuck(sp)
+		uncertainClients, doubt = c.placementDoubt(sp)
 	}
-	c.fromInside(l, dialling{to: sp.Destinations(), near: sp.Pods, byNode: local || sp.Hinted || sp.Nested,
-		splits: []bitset.Set{lucky}, dial: func(p *model.Pod) *facts.Outcome {
-			if lucky.Has(p.Index) {
-				return &facts.Outcome{Tried: 1, Passed: true, Doubts: []*facts.Cause{luck}}
+	c.dialFromPods(l, dialSpec{to: sp.Destinations(), targetPods: sp.Pods, byNode: local || sp.Hinted || sp.Nested,
+		splits: []bitset.Set{uncertainClients}, dial: func(p *model.Pod) *facts.Outcome {
+			if uncertainClients.Has(p.Index) {
+				return &facts.Outcome{Tried: 1, Passed: true, Doubts: []*facts.Cause{doubt}}
 			}
 			var ways []*facts.Outcome
 			for _, ip := range ips {
 				if p.HasFamily(ip) {
-					probe := lang.Probe{From: p.Address, To: to, Flow: lang.FlowOptions{Family: family(ip, ips)}}
-					f := sim.Flow{From: c.socketOf(p), To: ip, Port: to.Port}
+					probe := lang.Probe{From: p.Address, To: to, Flow: lang.FlowOptions{Family: familyOption(ip, ips)}}
+					f := sim.Flow{From: c.sourceOf(p), To: ip, Port: to.Port}
 					ways = append(ways, c.dialService(sp, attempt{from: p, flow: f, probe: probe, onNode: local},
 						p.Node))
 				}
@@ -301,12 +301,12 @@ func (c *Dialler) servicePort(sp *facts.ServicePort, related []string) *facts.Li
 			}
 			return facts.Merge(ways)
 		}})
-	named := slices.Concat(c.Expect.NetworksTo(l), c.asked.networks[sp.ID])
+	named := slices.Concat(c.Expect.NetworksTo(l), c.scope.networks[sp.ID])
 	for _, b := range l.Backends {
-		named = append(named, c.asked.networks[b.Of.Name]...)
+		named = append(named, c.scope.networks[b.Of.Name]...)
 	}
-	for _, x := range c.outsiders(named) {
-		l.Add(x.Client, c.fromOutside(entering{sp, x}, l))
+	for _, x := range c.outsideClients(named) {
+		l.Add(x.Client, c.fromOutside(serviceEntry{sp, x}, l))
 	}
 	return l
 }
@@ -332,7 +332,7 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		answered := b.Verdict == sim.OK &&
 			(c.Plan == nil || c.Cluster.NodeNameAt[b.At.Addr()] == "" ||
 				c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}])
-		why := c.stopped(f, b)
+		why := c.dropCause(f, b)
 		shown := probe
 		switch {
 		case why != nil:
@@ -356,10 +356,10 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 			why = sp.Foreign // the host that answers is made up
 		case answered:
 		case p != nil && b.Verdict != sim.Drop:
-			why = c.closed(sp, p, b.At.Port(), isEndpoint)
+			why = c.closedPortCause(sp, p, b.At.Port(), isEndpoint)
 			if len(branches) > 1 && probe.From.Kind == lang.AddrPod { // no probe of the Service is sure to come there
 				shown = lang.Probe{From: probe.From, To: podTarget(p.Address, b.At.Port(), sp.Port.Protocol),
-					Flow: lang.FlowOptions{Family: family(f.To, p.Addresses)}}
+					Flow: lang.FlowOptions{Family: familyOption(f.To, p.Addresses)}}
 			}
 		case c.Plan != nil && c.Cluster.NodeNameAt[b.At.Addr()] != "" && isEndpoint:
 			why = facts.Because(facts.Unknown, "%s leads to %s, a process of a node that is no Pod: not tested", sp.ID,
@@ -372,14 +372,14 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		case sp.Foreign != nil:
 			why = sp.Foreign
 		default:
-			why = c.byTrace(probe.To.String(), probe, b)
+			why = c.tracedCause(probe.To.String(), probe, b)
 		}
 		if why == sp.Foreign && why != nil && why.Leaves && !b.At.IsValid() {
 			b.At = sp.Beyond
 		}
-		a.Branch, a.to, a.probe, a.why = b, c.arrival(b, sp.Port.Protocol), shown, why
+		a.Branch, a.to, a.probe, a.cause = b, c.arrival(b, sp.Port.Protocol), shown, why
 		a.to.Pod = cmp.Or(sp.At[a.to.At()], a.to.Pod)
-		a.closed = c.wouldFail(sp, a.to)
+		a.causeIfAllowed = c.causeIfAllowed(sp, a.to)
 		failed := o.Failed
 		c.Record(o, a)
 		answered = answered && o.Failed == failed
@@ -395,8 +395,8 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 	return o
 }
 
-// closed is the cause where a Service leads to a port of a Pod at which nobody listens. It names the field to change.
-func (c *Dialler) closed(sp *facts.ServicePort, p *model.Pod, port uint16, isEndpoint bool) *facts.Cause {
+// closedPortCause is the cause where a Service leads to a port of a Pod at which nobody listens. It names the field to change.
+func (c *Dialler) closedPortCause(sp *facts.ServicePort, p *model.Pod, port uint16, isEndpoint bool) *facts.Cause {
 	return &facts.Cause{Verdict: facts.Unreached, Key: fmt.Sprint(sp.ID, sp.Index, " closed at ", p.Of.ID),
 		Subject: p.Key,
 		Text: func() string {
@@ -433,13 +433,13 @@ func (c *Dialler) closed(sp *facts.ServicePort, p *model.Pod, port uint16, isEnd
 		}}
 }
 
-// wouldFail returns why an endpoint would not answer if policies let a connection through, or nil.
-func (c *Dialler) wouldFail(sp *facts.ServicePort, d model.Destination) *facts.Cause {
+// causeIfAllowed returns why an endpoint would not answer if policies let a connection through, or nil.
+func (c *Dialler) causeIfAllowed(sp *facts.ServicePort, d model.Destination) *facts.Cause {
 	switch p := d.Pod; {
 	case p == nil:
 		return sp.Foreign
 	case model.Serves(p, d.Port, d.Protocol), c.Listening[Listener{p.Of.Name, policy.Port(d.Port, d.Protocol)}]:
 		return nil
 	}
-	return c.closed(sp, d.Pod, d.Port, true)
+	return c.closedPortCause(sp, d.Pod, d.Port, true)
 }

@@ -30,18 +30,18 @@ func Survey(clusters ...*Dialler) error {
 	every := func(is func(*Dialler) bool) bool {
 		return !slices.ContainsFunc(clusters, func(c *Dialler) bool { return !is(c) })
 	}
-	q := &asked{ports: map[string][]policy.PortRange{}, declared: map[string][]policy.PortRange{},
-		networks: map[string][]netip.Prefix{},
-		ruled:    map[string][]policy.PortRange{}, everyPort: first.Expect != nil || len(clusters) > 1}
+	scope := &surveyScope{namedPorts: map[string][]policy.PortRange{}, declaredPorts: map[string][]policy.PortRange{},
+		networks:  map[string][]netip.Prefix{},
+		rulePorts: map[string][]policy.PortRange{}, everyPort: first.Expect != nil || len(clusters) > 1}
 	planned := every(func(c *Dialler) bool { return c.Plan != nil && len(c.Nodes) > 0 && c.Outside != nil })
-	q.policies = !every(func(c *Dialler) bool {
+	scope.hasPolicies = !every(func(c *Dialler) bool {
 		return c.Cluster.Policies == nil && (c.Plan == nil || c.Plan.Foreign == nil)
 	})
 	// Time passes while Pods start, in which agents would repair the differences of a bundle.
-	if planned && (q.policies || first.Expect != nil) && every((*Dialler).alike) {
-		pods, beyond := model.FindNeighbours(censuses(clusters), first.Expect != nil)
+	if planned && (scope.hasPolicies || first.Expect != nil) && every((*Dialler).nodesAreUniform) {
+		pods, beyond := model.FindNeighbours(modelsOf(clusters), first.Expect != nil)
 		for _, c := range clusters {
-			c.Cluster.Across = q.policies
+			c.Cluster.Across = scope.hasPolicies
 			c.Facts.NotAssumed += beyond
 			if c.Expect == nil {
 				c.MoveIn(pods...)
@@ -52,13 +52,13 @@ func Survey(clusters ...*Dialler) error {
 	}
 	rules := first.Expect.Rules()
 	for _, c := range clusters {
-		c.ask(q)
-		q.egress = q.egress || c.Cluster.RestrictsEgress() || c.Cluster.ExitNetworks() != nil
+		c.extendScope(scope)
+		scope.testsEgress = scope.testsEgress || c.Cluster.RestrictsEgress() || c.Cluster.ExitNetworks() != nil
 		rules[policy.Egress] = append(rules[policy.Egress], c.Cluster.ExitNetworks()...)
 		for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
 			if admitted := sourceRanges(svc); !admitted.IsEmpty() {
 				id := "Service " + model.Key(svc)
-				q.networks[id] = append(q.networks[id], admitted.Prefixes()...)
+				scope.networks[id] = append(scope.networks[id], admitted.Prefixes()...)
 				rules[policy.Ingress] = append(rules[policy.Ingress], &policy.Rule{Networks: admitted})
 			}
 		}
@@ -66,22 +66,22 @@ func Survey(clusters ...*Dialler) error {
 			rules[d] = append(rules[d], c.Cluster.Rules(policy.Direction(d))...)
 		}
 	}
-	q.egress = planned && (q.egress || first.Expect != nil)
-	if planned && q.policies {
-		q.absent = model.FindAbsent(censuses(clusters), q.everyPort)
+	scope.testsEgress = planned && (scope.testsEgress || first.Expect != nil)
+	if planned && scope.hasPolicies {
+		scope.absent = model.FindAbsent(modelsOf(clusters), scope.everyPort)
 	}
 	var regions []*model.Region
-	if planned && (q.egress ||
+	if planned && (scope.testsEgress ||
 		slices.ContainsFunc(rules[policy.Ingress], func(r *policy.Rule) bool { return !r.Networks.IsEmpty() })) {
-		regions = model.FindRegions(censuses(clusters), rules)
+		regions = model.FindRegions(modelsOf(clusters), rules)
 	}
-	if q.egress {
-		findDomains(q, clusters, rules[policy.Egress], regions)
+	if scope.testsEgress {
+		findDomains(scope, clusters, rules[policy.Egress], regions)
 	}
 	for _, c := range clusters {
-		c.asked = q
-		c.Facts.Domains = q.domains
-		c.Facts.HasPolicies = q.policies
+		c.scope = scope
+		c.Facts.Domains = scope.domains
+		c.Facts.HasPolicies = scope.hasPolicies
 		if regions != nil {
 			c.connectInternet(regions)
 		}
@@ -101,31 +101,31 @@ func Survey(clusters ...*Dialler) error {
 	return nil
 }
 
-// asked is what the policies of all clusters name, so that each is dialled alike. The maps are by a workload's name.
-type asked struct {
-	// policies is set if there are any, and egress if connections that leave are worth telling apart.
-	policies, egress bool
+// surveyScope is what the policies of all clusters name, so that each is dialled alike. The maps are by a workload's name.
+type surveyScope struct {
+	// hasPolicies is set if there are any, and egress if connections that leave are worth telling apart.
+	hasPolicies, testsEgress bool
 	// singlePods is set if a policy selects Pods of a StatefulSet one by one.
 	singlePods bool
-	// ports are those that rules name, and declared those that the Pods do.
-	ports, declared map[string][]policy.PortRange
+	// namedPorts are those that rules name, and declared those that the Pods do.
+	namedPorts, declaredPorts map[string][]policy.PortRange
 	// networks are those that ingress rules name, and by the ID of a Service those that its load balancer admits.
 	networks map[string][]netip.Prefix
 	domains  []*names.Domain
 	// everyPort is set if the lines of a workload must cover all its ports. ruled then has the ports of all rules that
 	// may apply to it.
 	everyPort bool
-	ruled     map[string][]policy.PortRange
+	rulePorts map[string][]policy.PortRange
 	absent    model.AbsentPods
 }
 
-func (c *Dialler) ask(q *asked) {
-	q.singlePods = q.singlePods || c.Cluster.SinglePods
+func (c *Dialler) extendScope(scope *surveyScope) {
+	scope.singlePods = scope.singlePods || c.Cluster.SinglePods
 	for _, w := range c.Cluster.Workloads {
 		var ports, ruled []policy.PortRange
 		for _, r := range w.IngressRules() {
 			ports = append(ports, r.Ports...)
-			q.networks[w.Name] = append(q.networks[w.Name], r.Networks.Prefixes()...)
+			scope.networks[w.Name] = append(scope.networks[w.Name], r.Networks.Prefixes()...)
 		}
 		seen := map[*model.ExitRule]bool{}
 		for _, p := range w.Pods {
@@ -140,18 +140,18 @@ func (c *Dialler) ask(q *asked) {
 					ports = append(ports, x.Ports...)
 				}
 			}
-			if q.everyPort {
+			if scope.everyPort {
 				ruled = append(ruled, c.portsByAddress(p, seen)...)
 			}
 		}
-		q.ports[w.Name] = append(q.ports[w.Name], ports...)
-		if q.everyPort {
-			q.ruled[w.Name] = slices.Concat(q.ruled[w.Name], ports, ruled)
+		scope.namedPorts[w.Name] = append(scope.namedPorts[w.Name], ports...)
+		if scope.everyPort {
+			scope.rulePorts[w.Name] = slices.Concat(scope.rulePorts[w.Name], ports, ruled)
 		}
 		for _, port := range w.Pods[0].Ports {
-			q.declared[w.Name] = append(q.declared[w.Name], policy.Port(port.Port, port.Protocol))
+			scope.declaredPorts[w.Name] = append(scope.declaredPorts[w.Name], policy.Port(port.Port, port.Protocol))
 		}
-		q.ports[w.Name] = append(q.ports[w.Name], c.Expect.PortsTo(w)...)
+		scope.namedPorts[w.Name] = append(scope.namedPorts[w.Name], c.Expect.PortsTo(w)...)
 	}
 }
 
@@ -185,7 +185,7 @@ func (c *Dialler) findFacts() {
 		c.Facts.AddClient(&model.Client{Kind: model.FromRouted, ID: model.RoutedID,
 			Title: "outside hosts with a route to Pods"})
 	}
-	c.meetOutside()
+	c.resolveOutsideMACs()
 	c.dialServices()
 	c.servedBy = map[*model.Workload][]facts.Part{}
 	c.Facts.Exposed = map[*model.Workload]bool{}
@@ -194,11 +194,11 @@ func (c *Dialler) findFacts() {
 			c.servedBy[b.Of] = append(c.servedBy[b.Of], facts.Part{Line: l, Backend: &l.Backends[i]})
 		}
 	}
-	c.routes()
-	c.webhooks()
+	c.addRouteLines()
+	c.addWebhookLines()
 	for _, w := range c.Cluster.Workloads {
 		if w.Assumed == nil || w.Assumed.Server {
-			c.workload(w)
+			c.addWorkloadLines(w)
 		}
 	}
 	for _, l := range c.Facts.Lines {
@@ -209,10 +209,10 @@ func (c *Dialler) findFacts() {
 			}
 		}
 	}
-	c.toAbsent()
-	c.apiServer()
+	c.addAbsentServers()
+	c.addAPIServerLine()
 	c.dialDomains()
-	c.egress()
+	c.addOutsideLines()
 	c.findIdleEgresses()
 	c.findNeeds()
 	c.findLookups()

@@ -17,9 +17,9 @@ import (
 
 var dnsOverTLS = policy.Port(853, corev1.ProtocolTCP)
 
-// findUpstream returns a doubt if policies keep a Pod of the cluster's DNS from every server outside the cluster, or
+// checkUpstream returns a doubt if policies keep a Pod of the cluster's DNS from every server outside the cluster, or
 // else nil. If they leave it only some networks, it notes the assumption that its upstream server is there.
-func (c *Dialler) findUpstream(servers []*model.Pod) *facts.Cause {
+func (c *Dialler) checkUpstream(servers []*model.Pod) *facts.Cause {
 	servers = slices.DeleteFunc(servers, func(p *model.Pod) bool { return !c.Cluster.Restricted.Has(p.Index) })
 	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache asks the upstream servers itself
 		return nil
@@ -65,7 +65,7 @@ func (c *Dialler) tcpIsBlocked(p *model.Pod) bool {
 	}
 	f.Proto = packet.ProtoTCP
 	for _, b := range c.dial(f) {
-		if why := c.stopped(f, b); why != nil && len(why.Policies) > 0 {
+		if why := c.dropCause(f, b); why != nil && len(why.Policies) > 0 {
 			return true
 		}
 	}

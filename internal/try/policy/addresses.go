@@ -109,13 +109,13 @@ type Networks struct {
 	exact, coarse AddrSet
 }
 
-// widestHosts is, by family, the length of the widest prefix that is assumed to name machines and not a Pod network.
-var widestHosts = [2]int{21, 64}
+// minHostPrefixLen is, by family, the length of the widest prefix that is assumed to name machines and not a Pod network.
+var minHostPrefixLen = [2]int{21, 64}
 
 // NetworksOf returns the addresses of some blocks.
 func NetworksOf(blocks ...Block) Networks {
 	var exact, coarse []spans[bound]
-	isNarrow := func(p netip.Prefix) bool { return p.Bits() >= widestHosts[Family(p.Addr())] }
+	isNarrow := func(p netip.Prefix) bool { return p.Bits() >= minHostPrefixLen[Family(p.Addr())] }
 	for _, b := range blocks {
 		all := AddrsOf(b.CIDR)
 		exact = append(exact, all.Subtract(AddrsOf(b.Except...)).spans)

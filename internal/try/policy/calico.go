@@ -25,7 +25,7 @@ func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 		Types                             []string
 		Ingress, Egress                   []json.RawMessage
 	}
-	if !decodes(data, &spec) || cmp.Or(spec.Tier, "default") != "default" {
+	if !decodeStrict(data, &spec) || cmp.Or(spec.Tier, "default") != "default" {
 		return nil
 	}
 	priority := int32(math.MaxInt32)
@@ -69,7 +69,7 @@ func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 			Services                    *service
 		}
 	}
-	ok := decodes(data, &given)
+	ok := decodeStrict(data, &given)
 	peer := given.Source
 	own := given.Destination
 	ports := given.Destination.Ports
@@ -115,11 +115,11 @@ func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 
 // calicoSelectors returns the alternatives of two selectors that must both match, or nil if they are not understood.
 func (o Origin) calicoSelectors(namespace, pods, namespaces string) (out []*Selector) {
-	const most = 64
+	const maxSelectors = 64
 	for _, ofPod := range calicoTerms(pods, false) {
 		for _, ofNamespace := range calicoTerms(namespaces, true) {
 			s := o.selector(namespace, slices.Concat(ofPod, ofNamespace))
-			if s == nil || len(out) == most {
+			if s == nil || len(out) == maxSelectors {
 				return nil
 			}
 			out = append(out, s)
@@ -153,9 +153,9 @@ var (
 
 // calicoTerms understands all, has, ==, !=, in and not in, joined by && and || without parentheses. It returns the
 // terms of each alternative, or nil.
-func calicoTerms(text string, ofNamespace bool) (out [][]term) {
+func calicoTerms(text string, ofNamespace bool) (out [][]labelTerm) {
 	for alternative := range strings.SplitSeq(cmp.Or(text, "all()"), "||") {
-		var all []term
+		var all []labelTerm
 		for text := range strings.SplitSeq(alternative, "&&") {
 			text = strings.TrimSpace(text)
 			if text == "all()" {
@@ -185,17 +185,17 @@ func IsCalicoSelectorUnderstood(text string, ofNamespace bool) bool {
 }
 
 // calicoTerm returns the zero value for a text that is not understood.
-func calicoTerm(text string) (t term) {
+func calicoTerm(text string) (t labelTerm) {
 	if m := calicoHas.FindStringSubmatch(text); m != nil && m[1] == "!" {
-		return term{key: m[2], op: selection.DoesNotExist}
+		return labelTerm{key: m[2], op: selection.DoesNotExist}
 	} else if m != nil {
-		return term{key: m[2], op: selection.Exists}
+		return labelTerm{key: m[2], op: selection.Exists}
 	}
 	m := append(calicoEquals.FindStringSubmatch(text), calicoIn.FindStringSubmatch(text)...)
 	if m == nil {
 		return t
 	}
-	t = term{key: m[1], op: selection.NotIn}
+	t = labelTerm{key: m[1], op: selection.NotIn}
 	for value := range strings.SplitSeq(m[3], ",") {
 		t.values = append(t.values, strings.Trim(strings.TrimSpace(value), `'"`))
 	}

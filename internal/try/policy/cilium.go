@@ -22,34 +22,34 @@ func OfCilium(o Origin, data []byte) []*Policy {
 		EnableDefaultDeny                        struct{ Ingress, Egress *bool }
 		Description, Labels                      any
 	}
-	if !decodes(data, &spec) || spec.EndpointSelector == nil {
+	if !decodeStrict(data, &spec) || spec.EndpointSelector == nil {
 		return nil
 	}
 	subject := o.ciliumSelector(*spec.EndpointSelector)
 	if subject == nil || subject.Namespace != o.Namespace {
 		return nil
 	}
-	var allowsRest [2]bool
+	var noDefaultDeny [2]bool
 	counts := []int{len(spec.Ingress) + len(spec.IngressDeny), len(spec.Egress) + len(spec.EgressDeny)}
 	for d, enabled := range []*bool{spec.EnableDefaultDeny.Ingress, spec.EnableDefaultDeny.Egress} {
 		if enabled != nil && *enabled && counts[d] == 0 {
 			return nil
 		}
-		allowsRest[d] = enabled != nil && !*enabled
+		noDefaultDeny[d] = enabled != nil && !*enabled
 	}
 	var out []*Policy
 	for action, rules := range [][2][]json.RawMessage{
 		Allow: {spec.Ingress, spec.Egress}, Deny: {spec.IngressDeny, spec.EgressDeny},
 	} {
 		p := o.policy(subject, -int32(action))
-		p.allowsRest = allowsRest
+		p.noDefaultDeny = noDefaultDeny
 		for d := range rules {
 			for _, data := range rules[d] {
 				if affectsOtherRules(data) {
 					return nil
 				}
 				r, blocks := o.ciliumRule(Direction(d), data)
-				if allowsRest[d] && (r == nil || r.Conditional) {
+				if noDefaultDeny[d] && (r == nil || r.Conditional) {
 					return nil // its proxy may still refuse requests
 				}
 				p.addComputed(Direction(d), Action(action), r, blocks)
@@ -83,15 +83,15 @@ var operators = map[metav1.LabelSelectorOperator]selection.Operator{
 
 // ciliumSelector is limited to the namespace of the policy, unless it mentions namespaces.
 func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
-	var terms []term
+	var terms []labelTerm
 	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
-		terms = append(terms, term{key: key, op: selection.Equals, values: []string{s.MatchLabels[key]}})
+		terms = append(terms, labelTerm{key: key, op: selection.Equals, values: []string{s.MatchLabels[key]}})
 	}
 	for _, e := range s.MatchExpressions {
-		terms = append(terms, term{key: e.Key, op: operators[e.Operator], values: e.Values})
+		terms = append(terms, labelTerm{key: e.Key, op: operators[e.Operator], values: e.Values})
 	}
 	// Every Pod has the name of its cluster as a label.
-	terms = slices.DeleteFunc(terms, func(t term) bool {
+	terms = slices.DeleteFunc(terms, func(t labelTerm) bool {
 		return strings.TrimPrefix(t.key, "k8s:") == "io.cilium.k8s.policy.cluster" && t.op == selection.Exists
 	})
 	namespace := o.Namespace
@@ -120,7 +120,7 @@ var ciliumLabel = regexp.MustCompile(
 func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	var fields map[string]json.RawMessage
 	r = &Rule{skipsPods: true}
-	ok := decodes(data, &fields)
+	ok := decodeStrict(data, &fields)
 	maps.DeleteFunc(fields, func(_ string, value json.RawMessage) bool { return string(value) == "null" })
 	if ports := fields["toPorts"]; ports != nil {
 		delete(fields, "toPorts")
@@ -143,7 +143,7 @@ func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 			prefix + "CIDR": &networks, prefix + "CIDRSet": &sets}[name]
 		if name == "toFQDNs" {
 			r.MayMatch = NonPods
-		} else if into == nil || !decodes(value, into) {
+		} else if into == nil || !decodeStrict(value, into) {
 			r.MayMatch = Anybody
 			return r, nil
 		}
@@ -175,7 +175,7 @@ func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 
 // addEntity adds an entity to the peers of a rule, or returns its networks.
 func (o Origin) addEntity(r *Rule, entity string) []netip.Prefix {
-	r.proxy = r.proxy || entity == "ingress" || entity == "cluster"
+	r.matchesProxy = r.matchesProxy || entity == "ingress" || entity == "cluster"
 	switch entity {
 	case "all":
 		r.Everybody = true
@@ -205,7 +205,7 @@ func (r *Rule) addCiliumPorts(data []byte) bool {
 		}
 		Rules map[string][]map[string]any
 	}
-	ok := decodes(data, &list) && len(list) > 0
+	ok := decodeStrict(data, &list) && len(list) > 0
 	for _, entry := range list {
 		isAnyName := func(rule map[string]any) bool { return rule["matchPattern"] == "*" }
 		r.Conditional = r.Conditional || (len(entry.Rules) > 0 && !slices.ContainsFunc(entry.Rules["dns"], isAnyName))

@@ -38,15 +38,15 @@ func (o Origin) addAPIServer(r *Rule) {
 	}
 }
 
-// decodes reports whether some JSON has only the fields of a type.
-func decodes(data []byte, into any) bool {
+// decodeStrict reports whether some JSON has only the fields of a type.
+func decodeStrict(data []byte, into any) bool {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
 	return decoder.Decode(into) == nil
 }
 
-// term is a condition on a label of a Pod or of its namespace.
-type term struct {
+// labelTerm is a condition on a label of a Pod or of its namespace.
+type labelTerm struct {
 	ofNamespace bool
 	key         string
 	op          selection.Operator
@@ -54,7 +54,7 @@ type term struct {
 }
 
 // selector returns the Pods that meet all terms in a namespace, or in any for "". It is nil if a term cannot be used.
-func (o Origin) selector(namespace string, terms []term) *Selector {
+func (o Origin) selector(namespace string, terms []labelTerm) *Selector {
 	namespaces := labels.NewSelector()
 	pods := labels.NewSelector()
 	for _, t := range terms {
@@ -70,7 +70,7 @@ func (o Origin) selector(namespace string, terms []term) *Selector {
 	if namespace != "" && namespaces.Empty() {
 		return NewSelector(namespace, nil, pods)
 	} else if namespace != "" {
-		return o.selector("", append(terms, term{true, corev1.LabelMetadataName, selection.In, []string{namespace}}))
+		return o.selector("", append(terms, labelTerm{true, corev1.LabelMetadataName, selection.In, []string{namespace}}))
 	}
 	return NewSelector("", namespaces, pods)
 }

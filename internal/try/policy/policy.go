@@ -63,8 +63,8 @@ type Policy struct {
 	// Restricts says by direction whether the policy may deny connections.
 	Restricts [2]bool
 	Rules     [2][]*Rule
-	// allowsRest is set by direction if Cilium's enableDefaultDeny is false.
-	allowsRest [2]bool
+	// noDefaultDeny is set by direction if Cilium's enableDefaultDeny is false.
+	noDefaultDeny [2]bool
 }
 
 // IsNetworkPolicy reports whether the policy is for one namespace, and only has rules that allow.
@@ -72,7 +72,7 @@ func (p *Policy) IsNetworkPolicy() bool { return p.Tier == Namespaced && !p.Comp
 
 // Isolates reports whether the policy denies the connections of a direction that no rule of its tier allows.
 func (p *Policy) Isolates(d Direction) bool {
-	return p.Tier == Namespaced && p.Restricts[d] && !p.allowsRest[d]
+	return p.Tier == Namespaced && p.Restricts[d] && !p.noDefaultDeny[d]
 }
 
 // Compare orders policies as they are evaluated. The name only makes the order stable.
@@ -98,7 +98,7 @@ type Rule struct {
 	MayMatch               Peers
 	APIServer, Conditional bool
 	// skipsPods is set if its networks match no Pod, and proxy if it matches Cilium's proxy for routes.
-	skipsPods, proxy bool
+	skipsPods, matchesProxy bool
 	// dependsOnMasquerade is set if it may match a client outside only because a node may replace its address.
 	dependsOnMasquerade bool
 
@@ -222,7 +222,7 @@ func (r *Rule) matchesPeers(peer Endpoint) Match {
 	isPod := func(s *Selector) bool { return peer.Pod != nil && s.Matches(peer.Pod) }
 	isNode := func(s labels.Selector) bool { return peer.Node != nil && s.Matches(peer.Node) }
 	switch {
-	case peer.IsProxy && !r.Everybody && !r.proxy:
+	case peer.IsProxy && !r.Everybody && !r.matchesProxy:
 		return No
 	case peer.IsProxy, r.Everybody, slices.ContainsFunc(r.Pods, isPod), slices.ContainsFunc(r.Nodes, isNode),
 		slices.ContainsFunc(peer.Names, r.HasDomain), r.APIServer && peer.MayBeNode:
