@@ -8,11 +8,13 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// A deny line is about all that it matches. An allow line accepts all that it matches, but demands only the connections
-// that exist according to the input, or that it names. This file says which those are.
+// A "deny" expectation applies to every connection that it matches. An "allow" expectation accepts every connection
+// that it matches, but requires only those that exist according to the input, or that it names explicitly. This file
+// decides which connections are required.
 
-// Judges reports whether the outcomes of a line, which the expectation is about, can fail it. An allow line without a
-// port demands the declared ports. One with a range demands all of it, at each workload that uses any of its ports.
+// Judges reports whether the outcomes of l, a target port that e matches, can make e fail. An "allow" without a port
+// requires only the declared ports. An "allow" with a range requires the whole range, at each workload that uses any
+// port in it.
 func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
 	w := l.Workload
 	if e.Verb != Allow {
@@ -36,7 +38,8 @@ func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
 	})
 }
 
-// Demands reports whether an allow line that matches a client needs its connections to the target of a line.
+// Demands reports whether the "allow" expectation e, which matches the client from, requires that client's connections
+// to l to work, rather than merely accepting them.
 func (e *Expectation) Demands(f *facts.Facts, from *model.Client, l *facts.Line) bool {
 	switch {
 	case e.From.Name == from.ID:
@@ -44,7 +47,8 @@ func (e *Expectation) Demands(f *facts.Facts, from *model.Client, l *facts.Line)
 	case from.Kind == model.FromRouted && e.From.Names(from.ID):
 		return false // the wildcard is meant for Pods
 	case from.Kind == model.FromRouted:
-		// Routes to Pods are unusual. They are taken to exist if a rule names a network that has no other way in.
+		// Routes to Pod IPs are unusual. They are assumed to exist if an ingress rule names a network, and the workload
+		// is not exposed in any other way.
 		byNetwork := func(r *policy.Rule) bool { return !r.Networks.IsEmpty() }
 		return slices.ContainsFunc(l.Workload.IngressRules(), byNetwork) && !f.Exposed[l.Workload]
 	case from.Workload == nil:
@@ -53,12 +57,14 @@ func (e *Expectation) Demands(f *facts.Facts, from *model.Client, l *facts.Line)
 	return e.From.requiresWorkload(from.Workload)
 }
 
-// requiresWorkload reports whether an allow line that matches a workload demands its connections.
+// requiresWorkload reports whether an "allow" expectation whose pattern p matches w requires the connections of w to
+// work. Real workloads are always required, but assumed Pods only if p matches them by name.
 func (p Pattern) requiresWorkload(w *model.Workload) bool {
 	return w.Assumed == nil || p.Name == w.Name || (p.Lists(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled))
 }
 
-// requiresRegion is needs for a region, which may be nil. No sample could show the networks that the simulator uses.
+// requiresRegion is like requiresWorkload for the region r, which may be nil. A sampled file does not require a region
+// whose address the simulator itself uses, unless p names it, because no sample could cover it.
 func (p Pattern) requiresRegion(r *model.Region) bool {
 	return r == nil || !r.IsTaken || !p.sampled || p.Network == r.Network
 }

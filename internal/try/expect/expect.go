@@ -1,4 +1,5 @@
-// Package expect reads a file of expectations, and says which facts each of its lines is about.
+// Package expect parses a file of expectations, which lists the connections that must and must not work, and matches
+// its lines against clients and targets. Start with Expectations. Package gate does the checking.
 package expect
 
 import (
@@ -30,11 +31,13 @@ import (
 type Expectations struct {
 	File  string
 	Lines []*Expectation
-	// Sampled is set for a file that Towtank 0.3.0 or earlier wrote. It names only the connections that were dialled.
+	// Sampled is set for a file that Towtank 0.3.0 or earlier wrote. Such a file lists only the connections that were
+	// dialled.
 	Sampled bool
 }
 
-// The first lines of the files that --format expect writes, and of those that it wrote up to version 0.3.0.
+// Header is the first line of the files that --format expect writes. sampledHeader identifies the files of version
+// 0.3.0 and earlier.
 const (
 	Header = "# Connections that must work (allow) and must not (deny), on all ports. " +
 		"The first matching line decides."
@@ -42,38 +45,44 @@ const (
 		"The first line that matches decides."
 )
 
+// Verb is the first word of a line in a file of expectations.
 type Verb string
 
+// The verbs.
 const (
 	Allow  Verb = "allow"
 	Deny   Verb = "deny"
 	Ignore Verb = "ignore"
 	// Partial is for connections that work only in part, or may not work. Keep checks nothing. Unlike Ignore, neither
-	// accepts a loss.
+	// lets a comparison accept that the connection is lost.
 	Partial Verb = "partial"
 	Keep    Verb = "keep"
 )
 
-// AcceptsLoss reports whether a connection may be lost or closed if its first line has this verb.
+// AcceptsLoss reports whether a comparison accepts the loss of a connection whose first matching expectation has verb
+// v.
 func (v Verb) AcceptsLoss() bool { return v == Deny || v == Ignore }
 
-// Expectation is one client and one target of a line of the file.
+// Expectation is one pair of a client and a target from a line of the file. A line with several clients or targets
+// yields several Expectations, which share its line Number.
 type Expectation struct {
 	Number   int
 	Verb     Verb
 	From, To Pattern
-	// As has the sources with which the client may leave the cluster, as in facts.Outcome. It is nil for any.
+	// As lists the allowed source addresses, Egresses or "node" with which the client may leave the cluster. Nil allows
+	// any source.
 	As []string
 }
 
 func (e *Expectation) String() string { return fmt.Sprint(e.Verb, " ", e.From, " -> ", e.Target()) }
 
-// Target returns what follows the arrow.
+// Target returns the text after "->": the target, followed by the "as" clause if there is one.
 func (e *Expectation) Target() string {
 	return strings.TrimSuffix(e.To.String()+" as "+strings.Join(e.As, ", "), " as ")
 }
 
-// Pattern is a name with wildcards, a network, or a domain name. Only a target has a port or a domain name.
+// Pattern is the client or the target of an expectation: a name with optional wildcards, a network, or a domain name.
+// Only a target can have a port or a domain name.
 type Pattern struct {
 	Name   string
 	Domain string
@@ -81,7 +90,7 @@ type Pattern struct {
 	Dot     string
 	Network netip.Prefix
 	Port    policy.PortRange
-	// sampled is as in Expectations. Such a file lists each assumed Pod by its name.
+	// sampled is a copy of Expectations.Sampled. Such a file lists each assumed Pod by its name.
 	sampled bool
 }
 
@@ -99,7 +108,7 @@ func (p Pattern) String() string {
 // maxExpectations is how many pairs of a client and a target a file may have.
 const maxExpectations = 50_000
 
-// Parse reads a file of expectations. It may be empty.
+// Parse parses data, a file of expectations, which may be empty. file is its name in error messages.
 func Parse(file string, data []byte) (*Expectations, error) {
 	x := &Expectations{File: file}
 	var errs []error
@@ -222,7 +231,8 @@ func parsePattern(text string) (p Pattern, err error) {
 	return p, nil
 }
 
-// parsePorts reads a port or a range, with an optional protocol, and reports whether it is one.
+// parsePorts parses a port or a range with an optional protocol, such as "53/udp", into p. It reports whether text is
+// valid.
 func parsePorts(text string, p *policy.PortRange) bool {
 	numbers, protocol, _ := strings.Cut(text, "/")
 	low, high, isRange := strings.Cut(numbers, "-")
@@ -237,7 +247,7 @@ func parsePorts(text string, p *policy.PortRange) bool {
 		slices.Contains(policy.Protocols, p.Protocol)
 }
 
-// IsMetBy reports whether an outcome is certain to be as the verb demands.
+// IsMetBy reports whether the outcome o certainly satisfies v. Ignore and Keep accept any outcome.
 func (v Verb) IsMetBy(o *facts.Outcome) bool {
 	return v == Ignore || v == Keep || (v == Allow && o.IsOpen()) || (v == Deny && o.IsClosed()) ||
 		(v == Partial && (!o.IsOpen() || o.OnlyItself()))

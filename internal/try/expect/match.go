@@ -18,17 +18,19 @@ import (
 	"towtank/sim/dns"
 )
 
+// Names reports whether p.Name, which may have wildcards, matches name.
 func (p Pattern) Names(name string) bool {
 	matches, _ := path.Match(p.Name, name) // the name was checked when it was read
 	return matches
 }
 
-// IsWorkload reports whether a pattern matches a workload. All of a namespace includes the Pods that the input lacks.
+// IsWorkload reports whether p matches w. A pattern such as "shop/*" also matches the assumed and absent Pods of that
+// namespace.
 func (p Pattern) IsWorkload(w *model.Workload) bool {
 	return p.Lists(w) || ((w.IsAbsent() || !p.sampled) && p.coversNamespace(w.Joins()))
 }
 
-// Lists reports whether a pattern matches a workload by its name, and not only by its namespace.
+// Lists reports whether p matches the name of w, as opposed to matching w only as a member of a namespace.
 func (p Pattern) Lists(w *model.Workload) bool {
 	if p.Name == model.DNSID {
 		return w.IsDNS() && !w.IsAbsent() && !w.IsIdle()
@@ -36,11 +38,13 @@ func (p Pattern) Lists(w *model.Workload) bool {
 	return p.Name == model.Anything || p.Names(w.Name)
 }
 
+// coversNamespace reports whether p ends in "/*" and matches namespace.
 func (p Pattern) coversNamespace(namespace string) bool {
 	const all = "/" + model.Anything
 	return namespace != "" && strings.HasSuffix(p.Name, all) && p.Names(namespace+all)
 }
 
+// IsClient reports whether p matches the client c.
 func (p Pattern) IsClient(c *model.Client) bool {
 	switch {
 	case c.Workload != nil:
@@ -54,16 +58,18 @@ func (p Pattern) IsClient(c *model.Client) bool {
 	return p.Name == model.Anything || p.Name == c.ID || (p.Name == model.OutsideID && c.Kind == model.FromNetwork)
 }
 
+// IsService reports whether p has the form svc/NAMESPACE/NAME and matches svc.
 func (p Pattern) IsService(svc *corev1.Service) bool {
 	return strings.HasPrefix(p.Name, model.ServicePrefix) && p.Names(model.ServicePrefix+model.Key(svc))
 }
 
+// HasPort reports whether p has no port, or its range contains the first port of port.
 func (p Pattern) HasPort(port policy.PortRange) bool {
 	return p.Port.Protocol == "" || (port.Protocol != "" && p.Port.Has(port.First, port.Protocol))
 }
 
-// IsAbout reports whether an expectation is about a part. Every way to a workload goes by the workload's name, and
-// the Pods behind a Service go by the Service's name, so that one line of the file covers all ways to them.
+// IsAbout reports whether the target of e matches l. A workload's name also matches the Services and routes that lead
+// to it, and a Service's name also matches its Pods, so that one expectation covers all paths to those Pods.
 func (e *Expectation) IsAbout(l facts.Part) bool {
 	p := e.To
 	isService := func(s *facts.Line, port policy.PortRange) bool {
@@ -99,10 +105,11 @@ func (e *Expectation) IsAbout(l facts.Part) bool {
 	return isService(l.Line, l.Port) || (p.Name == model.Anything && l.Backend == nil && p.HasPort(l.Port))
 }
 
-// Touches reports whether an expectation is about any part of a line.
+// Touches reports whether the target of e matches l or any of its backends.
 func (e *Expectation) Touches(l *facts.Line) bool { return slices.ContainsFunc(l.Parts(), e.IsAbout) }
 
-// Rules returns the networks and ports outside that the file names, as rules, so that they are dialled.
+// Rules returns the outside networks, domain names and ports that the file mentions, as rules indexed by
+// policy.Direction, so that they get tested. x may be nil.
 func (x *Expectations) Rules() (out [2][]*policy.Rule) {
 	if x == nil {
 		return out
@@ -130,7 +137,7 @@ func (x *Expectations) Rules() (out [2][]*policy.Rule) {
 	return out
 }
 
-// PortsTo returns the ports that the file names for a workload. x may be nil.
+// PortsTo returns the ports of the expectations whose target matches w. x may be nil.
 func (x *Expectations) PortsTo(w *model.Workload) (out []policy.PortRange) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
 		if e.To.Port.Protocol != "" && e.To.IsWorkload(w) {
@@ -140,7 +147,7 @@ func (x *Expectations) PortsTo(w *model.Workload) (out []policy.PortRange) {
 	return out
 }
 
-// NetworksTo returns the networks that the file names as clients of a target.
+// NetworksTo returns the networks that the file names as clients of l, except 0.0.0.0/0 and ::/0. x may be nil.
 func (x *Expectations) NetworksTo(l *facts.Line) (out []netip.Prefix) {
 	if x != nil {
 		for _, e := range x.Lines {
@@ -152,7 +159,7 @@ func (x *Expectations) NetworksTo(l *facts.Line) (out []netip.Prefix) {
 	return out
 }
 
-// About returns the expectations that are about a part, in their order.
+// About returns the expectations in all whose target matches l, in their original order.
 func About(all []*Expectation, l facts.Part) (out []*Expectation) {
 	for _, e := range all {
 		if e.IsAbout(l) {
@@ -162,8 +169,9 @@ func About(all []*Expectation, l facts.Part) (out []*Expectation) {
 	return out
 }
 
-// Hides reports whether an allow line has a domain name that a later line denies, and is no exception to that line.
-// Both lines must be about that name, so a network is one that has its made-up address.
+// Hides reports whether the "allow" expectation e shadows later, a "deny" for a domain name, instead of being a
+// narrower exception to it. Both must match that name, so if e has a network, the network contains the name's made-up
+// address.
 func (e *Expectation) Hides(later *Expectation) bool {
 	if e.Verb != Allow || later.Verb != Deny || later.To.Domain == "" {
 		return false
@@ -174,9 +182,10 @@ func (e *Expectation) Hides(later *Expectation) bool {
 	return e.To.coversDomain(later.To.Domain) || e.To.Network.IsValid()
 }
 
-// Excuser returns a function that reports whether the file accepts that a client loses a target, given what the client
-// gets now. The earlier line counts too, because a Service that has lost its Pods no longer goes by their name. The
-// function is nil without a file.
+// Excuser returns a function that reports whether the file accepts that a client, whose new outcome is given, loses
+// access to a target. was and is are the target's Lines before and after the change; is may be nil. Expectations that
+// match was also count, because a Service that has lost its Pods is no longer matched by their name. Excuser returns
+// nil if x or was is nil.
 func (x *Expectations) Excuser(was, is *facts.Line) func(*model.Client, *facts.Outcome) bool {
 	if x == nil || was == nil {
 		return nil
@@ -204,8 +213,8 @@ func (x *Expectations) Excuser(was, is *facts.Line) func(*model.Client, *facts.O
 	}
 }
 
-// IsMetBy reports whether an outcome meets an expectation. If the target is a network or outside, doubts about the
-// real address of a name are ignored, because each network is tested separately, and openedByName checks the names.
+// IsMetBy reports whether the outcome o meets e. If the target is a network or "outside", doubts about the real address
+// of a domain name are ignored, because each network is tested separately, and package gate checks the names.
 func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
 	if e.To.Exits() != nil {
 		o = o.AsSimulated()
@@ -213,19 +222,22 @@ func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
 	return e.Verb.IsMetBy(o) && e.HasSources(o)
 }
 
-// IsMetAt is IsMetBy for one backend, which may be nil. A load balancer blocks connections before they have a backend.
+// IsMetAt is like IsMetBy, but considers only the connections to backend b, which may be nil. "partial" is also met by
+// the whole outcome, because a load balancer blocks connections before they have a backend.
 func (e *Expectation) IsMetAt(o *facts.Outcome, b *facts.Backend) bool {
 	return e.IsMetBy(o.At(b)) || (e.Verb == Partial && e.IsMetBy(o))
 }
 
-// HasSources reports whether the client of an outcome leaves only as the expectation says.
+// HasSources reports whether all sources with which the client of o leaves the cluster are listed in the "as" clause of
+// e. It is true if there is no such clause.
 func (e *Expectation) HasSources(o *facts.Outcome) bool {
 	return e.As == nil || !slices.ContainsFunc(o.Sources, func(s facts.Source) bool {
 		return !slices.Contains(e.As, s.Name) && !slices.Contains(e.As, s.Address)
 	})
 }
 
-// IsBehind reports whether a target is a domain name, or another Service, to which an ExternalName Service leads.
+// IsBehind reports whether the target p matches a domain name or a further Service to which the first ExternalName
+// Service of chain leads.
 func (p Pattern) IsBehind(chain names.AliasChain) bool {
 	if p.Domain != "" {
 		return slices.ContainsFunc(chain,
@@ -239,7 +251,8 @@ func (p Pattern) IsServiceWildcard() bool {
 	return strings.HasPrefix(p.Name, model.ServicePrefix) && strings.ContainsAny(p.Name, "*?")
 }
 
-// Exits returns the networks outside the cluster that the target of an expectation stands for.
+// Exits returns the outside networks that p covers: its network, or all addresses for "outside" and "*". It returns nil
+// for other patterns.
 func (p Pattern) Exits() []netip.Prefix {
 	switch {
 	case p.Network.IsValid():
@@ -250,19 +263,20 @@ func (p Pattern) Exits() []netip.Prefix {
 	return nil
 }
 
-// IsWithin reports whether another target has all of a domain name and its ports.
+// IsWithin reports whether the target other covers the domain name of p and all its ports.
 func (p Pattern) IsWithin(other Pattern) bool {
 	return other.coversDomain(p.Domain) && other.HasPort(p.Port) &&
 		other.HasPort(policy.Port(p.Port.Last, p.Port.Protocol))
 }
 
-// coversDomain reports whether a target has all of a domain name, on some port.
+// coversDomain reports whether the target p matches the domain name entry, which may have a wildcard. It ignores ports.
 func (p Pattern) coversDomain(entry string) bool {
 	return p.Name == model.OutsideID || p.Name == model.Anything ||
 		(p.Domain != "" && policy.DomainMatches(p.Domain, names.HostFor(entry)))
 }
 
-// DeniesName reports whether a deny line has a name as its target, or the ExternalName Service with that name.
+// DeniesName reports whether a "deny" expectation has the domain d, or its ExternalName Service, as its target. x may
+// be nil.
 func (x *Expectations) DeniesName(d *names.Domain) bool {
 	return slices.ContainsFunc(cmp.Or(x, &Expectations{}).Lines, func(e *Expectation) bool {
 		isName := e.To.Domain != "" && policy.DomainMatches(e.To.Domain, d.Host)
@@ -270,7 +284,8 @@ func (x *Expectations) DeniesName(d *names.Domain) bool {
 	})
 }
 
-// DeniedTo returns those of some namespaces whose every Pod a deny line keeps from a workload. x may be nil.
+// DeniedTo returns the entries of namespaces for which a "deny" expectation, such as "deny shop/* -> …", keeps every
+// Pod from the target of l. x may be nil.
 func (x *Expectations) DeniedTo(l *facts.Line, namespaces []string) (out []string) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
 		if e.Verb == Deny && !x.Sampled && strings.HasSuffix(e.From.Name, "/"+model.Anything) && e.Touches(l) {
@@ -284,7 +299,8 @@ func (x *Expectations) DeniedTo(l *facts.Line, namespaces []string) (out []strin
 	return out
 }
 
-// ClientsOf returns a function that gives the clients which a pattern is about.
+// ClientsOf returns a function that returns the indexes of the clients in f that a pattern matches. It caches its
+// results.
 func ClientsOf(f *facts.Facts) func(Pattern) bitset.Set {
 	known := map[Pattern]bitset.Set{}
 	return func(p Pattern) bitset.Set {

@@ -9,44 +9,48 @@ import (
 	"towtank/scenarios/report"
 )
 
-// Cause is why a connection failed, why nothing is known of it, or what is worth knowing besides.
+// Cause explains a verdict: why a connection failed, why its result is unknown, or a remark on a successful connection.
 type Cause struct {
 	Verdict Verdict
-	// Key is the same of all that one change would mend. The text of the first is told, and the subjects of the others.
+	// Key is equal for causes that one fix would remove. The output prints the Text of the first of them, followed by
+	// the Subject of each of the others.
 	Key, Subject string
 	Text         func() string
-	// Empty is set if nothing is known because the target has no endpoint here, and Leaves if the connection has left
-	// the simulation for one.
+	// Empty is set if the result is unknown because the target has no endpoint in the input. Leaves is set if the
+	// connection goes to an endpoint outside the simulation.
 	Empty, Leaves bool
-	Policies      []string // that block, or may
-	// OfAddress is set for a doubt about the real address of a domain name.
+	Policies      []string // the IDs of the policies that block, or may block, the connection
+	// OfAddress is set if the result is uncertain because the real address of a domain name is unknown.
 	OfAddress bool
-	// Of is set if the cause lies with each client's own policies. It returns the cause that names them.
+	// Of is set if the cause is shared by clients that each have their own policies. It returns the specific cause for
+	// one client, which names that client's policies.
 	Of func(client *model.Pod) *Cause
 }
 
+// Because returns a cause with verdict v and a formatted text, which is also its Key.
 func Because(v Verdict, format string, a ...any) *Cause {
 	text := fmt.Sprintf(format, a...)
 	return &Cause{Verdict: v, Key: text, Text: func() string { return text }}
 }
 
-// OfClients returns a cause that holds for many clients, each of which has policies of its own.
+// OfClients returns a cause that many clients share, although each has its own policies. text is the general wording,
+// and the function of returns the specific cause for one client.
 func OfClients(v Verdict, text string, of func(client *model.Pod) *Cause) *Cause {
 	why := Because(v, "%s", text)
 	why.Of = of
 	return why
 }
 
-// Reasons numbers the causes.
+// Reasons assigns numbers to causes, like footnotes, and merges duplicates. The zero value is ready to use.
 type Reasons struct {
-	byKey    map[string]int // from 1, by key and by text
+	byKey    map[string]int // the number of each key and each text, from 1
 	texts    []string
 	Verdicts []Verdict
 	subjects [][]string
-	named    map[[2]string]bool // the subjects, by the text
+	named    map[[2]string]bool // the pairs of a text and a subject that were recorded
 }
 
-// Number returns the number of a cause. Causes with the same key or the same text have one number.
+// Number registers why and returns its number, starting at 1. Causes with the same key or the same text share a number.
 func (r *Reasons) Number(why *Cause) int {
 	if r.byKey == nil {
 		r.byKey = map[string]int{}
@@ -83,7 +87,7 @@ func (r *Reasons) Sentences() []string {
 	return out
 }
 
-// Explain returns causes as sentences.
+// Explain returns one sentence for each distinct cause.
 func Explain(causes []*Cause) []string {
 	if len(causes) == 0 {
 		return nil
@@ -95,7 +99,7 @@ func Explain(causes []*Cause) []string {
 	return r.Sentences()
 }
 
-// Blockers returns the policies that some causes name.
+// Blockers returns the IDs of the policies that causes name, without duplicates.
 func Blockers(causes []*Cause) (out []string) {
 	for _, why := range causes {
 		out = lists.Union(out, why.Policies...)

@@ -1,5 +1,6 @@
-// Package facts says what becomes of the connections of each client to each port of each target. Package paths
-// finds the facts, and the gate, the checks and all formats read them.
+// Package facts holds the results of towtank try: the outcome of the connections from each client to each port of each
+// target. Package paths produces them, and the gate, the checks and all output formats read them. Start with Facts,
+// Line and Outcome.
 package facts
 
 import (
@@ -13,16 +14,17 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Facts is what becomes of the connections of each client to each port of each target. Everything that is printed is
-// a view of them, and what a change does is their difference.
+// Facts holds the outcome of the connections from each client to each port of each target in one cluster. All output is
+// derived from it, and the effect of a change is the difference between two Facts.
 type Facts struct {
 	*model.Cluster
 	*names.Zones
 	Clients    []*model.Client
 	ClientByID map[string]*model.Client
-	// Anybody is the client outside the cluster that no rule tells from others. It is nil if there is no such host.
+	// Anybody is the client that represents all outside hosts which no rule names. It is nil if the simulation has no
+	// external host.
 	Anybody *model.Client
-	// Exposed has the workloads to which a Service, a route or a host port leads from outside.
+	// Exposed has the workloads that are exposed outside the cluster by a Service, a route or a host port.
 	Exposed map[*model.Workload]bool
 
 	Lines   []*Line
@@ -32,20 +34,20 @@ type Facts struct {
 	ServiceAt map[string]*Service
 	Regions   []*model.Region
 	Domains   []*names.Domain
-	// HasPolicies is set if this cluster has policies, or the one that it is compared with.
+	// HasPolicies is set if this cluster or the other cluster of a comparison has network policies.
 	HasPolicies bool
 
 	// Needs are the Services and hosts that containers are configured to dial.
 	Needs []Need
-	// General are the causes that belong to no line, such as those of Egresses.
+	// General are the causes that belong to no Line, such as problems of Egresses.
 	General []*Cause
 	Lookups Lookups
-	// Disagreements are the connections for which the switches contradict the sets.
+	// Disagreements are the connections for which the simulated switches contradict the computed verdict.
 	Disagreements []string
-	// NotAssumed is how many Pods that policies name had no room in the simulation.
+	// NotAssumed is the number of assumed Pods that could not be added to the simulation.
 	NotAssumed  int
 	Assumptions []string
-	// Setup are the steps that have added to the cluster of the plan, and Files are those that they apply.
+	// Setup are the scenario steps that were run on top of the plan's cluster. Files are the manifests that they apply.
 	Setup []lang.Step
 	Files []lang.Manifest
 }
@@ -54,21 +56,22 @@ type Facts struct {
 type Need struct {
 	plan.Need
 	From *model.Workload
-	// To is nil for a host. Lines are those of its ports that the workload may mean.
+	// To is nil for an outside host. Lines are the ports of the target that the workload may be using.
 	To    *Service
 	Lines []*Line
 }
 
-// Lookups says what keeps the workloads that have rules with domain names from getting answers.
+// Lookups describes DNS problems of the workloads whose egress rules have domain names.
 type Lookups struct {
-	// Untrusted says why the agents may ignore the answers that a workload gets.
+	// Untrusted has, for each workload, the reason why the agents may ignore the DNS answers that it receives, or nil.
 	Untrusted map[*model.Workload]*Cause
-	OnlyUDP   []*model.Workload
-	// CutOff is set if the cluster's DNS may not reach the servers that know the names outside the cluster.
+	// OnlyUDP are the workloads whose DNS queries are allowed over UDP but blocked over TCP.
+	OnlyUDP []*model.Workload
+	// CutOff is set if policies may keep the cluster's DNS from reaching its upstream servers.
 	CutOff *Cause
 }
 
-// AddLine adds the facts about a port of a target.
+// AddLine appends l to f.Lines, and indexes it by its ID and its workload.
 func (f *Facts) AddLine(l *Line) {
 	f.Lines = append(f.Lines, l)
 	f.ByID[l.ID] = l
@@ -77,7 +80,7 @@ func (f *Facts) AddLine(l *Line) {
 	}
 }
 
-// AddClient gives a client the next index.
+// AddClient appends c to f.Clients, sets its Index, and returns it.
 func (f *Facts) AddClient(c *model.Client) *model.Client {
 	c.Index = len(f.Clients)
 	f.Clients = append(f.Clients, c)
@@ -85,9 +88,10 @@ func (f *Facts) AddClient(c *model.Client) *model.Client {
 	return c
 }
 
-// TargetKind says what a target is.
+// TargetKind classifies the target of a Line.
 type TargetKind int
 
+// The kinds of targets.
 const (
 	ToService TargetKind = iota
 	ToRoute              // an Ingress, or a route of the Gateway API
@@ -97,68 +101,71 @@ const (
 	ToOutside
 )
 
-// Line is the facts about one port of one target.
+// Line holds the outcomes of all clients for one port, or port range, of one target.
 type Line struct {
 	Kind TargetKind
-	// Target names it for people, and Object is what it is of, if anything. The id names target and port in a way that
-	// stays the same in another cluster.
+	// Target is the display name. Object is the ID of the Kubernetes object behind the target, if any. ID identifies
+	// the target and port across compared clusters.
 	Target, Object, ID string
 	// Name is the namespace and name of a Service, a route or a webhook.
 	Name string
-	// Port is the zero value if the target has no ports, or for those that no rule names. Then dialled is the one that
-	// stands for them.
+	// Port is the zero value if the target has no ports, or if the Line covers all ports that no rule names. Dialled is
+	// the single port that is tested to represent Port.
 	Port, Dialled policy.PortRange
-	Workload      *model.Workload // of toPods
-	Region        *model.Region   // of toOutside, unless no policy cuts the world into regions
-	Domain        *names.Domain   // of toOutside, if it is dialled by a name
-	// IsAPI is set for a line of toOutside that has only an address and a port of the API server.
+	Workload      *model.Workload // for ToPods
+	Region        *model.Region   // for ToOutside, if the outside is divided into regions
+	Domain        *names.Domain   // for ToOutside, if the target is a domain name
+	// IsAPI is set for a ToOutside Line that covers exactly one address and port of the API server.
 	IsAPI bool
-	// Undeclared is set for ports on which no process is known to listen. They have no row in the table. Unmentioned
-	// is set too, unless a rule or an expectation names these ports for the workload and covers no declared one.
-	// Ruled is set if any rule that applies names the ports, and Admitted if an ingress rule allows them.
+	// Undeclared is set for ports on which no process is known to listen. They have no row in the table. Unmentioned is
+	// then also set, unless a rule or an expectation names these ports for the workload and covers no declared port.
+	// Ruled is set if any applicable rule names the ports, and Admitted if an ingress rule allows them.
 	Undeclared, Unmentioned, Ruled, Admitted bool
-	// IsRest is set if the workload declares no ports, and has other lines for those that rules name.
+	// IsRest is set for the remaining ports of a workload that declares no ports, if the ports that rules name have
+	// Lines of their own.
 	IsRest bool
-	// Optional is set if an allow line without a port does not need these ports.
+	// Optional is set if an "allow" expectation without a port does not require these ports to be open.
 	Optional bool
-	// To is where the connections of Pods arrive.
+	// To are the destinations at which the connections from Pods arrive.
 	To []model.Destination
-	// Backends are where a Service or a route leads. Of Pods, services are the lines of the Services that lead there.
+	// Backends are the workloads behind a Service or a route. For a ToPods Line, Services are the Lines of the Services
+	// that lead to it.
 	Backends []Backend
 	Services []*Line
 
-	// Leads has the same by request. A Service has one.
+	// Leads has the backends for each kind of request, such as each host and path of a route. A Service has one entry.
 	Leads []Lead
-	// Groups are disjoint. There is no fact about a client that is in none.
+	// Groups have disjoint sets of clients. A client that is in no group has no outcome for this Line.
 	Groups []Group
 
-	// Needing are the clients that are configured to dial it.
+	// Needing are the clients whose containers are configured to connect to this target and port.
 	Needing bitset.Set
 
-	Related []string // objects that decide who reaches it
-	Doors   []string // where the manifests say that it is reached from outside
+	Related []string // the objects that affect which clients reach the target
+	Doors   []string // the outside addresses and ports at which the manifests expose the target
 }
 
-// Backend is a port of a workload. The zero port is any.
+// Backend is a port of a workload behind a Service or a route. The zero Port means any port.
 type Backend struct {
 	Of   *model.Workload
 	Port policy.PortRange
 }
 
-// Lead is where some requests of a Service or a route go.
+// Lead describes where a Service or a route sends the requests that satisfy Match.
 type Lead struct {
 	plan.Match
 	Backends []Backend
-	// Others names what it leads to besides the Pods of the input: hosts, addresses, and Services without such Pods.
+	// Others are the destinations that are not Pods of the input: hosts, addresses, and Services without such Pods.
 	Others []string
 }
 
-// Group is the clients whose connections have one outcome.
+// Group is a set of clients that have the same outcome.
 type Group struct {
 	Clients bitset.Set
 	*Outcome
 }
 
+// Add records o as the outcome of client c. It does nothing if o is nil or has no connections.
 func (l *Line) Add(c *model.Client, o *Outcome) {
 	if o == nil || o.Tried == 0 {
 		return
@@ -172,10 +179,10 @@ func (l *Line) Add(c *model.Client, o *Outcome) {
 	l.Groups = append(l.Groups, Group{bitset.Of(c.Index), o})
 }
 
-// recentGroups is how far back a line looks for a group with the same outcome.
+// recentGroups is how many of the last groups Line.Add searches for the same outcome before it adds a new group.
 const recentGroups = 64
 
-// Of returns the fact about a client, or nil.
+// Of returns the outcome of client c, or nil if it has none. l and c may be nil.
 func (l *Line) Of(c *model.Client) *Outcome {
 	if l != nil && c != nil {
 		for _, g := range l.Groups {
@@ -187,7 +194,7 @@ func (l *Line) Of(c *model.Client) *Outcome {
 	return nil
 }
 
-// Where returns the clients whose outcome is of some kind.
+// Where returns the indexes of the clients whose outcome satisfies the predicate is.
 func (l *Line) Where(is func(*Outcome) bool) (out bitset.Set) {
 	for _, g := range l.Groups {
 		if is(g.Outcome) {
@@ -197,7 +204,8 @@ func (l *Line) Where(is func(*Outcome) bool) (out bitset.Set) {
 	return out
 }
 
-// Spread returns the outcomes of a line by the index of the client.
+// Spread returns the outcomes of l as a slice that is indexed by Client.Index, with nil for clients that have none. It
+// reuses the memory of into. l may be nil.
 func (f *Facts) Spread(l *Line, into []*Outcome) []*Outcome {
 	into = slices.Grow(into[:0], len(f.Clients))[:len(f.Clients)]
 	clear(into)
@@ -211,21 +219,22 @@ func (f *Facts) Spread(l *Line, into []*Outcome) []*Outcome {
 	return into
 }
 
-// IsTested reports whether the target of a line is a Service or a workload that is tested for its own sake.
+// IsTested reports whether the target is a Service or a tested workload of the input, as opposed to an assumed Pod, a
+// route or an outside address.
 func (l *Line) IsTested() bool {
 	return l.Kind == ToService || (l.Kind == ToPods && l.Workload.Rank() == 0)
 }
 
-// IsElsewhere reports whether the target of a line is in another namespace than the one that is tested.
+// IsElsewhere reports whether the target is a workload outside the tested namespace.
 func (l *Line) IsElsewhere() bool { return l.Workload != nil && l.Workload.Elsewhere }
 
-// IsEntryFor reports whether a client is no Pod, and needs no route to Pods to use the target of a line.
+// IsEntryFor reports whether c is a client other than a Pod that can use the target without having a route to Pod IPs.
 func (l *Line) IsEntryFor(c *model.Client) bool {
 	return c.Kind == model.FromOutside || c.Kind == model.FromAPIServer ||
 		(c.Kind == model.FromNetwork && l.Kind == ToService)
 }
 
-// Self returns the client that is the target itself, or nil.
+// Self returns the Client of the target workload itself, or nil.
 func (l *Line) Self() *model.Client {
 	if l.Workload == nil {
 		return nil
@@ -233,18 +242,20 @@ func (l *Line) Self() *model.Client {
 	return l.Workload.Client
 }
 
-// Guessed reports whether nothing says that a process listens on the port of a line.
+// Guessed reports whether the port is only a guess, because nothing in the input shows that a process listens on it.
 func (l *Line) Guessed() bool {
 	return l.Undeclared || (l.Workload != nil && l.Workload.Assumed == nil && l.Port.Protocol == "" &&
 		l.Dialled.Protocol != "")
 }
 
-// Part is a line, or the connections of a Service, a route or a webhook to one of its backends.
+// Part is the share of a Line that goes to one Backend of a Service, a route or a webhook. If Backend is nil, it is the
+// whole Line.
 type Part struct {
 	*Line
 	Backend *Backend
 }
 
+// Parts returns one Part for each backend of l, or a single Part for the whole Line if it has no backends.
 func (l *Line) Parts() (out []Part) {
 	for i := range l.Backends {
 		out = append(out, Part{l, &l.Backends[i]})
@@ -255,6 +266,7 @@ func (l *Line) Parts() (out []Part) {
 	return out
 }
 
+// Display names of the outside, of the API server, and of the source address of a masqueraded Pod.
 const (
 	OutsideTarget = "outside the cluster"
 	APITarget     = "API server"

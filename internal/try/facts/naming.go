@@ -10,7 +10,8 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Detail says which part of its target a line is about, to follow the target's name.
+// Detail returns the suffix that follows the target's name in the output to identify its network and port, such as " at
+// 10.0.0.0/8 on 443/tcp".
 func (l *Line) Detail() (text string) {
 	if l.Region != nil && l.Region.Network.Bits() > 0 {
 		text = " at " + l.Region.String()
@@ -27,19 +28,20 @@ func (l *Line) Detail() (text string) {
 	return text
 }
 
-// ClientGroup is a set of clients in few words.
+// ClientGroup is a compact description of a set of clients, for output.
 type ClientGroup struct {
-	// All is set if it has every workload of the input, and Namespaces are those of which it has every workload. The
-	// target does not have to be among them.
+	// All is set if the set has every workload of the input. Otherwise Namespaces lists the namespaces of which it has
+	// every workload. In both cases the target itself may be missing. Others are the remaining clients.
 	All        bool
 	Namespaces []string
 	Others     []*model.Client
 }
 
-// maxListedWorkloads is up to how many workloads are listed by name, even if they are all that there are.
+// maxListedWorkloads is the most workloads that are listed by name even if they make up a whole namespace or cluster.
 const maxListedWorkloads = 2
 
-// GroupOf sums up clients that dial a target, which may be one of them.
+// GroupOf summarises clients, collapsing whole namespaces or all workloads where possible. target, which may be nil, is
+// the workload that they connect to; it may be missing from a collapsed set.
 func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGroup) {
 	with := clients
 	if target != nil {
@@ -61,7 +63,8 @@ func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGro
 	return out
 }
 
-// ShortName leaves out a namespace if it is the only one, or the one that goes without saying.
+// ShortName removes the prefix "namespace/" from name. If the input has only one namespace, it removes that namespace
+// instead.
 func (c *Facts) ShortName(name, namespace string) string {
 	if len(c.NamespaceOrder) == 1 {
 		namespace = c.NamespaceOrder[0]
@@ -69,7 +72,8 @@ func (c *Facts) ShortName(name, namespace string) string {
 	return strings.TrimPrefix(name, namespace+"/")
 }
 
-// Names lists the clients of a line. No name is left out, but a whole namespace, or every workload, has one name.
+// Names returns display names for clients, which connect to the target of l. Every client is covered, but a whole
+// namespace, or all workloads, is collapsed into one phrase.
 func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
 	if clients.Empty() {
 		return nil
@@ -118,7 +122,7 @@ func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
 	return out
 }
 
-// Heading names the target of a line in the table.
+// Heading returns the name of the target in the result table.
 func (l *Line) Heading() string {
 	switch w := l.Workload; {
 	case l.Domain != nil:
@@ -132,7 +136,8 @@ func (l *Line) Heading() string {
 	}
 }
 
-// DomainHeading names the row of a name's line. It is "" for a port that nothing mentions together with the name.
+// DomainHeading returns the row heading for a Line whose target is a domain name. It returns "" if nothing mentions the
+// port together with that name, in which case the Line gets no row.
 func (l *Line) DomainHeading() string {
 	isNamed := func(p policy.PortRange) bool { return p.Has(l.Port.First, l.Port.Protocol) }
 	switch d := l.Domain; {
@@ -153,5 +158,5 @@ func (l *Line) PatternName() string {
 	return strings.ToLower(kind) + "/" + l.Name
 }
 
-// IsShown reports whether a line is about a port that the table has a row for.
+// IsShown reports whether l has a row in the result table.
 func (l *Line) IsShown() bool { return !l.Undeclared && !l.IsElsewhere() && l.Heading() != "" }

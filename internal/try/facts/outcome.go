@@ -11,37 +11,39 @@ import (
 	"towtank/sim"
 )
 
-// Outcome is what became of the connections of one sender to a target, or of several senders.
+// Outcome sums up the results of the connections from one or more clients to a target.
 type Outcome struct {
 	Tried, Failed int
 	Causes        []*Cause
-	// Doubts say why a real cluster may give another verdict. With certain, some connection is blocked in any case.
+	// Doubts are reasons why a real cluster may give a different verdict. Certain is set if at least one connection is
+	// blocked regardless of them.
 	Doubts  []*Cause
 	Certain bool
-	// Probe is a connection that failed or, if none did, any; Got is what became of it. With anyone, each Pod that has
-	// this outcome can send the probe.
+	// Probe repeats a connection that failed or, if none failed, the first connection. Got is its result. Anyone is set
+	// if every Pod with this outcome could be the source of Probe.
 	Probe  lang.Probe
 	Got    sim.Verdict
 	Anyone bool
-	// As and Seen are as in Cell.
+	// As has the client's source addresses outside the cluster. Seen describes the address that the target sees, in
+	// words that are comparable between clusters.
 	As, Seen []string
-	// Sources are those with which the client leaves the cluster.
+	// Sources are the Egresses, or the node, whose address the client has when it leaves the cluster.
 	Sources []Source
-	// Opens are the places of a name in which only the name allows the connection.
+	// Opens are the possible locations of a domain name that the client can reach only because of a rule for that name.
 	Opens []names.Place
 
-	// Passed is set if some connection got through, other than that of a Pod to itself, which sets itself. Stopped is
-	// set if some did not, and Broken if that was not the work of a policy.
+	// Passed is set if a connection got through, not counting that of a Pod to itself, which sets Itself. Stopped is
+	// set if a connection did not get through, and Broken if one failed for a reason other than a policy.
 	Passed, Itself, Stopped, Broken bool
-	// Open and Shut are where connections got through, and where they did not.
+	// These are the workload ports at which connections got through, and at which they failed.
 	Open, Shut []Door
-	// Dead is how many backends of a route or a webhook cannot be reached.
+	// Dead is the number of unreachable backends of a route or a webhook.
 	Dead int
 }
 
-// Source is how a connection leaves the cluster, in the words of a file of expectations.
+// Source is the source address of a connection that leaves the cluster, as a file of expectations names it.
 type Source struct {
-	// Name is NodeSource, or an Egress after EgressPrefix. Address is "" unless the input has it.
+	// Name is NodeSource, or EgressPrefix followed by the name of an Egress. Address is "" unless the input has it.
 	Name, Address string
 }
 
@@ -53,16 +55,17 @@ const (
 
 func (s Source) String() string { return cmp.Or(s.Address, s.Name) }
 
-// Door is where a connection came to, in words that stay when Pods and addresses are others.
+// Door identifies the workload and port at which a connection arrived. It has no addresses, so that it can be compared
+// between clusters.
 type Door struct {
-	Workload string // "" if it is no Pod
+	Workload string // "" if the destination is not a Pod
 	Port     uint16
 	V6       bool
-	// Server and client are Pods of StatefulSets, if policies may tell those apart. "" stands for any Pod.
+	// Server and client are the names of StatefulSet Pods, if policies may distinguish them. "" matches any Pod.
 	Server, client string
 }
 
-// containsPort reports whether a list has a door that may be the same as this one.
+// containsPort reports whether an entry of list matches d. An empty Pod name on either side matches any Pod.
 func containsPort(list []Door, d Door) bool {
 	same := func(a, b string) bool { return a == b || a == "" || b == "" }
 	return slices.ContainsFunc(list, func(e Door) bool {
@@ -71,17 +74,18 @@ func containsPort(list []Door, d Door) bool {
 	})
 }
 
-// Only is the outcome where nothing has to be dialled.
+// Only returns an outcome of one connection with the cause why, for results that are known without sending a packet. A
+// nil cause means success.
 func Only(why *Cause) *Outcome {
 	o := &Outcome{}
 	o.Add(why, lang.Probe{}, "")
 	return o
 }
 
-// Add counts a connection; why is nil if it was answered.
+// Add counts one connection. why is nil if it succeeded. probe repeats the connection, and got is its simulated result.
 func (o *Outcome) Add(why *Cause, probe lang.Probe, got sim.Verdict) { o.Count(why, probe, got, 1) }
 
-// Count is add for a connection that stands for several.
+// Count is like Add, but counts the connection n times.
 func (o *Outcome) Count(why *Cause, probe lang.Probe, got sim.Verdict, n int) {
 	broken := why != nil && why.Verdict == Unreached
 	failed := broken || (why != nil && why.Verdict == Blocked)
@@ -102,7 +106,8 @@ func (o *Outcome) Count(why *Cause, probe lang.Probe, got sim.Verdict, n int) {
 	}
 }
 
-// From returns the outcome as that of another sender of the same class, which has this name in its doors.
+// From returns a copy of o for another Pod of the same class. The copy's probe starts at a, if any Pod may send it.
+// name, unless empty, is recorded as the client's StatefulSet Pod name.
 func (o *Outcome) From(a lang.Address, name string) *Outcome {
 	same := *o
 	if o.Anyone {
@@ -119,7 +124,8 @@ func (o *Outcome) From(a lang.Address, name string) *Outcome {
 	return &same
 }
 
-// At returns the part of an outcome that is about one backend of a Service or a route.
+// At returns o restricted to the connections that arrived at backend b of a Service or a route. It returns o itself if
+// b is nil or no connection got that far.
 func (o *Outcome) At(b *Backend) *Outcome {
 	if o == nil || b == nil {
 		return o
@@ -138,6 +144,7 @@ func (o *Outcome) At(b *Backend) *Outcome {
 	return &part
 }
 
+// Same reports whether o and p have equal counts, and causes and doubts with the same keys.
 func (o *Outcome) Same(p *Outcome) bool {
 	keys := func(list []*Cause) (out []string) {
 		for _, why := range list {
@@ -150,7 +157,7 @@ func (o *Outcome) Same(p *Outcome) bool {
 		slices.Equal(keys(o.Doubts), keys(p.Doubts))
 }
 
-// Sum adds up the connections of several outcomes.
+// Sum returns one outcome that has all connections of the outcomes in list.
 func Sum(list []*Outcome) *Outcome {
 	list = slices.DeleteFunc(slices.Clone(list), func(o *Outcome) bool { return o == nil || o.Tried == 0 })
 	if len(list) == 0 {
@@ -187,8 +194,8 @@ func Sum(list []*Outcome) *Outcome {
 	return all
 }
 
-// Merge sums up several senders, or several ways to a target. If not all fare alike, it is they that are counted, and
-// not their connections.
+// Merge combines the outcomes of several clients, or of several paths to a target. If all have the same Tried and
+// Failed counts, the result keeps those counts. Otherwise it counts the outcomes, and how many of them had a failure.
 func Merge(list []*Outcome) *Outcome {
 	list = slices.DeleteFunc(slices.Clone(list), func(o *Outcome) bool { return o.Tried == 0 })
 	all := *Sum(list)
@@ -208,7 +215,8 @@ func Merge(list []*Outcome) *Outcome {
 	return &all
 }
 
-// Simulated is the verdict that the simulation gave, whatever the doubts are.
+// Simulated returns the worst verdict among the causes of o, ignoring its doubts. It returns None if o has no
+// connections.
 func (o *Outcome) Simulated() Verdict {
 	if o == nil || o.Tried == 0 {
 		return None
@@ -222,9 +230,11 @@ func (o *Outcome) Simulated() Verdict {
 	return verdict
 }
 
-// Doubtful reports whether a real cluster may give another verdict. No policy repairs a connection that is broken.
+// Doubtful reports whether a real cluster may give a different verdict. A broken outcome is never doubtful, because no
+// policy could make it work. o may be nil.
 func (o *Outcome) Doubtful() bool { return o != nil && len(o.Doubts) > 0 && !o.Broken }
 
+// Verdict returns Unknown if o is doubtful, and otherwise the simulated verdict.
 func (o *Outcome) Verdict() Verdict {
 	if o.Doubtful() {
 		return Unknown
@@ -232,7 +242,8 @@ func (o *Outcome) Verdict() Verdict {
 	return o.Simulated()
 }
 
-// Why returns the causes of the verdict. With a client, those that lie with its own policies name them.
+// Why returns the causes and doubts that explain the verdict of o. If c is not nil, a general cause about the client's
+// own policies is replaced by causes that name the policies of c.
 func (o *Outcome) Why(c *model.Client) (out []*Cause) {
 	if o == nil {
 		return nil
@@ -258,9 +269,10 @@ func (o *Outcome) Why(c *model.Client) (out []*Cause) {
 	return out
 }
 
-// accessLevel is how many of the connections of an outcome get through.
+// accessLevel tells whether none, some or all of the connections of an outcome get through.
 type accessLevel int
 
+// The levels, in ascending order.
 const (
 	Absent accessLevel = iota // there is no such connection
 	NoWay
@@ -268,6 +280,7 @@ const (
 	AllWays
 )
 
+// Level returns whether none, some or all connections of o get through. o may be nil.
 func (o *Outcome) Level() accessLevel {
 	switch {
 	case o == nil || o.Tried == 0:

@@ -26,22 +26,25 @@ type Service struct {
 	Lines  []*Line // none if it is not tested
 }
 
-// ServicePort is a port of a Service, with the endpoints that connections may be led to.
+// ServicePort is a port of a Service, with its usable endpoints.
 type ServicePort struct {
 	*Service
-	Port    *corev1.ServicePort
-	Index   int
-	Pods    []*model.Pod
-	At      map[netip.AddrPort]*model.Pod // nil if it is no Pod
-	On      map[string]bool               // nodes
+	Port  *corev1.ServicePort
+	Index int
+	Pods  []*model.Pod
+	At    map[netip.AddrPort]*model.Pod // the endpoints; the value is nil if the endpoint is not a Pod
+	On    map[string]bool               // the names of the nodes that have an endpoint
+	// Hinted is set if an endpoint has topology hints.
 	Hinted  bool
-	Nested  bool   // an endpoint is no Pod, and may lead on
-	Foreign *Cause // set if an endpoint is beyond the simulation
-	Beyond  netip.AddrPort
-	Within  int // how many are not
-	// Declared is a Pod that declares its port, where others are only taken to listen.
+	Nested  bool   // an endpoint is not a Pod, and may forward the connection
+	Foreign *Cause // set if an endpoint cannot be simulated
+	// Beyond is an endpoint outside the simulation, if that is the reason in Foreign.
+	Beyond netip.AddrPort
+	Within int // the number of endpoints that can be simulated
+	// Declared is an endpoint Pod that declares its ports, as opposed to Pods that are only assumed to listen. It may
+	// be nil.
 	Declared *model.Pod
-	// Unready is set if none of its Pods would be ready in a cluster, or may not be.
+	// Unready is set if, in a real cluster, none of the Pods would become ready, or that is uncertain.
 	Unready *Cause
 }
 
@@ -64,7 +67,7 @@ func (sp *ServicePort) Backends() (out []Backend) {
 	return out
 }
 
-// Lead returns where a Service port leads.
+// Lead returns the backends of sp, and the addresses of its endpoints that are not Pods.
 func (sp *ServicePort) Lead() Lead {
 	lead := Lead{Backends: sp.Backends()}
 	for _, d := range sp.Destinations() {
@@ -75,6 +78,7 @@ func (sp *ServicePort) Lead() Lead {
 	return lead
 }
 
+// Usable reports whether e can receive traffic: it is ready, or it is terminating but still serving.
 func Usable(e discoveryv1.Endpoint) bool {
 	return ptr.Deref(e.Conditions.Ready, true) ||
 		(ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false))
@@ -83,8 +87,8 @@ func Usable(e discoveryv1.Endpoint) bool {
 // IsNameOnly reports whether a Service has no address that the simulated agents serve.
 func (svc *Service) IsNameOnly() bool { return len(svc.Lines) == 1 && svc.Lines[0].Port.Protocol == "" }
 
-// Needed returns the lines that a client of a Service uses if it dials a port, or any for 0. The name of a headless
-// Service leads to the Pods themselves.
+// Needed returns the Lines that a client uses when it connects to port of svc. Port 0 means all declared ports. For a
+// headless Service, these are the Lines of its Pods.
 func (f *Facts) Needed(svc *Service, port int) (out []*Line) {
 	lines := svc.Lines
 	if len(lines) == 1 && lines[0].Port.Protocol == "" {
@@ -102,11 +106,13 @@ func (f *Facts) Needed(svc *Service, port int) (out []*Line) {
 	return out
 }
 
+// Local reports whether the Service has externalTrafficPolicy Local.
 func (sp *ServicePort) Local() bool {
 	return sp.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// NotLocal is the cause where the policy Local leaves a node without an endpoint.
+// NotLocal returns the cause for a connection that fails because the traffic policy is Local and node has no endpoint.
+// outside selects externalTrafficPolicy instead of internalTrafficPolicy.
 func (sp *ServicePort) NotLocal(node string, outside bool) *Cause {
 	policy := "internalTrafficPolicy"
 	if outside {
@@ -119,6 +125,8 @@ func (sp *ServicePort) NotLocal(node string, outside bool) *Cause {
 	}}
 }
 
+// Target returns sp as the target of a scenario probe. kind selects the address, such as the ClusterIP or the node
+// port.
 func (sp *ServicePort) Target(kind lang.AddressKind) lang.Target {
 	return lang.Target{Address: lang.Address{Kind: kind, Namespace: sp.Namespace, Name: sp.Name},
 		Port: uint16(sp.Port.Port), Proto: strings.ToLower(string(sp.Port.Protocol))}

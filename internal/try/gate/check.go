@@ -1,5 +1,6 @@
-// Package gate checks facts against a file of expectations, writes such a file, and compares the facts of two
-// clusters. It sends no packet.
+// Package gate decides whether towtank try passes. Check tests the facts of a cluster against a file of expectations,
+// Write generates such a file, and Compare lists the differences between the facts of two clusters. It sends no
+// packets.
 package gate
 
 import (
@@ -19,22 +20,26 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// checker holds the facts against a file of expectations.
+// checker holds the state of one call of Check.
 type checker struct {
 	*facts.Facts
-	Expect             *expect.Expectations
-	clientsOf          func(expect.Pattern) bitset.Set
-	unmet              map[*expect.Expectation][]string
+	Expect    *expect.Expectations
+	clientsOf func(expect.Pattern) bitset.Set
+	unmet     map[*expect.Expectation][]string
+	// hasTarget has the expectations whose target exists, and hasFact those that match at least one tested connection.
 	hasTarget, hasFact map[*expect.Expectation]bool
-	// accepted has the clients to which an earlier line allows some declared port of a workload.
+	// accepted has, for each workload, the clients for which an expectation other than "deny" matches one of its
+	// declared ports first.
 	accepted map[*model.Workload]bitset.Set
 }
 
-// Recorded is what a recording adds to the facts.
+// Recorded has the results of checking recorded connections against the expectations.
 type Recorded struct {
-	// Matched are the lines that accept the loss of one of its connections, whose ends the input need not have.
+	// Matched has the expectations that accept the loss of a recorded connection. Their client and target need not be
+	// in the input.
 	Matched map[*expect.Expectation]bool
-	// StillUsed describes its connections by name that a deny line covers, and that policies do not block.
+	// StillUsed describes, for each "deny" expectation, the recorded connections to domain names that it covers and
+	// that policies do not block.
 	StillUsed map[*expect.Expectation][]string
 }
 
@@ -44,9 +49,9 @@ type Violation struct {
 	why string
 }
 
-// Check returns the expectations that are not met, and the warnings of those that are. A line that is about nothing
-// fails too, because a misspelt name would pass otherwise. A deny may also be about something that only the earlier
-// facts have, which may be nil. x may be nil.
+// Check tests the facts f against the expectations x, and returns the violations and warnings. An expectation that
+// matches nothing is a violation, because a misspelt name would otherwise pass. A "deny" may also name a client or
+// target that only earlier, the facts before a change, has. earlier and x may be nil.
 func Check(x *expect.Expectations, f, earlier *facts.Facts, used Recorded) (unmet []Violation,
 	warnings []finding.Finding) {
 	if x == nil {
@@ -84,7 +89,8 @@ func (c *checker) fail(e *expect.Expectation, why ...string) {
 	c.unmet[e] = lists.Union(c.unmet[e], why...)
 }
 
-// checkPart gives each client of a part to the first expectation that matches it.
+// checkPart checks each client of p against the first expectation that matches it. It records violations in c, and
+// returns warnings.
 func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 	all := p.Where((*facts.Outcome).Judged)
 	left, lines := all, expect.About(c.Expect.Lines, p)
@@ -95,7 +101,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 			c.hasTarget[e], c.hasFact[e] = true, c.hasFact[e] || !judged.And(all).Empty()
 		}
 		if from := c.ClientByID[e.From.Name]; from != nil && from.Kind == model.FromAbsent && p.Of(from) != nil {
-			c.hasFact[e] = true // it may have facts only on ports that the line merely accepts
+			c.hasFact[e] = true // the class may have outcomes only on ports that e accepts without requiring them
 		}
 		if e.Verb != expect.Deny && p.Kind == facts.ToPods && !p.Undeclared {
 			c.accepted[p.Workload] = c.accepted[p.Workload].Or(clients.And(left))
@@ -132,7 +138,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 	return warnings
 }
 
-// describe says how some clients of a group fail an expectation.
+// describe returns the message for the clients in wrong, whose outcome g at the target p violates e.
 func (c *checker) describe(e *expect.Expectation, p facts.Part, g facts.Group, wrong bitset.Set) string {
 	text := fmt.Sprintf("%s -> %s%s is %s.", strings.Join(c.Names(wrong, p.Line), ", "), p.Target, p.Detail(), g.Sign())
 	why := facts.Explain(g.At(p.Backend).Why(c.Clients[wrong.First()]))
@@ -156,7 +162,8 @@ func (c *checker) undeclaredIsOpen(e *expect.Expectation, from *model.Client, l 
 		}}
 }
 
-// checkNames fails an expectation whose client or target does not exist.
+// checkNames records a violation if the client or the target of e does not exist, or if e needs a connection between
+// them and none was tested.
 func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
 	clients := c.clientsOf(e.From)
 	hasTarget := c.hasTarget[e]
@@ -181,10 +188,10 @@ func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
 	}
 }
 
-// IfEnforced marks what fails only with enforced policies, in a cluster that does not enforce them.
+// IfEnforced is the phrase that marks a failure which would occur only if the cluster enforced its policies.
 const IfEnforced = "if policies were enforced"
 
-// ViolationFindings returns some violations as findings.
+// ViolationFindings converts list into findings that point to lines of the file x.
 func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.Finding) {
 	for _, v := range list {
 		out = append(out, finding.Finding{Check: finding.ExpectationNotMet, Key: v.String(), File: x.File,
@@ -193,7 +200,7 @@ func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.
 	return out
 }
 
-// checkedClients returns those of the clients of an expectation whose outcomes in a line can fail it.
+// checkedClients returns the clients whose outcomes in l can make e fail. clients are the clients that e matches.
 func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients bitset.Set) bitset.Set {
 	switch named := c.ClientByID[e.From.Name]; {
 	case !e.Judges(c.Facts, l):
@@ -207,12 +214,13 @@ func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients b
 		}
 		return demanded
 	case named != nil && e.Verb == expect.Deny && named.Kind == model.FromAbsent && l.Of(named) == nil:
-		// The class has no fact of its own where any Pod of another namespace gets through.
+		// The class has no outcome of its own if any Pod of another namespace gets through.
 		return c.foreignNamespaceClients()
 	}
 	return clients
 }
 
+// foreignNamespaceClients returns the assumed clients that represent a Pod without labels in another namespace.
 func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 	for _, from := range c.Clients {
 		if from.Workload.IsStranger() {
@@ -222,8 +230,8 @@ func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 	return out
 }
 
-// BlockedDNS returns the outcome of a client's name lookups if policies block them, and the first expectation about
-// them does not have one of some verbs. Otherwise it returns nil.
+// BlockedDNS returns the outcome of the DNS queries of the client from, if policies block them. It returns nil if they
+// are not blocked, or if the first expectation that matches them has one of the verbs in accepting.
 func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, accepting ...expect.Verb) *facts.Outcome {
 	if from == nil || from.Workload == nil || from.Kind == model.FromAbsent ||
 		(from.Kind == model.FromAssumed && from.Workload.Assumed.StandsFor == "") {
@@ -250,7 +258,8 @@ func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, acce
 	return blocked
 }
 
-// cannotLookUp describes the clients that DNS is closed to, although no expectation says anything about that.
+// cannotLookUp returns a message for each of clients whose DNS queries are blocked although no expectation mentions
+// them.
 func (c *checker) cannotLookUp(clients bitset.Set) (out []string) {
 	for i := range clients.All() {
 		if BlockedDNS(c.Expect, c.Facts, c.Clients[i], expect.Allow, expect.Deny, expect.Partial, expect.Keep,
@@ -262,7 +271,7 @@ func (c *checker) cannotLookUp(clients bitset.Set) (out []string) {
 	return out
 }
 
-// hint suggests a name for a pattern that matches nothing.
+// hint returns advice to append to the message for a pattern that matches nothing, such as a similar name.
 func (c *checker) hint(p expect.Pattern) string {
 	if p.Domain != "" {
 		return " outside the cluster; write a workload as NAMESPACE/NAME and a Service as " + model.ServicePrefix +

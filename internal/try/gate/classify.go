@@ -6,9 +6,10 @@ import (
 	"towtank/internal/try/facts"
 )
 
-// This file says what has become of the connections of some clients, from their outcomes in two clusters.
+// This file classifies how connections have changed, from their outcomes in two clusters.
 
-// classify says what has become of some connections, "" if nothing has.
+// classify returns the kind of change, such as Lost or Gained, for the outcomes p at the target l, or "" if nothing has
+// changed. It weakens a change to Unsure if the client, the target or the port may not really be in use.
 func (c *comparison) classify(p outcomePair, l *facts.Line) string {
 	what := c.difference(p)
 	if what == Unsure && l.Domain != nil {
@@ -33,6 +34,7 @@ func (c *comparison) classify(p outcomePair, l *facts.Line) string {
 	return what
 }
 
+// difference returns the kind of change between the two outcomes of p, or "" if they are equivalent.
 func (c *comparison) difference(p outcomePair) string {
 	was := p.was
 	is := p.is
@@ -64,7 +66,9 @@ func (c *comparison) difference(p outcomePair) string {
 		worse, better = was.Closes(is), is.Closes(was)
 	}
 	if was.Doubtful() || is.Doubtful() {
-		edited := func(why *facts.Cause) bool { return (why.Of != nil && p.foreignChanged) || len(c.changedAmong(why.Policies)) > 0 }
+		edited := func(why *facts.Cause) bool {
+			return (why.Of != nil && p.foreignChanged) || len(c.changedAmong(why.Policies)) > 0
+		}
 		switch {
 		case worse && !was.Doubtful() && is.Certain:
 			return Lost

@@ -15,25 +15,26 @@ import (
 	"towtank/internal/try/policy"
 )
 
+// comparison holds the state of one call of Compare.
 type comparison struct {
 	before, after *facts.Facts
 	expect        *expect.Expectations
 	*edits
 	// earlier has, by the index of a client of the newer cluster, the same client of the older one, or nil.
 	earlier []*model.Client
-	// inBoth are the workloads of the input that both have, and retouched those whose policies of another network
-	// plugin differ.
+	// inBoth has the workloads of the input that both clusters have. foreignChanged has the clients to which a changed
+	// egress policy of another network plugin applies.
 	inBoth, foreignChanged bitset.Set
 	was, is                []*facts.Outcome
 	out                    []Change
-	// changed has the clients of which a change at a workload was noted.
+	// changed has, by workload name, the clients for which a change at that workload was recorded.
 	changed  map[string]bitset.Set
 	replaced map[replacement]bool
-	merged   map[string]int // the index in out, by what a change says
+	merged   map[string]int // the index in out, by the content of the change
 }
 
-// Compare says who loses or gains a connection from one cluster to the other, or is seen with another address. The
-// expectations, which may be nil, say which losses are intended.
+// Compare returns the connections that are lost, gained or otherwise changed from before to after, with unexpected
+// losses first. The expectations x, which may be nil, decide which losses are intended.
 func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 	c := &comparison{before: before, after: after, expect: x, edits: findEdits(before, after),
 		merged: map[string]int{}, changed: map[string]bitset.Set{}, replaced: findReplacements(before, after)}
@@ -100,7 +101,7 @@ func (c *comparison) pairClients() {
 	}
 }
 
-// runningClient returns the client with an ID, or nil if there is none or it is a workload without Pods.
+// runningClient returns the client of f with the given ID, or nil if there is none or it is a workload without Pods.
 func runningClient(f *facts.Facts, id string) *model.Client {
 	if c := f.ClientByID[id]; c != nil && !c.Workload.IsIdle() {
 		return c
@@ -108,9 +109,9 @@ func runningClient(f *facts.Facts, id string) *model.Client {
 	return nil
 }
 
-// outcomePair is what two clusters say of the same connections.
+// outcomePair has the outcomes of one client at one target in the older (was) and the newer (is) cluster.
 type outcomePair struct {
-	// needed is set if the client is configured to dial the target, or that is the DNS.
+	// needed is set if the client is configured to dial the target, or if the target is the cluster's DNS.
 	needed                         bool
 	was, is                        *facts.Outcome
 	outside, foreignChanged, isNew bool
@@ -121,18 +122,19 @@ type outcomePair struct {
 	replaced bool
 }
 
-// compareLine compares the facts about a port of a target. One of the two lines may be nil.
+// compareLine records the changes between was and is, one port of a target in the older and the newer cluster. One of
+// them may be nil.
 func (c *comparison) compareLine(was, is *facts.Line) {
 	l := cmp.Or(is, was)
 	alone := was == nil || is == nil
 	if (alone && (l.Guessed() || l.IsElsewhere())) || l.Workload.IsIdle() {
 		return
 	}
-	// Ports that nothing mentions are news only if the rules of a workload open or close them, and nothing else.
+	// Ports that nothing mentions are compared only if ingress policies select the workload in both clusters.
 	if l.Unmentioned && !(was.Workload.IsGuarded() && is.Workload.IsGuarded()) {
 		return
 	}
-	// A Service that stays speaks for the ports of its Pods, which come and go with their workloads.
+	// If Pods come or go behind a Service that both clusters have, the Service's Line reports the change for them.
 	var service, successor *facts.Line
 	for _, s := range l.Services {
 		if old, now := c.before.ByID[s.ID], c.after.ByID[s.ID]; alone && s.Port.Protocol != "" &&
@@ -194,7 +196,7 @@ func (c *comparison) compareLine(was, is *facts.Line) {
 	}
 }
 
-// pairOf returns what both clusters say of a client and a line, and reports whether that is worth comparing.
+// pairOf returns the outcomes of the client from at the Lines was and is, and reports whether they should be compared.
 func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePair, bool) {
 	l := cmp.Or(is, was)
 	old := c.earlier[from.Index]
@@ -208,7 +210,8 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePai
 		p.was = c.was[old.Index]
 	}
 	p.replaced = len(c.replaced) > 0 && p.is.Level() < p.was.Level() && c.isReplaced(from, l)
-	// If no workload stays, a new one stands for whoever dialled a target that is gone or broken.
+	// If no workload is in both clusters, the first new one represents the former clients of a target that is gone or
+	// broken.
 	if c.inBoth.Empty() && from.Index == c.after.Given.First() && was != nil && (is == nil || p.is.IsBroken()) {
 		for i := range c.before.Given.All() {
 			if c.was[i].Level() > p.was.Level() {
@@ -218,7 +221,7 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePai
 		}
 	}
 	switch self := from.Workload != nil && l.Workload != nil && from.ID == l.Workload.Name; {
-	case from.Workload.IsIdle(), from.Kind == model.FromRouted: // only expectations are about these
+	case from.Workload.IsIdle(), from.Kind == model.FromRouted: // these matter only for expectations
 		return p, false
 	case p.absent:
 		return p, p.is != nil && !p.is.Broken && (p.was != nil || (was == nil && from.IsElsewhere()))
@@ -248,8 +251,9 @@ func (c *comparison) wasBroken(l *facts.Line) bool {
 		l.Where(func(o *facts.Outcome) bool { return !o.Broken }).And(c.before.Given).Empty()
 }
 
-// agreesWithoutFamily reports whether a cluster lacks the IP family of another cluster's line, and its policies would
-// let a client through as the other's do. A simulation gets IPv6 as soon as a policy names an IPv6 network.
+// agreesWithoutFamily reports whether l, a Line of the other cluster, is missing from c only because c lacks its IP
+// family: the outcome o is fully open, and the policies of c would also allow from to connect. A simulation gets IPv6
+// as soon as a policy names an IPv6 network, which must not show as a change.
 func agreesWithoutFamily(c *facts.Facts, from *model.Client, l *facts.Line, o *facts.Outcome) bool {
 	if l.Region == nil || l.Domain != nil || from == nil || from.Workload == nil || o.Level() != facts.AllWays ||
 		c.HasFamily(l.Region.Addr) {
@@ -259,7 +263,7 @@ func agreesWithoutFamily(c *facts.Facts, from *model.Client, l *facts.Line, o *f
 		func(p *model.Pod) bool { return !p.Allows(l.Region.Addr, l.Dialled) })
 }
 
-// podsLine returns the line of the first Pods that a Service leads to, or nil.
+// podsLine returns the Line for direct connections to the first backend of the Service l that has such a Line, or nil.
 func podsLine(f *facts.Facts, l *facts.Line) *facts.Line {
 	for _, b := range l.Backends {
 		for _, direct := range f.LinesOf[b.Of] {
@@ -271,8 +275,8 @@ func podsLine(f *facts.Facts, l *facts.Line) *facts.Line {
 	return nil
 }
 
-// changesKind reports whether a Service stays, but gets or loses its ClusterIP. Then clients that use its name dial
-// another address, and perhaps another port.
+// changesKind reports whether the Service of was still exists and works, but has gained or lost its ClusterIP. Clients
+// that use its name then dial another address, and perhaps another port.
 func (c *comparison) changesKind(was *facts.Line) bool {
 	now := c.after.ServiceAt[was.Name]
 	return was.Kind == facts.ToService && now != nil && len(now.Lines) > 0 &&
@@ -280,10 +284,12 @@ func (c *comparison) changesKind(was *facts.Line) bool {
 		!now.Lines[0].Where(func(o *facts.Outcome) bool { return o.Level() >= facts.SomeWays }).Empty()
 }
 
-// MostExplained is for how many clients of one change their own policies and objects are looked at.
+// MostExplained is the maximum number of clients of one change whose policies and objects are examined for reasons and
+// causes.
 const MostExplained = 20
 
-// recordChange adds a change of some clients.
+// recordChange records a change of kind what for clients, which share the outcomes p, with its reasons and the objects
+// that probably caused it.
 func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set, was, is *facts.Line) {
 	there := cmp.Or(is, was)
 	change := Change{What: what, To: there.Target, Before: p.was.Sign(), After: p.is.Sign(), Line: there,
@@ -349,7 +355,8 @@ func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set
 	c.add(change, p.outside || p.absent)
 }
 
-// add adds a change, or its clients to one that says the same. Clients that are apart are not listed with workloads.
+// add appends change to c.out, or merges its clients into an equal change. apart marks clients that must not be merged
+// with workloads, such as outside hosts.
 func (c *comparison) add(change Change, apart bool) {
 	accepts := map[string]string{Lost: finding.ConnectionLost, Broken: finding.ConnectionFails,
 		Rerouted: finding.ConnectionRerouted}
@@ -367,7 +374,8 @@ func (c *comparison) add(change Change, apart bool) {
 	c.merged[key], c.out = len(c.out), append(c.out, change)
 }
 
-// compareExposures notes the addresses and ports at which the manifests expose a target that stays exposed, and that come or go.
+// compareExposures records the outside addresses and ports that a target gains or loses in the manifests, while outside
+// clients can still reach it.
 func (c *comparison) compareExposures(was, is *facts.Line) {
 	if len(was.Doors)+len(is.Doors) == 0 {
 		return
@@ -397,7 +405,7 @@ func (c *comparison) compareExposures(was, is *facts.Line) {
 	}
 }
 
-// acceptsLossOfAll reports whether the expectations accept that each of some clients loses a target.
+// acceptsLossOfAll reports whether the expectations accept that every one of clients loses access to the target.
 func (c *comparison) acceptsLossOfAll(clients bitset.Set, was, is *facts.Line) bool {
 	acceptsLoss := c.expect.Excuser(was, is)
 	for i := range clients.All() {
@@ -410,7 +418,8 @@ func (c *comparison) acceptsLossOfAll(clients bitset.Set, was, is *facts.Line) b
 
 func unionOf(a, b []string) []string { return lists.Union(slices.Clone(a), b...) }
 
-// nameClients fills in the clients of a change. No name is left out, but every workload has one name.
+// nameClients sets the From, All and Who fields of change. Who collapses a whole namespace, or all workloads, into one
+// phrase.
 func (c *comparison) nameClients(change *Change) {
 	with := change.Clients
 	if self := change.Line.Workload; self != nil && c.after.ClientByID[self.Name] != nil {
@@ -442,7 +451,8 @@ func (c *comparison) nameClients(change *Change) {
 	change.Who = strings.Join(names, ", ")
 }
 
-// locateChange puts a change beside the first of its causes that the newer input has, or else beside its target.
+// locateChange sets the object and field to which the finding for change points: the first of its causes that the newer
+// input has, or else its target.
 func (c *comparison) locateChange(change *Change) {
 	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), MostExplained)]), change.Line.Object) {
 		change.object = id

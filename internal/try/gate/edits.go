@@ -13,17 +13,18 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// edits says which objects differ between two inputs, and so what may have caused a change.
+// edits lists the objects that differ between two inputs. They are the candidates for the cause of a change.
 type edits struct {
-	// summary says by object what differs, and field has the first field that does.
+	// summary maps the ID of each changed object to a description of its change, and field to the first field that
+	// differs.
 	summary, field map[string]string
 	// relabelled has the objects in which only their own labels differ.
 	relabelled map[string]bool
-	// all, nodes and policies are sorted.
+	// all has the sorted IDs of all changed objects. nodes and policies are subsets of it.
 	all, nodes, policies []string
 }
 
-// objectsOf returns those of the manifests that something follows from.
+// objectsOf returns the objects in the manifests of c, by their ID in the input.
 func objectsOf(c *facts.Facts) map[string]plan.Fields {
 	out := map[string]plan.Fields{}
 	if c.Plan != nil {
@@ -66,7 +67,7 @@ func findEdits(before, after *facts.Facts) *edits {
 	return e
 }
 
-// changedAmong returns those of some objects that differ, sorted.
+// changedAmong returns the IDs in ids whose objects have changed, sorted and without duplicates.
 func (e *edits) changedAmong(ids []string) []string {
 	found := map[string]bool{}
 	for _, id := range ids {
@@ -77,9 +78,10 @@ func (e *edits) changedAmong(ids []string) []string {
 	return lists.Sorted(found)
 }
 
-// causes returns the objects that differ and have most to do with a change. If policies are involved, those come
-// first, then the two ends with their Namespaces, then any policy. Otherwise the target comes first, then the client,
-// then the nodes.
+// causes returns the changed objects that most likely caused a change: the first of several candidate lists that has
+// any. If byPolicy is true, the order is the involved policies, the objects and Namespaces of both ends, and all
+// policies. Otherwise it is the objects of the target, and then those of the client. The fallback is the changed Nodes,
+// and then all changed objects.
 func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []string {
 	candidates := [][]string{ofTarget, ofClient}
 	if byPolicy {
@@ -107,7 +109,8 @@ func sortedKeys[T any](a, b map[string]T) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b)))))
 }
 
-// differences returns the fields in which two objects differ, but for those that no packet notices.
+// differences returns the paths of the fields in which the JSON values a and b differ, each prefixed with path. It
+// ignores container images and the annotation for simulated addresses.
 func differences(path string, a, b any) (out []string) {
 	am, isMap := a.(map[string]any)
 	bm, bothMaps := b.(map[string]any)

@@ -9,8 +9,8 @@ import (
 // In a cluster that does not enforce policies, no policy can break a connection, so a gate would accept any policy.
 // Such a cluster is therefore tested a second time with enforced policies, and with the same Expectations.
 
-// WithEnforced adds to some violations the allow lines that are not met with enforced policies. It ignores deny lines,
-// which must be met in the cluster as it is.
+// WithEnforced appends to violations the "allow" expectations that fail only in enforced, the violations of a run with
+// enforced policies. It ignores "deny" expectations, which must be met in the cluster as it is.
 func WithEnforced(violations, enforced []Violation) []Violation {
 	for _, v := range enforced {
 		if v.Verb == expect.Allow && !slices.Contains(violations, v) {
@@ -20,7 +20,8 @@ func WithEnforced(violations, enforced []Violation) []Violation {
 	return violations
 }
 
-// WithEnforcedLosses adds to some changes the losses of the same comparison with enforced policies.
+// WithEnforcedLosses adds to changes the unexpected losses that appear only in enforced, the same comparison with
+// enforced policies, and marks them with IfEnforced.
 func WithEnforcedLosses(changes, enforced []Change) []Change {
 	type connection struct{ from, line, to string }
 	known := map[connection]bool{}

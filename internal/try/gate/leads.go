@@ -10,7 +10,8 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// compareRouting notes the requests of a Service or a route that go elsewhere, and the paths that come or go.
+// compareRouting records the requests of a Service or a route that go to different backends, and the hosts and paths
+// that are added or removed.
 func (c *comparison) compareRouting(was, is *facts.Line) {
 	if len(is.Leads) == 0 {
 		return
@@ -20,7 +21,7 @@ func (c *comparison) compareRouting(was, is *facts.Line) {
 	for _, from := range c.after.Clients {
 		old := was.Of(c.earlier[from.Index])
 		now := is.Of(from)
-		// A connection that starts or stops to work is a change of its own.
+		// A connection that starts or stops working is reported as a separate change.
 		if mayWork(old) && mayWork(now) && old.Broken == now.Broken && from.Kind != model.FromAssumed {
 			clients.Add(from.Index)
 		}
@@ -56,8 +57,9 @@ func (c *comparison) compareRouting(was, is *facts.Line) {
 	}
 }
 
-// routingFor returns the most specific lead of the newer cluster that takes some requests of a line, or nil. Another route
-// counts only if it names the host, because a route for any host may belong to another controller.
+// routingFor returns the most specific routing entry of the newer cluster that handles the requests m of the Line l, or
+// nil. Another route counts only if it names the same host, because a route for any host may belong to another
+// controller.
 func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Lead) {
 	if i := slices.IndexFunc(l.Leads, func(lead facts.Lead) bool { return lead.Match == m }); i >= 0 {
 		return &l.Leads[i]
@@ -73,10 +75,12 @@ func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Lead) 
 	return best
 }
 
-// isRerouted reports whether requests go to another program. A workload that is renamed, or whose port moves, is the
-// same program: its old port is gone, and its new one is new.
+// isRerouted reports whether is sends requests to a different program than was. A workload that is renamed, or whose
+// port changes, counts as the same program, because its old port no longer exists and its new port did not exist
+// before.
 func (c *comparison) isRerouted(was, is facts.Lead) bool {
-	// movesTo reports whether a lead has a backend that another one lacks, although that one's cluster has it.
+	// movesTo reports whether lead has a backend that other lacks, although the backend exists in of, the cluster of
+	// other.
 	movesTo := func(lead, other facts.Lead, of *facts.Facts) bool {
 		return slices.ContainsFunc(lead.Backends, func(b facts.Backend) bool {
 			isSame := func(o facts.Backend) bool { return o.Of.Name == b.Of.Name && o.Port == b.Port }

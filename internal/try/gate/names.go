@@ -19,9 +19,10 @@ import (
 // A rule for a domain name can open a target that an expectation denies under another name: a network that may have
 // the name's address, or the host behind an ExternalName Service. This file finds such openings.
 
-// untestedAliases describes the ExternalName Services that lead into the cluster and are targets of a deny line. If
-// the line has other targets that were tested, it skips the aliases for which the file has an answer: the line also
-// matches the Service behind the alias, or earlier lines match the alias for all Pods among its clients.
+// untestedAliases returns a message for each ExternalName Service that the "deny" expectation e matches, but that is
+// not tested because it points into the cluster. If e has other, tested targets (hasFact), it skips the aliases that
+// the file already covers: e also matches the Service behind the alias, or earlier expectations match the alias for all
+// workloads among the clients of e.
 func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 	clientsOf func(expect.Pattern) bitset.Set) (out []string) {
 	if e.Verb != expect.Deny || !strings.HasPrefix(e.To.Name, model.ServicePrefix) ||
@@ -45,7 +46,7 @@ func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 	return out
 }
 
-// decidesForPods reports whether an expectation is the first that matches a Service for some workload.
+// decidesForPods reports whether, for at least one client workload, e is the first expectation that matches svc.
 func (c *checker) decidesForPods(e *expect.Expectation, svc *corev1.Service,
 	clientsOf func(expect.Pattern) bitset.Set) bool {
 	left := clientsOf(e.From)
@@ -58,15 +59,15 @@ func (c *checker) decidesForPods(e *expect.Expectation, svc *corev1.Service,
 	return slices.ContainsFunc(c.Clients, isLeft)
 }
 
-// nameBypass is a deny line whose target some clients may reach by a domain name.
+// nameBypass is a "deny" expectation whose target some clients may reach anyway, through a rule for a domain name.
 type nameBypass struct {
 	*expect.Expectation
 	clients bitset.Set
-	// at is where the name may have its address, if the target is a network.
+	// at is the possible location of the name, if the denied target is a network.
 	at names.Place
 }
 
-// describeBypass says how the name of a line opens a denied target.
+// describeBypass returns the message that explains how the domain name of l gives access to the target that o denies.
 func (c *checker) describeBypass(o nameBypass, l *facts.Line) string {
 	clients := strings.Join(c.Names(o.clients, l), ", ")
 	if !o.at.Addr.IsValid() {
@@ -77,15 +78,15 @@ func (c *checker) describeBypass(o nameBypass, l *facts.Line) string {
 		"above this line.", clients, l.Target, o.at)
 }
 
-// openedByName returns the deny lines whose targets clients may reach by the domain name of l. It skips the clients for
-// which an earlier expectation matches that name.
+// openedByName returns the "deny" expectations in lines whose targets clients may reach through the domain name of l.
+// It skips the clients for which an earlier expectation matches that name.
 func openedByName(lines []*expect.Expectation, l *facts.Line, clientsOf func(expect.Pattern) bitset.Set) []nameBypass {
 	return append(openedNetworks(lines, l, clientsOf), openedHosts(lines, l, clientsOf)...)
 }
 
-// openedHosts returns the deny lines for the host behind an ExternalName Service that clients may reach by the
-// Service's name. An allow line with a wildcard for Services makes no exception to a deny line for a domain name,
-// because anyone who can create a Service could then reach that host.
+// openedHosts returns the "deny" expectations for the host behind an ExternalName Service that clients may reach by the
+// Service's name. An "allow" with a wildcard for Services makes no exception to a "deny" for a domain name, because
+// anyone who can create a Service could then reach that host.
 func openedHosts(lines []*expect.Expectation, l *facts.Line,
 	clientsOf func(expect.Pattern) bitset.Set) (out []nameBypass) {
 	if l.Domain == nil || l.Domain.Alias == nil {
@@ -102,7 +103,7 @@ func openedHosts(lines []*expect.Expectation, l *facts.Line,
 		if e.To.Domain == "" {
 			clients = clients.Without(byWildcard)
 		}
-		// For a line that matches the alias itself, check reports the clients that no earlier line has matched.
+		// If e matches the alias itself, checkPart already reports the clients that no earlier expectation matches.
 		isReported := isAbout && e.To.Domain == ""
 		if isHost && !isReported && e.Verb == expect.Deny && !clients.Empty() {
 			out = append(out, nameBypass{Expectation: e, clients: clients})
@@ -118,7 +119,8 @@ func openedHosts(lines []*expect.Expectation, l *facts.Line,
 	return out
 }
 
-// openedNetworks returns the deny lines for networks in which the name of l may have an address.
+// openedNetworks returns the "deny" expectations for networks that clients may reach because the domain name of l may
+// have an address there.
 func openedNetworks(lines []*expect.Expectation, l *facts.Line,
 	clientsOf func(expect.Pattern) bitset.Set) (out []nameBypass) {
 	left := l.Where(func(o *facts.Outcome) bool { return len(o.Opens) > 0 })

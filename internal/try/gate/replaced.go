@@ -9,9 +9,10 @@ import (
 )
 
 // A Pod is assumed for each selector that matches nothing. If a change makes the rule select a real workload instead,
-// the selector was wrong, and the Pod that was assumed for it loses nothing.
+// the selector was wrong, and the assumed Pod's loss of access is not a real loss.
 
-// replacement is an assumed Pod whose place in a rule of a policy a real workload has taken.
+// replacement identifies an assumed Pod that a rule of a policy allowed before a change, and that a real workload has
+// replaced in that rule.
 type replacement struct {
 	assumed, policy string
 	direction       policy.Direction
@@ -59,9 +60,9 @@ func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
 	return names
 }
 
-// selectsNewRealPod reports whether a rule is a later version of another one, and selects a real Pod that the other did not.
-// Rules have no names, so it must have the same index or the same ports. A Pod that one of the earlier rules selected
-// for these ports does not count: that rule may only have moved.
+// selectsNewRealPod reports whether the rule is is a later version of the rule was, and selects a real Pod that was did
+// not. Rules have no names, so both must have the same index or the same ports. A Pod that any rule in earlier selected
+// for these ports does not count, because that rule may only have moved.
 func selectsNewRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *policy.Rule) bool {
 	hasSamePorts := len(is.Ports) > 0 && slices.Equal(is.Ports, was.Ports)
 	if is.Action != was.Action || (is.Index != was.Index && !hasSamePorts) {
@@ -80,7 +81,8 @@ func selectsNewRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *poli
 	return false
 }
 
-// isReplaced reports whether one end of some connections is an assumed Pod that a policy of the other end has replaced.
+// isReplaced reports whether the client from or the target of l is an assumed Pod that a real workload has replaced in
+// a policy of the other end.
 func (c *comparison) isReplaced(from *model.Client, l *facts.Line) bool {
 	has := func(assumed, subject *model.Workload, d policy.Direction) bool {
 		return assumed != nil && subject != nil && len(subject.Pods) > 0 &&

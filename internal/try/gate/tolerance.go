@@ -9,9 +9,9 @@ import (
 	"towtank/internal/try/model"
 )
 
-// toleratedClients returns those of some clients whose open connections get only a warning from a deny line. If the line has
-// no port, these are the clients that may use a declared port of the target, on its other ports. The wildcards of a
-// file that was written from samples also tolerate what no sample could show.
+// toleratedClients returns the subset of clients whose open connections to l cause only a warning, and not a violation
+// of the "deny" expectation e. If e has no port, a client that may use a declared port of the target is tolerated on
+// its undeclared ports. The wildcards of a sampled file also tolerate connections that sampling could not have shown.
 func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *facts.Outcome, clients bitset.Set) bitset.Set {
 	if e.Verb != expect.Deny {
 		return nil
@@ -24,7 +24,8 @@ func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *fact
 	if !c.Expect.Sampled {
 		return out
 	}
-	// The last line of such a file was not chosen by anybody, so it also tolerates a port that only a policy names.
+	// The last line of a sampled file was generated, not chosen by the user, so it also tolerates a port that only a
+	// policy names.
 	isTargetNew := !hasPort && (isUnsampledTarget(l, o) || (l.Undeclared && e.To.Name == model.Anything))
 	isWildcard := strings.HasSuffix(e.From.Name, model.Anything)
 	for i := range clients.All() {
@@ -35,8 +36,8 @@ func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *fact
 	return out
 }
 
-// isUnsampledTarget reports whether no sample could show an outcome. It excludes a port that the target's own policies
-// open for certain.
+// isUnsampledTarget reports whether l is a target that a sampled file (see Expectations.Sampled) could not have
+// covered. An undeclared port that the target's own policies certainly open is not such a target.
 func isUnsampledTarget(l *facts.Line, o *facts.Outcome) bool {
 	if l.Undeclared && (!l.Workload.IsGuarded() || l.Workload.IsAbsent() || o.Doubtful()) {
 		return true
@@ -44,7 +45,8 @@ func isUnsampledTarget(l *facts.Line, o *facts.Outcome) bool {
 	return l.Workload.IsIdle() || (l.Region != nil && l.Region.IsTaken) || (l.Kind == facts.ToAPIServer && o.Doubtful())
 }
 
-// isUnsampledClient reports whether no sample came from a client. It excludes Pods that may be in any namespace.
+// isUnsampledClient reports whether from is a client that a sampled file could not have covered. The class of Pods in
+// any other namespace is not such a client.
 func isUnsampledClient(from *model.Client) bool {
 	if from.Kind == model.FromAbsent {
 		return !from.Workload.Assumed.Class.InAnyNamespace()

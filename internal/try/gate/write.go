@@ -15,18 +15,18 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Write returns a file that expects what the facts show: it allows what works, marks what is not known or works in
-// part, and denies the rest. It has no ignore line, which would accept a loss.
+// Write returns a file of expectations that matches the facts c: it allows what works, marks uncertain and partly
+// working connections, and denies the rest. It writes no "ignore" lines, because those would accept a later loss.
 //
-// The facts must have been found with expectations, if only empty ones, so that they have the neighbours and ports
-// which a file is checked with.
+// The facts must have been collected with expectations, even if empty ones, so that they have the assumed Pods and the
+// ports that a check of the file uses.
 func Write(c *facts.Facts) string {
 	w := &fileWriter{Facts: c, clientsOf: expect.ClientsOf(c), sets: judge.New(c.Zones),
 		newPods: map[string]*model.Pod{}}
 	w.rules = []*expect.Expectation{{Verb: expect.Deny, From: expect.Pattern{Name: model.Anything},
 		To: expect.Pattern{Name: model.Anything}}}
-	// A line of the file that is written later stands higher. So general targets come before their parts, and Pods
-	// before the Services that go by their names.
+	// Each new expectation goes to the top of the file. General targets are therefore handled before their parts, and
+	// Pods before the Services that their names also match.
 	lines := slices.Clone(c.Lines)
 	slices.Reverse(lines)
 	isRest := func(l *facts.Line) int {
@@ -41,8 +41,8 @@ func Write(c *facts.Facts) string {
 		}
 		return cmp.Or(narrowness(a)-narrowness(b), int(a.Port.First)-int(b.Port.First))
 	})
-	// A line of the file may match more than it is meant to, such as an exception within a network. The second round
-	// corrects that, and the third gives up on what is still wrong.
+	// An expectation may match more than intended, such as an exception within a network. The second round corrects
+	// that, and the third writes "keep" for whatever is still wrong.
 	for _, giveUp := range []bool{false, false, true} {
 		for _, l := range lines {
 			w.cover(l, giveUp)
@@ -50,7 +50,7 @@ func Write(c *facts.Facts) string {
 	}
 	for _, l := range lines {
 		if l.Kind == facts.ToService && l.Where((*facts.Outcome).Judged).Empty() && len(l.Groups) > 0 {
-			// It has only a name, so no line is about it yet, and the last one would accept its loss.
+			// The Service has no address, so no expectation matches it yet, and the final "deny" would accept its loss.
 			w.put(expect.Expectation{Verb: expect.Keep, To: patternOf(l)}, expect.Pattern{Name: model.Anything})
 		}
 	}
@@ -66,7 +66,8 @@ func Write(c *facts.Facts) string {
 	return out
 }
 
-// narrowness orders the lines of the outside, so that each comes after those whose patterns also match it.
+// narrowness returns a sort key for Lines with outside targets, so that each comes after the Lines whose patterns also
+// match it.
 func narrowness(l *facts.Line) int {
 	const afterNetworks = 200
 	if l.Domain != nil {
@@ -75,7 +76,7 @@ func narrowness(l *facts.Line) int {
 	return l.Region.Network.Bits()
 }
 
-// fileWriter is a file of expectations while it is written.
+// fileWriter holds the state of one call of Write. rules are the expectations so far, from the top of the file.
 type fileWriter struct {
 	*facts.Facts
 	rules     []*expect.Expectation
@@ -86,7 +87,8 @@ type fileWriter struct {
 	newPods map[string]*model.Pod
 }
 
-// cover adds lines for the facts of a target that the file does not state yet. With giveUp, it only keeps what fails.
+// cover adds expectations for the clients whose outcome at l the file does not describe correctly yet. If giveUp is
+// true, it adds only a "keep" for the clients that still violate the file.
 func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
 	all := l.Where((*facts.Outcome).Judged)
 	var wrong bitset.Set
@@ -111,12 +113,12 @@ func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
 	}
 	open := wrong.And(l.Where(expect.Allow.IsMetBy))
 	closed := wrong.And(l.Where(expect.Deny.IsMetBy))
-	// What is denied at a Service is denied at its Pods too, where a connection may work that is broken here.
+	// A "deny" for a Service also applies to its Pods, where a direct connection may work although this one is broken.
 	closed = closed.Without(open)
 	if len(l.Backends) > 0 {
 		closed = nil
 	}
-	// The client outside also matches the networks, so the line for it must stand below theirs.
+	// The pattern "outside" also matches the networks, so its expectation must come after theirs in the file.
 	w.add(expect.Expectation{Verb: expect.Partial}, wrong.Without(open).Without(closed), l)
 	for _, g := range l.Groups {
 		as := egressSources(g.Outcome)
@@ -130,7 +132,7 @@ func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
 	w.add(expect.Expectation{Verb: expect.Deny}, closed, l)
 }
 
-// understates reports whether an expectation that is met says less about an outcome than a line of its own would.
+// understates reports whether e, although o meets it, is weaker than a separate expectation for l would be.
 func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
 	if e.Verb == expect.Partial {
 		return o.IsClosed() && len(l.Backends) == 0
@@ -139,7 +141,7 @@ func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
 	return e.Verb == expect.Allow && (isIndirect || (e.As == nil && egressSources(o) != nil))
 }
 
-// egressSources returns the sources of an outcome if an Egress gives one of them, and else nil.
+// egressSources returns the sorted sources of o if at least one of them is an Egress, and otherwise nil.
 func egressSources(o *facts.Outcome) []string {
 	if !slices.ContainsFunc(o.Sources, func(s facts.Source) bool { return s.Name != facts.NodeSource }) {
 		return nil
@@ -155,7 +157,8 @@ func sourcesOf(o *facts.Outcome) (out []string) {
 	return out
 }
 
-// add puts lines for some clients of a target at the top of the file. e has their verb and their sources.
+// add puts expectations for the connections from clients to the target of l at the top of the file. e provides their
+// verb and sources.
 func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line) {
 	if clients.Empty() {
 		return
@@ -171,6 +174,7 @@ func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line
 	w.put(e, from...)
 }
 
+// put adds one line to the top of the file, with the verb, target and sources of e, for the given clients.
 func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
 	w.written++
 	var added []*expect.Expectation
@@ -180,8 +184,8 @@ func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
 	w.rules = append(added, w.rules...)
 }
 
-// patternsFor names some clients of a line. A wildcard also accepts Pods that come later, so it is used only where the
-// policies already admit those.
+// patternsFor returns patterns that match clients, for an expectation with verb v and the target l. A wildcard also
+// accepts Pods that are added later, so it is used only where the policies already admit such Pods.
 func (w *fileWriter) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) (out []expect.Pattern) {
 	others := l.Where((*facts.Outcome).Judged).Without(clients)
 	left := clients
@@ -213,10 +217,10 @@ func (w *fileWriter) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Lin
 	return out
 }
 
-// maxListedClients is up to how many clients are listed by name, even if a wildcard would do.
+// maxListedClients is the most clients that are listed by name even if a wildcard would match them.
 const maxListedClients = 2
 
-// admitsNewPod reports whether policies may let a Pod without labels reach all endpoints of a line.
+// admitsNewPod reports whether policies may let a new Pod without labels in namespace reach all endpoints of l.
 func (w *fileWriter) admitsNewPod(namespace string, l *facts.Line) bool {
 	if w.newPods[namespace] == nil {
 		w.newPods[namespace] = w.ExampleOf(&model.AbsentClass{Example: policy.Pod{Namespace: namespace}})
@@ -232,7 +236,7 @@ func (w *fileWriter) admitsNewPod(namespace string, l *facts.Line) bool {
 	})
 }
 
-// patternOf names the target and the port of a line.
+// patternOf returns the pattern that names the target and the port of l in a file of expectations.
 func patternOf(l *facts.Line) expect.Pattern {
 	switch l.Kind {
 	case facts.ToService:

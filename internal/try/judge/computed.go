@@ -10,7 +10,8 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// computedCause says why one direction is blocked or in doubt, for a Pod under a policy of Cilium or Calico.
+// computedCause explains why direction d of a connection is blocked or uncertain, for a subject that a Cilium or Calico
+// policy selects. access is the result of evaluating its policies.
 func (c *Judge) computedCause(d policy.Direction, subject *model.Pod, access policy.Access,
 	to model.Destination) *facts.Cause {
 	var ids []string

@@ -1,5 +1,5 @@
-// Package judge turns the sets of package policy into verdicts with reasons, and groups the clients that policies
-// treat alike. It sends no packet.
+// Package judge turns the port sets that package policy computes into verdicts with reasons, and groups the clients
+// that policies treat alike. It sends no packets. Start with Judge.Decide.
 package judge
 
 import (
@@ -16,16 +16,18 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Sets decide what policies allow. A packet shows where a connection goes, and the verdict of its switches checks the
-// sets. A verdict is in doubt if the input does not decide it, and is then shown as ?.
+// The computed port sets decide what policies allow. Packets show where a connection goes, and the simulated switches
+// cross-check the computed result. If the input does not decide a verdict, the verdict has a doubt, and is shown as
+// "?".
 
-// Judge turns the sets of package policy into verdicts and their causes.
+// Judge evaluates the policies of one cluster for single connections, and explains the results.
 type Judge struct {
 	*model.Cluster
-	// underClusterNames are the Pods that have a rule for a domain name of the cluster itself.
+	// underClusterNames are the Pods with an egress rule for a domain name inside the cluster, such as a Service's
+	// name.
 	underClusterNames bitset.Set
-	// ByOwnPolicies is the cause where a client's NetworkPolicies do not allow its egress, and clientForeignDoubt where a
-	// policy of another network plugin may decide it.
+	// ByOwnPolicies is the shared cause for clients whose NetworkPolicies do not allow the egress. clientForeignDoubt
+	// is the shared cause for clients to which an untranslated policy of another network plugin applies.
 	ByOwnPolicies, clientForeignDoubt *facts.Cause
 	// These are caches.
 	splitsAt       map[model.Destination][]bitset.Set
@@ -34,7 +36,7 @@ type Judge struct {
 	doubts         map[string]*facts.Cause
 }
 
-// New returns the judge of a cluster.
+// New returns a Judge for the cluster that the DNS zones belong to.
 func New(of *names.Zones) *Judge {
 	c := &Judge{Cluster: of.Cluster, underClusterNames: of.UnderClusterNames,
 		splitsAt:       map[model.Destination][]bitset.Set{},
@@ -49,20 +51,24 @@ func New(of *names.Zones) *Judge {
 
 // Link is a connection as policies see it.
 type Link struct {
-	// Client is nil if it is no Pod, and From is the end that the server's policies see.
+	// Client is the Pod whose egress policies apply, or nil. From is the source as the server's ingress policies see
+	// it.
 	Client *model.Pod
 	From   model.End
 	To     model.Destination
-	// Names are those for which the client has received the address.
+	// Names are the domain names that the client has resolved to the destination address.
 	Names []string
 	// Local is set if the client is a process of the server's node, which no policy blocks.
 	Local bool
 }
 
-// Decision is what policies make of a link. If it has both causes, blocked is true only of the translated policies.
+// Decision is the verdict of the policies on a Link. The zero value means allowed. Blocked explains a denial, and Doubt
+// why the input does not decide the verdict. If both are set, Blocked holds only for the policies that could be
+// translated.
 type Decision struct{ Blocked, Doubt *facts.Cause }
 
-// Decide evaluates both directions of a link. see is c.real or c.simulated.
+// Decide evaluates the client's egress policies and then the server's ingress policies for link. endpointOf chooses the
+// addresses that policies see, and is usually c.Real or c.Simulated.
 func (c *Judge) Decide(link Link, endpointOf func(model.End) policy.Endpoint) (out Decision) {
 	if link.Client != nil && link.Client == link.To.Pod {
 		return out
@@ -111,7 +117,8 @@ func (c *Judge) Decide(link Link, endpointOf func(model.End) policy.Endpoint) (o
 	return out
 }
 
-// denialCause is the cause where the translated policies deny a port.
+// denialCause returns the cause for a port that the translated policies of subject deny: the matching Deny rule, or
+// else default isolation.
 func (c *Judge) denialCause(d policy.Direction, subject *model.Pod, access policy.Access,
 	to model.Destination) *facts.Cause {
 	direction := netpol.Direction(d.String())
@@ -126,13 +133,15 @@ func (c *Judge) denialCause(d policy.Direction, subject *model.Pod, access polic
 	return c.BlockedBy(c.Policies.Isolation(direction, subject.Pod))
 }
 
+// AddNodes is the advice for verdicts that depend on made-up addresses of nodes or Pods.
 const AddNodes = "To settle this, add your Nodes to the input, or read them with --context"
 
 var clusterNameDoubt = facts.Because(facts.Unknown,
 	"A rule with domainNames has a name of the cluster itself. It allows the Pods "+
 		"whose addresses the client receives for that name, and such answers are not simulated")
 
-// doubtCause says why the input does not decide one direction. open is the first rule that may or may not match.
+// doubtCause explains why the input does not decide direction d of a connection. open and decisive are the results of
+// Access.Why.
 func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.End, open *policy.Rule,
 	decisive *policy.Reason) *facts.Cause {
 	const madeUpText = "An egress rule names networks, and the simulation has made up the addresses of %s. " + AddNodes
@@ -160,14 +169,16 @@ func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.En
 	return c.Once(madeUpText, "Pods")
 }
 
-// Once returns a doubt, and the same one for the same text.
+// Once returns a cause with the verdict Unknown and a formatted text. Calls that produce the same text return the same
+// pointer.
 func (c *Judge) Once(format string, a ...any) *facts.Cause {
 	why := facts.Because(facts.Unknown, format, a...)
 	c.doubts[why.Key] = cmp.Or(c.doubts[why.Key], why)
 	return c.doubts[why.Key]
 }
 
-// foreignDoubt is the doubt that the policies of other network plugins raise about a Pod, or nil.
+// foreignDoubt returns a cause that names the untranslated policies of other network plugins that restrict direction d
+// of p, or nil if there are none.
 func (c *Judge) foreignDoubt(p *model.Pod, d policy.Direction) *facts.Cause {
 	var ids []string
 	for _, f := range p.Policies(d) {
@@ -183,7 +194,8 @@ func (c *Judge) foreignDoubt(p *model.Pod, d policy.Direction) *facts.Cause {
 	return why
 }
 
-// BlockedBy is a block as a cause. The reference model only words the reason.
+// BlockedBy converts block, a denial as the reference model describes it, into a cached Cause. The reference model only
+// provides the text. It returns nil for a nil block.
 func (c *Judge) BlockedBy(block *netpol.Block) *facts.Cause {
 	if block != nil && c.blocks[block] == nil {
 		why := facts.Because(facts.Blocked, "%s", block.Text)
@@ -195,7 +207,8 @@ func (c *Judge) BlockedBy(block *netpol.Block) *facts.Cause {
 	return c.blocks[block]
 }
 
-// LinkOf returns the connection of a Pod, or of a node that dials in the place of one, to a destination.
+// LinkOf returns the Link for a connection from the Pod from to the destination to. A hostNetwork client is seen with
+// the gateway address of its node.
 func (c *Judge) LinkOf(from *model.Pod, to model.Destination) Link {
 	family := policy.Family(to.Addr)
 	if from.Network.HostNetwork {
@@ -205,7 +218,8 @@ func (c *Judge) LinkOf(from *model.Pod, to model.Destination) Link {
 	return Link{Client: from, From: model.End{Addr: model.OfFamily(from.Addresses, family), Pod: from}, To: to}
 }
 
-// decideAddress says what policies make of a connection from a Pod to an address outside the cluster.
+// decideAddress evaluates the policies for a connection from a Pod to the outside address to, which the Pod has
+// resolved from names.
 func (c *Judge) decideAddress(from *model.Pod, to netip.Addr, port policy.PortRange, names ...string) Decision {
 	k := c.LinkOf(from, model.Destination{End: model.End{Addr: to, StandsFor: to}, Port: port.First,
 		Protocol: port.Protocol})
@@ -213,7 +227,8 @@ func (c *Judge) decideAddress(from *model.Pod, to netip.Addr, port policy.PortRa
 	return c.Decide(k, c.Real)
 }
 
-// IsAllowedByNetwork reports whether a rule allows a connection between Pods only because it has their addresses.
+// IsAllowedByNetwork reports whether link, a connection between two Pods, would be blocked if rules could not match
+// Pods by their IP addresses.
 func (c *Judge) IsAllowedByNetwork(link Link) bool {
 	if link.From.Pod == nil || link.To.Pod == nil || link.To.Pod.View == nil {
 		return false

@@ -10,11 +10,12 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// A name is dialled at a made-up address, but rules with networks see its real one. The policies are therefore
-// evaluated for each place where the real address may be.
+// A domain name is dialled at a made-up address, but rules with networks see its real address. The policies are
+// therefore evaluated for each network that may contain the real address.
 
-// DoubtAddress adds a doubt to the outcome of a name if its real address may get another verdict than the made-up one.
-// With byName, the Pod has a rule for the name, and has received an answer.
+// DoubtAddress adds a doubt to o, the outcome of p connecting to the domain d, if the real address of d may get a
+// different verdict than the made-up one. byName is true if p has a rule for the name and can resolve it. In that case,
+// DoubtAddress also fills in o.Opens.
 func (c *Judge) DoubtAddress(o *facts.Outcome, p *model.Pod, d *names.Domain, port policy.PortRange, byName bool) {
 	if !c.Restricted.Has(p.Index) {
 		return
@@ -56,7 +57,7 @@ func (c *Judge) DoubtAddress(o *facts.Outcome, p *model.Pod, d *names.Domain, po
 	}
 }
 
-// explainAddress says which rule decides a connection from a Pod to an address.
+// explainAddress returns a text that names the policy or rule which decides a connection from p to the address to.
 func (c *Judge) explainAddress(p *model.Pod, to netip.Addr, port policy.PortRange, names []string) string {
 	if why := c.decideAddress(p, to, port, names...).Blocked; why != nil && why.Of != nil {
 		return why.Of(p).Text()

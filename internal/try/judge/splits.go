@@ -10,7 +10,8 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Splits returns sets of Pods, so that two Pods which are in the same ones get the same verdict at a destination.
+// Splits returns sets of client Pods that partition them by verdict: two Pods that belong to exactly the same sets get
+// the same verdict for connections to d.
 func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	if out, known := c.splitsAt[d]; known || len(c.Enforced) == 0 {
 		return out
@@ -26,7 +27,7 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	var leaving, entering matchedPods
 	real := c.Real(d.End)
 	simulated := c.Simulated(d.End)
-	var selected [2]bitset.Set // those that need no rule with networks
+	var selected [2]bitset.Set // by direction, the Pods that are allowed without a rule for networks
 	for _, x := range slices.Concat(exits, c.ToAddresses) {
 		if !x.HasPort(d.Port, d.Protocol, server) {
 			continue
@@ -63,8 +64,8 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	return c.splitsAt[d]
 }
 
-// matchedPods is the Pods that some rules match for certain, those that they may match, and those that they match in the
-// simulation.
+// matchedPods has the Pods that a group of rules matches: certainly or possibly with their real addresses, and with
+// their simulated addresses.
 type matchedPods struct{ certain, possible, simulated bitset.Set }
 
 func (m *matchedPods) add(pods bitset.Set, real, simulated policy.Match) {
@@ -90,7 +91,8 @@ func (m *matchedPods) sets() []bitset.Set {
 	return []bitset.Set{m.certain, m.possible, m.simulated}
 }
 
-// matchNetworks returns the clients that the networks of an ingress rule match, when they dial the family of an address.
+// matchNetworks returns the client Pods whose addresses the networks of the ingress rule r match. The address to only
+// selects the IP family.
 func (c *Judge) matchNetworks(r *policy.Rule, to netip.Addr) (m matchedPods) {
 	if r.Networks.IsEmpty() {
 		return m
@@ -120,7 +122,8 @@ func (c *Judge) matchNetworks(r *policy.Rule, to netip.Addr) (m matchedPods) {
 	return m
 }
 
-// AdmitsByAddress reports whether it depends on a client's address if the ingress rules of some destination admit it.
+// AdmitsByAddress reports whether any destination in to admits clients by their address: an ingress rule for its port
+// has networks, and no such rule matches all peers.
 func AdmitsByAddress(to ...model.Destination) bool {
 	return slices.ContainsFunc(to, func(d model.Destination) bool {
 		found := false

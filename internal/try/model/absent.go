@@ -16,40 +16,44 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// A selector also takes Pods that the input does not have, such as one with app=web in any other namespace. This file
-// finds a few classes of such Pods, so that if policies let any such Pod through, they let one of these through.
+// A selector also matches Pods that are not in the input, such as a Pod with app=web in any other namespace. This file
+// finds a few classes of such absent Pods, so that if policies allow any absent Pod, they also allow the example of one
+// of these classes.
 
-// AbsentClass is Pods that are not in the input, with an example that has no more labels than it must.
+// AbsentClass is a set of Pods that are not in the input but that a selector could match. It is represented by an
+// example Pod that has only the required labels.
 type AbsentClass struct {
 	ID, Title string
 	Example   policy.Pod
 	Selector  *policy.Selector // nil for a class in a namespace of the input
-	// Wider has all Pods of this class. What it reaches needs no fact of its own here. It is nil for the class of all
-	// Pods in other namespaces.
+	// Wider is a class that contains all Pods of this class. A connection that is open for Wider is not recorded again
+	// for this class. Wider is nil for the root class, which has all Pods in other namespaces.
 	Wider *AbsentClass
-	// IsAssumed is set if the simulation has an assumed Pod just like the example.
+	// IsAssumed is set if the simulation runs an assumed Pod with the same namespace and labels as Example.
 	IsAssumed bool
-	// Unbounded is set for the class that stands for those beyond maxClasses.
+	// Unbounded is set for the placeholder class that represents all classes beyond MaxClasses.
 	Unbounded bool
 }
 
-// MaxClasses is how many classes the rules of ClusterNetworkPolicies may add to those of some selectors.
+// MaxClasses limits how many classes are added by splitting the classes of a set of rules along the selectors of Deny
+// and Pass rules and of cluster-wide policies.
 const MaxClasses = 512
 
-// anyNamespace is in the names of the classes that are in no namespace of the input.
+// anyNamespace is the placeholder namespace of classes that may be in any namespace that the input does not have.
 const anyNamespace = "any-namespace"
 
-// InAnyNamespace reports whether the class asks nothing of the name or the labels of its namespace.
+// InAnyNamespace reports whether the class is outside the namespaces of the input, and requires no particular namespace
+// name or namespace labels.
 func (a *AbsentClass) InAnyNamespace() bool {
 	return a.Selector != nil && a.Example.Namespace == anyNamespace && len(a.Example.NamespaceLabels) == 1
 }
 
-// classFinder finds the classes of the rules of some clusters.
+// classFinder derives the classes of absent Pods from the policy rules of one or more clusters.
 type classFinder struct {
 	namespaces map[string]labels.Set
-	// clusterPolicies are the ClusterNetworkPolicies.
+	// clusterPolicies are the ClusterNetworkPolicies, and the Cilium and Calico policies that span namespaces.
 	clusterPolicies []*policy.Policy
-	// assumed has the keys of the assumed Pods.
+	// assumed has the exampleKey of each assumed Pod.
 	assumed        map[string]bool
 	bySelector     map[string]*AbsentClass
 	byExample      map[string]*AbsentClass
@@ -57,19 +61,23 @@ type classFinder struct {
 	root, overflow *AbsentClass
 }
 
-// AbsentPods are the classes of some clusters that are compared.
+// AbsentPods holds the classes of absent Pods that all compared clusters share.
 type AbsentPods struct {
-	// Clients has, by the name of a workload, the classes that its ingress rules tell apart.
+	// Clients maps the name of a workload to the classes of clients that its ingress rules distinguish.
 	Clients map[string][]*AbsentClass
-	// Plain has, by namespace, the class of its Pods without labels.
+	// Plain maps a namespace to the class of its Pods without labels.
 	Plain map[string]*AbsentClass
-	// Servers are those that the rules in exits tell apart. AnyPorts are the ports of the other rules that may apply.
-	Servers  []*AbsentClass
-	Exits    []*policy.Rule
+	// Servers are the classes of targets that egress rules distinguish.
+	Servers []*AbsentClass
+	// Exits are the egress rules that select Pods as peers.
+	Exits []*policy.Rule
+	// AnyPorts are the ports of the other rules that may apply to an absent server: egress rules for addresses, and
+	// ingress rules of cluster-wide policies.
 	AnyPorts []policy.PortRange
 }
 
-// FindAbsent finds the classes of the rules of some clusters. It finds servers only on request.
+// FindAbsent returns the classes of absent Pods that the policy rules of clusters distinguish. It fills in Servers only
+// if servers is true.
 func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 	f := &classFinder{namespaces: map[string]labels.Set{}, assumed: map[string]bool{},
 		bySelector: map[string]*AbsentClass{}, byExample: map[string]*AbsentClass{}, ids: map[string]bool{}}
@@ -110,7 +118,8 @@ func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 	return out
 }
 
-// ExampleOf returns the example of a class, with the policies that select it. It is not among the Pods of the cluster.
+// ExampleOf returns the example of class a as a Pod, with the policies of the cluster that select it. The Pod is not
+// added to the cluster.
 func (c *Cluster) ExampleOf(a *AbsentClass) *Pod {
 	view := a.Example
 	if has := c.Namespaces[view.Namespace]; has != nil && a.Selector == nil {
@@ -130,6 +139,7 @@ func (c *Cluster) ExampleOf(a *AbsentClass) *Pod {
 	return w.Pods[0]
 }
 
+// addCluster collects the assumed Pods, the namespaces and the cluster-wide policies of c.
 func (f *classFinder) addCluster(c *Cluster) {
 	created := map[string]bool{}
 	for _, w := range c.Workloads {
@@ -157,7 +167,8 @@ func (f *classFinder) addCluster(c *Cluster) {
 	}
 }
 
-// requiredNamespaceLabels returns the labels of the namespace of an example, without its name.
+// requiredNamespaceLabels returns the labels that the namespace of example p must have, without the name label. It
+// returns nil if p is in a named namespace.
 func requiredNamespaceLabels(p *policy.Pod) labels.Set {
 	if p.Namespace != anyNamespace {
 		return nil
@@ -171,7 +182,8 @@ func exampleKey(p *policy.Pod) string {
 	return fmt.Sprint(p.Namespace, " ", requiredNamespaceLabels(p), " ", p.Labels)
 }
 
-// classOf returns the class of the Pods that a selector takes in new namespaces, or nil if it takes none there.
+// classOf returns the class of the Pods that s matches in namespaces that the input does not have, or nil if s cannot
+// match there. wider becomes the parent of a newly created class.
 func (f *classFinder) classOf(s *policy.Selector, wider *AbsentClass) *AbsentClass {
 	a, known := f.bySelector[s.Key]
 	if !known && s.Namespaces != nil {
@@ -184,6 +196,7 @@ func (f *classFinder) classOf(s *policy.Selector, wider *AbsentClass) *AbsentCla
 	return a
 }
 
+// add returns the class that has example, and creates it with a unique ID if there is none yet.
 func (f *classFinder) add(example *policy.Pod, s *policy.Selector, wider *AbsentClass) *AbsentClass {
 	key := exampleKey(example)
 	if f.byExample[key] != nil {
@@ -212,7 +225,8 @@ func (f *classFinder) add(example *policy.Pod, s *policy.Selector, wider *Absent
 	return a
 }
 
-// classesOfRules returns those that some rules of one direction may let through. Each comes after its wider class.
+// classesOfRules returns the classes of absent Pods that rules, which have direction d, may allow. Each class comes
+// after its Wider class.
 func (f *classFinder) classesOfRules(d policy.Direction, rules []*policy.Rule) []*AbsentClass {
 	out := []*AbsentClass{f.root}
 	has := map[*AbsentClass]bool{nil: true, f.root: true}
@@ -223,8 +237,8 @@ func (f *classFinder) classesOfRules(d policy.Direction, rules []*policy.Rule) [
 			has[a], out = true, append(out, a)
 		}
 	}
-	// A Pod gets past a Deny if it leaves its selector, or enters that of an earlier rule. It needs at most one
-	// earlier rule of these rules, and one in each tier of its own policies.
+	// A Pod escapes a Deny rule either by not matching its selector, or by matching the selector of an earlier rule. It
+	// needs at most one earlier rule among these rules, and one in each tier of its own policies.
 	var denying []*policy.Selector
 	var bypassing [3][]*policy.Selector
 	for _, r := range rules {
@@ -268,7 +282,7 @@ func (f *classFinder) classesOfRules(d policy.Direction, rules []*policy.Rule) [
 		}
 	}
 	for _, selectors := range bypassing {
-		for _, a := range out { // those that are added meanwhile are not visited
+		for _, a := range out { // classes that are appended during this loop are not visited
 			for _, s := range selectors {
 				if len(denying) > 0 && !s.Matches(&a.Example) {
 					narrow(a, s)
@@ -289,8 +303,8 @@ func (f *classFinder) classesOfRules(d policy.Direction, rules []*policy.Rule) [
 	return out
 }
 
-// classesOfSelector returns the class of a selector in new namespaces. If it takes Pods only in namespaces of the input, and
-// asks for no label, it returns a class in each of those.
+// classesOfSelector returns the class of the Pods that s matches in namespaces that the input does not have. If s can
+// match only in namespaces of the input and requires no Pod label, it returns one class for each of these namespaces.
 func (f *classFinder) classesOfSelector(s *policy.Selector) (out []*AbsentClass) {
 	if a := f.classOf(s, f.root); a != nil {
 		return []*AbsentClass{a}
@@ -310,9 +324,11 @@ func (f *classFinder) classesOfSelector(s *policy.Selector) (out []*AbsentClass)
 	return out
 }
 
+// IsAbsent reports whether w, which may be nil, is the example of an AbsentClass.
 func (w *Workload) IsAbsent() bool { return w != nil && w.Assumed != nil && w.Assumed.Class != nil }
 
-// Declare gives an absent Pod a number for each port that a rule has by name, and returns all ports as numbers.
+// Declare assigns a container port of the absent Pod p to each named port in ports. It returns ports with the names
+// replaced by those numbers.
 func (p *Pod) Declare(ports []policy.PortRange) (out []policy.PortRange) {
 	for _, port := range ports {
 		if port.Name != "" {

@@ -10,18 +10,21 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// The simulation makes up the addresses of Pods and nodes. This file says what is known of the real ones, which are
-// all that decides a verdict.
+// The simulation makes up the addresses of Pods and nodes. Verdicts must depend only on the real addresses, so this
+// file works out what the input reveals about them.
 
-// Private are, by family, the networks in which Pods and nodes are assumed to be if the input does not say.
+// Private has, by IP family, the networks that are assumed to contain the Pods and nodes if the input has no addresses
+// for them.
 var Private = [2][]netip.Prefix{
 	policy.Prefixes("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"), policy.Prefixes("fc00::/7"),
 }
 
-// FarAway is where the search for an address begins that no policy names. These are meant for documentation.
+// FarAway has, by IP family, the address at which the search for an outside address that no policy names begins. Both
+// are in ranges that are reserved for documentation.
 var FarAway = [2]netip.Addr{netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")}
 
-// realAddresses has, by family, the addresses that things may have in the real cluster.
+// realAddresses has, by IP family, the possible addresses of Pods, nodes, gateways and the API server in the real
+// cluster.
 type realAddresses struct {
 	ofPods, ofNodes, ofGateways, ofAPIServer [2]policy.Address
 }
@@ -61,7 +64,7 @@ func (c *Cluster) findRealAddresses() {
 	}
 }
 
-// OfFamily returns the first address of a family, or an invalid one.
+// OfFamily returns the first address in all that has the given family (0 for IPv4, 1 for IPv6), or the zero Addr.
 func OfFamily(all []netip.Addr, family int) netip.Addr {
 	for _, a := range all {
 		if policy.Family(a) == family {
@@ -71,7 +74,8 @@ func OfFamily(all []netip.Addr, family int) netip.Addr {
 	return netip.Addr{}
 }
 
-// APIServiceIPs returns the ClusterIPs of the API server. Unless the input has them, it returns the one of kubeadm.
+// APIServiceIPs returns the ClusterIPs of the Service "kubernetes". If the input has none, it returns kubeadm's
+// default.
 func (c *Cluster) APIServiceIPs() []netip.Addr {
 	if len(c.Plan.APIServerIPs) > 0 {
 		return c.Plan.APIServerIPs
@@ -79,7 +83,8 @@ func (c *Cluster) APIServiceIPs() []netip.Addr {
 	return []netip.Addr{netip.MustParseAddr("10.96.0.1")}
 }
 
-// IsServiceAddress reports whether an address is one of a Service, which policies never see.
+// IsServiceAddress reports whether a is in a Service CIDR or is a ClusterIP of the API server. Policies never see such
+// an address, because it is translated first.
 func (c *Cluster) IsServiceAddress(a netip.Addr) bool {
 	return slices.ContainsFunc(c.ServiceNetworks, func(p netip.Prefix) bool { return p.Contains(a) }) ||
 		slices.Contains(c.Plan.APIServerIPs, a)
@@ -88,15 +93,15 @@ func (c *Cluster) IsServiceAddress(a netip.Addr) bool {
 // End is one end of a connection in the simulation.
 type End struct {
 	Addr netip.Addr
-	// Pod is the Pod at the address, if it is known. It may use the network of its node.
+	// Pod is the Pod that has Addr, if known. It may be a hostNetwork Pod.
 	Pod *Pod
-	// StandsFor is set if the simulation uses addr in the place of this address outside the cluster.
+	// StandsFor, if valid, is the real address outside the cluster that Addr represents in the simulation.
 	StandsFor netip.Addr
-	// IsAPIServer is set if addr stands for the address of the API server, which the input does not have.
+	// IsAPIServer is set if Addr represents the API server, whose real address is not in the input.
 	IsAPIServer bool
 }
 
-// Simulated returns an end as the simulated switches see it.
+// Simulated returns e as the simulated switches see it, with its simulated address.
 func (c *Cluster) Simulated(e End) policy.Endpoint {
 	out := policy.Endpoint{Address: policy.Exactly(e.Addr)}
 	out.Node = c.nodeLabels[cmp.Or(c.NodeNameAt[e.Addr], c.GatewayOf[e.Addr])]
@@ -106,7 +111,8 @@ func (c *Cluster) Simulated(e End) policy.Endpoint {
 	return out
 }
 
-// Real returns an end as policies may see it in the real cluster.
+// Real returns e as policies may see it in the real cluster. A made-up address is replaced by the real one if the input
+// has it, and otherwise by the set of possible addresses.
 func (c *Cluster) Real(e End) policy.Endpoint {
 	out := c.Simulated(e)
 	family := policy.Family(e.Addr)
@@ -134,7 +140,8 @@ func (c *Cluster) Real(e End) policy.Endpoint {
 	return out
 }
 
-// Gateway returns the address from which a node reaches Pods. It is invalid if the node lacks the family.
+// Gateway returns the source address with which node connects to Pods: the first address of its Pod CIDR. It returns
+// the zero Addr if the node has no Pod CIDR of that family.
 func (c *Cluster) Gateway(node string, family int) netip.Addr {
 	for _, network := range c.machineOf[node].PodNetworks {
 		if policy.Family(network.Addr()) == family {
@@ -144,27 +151,30 @@ func (c *Cluster) Gateway(node string, family int) netip.Addr {
 	return netip.Addr{}
 }
 
-// Allows reports whether the translated policies let a Pod reach an address outside the cluster, which it has received
-// from DNS for some names.
+// Allows reports whether the egress policies of p may let it connect to port at the outside address to. names are the
+// domain names that p has resolved to that address. Untranslated policies of other network plugins are ignored.
 func (p *Pod) Allows(to netip.Addr, port policy.PortRange, names ...string) bool {
 	access := policy.Evaluate(policy.Egress, p.View, policy.Endpoint{Address: policy.Exactly(to), Names: names})
 	return access.Translated.Has(port.First, port.Protocol)
 }
 
-// Destination is where a connection comes to: an endpoint, a port of a Pod, or an address outside.
+// Destination is the address and port at which a connection arrives: a Service endpoint, a port of a Pod, or an address
+// outside the cluster.
 type Destination struct {
 	End
 	Port     uint16
-	Protocol corev1.Protocol // "" for one without ports
+	Protocol corev1.Protocol // "" for a protocol without ports
 }
 
+// DestinationAt returns the Destination for an address and port, including the Pod that has the address, if any.
 func (c *Cluster) DestinationAt(at netip.AddrPort, protocol corev1.Protocol) Destination {
 	return Destination{End{Addr: at.Addr(), Pod: c.PodAt[at.Addr()]}, at.Port(), protocol}
 }
 
+// At returns the address and port of d.
 func (d Destination) At() netip.AddrPort { return netip.AddrPortFrom(d.Addr, d.Port) }
 
-// At returns a port at one address of a Pod.
+// At returns the Destination for the first port of port at ip, which is an address of p.
 func (p *Pod) At(ip netip.Addr, port policy.PortRange) Destination {
 	return Destination{End{Addr: ip, Pod: p}, port.First, port.Protocol}
 }

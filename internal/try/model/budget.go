@@ -11,7 +11,7 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// The budget of a namespace's NetworkPolicies on a node, as docs/reference/policies.md states it.
+// The limits for the NetworkPolicies of one namespace on one node, as documented in docs/reference/policies.md.
 const (
 	budgetRules       = 10_000
 	budgetFlows       = 100_000
@@ -19,10 +19,11 @@ const (
 	budgetPeers       = plan.BudgetPeers
 	budgetPeersPerPod = 50
 
-	flowsOfRange = 30 // a range of ports needs at most this many
+	flowsOfRange = 30 // the most flows that one port range needs
 )
 
-// findOverBudget finds the namespaces whose rules a node may refuse. It counts as if all Pods were on one node.
+// findOverBudget records in c.OverBudget the namespaces whose NetworkPolicies may exceed the limits of a node. It
+// counts as if all Pods were on one node.
 func (c *Cluster) findOverBudget() {
 	type use struct{ rules, flows, subjects, peers int }
 	used := map[string]use{}
@@ -69,7 +70,7 @@ func (c *Cluster) findOverBudget() {
 	}
 }
 
-// chargedPods is at least the number of Pods that an agent charges for a selector.
+// chargedPods returns an upper bound for the number of Pods that an agent counts against the budget for selector s.
 func (c *Cluster) chargedPods(s *policy.Selector) int {
 	n := c.selectedPods(policy.NewSelector(s.Namespace, s.Namespaces, labels.Everything())).Len()
 	needs, _ := s.Pods.Requirements() // sorted by key
@@ -85,7 +86,8 @@ func (c *Cluster) chargedPods(s *policy.Selector) int {
 	return n
 }
 
-// MayBeOverBudget reports whether a node may refuse the rules of a Pod, which may be nil.
+// MayBeOverBudget reports whether p is in a namespace whose NetworkPolicies may exceed the limits of a node, which
+// would then refuse them. p may be nil.
 func (c *Cluster) MayBeOverBudget(p *Pod) bool {
 	return p != nil && slices.ContainsFunc(c.OverBudget, func(pods bitset.Set) bool { return pods.Has(p.Index) })
 }

@@ -1,31 +1,32 @@
 package model
 
-// clientKind says what a client is.
+// clientKind classifies the source of a connection.
 type clientKind int
 
+// The kinds of clients. FromWorkload is a workload of the input that is tested.
 const (
 	FromWorkload  clientKind = iota
 	FromAssumed              // a Pod that is not in the input
-	FromElsewhere            // a workload of another namespace than the one that is tested
-	FromOutside              // everybody outside the cluster whom no rule names
-	FromNetwork              // a network outside that a rule names
+	FromElsewhere            // a workload outside the tested namespace
+	FromOutside              // any host outside the cluster that no rule names
+	FromNetwork              // an outside network that a rule names
 	FromAPIServer
-	FromAbsent // all Pods of a class that selectors describe; see absent.go
-	FromRouted // as FromOutside, but it connects straight to Pods; only expectations are about it
+	FromAbsent // a class of absent Pods; see absent.go
+	FromRouted // like FromOutside, but with a route to Pod IPs; used only by expectations
 )
 
-// Client is a workload, or somebody who dials and is no Pod.
+// Client is a source of connections: a workload, a host or network outside the cluster, or the API server.
 type Client struct {
 	Index int
 	Kind  clientKind
-	// ID is the same in two clusters, and names it in a file of expectations. The title is for people.
+	// ID identifies the client across compared clusters and in a file of expectations. Title is its display name.
 	ID, Title string
 	Workload  *Workload
 	Region    *Region
-	Related   []string // objects that decide what it reaches
+	Related   []string // the objects that affect what the client can reach
 }
 
-// The names of clients and targets that are no workloads of the input.
+// The names and name prefixes of clients and targets that are not workloads of the input.
 const (
 	OutsideID     = "outside"
 	APIServerID   = "api-server"
@@ -37,8 +38,8 @@ const (
 	Anything      = "*"
 )
 
-// IsElsewhere reports whether a client is a class of absent Pods in no namespace of the input. The views leave out the
-// other classes, because they name the workloads of those namespaces.
+// IsElsewhere reports whether c is a class of absent Pods outside the namespaces of the input. The output omits the
+// other absent classes, because it lists the workloads of their namespaces instead.
 func (c *Client) IsElsewhere() bool {
 	return c.Kind == FromAbsent && c.Workload.Assumed.Class.Selector != nil
 }

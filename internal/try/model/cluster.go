@@ -1,5 +1,5 @@
-// Package model says what a cluster has: its workloads, the policies that select them, their real addresses, and
-// the Pods and networks that policies name and the input lacks.
+// Package model describes a simulated cluster for towtank try: its workloads, the policies that select them, their real
+// addresses, and the Pods and networks that policies name but the input lacks. Start with Read, which builds a Cluster.
 package model
 
 import (
@@ -21,16 +21,20 @@ import (
 	"towtank/sim/kube"
 )
 
+// HostPort is an address, port and protocol on which a hostNetwork Pod listens.
 type HostPort struct {
 	At       netip.AddrPort
 	Protocol corev1.Protocol
 }
 
+// Tried reports whether namespace is tested. All namespaces are, unless Source.Namespace is set.
 func (c *Cluster) Tried(namespace string) bool { return c.Namespace == "" || namespace == c.Namespace }
 
+// Key returns "namespace/name" for o.
 func Key(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }
 
-// GivenAs returns the object of the manifests that an object of the cluster is there for.
+// GivenAs maps the ID of an object in the simulation to the ID of the input object that it represents. It returns id
+// itself if there is no such mapping.
 func (c *Cluster) GivenAs(id string) string {
 	if c.Plan == nil {
 		return id
@@ -38,91 +42,95 @@ func (c *Cluster) GivenAs(id string) string {
 	return cmp.Or(c.Plan.GivenAs[id], id)
 }
 
-// Source is what a model is read from.
+// Source is the input of Read: the API objects, nodes and settings of a simulation.
 type Source struct {
 	// Plan is nil for the cluster of a scenario. Namespace, if set, is the only one that is tested.
 	Plan      *plan.Plan
 	Namespace string
 	API       API
 	Machines  []Machine
-	// OutsideName is that of the host beside the nodes, which has outsideAddrs. It is "" if there is none.
+	// OutsideName and OutsideAddrs describe the external host on the network of the nodes. OutsideName is "" if there
+	// is no such host.
 	OutsideName  string
 	OutsideAddrs [2]netip.Addr
 	// Families says whether the cluster has IPv4 and IPv6.
 	Families        [2]bool
 	ServiceNetworks []netip.Prefix
 	Enforces        bool
-	// CanDial reports whether a Pod, by namespace and name, can open connections.
+	// CanDial reports whether the Pod with the key "namespace/name" can open connections.
 	CanDial func(pod string) bool
 
-	// Assumed are the Pods that are not in the input.
+	// Assumed has the Pods that were added to the simulation although the input lacks them, by "namespace/name".
 	Assumed map[string]*Neighbour
-	// OtherLabels has the labels that Pods have in the cluster that this one is compared with. Pods without an owner
-	// are one workload only if they are alike in both.
+	// OtherLabels has the labels of the Pods in the other cluster of a comparison, by "namespace/name". Pods without an
+	// owner form one workload only if their labels agree in both clusters.
 	OtherLabels map[string]labels.Set
-	// Across is set if the workloads of other namespaces than the tested one are dialled, and dial.
+	// Across is set if workloads outside the tested namespace also take part, as clients and as targets.
 	Across bool
 }
 
-// API is the Kubernetes API, as far as it is read.
+// API is the part of the simulated API server that a Cluster reads.
 type API interface {
 	List(kind kube.Kind) []runtime.Object
 	Events(kind kube.Kind, namespace, name string) []kube.RecordedEvent
 }
 
-// Machine is a simulated node. Its addresses are by family.
+// Machine is a simulated node. Addrs has its IPv4 and its IPv6 address.
 type Machine struct {
 	Name        string
 	Addrs       [2]netip.Addr
 	PodNetworks []netip.Prefix
 	IsUp        bool
-	// Address names it in a probe.
+	// Address identifies the node in a probe of a scenario.
 	Address lang.Address
 }
 
-// Cluster is what a cluster has. Later stages only read it; it is taken again when Pods are added.
+// Cluster is an indexed snapshot of the nodes, workloads and policies of a simulation. Later stages only read it. It
+// must be rebuilt with Read after Pods are added.
 type Cluster struct {
 	Source
 	lists      map[kube.Kind][]runtime.Object
 	Namespaces map[string]labels.Set
 	Exits      []Exit
-	// ExceptCIDRs is that setting of the agents.
+	// ExceptCIDRs is the agents' setting of that name: the networks to which no Egress applies.
 	ExceptCIDRs []netip.Prefix
-	// Policies is nil if there are none, or they are not enforced. It only words the reasons of verdicts.
+	// Policies is the reference model of the policies, which provides the text of reasons. It is nil if there are no
+	// policies, or if they are not enforced.
 	Policies *netpol.State
 
-	Workloads []*Workload // those that are tested
-	EveryPod  []*Pod      // by their index
+	Workloads []*Workload // the workloads that are tested
+	EveryPod  []*Pod      // indexed by Pod.Index
 	Pods      map[string]*Pod
-	PodAt     map[netip.Addr]*Pod // but for those that use their node's network
-	OnHost    map[HostPort]bool   // the ports that Pods on their nodes' networks declare
+	PodAt     map[netip.Addr]*Pod // without hostNetwork Pods
+	OnHost    map[HostPort]bool   // the ports that hostNetwork Pods declare
 
-	NodeNames []string          // of the nodes that can be dialled
-	Open      []string          // of those that take any Pod
-	Unknown   map[string]string // by node: why nothing is known of it
-	// NodeNameAt and GatewayOf have the name of a node by its address and by that of its gateway, from which it reaches
-	// Pods.
+	NodeNames []string          // the nodes that can be dialled
+	Open      []string          // the ready nodes that accept any Pod
+	Unknown   map[string]string // by node name: why the node cannot be tested
+	// NodeNameAt maps the address of a node to its name. GatewayOf does the same for the gateway address, from which
+	// the node connects to Pods.
 	NodeNameAt, GatewayOf map[netip.Addr]string
 	machineOf             map[string]*Machine
 	nodeLabels            map[string]labels.Set
 
-	// Dialling are the workloads that have a Pod that can dial, and Senders are these Pods.
+	// Dialling are the workloads with at least one Pod that can open connections. Senders are those Pods, and SenderAt
+	// has them by Pod.Index.
 	Dialling []*Workload
 	Senders  []*Pod
 	SenderAt map[int]*Pod
-	Kinds    []bitset.Set // of the senders
-	// Given are the clients that are workloads of the input, and InNamespace has them by namespace.
+	Kinds    []bitset.Set // the senders, grouped by their Network
+	// Given has the Client.Index of each tested workload of the input. InNamespace has the same indexes by namespace.
 	Given          bitset.Set
 	InNamespace    map[string]bitset.Set
 	NamespaceOrder []string
-	// OfAssumed and OfElsewhere are the other clients, by their kinds.
+	// OfAssumed and OfElsewhere have the indexes of the clients of kind FromAssumed and FromElsewhere.
 	OfAssumed, OfElsewhere bitset.Set
 
 	realAddresses
 	policyIndex
 }
 
-// Read takes the census of a cluster, and reads its policies.
+// Read builds a Cluster from the nodes, Pods, Egresses and policies in from.
 func Read(from Source) *Cluster {
 	c := &Cluster{Source: from, lists: map[kube.Kind][]runtime.Object{}, Namespaces: map[string]labels.Set{},
 		Pods: map[string]*Pod{}, PodAt: map[netip.Addr]*Pod{}, OnHost: map[HostPort]bool{},
@@ -135,7 +143,7 @@ func Read(from Source) *Cluster {
 	if c.Enforces {
 		c.Policies = netpol.Read(c.API)
 	}
-	c.List(kube.KindService) // a DNS Service that is assumed later is not tested
+	c.List(kube.KindService) // cached now, so that a DNS Service that is assumed later is not tested
 	c.List(kube.KindEndpointSlice)
 	c.findNodes()
 	c.findRealAddresses()
@@ -163,7 +171,7 @@ func (c *Cluster) Events(kind kube.Kind, namespace, name string) []kube.Recorded
 	return c.API.Events(kind, namespace, name)
 }
 
-// List is List with the type of the objects.
+// List returns the result of c.List(kind), with each object converted to T.
 func List[T runtime.Object](c *Cluster, kind kube.Kind) (out []T) {
 	for _, o := range c.List(kind) {
 		out = append(out, o.(T))
@@ -201,8 +209,8 @@ func (c *Cluster) findNodes() {
 	delete(c.NodeNameAt, netip.Addr{})
 }
 
-// findSenders finds the Pods that can dial, and makes a client of each of their workloads. If the input has no such
-// Pod, a node dials.
+// findSenders finds the Pods that can open connections, and creates a Client for each of their workloads. If no tested
+// workload has such a Pod, the first node is used as a client instead.
 func (c *Cluster) findSenders() {
 	for _, w := range c.Workloads {
 		for _, p := range w.Pods {
@@ -241,6 +249,7 @@ func (c *Cluster) findSenders() {
 	}
 }
 
+// newClient sets w.Client to a new Client with the given index, and adds it to the client sets of c.
 func (c *Cluster) newClient(w *Workload, index int) {
 	w.Client = &Client{Index: index, ID: w.Name, Title: w.ID, Workload: w, Related: w.Objects()}
 	switch {
@@ -268,10 +277,11 @@ func (c *Cluster) newClient(w *Workload, index int) {
 	}
 }
 
-// HasFamily reports whether the host beside the nodes has the IP family of an address.
+// HasFamily reports whether the external host on the network of the nodes has an address in the IP family of a.
 func (c *Cluster) HasFamily(a netip.Addr) bool { return c.OutsideAddrs[policy.Family(a)].IsValid() }
 
-// ByObject returns the workloads that can dial, by the IDs that a Plan has for them and for their Pods.
+// ByObject returns the workloads that can open connections, keyed by the ID of each of their Pods and of its
+// controller, such as "Pod shop/web-0" and "StatefulSet shop/web".
 func (c *Cluster) ByObject() map[string]*Workload {
 	of := map[string]*Workload{}
 	for _, w := range c.Dialling {

@@ -14,7 +14,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// Exit is an Egress, with the Pods that it applies to.
+// Exit is an Egress object together with the Pods and destinations that it applies to.
 type Exit struct {
 	*v1beta1.Egress
 	Pods bitset.Set
@@ -53,16 +53,16 @@ func (c *Cluster) findEgresses() {
 	}
 }
 
-// Covers reports whether an address is among the destinations of the Egress.
+// Covers reports whether the Egress applies to the destination address to.
 func (e Exit) Covers(to netip.Addr) bool { return e.To.IsEmpty() || e.To.Contains(to) }
 
-// ExitsOf returns the Egresses that match the connections of a Pod to an address.
+// ExitsOf returns the Egresses that apply to connections from p to the address to.
 func (c *Cluster) ExitsOf(p *Pod, to netip.Addr) []Exit {
 	return slices.DeleteFunc(slices.Clone(c.Exits), func(e Exit) bool { return !e.Pods.Has(p.Index) || !e.Covers(to) })
 }
 
-// ExitNetworks returns a rule for the destinations of each Egress that names some, and for each network that the agents
-// exempt from all Egresses.
+// ExitNetworks returns the networks that decide whether an Egress applies, as rules: one for each network in
+// ExceptCIDRs, and one for each Egress that limits its destinations. It returns nil if there is no Egress.
 func (c *Cluster) ExitNetworks() (out []*policy.Rule) {
 	if len(c.Exits) == 0 {
 		return nil
@@ -78,7 +78,8 @@ func (c *Cluster) ExitNetworks() (out []*policy.Rule) {
 	return out
 }
 
-// ZoneAddresses returns the addresses of one family that have holders of their own, as with one pool for each zone.
+// ZoneAddresses returns the Egress IPs of one family that have their own true condition in the status, which means that
+// each is held separately, as with one pool for each zone.
 func (e Exit) ZoneAddresses(family int) (out []netip.Addr) {
 	for _, ip := range Addresses(e.IPs()) {
 		for _, c := range e.Status.Conditions {

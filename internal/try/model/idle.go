@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// IdlePods returns a Pod to assume for each workload of the input that has none, such as a Deployment with no replicas
-// or a CronJob between two runs. Its policies apply as soon as it starts one, so expectations must cover it.
+// IdlePods returns one Pod to assume for each tested workload of the input that has no Pods, such as a Deployment with
+// zero replicas or a CronJob between runs. Its policies apply as soon as it starts a Pod, so expectations must cover
+// it.
 func (c *Cluster) IdlePods() (out []*Neighbour) {
 	running := map[string]bool{}
 	named := map[string]bool{}
@@ -27,5 +28,8 @@ func (c *Cluster) IdlePods() (out []*Neighbour) {
 	return out
 }
 
-// IsIdle reports whether a workload, which may be nil, is one of the input whose only Pod is assumed.
-func (w *Workload) IsIdle() bool { return w != nil && w.Assumed != nil && w.Assumed.idleWorkload != nil }
+// IsIdle reports whether w is a workload of the input that has no real Pods, and is represented by an assumed Pod. w
+// may be nil.
+func (w *Workload) IsIdle() bool {
+	return w != nil && w.Assumed != nil && w.Assumed.idleWorkload != nil
+}

@@ -12,37 +12,42 @@ import (
 	"towtank/sim/kube"
 )
 
-// policyIndex says which Pods each policy and each rule is about. It is worked out once, so that the cost of a target
-// follows the rules that concern it.
+// policyIndex records which Pods each policy and each rule selects. It is computed once, so that the cost of testing a
+// target depends only on the rules that concern it.
 type policyIndex struct {
-	// Enforced are in the order of evaluation, and ForeignPolicies are those of other network plugins.
+	// Enforced are the translated policies, in the order of evaluation. ForeignPolicies are the policies of other
+	// network plugins.
 	Enforced, ForeignPolicies []*policy.Policy
-	podsBySelector            map[string]bitset.Set // by the key of a selector
+	podsBySelector            map[string]bitset.Set // a cache, by Selector.Key
 	// byLabel has Pods by "KEY=VALUE".
 	byLabel     map[string][]*Pod
 	ByNamespace map[string][]*Pod
-	// Isolated are the Pods that a NetworkPolicy selects for egress, restricted those that any enforced policy does,
-	// and underForeign those that a policy of another network plugin may.
+	// These are sets of Pods whose egress is limited. Isolated Pods are denied by default, as under a NetworkPolicy.
+	// Restricted Pods are selected by any policy in Enforced, and UnderForeign Pods may be selected by an untranslated
+	// policy of another network plugin.
 	Isolated, Restricted, UnderForeign bitset.Set
-	// The egress rules, by their kinds of peers. ToAddresses may match an address that no selector does.
+	// These are the egress rules, by the kind of their peers. The rules in ToAddresses can match an address without a
+	// Pod selector.
 	ToPods, ToAddresses, ToDomains []*ExitRule
-	// OverBudget has the Pods of each namespace whose rules a node may refuse.
+	// OverBudget has one set of Pods for each namespace whose NetworkPolicies may exceed the limits of a node.
 	OverBudget []bitset.Set
-	// UnderComputed has the Pods of each computed policy that restricts egress.
+	// UnderComputed has one set of Pods for each Cilium or Calico policy that restricts egress.
 	UnderComputed []bitset.Set
-	// SinglePods is set if a policy selects Pods of a StatefulSet one by one.
+	// SinglePods is set if a policy selects individual Pods of a StatefulSet by their name or index label.
 	SinglePods bool
 	// NamesAddresses is set if a rule has networks or nodes among its peers.
 	NamesAddresses bool
 }
 
-// ExitRule is an egress rule with the Pods that have it. Equal rules of NetworkPolicies are one.
+// ExitRule is an egress rule together with the Pods that it applies to. Identical rules of several NetworkPolicies are
+// merged into one value.
 type ExitRule struct {
 	*policy.Rule
 	Subjects bitset.Set
 }
 
-// selectedPods returns the Pods that a selector takes. Policies do not see Pods that use their node's network.
+// selectedPods returns the indexes of the Pods that s matches. It omits hostNetwork Pods, which policies do not select.
+// It also sets c.SinglePods if s uses the name or index label of StatefulSet Pods.
 func (c *Cluster) selectedPods(s *policy.Selector) bitset.Set {
 	if found, ok := c.podsBySelector[s.Key]; ok {
 		return found
@@ -70,7 +75,7 @@ func (c *Cluster) selectedPods(s *policy.Selector) bitset.Set {
 	return found
 }
 
-// SelectedBy returns the Pods that the selectors of a rule take.
+// SelectedBy returns the indexes of the Pods that the peer selectors of r match.
 func (c *Cluster) SelectedBy(r *policy.Rule) (out bitset.Set) {
 	for _, s := range r.Pods {
 		out = out.Or(c.selectedPods(s))
@@ -78,7 +83,8 @@ func (c *Cluster) SelectedBy(r *policy.Rule) (out bitset.Set) {
 	return out
 }
 
-// indexPolicies notes at each Pod which policies select it, and which egress rules lead to it.
+// indexPolicies builds the policyIndex. For each Pod, it records the policies that select it and the egress rules that
+// have it as a peer.
 func (c *Cluster) indexPolicies() {
 	c.policyIndex = policyIndex{podsBySelector: map[string]bitset.Set{}, byLabel: map[string][]*Pod{}, ByNamespace: map[string][]*Pod{}}
 	c.translatePolicies()
@@ -116,7 +122,7 @@ func (c *Cluster) indexPolicies() {
 			c.Isolated = c.Isolated.Or(subjects)
 		}
 		for _, r := range slices.Concat(p.Rules[:]...) {
-			c.SelectedBy(r) // for singlePods
+			c.SelectedBy(r) // called for its side effect on SinglePods
 			c.NamesAddresses = c.NamesAddresses || !r.Networks.IsEmpty() || len(r.Nodes) > 0
 		}
 		for _, r := range p.Rules[policy.Egress] {
@@ -133,6 +139,7 @@ func (c *Cluster) indexPolicies() {
 	c.findOverBudget()
 }
 
+// translatePolicies fills in c.Enforced and c.ForeignPolicies.
 func (c *Cluster) translatePolicies() {
 	if c.Policies != nil {
 		for _, o := range List[*networkingv1.NetworkPolicy](c, kube.KindNetworkPolicy) {
@@ -152,6 +159,7 @@ func (c *Cluster) translatePolicies() {
 	slices.SortStableFunc(c.Enforced, policy.Compare)
 }
 
+// addForeign adds to view the untranslated policies of other network plugins that may select it.
 func (c *Cluster) addForeign(view *policy.Pod) {
 	for i, p := range c.ForeignPolicies {
 		if f := c.Plan.Foreign[i]; f.Computed == nil && f.MaySelect(view.Namespace, view.NamespaceLabels, view.Labels) {
@@ -160,7 +168,7 @@ func (c *Cluster) addForeign(view *policy.Pod) {
 	}
 }
 
-// ruleKey is the same for rules of NetworkPolicies that match the same connections.
+// ruleKey returns a key that is equal for NetworkPolicy rules with the same peers and ports.
 func ruleKey(r *policy.Rule) string {
 	key := fmt.Sprint(r.Everybody, r.Networks.Blocks)
 	for _, s := range r.Pods {
@@ -172,6 +180,7 @@ func ruleKey(r *policy.Rule) string {
 	return key
 }
 
+// addEgressRule indexes the egress rule r, which applies to the Pods in subjects, by the kinds of its peers.
 func (c *Cluster) addEgressRule(r *policy.Rule, subjects bitset.Set) *ExitRule {
 	x := &ExitRule{r, subjects}
 	if r.Everybody || r.MayMatch > policy.Nobody || len(r.Nodes) > 0 || !r.Networks.IsEmpty() {
@@ -189,7 +198,7 @@ func (c *Cluster) addEgressRule(r *policy.Rule, subjects bitset.Set) *ExitRule {
 	return x
 }
 
-// Rules returns all rules of one direction.
+// Rules returns the rules of direction d of all policies in c.Enforced.
 func (c *Cluster) Rules(d policy.Direction) (out []*policy.Rule) {
 	for _, p := range c.Enforced {
 		out = append(out, p.Rules[d]...)
@@ -197,7 +206,8 @@ func (c *Cluster) Rules(d policy.Direction) (out []*policy.Rule) {
 	return out
 }
 
-// Policies returns those that may deny the connections of a Pod, which may be nil, in one direction.
+// Policies returns the policies that select p and restrict direction d. It returns nil if p is nil or a hostNetwork
+// Pod.
 func (p *Pod) Policies(d policy.Direction) []*policy.Policy {
 	if p == nil || p.View == nil {
 		return nil
@@ -205,12 +215,13 @@ func (p *Pod) Policies(d policy.Direction) []*policy.Policy {
 	return p.View.Policies[d]
 }
 
-// IsComputed reports whether a policy that no simulated switch enforces decides one direction of a Pod.
+// IsComputed reports whether a Cilium or Calico policy restricts direction d of p. The simulated switches do not
+// enforce such a policy, so its verdicts are only computed.
 func (p *Pod) IsComputed(d policy.Direction) bool {
 	return slices.ContainsFunc(p.Policies(d), func(q *policy.Policy) bool { return q.Computed })
 }
 
-// IngressRules returns the rules of the policies that select any Pod of a workload.
+// IngressRules returns the ingress rules of all policies that select at least one Pod of w.
 func (w *Workload) IngressRules() (out []*policy.Rule) {
 	seen := map[*policy.Policy]bool{}
 	for _, p := range w.Pods {
@@ -223,5 +234,5 @@ func (w *Workload) IngressRules() (out []*policy.Rule) {
 	return out
 }
 
-// IsGuarded reports whether a policy may deny connections to a workload, which may be nil.
+// IsGuarded reports whether any policy restricts ingress to the first Pod of w. w may be nil.
 func (w *Workload) IsGuarded() bool { return w != nil && len(w.Pods[0].Policies(policy.Ingress)) > 0 }

@@ -17,36 +17,43 @@ import (
 	"towtank/sim/kube"
 )
 
-// A real cluster has more Pods than any input. If the input has policies, those that they may affect are assumed: one
-// in another namespace, the cluster's DNS, and one for each selector that matches nothing. Two inputs that are
-// compared get the same ones.
+// A real cluster has more Pods than any input. If the input has policies, the simulation adds assumed Pods that those
+// policies may affect: a Pod in another namespace, the cluster's DNS, and a Pod for each selector that matches nothing.
+// Two inputs that are compared get the same assumed Pods.
 
-// Neighbour is an assumed Pod.
+// Neighbour is a Pod that the input lacks, and that is assumed to exist so that policies can be tested against it.
 type Neighbour struct {
 	Namespace, Name         string
 	NamespaceLabels, Labels labels.Set
 	portNames               []policy.PortRange
 	Title                   string
-	// Server is set if it is dialled, too: policies select it, or restrict what may dial it.
+	// Server is set if the Pod is a target as well as a client, because policies select it or restrict connections to
+	// it.
 	Server bool
-	// isPlaceholder is set if the other one of two inputs has real Pods in its place. Then they are compared, and it is not.
+	// isPlaceholder is set if the other input of a comparison has real Pods for the same selector. The comparison then
+	// uses those Pods and skips this one.
 	isPlaceholder bool
-	// StandsFor names the workload that the Pod is there for: one of a recording, or with idle, one of the input.
+	// StandsFor is the name of the workload that the Pod represents: a workload of a recording or, if idleWorkload is
+	// set, a workload of the input that has no Pods.
 	StandsFor    string
 	idleWorkload *plan.Workload
-	// IsReplica is set if it is there as a second Pod of such a workload.
+	// IsReplica is set if the Pod was added as a second replica of such a workload.
 	IsReplica bool
-	// Class is set if the Pod is not started, and only the sets know it.
+	// Class is set for the example of an AbsentClass. Such a Pod is never started; its verdicts are only computed.
 	Class *AbsentClass
 }
 
+// Key returns "namespace/name" of the Pod.
 func (n *Neighbour) Key() string { return n.Namespace + "/" + n.Name }
 
+// IsTwin reports whether w is an assumed Pod for a selector that matches real Pods in the other input of a comparison.
+// w may be nil.
 func (w *Workload) IsTwin() bool { return w != nil && w.Assumed != nil && w.Assumed.isPlaceholder }
 
+// IsReplica reports whether w is an assumed Pod that was added as a second replica of a workload. w may be nil.
 func (w *Workload) IsReplica() bool { return w != nil && w.Assumed != nil && w.Assumed.IsReplica }
 
-// ID names an assumed Pod in a file of expectations.
+// ID returns the name of the assumed Pod in a file of expectations.
 func (n *Neighbour) ID() string {
 	if n.StandsFor != "" {
 		return n.StandsFor
@@ -60,7 +67,7 @@ func (n *Neighbour) ID() string {
 	return AssumedPrefix + strings.TrimPrefix(n.Namespace, "assumed-") + "/" + strings.TrimPrefix(n.Name, "assumed-")
 }
 
-// Heading names an assumed Pod where there is little room.
+// Heading returns a short name of the assumed Pod for table headings.
 func (n *Neighbour) Heading() string {
 	switch n.Name {
 	case DNSName:
@@ -71,6 +78,7 @@ func (n *Neighbour) Heading() string {
 	return n.ID()
 }
 
+// The namespaces and names of the assumed DNS Pod, and of the assumed Pod without labels in another namespace.
 const (
 	otherNamespace = "other-namespace"
 	DNSNamespace   = "kube-system"
@@ -78,9 +86,10 @@ const (
 	StrangerName   = "assumed"
 )
 
+// DNSLabels are the labels by which the Pods of the cluster's DNS are recognised.
 var DNSLabels = labels.Set{"k8s-app": "kube-dns"}
 
-// maxAssumedPods is how many Pods are assumed at most.
+// maxAssumedPods limits the number of Pods that are assumed for selectors.
 const maxAssumedPods = 500
 
 // assumedPodFinder collects the Pods to assume.
@@ -89,14 +98,15 @@ type assumedPodFinder struct {
 	list     []*Neighbour
 	byLabels map[string]*Neighbour
 	usedKeys map[string]bool
-	// created has the labels of the namespaces that only assumed Pods are in.
+	// created has the labels of the namespaces that exist only for assumed Pods, by name.
 	created map[string]labels.Set
 	hasDNS  bool
-	skipped int // how many are not assumed, because there are too many
+	skipped int // the number of Pods that were left out because of maxAssumedPods
 }
 
-// FindNeighbours returns the Pods to assume, and how many more there would be without maxAssumedPods. With servers, it
-// includes those that are only dialled, even if no policy restricts egress.
+// FindNeighbours returns the Pods to assume for clusters, and the number of Pods that were left out because of
+// maxAssumedPods. If servers is true, the DNS Pod and the Pod in another namespace become targets even if no policy
+// restricts egress.
 func FindNeighbours(clusters []*Cluster, servers bool) (list []*Neighbour, beyond int) {
 	h := &assumedPodFinder{clusters: clusters, byLabels: map[string]*Neighbour{}, usedKeys: map[string]bool{},
 		created: map[string]labels.Set{}}
@@ -132,13 +142,13 @@ func FindNeighbours(clusters []*Cluster, servers bool) (list []*Neighbour, beyon
 	return h.list, h.skipped
 }
 
-// RestrictsEgress reports whether some policy may stop connections at their client.
+// RestrictsEgress reports whether any policy, including those of other network plugins, may restrict egress.
 func (c *Cluster) RestrictsEgress() bool {
 	return slices.ContainsFunc(c.Enforced, func(p *policy.Policy) bool { return p.Restricts[policy.Egress] }) ||
 		!c.UnderForeign.Empty()
 }
 
-// assumeEach is assume for a selection, and for each value that one of its expressions lists.
+// assumeEach calls assume for s, and for s narrowed to each value of its "In" expressions.
 func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
 	h.assume(c, s, server, rules)
 	for _, narrower := range s.ByValue() {
@@ -146,7 +156,8 @@ func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, server boo
 	}
 }
 
-// assume adds a Pod for a selection that takes none in a cluster. A server has the ports that the rules name.
+// assume adds an assumed Pod that matches s, if s matches no Pod of c. If server is true, the Pod also becomes a
+// target. It declares the named ports of rules.
 func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
 	matches := func(namespace string, has labels.Set) bool {
 		return s.InNamespace(namespace, c.Namespaces[namespace]) && s.Pods.Matches(has)
@@ -156,7 +167,7 @@ func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, r
 		(has["k8s-app"] != "" || (server && onlyDNS(rules)))) {
 		return
 	}
-	// A selector for Pods on their node's network is a mistake, of which there is a warning.
+	// A selector that matches hostNetwork Pods is a mistake, which a separate warning reports.
 	if !s.Pods.Empty() && slices.ContainsFunc(c.EveryPod,
 		func(p *Pod) bool { return p.Network.HostNetwork && matches(p.Namespace, p.Labels) }) {
 		return
@@ -185,7 +196,7 @@ func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, r
 	}
 }
 
-// onlyDNS reports whether some rules name the ports of DNS, and no others.
+// onlyDNS reports whether rules is not empty, and each rule lists only port 53 or the named ports "dns" and "dns-tcp".
 func onlyDNS(rules []*policy.Rule) bool {
 	other := func(p policy.PortRange) bool {
 		return p != policy.Port(53, p.Protocol) && p.Name != "dns" && p.Name != "dns-tcp"
@@ -197,6 +208,7 @@ func onlyDNS(rules []*policy.Rule) bool {
 		})
 }
 
+// add creates an assumed Pod with the labels has. It appends a number to name if that is already in use.
 func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *Neighbour {
 	n := &Neighbour{Namespace: namespace, Name: name, Labels: has, NamespaceLabels: h.created[namespace]}
 	for i := 2; h.usedKeys[n.Key()] ||
@@ -219,8 +231,9 @@ func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *N
 	return n
 }
 
-// namespaceFor returns where to assume the Pod of a selection, and reports whether any namespace will do. One of the
-// input comes first, if the selector asks for labels that it has, so that a change of these labels shows.
+// namespaceFor returns the namespace for an assumed Pod that must match s, or false if no namespace can match. It
+// prefers a namespace of the input that has the required labels, so that a change of those labels shows in a
+// comparison.
 func (h *assumedPodFinder) namespaceFor(c *Cluster, s *policy.Selector) (string, bool) {
 	if s.Namespace != "" {
 		return s.Namespace, true
@@ -243,7 +256,8 @@ func (h *assumedPodFinder) namespaceFor(c *Cluster, s *policy.Selector) (string,
 	return h.newNamespace(has), true
 }
 
-// newNamespace returns a namespace that has these labels, and that no input has.
+// newNamespace returns the name of a namespace that has exactly the labels has and is in no input. It reuses a
+// namespace that it has created before.
 func (h *assumedPodFinder) newNamespace(has labels.Set) string {
 	base := otherNamespace
 	if len(has) > 0 {
@@ -261,7 +275,7 @@ func (h *assumedPodFinder) newNamespace(has labels.Set) string {
 	}
 }
 
-// slug makes a part of a name of the values of some labels.
+// slug turns the values of the labels has into a lower-case text of at most 40 characters, for use in a name.
 func slug(has labels.Set) string {
 	var words []string
 	for _, k := range lists.Sorted(has) {
@@ -276,10 +290,10 @@ func slug(has labels.Set) string {
 	return strings.TrimRight(text[:min(len(text), 40)], "-")
 }
 
-// firstNamedPort is where the numbers begin that assumed Pods have for ports which rules give by name.
+// firstNamedPort is the first port number that assumed and absent Pods use for the named ports of rules.
 const firstNamedPort = 18080
 
-// Manifest returns an assumed Pod as an object.
+// Manifest returns the manifest of the assumed Pod, scheduled on node, as a value that can be encoded as JSON.
 func (n *Neighbour) Manifest(node string) any {
 	var ports []kube.PodPort
 	for i, p := range n.portNames {
@@ -304,11 +318,13 @@ func (n *Neighbour) Manifest(node string) any {
 			"annotations": map[string]string{kube.AssumedAnnotation: "true"}}}
 }
 
+// The usual DNS Services of Kubernetes and OpenShift, as "namespace/name".
 const (
 	DNSService   = "kube-system/kube-dns"
 	OpenShiftDNS = "openshift-dns/dns-default"
 )
 
+// DNSPorts are port 53/UDP and port 53/TCP, in that order.
 var DNSPorts = []policy.PortRange{policy.Port(53, corev1.ProtocolUDP), policy.Port(53, corev1.ProtocolTCP)}
 
 // IsDNS reports whether a workload, which may be nil, is the cluster's DNS.
@@ -317,7 +333,7 @@ func (w *Workload) IsDNS() bool {
 		w.Pods[0].Labels["k8s-app"] == DNSLabels["k8s-app"]
 }
 
-// AssumedDNS returns the Pod that stands for the cluster's DNS, or nil if the cluster has its own.
+// AssumedDNS returns a Pod to assume as the cluster's DNS, or nil if the cluster already has DNS Pods.
 func (c *Cluster) AssumedDNS() *Neighbour {
 	if !c.DNSPods().Empty() {
 		return nil
@@ -335,8 +351,9 @@ func (w *Workload) IsStranger() bool {
 	return w != nil && w.Assumed != nil && w.Assumed.Name == StrangerName
 }
 
-// Joins returns the namespace of the input in which policies name an assumed or absent Pod. It is "" for a workload
-// with a name of its own, and for a Pod in any other namespace.
+// Joins returns the namespace whose wildcard, such as "shop/*", should also match the assumed or absent Pod w. It
+// returns "" for a workload with a name of its own, such as a real workload or the DNS, and for a Pod in a made-up
+// namespace.
 func (w *Workload) Joins() string {
 	n := w.Assumed
 	if n == nil || n.StandsFor != "" || n.Name == DNSName || n.IsReplica || n.NamespaceLabels != nil ||

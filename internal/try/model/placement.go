@@ -9,15 +9,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// Placement says what decides the node of a Pod.
+// Placement describes what determines the node on which a Pod runs.
 type Placement int
 
+// The placements.
 const (
 	Placed          Placement = iota // the input names its node
-	onEveryNode                      // it is of a DaemonSet
-	Attracted                        // it asks to be near other Pods
-	nodeConstrained                  // it asks for some nodes
-	Floating                         // the simulated scheduler has chosen freely
+	onEveryNode                      // it belongs to a DaemonSet
+	Attracted                        // it has a required podAffinity
+	nodeConstrained                  // it has a nodeSelector or a required nodeAffinity
+	Floating                         // the simulated scheduler was free to choose any node
 )
 
 func (c *Cluster) placementOf(p *Pod) Placement {
@@ -40,13 +41,14 @@ func (c *Cluster) placementOf(p *Pod) Placement {
 	return Floating
 }
 
-// acceptsAnyPod reports whether the scheduler may put any Pod on a node.
+// acceptsAnyPod reports whether n is schedulable and has no taint other than PreferNoSchedule.
 func acceptsAnyPod(n *corev1.Node) bool {
 	return !n.Spec.Unschedulable && !slices.ContainsFunc(n.Spec.Taints,
 		func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
 }
 
-// SharesNode reports whether the input puts two Pods on one node, and not merely the simulated scheduler.
+// SharesNode reports whether a and b run on the same node because the input requires it, rather than by the choice of
+// the simulated scheduler.
 func SharesNode(a, b *Pod) bool {
 	return a.Node == b.Node &&
 		(a.Placement == onEveryNode || b.Placement == onEveryNode || (a.Placement == Placed && b.Placement == Placed))

@@ -12,21 +12,22 @@ import (
 	"towtank/sim/kube"
 )
 
-// The world outside is cut into regions by the networks that policies name. All addresses of a region match the same
-// rules, so one of them is dialled, and one dials.
+// The addresses outside the cluster are divided into regions by the networks that policies name. All addresses of a
+// region match the same rules, so one address represents the region, both as a target and as a client.
 
-// Region is a network without the narrower ones that are named, too.
+// Region is a network outside the cluster that rules name, minus the narrower networks that rules also name. Addr is
+// the address that represents it.
 type Region struct {
-	// Network has no bits for the addresses that are in no named network.
+	// Network is 0.0.0.0/0 or ::/0 for the region of the addresses that are in no named network.
 	Network netip.Prefix
 	Addr    netip.Addr
-	// IsTaken is set if the simulation uses the address for something else, so that another one is dialled for it.
+	// IsTaken is set if the simulation already uses Addr for something else, so that a substitute address is dialled.
 	IsTaken bool
-	// OfMachine is set if it is the address of a node, which is no client outside.
+	// OfMachine is set if Addr is the address of a node. Such a region is not used as a client outside the cluster.
 	OfMachine bool
-	// Alike are more networks that it stands for, which the same rules name.
+	// Alike are further networks that this region represents, because exactly the same rules name them.
 	Alike []netip.Prefix
-	// Ports are those that egress rules name for it, and Other is one that they do not.
+	// Ports are the port ranges that egress rules name for the region. Other is one port that they do not name.
 	Ports []policy.PortRange
 	Other policy.PortRange
 }
@@ -38,10 +39,11 @@ func (r *Region) String() string {
 	return r.Network.String()
 }
 
-// maxAlikeNetworks is how many networks of the same rules get a region each. Beyond that, one stands for all.
+// maxAlikeNetworks is the most networks of the same rules that get a region each. Above it, one region represents them
+// all.
 const maxAlikeNetworks = 20
 
-// unroutable are networks that no packet of a Pod leaves for.
+// unroutable are the networks to which a Pod cannot send packets outside the cluster, such as loopback and multicast.
 var unroutable = policy.Prefixes("0.0.0.0/8", "127.0.0.0/8", "224.0.0.0/3", "::/8", "fe80::/10", "ff00::/8")
 
 // byStart orders prefixes by their first address, the wider one first.
@@ -50,7 +52,8 @@ func byStart(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), 
 // kubeadmDNS is the ClusterIP that kubeadm gives to the cluster's DNS.
 var kubeadmDNS = netip.MustParsePrefix("10.96.0.10/32")
 
-// internalPrefixes returns the addresses that the input gives to Pods, Services and Egresses, and those that no packet is for.
+// internalPrefixes returns the addresses that cannot belong to an outside host: the addresses that the input gives to
+// Pods, Services and Egresses, and unroutable networks.
 func (c *Cluster) internalPrefixes() []netip.Prefix {
 	out := slices.Concat(unroutable, c.Plan.PodNetworks, []netip.Prefix{kubeadmDNS})
 	for _, a := range c.APIServiceIPs() {
@@ -83,7 +86,7 @@ func (c *Cluster) internalPrefixes() []netip.Prefix {
 	return out
 }
 
-// Taken returns all addresses that the simulation uses.
+// Taken returns all addresses that the simulation uses, and that are therefore not available for made-up outside hosts.
 func (c *Cluster) Taken() []netip.Prefix {
 	out := slices.Concat(c.internalPrefixes(), c.ServiceNetworks)
 	hosts := slices.Clone(c.OutsideAddrs[:])
@@ -99,7 +102,8 @@ func (c *Cluster) Taken() []netip.Prefix {
 	return out
 }
 
-// FindRegions cuts the world outside into regions, by the rules of all clusters.
+// FindRegions divides the addresses outside the clusters into regions, by the networks that rules name. rules is
+// indexed by policy.Direction.
 func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 	var inside, taken, machines policy.AddrSet
 	var families [2]bool
@@ -114,7 +118,8 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 		machines = machines.Union(policy.AddrsOf(given...))
 		families[0], families[1] = families[0] || c.Families[0], families[1] || c.Families[1]
 	}
-	// regionOf prefers an address that can be dialled. That of a node will do only if the network has no other.
+	// regionOf prefers an address that the simulation does not use. It picks the address of a node only if the network
+	// has no other.
 	regionOf := func(p netip.Prefix, start netip.Addr, narrower []netip.Prefix) *Region {
 		own := policy.AddrsOf(p).Subtract(policy.AddrsOf(narrower...)).Subtract(inside)
 		outside := own.Subtract(machines)

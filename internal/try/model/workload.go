@@ -19,21 +19,25 @@ import (
 	"towtank/sim/kube"
 )
 
-// Workload is Pods that have one row, and one column.
+// Workload is a group of Pods that is reported as one client and one target: the Pods of one controller, or Pods
+// without an owner that have the same labels.
 type Workload struct {
 	ID string // Deployment default/web
-	// Name is the same in another cluster, even if the kind changes: default/web.
+	// Name identifies the workload across compared clusters, even if its kind changes, as in "default/web".
 	Name    string
 	Assumed *Neighbour
-	// Elsewhere is set if it is not in the namespace that is tested. Then only its connections with that one count.
+	// Elsewhere is set if the workload is outside the tested namespace. Only its connections to and from that namespace
+	// count.
 	Elsewhere bool
 	Pods      []*Pod
-	Clients   []*Pod
-	Client    *Client // nil if no Pod can dial
+	// Clients are the Pods that can open connections.
+	Clients []*Pod
+	Client  *Client // nil if no Pod can dial
 }
 
+// Pod is a Pod of the simulation that has not terminated, with the details that tests of connections need.
 type Pod struct {
-	*corev1.Pod // nil for a node that dials as there is no Pod
+	*corev1.Pod // nil for a node that acts as the client because no Pod can
 	Index       int
 	Key         string
 	Of          *Workload
@@ -42,26 +46,27 @@ type Pod struct {
 	Ports       []kube.PodPort
 	Address     lang.Address // as a scenario names it
 	Network     Network
-	// Input is what the input says about the Pod, or else about its controller.
+	// Input is the description of the Pod in the input, or else the description of its controller.
 	Input *plan.Workload
-	// Weight is how many Pods it stands for, and Given has the addresses that it has in the input.
+	// Weight is the number of real Pods that this Pod represents. Given has its addresses in the input, if any.
 	Weight    int
 	Given     []netip.Addr
 	Placement Placement
 
-	// View is the Pod as policies see it, or nil if it uses its node's network. Entries are the egress rules that
-	// select it as a peer.
-	View    *policy.Pod
+	// View is the Pod as policies see it, or nil for a hostNetwork Pod.
+	View *policy.Pod
+	// Entries are the egress rules that select the Pod as a peer.
 	Entries []*ExitRule
 }
 
-// Network is what, besides its node, makes a Pod fare otherwise than others in the cluster.
+// Network has the properties of a Pod, other than its node, that affect the path of its packets. Pooled is set if it
+// has an address outside the Pod CIDRs of its node.
 type Network struct{ HostNetwork, Pooled, V4, v6 bool }
 
-// Plain reports whether a Pod has an address of its node's Pod network.
+// Plain reports whether the Pod gets its addresses from the Pod CIDRs of its node.
 func (k Network) Plain() bool { return !k.HostNetwork && !k.Pooled }
 
-// findPods sorts the Pods into workloads: by what made them, and those that nothing made by their labels.
+// findPods groups the Pods into workloads by their controller. Pods without a controller are grouped by their labels.
 func (c *Cluster) findPods() {
 	byGroup := map[string]*Workload{}
 	named := map[string]bool{}
@@ -109,6 +114,8 @@ func (c *Cluster) findPods() {
 	}
 }
 
+// newWorkload returns a workload without Pods. named has the names in use; on a clash, the kind is appended to the
+// name.
 func newWorkload(id string, assumed *Neighbour, named map[string]bool) *Workload {
 	kind, name, _ := strings.Cut(id, " ")
 	switch {
@@ -121,7 +128,8 @@ func newWorkload(id string, assumed *Neighbour, named map[string]bool) *Workload
 	return &Workload{ID: id, Name: name, Assumed: assumed}
 }
 
-// Rank puts the workloads that are tested before their neighbours.
+// Rank is a sort key. It returns 0 for a tested workload of the input, and 1 for an assumed workload or one outside the
+// tested namespace.
 func (w *Workload) Rank() int {
 	if w.Assumed != nil || w.Elsewhere {
 		return 1
@@ -129,7 +137,7 @@ func (w *Workload) Rank() int {
 	return 0
 }
 
-// copyInputToPods notes at each Pod what the input says of it.
+// copyInputToPods sets the Placement, the input addresses and the Weight of each Pod from the plan.
 func (c *Cluster) copyInputToPods() {
 	last := map[*plan.Workload]*Pod{}
 	for _, p := range c.EveryPod {
@@ -148,6 +156,7 @@ func (c *Cluster) copyInputToPods() {
 	}
 }
 
+// addAddress adds ip to the addresses of p, and updates p.Network. on is the Pod's node, and may be nil.
 func (p *Pod) addAddress(ip netip.Addr, on *Machine) {
 	p.Addresses = append(p.Addresses, ip)
 	p.Network.V4, p.Network.v6 = p.Network.V4 || ip.Is4(), p.Network.v6 || ip.Is6()
@@ -157,11 +166,12 @@ func (p *Pod) addAddress(ip netip.Addr, on *Machine) {
 	}
 }
 
+// HasFamily reports whether p has an address in the IP family of ip.
 func (p *Pod) HasFamily(ip netip.Addr) bool {
 	return (ip.Is4() && p.Network.V4) || (ip.Is6() && p.Network.v6)
 }
 
-// Object is the controller of a Pod, or the Pod itself.
+// Object returns the ID of the controller of p, such as "StatefulSet shop/db", or the ID of p itself if it has none.
 func (p *Pod) Object() string {
 	if ref := metav1.GetControllerOf(p.Pod); ref != nil {
 		return ref.Kind + " " + p.Namespace + "/" + ref.Name
@@ -169,7 +179,7 @@ func (p *Pod) Object() string {
 	return "Pod " + p.Key
 }
 
-// Objects returns those of the manifests that may describe a workload.
+// Objects returns the IDs under which the input may describe w: its own ID and the IDs of its Pods.
 func (w *Workload) Objects() []string {
 	out := []string{w.ID}
 	for _, p := range w.Pods {
@@ -178,24 +188,27 @@ func (w *Workload) Objects() []string {
 	return out
 }
 
-// PodNameLabel is on each Pod of a StatefulSet, and so is podIndexLabel.
+// The labels that Kubernetes puts on each Pod of a StatefulSet.
 const (
 	PodNameLabel  = "statefulset.kubernetes.io/pod-name"
 	PodIndexLabel = "apps.kubernetes.io/pod-index"
 )
 
-// OwnResolver reports whether a workload does not use the cluster's DNS.
+// OwnResolver reports whether the Pods of w use their own DNS servers instead of the cluster's DNS, and returns those
+// servers.
 func (c *Cluster) OwnResolver(w *Workload) (servers []netip.Addr, own bool) {
 	return w.Clients[0].Input.Resolvers, w.Clients[0].Input.OwnResolver
 }
 
+// Serves reports whether p is known to listen on port and protocol.
 func Serves(p *Pod, port uint16, protocol corev1.Protocol) bool {
 	return slices.ContainsFunc(p.Ports,
 		func(q kube.PodPort) bool { return q.Port == port && q.Protocol == protocol })
 }
 
+// PodOf returns the Pod behind the endpoint e, or nil. It uses the targetRef for an endpoint with a node's address.
 func (c *Cluster) PodOf(e *discoveryv1.Endpoint) *Pod {
-	ips := Addresses(e.Addresses) // Kubernetes uses the first alone
+	ips := Addresses(e.Addresses) // Kubernetes uses only the first address
 	if len(ips) == 0 {
 		return nil
 	}
@@ -205,6 +218,7 @@ func (c *Cluster) PodOf(e *discoveryv1.Endpoint) *Pod {
 	return c.PodAt[ips[0]]
 }
 
+// Addresses parses texts as IP addresses, and skips those that are invalid.
 func Addresses(texts []string) (out []netip.Addr) {
 	for _, text := range texts {
 		if ip, err := netip.ParseAddr(text); err == nil {
@@ -223,7 +237,7 @@ func (w *Workload) Labels() labels.Set {
 	return common
 }
 
-// Pinned returns the addresses that the hostAliases of a Pod have for a name.
+// Pinned returns the addresses that the hostAliases of p define for host.
 func (c *Cluster) Pinned(p *Pod, host string) []netip.Addr {
 	return p.Input.HostAliases[host]
 }

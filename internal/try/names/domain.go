@@ -13,34 +13,35 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Domain is a name outside the cluster, with its made-up addresses.
+// Domain is a domain name outside the cluster that is tested, with the addresses that the simulation makes up for it.
 type Domain struct {
-	// Entry may have a wildcard. Host is the name that clients look up.
+	// Entry is the name as it was given, possibly with a wildcard. Host is the concrete name that clients look up.
 	Entry, Host string
 	Addrs       []netip.Addr
-	// Region has only the ports that rules tell apart.
+	// Region is used only for its Ports and Other fields: the port ranges that rules distinguish for this name.
 	Region *model.Region
-	// Named are the ports that are mentioned together with the name. They get a row each, unless anyPort is set.
+	// Named are the ports that are mentioned together with the name. Each gets a table row, unless AnyPort is set.
 	Named   []policy.PortRange
 	AnyPort bool
-	// Places are where its real addresses may be.
+	// Places are the networks that may contain the real addresses of the name.
 	Places []Place
-	// Alias is the ExternalName Service that has the name, and ServedBy the Ingress, route or load balancer.
+	// Alias is the ExternalName Service that has this name, if any. ServedBy is the ID of the Ingress, route or load
+	// balancer that serves the name, if any.
 	Alias    *corev1.Service
 	ServedBy string
-	// Chain starts with alias.
+	// Chain is the chain of ExternalName Services that starts at Alias.
 	Chain AliasChain
 	// NeedsDot is set if a file of expectations must end the name with a dot.
 	NeedsDot bool
 }
 
-// SeenName is an address that a recording has with a name.
+// SeenName is a domain name and an address that a recording shows for it.
 type SeenName struct {
 	Name string
 	Addr netip.Addr
 }
 
-// NewDomain returns a name that has no addresses, places or ports yet.
+// NewDomain returns a Domain for entry, without addresses, places or ports.
 func (c *Zones) NewDomain(entry string) *Domain {
 	d := &Domain{Entry: entry, Host: HostFor(entry), Region: &model.Region{}, Alias: c.AliasNamed(entry)}
 	d.Chain = c.ChainOf(d.Alias)
@@ -53,12 +54,14 @@ func (c *Zones) NewDomain(entry string) *Domain {
 	return d
 }
 
-// MayMatch reports whether the networks of a rule have any of the addresses that a name has, or may have.
+// MayMatch reports whether r may match d by address, either by a made-up address of d or by one of its possible real
+// addresses.
 func (d *Domain) MayMatch(r *policy.Rule) bool {
 	return r.Everybody || r.MayMatch >= policy.NonPods || slices.ContainsFunc(d.Addrs, r.Networks.Contains) ||
 		slices.ContainsFunc(d.Places, func(at Place) bool { return r.Networks.Contains(at.Addr) })
 }
 
+// FindPorts sets d.Named, d.AnyPort and the ports of d.Region from the egress rules that may match d.
 func (d *Domain) FindPorts(rules []*policy.Rule) {
 	var all, elsewhere []policy.PortRange
 	everyPort := false
@@ -74,7 +77,7 @@ func (d *Domain) FindPorts(rules []*policy.Rule) {
 			elsewhere = append(elsewhere, r.Ports...)
 		}
 	}
-	// The ports of rules for other networks matter only where something asks about them together with the name.
+	// The ports of rules for other networks matter only if they overlap ports that are mentioned with the name.
 	for _, p := range elsewhere {
 		overlaps := func(q policy.PortRange) bool {
 			return p.Protocol == q.Protocol && p.First <= q.Last && q.First <= p.Last
@@ -87,12 +90,14 @@ func (d *Domain) FindPorts(rules []*policy.Rule) {
 	d.Region.Ports, d.Region.Other = policy.Partition(append(all, d.Named...))
 }
 
-// addressPool hands out addresses that nothing in the simulation has.
+// addressPool hands out addresses that nothing in the simulation uses.
 type addressPool struct {
 	families    [2]bool
 	free, named policy.AddrSet
 }
 
+// NewSpares returns a pool of the addresses that neither clusters nor regions use. The pool avoids the networks that
+// rules name.
 func NewSpares(clusters []*model.Cluster, rules []*policy.Rule, regions []*model.Region) *addressPool {
 	s := &addressPool{}
 	var taken, named []netip.Prefix
@@ -113,8 +118,8 @@ func NewSpares(clusters []*model.Cluster, rules []*policy.Rule, regions []*model
 	return s
 }
 
-// Take returns an address that no rule names or, if rules name them all, a public one. It is invalid if the cluster
-// lacks the family.
+// Take removes an address of the given family from the pool and returns it. It prefers an address that no rule names.
+// It returns the zero Addr if no cluster has that family.
 func (s *addressPool) Take(family int) netip.Addr {
 	if !s.families[family] {
 		return netip.Addr{}
@@ -125,13 +130,15 @@ func (s *addressPool) Take(family int) netip.Addr {
 	return a
 }
 
-// Place is a network in which a name may have its address, or an address that the name is known to have.
+// Place is a possible location of a domain name: a network that may contain its real address, or an address that it is
+// known to have.
 type Place struct {
 	network netip.Prefix
-	// Addr is treated like the whole place.
+	// Addr represents the whole place: policies treat all its addresses alike.
 	Addr  netip.Addr
 	known bool
-	// Unlikely is set for a private network and a public name. It matters only if a rule there allows the connection.
+	// Unlikely is set for a private network and a public name. Such a place matters only if a rule allows the
+	// connection there.
 	Unlikely bool
 }
 
@@ -145,6 +152,7 @@ func (p Place) String() string {
 	return "may have an address in " + p.network.String()
 }
 
+// KnownPlaces returns one Place for each address that a name is known to have.
 func KnownPlaces(addrs []netip.Addr) (out []Place) {
 	for _, a := range addrs {
 		out = append(out, Place{network: policy.Host(a), Addr: a, known: true})
@@ -153,15 +161,17 @@ func KnownPlaces(addrs []netip.Addr) (out []Place) {
 }
 
 var (
-	// reservedNetworks have no host with a name. The names of hosts in localNetworks usually have one of localTLDs.
+	// No named host is expected in reservedNetworks. The names of hosts in localNetworks usually end in one of
+	// localTLDs.
 	reservedNetworks = policy.Prefixes("169.254.0.0/16", "192.0.0.0/24", "198.18.0.0/15")
 	localNetworks    = slices.Concat(model.Private[0], model.Private[1], policy.Prefixes("100.64.0.0/10"))
 	localTLDs        = []string{"internal", "local", "corp", "lan"}
 )
 
-// FindPlaces lists where a name may have its addresses. In an IP family for which a recording or a bundle has
-// addresses of the name, these are the only places. A public name may have a private address, as that of a cloud's
-// database often does, so private networks are included if a deny line depends on the name.
+// FindPlaces sets d.Places to the regions that may contain the real addresses of d. In an IP family for which a
+// recording or a bundle has addresses of the name, those are the only places. A public name may have a private address,
+// as a cloud database often does, so private networks are included if isDenied, that is, if a "deny" expectation has
+// the name.
 func (c *Zones) FindPlaces(d *Domain, regions []*model.Region, recorded []SeenName, isDenied bool) {
 	var known []netip.Addr
 	for _, s := range recorded {
@@ -211,8 +221,8 @@ type hostNeed struct {
 	From *model.Workload
 }
 
-// HostNeeds returns the hosts of the workloads that have rules with domain names. Of other workloads nothing can be
-// said, because the addresses of the hosts are not known.
+// HostNeeds returns the outside hosts that workloads are configured to dial, but only for workloads that have egress
+// rules with domain names. For other workloads no verdict is possible, because the addresses of the hosts are unknown.
 func (c *Zones) HostNeeds() (out []hostNeed) {
 	of := map[string]*model.Workload{}
 	for _, x := range c.ToDomains {

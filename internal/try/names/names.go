@@ -1,4 +1,5 @@
-// Package names says which domain names belong to a cluster, and where the other names may have their addresses.
+// Package names decides which domain names belong to a cluster and which are outside it, and works out where the
+// outside names may have their addresses. Start with Zones and Domain.
 package names
 
 import (
@@ -16,9 +17,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// This file decides whether a name is inside or outside the cluster. Use isClusterName for names from rules and
-// recordings, which are always fully qualified. Use isOutsideName for names from expectations, the command line and
-// the configuration of containers, which may be short names of Services, such as db.prod.
+// This file decides whether a name is inside or outside the cluster. Use IsClusterName for names from rules and
+// recordings, which are always fully qualified. Use IsOutsideName for names from expectations, the command line and the
+// configuration of containers, which may be short names of Services, such as db.prod.
 
 var domainSyntax = regexp.MustCompile(`^(\*\.)?([a-z0-9]([-\w]{0,61}[a-z0-9])?\.)+[a-z0-9]([-\w]{0,61}[a-z0-9])?$`)
 
@@ -36,9 +37,10 @@ func IsDomain(text string) bool {
 	return len(text) <= longest && domainSyntax.MatchString(text) && strings.Trim(lastLabel(text), "0123456789") != ""
 }
 
+// HostFor returns the name that clients look up to test entry: a wildcard is replaced by a fixed label.
 func HostFor(entry string) string { return strings.Replace(entry, "*", wildcardLabel, 1) }
 
-// AllowedName returns the Pods that have a rule for a name, on any port.
+// AllowedName returns the Pods that have an egress rule whose domain names match host, on any port.
 func (c *Zones) AllowedName(host string) (out bitset.Set) {
 	for _, x := range c.ToDomains {
 		if x.HasDomain(host) {
@@ -61,21 +63,23 @@ func hasCommonTLD(name string) bool {
 	return (isCountry && !slices.Contains(namespaceLikeTLDs, last)) || slices.Contains(commonTLDs, last)
 }
 
-// inClusterDomain reports whether a complete name is in the zone of the cluster's DNS, which need not be cluster.local.
-// Public names may have the label svc too.
+// inClusterDomain reports whether a fully qualified name is in the zone of the cluster's DNS, which need not be
+// cluster.local. The label "svc" alone is not enough, because public names may have it too.
 func (c *Zones) inClusterDomain(name string) bool {
 	before, _, found := strings.Cut(name+".", ".svc.")
 	return strings.HasSuffix("."+name, "."+clusterDomain) ||
 		(found && (c.Namespaces[lastLabel(before)] != nil || !hasCommonTLD(name)))
 }
 
-// IsClusterName reports whether the cluster's DNS may answer a complete name with the address of a Service or a Pod.
+// IsClusterName reports whether the fully qualified name may resolve to a Service or Pod of the cluster. It is false
+// for an ExternalName Service that points outside.
 func (c *Zones) IsClusterName(name string) bool {
 	return c.inClusterDomain(name) && c.AliasNamed(name) == nil
 }
 
-// IsOutsideName reports whether a name that may be incomplete is that of a host outside the cluster. A name that ends
-// in a dot is complete. Other names, such as db.prod, are more likely those of Services, or misspellings of them.
+// IsOutsideName reports whether name, which need not be fully qualified, refers to a host outside the cluster. A name
+// that ends in a dot is fully qualified. Names such as db.prod are treated as short, possibly misspelt, names of
+// Services.
 func (c *Zones) IsOutsideName(name string) bool {
 	name, complete := strings.CutSuffix(strings.ToLower(name), ".")
 	switch {
@@ -118,9 +122,11 @@ func (c *Zones) ServiceNamed(short string) *corev1.Service {
 // AliasChain is an ExternalName Service, followed by those through which it leads to a host outside the cluster.
 type AliasChain []*corev1.Service
 
+// host returns the externalName of the last Service of the chain.
 func (a AliasChain) host() string { return dns.Key(a[len(a)-1].Spec.ExternalName) }
 
-// ChainOf returns nil unless a Service is an ExternalName that leads to a host outside the cluster.
+// ChainOf follows svc through ExternalName Services to a host outside the cluster, and returns the Services on the way.
+// It returns nil if svc does not lead to such a host.
 func (c *Zones) ChainOf(svc *corev1.Service) (chain AliasChain) {
 	for svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName {
 		if slices.ContainsFunc(chain,
@@ -136,7 +142,7 @@ func (c *Zones) ChainOf(svc *corev1.Service) (chain AliasChain) {
 	return nil
 }
 
-// ServiceBehind returns the Service whose full name is the externalName of another Service, or nil.
+// ServiceBehind returns the Service that the externalName of alias refers to, or nil.
 func (c *Zones) ServiceBehind(alias *corev1.Service) *corev1.Service {
 	short, _, _ := strings.Cut(dns.Key(alias.Spec.ExternalName), ".svc.")
 	return c.ServiceNamed(short)
@@ -145,7 +151,8 @@ func (c *Zones) ServiceBehind(alias *corev1.Service) *corev1.Service {
 // IsAlias reports whether a Service is an ExternalName for a host outside the cluster.
 func (c *Zones) IsAlias(svc *corev1.Service) bool { return c.ChainOf(svc) != nil }
 
-// AliasNamed returns the ExternalName Service that has a complete name, or nil.
+// AliasNamed returns the Service with the fully qualified name, if it is an ExternalName for an outside host. Otherwise
+// it returns nil.
 func (c *Zones) AliasNamed(name string) *corev1.Service {
 	if short, _, found := strings.Cut(name, ".svc."); found {
 		if svc := c.ServiceNamed(short); c.IsAlias(svc) {
@@ -164,9 +171,9 @@ func (c *Zones) Aliases() []*corev1.Service {
 // FullName returns the name of a Service in a DNS query.
 func (c *Zones) FullName(svc *corev1.Service) string { return c.FullNames(svc)[0] }
 
-// FullNames returns the names that a Service may have in a DNS query. Only a rule can show that the cluster has another
-// domain, and rules may disagree about it. A name in a possible zone never replaces the usual name, so that neither a
-// deny line nor an allow line passes because of a guess.
+// FullNames returns the fully qualified names that svc may have. Only a rule can reveal that the cluster domain is not
+// cluster.local, and rules may disagree about it. A name in a merely possible zone never replaces the default name, so
+// that no expectation passes because of a guess.
 func (c *Zones) FullNames(svc *corev1.Service) []string {
 	prefix := svc.Name + "." + svc.Namespace + ".svc."
 	allowedIn := func(zones []string) (names []string) {
@@ -184,18 +191,18 @@ func (c *Zones) FullNames(svc *corev1.Service) []string {
 	return lists.Union(names, allowedIn(c.possibleZones)...)
 }
 
-// Zones says which domain names belong to a cluster.
+// Zones knows the DNS zones and Services of a cluster, and uses them to tell cluster-internal names from outside names.
 type Zones struct {
 	*model.Cluster
 	services map[string]*corev1.Service
-	// knownZones are the domains of the cluster that rules name. possible are those of entries such as *.svc.example.com,
-	// which may also be public.
+	// knownZones are the cluster domains that rules name. possibleZones come from entries such as *.svc.example.com,
+	// which may also be public names.
 	knownZones, possibleZones []string
-	// UnderClusterNames are the Pods that have a rule for a name of the cluster itself.
+	// UnderClusterNames are the Pods with an egress rule for a domain name inside the cluster.
 	UnderClusterNames bitset.Set
 }
 
-// FindZones collects the zones of the cluster's DNS that the rules name.
+// FindZones returns the Zones of a cluster. It infers the cluster domains from the domain names in its egress rules.
 func FindZones(of *model.Cluster) *Zones {
 	c := &Zones{Cluster: of, services: map[string]*corev1.Service{}}
 	for _, svc := range model.List[*corev1.Service](of, kube.KindService) {
@@ -228,6 +235,7 @@ func (c *Zones) coversZone(entry string) bool {
 	})
 }
 
+// PortsOf returns the ports of svc.
 func PortsOf(svc *corev1.Service) (out []policy.PortRange) {
 	for _, p := range svc.Spec.Ports {
 		out = append(out, policy.Port(uint16(p.Port), p.Protocol))

@@ -10,6 +10,7 @@ import (
 	"towtank/internal/try/policy"
 )
 
+// absentPod returns the cached example Pod of class a.
 func (c *Dialler) absentPod(a *model.AbsentClass) *model.Pod {
 	if c.examples[a] == nil {
 		c.examples[a] = c.Cluster.ExampleOf(a)
@@ -17,7 +18,7 @@ func (c *Dialler) absentPod(a *model.AbsentClass) *model.Pod {
 	return c.examples[a]
 }
 
-// absentOutcome returns what the sets make of some links.
+// absentOutcome computes the outcome of links, the connections of class a, from the policies, without sending packets.
 func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts.Outcome {
 	if a.Unbounded {
 		return facts.Only(c.Sets.Once("ClusterNetworkPolicies tell more than %d kinds of Pods apart, "+
@@ -31,8 +32,8 @@ func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts
 	return o
 }
 
-// addAbsentClients adds to a line the facts of the classes that its workload's rules tell apart, and those of the namespaces
-// that a deny line asks about.
+// addAbsentClients adds outcomes to l for clients that are not in the input: the classes of Pods that the ingress rules
+// of its workload distinguish, and Pods without labels in the namespaces that a "deny" expectation names.
 func (c *Dialler) addAbsentClients(l *facts.Line) {
 	add := func(a *model.AbsentClass) *facts.Outcome {
 		p := c.absentPod(a)
@@ -49,7 +50,7 @@ func (c *Dialler) addAbsentClients(l *facts.Line) {
 	if classes := c.scope.absent.Clients[l.Workload.Name]; len(classes) != 1 || !classes[0].IsAssumed {
 		open := map[*model.AbsentClass]bool{}
 		for _, a := range classes {
-			c.absentClient(a) // expectations may name it, even if it has no facts
+			c.absentClient(a) // expectations may name the class, even if it gets no outcome
 			open[a] = open[a.Wider] || add(a).MayPass()
 		}
 	}
@@ -60,7 +61,8 @@ func (c *Dialler) addAbsentClients(l *facts.Line) {
 	}
 }
 
-// absentClient returns the client of a class, or nil if an assumed Pod stands for it.
+// absentClient returns the Client for class a, and creates it on first use. It returns nil if an assumed Pod already
+// represents the class.
 func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 	if a.IsAssumed {
 		return nil
@@ -72,7 +74,8 @@ func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 	return w.Client
 }
 
-// addAbsentServers adds the lines of the classes that egress rules tell apart. Their Pods may listen on any port.
+// addAbsentServers adds Lines for the classes of absent Pods that egress rules distinguish as targets. Such Pods may
+// listen on any port.
 func (c *Dialler) addAbsentServers() {
 	for _, a := range c.scope.absent.Servers {
 		p := c.absentPod(a)
@@ -104,7 +107,8 @@ func (c *Dialler) addAbsentServers() {
 	}
 }
 
-// addAbsentLine has no fact about a client that may also reach the wider class.
+// addAbsentLine adds l, whose target is a class of absent Pods, and computes its outcomes. A client that may already
+// reach a wider class gets no outcome.
 func (c *Dialler) addAbsentLine(l *facts.Line) {
 	w := l.Workload
 	a := w.Assumed.Class

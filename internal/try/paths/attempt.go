@@ -20,25 +20,26 @@ import (
 	"towtank/sim"
 )
 
-// attempt is one connection that was dialled.
+// attempt is one simulated connection and its result.
 type attempt struct {
-	from *model.Pod // nil if the client is no Pod
+	from *model.Pod // nil if the client is not a Pod
 	flow sim.Flow
 	sim.Branch
-	// to is where it came to. Its address is invalid if it came nowhere.
+	// to is the destination at which the connection arrived. Its address is invalid if it arrived nowhere.
 	to model.Destination
-	// source is the address outside that the flow's source stands for, if that is another one.
+	// source is the real outside address that the source of flow represents, if that is a different address.
 	source netip.Addr
-	// probe repeats it, and why is nil if it was answered. closed is why it would fail if no policy had dropped it.
-	probe                 lang.Probe
+	// probe repeats the connection in a scenario.
+	probe lang.Probe
+	// cause is nil if the connection succeeded. causeIfAllowed is why it would fail even if no policy dropped it.
 	cause, causeIfAllowed *facts.Cause
 	// onNode is set if the connection is meant to stay on the client's node.
 	onNode bool
-	// proxyNode is the node by which it enters a Service whose externalTrafficPolicy is Cluster.
+	// proxyNode is the node through which an outside client enters a Service with externalTrafficPolicy Cluster.
 	proxyNode string
 }
 
-// arrival returns where a branch came to, or where it was going when a policy dropped it.
+// arrival returns the destination that b reached, or the destination that it had when a policy dropped it.
 func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destination {
 	if b.Denied != nil {
 		return c.Cluster.DestinationAt(b.Denied.To, protocol)
@@ -46,7 +47,8 @@ func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destinat
 	return c.Cluster.DestinationAt(b.At, protocol)
 }
 
-// Record adds a connection to an outcome.
+// Record adds the simulated connection a to o. It first corrects results that depend on made-up addresses or on where
+// the simulated scheduler has placed Pods.
 func (c *Dialler) Record(o *facts.Outcome, a attempt) {
 	doubt := c.retryFromOtherNode(&a)
 	if a.to.Addr.IsValid() && c.Plan != nil && len(c.Cluster.Enforced)+len(c.Cluster.ForeignPolicies) > 0 {
@@ -55,11 +57,13 @@ func (c *Dialler) Record(o *facts.Outcome, a attempt) {
 	c.tally(o, a.from, a.to, judge.Decision{Blocked: a.cause, Doubt: doubt}, a.probe, a.Verdict)
 }
 
-// Compute adds a connection to an outcome without sending a packet.
+// Compute evaluates the policies for k and adds the result to o, without sending a packet.
 func (c *Dialler) Compute(o *facts.Outcome, k judge.Link) {
 	c.tally(o, k.Client, k.To, c.Sets.Decide(k, c.Cluster.Real), lang.Probe{}, "")
 }
 
+// tally counts one connection in o, weighted by the number of Pods that the server represents, and records its port as
+// open or closed.
 func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination, result judge.Decision,
 	probe lang.Probe, got sim.Verdict) {
 	why := result.Blocked
@@ -94,7 +98,7 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	}
 }
 
-// observedLink returns an attempt as the policies of the simulation saw it.
+// observedLink returns a as a Link, with the source address that the policies in the simulation saw.
 func (c *Dialler) observedLink(a *attempt) judge.Link {
 	f, family := a.flow, policy.Family(a.to.Addr)
 	own := cmp.Or(f.Bind, f.From.Addr(f.To.Is6()))
@@ -126,8 +130,8 @@ func (c *Dialler) observedLink(a *attempt) judge.Link {
 	return k
 }
 
-// reconcile replaces the verdict of the switches with that of the sets, if a made-up address has decided it. It returns
-// what puts the verdict in doubt, or nil.
+// reconcile compares the result of the simulated switches for a with the computed verdict. If a made-up address decided
+// the result, it replaces it in a by the verdict for the real addresses. It returns a doubt about the verdict, or nil.
 func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 	k := c.observedLink(a)
 	real := c.Sets.Decide(k, c.Cluster.Real)
@@ -165,7 +169,8 @@ func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// reconcileComputed is settle where the switches lack some of the policies, so that the sets alone decide.
+// reconcileComputed is the part of reconcile for connections under a Cilium or Calico policy. The switches do not
+// enforce those, so the computed decision real replaces their verdict.
 func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decision) *facts.Cause {
 	if dropped := a.cause != nil && a.cause.Verdict == facts.Blocked; dropped {
 		a.cause = a.causeIfAllowed
@@ -183,9 +188,10 @@ func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decisio
 	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// switchesMayDiffer reports whether the switches may rightly differ from the sets. Then the packet decides.
+// switchesMayDiffer reports whether the simulated switches may legitimately disagree with the computed verdict for k.
+// In that case the result of the packet is used.
 func (c *Dialler) switchesMayDiffer(k judge.Link) bool {
-	// A trace has looked up its name before, and its answers are not known here.
+	// A trace has looked up its name earlier, and the answers are not known here.
 	if c.tracing && len(c.Cluster.ToDomains) > 0 {
 		return true
 	}
@@ -194,8 +200,8 @@ func (c *Dialler) switchesMayDiffer(k judge.Link) bool {
 	return !c.nodesAreUniform() || isMasqueraded || c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
 }
 
-// kubeProxyDoubt is the doubt about a client outside whose address the simulated agent has kept, where kube-proxy would put
-// that of the node in its place, if policies treat the two differently. Otherwise it is nil.
+// kubeProxyDoubt returns a doubt if the verdict for an outside client depends on keeping its address: the simulated
+// agent keeps it, but kube-proxy would masquerade it to a node's address. Otherwise it returns nil.
 func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 	if a.proxyNode == "" || c.Cluster.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
 		return nil
@@ -208,8 +214,9 @@ func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 		"outside the cluster. To keep it, set externalTrafficPolicy: Local on the Service", k.To.Pod.Of.ID)
 }
 
-// retryFromOtherNode handles a connection that passed only because a node always reaches its own Pods, where nothing in the input
-// puts client and server on one node. It turns it into the connection from another node, and may return a doubt.
+// retryFromOtherNode handles a connection from a hostNetwork client that succeeded only because a node can always reach
+// its own Pods, although nothing in the input puts client and server on one node. It replaces a by the same connection
+// from another node. It returns a doubt if podAffinity might put both on one node.
 func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	from := a.from
 	server := a.to.Pod
@@ -233,7 +240,7 @@ func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	return nil
 }
 
-// fromAnotherNode dials a Pod from a node that is not its own, and reports whether there is one.
+// fromAnotherNode dials the Pod of d from a node other than its own. It reports false if there is no such node.
 func (c *Dialler) fromAnotherNode(d model.Destination) (a attempt, ok bool) {
 	i := slices.IndexFunc(c.Nodes, func(n *sim.Node) bool { return n.Name() != d.Pod.Node })
 	if i < 0 {
@@ -243,7 +250,7 @@ func (c *Dialler) fromAnotherNode(d model.Destination) (a attempt, ok bool) {
 	return c.dialPod(sim.Flow{From: c.World.NodeSource(c.Nodes[i])}, from, d), true
 }
 
-// policyDropCause is the cause where policies have dropped a connection as they are meant to; else nil.
+// policyDropCause returns the cause if a policy dropped b and the reference model agrees. Otherwise it returns nil.
 func (c *Dialler) policyDropCause(b sim.Branch) *facts.Cause {
 	if b.Denied == nil || b.Verdict != sim.Drop {
 		return nil
@@ -255,8 +262,8 @@ func (c *Dialler) policyDropCause(b sim.Branch) *facts.Cause {
 	return c.Sets.BlockedBy(block)
 }
 
-// Doubt says why a real cluster may give another verdict for one connection than the simulation of a plan does. It
-// returns "" if there is no such reason.
+// Doubt returns the reason why a real cluster may give a different verdict for the flow f than live, the simulation of
+// p. It returns "" if there is no such reason.
 func Doubt(live *scenarios.Live, p *plan.Plan, f sim.Flow) string {
 	c := New(live, Options{Plan: p})
 	o := &facts.Outcome{}

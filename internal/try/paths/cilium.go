@@ -13,8 +13,9 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// fromCiliumProxy returns nil unless Cilium serves a route. Its proxy is no Pod. It is the endpoint reserved:ingress,
-// which has no other label and no namespace, and which cluster-wide policies may select.
+// fromCiliumProxy computes the outcome of an outside client that reaches the endpoints of sp through Cilium's ingress
+// proxy. It returns nil unless Cilium serves route. The proxy is not a Pod. It is the endpoint reserved:ingress, which
+// has no other label and no namespace, and which cluster-wide policies may select.
 func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
 	isOther := func(class string) bool { return !slices.Contains(wordsOf(class), "cilium") }
 	if route.Classes == nil || slices.ContainsFunc(route.Classes, isOther) {
@@ -44,7 +45,8 @@ func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *fact
 	return facts.Merge(outcomes)
 }
 
-// toCiliumProxy says whether the proxy admits a client outside the cluster on any of some ports.
+// toCiliumProxy decides whether the policies of proxy admit an outside client on at least one of ports. The default
+// ports are 80 and 443.
 func (c *Dialler) toCiliumProxy(proxy *model.Pod, ports []uint16) (out judge.Decision) {
 	if ports == nil {
 		ports = []uint16{80, 443}

@@ -19,8 +19,8 @@ import (
 	"towtank/sim"
 )
 
-// products has the words by which well-known ingress and gateway controllers appear in the names of classes, by the
-// name that their Pods have in one of nameLabels.
+// products identifies well-known ingress and gateway controllers. It maps the value that their Pods have in one of
+// nameLabels to the word that appears in the names of their IngressClasses and GatewayClasses.
 var products = map[string]string{
 	"ingress-nginx": "nginx", "nginx-ingress": "nginx", "rke2-ingress-nginx": "nginx", "traefik": "traefik",
 	"haproxy-ingress": "haproxy", "kubernetes-ingress": "haproxy", "istio-ingressgateway": "istio",
@@ -28,10 +28,10 @@ var products = map[string]string{
 }
 
 var (
-	// vendors has the words for products in domain names, such as projectcontour.io.
+	// vendors maps words in domain names, such as projectcontour.io, to values of products.
 	vendors    = map[string]string{"projectcontour": "contour", "konghq": "kong", "envoyproxy": "envoy"}
 	nameLabels = []string{"app.kubernetes.io/name", "app", "istio"}
-	// gatewayLabels have the name of the Gateway that a Pod was created for.
+	// gatewayLabels are the keys of the labels that name the Gateway for which a Pod was created.
 	gatewayLabels = []string{"gateway.networking.k8s.io/gateway-name", "gateway.envoyproxy.io/owning-gateway-name"}
 )
 
@@ -41,7 +41,7 @@ func wordsOf(names ...string) []string {
 		func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 }
 
-// productsIn returns the well-known controllers that some names mention.
+// productsIn returns the well-known ingress and gateway controllers that names mention.
 func productsIn(names ...string) (out []string) {
 	for _, word := range wordsOf(names...) {
 		word = cmp.Or(vendors[word], word)
@@ -52,7 +52,8 @@ func productsIn(names ...string) (out []string) {
 	return out
 }
 
-// isController says whether a Pod of the input is the controller of a route.
+// isController guesses from the labels of p, a Pod of the input, whether it is the ingress or gateway controller of
+// route.
 func isController(p *model.Pod, route plan.Route) policy.Match {
 	for _, key := range gatewayLabels {
 		if name := p.Labels[key]; slices.Contains(route.Gateways, name) {
@@ -77,7 +78,7 @@ func isController(p *model.Pod, route plan.Route) policy.Match {
 	return match
 }
 
-// Controllers returns a Pod of each workload of the input that may be the controller of a route.
+// Controllers returns one Pod of each workload of the input that may be the ingress or gateway controller of route.
 func (c *Dialler) Controllers(route plan.Route) []*model.Pod {
 	var by [policy.Yes + 1][]*model.Pod
 	for _, p := range c.Cluster.EveryPod {
@@ -90,7 +91,8 @@ func (c *Dialler) Controllers(route plan.Route) []*model.Pod {
 	if found == nil {
 		found = by[policy.Maybe]
 	}
-	// A chart gives its name to Jobs and default backends too. The controller is what clients outside can reach.
+	// A chart also gives its name to Jobs and default backends. The controller is the workload that outside clients can
+	// reach.
 	for _, isLikely := range []func(*model.Pod) bool{c.isExposed, func(p *model.Pod) bool { return len(p.Ports) > 0 }} {
 		if slices.ContainsFunc(found, isLikely) {
 			return slices.DeleteFunc(found, func(p *model.Pod) bool { return !isLikely(p) })
@@ -99,6 +101,7 @@ func (c *Dialler) Controllers(route plan.Route) []*model.Pod {
 	return found
 }
 
+// isExposed reports whether p is behind a Service that is not of type ClusterIP, uses hostNetwork, or has a hostPort.
 func (c *Dialler) isExposed(p *model.Pod) bool {
 	for _, svc := range c.Facts.ServiceAt {
 		if svc.Spec.Type != corev1.ServiceTypeClusterIP &&
@@ -109,8 +112,9 @@ func (c *Dialler) isExposed(p *model.Pod) bool {
 	return p.Network.HostNetwork || len(portmap.Ports(p.Pod)) > 0
 }
 
-// looksLikeController says whether a policy that names an assumed Pod means the controller of a route. A controller that the
-// input lacks rarely runs beside the input's workloads: a rule for it there has probably lost its namespaceSelector.
+// looksLikeController guesses whether the assumed Pod n, which a policy names, is meant to be the controller of route.
+// A controller that the input lacks rarely shares a namespace with the input's workloads, so the result there is at
+// most Maybe: the rule has probably lost its namespaceSelector.
 func (c *Dialler) looksLikeController(n *model.Neighbour, route plan.Route) policy.Match {
 	if n.Name == model.StrangerName {
 		return policy.Yes
@@ -144,8 +148,8 @@ func (c *Dialler) looksLikeController(n *model.Neighbour, route plan.Route) poli
 	return policy.No
 }
 
-// fromControllers returns what becomes of the connections from the controller of a route to the endpoints of a Service
-// port. If several Pods of the input may be that controller, they must agree.
+// fromControllers returns the outcome of the connections from the controller of route to the endpoints of sp. If
+// several Pods of the input may be the controller and their outcomes differ, the result gets a doubt.
 func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
 	if o := c.fromCiliumProxy(route, sp); o != nil {
 		return o
@@ -185,12 +189,14 @@ func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *fact
 	return o
 }
 
+// addDoubt adds why to the doubts of o, clears o.Certain, and returns o.
 func addDoubt(o *facts.Outcome, why *facts.Cause) *facts.Outcome {
 	o.Certain, o.Doubts = false, lists.Union(o.Doubts, why)
 	return o
 }
 
-// fromAssumedController returns the outcome of the assumed Pod that gets furthest, of those that may be the controller.
+// fromAssumedController tries each assumed Pod that may be the controller of route as a client of sp, and returns the
+// most successful outcome.
 func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
 	c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
 		"the input has no ingress or gateway controller for the class of a route: it is "+
@@ -225,8 +231,8 @@ func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort)
 	return best
 }
 
-// fromController has a Pod dial the endpoints of a Service port. What fails for another reason than a policy is told
-// in the line of the Service.
+// fromController dials the endpoints of sp from the controller Pod from. It ignores failures that no policy causes,
+// because the Line of the Service reports them.
 func (c *Dialler) fromController(from *model.Pod, sp *facts.ServicePort) *facts.Outcome {
 	o := &facts.Outcome{}
 	source := c.sourceOf(from)

@@ -13,22 +13,25 @@ import (
 	"towtank/sim"
 )
 
-// dialSpec says how the Pods of the cluster dial a target.
+// dialSpec describes how dialFromPods connects to one target.
 type dialSpec struct {
 	to []model.Destination
-	// targetPods are the Pods that the connections may lead to.
+	// targetPods are the Pods at which the connections may arrive.
 	targetPods []*model.Pod
-	// byNode is set if nodes may lead the connections to different Pods.
+	// byNode is set if the destination may depend on the client's node.
 	byNode bool
-	// splits are further sets of Pods that get other outcomes than the rest.
+	// splits are further sets of client Pods that may get different outcomes than the other Pods.
 	splits []bitset.Set
-	dial   func(from *model.Pod) *facts.Outcome
+	// dial returns the outcome of one client Pod.
+	dial func(from *model.Pod) *facts.Outcome
 }
 
-// maxIndividualPods is up to how many Pods of a scenario each dials for itself.
+// maxIndividualPods is the most Pods, of a scenario's cluster or of a class of target Pods, that are each tested
+// individually. Above it, one Pod for each node is tested.
 const maxIndividualPods = 50
 
-// clientClasses sorts the Pods that can dial into classes that get one outcome on any one node.
+// clientClasses partitions the client Pods into classes, so that Pods of one class on the same node get the same
+// outcome for spec. near has the indexes of spec.targetPods.
 func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bitset.Set) {
 	classes = bitset.Refine(bitset.Refine(slices.Clone(c.Cluster.Kinds), c.Cluster.UnderForeign),
 		c.Zones.UnderClusterNames)
@@ -60,8 +63,9 @@ func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bits
 	return classes, near
 }
 
-// representatives returns two Pods of a class, which may be the same one. Of the target's own Pods these are the first and
-// the last. Of others, the first is on the target's node and the second is not, as far as the class has such Pods.
+// representatives returns two Pods of class, which may be the same Pod. If near is true, the class consists of target
+// Pods, and the first and the last are returned. Otherwise, where possible, one is on the target's node home, and two
+// is on another node.
 func (c *Dialler) representatives(class bitset.Set, home string, near bool) (one, two *model.Pod) {
 	one = c.Cluster.SenderAt[class.First()]
 	for i := range class.All() {
@@ -78,8 +82,8 @@ func (c *Dialler) representatives(class bitset.Set, home string, near bool) (one
 	return one, cmp.Or(two, one)
 }
 
-// dialFromPods adds to a line what becomes of the connections of every Pod. Of each class one Pod dials. Where nodes may
-// matter two do, on different nodes, and if these disagree, one on each node.
+// dialFromPods adds the outcome of every client workload to l. It tests one Pod of each class of equivalent clients. If
+// the node may matter, it tests two Pods on different nodes, and if their outcomes differ, one Pod on each node.
 func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
 	l.To = spec.to
 	classes, near := c.clientClasses(&spec)
@@ -154,7 +158,8 @@ func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
 	c.addOutcomes(l, visited, usual)
 }
 
-// addOutcomes gives each workload the outcome of its Pods. That is in c.scratch for the visited Pods.
+// addOutcomes adds the outcome of each client workload to l by merging the outcomes of its Pods. The Pods in visited
+// have theirs in c.scratch, and all others have the outcome usual.
 func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Outcome) {
 	clients := c.Cluster.Given
 	if !l.IsElsewhere() {
@@ -191,13 +196,14 @@ func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Ou
 	slices.SortFunc(l.Groups, func(a, b facts.Group) int { return a.Clients.First() - b.Clients.First() })
 }
 
-// sharedFlow is a flow without its client.
+// sharedFlow is the key of Dialler.shared: the destination and protocol of a flow, without its client.
 type sharedFlow struct {
 	to    netip.AddrPort
 	proto uint8
 }
 
-// dial makes a connection for each way that it can take.
+// dial simulates the flow f, and returns one branch for each path that it can take, such as each endpoint of a Service.
+// While c.shared is set, it reuses the branches of earlier clients.
 func (c *Dialler) dial(f sim.Flow) []sim.Branch {
 	key := sharedFlow{netip.AddrPortFrom(f.To, f.Port), f.Proto}
 	if branches, known := c.shared[key]; known {
@@ -214,7 +220,8 @@ func (c *Dialler) dial(f sim.Flow) []sim.Branch {
 	return branches
 }
 
-// statefulPodName returns the name of a StatefulSet's Pod if some policy selects such Pods one by one, and else "".
+// statefulPodName returns the name of the StatefulSet Pod p if any policy selects such Pods individually, and otherwise
+// "".
 func (c *Dialler) statefulPodName(p *model.Pod) string {
 	if p.Pod == nil || !c.scope.singlePods {
 		return ""
@@ -222,7 +229,8 @@ func (c *Dialler) statefulPodName(p *model.Pod) string {
 	return p.Labels[model.PodNameLabel]
 }
 
-// Ref returns a node as a scenario names it: by its address, if its name is a word of the language.
+// Ref returns a reference to n for scenario steps. It uses the node's address if the scenario language would not read
+// its name as a plain name.
 func Ref(n *sim.Node) lang.NodeRef {
 	if a, err := lang.ParseAddress(n.Name()); err != nil || a.Kind != lang.AddrExternal {
 		return lang.NodeRef{Owner: cmp.Or(n.Transport(false), n.Transport(true))}

@@ -1,6 +1,6 @@
-// Package paths sends packets through a simulation to find where connections go, and joins that with the verdicts
-// of package judge into facts. A verdict is about every Pod of a client and every endpoint of a target: each bucket
-// that a switch could choose is dialled, so no seed decides. survey.go puts the steps together.
+// Package paths sends packets through a simulation to find out where connections go, and combines that with the policy
+// verdicts of package judge into facts.Facts. A verdict covers every Pod of a client and every endpoint of a target:
+// each bucket that a switch could choose is dialled, so the result does not depend on the seed. Start with Survey.
 package paths
 
 import (
@@ -23,10 +23,12 @@ import (
 	"towtank/sim"
 )
 
-// maxTraced is how many connections are followed to find a reason: that takes a walk over the whole cluster.
+// maxTraced limits how many failed connections are traced to find their reason, because each trace walks the whole
+// cluster.
 const maxTraced = 100
 
-// tracedCause is the cause of a failure that the objects do not explain by themselves.
+// tracedCause returns the cause for the failed branch b when the API objects do not explain the failure. Its text is
+// computed on first use, by tracing probe through the simulation. key groups equal failures.
 func (c *Dialler) tracedCause(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
 	got := b.Verdict
 	if d := b.Denied; d != nil {
@@ -51,56 +53,59 @@ func (c *Dialler) tracedCause(key string, probe lang.Probe, b sim.Branch) *facts
 	})}
 }
 
-// Options says what the facts are about.
+// Options configures a Dialler.
 type Options struct {
-	// Plan is what the cluster was built by. Without one it is that of a scenario, where anything may have happened to
-	// a node or a Pod: none stands for another then, and no neighbours are assumed.
+	// Plan is the plan from which the cluster was built. It is nil for the cluster of a scenario, where anything may
+	// have happened to a node or a Pod. In that case no Pod represents others, and no Pods are assumed.
 	Plan *plan.Plan
-	// Namespace, if set, is the only one whose Pods and Services are tried.
+	// Namespace, if set, is the only namespace whose Pods and Services are tested.
 	Namespace string
-	// Expect, if set, has more ports, networks and names to dial.
+	// Expect, if set, adds the ports, networks and domain names of a file of expectations to the targets.
 	Expect *expect.Expectations
 }
 
-// Dialler sends packets through a simulation, and collects the facts.
+// Dialler simulates connections in one cluster, and collects their outcomes in Facts.
 type Dialler struct {
-	// Plan may be nil. Cluster and Zones are what is dialled, and Facts is the result.
+	// Plan may be nil. Cluster and Zones describe the simulated cluster, and Facts is the result.
 	Plan    *plan.Plan
 	Cluster *model.Cluster
 	Zones   *names.Zones
 	Facts   *facts.Facts
 
 	Expect *expect.Expectations
-	Sets   *judge.Judge
-	scope  *surveyScope
-	Err    error // the first of the simulator itself
+	// Sets computes the verdicts of policies without packets.
+	Sets  *judge.Judge
+	scope *surveyScope
+	Err   error // the first error of the simulator itself
 
 	live      *scenarios.Live
 	World     *sim.World
 	explainer *reason.Cluster
-	Nodes     []*sim.Node // those that can be dialled
+	Nodes     []*sim.Node // the nodes that can be dialled
 	sources   map[*model.Pod]*sim.Source
-	// Outside is the host beside the nodes, and internet has an address in each region. Either may be nil.
+	// Outside is the external host on the network of the nodes. internet is a host that has an address in each region.
+	// Either may be nil.
 	Outside, internet *sim.External
 	dns               *resolver          // nil until a name is looked up
-	differences       []*plan.Difference // of real nodes, that the simulated ones have
+	differences       []*plan.Difference // the deviations of real nodes that the simulated nodes reproduce
 	examples          map[*model.AbsentClass]*model.Pod
 	servedBy          map[*model.Workload][]facts.Part // the Services that lead to a workload
 	scratch           []*facts.Outcome
 
-	// SeenNames are those of a recording, and SeenOtherDNS is set if it shows another DNS server than the usual one.
+	// SeenNames are the domain names in a recording. SeenOtherDNS is set if the recording shows a DNS server other than
+	// the usual one.
 	SeenNames    []names.SeenName
 	SeenOtherDNS bool
 	// Listening has the ports on which Pods are known to listen, even if they do not declare them.
 	Listening map[Listener]bool
 
-	// shared has the connections to the target that is being dialled, while all clients take the same path there.
+	// shared caches the branches to the current target, while all clients are known to take the same path to it.
 	shared map[sharedFlow][]sim.Branch
-	// traced counts the calls of byTrace. tracing is set if only one connection is of interest.
+	// traced counts the traces for tracedCause. tracing is set if only a single connection is examined, as in Doubt.
 	traced  int
 	tracing bool
-	// overruled is set if a made-up address has decided the fate of a packet, and podsByAddress if a connection between
-	// Pods is allowed by a network alone.
+	// overruled is set if a made-up address decided the result of a packet, so that it was corrected. podsByAddress is
+	// set if a connection between Pods is allowed only by a rule for networks.
 	overruled, podsByAddress bool
 }
 
@@ -129,7 +134,8 @@ func New(live *scenarios.Live, o Options) *Dialler {
 	return c
 }
 
-// Read takes the census. It must be called again whenever Pods or namespaces were added.
+// Read rebuilds the model of the cluster from the source from. It must be called again after Pods or namespaces are
+// added.
 func (c *Dialler) Read(from model.Source) {
 	c.Cluster = model.Read(from)
 	c.Cluster.ExceptCIDRs = c.World.Options().ExceptCIDRs
@@ -146,7 +152,7 @@ func (c *Dialler) Read(from model.Source) {
 	}
 }
 
-// sourceOf returns where the packets of a Pod come from, or nil.
+// sourceOf returns the simulator's packet source for p, or nil if p cannot send packets.
 func (c *Dialler) sourceOf(p *model.Pod) *sim.Source {
 	switch {
 	case c.sources[p] != nil:
@@ -165,14 +171,14 @@ func modelsOf(clusters []*Dialler) (out []*model.Cluster) {
 	return out
 }
 
-// Listener is a port of a workload.
+// Listener is a port on which the named workload listens.
 type Listener struct {
 	Workload string
 	Port     policy.PortRange
 }
 
-// NeedsSwitches reports whether the sets alone cannot tell what the policies do: a node may refuse their rules, or they
-// depend on lookups.
+// NeedsSwitches reports whether the simulated switches must enforce the policies, because computing the verdicts is not
+// enough: a node may refuse rules that are over budget, or verdicts depend on DNS lookups.
 func (c *Dialler) NeedsSwitches() bool {
 	return len(c.Cluster.OverBudget)+len(c.Cluster.ToDomains) > 0 || c.Plan.AsksOverTCP
 }

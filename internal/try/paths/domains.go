@@ -15,11 +15,12 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Each domain name that a rule, an expectation or a container mentions gets an outside host. No two names share an
-// address, so the answer for one name allows nothing else. lookup.go has the clients ask for it, and package judge
-// considers its real address.
+// Each domain name that a rule, an expectation or a container mentions gets a made-up outside address. No two names
+// share an address, so the DNS answer for one name allows nothing else. lookup.go simulates the lookups, and package
+// judge considers the real address of the name.
 
-// findDomains gives addresses to the names of some rules and containers.
+// findDomains adds a Domain with made-up addresses to scope for each outside name that rules, containers or
+// ExternalName Services mention.
 func findDomains(scope *surveyScope, clusters []*Dialler, rules []*policy.Rule, regions []*model.Region) {
 	rules = slices.Clone(rules)
 	for _, c := range clusters {
@@ -59,8 +60,9 @@ func findDomains(scope *surveyScope, clusters []*Dialler, rules []*policy.Rule, 
 	}
 }
 
-// aliasRules returns the full names of the ExternalName Services as rules, so that they are dialled. Without rules for
-// domain names, nothing tells these hosts from the rest of the outside, so only those that an expectation names are.
+// aliasRules returns the fully qualified names of ExternalName Services as rules, so that they get tested. If no policy
+// has domain names, these hosts are like any other outside address, so only the Services that an expectation names are
+// returned.
 func (c *Dialler) aliasRules() (out []*policy.Rule) {
 	hasRules := len(c.Cluster.ToDomains) > 0
 	for _, svc := range c.Zones.Aliases() {
@@ -82,7 +84,8 @@ func (c *Dialler) aliasRules() (out []*policy.Rule) {
 	return out
 }
 
-// dialDomains adds the lines of the names: one for each port that is named, and one for the others.
+// dialDomains adds the Lines of each domain name: one for each port range that is mentioned, and one for all other
+// ports.
 func (c *Dialler) dialDomains() {
 	if len(c.Facts.Domains) == 0 || c.internet == nil {
 		return
@@ -100,6 +103,7 @@ func (c *Dialler) dialDomains() {
 	}
 }
 
+// addDomainLine adds l, whose Domain and ports are set, and tests the lookup and the connection from every Pod.
 func (c *Dialler) addDomainLine(l *facts.Line) {
 	d := l.Domain
 	l.Kind, l.Region, l.Target, l.ID = facts.ToOutside, d.Region, d.Entry, "name "+d.Entry+" "+l.Port.String()
@@ -137,7 +141,7 @@ func (c *Dialler) addDomainLine(l *facts.Line) {
 	spec.dial = func(p *model.Pod) *facts.Outcome {
 		o := c.dialDomain(p, d, l.Dialled)
 		c.Sets.DoubtAddress(o, p, d, l.Dialled, c.mayUseName(p, d, l.Dialled))
-		o.As, o.Seen, o.Sources = nil, nil, nil // the lines of the outside have them
+		o.As, o.Seen, o.Sources = nil, nil, nil // the Lines of the outside regions report these
 		return o
 	}
 	c.dialFromPods(l, spec)

@@ -22,7 +22,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// addOutsideLines adds the lines of the world outside: one for each port that is named in each region, and one for the others.
+// addOutsideLines adds the Lines for targets outside the cluster. Each region gets one Line for each port range that
+// rules name, and one for all other ports.
 func (c *Dialler) addOutsideLines() {
 	if c.Outside == nil {
 		return
@@ -48,13 +49,14 @@ func (c *Dialler) addOutsideLines() {
 	}
 }
 
-// namesOutsideHost reports whether a rule names the made-up address of the host beside the nodes.
+// namesOutsideHost reports whether a rule may happen to name the made-up address of the external host c.Outside.
 func (c *Dialler) namesOutsideHost() bool {
 	return slices.ContainsFunc(c.Facts.Regions, func(r *model.Region) bool {
 		return r.Network.Bits() > 0 && (len(r.Alike) > 0 || r.Network.Contains(c.Outside.Addr(r.Addr.Is6())))
 	})
 }
 
+// addOutsideLine sets the kind, target and ID of l for a target outside the cluster, and adds it to the facts.
 func (c *Dialler) addOutsideLine(l *facts.Line) {
 	l.Kind = facts.ToOutside
 	l.Target = facts.OutsideTarget
@@ -65,7 +67,8 @@ func (c *Dialler) addOutsideLine(l *facts.Line) {
 	c.Facts.AddLine(l)
 }
 
-// dialOutsideHost has every Pod dial the host beside the nodes, to learn the address with which each one leaves.
+// dialOutsideHost adds l, and dials the external host c.Outside from every Pod to learn the source address with which
+// each one leaves the cluster.
 func (c *Dialler) dialOutsideHost(l *facts.Line) {
 	c.addOutsideLine(l)
 	if l.Region != nil {
@@ -101,7 +104,7 @@ func (c *Dialler) dialOutsideHost(l *facts.Line) {
 	}
 }
 
-// dialRegion dials a port of the address that stands for a region.
+// dialRegion adds l, and dials its port at the address that represents its region.
 func (c *Dialler) dialRegion(l *facts.Line) {
 	c.addOutsideLine(l)
 	at := netip.AddrPortFrom(l.Region.Addr, l.Dialled.First)
@@ -110,7 +113,7 @@ func (c *Dialler) dialRegion(l *facts.Line) {
 	c.dialOut(l, model.Destination{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol})
 }
 
-// dialOut adds to a line what becomes of the connections to some addresses that no Pod has.
+// dialOut adds to l the outcomes of the connections from all Pods to the destinations to, which are not Pods.
 func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 	spec := dialSpec{to: to, dial: func(p *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}
@@ -139,7 +142,8 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 	c.dialFromPods(l, spec)
 }
 
-// Leave has a Pod dial an address outside. With ofNode it notes the source address even if that is its node's.
+// Leave dials the outside destination d from p, and adds the result and the source address to o. A node's own address
+// is added to o.As only if ofNode is true.
 func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofNode bool) {
 	to, applied := d.Addr, c.Cluster.ExitsOf(p, d.Addr)
 	isSame := func(a, b model.Exit) bool { return a.Egress == b.Egress }
@@ -154,13 +158,13 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 		}
 	}
 	f := sim.Flow{From: c.sourceOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
-	branches := []sim.Branch{{Result: sim.Result{Verdict: sim.OK}}} // the sets block it, so it needs no packet
+	branches := []sim.Branch{{Result: sim.Result{Verdict: sim.OK}}} // used if the computed verdict is "blocked"
 	if k := c.Sets.LinkOf(p, d); !c.nodesAreUniform() || !c.Plan.SetsAlone || c.Sets.Decide(k, c.Cluster.Real).Blocked == nil {
 		branches = c.dial(f)
 	}
 	for _, b := range branches {
 		a := attempt{from: p, flow: f, Branch: b, to: d, probe: probe}
-		// A machine that refuses the connection was reached: only the host that is there for it listens on every port.
+		// A machine that refuses the connection counts as reached, because only the made-up host listens on every port.
 		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {
 			a.cause = c.dropCause(f, b)
 			if a.cause == nil && (usual || c.gatewayCause(applied) == nil) {
@@ -187,8 +191,8 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 	}
 }
 
-// possibleSources returns the addresses with which a Pod may leave a real cluster. With one pool for each zone, these
-// are the addresses of all zones, unless the input decides the Pod's zone.
+// possibleSources returns the source addresses that p may have in a real cluster, given the simulated one. For an
+// Egress with one pool for each zone, these are the addresses of all zones, unless the input fixes the Pod's zone.
 func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Exit) []netip.Addr {
 	for _, e := range applied {
 		all := e.ZoneAddresses(policy.Family(simulated))
@@ -200,8 +204,8 @@ func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Exit) [
 	return []netip.Addr{simulated}
 }
 
-// addAPIServerLine adds the line of the API server, at the endpoints of its Service. If the input does not have them, an
-// address that no rule names stands for them, with both ports that API servers usually have.
+// addAPIServerLine adds the Line for connections to the endpoints of the API server. If the input lacks them, an
+// address that no rule names is used instead, with the usual ports 6443 and 443.
 func (c *Dialler) addAPIServerLine() {
 	if !c.scope.testsEgress || (!c.scope.hasPolicies && c.Expect == nil) {
 		return
@@ -233,7 +237,8 @@ func (c *Dialler) addAPIServerLine() {
 	}
 }
 
-// findIdleEgresses finds the Egresses that have no node, or no Pod.
+// findIdleEgresses adds a general cause for each Egress that has no node and, if all namespaces are tested, for each
+// Egress that selects no Pod.
 func (c *Dialler) findIdleEgresses() {
 	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.explainer.StrictEgress}
 	withoutNode, withoutPod := tested.Egresses()
@@ -247,8 +252,8 @@ func (c *Dialler) findIdleEgresses() {
 	}
 }
 
-// testedPods is a cluster without the Pods of the namespaces that are not tested. Egresses are of no namespace, so
-// those count that apply to a tested Pod.
+// testedPods is a view of a cluster that hides the Pods of untested namespaces. Egresses are cluster-scoped, so this
+// limits the report to the Egresses that apply to a tested Pod.
 type testedPods struct{ *model.Cluster }
 
 func (t testedPods) List(kind kube.Kind) []runtime.Object {
@@ -259,7 +264,9 @@ func (t testedPods) List(kind kube.Kind) []runtime.Object {
 		func(o runtime.Object) bool { return !t.Tried(o.(*corev1.Pod).Namespace) })
 }
 
-// describeSource says with which address a Pod leaves. One that a pool has given is another one in another cluster.
+// describeSource returns a description of source, the address with which a Pod left the cluster, and the Egress or node
+// that provided it. An address that a pool allocated is described by its pool, because it would differ in another
+// cluster.
 func (c *Dialler) describeSource(source netip.Addr, applied []model.Exit) (string, facts.Source) {
 	for _, e := range applied {
 		for i, a := range e.Spec.Addresses() {
@@ -284,10 +291,12 @@ func (c *Dialler) describeSource(source netip.Addr, applied []model.Exit) (strin
 	if c.Cluster.NodeNameAt[source] != "" {
 		return facts.NodesAddress, facts.Source{Name: facts.NodeSource}
 	}
-	return source.String(), facts.Source{Name: facts.NodeSource} // a Pod's own address is as little its choice
+	// a Pod's own address is not chosen by the user either
+	return source.String(), facts.Source{Name: facts.NodeSource}
 }
 
-// gatewayCause is the cause where Pods leave by the gateway of a pool, and the simulation has no router there; else nil.
+// gatewayCause returns an Unknown cause if one of the applied Egresses sends its traffic through the gateway of its
+// pool, which the simulation does not have. Otherwise it returns nil.
 func (c *Dialler) gatewayCause(applied []model.Exit) *facts.Cause {
 	for _, e := range applied {
 		for _, a := range e.Spec.Addresses() {

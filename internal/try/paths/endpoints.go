@@ -8,7 +8,8 @@ import (
 	"towtank/internal/try/model"
 )
 
-// neverReady is the cause where all endpoints are ready only because the simulation has no probes and gates; else nil.
+// neverReady returns a cause if all endpoints of sp are ready only because the simulation ignores readiness probes and
+// readiness gates. Otherwise it returns nil.
 func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 	if c.Plan == nil || sp.Spec.PublishNotReadyAddresses || len(sp.Pods) < len(sp.At) {
 		return nil
@@ -28,8 +29,8 @@ func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 	return why
 }
 
-// placementDoubt returns the clients for which it is mere luck whether their node has an endpoint of a Service port, and the
-// doubt that follows under the policy Local.
+// placementDoubt handles internalTrafficPolicy Local. It returns the client Pods for which it depends on the scheduler
+// whether their node has an endpoint of sp, and the doubt to report for them.
 func (c *Dialler) placementDoubt(sp *facts.ServicePort) (clients bitset.Set, doubt *facts.Cause) {
 	if c.Plan == nil || len(sp.Pods) == 0 || len(c.Cluster.Open) < 2 {
 		return nil, nil

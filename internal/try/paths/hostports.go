@@ -17,7 +17,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// hostPorts returns the ports at which a running Pod is reached on its node.
+// hostPorts returns the ports at which the running Pod p can be reached on the address of its node.
 func (c *Dialler) hostPorts(p *model.Pod) (out []corev1.ContainerPort) {
 	if len(p.Addresses) == 0 || c.Cluster.Unknown[p.Node] != "" || !c.World.Node(p.Node).Up() {
 		return nil
@@ -35,13 +35,15 @@ func (c *Dialler) hostPorts(p *model.Pod) (out []corev1.ContainerPort) {
 	})
 }
 
-// isMappedAt reports whether a host port is on an address of its node.
+// isMappedAt reports whether the hostIP of q covers the node address of. A port without a hostIP is mapped at every
+// address.
 func isMappedAt(q corev1.ContainerPort, of netip.Addr) bool {
 	ip, err := netip.ParseAddr(q.HostIP)
 	return err != nil || ip == of || (ip.IsUnspecified() && ip.Is6() == of.Is6())
 }
 
-// dialHostPorts dials from outside the host ports that lead to the port of a line.
+// dialHostPorts dials, from outside the cluster, the host ports of pods that map to the port of l, and adds the outcome
+// to l.
 func (c *Dialler) dialHostPorts(l *facts.Line, pods []*model.Pod) {
 	o := &facts.Outcome{}
 	for _, p := range pods {

@@ -14,7 +14,8 @@ import (
 	"towtank/sim"
 )
 
-// connectInternet adds the host that has an address in each region, and those of the API server.
+// connectInternet adds the host c.internet to the simulation. It has an address in each of regions, and the addresses
+// of the domain names and of the API server.
 func (c *Dialler) connectInternet(regions []*model.Region) {
 	c.Facts.Regions = regions
 	var own []netip.Addr
@@ -67,7 +68,8 @@ func (c *Dialler) connectInternet(regions []*model.Region) {
 	c.internet = hosts[len(hosts)-1]
 }
 
-// FarHost returns the steps that add a host with any addresses to a simulation, and that give the nodes a route to it.
+// FarHost returns the scenario steps that add host, whose addresses may be in any network, to the simulation live, and
+// that give the nodes a default route to reach it.
 func FarHost(live *scenarios.Live, host lang.External) []lang.Step {
 	steps := []lang.Step{host}
 	for _, n := range live.World().Nodes() {
@@ -80,21 +82,22 @@ func FarHost(live *scenarios.Live, host lang.External) []lang.Step {
 	return steps
 }
 
-// outsideClient is a client outside the cluster, with the address that it dials from in each family.
+// outsideClient is a client outside the cluster, with its simulated host and its source address in each IP family.
 type outsideClient struct {
 	*model.Client
 	host *sim.External
-	// bind is invalid where the host's own address is used. real are the addresses that these stand for.
+	// bind has the source addresses in the simulation, and is invalid where the host's own address is used. real has
+	// the real addresses that they represent.
 	bind, real [2]netip.Addr
 }
 
-// source returns the real address from which the outsider dials an address.
+// source returns the real source address of o for connections to the address to.
 func (o outsideClient) source(to netip.Addr) netip.Addr {
 	return cmp.Or(o.real[policy.Family(to)], o.host.Addr(to.Is6()))
 }
 
-// StandIn returns an address outside the cluster as an end in the simulation. If no host there has the address, the
-// end is at one that no rule names, or else at the host beside the nodes.
+// StandIn returns the End that represents the outside address a in the simulation. If no simulated host has a, it
+// substitutes an address that no rule names, or else the address of c.Outside.
 func (c *Dialler) StandIn(a netip.Addr) model.End {
 	has := func(a netip.Addr) bool { return c.internet != nil && c.internet.Netns().HasAddress(a) }
 	if c.Cluster.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.Cluster.NodeNameAt[a]], a) {
@@ -108,7 +111,8 @@ func (c *Dialler) StandIn(a netip.Addr) model.End {
 	return model.End{Addr: cmp.Or(c.Outside.Addr(a.Is6()), c.Outside.Addr(!a.Is6())), StandsFor: a}
 }
 
-// unnamedAddress returns an address of a family that no rule names. It is invalid if there is none, or no rule names any.
+// unnamedAddress returns an outside address of the given family that no rule names. It returns the zero Addr if there
+// is none, or if the outside is not divided into regions.
 func (c *Dialler) unnamedAddress(family int) netip.Addr {
 	for _, r := range c.Facts.Regions[:min(len(c.Facts.Regions), len(model.FarAway))] {
 		if r.Network == policy.Everywhere[family] {
@@ -118,7 +122,7 @@ func (c *Dialler) unnamedAddress(family int) netip.Addr {
 	return netip.Addr{}
 }
 
-// outsideClientAt returns a client outside the cluster that has one address.
+// outsideClientAt returns an outside client whose real address is a.
 func (c *Dialler) outsideClientAt(a netip.Addr) outsideClient {
 	at := c.StandIn(a).Addr
 	o := outsideClient{host: c.Outside}
@@ -129,7 +133,8 @@ func (c *Dialler) outsideClientAt(a netip.Addr) outsideClient {
 	return o
 }
 
-// flow returns a connection from the outsider, and how a probe names its client. It reports whether there is one.
+// flow returns a flow from o to the address to, and the address that identifies o in a probe. It reports false if o
+// cannot connect in that IP family.
 func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Address, ok bool) {
 	f = sim.Flow{From: c.World.ExternalSource(o.host), To: to, Bind: o.bind[policy.Family(to)]}
 	if f.Bind.IsValid() {
@@ -140,14 +145,14 @@ func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Ad
 			(o.Client == c.Facts.Anybody || o.real[policy.Family(to)].IsValid())
 }
 
-// outsideClients returns the clients outside that the ingress rules of some workloads tell apart. The first one stands for
-// everybody else.
+// outsideClients returns the outside clients to test for a target whose rules name the networks named. The first
+// represents all hosts that no rule names, and each of the others represents one region.
 func (c *Dialler) outsideClients(named []netip.Prefix) []outsideClient {
 	if c.Outside == nil {
 		return nil
 	}
 	out := []outsideClient{{Client: c.Facts.Anybody, host: c.Outside, real: [2]netip.Addr{c.unnamedAddress(0), c.unnamedAddress(1)}}}
-	// The host beside the nodes has a made-up address, which a rule may name by chance.
+	// The external host has a made-up address, which a rule may name by chance.
 	chance := slices.ContainsFunc(named,
 		func(p netip.Prefix) bool { return p.Contains(c.Outside.Addr(p.Addr().Is6())) })
 	for _, r := range c.Facts.Regions {
@@ -172,6 +177,7 @@ func (c *Dialler) hasRegion(p netip.Prefix) bool {
 	return slices.ContainsFunc(c.Facts.Regions, func(r *model.Region) bool { return r.Network == p })
 }
 
+// clientOf returns the Client for region r, and creates it on first use.
 func (c *Dialler) clientOf(r *model.Region) *model.Client {
 	if known := c.Facts.ClientByID[r.Network.String()]; known != nil {
 		return known

@@ -24,13 +24,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// A client asks the cluster's DNS for a name just before it dials the name, with real packets. The limit on a Pod's
-// addresses therefore never evicts the one that is tested.
+// A client looks up a name at the cluster's DNS, with simulated packets, just before it dials that name. The agent's
+// limit on resolved addresses per Pod therefore never evicts the address that is being tested.
 
-// longTTL outlasts any test.
+// longTTL is the TTL of simulated DNS answers. It is longer than any test.
 const longTTL = 24 * time.Hour
 
-// publish adds a name to the scenario, so that probes can use it.
+// publish adds the DNS record of d to the scenario, once, so that probes can use the name.
 func (c *Dialler) publish(d *names.Domain) {
 	if r := c.resolver(); !r.published[d] && len(d.Addrs) > 0 {
 		r.published[d] = true
@@ -42,7 +42,8 @@ func (c *Dialler) publish(d *names.Domain) {
 	}
 }
 
-// queryOf returns the flow of a Pod's queries, and reports whether it has a server to ask.
+// queryOf returns the UDP flow from p to the cluster's DNS Service. It reports false if there is no such Service in an
+// IP family of p.
 func (c *Dialler) queryOf(p *model.Pod) (sim.Flow, bool) {
 	r := c.resolver()
 	if r.service != nil {
@@ -55,7 +56,8 @@ func (c *Dialler) queryOf(p *model.Pod) (sim.Flow, bool) {
 	return sim.Flow{}, false
 }
 
-// query returns what becomes of a Pod's queries, at each endpoint of the cluster's DNS.
+// query returns the cached outcome of the DNS queries of p to all endpoints of the cluster's DNS. If they cannot be
+// simulated, the outcome has only a doubt.
 func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	r := c.resolver()
 	if r.queries[p] != nil {
@@ -93,7 +95,7 @@ func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	return o
 }
 
-// lookUp has a Pod look up a name, and lets the agent act on the answer.
+// lookUp simulates a DNS lookup of d by p, and lets the agent process the answer.
 func (c *Dialler) lookUp(p *model.Pod, d *names.Domain) {
 	r := c.resolver()
 	f, _ := c.queryOf(p)
@@ -116,10 +118,10 @@ func (c *Dialler) lookUp(p *model.Pod, d *names.Domain) {
 		}
 	}
 	c.Err = cmp.Or(c.Err, c.World.Settle(lang.DefaultSettle))
-	applyDifferences(c.World, c.differences, nil) // time has passed, in which an agent may have undone them
+	applyDifferences(c.World, c.differences, nil) // time has passed, so an agent may have undone them
 }
 
-// dialDomain has a Pod look up a name, and then dial each address that it can use.
+// dialDomain looks up d from p, and then dials port at each address of d for which p has the IP family.
 func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRange) *facts.Outcome {
 	r := c.resolver()
 	return c.WithLookup(p, d, port, func(o *facts.Outcome, answered bool) {
@@ -143,15 +145,16 @@ func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRang
 	})
 }
 
-// WithLookup returns what becomes of a connection to a name, including its lookup. It tells connect whether the Pod has
-// received an answer that the agent trusts.
+// WithLookup returns the outcome of a connection from p to the domain d, taking its DNS lookup into account. connect
+// must add the connection itself to o. Its argument answered is true if p gets an answer from a resolver that the agent
+// trusts.
 func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRange,
 	connect func(o *facts.Outcome, answered bool)) *facts.Outcome {
 	r := c.resolver()
 	o := &facts.Outcome{}
 	query := &facts.Outcome{}
 	hasRule := c.hasRuleFor(p, d, port)
-	// No policy applies to a Pod on its node's network, and it asks the servers of its node.
+	// No policy applies to a hostNetwork Pod, and it uses the DNS servers of its node.
 	if !p.Network.HostNetwork && c.Cluster.Pinned(p, d.Host) == nil {
 		query = c.query(p)
 	}
@@ -189,19 +192,21 @@ func (c *Dialler) hasNameRules(p *model.Pod) bool {
 	return slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.ExitRule) bool { return x.Subjects.Has(p.Index) })
 }
 
-// hasRuleFor reports whether a Pod looks up a name, and has a rule for that name and a port.
+// hasRuleFor reports whether p has an egress rule for the domain d and port, and resolves d through DNS rather than
+// hostAliases.
 func (c *Dialler) hasRuleFor(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
 	return c.Cluster.Pinned(p, d.Host) == nil && slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.ExitRule) bool {
 		return x.Subjects.Has(p.Index) && x.HasPort(port.First, port.Protocol, nil) && x.HasDomain(d.Host)
 	})
 }
 
-// mayUseName reports whether a Pod has a rule for a name and a port, and may get an answer for the name.
+// mayUseName reports whether p has an egress rule for the domain d and port, and its DNS queries may succeed.
 func (c *Dialler) mayUseName(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
 	return c.hasRuleFor(p, d, port) && (c.query(p).Passed || len(c.query(p).Doubts) > 0)
 }
 
-// withoutAnswer is the cause where a rule would allow a name, but the Pod's queries get no answer.
+// withoutAnswer returns the cause for a connection that a rule for a domain name would allow, but that fails because
+// query, the DNS lookup of p, gets no answer.
 func (c *Dialler) withoutAnswer(p *model.Pod, query *facts.Outcome) *facts.Cause {
 	first := query.Causes[0]
 	if first.Of != nil {
@@ -213,27 +218,29 @@ func (c *Dialler) withoutAnswer(p *model.Pod, query *facts.Outcome) *facts.Cause
 	return why
 }
 
-// Lookup is the question for a name that comes before a traced connection.
+// Lookup is the result of the DNS lookup that precedes a traced connection to a domain name.
 type Lookup struct {
-	// Address is what the name leads to.
+	// Address is the address that the name resolves to.
 	Address netip.Addr
-	// Setup has run already, and Files are those that it applies.
+	// Setup are the scenario steps that the lookup has already run. Files are the manifests that they apply.
 	Setup []lang.Step
 	Files []lang.Manifest
-	// Notes say what was assumed, and Unknown why a real connection may get another verdict.
+	// Notes lists the assumptions that were made. Unknown, if set, is why a real connection may get a different
+	// verdict.
 	Notes   []string
 	Unknown string
-	// Server is the Service that the client has asked, if any. Failed is set if policies have blocked that.
+	// Server is the DNS Service that the client queried, if any. Failed is set if the query did not get through.
 	Server string
 	Failed bool
 	// Pinned is set if the address is from the client's hostAliases.
 	Pinned bool
 
-	// doubtAddress is set if the address is made up.
+	// doubtAddress is set if Address is made up. It adds any doubt about the real address to an outcome.
 	doubtAddress func(*facts.Outcome, policy.PortRange)
 }
 
-// Doubt says why the name's real address may get another verdict than the made-up one in a flow, or returns "".
+// Doubt returns the reason why the name's real address may get a different verdict for f than the made-up address, or
+// "".
 func (l Lookup) Doubt(f sim.Flow) string {
 	o := &facts.Outcome{}
 	if l.doubtAddress != nil {
@@ -245,7 +252,8 @@ func (l Lookup) Doubt(f sim.Flow) string {
 	return o.Doubts[0].Text()
 }
 
-// LookUp has a client look up a name, if it is a Pod. Unless an address is given, it makes one up.
+// LookUp simulates a DNS lookup of name by client, if that is a Pod with its own network namespace. The name resolves
+// to at or, if at is invalid, to a made-up address in the family that v6 selects.
 func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Addr, v6 bool) (Lookup, error) {
 	c := New(live, Options{Plan: p})
 	out := Lookup{Address: at}
@@ -316,7 +324,8 @@ func IsOutsideName(live *scenarios.Live, p *plan.Plan, name string) bool {
 	return !strings.HasPrefix(name, "*") && New(live, Options{Plan: p}).Zones.IsOutsideName(name)
 }
 
-// AliasName returns the name that clients look up for an ExternalName Service. It is "" if that leads into the cluster.
+// AliasName returns the fully qualified name that clients look up for the ExternalName Service svc. It returns ""
+// unless svc leads to a host outside the cluster.
 func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
 	if c := New(live, Options{Plan: p}); c.Zones.IsAlias(svc) {
 		return c.Zones.FullName(svc)
@@ -324,7 +333,7 @@ func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
 	return ""
 }
 
-// findLookups finds the workloads whose rules with domain names may get no answer from a trusted resolver.
+// findLookups fills in c.Facts.Lookups with the DNS problems of the workloads whose egress rules have domain names.
 func (c *Dialler) findLookups() {
 	if c.dns == nil {
 		return

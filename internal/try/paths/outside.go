@@ -22,27 +22,28 @@ import (
 	"towtank/sim/packet"
 )
 
-// resolveOutsideMACs has the nodes and the host outside resolve each other's MACs. Each connection would ask all machines
-// anew.
+// resolveOutsideMACs makes the nodes and the external host resolve each other's MAC addresses once. Otherwise each
+// tested connection would send its ARP or NDP request to all machines again.
 func (c *Dialler) resolveOutsideMACs() {
 	for _, n := range c.Nodes {
 		for _, v6 := range []bool{false, true} {
 			if c.Outside != nil && c.Outside.Addr(v6).IsValid() {
 				f := sim.Flow{From: c.World.NodeSource(n), To: c.Outside.Addr(v6), Port: 8080, Proto: packet.ProtoUDP}
-				_, _ = c.World.Probe(f) // the cells tell what fails
+				_, _ = c.World.Probe(f) // failures show up in the outcomes later
 			}
 		}
 	}
 }
 
-// serviceEntry is a port of a Service with a client outside the cluster.
+// serviceEntry pairs a Service port with an outside client that connects to it.
 type serviceEntry struct {
 	*facts.ServicePort
 	outsideClient
 }
 
-// fromOutside dials a port of a Service from the host outside: at its load balancers, its external IPs and its node
-// port. An address that it asks for and does not have, or that no node holds, is not reached in a cluster either.
+// fromOutside dials a Service port from an outside client, at its load balancer IPs, its external IPs and its node
+// port, and records these exposures in l. The port is unreachable, as in a real cluster, if the Service lacks an
+// address that it requests, or if no node holds that address.
 func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	sp := e.ServicePort
 	if len(c.Nodes) == 0 {
@@ -56,7 +57,7 @@ func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	balanced := sp.Spec.Type == corev1.ServiceTypeLoadBalancer
 	clusterIPs := model.Addresses(sp.Spec.ClusterIPs)
 	var ways []*facts.Outcome
-	// at dials an address that the network leads to the nodes.
+	// at dials an address that the outside network routes to the nodes.
 	at := func(ip netip.Addr, to lang.Target) {
 		switch holders := c.World.Holders(ip); {
 		case !slices.ContainsFunc(clusterIPs, func(a netip.Addr) bool { return a.Is6() == ip.Is6() }):
@@ -141,12 +142,12 @@ func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	return o
 }
 
-// GivesNodePort reports whether the manifests say which node port a port has.
+// GivesNodePort reports whether the manifests set the nodePort of sp explicitly.
 func (c *Dialler) GivesNodePort(sp *facts.ServicePort) bool {
 	return c.givenPort(sp)["nodePort"] != nil
 }
 
-// givenPort returns a port as the manifests have it, without defaults, or nil.
+// givenPort returns the fields of sp as the manifests have them, without defaults, or nil.
 func (c *Dialler) givenPort(sp *facts.ServicePort) plan.Fields {
 	if c.Plan == nil {
 		return nil
@@ -159,7 +160,7 @@ func (c *Dialler) givenPort(sp *facts.ServicePort) plan.Fields {
 	return port
 }
 
-// sourceRanges returns the networks that the load balancer of a Service admits. It is empty if it admits everybody.
+// sourceRanges returns the loadBalancerSourceRanges of svc. An empty result means that all clients are admitted.
 func sourceRanges(svc *corev1.Service) policy.Networks {
 	var blocks []policy.Block
 	for _, text := range svc.Spec.LoadBalancerSourceRanges {
@@ -170,20 +171,21 @@ func sourceRanges(svc *corev1.Service) policy.Networks {
 	return policy.NetworksOf(blocks...)
 }
 
-// isAdmitted reports whether the load balancer of a Service lets a client in that dials an address.
+// isAdmitted reports whether the loadBalancerSourceRanges admit the real address of the client, in the IP family of to.
 func (e serviceEntry) isAdmitted(to netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
 	return ranges.IsEmpty() || ranges.Contains(e.source(to))
 }
 
-// isSimulatedSourceAdmitted reports whether the load balancer would also admit the address from which the simulation dials.
+// isSimulatedSourceAdmitted is like isAdmitted, but checks the source address that the client has in the simulation.
 func (e serviceEntry) isSimulatedSourceAdmitted(to netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
 	return ranges.IsEmpty() || ranges.Contains(cmp.Or(e.bind[policy.Family(to)], e.host.Addr(to.Is6())))
 }
 
-// enterEach dials by way of each node. With checked it is a load balancer that does, which under the policy Local sends
-// only to nodes with an endpoint. Where nodes cannot differ, one with an endpoint and one without stand for all.
+// enterEach calls enter for each node through which an outside client may reach sp, and merges the outcomes. checked
+// means that a load balancer with health checks picks the node, so that externalTrafficPolicy Local uses only nodes
+// with an endpoint. If nodes cannot differ, one node with an endpoint and one without represent all.
 func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim.Node) *facts.Outcome) *facts.Outcome {
 	var with, without []*sim.Node
 	for _, n := range c.Nodes {
@@ -212,7 +214,7 @@ func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim
 	return facts.Merge(all(c.Nodes))
 }
 
-// enter dials an address from outside, by way of a node.
+// enter dials the Service address ip from the outside client of e, through node n. to names that target in the probe.
 func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, to lang.Target) *facts.Outcome {
 	sp := e.ServicePort
 	f, from, ok := e.flow(c, ip)
@@ -236,7 +238,7 @@ func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, to lang.Targ
 	return c.dialService(sp, a, n.Name())
 }
 
-// Enter dials a port of a Service from one address outside the cluster.
+// Enter returns the outcome of connections to sp from the outside address from.
 func (c *Dialler) Enter(sp *facts.ServicePort, from netip.Addr) *facts.Outcome {
 	return c.fromOutside(serviceEntry{sp, c.outsideClientAt(from)}, &facts.Line{})
 }

@@ -22,8 +22,8 @@ func podTarget(a lang.Address, port uint16, protocol corev1.Protocol) lang.Targe
 	return lang.Target{Address: a, Port: port, Proto: protoName(protocol)}
 }
 
-// listeners returns the ports that a Pod declares. Those of the nodes' tunnels and of the agents' gossip are for nodes
-// only.
+// listeners returns the ports that p declares. For a hostNetwork Pod, it omits the tunnel port and the agents' gossip
+// port, which only nodes use.
 func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
 	tunnel := map[string]uint16{"geneve": 6081, "vxlan": 4789}[c.World.Options().Tunnel]
 	for _, q := range p.Ports {
@@ -36,7 +36,8 @@ func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
 
 const gossipPort = 10351
 
-// addWorkloadLines adds a line for each port of a workload: those that its Pods declare, and those that rules name.
+// addWorkloadLines adds a Line for each port of w that its Pods declare, for each port range that rules name, and for
+// the remaining ports.
 func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	var declared []policy.PortRange
 	having := map[policy.PortRange][]*model.Pod{}
@@ -64,7 +65,7 @@ func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	isListed := policy.PortsOf(listed...)
 	isRuled := policy.PortsOf(c.scope.rulePorts[w.Name]...)
 	pieces, other := policy.Partition(slices.Concat(listed, c.scope.rulePorts[w.Name]))
-	// Of a workload that declares no ports, one that no rule names for it stands for the port that it may use.
+	// If a workload declares no ports, a port that no rule names represents the port that it may really use.
 	_, usual := policy.Partition(listed)
 	var undeclared []*facts.Line
 	named := false
@@ -104,8 +105,8 @@ func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	}
 }
 
-// servesWithin reports whether a piece of the ports that are named for a workload belongs to a range in which it
-// declares a port. The rest of such a range is of no interest.
+// servesWithin reports whether w declares piece, or whether every named range that contains piece also contains a
+// declared port of w. The undeclared rest of such a range is not worth reporting.
 func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
 	declared := c.scope.declaredPorts[w.Name]
 	if slices.Contains(declared, piece) {
@@ -117,7 +118,7 @@ func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
 	})
 }
 
-// addPodLine dials one port of some Pods of a workload.
+// addPodLine adds l, a port of a workload, and tests the connections from all clients to that port of pods.
 func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	w := l.Workload
 	l.Kind, l.Target, l.Object, l.ID = facts.ToPods, "Pods of "+w.ID, w.ID, "Pods of "+w.Name+" "+l.Port.String()
@@ -125,14 +126,14 @@ func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 		l.ID += " undeclared"
 	}
 	if w.IsIdle() {
-		l.ID += " idle" // a workload that loses its last replica is lost
+		l.ID += " idle" // a different ID, so that scaling to zero shows as a loss
 	}
 	l.Related = w.Objects()
 	if w.Assumed != nil {
 		l.Target = w.ID
 		l.Object = ""
 	}
-	known := map[*model.Pod]*facts.Cause{} // what is so without dialling
+	known := map[*model.Pod]*facts.Cause{} // the results that are known without dialling
 	var running []*model.Pod
 	var to []model.Destination
 	for _, p := range pods {
@@ -170,7 +171,7 @@ func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 			switch {
 			case p != from:
 				c.Connect(o, from, p, l)
-			case p.Weight > 1: // no policy tells its replicas apart, or two would be simulated
+			case p.Weight > 1: // no policy distinguishes its replicas, or two would be simulated
 				o.Count(nil, lang.Probe{}, "", p.Weight-1)
 			}
 		}
@@ -186,7 +187,7 @@ func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	c.fromNetworks(l)
 }
 
-// fromNetworks adds the clients outside the cluster that have a route to the Pods of a line.
+// fromNetworks adds to l the outcomes of outside clients that have a route to its Pod IPs.
 func (c *Dialler) fromNetworks(l *facts.Line) {
 	if l.Workload.Pods[0].Network.HostNetwork {
 		c.copyOutsideOutcome(l)
@@ -201,7 +202,8 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 	}
 }
 
-// copyOutsideOutcome adds the networks that expectations name to a line that treats all clients outside the cluster alike.
+// copyOutsideOutcome gives each network that expectations name as a client of l the outcome of the generic outside
+// client. It is for targets that treat all outside clients alike.
 func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
 	for _, x := range c.outsideClients(c.Expect.NetworksTo(l)) {
 		if x.Client != c.Facts.Anybody {
@@ -210,13 +212,14 @@ func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
 	}
 }
 
-// isComputed reports whether the sets alone give the facts of a line. No process is known to listen on its port, so
-// a packet would show no more. If something has happened to the switches, only packets can tell.
+// isComputed reports whether the outcomes of l are computed from the policies, without packets. That is so for
+// protocols without ports, and for undeclared ports, where a packet would show nothing more, unless the switches may
+// have been changed.
 func (c *Dialler) isComputed(l *facts.Line) bool {
 	return (l.Undeclared && c.nodesAreUniform()) || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
 }
 
-// Connect adds the connections to the port of a line, in each family that both Pods have.
+// Connect adds to o the connections from the Pod from to the port of l at the Pod to, in each IP family that both have.
 func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) {
 	before := o.Tried
 	for _, ip := range to.Addresses {
@@ -236,8 +239,8 @@ func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) 
 	}
 }
 
-// dialPod makes one connection to a Pod. If nothing says that a process listens on the port, a refusal by the Pod
-// counts as an answer: the network has let the connection through.
+// dialPod simulates one connection to the Pod of d. If the Pod does not declare the port, a refusal by the Pod counts
+// as success, because the network has let the connection through.
 func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) attempt {
 	to := d.Pod
 	f.To, f.Port, f.Proto = d.Addr, d.Port, kube.ProtocolNumber(d.Protocol)
@@ -259,7 +262,8 @@ func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) at
 	return a
 }
 
-// fromNetwork connects to Pods from outside the cluster, as where the network has routes to them.
+// fromNetwork returns the outcome of connections from the outside client x directly to the Pod IPs in to, as if its
+// network had routes to them. If computed is true, it sends no packets.
 func (c *Dialler) fromNetwork(x outsideClient, to []model.Destination, computed bool) *facts.Outcome {
 	o := &facts.Outcome{}
 	for _, d := range to {

@@ -11,6 +11,7 @@ import (
 	"towtank/sim"
 )
 
+// simulatedDifferences returns the deviations of real nodes' flows and groups that the simulation of p reproduces.
 func simulatedDifferences(p *plan.Plan) (out []*plan.Difference) {
 	if p == nil {
 		return nil
@@ -23,9 +24,10 @@ func simulatedDifferences(p *plan.Plan) (out []*plan.Difference) {
 	return out
 }
 
-// applyDifferences has the switches as they should be in some differences, and as the real ones are in the others.
+// applyDifferences writes the flow or group of each difference in all to its simulated switch: the correct version if
+// the difference is in repaired, and otherwise the version that the real node has.
 func applyDifferences(w *sim.World, all []*plan.Difference, repaired map[*plan.Difference]bool) {
-	// A flow needs its group, and goes with it.
+	// Groups come first, because a flow needs its group, and is deleted with it.
 	for _, kind := range []datapath.Kind{datapath.KindGroup, datapath.KindFlow} {
 		for _, d := range all {
 			op := datapath.Op{Old: d.Object(), New: d.Is}
@@ -39,8 +41,9 @@ func applyDifferences(w *sim.World, all []*plan.Difference, repaired map[*plan.D
 	}
 }
 
-// Decisive names the differences of real nodes without which a connection would fare otherwise, "" if there are none.
-// The function tries the connection, and reports whether it fares as it does with all of them.
+// Decisive describes the deviations of real nodes' flows and groups that change the result of a connection, or returns
+// "" if none do. sameResult must retry the connection, and report whether its result is the same as with all deviations
+// in place.
 func Decisive(w *sim.World, p *plan.Plan, sameResult func() bool) string {
 	all := simulatedDifferences(p)
 	repaired := map[*plan.Difference]bool{}
@@ -56,7 +59,7 @@ func Decisive(w *sim.World, p *plan.Plan, sameResult func() bool) string {
 		return fmt.Sprintf("the switches differ in %d flows and groups from what their agents should have written",
 			len(all))
 	}
-	// What a node has comes first: another release may have a flow that does the job of one that it lacks.
+	// Objects that a node has are tested first, because another release may use such a flow in place of a missing one.
 	lacked := func(d *plan.Difference) bool { return d.Is == nil }
 	present := slices.DeleteFunc(slices.Clone(all), lacked)
 	missing := slices.DeleteFunc(slices.Clone(all), func(d *plan.Difference) bool { return !lacked(d) })
@@ -72,7 +75,8 @@ func Decisive(w *sim.World, p *plan.Plan, sameResult func() bool) string {
 	return strings.Join(names, "; and ")
 }
 
-// dropCause is the cause of a connection that a difference of a real node or a policy stops, nil of any other.
+// dropCause returns the cause if a deviation of a real node or a policy stopped b, a branch of f. Otherwise it returns
+// nil.
 func (c *Dialler) dropCause(f sim.Flow, b sim.Branch) *facts.Cause {
 	if b.Verdict == sim.OK || len(c.differences) == 0 {
 		return c.policyDropCause(b)
@@ -90,13 +94,15 @@ func (c *Dialler) dropCause(f sim.Flow, b sim.Branch) *facts.Cause {
 	return facts.Because(facts.Unreached, "%s", why)
 }
 
-// nodesAreUniform reports whether nodes are taken to treat Pods alike: nothing has happened to any.
+// nodesAreUniform reports whether all nodes can be assumed to behave alike: the cluster was built from a plan, and no
+// switch reproduces a deviation of a real node.
 func (c *Dialler) nodesAreUniform() bool { return c.Plan != nil && len(c.differences) == 0 }
 
-// hasDifferences reports whether the switch of a node is not as its agent has written it.
+// hasDifferences reports whether the switch of node deviates from what its agent has written.
 func (c *Dialler) hasDifferences(node string) bool {
 	return slices.ContainsFunc(c.differences, func(d *plan.Difference) bool { return d.Node == node })
 }
 
-// maxTestedDifferences is among how many differences of real nodes the decisive ones are looked for.
+// maxTestedDifferences is the most differences that Decisive tests individually. Above it, Decisive reports only their
+// number.
 const maxTestedDifferences = 30

@@ -22,16 +22,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// resolver is the Service that Pods ask for names.
+// resolver describes the cluster's DNS Service, and caches the lookups that Pods have made.
 type resolver struct {
 	// service is nil if the simulation has none.
 	service *corev1.Service
-	// trusted is the agents' setting resolvers.
+	// trusted has the Services and addresses whose DNS answers the agents trust, from their setting "resolvers".
 	trusted []string
-	// splits and byNode are as in dialling.
+	// splits and byNode group the clients by the outcome of their DNS queries; see dialSpec.
 	splits []bitset.Set
 	byNode bool
-	// upstreamDoubt is set if its Pods may not reach the servers that know the names outside the cluster.
+	// upstreamDoubt is set if policies may keep the DNS Pods from reaching their upstream servers.
 	upstreamDoubt *facts.Cause
 
 	queries    map[*model.Pod]*facts.Outcome
@@ -40,7 +40,8 @@ type resolver struct {
 	received   netpol.Answers
 }
 
-// resolver finds the cluster's DNS, and adds its Service if the input lacks it.
+// resolver returns the cluster's DNS. The first call finds it, and adds its Service to the simulation if the input has
+// DNS Pods but no such Service.
 func (c *Dialler) resolver() *resolver {
 	if c.dns != nil {
 		return c.dns
@@ -103,7 +104,7 @@ func (c *Dialler) resolver() *resolver {
 	return r
 }
 
-// findDNSService returns the Service that Pods probably ask, whether or not the agents trust it. It may return nil.
+// findDNSService returns the Service that Pods most likely use for DNS, whether or not the agents trust it, or nil.
 func (c *Dialler) findDNSService() (found *corev1.Service) {
 	best := 0
 	for _, o := range c.World.Kube.List(kube.KindService) {
@@ -131,6 +132,7 @@ func (c *Dialler) findDNSService() (found *corev1.Service) {
 	return found
 }
 
+// hasResolverName reports whether text, an entry of the setting "resolvers", is the name or a ClusterIP of svc.
 func hasResolverName(svc *corev1.Service, text string) bool {
 	return svc != nil && (text == model.Key(svc) || slices.Contains(svc.Spec.ClusterIPs, text))
 }
@@ -139,7 +141,8 @@ func (r *resolver) trusts(svc *corev1.Service) bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return hasResolverName(svc, text) })
 }
 
-// trustsOtherServers reports whether the agents trust other servers than the cluster's DNS, which Pods may use instead.
+// trustsOtherServers reports whether the agents trust a server other than the cluster's DNS Service. Pods may use that
+// server instead.
 func (r *resolver) trustsOtherServers() bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return !hasResolverName(r.service, text) })
 }
@@ -150,7 +153,7 @@ func otherResolverDoubt() *facts.Cause {
 			"simulated. Rules with domainNames count only the answers of the agents' resolvers")
 }
 
-// untrustedDoubt returns why the agents may ignore the answers that a Pod gets, or nil.
+// untrustedDoubt returns the reason why the agents may ignore the DNS answers that p receives, or nil.
 func (c *Dialler) untrustedDoubt(p *model.Pod) *facts.Cause {
 	const advice = "which is not in the agents' setting resolvers, so its answers allow nothing. Add it there, and " +
 		"add Towtank's ConfigMap to the input"
@@ -171,7 +174,8 @@ func (c *Dialler) untrustedDoubt(p *model.Pod) *facts.Cause {
 	return nil
 }
 
-// blockedCacheDoubt returns a doubt if the input has NodeLocal DNSCache, and policies keep a Pod from it, or else nil.
+// blockedCacheDoubt returns a doubt if the input has NodeLocal DNSCache and policies keep p from reaching it. Otherwise
+// it returns nil.
 func (c *Dialler) blockedCacheDoubt(p *model.Pod) *facts.Cause {
 	cache := c.Plan.DNSCache
 	if !cache.IsValid() || c.Cluster.IsServiceAddress(cache) || p.Allows(cache, model.DNSPorts[0]) {
@@ -182,8 +186,8 @@ func (c *Dialler) blockedCacheDoubt(p *model.Pod) *facts.Cause {
 			"address with networks, and add it to the agents' setting resolvers", cache)
 }
 
-// assumeDNSService adds the Service of the cluster's DNS. It gets no row. It has an EndpointSlice of its own, because
-// selectors do not take assumed Pods.
+// assumeDNSService adds a DNS Service with servers as its endpoints. The Service is not tested as a target. It needs an
+// explicit EndpointSlice, because Service selectors do not match assumed Pods.
 func (c *Dialler) assumeDNSService(servers []*model.Pod) {
 	type object = map[string]any
 	family := []string{"IPv4", "IPv6"}[policy.Family(servers[0].Addresses[0])]

@@ -15,8 +15,8 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// addRouteLines adds a line for each Ingress and each route of the Gateway API. No controller runs here: a route works if its
-// Services have the ports that it names, and policies let a controller reach their Pods.
+// addRouteLines adds a Line for each Ingress and each Gateway API route. No controller runs in the simulation, so a
+// route works if its Services have the ports that it names, and policies let a controller reach their Pods.
 func (c *Dialler) addRouteLines() {
 	if c.Plan == nil || c.Facts.Anybody == nil {
 		return
@@ -46,7 +46,8 @@ func (c *Dialler) addRouteLines() {
 	})
 }
 
-// notGranted is the cause where a route may not use a Service of another namespace, or nil.
+// notGranted returns a cause if the route backend b refers to a Service in another namespace without a known
+// ReferenceGrant. Otherwise it returns nil.
 func notGranted(b plan.Backend) *facts.Cause {
 	const text = "%s leads to Service %s/%s in another namespace (%s), and %s ReferenceGrant in %[2]s that allows it"
 	switch b.Grant {
@@ -58,7 +59,8 @@ func notGranted(b plan.Backend) *facts.Cause {
 	return nil
 }
 
-// LeadsNowhere returns why no client gets an answer at a Service port, or nil if one may.
+// LeadsNowhere returns the reason why no client can get an answer from sp, such as having no ready endpoint. It returns
+// nil if sp may work, or is nil.
 func (c *Dialler) LeadsNowhere(sp *facts.ServicePort) *facts.Cause {
 	switch {
 	case sp == nil:
@@ -77,8 +79,8 @@ func (c *Dialler) LeadsNowhere(sp *facts.ServicePort) *facts.Cause {
 	return c.closedPortCause(sp, all[0].Pod, all[0].Port, true)
 }
 
-// addWebhookLines adds a line for each webhook and APIService whose Service is in the input. The API server is no Pod, and
-// dials from another machine than the Pod's.
+// addWebhookLines adds a Line for each webhook and APIService whose Service is in the input. The API server is not a
+// Pod, and is assumed to connect from a different machine than the Pod's node.
 func (c *Dialler) addWebhookLines() {
 	if c.Plan == nil {
 		return
@@ -112,7 +114,8 @@ func (c *Dialler) addWebhookLines() {
 	})
 }
 
-// addBackendLines adds a line for each object that has backends, with what a client makes of them all.
+// addBackendLines adds a Line of the given kind for each route or webhook that owns some of backends. The outcome of
+// the client from merges the results of dial for all backends of that object.
 func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
 	dial func(plan.Backend) *facts.Outcome) {
 	var order []*facts.Line
@@ -155,7 +158,8 @@ func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend
 	}
 }
 
-// addRouting notes that some requests of a line go to a backend. A webhook has no matches.
+// addRouting records in l that the requests which satisfy matches go to the destinations in to. matches is nil for a
+// webhook.
 func addRouting(l *facts.Line, matches []plan.Match, to facts.Lead) {
 	if matches == nil {
 		matches = []plan.Match{{}}
@@ -171,8 +175,8 @@ func addRouting(l *facts.Line, matches []plan.Match, to facts.Lead) {
 	}
 }
 
-// portOf returns the port of a Service that a backend names, or why the input has none. Both are nil if the backend
-// is right and leads to no Pod here. The protocol may be "" for any.
+// portOf returns the Service port that b refers to, or the reason why the input lacks it. Both results are nil if the
+// reference is valid but leads to no Pod here, as for an ExternalName. An empty protocol matches any protocol.
 func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.ServicePort, *facts.Cause) {
 	id := "Service " + b.Namespace + "/" + b.Service
 	svc := c.Facts.ServiceAt[b.Namespace+"/"+b.Service]
@@ -186,7 +190,7 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 				names = append(names, c.Facts.ServiceAt[name].Name)
 			}
 		}
-		// A chart may give a Service any name, but the release that has this one is the best guess.
+		// A chart may give a Service any name, but a release with the Service's name is the best guess.
 		part := cmp.Or(c.Plan.UnreadIn(b.Namespace, b.Service), c.Plan.UnreadIn(b.Namespace))
 		if part != "" && spelling.Hint(b.Service, names) == "" {
 			why := facts.Because(facts.Unknown, "%s leads to %s, which may come from %s", b.Of, id, part)

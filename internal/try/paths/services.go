@@ -30,6 +30,7 @@ type endpointSet struct {
 	port  uint16
 }
 
+// dialServices builds c.Facts.ServiceAt, and adds the Lines of each Service in a tested namespace.
 func (c *Dialler) dialServices() {
 	slicesOf := map[string][]*discoveryv1.EndpointSlice{}
 	c.Facts.ServiceAt = map[string]*facts.Service{}
@@ -37,7 +38,7 @@ func (c *Dialler) dialServices() {
 		name := s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]
 		slicesOf[name] = append(slicesOf[name], s)
 	}
-	others := map[netip.Addr]bool{} // addresses that something in the simulation has, besides Pods and nodes
+	others := map[netip.Addr]bool{} // the addresses of external hosts and Services in the simulation
 	for _, x := range c.World.Externals() {
 		if x != c.internet {
 			others[x.Addr(false)], others[x.Addr(true)] = true, true
@@ -71,7 +72,7 @@ func (c *Dialler) dialServices() {
 	}
 }
 
-// addServiceLines adds a line for each port of a Service, or one for all if it has only a name.
+// addServiceLines adds a Line for each port of svc, or a single Line if svc has no address that the agents serve.
 func (c *Dialler) addServiceLines(svc *facts.Service) {
 	related := c.relatedObjects(svc)
 	why := c.withoutAddress(svc)
@@ -104,7 +105,7 @@ func (c *Dialler) addServiceLines(svc *facts.Service) {
 
 func portKey(name string, protocol corev1.Protocol) string { return name + "/" + string(protocol) }
 
-// relatedObjects returns the objects that decide where a Service leads.
+// relatedObjects returns the IDs of the objects that determine the endpoints and addresses of svc.
 func (c *Dialler) relatedObjects(svc *facts.Service) []string {
 	out := []string{svc.ID, "Endpoints " + model.Key(svc),
 		"ExternalIPPool " + svc.Annotations[serviceip.PoolAnnotation]}
@@ -120,7 +121,8 @@ func (c *Dialler) relatedObjects(svc *facts.Service) []string {
 	return out
 }
 
-// withoutAddress says what becomes of a Service that has only a name; nil if it has an address that Towtank serves.
+// withoutAddress returns the cause to report for a Service that has no address which Towtank serves: an ExternalName, a
+// headless Service, or a Service of another proxy. It returns nil for any other Service.
 func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 	const otherProxy = "service.kubernetes.io/service-proxy-name"
 	proxy, other := svc.Labels[otherProxy]
@@ -141,7 +143,8 @@ func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 	return c.withoutEndpoint(svc, &corev1.ServicePort{}, 0, "is headless, and has no endpoints")
 }
 
-// withoutEndpoint is the cause where a port of a Service leads to nobody.
+// withoutEndpoint returns the cause for a port of svc that has no usable endpoint. index is its position in spec.ports,
+// and how is the phrase that follows the Service's name in the text.
 func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, index int, how string) *facts.Cause {
 	if c.Plan != nil && c.Plan.Unknowable[model.Key(svc)] != "" && !c.selectsAny(svc) {
 		why := facts.Because(facts.Unknown, "%s has no endpoint here; %s", svc.ID, c.Plan.Unknowable[model.Key(svc)])
@@ -164,8 +167,8 @@ func (c *Dialler) selectsAny(svc *facts.Service) bool {
 		func(s *discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
 }
 
-// mismatch names the field by which a port of a Service misses endpoints that are there, or nearly; "" if there is
-// none.
+// mismatch explains why a port of svc has no endpoints although suitable Pods or endpoints exist: a port name or
+// protocol differs, or a workload has zero replicas. It returns "" if it finds no such reason.
 func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index int) string {
 	for _, s := range svc.Slices {
 		i := slices.IndexFunc(s.Endpoints, facts.Usable)
@@ -214,6 +217,7 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 	return ""
 }
 
+// findEndpoints fills in the endpoints of sp from sets. others has the simulated addresses that are not Pods or nodes.
 func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, others map[netip.Addr]bool) {
 	sp.At = map[netip.AddrPort]*model.Pod{}
 	sp.On = map[string]bool{}
@@ -258,7 +262,8 @@ func (c *Dialler) onUnknownNode(p *model.Pod) *facts.Cause {
 	return why
 }
 
-// familyOption returns the option by which a probe dials an address that is not the first of its target.
+// familyOption returns "v4" or "v6" if a probe needs that option to dial ip, because the first of all, the addresses of
+// the target, is in the other family. Otherwise it returns "".
 func familyOption(ip netip.Addr, all []netip.Addr) string {
 	if len(all) == 0 || all[0].Is6() == ip.Is6() {
 		return ""
@@ -266,6 +271,7 @@ func familyOption(ip netip.Addr, all []netip.Addr) string {
 	return map[bool]string{false: "v4", true: "v6"}[ip.Is6()]
 }
 
+// servicePortLine returns the Line of sp, with the outcomes of all clients inside and outside the cluster.
 func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *facts.Line {
 	to := sp.Target(lang.AddrService)
 	port := policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
@@ -311,7 +317,8 @@ func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *fact
 	return l
 }
 
-// dialService dials each endpoint that a node leads a connection to. The attempt has no branch yet.
+// dialService dials sp through node, and returns the outcome over all endpoints that the node can choose. a is a
+// template with the client, flow and probe, but without a result.
 func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *facts.Outcome {
 	if sp.Foreign != nil && sp.Within == 0 && !c.Facts.HasPolicies {
 		return facts.Only(sp.Foreign)
@@ -328,7 +335,8 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 	for _, b := range branches {
 		p, isEndpoint := sp.At[b.At]
 		p = cmp.Or(p, c.Cluster.PodAt[b.At.Addr()])
-		// Simulated nodes have a port of their own, for scenarios, as have Pods that declare none.
+		// A simulated node listens on a port for scenarios, which does not count as an answer unless a hostNetwork Pod
+		// declares it.
 		answered := b.Verdict == sim.OK &&
 			(c.Plan == nil || c.Cluster.NodeNameAt[b.At.Addr()] == "" ||
 				c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}])
@@ -357,7 +365,8 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		case answered:
 		case p != nil && b.Verdict != sim.Drop:
 			why = c.closedPortCause(sp, p, b.At.Port(), isEndpoint)
-			if len(branches) > 1 && probe.From.Kind == lang.AddrPod { // no probe of the Service is sure to come there
+			// a probe of the Service might reach another endpoint
+			if len(branches) > 1 && probe.From.Kind == lang.AddrPod {
 				shown = lang.Probe{From: probe.From, To: podTarget(p.Address, b.At.Port(), sp.Port.Protocol),
 					Flow: lang.FlowOptions{Family: familyOption(f.To, p.Addresses)}}
 			}
@@ -395,7 +404,8 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 	return o
 }
 
-// closedPortCause is the cause where a Service leads to a port of a Pod at which nobody listens. It names the field to change.
+// closedPortCause returns the cause for a connection that sp forwards to a port of p on which no process listens. Its
+// text names the field to change.
 func (c *Dialler) closedPortCause(sp *facts.ServicePort, p *model.Pod, port uint16, isEndpoint bool) *facts.Cause {
 	return &facts.Cause{Verdict: facts.Unreached, Key: fmt.Sprint(sp.ID, sp.Index, " closed at ", p.Of.ID),
 		Subject: p.Key,
@@ -433,7 +443,8 @@ func (c *Dialler) closedPortCause(sp *facts.ServicePort, p *model.Pod, port uint
 		}}
 }
 
-// causeIfAllowed returns why an endpoint would not answer if policies let a connection through, or nil.
+// causeIfAllowed returns the reason why the endpoint d would not answer even if policies allowed the connection, or
+// nil.
 func (c *Dialler) causeIfAllowed(sp *facts.ServicePort, d model.Destination) *facts.Cause {
 	switch p := d.Pod; {
 	case p == nil:

@@ -12,7 +12,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// MoveIn starts the assumed Pods, on the nodes that have the fewest.
+// MoveIn starts the assumed Pods in the simulation, each on the node with the fewest Pods, and rebuilds the model. It
+// creates their namespaces if necessary.
 func (c *Dialler) MoveIn(pods ...*model.Neighbour) {
 	count := map[string]int{}
 	for _, p := range c.Cluster.EveryPod {
@@ -45,11 +46,12 @@ func (c *Dialler) MoveIn(pods ...*model.Neighbour) {
 	}
 }
 
-// Do adds a step to the scenario that built the cluster.
+// Do runs step in the simulation, and appends it to c.Facts.Setup. The first error is kept in c.Err.
 func (c *Dialler) Do(step lang.Step, files ...lang.Manifest) {
 	var err error
 	if host, ok := step.(lang.Host); ok && c.World.Node(host.Node.Name) != nil {
-		// The runner would read the whole node before and after, for audits that never come here.
+		// Bypass the runner, which would read the whole node before and after the step, for audits that are not run
+		// here.
 		_, err = c.World.Node(host.Node.Name).Netns().Exec(host.Text)
 	} else {
 		err = c.live.Do(lang.Line{Step: step}, files...)
@@ -58,7 +60,7 @@ func (c *Dialler) Do(step lang.Step, files ...lang.Manifest) {
 	c.Facts.Setup = append(c.Facts.Setup, step)
 }
 
-// Apply adds a file with some objects to the scenario, and lets the cluster settle.
+// Apply applies objects to the simulation as a manifest file with the given name, and waits for the cluster to settle.
 func (c *Dialler) Apply(name string, objects ...any) {
 	file := lang.Manifest{Name: name}
 	for _, o := range objects {

@@ -16,8 +16,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// Survey finds the facts of some clusters, the newest first. All get the same neighbours, and are dialled at the same
-// addresses and ports. It adds the rules of host ports to their nodes.
+// Survey tests all connections in each of clusters, and fills in their Facts. The newest cluster must come first. All
+// get the same assumed Pods, and are dialled at the same addresses and ports, so that their facts can be compared.
 func Survey(clusters ...*Dialler) error {
 	if len(clusters) == 2 {
 		pairBarePods(clusters[0], clusters[1])
@@ -90,7 +90,7 @@ func Survey(clusters ...*Dialler) error {
 			return c.Err
 		}
 	}
-	// A client that is no Pod is never gone, so the newest cluster has those of all.
+	// A client that is not a workload exists regardless of the input, so the newest cluster gets those of all clusters.
 	for _, c := range clusters[1:] {
 		for _, old := range c.Facts.Clients {
 			if same := *old; old.Workload == nil && first.Facts.ClientByID[old.ID] == nil {
@@ -101,24 +101,28 @@ func Survey(clusters ...*Dialler) error {
 	return nil
 }
 
-// surveyScope is what the policies of all clusters name, so that each is dialled alike. The maps are by a workload's name.
+// surveyScope collects the ports, networks and names that the policies of all compared clusters mention, so that each
+// cluster is tested with the same ones. The maps are keyed by Workload.Name.
 type surveyScope struct {
-	// hasPolicies is set if there are any, and egress if connections that leave are worth telling apart.
+	// hasPolicies is set if any cluster has policies. testsEgress is set if outside destinations are tested region by
+	// region.
 	hasPolicies, testsEgress bool
-	// singlePods is set if a policy selects Pods of a StatefulSet one by one.
+	// singlePods is set if a policy selects individual Pods of a StatefulSet.
 	singlePods bool
-	// namedPorts are those that rules name, and declared those that the Pods do.
+	// namedPorts are the ports that rules and expectations name. declaredPorts are the ports that the Pods declare.
 	namedPorts, declaredPorts map[string][]policy.PortRange
-	// networks are those that ingress rules name, and by the ID of a Service those that its load balancer admits.
+	// networks has the networks that ingress rules name. Under the ID of a Service, it has its
+	// loadBalancerSourceRanges.
 	networks map[string][]netip.Prefix
 	domains  []*names.Domain
-	// everyPort is set if the lines of a workload must cover all its ports. ruled then has the ports of all rules that
-	// may apply to it.
+	// everyPort is set if the Lines of a workload must cover all its ports. rulePorts then has the ports of all rules
+	// that may apply to the workload.
 	everyPort bool
 	rulePorts map[string][]policy.PortRange
 	absent    model.AbsentPods
 }
 
+// extendScope adds the ports and networks that matter for the workloads of c to scope.
 func (c *Dialler) extendScope(scope *surveyScope) {
 	scope.singlePods = scope.singlePods || c.Cluster.SinglePods
 	for _, w := range c.Cluster.Workloads {
@@ -155,8 +159,8 @@ func (c *Dialler) extendScope(scope *surveyScope) {
 	}
 }
 
-// portsByAddress returns the ports of the egress rules that may match an address of a Pod. It skips the rules that were
-// seen, and marks the others.
+// portsByAddress returns the ports of the egress rules that may match p by one of its addresses. It skips the rules in
+// seen, and adds the matching rules to seen.
 func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.ExitRule]bool) (out []policy.PortRange) {
 	for _, ip := range p.Addresses {
 		peer := c.Cluster.Real(model.End{Addr: ip, Pod: p})
@@ -169,7 +173,7 @@ func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.ExitRule]bool) (o
 	return out
 }
 
-// findFacts dials every target.
+// findFacts tests every target from every client, and fills in c.Facts.
 func (c *Dialler) findFacts() {
 	c.Facts.ClientByID = map[string]*model.Client{}
 	c.Facts.ByID = map[string]*facts.Line{}
@@ -224,7 +228,8 @@ func (c *Dialler) findFacts() {
 	c.noteOnlyIPv4()
 }
 
-// pairBarePods has two clusters group their Pods without an owner alike.
+// pairBarePods makes a and b group their Pods without an owner into the same workloads, by giving each the Pod labels
+// of the other.
 func pairBarePods(a, b *Dialler) {
 	labelsOf := func(c *Dialler) map[string]labels.Set {
 		out := map[string]labels.Set{}
@@ -242,7 +247,8 @@ func pairBarePods(a, b *Dialler) {
 	}
 }
 
-// findNeeds finds the lines of the Services and hosts that containers are configured to dial.
+// findNeeds fills in c.Facts.Needs with the Services and hosts that containers are configured to dial, and marks those
+// clients in the matching Lines.
 func (c *Dialler) findNeeds() {
 	if c.Plan == nil {
 		return
@@ -271,7 +277,7 @@ func (c *Dialler) findNeeds() {
 	}
 }
 
-// noteOnlyIPv4 notes that IPv6 was not tested, if a policy denies all of IPv4 and leaves IPv6 open.
+// noteOnlyIPv4 adds a note to the assumptions if the cluster has no IPv6, and a policy denies 0.0.0.0/0 but not ::/0.
 func (c *Dialler) noteOnlyIPv4() {
 	var ids []string
 	for _, p := range c.Cluster.Enforced {

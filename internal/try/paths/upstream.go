@@ -13,15 +13,17 @@ import (
 	"towtank/sim/packet"
 )
 
-// The simulated DNS knows every name, and its answers are short. This file checks what a real one needs besides.
+// The simulated DNS knows every name, and its answers are short. This file checks what a real DNS server also needs:
+// access to upstream servers, and queries over TCP.
 
 var dnsOverTLS = policy.Port(853, corev1.ProtocolTCP)
 
-// checkUpstream returns a doubt if policies keep a Pod of the cluster's DNS from every server outside the cluster, or
-// else nil. If they leave it only some networks, it notes the assumption that its upstream server is there.
+// checkUpstream returns a doubt if policies keep one of servers, the DNS Pods, from reaching any upstream server
+// outside the cluster, and otherwise nil. If they allow only some networks, it records the assumption that the upstream
+// server is in one of them.
 func (c *Dialler) checkUpstream(servers []*model.Pod) *facts.Cause {
 	servers = slices.DeleteFunc(servers, func(p *model.Pod) bool { return !c.Cluster.Restricted.Has(p.Index) })
-	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache asks the upstream servers itself
+	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache queries the upstream servers itself
 		return nil
 	}
 	rules := [2][]*policy.Rule{policy.Egress: c.Cluster.Rules(policy.Egress)}

@@ -2,17 +2,18 @@ package policy
 
 import corev1 "k8s.io/api/core/v1"
 
-// Access is what the policies of one direction allow between two ends.
+// Access is the result of Evaluate: the ports that the policies of one direction allow between a Pod and a peer.
 type Access struct {
-	// Possible contains Certain. For the ports between them, the input does not decide the answer.
+	// Certain are the ports that are definitely allowed. Possible also has the ports for which the input does not
+	// decide the answer.
 	Certain, Possible PortSet
-	// Translated is Possible as it would be without the Foreign policies.
+	// Translated is the value that Possible would have without the untranslated (Foreign) policies.
 	Translated PortSet
 	// Reasons are in the order of evaluation.
 	Reasons []Reason
 }
 
-// Reason is a rule that matches, or may match, some ports that no earlier rule has decided.
+// Reason records that a rule matches, or may match, ports that no earlier rule has decided.
 type Reason struct {
 	Ports PortSet
 	// Rule is nil if the Namespaced policies deny the ports because none of them allows them.
@@ -20,8 +21,8 @@ type Reason struct {
 	Match Match
 }
 
-// Why returns the first rule that may match a port, and the reason that decides the port if no such rule matches.
-// Both are nil if no policy has a say.
+// Why explains the verdict for one port. decisive is the first reason that certainly allows or denies it, and open is
+// the first rule before that which may or may not match. Both are nil if no policy applies to the port.
 func (a Access) Why(number uint16, protocol corev1.Protocol) (open *Rule, decisive *Reason) {
 	for i, r := range a.Reasons {
 		switch {
@@ -35,8 +36,8 @@ func (a Access) Why(number uint16, protocol corev1.Protocol) (open *Rule, decisi
 	return open, nil
 }
 
-// Evaluate returns the ports on which the policies of a Pod let it accept connections from a peer, or connect to it.
-// A subject that is nil has no policies.
+// Evaluate returns the ports on which the policies of subject allow connections from peer (Ingress) or to peer
+// (Egress). A nil subject has no policies, so all ports are allowed.
 func Evaluate(d Direction, subject *Pod, peer Endpoint) Access {
 	if subject == nil || len(subject.Policies[d]) == 0 {
 		return Access{Certain: AllPorts, Possible: AllPorts, Translated: AllPorts}
@@ -46,11 +47,12 @@ func Evaluate(d Direction, subject *Pod, peer Endpoint) Access {
 		server = peer.Pod
 	}
 	var a Access
-	// A port is in each of these sets if it is there for some address of the peer, and some order of the policies.
+	// A port is in one of these sets if that holds for at least one possible address of the peer and one possible order
+	// of the policies.
 	var allowed, denied, passed PortSet
 	undecided := AllPorts
 	policies := subject.Policies[d]
-	var start PortSet // what is undecided before the policies of one priority, any of which may come first
+	var start PortSet // the ports undecided before the policies of one priority, any of which may come first
 	isolated := false
 	for i, p := range policies {
 		if i == 0 || policies[i-1].Tier != p.Tier || policies[i-1].Priority != p.Priority {

@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// bound lies just before an address, or with after, just after the last address of a family.
+// bound is a boundary of an address range. It lies just before addr or, if after is set, just after addr, which is
+// needed for the last address of a family.
 type bound struct {
 	addr  netip.Addr
 	after bool
@@ -25,7 +26,7 @@ func (b bound) compare(c bound) int {
 // AddrSet is a set of IPv4 and IPv6 addresses. The zero value is empty.
 type AddrSet struct{ spans spans[bound] }
 
-// AddrsOf returns the addresses of some networks.
+// AddrsOf returns the set of all addresses in networks.
 func AddrsOf(networks ...netip.Prefix) AddrSet {
 	list := make([]spans[bound], len(networks))
 	for i, p := range networks {
@@ -39,23 +40,23 @@ func AddrsOf(networks ...netip.Prefix) AddrSet {
 	return AddrSet{unionOf(list)}
 }
 
-// Contains reports whether the set has an address.
+// Contains reports whether a is in s.
 func (s AddrSet) Contains(a netip.Addr) bool { return s.spans.contains(bound{addr: a}) }
 
 // IsEmpty reports whether the set has no address.
 func (s AddrSet) IsEmpty() bool { return len(s.spans) == 0 }
 
-// Union returns the addresses of both sets.
+// Union returns the addresses that are in s or in t.
 func (s AddrSet) Union(t AddrSet) AddrSet { return AddrSet{s.spans.union(t.spans)} }
 
 // Intersect returns the addresses that are in both sets.
 func (s AddrSet) Intersect(t AddrSet) AddrSet { return AddrSet{s.spans.intersect(t.spans)} }
 
-// Subtract returns the addresses that are not in t.
+// Subtract returns the addresses of s that are not in t.
 func (s AddrSet) Subtract(t AddrSet) AddrSet { return AddrSet{s.spans.subtract(t.spans)} }
 
-// Pick returns the first address of the set from start on, or else its first address. It is invalid if the set is
-// empty.
+// Pick returns the lowest address of s that is not below start or, if there is none, the lowest address of s. It
+// returns the zero Addr if s is empty.
 func (s AddrSet) Pick(start netip.Addr) netip.Addr {
 	if s.Contains(start) {
 		return start
@@ -67,7 +68,7 @@ func (s AddrSet) Pick(start netip.Addr) netip.Addr {
 	return s.spans[i%len(s.spans)].addr
 }
 
-// Prefixes parses networks, and skips the texts that are none.
+// Prefixes parses texts as CIDRs, clears their host bits, and skips invalid texts.
 func Prefixes(texts ...string) (out []netip.Prefix) {
 	for _, text := range texts {
 		if p, err := netip.ParsePrefix(text); err == nil {
@@ -77,7 +78,7 @@ func Prefixes(texts ...string) (out []netip.Prefix) {
 	return out
 }
 
-// Host returns the network that has only one address.
+// Host returns the /32 or /128 prefix of a.
 func Host(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 // Within reports whether outer has every address of inner.
@@ -93,26 +94,27 @@ func Family(a netip.Addr) int {
 	return 0
 }
 
-// Everywhere has all addresses, by family.
+// Everywhere has 0.0.0.0/0 and ::/0, indexed by Family.
 var Everywhere = Prefixes("0.0.0.0/0", "::/0")
 
-// Block is a network without some parts of it.
+// Block is a CIDR with exceptions, like the ipBlock of a NetworkPolicy.
 type Block struct {
 	CIDR   netip.Prefix
 	Except []netip.Prefix
 }
 
-// Networks is the addresses that any of some blocks has. The zero value is empty.
+// Networks is the union of the addresses of several blocks. The zero value is empty.
 type Networks struct {
 	Blocks []Block
-	// coarse ignores the prefixes that are too small for the Pod network of a cluster.
+	// exact has the addresses of Blocks. coarse ignores the prefixes that are too small to be the Pod network of a
+	// cluster.
 	exact, coarse AddrSet
 }
 
-// minHostPrefixLen is, by family, the length of the widest prefix that is assumed to name machines and not a Pod network.
+// minHostPrefixLen is, by family, the shortest prefix length that is assumed to name machines and not a Pod network.
 var minHostPrefixLen = [2]int{21, 64}
 
-// NetworksOf returns the addresses of some blocks.
+// NetworksOf returns the union of blocks.
 func NetworksOf(blocks ...Block) Networks {
 	var exact, coarse []spans[bound]
 	isNarrow := func(p netip.Prefix) bool { return p.Bits() >= minHostPrefixLen[Family(p.Addr())] }
@@ -129,10 +131,10 @@ func NetworksOf(blocks ...Block) Networks {
 // IsEmpty reports whether there is no block.
 func (n Networks) IsEmpty() bool { return len(n.Blocks) == 0 }
 
-// Contains reports whether a block has an address.
+// Contains reports whether a is in one of the blocks, and not in its exceptions.
 func (n Networks) Contains(a netip.Addr) bool { return n.exact.Contains(a) }
 
-// Prefixes returns all networks that the blocks name, except those that have every address.
+// Prefixes returns the CIDRs and exceptions of all blocks, except the CIDRs 0.0.0.0/0 and ::/0.
 func (n Networks) Prefixes() (out []netip.Prefix) {
 	for _, b := range n.Blocks {
 		out = append(out, b.Except...)
@@ -143,17 +145,18 @@ func (n Networks) Prefixes() (out []netip.Prefix) {
 	return out
 }
 
-// Address is what is known of the address of one end of a connection.
+// Address describes the possible IP addresses of one end of a connection, whose real address may be unknown.
 type Address struct {
-	// In has the addresses that it is assumed to have one of.
+	// In is the set that is assumed to contain the address.
 	In AddrSet
-	// Coarse is set if In is only a guess at a whole network. Blocks that name a few machines are then ignored.
+	// Coarse is set if In is only a guess at a whole network. Blocks that name only a few machines are then ignored.
 	Coarse bool
-	// Beyond has more addresses that it may have. A rule need not cover them to match for certain.
+	// Beyond has further, less likely addresses. A rule that covers some of them may match, but a rule need not cover
+	// them to match for certain.
 	Beyond AddrSet
 }
 
-// Exactly returns a known address. No network matches one that is invalid.
+// Exactly returns an Address that is known to be a. If a is invalid, no network matches the result.
 func Exactly(a netip.Addr) Address {
 	if !a.IsValid() {
 		return Address{}
@@ -161,17 +164,18 @@ func Exactly(a netip.Addr) Address {
 	return Address{In: AddrsOf(Host(a))}
 }
 
-// Match says whether a condition is true.
+// Match is a three-valued truth value: No, Maybe or Yes.
 type Match int
 
-// The answers, in an order in which max is "or".
+// The values are ordered so that max is the logical "or".
 const (
 	No Match = iota
 	Maybe
 	Yes
 )
 
-// Match says whether the networks have an address.
+// Match returns Yes if n contains all of a.In, Maybe if it contains only some possible addresses of a, and otherwise
+// No.
 func (n Networks) Match(a Address) Match {
 	have := n.exact
 	if a.Coarse {

@@ -16,8 +16,9 @@ import (
 // orderOfNetworkPolicies is the order that Calico gives to the NetworkPolicies of Kubernetes.
 const orderOfNetworkPolicies = 1000
 
-// OfCalico translates the spec of a Calico policy in the default tier, given as JSON, for the directions that it
-// restricts. It returns a policy for each alternative of the selector, or nil if the policy is not understood.
+// OfCalico translates data, the JSON spec of a Calico policy in the default tier, for the directions that are set in
+// restricts. It returns one policy for each "||" alternative of the selector, or nil if the policy cannot be
+// translated.
 func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 	var spec struct {
 		Selector, NamespaceSelector, Tier string
@@ -43,7 +44,8 @@ func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 				switch action, known := map[string]Action{"Allow": Allow, "Deny": Deny}[given.Action]; {
 				case !restricts[d]:
 				case given.Action == "Log":
-					p.addComputed(Direction(d), Deny, &Rule{}, nil) // it matches nobody, and keeps the rules' numbers
+					// matches nothing, but keeps the numbering of the rules
+					p.addComputed(Direction(d), Deny, &Rule{}, nil)
 				case !known:
 					return nil
 				default:
@@ -56,7 +58,8 @@ func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 	return out
 }
 
-// calicoRule returns nil for a rule that is not understood.
+// calicoRule translates the JSON of one Calico rule into a Rule and its networks. It returns nil if the rule cannot be
+// translated.
 func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	type service struct{ Namespace, Name string }
 	var given struct {
@@ -113,7 +116,8 @@ func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	return r, blocks
 }
 
-// calicoSelectors returns the alternatives of two selectors that must both match, or nil if they are not understood.
+// calicoSelectors combines the Calico selector expressions pods and namespaces, which must both match, into a list of
+// alternative Selectors. It returns nil if they cannot be translated, or if there are more than 64 alternatives.
 func (o Origin) calicoSelectors(namespace, pods, namespaces string) (out []*Selector) {
 	const maxSelectors = 64
 	for _, ofPod := range calicoTerms(pods, false) {
@@ -128,7 +132,8 @@ func (o Origin) calicoSelectors(namespace, pods, namespaces string) (out []*Sele
 	return out
 }
 
-// CalicoMaySelect returns a function that reports whether the selectors of a Calico policy may match a Pod.
+// CalicoMaySelect returns a function that reports whether the Calico selector expressions pods and namespaces may both
+// match a Pod. An expression that cannot be translated is treated as matching.
 func CalicoMaySelect(o Origin, pods, namespaces string) func(*Pod) bool {
 	each := [][]*Selector{o.calicoSelectors("", pods, ""), o.calicoSelectors("", "", namespaces)}
 	return func(p *Pod) bool {
@@ -151,8 +156,8 @@ var (
 		`^` + calicoKey + `\s+(in|not\s+in)\s*\{\s*(` + calicoValue + `(?:\s*,\s*` + calicoValue + `)*)\s*\}$`)
 )
 
-// calicoTerms understands all, has, ==, !=, in and not in, joined by && and || without parentheses. It returns the
-// terms of each alternative, or nil.
+// calicoTerms parses a Calico selector expression, and returns the terms of each "||" alternative. It supports all,
+// has, ==, !=, in and not in, joined by && and || without parentheses, and returns nil for anything else.
 func calicoTerms(text string, ofNamespace bool) (out [][]labelTerm) {
 	for alternative := range strings.SplitSeq(cmp.Or(text, "all()"), "||") {
 		var all []labelTerm
@@ -179,12 +184,13 @@ func calicoTerms(text string, ofNamespace bool) (out [][]labelTerm) {
 	return out
 }
 
-// IsCalicoSelectorUnderstood reports whether a selector for Pods, or for namespaces, can be translated.
+// IsCalicoSelectorUnderstood reports whether the Calico selector expression text can be translated. ofNamespace is true
+// for a namespaceSelector.
 func IsCalicoSelectorUnderstood(text string, ofNamespace bool) bool {
 	return calicoTerms(text, ofNamespace) != nil
 }
 
-// calicoTerm returns the zero value for a text that is not understood.
+// calicoTerm parses a single condition of a Calico selector. It returns the zero value if text is not supported.
 func calicoTerm(text string) (t labelTerm) {
 	if m := calicoHas.FindStringSubmatch(text); m != nil && m[1] == "!" {
 		return labelTerm{key: m[2], op: selection.DoesNotExist}

@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 )
 
-// OfCilium translates the spec of a Cilium policy, given as JSON. It returns nil if it is not known which Pods the
-// policy isolates. The rules that deny become a second policy, which comes before all that allow.
+// OfCilium translates data, the JSON spec of a Cilium policy. The deny rules become a separate policy, which is
+// evaluated before all allow rules. OfCilium returns nil if it cannot tell which Pods the policy isolates.
 func OfCilium(o Origin, data []byte) []*Policy {
 	var spec struct {
 		EndpointSelector                         *metav1.LabelSelector
@@ -63,8 +63,8 @@ func OfCilium(o Origin, data []byte) []*Policy {
 	return out
 }
 
-// affectsOtherRules reports whether a rule restricts the other rules, or has several kinds of peer, for which Cilium
-// rejects the whole policy.
+// affectsOtherRules reports whether a Cilium rule has effects beyond itself: fromRequires and toRequires restrict the
+// other rules, and several kinds of peer in one rule make Cilium reject the whole policy.
 func affectsOtherRules(rule []byte) bool {
 	var fields map[string]any
 	_ = json.Unmarshal(rule, &fields) // ciliumRule does not understand such a rule either
@@ -81,7 +81,8 @@ var operators = map[metav1.LabelSelectorOperator]selection.Operator{
 	"In": selection.In, "NotIn": selection.NotIn, "Exists": selection.Exists, "DoesNotExist": selection.DoesNotExist,
 }
 
-// ciliumSelector is limited to the namespace of the policy, unless it mentions namespaces.
+// ciliumSelector translates a Cilium endpoint selector. The result is limited to the namespace of the policy, unless s
+// has a condition on namespaces. It is nil if s cannot be translated.
 func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
 	var terms []labelTerm
 	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
@@ -116,7 +117,8 @@ func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
 var ciliumLabel = regexp.MustCompile(
 	`^(io\.cilium|io\.kubernetes|k8s|any|reserved|annotation)\.|^(\w*beta\.|topology\.)?kubernetes\.io`)
 
-// ciliumRule returns nil for a rule that is not understood.
+// ciliumRule translates the JSON of one Cilium rule into a Rule and its networks. It returns nil if the rule cannot be
+// translated.
 func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	var fields map[string]json.RawMessage
 	r = &Rule{skipsPods: true}
@@ -173,7 +175,8 @@ func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	return r, blocks
 }
 
-// addEntity adds an entity to the peers of a rule, or returns its networks.
+// addEntity adds a Cilium entity, such as "cluster" or "host", to the peers of r. For "world" it returns the networks
+// to add instead.
 func (o Origin) addEntity(r *Rule, entity string) []netip.Prefix {
 	r.matchesProxy = r.matchesProxy || entity == "ingress" || entity == "cluster"
 	switch entity {
@@ -196,7 +199,8 @@ func (o Origin) addEntity(r *Rule, entity string) []netip.Prefix {
 	return nil
 }
 
-// addCiliumPorts reads toPorts, and reports whether it is understood.
+// addCiliumPorts adds the ports in data, the JSON of a toPorts field, to r. It reports whether the field could be
+// translated.
 func (r *Rule) addCiliumPorts(data []byte) bool {
 	var list []struct {
 		Ports []struct {

@@ -13,9 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// Origin describes a policy of Cilium or Calico, and its cluster.
+// Origin identifies a Cilium or Calico policy, and has the facts about its cluster that the translation needs.
 type Origin struct {
-	// Namespace is "" for a policy of the whole cluster.
+	// Namespace is "" for a cluster-wide policy.
 	ID, Namespace string
 	// UnknownLabels are the keys of labels whose real values the simulation does not have.
 	UnknownLabels []string
@@ -38,7 +38,7 @@ func (o Origin) addAPIServer(r *Rule) {
 	}
 }
 
-// decodeStrict reports whether some JSON has only the fields of a type.
+// decodeStrict decodes the JSON in data into the value into. It reports whether that succeeded without unknown fields.
 func decodeStrict(data []byte, into any) bool {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
@@ -53,7 +53,8 @@ type labelTerm struct {
 	values      []string
 }
 
-// selector returns the Pods that meet all terms in a namespace, or in any for "". It is nil if a term cannot be used.
+// selector returns a Selector for the Pods in namespace that meet all terms. An empty namespace means any namespace. It
+// returns nil if a term is invalid or uses one of o.UnknownLabels.
 func (o Origin) selector(namespace string, terms []labelTerm) *Selector {
 	namespaces := labels.NewSelector()
 	pods := labels.NewSelector()
@@ -75,7 +76,8 @@ func (o Origin) selector(namespace string, terms []labelTerm) *Selector {
 	return NewSelector("", namespaces, pods)
 }
 
-// addPorts adds a name, a number or a range to a rule, and reports whether it is valid. last may be "".
+// addPorts adds a named port, a port number or the range first to last to r, and reports whether the port and protocol
+// are valid. last may be "".
 func (r *Rule) addPorts(protocol, first, last string) bool {
 	from, err := strconv.ParseUint(first, 10, 16)
 	to, otherErr := strconv.ParseUint(cmp.Or(last, first), 10, 16)
@@ -91,12 +93,13 @@ func (r *Rule) addPorts(protocol, first, last string) bool {
 
 var protocolsWithPorts = []string{"TCP", "UDP", "SCTP"}
 
-// addComputed adds a rule. One that is nil is not understood, and may match any connection.
+// addComputed appends a translated Cilium or Calico rule to p. A nil r represents a rule that could not be translated,
+// and that may therefore match any connection.
 func (p *Policy) addComputed(d Direction, action Action, r *Rule, blocks []Block) {
 	if r == nil {
 		r = &Rule{MayMatch: Anybody}
 	}
-	// Whether a client outside keeps its address or gets that of a node differs between plugins.
+	// Network plugins differ in whether an outside client keeps its address or is masqueraded to a node's address.
 	if d == Ingress && (blocks != nil || r.MayMatch > Nobody) {
 		r.dependsOnMasquerade = r.MayMatch < NonPods
 		r.MayMatch = max(r.MayMatch, NonPods)

@@ -1,5 +1,5 @@
-// Package policy computes what network policies allow, as sets of ports. It sends no packet, so an answer covers every
-// port, and it can be about a Pod that does not exist or an address that is not known.
+// Package policy computes what network policies allow, as sets of ports. It sends no packets, so a result covers every
+// port, and it works for a Pod that does not exist or an address that is not known. Start with Evaluate.
 //
 //	NetworkPolicy, ClusterNetworkPolicy ─▶ translate.go ─▶ []*Policy ─▶ Evaluate(subject, peer) ─▶ Access
 //
@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// Direction is as the Pod sees it that a policy selects.
+// Direction is ingress or egress, from the point of view of the Pod that a policy selects.
 type Direction int
 
 // The directions.
@@ -49,28 +49,30 @@ const (
 	Pass // skips the rest of the tier
 )
 
-// Policy is a policy of any API.
+// Policy is the common form into which NetworkPolicies, ClusterNetworkPolicies, and Cilium and Calico policies are
+// translated.
 type Policy struct {
-	// ID is as in "NetworkPolicy shop/db".
+	// ID is the kind and the name, such as "NetworkPolicy shop/db".
 	ID, Name string
 	Tier     Tier
 	Priority int32
 	// Computed is set for a policy of Cilium or Calico, which no simulated switch enforces. It is in the Namespaced
 	// tier, may have any priority and Deny rules, and may select Pods of several namespaces.
 	Computed bool
-	// Subject is nil for a Foreign policy.
+	// Subject selects the Pods to which the policy applies. It is nil for a Foreign policy.
 	Subject *Selector
-	// Restricts says by direction whether the policy may deny connections.
+	// Restricts is indexed by Direction, and is true if the policy may deny connections in that direction.
 	Restricts [2]bool
 	Rules     [2][]*Rule
-	// noDefaultDeny is set by direction if Cilium's enableDefaultDeny is false.
+	// noDefaultDeny is indexed by Direction, and is true if Cilium's enableDefaultDeny is false.
 	noDefaultDeny [2]bool
 }
 
-// IsNetworkPolicy reports whether the policy is for one namespace, and only has rules that allow.
+// IsNetworkPolicy reports whether p is a Kubernetes NetworkPolicy, which applies to one namespace and has only allow
+// rules.
 func (p *Policy) IsNetworkPolicy() bool { return p.Tier == Namespaced && !p.Computed }
 
-// Isolates reports whether the policy denies the connections of a direction that no rule of its tier allows.
+// Isolates reports whether p denies by default in direction d, so that a connection needs an allow rule of its tier.
 func (p *Policy) Isolates(d Direction) bool {
 	return p.Tier == Namespaced && p.Restricts[d] && !p.noDefaultDeny[d]
 }
@@ -80,9 +82,10 @@ func Compare(a, b *Policy) int {
 	return cmp.Or(cmp.Compare(a.Tier, b.Tier), cmp.Compare(a.Priority, b.Priority), strings.Compare(a.Name, b.Name))
 }
 
-// Rule matches any of its peers on any of its ports.
+// Rule is an ingress or egress rule. It matches a connection that has one of its peers and one of its ports.
 type Rule struct {
-	// Policy has the rule at Index. It is nil for a rule that only says what to test.
+	// Policy contains the rule, at position Index of its direction. It is nil for a rule that only lists networks,
+	// names or ports to test.
 	Policy *Policy
 	Index  int
 	Action Action
@@ -93,13 +96,16 @@ type Rule struct {
 	Nodes     []labels.Selector
 	Domains   []string // in lower case, without a final dot
 
-	// The next fields are for computed policies. MayMatch says which other peers the rule may match. APIServer is set
-	// if it names that, and Conditional if it has further conditions that are not translated.
+	// The next fields are for Cilium and Calico policies. MayMatch is the kind of further peers that the rule may or
+	// may not match. APIServer is set if the rule names the API server, and Conditional if it has conditions that are
+	// not translated.
 	MayMatch               Peers
 	APIServer, Conditional bool
-	// skipsPods is set if its networks match no Pod, and proxy if it matches Cilium's proxy for routes.
+	// skipsPods is set if the networks of the rule never match Pods. matchesProxy is set if the rule matches Cilium's
+	// ingress proxy.
 	skipsPods, matchesProxy bool
-	// dependsOnMasquerade is set if it may match a client outside only because a node may replace its address.
+	// dependsOnMasquerade is set if the rule may match an outside client only because a node may masquerade that
+	// client.
 	dependsOnMasquerade bool
 
 	// Ports is empty if the rule matches all ports.
@@ -109,7 +115,7 @@ type Rule struct {
 	named    []PortRange
 }
 
-// Peers is a kind of peers. Each kind includes the ones before it.
+// Peers is a broad category of peers. Each category includes the ones before it.
 type Peers int
 
 // The kinds.
@@ -120,6 +126,7 @@ const (
 	Anybody
 )
 
+// kind returns the narrowest category of Peers that includes e.
 func (e Endpoint) kind() Peers {
 	switch {
 	case e.Pod != nil, e.IsProxy: // only a peer that is not understood may match these
@@ -130,7 +137,7 @@ func (e Endpoint) kind() Peers {
 	return NonPods
 }
 
-// HasDomain reports whether the rule has an entry for a domain name.
+// HasDomain reports whether one of the domain names of r, which may have wildcards, matches name.
 func (r *Rule) HasDomain(name string) bool {
 	return slices.ContainsFunc(r.Domains, func(entry string) bool { return DomainMatches(entry, name) })
 }
@@ -144,7 +151,8 @@ func DomainMatches(entry, name string) bool {
 	return entry == name
 }
 
-// PortsAt returns the ports of a server that the rule matches. The server is nil if it is no Pod.
+// PortsAt returns the ports that r matches, with named ports resolved against server. server is nil if the destination
+// is not a Pod.
 func (r *Rule) PortsAt(server *Pod) PortSet {
 	if len(r.Ports) == 0 {
 		return AllPorts
@@ -163,22 +171,24 @@ func (r *Rule) PortsAt(server *Pod) PortSet {
 	return ports
 }
 
-// HasPort reports whether the rule matches a port of a server, which is nil if it is no Pod.
+// HasPort reports whether r matches a port of server. server is nil if the destination is not a Pod.
 func (r *Rule) HasPort(number uint16, protocol corev1.Protocol, server *Pod) bool {
 	return r.PortsAt(server).Has(number, protocol)
 }
 
-// Pod is a Pod as policies see it. They do not see Pods that use the network of their node.
+// Pod has the properties of a Pod that policies depend on. hostNetwork Pods have no such value, because policies do not
+// select them.
 type Pod struct {
 	Namespace               string
 	NamespaceLabels, Labels labels.Set
 	// Ports have both a number and a name.
 	Ports []PortRange
-	// Policies select the Pod and restrict the direction. They are in the order of Compare.
+	// Policies has, by Direction, the policies that select the Pod and restrict that direction, in the order of
+	// Compare.
 	Policies [2][]*Policy
 }
 
-// Add notes that a policy selects the Pod. Policies must be added in the order of Compare.
+// Add records that policy selects p. Policies must be added in the order of Compare.
 func (p *Pod) Add(policy *Policy) {
 	for d, restricts := range policy.Restricts {
 		if restricts {
@@ -187,23 +197,24 @@ func (p *Pod) Add(policy *Policy) {
 	}
 }
 
-// Endpoint is the peer of a connection.
+// Endpoint is the peer of a connection: the other end, as seen by the policies of a Pod.
 type Endpoint struct {
-	// Pod is nil if it is no Pod.
+	// Pod is nil if the peer is not a Pod.
 	Pod     *Pod
 	Address Address
-	// Node has the labels of the node whose address it is. MayBeNode is set if it may be that of any node.
+	// Node has the labels of the node that owns the address, if any. MayBeNode is set if the address may belong to any
+	// node.
 	Node      labels.Set
 	MayBeNode bool
-	// Names are those for which the client has received the address from DNS.
+	// Names are the domain names that the client has resolved to this address.
 	Names []string
-	// IsProxy is set for Cilium's proxy for routes, which only an entity can match.
+	// IsProxy is set for Cilium's ingress proxy, which no selector or network matches.
 	IsProxy bool
 	// KeepsAddress is set for a client outside the cluster that is certain to be seen with its own address.
 	KeepsAddress bool
 }
 
-// Matches says whether an endpoint is among the peers of the rule.
+// Matches returns whether peer is among the peers of r: Yes, No, or Maybe if the input does not decide it.
 func (r *Rule) Matches(peer Endpoint) Match {
 	if r.skipsPods && peer.Pod != nil {
 		peer.Address = Address{}

@@ -9,10 +9,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Protocols are those that have ports.
+// Protocols are the protocols that have ports.
 var Protocols = []corev1.Protocol{corev1.ProtocolTCP, corev1.ProtocolUDP, corev1.ProtocolSCTP}
 
-// PortRange is a range of ports, or the name of a port. A name without a protocol has that of the container's port.
+// PortRange is a range of ports or, if Name is set, a named port. A named port without a Protocol uses the protocol of
+// the container's port.
 type PortRange struct {
 	Protocol    corev1.Protocol
 	First, Last uint16
@@ -29,7 +30,7 @@ func (p PortRange) Has(number uint16, protocol corev1.Protocol) bool {
 	return p.Name == "" && p.Protocol == protocol && p.First <= number && number <= p.Last
 }
 
-// String writes a range as a scenario writes a port, such as 53/udp. The zero value is "".
+// String formats p in the syntax of scenarios, such as "53/udp" or "8000-8100/tcp". It returns "" for the zero value.
 func (p PortRange) String() string {
 	protocol := strings.ToLower(string(p.Protocol))
 	switch {
@@ -44,7 +45,8 @@ func (p PortRange) String() string {
 // Short is String without the protocol if that is TCP.
 func (p PortRange) Short() string { return strings.TrimSuffix(p.String(), "/tcp") }
 
-// port is the index of a protocol, followed by 16 bits for the number.
+// port encodes a protocol and a port number: the index into Protocols in the upper bits, and the number in the lower 16
+// bits.
 type port uint32
 
 func (p port) compare(q port) int { return cmp.Compare(p, q) }
@@ -65,7 +67,7 @@ type PortSet struct{ spans spans[port] }
 // AllPorts has every port, and the protocols without ports.
 var AllPorts = PortSet{spans[port]{1, 1 << 16, 1<<16 + 1, 2 << 16, 2<<16 + 1, portless + 1}}
 
-// PortsOf returns the ports of some ranges. It ignores names.
+// PortsOf returns the set of all ports in ranges. It ignores named ports.
 func PortsOf(ranges ...PortRange) PortSet {
 	var list []spans[port]
 	for _, p := range ranges {
@@ -84,20 +86,21 @@ func (s PortSet) Has(number uint16, protocol corev1.Protocol) bool {
 // IsEmpty reports whether the set has no port.
 func (s PortSet) IsEmpty() bool { return len(s.spans) == 0 }
 
-// Union returns the ports of both sets.
+// Union returns the ports that are in s or in t.
 func (s PortSet) Union(t PortSet) PortSet { return PortSet{s.spans.union(t.spans)} }
 
 // Intersect returns the ports that are in both sets.
 func (s PortSet) Intersect(t PortSet) PortSet { return PortSet{s.spans.intersect(t.spans)} }
 
-// Subtract returns the ports that are not in t.
+// Subtract returns the ports of s that are not in t.
 func (s PortSet) Subtract(t PortSet) PortSet { return PortSet{s.spans.subtract(t.spans)} }
 
-// UsualPort is where simulated Pods and hosts listen unless they are told otherwise.
+// UsualPort is the default port on which simulated Pods and hosts listen.
 const UsualPort = 8080
 
-// Partition cuts ranges at each other's ends, so that each range has all ports of a piece or none. It also returns
-// one of the ports that are in no range, or the zero value if there is none. Together these stand for every port.
+// Partition splits ranges into disjoint pieces, so that each input range contains a piece either completely or not at
+// all. other is one port that is in no range, or the zero value if there is none. Testing one port of each piece, and
+// other, therefore covers every port.
 func Partition(ranges []PortRange) (pieces []PortRange, other PortRange) {
 	named := PortsOf(ranges...)
 	cuts := slices.Clone(AllPorts.spans[:len(AllPorts.spans)-1])

@@ -19,7 +19,8 @@ type Selector struct {
 	Key string
 }
 
-// NewSelector returns a selector for one namespace, or else for the namespaces with some labels.
+// NewSelector returns a selector for the Pods that match pods, either in namespace or, if that is "", in the namespaces
+// that match namespaces.
 func NewSelector(namespace string, namespaces, pods labels.Selector) *Selector {
 	s := &Selector{namespace, namespaces, pods, namespace + "|" + pods.String()}
 	if namespaces != nil {
@@ -28,12 +29,13 @@ func NewSelector(namespace string, namespaces, pods labels.Selector) *Selector {
 	return s
 }
 
-// PodsIn selects Pods of one namespace. A nil selector selects all.
+// PodsIn returns a selector for the Pods in namespace that match pods. A nil pods matches all Pods.
 func PodsIn(namespace string, pods *metav1.LabelSelector) *Selector {
 	return NewSelector(namespace, nil, parseSelector(pods))
 }
 
-// PodsOf selects Pods of some namespaces. A nil selector selects all.
+// PodsOf returns a selector for the Pods that match pods, in the namespaces that match namespaces. A nil argument
+// matches everything.
 func PodsOf(namespaces, pods *metav1.LabelSelector) *Selector {
 	return NewSelector("", parseSelector(namespaces), parseSelector(pods))
 }
@@ -51,7 +53,7 @@ func (s *Selector) Matches(p *Pod) bool {
 	return s.InNamespace(p.Namespace, p.NamespaceLabels) && s.Pods.Matches(p.Labels)
 }
 
-// InNamespace reports whether Pods of a namespace may be selected.
+// InNamespace reports whether s applies to the namespace with the given name and the labels has.
 func (s *Selector) InNamespace(name string, has labels.Set) bool {
 	if s.Namespace != "" {
 		return s.Namespace == name
@@ -59,15 +61,15 @@ func (s *Selector) InNamespace(name string, has labels.Set) bool {
 	return s.Namespaces.Matches(has)
 }
 
-// IsPositive reports whether a requirement needs a label to be there.
+// IsPositive reports whether r can only be met if its label is present.
 func IsPositive(r labels.Requirement) bool {
 	return r.Operator() == selection.Equals || r.Operator() == selection.In || r.Operator() == selection.Exists
 }
 
-// anyValue is the value of a label for which a selector accepts any.
+// anyValue is the label value that example Pods use when a selector accepts any value.
 const anyValue = "assumed"
 
-// Satisfy returns the fewest labels that a selector matches, and reports whether it matches any.
+// Satisfy returns a minimal set of labels that s matches. It reports false if s cannot match any labels.
 func Satisfy(s labels.Selector) (labels.Set, bool) {
 	needs, _ := s.Requirements()
 	has := labels.Set{}
@@ -98,7 +100,8 @@ func Satisfy(s labels.Selector) (labels.Set, bool) {
 	return has, s.Matches(has)
 }
 
-// ByValue returns the selector narrowed to each value of each expression that lists several.
+// ByValue returns copies of s that are narrowed to a single value, one for each value of each "In" expression that
+// lists several.
 func (s *Selector) ByValue() (out []*Selector) {
 	narrowed := func(s labels.Selector) (out []labels.Selector) {
 		needs, _ := s.Requirements()
@@ -122,7 +125,7 @@ func (s *Selector) ByValue() (out []*Selector) {
 	return out
 }
 
-// requirement must get a key and values that were validated before.
+// requirement returns a label requirement. It panics unless the key and values have been validated before.
 func requirement(key string, op selection.Operator, values ...string) labels.Requirement {
 	r, _ := labels.NewRequirement(key, op, values)
 	return *r
@@ -133,8 +136,8 @@ var opposite = map[selection.Operator]selection.Operator{
 	selection.Exists: selection.DoesNotExist, selection.DoesNotExist: selection.Exists,
 }
 
-// Example returns a Pod that the selector matches, in a namespace whose name isTaken rejects. It returns nil if there
-// is none. The namespace is "" if any new name will do. The selector must be one for the labels of namespaces.
+// Example returns a Pod that s matches, in a namespace for which isTaken returns false, or nil if there is none. The
+// Pod's Namespace is "" if any new name will do. s.Namespaces must not be nil.
 func (s *Selector) Example(isTaken func(namespace string) bool) *Pod {
 	has, ok := Satisfy(s.Pods)
 	namespaces := s.Namespaces.Add(requirement(corev1.LabelMetadataName, selection.Exists))
@@ -153,8 +156,8 @@ func (s *Selector) Example(isTaken func(namespace string) bool) *Pod {
 	return nil
 }
 
-// Split divides the Pods of a selector into disjoint parts, so that another selector matches all Pods of a part or
-// none. Parts may be empty. s must be a selector for the labels of new namespaces.
+// Split divides the Pods of s into disjoint parts, so that the selector by matches either all Pods of a part or none.
+// Parts may be empty. s must select namespaces by label, and is meant for namespaces that the input does not have.
 func (s *Selector) Split(by *Selector) (parts []*Selector) {
 	if by.Namespaces == nil {
 		return []*Selector{s}

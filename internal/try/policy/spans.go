@@ -5,8 +5,8 @@ import "slices"
 // point is a value in a total order.
 type point[T any] interface{ compare(T) int }
 
-// spans is a set of points, as the sorted bounds of half-open intervals: [s[0], s[1]), [s[2], s[3]), and so on. Equal
-// sets have equal bounds. No method changes its operands, so results may share memory with them.
+// spans is a set of points, stored as the sorted bounds of half-open intervals: [s[0], s[1]), [s[2], s[3]), and so on.
+// Equal sets have equal bounds. No method changes its operands, so results may share memory with them.
 type spans[T point[T]] []T
 
 func (s spans[T]) contains(p T) bool {
