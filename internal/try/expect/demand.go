@@ -34,7 +34,7 @@ func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
 		return isNamed && !slices.ContainsFunc(f.LinesOf[w], func(other *facts.Line) bool { return !other.Undeclared })
 	}
 	return slices.ContainsFunc(f.LinesOf[w], func(other *facts.Line) bool {
-		return e.To.HasPort(other.Port) && (!other.Undeclared || other.Admitted || isNamed && other.Ruled)
+		return e.To.HasPort(other.Port) && (!other.Undeclared || other.Admitted || (isNamed && other.Ruled))
 	})
 }
 

@@ -174,8 +174,8 @@ func Sum(list []*Outcome) *Outcome {
 			all.Got = o.Got
 			all.Anyone = o.Anyone
 		}
-		all.Tried = all.Tried + o.Tried
-		all.Failed = all.Failed + o.Failed
+		all.Tried += o.Tried
+		all.Failed += o.Failed
 		all.Passed = all.Passed || o.Passed
 		all.Itself = all.Itself || o.Itself
 		all.Stopped = all.Stopped || o.Stopped

@@ -41,20 +41,8 @@ func (c *comparison) difference(p outcomePair) string {
 	a := was.Level()
 	b := is.Level()
 	switch {
-	case a == facts.Absent && b == facts.Absent:
-		return ""
-	case a == facts.Absent && (is.Broken || (p.needed && is.Verdict() == facts.Blocked)):
-		return Broken
-	case a == facts.Absent && is.Verdict() == facts.Unknown && (b >= facts.SomeWays || is.Doubtful()):
-		return Unsure
-	case a == facts.Absent && b >= facts.SomeWays && !is.OnlyItself():
-		return Gained
-	case b == facts.Absent && (a >= facts.SomeWays || was.IsEmpty()):
-		return Lost
-	case b == facts.Absent && was.Doubtful():
-		return Unsure
 	case a == facts.Absent || b == facts.Absent:
-		return ""
+		return oneSidedDifference(p)
 	case was.Itself && is.Itself && !is.Broken && !was.Broken && (was.OnlyItself() || is.OnlyItself()):
 		return "" // one input has a single replica, which always reaches itself
 	case is.Broken && !was.Broken && a >= facts.SomeWays:
@@ -66,17 +54,7 @@ func (c *comparison) difference(p outcomePair) string {
 		worse, better = was.Closes(is), is.Closes(was)
 	}
 	if was.Doubtful() || is.Doubtful() {
-		edited := func(why *facts.Cause) bool {
-			return (why.Of != nil && p.foreignChanged) || len(c.changedAmong(why.Policies)) > 0
-		}
-		switch {
-		case worse && !was.Doubtful() && is.Certain:
-			return Lost
-		case worse, better, was.Doubtful() != is.Doubtful(), slices.ContainsFunc(was.Doubts, edited),
-			slices.ContainsFunc(is.Doubts, edited):
-			return Unsure
-		}
-		return ""
+		return c.doubtfulDifference(p, worse, better)
 	}
 	wasKnown := was.Simulated() != facts.Unknown
 	isKnown := is.Simulated() != facts.Unknown
@@ -89,6 +67,44 @@ func (c *comparison) difference(p outcomePair) string {
 		return Gained
 	case seen != "" && is.SeenAs() != "" && seen != is.SeenAs() && (was.As == nil || !slices.Equal(was.As, is.As)):
 		return Address
+	}
+	return ""
+}
+
+// oneSidedDifference is the part of difference for connections that at least one of the two clusters does not have.
+func oneSidedDifference(p outcomePair) string {
+	before := p.was.Level()
+	after := p.is.Level()
+	switch {
+	case before == facts.Absent && after == facts.Absent:
+		return ""
+	case before == facts.Absent && (p.is.Broken || (p.needed && p.is.Verdict() == facts.Blocked)):
+		return Broken
+	case before == facts.Absent && p.is.Verdict() == facts.Unknown && (after >= facts.SomeWays || p.is.Doubtful()):
+		return Unsure
+	case before == facts.Absent && after >= facts.SomeWays && !p.is.OnlyItself():
+		return Gained
+	case after == facts.Absent && (before >= facts.SomeWays || p.was.IsEmpty()):
+		return Lost
+	case after == facts.Absent && p.was.Doubtful():
+		return Unsure
+	}
+	return ""
+}
+
+// doubtfulDifference is the part of difference for outcomes of which at least one is doubtful. worse and better
+// describe how the simulated result has changed.
+func (c *comparison) doubtfulDifference(p outcomePair, worse, better bool) string {
+	hasChangedPolicy := func(why *facts.Cause) bool {
+		return (why.Of != nil && p.foreignChanged) || len(c.changedAmong(why.Policies)) > 0
+	}
+	switch {
+	case worse && !p.was.Doubtful() && p.is.Certain:
+		return Lost
+	case worse, better, p.was.Doubtful() != p.is.Doubtful():
+		return Unsure
+	case slices.ContainsFunc(p.was.Doubts, hasChangedPolicy), slices.ContainsFunc(p.is.Doubts, hasChangedPolicy):
+		return Unsure
 	}
 	return ""
 }

@@ -135,16 +135,7 @@ func (c *comparison) compareLine(was, is *facts.Line) {
 		return
 	}
 	// If Pods come or go behind a Service that both clusters have, the Service's Line reports the change for them.
-	var service, successor *facts.Line
-	for _, s := range l.Services {
-		if old, now := c.before.ByID[s.ID], c.after.ByID[s.ID]; alone && s.Port.Protocol != "" &&
-			old != nil && now != nil {
-			service, successor = s, podsLine(c.before, old)
-			if is == nil {
-				successor = podsLine(c.after, now)
-			}
-		}
-	}
+	service, successor := c.commonService(was, is)
 	if service != nil && is == nil {
 		c.was, c.is = c.before.Spread(was, c.was), c.after.Spread(successor, c.is)
 	} else if service != nil {
@@ -179,16 +170,7 @@ func (c *comparison) compareLine(was, is *facts.Line) {
 		members.Add(from.Index)
 	}
 	for _, p := range pairs {
-		what := c.classify(p, l)
-		if what == Lost && is == nil && !p.outside && c.changesKind(was) {
-			what = Unsure
-		}
-		if what != "" && l.Workload != nil {
-			c.changed[l.Workload.Name] = c.changed[l.Workload.Name].Or(*clients[p])
-		}
-		if what != "" {
-			c.recordChange(what, p, *clients[p], was, is)
-		}
+		c.comparePair(p, *clients[p], was, is)
 	}
 	if !alone {
 		c.compareExposures(was, is)
@@ -196,16 +178,59 @@ func (c *comparison) compareLine(was, is *facts.Line) {
 	}
 }
 
-// pairOf returns the outcomes of the client from at the Lines was and is, and reports whether they should be compared.
-func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePair, bool) {
+// commonService handles Pods whose Line only one cluster has, so that was or is is nil. It returns the Line of a
+// Service that leads to those Pods and that both clusters have, and the Line of the Pods that the Service leads to in
+// the other cluster. Either result may be nil.
+func (c *comparison) commonService(was, is *facts.Line) (service, successor *facts.Line) {
+	if was != nil && is != nil {
+		return nil, nil
+	}
+	for _, s := range cmp.Or(is, was).Services {
+		old := c.before.ByID[s.ID]
+		now := c.after.ByID[s.ID]
+		if s.Port.Protocol == "" || old == nil || now == nil {
+			continue
+		}
+		service = s
+		successor = podsLine(c.before, old)
+		if is == nil {
+			successor = podsLine(c.after, now)
+		}
+	}
+	return service, successor
+}
+
+// comparePair records a change for clients, which share the outcomes p, if those outcomes differ.
+func (c *comparison) comparePair(p outcomePair, clients bitset.Set, was, is *facts.Line) {
+	l := cmp.Or(is, was)
+	what := c.classify(p, l)
+	if what == Lost && is == nil && !p.outside && c.changesKind(was) {
+		what = Unsure
+	}
+	if what == "" {
+		return
+	}
+	if l.Workload != nil {
+		c.changed[l.Workload.Name] = c.changed[l.Workload.Name].Or(clients)
+	}
+	c.recordChange(what, p, clients, was, is)
+}
+
+// newPair returns the outcomes of the client from at the older and the newer Line. They are read from c.was and c.is.
+func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePair {
 	l := cmp.Or(is, was)
 	old := c.earlier[from.Index]
-	p := outcomePair{is: c.is[from.Index], outside: from.Workload == nil, foreignChanged: c.foreignChanged.Has(from.Index),
-		isNew: old == nil && from.Workload != nil}
-	p.absent = from.Kind == model.FromAbsent || l.Workload.IsAbsent()
-	p.needed = is != nil && from.Kind == model.FromWorkload &&
-		(is.Needing.Has(from.Index) ||
-			(is.Workload != nil && is.Workload.Name == model.DNSID && is.Port.Protocol == "UDP"))
+	p := outcomePair{
+		is:             c.is[from.Index],
+		outside:        from.Workload == nil,
+		foreignChanged: c.foreignChanged.Has(from.Index),
+		isNew:          old == nil && from.Workload != nil,
+		absent:         from.Kind == model.FromAbsent || l.Workload.IsAbsent(),
+	}
+	if is != nil && from.Kind == model.FromWorkload {
+		isDNS := is.Workload != nil && is.Workload.Name == model.DNSID && is.Port.Protocol == "UDP"
+		p.needed = is.Needing.Has(from.Index) || isDNS
+	}
 	if old != nil {
 		p.was = c.was[old.Index]
 	}
@@ -220,6 +245,15 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePai
 			}
 		}
 	}
+	return p
+}
+
+// pairOf returns the outcomes of the client from at the older and the newer Line, and reports whether they should be
+// compared.
+func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePair, bool) {
+	l := cmp.Or(is, was)
+	old := c.earlier[from.Index]
+	p := c.newPair(from, was, is)
 	switch self := from.Workload != nil && l.Workload != nil && from.ID == l.Workload.Name; {
 	case from.Workload.IsIdle(), from.Kind == model.FromRouted: // these matter only for expectations
 		return p, false
@@ -291,19 +325,22 @@ const MostExplained = 20
 // recordChange records a change of kind what for clients, which share the outcomes p, with its reasons and the objects
 // that probably caused it.
 func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set, was, is *facts.Line) {
-	there := cmp.Or(is, was)
-	change := Change{What: what, To: there.Target, Before: p.was.Sign(), After: p.is.Sign(), Line: there,
-		Clients: clients, NewClients: p.isNew, Expected: p.expected && what == Lost, Target: there.Target}
+	target := cmp.Or(is, was)
+	change := Change{What: what, To: target.Target, Before: p.was.Sign(), After: p.is.Sign(), Line: target,
+		Clients: clients, NewClients: p.isNew, Expected: p.expected && what == Lost, Target: target.Target}
 	if what == Address {
 		change.Before, change.After = p.was.Address(), p.is.Address()
 		byRegion := c.before.ExitNetworks() != nil || c.after.ExitNetworks() != nil
-		if r := there.Region; byRegion && r != nil && r.Network.Bits() > 0 {
+		if r := target.Region; byRegion && r != nil && r.Network.Bits() > 0 {
 			change.Target, change.Network = change.Target+" at "+r.String(), r.Network.String()
 		}
-	} else if change.Target += there.Detail(); there.Kind != facts.ToService {
-		change.Port = there.Port.String()
-		if there.Region != nil && there.Region.Network.Bits() > 0 {
-			change.Network = there.Region.Network.String()
+	} else {
+		change.Target += target.Detail()
+		if target.Kind != facts.ToService {
+			change.Port = target.Port.String()
+			if target.Region != nil && target.Region.Network.Bits() > 0 {
+				change.Network = target.Region.Network.String()
+			}
 		}
 	}
 	var policies, ofTarget, ofClient []string
@@ -331,15 +368,8 @@ func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set
 	if what != Gained && what != Address {
 		change.Reasons = facts.Explain(why)
 	}
-	if what == Unsure && !p.is.Doubtful() && p.was.Doubtful() {
-		change.Reasons = append(change.Reasons, facts.Explain(p.was.Why(c.earlier[clients.First()]))...)
-	} else if what == Unsure && (p.absent || p.replaced) && !p.is.Doubtful() {
-		change.Reasons = append(change.Reasons, "The input has no such Pod, so the connection may be unused.")
-	} else if what == Unsure && there.Guessed() && !p.is.Doubtful() {
-		change.Reasons = append(change.Reasons, "The Pods do not declare such a port, so it may be unused.")
-	} else if what == Unsure && is == nil && c.changesKind(was) {
-		change.Reasons = append(change.Reasons, "The Service gets or loses its ClusterIP, so its name leads to other "+
-			"addresses. Without a ClusterIP, clients must use the port of the Pods.")
+	if what == Unsure {
+		change.Reasons = append(change.Reasons, c.unsureReasons(p, clients, was, is)...)
 	}
 	for _, l := range []*facts.Line{was, is} {
 		if l != nil {
@@ -353,6 +383,22 @@ func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set
 	}
 	change.edited = c.causes(byPolicy, policies, ofTarget, ofClient)
 	c.add(change, p.outside || p.absent)
+}
+
+// unsureReasons returns the reasons for an Unsure change that the newer outcome does not give by itself.
+func (c *comparison) unsureReasons(p outcomePair, clients bitset.Set, was, is *facts.Line) []string {
+	switch {
+	case !p.is.Doubtful() && p.was.Doubtful():
+		return facts.Explain(p.was.Why(c.earlier[clients.First()]))
+	case (p.absent || p.replaced) && !p.is.Doubtful():
+		return []string{"The input has no such Pod, so the connection may be unused."}
+	case cmp.Or(is, was).Guessed() && !p.is.Doubtful():
+		return []string{"The Pods do not declare such a port, so it may be unused."}
+	case is == nil && c.changesKind(was):
+		return []string{"The Service gets or loses its ClusterIP, so its name leads to other " +
+			"addresses. Without a ClusterIP, clients must use the port of the Pods."}
+	}
+	return nil
 }
 
 // add appends change to c.out, or merges its clients into an equal change. apart marks clients that must not be merged

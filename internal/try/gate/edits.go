@@ -39,8 +39,9 @@ func objectsOf(c *facts.Facts) map[string]plan.Fields {
 }
 
 func findEdits(before, after *facts.Facts) *edits {
-	e, old, now := &edits{summary: map[string]string{}, field: map[string]string{}}, objectsOf(before), objectsOf(after)
-	e.relabelled = map[string]bool{}
+	e := &edits{summary: map[string]string{}, field: map[string]string{}, relabelled: map[string]bool{}}
+	old := objectsOf(before)
+	now := objectsOf(after)
 	for _, id := range sortedKeys(old, now) {
 		switch was, is := old[id], now[id]; {
 		case was == nil:

@@ -75,9 +75,9 @@ func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Lead) 
 	return best
 }
 
-// isRerouted reports whether is sends requests to a different program than was. A workload that is renamed, or whose
-// port changes, counts as the same program, because its old port no longer exists and its new port did not exist
-// before.
+// isRerouted reports whether the new routing (is) sends requests to a different program than the old one (was). A
+// workload that is renamed, or whose port changes, counts as the same program, because its old port no longer exists
+// and its new port did not exist before.
 func (c *comparison) isRerouted(was, is facts.Lead) bool {
 	// movesTo reports whether lead has a backend that other lacks, although the backend exists in of, the cluster of
 	// other.

@@ -60,9 +60,9 @@ func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
 	return names
 }
 
-// selectsNewRealPod reports whether the rule is is a later version of the rule was, and selects a real Pod that was did
-// not. Rules have no names, so both must have the same index or the same ports. A Pod that any rule in earlier selected
-// for these ports does not count, because that rule may only have moved.
+// selectsNewRealPod reports whether the new rule (is) is a later version of the old rule (was), and selects a real Pod
+// that the old rule did not. Rules have no names, so both must have the same index or the same ports. A Pod that any
+// rule in earlier selected for these ports does not count, because that rule may only have moved.
 func selectsNewRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *policy.Rule) bool {
 	hasSamePorts := len(is.Ports) > 0 && slices.Equal(is.Ports, was.Ports)
 	if is.Action != was.Action || (is.Index != was.Index && !hasSamePorts) {

@@ -12,7 +12,8 @@ import (
 // toleratedClients returns the subset of clients whose open connections to l cause only a warning, and not a violation
 // of the "deny" expectation e. If e has no port, a client that may use a declared port of the target is tolerated on
 // its undeclared ports. The wildcards of a sampled file also tolerate connections that sampling could not have shown.
-func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *facts.Outcome, clients bitset.Set) bitset.Set {
+func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *facts.Outcome,
+	clients bitset.Set) bitset.Set {
 	if e.Verb != expect.Deny {
 		return nil
 	}

@@ -36,11 +36,16 @@ type Judge struct {
 	doubts         map[string]*facts.Cause
 }
 
-// New returns a Judge for the cluster that the DNS zones belong to.
+// New returns a Judge for of.Cluster.
 func New(of *names.Zones) *Judge {
-	c := &Judge{Cluster: of.Cluster, underClusterNames: of.UnderClusterNames,
-		splitsAt:       map[model.Destination][]bitset.Set{},
-		networkMatches: map[string]matchedPods{}, blocks: map[*netpol.Block]*facts.Cause{}, doubts: map[string]*facts.Cause{}}
+	c := &Judge{
+		Cluster:           of.Cluster,
+		underClusterNames: of.UnderClusterNames,
+		splitsAt:          map[model.Destination][]bitset.Set{},
+		networkMatches:    map[string]matchedPods{},
+		blocks:            map[*netpol.Block]*facts.Cause{},
+		doubts:            map[string]*facts.Cause{},
+	}
 	c.ByOwnPolicies = facts.OfClients(facts.Blocked, "The client's own NetworkPolicies do not allow this egress",
 		func(p *model.Pod) *facts.Cause { return c.BlockedBy(c.Policies.Isolation(netpol.Egress, p.Pod)) })
 	c.clientForeignDoubt = facts.OfClients(facts.Unknown,

@@ -33,9 +33,9 @@ func (c *Cluster) findOverBudget() {
 		}
 		u, subjects := used[p.Subject.Namespace], c.selectedPods(p.Subject).Len()
 		for _, r := range slices.Concat(p.Rules[:]...) {
-			u.rules = u.rules + 1
-			u.subjects = u.subjects + subjects
-			u.flows = u.flows + len(r.Pods)
+			u.rules++
+			u.subjects += subjects
+			u.flows += len(r.Pods)
 			peers := 0
 			for _, s := range r.Pods {
 				peers += c.chargedPods(s)
@@ -43,11 +43,11 @@ func (c *Cluster) findOverBudget() {
 			for _, port := range r.Ports {
 				switch {
 				case port.Name != "" && r.Everybody:
-					u.flows = u.flows + subjects
-					u.peers = u.peers + len(c.EveryPod)
+					u.flows += subjects
+					u.peers += len(c.EveryPod)
 				case port.Name != "":
-					u.flows = u.flows + subjects
-					u.peers = u.peers + max(peers, len(r.Networks.Blocks)*len(c.EveryPod))
+					u.flows += subjects
+					u.peers += max(peers, len(r.Networks.Blocks)*len(c.EveryPod))
 				case port.First != port.Last:
 					u.flows += flowsOfRange
 				default:

@@ -12,7 +12,9 @@ func (c *Cluster) IdlePods() (out []*Neighbour) {
 	running := map[string]bool{}
 	named := map[string]bool{}
 	for _, p := range c.EveryPod {
-		running[p.Of.ID], running[p.Object()], named[p.Of.Name] = true, true, true
+		running[p.Of.ID] = true
+		running[p.Object()] = true
+		named[p.Of.Name] = true
 	}
 	for _, t := range c.Plan.Templates(running) {
 		name := t.Namespace + "/" + t.Name

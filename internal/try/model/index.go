@@ -86,7 +86,11 @@ func (c *Cluster) SelectedBy(r *policy.Rule) (out bitset.Set) {
 // indexPolicies builds the policyIndex. For each Pod, it records the policies that select it and the egress rules that
 // have it as a peer.
 func (c *Cluster) indexPolicies() {
-	c.policyIndex = policyIndex{podsBySelector: map[string]bitset.Set{}, byLabel: map[string][]*Pod{}, ByNamespace: map[string][]*Pod{}}
+	c.policyIndex = policyIndex{
+		podsBySelector: map[string]bitset.Set{},
+		byLabel:        map[string][]*Pod{},
+		ByNamespace:    map[string][]*Pod{},
+	}
 	c.translatePolicies()
 	for _, p := range c.EveryPod {
 		c.ByNamespace[p.Namespace] = append(c.ByNamespace[p.Namespace], p)

@@ -163,8 +163,11 @@ func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, r
 		return s.InNamespace(namespace, c.Namespaces[namespace]) && s.Pods.Matches(has)
 	}
 	has, ok := policy.Satisfy(s.Pods)
-	if !ok || !c.selectedPods(s).Empty() || (matches(DNSNamespace, DNSLabels) && h.hasDNS &&
-		(has["k8s-app"] != "" || (server && onlyDNS(rules)))) {
+	if !ok || !c.selectedPods(s).Empty() {
+		return
+	}
+	meansDNS := has["k8s-app"] != "" || (server && onlyDNS(rules))
+	if matches(DNSNamespace, DNSLabels) && h.hasDNS && meansDNS {
 		return
 	}
 	// A selector that matches hostNetwork Pods is a mistake, which a separate warning reports.
@@ -227,7 +230,9 @@ func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *N
 	default:
 		n.Title += " in a namespace with " + own.String()
 	}
-	h.list, h.byLabels[namespace+" "+has.String()], h.usedKeys[n.Key()] = append(h.list, n), n, true
+	h.list = append(h.list, n)
+	h.byLabels[namespace+" "+has.String()] = n
+	h.usedKeys[n.Key()] = true
 	return n
 }
 

@@ -105,7 +105,9 @@ func (c *Cluster) findPods() {
 				c.Workloads = append(c.Workloads, w)
 			}
 		}
-		c.Pods[p.Key], p.Of, c.EveryPod = p, byGroup[group], append(c.EveryPod, p)
+		c.Pods[p.Key] = p
+		c.EveryPod = append(c.EveryPod, p)
+		p.Of = byGroup[group]
 		p.Of.Pods = append(p.Of.Pods, p)
 	}
 	slices.SortStableFunc(c.Workloads, func(a, b *Workload) int { return cmp.Compare(a.Rank(), b.Rank()) })

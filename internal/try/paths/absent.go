@@ -112,7 +112,9 @@ func (c *Dialler) addAbsentServers() {
 func (c *Dialler) addAbsentLine(l *facts.Line) {
 	w := l.Workload
 	a := w.Assumed.Class
-	l.Kind, l.Target, l.ID = facts.ToPods, w.ID, w.Name+" "+l.Port.String()
+	l.Kind = facts.ToPods
+	l.Target = w.ID
+	l.ID = w.Name + " " + l.Port.String()
 	l.Undeclared = true
 	l.Optional = true
 	c.Facts.AddLine(l)

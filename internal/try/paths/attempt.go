@@ -143,7 +143,9 @@ func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 		simulated = c.Sets.Decide(k, c.Cluster.Simulated)
 	}
 	if c.Plan.SetsAlone && simulated.Blocked != nil { // as the switches would
-		a.cause, a.causeIfAllowed, a.Verdict = simulated.Blocked, a.cause, sim.Drop
+		a.causeIfAllowed = a.cause
+		a.cause = simulated.Blocked
+		a.Verdict = sim.Drop
 	}
 	dropped := a.cause != nil && a.cause.Verdict == facts.Blocked
 	isTie := simulated.Doubt != nil && simulated.Doubt.Of == nil && simulated.Doubt.Policies == nil
@@ -197,7 +199,10 @@ func (c *Dialler) switchesMayDiffer(k judge.Link) bool {
 	}
 	// Whether a client is masqueraded before or after the policies see it depends on its path.
 	isMasqueraded := k.Client == nil || k.From.Pod != k.Client
-	return !c.nodesAreUniform() || isMasqueraded || c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
+	if !c.nodesAreUniform() || isMasqueraded {
+		return true
+	}
+	return c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
 }
 
 // kubeProxyDoubt returns a doubt if the verdict for an outside client depends on keeping its address: the simulated
@@ -220,9 +225,10 @@ func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	from := a.from
 	server := a.to.Pod
-	if from == nil || !from.Network.HostNetwork || len(server.Policies(policy.Ingress)) == 0 ||
-		server.Node != from.Node ||
-		a.cause != nil || a.onNode || model.SharesNode(from, server) {
+	if from == nil || !from.Network.HostNetwork || len(server.Policies(policy.Ingress)) == 0 {
+		return nil
+	}
+	if server.Node != from.Node || a.cause != nil || a.onNode || model.SharesNode(from, server) {
 		return nil
 	}
 	far, ok := c.fromAnotherNode(a.to)

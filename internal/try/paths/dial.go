@@ -145,8 +145,7 @@ func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
 			}
 			p := c.Cluster.SenderAt[i]
 			where := p.Node
-			if (!c.nodesAreUniform() && len(c.Cluster.Pods) <= maxIndividualPods) || c.hasDifferences(p.Node) ||
-				(isNear && len(c.Cluster.Enforced) > 0 && class.Len() <= maxIndividualPods) {
+			if c.dialsIndividually(p, class, isNear) {
 				where = "Pod " + p.Key
 			}
 			if byNode[where] == nil {
@@ -156,6 +155,18 @@ func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
 		}
 	}
 	c.addOutcomes(l, visited, usual)
+}
+
+// dialsIndividually reports whether p, a Pod of class, must be tested itself instead of sharing the outcome of another
+// Pod on its node. isTarget is true if the class consists of target Pods.
+func (c *Dialler) dialsIndividually(p *model.Pod, class bitset.Set, isTarget bool) bool {
+	if !c.nodesAreUniform() && len(c.Cluster.Pods) <= maxIndividualPods {
+		return true
+	}
+	if c.hasDifferences(p.Node) {
+		return true
+	}
+	return isTarget && len(c.Cluster.Enforced) > 0 && class.Len() <= maxIndividualPods
 }
 
 // addOutcomes adds the outcome of each client workload to l by merging the outcomes of its Pods. The Pods in visited
@@ -213,7 +224,7 @@ func (c *Dialler) dial(f sim.Flow) []sim.Branch {
 	c.Err = cmp.Or(c.Err, err)
 	if c.shared != nil {
 		for i := range branches {
-			branches[i].Source = netip.Addr{} // each client keeps its own
+			branches[i].Source = netip.Addr{} // each client keeps its own source address
 		}
 		c.shared[key] = branches
 	}

@@ -106,7 +106,10 @@ func (c *Dialler) dialDomains() {
 // addDomainLine adds l, whose Domain and ports are set, and tests the lookup and the connection from every Pod.
 func (c *Dialler) addDomainLine(l *facts.Line) {
 	d := l.Domain
-	l.Kind, l.Region, l.Target, l.ID = facts.ToOutside, d.Region, d.Entry, "name "+d.Entry+" "+l.Port.String()
+	l.Kind = facts.ToOutside
+	l.Region = d.Region
+	l.Target = d.Entry
+	l.ID = "name " + d.Entry + " " + l.Port.String()
 	c.Facts.AddLine(l)
 	spec := dialSpec{splits: slices.Clone(c.resolver().splits), byNode: c.resolver().byNode}
 	for _, a := range d.Addrs {
@@ -141,7 +144,10 @@ func (c *Dialler) addDomainLine(l *facts.Line) {
 	spec.dial = func(p *model.Pod) *facts.Outcome {
 		o := c.dialDomain(p, d, l.Dialled)
 		c.Sets.DoubtAddress(o, p, d, l.Dialled, c.mayUseName(p, d, l.Dialled))
-		o.As, o.Seen, o.Sources = nil, nil, nil // the Lines of the outside regions report these
+		// The Lines of the outside regions report the source addresses.
+		o.As = nil
+		o.Seen = nil
+		o.Sources = nil
 		return o
 	}
 	c.dialFromPods(l, spec)

@@ -159,7 +159,8 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 	}
 	f := sim.Flow{From: c.sourceOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
 	branches := []sim.Branch{{Result: sim.Result{Verdict: sim.OK}}} // used if the computed verdict is "blocked"
-	if k := c.Sets.LinkOf(p, d); !c.nodesAreUniform() || !c.Plan.SetsAlone || c.Sets.Decide(k, c.Cluster.Real).Blocked == nil {
+	link := c.Sets.LinkOf(p, d)
+	if !c.nodesAreUniform() || !c.Plan.SetsAlone || c.Sets.Decide(link, c.Cluster.Real).Blocked == nil {
 		branches = c.dial(f)
 	}
 	for _, b := range branches {

@@ -151,7 +151,8 @@ func (c *Dialler) outsideClients(named []netip.Prefix) []outsideClient {
 	if c.Outside == nil {
 		return nil
 	}
-	out := []outsideClient{{Client: c.Facts.Anybody, host: c.Outside, real: [2]netip.Addr{c.unnamedAddress(0), c.unnamedAddress(1)}}}
+	unnamed := [2]netip.Addr{c.unnamedAddress(0), c.unnamedAddress(1)}
+	out := []outsideClient{{Client: c.Facts.Anybody, host: c.Outside, real: unnamed}}
 	// The external host has a made-up address, which a rule may name by chance.
 	chance := slices.ContainsFunc(named,
 		func(p netip.Prefix) bool { return p.Contains(c.Outside.Addr(p.Addr().Is6())) })

@@ -107,14 +107,8 @@ func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	}
 	for _, ip := range model.Addresses(sp.Spec.ExternalIPs) {
 		at(ip, byAddress(ip))
-		l.Doors = lists.Union(l.Doors, ip.String())
 	}
-	if balanced {
-		l.Doors = lists.Union(l.Doors, "a load balancer")
-	}
-	if balanced && sp.Spec.LoadBalancerIP != "" {
-		l.Doors = lists.Union(l.Doors, sp.Spec.LoadBalancerIP)
-	}
+	addExposures(l, sp)
 	switch {
 	case sp.Port.NodePort != 0:
 		for _, ip := range clusterIPs {
@@ -140,6 +134,20 @@ func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 		o.Causes = append(o.Causes, why)
 	}
 	return o
+}
+
+// addExposures records the external IPs and the load balancer of sp in l.
+func addExposures(l *facts.Line, sp *facts.ServicePort) {
+	for _, ip := range model.Addresses(sp.Spec.ExternalIPs) {
+		l.Doors = lists.Union(l.Doors, ip.String())
+	}
+	if sp.Spec.Type != corev1.ServiceTypeLoadBalancer {
+		return
+	}
+	l.Doors = lists.Union(l.Doors, "a load balancer")
+	if sp.Spec.LoadBalancerIP != "" {
+		l.Doors = lists.Union(l.Doors, sp.Spec.LoadBalancerIP)
+	}
 }
 
 // GivesNodePort reports whether the manifests set the nodePort of sp explicitly.

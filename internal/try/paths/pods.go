@@ -27,7 +27,8 @@ func podTarget(a lang.Address, port uint16, protocol corev1.Protocol) lang.Targe
 func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
 	tunnel := map[string]uint16{"geneve": 6081, "vxlan": 4789}[c.World.Options().Tunnel]
 	for _, q := range p.Ports {
-		if !p.Network.HostNetwork || (q.Port != gossipPort && (q.Protocol != corev1.ProtocolUDP || q.Port != tunnel)) {
+		isForNodes := q.Port == gossipPort || (q.Protocol == corev1.ProtocolUDP && q.Port == tunnel)
+		if !p.Network.HostNetwork || !isForNodes {
 			out = append(out, policy.Port(q.Port, q.Protocol))
 		}
 	}
@@ -121,7 +122,10 @@ func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
 // addPodLine adds l, a port of a workload, and tests the connections from all clients to that port of pods.
 func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	w := l.Workload
-	l.Kind, l.Target, l.Object, l.ID = facts.ToPods, "Pods of "+w.ID, w.ID, "Pods of "+w.Name+" "+l.Port.String()
+	l.Kind = facts.ToPods
+	l.Target = "Pods of " + w.ID
+	l.Object = w.ID
+	l.ID = "Pods of " + w.Name + " " + l.Port.String()
 	if l.Undeclared {
 		l.ID += " undeclared"
 	}
@@ -243,9 +247,12 @@ func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) 
 // as success, because the network has let the connection through.
 func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) attempt {
 	to := d.Pod
-	f.To, f.Port, f.Proto = d.Addr, d.Port, kube.ProtocolNumber(d.Protocol)
-	a := attempt{flow: f, to: d, probe: lang.Probe{From: from,
-		To: podTarget(to.Address, f.Port, d.Protocol), Flow: lang.FlowOptions{Family: familyOption(f.To, to.Addresses)}}}
+	f.To = d.Addr
+	f.Port = d.Port
+	f.Proto = kube.ProtocolNumber(d.Protocol)
+	probe := lang.Probe{From: from, To: podTarget(to.Address, f.Port, d.Protocol)}
+	probe.Flow.Family = familyOption(f.To, to.Addresses)
+	a := attempt{flow: f, to: d, probe: probe}
 	if f.Next != nil {
 		a.probe.Flow.Next = Ref(f.Next)
 	}

@@ -206,8 +206,10 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 	var has []string
 	for _, sp := range svc.Ports {
 		p := sp.Port
-		if (b.Port == 0 && b.PortName == "") || ((protocol == "" || p.Protocol == protocol) &&
-			(int(p.Port) == b.Port || (b.PortName != "" && p.Name == b.PortName))) {
+		anyPort := b.Port == 0 && b.PortName == ""
+		sameProtocol := protocol == "" || p.Protocol == protocol
+		samePort := int(p.Port) == b.Port || (b.PortName != "" && p.Name == b.PortName)
+		if anyPort || (sameProtocol && samePort) {
 			return sp, nil
 		}
 		has = append(has, strings.TrimSuffix(fmt.Sprintf("%d/%s (%s)", p.Port, p.Protocol, p.Name), " ()"))

@@ -237,13 +237,13 @@ func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, other
 				sp.Foreign = cmp.Or(sp.Foreign, c.onUnknownNode(p))
 			case p != nil:
 				sp.Pods = append(sp.Pods, p)
-				sp.Within = sp.Within + 1
+				sp.Within++
 				if sp.Declared == nil && !p.Input.Undeclared {
 					sp.Declared = p
 				}
 			case others[ips[0]] || len(c.World.Holders(ips[0])) > 0 ||
 				(c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank"):
-				sp.Within = sp.Within + 1
+				sp.Within++
 				sp.Nested = true
 			case sp.Foreign == nil:
 				sp.Foreign = facts.Because(facts.Unknown, "%s leads to %s, which is outside the simulation: not tested",
@@ -333,64 +333,21 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 	o := &facts.Outcome{}
 	branches := c.dial(f)
 	for _, b := range branches {
-		p, isEndpoint := sp.At[b.At]
-		p = cmp.Or(p, c.Cluster.PodAt[b.At.Addr()])
-		// A simulated node listens on a port for scenarios, which does not count as an answer unless a hostNetwork Pod
-		// declares it.
-		answered := b.Verdict == sim.OK &&
-			(c.Plan == nil || c.Cluster.NodeNameAt[b.At.Addr()] == "" ||
-				c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}])
-		why := c.dropCause(f, b)
-		shown := probe
-		switch {
-		case why != nil:
-		case c.Plan != nil && p != nil && !isEndpoint && !sp.Nested:
-			why = facts.Because(facts.Unreached,
-				"%s of %s leads to %s: an older Service has the same address and port. Change "+
-					"spec.ports[%d].port, or the address", netip.AddrPortFrom(f.To, f.Port), sp.ID, p.Key, sp.Index)
-			why.Key = fmt.Sprint(sp.ID, sp.Index, " is taken")
-		case p != nil && c.Cluster.Unknown[p.Node] != "":
-			why = c.onUnknownNode(p)
-		case p != nil && isEndpoint && b.Verdict != sim.Drop &&
-			c.Listening[Listener{p.Of.Name, policy.Port(b.At.Port(), sp.Port.Protocol)}]:
-		case answered && p != nil && isEndpoint && p.Input.Undeclared && sp.Declared != nil:
-			why = facts.Because(facts.Unknown,
-				"%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
-					"is not known",
-				p.Key, sp.ID, sp.Declared.Key, b.At.Port())
-			why.Key, why.Subject = sp.ID+" selects "+p.Of.ID, p.Key
-		case isEndpoint && p == nil && sp.Foreign != nil && c.internet != nil &&
-			c.internet.Netns().HasAddress(b.At.Addr()):
-			why = sp.Foreign // the host that answers is made up
-		case answered:
-		case p != nil && b.Verdict != sim.Drop:
-			why = c.closedPortCause(sp, p, b.At.Port(), isEndpoint)
-			// a probe of the Service might reach another endpoint
-			if len(branches) > 1 && probe.From.Kind == lang.AddrPod {
-				shown = lang.Probe{From: probe.From, To: podTarget(p.Address, b.At.Port(), sp.Port.Protocol),
-					Flow: lang.FlowOptions{Family: familyOption(f.To, p.Addresses)}}
-			}
-		case c.Plan != nil && c.Cluster.NodeNameAt[b.At.Addr()] != "" && isEndpoint:
-			why = facts.Because(facts.Unknown, "%s leads to %s, a process of a node that is no Pod: not tested", sp.ID,
-				b.At)
-			why.Key, why.Subject = sp.ID+" leads to nodes", b.At.String()
-		case len(sp.At) == 0:
-			why = c.withoutEndpoint(sp.Service, sp.Port, sp.Index, "has no ready endpoint")
-		case local && !sp.On[node]:
-			why = sp.NotLocal(node, f.From.Ext != nil)
-		case sp.Foreign != nil:
-			why = sp.Foreign
-		default:
-			why = c.tracedCause(probe.To.String(), probe, b)
+		answered := c.isAnswered(sp, b)
+		result := a
+		result.Branch = b
+		result.cause = c.dropCause(f, b)
+		if result.cause == nil {
+			result.cause, result.probe = c.branchCause(sp, result, node, len(branches) > 1)
 		}
-		if why == sp.Foreign && why != nil && why.Leaves && !b.At.IsValid() {
-			b.At = sp.Beyond
+		if why := result.cause; why == sp.Foreign && why != nil && why.Leaves && !b.At.IsValid() {
+			result.At = sp.Beyond
 		}
-		a.Branch, a.to, a.probe, a.cause = b, c.arrival(b, sp.Port.Protocol), shown, why
-		a.to.Pod = cmp.Or(sp.At[a.to.At()], a.to.Pod)
-		a.causeIfAllowed = c.causeIfAllowed(sp, a.to)
+		result.to = c.arrival(result.Branch, sp.Port.Protocol)
+		result.to.Pod = cmp.Or(sp.At[result.to.At()], result.to.Pod)
+		result.causeIfAllowed = c.causeIfAllowed(sp, result.to)
 		failed := o.Failed
-		c.Record(o, a)
+		c.Record(o, result)
 		answered = answered && o.Failed == failed
 		if answered && f.From.Ext != nil && !local {
 			o.Seen = []string{"a node's address"}
@@ -402,6 +359,71 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		o.Got = sim.OK + "|" + sim.Drop + "|" + sim.Reject
 	}
 	return o
+}
+
+// isAnswered reports whether a process behind sp has answered the branch b. A simulated node listens on a port for
+// scenarios, which does not count as an answer unless a hostNetwork Pod declares that port.
+func (c *Dialler) isAnswered(sp *facts.ServicePort, b sim.Branch) bool {
+	if b.Verdict != sim.OK {
+		return false
+	}
+	return c.Plan == nil || c.Cluster.NodeNameAt[b.At.Addr()] == "" ||
+		c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}]
+}
+
+// branchCause explains the result of a, a connection to sp through node that no policy has dropped. The cause is nil
+// if the connection works. It also returns the probe that best repeats the result. hasOtherBranches is true if the
+// same connection can also take other paths.
+func (c *Dialler) branchCause(sp *facts.ServicePort, a attempt, node string,
+	hasOtherBranches bool) (why *facts.Cause, probe lang.Probe) {
+	f := a.flow
+	b := a.Branch
+	probe = a.probe
+	p, isEndpoint := sp.At[b.At]
+	p = cmp.Or(p, c.Cluster.PodAt[b.At.Addr()])
+	isEndpointPod := isEndpoint && p != nil
+	answered := c.isAnswered(sp, b)
+	switch {
+	case c.Plan != nil && p != nil && !isEndpoint && !sp.Nested:
+		why = facts.Because(facts.Unreached,
+			"%s of %s leads to %s: an older Service has the same address and port. Change "+
+				"spec.ports[%d].port, or the address", netip.AddrPortFrom(f.To, f.Port), sp.ID, p.Key, sp.Index)
+		why.Key = fmt.Sprint(sp.ID, sp.Index, " is taken")
+	case p != nil && c.Cluster.Unknown[p.Node] != "":
+		why = c.onUnknownNode(p)
+	case isEndpointPod && b.Verdict != sim.Drop &&
+		c.Listening[Listener{p.Of.Name, policy.Port(b.At.Port(), sp.Port.Protocol)}]:
+	case answered && isEndpointPod && p.Input.Undeclared && sp.Declared != nil:
+		why = facts.Because(facts.Unknown,
+			"%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
+				"is not known",
+			p.Key, sp.ID, sp.Declared.Key, b.At.Port())
+		why.Key, why.Subject = sp.ID+" selects "+p.Of.ID, p.Key
+	case isEndpoint && p == nil && sp.Foreign != nil && c.internet != nil &&
+		c.internet.Netns().HasAddress(b.At.Addr()):
+		why = sp.Foreign // the host that answers is made up
+	case answered:
+	case p != nil && b.Verdict != sim.Drop:
+		why = c.closedPortCause(sp, p, b.At.Port(), isEndpoint)
+		// A probe of the Service might reach another endpoint, so probe the Pod directly.
+		if hasOtherBranches && probe.From.Kind == lang.AddrPod {
+			probe = lang.Probe{From: probe.From, To: podTarget(p.Address, b.At.Port(), sp.Port.Protocol),
+				Flow: lang.FlowOptions{Family: familyOption(f.To, p.Addresses)}}
+		}
+	case c.Plan != nil && c.Cluster.NodeNameAt[b.At.Addr()] != "" && isEndpoint:
+		why = facts.Because(facts.Unknown, "%s leads to %s, a process of a node that is no Pod: not tested", sp.ID,
+			b.At)
+		why.Key, why.Subject = sp.ID+" leads to nodes", b.At.String()
+	case len(sp.At) == 0:
+		why = c.withoutEndpoint(sp.Service, sp.Port, sp.Index, "has no ready endpoint")
+	case a.onNode && !sp.On[node]:
+		why = sp.NotLocal(node, f.From.Ext != nil)
+	case sp.Foreign != nil:
+		why = sp.Foreign
+	default:
+		why = c.tracedCause(probe.To.String(), probe, b)
+	}
+	return why, probe
 }
 
 // closedPortCause returns the cause for a connection that sp forwards to a port of p on which no process listens. Its

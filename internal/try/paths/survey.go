@@ -39,33 +39,9 @@ func Survey(clusters ...*Dialler) error {
 	})
 	// Time passes while Pods start, in which agents would repair the differences of a bundle.
 	if planned && (scope.hasPolicies || first.Expect != nil) && every((*Dialler).nodesAreUniform) {
-		pods, beyond := model.FindNeighbours(modelsOf(clusters), first.Expect != nil)
-		for _, c := range clusters {
-			c.Cluster.Across = scope.hasPolicies
-			c.Facts.NotAssumed += beyond
-			if c.Expect == nil {
-				c.MoveIn(pods...)
-			} else {
-				c.MoveIn(slices.Concat(pods, c.Cluster.IdlePods())...)
-			}
-		}
+		startAssumedPods(clusters, scope)
 	}
-	rules := first.Expect.Rules()
-	for _, c := range clusters {
-		c.extendScope(scope)
-		scope.testsEgress = scope.testsEgress || c.Cluster.RestrictsEgress() || c.Cluster.ExitNetworks() != nil
-		rules[policy.Egress] = append(rules[policy.Egress], c.Cluster.ExitNetworks()...)
-		for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
-			if admitted := sourceRanges(svc); !admitted.IsEmpty() {
-				id := "Service " + model.Key(svc)
-				scope.networks[id] = append(scope.networks[id], admitted.Prefixes()...)
-				rules[policy.Ingress] = append(rules[policy.Ingress], &policy.Rule{Networks: admitted})
-			}
-		}
-		for d := range rules {
-			rules[d] = append(rules[d], c.Cluster.Rules(policy.Direction(d))...)
-		}
-	}
+	rules := collectRules(clusters, scope)
 	scope.testsEgress = planned && (scope.testsEgress || first.Expect != nil)
 	if planned && scope.hasPolicies {
 		scope.absent = model.FindAbsent(modelsOf(clusters), scope.everyPort)
@@ -99,6 +75,43 @@ func Survey(clusters ...*Dialler) error {
 		}
 	}
 	return nil
+}
+
+// startAssumedPods starts the same assumed Pods in each of clusters. A cluster with expectations also gets a Pod for
+// each workload that has none.
+func startAssumedPods(clusters []*Dialler, scope *surveyScope) {
+	pods, skipped := model.FindNeighbours(modelsOf(clusters), clusters[0].Expect != nil)
+	for _, c := range clusters {
+		c.Cluster.Across = scope.hasPolicies
+		c.Facts.NotAssumed += skipped
+		if c.Expect == nil {
+			c.MoveIn(pods...)
+		} else {
+			c.MoveIn(slices.Concat(pods, c.Cluster.IdlePods())...)
+		}
+	}
+}
+
+// collectRules returns, by direction, the rules of the expectations, Egresses, load balancers and policies of all
+// clusters. It also adds their ports and networks to scope.
+func collectRules(clusters []*Dialler, scope *surveyScope) [2][]*policy.Rule {
+	rules := clusters[0].Expect.Rules()
+	for _, c := range clusters {
+		c.extendScope(scope)
+		scope.testsEgress = scope.testsEgress || c.Cluster.RestrictsEgress() || c.Cluster.ExitNetworks() != nil
+		rules[policy.Egress] = append(rules[policy.Egress], c.Cluster.ExitNetworks()...)
+		for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
+			if admitted := sourceRanges(svc); !admitted.IsEmpty() {
+				id := "Service " + model.Key(svc)
+				scope.networks[id] = append(scope.networks[id], admitted.Prefixes()...)
+				rules[policy.Ingress] = append(rules[policy.Ingress], &policy.Rule{Networks: admitted})
+			}
+		}
+		for d := range rules {
+			rules[d] = append(rules[d], c.Cluster.Rules(policy.Direction(d))...)
+		}
+	}
+	return rules
 }
 
 // surveyScope collects the ports, networks and names that the policies of all compared clusters mention, so that each

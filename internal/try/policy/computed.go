@@ -71,7 +71,8 @@ func (o Origin) selector(namespace string, terms []labelTerm) *Selector {
 	if namespace != "" && namespaces.Empty() {
 		return NewSelector(namespace, nil, pods)
 	} else if namespace != "" {
-		return o.selector("", append(terms, labelTerm{true, corev1.LabelMetadataName, selection.In, []string{namespace}}))
+		inNamespace := labelTerm{true, corev1.LabelMetadataName, selection.In, []string{namespace}}
+		return o.selector("", append(terms, inNamespace))
 	}
 	return NewSelector("", namespaces, pods)
 }

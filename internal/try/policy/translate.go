@@ -12,7 +12,10 @@ import (
 )
 
 func (p *Policy) add(d Direction, r *Rule, blocks []Block) {
-	r.Policy, r.Index, r.Networks, r.numbered = p, len(p.Rules[d]), NetworksOf(blocks...), PortsOf(r.Ports...)
+	r.Policy = p
+	r.Index = len(p.Rules[d])
+	r.Networks = NetworksOf(blocks...)
+	r.numbered = PortsOf(r.Ports...)
 	for _, port := range r.Ports {
 		if port.Name != "" {
 			r.named = append(r.named, port)
