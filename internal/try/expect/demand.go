@@ -38,7 +38,7 @@ func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
 	})
 }
 
-// Demands reports whether the "allow" expectation e, which matches the client from, requires that client's connections
+// Demands reports whether the "allow" expectation e, which matches the given client, requires that client's connections
 // to l to work, rather than merely accepting them.
 func (e *Expectation) Demands(f *facts.Facts, from *model.Client, l *facts.Line) bool {
 	switch {

@@ -159,7 +159,7 @@ func (x *Expectations) NetworksTo(l *facts.Line) (out []netip.Prefix) {
 	return out
 }
 
-// About returns the expectations in all whose target matches l, in their original order.
+// About returns the given expectations whose target matches the Part l, in their original order.
 func About(all []*Expectation, l facts.Part) (out []*Expectation) {
 	for _, e := range all {
 		if e.IsAbout(l) {
@@ -183,9 +183,9 @@ func (e *Expectation) Hides(later *Expectation) bool {
 }
 
 // Excuser returns a function that reports whether the file accepts that a client, whose new outcome is given, loses
-// access to a target. was and is are the target's Lines before and after the change; is may be nil. Expectations that
-// match was also count, because a Service that has lost its Pods is no longer matched by their name. Excuser returns
-// nil if x or was is nil.
+// access to a target. The arguments are the target's Lines before and after the change, and the second may be nil.
+// Expectations that match the older Line also count, because a Service that has lost its Pods is no longer matched by
+// their name. The result is nil if x or the older Line is nil.
 func (x *Expectations) Excuser(was, is *facts.Line) func(*model.Client, *facts.Outcome) bool {
 	if x == nil || was == nil {
 		return nil

@@ -34,7 +34,7 @@ func Because(v Verdict, format string, a ...any) *Cause {
 }
 
 // OfClients returns a cause that many clients share, although each has its own policies. text is the general wording,
-// and the function of returns the specific cause for one client.
+// and the function argument returns the specific cause for one client.
 func OfClients(v Verdict, text string, of func(client *model.Pod) *Cause) *Cause {
 	why := Because(v, "%s", text)
 	why.Of = of

@@ -194,7 +194,7 @@ func (l *Line) Of(c *model.Client) *Outcome {
 	return nil
 }
 
-// Where returns the indexes of the clients whose outcome satisfies the predicate is.
+// Where returns the indexes of the clients whose outcome satisfies the given predicate.
 func (l *Line) Where(is func(*Outcome) bool) (out bitset.Set) {
 	for _, g := range l.Groups {
 		if is(g.Outcome) {

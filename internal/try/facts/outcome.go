@@ -106,8 +106,8 @@ func (o *Outcome) Count(why *Cause, probe lang.Probe, got sim.Verdict, n int) {
 	}
 }
 
-// From returns a copy of o for another Pod of the same class. The copy's probe starts at a, if any Pod may send it.
-// name, unless empty, is recorded as the client's StatefulSet Pod name.
+// From returns a copy of o for another Pod of the same class. The copy's probe starts at the given address, if any Pod
+// may send it. name, unless empty, is recorded as the client's StatefulSet Pod name.
 func (o *Outcome) From(a lang.Address, name string) *Outcome {
 	same := *o
 	if o.Anyone {

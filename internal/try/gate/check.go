@@ -230,8 +230,8 @@ func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 	return out
 }
 
-// BlockedDNS returns the outcome of the DNS queries of the client from, if policies block them. It returns nil if they
-// are not blocked, or if the first expectation that matches them has one of the verbs in accepting.
+// BlockedDNS returns the outcome of the DNS queries of a client, if policies block them. It returns nil if they are not
+// blocked, or if the first expectation that matches them has one of the verbs in accepting.
 func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, accepting ...expect.Verb) *facts.Outcome {
 	if from == nil || from.Workload == nil || from.Kind == model.FromAbsent ||
 		(from.Kind == model.FromAssumed && from.Workload.Assumed.StandsFor == "") {

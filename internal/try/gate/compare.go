@@ -122,8 +122,8 @@ type outcomePair struct {
 	replaced bool
 }
 
-// compareLine records the changes between was and is, one port of a target in the older and the newer cluster. One of
-// them may be nil.
+// compareLine records the changes at one port of a target, given its Line in the older (was) and the newer (is)
+// cluster. One of the Lines may be nil.
 func (c *comparison) compareLine(was, is *facts.Line) {
 	l := cmp.Or(is, was)
 	alone := was == nil || is == nil
@@ -178,7 +178,7 @@ func (c *comparison) compareLine(was, is *facts.Line) {
 	}
 }
 
-// commonService handles Pods whose Line only one cluster has, so that was or is is nil. It returns the Line of a
+// commonService handles Pods whose Line only one cluster has, so that one argument is nil. It returns the Line of a
 // Service that leads to those Pods and that both clusters have, and the Line of the Pods that the Service leads to in
 // the other cluster. Either result may be nil.
 func (c *comparison) commonService(was, is *facts.Line) (service, successor *facts.Line) {
@@ -216,7 +216,7 @@ func (c *comparison) comparePair(p outcomePair, clients bitset.Set, was, is *fac
 	c.recordChange(what, p, clients, was, is)
 }
 
-// newPair returns the outcomes of the client from at the older and the newer Line. They are read from c.was and c.is.
+// newPair returns the outcomes of one client at the older and the newer Line. They are read from c.was and c.is.
 func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePair {
 	l := cmp.Or(is, was)
 	old := c.earlier[from.Index]
@@ -248,7 +248,7 @@ func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePai
 	return p
 }
 
-// pairOf returns the outcomes of the client from at the older and the newer Line, and reports whether they should be
+// pairOf returns the outcomes of one client at the older and the newer Line, and reports whether they should be
 // compared.
 func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePair, bool) {
 	l := cmp.Or(is, was)
@@ -286,8 +286,8 @@ func (c *comparison) wasBroken(l *facts.Line) bool {
 }
 
 // agreesWithoutFamily reports whether l, a Line of the other cluster, is missing from c only because c lacks its IP
-// family: the outcome o is fully open, and the policies of c would also allow from to connect. A simulation gets IPv6
-// as soon as a policy names an IPv6 network, which must not show as a change.
+// family: the outcome o is fully open, and the policies of c would also allow the client to connect. A simulation gets
+// IPv6 as soon as a policy names an IPv6 network, which must not show as a change.
 func agreesWithoutFamily(c *facts.Facts, from *model.Client, l *facts.Line, o *facts.Outcome) bool {
 	if l.Region == nil || l.Domain != nil || from == nil || from.Workload == nil || o.Level() != facts.AllWays ||
 		c.HasFamily(l.Region.Addr) {
@@ -309,8 +309,8 @@ func podsLine(f *facts.Facts, l *facts.Line) *facts.Line {
 	return nil
 }
 
-// changesKind reports whether the Service of was still exists and works, but has gained or lost its ClusterIP. Clients
-// that use its name then dial another address, and perhaps another port.
+// changesKind reports whether the Service of the older Line still exists and works, but has gained or lost its
+// ClusterIP. Clients that use its name then dial another address, and perhaps another port.
 func (c *comparison) changesKind(was *facts.Line) bool {
 	now := c.after.ServiceAt[was.Name]
 	return was.Kind == facts.ToService && now != nil && len(now.Lines) > 0 &&

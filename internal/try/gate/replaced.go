@@ -81,8 +81,8 @@ func selectsNewRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *poli
 	return false
 }
 
-// isReplaced reports whether the client from or the target of l is an assumed Pod that a real workload has replaced in
-// a policy of the other end.
+// isReplaced reports whether the client or the target of l is an assumed Pod that a real workload has replaced in a
+// policy of the other end.
 func (c *comparison) isReplaced(from *model.Client, l *facts.Line) bool {
 	has := func(assumed, subject *model.Workload, d policy.Direction) bool {
 		return assumed != nil && subject != nil && len(subject.Pods) > 0 &&

@@ -79,8 +79,7 @@ func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Lead) 
 // workload that is renamed, or whose port changes, counts as the same program, because its old port no longer exists
 // and its new port did not exist before.
 func (c *comparison) isRerouted(was, is facts.Lead) bool {
-	// movesTo reports whether lead has a backend that other lacks, although the backend exists in of, the cluster of
-	// other.
+	// movesTo reports whether lead has a backend that other lacks, although the backend exists in the cluster of other.
 	movesTo := func(lead, other facts.Lead, of *facts.Facts) bool {
 		return slices.ContainsFunc(lead.Backends, func(b facts.Backend) bool {
 			isSame := func(o facts.Backend) bool { return o.Of.Name == b.Of.Name && o.Port == b.Port }

@@ -46,7 +46,7 @@ func isUnsampledTarget(l *facts.Line, o *facts.Outcome) bool {
 	return l.Workload.IsIdle() || (l.Region != nil && l.Region.IsTaken) || (l.Kind == facts.ToAPIServer && o.Doubtful())
 }
 
-// isUnsampledClient reports whether from is a client that a sampled file could not have covered. The class of Pods in
+// isUnsampledClient reports whether a client is one that a sampled file could not have covered. The class of Pods in
 // any other namespace is not such a client.
 func isUnsampledClient(from *model.Client) bool {
 	if from.Kind == model.FromAbsent {

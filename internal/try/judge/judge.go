@@ -212,8 +212,8 @@ func (c *Judge) BlockedBy(block *netpol.Block) *facts.Cause {
 	return c.blocks[block]
 }
 
-// LinkOf returns the Link for a connection from the Pod from to the destination to. A hostNetwork client is seen with
-// the gateway address of its node.
+// LinkOf returns the Link for a connection from a Pod to a destination. A hostNetwork client is seen with the gateway
+// address of its node.
 func (c *Judge) LinkOf(from *model.Pod, to model.Destination) Link {
 	family := policy.Family(to.Addr)
 	if from.Network.HostNetwork {

@@ -122,7 +122,7 @@ func (c *Judge) matchNetworks(r *policy.Rule, to netip.Addr) (m matchedPods) {
 	return m
 }
 
-// AdmitsByAddress reports whether any destination in to admits clients by their address: an ingress rule for its port
+// AdmitsByAddress reports whether any of the destinations admits clients by their address: an ingress rule for its port
 // has networks, and no such rule matches all peers.
 func AdmitsByAddress(to ...model.Destination) bool {
 	return slices.ContainsFunc(to, func(d model.Destination) bool {

@@ -64,7 +64,7 @@ func (c *Cluster) findRealAddresses() {
 	}
 }
 
-// OfFamily returns the first address in all that has the given family (0 for IPv4, 1 for IPv6), or the zero Addr.
+// OfFamily returns the first of the addresses that has the given family (0 for IPv4, 1 for IPv6), or the zero Addr.
 func OfFamily(all []netip.Addr, family int) netip.Addr {
 	for _, a := range all {
 		if policy.Family(a) == family {

@@ -211,7 +211,7 @@ func onlyDNS(rules []*policy.Rule) bool {
 		})
 }
 
-// add creates an assumed Pod with the labels has. It appends a number to name if that is already in use.
+// add creates an assumed Pod with the given labels. It appends a number to name if that is already in use.
 func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *Neighbour {
 	n := &Neighbour{Namespace: namespace, Name: name, Labels: has, NamespaceLabels: h.created[namespace]}
 	for i := 2; h.usedKeys[n.Key()] ||
@@ -261,7 +261,7 @@ func (h *assumedPodFinder) namespaceFor(c *Cluster, s *policy.Selector) (string,
 	return h.newNamespace(has), true
 }
 
-// newNamespace returns the name of a namespace that has exactly the labels has and is in no input. It reuses a
+// newNamespace returns the name of a namespace that has exactly the given labels and is in no input. It reuses a
 // namespace that it has created before.
 func (h *assumedPodFinder) newNamespace(has labels.Set) string {
 	base := otherNamespace
@@ -280,7 +280,7 @@ func (h *assumedPodFinder) newNamespace(has labels.Set) string {
 	}
 }
 
-// slug turns the values of the labels has into a lower-case text of at most 40 characters, for use in a name.
+// slug turns the values of a set of labels into a lower-case text of at most 40 characters, for use in a name.
 func slug(has labels.Set) string {
 	var words []string
 	for _, k := range lists.Sorted(has) {

@@ -130,7 +130,7 @@ type Cluster struct {
 	policyIndex
 }
 
-// Read builds a Cluster from the nodes, Pods, Egresses and policies in from.
+// Read builds a Cluster from the nodes, Pods, Egresses and policies of a Source.
 func Read(from Source) *Cluster {
 	c := &Cluster{Source: from, lists: map[kube.Kind][]runtime.Object{}, Namespaces: map[string]labels.Set{},
 		Pods: map[string]*Pod{}, PodAt: map[netip.Addr]*Pod{}, OnHost: map[HostPort]bool{},

@@ -48,7 +48,8 @@ type Pod struct {
 	Network     Network
 	// Input is the description of the Pod in the input, or else the description of its controller.
 	Input *plan.Workload
-	// Weight is the number of real Pods that this Pod represents. Given has its addresses in the input, if any.
+	// Weight is the number of real Pods that this Pod represents. The next field has its addresses in the input, if
+	// any.
 	Weight    int
 	Given     []netip.Addr
 	Placement Placement

@@ -98,7 +98,7 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	}
 }
 
-// observedLink returns a as a Link, with the source address that the policies in the simulation saw.
+// observedLink converts an attempt into a Link, with the source address that the policies in the simulation saw.
 func (c *Dialler) observedLink(a *attempt) judge.Link {
 	f, family := a.flow, policy.Family(a.to.Addr)
 	own := cmp.Or(f.Bind, f.From.Addr(f.To.Is6()))
@@ -130,8 +130,9 @@ func (c *Dialler) observedLink(a *attempt) judge.Link {
 	return k
 }
 
-// reconcile compares the result of the simulated switches for a with the computed verdict. If a made-up address decided
-// the result, it replaces it in a by the verdict for the real addresses. It returns a doubt about the verdict, or nil.
+// reconcile compares the result of the simulated switches for an attempt with the computed verdict. If a made-up
+// address decided the result, it overwrites that result with the verdict for the real addresses. It returns a doubt
+// about the verdict, or nil.
 func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 	k := c.observedLink(a)
 	real := c.Sets.Decide(k, c.Cluster.Real)
@@ -220,8 +221,8 @@ func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 }
 
 // retryFromOtherNode handles a connection from a hostNetwork client that succeeded only because a node can always reach
-// its own Pods, although nothing in the input puts client and server on one node. It replaces a by the same connection
-// from another node. It returns a doubt if podAffinity might put both on one node.
+// its own Pods, although nothing in the input puts client and server on one node. It replaces the attempt with the same
+// connection from another node. It returns a doubt if podAffinity might put both on one node.
 func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	from := a.from
 	server := a.to.Pod

@@ -231,7 +231,7 @@ func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort)
 	return best
 }
 
-// fromController dials the endpoints of sp from the controller Pod from. It ignores failures that no policy causes,
+// fromController dials the endpoints of sp from the given controller Pod. It ignores failures that no policy causes,
 // because the Line of the Service reports them.
 func (c *Dialler) fromController(from *model.Pod, sp *facts.ServicePort) *facts.Outcome {
 	o := &facts.Outcome{}

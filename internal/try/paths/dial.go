@@ -64,8 +64,8 @@ func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bits
 }
 
 // representatives returns two Pods of class, which may be the same Pod. If near is true, the class consists of target
-// Pods, and the first and the last are returned. Otherwise, where possible, one is on the target's node home, and two
-// is on another node.
+// Pods, and the first and the last are returned. Otherwise, where possible, the first result is on home, the target's
+// node, and the second is on another node.
 func (c *Dialler) representatives(class bitset.Set, home string, near bool) (one, two *model.Pod) {
 	one = c.Cluster.SenderAt[class.First()]
 	for i := range class.All() {

@@ -134,7 +134,7 @@ func New(live *scenarios.Live, o Options) *Dialler {
 	return c
 }
 
-// Read rebuilds the model of the cluster from the source from. It must be called again after Pods or namespaces are
+// Read rebuilds the model of the cluster from the given source. It must be called again after Pods or namespaces are
 // added.
 func (c *Dialler) Read(from model.Source) {
 	c.Cluster = model.Read(from)

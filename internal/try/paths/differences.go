@@ -24,7 +24,7 @@ func simulatedDifferences(p *plan.Plan) (out []*plan.Difference) {
 	return out
 }
 
-// applyDifferences writes the flow or group of each difference in all to its simulated switch: the correct version if
+// applyDifferences writes the flow or group of each given difference to its simulated switch: the correct version if
 // the difference is in repaired, and otherwise the version that the real node has.
 func applyDifferences(w *sim.World, all []*plan.Difference, repaired map[*plan.Difference]bool) {
 	// Groups come first, because a flow needs its group, and is deleted with it.

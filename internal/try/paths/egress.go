@@ -113,7 +113,7 @@ func (c *Dialler) dialRegion(l *facts.Line) {
 	c.dialOut(l, model.Destination{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol})
 }
 
-// dialOut adds to l the outcomes of the connections from all Pods to the destinations to, which are not Pods.
+// dialOut adds to l the outcomes of the connections from all Pods to the given destinations, which are not Pods.
 func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 	spec := dialSpec{to: to, dial: func(p *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}

@@ -35,7 +35,7 @@ func (c *Dialler) hostPorts(p *model.Pod) (out []corev1.ContainerPort) {
 	})
 }
 
-// isMappedAt reports whether the hostIP of q covers the node address of. A port without a hostIP is mapped at every
+// isMappedAt reports whether the hostIP of q covers the given node address. A port without a hostIP is mapped at every
 // address.
 func isMappedAt(q corev1.ContainerPort, of netip.Addr) bool {
 	ip, err := netip.ParseAddr(q.HostIP)

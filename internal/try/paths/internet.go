@@ -96,8 +96,8 @@ func (o outsideClient) source(to netip.Addr) netip.Addr {
 	return cmp.Or(o.real[policy.Family(to)], o.host.Addr(to.Is6()))
 }
 
-// StandIn returns the End that represents the outside address a in the simulation. If no simulated host has a, it
-// substitutes an address that no rule names, or else the address of c.Outside.
+// StandIn returns the End that represents the outside address a in the simulation. If no simulated host has that
+// address, it substitutes an address that no rule names, or else the address of c.Outside.
 func (c *Dialler) StandIn(a netip.Addr) model.End {
 	has := func(a netip.Addr) bool { return c.internet != nil && c.internet.Netns().HasAddress(a) }
 	if c.Cluster.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.Cluster.NodeNameAt[a]], a) {
@@ -122,7 +122,7 @@ func (c *Dialler) unnamedAddress(family int) netip.Addr {
 	return netip.Addr{}
 }
 
-// outsideClientAt returns an outside client whose real address is a.
+// outsideClientAt returns an outside client with the given real address.
 func (c *Dialler) outsideClientAt(a netip.Addr) outsideClient {
 	at := c.StandIn(a).Addr
 	o := outsideClient{host: c.Outside}
@@ -145,7 +145,7 @@ func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Ad
 			(o.Client == c.Facts.Anybody || o.real[policy.Family(to)].IsValid())
 }
 
-// outsideClients returns the outside clients to test for a target whose rules name the networks named. The first
+// outsideClients returns the outside clients to test for a target whose rules name the given networks. The first
 // represents all hosts that no rule names, and each of the others represents one region.
 func (c *Dialler) outsideClients(named []netip.Prefix) []outsideClient {
 	if c.Outside == nil {

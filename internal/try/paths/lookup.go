@@ -253,7 +253,7 @@ func (l Lookup) Doubt(f sim.Flow) string {
 }
 
 // LookUp simulates a DNS lookup of name by client, if that is a Pod with its own network namespace. The name resolves
-// to at or, if at is invalid, to a made-up address in the family that v6 selects.
+// to the given address or, if that is invalid, to a made-up address in the family that v6 selects.
 func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Addr, v6 bool) (Lookup, error) {
 	c := New(live, Options{Plan: p})
 	out := Lookup{Address: at}

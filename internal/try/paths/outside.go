@@ -246,7 +246,7 @@ func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, to lang.Targ
 	return c.dialService(sp, a, n.Name())
 }
 
-// Enter returns the outcome of connections to sp from the outside address from.
+// Enter returns the outcome of connections to sp from the given outside address.
 func (c *Dialler) Enter(sp *facts.ServicePort, from netip.Addr) *facts.Outcome {
 	return c.fromOutside(serviceEntry{sp, c.outsideClientAt(from)}, &facts.Line{})
 }

@@ -223,7 +223,7 @@ func (c *Dialler) isComputed(l *facts.Line) bool {
 	return (l.Undeclared && c.nodesAreUniform()) || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
 }
 
-// Connect adds to o the connections from the Pod from to the port of l at the Pod to, in each IP family that both have.
+// Connect adds to o the connections from one Pod to the port of l at another Pod, in each IP family that both have.
 func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) {
 	before := o.Tried
 	for _, ip := range to.Addresses {
@@ -269,7 +269,7 @@ func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) at
 	return a
 }
 
-// fromNetwork returns the outcome of connections from the outside client x directly to the Pod IPs in to, as if its
+// fromNetwork returns the outcome of connections from the outside client x directly to the given Pod IPs, as if its
 // network had routes to them. If computed is true, it sends no packets.
 func (c *Dialler) fromNetwork(x outsideClient, to []model.Destination, computed bool) *facts.Outcome {
 	o := &facts.Outcome{}

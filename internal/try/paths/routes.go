@@ -115,7 +115,7 @@ func (c *Dialler) addWebhookLines() {
 }
 
 // addBackendLines adds a Line of the given kind for each route or webhook that owns some of backends. The outcome of
-// the client from merges the results of dial for all backends of that object.
+// the given client merges the results of dial for all backends of that object.
 func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
 	dial func(plan.Backend) *facts.Outcome) {
 	var order []*facts.Line
@@ -158,7 +158,7 @@ func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend
 	}
 }
 
-// addRouting records in l that the requests which satisfy matches go to the destinations in to. matches is nil for a
+// addRouting records in l that the requests which satisfy matches go to the given destinations. matches is nil for a
 // webhook.
 func addRouting(l *facts.Line, matches []plan.Match, to facts.Lead) {
 	if matches == nil {

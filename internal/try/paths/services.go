@@ -262,8 +262,8 @@ func (c *Dialler) onUnknownNode(p *model.Pod) *facts.Cause {
 	return why
 }
 
-// familyOption returns "v4" or "v6" if a probe needs that option to dial ip, because the first of all, the addresses of
-// the target, is in the other family. Otherwise it returns "".
+// familyOption returns "v4" or "v6" if a probe needs that option to dial ip, because the target's first address,
+// all[0], is in the other family. Otherwise it returns "".
 func familyOption(ip netip.Addr, all []netip.Addr) string {
 	if len(all) == 0 || all[0].Is6() == ip.Is6() {
 		return ""
@@ -317,8 +317,8 @@ func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *fact
 	return l
 }
 
-// dialService dials sp through node, and returns the outcome over all endpoints that the node can choose. a is a
-// template with the client, flow and probe, but without a result.
+// dialService dials sp through node, and returns the outcome over all endpoints that the node can choose. The attempt
+// is a template with the client, flow and probe, but without a result.
 func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *facts.Outcome {
 	if sp.Foreign != nil && sp.Within == 0 && !c.Facts.HasPolicies {
 		return facts.Only(sp.Foreign)
@@ -371,8 +371,8 @@ func (c *Dialler) isAnswered(sp *facts.ServicePort, b sim.Branch) bool {
 		c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}]
 }
 
-// branchCause explains the result of a, a connection to sp through node that no policy has dropped. The cause is nil
-// if the connection works. It also returns the probe that best repeats the result. hasOtherBranches is true if the
+// branchCause explains the result of an attempt to connect to sp through node that no policy has dropped. The cause is
+// nil if the connection works. It also returns the probe that best repeats the result. hasOtherBranches is true if the
 // same connection can also take other paths.
 func (c *Dialler) branchCause(sp *facts.ServicePort, a attempt, node string,
 	hasOtherBranches bool) (why *facts.Cause, probe lang.Probe) {

@@ -38,7 +38,7 @@ func (o Origin) addAPIServer(r *Rule) {
 	}
 }
 
-// decodeStrict decodes the JSON in data into the value into. It reports whether that succeeded without unknown fields.
+// decodeStrict decodes the JSON in data into the given value. It reports whether that succeeded without unknown fields.
 func decodeStrict(data []byte, into any) bool {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()

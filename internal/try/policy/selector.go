@@ -53,7 +53,7 @@ func (s *Selector) Matches(p *Pod) bool {
 	return s.InNamespace(p.Namespace, p.NamespaceLabels) && s.Pods.Matches(p.Labels)
 }
 
-// InNamespace reports whether s applies to the namespace with the given name and the labels has.
+// InNamespace reports whether s applies to the namespace with the given name and labels.
 func (s *Selector) InNamespace(name string, has labels.Set) bool {
 	if s.Namespace != "" {
 		return s.Namespace == name
@@ -156,8 +156,9 @@ func (s *Selector) Example(isTaken func(namespace string) bool) *Pod {
 	return nil
 }
 
-// Split divides the Pods of s into disjoint parts, so that the selector by matches either all Pods of a part or none.
-// Parts may be empty. s must select namespaces by label, and is meant for namespaces that the input does not have.
+// Split divides the Pods of s into disjoint parts, so that the other selector matches either all Pods of a part or
+// none. Parts may be empty. s must select namespaces by label, and is meant for namespaces that the input does not
+// have.
 func (s *Selector) Split(by *Selector) (parts []*Selector) {
 	if by.Namespaces == nil {
 		return []*Selector{s}
