@@ -13,17 +13,18 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// edits says which objects differ between two inputs, and so what may have caused a change.
+// edits lists the objects that differ between two inputs. They are the candidates for the cause of a change.
 type edits struct {
-	// how says by object what differs, and field has the first field that does.
-	how, field map[string]string
+	// summary maps the ID of each changed object to a description of its change, and field to the first field that
+	// differs.
+	summary, field map[string]string
 	// relabelled has the objects in which only their own labels differ.
 	relabelled map[string]bool
-	// all, nodes and policies are sorted.
+	// all has the sorted IDs of all changed objects. nodes and policies are subsets of it.
 	all, nodes, policies []string
 }
 
-// objectsOf returns those of the manifests that something follows from.
+// objectsOf returns the objects in the manifests of c, by their ID in the input.
 func objectsOf(c *facts.Facts) map[string]plan.Fields {
 	out := map[string]plan.Fields{}
 	if c.Plan != nil {
@@ -38,24 +39,26 @@ func objectsOf(c *facts.Facts) map[string]plan.Fields {
 }
 
 func findEdits(before, after *facts.Facts) *edits {
-	e, old, now := &edits{how: map[string]string{}, field: map[string]string{}}, objectsOf(before), objectsOf(after)
-	e.relabelled = map[string]bool{}
-	for _, id := range keys(old, now) {
+	e := &edits{summary: map[string]string{}, field: map[string]string{}, relabelled: map[string]bool{}}
+	old := objectsOf(before)
+	now := objectsOf(after)
+	for _, id := range sortedKeys(old, now) {
 		switch was, is := old[id], now[id]; {
 		case was == nil:
-			e.how[id] = id + " is new"
+			e.summary[id] = id + " is new"
 		case is == nil:
-			e.how[id] = id + " is gone"
+			e.summary[id] = id + " is gone"
 		default:
 			fields := differences("", map[string]any(was), map[string]any(is))
 			if len(fields) == 0 {
 				continue
 			}
-			e.how[id], e.field[id] = id+": "+lists.Some(fields), fields[0]
+			e.summary[id], e.field[id] = id+": "+lists.Some(fields), fields[0]
 			e.relabelled[id] = !slices.ContainsFunc(fields,
 				func(field string) bool { return !strings.HasPrefix(field, "metadata.labels") })
 		}
-		switch e.all = append(e.all, id); {
+		e.all = append(e.all, id)
+		switch {
 		case strings.HasPrefix(id, "Node "):
 			e.nodes = append(e.nodes, id)
 		case strings.Contains(id, "NetworkPolicy "):
@@ -65,20 +68,21 @@ func findEdits(before, after *facts.Facts) *edits {
 	return e
 }
 
-// among returns those of some objects that differ, sorted.
-func (e *edits) among(ids []string) []string {
+// changedAmong returns the IDs in ids whose objects have changed, sorted and without duplicates.
+func (e *edits) changedAmong(ids []string) []string {
 	found := map[string]bool{}
 	for _, id := range ids {
-		if e.how[id] != "" {
+		if e.summary[id] != "" {
 			found[id] = true
 		}
 	}
 	return lists.Sorted(found)
 }
 
-// causes returns the objects that differ and have most to do with a change. If policies are involved, those come
-// first, then the two ends with their Namespaces, then any policy. Otherwise the target comes first, then the client,
-// then the nodes.
+// causes returns the changed objects that most likely caused a change: the first of several candidate lists that has
+// any. If byPolicy is true, the order is the involved policies, the objects and Namespaces of both ends, and all
+// policies. Otherwise it is the objects of the target, and then those of the client. The fallback is the changed Nodes,
+// and then all changed objects.
 func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []string {
 	candidates := [][]string{ofTarget, ofClient}
 	if byPolicy {
@@ -92,7 +96,7 @@ func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []s
 		candidates = [][]string{policies, ends, e.policies}
 	}
 	for _, ids := range candidates {
-		if found := e.among(ids); len(found) > 0 {
+		if found := e.changedAmong(ids); len(found) > 0 {
 			return found
 		}
 	}
@@ -102,11 +106,12 @@ func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []s
 	return e.all
 }
 
-func keys[T any](a, b map[string]T) []string {
+func sortedKeys[T any](a, b map[string]T) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b)))))
 }
 
-// differences returns the fields in which two objects differ, but for those that no packet notices.
+// differences returns the paths of the fields in which the JSON values a and b differ, each prefixed with path. It
+// ignores container images and the annotation for simulated addresses.
 func differences(path string, a, b any) (out []string) {
 	am, isMap := a.(map[string]any)
 	bm, bothMaps := b.(map[string]any)
@@ -115,8 +120,8 @@ func differences(path string, a, b any) (out []string) {
 	switch {
 	case isMap != bothMaps && len(am)+len(bm) == 0 && strings.HasSuffix(path, "Selector"):
 		out = []string{path} // an empty selector selects everything, and a missing one does not
-	case isMap && (bothMaps || b == nil) || bothMaps && a == nil:
-		for _, k := range keys(am, bm) {
+	case (isMap && (bothMaps || b == nil)) || (bothMaps && a == nil):
+		for _, k := range sortedKeys(am, bm) {
 			if k != "image" && k != kubelet.AddressesAnnotation {
 				out = append(out, differences(strings.TrimPrefix(path+"."+k, "."), am[k], bm[k])...)
 			}

@@ -1,5 +1,5 @@
-// Package judge turns the sets of package policy into verdicts with reasons, and groups the clients that policies
-// treat alike. It sends no packet.
+// Package judge turns the port sets that package policy computes into verdicts with reasons, and groups the clients
+// that policies treat alike. It sends no packets. Start with Judge.Decide.
 package judge
 
 import (
@@ -16,101 +16,115 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Sets decide what policies allow. A packet shows where a connection goes, and the verdict of its switches checks the
-// sets. A verdict is in doubt if the input does not decide it, and is then shown as ?.
+// The computed port sets decide what policies allow. Packets show where a connection goes, and the simulated switches
+// cross-check the computed result. If the input does not decide a verdict, the verdict has a doubt, and is shown as
+// "?".
 
-// Judge turns the sets of package policy into verdicts and their causes.
+// Judge evaluates the policies of one cluster for single connections, and explains the results.
 type Judge struct {
 	*model.Cluster
-	// underClusterNames are the Pods that have a rule for a domain name of the cluster itself.
+	// underClusterNames are the Pods with an egress rule for a domain name inside the cluster, such as a Service's
+	// name.
 	underClusterNames bitset.Set
-	// ByOwnPolicies is the cause where a client's NetworkPolicies do not allow its egress, and byOwnForeign where a
-	// policy of another network plugin may decide it.
-	ByOwnPolicies, byOwnForeign *facts.Cause
+	// ByOwnPolicies is the shared cause for clients whose NetworkPolicies do not allow the egress. clientForeignDoubt
+	// is the shared cause for clients to which an untranslated policy of another network plugin applies.
+	ByOwnPolicies, clientForeignDoubt *facts.Cause
 	// These are caches.
-	splitsAt  map[model.Destination][]bitset.Set
-	addressed map[string]matching
-	blocks    map[*netpol.Block]*facts.Cause
-	doubts    map[string]*facts.Cause
+	splitsAt       map[model.Destination][]bitset.Set
+	networkMatches map[string]matchedPods
+	blocks         map[*netpol.Block]*facts.Cause
+	doubts         map[string]*facts.Cause
 }
 
-// New returns the judge of a cluster.
+// New returns a Judge for of.Cluster.
 func New(of *names.Zones) *Judge {
-	c := &Judge{Cluster: of.Cluster, underClusterNames: of.UnderClusterNames,
-		splitsAt:  map[model.Destination][]bitset.Set{},
-		addressed: map[string]matching{}, blocks: map[*netpol.Block]*facts.Cause{}, doubts: map[string]*facts.Cause{}}
+	c := &Judge{
+		Cluster:           of.Cluster,
+		underClusterNames: of.UnderClusterNames,
+		splitsAt:          map[model.Destination][]bitset.Set{},
+		networkMatches:    map[string]matchedPods{},
+		blocks:            map[*netpol.Block]*facts.Cause{},
+		doubts:            map[string]*facts.Cause{},
+	}
 	c.ByOwnPolicies = facts.OfClients(facts.Blocked, "The client's own NetworkPolicies do not allow this egress",
 		func(p *model.Pod) *facts.Cause { return c.BlockedBy(c.Policies.Isolation(netpol.Egress, p.Pod)) })
-	c.byOwnForeign = facts.OfClients(facts.Unknown,
+	c.clientForeignDoubt = facts.OfClients(facts.Unknown,
 		"A policy of another network plugin applies to the client, and may allow or "+
-			"deny this", func(p *model.Pod) *facts.Cause { return c.byForeign(p, policy.Egress) })
+			"deny this", func(p *model.Pod) *facts.Cause { return c.foreignDoubt(p, policy.Egress) })
 	return c
 }
 
 // Link is a connection as policies see it.
 type Link struct {
-	// Client is nil if it is no Pod, and From is the end that the server's policies see.
+	// Client is the Pod whose egress policies apply, or nil. From is the source as the server's ingress policies see
+	// it.
 	Client *model.Pod
 	From   model.End
 	To     model.Destination
-	// Names are those for which the client has received the address.
+	// Names are the domain names that the client has resolved to the destination address.
 	Names []string
 	// Local is set if the client is a process of the server's node, which no policy blocks.
 	Local bool
 }
 
-// Decision is what policies make of a link. If it has both causes, blocked is true only of the translated policies.
+// Decision is the verdict of the policies on a Link. The zero value means allowed. Blocked explains a denial, and Doubt
+// why the input does not decide the verdict. If both are set, Blocked holds only for the policies that could be
+// translated.
 type Decision struct{ Blocked, Doubt *facts.Cause }
 
-// Decide evaluates both directions of a link. see is c.real or c.simulated.
-func (c *Judge) Decide(k Link, see func(model.End) policy.Endpoint) (out Decision) {
-	if k.Client != nil && k.Client == k.To.Pod {
+// Decide evaluates the client's egress policies and then the server's ingress policies for link. endpointOf chooses the
+// addresses that policies see, and is usually c.Real or c.Simulated.
+func (c *Judge) Decide(link Link, endpointOf func(model.End) policy.Endpoint) (out Decision) {
+	if link.Client != nil && link.Client == link.To.Pod {
 		return out
 	}
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
-		subject, other := k.Client, k.To.End
+		subject := link.Client
+		other := link.To.End
 		if d == policy.Ingress {
-			subject, other = k.To.Pod, k.From
+			subject = link.To.Pod
+			other = link.From
 		}
-		if len(subject.Policies(d)) == 0 || d == policy.Ingress && k.Local {
+		if len(subject.Policies(d)) == 0 || (d == policy.Ingress && link.Local) {
 			continue
 		}
-		peer := see(other)
+		peer := endpointOf(other)
 		if d == policy.Egress {
-			peer.Names = k.Names
+			peer.Names = link.Names
 		}
 		access := policy.Evaluate(d, subject.View, peer)
-		if access.Certain.Has(k.To.Port, k.To.Protocol) {
+		if access.Certain.Has(link.To.Port, link.To.Protocol) {
 			continue
 		}
-		open, decisive := access.Why(k.To.Port, k.To.Protocol)
+		open, decisive := access.Why(link.To.Port, link.To.Protocol)
 		if subject.IsComputed(d) {
-			why := c.byComputed(d, subject, access, k.To)
+			why := c.computedCause(d, subject, access, link.To)
 			if why.Verdict == facts.Blocked {
 				return Decision{Blocked: why}
 			}
 			out.Doubt = why
 			continue
 		}
-		if !access.Translated.Has(k.To.Port, k.To.Protocol) {
-			blocked := c.denial(d, subject, access, k.To)
+		if !access.Translated.Has(link.To.Port, link.To.Protocol) {
+			blocked := c.denialCause(d, subject, access, link.To)
 			switch {
-			case access.Possible.Has(k.To.Port, k.To.Protocol):
+			case access.Possible.Has(link.To.Port, link.To.Protocol):
 			case d == policy.Egress && peer.Pod != nil && c.underClusterNames.Has(subject.Index):
-				out = Decision{blocked, byClusterName}
+				out = Decision{blocked, clusterNameDoubt}
 				continue
 			default:
 				return Decision{Blocked: blocked}
 			}
 			out.Blocked = cmp.Or(out.Blocked, blocked)
 		}
-		out.Doubt = c.doubt(d, subject, other, open, decisive)
+		out.Doubt = c.doubtCause(d, subject, other, open, decisive)
 	}
 	return out
 }
 
-// denial is the cause where the translated policies deny a port.
-func (c *Judge) denial(d policy.Direction, subject *model.Pod, access policy.Access,
+// denialCause returns the cause for a port that the translated policies of subject deny: the matching Deny rule, or
+// else default isolation.
+func (c *Judge) denialCause(d policy.Direction, subject *model.Pod, access policy.Access,
 	to model.Destination) *facts.Cause {
 	direction := netpol.Direction(d.String())
 	for _, r := range slices.Backward(access.Reasons) {
@@ -124,21 +138,23 @@ func (c *Judge) denial(d policy.Direction, subject *model.Pod, access policy.Acc
 	return c.BlockedBy(c.Policies.Isolation(direction, subject.Pod))
 }
 
+// AddNodes is the advice for verdicts that depend on made-up addresses of nodes or Pods.
 const AddNodes = "To settle this, add your Nodes to the input, or read them with --context"
 
-var byClusterName = facts.Because(facts.Unknown,
+var clusterNameDoubt = facts.Because(facts.Unknown,
 	"A rule with domainNames has a name of the cluster itself. It allows the Pods "+
 		"whose addresses the client receives for that name, and such answers are not simulated")
 
-// doubt says why the input does not decide one direction. open is the first rule that may or may not match.
-func (c *Judge) doubt(d policy.Direction, subject *model.Pod, peer model.End, open *policy.Rule,
+// doubtCause explains why the input does not decide direction d of a connection. open and decisive are the results of
+// Access.Why.
+func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.End, open *policy.Rule,
 	decisive *policy.Reason) *facts.Cause {
-	const made = "An egress rule names networks, and the simulation has made up the addresses of %s. " + AddNodes
+	const madeUpText = "An egress rule names networks, and the simulation has made up the addresses of %s. " + AddNodes
 	switch isForeign := subject.Policies(d)[0].Tier == policy.Foreign; {
 	case isForeign && d == policy.Egress && !subject.Of.IsAbsent():
-		return c.byOwnForeign
+		return c.clientForeignDoubt
 	case isForeign:
-		return c.byForeign(subject, d)
+		return c.foreignDoubt(subject, d)
 	case open == nil:
 		id := "A ClusterNetworkPolicy"
 		if decisive != nil && decisive.Rule != nil {
@@ -153,20 +169,22 @@ func (c *Judge) doubt(d policy.Direction, subject *model.Pod, peer model.End, op
 		return c.Once("An egress rule names networks or nodes, and the input does not say where the API server is. " +
 			"To settle this, add its address to the input: kubectl get endpointslices kubernetes -o yaml")
 	case peer.Pod == nil || peer.Pod.Network.HostNetwork:
-		return c.Once(made, "nodes")
+		return c.Once(madeUpText, "nodes")
 	}
-	return c.Once(made, "Pods")
+	return c.Once(madeUpText, "Pods")
 }
 
-// Once returns a doubt, and the same one for the same text.
+// Once returns a cause with the verdict Unknown and a formatted text. Calls that produce the same text return the same
+// pointer.
 func (c *Judge) Once(format string, a ...any) *facts.Cause {
 	why := facts.Because(facts.Unknown, format, a...)
 	c.doubts[why.Key] = cmp.Or(c.doubts[why.Key], why)
 	return c.doubts[why.Key]
 }
 
-// byForeign is the doubt that the policies of other network plugins raise about a Pod, or nil.
-func (c *Judge) byForeign(p *model.Pod, d policy.Direction) *facts.Cause {
+// foreignDoubt returns a cause that names the untranslated policies of other network plugins that restrict direction d
+// of p, or nil if there are none.
+func (c *Judge) foreignDoubt(p *model.Pod, d policy.Direction) *facts.Cause {
 	var ids []string
 	for _, f := range p.Policies(d) {
 		if f.Tier == policy.Foreign {
@@ -181,7 +199,8 @@ func (c *Judge) byForeign(p *model.Pod, d policy.Direction) *facts.Cause {
 	return why
 }
 
-// BlockedBy is a block as a cause. The reference model only words the reason.
+// BlockedBy converts block, a denial as the reference model describes it, into a cached Cause. The reference model only
+// provides the text. It returns nil for a nil block.
 func (c *Judge) BlockedBy(block *netpol.Block) *facts.Cause {
 	if block != nil && c.blocks[block] == nil {
 		why := facts.Because(facts.Blocked, "%s", block.Text)
@@ -193,7 +212,8 @@ func (c *Judge) BlockedBy(block *netpol.Block) *facts.Cause {
 	return c.blocks[block]
 }
 
-// LinkOf returns the connection of a Pod, or of a node that dials in the place of one, to a destination.
+// LinkOf returns the Link for a connection from a Pod to a destination. A hostNetwork client is seen with the gateway
+// address of its node.
 func (c *Judge) LinkOf(from *model.Pod, to model.Destination) Link {
 	family := policy.Family(to.Addr)
 	if from.Network.HostNetwork {
@@ -203,19 +223,21 @@ func (c *Judge) LinkOf(from *model.Pod, to model.Destination) Link {
 	return Link{Client: from, From: model.End{Addr: model.OfFamily(from.Addresses, family), Pod: from}, To: to}
 }
 
-// toAddress says what policies make of a connection from a Pod to an address outside the cluster.
-func (c *Judge) toAddress(from *model.Pod, to netip.Addr, port policy.PortRange, names ...string) Decision {
+// decideAddress evaluates the policies for a connection from a Pod to the outside address to, which the Pod has
+// resolved from names.
+func (c *Judge) decideAddress(from *model.Pod, to netip.Addr, port policy.PortRange, names ...string) Decision {
 	k := c.LinkOf(from, model.Destination{End: model.End{Addr: to, StandsFor: to}, Port: port.First,
 		Protocol: port.Protocol})
 	k.Names = names
 	return c.Decide(k, c.Real)
 }
 
-// IsAllowedByNetwork reports whether a rule allows a connection between Pods only because it has their addresses.
-func (c *Judge) IsAllowedByNetwork(k Link) bool {
-	if k.From.Pod == nil || k.To.Pod == nil || k.To.Pod.View == nil {
+// IsAllowedByNetwork reports whether link, a connection between two Pods, would be blocked if rules could not match
+// Pods by their IP addresses.
+func (c *Judge) IsAllowedByNetwork(link Link) bool {
+	if link.From.Pod == nil || link.To.Pod == nil || link.To.Pod.View == nil {
 		return false
 	}
 	withoutAddress := func(e model.End) policy.Endpoint { return policy.Endpoint{Pod: e.Pod.View} }
-	return c.Decide(k, withoutAddress).Blocked != nil
+	return c.Decide(link, withoutAddress).Blocked != nil
 }

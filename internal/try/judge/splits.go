@@ -10,7 +10,8 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Splits returns sets of Pods, so that two Pods which are in the same ones get the same verdict at a destination.
+// Splits returns sets of client Pods that partition them by verdict: two Pods that belong to exactly the same sets get
+// the same verdict for connections to d.
 func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	if out, known := c.splitsAt[d]; known || len(c.Enforced) == 0 {
 		return out
@@ -19,17 +20,20 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	var server *policy.Pod
 	var exits []*model.ExitRule
 	if d.Pod != nil {
-		server, exits = d.Pod.View, d.Pod.Entries
+		server = d.Pod.View
+		exits = d.Pod.Entries
 	}
 	// The rules of NetworkPolicies only allow, so it does not matter which of them matches.
-	var leaving, entering matching
-	real, simulated := c.Real(d.End), c.Simulated(d.End)
-	var selected [2]bitset.Set // those that need no rule with networks
+	var leaving, entering matchedPods
+	real := c.Real(d.End)
+	simulated := c.Simulated(d.End)
+	var selected [2]bitset.Set // by direction, the Pods that are allowed without a rule for networks
 	for _, x := range slices.Concat(exits, c.ToAddresses) {
 		if !x.HasPort(d.Port, d.Protocol, server) {
 			continue
 		}
-		match, inSimulation := x.Matches(real), x.Matches(simulated)
+		match := x.Matches(real)
+		inSimulation := x.Matches(simulated)
 		if x.Policy.IsNetworkPolicy() {
 			leaving.add(x.Subjects, match, inSimulation)
 			if c.NamesAddresses && x.Matches(policy.Endpoint{Pod: server}) == policy.Yes {
@@ -44,11 +48,11 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 			switch {
 			case !r.HasPort(d.Port, d.Protocol, server):
 			case !p.IsNetworkPolicy():
-				byAddress := c.byNetworks(r, d.Addr)
+				byAddress := c.matchNetworks(r, d.Addr)
 				out = append(append(out, c.SelectedBy(r)), byAddress.sets()...)
 			default:
 				selected[policy.Ingress] = selected[policy.Ingress].Or(c.SelectedBy(r))
-				entering.join(c.byNetworks(r, d.Addr))
+				entering.join(c.matchNetworks(r, d.Addr))
 			}
 		}
 	}
@@ -60,11 +64,11 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	return c.splitsAt[d]
 }
 
-// matching is the Pods that some rules match for certain, those that they may match, and those that they match in the
-// simulation.
-type matching struct{ certain, possible, simulated bitset.Set }
+// matchedPods has the Pods that a group of rules matches: certainly or possibly with their real addresses, and with
+// their simulated addresses.
+type matchedPods struct{ certain, possible, simulated bitset.Set }
 
-func (m *matching) add(pods bitset.Set, real, simulated policy.Match) {
+func (m *matchedPods) add(pods bitset.Set, real, simulated policy.Match) {
 	if real == policy.Yes {
 		m.certain = m.certain.Or(pods)
 	}
@@ -76,24 +80,25 @@ func (m *matching) add(pods bitset.Set, real, simulated policy.Match) {
 	}
 }
 
-func (m *matching) join(o matching) {
-	*m = matching{m.certain.Or(o.certain), m.possible.Or(o.possible), m.simulated.Or(o.simulated)}
+func (m *matchedPods) join(o matchedPods) {
+	*m = matchedPods{m.certain.Or(o.certain), m.possible.Or(o.possible), m.simulated.Or(o.simulated)}
 }
 
-func (m *matching) sets() []bitset.Set {
+func (m *matchedPods) sets() []bitset.Set {
 	if slices.Equal(m.certain, m.possible) && slices.Equal(m.certain, m.simulated) {
 		return []bitset.Set{m.certain}
 	}
 	return []bitset.Set{m.certain, m.possible, m.simulated}
 }
 
-// byNetworks returns the clients that the networks of an ingress rule match, when they dial the family of an address.
-func (c *Judge) byNetworks(r *policy.Rule, to netip.Addr) (m matching) {
+// matchNetworks returns the client Pods whose addresses the networks of the ingress rule r match. The address to only
+// selects the IP family.
+func (c *Judge) matchNetworks(r *policy.Rule, to netip.Addr) (m matchedPods) {
 	if r.Networks.IsEmpty() {
 		return m
 	}
 	key := fmt.Sprint(to.Is6(), r.Networks.Blocks)
-	m, known := c.addressed[key]
+	m, known := c.networkMatches[key]
 	for _, p := range c.Senders {
 		if known {
 			break
@@ -113,18 +118,20 @@ func (c *Judge) byNetworks(r *policy.Rule, to netip.Addr) (m matching) {
 			m.simulated.Add(p.Index)
 		}
 	}
-	c.addressed[key] = m
+	c.networkMatches[key] = m
 	return m
 }
 
-// AdmitsByAddress reports whether it depends on a client's address if the ingress rules of some destination admit it.
+// AdmitsByAddress reports whether any of the destinations admits clients by their address: an ingress rule for its port
+// has networks, and no such rule matches all peers.
 func AdmitsByAddress(to ...model.Destination) bool {
 	return slices.ContainsFunc(to, func(d model.Destination) bool {
 		found := false
 		for _, p := range d.Pod.Policies(policy.Ingress) {
 			for _, r := range p.Rules[policy.Ingress] {
 				if (r.Everybody || !r.Networks.IsEmpty()) && r.HasPort(d.Port, d.Protocol, d.Pod.View) {
-					if found = true; r.Everybody {
+					found = true
+					if r.Everybody {
 						return false
 					}
 				}

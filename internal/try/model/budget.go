@@ -11,7 +11,7 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// The budget of a namespace's NetworkPolicies on a node, as docs/reference/policies.md states it.
+// The limits for the NetworkPolicies of one namespace on one node, as documented in docs/reference/policies.md.
 const (
 	budgetRules       = 10_000
 	budgetFlows       = 100_000
@@ -19,10 +19,11 @@ const (
 	budgetPeers       = plan.BudgetPeers
 	budgetPeersPerPod = 50
 
-	flowsOfRange = 30 // a range of ports needs at most this many
+	flowsOfRange = 30 // the most flows that one port range needs
 )
 
-// findOverBudget finds the namespaces whose rules a node may refuse. It counts as if all Pods were on one node.
+// findOverBudget records in c.OverBudget the namespaces whose NetworkPolicies may exceed the limits of a node. It
+// counts as if all Pods were on one node.
 func (c *Cluster) findOverBudget() {
 	type use struct{ rules, flows, subjects, peers int }
 	used := map[string]use{}
@@ -30,19 +31,23 @@ func (c *Cluster) findOverBudget() {
 		if p.Computed {
 			continue
 		}
-		u, subjects := used[p.Subject.Namespace], c.members(p.Subject).Len()
+		u, subjects := used[p.Subject.Namespace], c.selectedPods(p.Subject).Len()
 		for _, r := range slices.Concat(p.Rules[:]...) {
-			u.rules, u.subjects, u.flows = u.rules+1, u.subjects+subjects, u.flows+len(r.Pods)
+			u.rules++
+			u.subjects += subjects
+			u.flows += len(r.Pods)
 			peers := 0
 			for _, s := range r.Pods {
-				peers += c.covered(s)
+				peers += c.chargedPods(s)
 			}
 			for _, port := range r.Ports {
 				switch {
 				case port.Name != "" && r.Everybody:
-					u.flows, u.peers = u.flows+subjects, u.peers+len(c.EveryPod)
+					u.flows += subjects
+					u.peers += len(c.EveryPod)
 				case port.Name != "":
-					u.flows, u.peers = u.flows+subjects, u.peers+max(peers, len(r.Networks.Blocks)*len(c.EveryPod))
+					u.flows += subjects
+					u.peers += max(peers, len(r.Networks.Blocks)*len(c.EveryPod))
 				case port.First != port.Last:
 					u.flows += flowsOfRange
 				default:
@@ -60,14 +65,14 @@ func (c *Cluster) findOverBudget() {
 		u := used[namespace]
 		if namespace != "" && (u.rules > budgetRules || u.flows > budgetFlows || u.subjects > budgetSubjects ||
 			u.peers > max(budgetPeers, budgetPeersPerPod*len(c.EveryPod))) {
-			c.OverBudget = append(c.OverBudget, c.members(policy.PodsIn(namespace, nil)))
+			c.OverBudget = append(c.OverBudget, c.selectedPods(policy.PodsIn(namespace, nil)))
 		}
 	}
 }
 
-// covered is at least the number of Pods that an agent charges for a selector.
-func (c *Cluster) covered(s *policy.Selector) int {
-	n := c.members(policy.NewSelector(s.Namespace, s.Namespaces, labels.Everything())).Len()
+// chargedPods returns an upper bound for the number of Pods that an agent counts against the budget for selector s.
+func (c *Cluster) chargedPods(s *policy.Selector) int {
+	n := c.selectedPods(policy.NewSelector(s.Namespace, s.Namespaces, labels.Everything())).Len()
 	needs, _ := s.Pods.Requirements() // sorted by key
 	for _, r := range needs {
 		if values := r.ValuesUnsorted(); policy.IsPositive(r) && len(values) > 0 {
@@ -81,7 +86,8 @@ func (c *Cluster) covered(s *policy.Selector) int {
 	return n
 }
 
-// MayBeOverBudget reports whether a node may refuse the rules of a Pod, which may be nil.
+// MayBeOverBudget reports whether p is in a namespace whose NetworkPolicies may exceed the limits of a node, which
+// would then refuse them. p may be nil.
 func (c *Cluster) MayBeOverBudget(p *Pod) bool {
 	return p != nil && slices.ContainsFunc(c.OverBudget, func(pods bitset.Set) bool { return pods.Has(p.Index) })
 }

@@ -9,15 +9,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// Placement says what decides the node of a Pod.
+// Placement describes what determines the node on which a Pod runs.
 type Placement int
 
+// The placements.
 const (
-	Placed    Placement = iota // the input names its node
-	onEach                     // it is of a DaemonSet
-	Attracted                  // it asks to be near other Pods
-	chosen                     // it asks for some nodes
-	Floating                   // the simulated scheduler has chosen freely
+	Placed          Placement = iota // the input names its node
+	onEveryNode                      // it belongs to a DaemonSet
+	Attracted                        // it has a required podAffinity
+	nodeConstrained                  // it has a nodeSelector or a required nodeAffinity
+	Floating                         // the simulated scheduler was free to choose any node
 )
 
 func (c *Cluster) placementOf(p *Pod) Placement {
@@ -26,28 +27,29 @@ func (c *Cluster) placementOf(p *Pod) Placement {
 	}
 	switch a := p.Spec.Affinity; {
 	case strings.HasPrefix(p.Object(), string(kube.KindDaemonSet)+" "):
-		return onEach
+		return onEveryNode
 	case a != nil && a.PodAffinity != nil && len(a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution) > 0:
 		return Attracted
 	case a != nil && a.NodeAffinity != nil && a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil:
-		return chosen
+		return nodeConstrained
 	}
 	for label := range p.Spec.NodeSelector {
 		if label != corev1.LabelOSStable && label != corev1.LabelArchStable {
-			return chosen
+			return nodeConstrained
 		}
 	}
 	return Floating
 }
 
-// takesPods reports whether the scheduler may put any Pod on a node.
-func takesPods(n *corev1.Node) bool {
+// acceptsAnyPod reports whether n is schedulable and has no taint other than PreferNoSchedule.
+func acceptsAnyPod(n *corev1.Node) bool {
 	return !n.Spec.Unschedulable && !slices.ContainsFunc(n.Spec.Taints,
 		func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
 }
 
-// SharesNode reports whether the input puts two Pods on one node, and not merely the simulated scheduler.
+// SharesNode reports whether a and b run on the same node because the input requires it, rather than by the choice of
+// the simulated scheduler.
 func SharesNode(a, b *Pod) bool {
 	return a.Node == b.Node &&
-		(a.Placement == onEach || b.Placement == onEach || a.Placement == Placed && b.Placement == Placed)
+		(a.Placement == onEveryNode || b.Placement == onEveryNode || (a.Placement == Placed && b.Placement == Placed))
 }

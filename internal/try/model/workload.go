@@ -19,21 +19,25 @@ import (
 	"towtank/sim/kube"
 )
 
-// Workload is Pods that have one row, and one column.
+// Workload is a group of Pods that is reported as one client and one target: the Pods of one controller, or Pods
+// without an owner that have the same labels.
 type Workload struct {
 	ID string // Deployment default/web
-	// Name is the same in another cluster, even if the kind changes: default/web.
+	// Name identifies the workload across compared clusters, even if its kind changes, as in "default/web".
 	Name    string
 	Assumed *Neighbour
-	// Elsewhere is set if it is not in the namespace that is tested. Then only its connections with that one count.
+	// Elsewhere is set if the workload is outside the tested namespace. Only its connections to and from that namespace
+	// count.
 	Elsewhere bool
 	Pods      []*Pod
-	Clients   []*Pod
-	Client    *Client // nil if no Pod can dial
+	// Clients are the Pods that can open connections.
+	Clients []*Pod
+	Client  *Client // nil if no Pod can dial
 }
 
+// Pod is a Pod of the simulation that has not terminated, with the details that tests of connections need.
 type Pod struct {
-	*corev1.Pod // nil for a node that dials as there is no Pod
+	*corev1.Pod // nil for a node that acts as the client because no Pod can
 	Index       int
 	Key         string
 	Of          *Workload
@@ -42,28 +46,31 @@ type Pod struct {
 	Ports       []kube.PodPort
 	Address     lang.Address // as a scenario names it
 	Network     Network
-	// Input is what the input says about the Pod, or else about its controller.
+	// Input is the description of the Pod in the input, or else the description of its controller.
 	Input *plan.Workload
-	// Weight is how many Pods it stands for, and Given has the addresses that it has in the input.
+	// Weight is the number of real Pods that this Pod represents. The next field has its addresses in the input, if
+	// any.
 	Weight    int
 	Given     []netip.Addr
 	Placement Placement
 
-	// View is the Pod as policies see it, or nil if it uses its node's network. Entries are the egress rules that
-	// select it as a peer.
-	View    *policy.Pod
+	// View is the Pod as policies see it, or nil for a hostNetwork Pod.
+	View *policy.Pod
+	// Entries are the egress rules that select the Pod as a peer.
 	Entries []*ExitRule
 }
 
-// Network is what, besides its node, makes a Pod fare otherwise than others in the cluster.
+// Network has the properties of a Pod, other than its node, that affect the path of its packets. Pooled is set if it
+// has an address outside the Pod CIDRs of its node.
 type Network struct{ HostNetwork, Pooled, V4, v6 bool }
 
-// Plain reports whether a Pod has an address of its node's Pod network.
+// Plain reports whether the Pod gets its addresses from the Pod CIDRs of its node.
 func (k Network) Plain() bool { return !k.HostNetwork && !k.Pooled }
 
-// findPods sorts the Pods into workloads: by what made them, and those that nothing made by their labels.
+// findPods groups the Pods into workloads by their controller. Pods without a controller are grouped by their labels.
 func (c *Cluster) findPods() {
-	alike, named := map[string]*Workload{}, map[string]bool{}
+	byGroup := map[string]*Workload{}
+	named := map[string]bool{}
 	for _, object := range c.API.List(kube.KindPod) {
 		o := object.(*corev1.Pod)
 		if o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed {
@@ -75,7 +82,7 @@ func (c *Cluster) findPods() {
 		p.Address = lang.Address{Kind: lang.AddrPod, Namespace: o.Namespace, Name: o.Name}
 		for _, text := range o.Status.PodIPs {
 			if ip, err := netip.ParseAddr(text.IP); err == nil {
-				p.has(ip, c.machineOf[p.Node])
+				p.addAddress(ip, c.machineOf[p.Node])
 				if !o.Spec.HostNetwork {
 					c.PodAt[ip] = p
 					continue
@@ -85,27 +92,33 @@ func (c *Cluster) findPods() {
 				}
 			}
 		}
-		id, assumed := c.GivenAs(p.Object()), c.Assumed[p.Key]
+		id := c.GivenAs(p.Object())
+		assumed := c.Assumed[p.Key]
 		group := id
 		if id == "Pod "+p.Key && len(o.Labels) > 0 && assumed == nil {
 			group = fmt.Sprint(o.Namespace, o.Spec.HostNetwork, labels.Set(o.Labels), c.OtherLabels[p.Key])
 		}
-		if alike[group] == nil {
+		if byGroup[group] == nil {
 			w := newWorkload(id, assumed, named)
 			w.Elsewhere = assumed == nil && !c.Tried(o.Namespace)
-			if alike[group] = w; !w.Elsewhere || c.Across {
+			byGroup[group] = w
+			if !w.Elsewhere || c.Across {
 				c.Workloads = append(c.Workloads, w)
 			}
 		}
-		c.Pods[p.Key], p.Of, c.EveryPod = p, alike[group], append(c.EveryPod, p)
+		c.Pods[p.Key] = p
+		c.EveryPod = append(c.EveryPod, p)
+		p.Of = byGroup[group]
 		p.Of.Pods = append(p.Of.Pods, p)
 	}
 	slices.SortStableFunc(c.Workloads, func(a, b *Workload) int { return cmp.Compare(a.Rank(), b.Rank()) })
 	if c.Plan != nil {
-		c.readWorld()
+		c.copyInputToPods()
 	}
 }
 
+// newWorkload returns a workload without Pods. named has the names in use; on a clash, the kind is appended to the
+// name.
 func newWorkload(id string, assumed *Neighbour, named map[string]bool) *Workload {
 	kind, name, _ := strings.Cut(id, " ")
 	switch {
@@ -118,7 +131,8 @@ func newWorkload(id string, assumed *Neighbour, named map[string]bool) *Workload
 	return &Workload{ID: id, Name: name, Assumed: assumed}
 }
 
-// Rank puts the workloads that are tested before their neighbours.
+// Rank is a sort key. It returns 0 for a tested workload of the input, and 1 for an assumed workload or one outside the
+// tested namespace.
 func (w *Workload) Rank() int {
 	if w.Assumed != nil || w.Elsewhere {
 		return 1
@@ -126,14 +140,16 @@ func (w *Workload) Rank() int {
 	return 0
 }
 
-// readWorld notes at each Pod what the input says of it.
-func (c *Cluster) readWorld() {
+// copyInputToPods sets the Placement, the input addresses and the Weight of each Pod from the plan.
+func (c *Cluster) copyInputToPods() {
 	last := map[*plan.Workload]*Pod{}
 	for _, p := range c.EveryPod {
 		last[p.Input] = p
-		p.Placement, p.Given = c.placementOf(p), p.Input.Addresses
+		p.Placement = c.placementOf(p)
+		p.Given = p.Input.Addresses
 		if p.Network.HostNetwork {
-			if p.Given = nil; p.Placement == Placed || p.Placement == onEach {
+			p.Given = nil
+			if p.Placement == Placed || p.Placement == onEveryNode {
 				p.Given = c.Plan.NodeAddresses[p.Node]
 			}
 		}
@@ -143,7 +159,8 @@ func (c *Cluster) readWorld() {
 	}
 }
 
-func (p *Pod) has(ip netip.Addr, on *Machine) {
+// addAddress adds ip to the addresses of p, and updates p.Network. on is the Pod's node, and may be nil.
+func (p *Pod) addAddress(ip netip.Addr, on *Machine) {
 	p.Addresses = append(p.Addresses, ip)
 	p.Network.V4, p.Network.v6 = p.Network.V4 || ip.Is4(), p.Network.v6 || ip.Is6()
 	if on != nil && !p.Network.HostNetwork {
@@ -152,11 +169,12 @@ func (p *Pod) has(ip netip.Addr, on *Machine) {
 	}
 }
 
+// HasFamily reports whether p has an address in the IP family of ip.
 func (p *Pod) HasFamily(ip netip.Addr) bool {
-	return ip.Is4() && p.Network.V4 || ip.Is6() && p.Network.v6
+	return (ip.Is4() && p.Network.V4) || (ip.Is6() && p.Network.v6)
 }
 
-// Object is the controller of a Pod, or the Pod itself.
+// Object returns the ID of the controller of p, such as "StatefulSet shop/db", or the ID of p itself if it has none.
 func (p *Pod) Object() string {
 	if ref := metav1.GetControllerOf(p.Pod); ref != nil {
 		return ref.Kind + " " + p.Namespace + "/" + ref.Name
@@ -164,7 +182,7 @@ func (p *Pod) Object() string {
 	return "Pod " + p.Key
 }
 
-// Objects returns those of the manifests that may describe a workload.
+// Objects returns the IDs under which the input may describe w: its own ID and the IDs of its Pods.
 func (w *Workload) Objects() []string {
 	out := []string{w.ID}
 	for _, p := range w.Pods {
@@ -173,24 +191,27 @@ func (w *Workload) Objects() []string {
 	return out
 }
 
-// PodNameLabel is on each Pod of a StatefulSet, and so is podIndexLabel.
+// The labels that Kubernetes puts on each Pod of a StatefulSet.
 const (
 	PodNameLabel  = "statefulset.kubernetes.io/pod-name"
 	PodIndexLabel = "apps.kubernetes.io/pod-index"
 )
 
-// OwnResolver reports whether a workload does not use the cluster's DNS.
+// OwnResolver reports whether the Pods of w use their own DNS servers instead of the cluster's DNS, and returns those
+// servers.
 func (c *Cluster) OwnResolver(w *Workload) (servers []netip.Addr, own bool) {
 	return w.Clients[0].Input.Resolvers, w.Clients[0].Input.OwnResolver
 }
 
+// Serves reports whether p is known to listen on port and protocol.
 func Serves(p *Pod, port uint16, protocol corev1.Protocol) bool {
 	return slices.ContainsFunc(p.Ports,
 		func(q kube.PodPort) bool { return q.Port == port && q.Protocol == protocol })
 }
 
+// PodOf returns the Pod behind the endpoint e, or nil. It uses the targetRef for an endpoint with a node's address.
 func (c *Cluster) PodOf(e *discoveryv1.Endpoint) *Pod {
-	ips := Addresses(e.Addresses) // Kubernetes uses the first alone
+	ips := Addresses(e.Addresses) // Kubernetes uses only the first address
 	if len(ips) == 0 {
 		return nil
 	}
@@ -200,6 +221,7 @@ func (c *Cluster) PodOf(e *discoveryv1.Endpoint) *Pod {
 	return c.PodAt[ips[0]]
 }
 
+// Addresses parses texts as IP addresses, and skips those that are invalid.
 func Addresses(texts []string) (out []netip.Addr) {
 	for _, text := range texts {
 		if ip, err := netip.ParseAddr(text); err == nil {
@@ -218,7 +240,7 @@ func (w *Workload) Labels() labels.Set {
 	return common
 }
 
-// Pinned returns the addresses that the hostAliases of a Pod have for a name.
+// Pinned returns the addresses that the hostAliases of p define for host.
 func (c *Cluster) Pinned(p *Pod, host string) []netip.Addr {
 	return p.Input.HostAliases[host]
 }

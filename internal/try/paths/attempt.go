@@ -20,25 +20,26 @@ import (
 	"towtank/sim"
 )
 
-// attempt is one connection that was dialled.
+// attempt is one simulated connection and its result.
 type attempt struct {
-	from *model.Pod // nil if the client is no Pod
+	from *model.Pod // nil if the client is not a Pod
 	flow sim.Flow
 	sim.Branch
-	// to is where it came to. Its address is invalid if it came nowhere.
+	// to is the destination at which the connection arrived. Its address is invalid if it arrived nowhere.
 	to model.Destination
-	// source is the address outside that the flow's source stands for, if that is another one.
+	// source is the real outside address that the source of flow represents, if that is a different address.
 	source netip.Addr
-	// probe repeats it, and why is nil if it was answered. closed is why it would fail if no policy had dropped it.
-	probe       lang.Probe
-	why, closed *facts.Cause
+	// probe repeats the connection in a scenario.
+	probe lang.Probe
+	// cause is nil if the connection succeeded. causeIfAllowed is why it would fail even if no policy dropped it.
+	cause, causeIfAllowed *facts.Cause
 	// onNode is set if the connection is meant to stay on the client's node.
 	onNode bool
-	// proxy is the node by which it enters a Service whose externalTrafficPolicy is Cluster.
-	proxy string
+	// proxyNode is the node through which an outside client enters a Service with externalTrafficPolicy Cluster.
+	proxyNode string
 }
 
-// arrival returns where a branch came to, or where it was going when a policy dropped it.
+// arrival returns the destination that b reached, or the destination that it had when a policy dropped it.
 func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destination {
 	if b.Denied != nil {
 		return c.Cluster.DestinationAt(b.Denied.To, protocol)
@@ -46,27 +47,32 @@ func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destinat
 	return c.Cluster.DestinationAt(b.At, protocol)
 }
 
-// Record adds a connection to an outcome.
+// Record adds the simulated connection a to o. It first corrects results that depend on made-up addresses or on where
+// the simulated scheduler has placed Pods.
 func (c *Dialler) Record(o *facts.Outcome, a attempt) {
-	doubt := c.ownNode(&a)
+	doubt := c.retryFromOtherNode(&a)
 	if a.to.Addr.IsValid() && c.Plan != nil && len(c.Cluster.Enforced)+len(c.Cluster.ForeignPolicies) > 0 {
-		doubt = cmp.Or(doubt, c.settle(&a))
+		doubt = cmp.Or(doubt, c.reconcile(&a))
 	}
-	c.tally(o, a.from, a.to, judge.Decision{Blocked: a.why, Doubt: doubt}, a.probe, a.Verdict)
+	c.tally(o, a.from, a.to, judge.Decision{Blocked: a.cause, Doubt: doubt}, a.probe, a.Verdict)
 }
 
-// Compute adds a connection to an outcome without sending a packet.
+// Compute evaluates the policies for k and adds the result to o, without sending a packet.
 func (c *Dialler) Compute(o *facts.Outcome, k judge.Link) {
 	c.tally(o, k.Client, k.To, c.Sets.Decide(k, c.Cluster.Real), lang.Probe{}, "")
 }
 
+// tally counts one connection in o, weighted by the number of Pods that the server represents, and records its port as
+// open or closed.
 func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination, result judge.Decision,
 	probe lang.Probe, got sim.Verdict) {
-	why, server := result.Blocked, to.Pod
+	why := result.Blocked
+	server := to.Pod
 	if server != nil && server.Network.HostNetwork {
 		server = nil
 	}
-	passed, weight := o.Passed, 1
+	passed := o.Passed
+	weight := 1
 	if server != nil && server != from {
 		weight = server.Weight
 	}
@@ -78,11 +84,12 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	}
 	at := facts.Door{Port: to.Port, V6: to.Addr.Is6()}
 	if server != nil {
-		at.Workload, at.Server = server.Of.Name, c.ordinal(server)
+		at.Workload, at.Server = server.Of.Name, c.statefulPodName(server)
 	}
 	switch {
 	case server != nil && server == from && why == nil:
-		o.Passed, o.Itself = passed, true
+		o.Passed = passed
+		o.Itself = true
 	case !to.Addr.IsValid():
 	case why == nil || why.Verdict == facts.Unknown:
 		o.Open = lists.Union(o.Open, at)
@@ -91,10 +98,11 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	}
 }
 
-// linkSeen returns an attempt as the policies of the simulation saw it.
-func (c *Dialler) linkSeen(a *attempt) judge.Link {
+// observedLink converts an attempt into a Link, with the source address that the policies in the simulation saw.
+func (c *Dialler) observedLink(a *attempt) judge.Link {
 	f, family := a.flow, policy.Family(a.to.Addr)
-	own, seen := cmp.Or(f.Bind, f.From.Addr(f.To.Is6())), a.Source
+	own := cmp.Or(f.Bind, f.From.Addr(f.To.Is6()))
+	seen := a.Source
 	if a.Denied != nil {
 		seen = a.Denied.From
 	}
@@ -102,10 +110,11 @@ func (c *Dialler) linkSeen(a *attempt) judge.Link {
 	switch {
 	case f.From.Ext != nil:
 		// A node checks its own Pods' policies before it masquerades a client.
-		if !seen.IsValid() || a.Denied == nil && a.to.Pod != nil && a.proxy == a.to.Pod.Node {
+		if !seen.IsValid() || (a.Denied == nil && a.to.Pod != nil && a.proxyNode == a.to.Pod.Node) {
 			seen = own
 		}
-		if k.From.Addr = seen; seen == own {
+		k.From.Addr = seen
+		if seen == own {
 			k.From.StandsFor = a.source
 		}
 	case a.from == nil || a.from.Network.HostNetwork:
@@ -121,49 +130,57 @@ func (c *Dialler) linkSeen(a *attempt) judge.Link {
 	return k
 }
 
-// settle replaces the verdict of the switches with that of the sets, if a made-up address has decided it. It returns
-// what puts the verdict in doubt, or nil.
-func (c *Dialler) settle(a *attempt) *facts.Cause {
-	k := c.linkSeen(a)
+// reconcile compares the result of the simulated switches for an attempt with the computed verdict. If a made-up
+// address decided the result, it overwrites that result with the verdict for the real addresses. It returns a doubt
+// about the verdict, or nil.
+func (c *Dialler) reconcile(a *attempt) *facts.Cause {
+	k := c.observedLink(a)
 	real := c.Sets.Decide(k, c.Cluster.Real)
 	if k.Client.IsComputed(policy.Egress) || k.To.Pod.IsComputed(policy.Ingress) {
-		return c.settleComputed(a, k, real)
+		return c.reconcileComputed(a, k, real)
 	}
 	simulated := real
 	if c.Cluster.NamesAddresses {
 		simulated = c.Sets.Decide(k, c.Cluster.Simulated)
 	}
 	if c.Plan.SetsAlone && simulated.Blocked != nil { // as the switches would
-		a.why, a.closed, a.Verdict = simulated.Blocked, a.why, sim.Drop
+		a.causeIfAllowed = a.cause
+		a.cause = simulated.Blocked
+		a.Verdict = sim.Drop
 	}
-	dropped := a.why != nil && a.why.Verdict == facts.Blocked
+	dropped := a.cause != nil && a.cause.Verdict == facts.Blocked
 	isTie := simulated.Doubt != nil && simulated.Doubt.Of == nil && simulated.Doubt.Policies == nil
 	switch denied := simulated.Blocked != nil; {
-	case (dropped || a.why == nil) && dropped != denied && !isTie:
-		if !c.isSampled(k) {
+	case (dropped || a.cause == nil) && dropped != denied && !isTie:
+		if !c.switchesMayDiffer(k) {
 			c.Facts.Disagreements = lists.Union(c.Facts.Disagreements,
 				fmt.Sprintf("%s -> %s", a.probe.From, a.probe.To))
 			return c.Sets.Once("The simulated switch and the computed policies disagree. This is a bug in Towtank")
 		}
 	case denied != (real.Blocked != nil):
 		c.overruled = true
-		a.why, a.probe, a.Verdict = cmp.Or(real.Blocked, a.closed), lang.Probe{}, ""
+		a.cause = cmp.Or(real.Blocked, a.causeIfAllowed)
+		a.probe = lang.Probe{}
+		a.Verdict = ""
 	}
-	if a.why != nil && a.why.Verdict != facts.Blocked && !a.why.Leaves {
+	if a.cause != nil && a.cause.Verdict != facts.Blocked && !a.cause.Leaves {
 		return nil
 	}
 	if c.Cluster.NamesAddresses && !c.podsByAddress && real == (judge.Decision{}) {
 		c.podsByAddress = c.Sets.IsAllowedByNetwork(k)
 	}
-	return cmp.Or(real.Doubt, c.byProxy(a, k))
+	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// settleComputed is settle where the switches lack some of the policies, so that the sets alone decide.
-func (c *Dialler) settleComputed(a *attempt, k judge.Link, real judge.Decision) *facts.Cause {
-	if dropped := a.why != nil && a.why.Verdict == facts.Blocked; dropped {
-		a.why = a.closed
+// reconcileComputed is the part of reconcile for connections under a Cilium or Calico policy. The switches do not
+// enforce those, so the computed decision real replaces their verdict.
+func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decision) *facts.Cause {
+	if dropped := a.cause != nil && a.cause.Verdict == facts.Blocked; dropped {
+		a.cause = a.causeIfAllowed
 	}
-	a.why, a.probe, a.Verdict = cmp.Or(real.Blocked, a.why), lang.Probe{}, ""
+	a.cause = cmp.Or(real.Blocked, a.cause)
+	a.probe = lang.Probe{}
+	a.Verdict = ""
 	switch {
 	case c.tracing:
 		return c.Sets.Once("A policy of Cilium or Calico applies, which no simulated switch enforces. towtank try " +
@@ -171,46 +188,53 @@ func (c *Dialler) settleComputed(a *attempt, k judge.Link, real judge.Decision) 
 	case real == judge.Decision{} && c.Plan.RunsCilium && c.Sets.IsAllowedByNetwork(k):
 		return c.Sets.Once("Only an ipBlock allows this, and Cilium does not match Pods by their addresses")
 	}
-	return cmp.Or(real.Doubt, c.byProxy(a, k))
+	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// isSampled reports whether the switches may rightly differ from the sets. Then the packet decides.
-func (c *Dialler) isSampled(k judge.Link) bool {
-	// A trace has looked up its name before, and its answers are not known here.
+// switchesMayDiffer reports whether the simulated switches may legitimately disagree with the computed verdict for k.
+// In that case the result of the packet is used.
+func (c *Dialler) switchesMayDiffer(k judge.Link) bool {
+	// A trace has looked up its name earlier, and the answers are not known here.
 	if c.tracing && len(c.Cluster.ToDomains) > 0 {
 		return true
 	}
 	// Whether a client is masqueraded before or after the policies see it depends on its path.
 	isMasqueraded := k.Client == nil || k.From.Pod != k.Client
-	return !c.alike() || isMasqueraded || c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
+	if !c.nodesAreUniform() || isMasqueraded {
+		return true
+	}
+	return c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
 }
 
-// byProxy is the doubt about a client outside whose address the simulated agent has kept, where kube-proxy would put
-// that of the node in its place, if policies treat the two differently. Otherwise it is nil.
-func (c *Dialler) byProxy(a *attempt, k judge.Link) *facts.Cause {
-	if a.proxy == "" || c.Cluster.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
+// kubeProxyDoubt returns a doubt if the verdict for an outside client depends on keeping its address: the simulated
+// agent keeps it, but kube-proxy would masquerade it to a node's address. Otherwise it returns nil.
+func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
+	if a.proxyNode == "" || c.Cluster.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
 		return nil
 	}
 	k.From = model.End{Addr: c.Cluster.Gateway(k.To.Pod.Node, policy.Family(k.To.Addr))}
-	if asNode := c.Sets.Decide(k, c.Cluster.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.why == nil) {
+	if asNode := c.Sets.Decide(k, c.Cluster.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.cause == nil) {
 		return nil
 	}
 	return c.Sets.Once("The Pods of %s admit clients by their addresses, but kube-proxy hides the address of a client "+
 		"outside the cluster. To keep it, set externalTrafficPolicy: Local on the Service", k.To.Pod.Of.ID)
 }
 
-// ownNode handles a connection that passed only because a node always reaches its own Pods, where nothing in the input
-// puts client and server on one node. It turns it into the connection from another node, and may return a doubt.
-func (c *Dialler) ownNode(a *attempt) (doubt *facts.Cause) {
-	from, server := a.from, a.to.Pod
-	if from == nil || !from.Network.HostNetwork || len(server.Policies(policy.Ingress)) == 0 ||
-		server.Node != from.Node ||
-		a.why != nil || a.onNode || model.SharesNode(from, server) {
+// retryFromOtherNode handles a connection from a hostNetwork client that succeeded only because a node can always reach
+// its own Pods, although nothing in the input puts client and server on one node. It replaces the attempt with the same
+// connection from another node. It returns a doubt if podAffinity might put both on one node.
+func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
+	from := a.from
+	server := a.to.Pod
+	if from == nil || !from.Network.HostNetwork || len(server.Policies(policy.Ingress)) == 0 {
+		return nil
+	}
+	if server.Node != from.Node || a.cause != nil || a.onNode || model.SharesNode(from, server) {
 		return nil
 	}
 	far, ok := c.fromAnotherNode(a.to)
-	if !ok || far.why != nil && far.why.Verdict != facts.Blocked ||
-		c.Sets.Decide(c.linkSeen(&far), c.Cluster.Real) == (judge.Decision{}) {
+	if !ok || (far.cause != nil && far.cause.Verdict != facts.Blocked) ||
+		c.Sets.Decide(c.observedLink(&far), c.Cluster.Real) == (judge.Decision{}) {
 		return nil
 	}
 	far.from = from
@@ -223,7 +247,7 @@ func (c *Dialler) ownNode(a *attempt) (doubt *facts.Cause) {
 	return nil
 }
 
-// fromAnotherNode dials a Pod from a node that is not its own, and reports whether there is one.
+// fromAnotherNode dials the Pod of d from a node other than its own. It reports false if there is no such node.
 func (c *Dialler) fromAnotherNode(d model.Destination) (a attempt, ok bool) {
 	i := slices.IndexFunc(c.Nodes, func(n *sim.Node) bool { return n.Name() != d.Pod.Node })
 	if i < 0 {
@@ -233,8 +257,8 @@ func (c *Dialler) fromAnotherNode(d model.Destination) (a attempt, ok bool) {
 	return c.dialPod(sim.Flow{From: c.World.NodeSource(c.Nodes[i])}, from, d), true
 }
 
-// blocked is the cause where policies have dropped a connection as they are meant to; else nil.
-func (c *Dialler) blocked(b sim.Branch) *facts.Cause {
+// policyDropCause returns the cause if a policy dropped b and the reference model agrees. Otherwise it returns nil.
+func (c *Dialler) policyDropCause(b sim.Branch) *facts.Cause {
 	if b.Denied == nil || b.Verdict != sim.Drop {
 		return nil
 	}
@@ -245,18 +269,19 @@ func (c *Dialler) blocked(b sim.Branch) *facts.Cause {
 	return c.Sets.BlockedBy(block)
 }
 
-// Doubt says why a real cluster may give another verdict for one connection than the simulation of a plan does. It
-// returns "" if there is no such reason.
+// Doubt returns the reason why a real cluster may give a different verdict for the flow f than live, the simulation of
+// p. It returns "" if there is no such reason.
 func Doubt(live *scenarios.Live, p *plan.Plan, f sim.Flow) string {
-	c, o := New(live, Options{Plan: p}), &facts.Outcome{}
+	c := New(live, Options{Plan: p})
+	o := &facts.Outcome{}
 	if c.Cluster.Policies == nil && p.Foreign == nil {
 		return ""
 	}
 	c.tracing = true
 	from := c.Cluster.Pods[f.From.Pod]
 	for _, b := range c.dial(f) {
-		if why := c.blocked(b); why != nil || b.Verdict == sim.OK {
-			c.Record(o, attempt{from: from, flow: f, Branch: b, to: c.arrival(b, netpol.Protocol(f.Proto)), why: why})
+		if why := c.policyDropCause(b); why != nil || b.Verdict == sim.OK {
+			c.Record(o, attempt{from: from, flow: f, Branch: b, to: c.arrival(b, netpol.Protocol(f.Proto)), cause: why})
 		}
 	}
 	switch {

@@ -13,36 +13,39 @@ import (
 	"towtank/sim"
 )
 
-// dialling says how the Pods of the cluster dial a target.
-type dialling struct {
+// dialSpec describes how dialFromPods connects to one target.
+type dialSpec struct {
 	to []model.Destination
-	// near are the Pods that the connections may lead to.
-	near []*model.Pod
-	// byNode is set if nodes may lead the connections to different Pods.
+	// targetPods are the Pods at which the connections may arrive.
+	targetPods []*model.Pod
+	// byNode is set if the destination may depend on the client's node.
 	byNode bool
-	// splits are further sets of Pods that get other outcomes than the rest.
+	// splits are further sets of client Pods that may get different outcomes than the other Pods.
 	splits []bitset.Set
-	dial   func(from *model.Pod) *facts.Outcome
+	// dial returns the outcome of one client Pod.
+	dial func(from *model.Pod) *facts.Outcome
 }
 
-// eachPod is up to how many Pods of a scenario each dials for itself.
-const eachPod = 50
+// maxIndividualPods is the most Pods, of a scenario's cluster or of a class of target Pods, that are each tested
+// individually. Above it, one Pod for each node is tested.
+const maxIndividualPods = 50
 
-// classes sorts the Pods that can dial into classes that get one outcome on any one node.
-func (c *Dialler) classes(q *dialling) (classes []bitset.Set, near bitset.Set) {
+// clientClasses partitions the client Pods into classes, so that Pods of one class on the same node get the same
+// outcome for spec. near has the indexes of spec.targetPods.
+func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bitset.Set) {
 	classes = bitset.Refine(bitset.Refine(slices.Clone(c.Cluster.Kinds), c.Cluster.UnderForeign),
 		c.Zones.UnderClusterNames)
-	for _, s := range q.splits {
+	for _, s := range spec.splits {
 		classes = bitset.Refine(classes, s)
 	}
-	for _, d := range q.to {
+	for _, d := range spec.to {
 		for _, s := range c.Sets.Splits(d) {
 			classes = bitset.Refine(classes, s)
 		}
 	}
 	ofWorkload := map[*model.Workload]bitset.Set{}
 	var order []*model.Workload
-	for _, p := range q.near {
+	for _, p := range spec.targetPods {
 		s, known := ofWorkload[p.Of]
 		if !known {
 			order = append(order, p.Of)
@@ -60,9 +63,10 @@ func (c *Dialler) classes(q *dialling) (classes []bitset.Set, near bitset.Set) {
 	return classes, near
 }
 
-// witnesses returns two Pods of a class, which may be the same one. Of the target's own Pods these are the first and
-// the last. Of others, the first is on the target's node and the second is not, as far as the class has such Pods.
-func (c *Dialler) witnesses(class bitset.Set, home string, near bool) (one, two *model.Pod) {
+// representatives returns two Pods of class, which may be the same Pod. If near is true, the class consists of target
+// Pods, and the first and the last are returned. Otherwise, where possible, the first result is on home, the target's
+// node, and the second is on another node.
+func (c *Dialler) representatives(class bitset.Set, home string, near bool) (one, two *model.Pod) {
 	one = c.Cluster.SenderAt[class.First()]
 	for i := range class.All() {
 		switch p := c.Cluster.SenderAt[i]; {
@@ -78,24 +82,25 @@ func (c *Dialler) witnesses(class bitset.Set, home string, near bool) (one, two 
 	return one, cmp.Or(two, one)
 }
 
-// fromInside adds to a line what becomes of the connections of every Pod. Of each class one Pod dials. Where nodes may
-// matter two do, on different nodes, and if these disagree, one on each node.
-func (c *Dialler) fromInside(l *facts.Line, q dialling) {
-	l.To = q.to
-	classes, near := c.classes(&q)
+// dialFromPods adds the outcome of every client workload to l. It tests one Pod of each class of equivalent clients. If
+// the node may matter, it tests two Pods on different nodes, and if their outcomes differ, one Pod on each node.
+func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
+	l.To = spec.to
+	classes, near := c.clientClasses(&spec)
 	home := ""
-	if len(q.near) > 0 {
-		home = q.near[0].Node
+	if len(spec.targetPods) > 0 {
+		home = spec.targetPods[0].Node
 	}
-	byAddress := judge.AdmitsByAddress(q.to...)
-	plain := !slices.ContainsFunc(q.near, func(p *model.Pod) bool { return !p.Network.Plain() })
+	byAddress := judge.AdmitsByAddress(spec.to...)
+	plain := !slices.ContainsFunc(spec.targetPods, func(p *model.Pod) bool { return !p.Network.Plain() })
 	// Without policies in the switches, one packet shows the path from all ordinary Pods to others.
 	var shared map[sharedFlow][]sim.Branch
-	if c.alike() && c.Plan.SetsAlone && plain && len(q.near) > 0 && !q.byNode {
+	if c.nodesAreUniform() && c.Plan.SetsAlone && plain && len(spec.targetPods) > 0 && !spec.byNode {
 		shared = map[sharedFlow][]sim.Branch{}
 	}
 	// Only the Pods outside the largest class are visited one by one, so that a line costs little in a large cluster.
-	of, largest := c.scratch, 0
+	of := c.scratch
+	largest := 0
 	var usual *facts.Outcome
 	var visited bitset.Set
 	for i, class := range classes {
@@ -110,19 +115,20 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 			if first.Network.Plain() {
 				c.shared = shared
 			}
-			o := q.dial(p)
+			o := spec.dial(p)
 			c.shared = nil
 			o.Anyone = !isNear && o.Probe.From == p.Address
 			return o
 		}
-		one, two := c.witnesses(class, home, isNear)
+		one, two := c.representatives(class, home, isNear)
 		var agreed *facts.Outcome
 		switch {
-		case q.byNode || !c.alike() || first.Network.HostNetwork && byAddress:
+		case spec.byNode || !c.nodesAreUniform() || (first.Network.HostNetwork && byAddress):
 		case !isNear && plain && first.Network.Plain():
 			agreed = dial(two)
 		default:
-			if agreed = dial(one); two != one && !agreed.Same(dial(two)) {
+			agreed = dial(one)
+			if two != one && !agreed.Same(dial(two)) {
 				agreed = nil
 			}
 		}
@@ -133,13 +139,13 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 		visited = visited.Or(class)
 		byNode := map[string]*facts.Outcome{}
 		for i := range class.All() {
-			if of[i] = agreed; agreed != nil {
+			of[i] = agreed
+			if agreed != nil {
 				continue
 			}
 			p := c.Cluster.SenderAt[i]
 			where := p.Node
-			if !c.alike() && len(c.Cluster.Pods) <= eachPod || c.differs(p.Node) ||
-				isNear && len(c.Cluster.Enforced) > 0 && class.Len() <= eachPod {
+			if c.dialsIndividually(p, class, isNear) {
 				where = "Pod " + p.Key
 			}
 			if byNode[where] == nil {
@@ -151,7 +157,20 @@ func (c *Dialler) fromInside(l *facts.Line, q dialling) {
 	c.addOutcomes(l, visited, usual)
 }
 
-// addOutcomes gives each workload the outcome of its Pods. That is in c.scratch for the visited Pods.
+// dialsIndividually reports whether p, a Pod of class, must be tested itself instead of sharing the outcome of another
+// Pod on its node. isTarget is true if the class consists of target Pods.
+func (c *Dialler) dialsIndividually(p *model.Pod, class bitset.Set, isTarget bool) bool {
+	if !c.nodesAreUniform() && len(c.Cluster.Pods) <= maxIndividualPods {
+		return true
+	}
+	if c.hasDifferences(p.Node) {
+		return true
+	}
+	return isTarget && len(c.Cluster.Enforced) > 0 && class.Len() <= maxIndividualPods
+}
+
+// addOutcomes adds the outcome of each client workload to l by merging the outcomes of its Pods. The Pods in visited
+// have theirs in c.scratch, and all others have the outcome usual.
 func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Outcome) {
 	clients := c.Cluster.Given
 	if !l.IsElsewhere() {
@@ -179,7 +198,7 @@ func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Ou
 		if slices.ContainsFunc(w.Clients[1:], func(p *model.Pod) bool { return of(p) != o }) {
 			var each []*facts.Outcome
 			for _, p := range w.Clients {
-				each = append(each, of(p).From(p.Address, c.ordinal(p)))
+				each = append(each, of(p).From(p.Address, c.statefulPodName(p)))
 			}
 			o = facts.Merge(each)
 		}
@@ -188,13 +207,14 @@ func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Ou
 	slices.SortFunc(l.Groups, func(a, b facts.Group) int { return a.Clients.First() - b.Clients.First() })
 }
 
-// sharedFlow is a flow without its client.
+// sharedFlow is the key of Dialler.shared: the destination and protocol of a flow, without its client.
 type sharedFlow struct {
 	to    netip.AddrPort
 	proto uint8
 }
 
-// dial makes a connection for each way that it can take.
+// dial simulates the flow f, and returns one branch for each path that it can take, such as each endpoint of a Service.
+// While c.shared is set, it reuses the branches of earlier clients.
 func (c *Dialler) dial(f sim.Flow) []sim.Branch {
 	key := sharedFlow{netip.AddrPortFrom(f.To, f.Port), f.Proto}
 	if branches, known := c.shared[key]; known {
@@ -204,22 +224,24 @@ func (c *Dialler) dial(f sim.Flow) []sim.Branch {
 	c.Err = cmp.Or(c.Err, err)
 	if c.shared != nil {
 		for i := range branches {
-			branches[i].Source = netip.Addr{} // each client keeps its own
+			branches[i].Source = netip.Addr{} // each client keeps its own source address
 		}
 		c.shared[key] = branches
 	}
 	return branches
 }
 
-// ordinal returns the name of a StatefulSet's Pod if some policy selects such Pods one by one, and else "".
-func (c *Dialler) ordinal(p *model.Pod) string {
-	if p.Pod == nil || !c.asked.singlePods {
+// statefulPodName returns the name of the StatefulSet Pod p if any policy selects such Pods individually, and otherwise
+// "".
+func (c *Dialler) statefulPodName(p *model.Pod) string {
+	if p.Pod == nil || !c.scope.singlePods {
 		return ""
 	}
 	return p.Labels[model.PodNameLabel]
 }
 
-// Ref returns a node as a scenario names it: by its address, if its name is a word of the language.
+// Ref returns a reference to n for scenario steps. It uses the node's address if the scenario language would not read
+// its name as a plain name.
 func Ref(n *sim.Node) lang.NodeRef {
 	if a, err := lang.ParseAddress(n.Name()); err != nil || a.Kind != lang.AddrExternal {
 		return lang.NodeRef{Owner: cmp.Or(n.Transport(false), n.Transport(true))}

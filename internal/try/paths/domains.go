@@ -15,12 +15,13 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Each domain name that a rule, an expectation or a container mentions gets an outside host. No two names share an
-// address, so the answer for one name allows nothing else. lookup.go has the clients ask for it, and package judge
-// considers its real address.
+// Each domain name that a rule, an expectation or a container mentions gets a made-up outside address. No two names
+// share an address, so the DNS answer for one name allows nothing else. lookup.go simulates the lookups, and package
+// judge considers the real address of the name.
 
-// findDomains gives addresses to the names of some rules and containers.
-func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []*model.Region) {
+// findDomains adds a Domain with made-up addresses to scope for each outside name that rules, containers or
+// ExternalName Services mention.
+func findDomains(scope *surveyScope, clusters []*Dialler, rules []*policy.Rule, regions []*model.Region) {
 	rules = slices.Clone(rules)
 	for _, c := range clusters {
 		for _, need := range c.Zones.HostNeeds() {
@@ -42,7 +43,7 @@ func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []
 	if len(entries) == 0 {
 		return
 	}
-	spare := names.NewSpares(censuses(clusters), rules, regions)
+	spare := names.NewSpares(modelsOf(clusters), rules, regions)
 	for _, entry := range lists.Sorted(entries) {
 		if !entries[entry] {
 			continue
@@ -55,21 +56,23 @@ func findDomains(q *asked, clusters []*Dialler, rules []*policy.Rule, regions []
 			}
 		}
 		d.FindPorts(rules)
-		q.domains = append(q.domains, d)
+		scope.domains = append(scope.domains, d)
 	}
 }
 
-// aliasRules returns the full names of the ExternalName Services as rules, so that they are dialled. Without rules for
-// domain names, nothing tells these hosts from the rest of the outside, so only those that an expectation names are.
+// aliasRules returns the fully qualified names of ExternalName Services as rules, so that they get tested. If no policy
+// has domain names, these hosts are like any other outside address, so only the Services that an expectation names are
+// returned.
 func (c *Dialler) aliasRules() (out []*policy.Rule) {
 	hasRules := len(c.Cluster.ToDomains) > 0
 	for _, svc := range c.Zones.Aliases() {
-		full, chain := c.Zones.FullNames(svc), c.Zones.ChainOf(svc)
+		full := c.Zones.FullNames(svc)
+		chain := c.Zones.ChainOf(svc)
 		isAllowed := slices.ContainsFunc(full, func(name string) bool { return !c.Zones.AllowedName(name).Empty() })
-		isTested := isAllowed || hasRules && c.Cluster.Tried(svc.Namespace)
+		isTested := isAllowed || (hasRules && c.Cluster.Tried(svc.Namespace))
 		for _, e := range cmp.Or(c.Expect, &expect.Expectations{}).Lines {
-			matches := hasRules && e.To.IsBehind(chain) || e.To.IsService(svc) && c.Cluster.Tried(svc.Namespace)
-			isTested = isTested || matches && e.Verb != expect.Keep
+			matches := (hasRules && e.To.IsBehind(chain)) || (e.To.IsService(svc) && c.Cluster.Tried(svc.Namespace))
+			isTested = isTested || (matches && e.Verb != expect.Keep)
 			if matches && e.To.Port.Protocol != "" {
 				out = append(out, &policy.Rule{Domains: full, Ports: []policy.PortRange{e.To.Port}})
 			}
@@ -81,7 +84,8 @@ func (c *Dialler) aliasRules() (out []*policy.Rule) {
 	return out
 }
 
-// dialDomains adds the lines of the names: one for each port that is named, and one for the others.
+// dialDomains adds the Lines of each domain name: one for each port range that is mentioned, and one for all other
+// ports.
 func (c *Dialler) dialDomains() {
 	if len(c.Facts.Domains) == 0 || c.internet == nil {
 		return
@@ -91,31 +95,35 @@ func (c *Dialler) dialDomains() {
 			"link-local network or in the cluster, or in a private network unless a deny line has the name")
 	for _, d := range c.Facts.Domains {
 		for _, piece := range d.Region.Ports {
-			c.domainLine(&facts.Line{Domain: d, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
+			c.addDomainLine(&facts.Line{Domain: d, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
 		}
 		if d.Region.Other.Protocol != "" {
-			c.domainLine(&facts.Line{Domain: d, Dialled: d.Region.Other})
+			c.addDomainLine(&facts.Line{Domain: d, Dialled: d.Region.Other})
 		}
 	}
 }
 
-func (c *Dialler) domainLine(l *facts.Line) {
+// addDomainLine adds l, whose Domain and ports are set, and tests the lookup and the connection from every Pod.
+func (c *Dialler) addDomainLine(l *facts.Line) {
 	d := l.Domain
-	l.Kind, l.Region, l.Target, l.ID = facts.ToOutside, d.Region, d.Entry, "name "+d.Entry+" "+l.Port.String()
+	l.Kind = facts.ToOutside
+	l.Region = d.Region
+	l.Target = d.Entry
+	l.ID = "name " + d.Entry + " " + l.Port.String()
 	c.Facts.AddLine(l)
-	q := dialling{splits: slices.Clone(c.resolver().splits), byNode: c.resolver().byNode}
+	spec := dialSpec{splits: slices.Clone(c.resolver().splits), byNode: c.resolver().byNode}
 	for _, a := range d.Addrs {
-		q.to = append(q.to, model.Destination{End: model.End{Addr: a}, Port: l.Dialled.First,
+		spec.to = append(spec.to, model.Destination{End: model.End{Addr: a}, Port: l.Dialled.First,
 			Protocol: l.Dialled.Protocol})
 	}
 	for _, x := range c.Cluster.ToDomains {
 		if x.HasDomain(d.Host) {
-			q.splits = append(q.splits, x.Subjects)
+			spec.splits = append(spec.splits, x.Subjects)
 		}
 	}
 	for _, x := range c.Cluster.ToAddresses {
 		if x.HasPort(l.Dialled.First, l.Dialled.Protocol, nil) && d.MayMatch(x.Rule) {
-			q.splits = append(q.splits, x.Subjects)
+			spec.splits = append(spec.splits, x.Subjects)
 		}
 	}
 	for _, w := range c.Cluster.Dialling {
@@ -126,18 +134,21 @@ func (c *Dialler) domainLine(l *facts.Line) {
 			}
 		}
 		if !pinning.Empty() {
-			q.splits = append(q.splits, pinning)
+			spec.splits = append(spec.splits, pinning)
 		}
 	}
 	for _, e := range c.Cluster.Exits {
-		q.splits = append(q.splits, e.Pods)
+		spec.splits = append(spec.splits, e.Pods)
 	}
 	c.publish(d)
-	q.dial = func(p *model.Pod) *facts.Outcome {
+	spec.dial = func(p *model.Pod) *facts.Outcome {
 		o := c.dialDomain(p, d, l.Dialled)
 		c.Sets.DoubtAddress(o, p, d, l.Dialled, c.mayUseName(p, d, l.Dialled))
-		o.As, o.Seen, o.Sources = nil, nil, nil // the lines of the outside have them
+		// The Lines of the outside regions report the source addresses.
+		o.As = nil
+		o.Seen = nil
+		o.Sources = nil
 		return o
 	}
-	c.fromInside(l, q)
+	c.dialFromPods(l, spec)
 }

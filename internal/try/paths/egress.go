@@ -22,13 +22,14 @@ import (
 	"towtank/sim/kube"
 )
 
-// egress adds the lines of the world outside: one for each port that is named in each region, and one for the others.
-func (c *Dialler) egress() {
+// addOutsideLines adds the Lines for targets outside the cluster. Each region gets one Line for each port range that
+// rules name, and one for all other ports.
+func (c *Dialler) addOutsideLines() {
 	if c.Outside == nil {
 		return
 	}
-	if !c.asked.egress {
-		c.usualWayOut(&facts.Line{Dialled: policy.Port(policy.UsualPort, corev1.ProtocolTCP)})
+	if !c.scope.testsEgress {
+		c.dialOutsideHost(&facts.Line{Dialled: policy.Port(policy.UsualPort, corev1.ProtocolTCP)})
 		return
 	}
 	for _, r := range c.Facts.Regions {
@@ -36,36 +37,40 @@ func (c *Dialler) egress() {
 			continue
 		}
 		for _, piece := range r.Ports {
-			c.wayOut(&facts.Line{Region: r, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
+			c.dialRegion(&facts.Line{Region: r, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)})
 		}
 		switch l := (&facts.Line{Region: r, Dialled: r.Other}); {
 		case r.Other.Protocol == "":
 		case r.Network.Bits() == 0 && r.Other.Has(policy.UsualPort, corev1.ProtocolTCP) && !c.namesOutsideHost():
-			c.usualWayOut(l)
+			c.dialOutsideHost(l)
 		default:
-			c.wayOut(l)
+			c.dialRegion(l)
 		}
 	}
 }
 
-// namesOutsideHost reports whether a rule names the made-up address of the host beside the nodes.
+// namesOutsideHost reports whether a rule may happen to name the made-up address of the external host c.Outside.
 func (c *Dialler) namesOutsideHost() bool {
 	return slices.ContainsFunc(c.Facts.Regions, func(r *model.Region) bool {
 		return r.Network.Bits() > 0 && (len(r.Alike) > 0 || r.Network.Contains(c.Outside.Addr(r.Addr.Is6())))
 	})
 }
 
-func (c *Dialler) addWayOut(l *facts.Line) {
-	l.Kind, l.Target = facts.ToOutside, facts.OutsideTarget
-	if l.ID = facts.OutsideTarget + " " + l.Port.String(); l.Region != nil {
+// addOutsideLine sets the kind, target and ID of l for a target outside the cluster, and adds it to the facts.
+func (c *Dialler) addOutsideLine(l *facts.Line) {
+	l.Kind = facts.ToOutside
+	l.Target = facts.OutsideTarget
+	l.ID = facts.OutsideTarget + " " + l.Port.String()
+	if l.Region != nil {
 		l.ID += l.Region.Network.String()
 	}
 	c.Facts.AddLine(l)
 }
 
-// usualWayOut has every Pod dial the host beside the nodes, to learn the address with which each one leaves.
-func (c *Dialler) usualWayOut(l *facts.Line) {
-	c.addWayOut(l)
+// dialOutsideHost adds l, and dials the external host c.Outside from every Pod to learn the source address with which
+// each one leaves the cluster.
+func (c *Dialler) dialOutsideHost(l *facts.Line) {
+	c.addOutsideLine(l)
 	if l.Region != nil {
 		l.To = []model.Destination{{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol}}
 	}
@@ -80,7 +85,7 @@ func (c *Dialler) usualWayOut(l *facts.Line) {
 			for i, ip := range p.Addresses {
 				if to := c.Outside.Addr(ip.Is6()); to.IsValid() &&
 					(l.Region == nil || l.Region.Addr.Is6() == ip.Is6()) {
-					host := model.End{Addr: to, StandsFor: c.unnamed(policy.Family(to))}
+					host := model.End{Addr: to, StandsFor: c.unnamedAddress(policy.Family(to))}
 					c.Leave(o, p, model.Destination{End: host, Port: policy.UsualPort, Protocol: corev1.ProtocolTCP},
 						i == 0)
 				}
@@ -99,18 +104,18 @@ func (c *Dialler) usualWayOut(l *facts.Line) {
 	}
 }
 
-// wayOut dials a port of the address that stands for a region.
-func (c *Dialler) wayOut(l *facts.Line) {
-	c.addWayOut(l)
+// dialRegion adds l, and dials its port at the address that represents its region.
+func (c *Dialler) dialRegion(l *facts.Line) {
+	c.addOutsideLine(l)
 	at := netip.AddrPortFrom(l.Region.Addr, l.Dialled.First)
 	l.IsAPI = l.Region.Network.IsSingleIP() && len(l.Region.Alike) == 0 &&
 		l.Port == policy.Port(at.Port(), corev1.ProtocolTCP) && slices.Contains(c.Plan.APIServer, at)
 	c.dialOut(l, model.Destination{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol})
 }
 
-// dialOut adds to a line what becomes of the connections to some addresses that no Pod has.
+// dialOut adds to l the outcomes of the connections from all Pods to the given destinations, which are not Pods.
 func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
-	q := dialling{to: to, dial: func(p *model.Pod) *facts.Outcome {
+	spec := dialSpec{to: to, dial: func(p *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}
 		for _, d := range to {
 			if p.HasFamily(d.Addr) {
@@ -127,17 +132,18 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 		return o
 	}}
 	for _, e := range c.Cluster.Exits {
-		q.splits = append(q.splits, e.Pods)
+		spec.splits = append(spec.splits, e.Pods)
 		if len(e.Status.Holders()) > 1 { // the address depends on each Pod's placement
 			for i := range e.Pods.All() {
-				q.splits = append(q.splits, bitset.Of(i))
+				spec.splits = append(spec.splits, bitset.Of(i))
 			}
 		}
 	}
-	c.fromInside(l, q)
+	c.dialFromPods(l, spec)
 }
 
-// Leave has a Pod dial an address outside. With ofNode it notes the source address even if that is its node's.
+// Leave dials the outside destination d from p, and adds the result and the source address to o. A node's own address
+// is added to o.As only if ofNode is true.
 func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofNode bool) {
 	to, applied := d.Addr, c.Cluster.ExitsOf(p, d.Addr)
 	isSame := func(a, b model.Exit) bool { return a.Egress == b.Egress }
@@ -151,21 +157,24 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 			probe.Flow.Family = "v6"
 		}
 	}
-	f := sim.Flow{From: c.socketOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
-	branches := []sim.Branch{{Result: sim.Result{Verdict: sim.OK}}} // the sets block it, so it needs no packet
-	if k := c.Sets.LinkOf(p, d); !c.alike() || !c.Plan.SetsAlone || c.Sets.Decide(k, c.Cluster.Real).Blocked == nil {
+	f := sim.Flow{From: c.sourceOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
+	branches := []sim.Branch{{Result: sim.Result{Verdict: sim.OK}}} // used if the computed verdict is "blocked"
+	link := c.Sets.LinkOf(p, d)
+	if !c.nodesAreUniform() || !c.Plan.SetsAlone || c.Sets.Decide(link, c.Cluster.Real).Blocked == nil {
 		branches = c.dial(f)
 	}
 	for _, b := range branches {
 		a := attempt{from: p, flow: f, Branch: b, to: d, probe: probe}
-		// A machine that refuses the connection was reached: only the host that is there for it listens on every port.
+		// A machine that refuses the connection counts as reached, because only the made-up host listens on every port.
 		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {
-			if a.why = c.stopped(f, b); a.why == nil && (usual || c.byGateway(applied) == nil) {
-				a.why = cmp.Or(c.byGateway(applied), c.byTrace(p.Of.ID+" leaves", probe, b))
+			a.cause = c.dropCause(f, b)
+			if a.cause == nil && (usual || c.gatewayCause(applied) == nil) {
+				a.cause = cmp.Or(c.gatewayCause(applied), c.tracedCause(p.Of.ID+" leaves", probe, b))
 			}
 		}
 		failed := o.Failed
-		if c.Record(o, a); b.Verdict != sim.OK || o.Failed > failed || c.Cluster.NodeNameAt[to] != "" {
+		c.Record(o, a)
+		if b.Verdict != sim.OK || o.Failed > failed || c.Cluster.NodeNameAt[to] != "" {
 			continue
 		}
 		if isStoodIn {
@@ -174,7 +183,7 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 			continue
 		}
 		for _, source := range possibleSources(p, b.Source, applied) {
-			seen, by := c.seenAs(source, applied)
+			seen, by := c.describeSource(source, applied)
 			if seen != facts.NodesAddress || ofNode {
 				o.As = lists.Union(o.As, source.String())
 			}
@@ -183,8 +192,8 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 	}
 }
 
-// possibleSources returns the addresses with which a Pod may leave a real cluster. With one pool for each zone, these
-// are the addresses of all zones, unless the input decides the Pod's zone.
+// possibleSources returns the source addresses that p may have in a real cluster, given the simulated one. For an
+// Egress with one pool for each zone, these are the addresses of all zones, unless the input fixes the Pod's zone.
 func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Exit) []netip.Addr {
 	for _, e := range applied {
 		all := e.ZoneAddresses(policy.Family(simulated))
@@ -196,10 +205,10 @@ func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Exit) [
 	return []netip.Addr{simulated}
 }
 
-// apiServer adds the line of the API server, at the endpoints of its Service. If the input does not have them, an
-// address that no rule names stands for them, with both ports that API servers usually have.
-func (c *Dialler) apiServer() {
-	if !c.asked.egress || !c.asked.policies && c.Expect == nil {
+// addAPIServerLine adds the Line for connections to the endpoints of the API server. If the input lacks them, an
+// address that no rule names is used instead, with the usual ports 6443 and 443.
+func (c *Dialler) addAPIServerLine() {
+	if !c.scope.testsEgress || (!c.scope.hasPolicies && c.Expect == nil) {
 		return
 	}
 	var to []model.Destination
@@ -220,14 +229,19 @@ func (c *Dialler) apiServer() {
 		c.Facts.AddLine(l)
 		c.dialOut(l, to...)
 		for _, g := range l.Groups {
-			g.As, g.Seen, g.Sources, g.Open, g.Shut = nil, nil, nil, nil, nil
+			g.As = nil
+			g.Seen = nil
+			g.Sources = nil
+			g.Open = nil
+			g.Shut = nil
 		}
 	}
 }
 
-// findIdleEgresses finds the Egresses that have no node, or no Pod.
+// findIdleEgresses adds a general cause for each Egress that has no node and, if all namespaces are tested, for each
+// Egress that selects no Pod.
 func (c *Dialler) findIdleEgresses() {
-	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.why.StrictEgress}
+	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.explainer.StrictEgress}
 	withoutNode, withoutPod := tested.Egresses()
 	for _, why := range withoutNode {
 		c.Facts.General = append(c.Facts.General, facts.Because(facts.Unreached, "%s", why))
@@ -239,8 +253,8 @@ func (c *Dialler) findIdleEgresses() {
 	}
 }
 
-// testedPods is a cluster without the Pods of the namespaces that are not tested. Egresses are of no namespace, so
-// those count that apply to a tested Pod.
+// testedPods is a view of a cluster that hides the Pods of untested namespaces. Egresses are cluster-scoped, so this
+// limits the report to the Egresses that apply to a tested Pod.
 type testedPods struct{ *model.Cluster }
 
 func (t testedPods) List(kind kube.Kind) []runtime.Object {
@@ -251,8 +265,10 @@ func (t testedPods) List(kind kube.Kind) []runtime.Object {
 		func(o runtime.Object) bool { return !t.Tried(o.(*corev1.Pod).Namespace) })
 }
 
-// seenAs says with which address a Pod leaves. One that a pool has given is another one in another cluster.
-func (c *Dialler) seenAs(source netip.Addr, applied []model.Exit) (string, facts.Source) {
+// describeSource returns a description of source, the address with which a Pod left the cluster, and the Egress or node
+// that provided it. An address that a pool allocated is described by its pool, because it would differ in another
+// cluster.
+func (c *Dialler) describeSource(source netip.Addr, applied []model.Exit) (string, facts.Source) {
 	for _, e := range applied {
 		for i, a := range e.Spec.Addresses() {
 			if ip, _ := netip.ParseAddr(a.IP); ip != source {
@@ -276,11 +292,13 @@ func (c *Dialler) seenAs(source netip.Addr, applied []model.Exit) (string, facts
 	if c.Cluster.NodeNameAt[source] != "" {
 		return facts.NodesAddress, facts.Source{Name: facts.NodeSource}
 	}
-	return source.String(), facts.Source{Name: facts.NodeSource} // a Pod's own address is as little its choice
+	// a Pod's own address is not chosen by the user either
+	return source.String(), facts.Source{Name: facts.NodeSource}
 }
 
-// byGateway is the cause where Pods leave by the gateway of a pool, and the simulation has no router there; else nil.
-func (c *Dialler) byGateway(applied []model.Exit) *facts.Cause {
+// gatewayCause returns an Unknown cause if one of the applied Egresses sends its traffic through the gateway of its
+// pool, which the simulation does not have. Otherwise it returns nil.
+func (c *Dialler) gatewayCause(applied []model.Exit) *facts.Cause {
 	for _, e := range applied {
 		for _, a := range e.Spec.Addresses() {
 			o, _ := c.World.Kube.Get(kube.KindExternalIPPool, "", a.Pool)

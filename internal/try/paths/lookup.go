@@ -24,13 +24,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// A client asks the cluster's DNS for a name just before it dials the name, with real packets. The limit on a Pod's
-// addresses therefore never evicts the one that is tested.
+// A client looks up a name at the cluster's DNS, with simulated packets, just before it dials that name. The agent's
+// limit on resolved addresses per Pod therefore never evicts the address that is being tested.
 
-// longTTL outlasts any test.
+// longTTL is the TTL of simulated DNS answers. It is longer than any test.
 const longTTL = 24 * time.Hour
 
-// publish adds a name to the scenario, so that probes can use it.
+// publish adds the DNS record of d to the scenario, once, so that probes can use the name.
 func (c *Dialler) publish(d *names.Domain) {
 	if r := c.resolver(); !r.published[d] && len(d.Addrs) > 0 {
 		r.published[d] = true
@@ -42,20 +42,22 @@ func (c *Dialler) publish(d *names.Domain) {
 	}
 }
 
-// queryOf returns the flow of a Pod's queries, and reports whether it has a server to ask.
+// queryOf returns the UDP flow from p to the cluster's DNS Service. It reports false if there is no such Service in an
+// IP family of p.
 func (c *Dialler) queryOf(p *model.Pod) (sim.Flow, bool) {
 	r := c.resolver()
 	if r.service != nil {
 		for _, a := range model.Addresses(r.service.Spec.ClusterIPs) {
 			if p.HasFamily(a) {
-				return sim.Flow{From: c.socketOf(p), To: a, Port: dns.Port, Proto: packet.ProtoUDP}, true
+				return sim.Flow{From: c.sourceOf(p), To: a, Port: dns.Port, Proto: packet.ProtoUDP}, true
 			}
 		}
 	}
 	return sim.Flow{}, false
 }
 
-// query returns what becomes of a Pod's queries, at each endpoint of the cluster's DNS.
+// query returns the cached outcome of the DNS queries of p to all endpoints of the cluster's DNS. If they cannot be
+// simulated, the outcome has only a doubt.
 func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	r := c.resolver()
 	if r.queries[p] != nil {
@@ -66,12 +68,12 @@ func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	f, ok := c.queryOf(p)
 	switch {
 	case c.usesOtherResolver(p):
-		o.Doubts = []*facts.Cause{otherResolver()}
+		o.Doubts = []*facts.Cause{otherResolverDoubt()}
 	case !ok:
 		o.Doubts = []*facts.Cause{facts.Because(facts.Unknown,
 			"The simulation has no DNS Service, so lookups are not simulated")}
-	case c.cacheIsBlocked(p) != nil:
-		o.Doubts = []*facts.Cause{c.cacheIsBlocked(p)}
+	case c.blockedCacheDoubt(p) != nil:
+		o.Doubts = []*facts.Cause{c.blockedCacheDoubt(p)}
 	case c.lacksTCP(p):
 		o.Doubts = []*facts.Cause{facts.Because(facts.Unknown,
 			"The client's dnsConfig has the option use-vc, and policies block DNS "+
@@ -80,9 +82,9 @@ func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 		for _, b := range c.dial(f) {
 			a := attempt{from: p, flow: f, Branch: b, to: c.arrival(b, corev1.ProtocolUDP)}
 			if b.Verdict != sim.OK {
-				a.why = c.stopped(f, b)
+				a.cause = c.dropCause(f, b)
 			}
-			if b.Verdict != sim.OK && (a.why == nil || r.hasRivals() || c.SeenOtherDNS) {
+			if b.Verdict != sim.OK && (a.cause == nil || r.trustsOtherServers() || c.SeenOtherDNS) {
 				o.Doubts = lists.Union(o.Doubts,
 					facts.Because(facts.Unknown, "The client gets no answer from Service %s in the "+
 						"simulation, but it may use a DNS server that is not simulated", model.Key(r.service)))
@@ -93,7 +95,7 @@ func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	return o
 }
 
-// lookUp has a Pod look up a name, and lets the agent act on the answer.
+// lookUp simulates a DNS lookup of d by p, and lets the agent process the answer.
 func (c *Dialler) lookUp(p *model.Pod, d *names.Domain) {
 	r := c.resolver()
 	f, _ := c.queryOf(p)
@@ -116,15 +118,15 @@ func (c *Dialler) lookUp(p *model.Pod, d *names.Domain) {
 		}
 	}
 	c.Err = cmp.Or(c.Err, c.World.Settle(lang.DefaultSettle))
-	repair(c.World, c.differences, nil) // time has passed, in which an agent may have undone them
+	applyDifferences(c.World, c.differences, nil) // time has passed, so an agent may have undone them
 }
 
-// dialDomain has a Pod look up a name, and then dial each address that it can use.
+// dialDomain looks up d from p, and then dials port at each address of d for which p has the IP family.
 func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRange) *facts.Outcome {
 	r := c.resolver()
 	return c.WithLookup(p, d, port, func(o *facts.Outcome, answered bool) {
-		if answered && r.latest[p] != d && c.hasNameRules(p) {
-			r.latest[p] = d
+		if answered && r.lastLookup[p] != d && c.hasNameRules(p) {
+			r.lastLookup[p] = d
 			c.lookUp(p, d)
 		}
 		for _, a := range d.Addrs {
@@ -143,13 +145,16 @@ func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRang
 	})
 }
 
-// WithLookup returns what becomes of a connection to a name, including its lookup. It tells connect whether the Pod has
-// received an answer that the agent trusts.
+// WithLookup returns the outcome of a connection from p to the domain d, taking its DNS lookup into account. connect
+// must add the connection itself to o. Its argument answered is true if p gets an answer from a resolver that the agent
+// trusts.
 func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRange,
 	connect func(o *facts.Outcome, answered bool)) *facts.Outcome {
-	r, o := c.resolver(), &facts.Outcome{}
-	query, hasRule := &facts.Outcome{}, c.hasRuleFor(p, d, port)
-	// No policy applies to a Pod on its node's network, and it asks the servers of its node.
+	r := c.resolver()
+	o := &facts.Outcome{}
+	query := &facts.Outcome{}
+	hasRule := c.hasRuleFor(p, d, port)
+	// No policy applies to a hostNetwork Pod, and it uses the DNS servers of its node.
 	if !p.Network.HostNetwork && c.Cluster.Pinned(p, d.Host) == nil {
 		query = c.query(p)
 	}
@@ -160,11 +165,14 @@ func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRang
 	case !open && !hasRule: // no answer would allow the connection
 	case query.Tried == 0 && !hasRule && !c.Cluster.Restricted.Has(p.Index) && !c.lacksTCP(p): // no query is blocked
 	case len(query.Doubts) > 0:
-		o.Doubts, o.Certain = lists.Union(o.Doubts, query.Doubts...), false
-	case answered && hasRule && c.untrusted(p) != nil && slices.ContainsFunc(d.Addrs, needsAnswer):
-		o.Doubts, o.Certain = lists.Union(o.Doubts, c.untrusted(p)), false
-	case answered && open && r.cutOff != nil:
-		o.Doubts, o.Certain = lists.Union(o.Doubts, r.cutOff), false
+		o.Doubts = lists.Union(o.Doubts, query.Doubts...)
+		o.Certain = false
+	case answered && hasRule && c.untrustedDoubt(p) != nil && slices.ContainsFunc(d.Addrs, needsAnswer):
+		o.Doubts = lists.Union(o.Doubts, c.untrustedDoubt(p))
+		o.Certain = false
+	case answered && open && r.upstreamDoubt != nil:
+		o.Doubts = lists.Union(o.Doubts, r.upstreamDoubt)
+		o.Certain = false
 	case answered || query.Tried == 0:
 	case open:
 		o.Doubts = lists.Union(o.Doubts,
@@ -184,19 +192,21 @@ func (c *Dialler) hasNameRules(p *model.Pod) bool {
 	return slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.ExitRule) bool { return x.Subjects.Has(p.Index) })
 }
 
-// hasRuleFor reports whether a Pod looks up a name, and has a rule for that name and a port.
+// hasRuleFor reports whether p has an egress rule for the domain d and port, and resolves d through DNS rather than
+// hostAliases.
 func (c *Dialler) hasRuleFor(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
 	return c.Cluster.Pinned(p, d.Host) == nil && slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.ExitRule) bool {
 		return x.Subjects.Has(p.Index) && x.HasPort(port.First, port.Protocol, nil) && x.HasDomain(d.Host)
 	})
 }
 
-// mayUseName reports whether a Pod has a rule for a name and a port, and may get an answer for the name.
+// mayUseName reports whether p has an egress rule for the domain d and port, and its DNS queries may succeed.
 func (c *Dialler) mayUseName(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
 	return c.hasRuleFor(p, d, port) && (c.query(p).Passed || len(c.query(p).Doubts) > 0)
 }
 
-// withoutAnswer is the cause where a rule would allow a name, but the Pod's queries get no answer.
+// withoutAnswer returns the cause for a connection that a rule for a domain name would allow, but that fails because
+// query, the DNS lookup of p, gets no answer.
 func (c *Dialler) withoutAnswer(p *model.Pod, query *facts.Outcome) *facts.Cause {
 	first := query.Causes[0]
 	if first.Of != nil {
@@ -208,27 +218,29 @@ func (c *Dialler) withoutAnswer(p *model.Pod, query *facts.Outcome) *facts.Cause
 	return why
 }
 
-// Lookup is the question for a name that comes before a traced connection.
+// Lookup is the result of the DNS lookup that precedes a traced connection to a domain name.
 type Lookup struct {
-	// Address is what the name leads to.
+	// Address is the address that the name resolves to.
 	Address netip.Addr
-	// Setup has run already, and Files are those that it applies.
+	// Setup are the scenario steps that the lookup has already run. Files are the manifests that they apply.
 	Setup []lang.Step
 	Files []lang.Manifest
-	// Notes say what was assumed, and Unknown why a real connection may get another verdict.
+	// Notes lists the assumptions that were made. Unknown, if set, is why a real connection may get a different
+	// verdict.
 	Notes   []string
 	Unknown string
-	// Server is the Service that the client has asked, if any. Failed is set if policies have blocked that.
+	// Server is the DNS Service that the client queried, if any. Failed is set if the query did not get through.
 	Server string
 	Failed bool
 	// Pinned is set if the address is from the client's hostAliases.
 	Pinned bool
 
-	// doubtAddress is set if the address is made up.
+	// doubtAddress is set if Address is made up. It adds any doubt about the real address to an outcome.
 	doubtAddress func(*facts.Outcome, policy.PortRange)
 }
 
-// Doubt says why the name's real address may get another verdict than the made-up one in a flow, or returns "".
+// Doubt returns the reason why the name's real address may get a different verdict for f than the made-up address, or
+// "".
 func (l Lookup) Doubt(f sim.Flow) string {
 	o := &facts.Outcome{}
 	if l.doubtAddress != nil {
@@ -240,7 +252,8 @@ func (l Lookup) Doubt(f sim.Flow) string {
 	return o.Doubts[0].Text()
 }
 
-// LookUp has a client look up a name, if it is a Pod. Unless an address is given, it makes one up.
+// LookUp simulates a DNS lookup of name by client, if that is a Pod with its own network namespace. The name resolves
+// to the given address or, if that is invalid, to a made-up address in the family that v6 selects.
 func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Addr, v6 bool) (Lookup, error) {
 	c := New(live, Options{Plan: p})
 	out := Lookup{Address: at}
@@ -250,7 +263,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			nil).Take(map[bool]int{true: 1}[v6])
 	}
 	from := c.Cluster.Pods[client]
-	if from == nil || from.Network.HostNetwork || c.socketOf(from) == nil || !out.Address.IsValid() {
+	if from == nil || from.Network.HostNetwork || c.sourceOf(from) == nil || !out.Address.IsValid() {
 		return out, nil
 	}
 	for _, a := range c.Cluster.Pinned(from, name) {
@@ -258,7 +271,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			return Lookup{Address: a, Pinned: true}, nil
 		}
 	}
-	if n := c.Cluster.AssumedDNS(); n != nil && c.alike() {
+	if n := c.Cluster.AssumedDNS(); n != nil && c.nodesAreUniform() {
 		c.MoveIn(n)
 		from = c.Cluster.Pods[client]
 	}
@@ -268,14 +281,15 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 		out.Unknown = query.Doubts[0].Text()
 	}
 	if query.Tried > 0 && len(query.Doubts) == 0 {
-		out.Server, out.Failed = model.Key(c.dns.service), query.Stopped
+		out.Server = model.Key(c.dns.service)
+		out.Failed = query.Stopped
 		if query.Stopped && query.Passed {
 			out.Unknown = "the client reaches only some Pods of the cluster's DNS"
-		} else if !query.Stopped && c.dns.cutOff != nil {
-			out.Unknown = c.dns.cutOff.Text()
+		} else if !query.Stopped && c.dns.upstreamDoubt != nil {
+			out.Unknown = c.dns.upstreamDoubt.Text()
 		}
 	}
-	if why := c.untrusted(from); why != nil && !out.Failed && c.Zones.AllowedName(name).Has(from.Index) {
+	if why := c.untrustedDoubt(from); why != nil && !out.Failed && c.Zones.AllowedName(name).Has(from.Index) {
 		out.Unknown = why.Text()
 	}
 	if !at.IsValid() && !out.Failed {
@@ -299,7 +313,9 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			}
 		}
 	}
-	out.Setup, out.Files, out.Notes = c.Facts.Setup, c.Facts.Files, c.Facts.Assumptions
+	out.Setup = c.Facts.Setup
+	out.Files = c.Facts.Files
+	out.Notes = c.Facts.Assumptions
 	return out, c.Err
 }
 
@@ -308,7 +324,8 @@ func IsOutsideName(live *scenarios.Live, p *plan.Plan, name string) bool {
 	return !strings.HasPrefix(name, "*") && New(live, Options{Plan: p}).Zones.IsOutsideName(name)
 }
 
-// AliasName returns the name that clients look up for an ExternalName Service. It is "" if that leads into the cluster.
+// AliasName returns the fully qualified name that clients look up for the ExternalName Service svc. It returns ""
+// unless svc leads to a host outside the cluster.
 func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
 	if c := New(live, Options{Plan: p}); c.Zones.IsAlias(svc) {
 		return c.Zones.FullName(svc)
@@ -316,15 +333,16 @@ func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
 	return ""
 }
 
-// findLookups finds the workloads whose rules with domain names may get no answer from a trusted resolver.
+// findLookups fills in c.Facts.Lookups with the DNS problems of the workloads whose egress rules have domain names.
 func (c *Dialler) findLookups() {
 	if c.dns == nil {
 		return
 	}
-	c.Facts.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, CutOff: c.dns.cutOff}
+	c.Facts.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, CutOff: c.dns.upstreamDoubt}
 	for _, w := range c.Cluster.Dialling {
 		if p := w.Clients[0]; w.Rank() == 0 && c.hasNameRules(p) {
-			if c.Facts.Lookups.Untrusted[w] = c.untrusted(p); c.query(p).Passed && c.tcpIsBlocked(p) {
+			c.Facts.Lookups.Untrusted[w] = c.untrustedDoubt(p)
+			if c.query(p).Passed && c.tcpIsBlocked(p) {
 				c.Facts.Lookups.OnlyUDP = append(c.Facts.Lookups.OnlyUDP, w)
 			}
 		}

@@ -22,41 +22,42 @@ import (
 	"towtank/sim/packet"
 )
 
-// meetOutside has the nodes and the host outside resolve each other's MACs. Each connection would ask all machines
-// anew.
-func (c *Dialler) meetOutside() {
+// resolveOutsideMACs makes the nodes and the external host resolve each other's MAC addresses once. Otherwise each
+// tested connection would send its ARP or NDP request to all machines again.
+func (c *Dialler) resolveOutsideMACs() {
 	for _, n := range c.Nodes {
 		for _, v6 := range []bool{false, true} {
 			if c.Outside != nil && c.Outside.Addr(v6).IsValid() {
 				f := sim.Flow{From: c.World.NodeSource(n), To: c.Outside.Addr(v6), Port: 8080, Proto: packet.ProtoUDP}
-				_, _ = c.World.Probe(f) // the cells tell what fails
+				_, _ = c.World.Probe(f) // failures show up in the outcomes later
 			}
 		}
 	}
 }
 
-// entering is a port of a Service with a client outside the cluster.
-type entering struct {
+// serviceEntry pairs a Service port with an outside client that connects to it.
+type serviceEntry struct {
 	*facts.ServicePort
-	outsider
+	outsideClient
 }
 
-// fromOutside dials a port of a Service from the host outside: at its load balancers, its external IPs and its node
-// port. An address that it asks for and does not have, or that no node holds, is not reached in a cluster either.
-func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
+// fromOutside dials a Service port from an outside client, at its load balancer IPs, its external IPs and its node
+// port, and records these exposures in l. The port is unreachable, as in a real cluster, if the Service lacks an
+// address that it requests, or if no node holds that address.
+func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	sp := e.ServicePort
 	if len(c.Nodes) == 0 {
 		return &facts.Outcome{}
 	}
 	hasOtherBalancer := c.Plan != nil && !c.Plan.RunsTowtank && !c.Plan.IsFromCluster(sp.ID) &&
 		sp.Annotations[serviceip.PoolAnnotation] == ""
-	if why := c.why.NoAddress(sp.Service.Service); why != "" && !hasOtherBalancer {
+	if why := c.explainer.NoAddress(sp.Service.Service); why != "" && !hasOtherBalancer {
 		return facts.Only(facts.Because(facts.Unreached, "%s", why))
 	}
 	balanced := sp.Spec.Type == corev1.ServiceTypeLoadBalancer
 	clusterIPs := model.Addresses(sp.Spec.ClusterIPs)
 	var ways []*facts.Outcome
-	// at dials an address that the network leads to the nodes.
+	// at dials an address that the outside network routes to the nodes.
 	at := func(ip netip.Addr, to lang.Target) {
 		switch holders := c.World.Holders(ip); {
 		case !slices.ContainsFunc(clusterIPs, func(a netip.Addr) bool { return a.Is6() == ip.Is6() }):
@@ -84,8 +85,8 @@ func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
 		case err != nil: // a load balancer that has a name
 		case ptr.Deref(in.IPMode, "") == corev1.LoadBalancerIPModeProxy:
 		case pooled && len(c.World.Holders(ip)) == 0:
-			return facts.Only(facts.Because(facts.Unreached, "%s", c.why.NotHeld(sp.Service.Service, in.IP)))
-		case !e.admitted(ip), !e.isDialled(ip):
+			return facts.Only(facts.Because(facts.Unreached, "%s", c.explainer.NotHeld(sp.Service.Service, in.IP)))
+		case !e.isAdmitted(ip), !e.isSimulatedSourceAdmitted(ip):
 		case i == 0:
 			at(ip, sp.Target(lang.AddrLB))
 		default:
@@ -95,7 +96,7 @@ func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
 			note = ""
 		}
 	}
-	if balanced && !e.admitted(clusterIPs[0]) {
+	if balanced && !e.isAdmitted(clusterIPs[0]) {
 		why := facts.Because(facts.Blocked,
 			"The load balancer of %s admits only %s (spec.loadBalancerSourceRanges); that does "+
 				"not close its node ports", sp.ID, lists.Some(sp.Spec.LoadBalancerSourceRanges))
@@ -106,14 +107,8 @@ func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
 	}
 	for _, ip := range model.Addresses(sp.Spec.ExternalIPs) {
 		at(ip, byAddress(ip))
-		l.Doors = lists.Union(l.Doors, ip.String())
 	}
-	if balanced {
-		l.Doors = lists.Union(l.Doors, "a load balancer")
-	}
-	if balanced && sp.Spec.LoadBalancerIP != "" {
-		l.Doors = lists.Union(l.Doors, sp.Spec.LoadBalancerIP)
-	}
+	addExposures(l, sp)
 	switch {
 	case sp.Port.NodePort != 0:
 		for _, ip := range clusterIPs {
@@ -134,18 +129,33 @@ func (c *Dialler) fromOutside(e entering, l *facts.Line) *facts.Outcome {
 	o := facts.Merge(ways)
 	if balanced && note != "" && sp.Port.NodePort != 0 {
 		why := facts.Because(facts.Reached, "%s: its node port %d was tested instead", note, sp.Port.NodePort)
-		why.Key, why.Subject = "no load balancer", sp.ID
+		why.Key = "no load balancer"
+		why.Subject = sp.ID
 		o.Causes = append(o.Causes, why)
 	}
 	return o
 }
 
-// GivesNodePort reports whether the manifests say which node port a port has.
+// addExposures records the external IPs and the load balancer of sp in l.
+func addExposures(l *facts.Line, sp *facts.ServicePort) {
+	for _, ip := range model.Addresses(sp.Spec.ExternalIPs) {
+		l.Doors = lists.Union(l.Doors, ip.String())
+	}
+	if sp.Spec.Type != corev1.ServiceTypeLoadBalancer {
+		return
+	}
+	l.Doors = lists.Union(l.Doors, "a load balancer")
+	if sp.Spec.LoadBalancerIP != "" {
+		l.Doors = lists.Union(l.Doors, sp.Spec.LoadBalancerIP)
+	}
+}
+
+// GivesNodePort reports whether the manifests set the nodePort of sp explicitly.
 func (c *Dialler) GivesNodePort(sp *facts.ServicePort) bool {
 	return c.givenPort(sp)["nodePort"] != nil
 }
 
-// givenPort returns a port as the manifests have it, without defaults, or nil.
+// givenPort returns the fields of sp as the manifests have them, without defaults, or nil.
 func (c *Dialler) givenPort(sp *facts.ServicePort) plan.Fields {
 	if c.Plan == nil {
 		return nil
@@ -158,7 +168,7 @@ func (c *Dialler) givenPort(sp *facts.ServicePort) plan.Fields {
 	return port
 }
 
-// sourceRanges returns the networks that the load balancer of a Service admits. It is empty if it admits everybody.
+// sourceRanges returns the loadBalancerSourceRanges of svc. An empty result means that all clients are admitted.
 func sourceRanges(svc *corev1.Service) policy.Networks {
 	var blocks []policy.Block
 	for _, text := range svc.Spec.LoadBalancerSourceRanges {
@@ -169,20 +179,21 @@ func sourceRanges(svc *corev1.Service) policy.Networks {
 	return policy.NetworksOf(blocks...)
 }
 
-// admitted reports whether the load balancer of a Service lets a client in that dials an address.
-func (e entering) admitted(to netip.Addr) bool {
+// isAdmitted reports whether the loadBalancerSourceRanges admit the real address of the client, in the IP family of to.
+func (e serviceEntry) isAdmitted(to netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
 	return ranges.IsEmpty() || ranges.Contains(e.source(to))
 }
 
-// isDialled reports whether the load balancer would also admit the address from which the simulation dials.
-func (e entering) isDialled(to netip.Addr) bool {
+// isSimulatedSourceAdmitted is like isAdmitted, but checks the source address that the client has in the simulation.
+func (e serviceEntry) isSimulatedSourceAdmitted(to netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
 	return ranges.IsEmpty() || ranges.Contains(cmp.Or(e.bind[policy.Family(to)], e.host.Addr(to.Is6())))
 }
 
-// enterEach dials by way of each node. With checked it is a load balancer that does, which under the policy Local sends
-// only to nodes with an endpoint. Where nodes cannot differ, one with an endpoint and one without stand for all.
+// enterEach calls enter for each node through which an outside client may reach sp, and merges the outcomes. checked
+// means that a load balancer with health checks picks the node, so that externalTrafficPolicy Local uses only nodes
+// with an endpoint. If nodes cannot differ, one node with an endpoint and one without represent all.
 func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim.Node) *facts.Outcome) *facts.Outcome {
 	var with, without []*sim.Node
 	for _, n := range c.Nodes {
@@ -201,7 +212,7 @@ func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim
 	if sp.Local() && checked && len(with) > 0 {
 		return facts.Merge(all(with))
 	}
-	if !sp.Local() && !sp.Hinted && c.alike() && !judge.AdmitsByAddress(sp.Destinations()...) {
+	if !sp.Local() && !sp.Hinted && c.nodesAreUniform() && !judge.AdmitsByAddress(sp.Destinations()...) {
 		two := slices.Concat(with[:min(1, len(with))], without[:min(1, len(without))])
 		slices.SortFunc(two, func(a, b *sim.Node) int { return slices.Index(c.Nodes, a) - slices.Index(c.Nodes, b) })
 		if found := all(two); found[0].Same(found[len(found)-1]) {
@@ -211,12 +222,13 @@ func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim
 	return facts.Merge(all(c.Nodes))
 }
 
-// enter dials an address from outside, by way of a node.
-func (c *Dialler) enter(e entering, n *sim.Node, ip netip.Addr, to lang.Target) *facts.Outcome {
+// enter dials the Service address ip from the outside client of e, through node n. to names that target in the probe.
+func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, to lang.Target) *facts.Outcome {
 	sp := e.ServicePort
 	f, from, ok := e.flow(c, ip)
 	probe := lang.Probe{From: from, To: to}
-	switch f.Port = to.Port; {
+	f.Port = to.Port
+	switch {
 	case !ok:
 		return &facts.Outcome{}
 	case to.Kind == lang.AddrNodePort:
@@ -229,12 +241,12 @@ func (c *Dialler) enter(e entering, n *sim.Node, ip netip.Addr, to lang.Target) 
 	}
 	a := attempt{flow: f, probe: probe, source: e.source(ip), onNode: sp.Local()}
 	if !sp.Local() {
-		a.proxy = n.Name()
+		a.proxyNode = n.Name()
 	}
 	return c.dialService(sp, a, n.Name())
 }
 
-// Enter dials a port of a Service from one address outside the cluster.
+// Enter returns the outcome of connections to sp from the given outside address.
 func (c *Dialler) Enter(sp *facts.ServicePort, from netip.Addr) *facts.Outcome {
-	return c.fromOutside(entering{sp, c.outsiderAt(from)}, &facts.Line{})
+	return c.fromOutside(serviceEntry{sp, c.outsideClientAt(from)}, &facts.Line{})
 }

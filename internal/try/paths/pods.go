@@ -22,12 +22,13 @@ func podTarget(a lang.Address, port uint16, protocol corev1.Protocol) lang.Targe
 	return lang.Target{Address: a, Port: port, Proto: protoName(protocol)}
 }
 
-// listeners returns the ports that a Pod declares. Those of the nodes' tunnels and of the agents' gossip are for nodes
-// only.
+// listeners returns the ports that p declares. For a hostNetwork Pod, it omits the tunnel port and the agents' gossip
+// port, which only nodes use.
 func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
 	tunnel := map[string]uint16{"geneve": 6081, "vxlan": 4789}[c.World.Options().Tunnel]
 	for _, q := range p.Ports {
-		if !p.Network.HostNetwork || q.Port != gossipPort && (q.Protocol != corev1.ProtocolUDP || q.Port != tunnel) {
+		isForNodes := q.Port == gossipPort || (q.Protocol == corev1.ProtocolUDP && q.Port == tunnel)
+		if !p.Network.HostNetwork || !isForNodes {
 			out = append(out, policy.Port(q.Port, q.Protocol))
 		}
 	}
@@ -36,8 +37,9 @@ func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
 
 const gossipPort = 10351
 
-// workload adds a line for each port of a workload: those that its Pods declare, and those that rules name.
-func (c *Dialler) workload(w *model.Workload) {
+// addWorkloadLines adds a Line for each port of w that its Pods declare, for each port range that rules name, and for
+// the remaining ports.
+func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	var declared []policy.PortRange
 	having := map[policy.PortRange][]*model.Pod{}
 	for _, p := range w.Pods {
@@ -52,21 +54,23 @@ func (c *Dialler) workload(w *model.Workload) {
 		}
 	}
 	for _, port := range declared {
-		c.podLine(&facts.Line{Workload: w, Port: port, Dialled: port}, having[port])
+		c.addPodLine(&facts.Line{Workload: w, Port: port, Dialled: port}, having[port])
 	}
 	// An assumed Pod declares only the ports that rules give by name.
 	onHost := w.Pods[0].Network.HostNetwork
-	guessed := !onHost && (len(declared) == 0 || w.Assumed != nil && !w.IsIdle())
+	guessed := !onHost && (len(declared) == 0 || (w.Assumed != nil && !w.IsIdle()))
 	if onHost && len(declared) == 0 {
-		c.podLine(&facts.Line{Workload: w}, w.Pods)
+		c.addPodLine(&facts.Line{Workload: w}, w.Pods)
 	}
-	listed := slices.Concat(c.asked.ports[w.Name], c.asked.declared[w.Name])
-	isListed, isRuled := policy.PortsOf(listed...), policy.PortsOf(c.asked.ruled[w.Name]...)
-	pieces, other := policy.Partition(slices.Concat(listed, c.asked.ruled[w.Name]))
-	// Of a workload that declares no ports, one that no rule names for it stands for the port that it may use.
+	listed := slices.Concat(c.scope.namedPorts[w.Name], c.scope.declaredPorts[w.Name])
+	isListed := policy.PortsOf(listed...)
+	isRuled := policy.PortsOf(c.scope.rulePorts[w.Name]...)
+	pieces, other := policy.Partition(slices.Concat(listed, c.scope.rulePorts[w.Name]))
+	// If a workload declares no ports, a port that no rule names represents the port that it may really use.
 	_, usual := policy.Partition(listed)
 	var undeclared []*facts.Line
-	named, rules := false, w.IngressRules()
+	named := false
+	rules := w.IngressRules()
 	for _, piece := range pieces {
 		l := &facts.Line{Workload: w, Port: piece, Dialled: policy.Port(piece.First, piece.Protocol)}
 		l.Ruled = isRuled.Has(piece.First, piece.Protocol)
@@ -77,7 +81,7 @@ func (c *Dialler) workload(w *model.Workload) {
 		case having[piece] != nil:
 		case shown && guessed:
 			named = true
-			c.podLine(l, w.Pods)
+			c.addPodLine(l, w.Pods)
 		default:
 			l.Optional = !guessed || w.Name == model.DNSID || !piece.Has(usual.First, usual.Protocol)
 			l.Unmentioned = !shown || c.servesWithin(w, piece)
@@ -88,45 +92,52 @@ func (c *Dialler) workload(w *model.Workload) {
 	case other.Protocol == "":
 	case guessed && w.Name != model.DNSID:
 		l.IsRest, l.Optional = named, isRuled.Has(usual.First, usual.Protocol)
-		c.podLine(l, w.Pods)
+		c.addPodLine(l, w.Pods)
 	default:
-		l.Unmentioned, l.Optional = true, true
+		l.Unmentioned = true
+		l.Optional = true
 		undeclared = slices.Insert(undeclared, 0, l)
 	}
 	for _, l := range undeclared {
-		if l.Undeclared = true; !l.Unmentioned || c.asked.everyPort {
-			c.podLine(l, w.Pods)
+		l.Undeclared = true
+		if !l.Unmentioned || c.scope.everyPort {
+			c.addPodLine(l, w.Pods)
 		}
 	}
 }
 
-// servesWithin reports whether a piece of the ports that are named for a workload belongs to a range in which it
-// declares a port. The rest of such a range is of no interest.
+// servesWithin reports whether w declares piece, or whether every named range that contains piece also contains a
+// declared port of w. The undeclared rest of such a range is not worth reporting.
 func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
-	declared := c.asked.declared[w.Name]
+	declared := c.scope.declaredPorts[w.Name]
 	if slices.Contains(declared, piece) {
 		return true
 	}
-	return !slices.ContainsFunc(c.asked.ports[w.Name], func(named policy.PortRange) bool {
+	return !slices.ContainsFunc(c.scope.namedPorts[w.Name], func(named policy.PortRange) bool {
 		return named.Has(piece.First, piece.Protocol) &&
 			!slices.ContainsFunc(declared, func(d policy.PortRange) bool { return named.Has(d.First, d.Protocol) })
 	})
 }
 
-// podLine dials one port of some Pods of a workload.
-func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
+// addPodLine adds l, a port of a workload, and tests the connections from all clients to that port of pods.
+func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	w := l.Workload
-	l.Kind, l.Target, l.Object, l.ID = facts.ToPods, "Pods of "+w.ID, w.ID, "Pods of "+w.Name+" "+l.Port.String()
+	l.Kind = facts.ToPods
+	l.Target = "Pods of " + w.ID
+	l.Object = w.ID
+	l.ID = "Pods of " + w.Name + " " + l.Port.String()
 	if l.Undeclared {
 		l.ID += " undeclared"
 	}
 	if w.IsIdle() {
-		l.ID += " idle" // a workload that loses its last replica is lost
+		l.ID += " idle" // a different ID, so that scaling to zero shows as a loss
 	}
-	if l.Related = w.Objects(); w.Assumed != nil {
-		l.Target, l.Object = w.ID, ""
+	l.Related = w.Objects()
+	if w.Assumed != nil {
+		l.Target = w.ID
+		l.Object = ""
 	}
-	known := map[*model.Pod]*facts.Cause{} // what is so without dialling
+	known := map[*model.Pod]*facts.Cause{} // the results that are known without dialling
 	var running []*model.Pod
 	var to []model.Destination
 	for _, p := range pods {
@@ -134,7 +145,7 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 		case c.Cluster.Unknown[p.Node] != "":
 			known[p] = c.onUnknownNode(p)
 		case len(p.Addresses) == 0 && p.DeletionTimestamp == nil && w.Assumed == nil:
-			why := c.why.Unready(p.Pod)
+			why := c.explainer.Unready(p.Pod)
 			known[p] = facts.Because(facts.Unreached, "Pod %s %s", p.Key, why)
 			known[p].Key, known[p].Subject = "Pod "+why, p.Key
 		case len(p.Addresses) > 0 && l.Dialled.Protocol != "":
@@ -153,7 +164,7 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 		}
 	}
 	c.Facts.AddLine(l)
-	c.fromInside(l, dialling{to: to, near: w.Clients, dial: func(from *model.Pod) *facts.Outcome {
+	c.dialFromPods(l, dialSpec{to: to, targetPods: w.Clients, dial: func(from *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}
 		for _, p := range pods {
 			if known[p] != nil {
@@ -164,7 +175,7 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 			switch {
 			case p != from:
 				c.Connect(o, from, p, l)
-			case p.Weight > 1: // no policy tells its replicas apart, or two would be simulated
+			case p.Weight > 1: // no policy distinguishes its replicas, or two would be simulated
 				o.Count(nil, lang.Probe{}, "", p.Weight-1)
 			}
 		}
@@ -173,20 +184,20 @@ func (c *Dialler) podLine(l *facts.Line, pods []*model.Pod) {
 	if w.Elsewhere {
 		return
 	}
-	c.fromAbsent(l)
+	c.addAbsentClients(l)
 	if !l.Undeclared {
-		c.atHostPorts(l, running)
+		c.dialHostPorts(l, running)
 	}
 	c.fromNetworks(l)
 }
 
-// fromNetworks adds the clients outside the cluster that have a route to the Pods of a line.
+// fromNetworks adds to l the outcomes of outside clients that have a route to its Pod IPs.
 func (c *Dialler) fromNetworks(l *facts.Line) {
 	if l.Workload.Pods[0].Network.HostNetwork {
-		c.asAnybody(l)
+		c.copyOutsideOutcome(l)
 		return
 	}
-	for _, x := range c.outsiders(slices.Concat(c.asked.networks[l.Workload.Name], c.Expect.NetworksTo(l))) {
+	for _, x := range c.outsideClients(slices.Concat(c.scope.networks[l.Workload.Name], c.Expect.NetworksTo(l))) {
 		if x.Client != c.Facts.Anybody {
 			l.Add(x.Client, c.fromNetwork(x, l.To, c.isComputed(l)))
 		} else if routed := c.Facts.ClientByID[model.RoutedID]; routed != nil {
@@ -195,22 +206,24 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 	}
 }
 
-// asAnybody adds the networks that expectations name to a line that treats all clients outside the cluster alike.
-func (c *Dialler) asAnybody(l *facts.Line) {
-	for _, x := range c.outsiders(c.Expect.NetworksTo(l)) {
+// copyOutsideOutcome gives each network that expectations name as a client of l the outcome of the generic outside
+// client. It is for targets that treat all outside clients alike.
+func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
+	for _, x := range c.outsideClients(c.Expect.NetworksTo(l)) {
 		if x.Client != c.Facts.Anybody {
 			l.Add(x.Client, l.Of(c.Facts.Anybody))
 		}
 	}
 }
 
-// isComputed reports whether the sets alone give the facts of a line. No process is known to listen on its port, so
-// a packet would show no more. If something has happened to the switches, only packets can tell.
+// isComputed reports whether the outcomes of l are computed from the policies, without packets. That is so for
+// protocols without ports, and for undeclared ports, where a packet would show nothing more, unless the switches may
+// have been changed.
 func (c *Dialler) isComputed(l *facts.Line) bool {
-	return l.Undeclared && c.alike() || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
+	return (l.Undeclared && c.nodesAreUniform()) || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
 }
 
-// Connect adds the connections to the port of a line, in each family that both Pods have.
+// Connect adds to o the connections from one Pod to the port of l at another Pod, in each IP family that both have.
 func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) {
 	before := o.Tried
 	for _, ip := range to.Addresses {
@@ -219,7 +232,7 @@ func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) 
 		case c.isComputed(l):
 			c.Compute(o, c.Sets.LinkOf(from, d))
 		default:
-			a := c.dialPod(sim.Flow{From: c.socketOf(from)}, from.Address, d)
+			a := c.dialPod(sim.Flow{From: c.sourceOf(from)}, from.Address, d)
 			a.from = from
 			c.Record(o, a)
 		}
@@ -230,13 +243,16 @@ func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) 
 	}
 }
 
-// dialPod makes one connection to a Pod. If nothing says that a process listens on the port, a refusal by the Pod
-// counts as an answer: the network has let the connection through.
+// dialPod simulates one connection to the Pod of d. If the Pod does not declare the port, a refusal by the Pod counts
+// as success, because the network has let the connection through.
 func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) attempt {
 	to := d.Pod
-	f.To, f.Port, f.Proto = d.Addr, d.Port, kube.ProtocolNumber(d.Protocol)
-	a := attempt{flow: f, to: d, probe: lang.Probe{From: from,
-		To: podTarget(to.Address, f.Port, d.Protocol), Flow: lang.FlowOptions{Family: family(f.To, to.Addresses)}}}
+	f.To = d.Addr
+	f.Port = d.Port
+	f.Proto = kube.ProtocolNumber(d.Protocol)
+	probe := lang.Probe{From: from, To: podTarget(to.Address, f.Port, d.Protocol)}
+	probe.Flow.Family = familyOption(f.To, to.Addresses)
+	a := attempt{flow: f, to: d, probe: probe}
 	if f.Next != nil {
 		a.probe.Flow.Next = Ref(f.Next)
 	}
@@ -246,15 +262,16 @@ func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) at
 			if f.From.Node != nil {
 				where = f.From.Node.Name()
 			}
-			a.why = cmp.Or(c.stopped(f, a.Branch), c.byTrace("from "+where+" to "+to.Key, a.probe, a.Branch))
+			a.cause = cmp.Or(c.dropCause(f, a.Branch), c.tracedCause("from "+where+" to "+to.Key, a.probe, a.Branch))
 			break
 		}
 	}
 	return a
 }
 
-// fromNetwork connects to Pods from outside the cluster, as where the network has routes to them.
-func (c *Dialler) fromNetwork(x outsider, to []model.Destination, computed bool) *facts.Outcome {
+// fromNetwork returns the outcome of connections from the outside client x directly to the given Pod IPs, as if its
+// network had routes to them. If computed is true, it sends no packets.
+func (c *Dialler) fromNetwork(x outsideClient, to []model.Destination, computed bool) *facts.Outcome {
 	o := &facts.Outcome{}
 	for _, d := range to {
 		switch f, from, ok := x.flow(c, d.Addr); {

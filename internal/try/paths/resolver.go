@@ -22,30 +22,31 @@ import (
 	"towtank/sim/kube"
 )
 
-// resolver is the Service that Pods ask for names.
+// resolver describes the cluster's DNS Service, and caches the lookups that Pods have made.
 type resolver struct {
 	// service is nil if the simulation has none.
 	service *corev1.Service
-	// trusted is the agents' setting resolvers.
+	// trusted has the Services and addresses whose DNS answers the agents trust, from their setting "resolvers".
 	trusted []string
-	// splits and byNode are as in dialling.
+	// splits and byNode group the clients by the outcome of their DNS queries; see dialSpec.
 	splits []bitset.Set
 	byNode bool
-	// cutOff is set if its Pods may not reach the servers that know the names outside the cluster.
-	cutOff *facts.Cause
+	// upstreamDoubt is set if policies may keep the DNS Pods from reaching their upstream servers.
+	upstreamDoubt *facts.Cause
 
-	queries   map[*model.Pod]*facts.Outcome
-	latest    map[*model.Pod]*names.Domain
-	published map[*names.Domain]bool
-	received  netpol.Answers
+	queries    map[*model.Pod]*facts.Outcome
+	lastLookup map[*model.Pod]*names.Domain
+	published  map[*names.Domain]bool
+	received   netpol.Answers
 }
 
-// resolver finds the cluster's DNS, and adds its Service if the input lacks it.
+// resolver returns the cluster's DNS. The first call finds it, and adds its Service to the simulation if the input has
+// DNS Pods but no such Service.
 func (c *Dialler) resolver() *resolver {
 	if c.dns != nil {
 		return c.dns
 	}
-	r := &resolver{queries: map[*model.Pod]*facts.Outcome{}, latest: map[*model.Pod]*names.Domain{},
+	r := &resolver{queries: map[*model.Pod]*facts.Outcome{}, lastLookup: map[*model.Pod]*names.Domain{},
 		published: map[*names.Domain]bool{}}
 	c.dns = r
 	c.Cluster.Policies.WithNames(r.received.Sure)
@@ -64,7 +65,7 @@ func (c *Dialler) resolver() *resolver {
 	case r.service != nil:
 		c.Facts.Assumptions = append(c.Facts.Assumptions, "Pods look up domain names at Service "+model.Key(r.service))
 		r.byNode = ptr.Deref(r.service.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
-	case len(servers) > 0 && c.alike():
+	case len(servers) > 0 && c.nodesAreUniform():
 		c.assumeDNSService(servers)
 		r.service = c.findDNSService()
 	}
@@ -89,7 +90,7 @@ func (c *Dialler) resolver() *resolver {
 			servers = lists.Union(servers, server)
 		}
 	}
-	r.cutOff = c.findUpstream(servers)
+	r.upstreamDoubt = c.checkUpstream(servers)
 	var others, overTCP bitset.Set
 	for _, p := range c.Cluster.Senders {
 		if c.usesOtherResolver(p) {
@@ -103,11 +104,12 @@ func (c *Dialler) resolver() *resolver {
 	return r
 }
 
-// findDNSService returns the Service that Pods probably ask, whether or not the agents trust it. It may return nil.
+// findDNSService returns the Service that Pods most likely use for DNS, whether or not the agents trust it, or nil.
 func (c *Dialler) findDNSService() (found *corev1.Service) {
 	best := 0
 	for _, o := range c.World.Kube.List(kube.KindService) {
-		svc, rank := o.(*corev1.Service), 0
+		svc := o.(*corev1.Service)
+		rank := 0
 		// NodeLocal DNSCache forwards to kube-dns-upstream.
 		serves := slices.Contains(names.PortsOf(svc), model.DNSPorts[0])
 		isDNS := svc.Namespace == model.DNSNamespace && svc.Name != "kube-dns-upstream" && serves &&
@@ -123,12 +125,14 @@ func (c *Dialler) findDNSService() (found *corev1.Service) {
 			rank++
 		}
 		if rank > best && len(model.Addresses(svc.Spec.ClusterIPs)) > 0 {
-			found, best = svc, rank
+			found = svc
+			best = rank
 		}
 	}
 	return found
 }
 
+// hasResolverName reports whether text, an entry of the setting "resolvers", is the name or a ClusterIP of svc.
 func hasResolverName(svc *corev1.Service, text string) bool {
 	return svc != nil && (text == model.Key(svc) || slices.Contains(svc.Spec.ClusterIPs, text))
 }
@@ -137,39 +141,42 @@ func (r *resolver) trusts(svc *corev1.Service) bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return hasResolverName(svc, text) })
 }
 
-// hasRivals reports whether the agents trust other servers than the cluster's DNS, which Pods may use instead.
-func (r *resolver) hasRivals() bool {
+// trustsOtherServers reports whether the agents trust a server other than the cluster's DNS Service. Pods may use that
+// server instead.
+func (r *resolver) trustsOtherServers() bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return !hasResolverName(r.service, text) })
 }
 
-func otherResolver() *facts.Cause {
+func otherResolverDoubt() *facts.Cause {
 	return facts.Because(facts.Unknown,
 		"The client does not use the cluster's DNS (dnsPolicy), so its lookups are not "+
 			"simulated. Rules with domainNames count only the answers of the agents' resolvers")
 }
 
-// untrusted returns why the agents may ignore the answers that a Pod gets, or nil.
-func (c *Dialler) untrusted(p *model.Pod) *facts.Cause {
+// untrustedDoubt returns the reason why the agents may ignore the DNS answers that p receives, or nil.
+func (c *Dialler) untrustedDoubt(p *model.Pod) *facts.Cause {
 	const advice = "which is not in the agents' setting resolvers, so its answers allow nothing. Add it there, and " +
 		"add Towtank's ConfigMap to the input"
-	r, cache := c.resolver(), c.Plan.DNSCache
+	r := c.resolver()
+	cache := c.Plan.DNSCache
 	isUntrusted := func(a netip.Addr) bool { return !slices.Contains(r.trusted, a.String()) }
 	switch servers := p.Input.Resolvers; {
 	case c.usesOtherResolver(p) && (len(servers) == 0 || slices.ContainsFunc(servers, isUntrusted)):
-		return otherResolver()
+		return otherResolverDoubt()
 	case c.usesOtherResolver(p), r.service == nil:
 	case cache.IsValid() && !hasResolverName(r.service, cache.String()) && isUntrusted(cache):
 		return facts.Because(facts.Unknown, "The client may ask NodeLocal DNSCache at %s, %s", cache, advice)
 	case !r.trusts(r.service):
 		return facts.Because(facts.Unknown, "The client probably asks Service %s, %s", model.Key(r.service), advice)
 	default:
-		return c.cacheIsBlocked(p)
+		return c.blockedCacheDoubt(p)
 	}
 	return nil
 }
 
-// cacheIsBlocked returns a doubt if the input has NodeLocal DNSCache, and policies keep a Pod from it, or else nil.
-func (c *Dialler) cacheIsBlocked(p *model.Pod) *facts.Cause {
+// blockedCacheDoubt returns a doubt if the input has NodeLocal DNSCache and policies keep p from reaching it. Otherwise
+// it returns nil.
+func (c *Dialler) blockedCacheDoubt(p *model.Pod) *facts.Cause {
 	cache := c.Plan.DNSCache
 	if !cache.IsValid() || c.Cluster.IsServiceAddress(cache) || p.Allows(cache, model.DNSPorts[0]) {
 		return nil
@@ -179,8 +186,8 @@ func (c *Dialler) cacheIsBlocked(p *model.Pod) *facts.Cause {
 			"address with networks, and add it to the agents' setting resolvers", cache)
 }
 
-// assumeDNSService adds the Service of the cluster's DNS. It gets no row. It has an EndpointSlice of its own, because
-// selectors do not take assumed Pods.
+// assumeDNSService adds a DNS Service with servers as its endpoints. The Service is not tested as a target. It needs an
+// explicit EndpointSlice, because Service selectors do not match assumed Pods.
 func (c *Dialler) assumeDNSService(servers []*model.Pod) {
 	type object = map[string]any
 	family := []string{"IPv4", "IPv6"}[policy.Family(servers[0].Addresses[0])]
@@ -204,7 +211,8 @@ func (c *Dialler) assumeDNSService(servers []*model.Pod) {
 
 // usesOtherResolver reports whether the dnsPolicy of a Pod leads to other servers than the cluster's DNS.
 func (c *Dialler) usesOtherResolver(p *model.Pod) bool {
-	servers, own := p.Input.Resolvers, p.Input.OwnResolver
+	servers := p.Input.Resolvers
+	own := p.Input.OwnResolver
 	svc := c.dns.service
 	return own && (svc == nil || len(servers) == 0 || !slices.Contains(svc.Spec.ClusterIPs, servers[0].String()))
 }

@@ -15,13 +15,13 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// routes adds a line for each Ingress and each route of the Gateway API. No controller runs here: a route works if its
-// Services have the ports that it names, and policies let a controller reach their Pods.
-func (c *Dialler) routes() {
+// addRouteLines adds a Line for each Ingress and each Gateway API route. No controller runs in the simulation, so a
+// route works if its Services have the ports that it names, and policies let a controller reach their Pods.
+func (c *Dialler) addRouteLines() {
 	if c.Plan == nil || c.Facts.Anybody == nil {
 		return
 	}
-	c.callers(facts.ToRoute, c.Plan.Backends, c.Facts.Anybody, func(b plan.Backend) *facts.Outcome {
+	c.addBackendLines(facts.ToRoute, c.Plan.Backends, c.Facts.Anybody, func(b plan.Backend) *facts.Outcome {
 		protocol := corev1.ProtocolTCP
 		if strings.HasPrefix(b.Of, "UDPRoute ") {
 			protocol = corev1.ProtocolUDP
@@ -40,13 +40,14 @@ func (c *Dialler) routes() {
 			o = c.fromControllers(route, sp)
 		}
 		if route.Doubt != "" && o.Passed {
-			uncertain(o, c.Sets.Once("It is not known whether a Gateway accepts %s: %s", b.Of, route.Doubt))
+			addDoubt(o, c.Sets.Once("It is not known whether a Gateway accepts %s: %s", b.Of, route.Doubt))
 		}
 		return o
 	})
 }
 
-// notGranted is the cause where a route may not use a Service of another namespace, or nil.
+// notGranted returns a cause if the route backend b refers to a Service in another namespace without a known
+// ReferenceGrant. Otherwise it returns nil.
 func notGranted(b plan.Backend) *facts.Cause {
 	const text = "%s leads to Service %s/%s in another namespace (%s), and %s ReferenceGrant in %[2]s that allows it"
 	switch b.Grant {
@@ -58,7 +59,8 @@ func notGranted(b plan.Backend) *facts.Cause {
 	return nil
 }
 
-// LeadsNowhere returns why no client gets an answer at a Service port, or nil if one may.
+// LeadsNowhere returns the reason why no client can get an answer from sp, such as having no ready endpoint. It returns
+// nil if sp may work, or is nil.
 func (c *Dialler) LeadsNowhere(sp *facts.ServicePort) *facts.Cause {
 	switch {
 	case sp == nil:
@@ -74,12 +76,12 @@ func (c *Dialler) LeadsNowhere(sp *facts.ServicePort) *facts.Cause {
 	}) {
 		return nil
 	}
-	return c.closed(sp, all[0].Pod, all[0].Port, true)
+	return c.closedPortCause(sp, all[0].Pod, all[0].Port, true)
 }
 
-// webhooks adds a line for each webhook and APIService whose Service is in the input. The API server is no Pod, and
-// dials from another machine than the Pod's.
-func (c *Dialler) webhooks() {
+// addWebhookLines adds a Line for each webhook and APIService whose Service is in the input. The API server is not a
+// Pod, and is assumed to connect from a different machine than the Pod's node.
+func (c *Dialler) addWebhookLines() {
 	if c.Plan == nil {
 		return
 	}
@@ -91,15 +93,16 @@ func (c *Dialler) webhooks() {
 	}
 	caller := c.Facts.AddClient(&model.Client{Kind: model.FromAPIServer, ID: model.APIServerID,
 		Title: "the API server"})
-	c.callers(facts.ToWebhook, called, caller, func(b plan.Backend) *facts.Outcome {
+	c.addBackendLines(facts.ToWebhook, called, caller, func(b plan.Backend) *facts.Outcome {
 		sp, why := c.portOf(b, corev1.ProtocolTCP)
-		if why = cmp.Or(why, c.LeadsNowhere(sp)); why != nil || sp == nil {
+		why = cmp.Or(why, c.LeadsNowhere(sp))
+		if why != nil || sp == nil {
 			return facts.Only(why)
 		}
 		o := &facts.Outcome{}
 		for _, d := range sp.Destinations() {
 			if p := d.Pod; p != nil && c.Cluster.Unknown[p.Node] == "" {
-				if a, ok := c.fromAnotherNode(d); ok && (a.why == nil || a.why.Verdict == facts.Blocked) {
+				if a, ok := c.fromAnotherNode(d); ok && (a.cause == nil || a.cause.Verdict == facts.Blocked) {
 					c.Record(o, a)
 				}
 			}
@@ -111,11 +114,13 @@ func (c *Dialler) webhooks() {
 	})
 }
 
-// callers adds a line for each object that has backends, with what a client makes of them all.
-func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
+// addBackendLines adds a Line of the given kind for each route or webhook that owns some of backends. The outcome of
+// the given client merges the results of dial for all backends of that object.
+func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
 	dial func(plan.Backend) *facts.Outcome) {
 	var order []*facts.Line
-	lines, outcomes := map[string]*facts.Line{}, map[*facts.Line][]*facts.Outcome{}
+	lines := map[string]*facts.Line{}
+	outcomes := map[*facts.Line][]*facts.Outcome{}
 	for _, b := range backends {
 		_, name, _ := strings.Cut(b.Of, " ")
 		if namespace, _, _ := strings.Cut(name, "/"); kind == facts.ToRoute && !c.Cluster.Tried(namespace) {
@@ -134,7 +139,7 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 			lead = sp.Lead()
 		}
 		l.Backends = lists.Union(l.Backends, lead.Backends...)
-		addLead(l, b.Matches, lead)
+		addRouting(l, b.Matches, lead)
 		outcomes[l] = append(outcomes[l], dial(b))
 	}
 	for _, l := range order {
@@ -148,30 +153,33 @@ func (c *Dialler) callers(kind facts.TargetKind, backends []plan.Backend, from *
 			}
 		}
 		l.Add(from, o)
-		c.asAnybody(l)
+		c.copyOutsideOutcome(l)
 		c.Facts.AddLine(l)
 	}
 }
 
-// addLead notes that some requests of a line go to a backend. A webhook has no matches.
-func addLead(l *facts.Line, matches []plan.Match, to facts.Lead) {
+// addRouting records in l that the requests which satisfy matches go to the given destinations. matches is nil for a
+// webhook.
+func addRouting(l *facts.Line, matches []plan.Match, to facts.Lead) {
 	if matches == nil {
 		matches = []plan.Match{{}}
 	}
 	for _, m := range matches {
 		i := slices.IndexFunc(l.Leads, func(lead facts.Lead) bool { return lead.Match == m })
 		if i < 0 {
-			i, l.Leads = len(l.Leads), append(l.Leads, facts.Lead{Match: m})
+			i = len(l.Leads)
+			l.Leads = append(l.Leads, facts.Lead{Match: m})
 		}
 		lead := &l.Leads[i]
 		lead.Backends, lead.Others = lists.Union(lead.Backends, to.Backends...), lists.Union(lead.Others, to.Others...)
 	}
 }
 
-// portOf returns the port of a Service that a backend names, or why the input has none. Both are nil if the backend
-// is right and leads to no Pod here. The protocol may be "" for any.
+// portOf returns the Service port that b refers to, or the reason why the input lacks it. Both results are nil if the
+// reference is valid but leads to no Pod here, as for an ExternalName. An empty protocol matches any protocol.
 func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.ServicePort, *facts.Cause) {
-	id, svc := "Service "+b.Namespace+"/"+b.Service, c.Facts.ServiceAt[b.Namespace+"/"+b.Service]
+	id := "Service " + b.Namespace + "/" + b.Service
+	svc := c.Facts.ServiceAt[b.Namespace+"/"+b.Service]
 	switch {
 	case id == "Service default/kubernetes":
 		return nil, nil
@@ -182,7 +190,7 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 				names = append(names, c.Facts.ServiceAt[name].Name)
 			}
 		}
-		// A chart may give a Service any name, but the release that has this one is the best guess.
+		// A chart may give a Service any name, but a release with the Service's name is the best guess.
 		part := cmp.Or(c.Plan.UnreadIn(b.Namespace, b.Service), c.Plan.UnreadIn(b.Namespace))
 		if part != "" && spelling.Hint(b.Service, names) == "" {
 			why := facts.Because(facts.Unknown, "%s leads to %s, which may come from %s", b.Of, id, part)
@@ -198,8 +206,10 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 	var has []string
 	for _, sp := range svc.Ports {
 		p := sp.Port
-		if b.Port == 0 && b.PortName == "" || (protocol == "" || p.Protocol == protocol) &&
-			(int(p.Port) == b.Port || b.PortName != "" && p.Name == b.PortName) {
+		anyPort := b.Port == 0 && b.PortName == ""
+		sameProtocol := protocol == "" || p.Protocol == protocol
+		samePort := int(p.Port) == b.Port || (b.PortName != "" && p.Name == b.PortName)
+		if anyPort || (sameProtocol && samePort) {
 			return sp, nil
 		}
 		has = append(has, strings.TrimSuffix(fmt.Sprintf("%d/%s (%s)", p.Port, p.Protocol, p.Name), " ()"))

@@ -30,6 +30,7 @@ type endpointSet struct {
 	port  uint16
 }
 
+// dialServices builds c.Facts.ServiceAt, and adds the Lines of each Service in a tested namespace.
 func (c *Dialler) dialServices() {
 	slicesOf := map[string][]*discoveryv1.EndpointSlice{}
 	c.Facts.ServiceAt = map[string]*facts.Service{}
@@ -37,7 +38,7 @@ func (c *Dialler) dialServices() {
 		name := s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]
 		slicesOf[name] = append(slicesOf[name], s)
 	}
-	others := map[netip.Addr]bool{} // addresses that something in the simulation has, besides Pods and nodes
+	others := map[netip.Addr]bool{} // the addresses of external hosts and Services in the simulation
 	for _, x := range c.World.Externals() {
 		if x != c.internet {
 			others[x.Addr(false)], others[x.Addr(true)] = true, true
@@ -64,20 +65,21 @@ func (c *Dialler) dialServices() {
 			c.findEndpoints(sp, sets[portKey(sp.Port.Name, sp.Port.Protocol)], others)
 			svc.Ports = append(svc.Ports, sp)
 		}
-		if c.Facts.ServiceAt[model.Key(o)] = svc; c.Cluster.Tried(o.Namespace) {
-			c.service(svc)
+		c.Facts.ServiceAt[model.Key(o)] = svc
+		if c.Cluster.Tried(o.Namespace) {
+			c.addServiceLines(svc)
 		}
 	}
 }
 
-// service adds a line for each port of a Service, or one for all if it has only a name.
-func (c *Dialler) service(svc *facts.Service) {
-	related := c.related(svc)
+// addServiceLines adds a Line for each port of svc, or a single Line if svc has no address that the agents serve.
+func (c *Dialler) addServiceLines(svc *facts.Service) {
+	related := c.relatedObjects(svc)
 	why := c.withoutAddress(svc)
 	if why == nil {
 		for _, sp := range svc.Ports {
 			sp.Unready = c.neverReady(sp)
-			l := c.servicePort(sp, related)
+			l := c.servicePortLine(sp, related)
 			svc.Lines = append(svc.Lines, l)
 			c.Facts.AddLine(l)
 		}
@@ -103,8 +105,8 @@ func (c *Dialler) service(svc *facts.Service) {
 
 func portKey(name string, protocol corev1.Protocol) string { return name + "/" + string(protocol) }
 
-// related returns the objects that decide where a Service leads.
-func (c *Dialler) related(svc *facts.Service) []string {
+// relatedObjects returns the IDs of the objects that determine the endpoints and addresses of svc.
+func (c *Dialler) relatedObjects(svc *facts.Service) []string {
 	out := []string{svc.ID, "Endpoints " + model.Key(svc),
 		"ExternalIPPool " + svc.Annotations[serviceip.PoolAnnotation]}
 	seen := map[*model.Workload]bool{}
@@ -119,7 +121,8 @@ func (c *Dialler) related(svc *facts.Service) []string {
 	return out
 }
 
-// withoutAddress says what becomes of a Service that has only a name; nil if it has an address that Towtank serves.
+// withoutAddress returns the cause to report for a Service that has no address which Towtank serves: an ExternalName, a
+// headless Service, or a Service of another proxy. It returns nil for any other Service.
 func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 	const otherProxy = "service.kubernetes.io/service-proxy-name"
 	proxy, other := svc.Labels[otherProxy]
@@ -140,7 +143,8 @@ func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 	return c.withoutEndpoint(svc, &corev1.ServicePort{}, 0, "is headless, and has no endpoints")
 }
 
-// withoutEndpoint is the cause where a port of a Service leads to nobody.
+// withoutEndpoint returns the cause for a port of svc that has no usable endpoint. index is its position in spec.ports,
+// and how is the phrase that follows the Service's name in the text.
 func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, index int, how string) *facts.Cause {
 	if c.Plan != nil && c.Plan.Unknowable[model.Key(svc)] != "" && !c.selectsAny(svc) {
 		why := facts.Because(facts.Unknown, "%s has no endpoint here; %s", svc.ID, c.Plan.Unknowable[model.Key(svc)])
@@ -153,7 +157,7 @@ func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, 
 	}
 	why.Text = func() string {
 		return fmt.Sprintf("%s %s: %s", svc.ID, how, cmp.Or(c.mismatch(svc, port, index),
-			c.why.WithoutEndpoint(svc.Service, port)))
+			c.explainer.WithoutEndpoint(svc.Service, port)))
 	}
 	return why
 }
@@ -163,8 +167,8 @@ func (c *Dialler) selectsAny(svc *facts.Service) bool {
 		func(s *discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
 }
 
-// mismatch names the field by which a port of a Service misses endpoints that are there, or nearly; "" if there is
-// none.
+// mismatch explains why a port of svc has no endpoints although suitable Pods or endpoints exist: a port name or
+// protocol differs, or a workload has zero replicas. It returns "" if it finds no such reason.
 func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index int) string {
 	for _, s := range svc.Slices {
 		i := slices.IndexFunc(s.Endpoints, facts.Usable)
@@ -197,9 +201,13 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 		var template *corev1.PodTemplateSpec
 		switch w := o.(type) {
 		case *appsv1.Deployment:
-			id, replicas, template = "Deployment "+model.Key(w), w.Spec.Replicas, &w.Spec.Template
+			id = "Deployment " + model.Key(w)
+			replicas = w.Spec.Replicas
+			template = &w.Spec.Template
 		case *appsv1.StatefulSet:
-			id, replicas, template = "StatefulSet "+model.Key(w), w.Spec.Replicas, &w.Spec.Template
+			id = "StatefulSet " + model.Key(w)
+			replicas = w.Spec.Replicas
+			template = &w.Spec.Template
 		}
 		if *replicas == 0 && strings.Contains(id, " "+svc.Namespace+"/") && !selector.Empty() &&
 			selector.Matches(labels.Set(template.Labels)) {
@@ -209,8 +217,10 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 	return ""
 }
 
+// findEndpoints fills in the endpoints of sp from sets. others has the simulated addresses that are not Pods or nodes.
 func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, others map[netip.Addr]bool) {
-	sp.At, sp.On = map[netip.AddrPort]*model.Pod{}, map[string]bool{}
+	sp.At = map[netip.AddrPort]*model.Pod{}
+	sp.On = map[string]bool{}
 	for _, set := range sets {
 		for i := range set.slice.Endpoints {
 			e := &set.slice.Endpoints[i]
@@ -218,19 +228,23 @@ func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, other
 			if len(ips) == 0 || !facts.Usable(*e) {
 				continue
 			}
-			p, node := c.Cluster.PodOf(e), ptr.Deref(e.NodeName, "")
+			p := c.Cluster.PodOf(e)
+			node := ptr.Deref(e.NodeName, "")
 			sp.At[netip.AddrPortFrom(ips[0], set.port)], sp.On[node] = p, true
 			sp.Hinted = sp.Hinted || e.Hints != nil
 			switch {
 			case p != nil && c.Cluster.Unknown[p.Node] != "":
 				sp.Foreign = cmp.Or(sp.Foreign, c.onUnknownNode(p))
 			case p != nil:
-				if sp.Pods, sp.Within = append(sp.Pods, p), sp.Within+1; sp.Declared == nil && !p.Input.Undeclared {
+				sp.Pods = append(sp.Pods, p)
+				sp.Within++
+				if sp.Declared == nil && !p.Input.Undeclared {
 					sp.Declared = p
 				}
 			case others[ips[0]] || len(c.World.Holders(ips[0])) > 0 ||
-				c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank":
-				sp.Within, sp.Nested = sp.Within+1, true
+				(c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank"):
+				sp.Within++
+				sp.Nested = true
 			case sp.Foreign == nil:
 				sp.Foreign = facts.Because(facts.Unknown, "%s leads to %s, which is outside the simulation: not tested",
 					sp.ID,
@@ -248,37 +262,40 @@ func (c *Dialler) onUnknownNode(p *model.Pod) *facts.Cause {
 	return why
 }
 
-// family returns the option by which a probe dials an address that is not the first of its target.
-func family(ip netip.Addr, all []netip.Addr) string {
+// familyOption returns "v4" or "v6" if a probe needs that option to dial ip, because the target's first address,
+// all[0], is in the other family. Otherwise it returns "".
+func familyOption(ip netip.Addr, all []netip.Addr) string {
 	if len(all) == 0 || all[0].Is6() == ip.Is6() {
 		return ""
 	}
 	return map[bool]string{false: "v4", true: "v6"}[ip.Is6()]
 }
 
-func (c *Dialler) servicePort(sp *facts.ServicePort, related []string) *facts.Line {
-	to, port := sp.Target(lang.AddrService), policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
+// servicePortLine returns the Line of sp, with the outcomes of all clients inside and outside the cluster.
+func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *facts.Line {
+	to := sp.Target(lang.AddrService)
+	port := policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
 	l := &facts.Line{Kind: facts.ToService, Target: sp.ID + ":" + port.String(), Object: sp.ID, Name: model.Key(sp),
 		Port:    port,
 		Dialled: port, Related: related, Backends: sp.Backends(), Leads: []facts.Lead{sp.Lead()}}
 	l.ID = l.Target
 	local := ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 	ips := model.Addresses(sp.Spec.ClusterIPs)
-	var lucky bitset.Set
-	var luck *facts.Cause
+	var uncertainClients bitset.Set
+	var doubt *facts.Cause
 	if local && sp.Unready == nil {
-		lucky, luck = c.byLuck(sp)
+		uncertainClients, doubt = c.placementDoubt(sp)
 	}
-	c.fromInside(l, dialling{to: sp.Destinations(), near: sp.Pods, byNode: local || sp.Hinted || sp.Nested,
-		splits: []bitset.Set{lucky}, dial: func(p *model.Pod) *facts.Outcome {
-			if lucky.Has(p.Index) {
-				return &facts.Outcome{Tried: 1, Passed: true, Doubts: []*facts.Cause{luck}}
+	c.dialFromPods(l, dialSpec{to: sp.Destinations(), targetPods: sp.Pods, byNode: local || sp.Hinted || sp.Nested,
+		splits: []bitset.Set{uncertainClients}, dial: func(p *model.Pod) *facts.Outcome {
+			if uncertainClients.Has(p.Index) {
+				return &facts.Outcome{Tried: 1, Passed: true, Doubts: []*facts.Cause{doubt}}
 			}
 			var ways []*facts.Outcome
 			for _, ip := range ips {
 				if p.HasFamily(ip) {
-					probe := lang.Probe{From: p.Address, To: to, Flow: lang.FlowOptions{Family: family(ip, ips)}}
-					f := sim.Flow{From: c.socketOf(p), To: ip, Port: to.Port}
+					probe := lang.Probe{From: p.Address, To: to, Flow: lang.FlowOptions{Family: familyOption(ip, ips)}}
+					f := sim.Flow{From: c.sourceOf(p), To: ip, Port: to.Port}
 					ways = append(ways, c.dialService(sp, attempt{from: p, flow: f, probe: probe, onNode: local},
 						p.Node))
 				}
@@ -290,17 +307,18 @@ func (c *Dialler) servicePort(sp *facts.ServicePort, related []string) *facts.Li
 			}
 			return facts.Merge(ways)
 		}})
-	named := slices.Concat(c.Expect.NetworksTo(l), c.asked.networks[sp.ID])
+	named := slices.Concat(c.Expect.NetworksTo(l), c.scope.networks[sp.ID])
 	for _, b := range l.Backends {
-		named = append(named, c.asked.networks[b.Of.Name]...)
+		named = append(named, c.scope.networks[b.Of.Name]...)
 	}
-	for _, x := range c.outsiders(named) {
-		l.Add(x.Client, c.fromOutside(entering{sp, x}, l))
+	for _, x := range c.outsideClients(named) {
+		l.Add(x.Client, c.fromOutside(serviceEntry{sp, x}, l))
 	}
 	return l
 }
 
-// dialService dials each endpoint that a node leads a connection to. The attempt has no branch yet.
+// dialService dials sp through node, and returns the outcome over all endpoints that the node can choose. The attempt
+// is a template with the client, flow and probe, but without a result.
 func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *facts.Outcome {
 	if sp.Foreign != nil && sp.Within == 0 && !c.Facts.HasPolicies {
 		return facts.Only(sp.Foreign)
@@ -309,64 +327,27 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		return facts.Only(sp.Unready)
 	}
 	a.flow.Proto = kube.ProtocolNumber(sp.Port.Protocol)
-	f, probe, local := a.flow, a.probe, a.onNode
-	o, branches := &facts.Outcome{}, c.dial(f)
+	f := a.flow
+	probe := a.probe
+	local := a.onNode
+	o := &facts.Outcome{}
+	branches := c.dial(f)
 	for _, b := range branches {
-		p, isEndpoint := sp.At[b.At]
-		p = cmp.Or(p, c.Cluster.PodAt[b.At.Addr()])
-		// Simulated nodes have a port of their own, for scenarios, as have Pods that declare none.
-		answered := b.Verdict == sim.OK &&
-			(c.Plan == nil || c.Cluster.NodeNameAt[b.At.Addr()] == "" ||
-				c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}])
-		why, shown := c.stopped(f, b), probe
-		switch {
-		case why != nil:
-		case c.Plan != nil && p != nil && !isEndpoint && !sp.Nested:
-			why = facts.Because(facts.Unreached,
-				"%s of %s leads to %s: an older Service has the same address and port. Change "+
-					"spec.ports[%d].port, or the address", netip.AddrPortFrom(f.To, f.Port), sp.ID, p.Key, sp.Index)
-			why.Key = fmt.Sprint(sp.ID, sp.Index, " is taken")
-		case p != nil && c.Cluster.Unknown[p.Node] != "":
-			why = c.onUnknownNode(p)
-		case p != nil && isEndpoint && b.Verdict != sim.Drop &&
-			c.Listening[Listener{p.Of.Name, policy.Port(b.At.Port(), sp.Port.Protocol)}]:
-		case answered && p != nil && isEndpoint && p.Input.Undeclared && sp.Declared != nil:
-			why = facts.Because(facts.Unknown,
-				"%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
-					"is not known",
-				p.Key, sp.ID, sp.Declared.Key, b.At.Port())
-			why.Key, why.Subject = sp.ID+" selects "+p.Of.ID, p.Key
-		case isEndpoint && p == nil && sp.Foreign != nil && c.internet != nil &&
-			c.internet.Netns().HasAddress(b.At.Addr()):
-			why = sp.Foreign // the host that answers is made up
-		case answered:
-		case p != nil && b.Verdict != sim.Drop:
-			why = c.closed(sp, p, b.At.Port(), isEndpoint)
-			if len(branches) > 1 && probe.From.Kind == lang.AddrPod { // no probe of the Service is sure to come there
-				shown = lang.Probe{From: probe.From, To: podTarget(p.Address, b.At.Port(), sp.Port.Protocol),
-					Flow: lang.FlowOptions{Family: family(f.To, p.Addresses)}}
-			}
-		case c.Plan != nil && c.Cluster.NodeNameAt[b.At.Addr()] != "" && isEndpoint:
-			why = facts.Because(facts.Unknown, "%s leads to %s, a process of a node that is no Pod: not tested", sp.ID,
-				b.At)
-			why.Key, why.Subject = sp.ID+" leads to nodes", b.At.String()
-		case len(sp.At) == 0:
-			why = c.withoutEndpoint(sp.Service, sp.Port, sp.Index, "has no ready endpoint")
-		case local && !sp.On[node]:
-			why = sp.NotLocal(node, f.From.Ext != nil)
-		case sp.Foreign != nil:
-			why = sp.Foreign
-		default:
-			why = c.byTrace(probe.To.String(), probe, b)
+		answered := c.isAnswered(sp, b)
+		result := a
+		result.Branch = b
+		result.cause = c.dropCause(f, b)
+		if result.cause == nil {
+			result.cause, result.probe = c.branchCause(sp, result, node, len(branches) > 1)
 		}
-		if why == sp.Foreign && why != nil && why.Leaves && !b.At.IsValid() {
-			b.At = sp.Beyond
+		if why := result.cause; why == sp.Foreign && why != nil && why.Leaves && !b.At.IsValid() {
+			result.At = sp.Beyond
 		}
-		a.Branch, a.to, a.probe, a.why = b, c.arrival(b, sp.Port.Protocol), shown, why
-		a.to.Pod = cmp.Or(sp.At[a.to.At()], a.to.Pod)
-		a.closed = c.wouldFail(sp, a.to)
+		result.to = c.arrival(result.Branch, sp.Port.Protocol)
+		result.to.Pod = cmp.Or(sp.At[result.to.At()], result.to.Pod)
+		result.causeIfAllowed = c.causeIfAllowed(sp, result.to)
 		failed := o.Failed
-		c.Record(o, a)
+		c.Record(o, result)
 		answered = answered && o.Failed == failed
 		if answered && f.From.Ext != nil && !local {
 			o.Seen = []string{"a node's address"}
@@ -380,8 +361,74 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 	return o
 }
 
-// closed is the cause where a Service leads to a port of a Pod at which nobody listens. It names the field to change.
-func (c *Dialler) closed(sp *facts.ServicePort, p *model.Pod, port uint16, isEndpoint bool) *facts.Cause {
+// isAnswered reports whether a process behind sp has answered the branch b. A simulated node listens on a port for
+// scenarios, which does not count as an answer unless a hostNetwork Pod declares that port.
+func (c *Dialler) isAnswered(sp *facts.ServicePort, b sim.Branch) bool {
+	if b.Verdict != sim.OK {
+		return false
+	}
+	return c.Plan == nil || c.Cluster.NodeNameAt[b.At.Addr()] == "" ||
+		c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}]
+}
+
+// branchCause explains the result of an attempt to connect to sp through node that no policy has dropped. The cause is
+// nil if the connection works. It also returns the probe that best repeats the result. hasOtherBranches is true if the
+// same connection can also take other paths.
+func (c *Dialler) branchCause(sp *facts.ServicePort, a attempt, node string,
+	hasOtherBranches bool) (why *facts.Cause, probe lang.Probe) {
+	f := a.flow
+	b := a.Branch
+	probe = a.probe
+	p, isEndpoint := sp.At[b.At]
+	p = cmp.Or(p, c.Cluster.PodAt[b.At.Addr()])
+	isEndpointPod := isEndpoint && p != nil
+	answered := c.isAnswered(sp, b)
+	switch {
+	case c.Plan != nil && p != nil && !isEndpoint && !sp.Nested:
+		why = facts.Because(facts.Unreached,
+			"%s of %s leads to %s: an older Service has the same address and port. Change "+
+				"spec.ports[%d].port, or the address", netip.AddrPortFrom(f.To, f.Port), sp.ID, p.Key, sp.Index)
+		why.Key = fmt.Sprint(sp.ID, sp.Index, " is taken")
+	case p != nil && c.Cluster.Unknown[p.Node] != "":
+		why = c.onUnknownNode(p)
+	case isEndpointPod && b.Verdict != sim.Drop &&
+		c.Listening[Listener{p.Of.Name, policy.Port(b.At.Port(), sp.Port.Protocol)}]:
+	case answered && isEndpointPod && p.Input.Undeclared && sp.Declared != nil:
+		why = facts.Because(facts.Unknown,
+			"%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
+				"is not known",
+			p.Key, sp.ID, sp.Declared.Key, b.At.Port())
+		why.Key, why.Subject = sp.ID+" selects "+p.Of.ID, p.Key
+	case isEndpoint && p == nil && sp.Foreign != nil && c.internet != nil &&
+		c.internet.Netns().HasAddress(b.At.Addr()):
+		why = sp.Foreign // the host that answers is made up
+	case answered:
+	case p != nil && b.Verdict != sim.Drop:
+		why = c.closedPortCause(sp, p, b.At.Port(), isEndpoint)
+		// A probe of the Service might reach another endpoint, so probe the Pod directly.
+		if hasOtherBranches && probe.From.Kind == lang.AddrPod {
+			probe = lang.Probe{From: probe.From, To: podTarget(p.Address, b.At.Port(), sp.Port.Protocol),
+				Flow: lang.FlowOptions{Family: familyOption(f.To, p.Addresses)}}
+		}
+	case c.Plan != nil && c.Cluster.NodeNameAt[b.At.Addr()] != "" && isEndpoint:
+		why = facts.Because(facts.Unknown, "%s leads to %s, a process of a node that is no Pod: not tested", sp.ID,
+			b.At)
+		why.Key, why.Subject = sp.ID+" leads to nodes", b.At.String()
+	case len(sp.At) == 0:
+		why = c.withoutEndpoint(sp.Service, sp.Port, sp.Index, "has no ready endpoint")
+	case a.onNode && !sp.On[node]:
+		why = sp.NotLocal(node, f.From.Ext != nil)
+	case sp.Foreign != nil:
+		why = sp.Foreign
+	default:
+		why = c.tracedCause(probe.To.String(), probe, b)
+	}
+	return why, probe
+}
+
+// closedPortCause returns the cause for a connection that sp forwards to a port of p on which no process listens. Its
+// text names the field to change.
+func (c *Dialler) closedPortCause(sp *facts.ServicePort, p *model.Pod, port uint16, isEndpoint bool) *facts.Cause {
 	return &facts.Cause{Verdict: facts.Unreached, Key: fmt.Sprint(sp.ID, sp.Index, " closed at ", p.Of.ID),
 		Subject: p.Key,
 		Text: func() string {
@@ -389,7 +436,8 @@ func (c *Dialler) closed(sp *facts.ServicePort, p *model.Pod, port uint16, isEnd
 			var has []string
 			var protocol corev1.Protocol
 			for _, q := range kube.ServedPorts(p.Pod) {
-				if has = append(has, fmt.Sprintf("%d/%s", q.Port, q.Protocol)); q.Port == port {
+				has = append(has, fmt.Sprintf("%d/%s", q.Port, q.Protocol))
+				if q.Port == port {
 					protocol = q.Protocol
 				}
 			}
@@ -417,13 +465,14 @@ func (c *Dialler) closed(sp *facts.ServicePort, p *model.Pod, port uint16, isEnd
 		}}
 }
 
-// wouldFail returns why an endpoint would not answer if policies let a connection through, or nil.
-func (c *Dialler) wouldFail(sp *facts.ServicePort, d model.Destination) *facts.Cause {
+// causeIfAllowed returns the reason why the endpoint d would not answer even if policies allowed the connection, or
+// nil.
+func (c *Dialler) causeIfAllowed(sp *facts.ServicePort, d model.Destination) *facts.Cause {
 	switch p := d.Pod; {
 	case p == nil:
 		return sp.Foreign
 	case model.Serves(p, d.Port, d.Protocol), c.Listening[Listener{p.Of.Name, policy.Port(d.Port, d.Protocol)}]:
 		return nil
 	}
-	return c.closed(sp, d.Pod, d.Port, true)
+	return c.closedPortCause(sp, d.Pod, d.Port, true)
 }

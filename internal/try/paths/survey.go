@@ -16,8 +16,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// Survey finds the facts of some clusters, the newest first. All get the same neighbours, and are dialled at the same
-// addresses and ports. It adds the rules of host ports to their nodes.
+// Survey tests all connections in each of clusters, and fills in their Facts. The newest cluster must come first. All
+// get the same assumed Pods, and are dialled at the same addresses and ports, so that their facts can be compared.
 func Survey(clusters ...*Dialler) error {
 	if len(clusters) == 2 {
 		pairBarePods(clusters[0], clusters[1])
@@ -30,64 +30,43 @@ func Survey(clusters ...*Dialler) error {
 	every := func(is func(*Dialler) bool) bool {
 		return !slices.ContainsFunc(clusters, func(c *Dialler) bool { return !is(c) })
 	}
-	q := &asked{ports: map[string][]policy.PortRange{}, declared: map[string][]policy.PortRange{},
-		networks: map[string][]netip.Prefix{},
-		ruled:    map[string][]policy.PortRange{}, everyPort: first.Expect != nil || len(clusters) > 1}
+	scope := &surveyScope{namedPorts: map[string][]policy.PortRange{}, declaredPorts: map[string][]policy.PortRange{},
+		networks:  map[string][]netip.Prefix{},
+		rulePorts: map[string][]policy.PortRange{}, everyPort: first.Expect != nil || len(clusters) > 1}
 	planned := every(func(c *Dialler) bool { return c.Plan != nil && len(c.Nodes) > 0 && c.Outside != nil })
-	q.policies = !every(func(c *Dialler) bool {
+	scope.hasPolicies = !every(func(c *Dialler) bool {
 		return c.Cluster.Policies == nil && (c.Plan == nil || c.Plan.Foreign == nil)
 	})
 	// Time passes while Pods start, in which agents would repair the differences of a bundle.
-	if planned && (q.policies || first.Expect != nil) && every((*Dialler).alike) {
-		pods, beyond := model.FindNeighbours(censuses(clusters), first.Expect != nil)
-		for _, c := range clusters {
-			c.Cluster.Across = q.policies
-			c.Facts.NotAssumed += beyond
-			if c.Expect == nil {
-				c.MoveIn(pods...)
-			} else {
-				c.MoveIn(slices.Concat(pods, c.Cluster.IdlePods())...)
-			}
-		}
+	if planned && (scope.hasPolicies || first.Expect != nil) && every((*Dialler).nodesAreUniform) {
+		startAssumedPods(clusters, scope)
 	}
-	rules := first.Expect.Rules()
-	for _, c := range clusters {
-		c.ask(q)
-		q.egress = q.egress || c.Cluster.RestrictsEgress() || c.Cluster.ExitNetworks() != nil
-		rules[policy.Egress] = append(rules[policy.Egress], c.Cluster.ExitNetworks()...)
-		for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
-			if admitted := sourceRanges(svc); !admitted.IsEmpty() {
-				id := "Service " + model.Key(svc)
-				q.networks[id] = append(q.networks[id], admitted.Prefixes()...)
-				rules[policy.Ingress] = append(rules[policy.Ingress], &policy.Rule{Networks: admitted})
-			}
-		}
-		for d := range rules {
-			rules[d] = append(rules[d], c.Cluster.Rules(policy.Direction(d))...)
-		}
-	}
-	q.egress = planned && (q.egress || first.Expect != nil)
-	if planned && q.policies {
-		q.absent = model.FindAbsent(censuses(clusters), q.everyPort)
+	rules := collectRules(clusters, scope)
+	scope.testsEgress = planned && (scope.testsEgress || first.Expect != nil)
+	if planned && scope.hasPolicies {
+		scope.absent = model.FindAbsent(modelsOf(clusters), scope.everyPort)
 	}
 	var regions []*model.Region
-	if planned && (q.egress ||
+	if planned && (scope.testsEgress ||
 		slices.ContainsFunc(rules[policy.Ingress], func(r *policy.Rule) bool { return !r.Networks.IsEmpty() })) {
-		regions = model.FindRegions(censuses(clusters), rules)
+		regions = model.FindRegions(modelsOf(clusters), rules)
 	}
-	if q.egress {
-		findDomains(q, clusters, rules[policy.Egress], regions)
+	if scope.testsEgress {
+		findDomains(scope, clusters, rules[policy.Egress], regions)
 	}
 	for _, c := range clusters {
-		c.asked, c.Facts.Domains, c.Facts.HasPolicies = q, q.domains, q.policies
+		c.scope = scope
+		c.Facts.Domains = scope.domains
+		c.Facts.HasPolicies = scope.hasPolicies
 		if regions != nil {
 			c.connectInternet(regions)
 		}
-		if c.findFacts(); c.Err != nil {
+		c.findFacts()
+		if c.Err != nil {
 			return c.Err
 		}
 	}
-	// A client that is no Pod is never gone, so the newest cluster has those of all.
+	// A client that is not a workload exists regardless of the input, so the newest cluster gets those of all clusters.
 	for _, c := range clusters[1:] {
 		for _, old := range c.Facts.Clients {
 			if same := *old; old.Workload == nil && first.Facts.ClientByID[old.ID] == nil {
@@ -98,31 +77,72 @@ func Survey(clusters ...*Dialler) error {
 	return nil
 }
 
-// asked is what the policies of all clusters name, so that each is dialled alike. The maps are by a workload's name.
-type asked struct {
-	// policies is set if there are any, and egress if connections that leave are worth telling apart.
-	policies, egress bool
-	// singlePods is set if a policy selects Pods of a StatefulSet one by one.
+// startAssumedPods starts the same assumed Pods in each of clusters. A cluster with expectations also gets a Pod for
+// each workload that has none.
+func startAssumedPods(clusters []*Dialler, scope *surveyScope) {
+	pods, skipped := model.FindNeighbours(modelsOf(clusters), clusters[0].Expect != nil)
+	for _, c := range clusters {
+		c.Cluster.Across = scope.hasPolicies
+		c.Facts.NotAssumed += skipped
+		if c.Expect == nil {
+			c.MoveIn(pods...)
+		} else {
+			c.MoveIn(slices.Concat(pods, c.Cluster.IdlePods())...)
+		}
+	}
+}
+
+// collectRules returns, by direction, the rules of the expectations, Egresses, load balancers and policies of all
+// clusters. It also adds their ports and networks to scope.
+func collectRules(clusters []*Dialler, scope *surveyScope) [2][]*policy.Rule {
+	rules := clusters[0].Expect.Rules()
+	for _, c := range clusters {
+		c.extendScope(scope)
+		scope.testsEgress = scope.testsEgress || c.Cluster.RestrictsEgress() || c.Cluster.ExitNetworks() != nil
+		rules[policy.Egress] = append(rules[policy.Egress], c.Cluster.ExitNetworks()...)
+		for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
+			if admitted := sourceRanges(svc); !admitted.IsEmpty() {
+				id := "Service " + model.Key(svc)
+				scope.networks[id] = append(scope.networks[id], admitted.Prefixes()...)
+				rules[policy.Ingress] = append(rules[policy.Ingress], &policy.Rule{Networks: admitted})
+			}
+		}
+		for d := range rules {
+			rules[d] = append(rules[d], c.Cluster.Rules(policy.Direction(d))...)
+		}
+	}
+	return rules
+}
+
+// surveyScope collects the ports, networks and names that the policies of all compared clusters mention, so that each
+// cluster is tested with the same ones. The maps are keyed by Workload.Name.
+type surveyScope struct {
+	// hasPolicies is set if any cluster has policies. testsEgress is set if outside destinations are tested region by
+	// region.
+	hasPolicies, testsEgress bool
+	// singlePods is set if a policy selects individual Pods of a StatefulSet.
 	singlePods bool
-	// ports are those that rules name, and declared those that the Pods do.
-	ports, declared map[string][]policy.PortRange
-	// networks are those that ingress rules name, and by the ID of a Service those that its load balancer admits.
+	// namedPorts are the ports that rules and expectations name. declaredPorts are the ports that the Pods declare.
+	namedPorts, declaredPorts map[string][]policy.PortRange
+	// networks has the networks that ingress rules name. Under the ID of a Service, it has its
+	// loadBalancerSourceRanges.
 	networks map[string][]netip.Prefix
 	domains  []*names.Domain
-	// everyPort is set if the lines of a workload must cover all its ports. ruled then has the ports of all rules that
-	// may apply to it.
+	// everyPort is set if the Lines of a workload must cover all its ports. rulePorts then has the ports of all rules
+	// that may apply to the workload.
 	everyPort bool
-	ruled     map[string][]policy.PortRange
+	rulePorts map[string][]policy.PortRange
 	absent    model.AbsentPods
 }
 
-func (c *Dialler) ask(q *asked) {
-	q.singlePods = q.singlePods || c.Cluster.SinglePods
+// extendScope adds the ports and networks that matter for the workloads of c to scope.
+func (c *Dialler) extendScope(scope *surveyScope) {
+	scope.singlePods = scope.singlePods || c.Cluster.SinglePods
 	for _, w := range c.Cluster.Workloads {
 		var ports, ruled []policy.PortRange
 		for _, r := range w.IngressRules() {
 			ports = append(ports, r.Ports...)
-			q.networks[w.Name] = append(q.networks[w.Name], r.Networks.Prefixes()...)
+			scope.networks[w.Name] = append(scope.networks[w.Name], r.Networks.Prefixes()...)
 		}
 		seen := map[*model.ExitRule]bool{}
 		for _, p := range w.Pods {
@@ -137,23 +157,23 @@ func (c *Dialler) ask(q *asked) {
 					ports = append(ports, x.Ports...)
 				}
 			}
-			if q.everyPort {
+			if scope.everyPort {
 				ruled = append(ruled, c.portsByAddress(p, seen)...)
 			}
 		}
-		q.ports[w.Name] = append(q.ports[w.Name], ports...)
-		if q.everyPort {
-			q.ruled[w.Name] = slices.Concat(q.ruled[w.Name], ports, ruled)
+		scope.namedPorts[w.Name] = append(scope.namedPorts[w.Name], ports...)
+		if scope.everyPort {
+			scope.rulePorts[w.Name] = slices.Concat(scope.rulePorts[w.Name], ports, ruled)
 		}
 		for _, port := range w.Pods[0].Ports {
-			q.declared[w.Name] = append(q.declared[w.Name], policy.Port(port.Port, port.Protocol))
+			scope.declaredPorts[w.Name] = append(scope.declaredPorts[w.Name], policy.Port(port.Port, port.Protocol))
 		}
-		q.ports[w.Name] = append(q.ports[w.Name], c.Expect.PortsTo(w)...)
+		scope.namedPorts[w.Name] = append(scope.namedPorts[w.Name], c.Expect.PortsTo(w)...)
 	}
 }
 
-// portsByAddress returns the ports of the egress rules that may match an address of a Pod. It skips the rules that were
-// seen, and marks the others.
+// portsByAddress returns the ports of the egress rules that may match p by one of its addresses. It skips the rules in
+// seen, and adds the matching rules to seen.
 func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.ExitRule]bool) (out []policy.PortRange) {
 	for _, ip := range p.Addresses {
 		peer := c.Cluster.Real(model.End{Addr: ip, Pod: p})
@@ -166,10 +186,11 @@ func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.ExitRule]bool) (o
 	return out
 }
 
-// findFacts dials every target.
+// findFacts tests every target from every client, and fills in c.Facts.
 func (c *Dialler) findFacts() {
-	c.Facts.ClientByID, c.Facts.ByID, c.Facts.LinesOf = map[string]*model.Client{}, map[string]*facts.Line{},
-		map[*model.Workload][]*facts.Line{}
+	c.Facts.ClientByID = map[string]*model.Client{}
+	c.Facts.ByID = map[string]*facts.Line{}
+	c.Facts.LinesOf = map[*model.Workload][]*facts.Line{}
 	for _, w := range c.Cluster.Dialling {
 		c.Facts.AddClient(w.Client)
 	}
@@ -181,19 +202,20 @@ func (c *Dialler) findFacts() {
 		c.Facts.AddClient(&model.Client{Kind: model.FromRouted, ID: model.RoutedID,
 			Title: "outside hosts with a route to Pods"})
 	}
-	c.meetOutside()
+	c.resolveOutsideMACs()
 	c.dialServices()
-	c.servedBy, c.Facts.Exposed = map[*model.Workload][]facts.Part{}, map[*model.Workload]bool{}
+	c.servedBy = map[*model.Workload][]facts.Part{}
+	c.Facts.Exposed = map[*model.Workload]bool{}
 	for _, l := range c.Facts.Lines {
 		for i, b := range l.Backends {
 			c.servedBy[b.Of] = append(c.servedBy[b.Of], facts.Part{Line: l, Backend: &l.Backends[i]})
 		}
 	}
-	c.routes()
-	c.webhooks()
+	c.addRouteLines()
+	c.addWebhookLines()
 	for _, w := range c.Cluster.Workloads {
 		if w.Assumed == nil || w.Assumed.Server {
-			c.workload(w)
+			c.addWorkloadLines(w)
 		}
 	}
 	for _, l := range c.Facts.Lines {
@@ -204,10 +226,10 @@ func (c *Dialler) findFacts() {
 			}
 		}
 	}
-	c.toAbsent()
-	c.apiServer()
+	c.addAbsentServers()
+	c.addAPIServerLine()
 	c.dialDomains()
-	c.egress()
+	c.addOutsideLines()
 	c.findIdleEgresses()
 	c.findNeeds()
 	c.findLookups()
@@ -219,7 +241,8 @@ func (c *Dialler) findFacts() {
 	c.noteOnlyIPv4()
 }
 
-// pairBarePods has two clusters group their Pods without an owner alike.
+// pairBarePods makes a and b group their Pods without an owner into the same workloads, by giving each the Pod labels
+// of the other.
 func pairBarePods(a, b *Dialler) {
 	labelsOf := func(c *Dialler) map[string]labels.Set {
 		out := map[string]labels.Set{}
@@ -237,7 +260,8 @@ func pairBarePods(a, b *Dialler) {
 	}
 }
 
-// findNeeds finds the lines of the Services and hosts that containers are configured to dial.
+// findNeeds fills in c.Facts.Needs with the Services and hosts that containers are configured to dial, and marks those
+// clients in the matching Lines.
 func (c *Dialler) findNeeds() {
 	if c.Plan == nil {
 		return
@@ -252,21 +276,21 @@ func (c *Dialler) findNeeds() {
 	for _, n := range c.Zones.HostNeeds() {
 		isOther := func(l *facts.Line) bool {
 			return l.Domain == nil || l.Domain.Entry != n.Host ||
-				n.Port != 0 && !l.Port.Has(uint16(n.Port), corev1.ProtocolTCP)
+				(n.Port != 0 && !l.Port.Has(uint16(n.Port), corev1.ProtocolTCP))
 		}
 		c.Facts.Needs = append(c.Facts.Needs, facts.Need{Need: n.Need, From: n.From,
 			Lines: slices.DeleteFunc(slices.Clone(c.Facts.Lines), isOther)})
 	}
 	for _, n := range c.Facts.Needs {
 		for _, l := range n.Lines {
-			if n.Port != 0 || n.To != nil && len(n.Lines) == 1 {
+			if n.Port != 0 || (n.To != nil && len(n.Lines) == 1) {
 				l.Needing.Add(n.From.Client.Index)
 			}
 		}
 	}
 }
 
-// noteOnlyIPv4 notes that IPv6 was not tested, if a policy denies all of IPv4 and leaves IPv6 open.
+// noteOnlyIPv4 adds a note to the assumptions if the cluster has no IPv6, and a policy denies 0.0.0.0/0 but not ::/0.
 func (c *Dialler) noteOnlyIPv4() {
 	var ids []string
 	for _, p := range c.Cluster.Enforced {

@@ -13,15 +13,17 @@ import (
 	"towtank/sim/packet"
 )
 
-// The simulated DNS knows every name, and its answers are short. This file checks what a real one needs besides.
+// The simulated DNS knows every name, and its answers are short. This file checks what a real DNS server also needs:
+// access to upstream servers, and queries over TCP.
 
 var dnsOverTLS = policy.Port(853, corev1.ProtocolTCP)
 
-// findUpstream returns a doubt if policies keep a Pod of the cluster's DNS from every server outside the cluster, or
-// else nil. If they leave it only some networks, it notes the assumption that its upstream server is there.
-func (c *Dialler) findUpstream(servers []*model.Pod) *facts.Cause {
+// checkUpstream returns a doubt if policies keep one of servers, the DNS Pods, from reaching any upstream server
+// outside the cluster, and otherwise nil. If they allow only some networks, it records the assumption that the upstream
+// server is in one of them.
+func (c *Dialler) checkUpstream(servers []*model.Pod) *facts.Cause {
 	servers = slices.DeleteFunc(servers, func(p *model.Pod) bool { return !c.Cluster.Restricted.Has(p.Index) })
-	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache asks the upstream servers itself
+	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache queries the upstream servers itself
 		return nil
 	}
 	rules := [2][]*policy.Rule{policy.Egress: c.Cluster.Rules(policy.Egress)}
@@ -36,7 +38,8 @@ func (c *Dialler) findUpstream(servers []*model.Pod) *facts.Cause {
 		}
 		i := firstOpen(model.DNSPorts[0])
 		if i < 0 {
-			if i = firstOpen(dnsOverTLS); i >= 0 {
+			i = firstOpen(dnsOverTLS)
+			if i >= 0 {
 				c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
 					"the cluster's DNS is configured for DNS over TLS, because its "+
 						"policies block port 53/udp of every server outside the cluster")
@@ -64,7 +67,7 @@ func (c *Dialler) tcpIsBlocked(p *model.Pod) bool {
 	}
 	f.Proto = packet.ProtoTCP
 	for _, b := range c.dial(f) {
-		if why := c.stopped(f, b); why != nil && len(why.Policies) > 0 {
+		if why := c.dropCause(f, b); why != nil && len(why.Policies) > 0 {
 			return true
 		}
 	}

@@ -16,8 +16,9 @@ import (
 // orderOfNetworkPolicies is the order that Calico gives to the NetworkPolicies of Kubernetes.
 const orderOfNetworkPolicies = 1000
 
-// OfCalico translates the spec of a Calico policy in the default tier, given as JSON, for the directions that it
-// restricts. It returns a policy for each alternative of the selector, or nil if the policy is not understood.
+// OfCalico translates data, the JSON spec of a Calico policy in the default tier, for the directions that are set in
+// restricts. It returns one policy for each "||" alternative of the selector, or nil if the policy cannot be
+// translated.
 func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 	var spec struct {
 		Selector, NamespaceSelector, Tier string
@@ -25,7 +26,7 @@ func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 		Types                             []string
 		Ingress, Egress                   []json.RawMessage
 	}
-	if !decodes(data, &spec) || cmp.Or(spec.Tier, "default") != "default" {
+	if !decodeStrict(data, &spec) || cmp.Or(spec.Tier, "default") != "default" {
 		return nil
 	}
 	priority := int32(math.MaxInt32)
@@ -34,7 +35,8 @@ func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 	}
 	for _, subject := range o.calicoSelectors(o.Namespace, spec.Selector, spec.NamespaceSelector) {
 		p := o.policy(subject, priority)
-		p.Restricts, out = restricts, append(out, p)
+		p.Restricts = restricts
+		out = append(out, p)
 		for d, rules := range [2][]json.RawMessage{spec.Ingress, spec.Egress} {
 			for _, data := range rules {
 				var given struct{ Action string }
@@ -42,7 +44,8 @@ func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 				switch action, known := map[string]Action{"Allow": Allow, "Deny": Deny}[given.Action]; {
 				case !restricts[d]:
 				case given.Action == "Log":
-					p.addComputed(Direction(d), Deny, &Rule{}, nil) // it matches nobody, and keeps the rules' numbers
+					// matches nothing, but keeps the numbering of the rules
+					p.addComputed(Direction(d), Deny, &Rule{}, nil)
 				case !known:
 					return nil
 				default:
@@ -55,7 +58,8 @@ func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 	return out
 }
 
-// calicoRule returns nil for a rule that is not understood.
+// calicoRule translates the JSON of one Calico rule into a Rule and its networks. It returns nil if the rule cannot be
+// translated.
 func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	type service struct{ Namespace, Name string }
 	var given struct {
@@ -68,8 +72,10 @@ func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 			Services                    *service
 		}
 	}
-	ok := decodes(data, &given)
-	peer, own, ports := given.Source, given.Destination, given.Destination.Ports
+	ok := decodeStrict(data, &given)
+	peer := given.Source
+	own := given.Destination
+	ports := given.Destination.Ports
 	if d == Egress {
 		peer, own = own, peer
 	}
@@ -110,13 +116,14 @@ func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	return r, blocks
 }
 
-// calicoSelectors returns the alternatives of two selectors that must both match, or nil if they are not understood.
+// calicoSelectors combines the Calico selector expressions pods and namespaces, which must both match, into a list of
+// alternative Selectors. It returns nil if they cannot be translated, or if there are more than 64 alternatives.
 func (o Origin) calicoSelectors(namespace, pods, namespaces string) (out []*Selector) {
-	const most = 64
+	const maxSelectors = 64
 	for _, ofPod := range calicoTerms(pods, false) {
 		for _, ofNamespace := range calicoTerms(namespaces, true) {
 			s := o.selector(namespace, slices.Concat(ofPod, ofNamespace))
-			if s == nil || len(out) == most {
+			if s == nil || len(out) == maxSelectors {
 				return nil
 			}
 			out = append(out, s)
@@ -125,7 +132,8 @@ func (o Origin) calicoSelectors(namespace, pods, namespaces string) (out []*Sele
 	return out
 }
 
-// CalicoMaySelect returns a function that reports whether the selectors of a Calico policy may match a Pod.
+// CalicoMaySelect returns a function that reports whether the Calico selector expressions pods and namespaces may both
+// match a Pod. An expression that cannot be translated is treated as matching.
 func CalicoMaySelect(o Origin, pods, namespaces string) func(*Pod) bool {
 	each := [][]*Selector{o.calicoSelectors("", pods, ""), o.calicoSelectors("", "", namespaces)}
 	return func(p *Pod) bool {
@@ -148,20 +156,23 @@ var (
 		`^` + calicoKey + `\s+(in|not\s+in)\s*\{\s*(` + calicoValue + `(?:\s*,\s*` + calicoValue + `)*)\s*\}$`)
 )
 
-// calicoTerms understands all, has, ==, !=, in and not in, joined by && and || without parentheses. It returns the
-// terms of each alternative, or nil.
-func calicoTerms(text string, ofNamespace bool) (out [][]term) {
+// calicoTerms parses a Calico selector expression, and returns the terms of each "||" alternative. It supports all,
+// has, ==, !=, in and not in, joined by && and || without parentheses, and returns nil for anything else.
+func calicoTerms(text string, ofNamespace bool) (out [][]labelTerm) {
 	for alternative := range strings.SplitSeq(cmp.Or(text, "all()"), "||") {
-		var all []term
+		var all []labelTerm
 		for text := range strings.SplitSeq(alternative, "&&") {
-			if text = strings.TrimSpace(text); text == "all()" {
+			text = strings.TrimSpace(text)
+			if text == "all()" {
 				continue
 			}
 			t := calicoTerm(text)
-			switch t.ofNamespace = ofNamespace; {
+			t.ofNamespace = ofNamespace
+			switch {
 			case ofNamespace && t.key == "projectcalico.org/name",
 				!ofNamespace && t.key == "projectcalico.org/namespace":
-				t.key, t.ofNamespace = corev1.LabelMetadataName, true
+				t.key = corev1.LabelMetadataName
+				t.ofNamespace = true
 			case t.key == "", strings.Contains(t.key, "projectcalico.org"), strings.HasPrefix(t.key, "pcns."),
 				strings.HasPrefix(t.key, "pcsa."):
 				return nil
@@ -173,23 +184,24 @@ func calicoTerms(text string, ofNamespace bool) (out [][]term) {
 	return out
 }
 
-// IsCalicoSelectorUnderstood reports whether a selector for Pods, or for namespaces, can be translated.
+// IsCalicoSelectorUnderstood reports whether the Calico selector expression text can be translated. ofNamespace is true
+// for a namespaceSelector.
 func IsCalicoSelectorUnderstood(text string, ofNamespace bool) bool {
 	return calicoTerms(text, ofNamespace) != nil
 }
 
-// calicoTerm returns the zero value for a text that is not understood.
-func calicoTerm(text string) (t term) {
+// calicoTerm parses a single condition of a Calico selector. It returns the zero value if text is not supported.
+func calicoTerm(text string) (t labelTerm) {
 	if m := calicoHas.FindStringSubmatch(text); m != nil && m[1] == "!" {
-		return term{key: m[2], op: selection.DoesNotExist}
+		return labelTerm{key: m[2], op: selection.DoesNotExist}
 	} else if m != nil {
-		return term{key: m[2], op: selection.Exists}
+		return labelTerm{key: m[2], op: selection.Exists}
 	}
 	m := append(calicoEquals.FindStringSubmatch(text), calicoIn.FindStringSubmatch(text)...)
 	if m == nil {
 		return t
 	}
-	t = term{key: m[1], op: selection.NotIn}
+	t = labelTerm{key: m[1], op: selection.NotIn}
 	for value := range strings.SplitSeq(m[3], ",") {
 		t.values = append(t.values, strings.Trim(strings.TrimSpace(value), `'"`))
 	}

@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 )
 
-// OfCilium translates the spec of a Cilium policy, given as JSON. It returns nil if it is not known which Pods the
-// policy isolates. The rules that deny become a second policy, which comes before all that allow.
+// OfCilium translates data, the JSON spec of a Cilium policy. The deny rules become a separate policy, which is
+// evaluated before all allow rules. OfCilium returns nil if it cannot tell which Pods the policy isolates.
 func OfCilium(o Origin, data []byte) []*Policy {
 	var spec struct {
 		EndpointSelector                         *metav1.LabelSelector
@@ -22,34 +22,34 @@ func OfCilium(o Origin, data []byte) []*Policy {
 		EnableDefaultDeny                        struct{ Ingress, Egress *bool }
 		Description, Labels                      any
 	}
-	if !decodes(data, &spec) || spec.EndpointSelector == nil {
+	if !decodeStrict(data, &spec) || spec.EndpointSelector == nil {
 		return nil
 	}
 	subject := o.ciliumSelector(*spec.EndpointSelector)
 	if subject == nil || subject.Namespace != o.Namespace {
 		return nil
 	}
-	var allowsRest [2]bool
+	var noDefaultDeny [2]bool
 	counts := []int{len(spec.Ingress) + len(spec.IngressDeny), len(spec.Egress) + len(spec.EgressDeny)}
 	for d, enabled := range []*bool{spec.EnableDefaultDeny.Ingress, spec.EnableDefaultDeny.Egress} {
 		if enabled != nil && *enabled && counts[d] == 0 {
 			return nil
 		}
-		allowsRest[d] = enabled != nil && !*enabled
+		noDefaultDeny[d] = enabled != nil && !*enabled
 	}
 	var out []*Policy
 	for action, rules := range [][2][]json.RawMessage{
 		Allow: {spec.Ingress, spec.Egress}, Deny: {spec.IngressDeny, spec.EgressDeny},
 	} {
 		p := o.policy(subject, -int32(action))
-		p.allowsRest = allowsRest
+		p.noDefaultDeny = noDefaultDeny
 		for d := range rules {
 			for _, data := range rules[d] {
 				if affectsOtherRules(data) {
 					return nil
 				}
 				r, blocks := o.ciliumRule(Direction(d), data)
-				if allowsRest[d] && (r == nil || r.Conditional) {
+				if noDefaultDeny[d] && (r == nil || r.Conditional) {
 					return nil // its proxy may still refuse requests
 				}
 				p.addComputed(Direction(d), Action(action), r, blocks)
@@ -63,8 +63,8 @@ func OfCilium(o Origin, data []byte) []*Policy {
 	return out
 }
 
-// affectsOtherRules reports whether a rule restricts the other rules, or has several kinds of peer, for which Cilium
-// rejects the whole policy.
+// affectsOtherRules reports whether a Cilium rule has effects beyond itself: fromRequires and toRequires restrict the
+// other rules, and several kinds of peer in one rule make Cilium reject the whole policy.
 func affectsOtherRules(rule []byte) bool {
 	var fields map[string]any
 	_ = json.Unmarshal(rule, &fields) // ciliumRule does not understand such a rule either
@@ -81,17 +81,18 @@ var operators = map[metav1.LabelSelectorOperator]selection.Operator{
 	"In": selection.In, "NotIn": selection.NotIn, "Exists": selection.Exists, "DoesNotExist": selection.DoesNotExist,
 }
 
-// ciliumSelector is limited to the namespace of the policy, unless it mentions namespaces.
+// ciliumSelector translates a Cilium endpoint selector. The result is limited to the namespace of the policy, unless s
+// has a condition on namespaces. It is nil if s cannot be translated.
 func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
-	var terms []term
+	var terms []labelTerm
 	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
-		terms = append(terms, term{key: key, op: selection.Equals, values: []string{s.MatchLabels[key]}})
+		terms = append(terms, labelTerm{key: key, op: selection.Equals, values: []string{s.MatchLabels[key]}})
 	}
 	for _, e := range s.MatchExpressions {
-		terms = append(terms, term{key: e.Key, op: operators[e.Operator], values: e.Values})
+		terms = append(terms, labelTerm{key: e.Key, op: operators[e.Operator], values: e.Values})
 	}
 	// Every Pod has the name of its cluster as a label.
-	terms = slices.DeleteFunc(terms, func(t term) bool {
+	terms = slices.DeleteFunc(terms, func(t labelTerm) bool {
 		return strings.TrimPrefix(t.key, "k8s:") == "io.cilium.k8s.policy.cluster" && t.op == selection.Exists
 	})
 	namespace := o.Namespace
@@ -100,7 +101,8 @@ func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
 		t.key = strings.TrimPrefix(strings.TrimPrefix(t.key, "k8s:"), "any:")
 		t.key, t.ofNamespace = strings.CutPrefix(t.key, "io.cilium.k8s.namespace.labels.")
 		if t.key == "io.kubernetes.pod.namespace" {
-			t.key, t.ofNamespace = corev1.LabelMetadataName, true
+			t.key = corev1.LabelMetadataName
+			t.ofNamespace = true
 		}
 		if t.ofNamespace {
 			namespace = ""
@@ -115,15 +117,17 @@ func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
 var ciliumLabel = regexp.MustCompile(
 	`^(io\.cilium|io\.kubernetes|k8s|any|reserved|annotation)\.|^(\w*beta\.|topology\.)?kubernetes\.io`)
 
-// ciliumRule returns nil for a rule that is not understood.
+// ciliumRule translates the JSON of one Cilium rule into a Rule and its networks. It returns nil if the rule cannot be
+// translated.
 func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	var fields map[string]json.RawMessage
 	r = &Rule{skipsPods: true}
-	ok := decodes(data, &fields)
+	ok := decodeStrict(data, &fields)
 	maps.DeleteFunc(fields, func(_ string, value json.RawMessage) bool { return string(value) == "null" })
 	if ports := fields["toPorts"]; ports != nil {
 		delete(fields, "toPorts")
-		ok, r.Everybody = r.addCiliumPorts(ports), len(fields) == 0
+		ok = r.addCiliumPorts(ports)
+		r.Everybody = len(fields) == 0
 	}
 	if !ok || len(fields) > 1 { // a rule has one kind of peer
 		return nil, nil
@@ -141,7 +145,7 @@ func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 			prefix + "CIDR": &networks, prefix + "CIDRSet": &sets}[name]
 		if name == "toFQDNs" {
 			r.MayMatch = NonPods
-		} else if into == nil || !decodes(value, into) {
+		} else if into == nil || !decodeStrict(value, into) {
 			r.MayMatch = Anybody
 			return r, nil
 		}
@@ -171,9 +175,10 @@ func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	return r, blocks
 }
 
-// addEntity adds an entity to the peers of a rule, or returns its networks.
+// addEntity adds a Cilium entity, such as "cluster" or "host", to the peers of r. For "world" it returns the networks
+// to add instead.
 func (o Origin) addEntity(r *Rule, entity string) []netip.Prefix {
-	r.proxy = r.proxy || entity == "ingress" || entity == "cluster"
+	r.matchesProxy = r.matchesProxy || entity == "ingress" || entity == "cluster"
 	switch entity {
 	case "all":
 		r.Everybody = true
@@ -194,7 +199,8 @@ func (o Origin) addEntity(r *Rule, entity string) []netip.Prefix {
 	return nil
 }
 
-// addCiliumPorts reads toPorts, and reports whether it is understood.
+// addCiliumPorts adds the ports in data, the JSON of a toPorts field, to r. It reports whether the field could be
+// translated.
 func (r *Rule) addCiliumPorts(data []byte) bool {
 	var list []struct {
 		Ports []struct {
@@ -203,10 +209,10 @@ func (r *Rule) addCiliumPorts(data []byte) bool {
 		}
 		Rules map[string][]map[string]any
 	}
-	ok := decodes(data, &list) && len(list) > 0
+	ok := decodeStrict(data, &list) && len(list) > 0
 	for _, entry := range list {
 		isAnyName := func(rule map[string]any) bool { return rule["matchPattern"] == "*" }
-		r.Conditional = r.Conditional || len(entry.Rules) > 0 && !slices.ContainsFunc(entry.Rules["dns"], isAnyName)
+		r.Conditional = r.Conditional || (len(entry.Rules) > 0 && !slices.ContainsFunc(entry.Rules["dns"], isAnyName))
 		ok = ok && len(entry.Ports) > 0
 		for _, p := range entry.Ports {
 			protocols := []string{p.Protocol}

@@ -13,9 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// Origin describes a policy of Cilium or Calico, and its cluster.
+// Origin identifies a Cilium or Calico policy, and has the facts about its cluster that the translation needs.
 type Origin struct {
-	// Namespace is "" for a policy of the whole cluster.
+	// Namespace is "" for a cluster-wide policy.
 	ID, Namespace string
 	// UnknownLabels are the keys of labels whose real values the simulation does not have.
 	UnknownLabels []string
@@ -31,30 +31,33 @@ func (o Origin) policy(subject *Selector, priority int32) *Policy {
 
 // addAPIServer adds the API server to the peers of a rule.
 func (o Origin) addAPIServer(r *Rule) {
-	r.APIServer, r.MayMatch = true, max(r.MayMatch, Machines)
+	r.APIServer = true
+	r.MayMatch = max(r.MayMatch, Machines)
 	if o.HasAPIAddress {
 		r.MayMatch = max(r.MayMatch, NonPods)
 	}
 }
 
-// decodes reports whether some JSON has only the fields of a type.
-func decodes(data []byte, into any) bool {
+// decodeStrict decodes the JSON in data into the given value. It reports whether that succeeded without unknown fields.
+func decodeStrict(data []byte, into any) bool {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
 	return decoder.Decode(into) == nil
 }
 
-// term is a condition on a label of a Pod or of its namespace.
-type term struct {
+// labelTerm is a condition on a label of a Pod or of its namespace.
+type labelTerm struct {
 	ofNamespace bool
 	key         string
 	op          selection.Operator
 	values      []string
 }
 
-// selector returns the Pods that meet all terms in a namespace, or in any for "". It is nil if a term cannot be used.
-func (o Origin) selector(namespace string, terms []term) *Selector {
-	namespaces, pods := labels.NewSelector(), labels.NewSelector()
+// selector returns a Selector for the Pods in namespace that meet all terms. An empty namespace means any namespace. It
+// returns nil if a term is invalid or uses one of o.UnknownLabels.
+func (o Origin) selector(namespace string, terms []labelTerm) *Selector {
+	namespaces := labels.NewSelector()
+	pods := labels.NewSelector()
 	for _, t := range terms {
 		switch r, err := labels.NewRequirement(t.key, t.op, t.values); {
 		case err != nil, slices.Contains(o.UnknownLabels, t.key):
@@ -68,12 +71,14 @@ func (o Origin) selector(namespace string, terms []term) *Selector {
 	if namespace != "" && namespaces.Empty() {
 		return NewSelector(namespace, nil, pods)
 	} else if namespace != "" {
-		return o.selector("", append(terms, term{true, corev1.LabelMetadataName, selection.In, []string{namespace}}))
+		inNamespace := labelTerm{true, corev1.LabelMetadataName, selection.In, []string{namespace}}
+		return o.selector("", append(terms, inNamespace))
 	}
 	return NewSelector("", namespaces, pods)
 }
 
-// addPorts adds a name, a number or a range to a rule, and reports whether it is valid. last may be "".
+// addPorts adds a named port, a port number or the range first to last to r, and reports whether the port and protocol
+// are valid. last may be "".
 func (r *Rule) addPorts(protocol, first, last string) bool {
 	from, err := strconv.ParseUint(first, 10, 16)
 	to, otherErr := strconv.ParseUint(cmp.Or(last, first), 10, 16)
@@ -89,14 +94,16 @@ func (r *Rule) addPorts(protocol, first, last string) bool {
 
 var protocolsWithPorts = []string{"TCP", "UDP", "SCTP"}
 
-// addComputed adds a rule. One that is nil is not understood, and may match any connection.
+// addComputed appends a translated Cilium or Calico rule to p. A nil r represents a rule that could not be translated,
+// and that may therefore match any connection.
 func (p *Policy) addComputed(d Direction, action Action, r *Rule, blocks []Block) {
 	if r == nil {
 		r = &Rule{MayMatch: Anybody}
 	}
-	// Whether a client outside keeps its address or gets that of a node differs between plugins.
+	// Network plugins differ in whether an outside client keeps its address or is masqueraded to a node's address.
 	if d == Ingress && (blocks != nil || r.MayMatch > Nobody) {
-		r.dependsOnMasquerade, r.MayMatch = r.MayMatch < NonPods, max(r.MayMatch, NonPods)
+		r.dependsOnMasquerade = r.MayMatch < NonPods
+		r.MayMatch = max(r.MayMatch, NonPods)
 	}
 	r.Action = action
 	p.add(d, r, blocks)

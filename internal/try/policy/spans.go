@@ -5,8 +5,8 @@ import "slices"
 // point is a value in a total order.
 type point[T any] interface{ compare(T) int }
 
-// spans is a set of points, as the sorted bounds of half-open intervals: [s[0], s[1]), [s[2], s[3]), and so on. Equal
-// sets have equal bounds. No method changes its operands, so results may share memory with them.
+// spans is a set of points, stored as the sorted bounds of half-open intervals: [s[0], s[1]), [s[2], s[3]), and so on.
+// Equal sets have equal bounds. No method changes its operands, so results may share memory with them.
 type spans[T point[T]] []T
 
 func (s spans[T]) contains(p T) bool {
@@ -19,7 +19,7 @@ func (s spans[T]) combine(t spans[T], keep func(inS, inT bool) bool) (out spans[
 	for i, k := 0, 0; i < len(s) || k < len(t); {
 		var at T
 		switch {
-		case k == len(t) || i < len(s) && s[i].compare(t[k]) < 0:
+		case k == len(t) || (i < len(s) && s[i].compare(t[k]) < 0):
 			at = s[i]
 			i++
 		case i == len(s) || s[i].compare(t[k]) > 0:
@@ -67,7 +67,8 @@ func (s spans[T]) relation(t spans[T]) (all, some bool) {
 			next++
 		}
 		inside, changes := next%2 == 1, next < len(s) && s[next].compare(t[k+1]) < 0
-		all, some = all && inside && !changes, some || inside || changes
+		all = all && inside && !changes
+		some = some || inside || changes
 	}
 	return all, some
 }

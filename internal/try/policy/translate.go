@@ -12,7 +12,10 @@ import (
 )
 
 func (p *Policy) add(d Direction, r *Rule, blocks []Block) {
-	r.Policy, r.Index, r.Networks, r.numbered = p, len(p.Rules[d]), NetworksOf(blocks...), PortsOf(r.Ports...)
+	r.Policy = p
+	r.Index = len(p.Rules[d])
+	r.Networks = NetworksOf(blocks...)
+	r.numbered = PortsOf(r.Ports...)
 	for _, port := range r.Ports {
 		if port.Name != "" {
 			r.named = append(r.named, port)
@@ -114,7 +117,10 @@ func OfClusterNetworkPolicy(o *policyv1beta1.ClusterNetworkPolicy) *Policy {
 		}
 		// Only an Accept may have domain names. Any other rule that has them denies everything.
 		if len(r.Domains) > 0 && r.Action != Allow {
-			r.Everybody, r.Action, r.Ports, r.Domains = true, Deny, nil, nil
+			r.Everybody = true
+			r.Action = Deny
+			r.Ports = nil
+			r.Domains = nil
 		}
 		p.add(Egress, r, blocks)
 	}
