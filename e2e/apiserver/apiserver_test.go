@@ -132,7 +132,8 @@ func silent(t *testing.T, w watch.Interface) {
 // The typed clients see an API server: defaults, validation, conflicts, the status subresource, and the error
 // bodies that client-go makes its errors of. Whether it is the simulator's is seen by the cluster IP.
 func TestCalls(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := limit(t)
 	k, crd := s.clients(t, "n1")
 	services := k.CoreV1().Services("default")
 	svc, err := services.Create(ctx, service("a"), metav1.CreateOptions{})
@@ -201,7 +202,8 @@ func TestCalls(t *testing.T) {
 	if err != nil || e.Generation != 1 {
 		t.Fatalf("egress: %+v, %v", e, err)
 	}
-	e.Spec.EgressIP, e.Status.EgressNode = "2.2.2.2", "n1"
+	e.Spec.EgressIP = "2.2.2.2"
+	e.Status.EgressNode = "n1"
 	old := e.ResourceVersion
 	if e, err = crd.Egresses().UpdateStatus(ctx, e, metav1.UpdateOptions{}); err != nil || e.Spec.EgressIP != "1.1.1.1" ||
 		e.Status.EgressNode != "n1" || e.Generation != 1 {
@@ -239,7 +241,8 @@ func TestCalls(t *testing.T) {
 
 // Who has no token, or asks for what is not there, is told so as an API server does.
 func TestRefused(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := limit(t)
 	guessing := s.RESTConfig("n1", s.url)
 	guessing.BearerToken = "guessed"
 	nobody, _ := clientsOf(t, guessing)
@@ -267,7 +270,8 @@ func TestRefused(t *testing.T) {
 // A watch that begins at the version of a list misses nothing that was written between, and sees objects come
 // and go as its selector does; without a version it begins with what is there.
 func TestWatch(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := limit(t)
 	k, _ := s.clients(t, "n1")
 	services := k.CoreV1().Services("default")
 	for _, n := range []string{"a", "b"} {
@@ -341,7 +345,8 @@ func TestWatchEncoding(t *testing.T) {
 
 // A version that the history has forgotten is 410 Gone: at the begin of a watch, and for one that fell behind.
 func TestTooOld(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{History: 10}), limit(t)
+	s := serve(t, apiserver.Config{History: 10})
+	ctx := limit(t)
 	k, _ := s.clients(t, "n1")
 	services := k.CoreV1().Services("default")
 	l, err := services.List(ctx, metav1.ListOptions{})
@@ -371,7 +376,8 @@ func TestTooOld(t *testing.T) {
 
 // Hold keeps writes back and in order, with a count so many pass; the other client notices nothing.
 func TestHold(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := limit(t)
 	watches := map[string]watch.Interface{}
 	for _, name := range []string{"n1", "n2"} {
 		k, _ := s.clients(t, name)
@@ -417,7 +423,8 @@ func TestHold(t *testing.T) {
 // A client that is cut off gets no answer; its watch is silent and goes on where it was. The other one does
 // not notice.
 func TestCut(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := limit(t)
 	k, crd := s.clients(t, "n1")
 	w, err := k.CoreV1().Services("").Watch(ctx, metav1.ListOptions{ResourceVersion: "2"})
 	if err != nil {
@@ -461,11 +468,12 @@ func TestCut(t *testing.T) {
 func TestFaults(t *testing.T) {
 	var mu sync.Mutex
 	var killed []string
-	s, ctx := serve(t, apiserver.Config{Unanswered: 50 * time.Millisecond, Kill: func(name string) {
+	s := serve(t, apiserver.Config{Unanswered: 50 * time.Millisecond, Kill: func(name string) {
 		mu.Lock()
 		defer mu.Unlock()
 		killed = append(killed, name)
-	}}), limit(t)
+	}})
+	ctx := limit(t)
 	s.apply(t, "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, egressIP: 1.1.1.1}}")
 	_, crd := s.clients(t, "n1")
 	_, other := s.clients(t, "n2")

@@ -83,9 +83,11 @@ func (s *Server) Watch(client, op string, kinds []kube.Kind, count int) error {
 func (s *Server) turn(g *gate, k kube.Kind, op string, count int) {
 	switch op {
 	case "hold":
-		g.held, g.allowance = true, 0
+		g.held = true
+		g.allowance = 0
 	case "close", "lag":
-		g.closed, g.then = true, nil
+		g.closed = true
+		g.then = nil
 		g.closings++
 		if op == "lag" {
 			g.then = s.histories[k].frozen(s.cluster.Version())
@@ -93,13 +95,15 @@ func (s *Server) turn(g *gate, k kube.Kind, op string, count int) {
 	case "release":
 		faulted := g.held || g.closed
 		if g.closed {
-			g.closed, g.expired = false, s.histories[k].version
+			g.closed = false
+			g.expired = s.histories[k].version
 		}
 		if g.then != nil {
 			g.then = nil
 			g.closings++
 		}
-		if g.held = faulted && count > 0; g.held {
+		g.held = faulted && count > 0
+		if g.held {
 			g.allowance += count
 		} else {
 			g.allowance = 0

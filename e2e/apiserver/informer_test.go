@@ -247,7 +247,7 @@ func TestRecorder(t *testing.T) {
 	})
 	for namespace, want := range map[string]int{"default": 1, "other": 0, "": 1} {
 		list, err := k.CoreV1().Events(namespace).List(limit(t), metav1.ListOptions{})
-		if err != nil || len(list.Items) != want || want > 0 && list.Items[0].Count != 3 {
+		if err != nil || len(list.Items) != want || (want > 0 && list.Items[0].Count != 3) {
 			t.Errorf("Events of namespace %q: want %d that count 3, got %v, %v", namespace, want, list, err)
 		}
 	}
@@ -255,7 +255,8 @@ func TestRecorder(t *testing.T) {
 
 // Behind knows when a client has applied everything that its watches select, and says what is missing.
 func TestBehind(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := limit(t)
 	s.apply(t, `
 apiVersion: v1
 kind: Node

@@ -122,7 +122,8 @@ func (s *Server) Restrict(client, account string, roles Roles) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.client(client)
-	c.account, c.grants = account, grants
+	c.account = account
+	c.grants = grants
 	return nil
 }
 

@@ -38,7 +38,8 @@ subjects: [{kind: ServiceAccount, name: a, namespace: ns}]
 
 // A client that is restricted may do what its account is given, and is told that it may not do the rest.
 func TestRestrict(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := limit(t)
 	given, err := apiserver.ReadRoles([]byte(roles))
 	if err != nil {
 		t.Fatal(err)

@@ -161,8 +161,8 @@ func (s *Server) delete(r *request, body []byte) (runtime.Object, error) {
 		if err != nil {
 			return nil, err
 		}
-		if p.UID != nil && *p.UID != m.GetUID() || p.ResourceVersion != nil &&
-			*p.ResourceVersion != m.GetResourceVersion() {
+		if (p.UID != nil && *p.UID != m.GetUID()) || (p.ResourceVersion != nil &&
+			*p.ResourceVersion != m.GetResourceVersion()) {
 			return nil, apierrors.NewConflict(r.kind.Resource(), r.name,
 				fmt.Errorf("it is not the one of the preconditions: UID %s, version %s", m.GetUID(),
 					m.GetResourceVersion()))

@@ -74,7 +74,8 @@ func (s *Server) serve(w http.ResponseWriter, hr *http.Request) {
 		fail(w, err)
 		return
 	}
-	r.client, r.w = c, w
+	r.client = c
+	r.w = w
 	s.mu.Lock()
 	c.access[r.access()] = true
 	err = r.forbidden()
@@ -112,21 +113,27 @@ func parse(hr *http.Request) (*request, error) {
 	parts := strings.Split(strings.Trim(hr.URL.Path, "/"), "/")
 	switch {
 	case len(parts) >= 3 && parts[0] == "api":
-		r.version, parts = schema.GroupVersion{Version: parts[1]}, parts[2:]
+		r.version = schema.GroupVersion{Version: parts[1]}
+		parts = parts[2:]
 	case len(parts) >= 4 && parts[0] == "apis":
-		r.version, parts = schema.GroupVersion{Group: parts[1], Version: parts[2]}, parts[3:]
+		r.version = schema.GroupVersion{Group: parts[1], Version: parts[2]}
+		parts = parts[3:]
 	default:
 		return nil, noSuchPath(hr)
 	}
 	if parts[0] == "namespaces" && len(parts) >= 3 && parts[2] != "status" {
-		r.namespace, parts = parts[1], parts[2:]
+		r.namespace = parts[1]
+		parts = parts[2:]
 	}
-	r.resource, parts = parts[0], parts[1:]
+	r.resource = parts[0]
+	parts = parts[1:]
 	if len(parts) > 0 {
-		r.name, parts = parts[0], parts[1:]
+		r.name = parts[0]
+		parts = parts[1:]
 	}
 	if len(parts) > 0 {
-		r.sub, parts = parts[0], parts[1:]
+		r.sub = parts[0]
+		parts = parts[1:]
 	}
 	if err := r.known(len(parts)); err != nil {
 		return nil, err

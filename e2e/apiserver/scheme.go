@@ -33,7 +33,7 @@ var olderPolicies = schema.GroupVersion{Group: policyv1beta1.GroupName, Version:
 
 // serves reports whether a kind is served in a version.
 func serves(k kube.Kind, gv schema.GroupVersion) bool {
-	return k.APIVersion() == gv.String() || k == kube.KindClusterNetworkPolicy && gv == olderPolicies
+	return k.APIVersion() == gv.String() || (k == kube.KindClusterNetworkPolicy && gv == olderPolicies)
 }
 
 // converted returns JSON with one object in the version that was asked for. apiVersion precedes all that a user wrote.

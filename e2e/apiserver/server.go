@@ -228,7 +228,8 @@ func (s *Server) client(name string) *client {
 	if c == nil {
 		c = &client{name: name, token: token(), conns: map[net.Conn]bool{}, gates: map[kube.Kind]*gate{},
 			views: map[kube.Kind]*view{}, access: map[Access]bool{}}
-		s.clients[name], s.byToken[c.token] = c, c
+		s.clients[name] = c
+		s.byToken[c.token] = c
 	}
 	return c
 }

@@ -51,12 +51,16 @@ func kindOfView(view kube.Kind) kube.Kind {
 }
 
 func (v *view) saw(sel kube.Selection, version uint64) {
-	v.selection, v.delivered, v.counted = sel, max(v.delivered, version), false
+	v.selection = sel
+	v.delivered = max(v.delivered, version)
+	v.counted = false
 	v.mustList = false
 }
 
 func (v *view) watching(sel kube.Selection) {
-	v.selection, v.watched, v.counted = sel, true, false
+	v.selection = sel
+	v.watched = true
+	v.counted = false
 }
 
 // want counts what the selection takes of a kind; callers ask often, and little is written between.
@@ -71,7 +75,8 @@ func (v *view) want(h *history) shell.Known {
 			v.wanted.Version = max(v.wanted.Version, versionOf(s.object))
 		}
 	}
-	v.version, v.counted = h.version, true
+	v.version = h.version
+	v.counted = true
 	return v.wanted
 }
 
@@ -112,7 +117,8 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 	if !s.Reachable(client) {
 		return nil
 	}
-	wanted, delivered := s.Wanted(client), s.Delivered(client)
+	wanted := s.Wanted(client)
+	delivered := s.Delivered(client)
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(wanted)) {
 		got, says := applied[k]

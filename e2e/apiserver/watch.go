@@ -100,7 +100,8 @@ func (s *Server) list(r *request) {
 			return false
 		}
 		g.passed(n)
-		items, version = h.selected(q.selection), now
+		items = h.selected(q.selection)
+		version = now
 		if err = q.listable(version); err == nil {
 			r.client.view(r.kind, q.selection).saw(q.selection, version)
 		}
@@ -169,7 +170,8 @@ func takes(sel kube.Selection, o runtime.Object) bool {
 func (s *Server) await(r *request, ready func() bool) bool {
 	for {
 		s.mu.Lock()
-		ok, changed := ready(), s.changed
+		ok := ready()
+		changed := s.changed
 		s.mu.Unlock()
 		if ok {
 			return true
@@ -229,7 +231,8 @@ func (s *Server) watch(r *request) {
 	if out.Flush() != nil {
 		return
 	}
-	end, bookmark := time.NewTimer(q.timeout), time.NewTicker(s.cfg.Bookmark)
+	end := time.NewTimer(q.timeout)
+	bookmark := time.NewTicker(s.cfg.Bookmark)
 	defer end.Stop()
 	defer bookmark.Stop()
 	for {
@@ -239,7 +242,7 @@ func (s *Server) watch(r *request) {
 				return
 			}
 		}
-		if len(lines) > 0 && out.Flush() != nil || over {
+		if (len(lines) > 0 && out.Flush() != nil) || over {
 			return
 		}
 		if len(lines) > 0 {
@@ -269,7 +272,7 @@ func (s *Server) begin(wt *watcher) bool {
 	var err error
 	ok := s.await(r, func() bool {
 		g := r.client.gate(r.kind)
-		if r.client.cut || g.closed && g.then == nil {
+		if r.client.cut || (g.closed && g.then == nil) {
 			return false
 		}
 		wt.closings = g.closings
@@ -315,7 +318,8 @@ func (s *Server) take(wt *watcher) (lines [][]byte, changed <-chan struct{}, ove
 	if r.client.cut {
 		return nil, s.changed, false
 	}
-	if lines = s.takeInitial(wt, g); len(wt.initial) > 0 && g.open(1) > 0 {
+	lines = s.takeInitial(wt, g)
+	if len(wt.initial) > 0 && g.open(1) > 0 {
 		return lines, closedChannel, false // there are more, also if it selects none of these
 	} else if len(lines) > 0 || !wt.marked {
 		return lines, s.changed, false
@@ -361,7 +365,8 @@ func (s *Server) takeInitial(wt *watcher, g *gate) [][]byte {
 		for _, k := range slices.Sorted(maps.Keys(h.now)) {
 			wt.initial = append(wt.initial, h.now[k])
 		}
-		wt.begun, wt.at = true, now
+		wt.begun = true
+		wt.at = now
 	}
 	n := g.open(min(len(wt.initial), maxLines))
 	var lines [][]byte
@@ -378,7 +383,8 @@ func (s *Server) takeInitial(wt *watcher, g *gate) [][]byte {
 	g.passed(1)
 	wt.marked = true
 	v := wt.r.client.view(wt.r.kind, wt.q.selection)
-	v.delivered, v.mustList = max(v.delivered, wt.at), false
+	v.delivered = max(v.delivered, wt.at)
+	v.mustList = false
 	if wt.q.initial {
 		lines = append(lines, bookmarkLine(wt, true))
 	}

@@ -102,7 +102,8 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 }
 
 func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
-	began, unlimited := time.Now(), ctx
+	began := time.Now()
+	unlimited := ctx
 	o.Timeout, o.Nodes = cmp.Or(o.Timeout, DefaultTimeout), cmp.Or(o.Nodes, DefaultNodes)
 	within := limitsOf(o.Timeout)
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
@@ -158,7 +159,8 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	run(ctx, tries, within.patience)
 	if i := slices.IndexFunc(tries, func(t *try) bool { return t.what == rowOutside && t.seen() != "" }); i >= 0 {
 		more, err := s.tryEgresses(ctx, clients, facts, tries[i])
-		if tries = append(tries, more...); err != nil {
+		tries = append(tries, more...)
+		if err != nil {
 			say(Check{What: "Egress", Why: err.Error()})
 		}
 	}

@@ -72,12 +72,15 @@ func egressCheck(e *v1beta1.Egress, tries []*try) Check {
 	var source netip.Addr
 	for _, t := range tries {
 		if t.source.IsValid() && slices.Contains(addresses(e.IPs()), t.source) {
-			sent, failed, source = true, failed || !t.ok, t.source
+			sent = true
+			failed = failed || !t.ok
+			source = t.source
 		} else if t.what == rowOutside {
 			outside, reported = true, reported || t.seen() != ""
 		}
 	}
-	ip, node := strings.Join(e.IPs(), " and "), strings.Join(e.Status.Holders(), " and ")
+	ip := strings.Join(e.IPs(), " and ")
+	node := strings.Join(e.Status.Holders(), " and ")
 	status := fmt.Sprintf("%s has %s on %s according to its status", e.Name, ip, node)
 	switch {
 	case c.Why != "":
@@ -88,12 +91,15 @@ func egressCheck(e *v1beta1.Egress, tries []*try) Check {
 	case sent:
 		c.OK, c.To = true, fmt.Sprintf("%s leaves %s as %s", e.Name, node, source)
 	case !outside:
-		c.OK, c.Untested, c.To = true, true, status+"; use --outside to send packets through it"
+		c.OK = true
+		c.Untested = true
+		c.To = status + "; use --outside to send packets through it"
 	case !reported:
 		c.Why = fmt.Sprintf("Egress %s was not tested: the server of --outside does not answer /clientip with the "+
 			"client's address", e.Name)
 	default:
-		c.OK, c.Untested = true, true
+		c.OK = true
+		c.Untested = true
 		c.To = fmt.Sprintf("%s; only %d addresses in the family of --outside are tested", status, maxEgresses)
 	}
 	return c

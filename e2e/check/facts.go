@@ -75,7 +75,8 @@ func (c *cluster) facts(ctx context.Context) (*facts, error) {
 		return nil, err
 	}
 	f.nodes = nodes.Items
-	if f.agents, f.noAgent = c.Agents(ctx); f.noAgent != nil && !errors.Is(f.noAgent, remote.ErrNoAgent) {
+	f.agents, f.noAgent = c.Agents(ctx)
+	if f.noAgent != nil && !errors.Is(f.noAgent, remote.ErrNoAgent) {
 		return nil, f.noAgent
 	}
 	// What else has no settings is one that we don't know: its tunnel is not named then.
@@ -202,10 +203,12 @@ func (f *facts) lacks(node string) string {
 	if agent == nil {
 		return fmt.Sprintf("no agent of Towtank runs on %s", node)
 	}
-	ready, since := false, time.Time{}
+	ready := false
+	since := time.Time{}
 	for _, c := range agent.Status.Conditions {
 		if c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue {
-			ready, since = true, c.LastTransitionTime.Time
+			ready = true
+			since = c.LastTransitionTime.Time
 		}
 	}
 	var said []corev1.Event

@@ -83,7 +83,7 @@ func overridden(saved string) (out []string) {
 			if at < 0 {
 				continue
 			}
-			final := chain == "FORWARD" && (at == 2 || at == 6 && words[3] == "comment")
+			final := chain == "FORWARD" && (at == 2 || (at == 6 && words[3] == "comment"))
 			switch target := words[at+1]; {
 			case target == "DROP" || target == "REJECT":
 				if !final && !slices.Contains(words, "INVALID") {

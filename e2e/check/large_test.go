@@ -67,7 +67,8 @@ func (l *largeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		o.Status.Phase, o.Status.PodIPs = corev1.PodRunning, []corev1.PodIP{{IP: fmt.Sprint("10.10.0.", l.pods.Add(1))}}
 		answer = o
 	case *corev1.Service:
-		o.Spec.ClusterIPs, o.Spec.Ports[0].NodePort = []string{serviceIP}, 30000
+		o.Spec.ClusterIPs = []string{serviceIP}
+		o.Spec.Ports[0].NodePort = 30000
 		answer = o
 	}
 	switch r.Method + " " + path.Base(r.URL.Path) {
@@ -89,7 +90,8 @@ func (l *largeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func largeNodeList() (list corev1.NodeList) {
 	for i := range largeNodes {
 		n := healthy().nodes[0]
-		n.Name, n.Status.DaemonEndpoints.KubeletEndpoint.Port = fmt.Sprint("node", i), 10250
+		n.Name = fmt.Sprint("node", i)
+		n.Status.DaemonEndpoints.KubeletEndpoint.Port = 10250
 		address := fmt.Sprintf("10.0.%d.%d", i/250, i%250+1)
 		n.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: address}}
 		list.Items = append(list.Items, n)
@@ -100,7 +102,8 @@ func largeNodeList() (list corev1.NodeList) {
 func largeAgentList() (list corev1.PodList) {
 	for i := range largeNodes {
 		p := healthy().agents["n1"]
-		p.Name, p.Namespace = fmt.Sprint("agent", i), metav1.NamespaceSystem
+		p.Name = fmt.Sprint("agent", i)
+		p.Namespace = metav1.NamespaceSystem
 		p.Labels = map[string]string{"app.kubernetes.io/name": "towtank", "app.kubernetes.io/component": "agent"}
 		p.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Controller: ptr.To(true)}}
 		p.Spec = corev1.PodSpec{NodeName: fmt.Sprint("node", i), HostNetwork: true, Containers: []corev1.Container{{}}}
@@ -111,7 +114,8 @@ func largeAgentList() (list corev1.PodList) {
 
 // check runs a whole check with the default options.
 func (l *largeCluster) check(t testing.TB) *Report {
-	g, server := NewWithT(t), httptest.NewServer(l)
+	g := NewWithT(t)
+	server := httptest.NewServer(l)
 	defer server.Close()
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	text := fmt.Appendf(nil, "clusters: [{name: c, cluster: {server: %q}}]\n"+
@@ -127,7 +131,8 @@ func (l *largeCluster) check(t testing.TB) *Report {
 
 // The work of a check depends on the size of its sample, and not on that of the cluster.
 func TestWorkOn500Nodes(t *testing.T) {
-	g, l := NewWithT(t), &largeCluster{}
+	g := NewWithT(t)
+	l := &largeCluster{}
 	r := l.check(t)
 	g.Expect(r.Checks).To(HaveEach(HaveField("OK", true)))
 	g.Expect(r.Checks).To(ContainElement(HaveField("To", "ready on 500 nodes")))

@@ -51,12 +51,15 @@ func unlessDone[T any](ctx context.Context, call func() T) (result T, ok bool) {
 
 // podOn returns the Pod of a node that dials, and serves if it has a network of its own.
 func (s *space) podOn(node, image string, host bool) *corev1.Pod {
-	name, labels := "pod-"+node, map[string]string{label: service}
+	name := "pod-" + node
+	labels := map[string]string{label: service}
 	if host {
-		name, labels = "node-"+node, map[string]string{label: "node"}
+		name = "node-" + node
+		labels = map[string]string{label: "node"}
 	}
 	pod := remote.PodOn(node, name, image, time.Until(s.end)+oldAfter)
-	pod.Labels, pod.Spec.HostNetwork = labels, host
+	pod.Labels = labels
+	pod.Spec.HostNetwork = host
 	return pod
 }
 

@@ -26,7 +26,8 @@ func (s *space) policies(ctx context.Context, f *facts) *netpol.State {
 	if f.settings.NetworkPolicy != config.PolicyEnforce {
 		return nil
 	}
-	all, everything := objects{}, metav1.ListOptions{}
+	all := objects{}
+	everything := metav1.ListOptions{}
 	for i := range f.nodes {
 		all[kube.KindNode] = append(all[kube.KindNode], &f.nodes[i])
 	}
@@ -75,7 +76,8 @@ func (f *facts) whyDenied(t *try) string {
 	if f.policies == nil {
 		return ""
 	}
-	proto, endpoints := corev1.ProtocolTCP, []netip.AddrPort{netip.AddrPortFrom(t.flow.To, t.flow.Port)}
+	proto := corev1.ProtocolTCP
+	endpoints := []netip.AddrPort{netip.AddrPortFrom(t.flow.To, t.flow.Port)}
 	if t.flow.Proto == "udp" {
 		proto = corev1.ProtocolUDP
 	}

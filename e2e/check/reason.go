@@ -45,7 +45,8 @@ func (j judgement) why(t *try) string {
 	if t.skipped {
 		return "the time was up before this connection was tested: raise --timeout, or lower --nodes"
 	}
-	a, b := t.from.node, t.node
+	a := t.from.node
+	b := t.node
 	for _, node := range []string{b, a} {
 		if lacks := j.lacks(node); lacks != "" {
 			return lacks

@@ -52,7 +52,8 @@ type space struct {
 func (c *cluster) newSpace(ctx context.Context, within limits, end time.Time) (*space, error) {
 	c.removeOld(ctx)
 	s := &space{cluster: c, name: fmt.Sprintf("%s%d-%d", prefix, os.Getpid(), time.Now().Unix()%100000)}
-	s.limits, s.end = within, end
+	s.limits = within
+	s.end = end
 	var err error
 	if s.done, err = cleanup.OnSignal(s.remove); err != nil {
 		return nil, err

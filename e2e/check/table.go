@@ -58,7 +58,8 @@ func (r *Report) Print(out io.Writer) {
 			x.failed++
 			n := slices.Index(reasons, c.Why)
 			if n < 0 {
-				n, reasons = len(reasons), append(reasons, c.Why)
+				n = len(reasons)
+				reasons = append(reasons, c.Why)
 			}
 			if !slices.Contains(x.reasons, n+1) {
 				x.reasons = append(x.reasons, n+1)

@@ -58,7 +58,8 @@ func (s *space) tries(clients []*client, nodes []corev1.Node, f *facts, outside 
 	var out []*try
 	add := func(t try) {
 		t.times = max(t.times, 1)
-		t.flow.Proto, t.flow.Token = cmp.Or(t.flow.Proto, "tcp"), "check"
+		t.flow.Proto = cmp.Or(t.flow.Proto, "tcp")
+		t.flow.Token = "check"
 		out = append(out, &t)
 	}
 	for _, from := range clients {
@@ -98,7 +99,8 @@ func (s *space) tries(clients []*client, nodes []corev1.Node, f *facts, outside 
 	}
 	ips := addresses(s.service.Spec.ClusterIPs)
 	const often = 8
-	name, served := s.name+"/"+service, len(pods)
+	name := s.name + "/" + service
+	served := len(pods)
 	for _, from := range clients {
 		for _, ip := range ips {
 			for _, p := range [][2]string{{rowTCP, "tcp"}, {rowUDP, "udp"}} {
@@ -212,10 +214,10 @@ func (t *try) ask() {
 		return
 	}
 	names := map[string]bool{}
-	for i := 0; i < t.times || t.more && len(names) == 1 && i < maxTimes; i++ {
+	for i := 0; i < t.times || (t.more && len(names) == 1 && i < maxTimes); i++ {
 		t.result, t.err = t.from.peer.Dial(t.flow)
 		// Who resets a connection, because it speaks only TLS, was reached.
-		if t.err != nil || t.result.Verdict != peer.OK && !(t.flow.HTTP && t.result.Reset) {
+		if t.err != nil || (t.result.Verdict != peer.OK && !(t.flow.HTTP && t.result.Reset)) {
 			return
 		}
 		names[t.result.Name] = true

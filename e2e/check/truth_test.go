@@ -87,7 +87,8 @@ func (dialFunc) Transfer(peer.Flow, int64) (sent, received string, err error) { 
 func TestNodePortNeedsItsOtherEndpoints(t *testing.T) {
 	dials := 0
 	onlyLocal := dialFunc(func() peer.Result {
-		if dials++; dials%2 == 0 {
+		dials++
+		if dials%2 == 0 {
 			return peer.Result{Verdict: peer.Drop}
 		}
 		return peer.Result{Verdict: peer.OK, Name: "n1"}
@@ -133,7 +134,8 @@ func TestDefaultDenyIsNotBlamedOnTheTunnel(t *testing.T) {
 		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "check", Name: name},
 			Spec: corev1.PodSpec{NodeName: node}, Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: ip}}}}
 	}
-	all, f := &metav1.LabelSelector{}, healthy()
+	all := &metav1.LabelSelector{}
+	f := healthy()
 	f.policies = netpol.Read(objects{
 		kube.KindNamespace: {&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "check"}}},
 		kube.KindPod:       {pod("a", "n1", "10.10.1.2"), pod("b", "n2", "10.10.2.2")},

@@ -63,7 +63,8 @@ func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 }
 
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
-	i.q, i.handle = q, handle
+	i.q = q
+	i.handle = handle
 	go i.asks.Run(ctx)
 	s.Switch, s.Host, s.IPAM = faultySwitch{s.Switch, i}, faultyHost{s.Host, i}, faultyIPAM{s.IPAM, i}
 	return s, i.hear

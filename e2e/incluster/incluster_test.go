@@ -74,7 +74,8 @@ func TestShippedScenarios(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if t.Logf("%s: %d files run", dir, run); run < 10 {
+		t.Logf("%s: %d files run", dir, run)
+		if run < 10 {
 			t.Errorf("scenarios/%s: %d files run, want 10 or more", dir, run)
 		}
 	}

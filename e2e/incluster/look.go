@@ -92,7 +92,8 @@ func (t *tank) startPeers(real map[string]*corev1.Pod) {
 		ports := kube.ServedPorts(x.(*corev1.Pod))
 		all.Go(func() {
 			var err error
-			if mine.onNode = nil; p.Spec.HostNetwork {
+			mine.onNode = nil
+			if p.Spec.HostNetwork {
 				mine.onNode = t.node(x.(*corev1.Pod).Spec.NodeName)
 				mine.peer = mine.onNode.peer
 			} else {
@@ -174,7 +175,8 @@ func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 
 // lookAtSlices compares the endpoints that the cluster's controllers found with those of the simulated ones.
 func (t *tank) lookAtSlices(ctx context.Context) (busy string, err error) {
-	want, have := map[string]bool{}, map[string]bool{}
+	want := map[string]bool{}
+	have := map[string]bool{}
 	for _, x := range t.model.List(kube.KindEndpointSlice) {
 		endpointsOf(x.(*discoveryv1.EndpointSlice), want)
 	}
@@ -235,7 +237,8 @@ func (t *tank) lookAtEgresses(ctx context.Context) (busy string, err error) {
 			continue
 		}
 		e := x.DeepCopyObject().(*v1beta1.Egress)
-		e.Spec.EgressIP, e.Spec.EgressIPs = real.Spec.EgressIP, real.Spec.EgressIPs
+		e.Spec.EgressIP = real.Spec.EgressIP
+		e.Spec.EgressIPs = real.Spec.EgressIPs
 		real.Status.DeepCopyInto(&e.Status)
 		e.Status.EgressNode = t.nameOf(e.Status.EgressNode)
 		if len(e.Status.Conditions) == 0 && slices.ContainsFunc(e.Spec.Addresses(), isWanting) {

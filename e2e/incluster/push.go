@@ -174,14 +174,15 @@ func (t *tank) write(ctx context.Context, old, o *object) error {
 	client := t.client(o)
 	if old == nil {
 		tree := runtime.DeepCopyJSON(o.tree)
-		tree["apiVersion"], tree["kind"] = t.resourceOf(o.kind).GroupVersion().String(), string(o.kind)
+		tree["apiVersion"] = t.resourceOf(o.kind).GroupVersion().String()
+		tree["kind"] = string(o.kind)
 		began := time.Now()
 		for {
 			_, err := client.Create(ctx, &unstructured.Unstructured{Object: tree}, metav1.CreateOptions{})
 			if err == nil {
 				break
 			}
-			if !apierrors.IsAlreadyExists(err) && !(isAllocated(err) && time.Since(began) < freeWithin) ||
+			if (!apierrors.IsAlreadyExists(err) && !(isAllocated(err) && time.Since(began) < freeWithin)) ||
 				ctx.Err() != nil {
 				return err
 			}
@@ -412,9 +413,11 @@ func (t *tank) asPeer(x *corev1.Pod) {
 	p := remote.PodOn(t.node(x.Spec.NodeName).name, x.Name, t.image, oldAfter)
 	p.Spec.HostNetwork = x.Spec.HostNetwork
 	p.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: gate}}
-	p.Spec.Subdomain, p.Spec.Hostname = x.Spec.Subdomain, x.Spec.Hostname
+	p.Spec.Subdomain = x.Spec.Subdomain
+	p.Spec.Hostname = x.Spec.Hostname
 	c := &p.Spec.Containers[0]
-	c.Ports, c.Command = ports, append([]string{"sh", "-c", untilUnlocked, "sh"}, c.Command...)
+	c.Ports = ports
+	c.Command = append([]string{"sh", "-c", untilUnlocked, "sh"}, c.Command...)
 	x.Spec = p.Spec
 }
 

@@ -105,7 +105,8 @@ func (t *Site) unable(f *lang.File) (string, error) {
 		case lang.Option:
 			why = t.otherSettings(st)
 		case lang.Advance:
-			if passes += st.Duration; passes > maxAdvance {
+			passes += st.Duration
+			if passes > maxAdvance {
 				why = fmt.Sprintf("more than %s pass in all advances of the file together, and they are real ones",
 					maxAdvance)
 			}

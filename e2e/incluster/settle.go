@@ -51,7 +51,8 @@ func (t *tank) settle(within time.Duration) error {
 		case err != nil:
 			return err
 		case busy != "":
-			why, last = busy, ""
+			why = busy
+			last = ""
 		case state != last:
 			last, since = state, time.Now()
 			why = "objects go on changing"

@@ -282,7 +282,8 @@ const nodeRoot = "/node"
 // startOn starts the peer in a node's own network.
 func (t *Site) startOn(ctx context.Context, n *node) error {
 	pod := remote.PodOn(n.name, n.name, t.image, oldAfter)
-	pod.Labels, pod.Spec.HostNetwork = map[string]string{label: t.run}, true
+	pod.Labels = map[string]string{label: t.run}
+	pod.Spec.HostNetwork = true
 	// For addresses that a scenario adds by hand, see byHand.
 	c := &pod.Spec.Containers[0]
 	c.SecurityContext = &corev1.SecurityContext{

@@ -116,7 +116,8 @@ func (t *tank) podOf(key string) *pod {
 func (t *tank) addNode(name string) error {
 	n := t.Site.nodes[len(t.names)]
 	t.names = append(t.names, name)
-	if n.taken = serve(n.peer, "node/"+name, nil); n.taken != nil {
+	n.taken = serve(n.peer, "node/"+name, nil)
+	if n.taken != nil {
 		n.taken = fmt.Errorf("on node %s %w", n.name, n.taken)
 	}
 	var err error
@@ -165,7 +166,7 @@ func (t *tank) nodeAt(a netip.Addr) *node {
 
 // onLink reports whether an address is a node's own, also an Egress IP.
 func (t *tank) onLink(a netip.Addr) bool {
-	return t.nodeAt(a) != nil || t.free > 0 && !a.Less(t.first) && a.Less(plus(t.first, t.free))
+	return t.nodeAt(a) != nil || (t.free > 0 && !a.Less(t.first) && a.Less(plus(t.first, t.free)))
 }
 
 func (t *tank) Nodes() []scenarios.Machine {

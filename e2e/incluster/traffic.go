@@ -117,21 +117,27 @@ func (k *conn) ask(send func() (peer.Result, error)) error {
 	r, err := send()
 	switch {
 	case errors.Is(err, peer.ErrGone):
-		r, err = peer.Result{Verdict: peer.Drop, Note: k.flow.From.Name + " has ended"}, nil
+		r = peer.Result{Verdict: peer.Drop, Note: k.flow.From.Name + " has ended"}
+		err = nil
 	case err != nil:
 		return fmt.Errorf("%w: %s to %s: %w", scenarios.ErrTank, k.flow.From.Name, k.to.To, err)
 	}
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP}
 	if r.Verdict == peer.OK {
 		out.Arrived = true
-		out.Backend, out.Port, out.Source, out.To = r.Name, r.Port, r.Source, r.To
+		out.Backend = r.Name
+		out.Port = r.Port
+		out.Source = r.Source
+		out.To = r.To
 		if r.Name == "" { // the kernel answered, or a health port
-			out.Backend, out.Port, out.To = k.t.owner(k.flow.To), k.flow.Port, k.flow.To
+			out.Backend = k.t.owner(k.flow.To)
+			out.Port = k.flow.Port
+			out.To = k.flow.To
 		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.rst = k.rst || r.Reset || r.Verdict == peer.Reject && k.to.Proto == "tcp"
+	k.rst = k.rst || r.Reset || (r.Verdict == peer.Reject && k.to.Proto == "tcp")
 	k.last = out
 	return nil
 }

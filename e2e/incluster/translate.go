@@ -36,7 +36,8 @@ var other6 = regexp.MustCompile(`IPv6|fd00:`)
 // withoutIPv6 returns a dual-stack file as it is for IPv4 alone, or why it cannot be. Its steps for IPv6 are left out
 // by unseen.
 func withoutIPv6(lines []string) string {
-	steps, dual := true, false
+	steps := true
+	dual := false
 	for i, l := range lines {
 		steps = steps && !strings.HasPrefix(l, "-- ")
 		switch {
@@ -68,7 +69,8 @@ func (t *Site) fewerNodes(lines []string) (why string) {
 			continue
 		}
 		for _, name := range words[1:] {
-			if known++; known <= len(t.nodes) {
+			known++
+			if known <= len(t.nodes) {
 				continue
 			}
 			used := regexp.MustCompile(`(^|[^-\w])` + regexp.QuoteMeta(name) + `($|[^-\w])`)
@@ -102,7 +104,8 @@ var ofPods = regexp.MustCompile(`^[^#]*[^#\d.]10\.10\.\d`)
 func withPodAddress(lines []string) (why string) {
 	manifests := false
 	for i, l := range lines {
-		if manifests = manifests || strings.HasPrefix(l, "-- "); manifests && ofPods.MatchString(l) {
+		manifests = manifests || strings.HasPrefix(l, "-- ")
+		if manifests && ofPods.MatchString(l) {
 			return fmt.Sprintf("line %d: %s", i+1, givenAddresses)
 		}
 	}
@@ -148,9 +151,11 @@ func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 		case a != 0 || b == 0:
 			why = fmt.Sprintf("172.18.%d.%d is in no network of the cluster", a, b)
 		default:
-			low, high = min(low, b), max(high, b)
+			low = min(low, b)
+			high = max(high, b)
 			if bits, err := strconv.Atoi(strings.TrimPrefix(length, "/")); err == nil && bits >= 24 {
-				block, high = max(block, 1<<(32-bits)), max(high, b+(1<<(32-bits))-1)
+				block = max(block, 1<<(32-bits))
+				high = max(high, b+(1<<(32-bits))-1)
 			}
 		}
 		return ""
@@ -161,7 +166,8 @@ func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 		first = first.Next()
 	}
 	if n := high - low + 1; why == "" && high > 0 && n+int(number(first)-number(t.first)) > t.free {
-		if why = noFree; t.free > 0 {
+		why = noFree
+		if t.free > 0 {
 			why = fmt.Sprintf("it needs %d free addresses in a row, and --free-addresses has %d", n, t.free)
 		}
 	}

@@ -28,7 +28,8 @@ const biggest = 1400
 // frames marshals a packet, with its number behind it. One that travels in fragments is made two.
 func (s *Switch) frames(p *packet.Packet) ([][]byte, error) {
 	small := *p
-	if small.Size = min(p.Size, biggest); p.Fragmented() {
+	small.Size = min(p.Size, biggest)
+	if p.Fragmented() {
 		small.Size = biggest
 	}
 	b, err := packet.Marshal(&small)
@@ -62,9 +63,14 @@ func (s *Switch) packet(b []byte) (*packet.Packet, error) {
 		return p, nil // made by OVS itself
 	}
 	if from := s.sent[binary.BigEndian.Uint64(rest[4:])]; from != nil {
-		p.Payload, p.Size, p.MaxFragment, p.Trace = from.Payload, from.Size, from.MaxFragment, from.Trace
+		p.Payload = from.Payload
+		p.Size = from.Size
+		p.MaxFragment = from.MaxFragment
+		p.Trace = from.Trace
 		if p.Inner != nil && from.Inner != nil {
-			p.Inner.Payload, p.Inner.Size, p.Inner.Trace = from.Inner.Payload, from.Inner.Size, from.Inner.Trace
+			p.Inner.Payload = from.Inner.Payload
+			p.Inner.Size = from.Inner.Size
+			p.Inner.Trace = from.Inner.Trace
 			p.Inner.Inner = from.Inner.Inner
 		}
 	}
@@ -89,7 +95,8 @@ func (s *Switch) joined(way string, p *packet.Packet) (*packet.Packet, error) {
 		return nil, fmt.Errorf("%w: only the last one left by %s: %s", ErrParted, way, p)
 	}
 	first := list[0]
-	if s.halves[way] = list[1:]; header(first) != header(p) {
+	s.halves[way] = list[1:]
+	if header(first) != header(p) {
 		return nil, fmt.Errorf("%w: by %s they left as %v and as %v", ErrParted, way, header(first), header(p))
 	}
 	first.Frag = 0
@@ -127,7 +134,8 @@ func (s *Switch) handOut() {
 		if more {
 			none = false
 		} else if none { // before it is called lost, it gets a little more time
-			none, more = false, true
+			none = false
+			more = true
 			time.Sleep(time.Millisecond) // OVS runs in another process, which does not say that it has nothing more
 		}
 	}
@@ -184,13 +192,15 @@ func (s *Switch) packetIn(in *openflow.PacketIn) error {
 			CTState: uint32(in.Get(openflow.CTState).Lo), CTMark: uint32(in.Get(openflow.CTMark).Lo),
 			CTZone: uint16(in.Get(openflow.CTZone).Lo), TunSrc: in.TunnelPeer(),
 		}
-		src, dst := in.Get(openflow.CTNwSrc).Addr4(), in.Get(openflow.CTNwDst).Addr4()
+		src := in.Get(openflow.CTNwSrc).Addr4()
+		dst := in.Get(openflow.CTNwDst).Addr4()
 		if p.Src.Is6() {
 			src, dst = in.Get(openflow.CTIPv6Src).Addr6(), in.Get(openflow.CTIPv6Dst).Addr6()
 		}
 		x.CTSrc = netip.AddrPortFrom(src, uint16(in.Get(openflow.CTTpSrc).Lo))
 		x.CTDst = netip.AddrPortFrom(dst, uint16(in.Get(openflow.CTTpDst).Lo))
-		if x.TunDst = in.Get(openflow.TunDst).Addr4(); x.TunDst.IsUnspecified() {
+		x.TunDst = in.Get(openflow.TunDst).Addr4()
+		if x.TunDst.IsUnspecified() {
 			x.TunDst = in.Get(openflow.TunIPv6Dst).Addr6()
 		}
 		for i := range 16 {
@@ -215,7 +225,7 @@ func (s *Switch) leftByTunnel(b []byte) error {
 	if err != nil {
 		return err
 	}
-	if outer.Proto != packet.ProtoUDP || outer.DstPort != portGeneve && outer.DstPort != portVXLAN {
+	if outer.Proto != packet.ProtoUDP || (outer.DstPort != portGeneve && outer.DstPort != portVXLAN) {
 		return nil // ARP and neighbour discovery of the underlay
 	}
 	at := 14 + 20 + udpHeader

@@ -192,9 +192,13 @@ func (s *Switch) addPhysical() error {
 
 // answerTo has the underlay take tunnel packets to an address; it has one of each family at a time.
 func (s *Switch) answerTo(a netip.Addr) {
-	i, command, bits := 0, "netdev-dummy/ip4addr", "/32"
+	i := 0
+	command := "netdev-dummy/ip4addr"
+	bits := "/32"
 	if a.Is6() {
-		i, command, bits = 1, "netdev-dummy/ip6addr", "/128"
+		i = 1
+		command = "netdev-dummy/ip6addr"
+		bits = "/128"
 	}
 	if s.local[i] != a {
 		s.local[i] = a

@@ -392,7 +392,8 @@ func (s *Switch) Start() {
 			s.fault("start", err)
 			return
 		}
-		s.warped, s.down = s.cfg.Now(), false
+		s.warped = s.cfg.Now()
+		s.down = false
 		for _, p := range s.ports {
 			s.fault("port "+p.name, p.open())
 		}
@@ -408,7 +409,10 @@ func (s *Switch) Restart() {
 }
 
 // SetTracer sets who is told of packets. It hears what goes in and comes out, not what OVS does inside.
-func (s *Switch) SetTracer(t packet.Tracer, node string) { s.tracer, s.node = t, node }
+func (s *Switch) SetTracer(t packet.Tracer, node string) {
+	s.tracer = t
+	s.node = node
+}
 
 // Counters returns zeros: OVS does not count what the model counts.
 func (s *Switch) Counters() simovs.Counters { return simovs.Counters{} }

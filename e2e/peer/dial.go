@@ -191,7 +191,8 @@ func (c *conn) send(f *Flow) Result {
 	if c.dead != nil {
 		return *c.dead
 	}
-	c.flow.Size, c.flow.DF = f.Size, f.DF
+	c.flow.Size = f.Size
+	c.flow.DF = f.DF
 	if c.flow.Proto == "udp" {
 		if err := control(c.net.(*net.UDPConn), func(fd int) error { return discover(fd, &c.flow) }); err != nil {
 			return Result{Verdict: Drop, Note: err.Error()}

@@ -22,9 +22,15 @@ const (
 
 // echo sends one echo request. The kernel answers, so that nothing is known of what it saw.
 func echo(f *Flow) (Result, error) {
-	network, request, reply, unreachable := "ip4:icmp", byte(echoRequest4), byte(echoReply4), byte(unreachable4)
+	network := "ip4:icmp"
+	request := byte(echoRequest4)
+	reply := byte(echoReply4)
+	unreachable := byte(unreachable4)
 	if f.To.Is6() {
-		network, request, reply, unreachable = "ip6:ipv6-icmp", echoRequest6, echoReply6, unreachable6
+		network = "ip6:ipv6-icmp"
+		request = echoRequest6
+		reply = echoReply6
+		unreachable = unreachable6
 	}
 	pc, err := net.ListenPacket(network, "")
 	if err != nil {

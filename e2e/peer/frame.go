@@ -36,7 +36,8 @@ func isEchoReply(frame []byte, payload int) bool {
 	if payload < icmp+ip4 {
 		return false
 	}
-	kind, h4 := frame[payload-icmp], frame[payload-icmp-ip4:]
+	kind := frame[payload-icmp]
+	h4 := frame[payload-icmp-ip4:]
 	if h4[0] == 0x45 && h4[9] == protoICMP && kind == 0 {
 		return true
 	}

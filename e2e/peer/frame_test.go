@@ -6,7 +6,9 @@ import "testing"
 func TestTokensOfFrames(t *testing.T) {
 	ping := func(kind byte) []byte {
 		f := make([]byte, 14+20+8)
-		f[14], f[14+9], f[14+20] = 0x45, 1, kind
+		f[14] = 0x45
+		f[14+9] = 1
+		f[14+20] = kind
 		return append(f, QuestionMark+"a1b2 rest"...)
 	}
 	for _, c := range []struct {

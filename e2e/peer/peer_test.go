@@ -137,7 +137,8 @@ func TestFinish(t *testing.T) {
 		}
 		kept <- c
 	}()
-	flow.Port, flow.SPort = l.Addr().(*net.TCPAddr).AddrPort().Port(), 0
+	flow.Port = l.Addr().(*net.TCPAddr).AddrPort().Port()
+	flow.SPort = 0
 	got, err := p.Dial(flow)
 	if err != nil || got.Verdict != Unclosed || got.Note != "the server's FIN did not reach the client" {
 		t.Errorf("a server that does not close: got %+v, %v", got, err)

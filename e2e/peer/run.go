@@ -64,7 +64,8 @@ func (p *peer) do(r request, out *reply) (err error) {
 		if c != nil {
 			if r.Flow.Finish && r.Flow.Proto == "tcp" && res.Verdict == OK {
 				if lost := c.finish(); lost != "" {
-					res.Verdict, res.Note = Unclosed, lost
+					res.Verdict = Unclosed
+					res.Note = lost
 				}
 			}
 			c.close()

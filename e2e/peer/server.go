@@ -36,8 +36,10 @@ type server struct {
 }
 
 func (p *peer) serve(at Port) error {
-	name, zoneFile := at.Name, at.ZoneFile
-	at.Name, at.ZoneFile = "", ""
+	name := at.Name
+	zoneFile := at.ZoneFile
+	at.Name = ""
+	at.ZoneFile = ""
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.served[at]; s != nil {
@@ -66,7 +68,8 @@ func (p *peer) serve(at Port) error {
 }
 
 func (p *peer) stop(at Port) error {
-	at.Name, at.ZoneFile = "", ""
+	at.Name = ""
+	at.ZoneFile = ""
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.served[at]; s != nil {
@@ -183,9 +186,11 @@ func (s *server) listenUDP(network string) error {
 	}
 	c := pc.(*net.UDPConn)
 	s.close = append(s.close, c)
-	level, option := unix.IPPROTO_IP, unix.IP_PKTINFO
+	level := unix.IPPROTO_IP
+	option := unix.IP_PKTINFO
 	if network == "udp6" {
-		level, option = unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO
+		level = unix.IPPROTO_IPV6
+		option = unix.IPV6_RECVPKTINFO
 	}
 	if err := control(c, func(fd int) error { return unix.SetsockoptInt(fd, level, option, 1) }); err != nil {
 		return err
@@ -195,7 +200,8 @@ func (s *server) listenUDP(network string) error {
 }
 
 func (s *server) answerDatagrams(c *net.UDPConn) {
-	b, oob := make([]byte, maxDatagram), make([]byte, 256)
+	b := make([]byte, maxDatagram)
+	oob := make([]byte, 256)
 	for {
 		n, m, _, from, err := c.ReadMsgUDPAddrPort(b, oob)
 		if errors.Is(err, net.ErrClosed) {

@@ -47,9 +47,11 @@ func TestOIDC(t *testing.T) {
 
 // The plugin runs in Connect, which has no time-out, and not again in a request, which has one.
 func TestLoginPluginRunsBeforeTheFirstRequest(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	const version = "client.authentication.k8s.io/v1"
-	plugin, runs := filepath.Join(dir, "login"), filepath.Join(dir, "runs")
+	plugin := filepath.Join(dir, "login")
+	runs := filepath.Join(dir, "runs")
 	script := fmt.Sprintf(`#!/bin/sh
 echo run >>%s
 echo '{"apiVersion": "%s", "kind": "ExecCredential", "status": {"token": "secret"}}'

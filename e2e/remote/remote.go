@@ -65,7 +65,8 @@ func ConnectTo(kubeconfig, context string) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	config.QPS, config.Burst = 100, 200
+	config.QPS = 100
+	config.Burst = 200
 	if err := login(config); err != nil {
 		return nil, err
 	}
