@@ -28,20 +28,20 @@ import (
 	"towtank/sim/kube"
 )
 
-// running is a server on loopback.
-type running struct {
+// testServer is a server on loopback.
+type testServer struct {
 	*apiserver.Server
 	url string
 }
 
-func serve(t *testing.T, cfg apiserver.Config) *running {
+func serve(t *testing.T, cfg apiserver.Config) *testServer {
 	t.Helper()
 	s, url := apitest.Serve(t, cfg)
-	return &running{s, url}
+	return &testServer{s, url}
 }
 
 // clients of one name.
-func (s *running) clients(t *testing.T, name string) (kubernetes.Interface, clientset.Interface) {
+func (s *testServer) clients(t *testing.T, name string) (kubernetes.Interface, clientset.Interface) {
 	t.Helper()
 	return clientsOf(t, s.RESTConfig(name, s.url))
 }
@@ -59,7 +59,7 @@ func clientsOf(t *testing.T, c *rest.Config) (kubernetes.Interface, clientset.In
 	return k, crd
 }
 
-func (s *running) apply(t *testing.T, yaml string) {
+func (s *testServer) apply(t *testing.T, yaml string) {
 	t.Helper()
 	s.Do(func(c *kube.Cluster) {
 		if _, err := c.Apply([]byte(yaml), "test.yaml"); err != nil {
@@ -76,15 +76,15 @@ func service(name string) *corev1.Service {
 }
 
 // ctx bounds a test's requests.
-func limit(t *testing.T) context.Context {
+func requestContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// next returns the next events of a watch as texts, and fails if they do not come.
-func next(t *testing.T, w watch.Interface, n int) []string {
+// nextEvents returns the next events of a watch as texts, and fails if they do not come.
+func nextEvents(t *testing.T, w watch.Interface, n int) []string {
 	t.Helper()
 	var out []string
 	late := time.After(10 * time.Second)
@@ -94,7 +94,7 @@ func next(t *testing.T, w watch.Interface, n int) []string {
 			if !open {
 				return append(out, "closed")
 			}
-			out = append(out, text(e))
+			out = append(out, eventText(e))
 		case <-late:
 			t.Fatalf("after 10 s: %v, and %d more wanted", out, n-len(out))
 		}
@@ -102,7 +102,7 @@ func next(t *testing.T, w watch.Interface, n int) []string {
 	return out
 }
 
-func text(e watch.Event) string {
+func eventText(e watch.Event) string {
 	if st, ok := e.Object.(*metav1.Status); ok {
 		return fmt.Sprintf("%s %s", e.Type, st.Reason)
 	}
@@ -114,17 +114,17 @@ func text(e watch.Event) string {
 
 func expect(t *testing.T, w watch.Interface, want ...string) {
 	t.Helper()
-	if got := next(t, w, len(want)); !slices.Equal(got, want) {
+	if got := nextEvents(t, w, len(want)); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// silent fails if a watch has something to say within a short time.
-func silent(t *testing.T, w watch.Interface) {
+// expectNoEvent fails if a watch has something to say within a short time.
+func expectNoEvent(t *testing.T, w watch.Interface) {
 	t.Helper()
 	select {
 	case e, open := <-w.ResultChan():
-		t.Errorf("got %s (open %v), want silence", text(e), open)
+		t.Errorf("got %s (open %v), want silence", eventText(e), open)
 	case <-time.After(150 * time.Millisecond):
 	}
 }
@@ -133,7 +133,7 @@ func silent(t *testing.T, w watch.Interface) {
 // bodies that client-go makes its errors of. Whether it is the simulator's is seen by the cluster IP.
 func TestCalls(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	k, crd := s.clients(t, "n1")
 	services := k.CoreV1().Services("default")
 	svc, err := services.Create(ctx, service("a"), metav1.CreateOptions{})
@@ -242,7 +242,7 @@ func TestCalls(t *testing.T) {
 // Who has no token, or asks for what is not there, is told so as an API server does.
 func TestRefused(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	guessing := s.RESTConfig("n1", s.url)
 	guessing.BearerToken = "guessed"
 	nobody, _ := clientsOf(t, guessing)
@@ -271,7 +271,7 @@ func TestRefused(t *testing.T) {
 // and go as its selector does; without a version it begins with what is there.
 func TestWatch(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	k, _ := s.clients(t, "n1")
 	services := k.CoreV1().Services("default")
 	for _, n := range []string{"a", "b"} {
@@ -327,7 +327,7 @@ func TestWatchEncoding(t *testing.T) {
 		{"/api/v1/services", onlyJSON, "application/json"},
 		{"/apis/" + v1beta1.SchemeGroupVersion.String() + "/egresses", both, "application/json"},
 	} {
-		r, err := http.NewRequestWithContext(limit(t), http.MethodGet, c.Host+x.path+"?watch=1", nil)
+		r, err := http.NewRequestWithContext(requestContext(t), http.MethodGet, c.Host+x.path+"?watch=1", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -346,7 +346,7 @@ func TestWatchEncoding(t *testing.T) {
 // A version that the history has forgotten is 410 Gone: at the begin of a watch, and for one that fell behind.
 func TestTooOld(t *testing.T) {
 	s := serve(t, apiserver.Config{History: 10})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	k, _ := s.clients(t, "n1")
 	services := k.CoreV1().Services("default")
 	l, err := services.List(ctx, metav1.ListOptions{})
@@ -377,7 +377,7 @@ func TestTooOld(t *testing.T) {
 // Hold keeps writes back and in order, with a count so many pass; the other client notices nothing.
 func TestHold(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	watches := map[string]watch.Interface{}
 	for _, name := range []string{"n1", "n2"} {
 		k, _ := s.clients(t, name)
@@ -406,10 +406,10 @@ func TestHold(t *testing.T) {
 		s.apply(t, "{apiVersion: v1, kind: Service, metadata: {name: "+n+"}, spec: {ports: [{port: 80}]}}")
 	}
 	expect(t, watches["n2"], "ADDED a", "ADDED b", "ADDED c")
-	silent(t, watches["n1"])
+	expectNoEvent(t, watches["n1"])
 	op("release", 2)
 	expect(t, watches["n1"], "ADDED a", "ADDED b")
-	silent(t, watches["n1"])
+	expectNoEvent(t, watches["n1"])
 	op("release", 0)
 	expect(t, watches["n1"], "ADDED c")
 	if s.Faulted("n1") {
@@ -422,9 +422,9 @@ func TestHold(t *testing.T) {
 
 // A client that is cut off gets no answer; its watch is silent and goes on where it was. The other one does
 // not notice.
-func TestCut(t *testing.T) {
+func TestUnreachableClient(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	k, crd := s.clients(t, "n1")
 	w, err := k.CoreV1().Services("").Watch(ctx, metav1.ListOptions{ResourceVersion: "2"})
 	if err != nil {
@@ -438,7 +438,7 @@ func TestCut(t *testing.T) {
 	}
 	s.SetReachable("n1", false)
 	s.apply(t, "{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {ports: [{port: 80}]}}")
-	silent(t, w)
+	expectNoEvent(t, w)
 	var st apierrors.APIStatus
 	if _, err := crd.Egresses().UpdateStatus(ctx, e, metav1.UpdateOptions{}); err == nil || errors.As(err, &st) {
 		t.Errorf("a write: %v, want an error of the connection", err)
@@ -473,7 +473,7 @@ func TestFaults(t *testing.T) {
 		defer mu.Unlock()
 		killed = append(killed, name)
 	}})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	s.apply(t, "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, egressIP: 1.1.1.1}}")
 	_, crd := s.clients(t, "n1")
 	_, other := s.clients(t, "n2")
@@ -517,7 +517,7 @@ func TestFaults(t *testing.T) {
 	}{
 		{effects.Conflict, apierrors.IsConflict, false}, {effects.Timeout, apierrors.IsTimeout, false},
 		{effects.LostReply, apierrors.IsTimeout, true},
-		{effects.Die, isConnection, false}, {effects.DieAfter, isConnection, true},
+		{effects.Die, isConnectionError, false}, {effects.DieAfter, isConnectionError, true},
 	} {
 		was := node()
 		s.AddFault("n1", effects.Fault{Effect: effects.APIStatus, Mode: c.mode})
@@ -563,8 +563,8 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// isConnection reports whether an error is one of the connection, not an answer.
-func isConnection(err error) bool {
+// isConnectionError reports whether an error is one of the connection, not an answer.
+func isConnectionError(err error) bool {
 	var st apierrors.APIStatus
 	return err != nil && !errors.As(err, &st)
 }
@@ -581,7 +581,7 @@ func TestKubeconfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	k, _ := clientsOf(t, c)
-	if _, err := k.CoreV1().Namespaces().Get(limit(t), "default", metav1.GetOptions{}); err != nil {
+	if _, err := k.CoreV1().Namespaces().Get(requestContext(t), "default", metav1.GetOptions{}); err != nil {
 		t.Error(err)
 	}
 	want := []apiserver.Access{{Verb: "get", Resource: "namespaces"}}

@@ -16,8 +16,8 @@ import (
 // serverName is what the server's certificate is for, wherever it listens: clients are told to expect it.
 const serverName = "towtank-apiserver"
 
-// certificate makes a certificate that signs itself. client-go sends tokens only over TLS.
-func certificate() (cert tls.Certificate, ca []byte, err error) {
+// newCertificate makes a certificate that signs itself. client-go sends tokens only over TLS.
+func newCertificate() (cert tls.Certificate, ca []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return cert, nil, fmt.Errorf("key of the API server: %w", err)

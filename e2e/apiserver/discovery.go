@@ -12,36 +12,36 @@ import (
 	"towtank/sim/kube"
 )
 
-// discovery answers what is not about a resource: which there are, the version, and health.
-func (s *Server) discovery(w http.ResponseWriter, hr *http.Request) bool {
+// serveDiscovery answers what is not about a resource: which there are, the version, and health.
+func (s *Server) serveDiscovery(w http.ResponseWriter, hr *http.Request) bool {
 	path := strings.Trim(hr.URL.Path, "/")
 	parts := strings.Split(path, "/")
 	switch {
 	case path == "healthz" || path == "livez" || path == "readyz":
 		_, _ = w.Write([]byte("ok")) // the client is gone if this fails
 	case path == "version":
-		answer(w, http.StatusOK, jsonOf(version.Info{Major: "1", Minor: "37", GitVersion: "v1.37.0-towtank"}))
+		writeJSON(w, http.StatusOK, jsonOf(version.Info{Major: "1", Minor: "37", GitVersion: "v1.37.0-towtank"}))
 	case path == "api":
-		answer(w, http.StatusOK, jsonOf(metav1.APIVersions{TypeMeta: metav1.TypeMeta{Kind: "APIVersions"},
+		writeJSON(w, http.StatusOK, jsonOf(metav1.APIVersions{TypeMeta: metav1.TypeMeta{Kind: "APIVersions"},
 			Versions: []string{"v1"}}))
 	case path == "apis":
-		answer(w, http.StatusOK, jsonOf(groups()))
+		writeJSON(w, http.StatusOK, jsonOf(apiGroups()))
 	case len(parts) == 2 && parts[0] == "api" && parts[1] == "v1":
-		answer(w, http.StatusOK, jsonOf(resources(schema.GroupVersion{Version: "v1"})))
+		writeJSON(w, http.StatusOK, jsonOf(apiResources(schema.GroupVersion{Version: "v1"})))
 	case len(parts) == 3 && parts[0] == "apis":
-		list := resources(schema.GroupVersion{Group: parts[1], Version: parts[2]})
+		list := apiResources(schema.GroupVersion{Group: parts[1], Version: parts[2]})
 		if len(list.APIResources) == 0 {
-			fail(w, noSuchPath(hr))
+			writeError(w, noSuchPath(hr))
 			return true
 		}
-		answer(w, http.StatusOK, jsonOf(list))
+		writeJSON(w, http.StatusOK, jsonOf(list))
 	default:
 		return false
 	}
 	return true
 }
 
-func groups() metav1.APIGroupList {
+func apiGroups() metav1.APIGroupList {
 	out := metav1.APIGroupList{TypeMeta: metav1.TypeMeta{Kind: "APIGroupList", APIVersion: "v1"}}
 	for _, k := range kube.AllKinds() {
 		gv, err := schema.ParseGroupVersion(k.APIVersion())
@@ -51,16 +51,16 @@ func groups() metav1.APIGroupList {
 		}
 		v := metav1.GroupVersionForDiscovery{GroupVersion: gv.String(), Version: gv.Version}
 		versions := []metav1.GroupVersionForDiscovery{v}
-		if serves(k, olderPolicies) {
+		if isServed(k, policyV1alpha2) {
 			versions = append(versions,
-				metav1.GroupVersionForDiscovery{GroupVersion: olderPolicies.String(), Version: olderPolicies.Version})
+				metav1.GroupVersionForDiscovery{GroupVersion: policyV1alpha2.String(), Version: policyV1alpha2.Version})
 		}
 		out.Groups = append(out.Groups, metav1.APIGroup{Name: gv.Group, Versions: versions, PreferredVersion: v})
 	}
 	return out
 }
 
-func resources(gv schema.GroupVersion) metav1.APIResourceList {
+func apiResources(gv schema.GroupVersion) metav1.APIResourceList {
 	out := metav1.APIResourceList{TypeMeta: metav1.TypeMeta{Kind: "APIResourceList", APIVersion: "v1"},
 		GroupVersion: gv.String()}
 	add := func(name string, k kube.Kind, verbs ...string) {
@@ -68,7 +68,7 @@ func resources(gv schema.GroupVersion) metav1.APIResourceList {
 			metav1.APIResource{Name: name, Namespaced: k.Namespaced(), Kind: string(k), Verbs: verbs})
 	}
 	for _, k := range kube.AllKinds() {
-		if k == kube.KindEvent || !serves(k, gv) {
+		if k == kube.KindEvent || !isServed(k, gv) {
 			continue
 		}
 		name := k.Resource().Resource

@@ -15,10 +15,10 @@ import (
 type encoding int
 
 const (
-	inJSON encoding = iota
-	// inProtobuf is for who accepts it, and for Kubernetes' own kinds: those of a CustomResourceDefinition have JSON only.
-	inProtobuf
-	encodings
+	encodingJSON encoding = iota
+	// encodingProtobuf is for who accepts it, and for Kubernetes' own kinds: those of a CustomResourceDefinition have JSON only.
+	encodingProtobuf
+	numEncodings
 )
 
 const protobufType = "application/vnd.kubernetes.protobuf"
@@ -26,30 +26,30 @@ const protobufType = "application/vnd.kubernetes.protobuf"
 // encodingOf returns what a client gets that watches objects such as this one.
 func encodingOf(r *http.Request, example runtime.Object) encoding {
 	if _, ok := example.(marshaler); ok && strings.Contains(r.Header.Get("Accept"), protobufType) {
-		return inProtobuf
+		return encodingProtobuf
 	}
-	return inJSON
+	return encodingJSON
 }
 
 type marshaler interface{ Marshal() ([]byte, error) }
 
 func (e encoding) contentType() string {
-	if e == inProtobuf {
+	if e == encodingProtobuf {
 		return protobufType + ";stream=watch"
 	}
 	return "application/json"
 }
 
-// object returns an object as it is in an event.
-func (e encoding) object(o runtime.Object) ([]byte, error) {
-	if e == inJSON {
+// encodeObject returns an object as it is in an event.
+func (e encoding) encodeObject(o runtime.Object) ([]byte, error) {
+	if e == encodingJSON {
 		return encode(o)
 	}
 	m, ok := o.(marshaler)
 	if !ok {
 		return nil, fmt.Errorf("object of type %T: it has no protobuf", o)
 	}
-	gvks, _, err := wire.ObjectKinds(o)
+	gvks, _, err := wireScheme.ObjectKinds(o)
 	if err != nil {
 		return nil, fmt.Errorf("object of type %T: %w", o, err)
 	}
@@ -62,9 +62,9 @@ func (e encoding) object(o runtime.Object) ([]byte, error) {
 	return append([]byte("k8s\x00"), b...), err
 }
 
-// event returns what a watch sends: a line of JSON, or the length (four bytes) and a message.
-func (e encoding) event(typ string, object []byte) []byte {
-	if e == inJSON {
+// encodeEvent returns what a watch sends: a line of JSON, or the length (four bytes) and a message.
+func (e encoding) encodeEvent(typ string, object []byte) []byte {
+	if e == encodingJSON {
 		return append(jsonOf(struct {
 			Type   string          `json:"type"`
 			Object json.RawMessage `json:"object"`
@@ -77,21 +77,21 @@ func (e encoding) event(typ string, object []byte) []byte {
 	return b
 }
 
-// line returns the event that tells of an object, or why it cannot.
-func (e encoding) line(typ string, s *state) []byte {
+// objectEvent returns the event that tells of an object, or why it cannot.
+func (e encoding) objectEvent(typ string, s *cachedObject) []byte {
 	data, err := s.encoded[e]()
 	if err != nil {
-		return e.failure(err)
+		return e.errorEvent(err)
 	}
-	return e.event(typ, data)
+	return e.encodeEvent(typ, data)
 }
 
-func (e encoding) failure(err error) []byte {
+func (e encoding) errorEvent(err error) []byte {
 	st := statusOf(err)
 	st.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
-	data, err := e.object(&st)
+	data, err := e.encodeObject(&st)
 	if err != nil {
 		panic(err) // never: every scheme has Status
 	}
-	return e.event("ERROR", data)
+	return e.encodeEvent("ERROR", data)
 }

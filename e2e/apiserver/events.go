@@ -39,8 +39,8 @@ func (e *eventStore) put(key string, ev *corev1.Event) {
 	}
 }
 
-// event creates an Event or counts one up. It needs the lock.
-func (s *Server) event(r *request, body []byte) (runtime.Object, error) {
+// handleEvent creates an Event or counts one up. It needs the lock.
+func (s *Server) handleEvent(r *request, body []byte) (runtime.Object, error) {
 	switch r.verb {
 	case "create":
 		o, _, err := decoder.Decode(body, new(corev1.SchemeGroupVersion.WithKind("Event")), nil)
@@ -58,7 +58,7 @@ func (s *Server) event(r *request, body []byte) (runtime.Object, error) {
 		if s.events.byKey[key] != nil {
 			return nil, apierrors.NewAlreadyExists(eventResource, ev.Name)
 		}
-		s.record(r, key, ev)
+		s.recordEvent(r, key, ev)
 		return ev, nil
 	case "patch":
 		key := r.namespace + "/" + r.name
@@ -71,7 +71,7 @@ func (s *Server) event(r *request, body []byte) (runtime.Object, error) {
 		if err := json.Unmarshal(body, ev); err != nil {
 			return nil, apierrors.NewBadRequest(fmt.Sprintf("patch of event %s: %v", r.name, err))
 		}
-		s.record(r, key, ev)
+		s.recordEvent(r, key, ev)
 		return ev, nil
 	case "get":
 		if ev := s.events.byKey[r.namespace+"/"+r.name]; ev != nil {
@@ -82,7 +82,7 @@ func (s *Server) event(r *request, body []byte) (runtime.Object, error) {
 	return nil, r.notAllowed(r.verb)
 }
 
-func (s *Server) record(r *request, key string, ev *corev1.Event) {
+func (s *Server) recordEvent(r *request, key string, ev *corev1.Event) {
 	s.events.put(key, ev)
 	o := ev.InvolvedObject
 	s.cluster.RecordEvent(r.client.name, boundary.Ref{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}, ev.Type,
@@ -100,5 +100,5 @@ func (s *Server) listEvents(r *request) {
 		}
 	}
 	s.mu.Unlock()
-	answer(r.w, http.StatusOK, jsonOf(list))
+	writeJSON(r.w, http.StatusOK, jsonOf(list))
 }

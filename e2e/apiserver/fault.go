@@ -17,15 +17,15 @@ import (
 // errFault is what a fault of the mode refuse says.
 var errFault = errors.New("refused by a fault of the scenario")
 
-// faulted has a request performed as far as the faults of its client let it, and returns what to answer. A
+// withFaults has a request performed as far as the faults of its client let it, and returns what to answer. A
 // request that is cut ends here.
-func (s *Server) faulted(r *request, perform func() error) error {
+func (s *Server) withFaults(r *request, perform func() error) error {
 	s.mu.Lock()
-	if r.client.cut {
+	if r.client.unreachable {
 		s.mu.Unlock()
 		panic(http.ErrAbortHandler) // the connection ends without an answer
 	}
-	class := r.class()
+	class := r.effectClass()
 	var mode effects.Mode
 	if class != "" {
 		mode = r.client.faults.Hit(class)
@@ -37,7 +37,7 @@ func (s *Server) faulted(r *request, perform func() error) error {
 	}
 	if class != "" {
 		r.client.journal = append(r.client.journal, effects.Entry{
-			At: s.cfg.Now(), Class: class, Units: []string{r.unit()}, Text: r.text(), Fault: mode,
+			At: s.cfg.Now(), Class: class, Units: []string{r.unitName()}, Text: r.journalText(), Fault: mode,
 		})
 	}
 	s.mu.Unlock()
@@ -48,7 +48,7 @@ func (s *Server) faulted(r *request, perform func() error) error {
 		return apierrors.NewConflict(r.kind.Resource(), r.name,
 			errors.New("the object has been modified (a fault of the scenario)"))
 	case effects.Timeout, effects.LostReply:
-		return s.unanswered(r)
+		return s.hang(r)
 	case effects.Die, effects.DieAfter:
 		s.kill(r.client)
 		panic(http.ErrAbortHandler)
@@ -63,12 +63,12 @@ func (s *Server) kill(c *client) {
 	}
 }
 
-// unanswered keeps a request waiting, and then says that nothing is known of it.
-func (s *Server) unanswered(r *request) error {
+// hang keeps a request waiting, and then says that nothing is known of it.
+func (s *Server) hang(r *request) error {
 	count := func(n int) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		r.client.unanswered += n
+		r.client.hungRequests += n
 	}
 	count(1)
 	defer count(-1)
@@ -82,19 +82,19 @@ func (s *Server) unanswered(r *request) error {
 	return apierrors.NewTimeoutError("the request did not complete in time (a fault of the scenario)", 0)
 }
 
-// effects answers what an agent asks before it does something to its node (package faults), and tells it to die:
+// serveEffects answers what an agent asks before it does something to its node (package faults), and tells it to die:
 //
 //	POST /towtank/effects/CLASS   {"mode": "refuse"}, "" if nothing happens to it
 //	GET  /towtank/late            {"late": true} as long as ports are to be held back
 //	POST /towtank/die             the process is ended
-func (s *Server) effects(c *client, w http.ResponseWriter, hr *http.Request) bool {
+func (s *Server) serveEffects(c *client, w http.ResponseWriter, hr *http.Request) bool {
 	path, ok := strings.CutPrefix(hr.URL.Path, "/towtank/")
 	if !ok {
 		return false
 	}
 	class, isEffect := strings.CutPrefix(path, "effects/")
 	s.mu.Lock()
-	cut, late := c.cut, c.faults.Late()
+	cut, late := c.unreachable, c.faults.Late()
 	var mode effects.Mode
 	if isEffect && !cut && hr.Method == http.MethodPost {
 		mode = c.faults.Hit(class)
@@ -105,22 +105,22 @@ func (s *Server) effects(c *client, w http.ResponseWriter, hr *http.Request) boo
 		panic(http.ErrAbortHandler)
 	case path == "die" && hr.Method == http.MethodPost:
 		s.kill(c)
-		answer(w, http.StatusOK, []byte("{}"))
+		writeJSON(w, http.StatusOK, []byte("{}"))
 	case isEffect && hr.Method == http.MethodPost:
 		if mode == effects.Die {
 			s.kill(c)
 		}
-		answer(w, http.StatusOK, jsonOf(map[string]effects.Mode{"mode": mode}))
+		writeJSON(w, http.StatusOK, jsonOf(map[string]effects.Mode{"mode": mode}))
 	case path == "late" && hr.Method == http.MethodGet:
-		answer(w, http.StatusOK, jsonOf(map[string]bool{"late": late}))
+		writeJSON(w, http.StatusOK, jsonOf(map[string]bool{"late": late}))
 	default:
-		fail(w, noSuchPath(hr))
+		writeError(w, noSuchPath(hr))
 	}
 	return true
 }
 
-// unit names what an effect is about: kind and name, as units of agents are named.
-func (r *request) unit() string { return fmt.Sprintf("%s/%s/%s", r.kind, r.namespace, r.name) }
+// unitName names what an effect is about: kind and name, as units of agents are named.
+func (r *request) unitName() string { return fmt.Sprintf("%s/%s/%s", r.kind, r.namespace, r.name) }
 
 // AddFault sets a fault on a client. Those of the classes api-status and api-get hit its requests; those of the node
 // hit what an agent does there, if it asks (package faults: towtank-agent --faults); any hits both, in the order in
@@ -147,7 +147,7 @@ func (s *Server) Unspent(client string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.client(client)
-	return c.unanswered > 0 || c.faults.Unspent()
+	return c.hungRequests > 0 || c.faults.Unspent()
 }
 
 // UnusedFaults returns the faults of all clients that hit less than they were to hit.
@@ -168,7 +168,7 @@ func (s *Server) Mark() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.clients {
-		c.marked = len(c.journal)
+		c.journalMark = len(c.journal)
 	}
 }
 
@@ -185,5 +185,5 @@ func (s *Server) MarkedJournal(client string) []effects.Entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.client(client)
-	return slices.Clone(c.journal[c.marked:])
+	return slices.Clone(c.journal[c.journalMark:])
 }

@@ -12,12 +12,12 @@ import (
 type gate struct {
 	held, closed bool
 	allowance    int // writes that may pass a held gate
-	// expired is the version before which no watch can begin: writes up to it went by while the gate was closed.
-	expired uint64
-	// closings tells the watches that were open when the gate was closed from later ones.
-	closings int
-	// then is what those are told that begin while the gate is closed; nil: they wait.
-	then *history
+	// expiredBefore is the version before which no watch can begin: writes up to it went by while the gate was closed.
+	expiredBefore uint64
+	// epoch tells the watches that were open when the gate was closed from later ones.
+	epoch int
+	// snapshot is what those are told that begin while the gate is closed; nil: they wait.
+	snapshot *history
 }
 
 // gate returns the gate of a client for a kind. It needs the lock.
@@ -30,10 +30,10 @@ func (c *client) gate(k kube.Kind) *gate {
 	return g
 }
 
-// open returns how many of n writes may pass now.
-func (g *gate) open(n int) int {
+// allowed returns how many of n writes may pass now.
+func (g *gate) allowed(n int) int {
 	switch {
-	case g.closed && g.then == nil:
+	case g.closed && g.snapshot == nil:
 		return 0
 	case g.held:
 		return min(n, g.allowance)
@@ -41,16 +41,16 @@ func (g *gate) open(n int) int {
 	return n
 }
 
-// told returns what a client is told of a kind, and the version of that: its history, or one that has ended.
-func (s *Server) told(r *request) (*history, uint64) {
-	if g := r.client.gate(r.kind); g.then != nil {
-		return g.then, g.then.version
+// visibleHistory returns what a client is told of a kind, and the version of that: its history, or one that has ended.
+func (s *Server) visibleHistory(r *request) (*history, uint64) {
+	if g := r.client.gate(r.kind); g.snapshot != nil {
+		return g.snapshot, g.snapshot.version
 	}
 	return s.histories[r.kind], s.cluster.Version()
 }
 
-// passed counts writes that passed.
-func (g *gate) passed(n int) {
+// consume counts writes that passed.
+func (g *gate) consume(n int) {
 	if g.held {
 		g.allowance -= n
 	}
@@ -74,33 +74,33 @@ func (s *Server) Watch(client, op string, kinds []kube.Kind, count int) error {
 		op = "close"
 	}
 	for _, k := range kinds {
-		s.turn(s.client(client).gate(k), k, op, count)
+		s.applyGateOp(s.client(client).gate(k), k, op, count)
 	}
-	s.tell()
+	s.wakeWaiters()
 	return nil
 }
 
-func (s *Server) turn(g *gate, k kube.Kind, op string, count int) {
+func (s *Server) applyGateOp(g *gate, k kube.Kind, op string, count int) {
 	switch op {
 	case "hold":
 		g.held = true
 		g.allowance = 0
 	case "close", "lag":
 		g.closed = true
-		g.then = nil
-		g.closings++
+		g.snapshot = nil
+		g.epoch++
 		if op == "lag" {
-			g.then = s.histories[k].frozen(s.cluster.Version())
+			g.snapshot = s.histories[k].snapshot(s.cluster.Version())
 		}
 	case "release":
 		faulted := g.held || g.closed
 		if g.closed {
 			g.closed = false
-			g.expired = s.histories[k].version
+			g.expiredBefore = s.histories[k].version
 		}
-		if g.then != nil {
-			g.then = nil
-			g.closings++
+		if g.snapshot != nil {
+			g.snapshot = nil
+			g.epoch++
 		}
 		g.held = faulted && count > 0
 		if g.held {
@@ -128,13 +128,13 @@ func (s *Server) Faulted(client string) bool {
 func (s *Server) SetReachable(client string, reachable bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.client(client).cut = !reachable
-	s.tell()
+	s.client(client).unreachable = !reachable
+	s.wakeWaiters()
 }
 
 // Reachable reports whether a client is not cut off.
 func (s *Server) Reachable(client string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.client(client).cut
+	return !s.client(client).unreachable
 }

@@ -11,16 +11,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// state is an object as it was written, encoded once for all who watch.
-type state struct {
+// cachedObject is an object as it was written, encoded once for all who watch.
+type cachedObject struct {
 	object  runtime.Object
-	encoded [encodings]func() ([]byte, error)
+	encoded [numEncodings]func() ([]byte, error)
 }
 
-func stateOf(o runtime.Object) *state {
-	s := &state{object: o}
-	for e := range encodings {
-		s.encoded[e] = sync.OnceValues(func() ([]byte, error) { return e.object(o) })
+func newCachedObject(o runtime.Object) *cachedObject {
+	s := &cachedObject{object: o}
+	for e := range numEncodings {
+		s.encoded[e] = sync.OnceValues(func() ([]byte, error) { return e.encodeObject(o) })
 	}
 	return s
 }
@@ -29,56 +29,56 @@ func stateOf(o runtime.Object) *state {
 type record struct {
 	version uint64
 	event   kube.Event
-	old     *state // before, nil of a new object
-	new     *state
+	old     *cachedObject // before, nil of a new object
+	new     *cachedObject
 }
 
 // history has the last writes of one kind in order, and its objects as they are.
 type history struct {
 	limit   int
 	records []record
-	// forgotten is the version of the newest write that is not among them: a watch can begin at or after it.
-	forgotten uint64
-	now       map[string]*state
-	version   uint64 // of the last write
+	// compacted is the version of the newest write that is not among them: a watch can begin at or after it.
+	compacted    uint64
+	objectsByKey map[string]*cachedObject
+	version      uint64 // of the last write
 }
 
 func newHistory(limit int, objects []runtime.Object) *history {
-	h := &history{limit: limit, now: map[string]*state{}}
+	h := &history{limit: limit, objectsByKey: map[string]*cachedObject{}}
 	for _, o := range objects {
-		h.now[keyOf(o)] = stateOf(o)
+		h.objectsByKey[keyOf(o)] = newCachedObject(o)
 		h.version = max(h.version, versionOf(o))
-		h.forgotten = h.version
+		h.compacted = h.version
 	}
 	return h
 }
 
-// frozen returns a history that ended at a version, with the objects of now.
-func (h *history) frozen(version uint64) *history {
-	return &history{now: maps.Clone(h.now), version: version}
+// snapshot returns a history that ended at a version, with the objects of now.
+func (h *history) snapshot(version uint64) *history {
+	return &history{objectsByKey: maps.Clone(h.objectsByKey), version: version}
 }
 
 // add appends a write.
 func (h *history) add(e kube.Event) {
 	key := keyOf(e.Object)
-	r := record{version: versionOf(e.Object), event: e, old: h.now[key], new: stateOf(e.Object)}
+	r := record{version: versionOf(e.Object), event: e, old: h.objectsByKey[key], new: newCachedObject(e.Object)}
 	h.records = append(h.records, r)
 	if len(h.records) >= 2*h.limit {
 		n := len(h.records) - h.limit
-		h.forgotten = h.records[n-1].version
+		h.compacted = h.records[n-1].version
 		h.records = append([]record(nil), h.records[n:]...)
 	}
 	h.version = r.version
 	if e.Type == kube.Deleted {
-		delete(h.now, key)
+		delete(h.objectsByKey, key)
 	} else {
-		h.now[key] = r.new
+		h.objectsByKey[key] = r.new
 	}
 }
 
 // after returns the writes after a version; false if some of them are forgotten.
 func (h *history) after(version uint64) ([]record, bool) {
-	if version < h.forgotten {
+	if version < h.compacted {
 		return nil, false
 	}
 	i := len(h.records)

@@ -23,19 +23,19 @@ import (
 	"towtank/sim/kube"
 )
 
-// log has what an informer told, in order.
-type log struct {
+// informerLog has what an informer told, in order.
+type informerLog struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (l *log) add(format string, a ...any) {
+func (l *informerLog) add(format string, a ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lines = append(l.lines, fmt.Sprintf(format, a...))
 }
 
-func (l *log) take() []string {
+func (l *informerLog) snapshot() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.lines)
@@ -47,13 +47,13 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	gomega.NewWithT(t).Eventually(ok, "20s", "10ms").Should(gomega.BeTrue(), what)
 }
 
-// watching runs an informer of Services as a client.
-func watching(t *testing.T, s *running, name string) (*log, cache.SharedIndexInformer) {
+// startInformer runs an informer of Services as a client.
+func startInformer(t *testing.T, s *testServer, name string) (*informerLog, cache.SharedIndexInformer) {
 	t.Helper()
 	k, _ := s.clients(t, name)
 	factory := informers.NewSharedInformerFactory(k, 0)
 	i := factory.Core().V1().Services().Informer()
-	l := &log{}
+	l := &informerLog{}
 	_, err := i.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(o any) { l.add("add %s", o.(*corev1.Service).Name) },
 		UpdateFunc: func(_, o any) { l.add("update %s %s", o.(*corev1.Service).Name, o.(*corev1.Service).Labels["v"]) },
@@ -73,12 +73,12 @@ func watching(t *testing.T, s *running, name string) (*log, cache.SharedIndexInf
 	return l, i
 }
 
-func (s *running) service(t *testing.T, name, v string) {
+func (s *testServer) service(t *testing.T, name, v string) {
 	t.Helper()
 	s.apply(t, "{apiVersion: v1, kind: Service, metadata: {name: "+name+", labels: {v: '"+v+"'}}, spec: {ports: [{port: 80}]}}")
 }
 
-func (s *running) remove(t *testing.T, name string) {
+func (s *testServer) remove(t *testing.T, name string) {
 	t.Helper()
 	s.Do(func(c *kube.Cluster) {
 		if err := c.Delete(kube.KindService, "default", name); err != nil {
@@ -92,19 +92,19 @@ func (s *running) remove(t *testing.T, name string) {
 func TestInformerResumes(t *testing.T) {
 	s := serve(t, apiserver.Config{Bookmark: 20 * time.Millisecond})
 	s.service(t, "a", "1")
-	l, i := watching(t, s, "n1")
-	if !cache.WaitForCacheSync(limit(t).Done(), i.HasSynced) {
+	l, i := startInformer(t, s, "n1")
+	if !cache.WaitForCacheSync(requestContext(t).Done(), i.HasSynced) {
 		t.Fatal("not synced")
 	}
 	s.service(t, "a", "2")
 	want := []string{"add a", "update a 2"}
-	eventually(t, "the update", func() bool { return len(l.take()) == len(want) })
+	eventually(t, "the update", func() bool { return len(l.snapshot()) == len(want) })
 	s.Disconnect("n1")
 	s.service(t, "b", "1")
 	s.remove(t, "a")
 	want = append(want, "add b", "delete a")
-	eventually(t, "what was written while the connection was broken", func() bool { return len(l.take()) == len(want) })
-	if got := l.take(); !slices.Equal(got, want) {
+	eventually(t, "what was written while the connection was broken", func() bool { return len(l.snapshot()) == len(want) })
+	if got := l.snapshot(); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	lists := 0
@@ -131,9 +131,9 @@ func TestInformerRelists(t *testing.T) {
 	for _, n := range []string{"a", "b"} {
 		s.service(t, n, "1")
 	}
-	l, i := watching(t, s, "n1")
-	other, j := watching(t, s, "n2")
-	if !cache.WaitForCacheSync(limit(t).Done(), i.HasSynced, j.HasSynced) {
+	l, i := startInformer(t, s, "n1")
+	other, j := startInformer(t, s, "n2")
+	if !cache.WaitForCacheSync(requestContext(t).Done(), i.HasSynced, j.HasSynced) {
 		t.Fatal("not synced")
 	}
 	if err := s.Watch("n1", "close", []kube.Kind{kube.KindService}, 0); err != nil {
@@ -144,20 +144,20 @@ func TestInformerRelists(t *testing.T) {
 		s.service(t, "b", v)
 	}
 	s.service(t, "c", "1")
-	eventually(t, "the other client", func() bool { return slices.Contains(other.take(), "add c") })
-	if got := l.take(); len(got) != 2 {
+	eventually(t, "the other client", func() bool { return slices.Contains(other.snapshot(), "add c") })
+	if got := l.snapshot(); len(got) != 2 {
 		t.Errorf("while it is closed: %v", got)
 	}
 	if err := s.Watch("n1", "release", nil, 0); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the relist", func() bool { return len(l.take()) >= 5 })
-	got := l.take()[2:]
+	eventually(t, "the relist", func() bool { return len(l.snapshot()) >= 5 })
+	got := l.snapshot()[2:]
 	slices.Sort(got)
 	if want := []string{"add c", "missed deletion of default/a", "update b 4"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := other.take(); slices.Contains(got, "missed deletion of default/a") || !slices.Contains(got, "update b 3") {
+	if got := other.snapshot(); slices.Contains(got, "missed deletion of default/a") || !slices.Contains(got, "update b 3") {
 		t.Errorf("the other client: %v", got)
 	}
 }
@@ -171,8 +171,8 @@ func TestInformerStartsBehind(t *testing.T) {
 	}
 	s.service(t, "b", "1")
 	s.remove(t, "a")
-	l, i := watching(t, s, "n1")
-	if !cache.WaitForCacheSync(limit(t).Done(), i.HasSynced) {
+	l, i := startInformer(t, s, "n1")
+	if !cache.WaitForCacheSync(requestContext(t).Done(), i.HasSynced) {
 		t.Fatal("not synced")
 	}
 	k, _ := s.clients(t, "n1")
@@ -180,14 +180,14 @@ func TestInformerStartsBehind(t *testing.T) {
 	if err != nil || len(list.Items) != 1 || list.Items[0].Name != "a" {
 		t.Errorf("listed %v, %v", list, err)
 	}
-	if got := l.take(); !slices.Equal(got, []string{"add a"}) {
+	if got := l.snapshot(); !slices.Equal(got, []string{"add a"}) {
 		t.Errorf("before the release: %v", got)
 	}
 	if err := s.Watch("n1", "release", nil, 0); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the rest", func() bool { return len(l.take()) == 3 })
-	got := l.take()[1:]
+	eventually(t, "the rest", func() bool { return len(l.snapshot()) == 3 })
+	got := l.snapshot()[1:]
 	slices.Sort(got)
 	if want := []string{"add b", "missed deletion of default/a"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -203,7 +203,7 @@ func TestInformerStartsHeld(t *testing.T) {
 	if err := s.Watch("n1", "hold", []kube.Kind{kube.KindService}, 0); err != nil {
 		t.Fatal(err)
 	}
-	l, i := watching(t, s, "n1")
+	l, i := startInformer(t, s, "n1")
 	listed := make(chan error, 1)
 	k, _ := s.clients(t, "n1")
 	go func() {
@@ -215,13 +215,13 @@ func TestInformerStartsHeld(t *testing.T) {
 		t.Error("a list went by the hold")
 	case <-time.After(200 * time.Millisecond):
 	}
-	if i.HasSynced() || len(l.take()) > 0 {
-		t.Errorf("held: %v", l.take())
+	if i.HasSynced() || len(l.snapshot()) > 0 {
+		t.Errorf("held: %v", l.snapshot())
 	}
 	if err := s.Watch("n1", "release", []kube.Kind{kube.KindService}, 0); err != nil {
 		t.Fatal(err)
 	}
-	if !cache.WaitForCacheSync(limit(t).Done(), i.HasSynced) {
+	if !cache.WaitForCacheSync(requestContext(t).Done(), i.HasSynced) {
 		t.Fatal("not synced")
 	}
 	if err := <-listed; err != nil {
@@ -246,7 +246,7 @@ func TestRecorder(t *testing.T) {
 		return len(got) == 1 && got[0].Count == 3 && got[0].Reason == "Broken" && got[0].Source == "n1"
 	})
 	for namespace, want := range map[string]int{"default": 1, "other": 0, "": 1} {
-		list, err := k.CoreV1().Events(namespace).List(limit(t), metav1.ListOptions{})
+		list, err := k.CoreV1().Events(namespace).List(requestContext(t), metav1.ListOptions{})
 		if err != nil || len(list.Items) != want || (want > 0 && list.Items[0].Count != 3) {
 			t.Errorf("Events of namespace %q: want %d that count 3, got %v, %v", namespace, want, list, err)
 		}
@@ -256,7 +256,7 @@ func TestRecorder(t *testing.T) {
 // Behind knows when a client has applied everything that its watches select, and says what is missing.
 func TestBehind(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	s.apply(t, `
 apiVersion: v1
 kind: Node

@@ -19,7 +19,7 @@ import (
 // What is written in one version is listed and watched in both.
 func TestClusterPoliciesHaveTwoVersions(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	k, _ := s.clients(t, "n1")
 	d := dynamic.NewForConfigOrDie(s.RESTConfig("n1", s.url))
 	for i, version := range []string{"v1alpha2", "v1beta1"} {
@@ -57,7 +57,7 @@ func TestClusterPoliciesHaveTwoVersions(t *testing.T) {
 // An agent's watch of all Pods is counted apart from that of its own, and only while the agent says that it has it.
 func TestBehindWithPeers(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	s.apply(t, "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: c, image: i}]}\n")
 	k, _ := s.clients(t, "n1")
 	for _, fields := range []string{"spec.nodeName=n1", ""} {
@@ -79,7 +79,7 @@ func TestBehindWithPeers(t *testing.T) {
 // The objects of a watch's start are looked at 500 at a time, and it may select none of the first.
 func TestWatchOfFewAmongMany(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	s.Do(func(c *kube.Cluster) {
 		for i := range 1100 {
 			if err := c.CreateNamespace(fmt.Sprintf("n%04d", i), map[string]string{"n": fmt.Sprint(i)}); err != nil {

@@ -127,8 +127,8 @@ func (s *Server) Restrict(client, account string, roles Roles) error {
 	return nil
 }
 
-// forbidden returns an error if the client must not do what it asks for. It needs the lock.
-func (r *request) forbidden() error {
+// authorize returns an error if the client must not do what it asks for. It needs the lock.
+func (r *request) authorize() error {
 	c, a := r.client, r.access()
 	if c.account == "" || slices.ContainsFunc(c.grants, func(g Grant) bool { return g.Gives(a, r.name) }) {
 		return nil

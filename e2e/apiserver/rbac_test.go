@@ -39,7 +39,7 @@ subjects: [{kind: ServiceAccount, name: a, namespace: ns}]
 // A client that is restricted may do what its account is given, and is told that it may not do the rest.
 func TestRestrict(t *testing.T) {
 	s := serve(t, apiserver.Config{})
-	ctx := limit(t)
+	ctx := requestContext(t)
 	given, err := apiserver.ReadRoles([]byte(roles))
 	if err != nil {
 		t.Fatal(err)
@@ -59,12 +59,12 @@ func TestRestrict(t *testing.T) {
 		t.Errorf("get of its ConfigMap: %v", err)
 	}
 	_, err = k.CoreV1().ConfigMaps("default").Get(ctx, "theirs", metav1.GetOptions{})
-	forbidden(t, "another ConfigMap", err)
+	expectForbidden(t, "another ConfigMap", err)
 	_, err = k.CoreV1().ConfigMaps("kube-system").Get(ctx, "mine", metav1.GetOptions{})
-	forbidden(t, "a ConfigMap elsewhere", err)
+	expectForbidden(t, "a ConfigMap elsewhere", err)
 	_, err = k.CoreV1().Services("").Watch(ctx, metav1.ListOptions{})
-	forbidden(t, "watch of Services", err)
-	forbidden(t, "deletion", k.CoreV1().Services("default").Delete(ctx, "a", metav1.DeleteOptions{}))
+	expectForbidden(t, "watch of Services", err)
+	expectForbidden(t, "deletion", k.CoreV1().Services("default").Delete(ctx, "a", metav1.DeleteOptions{}))
 	for want, text := range map[string]string{
 		"found *":              strings.Replace(roles, "verbs: [list]", `verbs: ["*"]`, 1),
 		"which is not there":   strings.Replace(roles, "kind: Role, name: r}", "kind: Role, name: q}", 1),
@@ -76,7 +76,7 @@ func TestRestrict(t *testing.T) {
 	}
 }
 
-func forbidden(t *testing.T, what string, err error) {
+func expectForbidden(t *testing.T, what string, err error) {
 	t.Helper()
 	if !apierrors.IsForbidden(err) {
 		t.Errorf("%s: %v, want it to be forbidden", what, err)

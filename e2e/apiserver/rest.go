@@ -24,16 +24,16 @@ import (
 // maxBody is how long what a client sends may be, in bytes (etcd's limit is 1.5 MiB).
 const maxBody = 3 << 20
 
-// single answers a request that is about one object: get and all writes.
-func (s *Server) single(r *request) {
+// serveObject answers a request that is about one object: get and all writes.
+func (s *Server) serveObject(r *request) {
 	body, err := io.ReadAll(http.MaxBytesReader(r.w, r.http.Body, maxBody))
 	if err != nil {
-		fail(r.w, apierrors.NewRequestEntityTooLargeError(err.Error()))
+		writeError(r.w, apierrors.NewRequestEntityTooLargeError(err.Error()))
 		return
 	}
 	code := http.StatusOK
 	var out []byte
-	err = s.faulted(r, func() error {
+	err = s.withFaults(r, func() error {
 		var o runtime.Object
 		o, err := s.perform(r, body)
 		if err != nil {
@@ -46,16 +46,16 @@ func (s *Server) single(r *request) {
 		return err
 	})
 	if err != nil {
-		fail(r.w, err)
+		writeError(r.w, err)
 		return
 	}
-	answer(r.w, code, r.converted(out))
+	writeJSON(r.w, code, r.withRequestedVersion(out))
 }
 
 // perform does what a request asks for. It needs the lock.
 func (s *Server) perform(r *request, body []byte) (runtime.Object, error) {
 	if r.kind == "" {
-		return s.event(r, body)
+		return s.handleEvent(r, body)
 	}
 	switch r.verb {
 	case "get":
@@ -109,21 +109,21 @@ func (s *Server) update(r *request, body []byte) (runtime.Object, error) {
 		return nil, err
 	}
 	m, _ := meta.Accessor(o) // decode has looked
-	if m.GetResourceVersion() == "" && (r.custom() || r.kind == kube.KindClusterNetworkPolicy) {
+	if m.GetResourceVersion() == "" && (r.isCustomResource() || r.kind == kube.KindClusterNetworkPolicy) {
 		return nil, apierrors.NewInvalid(schema.GroupKind{Group: r.version.Group, Kind: string(r.kind)}, r.name,
 			field.ErrorList{
 				field.Invalid(field.NewPath("metadata", "resourceVersion"), "", "must be specified for an update"),
 			})
 	}
-	if r.sub == "status" {
+	if r.subresource == "status" {
 		return s.cluster.UpdateStatus(o)
 	}
 	return s.cluster.Update(o)
 }
 
-// custom reports whether the resource is one of a CustomResourceDefinition: those are updated only by who
+// isCustomResource reports whether the resource is one of a CustomResourceDefinition: those are updated only by who
 // says which version.
-func (r *request) custom() bool {
+func (r *request) isCustomResource() bool {
 	return r.version.Group == v1beta1.GroupName
 }
 
@@ -136,14 +136,14 @@ func (s *Server) patch(r *request, body []byte) (runtime.Object, error) {
 			Message: fmt.Sprintf("patch of %s: found %q, allowed: %s", r.resource, t, types.MergePatchType),
 		}}
 	}
-	if r.sub == "status" {
+	if r.subresource == "status" {
 		return s.cluster.PatchStatus(r.kind, r.namespace, r.name, body)
 	}
 	return s.cluster.PatchObject(r.kind, r.namespace, r.name, body)
 }
 
 func (s *Server) delete(r *request, body []byte) (runtime.Object, error) {
-	if r.sub != "" {
+	if r.subresource != "" {
 		return nil, r.notAllowed("delete")
 	}
 	var opts metav1.DeleteOptions
@@ -168,20 +168,20 @@ func (s *Server) delete(r *request, body []byte) (runtime.Object, error) {
 					m.GetResourceVersion()))
 		}
 	}
-	if grace := opts.GracePeriodSeconds; r.kind == kube.KindPod && grace != nil && *grace > atOnce {
-		return deleted, s.terminate(r.namespace, r.name, time.Duration(*grace)*time.Second)
+	if grace := opts.GracePeriodSeconds; r.kind == kube.KindPod && grace != nil && *grace > maxImmediateGraceSeconds {
+		return deletedStatus, s.terminate(r.namespace, r.name, time.Duration(*grace)*time.Second)
 	}
 	if err := s.cluster.Delete(r.kind, r.namespace, r.name); err != nil {
 		return nil, err
 	}
-	return deleted, nil
+	return deletedStatus, nil
 }
 
-// deleted is what is answered to who deletes.
-var deleted = &metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusSuccess}
+// deletedStatus is what is answered to who deletes.
+var deletedStatus = &metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusSuccess}
 
-// atOnce is up to how many seconds of grace a Pod goes at once: its containers end when they are told to.
-const atOnce = 60
+// maxImmediateGraceSeconds is up to how many seconds of grace a Pod goes at once: its containers end when they are told to.
+const maxImmediateGraceSeconds = 60
 
 // terminate has a Pod end that takes its time: it goes when that is over, or when it is deleted again with less.
 func (s *Server) terminate(namespace, name string, grace time.Duration) error {
@@ -200,24 +200,24 @@ func (s *Server) terminate(namespace, name string, grace time.Duration) error {
 	return s.cluster.SetPodTerminating(namespace, name, true)
 }
 
-// class is what a request counts as, in the words of the simulator's effects; "" if it is none: what an agent
+// effectClass is what a request counts as, in the words of the simulator's effects; "" if it is none: what an agent
 // only does at its start, and leases.
-func (r *request) class() string {
+func (r *request) effectClass() string {
 	switch {
 	case r.kind == "" && r.verb != "get":
 		return effects.Record
-	case r.custom() && (r.verb == "create" || r.verb == "update" || r.verb == "patch"):
+	case r.isCustomResource() && (r.verb == "create" || r.verb == "update" || r.verb == "patch"):
 		return effects.APIStatus
 	case r.kind == kube.KindNode && r.verb == "patch": // the WireGuard key and the conditions
 		return effects.APIStatus
-	case r.verb == "get" && (r.custom() || r.kind == kube.KindPod || r.kind == kube.KindNamespace):
+	case r.verb == "get" && (r.isCustomResource() || r.kind == kube.KindPod || r.kind == kube.KindNamespace):
 		return effects.APIGet
 	}
 	return ""
 }
 
-// text is the request as the journal has it.
-func (r *request) text() string {
+// journalText is the request as the journal has it.
+func (r *request) journalText() string {
 	t := r.access().String() + " " + r.name
 	if q := r.http.URL.RawQuery; q != "" {
 		t += "?" + q

@@ -45,7 +45,7 @@ type request struct {
 	kind            kube.Kind // empty for Events
 	resource        string
 	namespace, name string
-	sub             string
+	subresource     string
 	http            *http.Request
 	w               http.ResponseWriter
 }
@@ -53,35 +53,35 @@ type request struct {
 // access is the request in the words of RBAC.
 func (r *request) access() Access {
 	a := Access{Verb: r.verb, Group: r.version.Group, Resource: r.resource, Namespace: r.namespace}
-	if r.sub != "" {
-		a.Resource += "/" + r.sub
+	if r.subresource != "" {
+		a.Resource += "/" + r.subresource
 	}
 	return a
 }
 
 // serve answers one request.
 func (s *Server) serve(w http.ResponseWriter, hr *http.Request) {
-	c := s.who(hr)
+	c := s.authenticate(hr)
 	if c == nil {
-		fail(w, apierrors.NewUnauthorized("no bearer token of a client of this server"))
+		writeError(w, apierrors.NewUnauthorized("no bearer token of a client of this server"))
 		return
 	}
-	if s.effects(c, w, hr) || s.discovery(w, hr) {
+	if s.serveEffects(c, w, hr) || s.serveDiscovery(w, hr) {
 		return
 	}
-	r, err := parse(hr)
+	r, err := parseRequest(hr)
 	if err != nil {
-		fail(w, err)
+		writeError(w, err)
 		return
 	}
 	r.client = c
 	r.w = w
 	s.mu.Lock()
-	c.access[r.access()] = true
-	err = r.forbidden()
+	c.accesses[r.access()] = true
+	err = r.authorize()
 	s.mu.Unlock()
 	if err != nil {
-		fail(w, err)
+		writeError(w, err)
 		return
 	}
 	switch r.verb {
@@ -90,12 +90,12 @@ func (s *Server) serve(w http.ResponseWriter, hr *http.Request) {
 	case "watch":
 		s.watch(r)
 	default:
-		s.single(r)
+		s.serveObject(r)
 	}
 }
 
-// who returns the client that a request is from, nil if its token is nobody's.
-func (s *Server) who(hr *http.Request) *client {
+// authenticate returns the client that a request is from, nil if its token is nobody's.
+func (s *Server) authenticate(hr *http.Request) *client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, _ := strings.CutPrefix(hr.Header.Get("Authorization"), "Bearer ")
@@ -106,9 +106,9 @@ func (s *Server) who(hr *http.Request) *client {
 	return c
 }
 
-// parse reads method and path: /api/v1/… or /apis/GROUP/VERSION/…, then
+// parseRequest reads method and path: /api/v1/… or /apis/GROUP/VERSION/…, then
 // [namespaces/NAMESPACE/]RESOURCE[/NAME[/SUBRESOURCE]].
-func parse(hr *http.Request) (*request, error) {
+func parseRequest(hr *http.Request) (*request, error) {
 	r := &request{http: hr}
 	parts := strings.Split(strings.Trim(hr.URL.Path, "/"), "/")
 	switch {
@@ -132,27 +132,27 @@ func parse(hr *http.Request) (*request, error) {
 		parts = parts[1:]
 	}
 	if len(parts) > 0 {
-		r.sub = parts[0]
+		r.subresource = parts[0]
 		parts = parts[1:]
 	}
-	if err := r.known(len(parts)); err != nil {
+	if err := r.resolveKind(len(parts)); err != nil {
 		return nil, err
 	}
 	return r, r.setVerb(hr)
 }
 
-// known finds the kind of a request.
-func (r *request) known(left int) error {
+// resolveKind finds the kind of a request.
+func (r *request) resolveKind(extraSegments int) error {
 	gr := schema.GroupResource{Group: r.version.Group, Resource: r.resource}
 	isEvent := gr == eventResource && r.version.Version == "v1"
 	kind, ok := kube.KindOfResource(gr)
 	r.kind = kind
 	switch {
-	case isEvent && r.sub == "":
+	case isEvent && r.subresource == "":
 		r.kind = "" // see Server.event
-	case !ok || !serves(kind, r.version) || left > 0:
+	case !ok || !isServed(kind, r.version) || extraSegments > 0:
 		return noSuchPath(r.http)
-	case r.sub != "" && (r.sub != "status" || !kind.HasStatus()):
+	case r.subresource != "" && (r.subresource != "status" || !kind.HasStatus()):
 		return noSuchPath(r.http)
 	case !kind.Namespaced() && r.namespace != "":
 		return noSuchPath(r.http)
@@ -203,7 +203,7 @@ func (s *Server) Accesses(client string) []Access {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []Access
-	for a := range s.client(client).access {
+	for a := range s.client(client).accesses {
 		out = append(out, a)
 	}
 	return out
@@ -224,8 +224,8 @@ func statusOf(err error) metav1.Status {
 	return apierrors.NewInternalError(err).Status()
 }
 
-// fail answers with an error.
-func fail(w http.ResponseWriter, err error) {
+// writeError answers with an error.
+func writeError(w http.ResponseWriter, err error) {
 	st := statusOf(err)
 	st.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
 	data, err := json.Marshal(st)
@@ -233,11 +233,11 @@ func fail(w http.ResponseWriter, err error) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	answer(w, int(st.Code), data)
+	writeJSON(w, int(st.Code), data)
 }
 
-// answer writes JSON.
-func answer(w http.ResponseWriter, code int, data []byte) {
+// writeJSON writes JSON.
+func writeJSON(w http.ResponseWriter, code int, data []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	if code == 0 {
 		code = http.StatusInternalServerError

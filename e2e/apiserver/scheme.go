@@ -17,28 +17,28 @@ import (
 	"towtank/sim/kube"
 )
 
-// wire has what may come and go over the wire.
-var wire = func() *runtime.Scheme {
+// wireScheme has what may come and go over the wire.
+var wireScheme = func() *runtime.Scheme {
 	s := runtime.NewScheme()
 	utilruntime.Must(scheme.AddToScheme(s))
 	utilruntime.Must(v1beta1.AddToScheme(s))
 	utilruntime.Must(policyv1beta1.Install(s))
-	s.AddKnownTypes(olderPolicies, &policyv1beta1.ClusterNetworkPolicy{}, &policyv1beta1.ClusterNetworkPolicyList{})
-	metav1.AddToGroupVersion(s, olderPolicies)
+	s.AddKnownTypes(policyV1alpha2, &policyv1beta1.ClusterNetworkPolicy{}, &policyv1beta1.ClusterNetworkPolicyList{})
+	metav1.AddToGroupVersion(s, policyV1alpha2)
 	return s
 }()
 
-// olderPolicies is the second version in which ClusterNetworkPolicies are served. Both have one schema.
-var olderPolicies = schema.GroupVersion{Group: policyv1beta1.GroupName, Version: "v1alpha2"}
+// policyV1alpha2 is the second version in which ClusterNetworkPolicies are served. Both have one schema.
+var policyV1alpha2 = schema.GroupVersion{Group: policyv1beta1.GroupName, Version: "v1alpha2"}
 
-// serves reports whether a kind is served in a version.
-func serves(k kube.Kind, gv schema.GroupVersion) bool {
-	return k.APIVersion() == gv.String() || (k == kube.KindClusterNetworkPolicy && gv == olderPolicies)
+// isServed reports whether a kind is served in a version.
+func isServed(k kube.Kind, gv schema.GroupVersion) bool {
+	return k.APIVersion() == gv.String() || (k == kube.KindClusterNetworkPolicy && gv == policyV1alpha2)
 }
 
-// converted returns JSON with one object in the version that was asked for. apiVersion precedes all that a user wrote.
-func (r *request) converted(data []byte) []byte {
-	if r.version != olderPolicies {
+// withRequestedVersion returns JSON with one object in the version that was asked for. apiVersion precedes all that a user wrote.
+func (r *request) withRequestedVersion(data []byte) []byte {
+	if r.version != policyV1alpha2 {
 		return data
 	}
 	return bytes.Replace(data, []byte(`"apiVersion":"`+r.kind.APIVersion()),
@@ -46,15 +46,15 @@ func (r *request) converted(data []byte) []byte {
 }
 
 // decoder reads what clients send: JSON, YAML, and the protobuf that client-go prefers.
-var decoder = serializer.NewCodecFactory(wire).UniversalDeserializer()
+var decoder = serializer.NewCodecFactory(wireScheme).UniversalDeserializer()
 
-// typed returns a copy of an object that says its kind and version, as it goes over the wire. The stored
+// withTypeMeta returns a copy of an object that says its kind and version, as it goes over the wire. The stored
 // ones do not.
-func typed(o runtime.Object) (runtime.Object, error) {
+func withTypeMeta(o runtime.Object) (runtime.Object, error) {
 	if gvk := o.GetObjectKind().GroupVersionKind(); !gvk.Empty() {
 		return o, nil
 	}
-	gvks, _, err := wire.ObjectKinds(o)
+	gvks, _, err := wireScheme.ObjectKinds(o)
 	if err != nil {
 		return nil, fmt.Errorf("object of type %T: %w", o, err)
 	}
@@ -65,7 +65,7 @@ func typed(o runtime.Object) (runtime.Object, error) {
 
 // encode returns the JSON of an object.
 func encode(o runtime.Object) ([]byte, error) {
-	o, err := typed(o)
+	o, err := withTypeMeta(o)
 	if err != nil {
 		return nil, err
 	}

@@ -86,18 +86,18 @@ type Server struct {
 
 // client is somebody who makes requests.
 type client struct {
-	name, token string
-	gates       map[kube.Kind]*gate
-	cut         bool // the server cannot be reached
-	conns       map[net.Conn]bool
-	faults      effects.Faults
-	unanswered  int // requests that a fault keeps waiting
-	journal     []effects.Entry
-	marked      int // entries before the last Mark
-	views       map[kube.Kind]*view
-	access      map[Access]bool
-	account     string // a ServiceAccount; empty: the client may do everything
-	grants      []Grant
+	name, token  string
+	gates        map[kube.Kind]*gate
+	unreachable  bool // the server cannot be reached
+	conns        map[net.Conn]bool
+	faults       effects.Faults
+	hungRequests int // requests that a fault keeps waiting
+	journal      []effects.Entry
+	journalMark  int // entries before the last Mark
+	views        map[kube.Kind]*view
+	accesses     map[Access]bool
+	account      string // a ServiceAccount; empty: the client may do everything
+	grants       []Grant
 }
 
 // New returns a server that does not listen yet.
@@ -118,7 +118,7 @@ func New(cfg Config) (*Server, error) {
 		s.histories[k] = newHistory(cfg.History, s.cluster.List(k))
 	}
 	s.cluster.AddObserver(s.observe)
-	cert, ca, err := certificate()
+	cert, ca, err := newCertificate()
 	if err != nil {
 		return nil, err
 	}
@@ -147,11 +147,11 @@ func (s *Server) Do(f func(c *kube.Cluster)) {
 // observe sees every write, under the lock.
 func (s *Server) observe(e kube.Event) {
 	s.histories[e.Kind].add(e)
-	s.tell()
+	s.wakeWaiters()
 }
 
-// tell has every watch and every request that waits look again. It needs the lock.
-func (s *Server) tell() {
+// wakeWaiters has every watch and every request that waits look again. It needs the lock.
+func (s *Server) wakeWaiters() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
@@ -193,8 +193,8 @@ func (s *Server) Restore() error {
 	}
 	for _, c := range s.clients {
 		for _, g := range c.gates {
-			g.expired = 0
-			g.closings++
+			g.expiredBefore = 0
+			g.epoch++
 		}
 		for _, v := range c.views {
 			*v = view{selection: v.selection, watched: v.watched, mustList: true}
@@ -203,7 +203,7 @@ func (s *Server) Restore() error {
 			_ = conn.Close() // it may be gone already
 		}
 	}
-	s.tell()
+	s.wakeWaiters()
 	return nil
 }
 
@@ -226,15 +226,15 @@ func (s *Server) connState(conn net.Conn, state http.ConnState) {
 func (s *Server) client(name string) *client {
 	c := s.clients[name]
 	if c == nil {
-		c = &client{name: name, token: token(), conns: map[net.Conn]bool{}, gates: map[kube.Kind]*gate{},
-			views: map[kube.Kind]*view{}, access: map[Access]bool{}}
+		c = &client{name: name, token: newToken(), conns: map[net.Conn]bool{}, gates: map[kube.Kind]*gate{},
+			views: map[kube.Kind]*view{}, accesses: map[Access]bool{}}
 		s.clients[name] = c
 		s.byToken[c.token] = c
 	}
 	return c
 }
 
-func token() string {
+func newToken() string {
 	b := make([]byte, 16)
 	_, _ = rand.Read(b) // never fails
 	return hex.EncodeToString(b)

@@ -17,9 +17,9 @@ type view struct {
 	delivered uint64 // everything up to this version was sent
 	mustList  bool   // the server was restored since the client's last list
 	// wanted is what Wanted returns as long as nothing of the kind is written after version.
-	wanted  shell.Known
-	version uint64
-	counted bool
+	wanted      shell.Known
+	wantedAt    uint64
+	wantedValid bool
 }
 
 // view returns the view of a client of a kind. An agent has two of Pods: those of its node, and all. It needs the lock.
@@ -35,8 +35,8 @@ func (c *client) view(k kube.Kind, sel kube.Selection) *view {
 	return v
 }
 
-// named returns what a view is called. For a client with one view of Pods, that is Pod.
-func (c *client) named(view kube.Kind) kube.Kind {
+// viewName returns what a view is called. For a client with one view of Pods, that is Pod.
+func (c *client) viewName(view kube.Kind) kube.Kind {
 	if c.views[kube.KindPod] == nil {
 		return kindOfView(view)
 	}
@@ -50,33 +50,33 @@ func kindOfView(view kube.Kind) kube.Kind {
 	return view
 }
 
-func (v *view) saw(sel kube.Selection, version uint64) {
+func (v *view) recordList(sel kube.Selection, version uint64) {
 	v.selection = sel
 	v.delivered = max(v.delivered, version)
-	v.counted = false
+	v.wantedValid = false
 	v.mustList = false
 }
 
-func (v *view) watching(sel kube.Selection) {
+func (v *view) recordWatch(sel kube.Selection) {
 	v.selection = sel
 	v.watched = true
-	v.counted = false
+	v.wantedValid = false
 }
 
-// want counts what the selection takes of a kind; callers ask often, and little is written between.
-func (v *view) want(h *history) shell.Known {
-	if v.counted && v.version == h.version {
+// summarize counts what the selection takes of a kind; callers ask often, and little is written between.
+func (v *view) summarize(h *history) shell.Known {
+	if v.wantedValid && v.wantedAt == h.version {
 		return v.wanted
 	}
 	v.wanted = shell.Known{}
-	for _, s := range h.now {
-		if takes(v.selection, s.object) {
+	for _, s := range h.objectsByKey {
+		if selects(v.selection, s.object) {
 			v.wanted.Objects++
 			v.wanted.Version = max(v.wanted.Version, versionOf(s.object))
 		}
 	}
-	v.version = h.version
-	v.counted = true
+	v.wantedAt = h.version
+	v.wantedValid = true
 	return v.wanted
 }
 
@@ -89,7 +89,7 @@ func (s *Server) Wanted(client string) map[string]shell.Known {
 	c := s.client(client)
 	for k, v := range c.views {
 		if v.watched {
-			out[string(c.named(k))] = v.want(s.histories[kindOfView(k)])
+			out[string(c.viewName(k))] = v.summarize(s.histories[kindOfView(k)])
 		}
 	}
 	return out
@@ -103,7 +103,7 @@ func (s *Server) Delivered(client string) map[kube.Kind]uint64 {
 	out := map[kube.Kind]uint64{}
 	c := s.client(client)
 	for k, v := range c.views {
-		out[c.named(k)] = v.delivered
+		out[c.viewName(k)] = v.delivered
 	}
 	return out
 }
@@ -121,8 +121,8 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 	delivered := s.Delivered(client)
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(wanted)) {
-		got, says := applied[k]
-		if k == boundary.KindPeerPod && !says {
+		got, reported := applied[k]
+		if k == boundary.KindPeerPod && !reported {
 			continue // it has ended that watch
 		}
 		switch g := s.gateOf(client, kindOfView(kube.Kind(k))); {
@@ -131,7 +131,7 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 			out = append(out, fmt.Sprintf("%s: it has not listed again since the restore", k))
 		case got != wanted[k]:
 			out = append(out, fmt.Sprintf("%s: it has applied %s, written are %s", k, got, wanted[k]))
-		case delivered[kube.Kind(k)] < g.expired:
+		case delivered[kube.Kind(k)] < g.expiredBefore:
 			// An object that was created and deleted meanwhile leaves no trace, but the client may have read it.
 			out = append(out, fmt.Sprintf("%s: it has not watched again since its watch was closed", k))
 		}
@@ -145,7 +145,7 @@ func (s *Server) mustList(client string, k kube.Kind) bool {
 	defer s.mu.Unlock()
 	c := s.client(client)
 	for name, v := range c.views {
-		if c.named(name) == k && v.mustList {
+		if c.viewName(name) == k && v.mustList {
 			return true
 		}
 	}

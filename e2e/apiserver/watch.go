@@ -23,8 +23,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// defaultWatch is how long a watch lasts that does not say, as at kube-apiserver (--min-request-timeout).
-const defaultWatch = 30 * time.Minute
+// defaultWatchTimeout is how long a watch lasts that does not say, as at kube-apiserver (--min-request-timeout).
+const defaultWatchTimeout = 30 * time.Minute
 
 // query is what a list or watch asks for.
 type query struct {
@@ -38,7 +38,7 @@ type query struct {
 
 func (r *request) query() (query, error) {
 	v := r.http.URL.Query()
-	q := query{selection: kube.Selection{Namespace: r.namespace}, timeout: defaultWatch}
+	q := query{selection: kube.Selection{Namespace: r.namespace}, timeout: defaultWatchTimeout}
 	var errs []error
 	var err error
 	q.selection.Labels, err = labels.Parse(v.Get("labelSelector"))
@@ -83,27 +83,27 @@ func (q *query) setInitial(v url.Values) error {
 func (s *Server) list(r *request) {
 	q, err := r.query()
 	if err != nil {
-		fail(r.w, err)
+		writeError(r.w, err)
 		return
 	}
 	if r.kind == "" {
 		s.listEvents(r)
 		return
 	}
-	var items []*state
+	var items []*cachedObject
 	var version uint64
 	ok := s.await(r, func() bool {
-		h, now := s.told(r)
+		h, visibleVersion := s.visibleHistory(r)
 		// As in the simulator each object is one, and the end another one.
-		n, g := len(h.now)+1, r.client.gate(r.kind)
-		if r.client.cut || g.open(n) < n {
+		n, g := len(h.objectsByKey)+1, r.client.gate(r.kind)
+		if r.client.unreachable || g.allowed(n) < n {
 			return false
 		}
-		g.passed(n)
+		g.consume(n)
 		items = h.selected(q.selection)
-		version = now
-		if err = q.listable(version); err == nil {
-			r.client.view(r.kind, q.selection).saw(q.selection, version)
+		version = visibleVersion
+		if err = q.checkVersion(version); err == nil {
+			r.client.view(r.kind, q.selection).recordList(q.selection, version)
 		}
 		return true
 	})
@@ -111,7 +111,7 @@ func (s *Server) list(r *request) {
 	case !ok:
 		return
 	case err != nil:
-		fail(r.w, err)
+		writeError(r.w, err)
 		return
 	}
 	out := struct {
@@ -123,18 +123,18 @@ func (s *Server) list(r *request) {
 		Metadata: metav1.ListMeta{ResourceVersion: strconv.FormatUint(version, 10)}, Items: []json.RawMessage{},
 	}
 	for _, o := range items {
-		data, err := o.encoded[inJSON]()
+		data, err := o.encoded[encodingJSON]()
 		if err != nil {
-			fail(r.w, err)
+			writeError(r.w, err)
 			return
 		}
-		out.Items = append(out.Items, r.converted(data))
+		out.Items = append(out.Items, r.withRequestedVersion(data))
 	}
-	answer(r.w, http.StatusOK, jsonOf(out))
+	writeJSON(r.w, http.StatusOK, jsonOf(out))
 }
 
-// listable returns an error if a list cannot be of the version that it is to have.
-func (q query) listable(version uint64) error {
+// checkVersion returns an error if a list cannot be of the version that it is to have.
+func (q query) checkVersion(version uint64) error {
 	switch {
 	case q.version > version:
 		err := apierrors.NewTimeoutError(fmt.Sprintf("Too large resource version: %d, current: %d", q.version, version),
@@ -151,17 +151,17 @@ func (q query) listable(version uint64) error {
 }
 
 // selected returns the objects that a selection takes, sorted by namespace and name.
-func (h *history) selected(sel kube.Selection) []*state {
-	var out []*state
-	for _, k := range slices.Sorted(maps.Keys(h.now)) {
-		if takes(sel, h.now[k].object) {
-			out = append(out, h.now[k])
+func (h *history) selected(sel kube.Selection) []*cachedObject {
+	var out []*cachedObject
+	for _, k := range slices.Sorted(maps.Keys(h.objectsByKey)) {
+		if selects(sel, h.objectsByKey[k].object) {
+			out = append(out, h.objectsByKey[k])
 		}
 	}
 	return out
 }
 
-func takes(sel kube.Selection, o runtime.Object) bool {
+func selects(sel kube.Selection, o runtime.Object) bool {
 	m, err := meta.Accessor(o)
 	return err == nil && sel.Takes(m)
 }
@@ -188,17 +188,17 @@ func (s *Server) await(r *request, ready func() bool) bool {
 
 // watcher is one watch: a place in the history of its kind.
 type watcher struct {
-	r        *request
-	q        query
-	at       uint64 // everything up to this version was delivered
-	closings int    // of the gate when it began
+	r         *request
+	q         query
+	position  uint64 // everything up to this version was delivered
+	gateEpoch int    // of the gate when it began
 	// initial are the objects that are still to be sent as they were at the start; begun is set once they were
 	// looked up.
-	initial []*state
-	begun   bool
-	marked  bool           // the end of the initial objects was told, if it was to be told
-	example runtime.Object // of its kind, empty
-	enc     encoding
+	initial       []*cachedObject
+	initialLoaded bool
+	initialDone   bool           // the end of the initial objects was told, if it was to be told
+	emptyObject   runtime.Object // of its kind, empty
+	enc           encoding
 }
 
 // watch answers with what changes, one event after the other, until its time is over.
@@ -214,16 +214,16 @@ func (s *Server) watch(r *request) {
 		})
 	}
 	if err != nil {
-		fail(r.w, err)
+		writeError(r.w, err)
 		return
 	}
-	example, err := wire.New(r.version.WithKind(string(r.kind)))
+	example, err := wireScheme.New(r.version.WithKind(string(r.kind)))
 	if err != nil {
-		fail(r.w, err)
+		writeError(r.w, err)
 		return
 	}
-	wt := &watcher{r: r, q: q, at: q.version, example: example, enc: encodingOf(r.http, example)}
-	if !s.begin(wt) {
+	wt := &watcher{r: r, q: q, position: q.version, emptyObject: example, enc: encodingOf(r.http, example)}
+	if !s.startWatch(wt) {
 		return
 	}
 	r.w.Header().Set("Content-Type", wt.enc.contentType())
@@ -236,23 +236,23 @@ func (s *Server) watch(r *request) {
 	defer end.Stop()
 	defer bookmark.Stop()
 	for {
-		lines, changed, over := s.take(wt)
-		for _, l := range lines {
-			if _, err := r.w.Write(r.converted(l)); err != nil {
+		events, changed, over := s.nextEvents(wt)
+		for _, l := range events {
+			if _, err := r.w.Write(r.withRequestedVersion(l)); err != nil {
 				return
 			}
 		}
-		if (len(lines) > 0 && out.Flush() != nil) || over {
+		if (len(events) > 0 && out.Flush() != nil) || over {
 			return
 		}
-		if len(lines) > 0 {
+		if len(events) > 0 {
 			continue
 		}
 		select {
 		case <-changed:
 		case <-bookmark.C:
 			if l, ok := s.bookmark(wt); ok {
-				if _, err := r.w.Write(r.converted(l)); err != nil || out.Flush() != nil {
+				if _, err := r.w.Write(r.withRequestedVersion(l)); err != nil || out.Flush() != nil {
 					return
 				}
 			}
@@ -266,83 +266,83 @@ func (s *Server) watch(r *request) {
 	}
 }
 
-// begin waits until the watch may begin, and answers with an error if it cannot.
-func (s *Server) begin(wt *watcher) bool {
+// startWatch waits until the watch may begin, and answers with an error if it cannot.
+func (s *Server) startWatch(wt *watcher) bool {
 	r := wt.r
 	var err error
 	ok := s.await(r, func() bool {
 		g := r.client.gate(r.kind)
-		if r.client.cut || (g.closed && g.then == nil) {
+		if r.client.unreachable || (g.closed && g.snapshot == nil) {
 			return false
 		}
-		wt.closings = g.closings
+		wt.gateEpoch = g.epoch
 		h := s.histories[r.kind]
 		switch {
 		case wt.q.initial || wt.q.version == 0:
 			if wt.q.version > s.cluster.Version() {
-				err = wt.q.listable(s.cluster.Version())
+				err = wt.q.checkVersion(s.cluster.Version())
 			}
 		case wt.q.version > s.cluster.Version():
-			err = wt.q.listable(s.cluster.Version())
-		case wt.q.version < h.forgotten || wt.q.version < g.expired || r.client.view(r.kind, wt.q.selection).mustList:
-			err = expired(wt.q.version)
+			err = wt.q.checkVersion(s.cluster.Version())
+		case wt.q.version < h.compacted || wt.q.version < g.expiredBefore || r.client.view(r.kind, wt.q.selection).mustList:
+			err = expiredError(wt.q.version)
 		}
 		if err == nil {
-			r.client.view(r.kind, wt.q.selection).watching(wt.q.selection)
+			r.client.view(r.kind, wt.q.selection).recordWatch(wt.q.selection)
 		}
 		return true
 	})
 	if ok && err != nil {
-		fail(r.w, err)
+		writeError(r.w, err)
 	}
 	return ok && err == nil
 }
 
-func expired(version uint64) error {
+func expiredError(version uint64) error {
 	return apierrors.NewResourceExpired(fmt.Sprintf("too old resource version: %d", version))
 }
 
-// maxLines bounds how much is taken from a history at once.
-const maxLines = 500
+// maxEventsPerBatch bounds how much is taken from a history at once.
+const maxEventsPerBatch = 500
 
-// take returns the next lines of a watch, the channel that is closed when there may be more, and whether the
+// nextEvents returns the next lines of a watch, the channel that is closed when there may be more, and whether the
 // watch is over.
-func (s *Server) take(wt *watcher) (lines [][]byte, changed <-chan struct{}, over bool) {
+func (s *Server) nextEvents(wt *watcher) (events [][]byte, changed <-chan struct{}, over bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := wt.r
 	g := r.client.gate(r.kind)
-	if g.closings != wt.closings {
+	if g.epoch != wt.gateEpoch {
 		return nil, nil, true
 	}
-	if r.client.cut {
+	if r.client.unreachable {
 		return nil, s.changed, false
 	}
-	lines = s.takeInitial(wt, g)
-	if len(wt.initial) > 0 && g.open(1) > 0 {
-		return lines, closedChannel, false // there are more, also if it selects none of these
-	} else if len(lines) > 0 || !wt.marked {
-		return lines, s.changed, false
+	events = s.nextInitialEvents(wt, g)
+	if len(wt.initial) > 0 && g.allowed(1) > 0 {
+		return events, closedChannel, false // there are more, also if it selects none of these
+	} else if len(events) > 0 || !wt.initialDone {
+		return events, s.changed, false
 	}
-	h, _ := s.told(r)
-	records, ok := h.after(wt.at)
+	h, _ := s.visibleHistory(r)
+	records, ok := h.after(wt.position)
 	if !ok {
-		return [][]byte{wt.enc.failure(expired(wt.at))}, nil, true
+		return [][]byte{wt.enc.errorEvent(expiredError(wt.position))}, nil, true
 	}
-	n := g.open(min(len(records), maxLines))
-	g.passed(n)
+	n := g.allowed(min(len(records), maxEventsPerBatch))
+	g.consume(n)
 	for _, rec := range records[:n] {
-		wt.at = rec.version
-		if l, ok := rec.line(wt.q.selection, wt.enc); ok {
-			lines = append(lines, l)
+		wt.position = rec.version
+		if l, ok := rec.watchEvent(wt.q.selection, wt.enc); ok {
+			events = append(events, l)
 		}
 	}
 	v := r.client.view(r.kind, wt.q.selection)
-	v.delivered = max(v.delivered, wt.at)
-	if n > 0 && len(lines) == 0 {
+	v.delivered = max(v.delivered, wt.position)
+	if n > 0 && len(events) == 0 {
 		return nil, closedChannel, false // nothing that it selects, but there may be more
 	}
-	return lines, s.changed, false
+	return events, s.changed, false
 }
 
 var closedChannel = func() chan struct{} {
@@ -351,50 +351,50 @@ var closedChannel = func() chan struct{} {
 	return c
 }()
 
-// takeInitial returns the next of the objects that there were at the start, for a watch that begins with them.
-func (s *Server) takeInitial(wt *watcher, g *gate) [][]byte {
-	if wt.marked {
+// nextInitialEvents returns the next of the objects that there were at the start, for a watch that begins with them.
+func (s *Server) nextInitialEvents(wt *watcher, g *gate) [][]byte {
+	if wt.initialDone {
 		return nil
 	}
 	if wt.q.version != 0 && !wt.q.initial {
-		wt.marked = true
+		wt.initialDone = true
 		return nil
 	}
-	h, now := s.told(wt.r)
-	if !wt.begun {
-		for _, k := range slices.Sorted(maps.Keys(h.now)) {
-			wt.initial = append(wt.initial, h.now[k])
+	h, visibleVersion := s.visibleHistory(wt.r)
+	if !wt.initialLoaded {
+		for _, k := range slices.Sorted(maps.Keys(h.objectsByKey)) {
+			wt.initial = append(wt.initial, h.objectsByKey[k])
 		}
-		wt.begun = true
-		wt.at = now
+		wt.initialLoaded = true
+		wt.position = visibleVersion
 	}
-	n := g.open(min(len(wt.initial), maxLines))
-	var lines [][]byte
+	n := g.allowed(min(len(wt.initial), maxEventsPerBatch))
+	var events [][]byte
 	for _, o := range wt.initial[:n] {
-		if takes(wt.q.selection, o.object) {
-			lines = append(lines, wt.enc.line("ADDED", o))
+		if selects(wt.q.selection, o.object) {
+			events = append(events, wt.enc.objectEvent("ADDED", o))
 		}
 	}
-	g.passed(n)
+	g.consume(n)
 	wt.initial = wt.initial[n:]
-	if len(wt.initial) > 0 || g.open(1) == 0 {
-		return lines
+	if len(wt.initial) > 0 || g.allowed(1) == 0 {
+		return events
 	}
-	g.passed(1)
-	wt.marked = true
+	g.consume(1)
+	wt.initialDone = true
 	v := wt.r.client.view(wt.r.kind, wt.q.selection)
-	v.delivered = max(v.delivered, wt.at)
+	v.delivered = max(v.delivered, wt.position)
 	v.mustList = false
 	if wt.q.initial {
-		lines = append(lines, bookmarkLine(wt, true))
+		events = append(events, bookmarkEvent(wt, true))
 	}
-	return lines
+	return events
 }
 
-// line is a write as a watch with a selection sees it: what is no longer selected is gone.
-func (r record) line(sel kube.Selection, enc encoding) ([]byte, bool) {
-	was := r.old != nil && takes(sel, r.old.object)
-	is := r.event.Type != kube.Deleted && takes(sel, r.event.Object)
+// watchEvent is a write as a watch with a selection sees it: what is no longer selected is gone.
+func (r record) watchEvent(sel kube.Selection, enc encoding) ([]byte, bool) {
+	was := r.old != nil && selects(sel, r.old.object)
+	is := r.event.Type != kube.Deleted && selects(sel, r.event.Object)
 	typ := "MODIFIED"
 	switch {
 	case !was && !is:
@@ -404,29 +404,29 @@ func (r record) line(sel kube.Selection, enc encoding) ([]byte, bool) {
 	case !was:
 		typ = "ADDED"
 	}
-	return enc.line(typ, r.new), true
+	return enc.objectEvent(typ, r.new), true
 }
 
 // bookmark returns a bookmark for a watch that asked for them and has everything up to now.
 func (s *Server) bookmark(wt *watcher) ([]byte, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	records, ok := s.histories[wt.r.kind].after(wt.at)
+	records, ok := s.histories[wt.r.kind].after(wt.position)
 	g := wt.r.client.gate(wt.r.kind)
-	if !wt.q.bookmarks || !wt.marked || wt.r.client.cut || g.held || g.closed || !ok || len(records) > 0 {
+	if !wt.q.bookmarks || !wt.initialDone || wt.r.client.unreachable || g.held || g.closed || !ok || len(records) > 0 {
 		return nil, false
 	}
-	wt.at = s.cluster.Version()
-	return bookmarkLine(wt, false), true
+	wt.position = s.cluster.Version()
+	return bookmarkEvent(wt, false), true
 }
 
-// bookmarkLine is a bookmark of the place of a watch: an object of its kind with nothing but a version.
-func bookmarkLine(wt *watcher, endOfInitial bool) []byte {
-	o := wt.example.DeepCopyObject()
+// bookmarkEvent is a bookmark of the place of a watch: an object of its kind with nothing but a version.
+func bookmarkEvent(wt *watcher, endOfInitial bool) []byte {
+	o := wt.emptyObject.DeepCopyObject()
 	m := o.(metav1.Object) // every kind is one
-	m.SetResourceVersion(strconv.FormatUint(wt.at, 10))
+	m.SetResourceVersion(strconv.FormatUint(wt.position, 10))
 	if endOfInitial {
 		m.SetAnnotations(map[string]string{metav1.InitialEventsAnnotationKey: "true"})
 	}
-	return wt.enc.line("BOOKMARK", stateOf(o))
+	return wt.enc.objectEvent("BOOKMARK", newCachedObject(o))
 }

@@ -32,23 +32,23 @@ var (
 	errTimeout = errors.New("no answer")
 )
 
-// unanswered is when a lost answer is given up, as in the simulator; lateEvery is how often it is asked whether
+// replyTimeout is when a lost answer is given up, as in the simulator; latePollInterval is how often it is asked whether
 // late ports may come now.
 const (
-	unanswered = 2 * time.Second
-	lateEvery  = 100 * time.Millisecond
+	replyTimeout     = 2 * time.Second
+	latePollInterval = 100 * time.Millisecond
 )
 
 // Injector asks the server, and does to effects what it says.
 type Injector struct {
-	url    string
-	client *http.Client
-	log    klog.Logger
-	q      *shell.Queue // the loop's
-	asks   *shell.Queue // keeps the order of effects
-	handle func(any)
-	// late are the ports that are held back, with what was heard of them.
-	late map[string][]datapath.PortEvent
+	url      string
+	client   *http.Client
+	log      klog.Logger
+	loop     *shell.Queue // the loop's
+	requests *shell.Queue // keeps the order of effects
+	handle   func(any)
+	// heldEventsByPort are the ports that are held back, with what was heard of them.
+	heldEventsByPort map[string][]datapath.PortEvent
 }
 
 // New returns an injector that asks the server which config leads to, as the client that it names.
@@ -57,21 +57,21 @@ func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 	if err != nil {
 		return nil, fmt.Errorf("faults: %w", err)
 	}
-	client.Timeout = unanswered
-	return &Injector{url: config.Host + "/towtank/", client: client, log: log, asks: shell.NewQueue(),
-		late: map[string][]datapath.PortEvent{}}, nil
+	client.Timeout = replyTimeout
+	return &Injector{url: config.Host + "/towtank/", client: client, log: log, requests: shell.NewQueue(),
+		heldEventsByPort: map[string][]datapath.PortEvent{}}, nil
 }
 
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
-	i.q = q
+	i.loop = q
 	i.handle = handle
-	go i.asks.Run(ctx)
+	go i.requests.Run(ctx)
 	s.Switch, s.Host, s.IPAM = faultySwitch{s.Switch, i}, faultyHost{s.Host, i}, faultyIPAM{s.IPAM, i}
-	return s, i.hear
+	return s, i.handleEvent
 }
 
-// ask asks the server; into is what it answers. Whoever cannot ask has no faults.
-func (i *Injector) ask(method, path string, into any) {
+// request asks the server; into is what it answers. Whoever cannot ask has no faults.
+func (i *Injector) request(method, path string, into any) {
 	req, err := http.NewRequest(method, i.url+path, nil)
 	if err != nil {
 		i.log.Error(err, "A fault was not asked for", "path", path)
@@ -92,17 +92,17 @@ func (i *Injector) ask(method, path string, into any) {
 	}
 }
 
-// effect has an effect happen, as far as the faults let it. perform does it, and calls then with what hands the
+// runEffect has an effect happen, as far as the faults let it. perform does it, and calls then with what hands the
 // answer to the loop; refuse makes the answer of one that was not done, or of which nothing is known.
-func (i *Injector) effect(class datapath.Class, perform func(then func(answer func()), late bool),
+func (i *Injector) runEffect(class datapath.Class, perform func(then func(answer func()), late bool),
 	refuse func(err error, unknown bool)) {
 	lost := func() {
-		time.AfterFunc(unanswered, func() { i.q.Post(func() { refuse(errTimeout, true) }) })
+		time.AfterFunc(replyTimeout, func() { i.loop.Post(func() { refuse(errTimeout, true) }) })
 	}
-	i.asks.Post(func() {
+	i.requests.Post(func() {
 		var answer struct{ Mode string }
-		i.ask(http.MethodPost, "effects/"+string(class), &answer)
-		i.q.Post(func() {
+		i.request(http.MethodPost, "effects/"+string(class), &answer)
+		i.loop.Post(func() {
 			switch answer.Mode {
 			case "", "late":
 				perform(func(answer func()) { answer() }, answer.Mode == "late")
@@ -112,7 +112,7 @@ func (i *Injector) effect(class datapath.Class, perform func(then func(answer fu
 				perform(func(func()) { lost() }, false)
 			case "die": // the server ends this process
 			case "die-after":
-				perform(func(func()) { go i.ask(http.MethodPost, "die", &struct{}{}) }, false)
+				perform(func(func()) { go i.request(http.MethodPost, "die", &struct{}{}) }, false)
 			default:
 				refuse(errFault, false)
 			}
@@ -120,41 +120,41 @@ func (i *Injector) effect(class datapath.Class, perform func(then func(answer fu
 	})
 }
 
-// hear hands an event to the loop, unless it is of a port that is held back.
-func (i *Injector) hear(ev any) {
+// handleEvent hands an event to the loop, unless it is of a port that is held back.
+func (i *Injector) handleEvent(ev any) {
 	if p, ok := ev.(datapath.PortEvent); ok {
-		if _, held := i.late[p.Name]; held {
-			i.late[p.Name] = append(i.late[p.Name], p)
+		if _, held := i.heldEventsByPort[p.Name]; held {
+			i.heldEventsByPort[p.Name] = append(i.heldEventsByPort[p.Name], p)
 			return
 		}
 	}
 	i.handle(ev)
 }
 
-// hold holds ports back until the server says that they may come.
-func (i *Injector) hold(ops []datapath.Op) {
-	first := len(i.late) == 0
+// holdPorts holds ports back until the server says that they may come.
+func (i *Injector) holdPorts(ops []datapath.Op) {
+	first := len(i.heldEventsByPort) == 0
 	for _, op := range ops {
-		if k := op.Key(); k.Kind == datapath.KindPort && !op.Delete() && i.late[k.Name] == nil {
-			i.late[k.Name] = []datapath.PortEvent{}
+		if k := op.Key(); k.Kind == datapath.KindPort && !op.Delete() && i.heldEventsByPort[k.Name] == nil {
+			i.heldEventsByPort[k.Name] = []datapath.PortEvent{}
 		}
 	}
-	if first && len(i.late) > 0 {
-		i.await()
+	if first && len(i.heldEventsByPort) > 0 {
+		i.pollForRelease()
 	}
 }
 
-func (i *Injector) await() {
-	time.AfterFunc(lateEvery, func() {
+func (i *Injector) pollForRelease() {
+	time.AfterFunc(latePollInterval, func() {
 		answer := struct{ Late bool }{Late: true}
-		i.ask(http.MethodGet, "late", &answer)
-		i.q.Post(func() {
+		i.request(http.MethodGet, "late", &answer)
+		i.loop.Post(func() {
 			if answer.Late {
-				i.await()
+				i.pollForRelease()
 				return
 			}
-			held := i.late
-			i.late = map[string][]datapath.PortEvent{}
+			held := i.heldEventsByPort
+			i.heldEventsByPort = map[string][]datapath.PortEvent{}
 			for _, events := range held {
 				for _, e := range events {
 					i.handle(e)
@@ -164,24 +164,24 @@ func (i *Injector) await() {
 	})
 }
 
-func outcome(unknown bool) datapath.Outcome {
+func failedOutcome(unknown bool) datapath.Outcome {
 	if unknown {
 		return datapath.Unknown
 	}
 	return datapath.Refused
 }
 
-// plain is an effect whose answer is an error or nothing.
-func (i *Injector) plain(class datapath.Class, call func(done func(error)), done func(error)) {
-	i.effect(class, func(then func(func()), _ bool) {
+// runErrorEffect is an effect whose answer is an error or nothing.
+func (i *Injector) runErrorEffect(class datapath.Class, call func(done func(error)), done func(error)) {
+	i.runEffect(class, func(then func(func()), _ bool) {
 		call(func(err error) { then(func() { done(err) }) })
 	}, func(err error, _ bool) { done(err) })
 }
 
-// conntrack is a dump of conntrack.
-func (i *Injector) conntrack(dump func(done func([]datapath.ConntrackEntry, error)),
+// dumpConntrack is a dump of conntrack.
+func (i *Injector) dumpConntrack(dump func(done func([]datapath.ConntrackEntry, error)),
 	done func([]datapath.ConntrackEntry, error)) {
-	i.effect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {
+	i.runEffect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {
 		dump(func(e []datapath.ConntrackEntry, err error) { then(func() { done(e, err) }) })
 	}, func(err error, _ bool) { done(nil, err) })
 }
@@ -192,24 +192,24 @@ type faultySwitch struct {
 }
 
 func (s faultySwitch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	s.i.effect(datapath.ClassOf(ops[0].Kind()), func(then func(func()), late bool) {
+	s.i.runEffect(datapath.ClassOf(ops[0].Kind()), func(then func(func()), late bool) {
 		if late {
-			s.i.hold(ops)
+			s.i.holdPorts(ops)
 		}
 		s.Switch.Apply(stage, ops, func(r []datapath.OpResult) { then(func() { done(r) }) })
-	}, func(err error, unknown bool) { done(datapath.AllResults(len(ops), outcome(unknown), err)) })
+	}, func(err error, unknown bool) { done(datapath.AllResults(len(ops), failedOutcome(unknown), err)) })
 }
 
 func (s faultySwitch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	s.i.plain(datapath.ClassFlush, func(done func(error)) { s.Switch.FlushConntrack(tuples, done) }, done)
+	s.i.runErrorEffect(datapath.ClassFlush, func(done func(error)) { s.Switch.FlushConntrack(tuples, done) }, done)
 }
 
 func (s faultySwitch) DumpConntrack(zones []uint16, done func([]datapath.ConntrackEntry, error)) {
-	s.i.conntrack(func(done func([]datapath.ConntrackEntry, error)) { s.Switch.DumpConntrack(zones, done) }, done)
+	s.i.dumpConntrack(func(done func([]datapath.ConntrackEntry, error)) { s.Switch.DumpConntrack(zones, done) }, done)
 }
 
 func (s faultySwitch) ResolveTunnel(peers []netip.Addr, done func(error)) {
-	s.i.plain(datapath.ClassResolve, func(done func(error)) { s.Switch.ResolveTunnel(peers, done) }, done)
+	s.i.runErrorEffect(datapath.ClassResolve, func(done func(error)) { s.Switch.ResolveTunnel(peers, done) }, done)
 }
 
 type faultyHost struct {
@@ -220,10 +220,10 @@ type faultyHost struct {
 // Apply writes objects of a stage. As in the simulator each class of a stage is an effect of its own, and what comes
 // after one without an answer is not tried.
 func (h faultyHost) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	h.rest(stage, ops, nil, done)
+	h.applyRemaining(stage, ops, nil, done)
 }
 
-func (h faultyHost) rest(stage datapath.Stage, ops []datapath.Op, results []datapath.OpResult,
+func (h faultyHost) applyRemaining(stage datapath.Stage, ops []datapath.Op, results []datapath.OpResult,
 	done func([]datapath.OpResult)) {
 	part, rest := datapath.Part(ops)
 	if len(part) == 0 {
@@ -238,23 +238,23 @@ func (h faultyHost) rest(stage datapath.Stage, ops []datapath.Op, results []data
 				return
 			}
 		}
-		h.rest(stage, rest, results, done)
+		h.applyRemaining(stage, rest, results, done)
 	}
-	h.i.effect(datapath.ClassOf(part[0].Kind()), func(then func(func()), _ bool) {
+	h.i.runEffect(datapath.ClassOf(part[0].Kind()), func(then func(func()), _ bool) {
 		h.Host.Apply(stage, part, func(r []datapath.OpResult) { then(func() { next(r) }) })
-	}, func(err error, unknown bool) { next(datapath.AllResults(len(part), outcome(unknown), err)) })
+	}, func(err error, unknown bool) { next(datapath.AllResults(len(part), failedOutcome(unknown), err)) })
 }
 
 func (h faultyHost) Announce(a []datapath.Announcement, done func(error)) {
-	h.i.plain(datapath.ClassAnnounce, func(done func(error)) { h.Host.Announce(a, done) }, done)
+	h.i.runErrorEffect(datapath.ClassAnnounce, func(done func(error)) { h.Host.Announce(a, done) }, done)
 }
 
 func (h faultyHost) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	h.i.plain(datapath.ClassFlush, func(done func(error)) { h.Host.FlushConntrack(tuples, done) }, done)
+	h.i.runErrorEffect(datapath.ClassFlush, func(done func(error)) { h.Host.FlushConntrack(tuples, done) }, done)
 }
 
 func (h faultyHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
-	h.i.conntrack(h.Host.DumpConntrack, done)
+	h.i.dumpConntrack(h.Host.DumpConntrack, done)
 }
 
 type faultyIPAM struct {
@@ -263,11 +263,11 @@ type faultyIPAM struct {
 }
 
 func (m faultyIPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
-	m.i.effect(shell.ClassIPAM, func(then func(func()), _ bool) {
+	m.i.runEffect(shell.ClassIPAM, func(then func(func()), _ bool) {
 		m.IPAM.Add(a, func(ips []netip.Prefix, err error) { then(func() { done(ips, err) }) })
 	}, func(err error, _ bool) { done(nil, err) })
 }
 
 func (m faultyIPAM) Del(a boundary.Attachment, done func(error)) {
-	m.i.plain(shell.ClassIPAM, func(done func(error)) { m.IPAM.Del(a, done) }, done)
+	m.i.runErrorEffect(shell.ClassIPAM, func(done func(error)) { m.IPAM.Del(a, done) }, done)
 }

@@ -24,65 +24,65 @@ import (
 	"towtank/sim/effects"
 )
 
-// node notes what is done to it, and answers at once.
-type node struct {
+// fakeNode notes what is done to it, and answers at once.
+type fakeNode struct {
 	datapath.Switch
 	datapath.Host
 	boundary.IPAM
-	mu   sync.Mutex
-	did  []string
-	post func(func())
+	mu    sync.Mutex
+	calls []string
+	post  func(func())
 }
 
-func (n *node) note(what string) {
+func (n *fakeNode) record(what string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.did = append(n.did, what)
+	n.calls = append(n.calls, what)
 }
 
-func (n *node) done() []string {
+func (n *fakeNode) recorded() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return slices.Clone(n.did)
+	return slices.Clone(n.calls)
 }
 
 // Apply is that of both seams.
-func (n *node) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	n.note(string(datapath.ClassOf(ops[0].Kind())))
+func (n *fakeNode) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
+	n.record(string(datapath.ClassOf(ops[0].Kind())))
 	n.post(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
 }
 
-func (n *node) FlushConntrack(_ []datapath.Tuple, done func(error)) {
-	n.note("flush")
+func (n *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) {
+	n.record("flush")
 	n.post(func() { done(nil) })
 }
 
-func (n *node) Add(boundary.Attachment, func([]netip.Prefix, error)) { n.note("ipam") }
+func (n *fakeNode) Add(boundary.Attachment, func([]netip.Prefix, error)) { n.record("ipam") }
 
-// switchOf and hostOf are the node as one seam each.
-type switchOf struct{ *node }
+// fakeSwitch and fakeHost are the node as one seam each.
+type fakeSwitch struct{ *fakeNode }
 
-func (s switchOf) Dump(func([]datapath.Object, error))                            {}
-func (s switchOf) DumpConntrack([]uint16, func([]datapath.ConntrackEntry, error)) {}
-func (s switchOf) Features() datapath.Features                                    { return datapath.Features{} }
-func (s switchOf) ResolveTunnel([]netip.Addr, func(error))                        {}
+func (s fakeSwitch) Dump(func([]datapath.Object, error))                            {}
+func (s fakeSwitch) DumpConntrack([]uint16, func([]datapath.ConntrackEntry, error)) {}
+func (s fakeSwitch) Features() datapath.Features                                    { return datapath.Features{} }
+func (s fakeSwitch) ResolveTunnel([]netip.Addr, func(error))                        {}
 
-type hostOf struct{ *node }
+type fakeHost struct{ *fakeNode }
 
-func (h hostOf) Dump(func([]datapath.Object, error))                  {}
-func (h hostOf) DumpConntrack(func([]datapath.ConntrackEntry, error)) {}
-func (h hostOf) Announce([]datapath.Announcement, func(error))        {}
-func (h hostOf) Check(datapath.Object, func(error))                   {}
+func (h fakeHost) Dump(func([]datapath.Object, error))                  {}
+func (h fakeHost) DumpConntrack(func([]datapath.ConntrackEntry, error)) {}
+func (h fakeHost) Announce([]datapath.Announcement, func(error))        {}
+func (h fakeHost) Check(datapath.Object, func(error))                   {}
 
 // rig is a node behind an injector, and the server that it asks.
 type rig struct {
-	api    *apiserver.Server
-	q      *shell.Queue
-	node   *node
-	seams  agent.Seams
-	hear   func(any)
-	heard  []any // the queue's
-	killed chan string
+	api      *apiserver.Server
+	q        *shell.Queue
+	node     *fakeNode
+	seams    agent.Seams
+	handle   func(any)
+	received []any // the queue's
+	killed   chan string
 }
 
 func newRig(t *testing.T) *rig {
@@ -96,9 +96,9 @@ func newRig(t *testing.T) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.node = &node{post: r.q.Post}
-	r.seams, r.hear = i.Wrap(ctx, r.q, agent.Seams{Switch: switchOf{r.node}, Host: hostOf{r.node}, IPAM: r.node},
-		func(ev any) { r.heard = append(r.heard, ev) })
+	r.node = &fakeNode{post: r.q.Post}
+	r.seams, r.handle = i.Wrap(ctx, r.q, agent.Seams{Switch: fakeSwitch{r.node}, Host: fakeHost{r.node}, IPAM: r.node},
+		func(ev any) { r.received = append(r.received, ev) })
 	go r.q.Run(ctx)
 	return r
 }
@@ -159,7 +159,7 @@ func TestModes(t *testing.T) {
 	} {
 		r.api.ClearFaults("n1")
 		r.api.AddFault("n1", c.fault)
-		before := len(r.node.done())
+		before := len(r.node.recorded())
 		limit := 5 * time.Second
 		if c.killed {
 			limit = 500 * time.Millisecond
@@ -167,7 +167,7 @@ func TestModes(t *testing.T) {
 		if got := r.apply(true, limit, port); got != c.first {
 			t.Errorf("%s: answered %q, want %q", &c.fault, got, c.first)
 		}
-		if did := len(r.node.done()) > before; did != c.did {
+		if did := len(r.node.recorded()) > before; did != c.did {
 			t.Errorf("%s: done %v, want %v", &c.fault, did, c.did)
 		}
 		select {
@@ -196,7 +196,7 @@ func TestHostStage(t *testing.T) {
 	if got := r.apply(false, 5*time.Second, link, sysctl); got != "unknown skipped" {
 		t.Errorf("timeout: %q", got)
 	}
-	if got := r.node.done(); !slices.Equal(got, []string{"sysctl"}) {
+	if got := r.node.recorded(); !slices.Equal(got, []string{"sysctl"}) {
 		t.Errorf("done: %v", got)
 	}
 }
@@ -208,20 +208,20 @@ func TestLate(t *testing.T) {
 	if got := r.apply(true, 5*time.Second, port); got != "done" {
 		t.Fatalf("answered %q", got)
 	}
-	heard := func() (n int) {
-		r.q.Do(t.Context(), func() { n = len(r.heard) })
+	received := func() (n int) {
+		r.q.Do(t.Context(), func() { n = len(r.received) })
 		return n
 	}
 	r.q.Post(func() {
-		r.hear(datapath.PortEvent{Name: "p1", OFPort: 5})
-		r.hear(datapath.PortEvent{Name: "p2", OFPort: 6})
+		r.handle(datapath.PortEvent{Name: "p1", OFPort: 5})
+		r.handle(datapath.PortEvent{Name: "p2", OFPort: 6})
 	})
 	time.Sleep(300 * time.Millisecond) // three times as long as it waits between its questions: nothing may come
-	if n := heard(); n != 1 {
+	if n := received(); n != 1 {
 		t.Errorf("%d events were heard, want that of the other port", n)
 	}
 	r.api.ClearFaults("n1")
-	gomega.NewWithT(t).Eventually(heard, "5s", "10ms").Should(gomega.Equal(2), "the port, after the fault was cleared")
+	gomega.NewWithT(t).Eventually(received, "5s", "10ms").Should(gomega.Equal(2), "the port, after the fault was cleared")
 }
 
 // Effects stay in the order in which the loop had them, and whoever cannot ask goes on without faults.
@@ -241,7 +241,7 @@ func TestOrder(t *testing.T) {
 		r.seams.Switch.FlushConntrack(nil, func(error) { close(last) })
 	})
 	<-last
-	for i, what := range r.node.done()[1:] {
+	for i, what := range r.node.recorded()[1:] {
 		if want := []string{"flush", "ports"}[i%2]; what != want {
 			t.Fatalf("effect %d is %s, want %s", i, what, want)
 		}

@@ -13,7 +13,7 @@ func login(config *rest.Config) error {
 	if config.ExecProvider == nil {
 		return nil
 	}
-	transport, err := rest.HTTPWrappersForConfig(config, unsent{})
+	transport, err := rest.HTTPWrappersForConfig(config, noopTransport{})
 	if err != nil {
 		return err
 	}
@@ -28,9 +28,9 @@ func login(config *rest.Config) error {
 	return response.Body.Close()
 }
 
-// unsent answers a request without sending it.
-type unsent struct{}
+// noopTransport answers a request without sending it.
+type noopTransport struct{}
 
-func (unsent) RoundTrip(*http.Request) (*http.Response, error) {
+func (noopTransport) RoundTrip(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusNoContent, Body: http.NoBody}, nil
 }

@@ -87,20 +87,20 @@ func ConnectTo(kubeconfig, context string) (*Cluster, error) {
 // Exec starts a command in the first container of a Pod, and returns its standard input and output. It ends with its
 // input, with this process, or with the Pod. What it says on its standard error is the error of reading.
 func (c *Cluster) Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error) {
-	how := &corev1.PodExecOptions{Command: command, Stdin: true, Stdout: true, Stderr: true}
+	options := &corev1.PodExecOptions{Command: command, Stdin: true, Stdout: true, Stderr: true}
 	req := c.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(namespace).Name(pod).SubResource("exec").
-		VersionedParams(how, scheme.ParameterCodec)
+		VersionedParams(options, scheme.ParameterCodec)
 	e, err := remotecommand.NewWebSocketExecutor(c.Config, "GET", req.URL().String())
 	if err != nil {
 		return nil, nil, err
 	}
 	in, toCommand := io.Pipe()
 	fromCommand, out := io.Pipe()
-	said := &strings.Builder{}
+	stderr := &strings.Builder{}
 	go func() {
 		err := e.StreamWithContext(context.Background(),
-			remotecommand.StreamOptions{Stdin: in, Stdout: out, Stderr: said})
-		if text := strings.TrimSpace(said.String()); text != "" {
+			remotecommand.StreamOptions{Stdin: in, Stdout: out, Stderr: stderr})
+		if text := strings.TrimSpace(stderr.String()); text != "" {
 			err = errors.New(text)
 		}
 		_ = out.CloseWithError(cmp.Or(err, io.EOF))
@@ -109,12 +109,12 @@ func (c *Cluster) Exec(namespace, pod string, command ...string) (io.WriteCloser
 	return toCommand, bufio.NewReader(fromCommand), nil
 }
 
-// script tells the MTU of a Pod's link, and then is the peer.
-const script = "cat /sys/class/net/eth0/mtu 2>/dev/null || echo 0; exec towtank-peer"
+// peerScript tells the MTU of a Pod's link, and then is the peer.
+const peerScript = "cat /sys/class/net/eth0/mtu 2>/dev/null || echo 0; exec towtank-peer"
 
 // Peer starts the peer in a Pod, and returns the MTU of the Pod's link with it.
 func (c *Cluster) Peer(namespace, pod string) (p *peer.Client, mtu int, err error) {
-	in, out, err := c.Exec(namespace, pod, "sh", "-c", script)
+	in, out, err := c.Exec(namespace, pod, "sh", "-c", peerScript)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -130,7 +130,7 @@ func (c *Cluster) Peer(namespace, pod string) (p *peer.Client, mtu int, err erro
 
 // PodOn returns a Pod in which the peer can be started, on a node, also if nothing is scheduled there. It ends by itself
 // after that time, should nobody remove it.
-func PodOn(node, name, image string, within time.Duration) *corev1.Pod {
+func PodOn(node, name, image string, lifetime time.Duration) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec: corev1.PodSpec{
@@ -142,7 +142,7 @@ func PodOn(node, name, image string, within time.Duration) *corev1.Pod {
 			Tolerations:                   []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 			Containers: []corev1.Container{{
 				Name: "peer", Image: image, ImagePullPolicy: corev1.PullIfNotPresent,
-				Command: []string{"sleep", fmt.Sprint(int(within.Seconds()))},
+				Command: []string{"sleep", fmt.Sprint(int(lifetime.Seconds()))},
 			}},
 		},
 	}
