@@ -28,7 +28,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// testServer is a server on loopback.
+// testServer is a server that listens on loopback.
 type testServer struct {
 	*apiserver.Server
 	url string
@@ -40,7 +40,7 @@ func serve(t *testing.T, cfg apiserver.Config) *testServer {
 	return &testServer{s, url}
 }
 
-// clients of one name.
+// clients returns typed clients that authenticate as the named client.
 func (s *testServer) clients(t *testing.T, name string) (kubernetes.Interface, clientset.Interface) {
 	t.Helper()
 	return clientsOf(t, s.RESTConfig(name, s.url))
@@ -75,7 +75,7 @@ func service(name string) *corev1.Service {
 	}
 }
 
-// ctx bounds a test's requests.
+// requestContext returns a context that limits a test's requests to 30 s.
 func requestContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -83,7 +83,7 @@ func requestContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// nextEvents returns the next events of a watch as texts, and fails if they do not come.
+// nextEvents returns the next n events of a watch as text, and fails the test if they do not arrive.
 func nextEvents(t *testing.T, w watch.Interface, n int) []string {
 	t.Helper()
 	var out []string
@@ -119,7 +119,7 @@ func expect(t *testing.T, w watch.Interface, want ...string) {
 	}
 }
 
-// expectNoEvent fails if a watch has something to say within a short time.
+// expectNoEvent fails the test if the watch delivers an event or closes within a short time.
 func expectNoEvent(t *testing.T, w watch.Interface) {
 	t.Helper()
 	select {
@@ -129,8 +129,8 @@ func expectNoEvent(t *testing.T, w watch.Interface) {
 	}
 }
 
-// The typed clients see an API server: defaults, validation, conflicts, the status subresource, and the error
-// bodies that client-go makes its errors of. Whether it is the simulator's is seen by the cluster IP.
+// Typed clients get the behaviour of an API server: defaults, validation, conflicts, the status subresource, and Status
+// bodies that client-go converts to errors. The cluster IP shows that the simulator's allocator is used.
 func TestCalls(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)
@@ -239,7 +239,7 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// Who has no token, or asks for what is not there, is told so as an API server does.
+// A request with an unknown token, path or method gets the same error as from a real API server.
 func TestRefused(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)
@@ -267,8 +267,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// A watch that begins at the version of a list misses nothing that was written between, and sees objects come
-// and go as its selector does; without a version it begins with what is there.
+// A watch from the resourceVersion of a list misses no later write. Objects are added and deleted as they start and
+// stop matching the selector. A watch without a resourceVersion starts with the existing objects.
 func TestWatch(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)
@@ -313,7 +313,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// Watches are protobuf for who accepts it, as client-go does for Kubernetes' own kinds; custom resources have none.
+// Watches of built-in kinds use protobuf if the client accepts it. Watches of custom resources always use JSON.
 func TestWatchEncoding(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	c := s.RESTConfig("n1", s.url)
@@ -343,7 +343,7 @@ func TestWatchEncoding(t *testing.T) {
 	}
 }
 
-// A version that the history has forgotten is 410 Gone: at the begin of a watch, and for one that fell behind.
+// A compacted resourceVersion gives 410 Gone, both for a new watch and for an open watch that fell behind.
 func TestTooOld(t *testing.T) {
 	s := serve(t, apiserver.Config{History: 10})
 	ctx := requestContext(t)
@@ -374,7 +374,8 @@ func TestTooOld(t *testing.T) {
 	}
 }
 
-// Hold keeps writes back and in order, with a count so many pass; the other client notices nothing.
+// A held watch delays events and keeps their order. A release with a count delivers only that many. Other clients are
+// not affected.
 func TestHold(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)
@@ -420,8 +421,8 @@ func TestHold(t *testing.T) {
 	}
 }
 
-// A client that is cut off gets no answer; its watch is silent and goes on where it was. The other one does
-// not notice.
+// An unreachable client gets no responses. Its watch pauses, and later continues from the same position. Other clients
+// are not affected.
 func TestUnreachableClient(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)
@@ -464,7 +465,7 @@ func TestUnreachableClient(t *testing.T) {
 	}
 }
 
-// Faults hit the requests of one client, counted from when they were set, as in the simulator.
+// Faults apply to the requests of one client, which are counted from when the fault was added, as in the simulator.
 func TestFaults(t *testing.T) {
 	var mu sync.Mutex
 	var killed []string
@@ -563,13 +564,13 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// isConnectionError reports whether an error is one of the connection, not an answer.
+// isConnectionError reports whether err is a transport error instead of an API response.
 func isConnectionError(err error) bool {
 	var st apierrors.APIStatus
 	return err != nil && !errors.As(err, &st)
 }
 
-// The kubeconfig file of a client leads to the server.
+// A client can connect to the server with its kubeconfig file.
 func TestKubeconfig(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	path := t.TempDir() + "/config"

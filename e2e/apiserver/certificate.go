@@ -13,10 +13,12 @@ import (
 	"time"
 )
 
-// serverName is what the server's certificate is for, wherever it listens: clients are told to expect it.
+// serverName is the DNS name in the server's certificate. Clients are configured to expect this name, whatever address
+// the server listens on.
 const serverName = "towtank-apiserver"
 
-// newCertificate makes a certificate that signs itself. client-go sends tokens only over TLS.
+// newCertificate creates a self-signed server certificate, and also returns it as PEM for clients to trust. The server
+// needs TLS because client-go sends bearer tokens only over TLS.
 func newCertificate() (cert tls.Certificate, ca []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

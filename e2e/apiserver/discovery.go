@@ -12,7 +12,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// serveDiscovery answers what is not about a resource: which there are, the version, and health.
+// serveDiscovery serves the API discovery, version and health endpoints. It returns false, and writes nothing, for any
+// other path.
 func (s *Server) serveDiscovery(w http.ResponseWriter, hr *http.Request) bool {
 	path := strings.Trim(hr.URL.Path, "/")
 	parts := strings.Split(path, "/")

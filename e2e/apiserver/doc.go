@@ -1,16 +1,16 @@
-// Package apiserver serves the simulated Kubernetes (package sim/kube) over HTTP, in real time, so that
-// agents, the controller and anything else with client-go run against it as they run against a cluster.
-// What is valid, defaulted and refused, who wins a conflict, generations, statuses and the controllers are
-// those of the simulator; this package adds the protocol, and what a scenario does to it.
+// Package apiserver serves the simulated Kubernetes (package sim/kube) over HTTP, in real time, so that agents, the
+// controller and any other client-go program run against it as they run against a cluster. Validation, defaults,
+// conflicts, generations, statuses and the controllers come from the simulator. This package adds the HTTP protocol,
+// and the faults that a scenario injects into it. Start reading at Server, in server.go.
 //
 //	client-go ──HTTP──▶ route.go ──▶ rest.go ──▶ Do ──▶ kube.Cluster ──▶ observer
-//	    ▲                   │  who: bearer token                             │
+//	    ▲                   │  client: by bearer token                       │
 //	    │             fault.go: refuse, timeout, …                           ▼
 //	    └──── watch.go ◀── gate.go: hold, close, cut ◀── history.go: the last writes of each kind
 //
-// Nothing is queued for a watch: it is a place in the history of its kind, and takes what comes after that
-// as far as the gate of its client lets it. One that falls behind the history ends with 410 Gone.
+// A watch has no queue. It is a position in the history of its kind, and reads the later writes as far as its client's
+// gate allows. A watch whose position is no longer in the history ends with 410 Gone.
 //
-// A client is told apart by its bearer token: the agent of a node, the controller, anybody else. Faults are
-// set by the client's name.
+// Each client, such as the agent of a node or the controller, has a name and is identified by its bearer token. Faults
+// are set by the client's name.
 package apiserver

@@ -11,19 +11,20 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// encoding is how a watch is written.
+// encoding is the wire format of watch events.
 type encoding int
 
 const (
 	encodingJSON encoding = iota
-	// encodingProtobuf is for who accepts it, and for Kubernetes' own kinds: those of a CustomResourceDefinition have JSON only.
+	// encodingProtobuf is used for built-in kinds if the client accepts it. Custom resources have only JSON.
 	encodingProtobuf
 	numEncodings
 )
 
 const protobufType = "application/vnd.kubernetes.protobuf"
 
-// encodingOf returns what a client gets that watches objects such as this one.
+// encodingOf returns the encoding for the watch request r: protobuf if the client accepts it and the type of example
+// supports it, and otherwise JSON.
 func encodingOf(r *http.Request, example runtime.Object) encoding {
 	if _, ok := example.(marshaler); ok && strings.Contains(r.Header.Get("Accept"), protobufType) {
 		return encodingProtobuf
@@ -40,7 +41,7 @@ func (e encoding) contentType() string {
 	return "application/json"
 }
 
-// encodeObject returns an object as it is in an event.
+// encodeObject serialises o for embedding in a watch event.
 func (e encoding) encodeObject(o runtime.Object) ([]byte, error) {
 	if e == encodingJSON {
 		return encode(o)
@@ -62,7 +63,8 @@ func (e encoding) encodeObject(o runtime.Object) ([]byte, error) {
 	return append([]byte("k8s\x00"), b...), err
 }
 
-// encodeEvent returns what a watch sends: a line of JSON, or the length (four bytes) and a message.
+// encodeEvent wraps a serialised object in a watch event of type typ. The result is a line of JSON, or a protobuf
+// message with a four-byte length prefix.
 func (e encoding) encodeEvent(typ string, object []byte) []byte {
 	if e == encodingJSON {
 		return append(jsonOf(struct {
@@ -73,11 +75,11 @@ func (e encoding) encodeEvent(typ string, object []byte) []byte {
 	w := metav1.WatchEvent{Type: typ, Object: runtime.RawExtension{Raw: object}}
 	b := make([]byte, 4+w.Size())
 	binary.BigEndian.PutUint32(b, uint32(w.Size()))
-	_, _ = w.MarshalTo(b[4:]) // there is room
+	_, _ = w.MarshalTo(b[4:]) // b is large enough
 	return b
 }
 
-// objectEvent returns the event that tells of an object, or why it cannot.
+// objectEvent returns a watch event of type typ for the object s, or an ERROR event if s cannot be serialised.
 func (e encoding) objectEvent(typ string, s *cachedObject) []byte {
 	data, err := s.encoded[e]()
 	if err != nil {

@@ -14,13 +14,15 @@ import (
 	"towtank/agent/boundary"
 )
 
-// eventResource is what recorders write. The cluster keeps Events in a form of its own.
+// eventResource is the resource of core/v1 Events, which client-go's event recorders write. It is handled separately
+// because kube.Cluster stores Events in a format of its own.
 var eventResource = schema.GroupResource{Resource: "events"}
 
-// maxEvents is how many Events can still be patched.
+// maxEvents is the number of Events that an eventStore keeps. Older Events can no longer be read or patched.
 const maxEvents = 10_000
 
-// eventStore has the last Events by namespace/name, for recorders that count one up.
+// eventStore keeps the most recently created Events by namespace/name, so that event recorders can patch an Event to
+// increase its count.
 type eventStore struct {
 	byKey map[string]*corev1.Event
 	order []string
@@ -39,7 +41,7 @@ func (e *eventStore) put(key string, ev *corev1.Event) {
 	}
 }
 
-// handleEvent creates an Event or counts one up. It needs the lock.
+// handleEvent creates, patches or gets an Event. The caller must hold s.mu.
 func (s *Server) handleEvent(r *request, body []byte) (runtime.Object, error) {
 	switch r.verb {
 	case "create":
@@ -66,7 +68,7 @@ func (s *Server) handleEvent(r *request, body []byte) (runtime.Object, error) {
 		if old == nil {
 			return nil, apierrors.NewNotFound(eventResource, r.name)
 		}
-		// Recorders patch strategically; of an Event that is the same as merging, as it has no lists.
+		// Recorders send strategic merge patches. An Event has no lists, so a plain merge gives the same result.
 		ev := old.DeepCopy()
 		if err := json.Unmarshal(body, ev); err != nil {
 			return nil, apierrors.NewBadRequest(fmt.Sprintf("patch of event %s: %v", r.name, err))
@@ -90,7 +92,8 @@ func (s *Server) recordEvent(r *request, key string, ev *corev1.Event) {
 		ev.Message)
 }
 
-// listEvents answers with the Events of a Namespace, all of them: selectors are for who has many.
+// listEvents responds with all Events of the request's namespace, or of all namespaces. It ignores selectors, because
+// tests have few Events.
 func (s *Server) listEvents(r *request) {
 	list := corev1.EventList{TypeMeta: metav1.TypeMeta{Kind: "EventList", APIVersion: "v1"}}
 	s.mu.Lock()

@@ -14,16 +14,17 @@ import (
 	"towtank/sim/effects"
 )
 
-// errFault is what a fault of the mode refuse says.
+// errFault is the error of a request that an injected fault of mode refuse has rejected.
 var errFault = errors.New("refused by a fault of the scenario")
 
-// withFaults has a request performed as far as the faults of its client let it, and returns what to answer. A
-// request that is cut ends here.
+// withFaults calls perform with s.mu held, unless an injected fault of the client prevents the call, and returns the
+// error for the response. It adds a request that has an effect class to the client's journal. If the client is
+// unreachable or a fault kills it, withFaults aborts the HTTP handler with a panic.
 func (s *Server) withFaults(r *request, perform func() error) error {
 	s.mu.Lock()
 	if r.client.unreachable {
 		s.mu.Unlock()
-		panic(http.ErrAbortHandler) // the connection ends without an answer
+		panic(http.ErrAbortHandler) // closes the connection without a response
 	}
 	class := r.effectClass()
 	var mode effects.Mode
@@ -56,14 +57,15 @@ func (s *Server) withFaults(r *request, perform func() error) error {
 	return err
 }
 
-// kill ends the process of a client, if somebody said how.
+// kill stops the process of c, if Config.Kill is set.
 func (s *Server) kill(c *client) {
 	if s.cfg.Kill != nil {
 		s.cfg.Kill(c.name)
 	}
 }
 
-// hang keeps a request waiting, and then says that nothing is known of it.
+// hang blocks a request for Config.Unanswered, or until the client or the server goes away, and then returns a timeout
+// error.
 func (s *Server) hang(r *request) error {
 	count := func(n int) {
 		s.mu.Lock()
@@ -82,11 +84,12 @@ func (s *Server) hang(r *request) error {
 	return apierrors.NewTimeoutError("the request did not complete in time (a fault of the scenario)", 0)
 }
 
-// serveEffects answers what an agent asks before it does something to its node (package faults), and tells it to die:
+// serveEffects serves the endpoints that an agent with fault injection (package faults) calls around each write to its
+// node. It returns false, and writes nothing, if the path is not below /towtank/.
 //
-//	POST /towtank/effects/CLASS   {"mode": "refuse"}, "" if nothing happens to it
-//	GET  /towtank/late            {"late": true} as long as ports are to be held back
-//	POST /towtank/die             the process is ended
+//	POST /towtank/effects/CLASS   returns {"mode": "refuse"}; the mode is "" if no fault applies
+//	GET  /towtank/late            returns {"late": true} while the agent should hold back port events
+//	POST /towtank/die             kills the agent's process
 func (s *Server) serveEffects(c *client, w http.ResponseWriter, hr *http.Request) bool {
 	path, ok := strings.CutPrefix(hr.URL.Path, "/towtank/")
 	if !ok {
@@ -119,12 +122,12 @@ func (s *Server) serveEffects(c *client, w http.ResponseWriter, hr *http.Request
 	return true
 }
 
-// unitName names what an effect is about: kind and name, as units of agents are named.
+// unitName returns the request's object as kind/namespace/name, which is the format of an agent's unit names.
 func (r *request) unitName() string { return fmt.Sprintf("%s/%s/%s", r.kind, r.namespace, r.name) }
 
-// AddFault sets a fault on a client. Those of the classes api-status and api-get hit its requests; those of the node
-// hit what an agent does there, if it asks (package faults: towtank-agent --faults); any hits both, in the order in
-// which they come.
+// AddFault injects a fault for a client. Faults of the classes api-status and api-get apply to the client's API
+// requests. Faults of datapath classes apply to an agent's writes to its node, if the agent checks for faults (package
+// faults: towtank-agent --faults). The class "any" applies to both, in order of arrival.
 func (s *Server) AddFault(client string, f effects.Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,7 +135,8 @@ func (s *Server) AddFault(client string, f effects.Fault) {
 	c.faults = append(c.faults, &f)
 }
 
-// ClearFaults ends the faults of a client; it returns those that hit less than they were to hit.
+// ClearFaults removes all faults of a client. It returns descriptions of the faults that triggered fewer times than
+// configured.
 func (s *Server) ClearFaults(client string) (unused []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,7 +146,7 @@ func (s *Server) ClearFaults(client string) (unused []string) {
 	return unused
 }
 
-// Unspent reports whether a fault of the client may still hit, or keeps a request waiting.
+// Unspent reports whether a fault of the client can still trigger, or is currently blocking a request.
 func (s *Server) Unspent(client string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,7 +154,8 @@ func (s *Server) Unspent(client string) bool {
 	return c.hungRequests > 0 || c.faults.Unspent()
 }
 
-// UnusedFaults returns the faults of all clients that hit less than they were to hit.
+// UnusedFaults describes the faults of all clients that have triggered fewer times than configured. Each entry starts
+// with the client's name.
 func (s *Server) UnusedFaults() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -163,7 +168,7 @@ func (s *Server) UnusedFaults() []string {
 	return out
 }
 
-// Mark begins a new count of writes for every client.
+// Mark remembers the current end of every client's journal. MarkedJournal returns the entries after that point.
 func (s *Server) Mark() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -172,15 +177,14 @@ func (s *Server) Mark() {
 	}
 }
 
-// Journal returns what a client did to the API so far, as the simulator's journal has it: status writes, gets
-// and Events. MarkedJournal is that since the last Mark.
+// Journal returns a client's status writes, gets and Events so far, in the format of the simulator's journal.
 func (s *Server) Journal(client string) []effects.Entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.client(client).journal)
 }
 
-// MarkedJournal is Journal since the last Mark.
+// MarkedJournal returns the entries of Journal that were added since the last call of Mark.
 func (s *Server) MarkedJournal(client string) []effects.Entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()

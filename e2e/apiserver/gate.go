@@ -8,19 +8,21 @@ import (
 	"towtank/sim/kube"
 )
 
-// gate is what a scenario did to the watches of one client for one kind.
+// gate holds the faults that a scenario has injected into one client's lists and watches of one kind. See Server.Watch.
 type gate struct {
 	held, closed bool
-	allowance    int // writes that may pass a held gate
-	// expiredBefore is the version before which no watch can begin: writes up to it went by while the gate was closed.
+	allowance    int // number of events that may still pass while the gate is held
+	// expiredBefore is the oldest resourceVersion from which a watch may resume. The writes up to it happened while the
+	// gate was closed, so the client must list again.
 	expiredBefore uint64
-	// epoch tells the watches that were open when the gate was closed from later ones.
+	// epoch is incremented to end all open watches: each watch ends when epoch differs from the value at its start.
 	epoch int
-	// snapshot is what those are told that begin while the gate is closed; nil: they wait.
+	// snapshot is the stale state that new lists and watches see while the gate lags. If the gate is closed and
+	// snapshot is nil, they wait.
 	snapshot *history
 }
 
-// gate returns the gate of a client for a kind. It needs the lock.
+// gate returns the client's gate for kind k, and creates it if needed. The caller must hold Server.mu.
 func (c *client) gate(k kube.Kind) *gate {
 	g := c.gates[k]
 	if g == nil {
@@ -30,7 +32,7 @@ func (c *client) gate(k kube.Kind) *gate {
 	return g
 }
 
-// allowed returns how many of n writes may pass now.
+// allowed returns how many of n pending events may pass the gate now.
 func (g *gate) allowed(n int) int {
 	switch {
 	case g.closed && g.snapshot == nil:
@@ -41,7 +43,8 @@ func (g *gate) allowed(n int) int {
 	return n
 }
 
-// visibleHistory returns what a client is told of a kind, and the version of that: its history, or one that has ended.
+// visibleHistory returns the history that the request's client may see for the request's kind, and its resourceVersion.
+// This is the live history, or a stale snapshot if the client's watches lag.
 func (s *Server) visibleHistory(r *request) (*history, uint64) {
 	if g := r.client.gate(r.kind); g.snapshot != nil {
 		return g.snapshot, g.snapshot.version
@@ -49,18 +52,22 @@ func (s *Server) visibleHistory(r *request) (*history, uint64) {
 	return s.histories[r.kind], s.cluster.Version()
 }
 
-// consume counts writes that passed.
+// consume subtracts n delivered events from the allowance of a held gate.
 func (g *gate) consume(n int) {
 	if g.held {
 		g.allowance -= n
 	}
 }
 
-// Watch holds, closes, lags or releases watches of a client, as sim.World.Watch does: hold then release delivers
-// late and in order, count more writes of each kind and the rest stays held if count is positive; close then
-// release never delivers what was written between, the client lists again. No kinds: all that an agent or
-// the controller watches. Lists and watches that the client begins meanwhile wait too, or with lag, are told what there
-// was when it began.
+// Watch injects or removes a fault in a client's watches of the given kinds, like sim.World.Watch. If kinds is empty,
+// it applies to all kinds that an agent or the controller watches. op is one of:
+//
+//   - "hold": delay events, which are later delivered in order. New lists wait.
+//   - "close": end the watches. New lists and watches wait. Writes in the meantime are never delivered as events, so
+//     the client must list again.
+//   - "lag": like "close", but new lists and watches see the objects as they were when the lag began.
+//   - "release": remove the fault. If count is positive, only count more events of each kind are delivered, and the
+//     rest stay held.
 func (s *Server) Watch(client, op string, kinds []kube.Kind, count int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +77,7 @@ func (s *Server) Watch(client, op string, kinds []kube.Kind, count int) error {
 	if !slices.Contains([]string{"hold", "close", "lag", "release"}, op) {
 		return fmt.Errorf("watch %s: found %q, allowed: hold, close, lag, release", client, op)
 	}
-	if op == "lag" && client == sim.ControllerName { // it asks for lists that are not older than the question
+	if op == "lag" && client == sim.ControllerName { // the controller never accepts a stale list
 		op = "close"
 	}
 	for _, k := range kinds {
@@ -123,8 +130,9 @@ func (s *Server) Faulted(client string) bool {
 	return false
 }
 
-// SetReachable cuts a client off from the server, or ends that. While it is cut off, requests end without an
-// answer; watches are silent, and go on where they were; new ones wait.
+// SetReachable simulates or ends a network partition between a client and the server. While the client is unreachable,
+// requests for single objects are aborted without a response, and new lists and watches wait. Open watches deliver
+// nothing, and continue from the same position afterwards.
 func (s *Server) SetReachable(client string, reachable bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,7 +140,7 @@ func (s *Server) SetReachable(client string, reachable bool) {
 	s.wakeWaiters()
 }
 
-// Reachable reports whether a client is not cut off.
+// Reachable reports whether a client can reach the server. See SetReachable.
 func (s *Server) Reachable(client string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

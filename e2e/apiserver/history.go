@@ -11,7 +11,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// cachedObject is an object as it was written, encoded once for all who watch.
+// cachedObject is one version of an API object. It is serialised at most once per encoding, and all watches share the
+// result.
 type cachedObject struct {
 	object  runtime.Object
 	encoded [numEncodings]func() ([]byte, error)
@@ -29,15 +30,16 @@ func newCachedObject(o runtime.Object) *cachedObject {
 type record struct {
 	version uint64
 	event   kube.Event
-	old     *cachedObject // before, nil of a new object
+	old     *cachedObject // the object before the write; nil if the write created it
 	new     *cachedObject
 }
 
-// history has the last writes of one kind in order, and its objects as they are.
+// history holds the most recent writes of one kind, in order, and the current objects of that kind.
 type history struct {
 	limit   int
 	records []record
-	// compacted is the version of the newest write that is not among them: a watch can begin at or after it.
+	// compacted is the resourceVersion of the newest write that is no longer in records. A watch can resume from this
+	// version or a later one.
 	compacted    uint64
 	objectsByKey map[string]*cachedObject
 	version      uint64 // of the last write
@@ -53,7 +55,7 @@ func newHistory(limit int, objects []runtime.Object) *history {
 	return h
 }
 
-// snapshot returns a history that ended at a version, with the objects of now.
+// snapshot returns a history that has the current objects, no writes, and the given resourceVersion.
 func (h *history) snapshot(version uint64) *history {
 	return &history{objectsByKey: maps.Clone(h.objectsByKey), version: version}
 }
@@ -76,7 +78,7 @@ func (h *history) add(e kube.Event) {
 	}
 }
 
-// after returns the writes after a version; false if some of them are forgotten.
+// after returns the writes that are newer than version. It returns false if some of them have been compacted away.
 func (h *history) after(version uint64) ([]record, bool) {
 	if version < h.compacted {
 		return nil, false
@@ -95,7 +97,7 @@ func versionOf(o runtime.Object) uint64 {
 	}
 	v, err := strconv.ParseUint(m.GetResourceVersion(), 10, 64)
 	if err != nil {
-		return 0 // the cluster gives numbers
+		return 0 // kube.Cluster assigns only numeric versions
 	}
 	return v
 }

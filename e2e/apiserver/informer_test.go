@@ -23,7 +23,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// informerLog has what an informer told, in order.
+// informerLog records an informer's notifications in order.
 type informerLog struct {
 	mu    sync.Mutex
 	lines []string
@@ -47,7 +47,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	gomega.NewWithT(t).Eventually(ok, "20s", "10ms").Should(gomega.BeTrue(), what)
 }
 
-// startInformer runs an informer of Services as a client.
+// startInformer starts a Service informer as the named client.
 func startInformer(t *testing.T, s *testServer, name string) (*informerLog, cache.SharedIndexInformer) {
 	t.Helper()
 	k, _ := s.clients(t, name)
@@ -124,8 +124,8 @@ func TestInformerResumes(t *testing.T) {
 	})
 }
 
-// Close then release: what was written between is never delivered; the relist tells the difference, a deletion
-// as a tombstone, several changes of one object as one.
+// After close and release, the writes in between are never delivered as events. The relist reports the difference: a
+// deletion as a tombstone, and several changes of one object as one update.
 func TestInformerRelists(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	for _, n := range []string{"a", "b"} {
@@ -162,7 +162,8 @@ func TestInformerRelists(t *testing.T) {
 	}
 }
 
-// A client that starts while its watches lag is told what there was when that began; the rest comes with the release.
+// A client that starts while its watches lag sees the objects from when the lag began. It gets the rest after the
+// release.
 func TestInformerStartsBehind(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	s.service(t, "a", "1")
@@ -194,7 +195,7 @@ func TestInformerStartsBehind(t *testing.T) {
 	}
 }
 
-// A client that starts while its watches are held lists as far as they let it.
+// A client that starts while its watches are held cannot list until they are released.
 func TestInformerStartsHeld(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	for _, n := range []string{"a", "b", "c"} {
@@ -229,7 +230,8 @@ func TestInformerStartsHeld(t *testing.T) {
 	}
 }
 
-// A recorder's Events are written, and counted up, as client-go does it: in protobuf, and by strategic patches.
+// The server accepts Events as client-go's recorder writes them: created in protobuf, and counted up by strategic merge
+// patches.
 func TestRecorder(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	k, _ := s.clients(t, "n1")
@@ -253,7 +255,8 @@ func TestRecorder(t *testing.T) {
 	}
 }
 
-// Behind knows when a client has applied everything that its watches select, and says what is missing.
+// Behind returns nil once a client has applied all writes that its watches select, and otherwise names the kinds that
+// lag.
 func TestBehind(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)

@@ -16,7 +16,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// What is written in one version is listed and watched in both.
+// A ClusterNetworkPolicy that is written in one API version can be listed and watched in both.
 func TestClusterPoliciesHaveTwoVersions(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)
@@ -54,7 +54,8 @@ func TestClusterPoliciesHaveTwoVersions(t *testing.T) {
 	}
 }
 
-// An agent's watch of all Pods is counted apart from that of its own, and only while the agent says that it has it.
+// Behind tracks an agent's watch of all Pods separately from the watch of its node's Pods, and only while the agent
+// reports that watch.
 func TestBehindWithPeers(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)
@@ -76,7 +77,8 @@ func TestBehindWithPeers(t *testing.T) {
 	}
 }
 
-// The objects of a watch's start are looked at 500 at a time, and it may select none of the first.
+// A watch processes its initial objects in batches of 500, and must continue even if it selects nothing in the first
+// batches.
 func TestWatchOfFewAmongMany(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)

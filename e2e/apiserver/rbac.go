@@ -12,22 +12,22 @@ import (
 	"k8s.io/apimachinery/pkg/util/yaml"
 )
 
-// Grant is one verb on one resource that RBAC gives an account.
+// Grant is an RBAC permission of a ServiceAccount: one verb on one resource. An empty Namespace means all namespaces.
 type Grant struct {
 	Access
-	// Name is the only object it is for; empty: all. An Access.Namespace that is empty is all namespaces.
+	// Name restricts the grant to the object with this name. If it is empty, the grant covers all objects.
 	Name string
 }
 
-// Roles is what RBAC gives to the ServiceAccounts of manifests, by namespace/name.
+// Roles maps each ServiceAccount, as namespace/name, to its RBAC permissions.
 type Roles map[string][]Grant
 
-// ReadRoles reads the (Cluster)Roles and (Cluster)RoleBindings of manifests. Rules with *, and bindings to others
-// than ServiceAccounts, are errors.
+// ReadRoles returns the permissions that the (Cluster)Roles and (Cluster)RoleBindings in the YAML manifests grant. It
+// returns an error if a bound rule has the wildcard *, or if a subject is not a ServiceAccount.
 func ReadRoles(manifests ...[]byte) (Roles, error) {
-	roles := map[string][]rbacv1.PolicyRule{} // namespace/name, of ClusterRoles /name
+	roles := map[string][]rbacv1.PolicyRule{} // by namespace/name; the namespace of a ClusterRole is empty
 	type binding struct {
-		namespace string // where it grants; empty: everywhere
+		namespace string // where the binding applies; empty means all namespaces
 		role      string
 		subjects  []rbacv1.Subject
 	}
@@ -40,7 +40,7 @@ func ReadRoles(manifests ...[]byte) (Roles, error) {
 			}
 			o, _, err := decoder.Decode(data, nil, nil)
 			if runtime.IsNotRegisteredError(err) {
-				continue // a kind of somebody else: a CustomResourceDefinition
+				continue // a kind that the scheme lacks, such as CustomResourceDefinition
 			}
 			if err != nil {
 				return nil, fmt.Errorf("roles: %w", err)
@@ -106,14 +106,14 @@ func grantsOf(rules []rbacv1.PolicyRule, namespace string) ([]Grant, error) {
 	return out, nil
 }
 
-// Gives reports whether a grant gives an access to an object.
+// Gives reports whether g permits the access a to the object with the given name.
 func (g Grant) Gives(a Access, name string) bool {
 	return g.Verb == a.Verb && g.Group == a.Group && g.Resource == a.Resource &&
 		(g.Namespace == "" || g.Namespace == a.Namespace) && (g.Name == "" || g.Name == name)
 }
 
-// Restrict lets a client do only what RBAC gives a ServiceAccount (namespace/name); everything else is answered
-// with 403 Forbidden.
+// Restrict limits a client to the permissions that roles grants to the ServiceAccount account (namespace/name). Other
+// requests for resources get 403 Forbidden.
 func (s *Server) Restrict(client, account string, roles Roles) error {
 	grants, ok := roles[account]
 	if !ok {
@@ -127,7 +127,8 @@ func (s *Server) Restrict(client, account string, roles Roles) error {
 	return nil
 }
 
-// authorize returns an error if the client must not do what it asks for. It needs the lock.
+// authorize returns a Forbidden error if the client is restricted and none of its grants permits the request. The
+// caller must hold Server.mu.
 func (r *request) authorize() error {
 	c, a := r.client, r.access()
 	if c.account == "" || slices.ContainsFunc(c.grants, func(g Grant) bool { return g.Gives(a, r.name) }) {

@@ -36,7 +36,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: r}
 subjects: [{kind: ServiceAccount, name: a, namespace: ns}]
 `
 
-// A client that is restricted may do what its account is given, and is told that it may not do the rest.
+// A restricted client may do what RBAC grants to its ServiceAccount, and gets 403 Forbidden for everything else.
 func TestRestrict(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	ctx := requestContext(t)

@@ -21,10 +21,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// maxBody is how long what a client sends may be, in bytes (etcd's limit is 1.5 MiB).
+// maxBody is the maximum size of a request body, in bytes (etcd's limit is 1.5 MiB).
 const maxBody = 3 << 20
 
-// serveObject answers a request that is about one object: get and all writes.
+// serveObject serves a request for a single object: get, create, update, patch or delete.
 func (s *Server) serveObject(r *request) {
 	body, err := io.ReadAll(http.MaxBytesReader(r.w, r.http.Body, maxBody))
 	if err != nil {
@@ -52,7 +52,7 @@ func (s *Server) serveObject(r *request) {
 	writeJSON(r.w, code, r.withRequestedVersion(out))
 }
 
-// perform does what a request asks for. It needs the lock.
+// perform executes a request for a single object, and returns the object for the response. The caller must hold s.mu.
 func (s *Server) perform(r *request, body []byte) (runtime.Object, error) {
 	if r.kind == "" {
 		return s.handleEvent(r, body)
@@ -76,7 +76,7 @@ func (s *Server) perform(r *request, body []byte) (runtime.Object, error) {
 	return nil, r.notAllowed(r.verb)
 }
 
-// decode reads the object that a client sent, and checks that it is the one that the path names.
+// decode decodes the object in a request body, and checks that its kind, namespace and name match the URL path.
 func (r *request) decode(body []byte) (runtime.Object, error) {
 	o, gvk, err := decoder.Decode(body, new(r.version.WithKind(string(r.kind))), nil)
 	if err != nil {
@@ -108,7 +108,7 @@ func (s *Server) update(r *request, body []byte) (runtime.Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, _ := meta.Accessor(o) // decode has looked
+	m, _ := meta.Accessor(o) // decode has already checked this
 	if m.GetResourceVersion() == "" && (r.isCustomResource() || r.kind == kube.KindClusterNetworkPolicy) {
 		return nil, apierrors.NewInvalid(schema.GroupKind{Group: r.version.Group, Kind: string(r.kind)}, r.name,
 			field.ErrorList{
@@ -121,8 +121,8 @@ func (s *Server) update(r *request, body []byte) (runtime.Object, error) {
 	return s.cluster.Update(o)
 }
 
-// isCustomResource reports whether the resource is one of a CustomResourceDefinition: those are updated only by who
-// says which version.
+// isCustomResource reports whether the request is for one of Towtank's custom resources. An update of a custom resource
+// must specify a resourceVersion.
 func (r *request) isCustomResource() bool {
 	return r.version.Group == v1beta1.GroupName
 }
@@ -177,13 +177,15 @@ func (s *Server) delete(r *request, body []byte) (runtime.Object, error) {
 	return deletedStatus, nil
 }
 
-// deletedStatus is what is answered to who deletes.
+// deletedStatus is the response to a successful delete request.
 var deletedStatus = &metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusSuccess}
 
-// maxImmediateGraceSeconds is up to how many seconds of grace a Pod goes at once: its containers end when they are told to.
+// maxImmediateGraceSeconds is the longest grace period with which a deleted Pod disappears immediately. Its containers
+// are assumed to exit as soon as they are signalled.
 const maxImmediateGraceSeconds = 60
 
-// terminate has a Pod end that takes its time: it goes when that is over, or when it is deleted again with less.
+// terminate marks a Pod as terminating, and deletes it after the grace period. Another delete request with a shorter
+// grace period removes the Pod earlier.
 func (s *Server) terminate(namespace, name string, grace time.Duration) error {
 	o, err := s.cluster.Get(kube.KindPod, namespace, name)
 	if err != nil {
@@ -193,15 +195,15 @@ func (s *Server) terminate(namespace, name string, grace time.Duration) error {
 	time.AfterFunc(grace, func() {
 		s.Do(func(c *kube.Cluster) {
 			if o, err := c.Get(kube.KindPod, namespace, name); err == nil && o.(metav1.Object).GetUID() == uid {
-				_ = c.Delete(kube.KindPod, namespace, name) // it is there
+				_ = c.Delete(kube.KindPod, namespace, name) // cannot fail: the Pod exists
 			}
 		})
 	})
 	return s.cluster.SetPodTerminating(namespace, name, true)
 }
 
-// effectClass is what a request counts as, in the words of the simulator's effects; "" if it is none: what an agent
-// only does at its start, and leases.
+// effectClass returns the request's class in package effects, which selects the faults that apply to it. It returns ""
+// for requests that have no class, such as an agent's start-up requests and requests for Leases.
 func (r *request) effectClass() string {
 	switch {
 	case r.kind == "" && r.verb != "get":
@@ -216,7 +218,7 @@ func (r *request) effectClass() string {
 	return ""
 }
 
-// journalText is the request as the journal has it.
+// journalText describes the request for the client's journal.
 func (r *request) journalText() string {
 	t := r.access().String() + " " + r.name
 	if q := r.http.URL.RawQuery; q != "" {

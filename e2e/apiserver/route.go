@@ -15,17 +15,17 @@ import (
 	"towtank/sim/kube"
 )
 
-// Access is something that a client did, in the words of RBAC.
+// Access describes a client's request by the attributes that RBAC checks.
 type Access struct {
 	// Verb is get, list, watch, create, update, patch or delete.
 	Verb string
-	// Group and Resource are those of the API; Resource has its subresource: egresses/status.
+	// Group and Resource name the API resource. Resource includes the subresource, as in "egresses/status".
 	Group, Resource string
-	// Namespace is where; empty for cluster-scoped resources and for all namespaces.
+	// Namespace is empty for cluster-scoped resources, and for requests across all namespaces.
 	Namespace string
 }
 
-// String returns the access as kubectl auth can-i words it.
+// String formats the access in the style of kubectl auth can-i, for example "get pods in default".
 func (a Access) String() string {
 	r := a.Resource
 	if a.Group != "" {
@@ -50,7 +50,7 @@ type request struct {
 	w               http.ResponseWriter
 }
 
-// access is the request in the words of RBAC.
+// access returns the attributes of the request that RBAC checks.
 func (r *request) access() Access {
 	a := Access{Verb: r.verb, Group: r.version.Group, Resource: r.resource, Namespace: r.namespace}
 	if r.subresource != "" {
@@ -59,7 +59,7 @@ func (r *request) access() Access {
 	return a
 }
 
-// serve answers one request.
+// serve is the server's HTTP handler. It authenticates, parses, authorises and dispatches a request.
 func (s *Server) serve(w http.ResponseWriter, hr *http.Request) {
 	c := s.authenticate(hr)
 	if c == nil {
@@ -94,7 +94,8 @@ func (s *Server) serve(w http.ResponseWriter, hr *http.Request) {
 	}
 }
 
-// authenticate returns the client that a request is from, nil if its token is nobody's.
+// authenticate returns the client that owns the request's bearer token, or nil if the token is unknown. It also records
+// the connection as belonging to that client.
 func (s *Server) authenticate(hr *http.Request) *client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +107,7 @@ func (s *Server) authenticate(hr *http.Request) *client {
 	return c
 }
 
-// parseRequest reads method and path: /api/v1/… or /apis/GROUP/VERSION/…, then
+// parseRequest parses the method and URL path of hr. The path is /api/v1/ or /apis/GROUP/VERSION/, followed by
 // [namespaces/NAMESPACE/]RESOURCE[/NAME[/SUBRESOURCE]].
 func parseRequest(hr *http.Request) (*request, error) {
 	r := &request{http: hr}
@@ -141,7 +142,8 @@ func parseRequest(hr *http.Request) (*request, error) {
 	return r, r.setVerb(hr)
 }
 
-// resolveKind finds the kind of a request.
+// resolveKind sets r.kind from the resource name. It returns a NotFound error if the server does not serve the path.
+// extraSegments is the number of path segments after the subresource.
 func (r *request) resolveKind(extraSegments int) error {
 	gr := schema.GroupResource{Group: r.version.Group, Resource: r.resource}
 	isEvent := gr == eventResource && r.version.Version == "v1"
@@ -149,7 +151,7 @@ func (r *request) resolveKind(extraSegments int) error {
 	r.kind = kind
 	switch {
 	case isEvent && r.subresource == "":
-		r.kind = "" // see Server.event
+		r.kind = "" // see Server.handleEvent
 	case !ok || !isServed(kind, r.version) || extraSegments > 0:
 		return noSuchPath(r.http)
 	case r.subresource != "" && (r.subresource != "status" || !kind.HasStatus()):
@@ -169,7 +171,8 @@ func noSuchPath(hr *http.Request) error {
 	}}
 }
 
-// setVerb finds the verb of RBAC for a method.
+// setVerb sets r.verb to the RBAC verb for the HTTP method of hr. It returns an error if the method is not supported
+// for the path.
 func (r *request) setVerb(hr *http.Request) error {
 	collection := r.name == ""
 	watch := hr.URL.Query().Get("watch")
@@ -198,7 +201,7 @@ func (r *request) notAllowed(verb string) error {
 	return apierrors.NewMethodNotSupported(schema.GroupResource{Group: r.version.Group, Resource: r.resource}, verb)
 }
 
-// Accesses returns what a client did so far, each once, in no order.
+// Accesses returns the distinct accesses that a client has attempted so far, in no particular order.
 func (s *Server) Accesses(client string) []Access {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,7 +212,7 @@ func (s *Server) Accesses(client string) []Access {
 	return out
 }
 
-// statusOf makes an error one of the API.
+// statusOf converts err to a Kubernetes API Status. An error that has no Status becomes an internal error.
 func statusOf(err error) metav1.Status {
 	var invalid *kube.InvalidError
 	var api apierrors.APIStatus
@@ -224,7 +227,7 @@ func statusOf(err error) metav1.Status {
 	return apierrors.NewInternalError(err).Status()
 }
 
-// writeError answers with an error.
+// writeError writes err as a Status response.
 func writeError(w http.ResponseWriter, err error) {
 	st := statusOf(err)
 	st.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
@@ -236,7 +239,7 @@ func writeError(w http.ResponseWriter, err error) {
 	writeJSON(w, int(st.Code), data)
 }
 
-// writeJSON writes JSON.
+// writeJSON writes a response with the given HTTP status code and JSON body. Code 0 becomes 500.
 func writeJSON(w http.ResponseWriter, code int, data []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	if code == 0 {

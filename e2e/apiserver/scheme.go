@@ -17,7 +17,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// wireScheme has what may come and go over the wire.
+// wireScheme registers all types that the server can decode and encode.
 var wireScheme = func() *runtime.Scheme {
 	s := runtime.NewScheme()
 	utilruntime.Must(scheme.AddToScheme(s))
@@ -28,15 +28,17 @@ var wireScheme = func() *runtime.Scheme {
 	return s
 }()
 
-// policyV1alpha2 is the second version in which ClusterNetworkPolicies are served. Both have one schema.
+// policyV1alpha2 is the older API version in which ClusterNetworkPolicies are also served. It has the same schema as
+// v1beta1.
 var policyV1alpha2 = schema.GroupVersion{Group: policyv1beta1.GroupName, Version: "v1alpha2"}
 
-// isServed reports whether a kind is served in a version.
+// isServed reports whether the server serves kind k in the API version gv.
 func isServed(k kube.Kind, gv schema.GroupVersion) bool {
 	return k.APIVersion() == gv.String() || (k == kube.KindClusterNetworkPolicy && gv == policyV1alpha2)
 }
 
-// withRequestedVersion returns JSON with one object in the version that was asked for. apiVersion precedes all that a user wrote.
+// withRequestedVersion rewrites the apiVersion of the JSON object in data if the client requested policyV1alpha2.
+// Replacing the first match is safe, because apiVersion precedes all user-supplied fields.
 func (r *request) withRequestedVersion(data []byte) []byte {
 	if r.version != policyV1alpha2 {
 		return data
@@ -45,11 +47,11 @@ func (r *request) withRequestedVersion(data []byte) []byte {
 		[]byte(`"apiVersion":"`+r.version.String()), 1)
 }
 
-// decoder reads what clients send: JSON, YAML, and the protobuf that client-go prefers.
+// decoder decodes request bodies in JSON, YAML or protobuf, which client-go prefers.
 var decoder = serializer.NewCodecFactory(wireScheme).UniversalDeserializer()
 
-// withTypeMeta returns a copy of an object that says its kind and version, as it goes over the wire. The stored
-// ones do not.
+// withTypeMeta returns o with its kind and apiVersion set, which stored objects lack. It copies o if it has to set
+// them.
 func withTypeMeta(o runtime.Object) (runtime.Object, error) {
 	if gvk := o.GetObjectKind().GroupVersionKind(); !gvk.Empty() {
 		return o, nil

@@ -24,9 +24,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Config says what a server serves. The zero value of a field is its default.
+// Config configures a Server. The zero value of a field selects its default.
 type Config struct {
-	// IPv4 and IPv6 are the families of the cluster; neither: IPv4.
+	// IPv4 and IPv6 enable the cluster's IP families. If neither is set, the cluster uses IPv4.
 	IPv4, IPv6 bool
 	// ServiceCIDRs are the networks of cluster IPs, as in kube.Config.
 	ServiceCIDRs []netip.Prefix
@@ -34,17 +34,18 @@ type Config struct {
 	NodePorts [2]uint16
 	// Now is the clock; nil: time.Now.
 	Now func() time.Time
-	// History is how many writes of each kind a watch can go back to, at least 1; default 1,000. A watch from
-	// before that is answered with 410 Gone.
+	// History is the minimum number of writes of each kind that are kept for resuming watches. The default is 1,000. A
+	// watch from a version that is no longer kept gets 410 Gone.
 	History int
-	// Bookmark is how often a watch that asked for them gets a bookmark; default one minute.
+	// Bookmark is the interval between bookmarks, for watches that allow them. The default is one minute.
 	Bookmark time.Duration
-	// NoStreamedLists has the server know nothing of sendInitialEvents, as one without that feature (KEP-3157).
+	// NoStreamedLists makes the server reject sendInitialEvents, like a server without the WatchList feature
+	// (KEP-3157).
 	NoStreamedLists bool
-	// Unanswered is how long a request that a fault leaves without an answer hangs before it is told so
-	// (504 Timeout); default 2 s, as in the simulator.
+	// Unanswered is how long a request hangs before it gets 504 Timeout, under a fault of mode timeout or lost-reply.
+	// The default is 2 s, as in the simulator.
 	Unanswered time.Duration
-	// Kill, if set, ends a client's process: faults of the modes die and die-after call it before they cut the
+	// Kill, if set, stops a client's process. Faults of the modes die and die-after call it before they abort the
 	// connection.
 	Kill func(client string)
 }
@@ -67,7 +68,8 @@ func (c *Config) defaults() {
 	}
 }
 
-// Server is an API server. Its methods may be called from any goroutine, but for what runs inside Do.
+// Server is a Kubernetes API server backed by a kube.Cluster. Its methods may be called from any goroutine, but not
+// from the function passed to Do.
 type Server struct {
 	cfg  Config
 	http http.Server
@@ -84,19 +86,19 @@ type Server struct {
 	events    eventStore
 }
 
-// client is somebody who makes requests.
+// client is the server's state for one named API client, such as the agent of a node.
 type client struct {
 	name, token  string
 	gates        map[kube.Kind]*gate
-	unreachable  bool // the server cannot be reached
+	unreachable  bool // see Server.SetReachable
 	conns        map[net.Conn]bool
 	faults       effects.Faults
-	hungRequests int // requests that a fault keeps waiting
+	hungRequests int // number of requests that a fault is blocking
 	journal      []effects.Entry
-	journalMark  int // entries before the last Mark
+	journalMark  int // length of journal at the last Mark
 	views        map[kube.Kind]*view
 	accesses     map[Access]bool
-	account      string // a ServiceAccount; empty: the client may do everything
+	account      string // the ServiceAccount set by Restrict; if empty, the client may do everything
 	grants       []Grant
 }
 
@@ -131,32 +133,35 @@ func New(cfg Config) (*Server, error) {
 			return context.WithValue(ctx, connKey{},
 				c)
 		},
-		ErrorLog: log.New(io.Discard, "", 0), // of clients that were killed in the middle of a handshake
+		ErrorLog: log.New(io.Discard, "", 0), // hides errors from clients killed during a TLS handshake
 	}
 	return s, nil
 }
 
-// Do runs f alone with the cluster: as kubectl, the kubelets and the controllers of a scenario do. What it
-// writes is on the watches when Do returns. f must neither keep the cluster nor call the Server.
+// Do calls f with exclusive access to the cluster. A scenario uses it to act as kubectl, the kubelets and the
+// controllers. Writes by f are available to watches when Do returns. f must neither keep the cluster nor call the
+// Server.
 func (s *Server) Do(f func(c *kube.Cluster)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f(s.cluster)
 }
 
-// observe sees every write, under the lock.
+// observe adds a write to the history of its kind, and wakes the watches. The cluster calls it for every write, with
+// s.mu held.
 func (s *Server) observe(e kube.Event) {
 	s.histories[e.Kind].add(e)
 	s.wakeWaiters()
 }
 
-// wakeWaiters has every watch and every request that waits look again. It needs the lock.
+// wakeWaiters wakes all watches and blocked requests, so that they check their conditions again. The caller must hold
+// s.mu.
 func (s *Server) wakeWaiters() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// Serve answers on a listener, by TLS, until Close; it returns nil then.
+// Serve serves HTTPS on l until Close is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
 	if err := s.http.ServeTLS(l, "", ""); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("API server on %s: %w", l.Addr(), err)
@@ -164,14 +169,14 @@ func (s *Server) Serve(l net.Listener) error {
 	return nil
 }
 
-// Close ends the server and cuts every connection.
+// Close stops the server and closes all connections.
 func (s *Server) Close() error {
 	s.once.Do(func() { close(s.done) })
 	return s.http.Close()
 }
 
-// Disconnect breaks every connection of a client, without a word, as a restart of the server does. What was
-// sent stays sent; the client may come back at once.
+// Disconnect abruptly closes all connections of a client, as a restart of the server would. The client may reconnect
+// immediately.
 func (s *Server) Disconnect(client string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,7 +212,7 @@ func (s *Server) Restore() error {
 	return nil
 }
 
-// connKey is where a request's context has its connection.
+// connKey is the context key under which a request's net.Conn is stored.
 type connKey struct{}
 
 // connState forgets connections that are gone.
@@ -222,7 +227,8 @@ func (s *Server) connState(conn net.Conn, state http.ConnState) {
 	}
 }
 
-// client returns a client by name, and makes it known if it is not. It needs the lock.
+// client returns the client with the given name, and registers it with a new token if it is unknown. The caller must
+// hold s.mu.
 func (s *Server) client(name string) *client {
 	c := s.clients[name]
 	if c == nil {
@@ -240,8 +246,8 @@ func newToken() string {
 	return hex.EncodeToString(b)
 }
 
-// RESTConfig returns how a client of a name (a node's, sim.ControllerName, any other) reaches the server at
-// a URL: https://HOST:PORT.
+// RESTConfig returns a client-go configuration that connects to the server at url (https://HOST:PORT) as the named
+// client. The name can be a node's name, sim.ControllerName or any other string.
 func (s *Server) RESTConfig(client, url string) *rest.Config {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -251,7 +257,8 @@ func (s *Server) RESTConfig(client, url string) *rest.Config {
 	}
 }
 
-// WriteKubeconfig writes a kubeconfig file of a client, for programs: --kubeconfig PATH.
+// WriteKubeconfig writes a kubeconfig file to path, with which a program connects to the server at url as the named
+// client.
 func (s *Server) WriteKubeconfig(path, client, url string) error {
 	s.mu.Lock()
 	token := s.client(client).token

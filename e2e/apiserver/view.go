@@ -10,19 +10,21 @@ import (
 	"towtank/sim/kube"
 )
 
-// view is what a client watches of a kind, and how far it was told.
+// view records which objects of one kind a client lists or watches, and how much the server has delivered to it.
 type view struct {
 	selection kube.Selection
 	watched   bool
 	delivered uint64 // everything up to this version was sent
 	mustList  bool   // the server was restored since the client's last list
-	// wanted is what Wanted returns as long as nothing of the kind is written after version.
+	// wanted caches the result of summarize. It is current while wantedValid is set and the history's version is still
+	// wantedAt.
 	wanted      shell.Known
 	wantedAt    uint64
 	wantedValid bool
 }
 
-// view returns the view of a client of a kind. An agent has two of Pods: those of its node, and all. It needs the lock.
+// view returns the client's view of kind k, and creates it if needed. An agent has two views of Pods: the Pods of its
+// node, which have a field selector, and all Pods, stored under KindPeerPod. The caller must hold Server.mu.
 func (c *client) view(k kube.Kind, sel kube.Selection) *view {
 	if k == kube.KindPod && (sel.Fields == nil || sel.Fields.Empty()) {
 		k = boundary.KindPeerPod
@@ -35,7 +37,8 @@ func (c *client) view(k kube.Kind, sel kube.Selection) *view {
 	return v
 }
 
-// viewName returns what a view is called. For a client with one view of Pods, that is Pod.
+// viewName returns the kind under which a view is reported to callers. If the client has no view of node-local Pods,
+// its view of all Pods is reported as Pod instead of PeerPod.
 func (c *client) viewName(view kube.Kind) kube.Kind {
 	if c.views[kube.KindPod] == nil {
 		return kindOfView(view)
@@ -63,7 +66,8 @@ func (v *view) recordWatch(sel kube.Selection) {
 	v.wantedValid = false
 }
 
-// summarize counts what the selection takes of a kind; callers ask often, and little is written between.
+// summarize returns the number and the highest resourceVersion of the objects in h that the view selects. The result is
+// cached, because callers poll often and writes are rare.
 func (v *view) summarize(h *history) shell.Known {
 	if v.wantedValid && v.wantedAt == h.version {
 		return v.wanted
@@ -80,8 +84,8 @@ func (v *view) summarize(h *history) shell.Known {
 	return v.wanted
 }
 
-// Wanted returns, for each kind that a client watches, what it knows once it was told everything that its
-// selectors take.
+// Wanted returns, for each kind that a client watches, the number and the highest resourceVersion of the objects that
+// its selectors match. A client that is up to date reports the same values.
 func (s *Server) Wanted(client string) map[string]shell.Known {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,8 +99,8 @@ func (s *Server) Wanted(client string) map[string]shell.Known {
 	return out
 }
 
-// Delivered returns, for each kind that a client watches, the resource version up to which its watch was
-// sent everything.
+// Delivered returns, for each kind that a client has listed or watched, the resourceVersion up to which the server has
+// sent it all changes.
 func (s *Server) Delivered(client string) map[kube.Kind]uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -108,11 +112,11 @@ func (s *Server) Delivered(client string) map[kube.Kind]uint64 {
 	return out
 }
 
-// Behind returns what a client has not applied yet of what was written, one line for each kind, sorted: nil
-// if it has applied everything. applied is what the
-// client says of itself (an agent: shell.Report.Kinds). Kinds
-// whose watches are held or closed do not count, and none does while the client is cut off: what it cannot
-// hear it need not know.
+// Behind describes the kinds for which a client has not yet applied all writes, in one sorted line per kind. It returns
+// nil if the client is up to date. applied is the client's own report (for an agent, shell.Report.Kinds).
+//
+// Behind ignores writes that the client cannot receive: it skips kinds whose watches are held or closed, and returns
+// nil while the client is unreachable.
 func (s *Server) Behind(client string, applied map[string]shell.Known) []string {
 	if !s.Reachable(client) {
 		return nil
@@ -123,7 +127,7 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 	for _, k := range slices.Sorted(maps.Keys(wanted)) {
 		got, reported := applied[k]
 		if k == boundary.KindPeerPod && !reported {
-			continue // it has ended that watch
+			continue // the agent has stopped watching all Pods
 		}
 		switch g := s.gateOf(client, kindOfView(kube.Kind(k))); {
 		case g.held || g.closed:
@@ -139,7 +143,8 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 	return out
 }
 
-// mustList reports whether a client has yet to list a kind again. The kind is as client.named returns it.
+// mustList reports whether a client still has to list kind k again after a Restore. k is a name returned by
+// client.viewName.
 func (s *Server) mustList(client string, k kube.Kind) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +157,7 @@ func (s *Server) mustList(client string, k kube.Kind) bool {
 	return false
 }
 
-// gateOf returns a copy.
+// gateOf returns a copy of a client's gate for kind k.
 func (s *Server) gateOf(client string, k kube.Kind) gate {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -23,10 +23,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// defaultWatchTimeout is how long a watch lasts that does not say, as at kube-apiserver (--min-request-timeout).
+// defaultWatchTimeout is the duration of a watch without timeoutSeconds, as in kube-apiserver (--min-request-timeout).
 const defaultWatchTimeout = 30 * time.Minute
 
-// query is what a list or watch asks for.
+// query holds the parsed URL parameters of a list or watch request.
 type query struct {
 	selection kube.Selection
 	version   uint64 // 0: any
@@ -68,7 +68,7 @@ func (r *request) query() (query, error) {
 	return q, nil
 }
 
-// setInitial reads sendInitialEvents, which has conditions (KEP-3157).
+// setInitial parses the sendInitialEvents parameter, and checks that the parameters it requires are set (KEP-3157).
 func (q *query) setInitial(v url.Values) error {
 	q.initial = v.Get("sendInitialEvents") == "true"
 	if q.initial && (v.Get("resourceVersionMatch") != string(metav1.ResourceVersionMatchNotOlderThan) || !q.bookmarks) {
@@ -78,8 +78,8 @@ func (q *query) setInitial(v url.Values) error {
 	return nil
 }
 
-// list answers with all objects that a query selects. A list waits while the watches of its kind are held or
-// closed: it would tell what they must not. If they lag it is what there was when that began.
+// list serves a list request. It waits while the client's watches of the kind are held or closed, because the list
+// would reveal the withheld writes. If the watches lag, it returns the objects as they were when the lag began.
 func (s *Server) list(r *request) {
 	q, err := r.query()
 	if err != nil {
@@ -94,7 +94,7 @@ func (s *Server) list(r *request) {
 	var version uint64
 	ok := s.await(r, func() bool {
 		h, visibleVersion := s.visibleHistory(r)
-		// As in the simulator each object is one, and the end another one.
+		// As in the simulator, each object counts as one event, and the end of the list as one more.
 		n, g := len(h.objectsByKey)+1, r.client.gate(r.kind)
 		if r.client.unreachable || g.allowed(n) < n {
 			return false
@@ -133,7 +133,7 @@ func (s *Server) list(r *request) {
 	writeJSON(r.w, http.StatusOK, jsonOf(out))
 }
 
-// checkVersion returns an error if a list cannot be of the version that it is to have.
+// checkVersion returns an error if a list at version does not satisfy the resourceVersion that q requests.
 func (q query) checkVersion(version uint64) error {
 	switch {
 	case q.version > version:
@@ -150,7 +150,7 @@ func (q query) checkVersion(version uint64) error {
 	return nil
 }
 
-// selected returns the objects that a selection takes, sorted by namespace and name.
+// selected returns the current objects that match sel, sorted by namespace and name.
 func (h *history) selected(sel kube.Selection) []*cachedObject {
 	var out []*cachedObject
 	for _, k := range slices.Sorted(maps.Keys(h.objectsByKey)) {
@@ -166,7 +166,8 @@ func selects(sel kube.Selection, o runtime.Object) bool {
 	return err == nil && sel.Takes(m)
 }
 
-// await waits until ready returns true, which it calls with the lock; false if the client is gone first.
+// await blocks until ready returns true. It calls ready with s.mu held, at first and after every change. It returns
+// false if the request is cancelled or the server closes first.
 func (s *Server) await(r *request, ready func() bool) bool {
 	for {
 		s.mu.Lock()
@@ -186,22 +187,23 @@ func (s *Server) await(r *request, ready func() bool) bool {
 	}
 }
 
-// watcher is one watch: a place in the history of its kind.
+// watcher is the state of one open watch, mainly its position in the history of its kind.
 type watcher struct {
 	r         *request
 	q         query
 	position  uint64 // everything up to this version was delivered
-	gateEpoch int    // of the gate when it began
-	// initial are the objects that are still to be sent as they were at the start; begun is set once they were
-	// looked up.
+	gateEpoch int    // gate.epoch when the watch started
+	// initial holds the objects that existed at the start of the watch and have yet to be sent. initialLoaded is set
+	// once initial has been filled.
 	initial       []*cachedObject
 	initialLoaded bool
-	initialDone   bool           // the end of the initial objects was told, if it was to be told
-	emptyObject   runtime.Object // of its kind, empty
+	initialDone   bool           // all initial events were sent, or the watch needs none
+	emptyObject   runtime.Object // an empty object of the watched kind
 	enc           encoding
 }
 
-// watch answers with what changes, one event after the other, until its time is over.
+// watch serves a watch request. It streams events until the watch times out, is closed or expires, or the client
+// disconnects.
 func (s *Server) watch(r *request) {
 	q, err := r.query()
 	if err == nil && r.kind == "" {
@@ -266,7 +268,8 @@ func (s *Server) watch(r *request) {
 	}
 }
 
-// startWatch waits until the watch may begin, and answers with an error if it cannot.
+// startWatch waits until the client's faults allow the watch to start, and reports whether it has started. If the
+// requested resourceVersion is too old or too new, it writes an error response.
 func (s *Server) startWatch(wt *watcher) bool {
 	r := wt.r
 	var err error
@@ -302,11 +305,11 @@ func expiredError(version uint64) error {
 	return apierrors.NewResourceExpired(fmt.Sprintf("too old resource version: %d", version))
 }
 
-// maxEventsPerBatch bounds how much is taken from a history at once.
+// maxEventsPerBatch limits how many writes or initial objects a watch processes while it holds the lock.
 const maxEventsPerBatch = 500
 
-// nextEvents returns the next lines of a watch, the channel that is closed when there may be more, and whether the
-// watch is over.
+// nextEvents returns the next encoded events of a watch, a channel that is closed when there may be more, and whether
+// the watch has ended.
 func (s *Server) nextEvents(wt *watcher) (events [][]byte, changed <-chan struct{}, over bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -320,7 +323,7 @@ func (s *Server) nextEvents(wt *watcher) (events [][]byte, changed <-chan struct
 	}
 	events = s.nextInitialEvents(wt, g)
 	if len(wt.initial) > 0 && g.allowed(1) > 0 {
-		return events, closedChannel, false // there are more, also if it selects none of these
+		return events, closedChannel, false // more objects remain, even if this batch selected none
 	} else if len(events) > 0 || !wt.initialDone {
 		return events, s.changed, false
 	}
@@ -340,7 +343,7 @@ func (s *Server) nextEvents(wt *watcher) (events [][]byte, changed <-chan struct
 	v := r.client.view(r.kind, wt.q.selection)
 	v.delivered = max(v.delivered, wt.position)
 	if n > 0 && len(events) == 0 {
-		return nil, closedChannel, false // nothing that it selects, but there may be more
+		return nil, closedChannel, false // no write in this batch is selected, but more may follow
 	}
 	return events, s.changed, false
 }
@@ -351,7 +354,9 @@ var closedChannel = func() chan struct{} {
 	return c
 }()
 
-// nextInitialEvents returns the next of the objects that there were at the start, for a watch that begins with them.
+// nextInitialEvents returns the next batch of ADDED events for the objects that existed when the watch started. With
+// sendInitialEvents, the last batch ends with a bookmark. It returns nil if the watch resumes from a resourceVersion,
+// or has sent all initial events.
 func (s *Server) nextInitialEvents(wt *watcher, g *gate) [][]byte {
 	if wt.initialDone {
 		return nil
@@ -391,7 +396,8 @@ func (s *Server) nextInitialEvents(wt *watcher, g *gate) [][]byte {
 	return events
 }
 
-// watchEvent is a write as a watch with a selection sees it: what is no longer selected is gone.
+// watchEvent returns the encoded event that a watch with the selection sel receives for this write, or false if it
+// receives none. An object that starts or stops matching sel appears as ADDED or DELETED.
 func (r record) watchEvent(sel kube.Selection, enc encoding) ([]byte, bool) {
 	was := r.old != nil && selects(sel, r.old.object)
 	is := r.event.Type != kube.Deleted && selects(sel, r.event.Object)
@@ -407,7 +413,8 @@ func (r record) watchEvent(sel kube.Selection, enc encoding) ([]byte, bool) {
 	return enc.objectEvent(typ, r.new), true
 }
 
-// bookmark returns a bookmark for a watch that asked for them and has everything up to now.
+// bookmark advances a watch to the cluster's current resourceVersion, and returns a BOOKMARK event. It returns false
+// unless the watch allows bookmarks, has no fault, and has delivered all writes.
 func (s *Server) bookmark(wt *watcher) ([]byte, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -420,10 +427,11 @@ func (s *Server) bookmark(wt *watcher) ([]byte, bool) {
 	return bookmarkEvent(wt, false), true
 }
 
-// bookmarkEvent is a bookmark of the place of a watch: an object of its kind with nothing but a version.
+// bookmarkEvent returns a BOOKMARK event for the watch's position. If endOfInitial is set, the event has the annotation
+// that marks the end of the initial events.
 func bookmarkEvent(wt *watcher, endOfInitial bool) []byte {
 	o := wt.emptyObject.DeepCopyObject()
-	m := o.(metav1.Object) // every kind is one
+	m := o.(metav1.Object) // every kind implements it
 	m.SetResourceVersion(strconv.FormatUint(wt.position, 10))
 	if endOfInitial {
 		m.SetAnnotations(map[string]string{metav1.InitialEventsAnnotationKey: "true"})

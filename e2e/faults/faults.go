@@ -1,11 +1,13 @@
-// Package faults has the effects of a real agent on its node fail as a scenario says: a bundle is refused, an
-// answer gets lost, the agent dies between two stages. It sits between the agent's loop and its node, and asks the
-// API server of the scenario (e2e/apiserver) before each effect what happens to it. So faults are counted in one
-// place, with those of the API, and outlive the agent that they kill.
+// Package faults injects a scenario's faults into a real agent's effects, which are its writes to the node. For
+// example, a bundle is refused, a reply is lost, or the agent dies between two stages. Start reading at Injector.Wrap.
+//
+// The Injector sits between the agent's loop and the node. Before each effect, it asks the scenario's API server
+// (e2e/apiserver) which fault applies. Faults are therefore counted in one place, together with API faults, and outlive
+// an agent that they kill.
 //
 //	agent.Loop ──▶ journal ──▶ Wrap ──▶ Open vSwitch, kernel, addresses
-//	                            │ POST /towtank/effects/CLASS: refuse, timeout, lost-reply, late, die, die-after, or nothing
-//	                            ▼
+//	                            │ POST /towtank/effects/CLASS returns the fault mode, if any:
+//	                            ▼ refuse, timeout, lost-reply, late, die or die-after
 //	                     e2e/apiserver
 package faults
 
@@ -32,26 +34,29 @@ var (
 	errTimeout = errors.New("no answer")
 )
 
-// replyTimeout is when a lost answer is given up, as in the simulator; latePollInterval is how often it is asked whether
-// late ports may come now.
+// replyTimeout is how long the agent waits before a lost reply becomes a timeout, as in the simulator. It also limits
+// requests to the server. latePollInterval is how often the Injector asks the server whether held port events may be
+// delivered.
 const (
 	replyTimeout     = 2 * time.Second
 	latePollInterval = 100 * time.Millisecond
 )
 
-// Injector asks the server, and does to effects what it says.
+// Injector asks the scenario's API server which fault applies to each effect of an agent, and applies that fault.
 type Injector struct {
 	url      string
 	client   *http.Client
 	log      klog.Logger
-	loop     *shell.Queue // the loop's
-	requests *shell.Queue // keeps the order of effects
+	loop     *shell.Queue // the queue of the agent's loop
+	requests *shell.Queue // sends the requests one at a time, which keeps effects in order
 	handle   func(any)
-	// heldEventsByPort are the ports that are held back, with what was heard of them.
+	// heldEventsByPort has an entry for each port that a fault of mode late delays, with the events received for the
+	// port so far.
 	heldEventsByPort map[string][]datapath.PortEvent
 }
 
-// New returns an injector that asks the server which config leads to, as the client that it names.
+// New returns an Injector that connects to the scenario's API server with config. It applies the faults of the client
+// whose token config has.
 func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
@@ -62,6 +67,9 @@ func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 		heldEventsByPort: map[string][]datapath.PortEvent{}}, nil
 }
 
+// Wrap returns s with fault injection added to its Switch, Host and IPAM, and an event handler to use in place of
+// handle, which holds back the events of delayed ports. q is the queue of the agent's loop. Fault injection runs until
+// ctx ends.
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
 	i.loop = q
 	i.handle = handle
@@ -70,7 +78,8 @@ func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, hand
 	return s, i.handleEvent
 }
 
-// request asks the server; into is what it answers. Whoever cannot ask has no faults.
+// request sends a request to the server, and decodes the JSON response into into. Errors are only logged, so an agent
+// that cannot reach the server runs its effects without faults.
 func (i *Injector) request(method, path string, into any) {
 	req, err := http.NewRequest(method, i.url+path, nil)
 	if err != nil {
@@ -92,8 +101,12 @@ func (i *Injector) request(method, path string, into any) {
 	}
 }
 
-// runEffect has an effect happen, as far as the faults let it. perform does it, and calls then with what hands the
-// answer to the loop; refuse makes the answer of one that was not done, or of which nothing is known.
+// runEffect asks the server which fault applies to an effect of the given class, and then runs the effect on the loop
+// accordingly.
+//
+// perform executes the effect. When the result arrives, it must call then with a function that delivers the result, so
+// that a fault can drop the reply. late tells perform to delay port events. refuse delivers an error in place of the
+// result: unknown is true for a timeout, where the agent cannot know whether the effect happened.
 func (i *Injector) runEffect(class datapath.Class, perform func(then func(answer func()), late bool),
 	refuse func(err error, unknown bool)) {
 	lost := func() {
@@ -110,7 +123,7 @@ func (i *Injector) runEffect(class datapath.Class, perform func(then func(answer
 				lost()
 			case "lost-reply":
 				perform(func(func()) { lost() }, false)
-			case "die": // the server ends this process
+			case "die": // the server kills this process
 			case "die-after":
 				perform(func(func()) { go i.request(http.MethodPost, "die", &struct{}{}) }, false)
 			default:
@@ -120,7 +133,7 @@ func (i *Injector) runEffect(class datapath.Class, perform func(then func(answer
 	})
 }
 
-// handleEvent hands an event to the loop, unless it is of a port that is held back.
+// handleEvent passes ev to the loop, or buffers it if it is an event of a delayed port.
 func (i *Injector) handleEvent(ev any) {
 	if p, ok := ev.(datapath.PortEvent); ok {
 		if _, held := i.heldEventsByPort[p.Name]; held {
@@ -131,7 +144,8 @@ func (i *Injector) handleEvent(ev any) {
 	i.handle(ev)
 }
 
-// holdPorts holds ports back until the server says that they may come.
+// holdPorts starts to buffer the events of the ports that ops add or update, until the server reports that the fault
+// has ended.
 func (i *Injector) holdPorts(ops []datapath.Op) {
 	first := len(i.heldEventsByPort) == 0
 	for _, op := range ops {
@@ -144,6 +158,7 @@ func (i *Injector) holdPorts(ops []datapath.Op) {
 	}
 }
 
+// pollForRelease polls the server until the fault of mode late has ended, and then delivers the buffered port events.
 func (i *Injector) pollForRelease() {
 	time.AfterFunc(latePollInterval, func() {
 		answer := struct{ Late bool }{Late: true}
@@ -171,14 +186,14 @@ func failedOutcome(unknown bool) datapath.Outcome {
 	return datapath.Refused
 }
 
-// runErrorEffect is an effect whose answer is an error or nothing.
+// runErrorEffect is runEffect for a call whose only result is an error.
 func (i *Injector) runErrorEffect(class datapath.Class, call func(done func(error)), done func(error)) {
 	i.runEffect(class, func(then func(func()), _ bool) {
 		call(func(err error) { then(func() { done(err) }) })
 	}, func(err error, _ bool) { done(err) })
 }
 
-// dumpConntrack is a dump of conntrack.
+// dumpConntrack is runEffect for a conntrack dump.
 func (i *Injector) dumpConntrack(dump func(done func([]datapath.ConntrackEntry, error)),
 	done func([]datapath.ConntrackEntry, error)) {
 	i.runEffect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {
@@ -217,8 +232,8 @@ type faultyHost struct {
 	i *Injector
 }
 
-// Apply writes objects of a stage. As in the simulator each class of a stage is an effect of its own, and what comes
-// after one without an answer is not tried.
+// Apply applies the ops of a stage. As in the simulator, each class of ops is a separate effect. If the outcome of an
+// effect is unknown, the remaining ops are skipped.
 func (h faultyHost) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	h.applyRemaining(stage, ops, nil, done)
 }

@@ -24,7 +24,7 @@ import (
 	"towtank/sim/effects"
 )
 
-// fakeNode notes what is done to it, and answers at once.
+// fakeNode records the calls that it receives, and replies immediately.
 type fakeNode struct {
 	datapath.Switch
 	datapath.Host
@@ -46,7 +46,7 @@ func (n *fakeNode) recorded() []string {
 	return slices.Clone(n.calls)
 }
 
-// Apply is that of both seams.
+// Apply implements both Switch.Apply and Host.Apply.
 func (n *fakeNode) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	n.record(string(datapath.ClassOf(ops[0].Kind())))
 	n.post(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
@@ -59,7 +59,7 @@ func (n *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) {
 
 func (n *fakeNode) Add(boundary.Attachment, func([]netip.Prefix, error)) { n.record("ipam") }
 
-// fakeSwitch and fakeHost are the node as one seam each.
+// fakeSwitch and fakeHost adapt a fakeNode to datapath.Switch and datapath.Host.
 type fakeSwitch struct{ *fakeNode }
 
 func (s fakeSwitch) Dump(func([]datapath.Object, error))                            {}
@@ -74,14 +74,14 @@ func (h fakeHost) DumpConntrack(func([]datapath.ConntrackEntry, error)) {}
 func (h fakeHost) Announce([]datapath.Announcement, func(error))        {}
 func (h fakeHost) Check(datapath.Object, func(error))                   {}
 
-// rig is a node behind an injector, and the server that it asks.
+// rig is a fakeNode behind an Injector, together with the API server that holds the faults.
 type rig struct {
 	api      *apiserver.Server
 	q        *shell.Queue
 	node     *fakeNode
 	seams    agent.Seams
 	handle   func(any)
-	received []any // the queue's
+	received []any // accessed only on q
 	killed   chan string
 }
 
@@ -103,7 +103,7 @@ func newRig(t *testing.T) *rig {
 	return r
 }
 
-// op makes an object.
+// op returns an operation that adds o.
 func op(o datapath.Object) datapath.Op { return datapath.Op{New: o} }
 
 var (
@@ -117,7 +117,8 @@ var (
 	}()
 )
 
-// apply has ops applied by a seam, and returns what came back; "" if nothing has within the time.
+// apply applies ops through the Switch or the Host, and returns their outcomes. It returns "" if there is no result
+// within limit.
 func (r *rig) apply(onSwitch bool, limit time.Duration, ops ...datapath.Op) string {
 	answered := make(chan []datapath.OpResult, 1)
 	r.q.Post(func() {
@@ -139,13 +140,13 @@ func (r *rig) apply(onSwitch bool, limit time.Duration, ops ...datapath.Op) stri
 	}
 }
 
-// Every mode does to an effect what it does in the simulator, and faults are counted as there.
+// Each fault mode behaves as in the simulator, and faults are counted in the same way.
 func TestModes(t *testing.T) {
 	r := newRig(t)
 	for _, c := range []struct {
 		fault  effects.Fault
-		first  string // what the first effect is answered
-		did    bool   // whether it was done
+		first  string // the outcome of the first effect
+		did    bool   // whether the effect reached the node
 		killed bool
 	}{
 		{effects.Fault{Effect: effects.Ports, Skip: 1}, "done", true, false},
@@ -183,8 +184,8 @@ func TestModes(t *testing.T) {
 	}
 }
 
-// Of a stage of the host each class is an effect of its own. A refused one leaves the others be; after one without
-// an answer the rest is not tried.
+// Each class of ops in a host stage is a separate effect. A refused effect does not stop the others, but after a
+// timeout the rest is skipped.
 func TestHostStage(t *testing.T) {
 	r := newRig(t)
 	link := op(host.Link{Name: "l1"})
@@ -201,7 +202,7 @@ func TestHostStage(t *testing.T) {
 	}
 }
 
-// A late port has no number until the fault is cleared.
+// The agent does not learn the number of a delayed port until the fault is cleared.
 func TestLate(t *testing.T) {
 	r := newRig(t)
 	r.api.AddFault("n1", effects.Fault{Effect: effects.Ports, Mode: effects.Late})
@@ -216,7 +217,7 @@ func TestLate(t *testing.T) {
 		r.handle(datapath.PortEvent{Name: "p1", OFPort: 5})
 		r.handle(datapath.PortEvent{Name: "p2", OFPort: 6})
 	})
-	time.Sleep(300 * time.Millisecond) // three times as long as it waits between its questions: nothing may come
+	time.Sleep(300 * time.Millisecond) // three poll intervals, in which the held event must not arrive
 	if n := received(); n != 1 {
 		t.Errorf("%d events were heard, want that of the other port", n)
 	}
@@ -224,7 +225,7 @@ func TestLate(t *testing.T) {
 	gomega.NewWithT(t).Eventually(received, "5s", "10ms").Should(gomega.Equal(2), "the port, after the fault was cleared")
 }
 
-// Effects stay in the order in which the loop had them, and whoever cannot ask goes on without faults.
+// Effects keep the order in which the loop issued them. An agent that cannot reach the server continues without faults.
 func TestOrder(t *testing.T) {
 	r := newRig(t)
 	r.api.SetReachable("n1", false)

@@ -15,12 +15,12 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// ErrNoAgent is wrapped if a cluster answers, and has no agent.
+// ErrNoAgent is wrapped by the error of Agents if the API server responds, but no Towtank agent is found.
 var ErrNoAgent = errors.New("no agent of Towtank runs")
 
-// Agents returns the Pod of the newest agent of each node that has one.
+// Agents returns the newest agent Pod of each node, by node name.
 //
-// Callers run an agent's image on the host network and believe what it says, and any tenant can copy labels, names and
+// Callers run an agent's image on the host network and trust its output, and any tenant can copy labels, names and
 // owner references. So a Pod counts only if it belongs to the agents' DaemonSet, in a namespace that an administrator
 // chose: kube-system, or else the namespace that the agents' ClusterRoleBinding names.
 func (c *Cluster) Agents(ctx context.Context) (map[string]*corev1.Pod, error) {
@@ -68,8 +68,8 @@ func (c *Cluster) agentsIn(ctx context.Context, namespace string) (map[string]*c
 	return byNode, nil
 }
 
-// isAgentOf reports whether a DaemonSet runs agents and controls a Pod. The DaemonSet controller adopts any Pod with
-// its labels, so the Pod must also have the agents' privileges already.
+// isAgentOf reports whether set is the agents' DaemonSet and controls p. The DaemonSet controller adopts any Pod with
+// matching labels, so p must also have the hostNetwork setting and ServiceAccount of the template.
 func isAgentOf(set *appsv1.DaemonSet, p *corev1.Pod) bool {
 	agents, _ := labels.Parse(AgentPods) // a constant
 	template := &set.Spec.Template
@@ -78,8 +78,9 @@ func isAgentOf(set *appsv1.DaemonSet, p *corev1.Pod) bool {
 		(template.Spec.ServiceAccountName == "" || p.Spec.ServiceAccountName == template.Spec.ServiceAccountName)
 }
 
-// claimsToBeAgent is for users who may not list DaemonSets, which the role for towtank trace does not allow. They rely
-// on the namespace alone.
+// claimsToBeAgent reports whether p uses the host network and names a DaemonSet as its controller. It replaces
+// isAgentOf for users who may not list DaemonSets, such as users with only the role for towtank trace. A Pod can fake
+// this, so these users rely on the namespace alone.
 func claimsToBeAgent(p *corev1.Pod) bool {
 	owner := metav1.GetControllerOf(p)
 	return owner != nil && owner.Kind == "DaemonSet" && p.Spec.HostNetwork

@@ -10,7 +10,8 @@ import (
 	"towtank/e2e/peer"
 )
 
-// Here starts a peer in this process, and returns the address of this machine that a node sees.
+// Here starts a peer in this process. It also returns the source address that this machine uses to reach the address
+// node.
 func (c *Cluster) Here(node netip.Addr) (*peer.Client, netip.Addr, error) {
 	to, err := net.Dial("udp", netip.AddrPortFrom(node, 9).String()) // sends nothing
 	if err != nil {

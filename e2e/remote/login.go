@@ -28,7 +28,7 @@ func login(config *rest.Config) error {
 	return response.Body.Close()
 }
 
-// noopTransport answers a request without sending it.
+// noopTransport is an http.RoundTripper that returns an empty response without sending the request.
 type noopTransport struct{}
 
 func (noopTransport) RoundTrip(*http.Request) (*http.Response, error) {

@@ -1,4 +1,5 @@
-// Package remote leads into a real cluster: by its API server, and by that to peers in its Pods (e2e/peer).
+// Package remote connects to a real Kubernetes cluster. It creates the API clients, finds Towtank's agents, and starts
+// test peers (e2e/peer) in Pods through exec. Start reading at Connect.
 package remote
 
 import (
@@ -29,15 +30,15 @@ import (
 	"towtank/e2e/peer"
 )
 
-// AgentPods selects the agents (deploy/agent.yaml).
+// AgentPods is the label selector for the agents' Pods (deploy/agent.yaml).
 const AgentPods = "app.kubernetes.io/name=towtank,app.kubernetes.io/component=agent"
 
-// Image is that of the agent of the first releases; the peer is in it.
+// Image is the agent image of the first releases, which also contains the peer.
 //
-// Deprecated: take the image of one of Agents.
+// Deprecated: use the image of a Pod returned by Cluster.Agents.
 const Image = "towtank:0.1"
 
-// Cluster is the way to a cluster.
+// Cluster holds the API clients for one Kubernetes cluster.
 type Cluster struct {
 	Config *rest.Config
 	Kube   kubernetes.Interface
@@ -47,10 +48,11 @@ type Cluster struct {
 	Metadata metadata.Interface
 }
 
-// Connect finds a cluster as kubectl does; kubeconfig names another file. Nothing is asked yet.
+// Connect creates clients for the cluster of the current context in the file kubeconfig. If kubeconfig is "", it finds
+// the file as kubectl does. It sends no request to the API server.
 func Connect(kubeconfig string) (*Cluster, error) { return ConnectTo(kubeconfig, "") }
 
-// ConnectTo is Connect to the cluster of a context; "" is the current one.
+// ConnectTo is like Connect, but uses the named kubeconfig context. "" selects the current context.
 func ConnectTo(kubeconfig, context string) (*Cluster, error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = kubeconfig
@@ -84,8 +86,9 @@ func ConnectTo(kubeconfig, context string) (*Cluster, error) {
 	return c, err
 }
 
-// Exec starts a command in the first container of a Pod, and returns its standard input and output. It ends with its
-// input, with this process, or with the Pod. What it says on its standard error is the error of reading.
+// Exec starts a command in the first container of a Pod, and returns its standard input and output. The command's input
+// ends when the caller closes it or this process exits, and the command also ends with the Pod. If the command wrote to
+// standard error, reading the output ends with that text as the error, instead of io.EOF.
 func (c *Cluster) Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error) {
 	options := &corev1.PodExecOptions{Command: command, Stdin: true, Stdout: true, Stderr: true}
 	req := c.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(namespace).Name(pod).SubResource("exec").
@@ -104,15 +107,15 @@ func (c *Cluster) Exec(namespace, pod string, command ...string) (io.WriteCloser
 			err = errors.New(text)
 		}
 		_ = out.CloseWithError(cmp.Or(err, io.EOF))
-		_ = toCommand.Close() // not the other end: client-go would print that it cannot read it
+		_ = toCommand.Close() // closing in instead would make client-go print a read error
 	}()
 	return toCommand, bufio.NewReader(fromCommand), nil
 }
 
-// peerScript tells the MTU of a Pod's link, and then is the peer.
+// peerScript prints the MTU of the Pod's eth0, or 0 if it is unknown, and then runs the peer.
 const peerScript = "cat /sys/class/net/eth0/mtu 2>/dev/null || echo 0; exec towtank-peer"
 
-// Peer starts the peer in a Pod, and returns the MTU of the Pod's link with it.
+// Peer starts towtank-peer in a Pod. It returns a client for the peer, and the MTU of the Pod's eth0 (0 if unknown).
 func (c *Cluster) Peer(namespace, pod string) (p *peer.Client, mtu int, err error) {
 	in, out, err := c.Exec(namespace, pod, "sh", "-c", peerScript)
 	if err != nil {
@@ -128,8 +131,8 @@ func (c *Cluster) Peer(namespace, pod string) (p *peer.Client, mtu int, err erro
 	return peer.NewClient(in, out), mtu, nil
 }
 
-// PodOn returns a Pod in which the peer can be started, on a node, also if nothing is scheduled there. It ends by itself
-// after that time, should nobody remove it.
+// PodOn returns the manifest of an idle Pod in which Peer can start a peer. The Pod is bound to node and tolerates all
+// taints, so it also runs on an unschedulable node. It exits after lifetime, in case it is never deleted.
 func PodOn(node, name, image string, lifetime time.Duration) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -148,10 +151,12 @@ func PodOn(node, name, image string, lifetime time.Duration) *corev1.Pod {
 	}
 }
 
-// Account is the ServiceAccount of these Pods: that of the Namespace itself comes a moment later.
+// Account is the ServiceAccount of the Pods from PodOn. NewNamespace creates it, because the default ServiceAccount of
+// a new Namespace appears only after a delay.
 const Account = "peers"
 
-// NewNamespace makes a Namespace for such Pods, which may use the network of their nodes.
+// NewNamespace creates a Namespace and the ServiceAccount Account for the Pods from PodOn. The Namespace allows
+// privileged Pods, so that they can use the host network.
 func (c *Cluster) NewNamespace(ctx context.Context, name string, labels map[string]string) error {
 	all := map[string]string{"pod-security.kubernetes.io/enforce": "privileged"}
 	maps.Copy(all, labels)

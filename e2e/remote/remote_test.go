@@ -8,7 +8,7 @@ import (
 	"towtank/e2e/remote"
 )
 
-// Who mistypes the file in KUBECONFIG is told its name.
+// If KUBECONFIG names a missing file, the error includes the file's name.
 func TestConnectNamesTheFileOfKUBECONFIG(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "nofile")
 	t.Setenv("KUBECONFIG", missing)

@@ -1,4 +1,4 @@
-// Package apitest has the API server of scenarios run in tests.
+// Package apitest runs the API server of package apiserver in Go tests. See Serve.
 package apitest
 
 import (
