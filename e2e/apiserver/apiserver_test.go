@@ -28,6 +28,9 @@ import (
 	"towtank/sim/kube"
 )
 
+const egressManifest = "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, " +
+	"spec: {appliedTo: {}, egressIP: 1.1.1.1}}"
+
 // testServer is a server that listens on loopback.
 type testServer struct {
 	*apiserver.Server
@@ -196,6 +199,11 @@ func TestCalls(t *testing.T) {
 		t.Errorf("get of what is gone: %v", err)
 	}
 
+	checkCustomResourceCalls(ctx, t, k, crd)
+}
+
+// checkCustomResourceCalls is the part of TestCalls for custom resources and their discovery.
+func checkCustomResourceCalls(ctx context.Context, t *testing.T, k kubernetes.Interface, crd clientset.Interface) {
 	e, err := crd.Egresses().Create(ctx,
 		&v1beta1.Egress{ObjectMeta: metav1.ObjectMeta{Name: "e"}, Spec: v1beta1.EgressSpec{EgressIP: "1.1.1.1"}},
 		metav1.CreateOptions{})
@@ -205,8 +213,8 @@ func TestCalls(t *testing.T) {
 	e.Spec.EgressIP = "2.2.2.2"
 	e.Status.EgressNode = "n1"
 	old := e.ResourceVersion
-	if e, err = crd.Egresses().UpdateStatus(ctx, e, metav1.UpdateOptions{}); err != nil || e.Spec.EgressIP != "1.1.1.1" ||
-		e.Status.EgressNode != "n1" || e.Generation != 1 {
+	e, err = crd.Egresses().UpdateStatus(ctx, e, metav1.UpdateOptions{})
+	if err != nil || e.Spec.EgressIP != "1.1.1.1" || e.Status.EgressNode != "n1" || e.Generation != 1 {
 		t.Errorf("status: %+v, %v", e, err)
 	}
 	e.ResourceVersion = old
@@ -262,7 +270,8 @@ func TestRefused(t *testing.T) {
 			t.Errorf("%s: %v, want %d", path, err, want)
 		}
 	}
-	if err := k.CoreV1().RESTClient().Delete().AbsPath("/api/v1/nodes").Do(ctx).Error(); !apierrors.IsMethodNotSupported(err) {
+	err := k.CoreV1().RESTClient().Delete().AbsPath("/api/v1/nodes").Do(ctx).Error()
+	if !apierrors.IsMethodNotSupported(err) {
 		t.Errorf("deletion of all: %v", err)
 	}
 }
@@ -362,7 +371,8 @@ func TestTooOld(t *testing.T) {
 	}
 	defer behind.Stop()
 	for i := range 40 {
-		s.apply(t, fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: s%d}, spec: {ports: [{port: 80}]}}", i))
+		const manifest = "{apiVersion: v1, kind: Service, metadata: {name: s%d}, spec: {ports: [{port: 80}]}}"
+		s.apply(t, fmt.Sprintf(manifest, i))
 	}
 	if err := s.Watch("n1", "release", nil, 0); err != nil {
 		t.Fatal(err)
@@ -432,7 +442,7 @@ func TestUnreachableClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Stop()
-	s.apply(t, "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, egressIP: 1.1.1.1}}")
+	s.apply(t, egressManifest)
 	e, err := crd.Egresses().Get(ctx, "e", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -475,7 +485,7 @@ func TestFaults(t *testing.T) {
 		killed = append(killed, name)
 	}})
 	ctx := requestContext(t)
-	s.apply(t, "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, egressIP: 1.1.1.1}}")
+	s.apply(t, egressManifest)
 	_, crd := s.clients(t, "n1")
 	_, other := s.clients(t, "n2")
 	node := func() string {

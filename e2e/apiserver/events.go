@@ -54,7 +54,8 @@ func (s *Server) handleEvent(r *request, body []byte) (runtime.Object, error) {
 			return nil, apierrors.NewBadRequest(fmt.Sprintf("events: found %T, allowed: Event", o))
 		}
 		if ev.Namespace != r.namespace {
-			return nil, apierrors.NewBadRequest(fmt.Sprintf("the namespace of the object (%s) is not the one of the request (%s)", ev.Namespace, r.namespace))
+			const format = "the namespace of the object (%s) is not the one of the request (%s)"
+			return nil, apierrors.NewBadRequest(fmt.Sprintf(format, ev.Namespace, r.namespace))
 		}
 		key := ev.Namespace + "/" + ev.Name
 		if s.events.byKey[key] != nil {
@@ -87,9 +88,8 @@ func (s *Server) handleEvent(r *request, body []byte) (runtime.Object, error) {
 func (s *Server) recordEvent(r *request, key string, ev *corev1.Event) {
 	s.events.put(key, ev)
 	o := ev.InvolvedObject
-	s.cluster.RecordEvent(r.client.name, boundary.Ref{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}, ev.Type,
-		ev.Reason,
-		ev.Message)
+	ref := boundary.Ref{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}
+	s.cluster.RecordEvent(r.client.name, ref, ev.Type, ev.Reason, ev.Message)
 }
 
 // listEvents responds with all Events of the request's namespace, or of all namespaces. It ignores selectors, because

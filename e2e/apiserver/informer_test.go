@@ -75,7 +75,8 @@ func startInformer(t *testing.T, s *testServer, name string) (*informerLog, cach
 
 func (s *testServer) service(t *testing.T, name, v string) {
 	t.Helper()
-	s.apply(t, "{apiVersion: v1, kind: Service, metadata: {name: "+name+", labels: {v: '"+v+"'}}, spec: {ports: [{port: 80}]}}")
+	metadata := "{name: " + name + ", labels: {v: '" + v + "'}}"
+	s.apply(t, "{apiVersion: v1, kind: Service, metadata: "+metadata+", spec: {ports: [{port: 80}]}}")
 }
 
 func (s *testServer) remove(t *testing.T, name string) {
@@ -103,7 +104,8 @@ func TestInformerResumes(t *testing.T) {
 	s.service(t, "b", "1")
 	s.remove(t, "a")
 	want = append(want, "add b", "delete a")
-	eventually(t, "what was written while the connection was broken", func() bool { return len(l.snapshot()) == len(want) })
+	caughtUp := func() bool { return len(l.snapshot()) == len(want) }
+	eventually(t, "what was written while the connection was broken", caughtUp)
 	if got := l.snapshot(); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -157,7 +159,8 @@ func TestInformerRelists(t *testing.T) {
 	if want := []string{"add c", "missed deletion of default/a", "update b 4"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := other.snapshot(); slices.Contains(got, "missed deletion of default/a") || !slices.Contains(got, "update b 3") {
+	got = other.snapshot()
+	if slices.Contains(got, "missed deletion of default/a") || !slices.Contains(got, "update b 3") {
 		t.Errorf("the other client: %v", got)
 	}
 }

@@ -108,8 +108,10 @@ func grantsOf(rules []rbacv1.PolicyRule, namespace string) ([]Grant, error) {
 
 // Gives reports whether g permits the access a to the object with the given name.
 func (g Grant) Gives(a Access, name string) bool {
-	return g.Verb == a.Verb && g.Group == a.Group && g.Resource == a.Resource &&
-		(g.Namespace == "" || g.Namespace == a.Namespace) && (g.Name == "" || g.Name == name)
+	sameAction := g.Verb == a.Verb && g.Group == a.Group && g.Resource == a.Resource
+	coversNamespace := g.Namespace == "" || g.Namespace == a.Namespace
+	coversName := g.Name == "" || g.Name == name
+	return sameAction && coversNamespace && coversName
 }
 
 // Restrict limits a client to the permissions that roles grants to the ServiceAccount account (namespace/name). Other

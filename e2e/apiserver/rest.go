@@ -93,12 +93,12 @@ func (r *request) decode(body []byte) (runtime.Object, error) {
 		m.SetNamespace(r.namespace)
 	}
 	if m.GetNamespace() != r.namespace {
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("the namespace of the object (%s) is not the one of the request (%s)",
-			m.GetNamespace(), r.namespace))
+		const format = "the namespace of the object (%s) is not the one of the request (%s)"
+		return nil, apierrors.NewBadRequest(fmt.Sprintf(format, m.GetNamespace(), r.namespace))
 	}
 	if r.name != "" && m.GetName() != r.name {
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("the name of the object (%s) is not the one of the request (%s)",
-			m.GetName(), r.name))
+		const format = "the name of the object (%s) is not the one of the request (%s)"
+		return nil, apierrors.NewBadRequest(fmt.Sprintf(format, m.GetName(), r.name))
 	}
 	return o, nil
 }
@@ -161,8 +161,9 @@ func (s *Server) delete(r *request, body []byte) (runtime.Object, error) {
 		if err != nil {
 			return nil, err
 		}
-		if (p.UID != nil && *p.UID != m.GetUID()) || (p.ResourceVersion != nil &&
-			*p.ResourceVersion != m.GetResourceVersion()) {
+		wrongUID := p.UID != nil && *p.UID != m.GetUID()
+		wrongVersion := p.ResourceVersion != nil && *p.ResourceVersion != m.GetResourceVersion()
+		if wrongUID || wrongVersion {
 			return nil, apierrors.NewConflict(r.kind.Resource(), r.name,
 				fmt.Errorf("it is not the one of the preconditions: UID %s, version %s", m.GetUID(),
 					m.GetResourceVersion()))
@@ -178,7 +179,10 @@ func (s *Server) delete(r *request, body []byte) (runtime.Object, error) {
 }
 
 // deletedStatus is the response to a successful delete request.
-var deletedStatus = &metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusSuccess}
+var deletedStatus = &metav1.Status{
+	TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"},
+	Status:   metav1.StatusSuccess,
+}
 
 // maxImmediateGraceSeconds is the longest grace period with which a deleted Pod disappears immediately. Its containers
 // are assumed to exit as soon as they are signalled.

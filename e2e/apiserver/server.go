@@ -130,8 +130,7 @@ func New(cfg Config) (*Server, error) {
 		TLSConfig: &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12},
 		ConnState: s.connState,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, connKey{},
-				c)
+			return context.WithValue(ctx, connKey{}, c)
 		},
 		ErrorLog: log.New(io.Discard, "", 0), // hides errors from clients killed during a TLS handshake
 	}

@@ -287,7 +287,8 @@ func (s *Server) startWatch(wt *watcher) bool {
 			}
 		case wt.q.version > s.cluster.Version():
 			err = wt.q.checkVersion(s.cluster.Version())
-		case wt.q.version < h.compacted || wt.q.version < g.expiredBefore || r.client.view(r.kind, wt.q.selection).mustList:
+		case wt.q.version < h.compacted || wt.q.version < g.expiredBefore ||
+			r.client.view(r.kind, wt.q.selection).mustList:
 			err = expiredError(wt.q.version)
 		}
 		if err == nil {
@@ -420,7 +421,9 @@ func (s *Server) bookmark(wt *watcher) ([]byte, bool) {
 	defer s.mu.Unlock()
 	records, ok := s.histories[wt.r.kind].after(wt.position)
 	g := wt.r.client.gate(wt.r.kind)
-	if !wt.q.bookmarks || !wt.initialDone || wt.r.client.unreachable || g.held || g.closed || !ok || len(records) > 0 {
+	faulted := wt.r.client.unreachable || g.held || g.closed
+	caughtUp := wt.initialDone && ok && len(records) == 0
+	if !wt.q.bookmarks || faulted || !caughtUp {
 		return nil, false
 	}
 	wt.position = s.cluster.Version()

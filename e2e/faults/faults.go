@@ -74,13 +74,15 @@ func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, hand
 	i.loop = q
 	i.handle = handle
 	go i.requests.Run(ctx)
-	s.Switch, s.Host, s.IPAM = faultySwitch{s.Switch, i}, faultyHost{s.Host, i}, faultyIPAM{s.IPAM, i}
+	s.Switch = faultySwitch{s.Switch, i}
+	s.Host = faultyHost{s.Host, i}
+	s.IPAM = faultyIPAM{s.IPAM, i}
 	return s, i.handleEvent
 }
 
-// request sends a request to the server, and decodes the JSON response into into. Errors are only logged, so an agent
+// request sends a request to the server, and decodes the JSON response into out. Errors are only logged, so an agent
 // that cannot reach the server runs its effects without faults.
-func (i *Injector) request(method, path string, into any) {
+func (i *Injector) request(method, path string, out any) {
 	req, err := http.NewRequest(method, i.url+path, nil)
 	if err != nil {
 		i.log.Error(err, "A fault was not asked for", "path", path)
@@ -96,7 +98,7 @@ func (i *Injector) request(method, path string, into any) {
 		i.log.Error(nil, "A fault was not asked for", "path", path, "status", resp.Status)
 		return
 	}
-	if err := json.NewDecoder(resp.Body).Decode(into); err != nil {
+	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
 		i.log.Error(err, "The answer about a fault is not understood", "path", path)
 	}
 }

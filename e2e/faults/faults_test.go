@@ -222,7 +222,8 @@ func TestLate(t *testing.T) {
 		t.Errorf("%d events were heard, want that of the other port", n)
 	}
 	r.api.ClearFaults("n1")
-	gomega.NewWithT(t).Eventually(received, "5s", "10ms").Should(gomega.Equal(2), "the port, after the fault was cleared")
+	g := gomega.NewWithT(t)
+	g.Eventually(received, "5s", "10ms").Should(gomega.Equal(2), "the port, after the fault was cleared")
 }
 
 // Effects keep the order in which the loop issued them. An agent that cannot reach the server continues without faults.
