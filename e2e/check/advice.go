@@ -15,7 +15,7 @@ import (
 )
 
 // egressAdvice recommends settings and upgrades to a cluster that uses Egresses or pools.
-func (c *cluster) egressAdvice(ctx context.Context, f *facts) (out []Check) {
+func (c *cluster) egressAdvice(ctx context.Context, f *clusterState) (out []Check) {
 	pools, err := c.CRD.ExternalIPPools().List(ctx, metav1.ListOptions{Limit: 1})
 	hasPools := err == nil && len(pools.Items) > 0
 	var definition *unstructured.Unstructured
@@ -34,7 +34,7 @@ func (c *cluster) egressAdvice(ctx context.Context, f *facts) (out []Check) {
 // withoutDestinations matches the images of the releases that ignore spec.to.
 var withoutDestinations = regexp.MustCompile(`:v?0\.[123](\D|$)`)
 
-func (f *facts) egressAdvice(hasPools bool, definition *unstructured.Unstructured) (out []string) {
+func (f *clusterState) egressAdvice(hasPools bool, definition *unstructured.Unstructured) (out []string) {
 	if hasPools && ptr.Deref(f.settings.Failback, true) {
 		out = append(out, "set failback: false, so that addresses do not move again when a node returns")
 	}

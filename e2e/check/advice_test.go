@@ -26,7 +26,7 @@ func TestEgressAdvice(t *testing.T) {
 	agent := func(image string) *corev1.Pod {
 		return &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Image: image}}}}
 	}
-	f := &facts{agents: map[string]*corev1.Pod{"n1": agent("towtank:0.3.0"), "n2": agent("towtank:0.10.0")}}
+	f := &clusterState{agents: map[string]*corev1.Pod{"n1": agent("towtank:0.3.0"), "n2": agent("towtank:0.10.0")}}
 	g.Expect(f.egressAdvice(false, nil)).To(BeEmpty())
 
 	f.egress = []v1beta1.Egress{{Spec: v1beta1.EgressSpec{To: []v1beta1.EgressDestination{{CIDR: "192.0.2.0/24"}}}}}

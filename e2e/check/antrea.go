@@ -14,7 +14,7 @@ import (
 const rowAntrea = "Antrea"
 
 // antreaProtections lists what Antrea enforces and Towtank does not. Each is a failure until the settings accept it.
-func (c *cluster) antreaProtections(ctx context.Context, f *facts) (out []Check) {
+func (c *cluster) antreaProtections(ctx context.Context, f *clusterState) (out []Check) {
 	found, err := antrea.Protections(ctx, c.Kube, antrea.Options{Namespace: c.antreaNamespace(ctx)})
 	accepted := f.settings.DropAntreaProtection
 	for _, name := range found {
@@ -27,7 +27,7 @@ func (c *cluster) antreaProtections(ctx context.Context, f *facts) (out []Check)
 			"replace or remove it, or set dropAntreaProtection: true"})
 	}
 	// Once all agents are ready, no takeover is left to warn of.
-	if err != nil && !accepted && !(&Report{Checks: f.agentsReady()}).OK() {
+	if err != nil && !accepted && !(&Report{Checks: f.agentChecks()}).OK() {
 		why := "cannot tell whether Antrea's policies or encryption are in use: " + err.Error()
 		out = append(out, Check{What: rowAntrea, Why: strings.ReplaceAll(why, "\n", "; ")})
 	}

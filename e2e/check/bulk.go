@@ -12,13 +12,13 @@ import (
 // Only a stream of TCP makes the kernel hand segmentation to the network card. If the card gets that wrong for tunnels,
 // single packets still arrive, and a stream stalls or crawls along by retransmissions.
 const (
-	bulkBytes  = 256_000
-	bulkWithin = 5 * time.Second
+	bulkBytes   = 256_000
+	bulkTimeout = 5 * time.Second
 )
 
 // sendBulk sends a stream, and returns an error unless it arrives intact and in time.
 func sendBulk(from dialer, f peer.Flow) error {
-	ctx, cancel := context.WithTimeout(context.Background(), bulkWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), bulkTimeout)
 	defer cancel()
 	err, inTime := unlessDone(ctx, func() error {
 		sent, received, err := from.Transfer(f, bulkBytes)
@@ -28,18 +28,18 @@ func sendBulk(from dialer, f peer.Flow) error {
 		return err
 	})
 	if !inTime {
-		return fmt.Errorf("the data did not arrive within %s", bulkWithin)
+		return fmt.Errorf("the data did not arrive within %s", bulkTimeout)
 	}
 	return err
 }
 
-// whyNoBulk names the remedy for a stream that fails where single packets of full size arrive.
-func (f *facts) whyNoBulk(t *try) string {
+// whyBulkFailed names the remedy for a stream that fails where single packets of full size arrive.
+func (f *clusterState) whyBulkFailed(t *probe) string {
 	features := "tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off"
 	if f.settings.TrafficMode == "noEncap" || f.encrypts() { // the card sees no tunnel
 		features = "tso off gro off"
 	}
 	return fmt.Sprintf("single packets go from Pods on %s to Pods on %s, but %d kB of TCP do not (%s): the offload of "+
 		"a network card may be broken; on both nodes, run ethtool -K INTERFACE %s",
-		t.from.node, t.node, bulkBytes/1000, heard(t), features)
+		t.from.node, t.node, bulkBytes/1000, describeFailure(t), features)
 }

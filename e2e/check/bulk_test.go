@@ -26,8 +26,8 @@ func (p slowPeer) Transfer(peer.Flow, int64) (sent, received string, err error) 
 func TestBulkMustArriveIntactAndInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ask := func(takes time.Duration, received string) error {
-			bulk := &try{what: rowBulk, from: &client{peer: slowPeer{takes: takes, received: received}}}
-			bulk.ask()
+			bulk := &probe{row: rowBulk, from: &client{peer: slowPeer{takes: takes, received: received}}}
+			bulk.attempt()
 			NewWithT(t).Expect(bulk.ok).To(Equal(bulk.err == nil))
 			return bulk.err
 		}

@@ -23,12 +23,12 @@ import (
 // ErrNoCluster is wrapped if nothing could be asked: there is no API server, or it does not let us in.
 var ErrNoCluster = errors.New("no cluster")
 
-// missingRights is an ErrNoCluster that says what the API server has refused.
-type missingRights struct{ error }
+// permissionError is an ErrNoCluster that says what the API server has refused.
+type permissionError struct{ error }
 
-func (m missingRights) Error() string { return "missing rights: " + m.error.Error() }
+func (m permissionError) Error() string { return "missing rights: " + m.error.Error() }
 
-func (m missingRights) Unwrap() []error { return []error{ErrNoCluster, m.error} }
+func (m permissionError) Unwrap() []error { return []error{ErrNoCluster, m.error} }
 
 // Options are what an operator may say.
 type Options struct {
@@ -79,103 +79,103 @@ const (
 	DefaultNodes   = 20
 )
 
-// limits are the shares of a run's time-out.
-type limits struct {
-	answer   time.Duration // for the API server, or there is none
-	start    time.Duration // for the Pods
-	patience time.Duration // a connection that fails is tried again for this long: a new Service takes a moment
+// timeouts are the shares of a run's time-out.
+type timeouts struct {
+	api      time.Duration // for the API server, or there is none
+	podStart time.Duration // for the Pods
+	retry    time.Duration // a connection that fails is tried again for this long: a new Service takes a moment
 }
 
-func limitsOf(timeout time.Duration) limits {
+func splitTimeout(timeout time.Duration) timeouts {
 	share := func(seconds time.Duration) time.Duration { return timeout / (DefaultTimeout / time.Second) * seconds }
-	return limits{answer: share(10), start: share(25), patience: share(6)}
+	return timeouts{api: share(10), podStart: share(25), retry: share(6)}
 }
 
 // Run looks at everything once. Its Namespace is removed on every way out.
 func Run(ctx context.Context, o Options) (*Report, error) {
-	way, err := remote.ConnectTo(o.Kubeconfig, o.Context)
+	remoteCluster, err := remote.ConnectTo(o.Kubeconfig, o.Context)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoCluster, err)
 	}
-	startPeer := func(namespace, pod string) (dialer, int, error) { return way.Peer(namespace, pod) }
-	return (&cluster{way, startPeer}).check(ctx, o)
+	startPeer := func(namespace, pod string) (dialer, int, error) { return remoteCluster.Peer(namespace, pod) }
+	return (&cluster{remoteCluster, startPeer}).check(ctx, o)
 }
 
 func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	began := time.Now()
 	unlimited := ctx
 	o.Timeout, o.Nodes = cmp.Or(o.Timeout, DefaultTimeout), cmp.Or(o.Nodes, DefaultNodes)
-	within := limitsOf(o.Timeout)
+	limits := splitTimeout(o.Timeout)
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
 	r := &Report{}
-	say := func(list ...Check) {
+	record := func(list ...Check) {
 		for _, x := range list {
 			r.Checks = append(r.Checks, x)
 			o.Say(x)
 		}
 	}
-	first, done := context.WithTimeout(ctx, within.answer)
-	facts, err := c.facts(first)
+	first, done := context.WithTimeout(ctx, limits.api)
+	state, err := c.readState(first)
 	done()
 	switch {
 	case apierrors.IsForbidden(err):
-		return nil, missingRights{err}
+		return nil, permissionError{err}
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrNoCluster, err)
 	}
-	say(c.antreaProtections(ctx, facts)...)
-	if facts.noAgent != nil && o.Image == "" { // with an image it may find out more
+	record(c.antreaProtections(ctx, state)...)
+	if state.noAgent != nil && o.Image == "" { // with an image it may find out more
 		if len(r.Checks) == 0 {
-			return nil, facts.noAgent
+			return nil, state.noAgent
 		}
-		say(Check{What: "Agents", Why: facts.noAgent.Error()})
+		record(Check{What: "Agents", Why: state.noAgent.Error()})
 		r.Seconds = time.Since(began).Seconds()
 		return r, nil
 	}
-	say(facts.agentsReady()...)
-	say(facts.versions())
+	record(state.agentChecks()...)
+	record(state.versionCheck())
 
-	s, err := c.newSpace(ctx, within, began.Add(o.Timeout))
+	s, err := c.newTestNamespace(ctx, limits, began.Add(o.Timeout))
 	if apierrors.IsForbidden(err) {
-		return nil, missingRights{err}
+		return nil, permissionError{err}
 	} else if err != nil {
 		return nil, err
 	}
 	defer s.remove()
-	nodes := facts.sample(o.Nodes)
-	clients, started, err := s.start(ctx, facts, nodes, o.Image)
+	nodes := state.sampleNodes(o.Nodes)
+	clients, started, err := s.startClients(ctx, state, nodes, o.Image)
 	if err != nil {
 		return nil, err
 	}
-	say(started...)
-	asking, asked := context.WithTimeout(ctx, within.answer)
-	say(c.encryption(asking, facts, nodes)...)
-	say(c.egressAdvice(asking, facts)...)
-	say(c.firewallAdvice(asking, facts, nodes)...)
-	asked()
+	record(started...)
+	apiCtx, cancelAPI := context.WithTimeout(ctx, limits.api)
+	record(c.encryptionChecks(apiCtx, state, nodes)...)
+	record(c.egressAdvice(apiCtx, state)...)
+	record(c.firewallAdvice(apiCtx, state, nodes)...)
+	cancelAPI()
 
-	tries := s.tries(clients, nodes, facts, o.Outside)
-	run(ctx, tries, within.patience)
-	if i := slices.IndexFunc(tries, func(t *try) bool { return t.what == rowOutside && t.seen() != "" }); i >= 0 {
-		more, err := s.tryEgresses(ctx, clients, facts, tries[i])
-		tries = append(tries, more...)
+	probes := s.planProbes(clients, nodes, state, o.Outside)
+	runProbes(ctx, probes, limits.retry)
+	if i := slices.IndexFunc(probes, func(t *probe) bool { return t.row == rowOutside && t.observedSource() != "" }); i >= 0 {
+		more, err := s.probeEgresses(ctx, clients, state, probes[i])
+		probes = append(probes, more...)
 		if err != nil {
-			say(Check{What: "Egress", Why: err.Error()})
+			record(Check{What: "Egress", Why: err.Error()})
 		}
 	}
-	say(facts.egresses(tries)...)
+	record(state.egressChecks(probes)...)
 
 	// The present state explains the results best. They are kept even if the time is up, or if it cannot be read.
-	last, done := context.WithTimeout(unlimited, within.answer)
+	last, done := context.WithTimeout(unlimited, limits.api)
 	defer done()
-	if now, err := c.facts(last); err == nil {
-		facts = now
+	if now, err := c.readState(last); err == nil {
+		state = now
 	}
-	if slices.ContainsFunc(tries, func(t *try) bool { return !t.ok }) {
-		facts.policies = s.policies(last, facts)
+	if slices.ContainsFunc(probes, func(t *probe) bool { return !t.ok }) {
+		state.policies = s.readPolicies(last, state)
 	}
-	r.Checks = append(r.Checks, facts.judge(tries)...)
+	r.Checks = append(r.Checks, state.explain(probes)...)
 	r.Seconds = time.Since(began).Seconds()
 	return r, nil
 }

@@ -12,8 +12,8 @@ import (
 )
 
 // healthy are the facts of two nodes to which nothing is lacking.
-func healthy() *facts {
-	f := &facts{agents: map[string]*corev1.Pod{}, endpoints: map[string][]string{dns: {"n2"}, "ours": {"n1", "n2"}}}
+func healthy() *clusterState {
+	f := &clusterState{agents: map[string]*corev1.Pod{}, nodesByService: map[string][]string{defaultDNSService: {"n2"}, "ours": {"n1", "n2"}}}
 	for _, name := range []string{"n1", "n2"} {
 		f.nodes = append(f.nodes, corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -29,44 +29,44 @@ func healthy() *facts {
 
 // Each failure of a Pod on n1 has the reason that explains most: what else failed decides.
 func TestReasons(t *testing.T) {
-	pod := &client{name: "Pod/n1", node: "n1", pod: true}
-	silent := func(what, node string) *try {
-		return &try{
-			what: what, from: pod, node: node, to: "10.0.0.2", service: "ours",
+	pod := &client{name: "Pod/n1", node: "n1", inPodNetwork: true}
+	silent := func(what, node string) *probe {
+		return &probe{
+			row: what, from: pod, node: node, to: "10.0.0.2", service: "ours",
 			flow: peer.Flow{Proto: "tcp", Size: 1450}, result: peer.Result{Verdict: peer.Drop},
 		}
 	}
 	for _, c := range []struct {
 		name  string
-		harm  func(f *facts)
-		tries []*try
+		harm  func(f *clusterState)
+		tries []*probe
 		want  string // of the last
 	}{
-		{"the tunnel", nil, []*try{silent(rowPods, "n2")},
+		{"the tunnel", nil, []*probe{silent(rowPods, "n2")},
 			"see whether something between them drops Geneve (UDP port 6081)"},
-		{"another tunnel", func(f *facts) { f.settings.TunnelType = "vxlan" }, []*try{silent(rowPods, "n2")},
+		{"another tunnel", func(f *clusterState) { f.settings.TunnelType = "vxlan" }, []*probe{silent(rowPods, "n2")},
 			"drops VXLAN (UDP port 4789)"},
-		{"the node itself", nil, []*try{silent(rowNodes, "n2"), silent(rowPods, "n2")},
+		{"the node itself", nil, []*probe{silent(rowNodes, "n2"), silent(rowPods, "n2")},
 			"node n1 does not reach node n2 itself"},
-		{"large packets only", nil, []*try{silent(rowFull, "n2")},
+		{"large packets only", nil, []*probe{silent(rowFull, "n2")},
 			"none of 1450 bytes with Geneve (UDP port 6081) around it"},
-		{"small ones too", nil, []*try{silent(rowPods, "n2"), silent(rowFull, "n2")},
+		{"small ones too", nil, []*probe{silent(rowPods, "n2"), silent(rowFull, "n2")},
 			"n1 and n2 reach each other, but not each other's Pods"},
-		{"bulk only", nil, []*try{silent(rowBulk, "n2")},
+		{"bulk only", nil, []*probe{silent(rowBulk, "n2")},
 			"run ethtool -K INTERFACE tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off"},
-		{"bulk without a tunnel", func(f *facts) { f.settings.TrafficMode = "noEncap" }, []*try{silent(rowBulk, "n2")},
+		{"bulk without a tunnel", func(f *clusterState) { f.settings.TrafficMode = "noEncap" }, []*probe{silent(rowBulk, "n2")},
 			"run ethtool -K INTERFACE tso off"},
-		{"bulk and large packets", nil, []*try{silent(rowFull, "n2"), silent(rowBulk, "n2")}, "set a smaller mtu"},
-		{"bulk and small packets", nil, []*try{silent(rowPods, "n2"), silent(rowBulk, "n2")}, "drops Geneve"},
-		{"a Service of Pods that are not reached", nil, []*try{silent(rowPods, "n2"), silent(rowTCP, "")},
+		{"bulk and large packets", nil, []*probe{silent(rowFull, "n2"), silent(rowBulk, "n2")}, "set a smaller mtu"},
+		{"bulk and small packets", nil, []*probe{silent(rowPods, "n2"), silent(rowBulk, "n2")}, "drops Geneve"},
+		{"a Service of Pods that are not reached", nil, []*probe{silent(rowPods, "n2"), silent(rowTCP, "")},
 			"The Service ours leads to Pods on n2, which those of n1 don't reach"},
-		{"a Service alone", nil, []*try{silent(rowTCP, "")},
+		{"a Service alone", nil, []*probe{silent(rowTCP, "")},
 			"Pod/n1 reaches Pods, but not by the tcp port of their Service at 10.0.0.2: no answer within 1s"},
-		{"DNS on the other node", nil, []*try{silent(rowPods, "n2"), silent(rowDNS, "")},
+		{"DNS on the other node", nil, []*probe{silent(rowPods, "n2"), silent(rowDNS, "")},
 			"The Service kube-system/kube-dns leads to Pods on n2"},
-		{"DNS without Pods", func(f *facts) { f.endpoints[dns] = nil }, []*try{silent(rowDNS, "")},
+		{"DNS without Pods", func(f *clusterState) { f.nodesByService[defaultDNSService] = nil }, []*probe{silent(rowDNS, "")},
 			"No Pod behind the Service kube-system/kube-dns is ready"},
-		{"DNS by another name", func(f *facts) {
+		{"DNS by another name", func(f *clusterState) {
 			labelled := func(name string, port int32) corev1.Service {
 				labels := map[string]string{"k8s-app": "kube-dns"}
 				meta := metav1.ObjectMeta{Namespace: "kube-system", Name: name, Labels: labels}
@@ -74,28 +74,28 @@ func TestReasons(t *testing.T) {
 				return corev1.Service{ObjectMeta: meta, Spec: corev1.ServiceSpec{Ports: ports}}
 			}
 			f.dns = findDNS([]corev1.Service{labelled("metrics", 9153), labelled("rke2-coredns", 53)})
-			f.endpoints = map[string][]string{"kube-system/rke2-coredns": {"n2"}}
-		}, []*try{silent(rowPods, "n2"), silent(rowDNS, "")}, "The Service kube-system/rke2-coredns leads to Pods"},
-		{"no agent", func(f *facts) { delete(f.agents, "n2") }, []*try{silent(rowPods, "n2")},
+			f.nodesByService = map[string][]string{"kube-system/rke2-coredns": {"n2"}}
+		}, []*probe{silent(rowPods, "n2"), silent(rowDNS, "")}, "The Service kube-system/rke2-coredns leads to Pods"},
+		{"no agent", func(f *clusterState) { delete(f.agents, "n2") }, []*probe{silent(rowPods, "n2")},
 			"No agent of Towtank runs on n2"},
-		{"what the agent says", func(f *facts) {
+		{"what the agent says", func(f *clusterState) {
 			f.events = []corev1.Event{{
 				Type: corev1.EventTypeWarning, Reason: "OpenVSwitchMissing", Message: "no socket",
 				InvolvedObject: corev1.ObjectReference{Name: "n1"}, Source: corev1.EventSource{Component: "towtank-agent"},
 			}}
-		}, []*try{silent(rowAPI, "")}, "The agent on n1 says OpenVSwitchMissing: no socket"},
-		{"a node that is not ready", func(f *facts) {
+		}, []*probe{silent(rowAPI, "")}, "The agent on n1 says OpenVSwitchMissing: no socket"},
+		{"a node that is not ready", func(f *clusterState) {
 			f.nodes[1].Status.Conditions[0] = corev1.NodeCondition{
 				Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Message: "Kubelet stopped posting node status.",
 			}
-		}, []*try{silent(rowPods, "n2")}, "Node n2 is not ready: Kubelet stopped posting node status"},
+		}, []*probe{silent(rowPods, "n2")}, "Node n2 is not ready: Kubelet stopped posting node status"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := healthy()
 			if c.harm != nil {
 				c.harm(f)
 			}
-			got := f.judge(c.tries)
+			got := f.explain(c.tries)
 			if last := got[len(got)-1]; last.OK || !strings.Contains(last.Why, c.want) {
 				t.Errorf("got %q, want %q in it", last.Why, c.want)
 			}
@@ -165,11 +165,11 @@ func TestSeen(t *testing.T) {
 		"192.0.2.1:4711": "192.0.2.1", "[::ffff:192.0.2.1]:4711": "192.0.2.1", "not found": "",
 		"192.0.2.1:4711\n": "192.0.2.1", "2001:db8::1\r\n": "2001:db8::1",
 	} {
-		if got := (&try{result: peer.Result{Body: body}}).seen(); got != want {
+		if got := (&probe{result: peer.Result{Body: body}}).observedSource(); got != want {
 			t.Errorf("%q: got %q, want %q", body, got, want)
 		}
 	}
-	if got := addresses([]string{"None", "192.0.2.1"}); len(got) != 1 || got[0] != netip.MustParseAddr("192.0.2.1") {
+	if got := parseAddrs([]string{"None", "192.0.2.1"}); len(got) != 1 || got[0] != netip.MustParseAddr("192.0.2.1") {
 		t.Errorf("addresses: got %v", got)
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // wrongClusterCIDRs says what is wrong with the setting clusterCIDRs, "" if nothing is or if it is not set.
-func (c *cluster) wrongClusterCIDRs(ctx context.Context, f *facts) string {
+func (c *cluster) wrongClusterCIDRs(ctx context.Context, f *clusterState) string {
 	if len(f.settings.ClusterCIDRs) == 0 {
 		return ""
 	}

@@ -7,8 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// dns is the usual name of the cluster's DNS Service.
-const dns = "kube-system/kube-dns"
+// defaultDNSService is the usual name of the cluster's DNS Service.
+const defaultDNSService = "kube-system/kube-dns"
 
 // findDNS returns the cluster's DNS among the Services of kube-system, or nil. Kubespray calls it coredns, and RKE2
 // rke2-coredns-rke2-coredns.
@@ -29,15 +29,15 @@ func findDNS(services []corev1.Service) *corev1.Service {
 }
 
 // dnsName returns the cluster's DNS Service as namespace/name.
-func (f *facts) dnsName() string {
+func (f *clusterState) dnsName() string {
 	if f.dns == nil {
-		return dns
+		return defaultDNSService
 	}
 	return f.dns.Namespace + "/" + f.dns.Name
 }
 
 // dnsPods returns the label selector of that Service's Pods.
-func (f *facts) dnsPods() string {
+func (f *clusterState) dnsPods() string {
 	if f.dns == nil || len(f.dns.Spec.Selector) == 0 {
 		return "k8s-app=kube-dns"
 	}

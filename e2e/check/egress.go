@@ -20,10 +20,10 @@ const rowEgress = "Egress "
 // maxEgresses is how many addresses of Egresses are tried: they are one after the other.
 const maxEgresses = 4
 
-// tryEgresses has our Pods leave with the address of each Egress that has one, by an Egress of ours with the same. It
+// probeEgresses has our Pods leave with the address of each Egress that has one, by an Egress of ours with the same. It
 // needs a host outside that says which address it sees.
-func (s *space) tryEgresses(ctx context.Context, clients []*client, f *facts, outside *try) ([]*try, error) {
-	var out []*try
+func (s *testNamespace) probeEgresses(ctx context.Context, clients []*client, f *clusterState, outside *probe) ([]*probe, error) {
+	var out []*probe
 	var done []netip.Addr
 	for i := range f.egress {
 		e := &f.egress[i]
@@ -32,19 +32,19 @@ func (s *space) tryEgresses(ctx context.Context, clients []*client, f *facts, ou
 			continue
 		}
 		done = append(done, ip)
-		var list []*try
+		var list []*probe
 		for _, from := range clients {
-			if from.pod {
-				list = append(list, &try{
-					what: rowEgress + e.Name, from: from, to: outside.to, node: e.Status.Holders()[0], times: 1,
-					flow: outside.flow, source: ip,
+			if from.inPodNetwork {
+				list = append(list, &probe{
+					row: rowEgress + e.Name, from: from, to: outside.to, node: e.Status.Holders()[0], times: 1,
+					flow: outside.flow, wantSource: ip,
 				})
 			}
 		}
-		if err := s.borrow(ctx, ip); err != nil {
+		if err := s.createEgress(ctx, ip); err != nil {
 			return out, fmt.Errorf("cannot test Egress %s: %w", e.Name, err)
 		}
-		run(ctx, list, s.limits.patience)
+		runProbes(ctx, list, s.timeouts.retry)
 		out = append(out, list...)
 		if err := s.CRD.Egresses().Delete(ctx, s.name, metav1.DeleteOptions{}); err != nil {
 			return out, fmt.Errorf("cannot delete the temporary Egress: %w", err)
@@ -53,15 +53,15 @@ func (s *space) tryEgresses(ctx context.Context, clients []*client, f *facts, ou
 	return out, nil
 }
 
-// egresses reports on each Egress: what its status says, and whether packets have left with its address.
-func (f *facts) egresses(tries []*try) (out []Check) {
+// egressChecks reports on each Egress: what its status says, and whether packets have left with its address.
+func (f *clusterState) egressChecks(probes []*probe) (out []Check) {
 	for i := range f.egress {
-		out = append(out, egressCheck(&f.egress[i], tries))
+		out = append(out, egressCheck(&f.egress[i], probes))
 	}
 	return out
 }
 
-func egressCheck(e *v1beta1.Egress, tries []*try) Check {
+func egressCheck(e *v1beta1.Egress, probes []*probe) Check {
 	c := Check{What: "Egress", To: e.Name}
 	for _, cond := range e.Status.Conditions {
 		if cond.Status == corev1.ConditionFalse {
@@ -70,13 +70,13 @@ func egressCheck(e *v1beta1.Egress, tries []*try) Check {
 	}
 	var sent, failed, outside, reported bool
 	var source netip.Addr
-	for _, t := range tries {
-		if t.source.IsValid() && slices.Contains(addresses(e.IPs()), t.source) {
+	for _, t := range probes {
+		if t.wantSource.IsValid() && slices.Contains(parseAddrs(e.IPs()), t.wantSource) {
 			sent = true
 			failed = failed || !t.ok
-			source = t.source
-		} else if t.what == rowOutside {
-			outside, reported = true, reported || t.seen() != ""
+			source = t.wantSource
+		} else if t.row == rowOutside {
+			outside, reported = true, reported || t.observedSource() != ""
 		}
 	}
 	ip := strings.Join(e.IPs(), " and ")
@@ -105,14 +105,14 @@ func egressCheck(e *v1beta1.Egress, tries []*try) Check {
 	return c
 }
 
-// borrow has our Pods leave the cluster with an address that a node has.
-func (s *space) borrow(ctx context.Context, ip netip.Addr) error {
+// createEgress has our Pods leave the cluster with an address that a node has.
+func (s *testNamespace) createEgress(ctx context.Context, ip netip.Addr) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.removed {
 		return cleanup.ErrEnding
 	}
-	s.borrowed = true
+	s.createdEgress = true
 	ours := &metav1.LabelSelector{MatchLabels: map[string]string{"kubernetes.io/metadata.name": s.name}}
 	_, err := s.CRD.Egresses().Create(ctx, &v1beta1.Egress{
 		ObjectMeta: metav1.ObjectMeta{Name: s.name},
@@ -122,12 +122,12 @@ func (s *space) borrow(ctx context.Context, ip netip.Addr) error {
 }
 
 // whyEgress says why a Pod does not leave with the address of an Egress.
-func whyEgress(t *try, heard string) string {
-	name := strings.TrimPrefix(t.what, rowEgress)
+func whyEgress(t *probe, failure string) string {
+	name := strings.TrimPrefix(t.row, rowEgress)
 	if t.result.Body != "" {
 		return fmt.Sprintf("%s leaves the cluster as %s, not with the address %s of Egress %s",
-			t.from.name, t.seen(), t.source, name)
+			t.from.name, t.observedSource(), t.wantSource, name)
 	}
 	return fmt.Sprintf("%s does not reach %s with the address %s of Egress %s: %s",
-		t.from.name, t.to, t.source, name, heard)
+		t.from.name, t.to, t.wantSource, name, failure)
 }

@@ -14,13 +14,13 @@ import (
 
 const rowEncryption = "Encryption"
 
-func (f *facts) encrypts() bool {
+func (f *clusterState) encrypts() bool {
 	return (&config.Config{Encryption: string(f.settings.Encryption)}).Encrypts()
 }
 
-// encryption asks the agents of some nodes for their WireGuard sessions. With preferred, connections alone would not
+// encryptionChecks asks the agents of some nodes for their WireGuard sessions. With preferred, connections alone would not
 // show a missing one.
-func (c *cluster) encryption(ctx context.Context, f *facts, nodes []corev1.Node) (out []Check) {
+func (c *cluster) encryptionChecks(ctx context.Context, f *clusterState, nodes []corev1.Node) (out []Check) {
 	if !f.encrypts() {
 		return nil
 	}
@@ -87,10 +87,10 @@ func whyUnencrypted(node, mode string, e *agent.Encryption) string {
 	for _, p := range e.Peers {
 		in[p.State] = append(in[p.State], p.Node)
 	}
-	const mostNamed = 5
+	const maxNamed = 5
 	named := func(nodes []string) string {
-		if len(nodes) > mostNamed {
-			return fmt.Sprintf("%s and %d more", strings.Join(nodes[:mostNamed], ", "), len(nodes)-mostNamed)
+		if len(nodes) > maxNamed {
+			return fmt.Sprintf("%s and %d more", strings.Join(nodes[:maxNamed], ", "), len(nodes)-maxNamed)
 		}
 		return strings.Join(nodes, ", ")
 	}

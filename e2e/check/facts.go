@@ -27,33 +27,33 @@ import (
 	"towtank/internal/plugin/settings"
 )
 
-// facts are what the API says, with which a failure is explained.
-type facts struct {
-	nodes     []corev1.Node
-	agents    map[string]*corev1.Pod // by node
-	noAgent   error                  // if there is none at all
-	events    []corev1.Event         // warnings about Nodes that are still current
-	settings  settings.Settings
-	egress    []v1beta1.Egress
-	api       []netip.AddrPort            // of the Service default/kubernetes
-	dns       *corev1.Service             // nil if none was found
-	endpoints map[string][]string         // the nodes of those that are ready, by Service
-	backends  map[string][]netip.AddrPort // their addresses and ports
-	policies  *netpol.State               // nil if there are none, or if nothing has failed
+// clusterState are what the API says, with which a failure is explained.
+type clusterState struct {
+	nodes             []corev1.Node
+	agents            map[string]*corev1.Pod // by node
+	noAgent           error                  // if there is none at all
+	events            []corev1.Event         // warnings about Nodes that are still current
+	settings          settings.Settings
+	egress            []v1beta1.Egress
+	apiAddrs          []netip.AddrPort            // of the Service default/kubernetes
+	dns               *corev1.Service             // nil if none was found
+	nodesByService    map[string][]string         // the nodes of those that are ready, by Service
+	backendsByService map[string][]netip.AddrPort // their addresses and ports
+	policies          *netpol.State               // nil if there are none, or if nothing has failed
 }
 
-// recent is how old an Event may be to count: an agent repeats each minute what it lacks.
-const recent = 2 * time.Minute
+// maxEventAge is how old an Event may be to count: an agent repeats each minute what it lacks.
+const maxEventAge = 2 * time.Minute
 
 // client-go sends only a burst of Events about one object, and then one in five minutes. A problem that has lasted that
 // long is therefore still present if its Event is not much older.
 const (
-	eventBurst      = 25
-	recentThrottled = 5*time.Minute + recent
+	eventBurst           = 25
+	maxThrottledEventAge = 5*time.Minute + maxEventAge
 )
 
-// current returns the Events whose problem may still be present.
-func current(events []corev1.Event, now time.Time) []corev1.Event {
+// currentEvents returns the Events whose problem may still be present.
+func currentEvents(events []corev1.Event, now time.Time) []corev1.Event {
 	type series struct{ source, node string }
 	sent := map[series]int32{}
 	for _, e := range events {
@@ -61,14 +61,14 @@ func current(events []corev1.Event, now time.Time) []corev1.Event {
 	}
 	return slices.DeleteFunc(events, func(e corev1.Event) bool {
 		if sent[series{e.Source.Component, e.InvolvedObject.Name}] >= eventBurst {
-			return now.Sub(when(&e)) > recentThrottled
+			return now.Sub(eventTime(&e)) > maxThrottledEventAge
 		}
-		return now.Sub(when(&e)) > recent
+		return now.Sub(eventTime(&e)) > maxEventAge
 	})
 }
 
-func (c *cluster) facts(ctx context.Context) (*facts, error) {
-	f := &facts{endpoints: map[string][]string{}, backends: map[string][]netip.AddrPort{}}
+func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
+	f := &clusterState{nodesByService: map[string][]string{}, backendsByService: map[string][]netip.AddrPort{}}
 	core := c.Kube.CoreV1()
 	nodes, err := core.Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -81,7 +81,7 @@ func (c *cluster) facts(ctx context.Context) (*facts, error) {
 	}
 	// What else has no settings is one that we don't know: its tunnel is not named then.
 	if f.noAgent == nil {
-		m, err := core.ConfigMaps(f.anAgent("").Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{})
+		m, err := core.ConfigMaps(f.agentOrAny("").Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{})
 		if err == nil {
 			file := []byte(m.Data["settings.yaml"])
 			settings.Preset(file, &f.settings)
@@ -94,13 +94,13 @@ func (c *cluster) facts(ctx context.Context) (*facts, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.events = current(events.Items, time.Now())
+	f.events = currentEvents(events.Items, time.Now())
 	api, err := core.Services("default").Get(ctx, "kubernetes", metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
-	for _, ip := range addresses(api.Spec.ClusterIPs) {
-		f.api = append(f.api, netip.AddrPortFrom(ip, uint16(api.Spec.Ports[0].Port)))
+	for _, ip := range parseAddrs(api.Spec.ClusterIPs) {
+		f.apiAddrs = append(f.apiAddrs, netip.AddrPortFrom(ip, uint16(api.Spec.Ports[0].Port)))
 	}
 	// The Service only improves the reasons, so a run goes on without it.
 	if system, err := core.Services(metav1.NamespaceSystem).List(ctx, metav1.ListOptions{}); err == nil {
@@ -122,8 +122,8 @@ func (c *cluster) facts(ctx context.Context) (*facts, error) {
 		name := s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]
 		for _, e := range s.Endpoints {
 			if e.Conditions.Ready == nil || *e.Conditions.Ready {
-				f.endpoints[name] = append(f.endpoints[name], ptr.Deref(e.NodeName, ""))
-				f.backends[name] = append(f.backends[name], backendsOf(e, s.Ports)...)
+				f.nodesByService[name] = append(f.nodesByService[name], ptr.Deref(e.NodeName, ""))
+				f.backendsByService[name] = append(f.backendsByService[name], backendsOf(e, s.Ports)...)
 			}
 		}
 	}
@@ -136,15 +136,15 @@ func backendsOf(e discoveryv1.Endpoint, ports []discoveryv1.EndpointPort) (out [
 	for _, p := range ports {
 		lowest = min(lowest, ptr.Deref(p.Port, lowest))
 	}
-	for _, ip := range addresses(e.Addresses) {
+	for _, ip := range parseAddrs(e.Addresses) {
 		out = append(out, netip.AddrPortFrom(ip, uint16(lowest)))
 	}
 	return out
 }
 
-// when is the time of an Event: the old and the new API have it in different fields. The object may have been created
+// eventTime is the time of an Event: the old and the new API have it in different fields. The object may have been created
 // much later, if the API server could not be reached.
-func when(e *corev1.Event) time.Time {
+func eventTime(e *corev1.Event) time.Time {
 	switch {
 	case e.LastTimestamp.After(e.EventTime.Time):
 		return e.LastTimestamp.Time
@@ -154,31 +154,31 @@ func when(e *corev1.Event) time.Time {
 	return e.CreationTimestamp.Time
 }
 
-// isOver reports whether the problem of an Event has ended, given that the Node is ready and that its agent has been
+// isResolved reports whether the problem of an Event has ended, given that the Node is ready and that its agent has been
 // ready since some time.
-func isOver(e *corev1.Event, ready time.Time) bool {
+func isResolved(e *corev1.Event, ready time.Time) bool {
 	switch e.Reason {
 	case "CNIConfigNotFound", "KernelUnfit", "NodeNotReady": // one of the two would be unready
 		return true
 	case "KindNotInstalled", "OpenVSwitchMissing", "RightsMissing": // these can also begin after the start
-		return when(e).Before(ready)
+		return eventTime(e).Before(ready)
 	}
 	return false
 }
 
-// newest returns the last warning, nil if there is none.
-func newest(events []corev1.Event) *corev1.Event {
+// newestWarning returns the last warning, nil if there is none.
+func newestWarning(events []corev1.Event) *corev1.Event {
 	var out *corev1.Event
 	for i := range events {
-		if e := &events[i]; e.Type == corev1.EventTypeWarning && (out == nil || when(e).After(when(out))) {
+		if e := &events[i]; e.Type == corev1.EventTypeWarning && (out == nil || eventTime(e).After(eventTime(out))) {
 			out = e
 		}
 	}
 	return out
 }
 
-// unready says why a Node is not ready, "" if it is.
-func unready(n *corev1.Node) string {
+// whyNotReady says why a Node is not ready, "" if it is.
+func whyNotReady(n *corev1.Node) string {
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady {
 			if c.Status == corev1.ConditionTrue {
@@ -190,13 +190,13 @@ func unready(n *corev1.Node) string {
 	return fmt.Sprintf("Node %s is not ready: no kubelet has written its status", n.Name)
 }
 
-// lacks says what is wrong with a node according to the API, "" if nothing is.
-func (f *facts) lacks(node string) string {
+// nodeProblem says what is wrong with a node according to the API, "" if nothing is.
+func (f *clusterState) nodeProblem(node string) string {
 	i := slices.IndexFunc(f.nodes, func(n corev1.Node) bool { return n.Name == node })
 	if i < 0 {
 		return ""
 	}
-	if why := unready(&f.nodes[i]); why != "" {
+	if why := whyNotReady(&f.nodes[i]); why != "" {
 		return why
 	}
 	agent := f.agents[node]
@@ -211,14 +211,14 @@ func (f *facts) lacks(node string) string {
 			since = c.LastTransitionTime.Time
 		}
 	}
-	var said []corev1.Event
+	var warnings []corev1.Event
 	for _, e := range f.events {
 		ours := e.InvolvedObject.Name == node && strings.HasPrefix(e.Source.Component, "towtank")
-		if ours && !(ready && isOver(&e, since)) {
-			said = append(said, e)
+		if ours && !(ready && isResolved(&e, since)) {
+			warnings = append(warnings, e)
 		}
 	}
-	e := newest(said)
+	e := newestWarning(warnings)
 	switch {
 	case ready && e == nil:
 		return ""
@@ -230,10 +230,10 @@ func (f *facts) lacks(node string) string {
 	return fmt.Sprintf("the agent on %s is not ready: %s", node, whyNotStarted(agent, nil))
 }
 
-// agentsReady tells of each node that lacks something, or that none does.
-func (f *facts) agentsReady() (out []Check) {
+// agentChecks tells of each node that lacks something, or that none does.
+func (f *clusterState) agentChecks() (out []Check) {
 	for i := range f.nodes {
-		if why := f.lacks(f.nodes[i].Name); why != "" {
+		if why := f.nodeProblem(f.nodes[i].Name); why != "" {
 			out = append(out, Check{What: "Agents", To: f.nodes[i].Name, Why: why})
 		}
 	}
@@ -243,13 +243,13 @@ func (f *facts) agentsReady() (out []Check) {
 	return out
 }
 
-// anAgent returns that of a node or, if it has none, of another.
-func (f *facts) anAgent(node string) *corev1.Pod {
+// agentOrAny returns that of a node or, if it has none, of another.
+func (f *clusterState) agentOrAny(node string) *corev1.Pod {
 	return cmp.Or(f.agents[node], f.agents[slices.Min(slices.Collect(maps.Keys(f.agents)))])
 }
 
-// versions tells that of this program, and the images that the agents run.
-func (f *facts) versions() Check {
+// versionCheck tells that of this program, and the images that the agents run.
+func (f *clusterState) versionCheck() Check {
 	count := map[string]int{}
 	for _, p := range f.agents {
 		count[p.Spec.Containers[0].Image]++
@@ -261,9 +261,9 @@ func (f *facts) versions() Check {
 	return Check{What: "Version", OK: true, To: text}
 }
 
-// sample returns at most n of the ready nodes. Each run chooses anew, so that repeated runs cover a large cluster.
-func (f *facts) sample(n int) []corev1.Node {
-	ready := slices.DeleteFunc(slices.Clone(f.nodes), func(n corev1.Node) bool { return unready(&n) != "" })
+// sampleNodes returns at most n of the ready nodes. Each run chooses anew, so that repeated runs cover a large cluster.
+func (f *clusterState) sampleNodes(n int) []corev1.Node {
+	ready := slices.DeleteFunc(slices.Clone(f.nodes), func(n corev1.Node) bool { return whyNotReady(&n) != "" })
 	rand.Shuffle(len(ready), func(i, j int) { ready[i], ready[j] = ready[j], ready[i] })
 	ready = ready[:min(n, len(ready))]
 	slices.SortFunc(ready, func(a, b corev1.Node) int { return strings.Compare(a.Name, b.Name) })

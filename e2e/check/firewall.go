@@ -13,7 +13,7 @@ import (
 )
 
 // firewallAdvice warns about the rules of nodes that would drop forwarded packets if Towtank's did not come first.
-func (c *cluster) firewallAdvice(ctx context.Context, f *facts, nodes []corev1.Node) (out []Check) {
+func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []corev1.Node) (out []Check) {
 	if f.settings.HostRulesFirst {
 		return nil
 	}
@@ -22,11 +22,11 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *facts, nodes []corev1.N
 		answers[i] = make(chan string, 1)
 		go func() {
 			agent := f.agents[n.Name]
-			answers[i] <- adviceOn(n.Name, c.filterOf(agent, "iptables"), c.filterOf(agent, "ip6tables"))
+			answers[i] <- bypassAdvice(n.Name, c.readFilterTable(agent, "iptables"), c.readFilterTable(agent, "ip6tables"))
 		}()
 	}
 	for i, n := range nodes {
-		advice := adviceOn(n.Name, "", "")
+		advice := bypassAdvice(n.Name, "", "")
 		select {
 		case advice = <-answers[i]:
 		case <-ctx.Done():
@@ -38,10 +38,10 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *facts, nodes []corev1.N
 	return out
 }
 
-// adviceOn takes the tables filter of a node, and returns "" if no rule is bypassed. The agent has a chain in the table
+// bypassAdvice takes the tables filter of a node, and returns "" if no rule is bypassed. The agent has a chain in the table
 // of each family that the cluster uses.
-func adviceOn(node, v4, v6 string) string {
-	if rules := append(overridden(v4), overridden(v6)...); len(rules) > 0 {
+func bypassAdvice(node, v4, v6 string) string {
+	if rules := append(bypassedRules(v4), bypassedRules(v6)...); len(rules) > 0 {
 		return fmt.Sprintf("on %s, Pod traffic bypasses the rule %q (1 of %d); hostRulesFirst: true applies such "+
 			"rules, even if they then drop all of it", node, rules[0], len(rules))
 	}
@@ -51,8 +51,8 @@ func adviceOn(node, v4, v6 string) string {
 	return ""
 }
 
-// filterOf returns the table filter of an agent's node, or as much of it as could be read.
-func (c *cluster) filterOf(agent *corev1.Pod, program string) string {
+// readFilterTable returns the table filter of an agent's node, or as much of it as could be read.
+func (c *cluster) readFilterTable(agent *corev1.Pod, program string) string {
 	if agent == nil {
 		return ""
 	}
@@ -65,9 +65,9 @@ func (c *cluster) filterOf(agent *corev1.Pod, program string) string {
 	return string(text)
 }
 
-// overridden returns the rules that drop or reject in the chain FORWARD, or in a chain that it leads to. It leaves out
+// bypassedRules returns the rules that drop or reject in the chain FORWARD, or in a chain that it leads to. It leaves out
 // the final rule of FORWARD, rules for invalid packets, and the chains of Kubernetes and Docker themselves.
-func overridden(saved string) (out []string) {
+func bypassedRules(saved string) (out []string) {
 	chains := map[string][][]string{}
 	for line := range strings.Lines(saved) {
 		if words, err := host.SplitWords(strings.TrimSpace(line)); err == nil && len(words) > 3 && words[0] == "-A" {

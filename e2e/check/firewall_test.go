@@ -7,7 +7,7 @@ import (
 )
 
 func TestOverriddenRules(t *testing.T) {
-	NewWithT(t).Expect(overridden(`*filter
+	NewWithT(t).Expect(bypassedRules(`*filter
 :FORWARD DROP [0:0]
 -A INPUT -s 192.0.2.9/32 -j DROP
 -A FORWARD -m comment --comment towtank-0 -j TOWTANK-FORWARD
@@ -29,6 +29,6 @@ COMMIT
 
 func TestUnreadFirewallIsReported(t *testing.T) {
 	g := NewWithT(t)
-	g.Expect(adviceOn("n1", "# Table `filter' is incompatible", "")).To(ContainSubstring("not be read"))
-	g.Expect(adviceOn("n1", "-A FORWARD -j TOWTANK-FORWARD", "")).To(BeEmpty())
+	g.Expect(bypassAdvice("n1", "# Table `filter' is incompatible", "")).To(ContainSubstring("not be read"))
+	g.Expect(bypassAdvice("n1", "-A FORWARD -j TOWTANK-FORWARD", "")).To(BeEmpty())
 }

@@ -41,7 +41,7 @@ const (
 func (l *largeCluster) Serve(peer.Port) error { return nil }
 
 func (l *largeCluster) Resolve(string) ([]netip.Addr, error) {
-	return addresses([]string{serviceIP}), nil
+	return parseAddrs([]string{serviceIP}), nil
 }
 
 func (l *largeCluster) Transfer(f peer.Flow, _ int64) (sent, received string, err error) {

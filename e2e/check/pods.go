@@ -21,12 +21,12 @@ const podPrefix = "Pod/"
 
 // client is a peer that asks: in a Pod, or in the network of a node.
 type client struct {
-	name string // as in the table
-	node string
-	pod  bool
-	ips  []netip.Addr
-	mtu  int // of a Pod's link
-	peer dialer
+	name         string // as in the table
+	node         string
+	inPodNetwork bool
+	ips          []netip.Addr
+	mtu          int // of a Pod's link
+	peer         dialer
 }
 
 // dialer is the part of a peer.Client that a check uses. Its calls have no time-out: they block if a kubelet stalls.
@@ -50,25 +50,25 @@ func unlessDone[T any](ctx context.Context, call func() T) (result T, ok bool) {
 }
 
 // podOn returns the Pod of a node that dials, and serves if it has a network of its own.
-func (s *space) podOn(node, image string, host bool) *corev1.Pod {
+func (s *testNamespace) podOn(node, image string, host bool) *corev1.Pod {
 	name := "pod-" + node
-	labels := map[string]string{label: service}
+	labels := map[string]string{labelKey: serviceName}
 	if host {
 		name = "node-" + node
-		labels = map[string]string{label: "node"}
+		labels = map[string]string{labelKey: "node"}
 	}
-	pod := remote.PodOn(node, name, image, time.Until(s.end)+oldAfter)
+	pod := remote.PodOn(node, name, image, time.Until(s.end)+staleAfter)
 	pod.Labels = labels
 	pod.Spec.HostNetwork = host
 	return pod
 }
 
-// start starts two test Pods on each of some nodes, and reports those that did not start.
-func (s *space) start(ctx context.Context, f *facts, sample []corev1.Node, image string) (
-	clients []*client, said []Check, err error,
+// startClients starts two test Pods on each of some nodes, and reports those that did not start.
+func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sample []corev1.Node, image string) (
+	clients []*client, checks []Check, err error,
 ) {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, s.limits.start)
+	ctx, cancel := context.WithTimeout(ctx, s.timeouts.podStart)
 	defer cancel()
 	var nodes []string
 	for i := range sample {
@@ -80,9 +80,9 @@ func (s *space) start(ctx context.Context, f *facts, sample []corev1.Node, image
 	for i := range all {
 		image := image
 		if image == "" {
-			image = f.anAgent(nodes[i/2]).Spec.Containers[0].Image
+			image = f.agentOrAny(nodes[i/2]).Spec.Containers[0].Image
 		}
-		wait.Go(func() { all[i], errs[i] = s.startOn(ctx, s.podOn(nodes[i/2], image, i%2 == 1)) })
+		wait.Go(func() { all[i], errs[i] = s.startClient(ctx, s.podOn(nodes[i/2], image, i%2 == 1)) })
 	}
 	wait.Wait()
 	for i, c := range all {
@@ -91,22 +91,22 @@ func (s *space) start(ctx context.Context, f *facts, sample []corev1.Node, image
 			continue
 		}
 		x := Check{What: "Pods", To: nodes[i/2], Why: fmt.Sprintf("on %s %v", nodes[i/2], errs[i])}
-		if !slices.ContainsFunc(said, func(c Check) bool { return c.To == x.To }) { // mostly both Pods have one reason
-			said = append(said, x)
+		if !slices.ContainsFunc(checks, func(c Check) bool { return c.To == x.To }) { // mostly both Pods have one reason
+			checks = append(checks, x)
 		}
 	}
-	if len(said) == 0 {
+	if len(checks) == 0 {
 		how := fmt.Sprintf("%d started within %.0f s", len(all), time.Since(began).Seconds()+0.5)
 		if len(nodes) < len(f.nodes) {
 			how += fmt.Sprintf(", on %d of the %d nodes", len(nodes), len(f.nodes))
 		}
-		said = append(said, Check{What: "Pods", OK: true, To: how})
+		checks = append(checks, Check{What: "Pods", OK: true, To: how})
 	}
-	return clients, said, nil
+	return clients, checks, nil
 }
 
-// startOn returns the peer in a new Pod, or why there is none.
-func (s *space) startOn(ctx context.Context, pod *corev1.Pod) (*client, error) {
+// startClient returns the peer in a new Pod, or why there is none.
+func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*client, error) {
 	pods := s.Kube.CoreV1().Pods(s.name)
 	got, err := pods.Create(ctx, pod, metav1.CreateOptions{})
 	if err != nil {
@@ -115,46 +115,46 @@ func (s *space) startOn(ctx context.Context, pod *corev1.Pod) (*client, error) {
 	for got.Status.Phase != corev1.PodRunning || len(got.Status.PodIPs) == 0 {
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("no Pod started within %s: %s", s.limits.start.Round(time.Second), s.whyNot(got))
+			return nil, fmt.Errorf("no Pod started within %s: %s", s.timeouts.podStart.Round(time.Second), s.diagnosePod(got))
 		case <-time.After(250 * time.Millisecond):
 		}
 		if now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{}); err == nil {
 			got = now
 		}
 	}
-	c := &client{name: pod.Spec.NodeName, node: pod.Spec.NodeName, pod: !pod.Spec.HostNetwork}
+	c := &client{name: pod.Spec.NodeName, node: pod.Spec.NodeName, inPodNetwork: !pod.Spec.HostNetwork}
 	for _, ip := range got.Status.PodIPs {
-		c.ips = append(c.ips, addresses([]string{ip.IP})...)
+		c.ips = append(c.ips, parseAddrs([]string{ip.IP})...)
 	}
-	if c.pod {
+	if c.inPodNetwork {
 		c.name = podPrefix + c.node
 	}
 	err, answered := unlessDone(ctx, func() error { return s.connect(c, pod.Name) })
 	if !answered {
-		limit := s.limits.start.Round(time.Second)
+		limit := s.timeouts.podStart.Round(time.Second)
 		return nil, fmt.Errorf("a Pod runs, but no command has started in it within %s", limit)
 	}
 	return c, err
 }
 
 // connect starts the peer of a client in its Pod.
-func (s *space) connect(c *client, pod string) (err error) {
+func (s *testNamespace) connect(c *client, pod string) (err error) {
 	if c.peer, c.mtu, err = s.startPeer(s.name, pod); err != nil {
 		return fmt.Errorf("a Pod runs, but nothing can be started in it: %w", err)
 	}
-	if !c.pod {
+	if !c.inPodNetwork {
 		return nil
 	}
 	for _, proto := range []string{"tcp", "udp"} {
-		if err := c.peer.Serve(peer.Port{Proto: proto, Port: port, Name: c.node}); err != nil {
+		if err := c.peer.Serve(peer.Port{Proto: proto, Port: peerPort, Name: c.node}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// whyNot tells why a Pod does not start: by what its container waits for, or by its newest warning.
-func (s *space) whyNot(pod *corev1.Pod) string {
+// diagnosePod tells why a Pod does not start: by what its container waits for, or by its newest warning.
+func (s *testNamespace) diagnosePod(pod *corev1.Pod) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	of := metav1.ListOptions{FieldSelector: "involvedObject.name=" + pod.Name}
@@ -176,7 +176,7 @@ func whyNotStarted(pod *corev1.Pod, events []corev1.Event) string {
 			return "its container runs since " + c.State.Running.StartedAt.UTC().Format(time.TimeOnly) + " UTC"
 		}
 	}
-	if e := newest(events); e != nil { // it has no network, or not what it mounts
+	if e := newestWarning(events); e != nil { // it has no network, or not what it mounts
 		return fmt.Sprintf("%s: %s", e.Reason, e.Message) + pluginHint(e.Message)
 	}
 	return "its kubelet says nothing about it"

@@ -15,18 +15,18 @@ import (
 	"towtank/sim/kube"
 )
 
-// objects are Kubernetes objects by kind, as the reference model of policies reads them.
-type objects map[kube.Kind][]runtime.Object
+// objectsByKind are Kubernetes objects by kind, as the reference model of policies reads them.
+type objectsByKind map[kube.Kind][]runtime.Object
 
-func (o objects) List(kind kube.Kind) []runtime.Object { return o[kind] }
+func (o objectsByKind) List(kind kube.Kind) []runtime.Object { return o[kind] }
 
-// policies reads the policies that can apply to the test Pods, so that a failure which they cause is not blamed on the
+// readPolicies reads the policies that can apply to the test Pods, so that a failure which they cause is not blamed on the
 // network. It only improves the reasons: what cannot be read is left out. The result is nil if there are no policies.
-func (s *space) policies(ctx context.Context, f *facts) *netpol.State {
+func (s *testNamespace) readPolicies(ctx context.Context, f *clusterState) *netpol.State {
 	if f.settings.NetworkPolicy != config.PolicyEnforce {
 		return nil
 	}
-	all := objects{}
+	all := objectsByKind{}
 	everything := metav1.ListOptions{}
 	for i := range f.nodes {
 		all[kube.KindNode] = append(all[kube.KindNode], &f.nodes[i])
@@ -72,7 +72,7 @@ func (c *cluster) clusterPolicies(ctx context.Context) (out []runtime.Object) {
 }
 
 // whyDenied says which policy denies a connection, "" if none does.
-func (f *facts) whyDenied(t *try) string {
+func (f *clusterState) whyDenied(t *probe) string {
 	if f.policies == nil {
 		return ""
 	}
@@ -81,13 +81,13 @@ func (f *facts) whyDenied(t *try) string {
 	if t.flow.Proto == "udp" {
 		proto = corev1.ProtocolUDP
 	}
-	switch t.what {
+	switch t.row {
 	case rowTCP, rowUDP, rowNodePort:
-		endpoints = f.backends[t.service]
+		endpoints = f.backendsByService[t.service]
 	case rowDNS:
-		proto, endpoints = corev1.ProtocolUDP, f.backends[f.dnsName()]
+		proto, endpoints = corev1.ProtocolUDP, f.backendsByService[f.dnsName()]
 	case rowAPI:
-		endpoints = f.backends["default/kubernetes"]
+		endpoints = f.backendsByService["default/kubernetes"]
 	}
 	for _, endpoint := range endpoints {
 		for _, ip := range t.from.ips {

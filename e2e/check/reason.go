@@ -10,28 +10,28 @@ import (
 	"towtank/scenarios/report"
 )
 
-// pair is a question of one row from a node to another.
-type pair struct{ what, from, to string }
+// probeKey is a question of one row from a node to another.
+type probeKey struct{ row, from, to string }
 
-// judgement explains what failed with what else was tried, and with what the API says.
-type judgement struct {
-	*facts
-	failed map[pair]*try
+// diagnosis explains what failed with what else was tried, and with what the API says.
+type diagnosis struct {
+	*clusterState
+	failed map[probeKey]*probe
 }
 
-// judge returns what was tried, with the reason for each failure.
-func (f *facts) judge(list []*try) []Check {
-	j := judgement{f, map[pair]*try{}}
+// explain returns what was tried, with the reason for each failure.
+func (f *clusterState) explain(list []*probe) []Check {
+	j := diagnosis{f, map[probeKey]*probe{}}
 	for _, t := range list {
-		if !t.ok && !t.skipped && t.node != "" && (t.from.pod || t.what == rowNodes) {
-			j.failed[pair{t.what, t.from.node, t.node}] = t
+		if !t.ok && !t.skipped && t.node != "" && (t.from.inPodNetwork || t.row == rowNodes) {
+			j.failed[probeKey{t.row, t.from.node, t.node}] = t
 		}
 	}
 	var out []Check
 	for _, t := range list {
-		c := Check{What: t.what, From: t.from.name, To: t.to, OK: t.ok}
+		c := Check{What: t.row, From: t.from.name, To: t.to, OK: t.ok}
 		if t.ok {
-			c.Seen = t.seen()
+			c.Seen = t.observedSource()
 		} else {
 			c.Why = report.Sentence(strings.TrimSuffix(j.why(t), "."))
 		}
@@ -41,96 +41,96 @@ func (f *facts) judge(list []*try) []Check {
 }
 
 // why begins with what is at fault for the most: a node, its agent, the network between nodes.
-func (j judgement) why(t *try) string {
+func (j diagnosis) why(t *probe) string {
 	if t.skipped {
 		return "the time was up before this connection was tested: raise --timeout, or lower --nodes"
 	}
 	a := t.from.node
 	b := t.node
 	for _, node := range []string{b, a} {
-		if lacks := j.lacks(node); lacks != "" {
-			return lacks
+		if problem := j.nodeProblem(node); problem != "" {
+			return problem
 		}
 	}
 	if why := j.whyDenied(t); why != "" {
 		return why
 	}
-	if t.what != rowNodes && b != "" && a != b && j.failed[pair{rowNodes, a, b}] != nil {
+	if t.row != rowNodes && b != "" && a != b && j.failed[probeKey{rowNodes, a, b}] != nil {
 		return fmt.Sprintf("node %s does not reach node %s itself, so nothing does there", a, b)
 	}
-	heard := heard(t)
-	if t.source.IsValid() {
-		if a != b && j.failed[pair{rowPods, a, b}] != nil {
-			return j.whyApart(a, b)
+	failure := describeFailure(t)
+	if t.wantSource.IsValid() {
+		if a != b && j.failed[probeKey{rowPods, a, b}] != nil {
+			return j.whyPodsUnreachable(a, b)
 		}
-		return whyEgress(t, heard)
+		return whyEgress(t, failure)
 	}
-	switch t.what {
+	switch t.row {
 	case rowNodes:
-		return fmt.Sprintf("%s does not reach the kubelet of %s at %s: %s", t.from.name, b, t.to, heard)
+		return fmt.Sprintf("%s does not reach the kubelet of %s at %s: %s", t.from.name, b, t.to, failure)
 	case rowPods:
 		if a != b {
-			return j.whyApart(a, b)
+			return j.whyPodsUnreachable(a, b)
 		}
-		return fmt.Sprintf("node %s does not reach a Pod of its own at %s: %s", a, t.flow.To, heard)
+		return fmt.Sprintf("node %s does not reach a Pod of its own at %s: %s", a, t.flow.To, failure)
 	case rowFull:
-		if j.failed[pair{rowPods, a, b}] != nil {
-			return j.whyApart(a, b)
+		if j.failed[probeKey{rowPods, a, b}] != nil {
+			return j.whyPodsUnreachable(a, b)
 		}
 		return fmt.Sprintf("the network between %s and %s carries small packets of Pods, but none of %d bytes with %s "+
-			"around it: set a smaller mtu in the agent's settings", min(a, b), max(a, b), t.flow.Size, j.tunnel())
+			"around it: set a smaller mtu in the agent's settings", min(a, b), max(a, b), t.flow.Size, j.describeTransport())
 	case rowBulk:
 		for _, simpler := range []string{rowPods, rowFull} {
-			if cause := j.failed[pair{simpler, a, b}]; cause != nil {
+			if cause := j.failed[probeKey{simpler, a, b}]; cause != nil {
 				return j.why(cause)
 			}
 		}
-		return j.whyNoBulk(t)
+		return j.whyBulkFailed(t)
 	case rowTCP, rowUDP:
 		if why := j.whyService(t, t.service); why != "" {
 			return why
 		}
 		return fmt.Sprintf("%s reaches Pods, but not by the %s port of their Service at %s: %s",
-			t.from.name, t.flow.Proto, t.to, heard)
+			t.from.name, t.flow.Proto, t.to, failure)
 	case rowNodePort:
 		if why := j.whyService(t, t.service); why != "" {
 			return why
 		}
-		return fmt.Sprintf("%s does not reach a Service by the node port %s: %s", t.from.name, t.to, heard)
+		return fmt.Sprintf("%s does not reach a Service by the node port %s: %s", t.from.name, t.to, failure)
 	case rowDNS:
 		if why := j.whyService(t, j.dnsName()); why != "" {
 			return why
 		}
-		return fmt.Sprintf("%s asks for %s: %s", t.from.name, t.name, heard)
+		return fmt.Sprintf("%s asks for %s: %s", t.from.name, t.dnsName, failure)
 	case rowAPI:
 		return fmt.Sprintf("%s does not reach the API server by its Service default/kubernetes, %s: %s",
-			t.from.name, t.to, heard)
+			t.from.name, t.to, failure)
 	}
-	return fmt.Sprintf("%s does not reach %s outside the cluster: %s", t.from.name, t.to, heard)
+	return fmt.Sprintf("%s does not reach %s outside the cluster: %s", t.from.name, t.to, failure)
 }
 
-// whyApart says why Pods of two nodes don't reach each other, though the nodes do. Both ways have one reason.
-func (j judgement) whyApart(a, b string) string {
+// whyPodsUnreachable says why Pods of two nodes don't reach each other, though the nodes do. Both ways have one reason.
+func (j diagnosis) whyPodsUnreachable(a, b string) string {
 	return fmt.Sprintf("%s and %s reach each other, but not each other's Pods: see whether something between them drops %s",
-		min(a, b), max(a, b), j.tunnel())
+		min(a, b), max(a, b), j.describeTransport())
 }
 
 // whyService says what is wrong behind a Service, "" if nothing is.
-func (j judgement) whyService(t *try, service string) string {
-	nodes := j.endpoints[service]
+func (j diagnosis) whyService(t *probe, service string) string {
+	nodes := j.nodesByService[service]
 	if len(nodes) == 0 {
 		return fmt.Sprintf("no Pod behind the Service %s is ready", service)
 	}
 	for _, b := range nodes {
-		if b != t.from.node && j.failed[pair{rowPods, t.from.node, b}] != nil {
+		if b != t.from.node && j.failed[probeKey{rowPods, t.from.node, b}] != nil {
 			return fmt.Sprintf("the Service %s leads to Pods on %s, which those of %s don't reach", service, b, t.from.node)
 		}
 	}
 	return ""
 }
 
-// tunnel names what carries packets between the Pods of two nodes, and how a firewall knows it.
-func (f *facts) tunnel() string {
+// describeTransport names what carries packets between the Pods of two nodes, and how a firewall knows it.
+func (f *clusterState) describeTransport() string {
 	switch {
 	case f.settings.TrafficMode != "" && f.settings.TrafficMode != "encap":
 		return "packets with addresses of Pods"
@@ -142,8 +142,8 @@ func (f *facts) tunnel() string {
 	return "Geneve (UDP port 6081)"
 }
 
-// heard is what the client noticed.
-func heard(t *try) string {
+// describeFailure is what the client noticed.
+func describeFailure(t *probe) string {
 	switch {
 	case t.err != nil:
 		return t.err.Error()

@@ -77,7 +77,7 @@ func (r *Report) Print(out io.Writer) {
 	}
 	fmt.Fprintln(out)
 	// Pods first, and who misses something before the others.
-	slices.SortStableFunc(clients, func(a, b string) int { return rank(a, bad) - rank(b, bad) })
+	slices.SortStableFunc(clients, func(a, b string) int { return columnRank(a, bad) - columnRank(b, bad) })
 	shown := clients[:min(len(clients), maxColumns)]
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "TO \\ FROM\t"+strings.Join(shown, "\t"))
@@ -103,7 +103,7 @@ func (r *Report) Print(out io.Writer) {
 	}
 }
 
-func rank(client string, bad map[string]bool) int {
+func columnRank(client string, bad map[string]bool) int {
 	n := 0
 	if !strings.HasPrefix(client, podPrefix) {
 		n++

@@ -25,16 +25,16 @@ func TestEgressIsNotPassedByItsStatus(t *testing.T) {
 		ObjectMeta: metav1.ObjectMeta{Name: "e"}, Spec: v1beta1.EgressSpec{EgressIP: "192.0.2.5"},
 		Status: v1beta1.EgressStatus{EgressIP: "192.0.2.5", EgressNode: "n1"},
 	}}
-	outside := func(body string) *try { return &try{what: rowOutside, ok: true, result: peer.Result{Body: body}} }
-	left := func(ok bool) *try { return &try{source: netip.MustParseAddr("192.0.2.5"), ok: ok} }
-	for want, tries := range map[string][]*try{
+	outside := func(body string) *probe { return &probe{row: rowOutside, ok: true, result: peer.Result{Body: body}} }
+	left := func(ok bool) *probe { return &probe{wantSource: netip.MustParseAddr("192.0.2.5"), ok: ok} }
+	for want, tries := range map[string][]*probe{
 		"? Egress: e has 192.0.2.5 on n1 according to its status; use --outside": nil,
 		"✗ Egress: Egress e was not tested: the server of --outside":             {outside("<html>")},
 		"? Egress: e has 192.0.2.5 on n1 according to its status; only 4":        {outside("192.0.2.1:1")},
 		"✓ Egress: e leaves n1 as 192.0.2.5":                                     {outside("192.0.2.1:1"), left(true)},
 		"✗ Egress: Egress e: not every Pod leaves":                               {left(true), left(false)},
 	} {
-		NewWithT(t).Expect(f.egresses(tries)[0].Line()).To(HavePrefix(want))
+		NewWithT(t).Expect(f.egressChecks(tries)[0].Line()).To(HavePrefix(want))
 	}
 }
 
@@ -57,7 +57,7 @@ func TestEventsOfAReadyAgent(t *testing.T) {
 			Type:       corev1.EventTypeWarning, Reason: c.reason, LastTimestamp: metav1.NewTime(ready.Add(c.after)),
 			InvolvedObject: corev1.ObjectReference{Name: "n1"}, Source: corev1.EventSource{Component: "towtank-agent"},
 		}}
-		NewWithT(t).Expect(f.lacks("n1") != "").To(Equal(c.counts), "%+v", c)
+		NewWithT(t).Expect(f.nodeProblem("n1") != "").To(Equal(c.counts), "%+v", c)
 	}
 }
 
@@ -70,7 +70,7 @@ func TestThrottledEventStillCounts(t *testing.T) {
 		counts bool
 	}{{3, time.Minute, true}, {3, 4 * time.Minute, false}, {40, 4 * time.Minute, true}, {40, 8 * time.Minute, false}} {
 		events := []corev1.Event{{Count: c.count, LastTimestamp: metav1.NewTime(now.Add(-c.age))}}
-		NewWithT(t).Expect(len(current(events, now)) == 1).To(Equal(c.counts), "%+v", c)
+		NewWithT(t).Expect(len(currentEvents(events, now)) == 1).To(Equal(c.counts), "%+v", c)
 	}
 }
 
@@ -93,12 +93,12 @@ func TestNodePortNeedsItsOtherEndpoints(t *testing.T) {
 		}
 		return peer.Result{Verdict: peer.OK, Name: "n1"}
 	})
-	clients := []*client{{node: "n1", pod: true, peer: onlyLocal}, {node: "n2", pod: true, peer: onlyLocal}}
-	s := &space{service: &corev1.Service{Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{NodePort: 30000}}}}}
-	tries := s.tries(clients, largeNodeList().Items[:1], healthy(), netip.AddrPort{})
-	nodePort := tries[slices.IndexFunc(tries, func(t *try) bool { return t.what == rowNodePort })]
+	clients := []*client{{node: "n1", inPodNetwork: true, peer: onlyLocal}, {node: "n2", inPodNetwork: true, peer: onlyLocal}}
+	s := &testNamespace{service: &corev1.Service{Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{NodePort: 30000}}}}}
+	tries := s.planProbes(clients, largeNodeList().Items[:1], healthy(), netip.AddrPort{})
+	nodePort := tries[slices.IndexFunc(tries, func(t *probe) bool { return t.row == rowNodePort })]
 	for range 3 {
-		nodePort.ask()
+		nodePort.attempt()
 		NewWithT(t).Expect(nodePort.ok).To(BeFalse())
 	}
 }
@@ -111,9 +111,9 @@ func TestTimeOutEndsAStalledPeer(t *testing.T) {
 		<-t.Context().Done()
 		return peer.Result{Verdict: peer.OK}
 	})
-	stalled := &try{what: rowPods, from: &client{peer: stalls}, times: 1}
-	run(ctx, []*try{stalled}, time.Hour)
-	NewWithT(t).Expect(healthy().judge([]*try{stalled})[0].Why).To(ContainSubstring("--timeout"))
+	stalled := &probe{row: rowPods, from: &client{peer: stalls}, times: 1}
+	runProbes(ctx, []*probe{stalled}, time.Hour)
+	NewWithT(t).Expect(healthy().explain([]*probe{stalled})[0].Why).To(ContainSubstring("--timeout"))
 }
 
 // What the time-out has cut off is a failure that says so, and no connection is sent after it.
@@ -121,9 +121,9 @@ func TestTimeOutKeepsItsResults(t *testing.T) {
 	g := NewWithT(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	late := &try{what: rowPods, from: &client{name: "Pod/n1", node: "n1", pod: true}, node: "n2", times: 1}
-	run(ctx, []*try{late}, time.Hour)
-	got := healthy().judge([]*try{{what: rowPods, from: late.from, ok: true}, late})
+	late := &probe{row: rowPods, from: &client{name: "Pod/n1", node: "n1", inPodNetwork: true}, node: "n2", times: 1}
+	runProbes(ctx, []*probe{late}, time.Hour)
+	got := healthy().explain([]*probe{{row: rowPods, from: late.from, ok: true}, late})
 	g.Expect(got[0].OK).To(BeTrue())
 	g.Expect(got[1].OK).To(BeFalse())
 	g.Expect(got[1].Why).To(ContainSubstring("--timeout"))
@@ -136,7 +136,7 @@ func TestDefaultDenyIsNotBlamedOnTheTunnel(t *testing.T) {
 	}
 	all := &metav1.LabelSelector{}
 	f := healthy()
-	f.policies = netpol.Read(objects{
+	f.policies = netpol.Read(objectsByKind{
 		kube.KindNamespace: {&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "check"}}},
 		kube.KindPod:       {pod("a", "n1", "10.10.1.2"), pod("b", "n2", "10.10.2.2")},
 		kube.KindClusterNetworkPolicy: {&policyv1beta1.ClusterNetworkPolicy{
@@ -151,11 +151,11 @@ func TestDefaultDenyIsNotBlamedOnTheTunnel(t *testing.T) {
 		}},
 	})
 	server := netip.MustParseAddrPort("10.10.2.2:8080")
-	f.backends = map[string][]netip.AddrPort{"ours": {server}}
-	from := &client{name: "Pod/n1", node: "n1", pod: true, ips: addresses([]string{"10.10.1.2"})}
-	for _, c := range f.judge([]*try{
-		{what: rowPods, from: from, node: "n2", flow: peer.Flow{To: server.Addr(), Port: server.Port()}},
-		{what: rowTCP, from: from, service: "ours"},
+	f.backendsByService = map[string][]netip.AddrPort{"ours": {server}}
+	from := &client{name: "Pod/n1", node: "n1", inPodNetwork: true, ips: parseAddrs([]string{"10.10.1.2"})}
+	for _, c := range f.explain([]*probe{
+		{row: rowPods, from: from, node: "n2", flow: peer.Flow{To: server.Addr(), Port: server.Port()}},
+		{row: rowTCP, from: from, service: "ours"},
 	}) {
 		const want = "ClusterNetworkPolicy default-deny (Baseline, priority 0) denies ingress"
 		NewWithT(t).Expect(c.Why).To(HavePrefix(want))

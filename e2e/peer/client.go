@@ -12,11 +12,11 @@ import (
 
 // Client talks to a peer. Its methods may be called from any goroutine; requests don't wait for each other.
 type Client struct {
-	mu      sync.Mutex
-	in      io.Writer
-	next    uint64
-	waiting map[uint64]chan reply
-	ended   error // set when the peer is gone
+	mu          sync.Mutex
+	in          io.Writer
+	lastID      uint64
+	pendingByID map[uint64]chan reply
+	ended       error // set when the peer is gone
 }
 
 // ErrGone is the error of a peer that has ended.
@@ -24,7 +24,7 @@ var ErrGone = errors.New("the peer has ended")
 
 // NewClient returns a client of a peer by its standard input and output.
 func NewClient(in io.Writer, out io.Reader) *Client {
-	c := &Client{in: in, waiting: map[uint64]chan reply{}}
+	c := &Client{in: in, pendingByID: map[uint64]chan reply{}}
 	go c.read(out)
 	return c
 }
@@ -39,8 +39,8 @@ func (c *Client) read(out io.Reader) {
 			break
 		}
 		c.mu.Lock()
-		ch := c.waiting[r.ID]
-		delete(c.waiting, r.ID)
+		ch := c.pendingByID[r.ID]
+		delete(c.pendingByID, r.ID)
 		c.mu.Unlock()
 		if ch != nil {
 			ch <- r
@@ -52,10 +52,10 @@ func (c *Client) read(out io.Reader) {
 	if err != nil {
 		c.ended = fmt.Errorf("%w: %w", ErrGone, err)
 	}
-	for _, ch := range c.waiting {
+	for _, ch := range c.pendingByID {
 		close(ch)
 	}
-	c.waiting = nil
+	c.pendingByID = nil
 }
 
 // maxLine bounds one line, in bytes: a frame of 64 KiB in base64 has about 90,000.
@@ -68,15 +68,15 @@ func (c *Client) call(r request) (reply, error) {
 		c.mu.Unlock()
 		return reply{}, c.ended
 	}
-	c.next++
-	r.ID = c.next
-	c.waiting[r.ID] = ch
+	c.lastID++
+	r.ID = c.lastID
+	c.pendingByID[r.ID] = ch
 	line, err := json.Marshal(r)
 	if err == nil {
 		_, err = c.in.Write(append(line, '\n'))
 	}
 	if err != nil {
-		delete(c.waiting, r.ID)
+		delete(c.pendingByID, r.ID)
 		c.mu.Unlock()
 		return reply{}, fmt.Errorf("%w: %w", ErrGone, err)
 	}
@@ -141,7 +141,7 @@ func (c *Client) Resolve(name string) ([]netip.Addr, error) {
 
 // Addresses returns those of all links where the peer runs.
 func (c *Client) Addresses() ([]netip.Addr, error) {
-	r, err := c.call(request{Op: opOwn})
+	r, err := c.call(request{Op: opAddresses})
 	return r.Addrs, err
 }
 

@@ -27,11 +27,11 @@ import (
 
 // conn is a connection, or a socket that is connected to one destination.
 type conn struct {
-	mu    sync.Mutex // one question at a time
-	flow  Flow
-	net   net.Conn
-	lines *bufio.Reader // TCP only
-	dead  *Result       // what ended it
+	mu          sync.Mutex // one question at a time
+	flow        Flow
+	net         net.Conn
+	lines       *bufio.Reader // TCP only
+	resetResult *Result       // what ended it
 }
 
 // dial connects and asks once. Without a connection c is nil. The error is about the call; what the network
@@ -41,23 +41,23 @@ func dial(f *Flow) (c *conn, r Result, err error) {
 		r, err = echo(f)
 		return nil, r, err
 	}
-	if !stream(f.Proto) && f.Proto != "udp" {
+	if !isStream(f.Proto) && f.Proto != "udp" {
 		return nil, r, fmt.Errorf("protocol %q: allowed are tcp, udp, sctp, icmp", f.Proto)
 	}
 	nc, err := connect(f)
 	if err != nil {
-		r, err = judge(err)
+		r, err = classifyError(err)
 		return nil, r, err
 	}
 	c = &conn{flow: *f, net: nc}
-	if stream(f.Proto) {
+	if isStream(f.Proto) {
 		c.lines = bufio.NewReader(nc)
 	}
 	if f.HTTP {
-		return c, c.get(), nil
+		return c, c.httpGet(), nil
 	}
 	if f.Reply != nil {
-		return c, c.dictate(), nil
+		return c, c.requestReply(), nil
 	}
 	return c, c.send(f), nil
 }
@@ -67,7 +67,7 @@ func connect(f *Flow) (net.Conn, error) {
 	defer cancel()
 	d := net.Dialer{KeepAlive: -1, Control: func(_, _ string, rc syscall.RawConn) error {
 		var err error
-		if e := rc.Control(func(fd uintptr) { err = prepare(int(fd), f) }); e != nil {
+		if e := rc.Control(func(fd uintptr) { err = setSocketOptions(int(fd), f) }); e != nil {
 			return e
 		}
 		return err
@@ -77,7 +77,7 @@ func connect(f *Flow) (net.Conn, error) {
 		local = netip.IPv6Unspecified()
 	}
 	network := f.Proto
-	if at := netip.AddrPortFrom(local, f.SPort); stream(f.Proto) {
+	if at := netip.AddrPortFrom(local, f.SPort); isStream(f.Proto) {
 		network, d.LocalAddr = "tcp", net.TCPAddrFromAddrPort(at)
 	} else {
 		d.LocalAddr = net.UDPAddrFromAddrPort(at)
@@ -85,8 +85,8 @@ func connect(f *Flow) (net.Conn, error) {
 	return d.DialContext(ctx, network, netip.AddrPortFrom(f.To, f.Port).String())
 }
 
-// prepare sets the options of a client's socket. Without don't-fragment its packets are cut at the sender.
-func prepare(fd int, f *Flow) error {
+// setSocketOptions sets the options of a client's socket. Without don't-fragment its packets are cut at the sender.
+func setSocketOptions(fd int, f *Flow) error {
 	if f.Proto == "sctp" {
 		if err := makeSCTP(fd); err != nil {
 			return err
@@ -95,24 +95,24 @@ func prepare(fd int, f *Flow) error {
 	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
 		return err
 	}
-	if err := mark(fd, f); err != nil {
+	if err := setMark(fd, f); err != nil {
 		return err
 	}
-	if stream(f.Proto) {
+	if isStream(f.Proto) {
 		// The port can be used again at once, as those of the simulator.
 		return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	}
-	return discover(fd, f)
+	return setPMTUDiscovery(fd, f)
 }
 
-func mark(fd int, f *Flow) error {
+func setMark(fd int, f *Flow) error {
 	if f.Mark == 0 {
 		return nil
 	}
 	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, f.Mark)
 }
 
-func discover(fd int, f *Flow) error {
+func setPMTUDiscovery(fd int, f *Flow) error {
 	mode := unix.IP_PMTUDISC_DONT
 	if f.DF {
 		mode = unix.IP_PMTUDISC_PROBE
@@ -139,8 +139,8 @@ func control(c syscall.Conn, f func(fd int) error) error {
 	return inner
 }
 
-// judge turns what a socket says into a verdict; an error that is not about the network stays one.
-func judge(err error) (Result, error) {
+// classifyError turns what a socket says into a verdict; an error that is not about the network stays one.
+func classifyError(err error) (Result, error) {
 	var timeout net.Error
 	var call *os.SyscallError
 	switch {
@@ -188,34 +188,34 @@ func padded(f *Flow, text string) []byte {
 func (c *conn) send(f *Flow) Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dead != nil {
-		return *c.dead
+	if c.resetResult != nil {
+		return *c.resetResult
 	}
 	c.flow.Size = f.Size
 	c.flow.DF = f.DF
 	if c.flow.Proto == "udp" {
-		if err := control(c.net.(*net.UDPConn), func(fd int) error { return discover(fd, &c.flow) }); err != nil {
+		if err := control(c.net.(*net.UDPConn), func(fd int) error { return setPMTUDiscovery(fd, &c.flow) }); err != nil {
 			return Result{Verdict: Drop, Note: err.Error()}
 		}
 	}
 	question := padded(&c.flow, QuestionMark+f.Token+" ")
-	if stream(c.flow.Proto) {
+	if isStream(c.flow.Proto) {
 		question[len(question)-1] = '\n'
 	}
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
 	if _, err := c.net.Write(question); err != nil {
-		return c.ended(err)
+		return c.failureResult(err)
 	}
 	for {
 		text, err := c.read()
 		if err != nil {
-			return c.ended(err)
+			return c.failureResult(err)
 		}
 		rest, mine := strings.CutPrefix(text, AnswerMark+f.Token+" ")
 		if !mine {
 			continue // a late answer to what was asked before
 		}
-		var s seen
+		var s answerBody
 		if err := json.Unmarshal([]byte(rest), &s); err != nil {
 			return Result{Verdict: Drop, Note: "the answer cannot be read: " + err.Error()}
 		}
@@ -232,9 +232,9 @@ func (c *conn) read() (string, error) {
 	return string(b[:n]), err
 }
 
-// ended judges an error of an open connection; a reset ends it for good.
-func (c *conn) ended(err error) Result {
-	r, other := judge(err)
+// failureResult judges an error of an open connection; a reset ends it for good.
+func (c *conn) failureResult(err error) Result {
+	r, other := classifyError(err)
 	if other != nil {
 		r = Result{Verdict: Drop, Note: other.Error()}
 	}
@@ -242,20 +242,20 @@ func (c *conn) ended(err error) Result {
 		r = Result{Verdict: Reject, Reset: true, Note: "the other end closed it"}
 	}
 	if r.Reset {
-		c.dead = &r
+		c.resetResult = &r
 	}
 	return r
 }
 
-// get asks a server of HTTP.
-func (c *conn) get() Result {
+// httpGet asks a server of HTTP.
+func (c *conn) httpGet() Result {
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
 	if _, err := fmt.Fprintf(c.net, "GET %s HTTP/1.0\r\n\r\n", cmp.Or(c.flow.Path, "/healthz")); err != nil {
-		return c.ended(err)
+		return c.failureResult(err)
 	}
 	text, err := c.read()
 	if err != nil {
-		return c.ended(err)
+		return c.failureResult(err)
 	}
 	r := Result{Verdict: OK, To: c.flow.To, Port: c.flow.Port}
 	if _, err := fmt.Sscanf(text, "HTTP/1.%1d %d", new(int), &r.HTTP); err != nil {
@@ -299,8 +299,8 @@ func (c *conn) finish() string {
 	return "the client's FIN was not acknowledged"
 }
 
-// transferLimit bounds a transfer.
-const transferLimit = 2 * time.Minute
+// transferTimeout bounds a transfer.
+const transferTimeout = 2 * time.Minute
 
 // transfer sends random bytes and returns their checksum, and that of the other end.
 func transfer(f *Flow, count int64) (sent, received string, err error) {
@@ -309,8 +309,8 @@ func transfer(f *Flow, count int64) (sent, received string, err error) {
 		return "", "", err
 	}
 	defer func() { _ = nc.Close() }()
-	_ = nc.SetDeadline(time.Now().Add(transferLimit))
-	if _, err := fmt.Fprintf(nc, "%s%d\n", transferMark, count); err != nil {
+	_ = nc.SetDeadline(time.Now().Add(transferTimeout))
+	if _, err := fmt.Fprintf(nc, "%s%d\n", transferPrefix, count); err != nil {
 		return "", "", err
 	}
 	sum := sha256.New()

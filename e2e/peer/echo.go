@@ -38,7 +38,7 @@ func echo(f *Flow) (Result, error) {
 	}
 	defer func() { _ = pc.Close() }()
 	c := pc.(*net.IPConn)
-	if err := control(c, func(fd int) error { return errors.Join(mark(fd, f), discover(fd, f)) }); err != nil {
+	if err := control(c, func(fd int) error { return errors.Join(setMark(fd, f), setPMTUDiscovery(fd, f)) }); err != nil {
 		return Result{}, err
 	}
 	m := []byte{request, 0, 0, 0, byte(f.SPort >> 8), byte(f.SPort), 0, 1}
@@ -48,13 +48,13 @@ func echo(f *Flow) (Result, error) {
 	}
 	_ = c.SetDeadline(time.Now().Add(AnswerWithin))
 	if _, err := c.WriteTo(m, &net.IPAddr{IP: f.To.AsSlice()}); err != nil {
-		return judge(err)
+		return classifyError(err)
 	}
 	b := make([]byte, maxDatagram)
 	for {
 		n, from, err := c.ReadFrom(b)
 		if err != nil {
-			return judge(err)
+			return classifyError(err)
 		}
 		if ip, ok := from.(*net.IPAddr); !ok || !ip.IP.Equal(f.To.AsSlice()) || n < 8 {
 			continue

@@ -73,8 +73,8 @@ type Result struct {
 	Body    string     `json:"body"` // of an answer of HTTP, if a Path was asked for
 }
 
-// seen is what a server answers.
-type seen struct {
+// answerBody is what a server answers.
+type answerBody struct {
 	Name   string     `json:"name"`
 	Port   uint16     `json:"port"`
 	Source netip.Addr `json:"source"`
@@ -83,16 +83,16 @@ type seen struct {
 
 // The operations of requests.
 const (
-	opServe    = "serve"
-	opStop     = "stop" // serving a port
-	opDial     = "dial"
-	opOpen     = "open"
-	opSend     = "send"
-	opClose    = "close"
-	opTransmit = "transmit"
-	opTransfer = "transfer"
-	opResolve  = "resolve"
-	opOwn      = "own"
+	opServe     = "serve"
+	opStop      = "stop" // serving a port
+	opDial      = "dial"
+	opOpen      = "open"
+	opSend      = "send"
+	opClose     = "close"
+	opTransmit  = "transmit"
+	opTransfer  = "transfer"
+	opResolve   = "resolve"
+	opAddresses = "own"
 )
 
 // request is one line to a peer.

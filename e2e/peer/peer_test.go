@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// pair returns a client of a peer that runs in this process, on the loopback.
-func pair(t *testing.T) *Client {
+// startPeer returns a client of a peer that runs in this process, on the loopback.
+func startPeer(t *testing.T) *Client {
 	t.Helper()
 	inR, inW := io.Pipe()
 	outR, outW := io.Pipe()
@@ -29,8 +29,8 @@ func pair(t *testing.T) *Client {
 	return NewClient(inW, outR)
 }
 
-// free returns a port that nobody serves.
-func free(t *testing.T, network string) uint16 {
+// freePort returns a port that nobody serves.
+func freePort(t *testing.T, network string) uint16 {
 	t.Helper()
 	if network == "udp" {
 		c, err := net.ListenPacket(network, "127.0.0.1:0")
@@ -50,10 +50,10 @@ func free(t *testing.T, network string) uint16 {
 
 var loopback = netip.MustParseAddr("127.0.0.1")
 
-func TestAnswersSayWhoAndWhatWasSeen(t *testing.T) {
+func TestAnswerHasServerNameAndAddresses(t *testing.T) {
 	for _, proto := range []string{"tcp", "udp"} {
-		p := pair(t)
-		port := Port{Proto: proto, Port: free(t, proto), Name: "web"}
+		p := startPeer(t)
+		port := Port{Proto: proto, Port: freePort(t, proto), Name: "web"}
 		if err := p.Serve(port); err != nil {
 			t.Fatal(err)
 		}
@@ -86,8 +86,8 @@ func TestAnswersSayWhoAndWhatWasSeen(t *testing.T) {
 }
 
 func TestTransfer(t *testing.T) {
-	p := pair(t)
-	port := Port{Proto: "tcp", Port: free(t, "tcp"), Name: "web"}
+	p := startPeer(t)
+	port := Port{Proto: "tcp", Port: freePort(t, "tcp"), Name: "web"}
 	if err := p.Serve(port); err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestTransfer(t *testing.T) {
 }
 
 func TestWrongRequests(t *testing.T) {
-	p := pair(t)
+	p := startPeer(t)
 	if _, err := p.Dial(Flow{Proto: "xtp", To: loopback}); err == nil {
 		t.Error("a protocol that is none: want an error")
 	}
@@ -112,12 +112,12 @@ func TestWrongRequests(t *testing.T) {
 
 // A server that answers and then does not close is told from one that does.
 func TestFinish(t *testing.T) {
-	p := pair(t)
-	port := Port{Proto: "tcp", Port: free(t, "tcp"), Name: "web"}
+	p := startPeer(t)
+	port := Port{Proto: "tcp", Port: freePort(t, "tcp"), Name: "web"}
 	if err := p.Serve(port); err != nil {
 		t.Fatal(err)
 	}
-	flow := Flow{Proto: "tcp", To: loopback, Port: port.Port, SPort: free(t, "tcp"), Token: "1", Finish: true}
+	flow := Flow{Proto: "tcp", To: loopback, Port: port.Port, SPort: freePort(t, "tcp"), Token: "1", Finish: true}
 	for range 2 { // the port can be used again at once
 		if got, err := p.Dial(flow); err != nil || got.Verdict != OK {
 			t.Errorf("got %+v, %v", got, err)

@@ -14,16 +14,16 @@ import (
 	"time"
 )
 
-// resolveWithin bounds a question to DNS, with those for the domains that are searched.
-const resolveWithin = 3 * time.Second
+// resolveTimeout bounds a question to DNS, with those for the domains that are searched.
+const resolveTimeout = 3 * time.Second
 
 // peer is the process.
 type peer struct {
-	mu     sync.Mutex
-	out    *json.Encoder
-	served map[Port]*server // by protocol and port, without a name
-	conns  map[uint64]*conn
-	next   uint64
+	mu         sync.Mutex
+	out        *json.Encoder
+	served     map[Port]*server // by protocol and port, without a name
+	conns      map[uint64]*conn
+	lastConnID uint64
 }
 
 // Run does what it is told until the input ends.
@@ -36,14 +36,14 @@ func Run(in io.Reader, out io.Writer) error {
 		if err := json.Unmarshal(lines.Bytes(), &r); err != nil {
 			return fmt.Errorf("request %q: %w", lines.Text(), err)
 		}
-		go p.answer(r)
+		go p.handle(r)
 	}
 	return lines.Err()
 }
 
-func (p *peer) answer(r request) {
+func (p *peer) handle(r request) {
 	var out reply
-	err := p.do(r, &out)
+	err := p.execute(r, &out)
 	out.ID = r.ID
 	if err != nil {
 		out.Err = err.Error()
@@ -53,7 +53,7 @@ func (p *peer) answer(r request) {
 	_ = p.out.Encode(out) // who does not read has gone, and the input ends
 }
 
-func (p *peer) do(r request, out *reply) (err error) {
+func (p *peer) execute(r request, out *reply) (err error) {
 	switch r.Op {
 	case opServe:
 		return p.serve(*r.Port)
@@ -76,7 +76,7 @@ func (p *peer) do(r request, out *reply) (err error) {
 		c, res, err := dial(r.Flow)
 		out.Result = res
 		if c != nil {
-			out.Conn = p.keep(c)
+			out.Conn = p.addConn(c)
 		}
 		return err
 	case opSend:
@@ -97,19 +97,19 @@ func (p *peer) do(r request, out *reply) (err error) {
 		out.Sum, out.Result.Note, err = transfer(r.Flow, r.Bytes)
 		return err
 	case opResolve:
-		ctx, cancel := context.WithTimeout(context.Background(), resolveWithin)
+		ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
 		defer cancel()
 		out.Addrs, err = net.DefaultResolver.LookupNetIP(ctx, "ip", r.Name)
 		return err
-	case opOwn:
-		out.Addrs, err = own()
+	case opAddresses:
+		out.Addrs, err = localAddresses()
 		return err
 	}
 	return fmt.Errorf("operation %q is not known", r.Op)
 }
 
-// own returns the addresses of all links.
-func own() ([]netip.Addr, error) {
+// localAddresses returns the addresses of all links.
+func localAddresses() ([]netip.Addr, error) {
 	list, err := net.InterfaceAddrs()
 	var out []netip.Addr
 	for _, a := range list {
@@ -120,12 +120,12 @@ func own() ([]netip.Addr, error) {
 	return out, err
 }
 
-func (p *peer) keep(c *conn) uint64 {
+func (p *peer) addConn(c *conn) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.next++
-	p.conns[p.next] = c
-	return p.next
+	p.lastConnID++
+	p.conns[p.lastConnID] = c
+	return p.lastConnID
 }
 
 func (p *peer) conn(id uint64) *conn {

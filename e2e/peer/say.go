@@ -15,24 +15,24 @@ import (
 	"time"
 )
 
-// sayMark begins a question that dictates its answer, which is how any peer can be a DNS server. The answer is
+// dictatedReplyPrefix begins a question that dictates its answer, which is how any peer can be a DNS server. The answer is
 // compressed within the question, so that one packet can ask for an answer in several fragments.
-const sayMark = "say "
+const dictatedReplyPrefix = "say "
 
-// dictate has the server send the pieces of the flow's Reply, and checks that they arrive.
-func (c *conn) dictate() Result {
+// requestReply has the server send the pieces of the flow's Reply, and checks that they arrive.
+func (c *conn) requestReply() Result {
 	var packed bytes.Buffer
 	w, _ := flate.NewWriter(&packed, flate.BestCompression) // the level is valid, and a Buffer takes everything
 	_ = gob.NewEncoder(w).Encode(c.flow.Reply)
 	_ = w.Close()
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
-	if _, err := io.WriteString(c.net, sayMark+base64.StdEncoding.EncodeToString(packed.Bytes())+"\n"); err != nil {
-		return c.ended(err)
+	if _, err := io.WriteString(c.net, dictatedReplyPrefix+base64.StdEncoding.EncodeToString(packed.Bytes())+"\n"); err != nil {
+		return c.failureResult(err)
 	}
 	want := bytes.Join(c.flow.Reply.Pieces, nil)
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(c.net, got); err != nil {
-		return c.ended(err)
+		return c.failureResult(err)
 	}
 	if !bytes.Equal(got, want) {
 		return Result{Verdict: Drop, Note: "the reply was no answer of DNS"}
@@ -40,9 +40,9 @@ func (c *conn) dictate() Result {
 	return Result{Verdict: OK}
 }
 
-// answers returns what is sent back to a question, each piece in a packet of its own.
-func (s *server) answers(question string, source, to netip.Addr) [][]byte {
-	text, dictated := strings.CutPrefix(strings.TrimSpace(question), sayMark)
+// replyPieces returns what is sent back to a question, each piece in a packet of its own.
+func (s *server) replyPieces(question string, source, to netip.Addr) [][]byte {
+	text, dictated := strings.CutPrefix(strings.TrimSpace(question), dictatedReplyPrefix)
 	packed := base64.NewDecoder(base64.StdEncoding, strings.NewReader(text))
 	var reply Reply
 	if !dictated || gob.NewDecoder(flate.NewReader(packed)).Decode(&reply) != nil {

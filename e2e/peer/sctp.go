@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stream reports whether a protocol has connections that are read and written as those of TCP.
-func stream(proto string) bool { return proto == "tcp" || proto == "sctp" }
+// isStream reports whether a protocol has connections that are read and written as those of TCP.
+func isStream(proto string) bool { return proto == "tcp" || proto == "sctp" }
 
 // makeSCTP puts a socket of SCTP in the place of a new one of TCP. Package net knows no SCTP, but makes the same calls
 // for both.

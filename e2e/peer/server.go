@@ -29,7 +29,7 @@ type server struct {
 	name     atomic.Pointer[string]
 	port     uint16
 	zoneFile string
-	close    []io.Closer
+	sockets  []io.Closer
 
 	mu    sync.Mutex
 	cache dns.Cache
@@ -60,7 +60,7 @@ func (p *peer) serve(at Port) error {
 		err = fmt.Errorf("protocol %q: allowed are tcp, udp, sctp", at.Proto)
 	}
 	if err != nil {
-		s.end()
+		s.closeSockets()
 		return fmt.Errorf("serve %d/%s: %w", at.Port, at.Proto, err)
 	}
 	p.served[at] = s
@@ -73,14 +73,14 @@ func (p *peer) stop(at Port) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.served[at]; s != nil {
-		s.end()
+		s.closeSockets()
 		delete(p.served, at)
 	}
 	return nil
 }
 
-func (s *server) end() {
-	for _, c := range s.close {
+func (s *server) closeSockets() {
+	for _, c := range s.sockets {
 		_ = c.Close()
 	}
 }
@@ -88,7 +88,7 @@ func (s *server) end() {
 // answer is what is sent back to a question.
 func (s *server) answer(question string, source, to netip.Addr) []byte {
 	token, _, _ := strings.Cut(strings.TrimPrefix(question, QuestionMark), " ")
-	what, err := json.Marshal(seen{Name: *s.name.Load(), Port: s.port, Source: source.Unmap(), To: to.Unmap()})
+	what, err := json.Marshal(answerBody{Name: *s.name.Load(), Port: s.port, Source: source.Unmap(), To: to.Unmap()})
 	if err != nil {
 		what = []byte("{}")
 	}
@@ -96,11 +96,11 @@ func (s *server) answer(question string, source, to netip.Addr) []byte {
 }
 
 // listenStream serves TCP, or what change makes of its socket.
-func (s *server) listenStream(network string, change func(fd int) error) error {
+func (s *server) listenStream(network string, convert func(fd int) error) error {
 	var config net.ListenConfig
-	if change != nil {
+	if convert != nil {
 		config.Control = func(_, _ string, rc syscall.RawConn) (err error) {
-			outer := rc.Control(func(fd uintptr) { err = change(int(fd)) })
+			outer := rc.Control(func(fd uintptr) { err = convert(int(fd)) })
 			return errors.Join(outer, err)
 		}
 	}
@@ -108,21 +108,21 @@ func (s *server) listenStream(network string, change func(fd int) error) error {
 	if err != nil {
 		return err
 	}
-	s.close = append(s.close, l)
+	s.sockets = append(s.sockets, l)
 	go func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
-			go s.talk(c.(*net.TCPConn))
+			go s.serveConn(c.(*net.TCPConn))
 		}
 	}()
 	return nil
 }
 
-// talk answers questions on a connection until the client ends it.
-func (s *server) talk(c *net.TCPConn) {
+// serveConn answers questions on a connection until the client ends it.
+func (s *server) serveConn(c *net.TCPConn) {
 	defer func() { _ = c.Close() }()
 	source := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr()
 	to := c.LocalAddr().(*net.TCPAddr).AddrPort().Addr()
@@ -141,14 +141,14 @@ func (s *server) talk(c *net.TCPConn) {
 		if err != nil {
 			return
 		}
-		if n, ok := strings.CutPrefix(line, transferMark); ok {
+		if n, ok := strings.CutPrefix(line, transferPrefix); ok {
 			line = receive(r, strings.TrimSpace(n)) + "\n"
 			if _, err := io.WriteString(c, line); err != nil {
 				return
 			}
 			continue
 		}
-		for _, piece := range s.answers(strings.TrimSpace(line), source, to) {
+		for _, piece := range s.replyPieces(strings.TrimSpace(line), source, to) {
 			if _, err := c.Write(piece); err != nil {
 				return
 			}
@@ -156,8 +156,8 @@ func (s *server) talk(c *net.TCPConn) {
 	}
 }
 
-// transferMark begins the line that says how many bytes follow.
-const transferMark = "transfer "
+// transferPrefix begins the line that says how many bytes follow.
+const transferPrefix = "transfer "
 
 // receive reads so many bytes and returns their checksum.
 func receive(r io.Reader, count string) string {
@@ -185,7 +185,7 @@ func (s *server) listenUDP(network string) error {
 		return err
 	}
 	c := pc.(*net.UDPConn)
-	s.close = append(s.close, c)
+	s.sockets = append(s.sockets, c)
 	level := unix.IPPROTO_IP
 	option := unix.IP_PKTINFO
 	if network == "udp6" {
@@ -211,11 +211,11 @@ func (s *server) answerDatagrams(c *net.UDPConn) {
 			continue // an ICMP error about an earlier answer
 		}
 		to, info := destination(oob[:m])
-		if reply := s.lookUp(b[:n]); reply != nil {
+		if reply := s.answerFromZone(b[:n]); reply != nil {
 			_, _, _ = c.WriteMsgUDPAddrPort(reply, info, from)
 			continue
 		}
-		for _, piece := range s.answers(string(b[:n]), from.Addr(), to) {
+		for _, piece := range s.replyPieces(string(b[:n]), from.Addr(), to) {
 			_, _, _ = c.WriteMsgUDPAddrPort(piece, info, from)
 		}
 	}

@@ -22,8 +22,8 @@ func WriteZone(file string, z dns.Zone) error {
 	return os.Rename(file+".new", file)
 }
 
-// lookUp returns the reply to a datagram, or nil if that is no query of DNS.
-func (s *server) lookUp(datagram []byte) []byte {
+// answerFromZone returns the reply to a datagram, or nil if that is no query of DNS.
+func (s *server) answerFromZone(datagram []byte) []byte {
 	var z dns.Zone
 	if _, isQuery := z.Answer(datagram); !isQuery {
 		return nil
