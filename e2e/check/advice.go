@@ -14,7 +14,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// egressAdvice recommends settings and upgrades to a cluster that uses Egresses or pools.
+// egressAdvice returns recommendations about settings and upgrades for a cluster that uses Egresses or ExternalIPPools.
 func (c *cluster) egressAdvice(ctx context.Context, f *clusterState) (out []Check) {
 	pools, err := c.CRD.ExternalIPPools().List(ctx, metav1.ListOptions{Limit: 1})
 	hasPools := err == nil && len(pools.Items) > 0
@@ -22,7 +22,7 @@ func (c *cluster) egressAdvice(ctx context.Context, f *clusterState) (out []Chec
 	if len(f.egress) > 0 {
 		definitions := schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
 			Resource: "customresourcedefinitions"}
-		// If it cannot be read, there is no advice about it.
+		// If the CRD cannot be read, the advice about it is left out.
 		definition, _ = c.Dynamic.Resource(definitions).Get(ctx, "egresses.crd.antrea.io", metav1.GetOptions{})
 	}
 	for _, text := range f.egressAdvice(hasPools, definition) {

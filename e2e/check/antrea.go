@@ -13,7 +13,8 @@ import (
 
 const rowAntrea = "Antrea"
 
-// antreaProtections lists what Antrea enforces and Towtank does not. Each is a failure until the settings accept it.
+// antreaProtections returns a Check for each Antrea feature in use that Towtank does not enforce. Each Check fails
+// unless the setting dropAntreaProtection is true.
 func (c *cluster) antreaProtections(ctx context.Context, f *clusterState) (out []Check) {
 	found, err := antrea.Protections(ctx, c.Kube, antrea.Options{Namespace: c.antreaNamespace(ctx)})
 	accepted := f.settings.DropAntreaProtection
@@ -26,7 +27,7 @@ func (c *cluster) antreaProtections(ctx context.Context, f *clusterState) (out [
 		out = append(out, Check{What: rowAntrea, To: name, Why: name + " has no effect under Towtank: " +
 			"replace or remove it, or set dropAntreaProtection: true"})
 	}
-	// Once all agents are ready, no takeover is left to warn of.
+	// Once all agents are ready, the migration from Antrea is over, so a failed lookup is no longer reported.
 	if err != nil && !accepted && !(&Report{Checks: f.agentChecks()}).OK() {
 		why := "cannot tell whether Antrea's policies or encryption are in use: " + err.Error()
 		out = append(out, Check{What: rowAntrea, Why: strings.ReplaceAll(why, "\n", "; ")})

@@ -9,14 +9,15 @@ import (
 	"towtank/e2e/peer"
 )
 
-// Only a stream of TCP makes the kernel hand segmentation to the network card. If the card gets that wrong for tunnels,
-// single packets still arrive, and a stream stalls or crawls along by retransmissions.
+// The size and timeout of the bulk TCP test. Only a TCP stream makes the kernel offload segmentation to the network
+// card. If the card gets that wrong for tunnels, single packets still arrive, but a stream stalls or progresses only by
+// retransmissions.
 const (
 	bulkBytes   = 256_000
 	bulkTimeout = 5 * time.Second
 )
 
-// sendBulk sends a stream, and returns an error unless it arrives intact and in time.
+// sendBulk sends bulkBytes over TCP, and returns an error unless they arrive intact within bulkTimeout.
 func sendBulk(from dialer, f peer.Flow) error {
 	ctx, cancel := context.WithTimeout(context.Background(), bulkTimeout)
 	defer cancel()
@@ -33,7 +34,8 @@ func sendBulk(from dialer, f peer.Flow) error {
 	return err
 }
 
-// whyBulkFailed names the remedy for a stream that fails where single packets of full size arrive.
+// whyBulkFailed explains a failed bulk probe between nodes that do exchange single full-size packets. It suggests the
+// offload features to turn off.
 func (f *clusterState) whyBulkFailed(t *probe) string {
 	features := "tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off"
 	if f.settings.TrafficMode == "noEncap" || f.encrypts() { // the card sees no tunnel

@@ -10,7 +10,7 @@ import (
 	"towtank/e2e/peer"
 )
 
-// slowPeer takes some time for a transfer, whose checksum at the sender is "intact".
+// slowPeer is a peer whose transfers take a given time. The sender's checksum is always "intact".
 type slowPeer struct {
 	dialer
 	takes    time.Duration

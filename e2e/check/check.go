@@ -1,6 +1,7 @@
-// Package check tells who reaches what in a real cluster, and why not. It has two Pods on each node, one of them in the
-// node's own network, in a Namespace that is removed at the end. They dial each other, Services, node ports, DNS, the
-// Kubernetes API and a host outside.
+// Package check implements towtank check, which tests connectivity in a real cluster and explains each failure. It
+// starts two test Pods on each sampled node, one of them on the host network, in a Namespace that it deletes
+// afterwards. The Pods connect to each other, and to Services, node ports, DNS, the Kubernetes API and an external
+// host. Start reading at Run.
 //
 //	Run ──exec through the API server──▶ peer in a Pod of node1 ──packets──▶ peer in a Pod of node2
 //	 └──▶ Report ──▶ Print                                                   Service, …    (e2e/peer)
@@ -20,49 +21,49 @@ import (
 	"towtank/e2e/remote"
 )
 
-// ErrNoCluster is wrapped if nothing could be asked: there is no API server, or it does not let us in.
+// ErrNoCluster is wrapped by the error of Run if the API server cannot be reached, or denies access.
 var ErrNoCluster = errors.New("no cluster")
 
-// permissionError is an ErrNoCluster that says what the API server has refused.
+// permissionError wraps a Forbidden error from the API server. It also matches ErrNoCluster.
 type permissionError struct{ error }
 
 func (m permissionError) Error() string { return "missing rights: " + m.error.Error() }
 
 func (m permissionError) Unwrap() []error { return []error{ErrNoCluster, m.error} }
 
-// Options are what an operator may say.
+// Options configures Run.
 type Options struct {
-	Kubeconfig string         // "": as kubectl finds it
-	Context    string         // of that file; "": its current one
-	Image      string         // that has towtank-peer; "": that of each node's agent
-	Outside    netip.AddrPort // a server of HTTP outside the cluster; invalid: none is asked
-	Say        func(Check)    // is called with each Check that has no client, when it is known
+	Kubeconfig string         // path of the kubeconfig file; "" finds it as kubectl does
+	Context    string         // kubeconfig context; "" is the current context
+	Image      string         // image with towtank-peer; "" uses each node's agent image
+	Outside    netip.AddrPort // an HTTP server outside the cluster to connect to; optional
+	Say        func(Check)    // receives each Check without a From as soon as it is known
 	// Timeout limits the whole run, and Nodes the number of nodes that get test Pods. Zero selects the default.
 	Timeout time.Duration
 	Nodes   int
 }
 
-// Check is one thing that was looked at.
+// Check is the result of one test: either a connection from a client, or a status that was read from the API.
 type Check struct {
-	What string `json:"what"`           // a row of the table, or who is to be ready
-	From string `json:"from,omitempty"` // who asked; "": it was read from the API
+	What string `json:"what"`           // the table row, or the checked component, such as "Agents"
+	From string `json:"from,omitempty"` // the client that connected; "" for a status check
 	To   string `json:"to,omitempty"`
 	OK   bool   `json:"ok"`
-	Seen string `json:"seen,omitempty"` // the address that a host outside saw
-	Why  string `json:"why,omitempty"`  // it is not reached
+	Seen string `json:"seen,omitempty"` // the source address that the external host saw
+	Why  string `json:"why,omitempty"`  // the reason for a failure
 	// Untested is set if the API reports no problem, but no packet was sent. OK is true then.
 	Untested bool `json:"untested,omitempty"`
 	// Advice is set if To recommends a change. OK is true then.
 	Advice bool `json:"advice,omitempty"`
 }
 
-// Report has everything that was looked at.
+// Report holds the results of all checks of one Run, and its duration.
 type Report struct {
 	Checks  []Check `json:"checks"`
 	Seconds float64 `json:"seconds"`
 }
 
-// OK says whether all is as it should be.
+// OK reports whether all checks passed.
 func (r *Report) OK() bool {
 	for _, c := range r.Checks {
 		if !c.OK {
@@ -72,18 +73,18 @@ func (r *Report) OK() bool {
 	return true
 }
 
-// The defaults of Options. A run has to report within a minute what is wrong. Every test Pod connects to every other
-// one, so the number of connections grows with the square of the nodes.
+// The defaults of Options.Timeout and Options.Nodes. A run should report its findings within a minute. Every test Pod
+// connects to every other one, so the number of connections grows with the square of the nodes.
 const (
 	DefaultTimeout = 55 * time.Second
 	DefaultNodes   = 20
 )
 
-// timeouts are the shares of a run's time-out.
+// timeouts holds the time limits of the phases of a run, which are fractions of Options.Timeout.
 type timeouts struct {
-	api      time.Duration // for the API server, or there is none
-	podStart time.Duration // for the Pods
-	retry    time.Duration // a connection that fails is tried again for this long: a new Service takes a moment
+	api      time.Duration // for each phase that reads from the API server
+	podStart time.Duration // for the test Pods to start
+	retry    time.Duration // how long failed connections are retried: a new Service takes a moment
 }
 
 func splitTimeout(timeout time.Duration) timeouts {
@@ -91,7 +92,8 @@ func splitTimeout(timeout time.Duration) timeouts {
 	return timeouts{api: share(10), podStart: share(25), retry: share(6)}
 }
 
-// Run looks at everything once. Its Namespace is removed on every way out.
+// Run checks the cluster once, and returns the results. It deletes its test Namespace at the end, also on an error or a
+// signal.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	remoteCluster, err := remote.ConnectTo(o.Kubeconfig, o.Context)
 	if err != nil {
@@ -125,7 +127,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 		return nil, fmt.Errorf("%w: %w", ErrNoCluster, err)
 	}
 	record(c.antreaProtections(ctx, state)...)
-	if state.noAgent != nil && o.Image == "" { // with an image it may find out more
+	if state.noAgent != nil && o.Image == "" { // with an explicit image, the test Pods can start without agents
 		if len(r.Checks) == 0 {
 			return nil, state.noAgent
 		}
@@ -166,7 +168,8 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	}
 	record(state.egressChecks(probes)...)
 
-	// The present state explains the results best. They are kept even if the time is up, or if it cannot be read.
+	// Read the state again, because the latest state explains failures best. Do so even if the run has timed out, and
+	// fall back to the earlier state on an error.
 	last, done := context.WithTimeout(unlimited, limits.api)
 	defer done()
 	if now, err := c.readState(last); err == nil {

@@ -11,7 +11,7 @@ import (
 	"towtank/e2e/peer"
 )
 
-// healthy are the facts of two nodes to which nothing is lacking.
+// healthy returns the state of a cluster with two healthy nodes.
 func healthy() *clusterState {
 	f := &clusterState{agents: map[string]*corev1.Pod{}, nodesByService: map[string][]string{defaultDNSService: {"n2"}, "ours": {"n1", "n2"}}}
 	for _, name := range []string{"n1", "n2"} {
@@ -27,7 +27,7 @@ func healthy() *clusterState {
 	return f
 }
 
-// Each failure of a Pod on n1 has the reason that explains most: what else failed decides.
+// The reason for a failed probe from a Pod on n1 is its broadest cause, which depends on the other failed probes.
 func TestReasons(t *testing.T) {
 	pod := &client{name: "Pod/n1", node: "n1", inPodNetwork: true}
 	silent := func(what, node string) *probe {
@@ -40,7 +40,7 @@ func TestReasons(t *testing.T) {
 		name  string
 		harm  func(f *clusterState)
 		tries []*probe
-		want  string // of the last
+		want  string // in the reason of the last probe
 	}{
 		{"the tunnel", nil, []*probe{silent(rowPods, "n2")},
 			"see whether something between them drops Geneve (UDP port 6081)"},
@@ -132,7 +132,7 @@ func TestWhyNotStarted(t *testing.T) {
 	}
 }
 
-// The table counts what a client misses, and has each reason once.
+// The table counts each client's failures, and lists each reason once.
 func TestPrint(t *testing.T) {
 	r := &Report{Checks: []Check{
 		{What: "Agents", OK: true},

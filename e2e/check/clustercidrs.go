@@ -13,7 +13,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// wrongClusterCIDRs says what is wrong with the setting clusterCIDRs, "" if nothing is or if it is not set.
+// wrongClusterCIDRs describes a problem with the setting clusterCIDRs, which must cover all IPPool ranges and no Node
+// address. It returns "" if the setting is correct or unset.
 func (c *cluster) wrongClusterCIDRs(ctx context.Context, f *clusterState) string {
 	if len(f.settings.ClusterCIDRs) == 0 {
 		return ""

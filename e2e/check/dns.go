@@ -7,11 +7,11 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// defaultDNSService is the usual name of the cluster's DNS Service.
+// defaultDNSService is the usual namespace/name of the cluster's DNS Service.
 const defaultDNSService = "kube-system/kube-dns"
 
-// findDNS returns the cluster's DNS among the Services of kube-system, or nil. Kubespray calls it coredns, and RKE2
-// rke2-coredns-rke2-coredns.
+// findDNS picks the cluster's DNS Service from the Services of kube-system, or returns nil. It is not always named
+// kube-dns: Kubespray calls it coredns, and RKE2 rke2-coredns-rke2-coredns.
 func findDNS(services []corev1.Service) *corev1.Service {
 	onPort53 := func(p corev1.ServicePort) bool { return p.Port == 53 } // a Service for metrics has the label too
 	for _, matches := range []func(corev1.Service) bool{
@@ -36,7 +36,7 @@ func (f *clusterState) dnsName() string {
 	return f.dns.Namespace + "/" + f.dns.Name
 }
 
-// dnsPods returns the label selector of that Service's Pods.
+// dnsPods returns the label selector for the Pods of the cluster's DNS Service.
 func (f *clusterState) dnsPods() string {
 	if f.dns == nil || len(f.dns.Spec.Selector) == 0 {
 		return "k8s-app=kube-dns"

@@ -14,14 +14,15 @@ import (
 	"towtank/e2e/cleanup"
 )
 
-// rowEgress begins the rows of Egresses; their names follow.
+// rowEgress is the prefix of an Egress's row in the table. The name of the Egress follows it.
 const rowEgress = "Egress "
 
-// maxEgresses is how many addresses of Egresses are tried: they are one after the other.
+// maxEgresses limits the number of Egress IPs that are tested, because they are tested one after the other.
 const maxEgresses = 4
 
-// probeEgresses has our Pods leave with the address of each Egress that has one, by an Egress of ours with the same. It
-// needs a host outside that says which address it sees.
+// probeEgresses tests up to maxEgresses assigned Egress IPs. For each IP, it creates a temporary Egress that gives the
+// test Pods that IP, and connects from each Pod to the target of the probe outside. That server must report the source
+// address that it sees.
 func (s *testNamespace) probeEgresses(ctx context.Context, clients []*client, f *clusterState, outside *probe) ([]*probe, error) {
 	var out []*probe
 	var done []netip.Addr
@@ -53,7 +54,8 @@ func (s *testNamespace) probeEgresses(ctx context.Context, clients []*client, f 
 	return out, nil
 }
 
-// egressChecks reports on each Egress: what its status says, and whether packets have left with its address.
+// egressChecks returns one Check for each Egress, based on its status and on whether probes left the cluster with its
+// IP.
 func (f *clusterState) egressChecks(probes []*probe) (out []Check) {
 	for i := range f.egress {
 		out = append(out, egressCheck(&f.egress[i], probes))
@@ -105,7 +107,8 @@ func egressCheck(e *v1beta1.Egress, probes []*probe) Check {
 	return c
 }
 
-// createEgress has our Pods leave the cluster with an address that a node has.
+// createEgress creates a temporary Egress that makes the test Pods leave the cluster with ip, which must already be
+// assigned to a node.
 func (s *testNamespace) createEgress(ctx context.Context, ip netip.Addr) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,7 +124,8 @@ func (s *testNamespace) createEgress(ctx context.Context, ip netip.Addr) error {
 	return err
 }
 
-// whyEgress says why a Pod does not leave with the address of an Egress.
+// whyEgress explains a failed Egress probe: either the Pod left with the wrong source address, or the connection failed
+// as failure describes.
 func whyEgress(t *probe, failure string) string {
 	name := strings.TrimPrefix(t.row, rowEgress)
 	if t.result.Body != "" {

@@ -18,8 +18,9 @@ func (f *clusterState) encrypts() bool {
 	return (&config.Config{Encryption: string(f.settings.Encryption)}).Encrypts()
 }
 
-// encryptionChecks asks the agents of some nodes for their WireGuard sessions. With preferred, connections alone would not
-// show a missing one.
+// encryptionChecks checks that the agent on each of nodes has a WireGuard session with every other node, and that
+// clusterCIDRs is correct. It returns nil if encryption is off. It reads the agents' status because, with encryption:
+// preferred, connections also succeed without a session.
 func (c *cluster) encryptionChecks(ctx context.Context, f *clusterState, nodes []corev1.Node) (out []Check) {
 	if !f.encrypts() {
 		return nil
@@ -75,7 +76,8 @@ func (c *cluster) encryptionOf(pod *corev1.Pod) (*agent.Encryption, error) {
 	return status.Encryption, err
 }
 
-// whyUnencrypted says why a node does not encrypt to all others with a setting, "" if it does.
+// whyUnencrypted explains why a node whose agent reports the status e does not encrypt traffic to all other nodes in
+// the given mode. It returns "" if the node does.
 func whyUnencrypted(node, mode string, e *agent.Encryption) string {
 	switch {
 	case e == nil || e.Mode != mode:

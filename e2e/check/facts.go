@@ -27,32 +27,33 @@ import (
 	"towtank/internal/plugin/settings"
 )
 
-// clusterState are what the API says, with which a failure is explained.
+// clusterState is a snapshot of the API objects that are needed to plan probes and to explain failures.
 type clusterState struct {
 	nodes             []corev1.Node
 	agents            map[string]*corev1.Pod // by node
-	noAgent           error                  // if there is none at all
+	noAgent           error                  // set if the cluster has no agent at all
 	events            []corev1.Event         // warnings about Nodes that are still current
 	settings          settings.Settings
 	egress            []v1beta1.Egress
-	apiAddrs          []netip.AddrPort            // of the Service default/kubernetes
+	apiAddrs          []netip.AddrPort            // addresses of the Service default/kubernetes
 	dns               *corev1.Service             // nil if none was found
-	nodesByService    map[string][]string         // the nodes of those that are ready, by Service
-	backendsByService map[string][]netip.AddrPort // their addresses and ports
+	nodesByService    map[string][]string         // the node of each ready endpoint
+	backendsByService map[string][]netip.AddrPort // the addresses of the ready endpoints
 	policies          *netpol.State               // nil if there are none, or if nothing has failed
 }
 
-// maxEventAge is how old an Event may be to count: an agent repeats each minute what it lacks.
+// maxEventAge is the age after which an Event is ignored. An agent repeats the Event for an ongoing problem every
+// minute.
 const maxEventAge = 2 * time.Minute
 
-// client-go sends only a burst of Events about one object, and then one in five minutes. A problem that has lasted that
-// long is therefore still present if its Event is not much older.
+// client-go sends only a burst of eventBurst Events about one object, and after that one every five minutes. Once a
+// source is throttled in this way, its Events count as current for maxThrottledEventAge.
 const (
 	eventBurst           = 25
 	maxThrottledEventAge = 5*time.Minute + maxEventAge
 )
 
-// currentEvents returns the Events whose problem may still be present.
+// currentEvents returns the Events that are recent enough for their problem to be ongoing. It modifies events.
 func currentEvents(events []corev1.Event, now time.Time) []corev1.Event {
 	type series struct{ source, node string }
 	sent := map[series]int32{}
@@ -79,7 +80,7 @@ func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
 	if f.noAgent != nil && !errors.Is(f.noAgent, remote.ErrNoAgent) {
 		return nil, f.noAgent
 	}
-	// What else has no settings is one that we don't know: its tunnel is not named then.
+	// If the settings cannot be read, explanations assume the default settings.
 	if f.noAgent == nil {
 		m, err := core.ConfigMaps(f.agentOrAny("").Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{})
 		if err == nil {
@@ -130,7 +131,8 @@ func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
 	return f, nil
 }
 
-// backendsOf returns the addresses of an endpoint, with the lowest port of its slice: that of DNS, and not its metrics.
+// backendsOf returns the addresses of an endpoint, each with the lowest of ports. For DNS, the lowest port is 53 and
+// not the metrics port.
 func backendsOf(e discoveryv1.Endpoint, ports []discoveryv1.EndpointPort) (out []netip.AddrPort) {
 	lowest := int32(math.MaxUint16)
 	for _, p := range ports {
@@ -142,8 +144,8 @@ func backendsOf(e discoveryv1.Endpoint, ports []discoveryv1.EndpointPort) (out [
 	return out
 }
 
-// eventTime is the time of an Event: the old and the new API have it in different fields. The object may have been created
-// much later, if the API server could not be reached.
+// eventTime returns when an Event last occurred, which the old and the new Events API store in different fields. The
+// creation time is only a fallback: it can be much later, if the API server was unreachable.
 func eventTime(e *corev1.Event) time.Time {
 	switch {
 	case e.LastTimestamp.After(e.EventTime.Time):
@@ -154,11 +156,11 @@ func eventTime(e *corev1.Event) time.Time {
 	return e.CreationTimestamp.Time
 }
 
-// isResolved reports whether the problem of an Event has ended, given that the Node is ready and that its agent has been
-// ready since some time.
+// isResolved reports whether the problem that e describes has ended. It assumes that the Node is ready, and that its
+// agent has been ready since the time ready.
 func isResolved(e *corev1.Event, ready time.Time) bool {
 	switch e.Reason {
-	case "CNIConfigNotFound", "KernelUnfit", "NodeNotReady": // one of the two would be unready
+	case "CNIConfigNotFound", "KernelUnfit", "NodeNotReady": // the Node or its agent would be unready
 		return true
 	case "KindNotInstalled", "OpenVSwitchMissing", "RightsMissing": // these can also begin after the start
 		return eventTime(e).Before(ready)
@@ -166,7 +168,7 @@ func isResolved(e *corev1.Event, ready time.Time) bool {
 	return false
 }
 
-// newestWarning returns the last warning, nil if there is none.
+// newestWarning returns the most recent Event of type Warning, or nil if there is none.
 func newestWarning(events []corev1.Event) *corev1.Event {
 	var out *corev1.Event
 	for i := range events {
@@ -177,7 +179,7 @@ func newestWarning(events []corev1.Event) *corev1.Event {
 	return out
 }
 
-// whyNotReady says why a Node is not ready, "" if it is.
+// whyNotReady returns the reason why n is not ready, or "" if it is ready.
 func whyNotReady(n *corev1.Node) string {
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady {
@@ -190,7 +192,8 @@ func whyNotReady(n *corev1.Node) string {
 	return fmt.Sprintf("Node %s is not ready: no kubelet has written its status", n.Name)
 }
 
-// nodeProblem says what is wrong with a node according to the API, "" if nothing is.
+// nodeProblem describes what the API shows to be wrong with a node: the Node or its agent is not ready, the agent is
+// missing, or it has a current warning. It returns "" for a healthy or unknown node.
 func (f *clusterState) nodeProblem(node string) string {
 	i := slices.IndexFunc(f.nodes, func(n corev1.Node) bool { return n.Name == node })
 	if i < 0 {
@@ -230,7 +233,8 @@ func (f *clusterState) nodeProblem(node string) string {
 	return fmt.Sprintf("the agent on %s is not ready: %s", node, whyNotStarted(agent, nil))
 }
 
-// agentChecks tells of each node that lacks something, or that none does.
+// agentChecks returns a failed Check for each node that has a problem, or a single passed Check if all nodes are
+// healthy.
 func (f *clusterState) agentChecks() (out []Check) {
 	for i := range f.nodes {
 		if why := f.nodeProblem(f.nodes[i].Name); why != "" {
@@ -243,12 +247,13 @@ func (f *clusterState) agentChecks() (out []Check) {
 	return out
 }
 
-// agentOrAny returns that of a node or, if it has none, of another.
+// agentOrAny returns the agent Pod of node, or the agent Pod of another node if node has none. There must be at least
+// one agent.
 func (f *clusterState) agentOrAny(node string) *corev1.Pod {
 	return cmp.Or(f.agents[node], f.agents[slices.Min(slices.Collect(maps.Keys(f.agents)))])
 }
 
-// versionCheck tells that of this program, and the images that the agents run.
+// versionCheck returns a Check that lists the version of this program and the images that the agents run.
 func (f *clusterState) versionCheck() Check {
 	count := map[string]int{}
 	for _, p := range f.agents {
@@ -261,7 +266,8 @@ func (f *clusterState) versionCheck() Check {
 	return Check{What: "Version", OK: true, To: text}
 }
 
-// sampleNodes returns at most n of the ready nodes. Each run chooses anew, so that repeated runs cover a large cluster.
+// sampleNodes returns at most n of the ready nodes, sorted by name. It chooses them at random, so that repeated runs
+// cover a large cluster.
 func (f *clusterState) sampleNodes(n int) []corev1.Node {
 	ready := slices.DeleteFunc(slices.Clone(f.nodes), func(n corev1.Node) bool { return whyNotReady(&n) != "" })
 	rand.Shuffle(len(ready), func(i, j int) { ready[i], ready[j] = ready[j], ready[i] })

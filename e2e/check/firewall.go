@@ -12,7 +12,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// firewallAdvice warns about the rules of nodes that would drop forwarded packets if Towtank's did not come first.
+// firewallAdvice warns about iptables rules on nodes that would drop forwarded packets, but that Pod traffic bypasses
+// because Towtank's rules come first.
 func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []corev1.Node) (out []Check) {
 	if f.settings.HostRulesFirst {
 		return nil
@@ -38,8 +39,9 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []c
 	return out
 }
 
-// bypassAdvice takes the tables filter of a node, and returns "" if no rule is bypassed. The agent has a chain in the table
-// of each family that the cluster uses.
+// bypassAdvice returns a warning if Pod traffic bypasses a firewall rule of node, and otherwise "". v4 and v6 are the
+// node's filter tables in iptables-save format. If neither has a Towtank chain, it warns that they could not be read,
+// because the agent has a chain for each IP family in use.
 func bypassAdvice(node, v4, v6 string) string {
 	if rules := append(bypassedRules(v4), bypassedRules(v6)...); len(rules) > 0 {
 		return fmt.Sprintf("on %s, Pod traffic bypasses the rule %q (1 of %d); hostRulesFirst: true applies such "+
@@ -51,7 +53,8 @@ func bypassAdvice(node, v4, v6 string) string {
 	return ""
 }
 
-// readFilterTable returns the table filter of an agent's node, or as much of it as could be read.
+// readFilterTable runs iptables-save or ip6tables-save, as program selects, in an agent's Pod. It returns as much of
+// the filter table as it could read.
 func (c *cluster) readFilterTable(agent *corev1.Pod, program string) string {
 	if agent == nil {
 		return ""
@@ -65,8 +68,9 @@ func (c *cluster) readFilterTable(agent *corev1.Pod, program string) string {
 	return string(text)
 }
 
-// bypassedRules returns the rules that drop or reject in the chain FORWARD, or in a chain that it leads to. It leaves out
-// the final rule of FORWARD, rules for invalid packets, and the chains of Kubernetes and Docker themselves.
+// bypassedRules returns the DROP and REJECT rules in the FORWARD chain of the iptables-save output saved, and in the
+// chains that FORWARD jumps to. It leaves out unconditional rules in FORWARD itself, rules for invalid packets, and the
+// chains that Towtank, Kubernetes and Docker manage.
 func bypassedRules(saved string) (out []string) {
 	chains := map[string][][]string{}
 	for line := range strings.Lines(saved) {

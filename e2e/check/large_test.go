@@ -25,10 +25,11 @@ import (
 	"towtank/e2e/remote"
 )
 
-// largeCluster is an API server with 500 healthy nodes, on which Pods run at once, and the peers of these Pods.
+// largeCluster fakes an API server with 500 healthy nodes, on which Pods start immediately. It also fakes the peers in
+// these Pods.
 type largeCluster struct {
 	pods, dials atomic.Int64
-	// latency is how long a connection takes. If silent is set, none is answered.
+	// latency is how long a connection takes. If silent is set, all connections are dropped.
 	latency time.Duration
 	silent  bool
 }
@@ -143,7 +144,7 @@ func TestWorkOn500Nodes(t *testing.T) {
 	g.Expect(l.dials.Load()).To(BeNumerically("<", 10_000))
 }
 
-// BenchmarkCheckOn500Nodes has the time of a whole check, if all connections work and if all time out.
+// BenchmarkCheckOn500Nodes measures a whole check, both when all connections succeed and when all time out.
 func BenchmarkCheckOn500Nodes(b *testing.B) {
 	for name, l := range map[string]*largeCluster{
 		"healthy": {latency: 100 * time.Millisecond},

@@ -16,10 +16,10 @@ import (
 	"towtank/e2e/remote"
 )
 
-// podPrefix begins the names of clients in Pods.
+// podPrefix is the prefix of a client's name if the client is on the Pod network.
 const podPrefix = "Pod/"
 
-// client is a peer that asks: in a Pod, or in the network of a node.
+// client is the peer in one test Pod, from which probes connect. The Pod is on the Pod network or on the host network.
 type client struct {
 	name         string // as in the table
 	node         string
@@ -37,7 +37,8 @@ type dialer interface {
 	Resolve(name string) ([]netip.Addr, error)
 }
 
-// unlessDone returns the result of a call, or false if the context ends first. The call then goes on, unheard.
+// unlessDone returns the result of call, or false if ctx ends first. In that case call keeps running, and its result is
+// discarded.
 func unlessDone[T any](ctx context.Context, call func() T) (result T, ok bool) {
 	done := make(chan T, 1)
 	go func() { done <- call() }()
@@ -49,7 +50,8 @@ func unlessDone[T any](ctx context.Context, call func() T) (result T, ok bool) {
 	}
 }
 
-// podOn returns the Pod of a node that dials, and serves if it has a network of its own.
+// podOn returns the manifest of a test Pod for node, on the host network if host is set. Only Pods on the Pod network
+// get the label that the test Service selects.
 func (s *testNamespace) podOn(node, image string, host bool) *corev1.Pod {
 	name := "pod-" + node
 	labels := map[string]string{labelKey: serviceName}
@@ -63,7 +65,8 @@ func (s *testNamespace) podOn(node, image string, host bool) *corev1.Pod {
 	return pod
 }
 
-// startClients starts two test Pods on each of some nodes, and reports those that did not start.
+// startClients starts two test Pods on each node of sample, and returns the clients that started. It also returns a
+// failed Check for each node on which a Pod did not start, or else a single passed Check.
 func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sample []corev1.Node, image string) (
 	clients []*client, checks []Check, err error,
 ) {
@@ -91,7 +94,8 @@ func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sampl
 			continue
 		}
 		x := Check{What: "Pods", To: nodes[i/2], Why: fmt.Sprintf("on %s %v", nodes[i/2], errs[i])}
-		if !slices.ContainsFunc(checks, func(c Check) bool { return c.To == x.To }) { // mostly both Pods have one reason
+		// both Pods usually fail for the same reason
+		if !slices.ContainsFunc(checks, func(c Check) bool { return c.To == x.To }) {
 			checks = append(checks, x)
 		}
 	}
@@ -105,7 +109,7 @@ func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sampl
 	return clients, checks, nil
 }
 
-// startClient returns the peer in a new Pod, or why there is none.
+// startClient creates pod, waits until it runs, and starts a peer in it.
 func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*client, error) {
 	pods := s.Kube.CoreV1().Pods(s.name)
 	got, err := pods.Create(ctx, pod, metav1.CreateOptions{})
@@ -137,7 +141,7 @@ func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*clie
 	return c, err
 }
 
-// connect starts the peer of a client in its Pod.
+// connect starts the peer of c in the named Pod. On the Pod network, the peer also listens on peerPort for TCP and UDP.
 func (s *testNamespace) connect(c *client, pod string) (err error) {
 	if c.peer, c.mtu, err = s.startPeer(s.name, pod); err != nil {
 		return fmt.Errorf("a Pod runs, but nothing can be started in it: %w", err)
@@ -153,7 +157,7 @@ func (s *testNamespace) connect(c *client, pod string) (err error) {
 	return nil
 }
 
-// diagnosePod tells why a Pod does not start: by what its container waits for, or by its newest warning.
+// diagnosePod explains why a Pod has not started, from its container status or its newest warning Event.
 func (s *testNamespace) diagnosePod(pod *corev1.Pod) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
@@ -176,7 +180,7 @@ func whyNotStarted(pod *corev1.Pod, events []corev1.Event) string {
 			return "its container runs since " + c.State.Running.StartedAt.UTC().Format(time.TimeOnly) + " UTC"
 		}
 	}
-	if e := newestWarning(events); e != nil { // it has no network, or not what it mounts
+	if e := newestWarning(events); e != nil { // for example, its network or a volume failed
 		return fmt.Sprintf("%s: %s", e.Reason, e.Message) + pluginHint(e.Message)
 	}
 	return "its kubelet says nothing about it"
@@ -185,7 +189,8 @@ func whyNotStarted(pod *corev1.Pod, events []corev1.Event) string {
 // pluginNotFound matches the error of the CNI library in a container runtime, with the first directory of its path.
 var pluginNotFound = regexp.MustCompile(`failed to find plugin "[^"]+" in path \[([^ \]]+)`)
 
-// pluginHint names the chart value to set if the runtime looks for plugins in another directory, as Debian's does.
+// pluginHint returns advice to set the chart value cni.binDir if message shows that the container runtime did not find
+// a CNI plugin, and otherwise "". Debian's runtime, for example, looks in a different directory.
 func pluginHint(message string) string {
 	if m := pluginNotFound.FindStringSubmatch(message); m != nil {
 		return "; set the chart value cni.binDir=" + m[1]

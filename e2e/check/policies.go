@@ -15,13 +15,14 @@ import (
 	"towtank/sim/kube"
 )
 
-// objectsByKind are Kubernetes objects by kind, as the reference model of policies reads them.
+// objectsByKind holds Kubernetes objects, and lists them for the reference model of network policies (package netpol).
 type objectsByKind map[kube.Kind][]runtime.Object
 
 func (o objectsByKind) List(kind kube.Kind) []runtime.Object { return o[kind] }
 
-// readPolicies reads the policies that can apply to the test Pods, so that a failure which they cause is not blamed on the
-// network. It only improves the reasons: what cannot be read is left out. The result is nil if there are no policies.
+// readPolicies reads the network policies that can apply to the test Pods, so that a failure which they cause is not
+// blamed on the network. They only improve the explanations, so objects that cannot be read are left out. It returns
+// nil if there are no policies, or if they are not enforced.
 func (s *testNamespace) readPolicies(ctx context.Context, f *clusterState) *netpol.State {
 	if f.settings.NetworkPolicy != config.PolicyEnforce {
 		return nil
@@ -71,7 +72,7 @@ func (c *cluster) clusterPolicies(ctx context.Context) (out []runtime.Object) {
 	return out
 }
 
-// whyDenied says which policy denies a connection, "" if none does.
+// whyDenied names the network policy that denies the connection of probe t, or returns "" if none does.
 func (f *clusterState) whyDenied(t *probe) string {
 	if f.policies == nil {
 		return ""

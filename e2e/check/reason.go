@@ -10,16 +10,16 @@ import (
 	"towtank/scenarios/report"
 )
 
-// probeKey is a question of one row from a node to another.
+// probeKey identifies the probes of one table row from one node to another node.
 type probeKey struct{ row, from, to string }
 
-// diagnosis explains what failed with what else was tried, and with what the API says.
+// diagnosis explains a failed probe by the results of the other probes, and by the state of the cluster.
 type diagnosis struct {
 	*clusterState
 	failed map[probeKey]*probe
 }
 
-// explain returns what was tried, with the reason for each failure.
+// explain converts finished probes to Checks, and adds the likely cause to each failure.
 func (f *clusterState) explain(list []*probe) []Check {
 	j := diagnosis{f, map[probeKey]*probe{}}
 	for _, t := range list {
@@ -40,7 +40,8 @@ func (f *clusterState) explain(list []*probe) []Check {
 	return out
 }
 
-// why begins with what is at fault for the most: a node, its agent, the network between nodes.
+// why returns the most likely cause of the failure of t. It considers broad causes first: an unhealthy node or agent, a
+// network policy, and then the network between the nodes.
 func (j diagnosis) why(t *probe) string {
 	if t.skipped {
 		return "the time was up before this connection was tested: raise --timeout, or lower --nodes"
@@ -109,13 +110,15 @@ func (j diagnosis) why(t *probe) string {
 	return fmt.Sprintf("%s does not reach %s outside the cluster: %s", t.from.name, t.to, failure)
 }
 
-// whyPodsUnreachable says why Pods of two nodes don't reach each other, though the nodes do. Both ways have one reason.
+// whyPodsUnreachable explains that Pods on nodes a and b cannot reach each other although the nodes can. It sorts the
+// names, so that both directions get the same text.
 func (j diagnosis) whyPodsUnreachable(a, b string) string {
 	return fmt.Sprintf("%s and %s reach each other, but not each other's Pods: see whether something between them drops %s",
 		min(a, b), max(a, b), j.describeTransport())
 }
 
-// whyService says what is wrong behind a Service, "" if nothing is.
+// whyService explains a failed probe by the endpoints of service: none is ready, or one is on a node whose Pods the
+// client's node cannot reach. It returns "" if neither is the case.
 func (j diagnosis) whyService(t *probe, service string) string {
 	nodes := j.nodesByService[service]
 	if len(nodes) == 0 {
@@ -129,7 +132,8 @@ func (j diagnosis) whyService(t *probe, service string) string {
 	return ""
 }
 
-// describeTransport names what carries packets between the Pods of two nodes, and how a firewall knows it.
+// describeTransport names the protocol that carries Pod traffic between nodes, with the port that a firewall must
+// allow.
 func (f *clusterState) describeTransport() string {
 	switch {
 	case f.settings.TrafficMode != "" && f.settings.TrafficMode != "encap":
@@ -142,7 +146,7 @@ func (f *clusterState) describeTransport() string {
 	return "Geneve (UDP port 6081)"
 }
 
-// describeFailure is what the client noticed.
+// describeFailure describes how the probe t failed, as its client saw it.
 func describeFailure(t *probe) string {
 	switch {
 	case t.err != nil:

@@ -19,36 +19,38 @@ import (
 	"towtank/e2e/remote"
 )
 
-// Names in a Namespace of ours.
+// The names and the port of the objects that a run creates.
 const (
-	namespacePrefix = "towtank-check-" // of the Namespace
-	labelKey        = "towtank-check"  // of everything; on the Namespace, its value is the Unix time at which the run ends
-	serviceName     = "peers"
-	peerPort        = 8080 // of a peer in a Pod, for TCP and UDP
+	namespacePrefix = "towtank-check-" // of the test Namespace's name
+	// labels the test Pods, and the Namespace with the Unix time at which the run ends
+	labelKey    = "towtank-check"
+	serviceName = "peers"
+	peerPort    = 8080 // where the peers on the Pod network listen, for TCP and UDP
 )
 
-// cluster is the cluster that is looked at.
+// cluster is the cluster under test.
 type cluster struct {
 	*remote.Cluster
-	// startPeer starts the peer in a Pod, and returns the MTU of the Pod's link with it.
+	// startPeer starts the peer in a Pod, and also returns the MTU of the Pod's interface. Tests replace it.
 	startPeer func(namespace, pod string) (dialer, int, error)
 }
 
-// testNamespace is a Namespace of a run.
+// testNamespace is the temporary Namespace that holds the test Pods and the test Service of one run.
 type testNamespace struct {
 	*cluster
 	name              string
 	timeouts          timeouts
 	end               time.Time // of the run
 	service           *corev1.Service
-	unregisterCleanup func() // no signal has to remove it any more
+	unregisterCleanup func() // cancels the removal on a signal
 
 	mu            sync.Mutex
-	createdEgress bool // there may be an Egress of ours
+	createdEgress bool // a temporary Egress may exist
 	removed       bool
 }
 
-// newTestNamespace makes a Namespace, and the Service of the Pods in it. One that a killed run left is removed.
+// newTestNamespace creates the test Namespace and the Service for its Pods. It first deletes stale Namespaces that
+// killed runs left behind. end is the deadline of the run.
 func (c *cluster) newTestNamespace(ctx context.Context, limits timeouts, end time.Time) (*testNamespace, error) {
 	c.removeStaleNamespaces(ctx)
 	s := &testNamespace{cluster: c, name: fmt.Sprintf("%s%d-%d", namespacePrefix, os.Getpid(), time.Now().Unix()%100000)}
@@ -66,7 +68,7 @@ func (c *cluster) newTestNamespace(ctx context.Context, limits timeouts, end tim
 }
 
 func (s *testNamespace) create(ctx context.Context) error {
-	s.mu.Lock() // a signal waits for what is under way, and removes it
+	s.mu.Lock() // makes the cleanup on a signal wait until the objects exist
 	defer s.mu.Unlock()
 	if s.removed {
 		return cleanup.ErrEnding
@@ -91,13 +93,14 @@ func (s *testNamespace) create(ctx context.Context) error {
 	return err
 }
 
-// Times of what is removed.
+// Time limits for cleaning up.
 const (
 	removeTimeout = 10 * time.Second
-	staleAfter    = 10 * time.Minute // after the end of a run
+	staleAfter    = 10 * time.Minute // how long after the end of its run a Namespace counts as abandoned
 )
 
-// remove asks for the end of the Namespace, which the cluster then carries out, and of an Egress.
+// remove deletes the temporary Egress, if any, and the test Namespace. It does not wait until they are gone. Calls
+// after the first do nothing.
 func (s *testNamespace) remove() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +126,7 @@ func (s *testNamespace) remove() {
 func (c *cluster) removeStaleNamespaces(ctx context.Context) {
 	list, err := c.Kube.CoreV1().Namespaces().List(ctx, metav1.ListOptions{LabelSelector: labelKey})
 	if err != nil {
-		return // creating ours will say it
+		return // creating the test Namespace will report the problem
 	}
 	for i := range list.Items {
 		ns := &list.Items[i]
@@ -132,16 +135,16 @@ func (c *cluster) removeStaleNamespaces(ctx context.Context) {
 			end = time.Unix(seconds, 0)
 		}
 		if ns.DeletionTimestamp == nil && time.Since(end) > staleAfter {
-			_ = c.CRD.Egresses().Delete(ctx, ns.Name, metav1.DeleteOptions{})             // most have none
-			_ = c.Kube.CoreV1().Namespaces().Delete(ctx, ns.Name, metav1.DeleteOptions{}) // or the next run
+			_ = c.CRD.Egresses().Delete(ctx, ns.Name, metav1.DeleteOptions{})             // usually absent
+			_ = c.Kube.CoreV1().Namespaces().Delete(ctx, ns.Name, metav1.DeleteOptions{}) // the next run retries
 		}
 	}
 }
 
-// parseAddrs are the ClusterIPs of a Service.
+// parseAddrs parses a list of IP addresses, and skips invalid entries.
 func parseAddrs(list []string) (out []netip.Addr) {
 	for _, s := range list {
-		if ip, err := netip.ParseAddr(s); err == nil { // None has no address
+		if ip, err := netip.ParseAddr(s); err == nil { // skips the ClusterIP "None"
 			out = append(out, ip)
 		}
 	}

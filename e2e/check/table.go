@@ -8,13 +8,13 @@ import (
 	"text/tabwriter"
 )
 
-// Limits of what is printed; JSON has all.
+// Limits on the size of the printed table. The JSON output is always complete.
 const (
 	maxColumns = 6
 	maxReasons = 20
 )
 
-// Line is a Check that has no client, as a line.
+// Line formats a status check, which is a Check without a From, as one line of output.
 func (c Check) Line() string {
 	if c.Advice {
 		return fmt.Sprintf("! %s: %s", c.What, c.To)
@@ -28,14 +28,15 @@ func (c Check) Line() string {
 	return fmt.Sprintf("✗ %s: %s", c.What, c.Why)
 }
 
-// cell is what a client found in a row.
+// cell summarises the checks of one client in one row of the table.
 type cell struct {
 	tried, failed int
 	reasons       []int
 	seen          []string
 }
 
-// Print writes who reaches what as a table, and the reasons below it.
+// Print writes the connection checks as a table with a column for each client, followed by the numbered reasons for
+// failures.
 func (r *Report) Print(out io.Writer) {
 	cells := map[[2]string]*cell{}
 	var clients, targets, reasons []string
@@ -76,7 +77,7 @@ func (r *Report) Print(out io.Writer) {
 		return
 	}
 	fmt.Fprintln(out)
-	// Pods first, and who misses something before the others.
+	// Clients with failures come first. Within each group, Pods come before nodes.
 	slices.SortStableFunc(clients, func(a, b string) int { return columnRank(a, bad) - columnRank(b, bad) })
 	shown := clients[:min(len(clients), maxColumns)]
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
@@ -88,7 +89,7 @@ func (r *Report) Print(out io.Writer) {
 		}
 		fmt.Fprintln(w, line)
 	}
-	_ = w.Flush() // the writer behind it remembers
+	_ = w.Flush() // a write error is left to the underlying writer to report
 	if n := len(clients) - len(shown); n > 0 {
 		fmt.Fprintf(out, "and %d more; --json has all\n", n)
 	}
@@ -114,7 +115,7 @@ func columnRank(client string, bad map[string]bool) int {
 	return n
 }
 
-// String is the cell as it is printed.
+// String formats the cell for the table. A nil cell, which has no checks, is "-".
 func (c *cell) String() string {
 	switch {
 	case c == nil:

@@ -29,31 +29,32 @@ const (
 	rowOutside  = "Outside"
 )
 
-// probe is one thing that a client asks.
+// probe is one connectivity test from a client, together with its latest result.
 type probe struct {
 	row  string
 	from *client
 	to   string
-	node string // that has what is asked, "" if that may be any
-	// service is the Service behind an address, "" if it is not ours.
+	node string // the node of the target; "" if it can be any node
+	// service is the namespace/name of the test Service if the probe connects to it, and otherwise "".
 	service string
 	flow    peer.Flow
-	// A Service is asked several times, as each time another Pod answers. Not all answers may be of one, if there are more.
+	// times is the number of connections in one attempt. A Service gets several, because each can reach a different
+	// Pod. If wantSeveralBackends is set, the probe fails unless at least two Pods reply.
 	times               int
 	wantSeveralBackends bool
-	// dnsName is asked for in DNS, in place of a flow, and is to have these addresses.
+	// dnsName, if set, makes the probe a DNS lookup instead of a connection. The reply must contain one of wantIPs.
 	dnsName string
 	wantIPs []netip.Addr
-	// wantSource is the address that a host outside is to see.
+	// wantSource, if valid, is the source address that the external host must see.
 	wantSource netip.Addr
 
 	ok      bool
 	skipped bool // the run timed out before it had a result
 	result  peer.Result
-	err     error // of the peer, or of DNS
+	err     error // an error from the peer or from DNS, or a wrong reply
 }
 
-// planProbes has what each client asks, in the order of the table.
+// planProbes returns the probes that the clients should run, in the order of the table's rows.
 func (s *testNamespace) planProbes(clients []*client, nodes []corev1.Node, f *clusterState, outside netip.AddrPort) []*probe {
 	var out []*probe
 	add := func(t probe) {
@@ -133,7 +134,7 @@ func (s *testNamespace) planProbes(clients []*client, nodes []corev1.Node, f *cl
 
 var rows = []string{rowNodes, rowPods, rowFull, rowBulk, rowTCP, rowUDP, rowNodePort, rowDNS, rowAPI, rowOutside}
 
-// internalIPs are the addresses by which the nodes know each other.
+// internalIPs returns the InternalIP addresses of n.
 func internalIPs(n *corev1.Node) (out []netip.Addr) {
 	for _, a := range n.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP {
@@ -143,10 +144,11 @@ func internalIPs(n *corev1.Node) (out []netip.Addr) {
 	return out
 }
 
-// maxProbesPerClient is how many questions one client has under way.
+// maxProbesPerClient limits how many probes one client runs concurrently.
 const maxProbesPerClient = 16
 
-// runProbes has all tried, and what fails again until so long has passed.
+// runProbes runs the probes in list concurrently, and stores the results in them. It retries a failed probe until
+// retryFor has passed or ctx ends.
 func runProbes(ctx context.Context, list []*probe, retryFor time.Duration) {
 	end := time.Now().Add(retryFor)
 	slots := map[*client]chan struct{}{}
@@ -173,7 +175,8 @@ func runProbes(ctx context.Context, list []*probe, retryFor time.Duration) {
 	wait.Wait()
 }
 
-// attemptUntilDone is ask that ends with the context. A try that is cut off keeps its earlier result, if it has one.
+// attemptUntilDone calls attempt, but returns early if ctx ends. In that case the probe keeps its previous result, if
+// it has one.
 func (t *probe) attemptUntilDone(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
@@ -189,11 +192,11 @@ func (t *probe) attemptUntilDone(ctx context.Context) {
 	}
 }
 
-// maxServiceDials is how often a Service is asked at most until a second Pod answers. Of two Pods, one is then missed once in
-// two billion tries.
+// maxServiceDials limits how many connections a probe makes to a Service while it waits for a second Pod to reply. With
+// two healthy Pods, the probe then fails by chance once in two billion attempts.
 const maxServiceDials = 32
 
-// attempt tries once, a Service several times in a row.
+// attempt runs the probe once, and stores the result in t. For a Service, one attempt consists of several connections.
 func (t *probe) attempt() {
 	t.ok = false
 	if t.row == rowBulk {
@@ -216,7 +219,7 @@ func (t *probe) attempt() {
 	names := map[string]bool{}
 	for i := 0; i < t.times || (t.wantSeveralBackends && len(names) == 1 && i < maxServiceDials); i++ {
 		t.result, t.err = t.from.peer.Dial(t.flow)
-		// Who resets a connection, because it speaks only TLS, was reached.
+		// A server that resets the connection because it expects TLS counts as reachable.
 		if t.err != nil || (t.result.Verdict != peer.OK && !(t.flow.HTTP && t.result.Reset)) {
 			return
 		}
@@ -228,7 +231,8 @@ func (t *probe) attempt() {
 	t.ok = t.err == nil && (!t.wantSource.IsValid() || t.observedSource() == t.wantSource.String())
 }
 
-// observedSource is the address that a host outside saw, if it says that.
+// observedSource returns the client address that the external host reported in its HTTP response, or "" if the body is
+// not an address.
 func (t *probe) observedSource() string {
 	body := strings.TrimSpace(t.result.Body)
 	if at, err := netip.ParseAddrPort(body); err == nil {

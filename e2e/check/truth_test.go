@@ -38,7 +38,8 @@ func TestEgressIsNotPassedByItsStatus(t *testing.T) {
 	}
 }
 
-// An Event from the start of an agent is over when the agent and its Node are ready. A lasting problem still counts.
+// A warning from an agent's start-up is ignored once the agent and its Node are ready. An ongoing problem is still
+// reported.
 func TestEventsOfAReadyAgent(t *testing.T) {
 	ready := time.Now().Add(-30 * time.Second)
 	for _, c := range []struct {
@@ -116,7 +117,7 @@ func TestTimeOutEndsAStalledPeer(t *testing.T) {
 	NewWithT(t).Expect(healthy().explain([]*probe{stalled})[0].Why).To(ContainSubstring("--timeout"))
 }
 
-// What the time-out has cut off is a failure that says so, and no connection is sent after it.
+// A probe that the timeout prevented fails with that reason, and is not run afterwards. Earlier results are kept.
 func TestTimeOutKeepsItsResults(t *testing.T) {
 	g := NewWithT(t)
 	ctx, cancel := context.WithCancel(t.Context())

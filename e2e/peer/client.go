@@ -10,7 +10,8 @@ import (
 	"sync"
 )
 
-// Client talks to a peer. Its methods may be called from any goroutine; requests don't wait for each other.
+// Client controls a peer through its standard input and output. Its methods may be called from any goroutine, and
+// requests run concurrently.
 type Client struct {
 	mu          sync.Mutex
 	in          io.Writer
@@ -19,10 +20,10 @@ type Client struct {
 	ended       error // set when the peer is gone
 }
 
-// ErrGone is the error of a peer that has ended.
+// ErrGone is returned by the methods of a Client if the peer has exited.
 var ErrGone = errors.New("the peer has ended")
 
-// NewClient returns a client of a peer by its standard input and output.
+// NewClient returns a Client for the peer whose standard input is in and whose standard output is out.
 func NewClient(in io.Writer, out io.Reader) *Client {
 	c := &Client{in: in, pendingByID: map[uint64]chan reply{}}
 	go c.read(out)
@@ -58,7 +59,7 @@ func (c *Client) read(out io.Reader) {
 	c.pendingByID = nil
 }
 
-// maxLine bounds one line, in bytes: a frame of 64 KiB in base64 has about 90,000.
+// maxLine is the maximum length of a request or reply, in bytes. A frame of 64 KiB takes about 90,000 in base64.
 const maxLine = 1 << 18
 
 func (c *Client) call(r request) (reply, error) {
@@ -91,55 +92,57 @@ func (c *Client) call(r request) (reply, error) {
 	return got, nil
 }
 
-// Serve has the peer serve a port, under another name if it does already.
+// Serve makes the peer listen on a port. If the peer already listens there, only the server's name changes.
 func (c *Client) Serve(p Port) error {
 	_, err := c.call(request{Op: opServe, Port: &p})
 	return err
 }
 
-// Stop ends serving a port.
+// Stop makes the peer stop listening on a port.
 func (c *Client) Stop(p Port) error {
 	_, err := c.call(request{Op: opStop, Port: &p})
 	return err
 }
 
-// Dial makes one connection, or sends one datagram or echo request.
+// Dial makes the peer open one connection, or send one datagram or echo request, and returns the outcome.
 func (c *Client) Dial(f Flow) (Result, error) {
 	r, err := c.call(request{Op: opDial, Flow: &f})
 	return r.Result, err
 }
 
-// Open is Dial with a connection that stays open for Send; 0 is no connection.
+// Open is like Dial, but keeps the connection open. It returns the connection's ID for Send and Close, or 0 if there is
+// no connection.
 func (c *Client) Open(f Flow) (uint64, Result, error) {
 	r, err := c.call(request{Op: opOpen, Flow: &f})
 	return r.Conn, r.Result, err
 }
 
-// Send sends once more on a connection: size, don't-fragment and token are those of f.
+// Send sends another question on the open connection conn, and returns the outcome. It uses only the Size, DF and Token
+// of f.
 func (c *Client) Send(conn uint64, f Flow) (Result, error) {
 	r, err := c.call(request{Op: opSend, Conn: conn, Flow: &f})
 	return r.Result, err
 }
 
-// Close ends a connection.
+// Close closes a connection that Open returned.
 func (c *Client) Close(conn uint64) error {
 	_, err := c.call(request{Op: opClose, Conn: conn})
 	return err
 }
 
-// Transmit sends a frame by a link as it is.
+// Transmit makes the peer send a raw Ethernet frame on the named interface.
 func (c *Client) Transmit(link string, frame []byte) error {
 	_, err := c.call(request{Op: opTransmit, Link: link, Frame: frame})
 	return err
 }
 
-// Resolve asks DNS for the addresses of a name, as the peer's /etc/resolv.conf says.
+// Resolve makes the peer look up the addresses of name in DNS, using its /etc/resolv.conf.
 func (c *Client) Resolve(name string) ([]netip.Addr, error) {
 	r, err := c.call(request{Op: opResolve, Name: name})
 	return r.Addrs, err
 }
 
-// Addresses returns those of all links where the peer runs.
+// Addresses returns the IP addresses of all interfaces in the peer's network namespace.
 func (c *Client) Addresses() ([]netip.Addr, error) {
 	r, err := c.call(request{Op: opAddresses})
 	return r.Addrs, err

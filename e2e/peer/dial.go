@@ -25,17 +25,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// conn is a connection, or a socket that is connected to one destination.
+// conn is a client's open TCP or SCTP connection, or its connected UDP socket.
 type conn struct {
-	mu          sync.Mutex // one question at a time
+	mu          sync.Mutex // allows one exchange at a time
 	flow        Flow
 	net         net.Conn
-	lines       *bufio.Reader // TCP only
-	resetResult *Result       // what ended it
+	lines       *bufio.Reader // nil for UDP
+	resetResult *Result       // set once the connection is reset; later sends return it
 }
 
-// dial connects and asks once. Without a connection c is nil. The error is about the call; what the network
-// does is in the result.
+// dial connects as f describes, and exchanges one message. c is nil for ICMP, and if the connection failed. Network
+// failures are reported in r; err is only for local problems, such as an unknown protocol.
 func dial(f *Flow) (c *conn, r Result, err error) {
 	if f.Proto == "icmp" {
 		r, err = echo(f)
@@ -85,7 +85,8 @@ func connect(f *Flow) (net.Conn, error) {
 	return d.DialContext(ctx, network, netip.AddrPortFrom(f.To, f.Port).String())
 }
 
-// setSocketOptions sets the options of a client's socket. Without don't-fragment its packets are cut at the sender.
+// setSocketOptions configures a client's socket for f before it connects. Unless f.DF is set, the sender fragments
+// large UDP packets.
 func setSocketOptions(fd int, f *Flow) error {
 	if f.Proto == "sctp" {
 		if err := makeSCTP(fd); err != nil {
@@ -99,7 +100,7 @@ func setSocketOptions(fd int, f *Flow) error {
 		return err
 	}
 	if isStream(f.Proto) {
-		// The port can be used again at once, as those of the simulator.
+		// Closing sends an RST, so the source port can be reused immediately, as in the simulator.
 		return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	}
 	return setPMTUDiscovery(fd, f)
@@ -126,7 +127,7 @@ func setPMTUDiscovery(fd int, f *Flow) error {
 	return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, mode)
 }
 
-// control runs f with the descriptor of a socket.
+// control calls f with the file descriptor of the socket c.
 func control(c syscall.Conn, f func(fd int) error) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -139,7 +140,8 @@ func control(c syscall.Conn, f func(fd int) error) error {
 	return inner
 }
 
-// classifyError turns what a socket says into a verdict; an error that is not about the network stays one.
+// classifyError converts a socket error to a Result with the verdict Drop or Reject. It returns the error itself if the
+// cause is local, such as a source port in use.
 func classifyError(err error) (Result, error) {
 	var timeout net.Error
 	var call *os.SyscallError
@@ -154,11 +156,11 @@ func classifyError(err error) (Result, error) {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return Result{Verdict: Drop}, nil
 	}
-	// No route, no neighbour, too big for the link, or the other end ended the connection.
+	// No route, no neighbour, a packet too big for the link, or a connection closed by the other end.
 	return Result{Verdict: Drop, Note: err.Error()}, nil
 }
 
-// Bytes of headers without options.
+// Header lengths in bytes, without options.
 const (
 	header4   = 20
 	header6   = 40
@@ -166,7 +168,7 @@ const (
 	headerUDP = 8
 )
 
-// padded fills a text up so that its packet has the size that is asked for.
+// padded returns text, padded with dots so that its IP packet is f.Size bytes long.
 func padded(f *Flow, text string) []byte {
 	header := header4
 	if f.To.Is6() {
@@ -184,7 +186,7 @@ func padded(f *Flow, text string) []byte {
 	return b
 }
 
-// send asks once and waits for the answer.
+// send sends one question with the size, DF flag and token of f, and waits for the matching answer.
 func (c *conn) send(f *Flow) Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -213,7 +215,7 @@ func (c *conn) send(f *Flow) Result {
 		}
 		rest, mine := strings.CutPrefix(text, AnswerMark+f.Token+" ")
 		if !mine {
-			continue // a late answer to what was asked before
+			continue // a late answer to an earlier question
 		}
 		var s answerBody
 		if err := json.Unmarshal([]byte(rest), &s); err != nil {
@@ -232,7 +234,8 @@ func (c *conn) read() (string, error) {
 	return string(b[:n]), err
 }
 
-// failureResult judges an error of an open connection; a reset ends it for good.
+// failureResult converts an error on an open connection to a Result. It remembers a reset, so that later sends fail in
+// the same way.
 func (c *conn) failureResult(err error) Result {
 	r, other := classifyError(err)
 	if other != nil {
@@ -247,7 +250,7 @@ func (c *conn) failureResult(err error) Result {
 	return r
 }
 
-// httpGet asks a server of HTTP.
+// httpGet sends an HTTP GET request, and returns the status code. It also returns the body if the flow has a Path.
 func (c *conn) httpGet() Result {
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
 	if _, err := fmt.Fprintf(c.net, "GET %s HTTP/1.0\r\n\r\n", cmp.Or(c.flow.Path, "/healthz")); err != nil {
@@ -262,18 +265,19 @@ func (c *conn) httpGet() Result {
 		r.Note = "not an answer of HTTP: " + text
 	}
 	if c.flow.Path != "" {
-		rest, _ := io.ReadAll(io.LimitReader(c.lines, maxBody)) // what came until it broke off is shown
+		rest, _ := io.ReadAll(io.LimitReader(c.lines, maxBody)) // a partial body is still useful
 		_, r.Body, _ = strings.Cut(string(rest), "\r\n\r\n")
 	}
 	return r
 }
 
-// maxBody is how much of an answer of HTTP is read, in bytes.
+// maxBody is the maximum number of bytes that are read from an HTTP response after its status line.
 const maxBody = 1 << 12
 
 func (c *conn) close() { _ = c.net.Close() }
 
-// finish sends a FIN and waits for the server's. It returns which one was lost, "" if none was.
+// finish sends a FIN and waits for the server's FIN. It returns "" on success, and otherwise describes which FIN was
+// lost.
 func (c *conn) finish() string {
 	tcp := c.net.(*net.TCPConn)
 	_ = tcp.SetDeadline(time.Now().Add(AnswerWithin))
@@ -295,14 +299,15 @@ func (c *conn) finish() string {
 	if err == nil && info.State == unix.BPF_TCP_FIN_WAIT2 {
 		return "the server's FIN did not reach the client"
 	}
-	// The server's FIN carries the ACK of ours, so from here the two losses may look alike.
+	// The server's FIN carries the ACK of the client's FIN, so the client cannot always tell which was lost.
 	return "the client's FIN was not acknowledged"
 }
 
-// transferTimeout bounds a transfer.
+// transferTimeout limits the duration of a transfer.
 const transferTimeout = 2 * time.Minute
 
-// transfer sends random bytes and returns their checksum, and that of the other end.
+// transfer sends count random bytes on a new connection. It returns their SHA-256 checksum, and the checksum that the
+// server computed.
 func transfer(f *Flow, count int64) (sent, received string, err error) {
 	nc, err := connect(f)
 	if err != nil {

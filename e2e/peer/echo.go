@@ -20,7 +20,8 @@ const (
 	echoRequest6, echoReply6, unreachable6 = 128, 129, 1
 )
 
-// echo sends one echo request. The kernel answers, so that nothing is known of what it saw.
+// echo sends one ICMP echo request, and waits for the reply. The destination's kernel replies instead of a peer, so the
+// Result has no server name and no source address.
 func echo(f *Flow) (Result, error) {
 	network := "ip4:icmp"
 	request := byte(echoRequest4)
@@ -68,7 +69,7 @@ func echo(f *Flow) (Result, error) {
 	}
 }
 
-// transmit sends a frame by a link.
+// transmit sends a raw Ethernet frame on the named interface.
 func transmit(link string, frame []byte) error {
 	l, err := net.InterfaceByName(link)
 	if err != nil {

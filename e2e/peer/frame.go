@@ -2,8 +2,8 @@ package peer
 
 import "bytes"
 
-// Question returns the token of the question that a frame carries, and whether the frame is the kernel's answer to a
-// ping: that has the question's own bytes.
+// Question returns the token after QuestionMark in a captured frame, or "" if there is none. echoed is true if the
+// frame is an ICMP echo reply, which repeats the payload of the request.
 func Question(frame []byte) (token string, echoed bool) {
 	at := bytes.Index(frame, []byte(QuestionMark))
 	if at < 0 {
@@ -12,7 +12,7 @@ func Question(frame []byte) (token string, echoed bool) {
 	return tokenAt(frame[at+len(QuestionMark):]), isEchoReply(frame, at)
 }
 
-// Answer returns the token of the answer that a frame carries.
+// Answer returns the token after AnswerMark in a captured frame, or "" if there is none.
 func Answer(frame []byte) string {
 	at := bytes.Index(frame, []byte(AnswerMark))
 	if at < 0 {
@@ -29,9 +29,10 @@ func tokenAt(b []byte) string {
 	return string(b[:end])
 }
 
-// isEchoReply reports whether the payload at that place follows the header of an echo reply.
+// isEchoReply reports whether the offset payload in frame is directly preceded by the IP and ICMP headers of an echo
+// reply.
 func isEchoReply(frame []byte, payload int) bool {
-	const icmp, ip4, ip6 = 8, 20, 40 // bytes of the headers
+	const icmp, ip4, ip6 = 8, 20, 40 // header lengths in bytes
 	const protoICMP, protoICMPv6 = 1, 58
 	if payload < icmp+ip4 {
 		return false

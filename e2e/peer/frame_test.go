@@ -2,7 +2,7 @@ package peer
 
 import "testing"
 
-// Whoever watches the wire tells a question from the kernel's answer to a ping, which has the same payload.
+// Question distinguishes an echo request from the kernel's echo reply, which has the same payload.
 func TestTokensOfFrames(t *testing.T) {
 	ping := func(kind byte) []byte {
 		f := make([]byte, 14+20+8)

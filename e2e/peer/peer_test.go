@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// startPeer returns a client of a peer that runs in this process, on the loopback.
+// startPeer runs a peer in this process, and returns its Client.
 func startPeer(t *testing.T) *Client {
 	t.Helper()
 	inR, inW := io.Pipe()
@@ -29,7 +29,7 @@ func startPeer(t *testing.T) *Client {
 	return NewClient(inW, outR)
 }
 
-// freePort returns a port that nobody serves.
+// freePort returns an unused loopback port.
 func freePort(t *testing.T, network string) uint16 {
 	t.Helper()
 	if network == "udp" {
@@ -110,7 +110,7 @@ func TestWrongRequests(t *testing.T) {
 	}
 }
 
-// A server that answers and then does not close is told from one that does.
+// Flow.Finish detects a server that answers but does not close the connection.
 func TestFinish(t *testing.T) {
 	p := startPeer(t)
 	port := Port{Proto: "tcp", Port: freePort(t, "tcp"), Name: "web"}

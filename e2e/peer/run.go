@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// resolveTimeout bounds a question to DNS, with those for the domains that are searched.
+// resolveTimeout limits a DNS lookup, including the queries for the search domains.
 const resolveTimeout = 3 * time.Second
 
-// peer is the process.
+// peer is the state of a running peer: its servers and its open client connections.
 type peer struct {
 	mu         sync.Mutex
 	out        *json.Encoder
@@ -26,7 +26,7 @@ type peer struct {
 	lastConnID uint64
 }
 
-// Run does what it is told until the input ends.
+// Run runs a peer. It reads requests from in until EOF, executes them concurrently, and writes the replies to out.
 func Run(in io.Reader, out io.Writer) error {
 	p := &peer{out: json.NewEncoder(out), served: map[Port]*server{}, conns: map[uint64]*conn{}}
 	lines := bufio.NewScanner(in)
@@ -50,7 +50,7 @@ func (p *peer) handle(r request) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.out.Encode(out) // who does not read has gone, and the input ends
+	_ = p.out.Encode(out) // if this fails, the Client is gone and the input ends too
 }
 
 func (p *peer) execute(r request, out *reply) (err error) {
@@ -108,7 +108,7 @@ func (p *peer) execute(r request, out *reply) (err error) {
 	return fmt.Errorf("operation %q is not known", r.Op)
 }
 
-// localAddresses returns the addresses of all links.
+// localAddresses returns the IP addresses of all interfaces.
 func localAddresses() ([]netip.Addr, error) {
 	list, err := net.InterfaceAddrs()
 	var out []netip.Addr

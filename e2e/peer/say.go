@@ -15,14 +15,14 @@ import (
 	"time"
 )
 
-// dictatedReplyPrefix begins a question that dictates its answer, which is how any peer can be a DNS server. The answer is
-// compressed within the question, so that one packet can ask for an answer in several fragments.
+// dictatedReplyPrefix starts a question that contains the Reply which the server should send. This lets any peer act as
+// a DNS server. The Reply is compressed, so that a single packet can request a response of several fragments.
 const dictatedReplyPrefix = "say "
 
-// requestReply has the server send the pieces of the flow's Reply, and checks that they arrive.
+// requestReply makes the server send the pieces of the flow's Reply, and checks that they arrive unchanged.
 func (c *conn) requestReply() Result {
 	var packed bytes.Buffer
-	w, _ := flate.NewWriter(&packed, flate.BestCompression) // the level is valid, and a Buffer takes everything
+	w, _ := flate.NewWriter(&packed, flate.BestCompression) // the level is valid, and a Buffer never fails
 	_ = gob.NewEncoder(w).Encode(c.flow.Reply)
 	_ = w.Close()
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
@@ -40,7 +40,8 @@ func (c *conn) requestReply() Result {
 	return Result{Verdict: OK}
 }
 
-// replyPieces returns what is sent back to a question, each piece in a packet of its own.
+// replyPieces returns the response to a question, as one slice per packet. This is the Reply that the question
+// contains, if any, and otherwise the server's usual answer. It also adds Reply.Cached to the DNS cache.
 func (s *server) replyPieces(question string, source, to netip.Addr) [][]byte {
 	text, dictated := strings.CutPrefix(strings.TrimSpace(question), dictatedReplyPrefix)
 	packed := base64.NewDecoder(base64.StdEncoding, strings.NewReader(text))
@@ -56,13 +57,14 @@ func (s *server) replyPieces(question string, source, to netip.Addr) [][]byte {
 	return reply.Pieces
 }
 
-// isQuery reports whether a connection goes on with a query of DNS. Its length begins with a byte that no text has.
+// isQuery reports whether the next message in r is a DNS query over TCP. Such a query starts with the high byte of its
+// length, 0 or 1, which never occurs in the text protocol.
 func isQuery(r *bufio.Reader) bool {
 	first, err := r.Peek(1)
 	return err == nil && first[0] < 2
 }
 
-// answerQuery answers one query of DNS from the cache.
+// answerQuery reads one DNS query over TCP from r, and writes the response from the cache to w.
 func (s *server) answerQuery(r *bufio.Reader, w io.Writer) error {
 	length, err := r.Peek(2)
 	if err != nil {

@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isStream reports whether a protocol has connections that are read and written as those of TCP.
+// isStream reports whether proto is used through a stream socket, which is true for TCP and SCTP.
 func isStream(proto string) bool { return proto == "tcp" || proto == "sctp" }
 
-// makeSCTP puts a socket of SCTP in the place of a new one of TCP. Package net knows no SCTP, but makes the same calls
-// for both.
+// makeSCTP replaces the new TCP socket fd with an SCTP socket. Package net does not support SCTP, but its system calls
+// for TCP also work on an SCTP socket.
 func makeSCTP(fd int) error {
 	family, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	if err != nil {
@@ -26,7 +26,7 @@ func makeSCTP(fd int) error {
 		return err
 	}
 	defer unix.Close(s)
-	if family == unix.AF_INET6 { // else it would offer the other end its addresses of IPv4 as further paths
+	if family == unix.AF_INET6 { // otherwise it would also advertise its IPv4 addresses as paths
 		if err := unix.SetsockoptInt(s, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 1); err != nil {
 			return err
 		}
@@ -37,11 +37,12 @@ func makeSCTP(fd int) error {
 	return unix.Dup3(s, fd, unix.O_CLOEXEC)
 }
 
-// localOfSCTP returns the first local address of an association: getsockname has only that of the listener.
+// localOfSCTP returns the first local address of the SCTP association c, or the zero Addr if c is not SCTP. getsockname
+// would return only the listener's address.
 func localOfSCTP(c *net.TCPConn) (a netip.Addr) {
 	const getLocalAddrs = 109 // SCTP_GET_LOCAL_ADDRS (linux/sctp.h): the association, a count, then sockaddrs
 	b := make([]byte, 4096)
-	b[0] = 1 // any but 0, which is the listener
+	b[0] = 1 // any association ID except 0, which means the listener
 	size := uint32(len(b))
 	_ = control(c, func(fd int) error {
 		_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.IPPROTO_SCTP, getLocalAddrs,

@@ -85,7 +85,8 @@ func (s *server) closeSockets() {
 	}
 }
 
-// answer is what is sent back to a question.
+// answer returns the server's usual response to a question: AnswerMark, the question's token, and an answerBody as
+// JSON.
 func (s *server) answer(question string, source, to netip.Addr) []byte {
 	token, _, _ := strings.Cut(strings.TrimPrefix(question, QuestionMark), " ")
 	what, err := json.Marshal(answerBody{Name: *s.name.Load(), Port: s.port, Source: source.Unmap(), To: to.Unmap()})
@@ -95,7 +96,8 @@ func (s *server) answer(question string, source, to netip.Addr) []byte {
 	return []byte(AnswerMark + token + " " + string(what) + "\n")
 }
 
-// listenStream serves TCP, or what change makes of its socket.
+// listenStream listens on the server's TCP port, and serves connections in the background. convert, if not nil, is
+// applied to the socket before it is bound, for example makeSCTP.
 func (s *server) listenStream(network string, convert func(fd int) error) error {
 	var config net.ListenConfig
 	if convert != nil {
@@ -121,7 +123,7 @@ func (s *server) listenStream(network string, convert func(fd int) error) error 
 	return nil
 }
 
-// serveConn answers questions on a connection until the client ends it.
+// serveConn answers the questions, DNS queries and transfers on a connection until the client closes it.
 func (s *server) serveConn(c *net.TCPConn) {
 	defer func() { _ = c.Close() }()
 	source := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr()
@@ -156,10 +158,10 @@ func (s *server) serveConn(c *net.TCPConn) {
 	}
 }
 
-// transferPrefix begins the line that says how many bytes follow.
+// transferPrefix starts the header line of a transfer. The rest of the line is the number of bytes that follow.
 const transferPrefix = "transfer "
 
-// receive reads so many bytes and returns their checksum.
+// receive reads count bytes from r, and returns their SHA-256 checksum in hex, or the text of an error.
 func receive(r io.Reader, count string) string {
 	n, err := strconv.ParseInt(count, 10, 64)
 	if err != nil {
@@ -172,10 +174,11 @@ func receive(r io.Reader, count string) string {
 	return hex.EncodeToString(sum.Sum(nil))
 }
 
-// maxDatagram is the most that a datagram can have, in bytes.
+// maxDatagram is the size of a receive buffer that fits any datagram, in bytes.
 const maxDatagram = 1 << 16
 
-// listenUDP answers every datagram from the address that it was sent to.
+// listenUDP listens on the server's UDP port, and answers datagrams in the background. Each answer's source is the
+// address that the datagram was sent to.
 func (s *server) listenUDP(network string) error {
 	pc, err := net.ListenPacket(network, fmt.Sprintf(":%d", s.port))
 	if err != nil {
@@ -221,7 +224,8 @@ func (s *server) answerDatagrams(c *net.UDPConn) {
 	}
 }
 
-// destination reads where a datagram was sent to, and returns the control message that sends from there.
+// destination returns a datagram's destination address from its control messages oob, and a control message that makes
+// this address the source of the reply.
 func destination(oob []byte) (to netip.Addr, info []byte) {
 	messages, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {

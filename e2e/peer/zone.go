@@ -10,7 +10,7 @@ import (
 	"towtank/sim/dns"
 )
 
-// WriteZone replaces the file from which peers answer queries of DNS.
+// WriteZone atomically writes z to file. Servers whose Port.ZoneFile names that file answer DNS queries from it.
 func WriteZone(file string, z dns.Zone) error {
 	var b bytes.Buffer
 	if err := gob.NewEncoder(&b).Encode(z); err != nil {
@@ -22,7 +22,8 @@ func WriteZone(file string, z dns.Zone) error {
 	return os.Rename(file+".new", file)
 }
 
-// answerFromZone returns the reply to a datagram, or nil if that is no query of DNS.
+// answerFromZone returns the response to a DNS query from the server's zone file, or nil if datagram is not a DNS
+// query.
 func (s *server) answerFromZone(datagram []byte) []byte {
 	var z dns.Zone
 	if _, isQuery := z.Answer(datagram); !isQuery {
