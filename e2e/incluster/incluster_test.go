@@ -20,8 +20,8 @@ import (
 func twoNodes(t *testing.T) *Site {
 	t.Helper()
 	s := &Site{
-		agents: agentSettings{ProxyAll: true}, services: netip.MustParsePrefix("10.96.0.0/16"),
-		here: netip.MustParseAddr("192.168.77.254"),
+		agents: agentSettings{ProxyAll: true}, serviceCIDR: netip.MustParsePrefix("10.96.0.0/16"),
+		outsideIP: netip.MustParseAddr("192.168.77.254"),
 	}
 	if err := s.setFree("192.168.77.20-192.168.77.199"); err != nil {
 		t.Fatal(err)
@@ -29,7 +29,7 @@ func twoNodes(t *testing.T) *Site {
 	for i := 1; i <= 2; i++ {
 		s.nodes = append(s.nodes, &node{
 			name: fmt.Sprintf("node%d", i), ip: netip.AddrFrom4([4]byte{192, 168, 77, byte(i)}),
-			pods: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 10, byte(i), 0}), 24),
+			podCIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 10, byte(i), 0}), 24),
 		})
 	}
 	return s
@@ -53,7 +53,7 @@ func TestShippedScenarios(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			why, err := s.unable(f)
+			why, err := s.whySkipFile(f)
 			if err == nil && why == "" && len(f.Backends()) == 0 {
 				f, why, err = s.translate(f)
 			}
@@ -64,7 +64,7 @@ func TestShippedScenarios(t *testing.T) {
 			t.Logf("%s runs", path)
 			run++
 			for i, line := range strings.Split(string(f.Format()), "\n") {
-				if written.MatchString(line) && strings.Contains(line, "172.18.") &&
+				if scenarioAddrPattern.MatchString(line) && strings.Contains(line, "172.18.") &&
 					!strings.HasPrefix(strings.TrimSpace(line), "#") {
 					t.Errorf("%s:%d: %s", path, i+1, line)
 				}
@@ -131,7 +131,7 @@ spec: {ipRanges: [{cidr: 172.18.0.48/28}, {start: 172.18.0.66, end: 172.18.0.67}
 		t.Errorf("want %q in:\n%s", want, g.Format())
 	}
 	few := twoNodes(t)
-	few.free = 9
+	few.numFreeIPs = 9
 	if _, why, _ := few.translate(f); !strings.Contains(why, "free addresses in a row") {
 		t.Errorf("with 9 free addresses: %q", why)
 	}
@@ -141,10 +141,10 @@ func TestDifference(t *testing.T) {
 	from := map[string]any{"a": map[string]any{"x": int64(1), "y": "gone"}, "b": []any{int64(1)}, "c": "same"}
 	to := map[string]any{"a": map[string]any{"x": int64(2)}, "b": []any{int64(1), int64(2)}, "c": "same"}
 	want := map[string]any{"a": map[string]any{"x": int64(2), "y": nil}, "b": []any{int64(1), int64(2)}}
-	if d := cmp.Diff(want, difference(from, to)); d != "" {
+	if d := cmp.Diff(want, mergePatch(from, to)); d != "" {
 		t.Error(d)
 	}
-	if d := difference(to, to); len(d) > 0 {
+	if d := mergePatch(to, to); len(d) > 0 {
 		t.Errorf("no difference: got %v", d)
 	}
 }
@@ -200,7 +200,7 @@ func TestFilesThatNeedTheClustersOwnObjectsAreSkipped(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := twoNodes(t)
-		why, err := s.unable(f)
+		why, err := s.whySkipFile(f)
 		if err == nil && why == "" {
 			_, why, err = s.translate(f)
 		}

@@ -22,10 +22,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// look reads back what the cluster made of the scenario's objects, and returns what is still on its way, "" for
+// syncFromCluster reads back what the cluster made of the scenario's objects, and returns what is still on its way, "" for
 // nothing.
-func (t *tank) look(ctx context.Context) (busy string, err error) {
-	pods, err := t.Kube.CoreV1().Pods("").List(ctx, t.ours())
+func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
+	pods, err := t.Kube.CoreV1().Pods("").List(ctx, t.runSelector())
 	if err != nil {
 		return "", err
 	}
@@ -39,7 +39,7 @@ func (t *tank) look(ctx context.Context) (busy string, err error) {
 	real := map[string]*corev1.Pod{}
 	for i := range pods.Items {
 		p := &pods.Items[i]
-		key := t.inWords(p.Namespace) + "/" + p.Name
+		key := t.stripRunPrefix(p.Namespace) + "/" + p.Name
 		real[key] = p
 		if o := t.pushed[(&object{kind: kube.KindPod, namespace: p.Namespace, name: p.Name}).String()]; o == nil {
 			waits("Pod " + key + " is still ending")
@@ -48,7 +48,7 @@ func (t *tank) look(ctx context.Context) (busy string, err error) {
 	t.startPeers(real)
 	for _, x := range t.model.List(kube.KindPod) {
 		if p := x.(*corev1.Pod); t.node(p.Spec.NodeName) != nil {
-			waits(t.lookAtPod(ctx, p, real[p.Namespace+"/"+p.Name]))
+			waits(t.syncPod(ctx, p, real[p.Namespace+"/"+p.Name]))
 		}
 	}
 	for key := range t.pods {
@@ -57,7 +57,7 @@ func (t *tank) look(ctx context.Context) (busy string, err error) {
 			t.forgetPod(key)
 		}
 	}
-	for _, read := range []func(context.Context) (string, error){t.lookAtSlices, t.lookAtEgresses} {
+	for _, read := range []func(context.Context) (string, error){t.compareEndpointSlices, t.syncEgresses} {
 		why, err := read(ctx)
 		if err != nil {
 			return "", err
@@ -68,9 +68,9 @@ func (t *tank) look(ctx context.Context) (busy string, err error) {
 	return busy, nil
 }
 
-// ours selects what this run made.
-func (t *tank) ours() metav1.ListOptions {
-	return metav1.ListOptions{LabelSelector: label + "=" + t.run}
+// runSelector selects what this run made.
+func (t *tank) runSelector() metav1.ListOptions {
+	return metav1.ListOptions{LabelSelector: runLabel + "=" + t.run}
 }
 
 // startPeers starts the peers of Pods that run and have none yet.
@@ -116,40 +116,40 @@ func (t *tank) forgetPod(key string) {
 	p := t.pods[key]
 	delete(t.pods, key)
 	if p.onNode != nil {
-		t.noteProblem(t.endServing(p))
+		t.recordProblemLocked(t.stopPodServers(p))
 	}
 }
 
-// lookAtPod brings the simulated Pod in line with the real one, and says what that waits for.
-func (t *tank) lookAtPod(ctx context.Context, x, p *corev1.Pod) (busy string) {
+// syncPod brings the simulated Pod in line with the real one, and says what that waits for.
+func (t *tank) syncPod(ctx context.Context, x, p *corev1.Pod) (busy string) {
 	key := x.Namespace + "/" + x.Name
 	mine := t.podOf(key)
 	switch {
 	case p == nil:
 		return "Pod " + key + " does not exist yet"
 	case mine.uid != string(p.UID):
-		return "Pod " + key + " has not started: " + notStarted(p)
+		return "Pod " + key + " has not started: " + whyNotStarted(p)
 	}
 	ready := !mine.notReady
-	if open := condition(p, gate); open != ready {
-		if err := t.setGate(ctx, p, ready); err != nil && !gone(err) {
-			t.noteProblem(fmt.Errorf("pod %s: %w", key, err))
+	if open := hasCondition(p, readinessGate); open != ready {
+		if err := t.setGate(ctx, p, ready); err != nil && !isNotFound(err) {
+			t.recordProblemLocked(fmt.Errorf("pod %s: %w", key, err))
 		}
 		busy = "Pod " + key + " was told whether it is ready"
 	}
-	if condition(p, corev1.PodReady) != ready {
+	if hasCondition(p, corev1.PodReady) != ready {
 		busy = fmt.Sprintf("the kubelet has not written yet that Pod %s is ready=%t", key, ready)
 	}
 	if !slices.Equal(addressesOf(x.Status.PodIPs), mine.ips) {
-		t.noteProblem(t.model.SetPodIPs(x.Namespace, x.Name, mine.ips))
+		t.recordProblemLocked(t.model.SetPodIPs(x.Namespace, x.Name, mine.ips))
 	}
-	if busy == "" && condition(x, corev1.PodReady) != ready {
-		t.noteProblem(t.model.SetPodReady(x.Namespace, x.Name, ready))
+	if busy == "" && hasCondition(x, corev1.PodReady) != ready {
+		t.recordProblemLocked(t.model.SetPodReady(x.Namespace, x.Name, ready))
 	}
 	return busy
 }
 
-func condition(p *corev1.Pod, typ corev1.PodConditionType) bool {
+func hasCondition(p *corev1.Pod, typ corev1.PodConditionType) bool {
 	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == typ && c.Status == corev1.ConditionTrue
 	})
@@ -159,12 +159,12 @@ func condition(p *corev1.Pod, typ corev1.PodConditionType) bool {
 // again.
 func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 	p = p.DeepCopy()
-	list := slices.DeleteFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == gate })
+	list := slices.DeleteFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == readinessGate })
 	status := corev1.ConditionFalse
 	if open {
 		status = corev1.ConditionTrue
 	}
-	p.Status.Conditions = append(list, corev1.PodCondition{Type: gate, Status: status,
+	p.Status.Conditions = append(list, corev1.PodCondition{Type: readinessGate, Status: status,
 		LastTransitionTime: metav1.Now()})
 	_, err := t.Kube.CoreV1().Pods(p.Namespace).UpdateStatus(ctx, p, metav1.UpdateOptions{})
 	if apierrors.IsConflict(err) {
@@ -173,12 +173,12 @@ func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 	return err
 }
 
-// lookAtSlices compares the endpoints that the cluster's controllers found with those of the simulated ones.
-func (t *tank) lookAtSlices(ctx context.Context) (busy string, err error) {
+// compareEndpointSlices compares the endpoints that the cluster's controllers found with those of the simulated ones.
+func (t *tank) compareEndpointSlices(ctx context.Context) (busy string, err error) {
 	want := map[string]bool{}
 	have := map[string]bool{}
 	for _, x := range t.model.List(kube.KindEndpointSlice) {
-		endpointsOf(x.(*discoveryv1.EndpointSlice), want)
+		addReadyEndpoints(x.(*discoveryv1.EndpointSlice), want)
 	}
 	for _, x := range t.model.List(kube.KindNamespace) {
 		list, err := t.Kube.DiscoveryV1().EndpointSlices(t.run+"-"+x.(*corev1.Namespace).Name).List(ctx,
@@ -187,8 +187,8 @@ func (t *tank) lookAtSlices(ctx context.Context) (busy string, err error) {
 			return "", err
 		}
 		for i := range list.Items {
-			list.Items[i].Namespace = t.inWords(list.Items[i].Namespace)
-			endpointsOf(&list.Items[i], have)
+			list.Items[i].Namespace = t.stripRunPrefix(list.Items[i].Namespace)
+			addReadyEndpoints(&list.Items[i], have)
 		}
 	}
 	for _, side := range []struct {
@@ -204,8 +204,8 @@ func (t *tank) lookAtSlices(ctx context.Context) (busy string, err error) {
 	return "", nil
 }
 
-// endpointsOf notes the endpoints of a slice that get new connections.
-func endpointsOf(s *discoveryv1.EndpointSlice, into map[string]bool) {
+// addReadyEndpoints notes the endpoints of a slice that get new connections.
+func addReadyEndpoints(s *discoveryv1.EndpointSlice, into map[string]bool) {
 	for _, e := range s.Endpoints {
 		if !ptr.Deref(e.Conditions.Ready, true) {
 			continue
@@ -220,38 +220,38 @@ func endpointsOf(s *discoveryv1.EndpointSlice, into map[string]bool) {
 	}
 }
 
-// lookAtEgresses reads back what the controller and the agents wrote: addresses, and the status.
-func (t *tank) lookAtEgresses(ctx context.Context) (busy string, err error) {
+// syncEgresses reads back what the controller and the agents wrote: addresses, and the status.
+func (t *tank) syncEgresses(ctx context.Context) (busy string, err error) {
 	if len(t.model.List(kube.KindEgress))+len(t.model.List(kube.KindExternalIPPool)) == 0 {
 		return "", nil
 	}
-	list, err := t.CRD.Egresses().List(ctx, t.ours())
+	list, err := t.CRD.Egresses().List(ctx, t.runSelector())
 	if err != nil {
 		return "", err
 	}
 	for i := range list.Items {
 		real := &list.Items[i]
-		x, err := t.model.Get(kube.KindEgress, "", t.inWords(real.Name))
+		x, err := t.model.Get(kube.KindEgress, "", t.stripRunPrefix(real.Name))
 		if err != nil {
-			busy = "Egress " + t.inWords(real.Name) + " is still there"
+			busy = "Egress " + t.stripRunPrefix(real.Name) + " is still there"
 			continue
 		}
 		e := x.DeepCopyObject().(*v1beta1.Egress)
 		e.Spec.EgressIP = real.Spec.EgressIP
 		e.Spec.EgressIPs = real.Spec.EgressIPs
 		real.Status.DeepCopyInto(&e.Status)
-		e.Status.EgressNode = t.nameOf(e.Status.EgressNode)
-		if len(e.Status.Conditions) == 0 && slices.ContainsFunc(e.Spec.Addresses(), isWanting) {
+		e.Status.EgressNode = t.scenarioNodeName(e.Status.EgressNode)
+		if len(e.Status.Conditions) == 0 && slices.ContainsFunc(e.Spec.Addresses(), awaitsAllocation) {
 			busy = "the controller has not looked at Egress " + e.Name
 		}
 		t.readBack(e)
 	}
-	pools, err := t.CRD.ExternalIPPools().List(ctx, t.ours())
+	pools, err := t.CRD.ExternalIPPools().List(ctx, t.runSelector())
 	if err != nil {
 		return "", err
 	}
 	for i := range pools.Items {
-		if x, err := t.model.Get(kube.KindExternalIPPool, "", t.inWords(pools.Items[i].Name)); err == nil {
+		if x, err := t.model.Get(kube.KindExternalIPPool, "", t.stripRunPrefix(pools.Items[i].Name)); err == nil {
 			p := x.DeepCopyObject().(*v1beta1.ExternalIPPool)
 			p.Status = pools.Items[i].Status
 			t.readBack(p)
@@ -260,8 +260,8 @@ func (t *tank) lookAtEgresses(ctx context.Context) (busy string, err error) {
 	return busy, nil
 }
 
-// isWanting reports whether a pool is to give this address, and has not.
-func isWanting(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
+// awaitsAllocation reports whether a pool is to give this address, and has not.
+func awaitsAllocation(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
 
 // readBack stores what the cluster says of an object, which is not written there again.
 func (t *tank) readBack(o runtime.Object) {
@@ -270,7 +270,7 @@ func (t *tank) readBack(o runtime.Object) {
 	if err == nil {
 		_, err = t.model.UpdateStatus(o)
 	}
-	t.noteProblem(err)
+	t.recordProblemLocked(err)
 	kind := kube.KindEgress
 	if _, pool := o.(*v1beta1.ExternalIPPool); pool {
 		kind = kube.KindExternalIPPool
@@ -279,13 +279,13 @@ func (t *tank) readBack(o runtime.Object) {
 	if err != nil {
 		return
 	}
-	if w, err := t.wish(kind, now); err == nil && t.pushed[w.String()] != nil {
+	if w, err := t.desiredObject(kind, now); err == nil && t.pushed[w.String()] != nil {
 		t.pushed[w.String()] = w
 	}
 }
 
-// lookAtEvents reads back what was said of the scenario's objects.
-func (t *tank) lookAtEvents(ctx context.Context) error {
+// syncEvents reads back what was said of the scenario's objects.
+func (t *tank) syncEvents(ctx context.Context) error {
 	var errs []error
 	spaces := []string{metav1.NamespaceDefault} // has those of objects without a Namespace
 	for _, x := range t.model.List(kube.KindNamespace) {
@@ -303,35 +303,35 @@ func (t *tank) lookAtEvents(ctx context.Context) error {
 			if !strings.HasPrefix(of.Namespace+"/"+of.Name, t.run+"-") && !strings.HasPrefix(of.Name, t.run+"-") {
 				continue
 			}
-			ref := boundary.Ref{Kind: of.Kind, Namespace: t.inWords(of.Namespace), Name: t.inWords(of.Name)}
+			ref := boundary.Ref{Kind: of.Kind, Namespace: t.stripRunPrefix(of.Namespace), Name: t.stripRunPrefix(of.Name)}
 			if !kube.Kind(of.Kind).Namespaced() {
 				ref.Namespace = ""
 			}
 			key := e.Namespace + "/" + e.Name
-			for n := max(int(e.Count), 1); t.events[key] < n; t.events[key]++ {
-				t.model.RecordEvent(e.Source.Component, ref, e.Type, e.Reason, t.inWords(e.Message))
+			for n := max(int(e.Count), 1); t.importedEventCounts[key] < n; t.importedEventCounts[key]++ {
+				t.model.RecordEvent(e.Source.Component, ref, e.Type, e.Reason, t.stripRunPrefix(e.Message))
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// endServers ends the processes of a Pod, which is not ready any more; its network stays.
-func (t *tank) endServers(key string) error {
+// stopServers ends the processes of a Pod, which is not ready any more; its network stays.
+func (t *tank) stopServers(key string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.podOf(key)
 	p.notReady = true
-	return t.endServing(p)
+	return t.stopPodServers(p)
 }
 
-func (t *tank) endServing(p *pod) error {
+func (t *tank) stopPodServers(p *pod) error {
 	if p.peer == nil {
 		return nil
 	}
 	err := stopServing(p.peer, p.ports)
-	if p.onNode != nil && p.onNode.taken == nil { // the node itself serves there again
-		err = errors.Join(err, serve(p.peer, "node/"+t.nameOf(p.onNode.name), nil))
+	if p.onNode != nil && p.onNode.serveErr == nil { // the node itself serves there again
+		err = errors.Join(err, serve(p.peer, "node/"+t.scenarioNodeName(p.onNode.name), nil))
 	}
 	return err
 }

@@ -24,7 +24,7 @@ func (t *Site) findPolicyVersion(ctx context.Context) error {
 		case err == nil:
 			t.policyVersion = version
 			return nil
-		case !gone(err) && !apierrors.IsForbidden(err):
+		case !isNotFound(err) && !apierrors.IsForbidden(err):
 			return fmt.Errorf("listing ClusterNetworkPolicies: %w", err)
 		}
 	}
@@ -45,7 +45,7 @@ func (t *tank) policyOfRun(s *networkingv1.NetworkPolicySpec) {
 	limit := func(peers []networkingv1.NetworkPolicyPeer) {
 		for i, p := range peers {
 			if p.NamespaceSelector != nil {
-				peers[i].NamespaceSelector = t.ofRun(p.NamespaceSelector)
+				peers[i].NamespaceSelector = t.limitToRun(p.NamespaceSelector)
 			}
 		}
 	}
@@ -61,10 +61,10 @@ func (t *tank) policyOfRun(s *networkingv1.NetworkPolicySpec) {
 func (t *tank) clusterPolicyOfRun(s *policyv1beta1.ClusterNetworkPolicySpec) (err error) {
 	limit := func(namespaces *metav1.LabelSelector, pods *policyv1beta1.NamespacedPod) {
 		if namespaces != nil {
-			t.ofRun(namespaces)
+			t.limitToRun(namespaces)
 		}
 		if pods != nil {
-			t.ofRun(&pods.NamespaceSelector)
+			t.limitToRun(&pods.NamespaceSelector)
 		}
 	}
 	limit(s.Subject.Namespaces, s.Subject.Pods)

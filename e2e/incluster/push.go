@@ -45,9 +45,9 @@ type object struct {
 	kind            kube.Kind
 	namespace, name string // in the cluster
 	uid             types.UID
-	tree            map[string]any // without its status
+	content         map[string]any // without its status
 	status          map[string]any // if the scenario writes that
-	ending          bool           // a Pod that is to end, but not soon
+	terminating     bool           // a Pod that is to end, but not soon
 }
 
 func (o *object) String() string {
@@ -76,8 +76,8 @@ func (t *tank) client(o *object) dynamic.ResourceInterface {
 	return r.Namespace(o.namespace)
 }
 
-// pushWithin bounds the writes of one change. What was deleted may have to go first before it comes anew.
-const pushWithin = 60 * time.Second
+// pushTimeout bounds the writes of one change. What was deleted may have to go first before it comes anew.
+const pushTimeout = 60 * time.Second
 
 // push writes to the cluster what changed in the simulated Kubernetes. The caller has the lock.
 func (t *tank) push() {
@@ -85,15 +85,15 @@ func (t *tank) push() {
 		return
 	}
 	t.version = t.model.Version()
-	ctx, cancel := context.WithTimeout(context.Background(), pushWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), pushTimeout)
 	defer cancel()
 	wanted := map[string]*object{}
 	var order []string
 	for _, kind := range pushedKinds {
 		for _, x := range t.model.List(kind) {
-			o, err := t.wish(kind, x)
+			o, err := t.desiredObject(kind, x)
 			if err != nil {
-				t.noteProblem(err)
+				t.recordProblemLocked(err)
 			}
 			if o != nil {
 				key := o.String()
@@ -106,7 +106,7 @@ func (t *tank) push() {
 		for _, key := range slices.Sorted(maps.Keys(t.pushed)) {
 			if old := t.pushed[key]; old.kind == kind && (wanted[key] == nil || wanted[key].uid != old.uid) {
 				delete(t.pushed, key)
-				t.noteProblem(t.deleteObject(ctx, old, nil))
+				t.recordProblemLocked(t.deleteObject(ctx, old, nil))
 			}
 		}
 	}
@@ -117,7 +117,7 @@ func (t *tank) push() {
 			err = fmt.Errorf("the API server refused %s: %w", key, err)
 			t.refused = append(t.refused, err.Error())
 			if !slices.Contains(before, err.Error()) {
-				t.noteProblem(err)
+				t.recordProblemLocked(err)
 			}
 			continue
 		}
@@ -126,28 +126,28 @@ func (t *tank) push() {
 }
 
 func (t *tank) deleteObject(ctx context.Context, o *object, grace *int64) error {
-	if o.ending && grace == nil {
+	if o.terminating && grace == nil {
 		grace = ptr.To[int64](0)
-		t.letEnd(o)
+		t.releaseLock(o)
 	}
 	err := t.client(o).Delete(ctx, o.name, metav1.DeleteOptions{GracePeriodSeconds: grace})
-	if gone(err) {
+	if isNotFound(err) {
 		return nil
 	}
 	return err
 }
 
-func gone(err error) bool { return apierrors.IsNotFound(err) }
+func isNotFound(err error) bool { return apierrors.IsNotFound(err) }
 
-// endsLater is for how many seconds a Pod goes on that is to end: until the scenario deletes it.
-const endsLater = 3600
+// terminatingGraceSeconds is for how many seconds a Pod goes on that is to end: until the scenario deletes it.
+const terminatingGraceSeconds = 3600
 
 // A kubelet that has begun to wait for so long goes on waiting when the Pod is deleted by force. So the container ends
 // by itself: a second after it is told to, or after a lock is given up. The process that has the lock ends with its
 // input, also if this program is killed.
 const (
-	untilUnlocked = `trap 'flock / sleep 1; exit' TERM; "$@" & wait`
-	locking       = `flock --shared / sh -c 'echo locked; cat'`
+	exitWhenUnlockedScript = `trap 'flock / sleep 1; exit' TERM; "$@" & wait`
+	holdLockScript         = `flock --shared / sh -c 'echo locked; cat'`
 )
 
 // keepRunning has a Pod go on after it is told to end, until letEnd. One that does not run has nothing to keep.
@@ -155,17 +155,17 @@ func (t *tank) keepRunning(o *object) {
 	if o.kind != kube.KindPod {
 		return
 	}
-	in, out, err := t.reach.Exec(o.namespace, o.name, "sh", "-c", locking)
+	in, out, err := t.reach.Exec(o.namespace, o.name, "sh", "-c", holdLockScript)
 	if err == nil {
 		_, _ = out.ReadString('\n') // it has the lock, or has ended
-		t.added[o.String()] = in
+		t.helpers[o.String()] = in
 	}
 }
 
-func (t *tank) letEnd(o *object) {
-	if lock := t.added[o.String()]; lock != nil {
-		delete(t.added, o.String())
-		t.noteProblem(lock.Close())
+func (t *tank) releaseLock(o *object) {
+	if lock := t.helpers[o.String()]; lock != nil {
+		delete(t.helpers, o.String())
+		t.recordProblemLocked(lock.Close())
 	}
 }
 
@@ -173,7 +173,7 @@ func (t *tank) letEnd(o *object) {
 func (t *tank) write(ctx context.Context, old, o *object) error {
 	client := t.client(o)
 	if old == nil {
-		tree := runtime.DeepCopyJSON(o.tree)
+		tree := runtime.DeepCopyJSON(o.content)
 		tree["apiVersion"] = t.resourceOf(o.kind).GroupVersion().String()
 		tree["kind"] = string(o.kind)
 		began := time.Now()
@@ -182,39 +182,39 @@ func (t *tank) write(ctx context.Context, old, o *object) error {
 			if err == nil {
 				break
 			}
-			if (!apierrors.IsAlreadyExists(err) && !(isAllocated(err) && time.Since(began) < freeWithin)) ||
+			if (!apierrors.IsAlreadyExists(err) && !(isAllocated(err) && time.Since(began) < allocationRetryTimeout)) ||
 				ctx.Err() != nil {
 				return err
 			}
 			time.Sleep(200 * time.Millisecond) // one of its name, or with its address, is still going
 		}
 		if o.kind == kube.KindNamespace {
-			if err := t.account(ctx, o.name); err != nil {
+			if err := t.createServiceAccount(ctx, o.name); err != nil {
 				return err
 			}
 		}
-		old = &object{tree: o.tree}
+		old = &object{content: o.content}
 	}
-	if change := difference(old.tree, o.tree); len(change) > 0 {
+	if change := mergePatch(old.content, o.content); len(change) > 0 {
 		if err := patch(ctx, client, o.name, change); err != nil {
 			return err
 		}
 	}
-	if change := difference(old.status, o.status); len(change) > 0 {
+	if change := mergePatch(old.status, o.status); len(change) > 0 {
 		if err := patch(ctx, client, o.name, map[string]any{"status": change}, "status"); err != nil {
 			return err
 		}
 	}
-	if o.ending && !old.ending {
+	if o.terminating && !old.terminating {
 		t.keepRunning(o)
-		return t.deleteObject(ctx, o, ptr.To[int64](endsLater))
+		return t.deleteObject(ctx, o, ptr.To[int64](terminatingGraceSeconds))
 	}
 	return nil
 }
 
-// freeWithin is how long the Service of a run that has just ended may keep its addresses and ports. Scenarios name
+// allocationRetryTimeout is how long the Service of a run that has just ended may keep its addresses and ports. Scenarios name
 // them, so they are not left to the cluster.
-const freeWithin = 10 * time.Second
+const allocationRetryTimeout = 10 * time.Second
 
 // isAllocated reports whether another Service has the ClusterIP or the node port. The API server says it in words
 // alone.
@@ -222,8 +222,8 @@ func isAllocated(err error) bool {
 	return apierrors.IsInvalid(err) && strings.Contains(err.Error(), "already allocated")
 }
 
-// account makes the ServiceAccount of the Pods in a Namespace.
-func (t *tank) account(ctx context.Context, namespace string) error {
+// createServiceAccount makes the ServiceAccount of the Pods in a Namespace.
+func (t *tank) createServiceAccount(ctx context.Context, namespace string) error {
 	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: remote.Account}}
 	_, err := t.Kube.CoreV1().ServiceAccounts(namespace).Create(ctx, account, metav1.CreateOptions{})
 	return err
@@ -238,8 +238,8 @@ func patch(ctx context.Context, c dynamic.ResourceInterface, name string, change
 	return err
 }
 
-// difference returns the merge patch (RFC 7396) that leads from one object to another.
-func difference(from, to map[string]any) map[string]any {
+// mergePatch returns the merge patch (RFC 7396) that leads from one object to another.
+func mergePatch(from, to map[string]any) map[string]any {
 	out := map[string]any{}
 	for k := range from {
 		if _, stays := to[k]; !stays {
@@ -251,7 +251,7 @@ func difference(from, to map[string]any) map[string]any {
 		now, is := v.(map[string]any)
 		switch {
 		case was && is:
-			if d := difference(old, now); len(d) > 0 {
+			if d := mergePatch(old, now); len(d) > 0 {
 				out[k] = d
 			}
 		case !reflect.DeepEqual(from[k], v):
@@ -261,8 +261,8 @@ func difference(from, to map[string]any) map[string]any {
 	return out
 }
 
-// wish returns an object as the cluster is to have it, nil if it is the cluster's own affair.
-func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
+// desiredObject returns an object as the cluster is to have it, nil if it is the cluster's own affair.
+func (t *tank) desiredObject(kind kube.Kind, x runtime.Object) (*object, error) {
 	x = x.DeepCopyObject()
 	m := x.(metav1.Object)
 	o := &object{kind: kind, uid: m.GetUID(), name: t.run + "-" + m.GetName()}
@@ -285,12 +285,12 @@ func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
 			return nil, nil // the cluster's controllers make their own
 		}
 		for i := range x.Endpoints {
-			t.real(x.Endpoints[i].NodeName)
+			t.toRealNodeName(x.Endpoints[i].NodeName)
 		}
 	case *v1beta1.Egress:
 		// without both nothing is selected
 		if a := &x.Spec.AppliedTo; a.PodSelector != nil || a.NamespaceSelector != nil {
-			a.NamespaceSelector = t.ofRun(a.NamespaceSelector)
+			a.NamespaceSelector = t.limitToRun(a.NamespaceSelector)
 		}
 		if x.Spec.ExternalIPPool != "" {
 			x.Spec.ExternalIPPool = t.run + "-" + x.Spec.ExternalIPPool
@@ -314,14 +314,14 @@ func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
 		if x.Spec.NodeName == "" || t.node(x.Spec.NodeName) == nil {
 			return nil, nil // no node runs it
 		}
-		o.ending = x.DeletionTimestamp != nil
-		t.asPeer(x)
+		o.terminating = x.DeletionTimestamp != nil
+		t.usePeerContainer(x)
 	}
 	tree, err := runtime.DefaultUnstructuredConverter.ToUnstructured(x)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", o, err)
 	}
-	all := map[string]any{label: t.run}
+	all := map[string]any{runLabel: t.run}
 	for k, v := range m.GetLabels() {
 		all[k] = v
 	}
@@ -341,7 +341,7 @@ func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
 	}
 	tree["metadata"] = meta
 	delete(tree, "status")
-	o.tree = tree
+	o.content = tree
 	if status != nil {
 		if o.status, err = runtime.DefaultUnstructuredConverter.ToUnstructured(status); err != nil {
 			return nil, fmt.Errorf("%s: %w", o, err)
@@ -356,15 +356,15 @@ func withLabels(of map[string]string, key, value string) map[string]string {
 	return out
 }
 
-// real changes the name of a node to that in the cluster.
-func (t *tank) real(name *string) {
+// toRealNodeName changes the name of a node to that in the cluster.
+func (t *tank) toRealNodeName(name *string) {
 	if name != nil && t.node(*name) != nil {
 		*name = t.node(*name).name
 	}
 }
 
-// ofRun limits a selector of Namespaces to those of this run, and has it name them as the cluster does.
-func (t *tank) ofRun(s *metav1.LabelSelector) *metav1.LabelSelector {
+// limitToRun limits a selector of Namespaces to those of this run, and has it name them as the cluster does.
+func (t *tank) limitToRun(s *metav1.LabelSelector) *metav1.LabelSelector {
 	if s == nil {
 		s = &metav1.LabelSelector{}
 	}
@@ -379,7 +379,7 @@ func (t *tank) ofRun(s *metav1.LabelSelector) *metav1.LabelSelector {
 			}
 		}
 	}
-	s.MatchLabels = withLabels(s.MatchLabels, label, t.run)
+	s.MatchLabels = withLabels(s.MatchLabels, runLabel, t.run)
 	return s
 }
 
@@ -401,23 +401,23 @@ func (t *tank) nodesMatching(s *metav1.LabelSelector) (*metav1.LabelSelector, er
 	}}}, nil
 }
 
-// gate is the condition without which a Pod is not ready: the scenario decides.
-const gate corev1.PodConditionType = "towtank.io/scenario"
+// readinessGate is the condition without which a Pod is not ready: the scenario decides.
+const readinessGate corev1.PodConditionType = "towtank.io/scenario"
 
-// asPeer gives a Pod our own container, with the ports that its containers declare.
-func (t *tank) asPeer(x *corev1.Pod) {
+// usePeerContainer gives a Pod our own container, with the ports that its containers declare.
+func (t *tank) usePeerContainer(x *corev1.Pod) {
 	ports := []corev1.ContainerPort{}
 	for _, p := range kube.ServedPorts(x) {
 		ports = append(ports, corev1.ContainerPort{Name: p.Name, ContainerPort: int32(p.Port), Protocol: p.Protocol})
 	}
-	p := remote.PodOn(t.node(x.Spec.NodeName).name, x.Name, t.image, oldAfter)
+	p := remote.PodOn(t.node(x.Spec.NodeName).name, x.Name, t.image, staleAfter)
 	p.Spec.HostNetwork = x.Spec.HostNetwork
-	p.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: gate}}
+	p.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: readinessGate}}
 	p.Spec.Subdomain = x.Spec.Subdomain
 	p.Spec.Hostname = x.Spec.Hostname
 	c := &p.Spec.Containers[0]
 	c.Ports = ports
-	c.Command = append([]string{"sh", "-c", untilUnlocked, "sh"}, c.Command...)
+	c.Command = append([]string{"sh", "-c", exitWhenUnlockedScript, "sh"}, c.Command...)
 	x.Spec = p.Spec
 }
 

@@ -21,8 +21,8 @@ import (
 // backend is what scenarios call this one.
 const backend = "cluster"
 
-// place is the cluster that this process uses.
-var place struct {
+// sharedSite is the cluster that this process uses.
+var sharedSite struct {
 	once sync.Once
 	site *Site
 	err  error
@@ -30,14 +30,14 @@ var place struct {
 
 // Available says why scenarios cannot run in the cluster, nil if they can.
 func (s Settings) Available() error {
-	place.once.Do(func() {
+	sharedSite.once.Do(func() {
 		c, err := remote.Connect(s.Kubeconfig)
 		if err == nil {
-			place.site, err = Open(s, c, c)
+			sharedSite.site, err = Open(s, c, c)
 		}
-		place.err = err
+		sharedSite.err = err
 	})
-	return place.err
+	return sharedSite.err
 }
 
 // Run runs a file as scenarios.Run does, in the cluster.
@@ -46,19 +46,19 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 		return scenarios.End{File: f.Name, Backend: backend, Outcome: scenarios.Fail},
 			fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	return place.site.Run(f, opts, obs)
+	return sharedSite.site.Run(f, opts, obs)
 }
 
 // Run runs a file. One follows the other: node ports and addresses are the cluster's.
 func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-	t.turn.Lock()
-	defer t.turn.Unlock()
+	t.runMu.Lock()
+	defer t.runMu.Unlock()
 	opts.Backend = backend
 	failed := scenarios.End{File: f.Name, Backend: backend, Outcome: scenarios.Fail}
 	var why string
 	if len(f.Backends()) == 0 {
 		var err error
-		if why, err = t.unable(f); err != nil {
+		if why, err = t.whySkipFile(f); err != nil {
 			return failed, fmt.Errorf("%w: %w", scenarios.ErrCall, err)
 		}
 		if why == "" {
@@ -77,8 +77,8 @@ func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer)
 		in, err = newTank(t)
 		return in, err
 	}
-	opts.Cannot = func(to lang.Address, f scenarios.Flow) string { return in.cannot(to, f) }
-	opts.Unseen = unseen
+	opts.Cannot = func(to lang.Address, f scenarios.Flow) string { return in.whySkipFlow(to, f) }
+	opts.Unseen = whySkipStep
 	defer func() {
 		if in != nil {
 			in.close()
@@ -87,26 +87,26 @@ func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer)
 	return scenarios.Run(f, opts, obs)
 }
 
-// unable says why a file cannot run in a real cluster, "" if it can.
-func (t *Site) unable(f *lang.File) (string, error) {
+// whySkipFile says why a file cannot run in a real cluster, "" if it can.
+func (t *Site) whySkipFile(f *lang.File) (string, error) {
 	list, err := f.Expand()
 	if err != nil {
 		return "", err
 	}
 	hosts := 0
-	var passes time.Duration
+	var totalAdvance time.Duration
 	for i := range list {
 		in := &list[i]
-		if !in.RunsOn(backend) || unseen(in.Step) != "" {
+		if !in.RunsOn(backend) || whySkipStep(in.Step) != "" {
 			continue
 		}
 		why := steps.Cannot(in.Step)
 		switch st := in.Step.(type) {
 		case lang.Option:
-			why = t.otherSettings(st)
+			why = t.settingsMismatch(st)
 		case lang.Advance:
-			passes += st.Duration
-			if passes > maxAdvance {
+			totalAdvance += st.Duration
+			if totalAdvance > maxAdvance {
 				why = fmt.Sprintf("more than %s pass in all advances of the file together, and they are real ones",
 					maxAdvance)
 			}
@@ -117,8 +117,8 @@ func (t *Site) unable(f *lang.File) (string, error) {
 				why = "there is one host outside the cluster, this machine"
 			case len(st.IPs) > 0 || st.Net != "" || !st.Next.IsZero():
 				why = "the host outside is this machine, with the address and the routes that it has"
-			case t.unreached != "":
-				why = t.unreached
+			case t.whyNoOutside != "":
+				why = t.whyNoOutside
 			}
 		case lang.Label:
 			for _, c := range st.Changes {
@@ -139,7 +139,7 @@ func (t *Site) unable(f *lang.File) (string, error) {
 		case lang.Pod:
 			switch {
 			case len(st.IPs) > 0:
-				why = givenAddresses
+				why = reasonFixedPodIPs
 			case st.NoAdd:
 				why = "a kubelet starts every Pod of its node"
 			}
@@ -148,12 +148,12 @@ func (t *Site) unable(f *lang.File) (string, error) {
 		case lang.Host:
 			why = "nobody types commands on the nodes of a real cluster"
 		case lang.HostAddress:
-			if t.free == 0 {
-				why = noFree
+			if t.numFreeIPs == 0 {
+				why = reasonNoFreeIPs
 			}
 		}
 		if why == "" && namesIPv6(in.Step) {
-			why = only4
+			why = reasonIPv4Only
 		}
 		if why != "" {
 			return fmt.Sprintf("line %d: %s", in.Line.Number, why), nil
@@ -162,12 +162,12 @@ func (t *Site) unable(f *lang.File) (string, error) {
 	return "", nil
 }
 
-const givenAddresses = "Pods get the addresses that the cluster gives them"
+const reasonFixedPodIPs = "Pods get the addresses that the cluster gives them"
 
-const noFree = "no addresses are free for Egresses: --free-addresses says which are"
+const reasonNoFreeIPs = "no addresses are free for Egresses: --free-addresses says which are"
 
-// otherSettings says which settings a file wants that the agents do not have.
-func (t *Site) otherSettings(o lang.Option) string {
+// settingsMismatch says which settings a file wants that the agents do not have.
+func (t *Site) settingsMismatch(o lang.Option) string {
 	mode := t.agents.LoadBalancerMode
 	if mode == "" {
 		mode = "nat"
@@ -187,7 +187,7 @@ func (t *Site) otherSettings(o lang.Option) string {
 		switch now, known := have[s.Key]; {
 		case s.Key == "ip":
 			if s.Value == "v6" {
-				return only4
+				return reasonIPv4Only
 			}
 		case !known:
 			return fmt.Sprintf("it sets %s of the agents, which stay as they are in a real cluster", s.Key)
@@ -198,7 +198,7 @@ func (t *Site) otherSettings(o lang.Option) string {
 	return ""
 }
 
-const only4 = "scenarios have IPv4 alone in a real cluster"
+const reasonIPv4Only = "scenarios have IPv4 alone in a real cluster"
 
 var hexAndColons = regexp.MustCompile(`[0-9a-fA-F:]+`)
 
@@ -222,10 +222,10 @@ func onlyIPv6(st lang.Step) bool {
 	return false
 }
 
-// unseen says why a step is left out that only looks, or is for IPv6, "" if it is not.
-func unseen(st lang.Step) string {
+// whySkipStep says why a step is left out that only looks, or is for IPv6, "" if it is not.
+func whySkipStep(st lang.Step) string {
 	if onlyIPv6(st) {
-		return only4
+		return reasonIPv4Only
 	}
 	switch s := st.(type) {
 	case lang.ExpectStatus:
@@ -248,8 +248,8 @@ func unseen(st lang.Step) string {
 	return ""
 }
 
-// cannot says why traffic to an address cannot be made.
-func (t *tank) cannot(to lang.Address, f scenarios.Flow) string {
+// whySkipFlow says why traffic to an address cannot be made.
+func (t *tank) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 	if f.Proto == packet.ProtoSCTP {
 		return "the peers have no SCTP"
 	}
@@ -267,8 +267,8 @@ func (t *tank) cannot(to lang.Address, f scenarios.Flow) string {
 	if to.Kind == lang.AddrIP && podAddresses.Contains(to.IP) {
 		return "it names a Pod's address, and the cluster gives others"
 	}
-	if n := t.nodeAt(f.To); n != nil && n.taken != nil && f.Port == servedPort {
-		return n.taken.Error()
+	if n := t.nodeAt(f.To); n != nil && n.serveErr != nil && f.Port == servedPort {
+		return n.serveErr.Error()
 	}
 	return ""
 }

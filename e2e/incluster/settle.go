@@ -22,29 +22,29 @@ import (
 )
 
 const (
-	settleEvery = 100 * time.Millisecond
-	// settleAtLeast is for what the simulator does at once: a real cluster starts containers.
-	settleAtLeast = 90 * time.Second
-	// calm is how long nothing may have happened. The controller and the agents tell of an Egress one after the other.
-	calm       = 250 * time.Millisecond
-	calmEgress = 1500 * time.Millisecond
-	// cached is for how long Open vSwitch may forward by what held before.
-	cached = 500 * time.Millisecond
+	settlePollInterval = 100 * time.Millisecond
+	// minSettleTimeout is for what the simulator does at once: a real cluster starts containers.
+	minSettleTimeout = 90 * time.Second
+	// quietPeriod is how long nothing may have happened. The controller and the agents tell of an Egress one after the other.
+	quietPeriod       = 250 * time.Millisecond
+	egressQuietPeriod = 1500 * time.Millisecond
+	// flowCacheDelay is for how long Open vSwitch may forward by what held before.
+	flowCacheDelay = 500 * time.Millisecond
 )
 
 // settle waits until the cluster has done what follows from the last change, and the agents have applied it.
 func (t *tank) settle(within time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), max(within, settleAtLeast))
+	ctx, cancel := context.WithTimeout(context.Background(), max(within, minSettleTimeout))
 	defer cancel()
 	timers := time.Now().Add(max(within, time.Second)) // those that fire before then are waited for
 	var last string
 	var since time.Time
 	why := "nothing was heard of the cluster"
 	for {
-		if err := t.lacks(); err != nil {
+		if err := t.refusedError(); err != nil {
 			return err
 		}
-		busy, state, err := t.round(ctx, timers)
+		busy, state, err := t.pollOnce(ctx, timers)
 		switch {
 		case ctx.Err() != nil:
 			return errors.New(why)
@@ -56,16 +56,16 @@ func (t *tank) settle(within time.Duration) error {
 		case state != last:
 			last, since = state, time.Now()
 			why = "objects go on changing"
-		case time.Since(since) >= t.calm():
-			time.Sleep(cached)
+		case time.Since(since) >= t.quietPeriod():
+			time.Sleep(flowCacheDelay)
 			return nil
 		}
-		time.Sleep(settleEvery)
+		time.Sleep(settlePollInterval)
 	}
 }
 
-// lacks says what the cluster does not have, and will not get.
-func (t *tank) lacks() error {
+// refusedError says what the cluster does not have, and will not get.
+func (t *tank) refusedError() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.refused) == 0 {
@@ -74,38 +74,38 @@ func (t *tank) lacks() error {
 	return errors.New(strings.Join(t.refused, "\n"))
 }
 
-func (t *tank) calm() time.Duration {
+func (t *tank) quietPeriod() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.model.List(kube.KindEgress)) > 0 {
-		return calmEgress
+		return egressQuietPeriod
 	}
-	return calm
+	return quietPeriod
 }
 
-// round looks once at everything. state differs if anything that matters changed.
-func (t *tank) round(ctx context.Context, timers time.Time) (busy, state string, err error) {
-	if busy, err = t.look(ctx); busy != "" || err != nil {
+// pollOnce looks once at everything. state differs if anything that matters changed.
+func (t *tank) pollOnce(ctx context.Context, timers time.Time) (busy, state string, err error) {
+	if busy, err = t.syncFromCluster(ctx); busy != "" || err != nil {
 		return busy, "", err
 	}
-	kinds, err := t.kinds(ctx)
+	kinds, err := t.expectedKinds(ctx)
 	if err != nil {
 		return "", "", err
 	}
 	for i, name := range t.names {
 		n := t.Site.nodes[i]
 		var r shell.Report
-		if err := n.agent.ask("status", &r); err != nil {
+		if err := n.agent.query("status", &r); err != nil {
 			return "", "", fmt.Errorf("the agent of node %s: %w", n.name, err)
 		}
 		for _, kind := range slices.Sorted(maps.Keys(kinds)) {
-			told, watched := r.Kinds[kind]
+			applied, watched := r.Kinds[kind]
 			optional := kind == boundary.KindNetworkPolicy || kind == boundary.KindClusterNetworkPolicy
-			if want := kinds[kind]; told != want && (watched || !optional) {
-				return fmt.Sprintf("the agent of %s was told of %s %s, the API has %s", name, kind, told, want), "", nil
+			if want := kinds[kind]; applied != want && (watched || !optional) {
+				return fmt.Sprintf("the agent of %s was told of %s %s, the API has %s", name, kind, applied, want), "", nil
 			}
 		}
-		if why := t.Site.unheard(n, r); why != "" {
+		if why := t.Site.missingMember(n, r); why != "" {
 			return why, "", nil
 		}
 		if !r.Settled {
@@ -121,9 +121,9 @@ func (t *tank) round(ctx context.Context, timers time.Time) (busy, state string,
 	return "", fmt.Sprint(t.model.Version(), kinds), nil
 }
 
-// kinds is what an agent knows that was told everything. Of Pods it hears those of its node alone, and of those the
+// expectedKinds is what an agent knows that was told everything. Of Pods it hears those of its node alone, and of those the
 // kubelet's work is the last.
-func (t *tank) kinds(ctx context.Context) (map[string]shell.Known, error) {
+func (t *tank) expectedKinds(ctx context.Context) (map[string]shell.Known, error) {
 	out := map[string]shell.Known{}
 	for _, kind := range []string{
 		boundary.KindService, boundary.KindEndpointSlice, boundary.KindNamespace, boundary.KindEgress,
@@ -153,19 +153,19 @@ func (t *tank) kinds(ctx context.Context) (map[string]shell.Known, error) {
 	return out, nil
 }
 
-// byHand adds an address beside that of a node until its input ends. The image has no ip: then the node's own is taken.
+// holdAddressScript adds an address beside that of a node until its input ends. The image has no ip: then the node's own is taken.
 // Standard error stays open: containerd closes the input with it.
-const byHand = `command -v ip >/dev/null || ip() { chroot ` + nodeRoot + ` ip "$@"; }
+const holdAddressScript = `command -v ip >/dev/null || ip() { chroot ` + nodeRoot + ` ip "$@"; }
 set -- $(ip -o addr show to %s)
 ip addr add %[2]s dev "$2" 2>&1 && echo added && cat && ip addr del %[2]s dev "$2"`
 
-// address has a node add or delete an address by hand, as a scenario writes it. A process holds it: the address goes
+// changeAddress has a node add or delete an address by hand, as a scenario writes it. A process holds it: the address goes
 // with that, also if this program is killed.
-func (t *tank) address(op, prefix string, n *node) error {
+func (t *tank) changeAddress(op, prefix string, n *node) error {
 	key := n.name + " " + prefix
 	t.mu.Lock()
-	old := t.added[key]
-	delete(t.added, key)
+	old := t.helpers[key]
+	delete(t.helpers, key)
 	t.mu.Unlock()
 	switch {
 	case op == "del" && old == nil:
@@ -175,7 +175,7 @@ func (t *tank) address(op, prefix string, n *node) error {
 	case old != nil:
 		return fmt.Errorf("%s: %s is there already", n.name, prefix)
 	}
-	in, out, err := t.reach.Exec(t.Site.run, n.name, "sh", "-c", fmt.Sprintf(byHand, n.ip, prefix))
+	in, out, err := t.reach.Exec(t.Site.run, n.name, "sh", "-c", fmt.Sprintf(holdAddressScript, n.ip, prefix))
 	if err != nil {
 		return err
 	}
@@ -184,6 +184,6 @@ func (t *tank) address(op, prefix string, n *node) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.added[key] = &held{in, out}
+	t.helpers[key] = &heldAddress{in, out}
 	return nil
 }

@@ -48,11 +48,11 @@ type Settings struct {
 
 // Names of what is made. Everything has the label, with the name of its run.
 const (
-	label       = "towtank-run"
-	servedPort  = 8080            // by nodes and the host outside, and by Pods that say nothing else
-	startWithin = 3 * time.Minute // a busy machine takes long to start a container
-	// oldAfter is when a run that was killed has ended for certain: what it left is removed.
-	oldAfter = 2 * time.Hour
+	runLabel     = "towtank-run"
+	servedPort   = 8080            // by nodes and the host outside, and by Pods that say nothing else
+	startTimeout = 3 * time.Minute // a busy machine takes long to start a container
+	// staleAfter is when a run that was killed has ended for certain: what it left is removed.
+	staleAfter = 2 * time.Hour
 )
 
 // Reach is how processes in Pods are reached, and the host outside: *remote.Cluster everywhere but in tests.
@@ -66,24 +66,24 @@ type Reach interface {
 // Site is what all files have in common: the nodes, with a peer on each.
 type Site struct {
 	*remote.Cluster
-	reach    Reach
-	turn     sync.Mutex // one file at a time
-	runs     int
-	image    string
-	run      string // of its own Namespace
-	forget   func() // that this is to be removed at the end
-	nodes    []*node
-	agents   agentSettings
-	services netip.Prefix // the IPv4 network of Services
-	first    netip.Addr   // of the free addresses
-	free     int          // how many there are
+	reach             Reach
+	runMu             sync.Mutex // one file at a time
+	runs              int
+	image             string
+	run               string // of its own Namespace
+	unregisterCleanup func() // that this is to be removed at the end
+	nodes             []*node
+	agents            agentSettings
+	serviceCIDR       netip.Prefix // the IPv4 network of Services
+	firstFreeIP       netip.Addr   // of the free addresses
+	numFreeIPs        int          // how many there are
 	// policyVersion is the version in which the cluster serves ClusterNetworkPolicies, "" if it has no such kind.
 	policyVersion string
 
-	here    netip.Addr // the address of this machine that nodes see
-	outside *peer.Client
-	// unreached says why nodes do not reach this machine, "" if they do.
-	unreached string
+	outsideIP netip.Addr // the address of this machine that nodes see
+	outside   *peer.Client
+	// whyNoOutside says why nodes do not reach this machine, "" if they do.
+	whyNoOutside string
 }
 
 // agentSettings are those of the agents that a scenario may ask for.
@@ -99,21 +99,21 @@ type agentSettings struct {
 type node struct {
 	name, hostname string
 	ip             netip.Addr
-	pods           netip.Prefix
+	podCIDR        netip.Prefix
 	peer           *peer.Client // in its own network
-	taken          error        // the port 8080 is
-	agent          *agent
+	serveErr       error        // the port 8080 is
+	agent          *agentSession
 }
 
-// agent answers questions about its state.
-type agent struct {
+// agentSession answers questions about its state.
+type agentSession struct {
 	mu  sync.Mutex
 	in  io.Writer
 	out *bufio.Reader
 }
 
-// ask reads what towtank-agent prints to a command, such as status. That has no spaces within its words.
-func (a *agent) ask(command string, into any) error {
+// query reads what towtank-agent prints to a command, such as status. That has no spaces within its words.
+func (a *agentSession) query(command string, into any) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if _, err := fmt.Fprintln(a.in, command); err != nil {
@@ -129,8 +129,8 @@ func (a *agent) ask(command string, into any) error {
 	return json.Unmarshal(line, into)
 }
 
-// answering has the agent's own program answer one command a line.
-const answering = `while read -r command; do towtank-agent $command --json | tr -d '\n'; echo; done`
+// agentCommandLoop has the agent's own program answer one command a line.
+const agentCommandLoop = `while read -r command; do towtank-agent $command --json | tr -d '\n'; echo; done`
 
 // Open finds the nodes of a cluster, and has a peer on each.
 func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
@@ -139,37 +139,37 @@ func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
 	if err := t.setFree(s.Free); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), startWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	if err := t.find(ctx); err != nil {
+	if err := t.discoverNodes(ctx); err != nil {
 		return nil, err
 	}
 	if err := t.findPolicyVersion(ctx); err != nil {
 		return nil, err
 	}
-	t.removeOld(ctx)
-	if t.forget, err = cleanup.OnSignal(func() { t.remove(t.run) }); err != nil { // also at the end of the process
+	t.removeStaleRuns(ctx)
+	if t.unregisterCleanup, err = cleanup.OnSignal(func() { t.remove(t.run) }); err != nil { // also at the end of the process
 		return nil, err
 	}
-	if err := t.NewNamespace(ctx, t.run, map[string]string{label: t.run}); err != nil {
+	if err := t.NewNamespace(ctx, t.run, map[string]string{runLabel: t.run}); err != nil {
 		return nil, err
 	}
 	errs := make([]error, len(t.nodes))
 	var all sync.WaitGroup
 	for i, n := range t.nodes {
-		all.Go(func() { errs[i] = t.startOn(ctx, n) })
+		all.Go(func() { errs[i] = t.startNodePeer(ctx, n) })
 	}
 	all.Wait()
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	return t, t.startHere()
+	return t, t.startOutsidePeer()
 }
 
 // Close removes what is on the nodes.
 func (t *Site) Close() {
 	t.remove(t.run)
-	t.forget()
+	t.unregisterCleanup()
 }
 
 // setFree reads FIRST-LAST.
@@ -183,24 +183,24 @@ func (t *Site) setFree(text string) error {
 	if err1 != nil || err2 != nil || !first.Is4() || !last.Is4() || last.Less(first) {
 		return fmt.Errorf("--free-addresses: found %q, allowed: FIRST-LAST, two IPv4 addresses", text)
 	}
-	t.first, t.free = first, int(number(last)-number(first))+1
+	t.firstFreeIP, t.numFreeIPs = first, int(ipv4ToUint(last)-ipv4ToUint(first))+1
 	return nil
 }
 
-// number returns an IPv4 address as one.
-func number(a netip.Addr) uint32 {
+// ipv4ToUint returns an IPv4 address as one.
+func ipv4ToUint(a netip.Addr) uint32 {
 	b := a.As4()
 	return uint32(b[0])<<24 | uint32(b[1])<<16 | uint32(b[2])<<8 | uint32(b[3])
 }
 
-// plus returns the address so many after one.
-func plus(a netip.Addr, n int) netip.Addr {
-	v := number(a) + uint32(n)
+// addToIPv4 returns the address so many after one.
+func addToIPv4(a netip.Addr, n int) netip.Addr {
+	v := ipv4ToUint(a) + uint32(n)
 	return netip.AddrFrom4([4]byte{byte(v >> 24), byte(v >> 16), byte(v >> 8), byte(v)})
 }
 
-// find reads which nodes are ready and have an agent that is, and how the agents are set.
-func (t *Site) find(ctx context.Context) error {
+// discoverNodes reads which nodes are ready and have an agent that is, and how the agents are set.
+func (t *Site) discoverNodes(ctx context.Context) error {
 	core := t.Kube.CoreV1()
 	nodes, err := core.Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -223,23 +223,23 @@ func (t *Site) find(ctx context.Context) error {
 		}
 		for _, text := range o.Spec.PodCIDRs {
 			if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
-				n.pods = p.Masked()
+				n.podCIDR = p.Masked()
 			}
 		}
 		ready := slices.ContainsFunc(o.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 		})
-		if !hasAgent || !ready || !n.ip.IsValid() || !n.pods.IsValid() {
+		if !hasAgent || !ready || !n.ip.IsValid() || !n.podCIDR.IsValid() {
 			continue
 		}
 		if t.image == "" {
 			t.image = p.Spec.Containers[0].Image
 		}
-		in, out, err := t.reach.Exec(p.Namespace, p.Name, "sh", "-c", answering)
+		in, out, err := t.reach.Exec(p.Namespace, p.Name, "sh", "-c", agentCommandLoop)
 		if err != nil {
 			return err
 		}
-		n.agent = &agent{in: in, out: out}
+		n.agent = &agentSession{in: in, out: out}
 		t.nodes = append(t.nodes, n)
 		m, err := core.ConfigMaps(p.Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{})
 		if err != nil {
@@ -260,10 +260,10 @@ func (t *Site) find(ctx context.Context) error {
 	}
 	for _, text := range t.agents.ServiceCIDRs {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
-			t.services = p.Masked()
+			t.serviceCIDR = p.Masked()
 		}
 	}
-	if !t.services.IsValid() || t.services.Bits() > 24 {
+	if !t.serviceCIDR.IsValid() || t.serviceCIDR.Bits() > 24 {
 		return fmt.Errorf("the network of Services is %v: scenarios need an IPv4 network of 256 addresses",
 			t.agents.ServiceCIDRs)
 	}
@@ -279,12 +279,12 @@ func isReady(list []corev1.PodCondition) bool {
 // nodeRoot is where the Pod on a node has the node's own files.
 const nodeRoot = "/node"
 
-// startOn starts the peer in a node's own network.
-func (t *Site) startOn(ctx context.Context, n *node) error {
-	pod := remote.PodOn(n.name, n.name, t.image, oldAfter)
-	pod.Labels = map[string]string{label: t.run}
+// startNodePeer starts the peer in a node's own network.
+func (t *Site) startNodePeer(ctx context.Context, n *node) error {
+	pod := remote.PodOn(n.name, n.name, t.image, staleAfter)
+	pod.Labels = map[string]string{runLabel: t.run}
 	pod.Spec.HostNetwork = true
-	// For addresses that a scenario adds by hand, see byHand.
+	// For addresses that a scenario adds by hand, see holdAddressScript.
 	c := &pod.Spec.Containers[0]
 	c.SecurityContext = &corev1.SecurityContext{
 		Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"NET_ADMIN", "SYS_CHROOT"}},
@@ -301,7 +301,7 @@ func (t *Site) startOn(ctx context.Context, n *node) error {
 	for got.Status.Phase != corev1.PodRunning {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("on node %s no Pod started within %s: %s", n.name, startWithin, notStarted(got))
+			return fmt.Errorf("on node %s no Pod started within %s: %s", n.name, startTimeout, whyNotStarted(got))
 		case <-time.After(200 * time.Millisecond):
 		}
 		if now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{}); err == nil {
@@ -311,10 +311,10 @@ func (t *Site) startOn(ctx context.Context, n *node) error {
 	// On a new cluster kubelets bring the agents the key of their gossip after up to two minutes.
 	for {
 		var r shell.Report
-		if err := n.agent.ask("status", &r); err != nil {
+		if err := n.agent.query("status", &r); err != nil {
 			return fmt.Errorf("the agent of node %s: %w", n.name, err)
 		}
-		why := t.unheard(n, r)
+		why := t.missingMember(n, r)
 		if why == "" {
 			break
 		}
@@ -328,9 +328,9 @@ func (t *Site) startOn(ctx context.Context, n *node) error {
 	return err
 }
 
-// unheard says whom the agent of a node does not take for alive, "" if it hears all.
+// missingMember says whom the agent of a node does not take for alive, "" if it hears all.
 // Who has an Egress IP depends on it.
-func (t *Site) unheard(n *node, r shell.Report) string {
+func (t *Site) missingMember(n *node, r shell.Report) string {
 	for _, o := range t.nodes {
 		if !slices.Contains(r.Alive, o.name) {
 			return fmt.Sprintf("the agent of node %s does not hear that of %s", n.name, o.name)
@@ -339,8 +339,8 @@ func (t *Site) unheard(n *node, r shell.Report) string {
 	return ""
 }
 
-// notStarted says what a Pod waits for.
-func notStarted(p *corev1.Pod) string {
+// whyNotStarted says what a Pod waits for.
+func whyNotStarted(p *corev1.Pod) string {
 	for _, c := range p.Status.ContainerStatuses {
 		if w := c.State.Waiting; w != nil && w.Message != "" {
 			return w.Reason + ": " + w.Message
@@ -352,27 +352,27 @@ func notStarted(p *corev1.Pod) string {
 	return "it is " + strings.ToLower(string(p.Status.Phase))
 }
 
-// startHere starts the host outside: this machine.
-func (t *Site) startHere() (err error) {
-	if t.outside, t.here, err = t.reach.Here(t.nodes[0].ip); err != nil {
+// startOutsidePeer starts the host outside: this machine.
+func (t *Site) startOutsidePeer() (err error) {
+	if t.outside, t.outsideIP, err = t.reach.Here(t.nodes[0].ip); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(t.nodes, func(n *node) bool { return n.ip == t.here }) {
-		t.unreached = "this machine is a node, so there is no host outside"
+	if slices.ContainsFunc(t.nodes, func(n *node) bool { return n.ip == t.outsideIP }) {
+		t.whyNoOutside = "this machine is a node, so there is no host outside"
 		return nil
 	}
 	if err := serve(t.outside, "outside", nil); err != nil {
-		t.unreached = "this machine cannot be the host outside: " + err.Error()
+		t.whyNoOutside = "this machine cannot be the host outside: " + err.Error()
 		return nil
 	}
 	for _, n := range t.nodes {
-		r, err := n.peer.Dial(peer.Flow{Proto: "tcp", To: t.here, Port: servedPort, Token: "here"})
+		r, err := n.peer.Dial(peer.Flow{Proto: "tcp", To: t.outsideIP, Port: servedPort, Token: "here"})
 		if err != nil {
 			return err
 		}
 		if r.Verdict != peer.OK {
-			t.unreached = fmt.Sprintf("node %s does not reach %s:%d on this machine, which is the host outside", n.name,
-				t.here, servedPort)
+			t.whyNoOutside = fmt.Sprintf("node %s does not reach %s:%d on this machine, which is the host outside", n.name,
+				t.outsideIP, servedPort)
 		}
 	}
 	return nil
@@ -400,52 +400,52 @@ func serve(p *peer.Client, name string, ports []kube.PodPort) error {
 func (t *Site) remove(run string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	of := metav1.ListOptions{LabelSelector: label + "=" + run}
+	selector := metav1.ListOptions{LabelSelector: runLabel + "=" + run}
 	var errs []error
 	// Services and Pods would go with their Namespaces, but later: the next run wants the addresses of Services, and a
 	// scenario may have given a Pod an hour to end.
 	for _, kind := range slices.Backward(pushedKinds) {
 		if (!kind.Namespaced() || kind == kube.KindService || kind == kube.KindPod) && t.serves(kind) {
-			errs = append(errs, t.removeAll(ctx, kind, of))
+			errs = append(errs, t.removeAll(ctx, kind, selector))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		fmt.Fprintf(os.Stderr, "what has the label %s=%s stays: %v\n", label, run, err)
+		fmt.Fprintf(os.Stderr, "what has the label %s=%s stays: %v\n", runLabel, run, err)
 	}
 }
 
-func (t *Site) removeAll(ctx context.Context, kind kube.Kind, of metav1.ListOptions) error {
+func (t *Site) removeAll(ctx context.Context, kind kube.Kind, selector metav1.ListOptions) error {
 	r := t.Dynamic.Resource(t.resourceOf(kind))
-	list, err := r.List(ctx, of)
+	list, err := r.List(ctx, selector)
 	if err != nil {
 		return err
 	}
 	for i := range list.Items {
 		o := &list.Items[i]
-		var how metav1.DeleteOptions
+		var options metav1.DeleteOptions
 		if o.GetDeletionTimestamp() != nil {
 			if kind != kube.KindPod {
 				continue
 			}
-			how.GracePeriodSeconds = ptr.To[int64](0)
+			options.GracePeriodSeconds = ptr.To[int64](0)
 		}
-		if err := r.Namespace(o.GetNamespace()).Delete(ctx, o.GetName(), how); err != nil && !gone(err) {
+		if err := r.Namespace(o.GetNamespace()).Delete(ctx, o.GetName(), options); err != nil && !isNotFound(err) {
 			return err
 		}
 	}
 	return nil
 }
 
-// removeOld removes what runs left that were killed.
-func (t *Site) removeOld(ctx context.Context) {
-	list, err := t.Kube.CoreV1().Namespaces().List(ctx, metav1.ListOptions{LabelSelector: label})
+// removeStaleRuns removes what runs left that were killed.
+func (t *Site) removeStaleRuns(ctx context.Context) {
+	list, err := t.Kube.CoreV1().Namespaces().List(ctx, metav1.ListOptions{LabelSelector: runLabel})
 	if err != nil {
 		return // creating ours will say it
 	}
 	for i := range list.Items {
 		ns := &list.Items[i]
-		if time.Since(ns.CreationTimestamp.Time) > oldAfter && ns.DeletionTimestamp == nil {
-			t.remove(ns.Labels[label])
+		if time.Since(ns.CreationTimestamp.Time) > staleAfter && ns.DeletionTimestamp == nil {
+			t.remove(ns.Labels[runLabel])
 		}
 	}
 }

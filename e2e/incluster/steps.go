@@ -13,8 +13,8 @@ import (
 
 // Reasons that several steps have.
 const (
-	leftAlone = "the agents, switches and nodes of a real cluster are left alone"
-	noFaults  = "faults are not made in a real cluster"
+	reasonNoDisruption = "the agents, switches and nodes of a real cluster are left alone"
+	reasonNoFaults     = "faults are not made in a real cluster"
 )
 
 // steps are those of scenarios in a real cluster. Files with one that cannot be done are skipped, see unable.
@@ -25,18 +25,18 @@ var steps = scenarios.NewSteps(
 	scenarios.Cannot[*tank, lang.Endpoints]("no machines answer for endpoints that are none of Pods"),
 
 	scenarios.Does(func(t *tank, s lang.Pod) error {
-		t.options(s.Namespace + "/" + s.Name).notReady = s.NotReady
+		t.lockedPodOf(s.Namespace + "/" + s.Name).notReady = s.NotReady
 		return nil
 	}),
 	scenarios.Cannot[*tank, lang.PodStart]("a kubelet starts every Pod of its node"),
 	scenarios.Cannot[*tank, lang.PodStop]("a kubelet stops a Pod when it is deleted"),
 	scenarios.Does(func(t *tank, s lang.PodReady) error {
-		t.options(s.Pod.String()).notReady = !s.Ready
+		t.lockedPodOf(s.Pod.String()).notReady = !s.Ready
 		return nil
 	}),
 	scenarios.Does(func(t *tank, s lang.PodTerminate) error {
 		if s.NotServing {
-			return t.endServers(s.Pod.String())
+			return t.stopServers(s.Pod.String())
 		}
 		return nil
 	}),
@@ -50,26 +50,26 @@ var steps = scenarios.NewSteps(
 	scenarios.Cannot[*tank, lang.StepEvents]("only the simulator has single events"),
 	scenarios.Does(func(*tank, lang.Mark) error { return nil }), // for writes, which are not counted
 
-	scenarios.Cannot[*tank, lang.Agent](leftAlone),
-	scenarios.Cannot[*tank, lang.OVS](leftAlone),
-	scenarios.Cannot[*tank, lang.Encryption](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeDown](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeUp](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeJoin](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeDrain](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeShutdown](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeRemove](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeChange](leftAlone),
-	scenarios.Cannot[*tank, lang.APIBackup](noFaults),
-	scenarios.Cannot[*tank, lang.APIRestore](noFaults),
-	scenarios.Cannot[*tank, lang.ConntrackFill](noFaults),
+	scenarios.Cannot[*tank, lang.Agent](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.OVS](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.Encryption](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeDown](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeUp](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeJoin](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeDrain](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeShutdown](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeRemove](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeChange](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.APIBackup](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.APIRestore](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.ConntrackFill](reasonNoFaults),
 	scenarios.Cannot[*tank, lang.NamespaceTerminate]("the objects of a real cluster are deleted one by one"),
-	scenarios.Cannot[*tank, lang.Partition](noFaults),
-	scenarios.Cannot[*tank, lang.Heal](noFaults),
-	scenarios.Cannot[*tank, lang.Loss](noFaults),
+	scenarios.Cannot[*tank, lang.Partition](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.Heal](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.Loss](reasonNoFaults),
 	scenarios.Cannot[*tank, lang.Clock]("a real cluster has its own clocks"),
-	scenarios.Cannot[*tank, lang.Watch](noFaults),
-	scenarios.Cannot[*tank, lang.Fail](noFaults),
+	scenarios.Cannot[*tank, lang.Watch](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.Fail](reasonNoFaults),
 	// The runner writes the command address so; the others of a host are refused before: see unable.
 	scenarios.Does(func(t *tank, s lang.Host) error {
 		f := strings.Fields(s.Text)
@@ -78,7 +78,7 @@ var steps = scenarios.NewSteps(
 			return errors.New("nobody types commands on the nodes of a real cluster")
 		}
 		address, _, _ := strings.Cut(f[3], "/") // no network comes with it: the node's own is there
-		return t.address(f[2], address+"/32", n)
+		return t.changeAddress(f[2], address+"/32", n)
 	}),
 )
 

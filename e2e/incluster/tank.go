@@ -32,19 +32,19 @@ type tank struct {
 	host   string // the name of the host outside, "" for none
 	tokens atomic.Uint64
 
-	mu       sync.Mutex // of what follows
-	model    *kube.Cluster
-	names    []string // of the nodes, which are those of the Site in their order
-	pods     map[string]*pod
-	pushed   map[string]*object
-	version  uint64         // of the model that was pushed last
-	events   map[string]int // how often each was read back
-	problems []string
-	refused  []string             // what the API server said of objects that it does not take
-	added    map[string]io.Closer // processes that hold an address of a node, or keep a Pod running
+	mu                  sync.Mutex // of what follows
+	model               *kube.Cluster
+	names               []string // of the nodes, which are those of the Site in their order
+	pods                map[string]*pod
+	pushed              map[string]*object
+	version             uint64         // of the model that was pushed last
+	importedEventCounts map[string]int // how often each was read back
+	problems            []string
+	refused             []string             // what the API server said of objects that it does not take
+	helpers             map[string]io.Closer // processes that hold an address of a node, or keep a Pod running
 
-	forget func()
-	once   sync.Once
+	unregisterCleanup func()
+	once              sync.Once
 }
 
 // pod is a Pod of the scenario.
@@ -60,13 +60,13 @@ type pod struct {
 func newTank(s *Site) (*tank, error) {
 	t := &tank{
 		Site: s, run: s.nextRun(), began: time.Now(), pods: map[string]*pod{}, pushed: map[string]*object{},
-		events: map[string]int{}, added: map[string]io.Closer{},
+		importedEventCounts: map[string]int{}, helpers: map[string]io.Closer{},
 	}
 	var err error
-	if t.forget, err = cleanup.OnSignal(t.takeDown); err != nil {
+	if t.unregisterCleanup, err = cleanup.OnSignal(t.takeDown); err != nil {
 		return nil, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	mine := netip.PrefixFrom(plus(s.services.Addr(), servicesFrom), 25)
+	mine := netip.PrefixFrom(addToIPv4(s.serviceCIDR.Addr(), serviceIPOffset), 25)
 	t.model, err = kube.New(kube.Config{Now: time.Now, IPv4: true, ServiceCIDRs: []netip.Prefix{mine}})
 	if err != nil {
 		t.close()
@@ -78,12 +78,12 @@ func newTank(s *Site) (*tank, error) {
 // close removes everything.
 func (t *tank) close() {
 	t.takeDown()
-	t.forget()
+	t.unregisterCleanup()
 }
 
 func (t *tank) takeDown() {
 	t.once.Do(func() {
-		for _, a := range t.added {
+		for _, a := range t.helpers {
 			_ = a.Close()
 		}
 		t.remove(t.run)
@@ -98,8 +98,8 @@ func (t *tank) API(f func(k *kube.Cluster)) {
 	t.push()
 }
 
-// options returns what a scenario says of a Pod.
-func (t *tank) options(key string) *pod {
+// lockedPodOf returns what a scenario says of a Pod.
+func (t *tank) lockedPodOf(key string) *pod {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.podOf(key)
@@ -116,13 +116,13 @@ func (t *tank) podOf(key string) *pod {
 func (t *tank) addNode(name string) error {
 	n := t.Site.nodes[len(t.names)]
 	t.names = append(t.names, name)
-	n.taken = serve(n.peer, "node/"+name, nil)
-	if n.taken != nil {
-		n.taken = fmt.Errorf("on node %s %w", n.name, n.taken)
+	n.serveErr = serve(n.peer, "node/"+name, nil)
+	if n.serveErr != nil {
+		n.serveErr = fmt.Errorf("on node %s %w", n.name, n.serveErr)
 	}
 	var err error
 	t.API(func(k *kube.Cluster) {
-		err = k.CreateNode(kube.NodeConfig{Name: name, IPs: []netip.Addr{n.ip}, PodCIDRs: []netip.Prefix{n.pods}})
+		err = k.CreateNode(kube.NodeConfig{Name: name, IPs: []netip.Addr{n.ip}, PodCIDRs: []netip.Prefix{n.podCIDR}})
 	})
 	return err
 }
@@ -144,8 +144,8 @@ func (t *tank) node(name string) *node {
 	return nil
 }
 
-// nameOf returns what the scenario calls a real node; others keep their name.
-func (t *tank) nameOf(real string) string {
+// scenarioNodeName returns what the scenario calls a real node; others keep their name.
+func (t *tank) scenarioNodeName(real string) string {
 	for i, name := range t.names {
 		if t.Site.nodes[i].name == real {
 			return name
@@ -166,7 +166,7 @@ func (t *tank) nodeAt(a netip.Addr) *node {
 
 // onLink reports whether an address is a node's own, also an Egress IP.
 func (t *tank) onLink(a netip.Addr) bool {
-	return t.nodeAt(a) != nil || (t.free > 0 && !a.Less(t.first) && a.Less(plus(t.first, t.free)))
+	return t.nodeAt(a) != nil || (t.numFreeIPs > 0 && !a.Less(t.firstFreeIP) && a.Less(addToIPv4(t.firstFreeIP, t.numFreeIPs)))
 }
 
 func (t *tank) Nodes() []scenarios.Machine {
@@ -174,7 +174,7 @@ func (t *tank) Nodes() []scenarios.Machine {
 	for i, name := range t.names {
 		n := t.Site.nodes[i]
 		out = append(out, scenarios.Machine{Name: name, Addrs: []netip.Addr{n.ip},
-			Gateways: []netip.Addr{n.pods.Addr().Next()}})
+			Gateways: []netip.Addr{n.podCIDR.Addr().Next()}})
 	}
 	return out
 }
@@ -183,7 +183,7 @@ func (t *tank) Externals() []scenarios.Machine {
 	if t.host == "" {
 		return nil
 	}
-	return []scenarios.Machine{{Name: t.host, Addrs: []netip.Addr{t.here}}}
+	return []scenarios.Machine{{Name: t.host, Addrs: []netip.Addr{t.outsideIP}}}
 }
 
 func (t *tank) Pod(key string) (scenarios.Machine, error) {
@@ -205,7 +205,7 @@ func (t *tank) Holders(ip netip.Addr) []string {
 	var out []string
 	for i, name := range t.names {
 		list, err := t.Site.nodes[i].peer.Addresses()
-		t.problem(err)
+		t.recordProblem(err)
 		if slices.Contains(list, ip) {
 			out = append(out, name)
 		}
@@ -215,20 +215,20 @@ func (t *tank) Holders(ip netip.Addr) []string {
 
 func (t *tank) Now() time.Duration { return time.Since(t.began) }
 
-// eventsLater is how long after an agent has settled its Events may still come: they are written aside.
-const eventsLater = time.Second
+// eventDelay is how long after an agent has settled its Events may still come: they are written aside.
+const eventDelay = time.Second
 
 // BeginStep reads Events for who asks for them.
 func (t *tank) BeginStep(_, text string) {
 	if !strings.HasPrefix(text, "expect-event ") {
 		return
 	}
-	time.Sleep(eventsLater)
-	ctx, cancel := context.WithTimeout(context.Background(), pushWithin)
+	time.Sleep(eventDelay)
+	ctx, cancel := context.WithTimeout(context.Background(), pushTimeout)
 	defer cancel()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.noteProblem(t.lookAtEvents(ctx))
+	t.recordProblemLocked(t.syncEvents(ctx))
 }
 
 func (t *tank) Note(string, string) {}
@@ -236,16 +236,16 @@ func (t *tank) Note(string, string) {}
 // Report has no hash of a log: in a real cluster no two runs are the same.
 func (t *tank) Report() scenarios.Report { return scenarios.Report{} }
 
-// problem notes what went wrong besides the scenario; nil is nothing. The caller does not have the lock.
-func (t *tank) problem(err error) {
+// recordProblem notes what went wrong besides the scenario; nil is nothing. The caller does not have the lock.
+func (t *tank) recordProblem(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.noteProblem(err)
+	t.recordProblemLocked(err)
 }
 
-func (t *tank) noteProblem(err error) {
+func (t *tank) recordProblemLocked(err error) {
 	if err != nil {
-		t.problems = append(t.problems, t.inWords(err.Error()))
+		t.problems = append(t.problems, t.stripRunPrefix(err.Error()))
 	}
 }
 
@@ -257,8 +257,8 @@ func (t *tank) Problems() []string {
 	return p
 }
 
-// inWords returns a text of the cluster with the names that the scenario gives.
-func (t *tank) inWords(text string) string { return strings.ReplaceAll(text, t.run+"-", "") }
+// stripRunPrefix returns a text of the cluster with the names that the scenario gives.
+func (t *tank) stripRunPrefix(text string) string { return strings.ReplaceAll(text, t.run+"-", "") }
 
 // store returns what the agent of a node wants for objects of this run.
 func (t *tank) store(name string) ([]inspect.Unit, error) {
@@ -267,15 +267,15 @@ func (t *tank) store(name string) ([]inspect.Unit, error) {
 		return nil, nil // the pool allocation has none
 	}
 	var all, mine []inspect.Unit
-	if err := n.agent.ask("store", &all); err != nil {
+	if err := n.agent.query("store", &all); err != nil {
 		return nil, fmt.Errorf("the agent of %s: %w", name, err)
 	}
 	for _, u := range all {
 		ours := strings.Contains(u.Name, t.run+"-")
-		u.Name = t.inWords(u.Name)
+		u.Name = t.stripRunPrefix(u.Name)
 		for i, a := range u.About {
 			ours = ours || strings.Contains(a, t.run+"-")
-			u.About[i] = t.inWords(a)
+			u.About[i] = t.stripRunPrefix(a)
 		}
 		if ours {
 			mine = append(mine, u)
@@ -291,7 +291,7 @@ func (t *tank) Objects(node string, match func(unit string) bool) ([]string, err
 
 func (t *tank) Dump(node, what string) (string, error) {
 	if what != "" && what != "store" {
-		return fmt.Sprintf("# %s: %s: %s\n", node, what, unseen(lang.ExpectDump{Where: what})), nil
+		return fmt.Sprintf("# %s: %s: %s\n", node, what, whySkipStep(lang.ExpectDump{Where: what})), nil
 	}
 	var b strings.Builder
 	units, err := t.store(node)
@@ -314,20 +314,20 @@ func (t *tank) Service(node, of string, client netip.Addr) (s inspect.Service, e
 	if client.IsValid() {
 		command += " --from " + client.String()
 	}
-	err = n.agent.ask(command, &s)
-	s.Name = t.inWords(s.Name)
+	err = n.agent.query(command, &s)
+	s.Name = t.stripRunPrefix(s.Name)
 	for i := range s.Objects {
-		s.Objects[i].Text = t.inWords(s.Objects[i].Text)
+		s.Objects[i].Text = t.stripRunPrefix(s.Objects[i].Text)
 	}
 	return s, err
 }
 
 func (t *tank) Writes(string, func([]string) bool) (scenarios.Writes, error) {
-	return scenarios.Writes{}, errors.New(unseen(lang.ExpectWrites{}))
+	return scenarios.Writes{}, errors.New(whySkipStep(lang.ExpectWrites{}))
 }
 
 func (t *tank) Inject(scenarios.Machine, []sim.Field) (sim.Injected, error) {
-	return sim.Injected{}, errors.New(unseen(lang.Inject{}))
+	return sim.Injected{}, errors.New(whySkipStep(lang.Inject{}))
 }
 
 // Traced returns no way: packets are seen at their ends only.

@@ -29,16 +29,16 @@ var protocols = map[string]corev1.Protocol{
 	lang.ProtoTCP: corev1.ProtocolTCP, lang.ProtoUDP: corev1.ProtocolUDP, lang.ProtoSCTP: corev1.ProtocolSCTP,
 }
 
-// spoken are the protocols of a peer.
-var spoken = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp"}
+// peerProtocols are the protocols of a peer.
+var peerProtocols = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp"}
 
-// held is an address that a process holds on a node until its input ends.
-type held struct {
+// heldAddress is an address that a process holds on a node until its input ends.
+type heldAddress struct {
 	in  io.Closer
 	out *bufio.Reader
 }
 
-func (h *held) Close() error {
+func (h *heldAddress) Close() error {
 	err := h.in.Close()
 	_, other := io.Copy(io.Discard, h.out)
 	return errors.Join(err, other)
@@ -77,10 +77,10 @@ type conn struct {
 	to   peer.Flow
 	peer *peer.Client
 
-	mu   sync.Mutex
-	id   uint64 // at the peer; 0: not open
-	last sim.Result
-	rst  bool
+	mu       sync.Mutex
+	id       uint64 // at the peer; 0: not open
+	last     sim.Result
+	wasReset bool
 }
 
 // dial makes a connection and asks once; keep leaves it open.
@@ -95,13 +95,13 @@ func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 		return k, nil
 	}
 	k.to = peer.Flow{
-		Proto: spoken[f.Proto], To: f.To, Port: f.Port, SPort: f.SPort, Size: f.Size, DF: f.DF, HTTP: f.HTTP,
+		Proto: peerProtocols[f.Proto], To: f.To, Port: f.Port, SPort: f.SPort, Size: f.Size, DF: f.DF, HTTP: f.HTTP,
 		Token: t.token(),
 	}
 	if k.to.Proto == "" {
 		return nil, fmt.Errorf("protocol %s: the peers have none", packet.ProtoName(f.Proto))
 	}
-	return k, k.ask(func() (r peer.Result, err error) {
+	return k, k.exchange(func() (r peer.Result, err error) {
 		if !keep || k.to.Proto == "icmp" {
 			return k.peer.Dial(k.to)
 		}
@@ -112,8 +112,8 @@ func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 
 func (t *tank) token() string { return fmt.Sprint(t.tokens.Add(1)) }
 
-// ask has the peer send once, and says what became of it in the scenario's words.
-func (k *conn) ask(send func() (peer.Result, error)) error {
+// exchange has the peer send once, and says what became of it in the scenario's words.
+func (k *conn) exchange(send func() (peer.Result, error)) error {
 	r, err := send()
 	switch {
 	case errors.Is(err, peer.ErrGone):
@@ -137,7 +137,7 @@ func (k *conn) ask(send func() (peer.Result, error)) error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.rst = k.rst || r.Reset || (r.Verdict == peer.Reject && k.to.Proto == "tcp")
+	k.wasReset = k.wasReset || r.Reset || (r.Verdict == peer.Reject && k.to.Proto == "tcp")
 	k.last = out
 	return nil
 }
@@ -145,11 +145,11 @@ func (k *conn) ask(send func() (peer.Result, error)) error {
 // owner names the machine or Pod that has an address, "" if it is none of the scenario's.
 func (t *tank) owner(a netip.Addr) string {
 	for i, name := range t.names {
-		if n := t.Site.nodes[i]; n.ip == a || n.pods.Addr().Next() == a {
+		if n := t.Site.nodes[i]; n.ip == a || n.podCIDR.Addr().Next() == a {
 			return "node/" + name
 		}
 	}
-	if a == t.here {
+	if a == t.outsideIP {
 		return t.host
 	}
 	t.mu.Lock()
@@ -187,7 +187,7 @@ func (k *conn) Last() sim.Result {
 func (k *conn) WasReset() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.rst
+	return k.wasReset
 }
 
 func (k *conn) Send(size int, df bool) sim.Result {
@@ -195,7 +195,7 @@ func (k *conn) Send(size int, df bool) sim.Result {
 		return sim.Result{Verdict: sim.Drop, Cause: sim.CauseClosed, Note: "the connection is closed"}
 	}
 	k.to.Size, k.to.DF, k.to.Token = size, df, k.t.token()
-	k.t.problem(k.ask(func() (peer.Result, error) {
+	k.t.recordProblem(k.exchange(func() (peer.Result, error) {
 		if k.to.Proto == "icmp" {
 			return k.peer.Dial(k.to)
 		}

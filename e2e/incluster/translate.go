@@ -18,24 +18,24 @@ import (
 // outside is 172.18.0.101, Egress IPs are other ones of that network. Services are in 10.96.0.0/16, Pods in
 // 10.10.0.0/16.
 var (
-	written      = regexp.MustCompile(`\b(172\.18|10\.96)\.(\d+)\.(\d+)\b(/\d+)?`)
-	podAddresses = netip.MustParsePrefix("10.10.0.0/16")
+	scenarioAddrPattern = regexp.MustCompile(`\b(172\.18|10\.96)\.(\d+)\.(\d+)\b(/\d+)?`)
+	podAddresses        = netip.MustParsePrefix("10.10.0.0/16")
 )
 
 const (
-	firstNode = 11
-	theHost   = 101
-	// servicesFrom is where the Services of scenarios begin in the cluster's network, which gives its first addresses
+	firstNodeOctet   = 11
+	outsideHostOctet = 101
+	// serviceIPOffset is where the Services of scenarios begin in the cluster's network, which gives its first addresses
 	// to those who ask for one, and others to those who don't.
-	servicesFrom = 128
+	serviceIPOffset = 128
 )
 
-// other6 is what a file says of the other family that cannot be left out.
-var other6 = regexp.MustCompile(`IPv6|fd00:`)
+// ipv6Pattern is what a file says of the other family that cannot be left out.
+var ipv6Pattern = regexp.MustCompile(`IPv6|fd00:`)
 
-// withoutIPv6 returns a dual-stack file as it is for IPv4 alone, or why it cannot be. Its steps for IPv6 are left out
+// rewriteForIPv4 returns a dual-stack file as it is for IPv4 alone, or why it cannot be. Its steps for IPv6 are left out
 // by unseen.
-func withoutIPv6(lines []string) string {
+func rewriteForIPv4(lines []string) string {
 	steps := true
 	dual := false
 	for i, l := range lines {
@@ -43,16 +43,16 @@ func withoutIPv6(lines []string) string {
 		switch {
 		case strings.HasPrefix(strings.TrimSpace(l), "#"):
 		case steps && strings.Contains(l, "IPv6"):
-			return fmt.Sprintf("line %d: %s", i+1, only4)
+			return fmt.Sprintf("line %d: %s", i+1, reasonIPv4Only)
 		case steps && dual && strings.Contains(l, " df "):
-			return fmt.Sprintf("line %d: %s, where longer packets pass", i+1, only4)
+			return fmt.Sprintf("line %d: %s, where longer packets pass", i+1, reasonIPv4Only)
 		case steps && strings.HasPrefix(l, "option "):
 			dual = strings.Contains(l, "ip=dual")
 			lines[i] = strings.ReplaceAll(l, "ip=dual", "ip=v4")
 		case steps:
 			lines[i] = strings.ReplaceAll(l, " in v4,v6 {", " in v4 {")
-		case other6.MatchString(l):
-			return fmt.Sprintf("line %d: %s", i+1, only4)
+		case ipv6Pattern.MatchString(l):
+			return fmt.Sprintf("line %d: %s", i+1, reasonIPv4Only)
 		default:
 			lines[i] = strings.ReplaceAll(l, "RequireDualStack", "PreferDualStack")
 		}
@@ -60,8 +60,8 @@ func withoutIPv6(lines []string) string {
 	return ""
 }
 
-// fewerNodes leaves out nodes that the cluster does not have, if nothing but the line that makes them names them.
-func (t *Site) fewerNodes(lines []string) (why string) {
+// dropSurplusNodes leaves out nodes that the cluster does not have, if nothing but the line that makes them names them.
+func (t *Site) dropSurplusNodes(lines []string) (why string) {
 	known := 0
 	for i, l := range lines {
 		words := strings.Fields(l)
@@ -86,27 +86,27 @@ func (t *Site) fewerNodes(lines []string) (why string) {
 	return ""
 }
 
-// composed is an address of which a loop gives a part.
-var composed = regexp.MustCompile(`^[^#]*\b(172\.18|10\.96)\.[\d.]*\$`)
+// variableAddrPattern is an address of which a loop gives a part.
+var variableAddrPattern = regexp.MustCompile(`^[^#]*\b(172\.18|10\.96)\.[\d.]*\$`)
 
-// withVariable says where a file has such an address. It cannot be moved to those that are free.
-func withVariable(lines []string) (why string) {
-	if i := slices.IndexFunc(lines, composed.MatchString); i >= 0 {
+// findVariableAddress says where a file has such an address. It cannot be moved to those that are free.
+func findVariableAddress(lines []string) (why string) {
+	if i := slices.IndexFunc(lines, variableAddrPattern.MatchString); i >= 0 {
 		return fmt.Sprintf("line %d: an address with a variable in it cannot be made one of this cluster", i+1)
 	}
 	return ""
 }
 
-// ofPods is an address or a network of Pods.
-var ofPods = regexp.MustCompile(`^[^#]*[^#\d.]10\.10\.\d`)
+// podAddrPattern is an address or a network of Pods.
+var podAddrPattern = regexp.MustCompile(`^[^#]*[^#\d.]10\.10\.\d`)
 
-// withPodAddress says where a manifest names addresses of Pods.
-func withPodAddress(lines []string) (why string) {
+// findPodAddress says where a manifest names addresses of Pods.
+func findPodAddress(lines []string) (why string) {
 	manifests := false
 	for i, l := range lines {
 		manifests = manifests || strings.HasPrefix(l, "-- ")
-		if manifests && ofPods.MatchString(l) {
-			return fmt.Sprintf("line %d: %s", i+1, givenAddresses)
+		if manifests && podAddrPattern.MatchString(l) {
+			return fmt.Sprintf("line %d: %s", i+1, reasonFixedPodIPs)
 		}
 	}
 	return ""
@@ -116,14 +116,14 @@ func withPodAddress(lines []string) (why string) {
 // are none.
 func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 	lines := strings.Split(string(f.Format()), "\n")
-	if why := cmp.Or(withoutIPv6(lines), t.fewerNodes(lines), withVariable(lines), withPodAddress(lines),
+	if why := cmp.Or(rewriteForIPv4(lines), t.dropSurplusNodes(lines), findVariableAddress(lines), findPodAddress(lines),
 		t.lacksPolicies(lines)); why != "" {
 		return f, why, nil
 	}
 	low, high, block, why := 255, 0, 1, "" // block is the size of the largest network of Egress IPs
-	each := func(do func(subnet bool, a, b int, length string) string) string {
+	rewriteAddrs := func(do func(subnet bool, a, b int, length string) string) string {
 		one := func(s string) string {
-			m := written.FindStringSubmatch(s)
+			m := scenarioAddrPattern.FindStringSubmatch(s)
 			var a, b int
 			if _, err := fmt.Sscan(m[2], &a); err != nil {
 				return s
@@ -139,15 +139,15 @@ func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 		out := slices.Clone(lines)
 		for i, l := range out {
 			if !strings.HasPrefix(strings.TrimSpace(l), "#") {
-				out[i] = written.ReplaceAllStringFunc(l, one)
+				out[i] = scenarioAddrPattern.ReplaceAllStringFunc(l, one)
 			}
 		}
 		return strings.Join(out, "\n")
 	}
-	isNode := func(b int) bool { return b >= firstNode && b < firstNode+len(t.nodes) }
-	each(func(subnet bool, a, b int, length string) string {
+	isNode := func(b int) bool { return b >= firstNodeOctet && b < firstNodeOctet+len(t.nodes) }
+	rewriteAddrs(func(subnet bool, a, b int, length string) string {
 		switch {
-		case !subnet, a == 0 && (b == theHost || isNode(b)):
+		case !subnet, a == 0 && (b == outsideHostOctet || isNode(b)):
 		case a != 0 || b == 0:
 			why = fmt.Sprintf("172.18.%d.%d is in no network of the cluster", a, b)
 		default:
@@ -161,33 +161,33 @@ func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 		return ""
 	})
 	low -= low % block
-	first := t.first
-	for t.free > 0 && number(first)%uint32(block) != 0 {
+	first := t.firstFreeIP
+	for t.numFreeIPs > 0 && ipv4ToUint(first)%uint32(block) != 0 {
 		first = first.Next()
 	}
-	if n := high - low + 1; why == "" && high > 0 && n+int(number(first)-number(t.first)) > t.free {
-		why = noFree
-		if t.free > 0 {
-			why = fmt.Sprintf("it needs %d free addresses in a row, and --free-addresses has %d", n, t.free)
+	if n := high - low + 1; why == "" && high > 0 && n+int(ipv4ToUint(first)-ipv4ToUint(t.firstFreeIP)) > t.numFreeIPs {
+		why = reasonNoFreeIPs
+		if t.numFreeIPs > 0 {
+			why = fmt.Sprintf("it needs %d free addresses in a row, and --free-addresses has %d", n, t.numFreeIPs)
 		}
 	}
 	if why != "" {
 		return f, why, nil
 	}
-	text := each(func(subnet bool, a, b int, length string) string {
+	text := rewriteAddrs(func(subnet bool, a, b int, length string) string {
 		switch {
 		case !subnet:
 			n := a<<8 | b
-			if n < servicesFrom-2 {
-				n += servicesFrom
+			if n < serviceIPOffset-2 {
+				n += serviceIPOffset
 			}
-			return plus(t.services.Addr(), n).String() + length
-		case b == theHost:
-			return t.here.String() + length
+			return addToIPv4(t.serviceCIDR.Addr(), n).String() + length
+		case b == outsideHostOctet:
+			return t.outsideIP.String() + length
 		case isNode(b):
-			return t.nodes[b-firstNode].ip.String() + length
+			return t.nodes[b-firstNodeOctet].ip.String() + length
 		}
-		return plus(first, b-low).String() + length
+		return addToIPv4(first, b-low).String() + length
 	})
 	g, err := lang.Parse(f.Name, []byte(text))
 	if err != nil {

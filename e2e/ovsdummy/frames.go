@@ -21,16 +21,16 @@ const (
 	trailerLen   = 12
 )
 
-// biggest is the largest IP packet that is put on the wire in full: with a tunnel's headers it is below the
+// maxWireSize is the largest IP packet that is put on the wire in full: with a tunnel's headers it is below the
 // MTU of the dummy ports. One that says that it is larger is made so long, and comes out as large as it was.
-const biggest = 1400
+const maxWireSize = 1400
 
-// frames marshals a packet, with its number behind it. One that travels in fragments is made two.
-func (s *Switch) frames(p *packet.Packet) ([][]byte, error) {
+// marshalFrames marshals a packet, with its number behind it. One that travels in fragments is made two.
+func (s *Switch) marshalFrames(p *packet.Packet) ([][]byte, error) {
 	small := *p
-	small.Size = min(p.Size, biggest)
+	small.Size = min(p.Size, maxWireSize)
 	if p.Fragmented() {
-		small.Size = biggest
+		small.Size = maxWireSize
 	}
 	b, err := packet.Marshal(&small)
 	if err != nil {
@@ -49,8 +49,8 @@ func (s *Switch) frames(p *packet.Packet) ([][]byte, error) {
 	return list, nil
 }
 
-// packet unmarshals a frame that came out.
-func (s *Switch) packet(b []byte) (*packet.Packet, error) {
+// unmarshalFrame unmarshals a frame that came out.
+func (s *Switch) unmarshalFrame(b []byte) (*packet.Packet, error) {
 	p, rest, err := packet.Unmarshal(b)
 	if err != nil {
 		return nil, err
@@ -81,23 +81,23 @@ func (s *Switch) packet(b []byte) (*packet.Packet, error) {
 // express: a meter counts each, and a group's hash has the ports of the first.
 var ErrParted = errors.New("the fragments of a packet had different fates")
 
-// joined returns the packet whose fragments left by a way, once the last of them did; nil before that.
-func (s *Switch) joined(way string, p *packet.Packet) (*packet.Packet, error) {
+// reassemble returns the packet whose fragments left by a way, once the last of them did; nil before that.
+func (s *Switch) reassemble(exit string, p *packet.Packet) (*packet.Packet, error) {
 	switch p.Frag {
 	case 0:
 		return p, nil
 	case 1:
-		s.halves[way] = append(s.halves[way], p)
+		s.firstFragments[exit] = append(s.firstFragments[exit], p)
 		return nil, nil
 	}
-	list := s.halves[way]
+	list := s.firstFragments[exit]
 	if len(list) == 0 {
-		return nil, fmt.Errorf("%w: only the last one left by %s: %s", ErrParted, way, p)
+		return nil, fmt.Errorf("%w: only the last one left by %s: %s", ErrParted, exit, p)
 	}
 	first := list[0]
-	s.halves[way] = list[1:]
+	s.firstFragments[exit] = list[1:]
 	if header(first) != header(p) {
-		return nil, fmt.Errorf("%w: by %s they left as %v and as %v", ErrParted, way, header(first), header(p))
+		return nil, fmt.Errorf("%w: by %s they left as %v and as %v", ErrParted, exit, header(first), header(p))
 	}
 	first.Frag = 0
 	return first, nil
@@ -108,70 +108,70 @@ func header(p *packet.Packet) [7]any {
 	return [...]any{p.EthSrc, p.EthDst, p.VLAN, p.Src, p.Dst, p.TOS, p.TTL}
 }
 
-// handOut waits until OVS is idle, and hands out the frames of all ports and packet-ins. OVS writes one frame of
+// deliverOutput waits until OVS is idle, and hands out the frames of all ports and packet-ins. OVS writes one frame of
 // a port in each round of its main loop: there are no more when none came during some rounds.
-func (s *Switch) handOut() {
-	for more, none := true, true; more; {
-		s.idle()
+func (s *Switch) deliverOutput() {
+	for more, mayRetry := true, true; more; {
+		s.waitIdle()
 		more = false
 		for _, name := range slices.Sorted(maps.Keys(s.ports)) {
 			p := s.ports[name]
 			if p == nil {
 				continue
 			}
-			list, err := p.frames()
-			s.fault("port "+name, err)
+			list, err := p.readFrames()
+			s.reportError("port "+name, err)
 			for _, b := range list {
 				more = true
 				if name == physical {
-					err = s.leftByTunnel(b)
+					err = s.deliverTunnelFrame(b)
 				} else {
-					err = s.left(p, b)
+					err = s.deliverFrame(p, b)
 				}
-				s.fault("port "+name, err)
+				s.reportError("port "+name, err)
 			}
 		}
 		if more {
-			none = false
-		} else if none { // before it is called lost, it gets a little more time
-			none = false
+			mayRetry = false
+		} else if mayRetry { // before it is called lost, it gets a little more time
+			mayRetry = false
 			more = true
 			time.Sleep(time.Millisecond) // OVS runs in another process, which does not say that it has nothing more
 		}
 	}
 	s.wait("barrier", func(done func()) {
 		s.of.Barrier(func(err error) {
-			s.fault("barrier", err)
+			s.reportError("barrier", err)
 			done()
 		})
 	})
 	for {
 		select {
-		case in := <-s.in:
-			s.fault("packet-in", s.packetIn(in))
+		case in := <-s.packetIns:
+			s.reportError("packet-in", s.packetIn(in))
 			continue
 		default:
 		}
 		break
 	}
 	clear(s.sent)
-	for _, way := range slices.Sorted(maps.Keys(s.halves)) {
-		if len(s.halves[way]) > 0 {
-			s.fault(way, fmt.Errorf("%w: only the first one left: %s", ErrParted, s.halves[way][0]))
+	for _, exit := range slices.Sorted(maps.Keys(s.firstFragments)) {
+		if len(s.firstFragments[exit]) > 0 {
+			s.reportError(exit, fmt.Errorf("%w: only the first one left: %s", ErrParted, s.firstFragments[exit][0]))
 		}
 	}
-	clear(s.halves)
+	clear(s.firstFragments)
 }
 
-func (s *Switch) left(p *port, b []byte) error {
-	out, err := s.packet(b)
+func (s *Switch) deliverFrame(p *port, b []byte) error {
+	out, err := s.unmarshalFrame(b)
 	if err == nil {
-		out, err = s.joined("port "+p.name, out)
+		out, err = s.reassemble("port "+p.name, out)
 	}
 	if out == nil || err != nil {
 		return err
 	}
-	s.step("out_port "+openflow.PortName(p.number)+" "+p.name, out.String(), false)
+	s.traceStep("out_port "+openflow.PortName(p.number)+" "+p.name, out.String(), false)
 	if s.cfg.Output != nil {
 		s.cfg.Output(p.number, out)
 	}
@@ -179,13 +179,13 @@ func (s *Switch) left(p *port, b []byte) error {
 }
 
 func (s *Switch) packetIn(in *openflow.PacketIn) error {
-	p, err := s.packet(in.Packet)
+	p, err := s.unmarshalFrame(in.Packet)
 	if err != nil || p.Frag == 3 {
 		return err
 	}
 	p.Frag = 0 // the sender's packet says that it was fragmented
 	port := uint32(in.Get(openflow.InPort).Lo)
-	s.step("controller", p.String(), false)
+	s.traceStep("controller", p.String(), false)
 	if s.cfg.PacketIn != nil {
 		x := simovs.PacketIn{
 			Packet: p, InPort: port, Userdata: in.Userdata, Cookie: in.Cookie, TableID: in.Table,
@@ -219,8 +219,8 @@ const (
 	tunHeader  = 8
 )
 
-// leftByTunnel takes an encapsulated frame off the underlay.
-func (s *Switch) leftByTunnel(b []byte) error {
+// deliverTunnelFrame takes an encapsulated frame off the underlay.
+func (s *Switch) deliverTunnelFrame(b []byte) error {
 	outer, _, err := packet.Unmarshal(b)
 	if err != nil {
 		return err
@@ -245,16 +245,16 @@ func (s *Switch) leftByTunnel(b []byte) error {
 		}
 		inner = inner[options:]
 	}
-	p, err := s.packet(inner)
+	p, err := s.unmarshalFrame(inner)
 	if err == nil {
-		p, err = s.joined("the tunnel to "+outer.Dst.String(), p)
+		p, err = s.reassemble("the tunnel to "+outer.Dst.String(), p)
 	}
 	if p == nil || err != nil {
 		return err
 	}
 	for _, st := range s.model.Ports() {
 		if st.IsTunnel() && st.OFPort != 0 {
-			s.step("out_port "+openflow.PortName(st.OFPort)+" "+st.Name, p.String()+" to "+outer.Dst.String(), false)
+			s.traceStep("out_port "+openflow.PortName(st.OFPort)+" "+st.Name, p.String()+" to "+outer.Dst.String(), false)
 			if s.cfg.Tunnel != nil {
 				s.cfg.Tunnel(st, p, outer.Dst, netip.Addr{}, id) // no flow sets tun_src: the node's address
 			}

@@ -50,35 +50,35 @@ func (s *Switch) syncPorts() {
 		}
 		var err error
 		if p.row, err = ovsdb.NewPort(spec); err != nil {
-			s.fault("port "+st.Name, err)
+			s.reportError("port "+st.Name, err)
 			continue
 		}
 		want[st.Name] = p
 	}
-	var gone, made []datapath.Op
+	var removed, added []datapath.Op
 	for _, name := range slices.Sorted(maps.Keys(s.ports)) {
 		if p := s.ports[name]; name != physical && (want[name] == nil || !datapath.Equal(want[name].row, p.row)) {
-			gone = append(gone, datapath.Op{Old: p.row})
+			removed = append(removed, datapath.Op{Old: p.row})
 			p.close()
 			delete(s.ports, name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if s.ports[name] == nil {
-			made = append(made, datapath.Op{New: want[name].row})
+			added = append(added, datapath.Op{New: want[name].row})
 		}
 	}
-	if len(gone)+len(made) == 0 {
+	if len(removed)+len(added) == 0 {
 		return
 	}
-	s.writePorts(gone)
-	s.writePorts(made)
-	for _, op := range made {
+	s.writePorts(removed)
+	s.writePorts(added)
+	for _, op := range added {
 		p := want[op.New.Key().Name]
 		s.ports[p.name] = p
-		s.fault("port "+p.name, p.open())
+		s.reportError("port "+p.name, p.open())
 	}
-	s.idle()
+	s.waitIdle()
 }
 
 // writePorts writes to the database, and returns when vswitchd has taken it in.
@@ -89,10 +89,10 @@ func (s *Switch) writePorts(ops []datapath.Op) {
 	s.wait("ports", func(done func()) {
 		s.of.Apply(datapath.StagePortAdd, ops, func(res []datapath.OpResult) {
 			for i, r := range res {
-				s.fault(ops[i].String(), r.Err)
+				s.reportError(ops[i].String(), r.Err)
 			}
 			s.of.SyncPorts(func(err error) {
-				s.fault("ports", err)
+				s.reportError("ports", err)
 				done()
 			})
 		})
@@ -106,7 +106,7 @@ func (p *port) open() error {
 	if p.path == "" {
 		return nil
 	}
-	for end := time.Now().Add(waitAtMost); ; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(ovsTimeout); ; time.Sleep(time.Millisecond) {
 		fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 		if err != nil {
 			return err
@@ -129,8 +129,8 @@ func (p *port) close() {
 	}
 }
 
-// frames returns what came out of the port.
-func (p *port) frames() (out [][]byte, err error) {
+// readFrames returns what came out of the port.
+func (p *port) readFrames() (out [][]byte, err error) {
 	if p.fd < 0 {
 		return nil, nil
 	}
@@ -172,8 +172,8 @@ var (
 	neighbourIP6 = netip.MustParseAddr("2001:db8::fe")
 )
 
-// neighbourLife is how long OVS keeps a tunnel neighbour that is not used (tnl-neigh-cache.c).
-const neighbourLife = 15 * time.Minute
+// neighbourLifetime is how long OVS keeps a tunnel neighbour that is not used (tnl-neigh-cache.c).
+const neighbourLifetime = 15 * time.Minute
 
 // addPhysical makes the port of the underlay that leads out, or connects to it again.
 func (s *Switch) addPhysical() error {
@@ -190,8 +190,8 @@ func (s *Switch) addPhysical() error {
 	return nil // the caller opens all
 }
 
-// answerTo has the underlay take tunnel packets to an address; it has one of each family at a time.
-func (s *Switch) answerTo(a netip.Addr) {
+// setTunnelAddress has the underlay take tunnel packets to an address; it has one of each family at a time.
+func (s *Switch) setTunnelAddress(a netip.Addr) {
 	i := 0
 	command := "netdev-dummy/ip4addr"
 	bits := "/32"
@@ -203,7 +203,7 @@ func (s *Switch) answerTo(a netip.Addr) {
 	if s.local[i] != a {
 		s.local[i] = a
 		s.call(command, underlay, a.String()+bits)
-		s.idle()
+		s.waitIdle()
 	}
 }
 
@@ -226,7 +226,7 @@ func (s *Switch) setUnderlay() error {
 // setNeighbours says where the neighbours of the underlay are. Addresses and routes are left alone: while those are
 // set, Open vSwitch loses what goes into a tunnel.
 func (s *Switch) setNeighbours() error {
-	s.refreshed = s.cfg.Now()
+	s.neighboursSetAt = s.cfg.Now()
 	for _, c := range [][]string{
 		{"tnl/neigh/set", underlay, neighbourIP4.String(), neighbourMAC.String()},
 		{"tnl/neigh/set", underlay, neighbourIP6.String(), neighbourMAC.String()},

@@ -51,6 +51,6 @@ func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenario
 			hook(w)
 		}
 	}
-	opts.Cannot = limits.cannot
+	opts.Cannot = limits.whySkipFlow
 	return scenarios.Run(f, opts, obs)
 }

@@ -24,8 +24,8 @@ type association struct {
 	version uint64
 }
 
-// cannot returns why a step with some traffic is skipped, or "".
-func (l *sctpLimits) cannot(to lang.Address, f scenarios.Flow) string {
+// whySkipFlow returns why a step with some traffic is skipped, or "".
+func (l *sctpLimits) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 	if f.Proto != packet.ProtoSCTP {
 		return ""
 	}

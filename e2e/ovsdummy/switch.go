@@ -36,28 +36,28 @@ const (
 	physical = "phy0" // the port of the underlay that leads out
 )
 
-// waitAtMost is how long OVS may take for anything, in real time.
-const waitAtMost = 20 * time.Second
+// ovsTimeout is how long OVS may take for anything, in real time.
+const ovsTimeout = 20 * time.Second
 
 // Switch is the switch of a simulated node (sim.Switch) with the code of Open vSwitch. It is for one goroutine.
 type Switch struct {
-	cfg    simovs.Config
-	model  *simovs.Switch // of the ports only
-	server *vswitchd.Server
-	of     *ovs.Switch
-	loop   chan func()
-	in     chan *openflow.PacketIn
-	ports  map[string]*port // in OVS, by name
-	nextID int              // of sockets
+	cfg       simovs.Config
+	model     *simovs.Switch // of the ports only
+	server    *vswitchd.Server
+	of        *ovs.Switch
+	loop      chan func()
+	packetIns chan *openflow.PacketIn
+	ports     map[string]*port // in OVS, by name
+	nextID    int              // of sockets
 
-	warped  time.Time // how far OVS's clock is
-	down    bool
-	sent    map[uint64]*packet.Packet
-	halves  map[string][]*packet.Packet // first fragments that left, by their way; the last ones are to come
-	nextPkt uint64
+	warped         time.Time // how far OVS's clock is
+	down           bool
+	sent           map[uint64]*packet.Packet
+	firstFragments map[string][]*packet.Packet // first fragments that left, by their way; the last ones are to come
+	nextPkt        uint64
 
-	refreshed time.Time     // when the neighbours were told last
-	local     [2]netip.Addr // addresses of the underlay, IPv4 and IPv6
+	neighboursSetAt time.Time     // when the neighbours were told last
+	local           [2]netip.Addr // addresses of the underlay, IPv4 and IPv6
 
 	tracer packet.Tracer
 	node   string
@@ -68,23 +68,23 @@ var _ sim.Switch = (*Switch)(nil)
 // New starts a switch.
 func New(node string, c simovs.Config) (*Switch, error) {
 	s := &Switch{
-		cfg: c, model: simovs.New(c), loop: make(chan func(), 1<<16), in: make(chan *openflow.PacketIn, 1<<12),
-		ports: map[string]*port{}, sent: map[uint64]*packet.Packet{}, halves: map[string][]*packet.Packet{}, node: node,
+		cfg: c, model: simovs.New(c), loop: make(chan func(), 1<<16), packetIns: make(chan *openflow.PacketIn, 1<<12),
+		ports: map[string]*port{}, sent: map[uint64]*packet.Packet{}, firstFragments: map[string][]*packet.Packet{}, node: node,
 		warped: c.Now(),
 	}
 	var err error
 	if s.server, err = vswitchd.Start(); err != nil {
 		return nil, err
 	}
-	if err = s.begin(); err != nil {
+	if err = s.createBridges(); err != nil {
 		s.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-// begin makes the bridges and connects.
-func (s *Switch) begin() error {
+// createBridges makes the bridges and connects.
+func (s *Switch) createBridges() error {
 	if err := s.server.AddBridge(bridge); err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (s *Switch) begin() error {
 func (s *Switch) connect() (err error) {
 	s.of, err = ovs.Connect(ovs.Config{
 		Bridge: bridge, Database: s.server.Database(), OpenFlow: s.server.OpenFlow(bridge), Control: s.server.Control(),
-		Post: func(f func()) { s.loop <- f }, PacketIn: func(p *openflow.PacketIn) { s.in <- p },
+		Post: func(f func()) { s.loop <- f }, PacketIn: func(p *openflow.PacketIn) { s.packetIns <- p },
 		LearnedTables: []uint8{pipeline.TableAffinity}, MostLearned: pipeline.MostLearned,
 	})
 	if err != nil {
@@ -127,8 +127,8 @@ func (s *Switch) Close() {
 	s.server.Close()
 }
 
-// fault reports what should not happen; the run fails with it.
-func (s *Switch) fault(what string, err error) {
+// reportError reports what should not happen; the run fails with it.
+func (s *Switch) reportError(what string, err error) {
 	if err != nil && s.cfg.Disconnected != nil {
 		s.cfg.Disconnected(what + ": " + err.Error())
 	}
@@ -138,14 +138,14 @@ func (s *Switch) fault(what string, err error) {
 func (s *Switch) wait(what string, start func(done func())) {
 	finished := false
 	start(func() { finished = true })
-	timer := time.NewTimer(waitAtMost)
+	timer := time.NewTimer(ovsTimeout)
 	defer timer.Stop()
 	for !finished {
 		select {
 		case f := <-s.loop:
 			f()
 		case <-timer.C:
-			s.fault(what, fmt.Errorf("no answer within %s", waitAtMost))
+			s.reportError(what, fmt.Errorf("no answer within %s", ovsTimeout))
 			return
 		}
 	}
@@ -153,14 +153,14 @@ func (s *Switch) wait(what string, start func(done func())) {
 
 func (s *Switch) call(command string, args ...string) string {
 	out, err := s.server.Call(command, args...)
-	s.fault(command, err)
+	s.reportError(command, err)
 	return out
 }
 
-// idle returns when vswitchd's main loop has gone round: what was in its queues is then on its sockets.
-func (s *Switch) idle() {
+// waitIdle returns when vswitchd's main loop has gone round: what was in its queues is then on its sockets.
+func (s *Switch) waitIdle() {
 	for range 3 {
-		s.fault("round", s.server.Round())
+		s.reportError("round", s.server.Round())
 	}
 }
 
@@ -177,10 +177,10 @@ func (s *Switch) Tick() {
 	s.warped = s.warped.Add(time.Duration(ms) * time.Millisecond)
 	s.call("time/warp", fmt.Sprint(ms))
 	if ms >= 500 { // something may have ended: vswitchd looks once a second
-		s.idle()
+		s.waitIdle()
 	}
-	if s.cfg.Now().Sub(s.refreshed) > neighbourLife/2 {
-		s.fault("tunnel neighbours", s.setNeighbours())
+	if s.cfg.Now().Sub(s.neighboursSetAt) > neighbourLifetime/2 {
+		s.reportError("tunnel neighbours", s.setNeighbours())
 	}
 }
 
@@ -222,7 +222,7 @@ func (s *Switch) tables() (t ovs.Tables) {
 	}
 	s.wait("dump", func(done func()) {
 		s.of.DumpTables(func(x ovs.Tables, err error) {
-			s.fault("dump", err)
+			s.reportError("dump", err)
 			t = x
 			done()
 		})
@@ -306,7 +306,7 @@ func (s *Switch) FlushConntrack(tuples []datapath.Tuple) int {
 	}
 	s.wait("conntrack flush", func(done func()) {
 		s.of.FlushConntrack(tuples, func(err error) {
-			s.fault("conntrack flush", err)
+			s.reportError("conntrack flush", err)
 			done()
 		})
 	})
@@ -320,7 +320,7 @@ func (s *Switch) DumpConntrack(zones []uint16) (all []datapath.ConntrackEntry) {
 	}
 	s.wait("conntrack dump", func(done func()) {
 		s.of.DumpConntrack(zones, func(e []datapath.ConntrackEntry, err error) {
-			s.fault("conntrack dump", err)
+			s.reportError("conntrack dump", err)
 			all = e
 			done()
 		})
@@ -338,7 +338,7 @@ func (s *Switch) Connections() int {
 	s.Tick()
 	out := strings.TrimSpace(s.call("dpctl/ct-get-nconns"))
 	n, err := strconv.Atoi(out)
-	s.fault("dpctl/ct-get-nconns", err)
+	s.reportError("dpctl/ct-get-nconns", err)
 	return n
 }
 
@@ -376,7 +376,7 @@ func (s *Switch) Stop() {
 	}
 	s.down = true
 	s.of.Close()
-	s.fault("kill", s.server.Kill())
+	s.reportError("kill", s.server.Kill())
 	for _, p := range s.ports {
 		p.close()
 	}
@@ -389,15 +389,15 @@ func (s *Switch) Start() {
 			err = s.connect()
 		}
 		if err != nil {
-			s.fault("start", err)
+			s.reportError("start", err)
 			return
 		}
 		s.warped = s.cfg.Now()
 		s.down = false
 		for _, p := range s.ports {
-			s.fault("port "+p.name, p.open())
+			s.reportError("port "+p.name, p.open())
 		}
-		s.idle()
+		s.waitIdle()
 	}
 	s.model.Start()
 	s.syncPorts()
@@ -422,10 +422,10 @@ func (s *Switch) Receive(inPort uint32, p *packet.Packet) {
 	if st == nil || s.down {
 		return
 	}
-	s.step("in_port "+openflow.PortName(inPort)+" "+st.Name, p.String(), false)
-	frames, err := s.frames(p)
+	s.traceStep("in_port "+openflow.PortName(inPort)+" "+st.Name, p.String(), false)
+	frames, err := s.marshalFrames(p)
 	if err != nil {
-		s.fault("frame", err)
+		s.reportError("frame", err)
 		return
 	}
 	s.inject(st.Name, frames...)
@@ -435,12 +435,12 @@ func (s *Switch) PacketOut(inPort uint32, p *packet.Packet, actions ...openflow.
 	if s.down {
 		return nil
 	}
-	frames, err := s.frames(p)
+	frames, err := s.marshalFrames(p)
 	s.Tick()
 	for i := 0; i < len(frames) && err == nil; i++ {
 		err = s.of.PacketOut(inPort, actions, frames[i])
 	}
-	s.handOut()
+	s.deliverOutput()
 	return err
 }
 
@@ -449,14 +449,14 @@ func (s *Switch) ReceiveTunnel(portNumber uint32, p *packet.Packet, tunSrc, tunD
 	if st == nil || s.down {
 		return
 	}
-	s.step("in_port "+openflow.PortName(portNumber)+" "+st.Name, p.String(), false)
-	frames, err := s.frames(p)
-	s.answerTo(tunDst)
+	s.traceStep("in_port "+openflow.PortName(portNumber)+" "+st.Name, p.String(), false)
+	frames, err := s.marshalFrames(p)
+	s.setTunnelAddress(tunDst)
 	for i := 0; i < len(frames) && err == nil; i++ {
 		frames[i], err = encapsulate(st.Type, frames[i], tunSrc, tunDst, id)
 	}
 	if err != nil {
-		s.fault("tunnel frame", err)
+		s.reportError("tunnel frame", err)
 		return
 	}
 	s.inject(physical, frames...)
@@ -469,10 +469,10 @@ func (s *Switch) inject(name string, frames ...[]byte) {
 	for _, f := range frames {
 		s.call("netdev-dummy/receive", name, hex.EncodeToString(f))
 	}
-	s.handOut()
+	s.deliverOutput()
 }
 
-func (s *Switch) step(where, text string, drop bool) {
+func (s *Switch) traceStep(where, text string, drop bool) {
 	if s.tracer != nil {
 		s.tracer.Step(packet.TraceStep{Node: s.node, Where: where, Text: text, Drop: drop})
 	}
