@@ -16,7 +16,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// twoNodes is a cluster as "make cluster" makes it.
+// twoNodes returns a Site like the cluster that "make cluster" creates.
 func twoNodes(t *testing.T) *Site {
 	t.Helper()
 	s := &Site{
@@ -35,8 +35,8 @@ func twoNodes(t *testing.T) *Site {
 	return s
 }
 
-// Files are skipped with a reason, or say nothing of addresses that the cluster does not have. Of each suite enough are
-// run to tell something.
+// Every shipped scenario is either skipped with a reason, or translated so that no address of the scenarios' node
+// network remains. At least ten files of each suite must run.
 func TestShippedScenarios(t *testing.T) {
 	s := twoNodes(t)
 	for _, dir := range []string{"pods", "services", "egress"} {
@@ -149,7 +149,8 @@ func TestDifference(t *testing.T) {
 	}
 }
 
-// With only its digits translated, 172.18.0.5$K would be 192.168.77.201: not a free address, and perhaps a machine's.
+// If only its digits were translated, 172.18.0.5$K would become 192.168.77.201, which is not free and may belong to a
+// machine.
 func TestAddressWithAVariableIsNotTranslated(t *testing.T) {
 	for _, address := range []string{"172.18.0.5$K", "172.18.0.$K", "172.18.$K.5", "10.96.0.1$K"} {
 		text := "nodes n1\npod default/a node=n1\nfor K in 1..2 {\n  probe default/a -> " + address + " expect ok\n}\n"

@@ -15,10 +15,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// invariants are those that a real cluster shows:
+// invariants checks the two invariants that can be observed in a real cluster:
 //
 //	3  an Egress IP is on the node that the status names, and on no other
-//	6  after everything is deleted, no agent wants anything for it
+//	6  after everything is deleted, no agent wants any object for this run
 type invariants struct{ t *tank }
 
 func (t *tank) Invariants() scenarios.Invariants { return invariants{t} }
@@ -45,7 +45,7 @@ func (i invariants) AfterSettle() (out []check.Result) {
 	return out
 }
 
-// Clean says what the agent of a node wants and does not have, of this run.
+// Clean describes this run's units for which the agent of node has not reached the desired state.
 func (i invariants) Clean(node string) []string {
 	list, err := i.t.store(node)
 	if err != nil {
@@ -55,7 +55,8 @@ func (i invariants) Clean(node string) []string {
 	return units.Unclean(list, of.Orphaned)
 }
 
-// apiOnly is the part of check.Cluster that is needed to say whether something belongs to an object.
+// apiOnly implements the methods of check.Cluster that are needed to decide whether a unit's owner still exists. The
+// other methods must not be called.
 type apiOnly struct {
 	check.Cluster
 	scenarios.Tank
@@ -65,7 +66,7 @@ func (a apiOnly) API(f func(k *kube.Cluster)) { a.Tank.API(f) }
 
 func (a apiOnly) Holders(ip netip.Addr) []string { return a.Tank.Holders(ip) }
 
-// Probed has nothing to compare with: what the agents were told is not seen here.
+// Probed returns no violations, because this backend does not know which API state each agent has received.
 func (i invariants) Probed(scenarios.Flow, sim.Result) []check.Result { return nil }
 
 func (i invariants) End(keep bool) []check.Result {

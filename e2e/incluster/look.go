@@ -22,8 +22,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// syncFromCluster reads back what the cluster made of the scenario's objects, and returns what is still on its way, "" for
-// nothing.
+// syncFromCluster copies Pod addresses, Pod readiness and Egress statuses from the real cluster to the model, starts
+// the peers of new Pods, and pushes any resulting changes. busy describes something that the cluster has not finished
+// yet, or is "" if there is nothing.
 func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
 	pods, err := t.Kube.CoreV1().Pods("").List(ctx, t.runSelector())
 	if err != nil {
@@ -64,16 +65,17 @@ func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
 		}
 		waits(why)
 	}
-	t.push() // what follows from that: a rolling update goes on
+	t.push() // the model may have reacted, for example by continuing a rolling update
 	return busy, nil
 }
 
-// runSelector selects what this run made.
+// runSelector returns list options that select the objects of this run.
 func (t *tank) runSelector() metav1.ListOptions {
 	return metav1.ListOptions{LabelSelector: runLabel + "=" + t.run}
 }
 
-// startPeers starts the peers of Pods that run and have none yet.
+// startPeers starts a peer in each running Pod of real that has none yet, and makes it listen on the Pod's ports. A
+// host-network Pod uses the peer of its node.
 func (t *tank) startPeers(real map[string]*corev1.Pod) {
 	var all sync.WaitGroup
 	for key, p := range real {
@@ -103,7 +105,7 @@ func (t *tank) startPeers(real map[string]*corev1.Pod) {
 				err = serve(mine.peer, key, ports)
 			}
 			if err != nil {
-				return // it is tried again: the Pod may be ending
+				return // the next poll retries; the Pod may be terminating
 			}
 			mine.uid, mine.ports, mine.ips = string(p.UID), ports, addressesOf(p.Status.PodIPs)
 		})
@@ -111,7 +113,8 @@ func (t *tank) startPeers(real map[string]*corev1.Pod) {
 	all.Wait()
 }
 
-// forgetPod ends what a Pod that is gone served on its node's network.
+// forgetPod drops the state of a deleted Pod. If the Pod used the host network, it also stops the Pod's servers in the
+// node's peer.
 func (t *tank) forgetPod(key string) {
 	p := t.pods[key]
 	delete(t.pods, key)
@@ -120,7 +123,8 @@ func (t *tank) forgetPod(key string) {
 	}
 }
 
-// syncPod brings the simulated Pod in line with the real one, and says what that waits for.
+// syncPod sets the readiness gate of the real Pod p as the scenario wants it, and copies its addresses and readiness to
+// the model's Pod x. busy describes what the Pod is still waiting for, or is "".
 func (t *tank) syncPod(ctx context.Context, x, p *corev1.Pod) (busy string) {
 	key := x.Namespace + "/" + x.Name
 	mine := t.podOf(key)
@@ -155,8 +159,8 @@ func hasCondition(p *corev1.Pod, typ corev1.PodConditionType) bool {
 	})
 }
 
-// setGate opens or closes the gate of a Pod. If somebody else wrote its status meanwhile, the next round tries it
-// again.
+// setGate sets the readinessGate condition of p to open. It ignores a conflict with another writer, because the next
+// poll retries.
 func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 	p = p.DeepCopy()
 	list := slices.DeleteFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == readinessGate })
@@ -173,7 +177,8 @@ func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 	return err
 }
 
-// compareEndpointSlices compares the endpoints that the cluster's controllers found with those of the simulated ones.
+// compareEndpointSlices compares the ready endpoints in the real cluster's EndpointSlices with those in the model. busy
+// describes one difference, or is "" if they match.
 func (t *tank) compareEndpointSlices(ctx context.Context) (busy string, err error) {
 	want := map[string]bool{}
 	have := map[string]bool{}
@@ -204,7 +209,7 @@ func (t *tank) compareEndpointSlices(ctx context.Context) (busy string, err erro
 	return "", nil
 }
 
-// addReadyEndpoints notes the endpoints of a slice that get new connections.
+// addReadyEndpoints adds a description of each ready address and port of s to the set into.
 func addReadyEndpoints(s *discoveryv1.EndpointSlice, into map[string]bool) {
 	for _, e := range s.Endpoints {
 		if !ptr.Deref(e.Conditions.Ready, true) {
@@ -220,7 +225,8 @@ func addReadyEndpoints(s *discoveryv1.EndpointSlice, into map[string]bool) {
 	}
 }
 
-// syncEgresses reads back what the controller and the agents wrote: addresses, and the status.
+// syncEgresses copies the allocated IPs and statuses of Egresses, and the statuses of ExternalIPPools, from the real
+// cluster to the model. busy names an Egress that the cluster has not yet processed or deleted, or is "".
 func (t *tank) syncEgresses(ctx context.Context) (busy string, err error) {
 	if len(t.model.List(kube.KindEgress))+len(t.model.List(kube.KindExternalIPPool)) == 0 {
 		return "", nil
@@ -260,10 +266,11 @@ func (t *tank) syncEgresses(ctx context.Context) (busy string, err error) {
 	return busy, nil
 }
 
-// awaitsAllocation reports whether a pool is to give this address, and has not.
+// awaitsAllocation reports whether a names a pool, but has no IP from it yet.
 func awaitsAllocation(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
 
-// readBack stores what the cluster says of an object, which is not written there again.
+// readBack stores o, an Egress or ExternalIPPool with data from the real cluster, in the model. It also records o as
+// pushed, so that push does not write the same data back.
 func (t *tank) readBack(o runtime.Object) {
 	o.(metav1.Object).SetResourceVersion("")
 	_, err := t.model.Update(o)
@@ -284,10 +291,10 @@ func (t *tank) readBack(o runtime.Object) {
 	}
 }
 
-// syncEvents reads back what was said of the scenario's objects.
+// syncEvents copies new Events about this run's objects from the real cluster to the model.
 func (t *tank) syncEvents(ctx context.Context) error {
 	var errs []error
-	spaces := []string{metav1.NamespaceDefault} // has those of objects without a Namespace
+	spaces := []string{metav1.NamespaceDefault} // holds the Events of cluster-scoped objects
 	for _, x := range t.model.List(kube.KindNamespace) {
 		spaces = append(spaces, t.run+"-"+x.(*corev1.Namespace).Name)
 	}
@@ -316,7 +323,7 @@ func (t *tank) syncEvents(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// stopServers ends the processes of a Pod, which is not ready any more; its network stays.
+// stopServers stops the servers of the Pod key, and marks the Pod as not ready. The Pod keeps its network.
 func (t *tank) stopServers(key string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -330,7 +337,7 @@ func (t *tank) stopPodServers(p *pod) error {
 		return nil
 	}
 	err := stopServing(p.peer, p.ports)
-	if p.onNode != nil && p.onNode.serveErr == nil { // the node itself serves there again
+	if p.onNode != nil && p.onNode.serveErr == nil { // restore the node's own servers
 		err = errors.Join(err, serve(p.peer, "node/"+t.scenarioNodeName(p.onNode.name), nil))
 	}
 	return err

@@ -16,7 +16,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// findPolicyVersion asks for ClusterNetworkPolicies in the versions that the agents read.
+// findPolicyVersion sets policyVersion to the newest API version, of those that the agents support, in which
+// ClusterNetworkPolicies can be listed. It leaves policyVersion empty if there is none.
 func (t *Site) findPolicyVersion(ctx context.Context) error {
 	for _, version := range []string{"v1beta1", "v1alpha2"} {
 		resource := kube.KindClusterNetworkPolicy.Resource().WithVersion(version)
@@ -31,7 +32,8 @@ func (t *Site) findPolicyVersion(ctx context.Context) error {
 	return nil
 }
 
-// lacksPolicies says where a file has a ClusterNetworkPolicy, if the cluster has no such kind.
+// lacksPolicies returns a reason for skipping a file if its lines have a ClusterNetworkPolicy and the cluster does not
+// serve that kind. Otherwise it returns "".
 func (t *Site) lacksPolicies(lines []string) (why string) {
 	has := func(line string) bool { return strings.Contains(line, "kind: ClusterNetworkPolicy") }
 	if i := slices.IndexFunc(lines, has); i >= 0 && t.policyVersion == "" {
@@ -40,7 +42,7 @@ func (t *Site) lacksPolicies(lines []string) (why string) {
 	return ""
 }
 
-// policyOfRun has a NetworkPolicy select Namespaces as the cluster names them.
+// policyOfRun limits the Namespace selectors in a NetworkPolicy's rules to the Namespaces of this run.
 func (t *tank) policyOfRun(s *networkingv1.NetworkPolicySpec) {
 	limit := func(peers []networkingv1.NetworkPolicyPeer) {
 		for i, p := range peers {
@@ -57,7 +59,8 @@ func (t *tank) policyOfRun(s *networkingv1.NetworkPolicySpec) {
 	}
 }
 
-// clusterPolicyOfRun limits a ClusterNetworkPolicy to the Namespaces of this run: it must not cut off others' Pods.
+// clusterPolicyOfRun limits a ClusterNetworkPolicy to the Namespaces of this run, so that it cannot block other Pods of
+// the cluster. It also translates its node selectors.
 func (t *tank) clusterPolicyOfRun(s *policyv1beta1.ClusterNetworkPolicySpec) (err error) {
 	limit := func(namespaces *metav1.LabelSelector, pods *policyv1beta1.NamespacedPod) {
 		if namespaces != nil {

@@ -33,21 +33,21 @@ import (
 	"towtank/sim/kube"
 )
 
-// pushedKinds are the kinds that are written to the cluster, in the order in which they are made; they are deleted in
-// the opposite one. Workloads are not: the simulated Kubernetes makes Pods of them, and those are written.
+// pushedKinds are the kinds that are copied from the model to the real cluster, in order of creation. They are deleted
+// in reverse order. Workloads are not copied: the model creates their Pods, and the Pods are copied.
 var pushedKinds = []kube.Kind{
 	kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool, kube.KindEgress, kube.KindService, kube.KindEndpoints,
 	kube.KindEndpointSlice, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindPod,
 }
 
-// object is one that was written to the cluster.
+// object is an object of the model, translated to the form in which it is written to the real cluster.
 type object struct {
 	kind            kube.Kind
-	namespace, name string // in the cluster
+	namespace, name string // in the real cluster
 	uid             types.UID
-	content         map[string]any // without its status
-	status          map[string]any // if the scenario writes that
-	terminating     bool           // a Pod that is to end, but not soon
+	content         map[string]any // the object without its status
+	status          map[string]any // set only if the scenario writes the status
+	terminating     bool           // a Pod that should stay in the state Terminating
 }
 
 func (o *object) String() string {
@@ -76,10 +76,12 @@ func (t *tank) client(o *object) dynamic.ResourceInterface {
 	return r.Namespace(o.namespace)
 }
 
-// pushTimeout bounds the writes of one change. What was deleted may have to go first before it comes anew.
+// pushTimeout limits the API requests of one push. A push may have to wait until a deleted object is gone before it can
+// create it again.
 const pushTimeout = 60 * time.Second
 
-// push writes to the cluster what changed in the simulated Kubernetes. The caller has the lock.
+// push creates, patches and deletes objects in the real cluster so that it matches the model. The caller must hold
+// t.mu.
 func (t *tank) push() {
 	if t.model.Version() == t.version {
 		return
@@ -139,25 +141,28 @@ func (t *tank) deleteObject(ctx context.Context, o *object, grace *int64) error 
 
 func isNotFound(err error) bool { return apierrors.IsNotFound(err) }
 
-// terminatingGraceSeconds is for how many seconds a Pod goes on that is to end: until the scenario deletes it.
+// terminatingGraceSeconds is the grace period of a Pod that a scenario marks as terminating. It is long enough for the
+// Pod to stay until the scenario deletes it.
 const terminatingGraceSeconds = 3600
 
-// A kubelet that has begun to wait for so long goes on waiting when the Pod is deleted by force. So the container ends
-// by itself: a second after it is told to, or after a lock is given up. The process that has the lock ends with its
-// input, also if this program is killed.
+// These scripts control when a terminating Pod exits. A kubelet that has begun a long grace period keeps waiting even
+// after a forced deletion, so the container has to exit by itself. After SIGTERM, exitWhenUnlockedScript waits until it
+// can take a file lock, and exits a second later. holdLockScript holds that lock until its input closes, which also
+// happens if this program is killed.
 const (
 	exitWhenUnlockedScript = `trap 'flock / sleep 1; exit' TERM; "$@" & wait`
 	holdLockScript         = `flock --shared / sh -c 'echo locked; cat'`
 )
 
-// keepRunning has a Pod go on after it is told to end, until letEnd. One that does not run has nothing to keep.
+// keepRunning takes the lock that keeps a Pod's container running after SIGTERM, until releaseLock is called. It has no
+// effect on a Pod that is not running.
 func (t *tank) keepRunning(o *object) {
 	if o.kind != kube.KindPod {
 		return
 	}
 	in, out, err := t.reach.Exec(o.namespace, o.name, "sh", "-c", holdLockScript)
 	if err == nil {
-		_, _ = out.ReadString('\n') // it has the lock, or has ended
+		_, _ = out.ReadString('\n') // wait until it has the lock, or has exited
 		t.helpers[o.String()] = in
 	}
 }
@@ -169,7 +174,9 @@ func (t *tank) releaseLock(o *object) {
 	}
 }
 
-// write creates an object, or changes what is different from what was written before: the rest may be others'.
+// write creates o in the real cluster if old is nil. Otherwise it patches only the fields that differ from old, the
+// version written before, because controllers may own other fields. If o has become terminating, write deletes it with
+// a long grace period.
 func (t *tank) write(ctx context.Context, old, o *object) error {
 	client := t.client(o)
 	if old == nil {
@@ -186,7 +193,7 @@ func (t *tank) write(ctx context.Context, old, o *object) error {
 				ctx.Err() != nil {
 				return err
 			}
-			time.Sleep(200 * time.Millisecond) // one of its name, or with its address, is still going
+			time.Sleep(200 * time.Millisecond) // an old object with this name or address is still being deleted
 		}
 		if o.kind == kube.KindNamespace {
 			if err := t.createServiceAccount(ctx, o.name); err != nil {
@@ -212,17 +219,17 @@ func (t *tank) write(ctx context.Context, old, o *object) error {
 	return nil
 }
 
-// allocationRetryTimeout is how long the Service of a run that has just ended may keep its addresses and ports. Scenarios name
-// them, so they are not left to the cluster.
+// allocationRetryTimeout is how long the creation of a Service is retried while its ClusterIP or node port is still
+// allocated to a Service of the previous run. Scenarios specify these values, so the cluster cannot choose others.
 const allocationRetryTimeout = 10 * time.Second
 
-// isAllocated reports whether another Service has the ClusterIP or the node port. The API server says it in words
-// alone.
+// isAllocated reports whether err means that another Service has the ClusterIP or the node port. The API server reveals
+// this only in the message text.
 func isAllocated(err error) bool {
 	return apierrors.IsInvalid(err) && strings.Contains(err.Error(), "already allocated")
 }
 
-// createServiceAccount makes the ServiceAccount of the Pods in a Namespace.
+// createServiceAccount creates the ServiceAccount that the peers' Pods use in a Namespace.
 func (t *tank) createServiceAccount(ctx context.Context, namespace string) error {
 	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: remote.Account}}
 	_, err := t.Kube.CoreV1().ServiceAccounts(namespace).Create(ctx, account, metav1.CreateOptions{})
@@ -238,7 +245,7 @@ func patch(ctx context.Context, c dynamic.ResourceInterface, name string, change
 	return err
 }
 
-// mergePatch returns the merge patch (RFC 7396) that leads from one object to another.
+// mergePatch returns the JSON merge patch (RFC 7396) that turns the object from into the object to.
 func mergePatch(from, to map[string]any) map[string]any {
 	out := map[string]any{}
 	for k := range from {
@@ -261,7 +268,9 @@ func mergePatch(from, to map[string]any) map[string]any {
 	return out
 }
 
-// desiredObject returns an object as the cluster is to have it, nil if it is the cluster's own affair.
+// desiredObject translates the model's object x for the real cluster: it prefixes names with the run's name, limits
+// selectors to the run, and gives Pods the peer container. It returns nil for objects that are not copied:
+// EndpointSlices that a controller manages, and Pods without a node.
 func (t *tank) desiredObject(kind kube.Kind, x runtime.Object) (*object, error) {
 	x = x.DeepCopyObject()
 	m := x.(metav1.Object)
@@ -277,18 +286,18 @@ func (t *tank) desiredObject(kind kube.Kind, x runtime.Object) (*object, error) 
 		x.Spec = corev1.NamespaceSpec{}
 	case *corev1.Service:
 		if x.Spec.Type == corev1.ServiceTypeLoadBalancer {
-			x.Spec.LoadBalancerClass = ptr.To("towtank.io/scenario") // the cluster's own keep away from it
+			x.Spec.LoadBalancerClass = ptr.To("towtank.io/scenario") // other controllers then ignore it
 			status = &x.Status
 		}
 	case *discoveryv1.EndpointSlice:
 		if x.Labels[discoveryv1.LabelManagedBy] != "" {
-			return nil, nil // the cluster's controllers make their own
+			return nil, nil // the cluster's controllers create their own slices
 		}
 		for i := range x.Endpoints {
 			t.toRealNodeName(x.Endpoints[i].NodeName)
 		}
 	case *v1beta1.Egress:
-		// without both nothing is selected
+		// an Egress without either selector selects nothing, and must stay that way
 		if a := &x.Spec.AppliedTo; a.PodSelector != nil || a.NamespaceSelector != nil {
 			a.NamespaceSelector = t.limitToRun(a.NamespaceSelector)
 		}
@@ -356,14 +365,16 @@ func withLabels(of map[string]string, key, value string) map[string]string {
 	return out
 }
 
-// toRealNodeName changes the name of a node to that in the cluster.
+// toRealNodeName replaces *name, the scenario's name for a node, with the name of the real node. It leaves nil and
+// unknown names alone.
 func (t *tank) toRealNodeName(name *string) {
 	if name != nil && t.node(*name) != nil {
 		*name = t.node(*name).name
 	}
 }
 
-// limitToRun limits a selector of Namespaces to those of this run, and has it name them as the cluster does.
+// limitToRun modifies the Namespace selector s so that it matches only Namespaces of this run, and adds the run's
+// prefix to the Namespace names in it. It returns s, or a new selector if s is nil.
 func (t *tank) limitToRun(s *metav1.LabelSelector) *metav1.LabelSelector {
 	if s == nil {
 		s = &metav1.LabelSelector{}
@@ -383,14 +394,14 @@ func (t *tank) limitToRun(s *metav1.LabelSelector) *metav1.LabelSelector {
 	return s
 }
 
-// nodesMatching returns a selector of the nodes that match one now: labels that a scenario gives stay in the simulated
-// Kubernetes.
+// nodesMatching returns a selector that lists, by hostname, the real nodes whose Nodes in the model currently match s.
+// This is needed because the node labels that a scenario sets exist only in the model.
 func (t *tank) nodesMatching(s *metav1.LabelSelector) (*metav1.LabelSelector, error) {
 	match, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {
 		return nil, err
 	}
-	values := []string{t.run} // no node is called so, and one has to be named
+	values := []string{t.run} // matches no node; the operator In needs at least one value
 	for _, x := range t.model.List(kube.KindNode) {
 		if n := x.(*corev1.Node); match.Matches(labels.Set(n.Labels)) {
 			values = append(values, t.node(n.Name).hostname)
@@ -401,10 +412,11 @@ func (t *tank) nodesMatching(s *metav1.LabelSelector) (*metav1.LabelSelector, er
 	}}}, nil
 }
 
-// readinessGate is the condition without which a Pod is not ready: the scenario decides.
+// readinessGate is the Pod readiness gate through which the scenario controls whether a Pod is ready.
 const readinessGate corev1.PodConditionType = "towtank.io/scenario"
 
-// usePeerContainer gives a Pod our own container, with the ports that its containers declare.
+// usePeerContainer replaces the spec of x with the spec of a peer Pod on the matching real node. It keeps the declared
+// ports, hostNetwork, hostname and subdomain, and adds readinessGate.
 func (t *tank) usePeerContainer(x *corev1.Pod) {
 	ports := []corev1.ContainerPort{}
 	for _, p := range kube.ServedPorts(x) {
@@ -421,7 +433,7 @@ func (t *tank) usePeerContainer(x *corev1.Pod) {
 	x.Spec = p.Spec
 }
 
-// addressesOf reads a list of addresses.
+// addressesOf returns the IPv4 addresses in list.
 func addressesOf(list []corev1.PodIP) (out []netip.Addr) {
 	for _, p := range list {
 		if ip, err := netip.ParseAddr(p.IP); err == nil && ip.Is4() {

@@ -18,17 +18,18 @@ import (
 	"towtank/sim/packet"
 )
 
-// backend is what scenarios call this one.
+// backend is the name of this backend in scenario files and results.
 const backend = "cluster"
 
-// sharedSite is the cluster that this process uses.
+// sharedSite is the Site of this process. The first call of Settings.Available opens it.
 var sharedSite struct {
 	once sync.Once
 	site *Site
 	err  error
 }
 
-// Available says why scenarios cannot run in the cluster, nil if they can.
+// Available returns nil if scenarios can run in the cluster, and otherwise the reason. The first call in a process
+// connects to the cluster and starts the peers; later calls return the same result.
 func (s Settings) Available() error {
 	sharedSite.once.Do(func() {
 		c, err := remote.Connect(s.Kubeconfig)
@@ -40,7 +41,7 @@ func (s Settings) Available() error {
 	return sharedSite.err
 }
 
-// Run runs a file as scenarios.Run does, in the cluster.
+// Run runs a scenario file in the real cluster, like scenarios.Run.
 func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	if err := s.Available(); err != nil {
 		return scenarios.End{File: f.Name, Backend: backend, Outcome: scenarios.Fail},
@@ -49,7 +50,8 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 	return sharedSite.site.Run(f, opts, obs)
 }
 
-// Run runs a file. One follows the other: node ports and addresses are the cluster's.
+// Run runs a scenario file in the cluster, or skips it if the cluster cannot support it. Concurrent calls run one after
+// the other, because they share the cluster's node ports and addresses.
 func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	t.runMu.Lock()
 	defer t.runMu.Unlock()
@@ -87,7 +89,8 @@ func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer)
 	return scenarios.Run(f, opts, obs)
 }
 
-// whySkipFile says why a file cannot run in a real cluster, "" if it can.
+// whySkipFile returns the line and the reason of the first step that prevents f from running in a real cluster, or ""
+// if there is no such step.
 func (t *Site) whySkipFile(f *lang.File) (string, error) {
 	list, err := f.Expand()
 	if err != nil {
@@ -166,7 +169,7 @@ const reasonFixedPodIPs = "Pods get the addresses that the cluster gives them"
 
 const reasonNoFreeIPs = "no addresses are free for Egresses: --free-addresses says which are"
 
-// settingsMismatch says which settings a file wants that the agents do not have.
+// settingsMismatch describes the first setting in o that the cluster's agents do not have, or returns "" if all match.
 func (t *Site) settingsMismatch(o lang.Option) string {
 	mode := t.agents.LoadBalancerMode
 	if mode == "" {
@@ -212,7 +215,7 @@ func namesIPv6(st lang.Step) bool {
 }
 
 // onlyIPv6 reports whether a step is for IPv6, and cannot affect the steps for IPv4. Any other step that names an IPv6
-// address causes Site.unable to skip the whole file.
+// address causes Site.whySkipFile to skip the whole file.
 func onlyIPv6(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Probe, lang.Trace, lang.Open, lang.Send, lang.Stream, lang.StreamStop, lang.HostAddress,
@@ -222,7 +225,8 @@ func onlyIPv6(st lang.Step) bool {
 	return false
 }
 
-// whySkipStep says why a step is left out that only looks, or is for IPv6, "" if it is not.
+// whySkipStep returns the reason for skipping a single step while the rest of its file runs, or "" if the step can run.
+// It skips steps for IPv6, injected frames, and checks that a real cluster cannot support.
 func whySkipStep(st lang.Step) string {
 	if onlyIPv6(st) {
 		return reasonIPv4Only
@@ -248,7 +252,7 @@ func whySkipStep(st lang.Step) string {
 	return ""
 }
 
-// whySkipFlow says why traffic to an address cannot be made.
+// whySkipFlow returns the reason why this backend cannot send the traffic f to the address to, or "" if it can.
 func (t *tank) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 	if f.Proto == packet.ProtoSCTP {
 		return "the peers have no SCTP"
@@ -273,5 +277,5 @@ func (t *tank) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 	return ""
 }
 
-// maxSegment is the most that a TCP packet has that is sent in one, in bytes.
+// maxSegment is the size of the largest TCP packet, in bytes, that is sent as a single segment.
 const maxSegment = 1430

@@ -23,20 +23,23 @@ import (
 
 const (
 	settlePollInterval = 100 * time.Millisecond
-	// minSettleTimeout is for what the simulator does at once: a real cluster starts containers.
+	// minSettleTimeout is the least time that settle allows. A real cluster needs it to start containers, which the
+	// simulator does instantly.
 	minSettleTimeout = 90 * time.Second
-	// quietPeriod is how long nothing may have happened. The controller and the agents tell of an Egress one after the other.
+	// quietPeriod is how long nothing may change before the cluster counts as settled. egressQuietPeriod replaces it if
+	// there are Egresses, because the controller and the agents update an Egress one after the other.
 	quietPeriod       = 250 * time.Millisecond
 	egressQuietPeriod = 1500 * time.Millisecond
-	// flowCacheDelay is for how long Open vSwitch may forward by what held before.
+	// flowCacheDelay is how long Open vSwitch may keep forwarding by stale cached flows.
 	flowCacheDelay = 500 * time.Millisecond
 )
 
-// settle waits until the cluster has done what follows from the last change, and the agents have applied it.
+// settle waits until the cluster's controllers, kubelets and agents have processed the last change, and nothing has
+// changed for a quiet period. It times out after within or minSettleTimeout, whichever is longer.
 func (t *tank) settle(within time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), max(within, minSettleTimeout))
 	defer cancel()
-	timers := time.Now().Add(max(within, time.Second)) // those that fire before then are waited for
+	timers := time.Now().Add(max(within, time.Second)) // wait for agent timers that fire before this
 	var last string
 	var since time.Time
 	why := "nothing was heard of the cluster"
@@ -64,7 +67,8 @@ func (t *tank) settle(within time.Duration) error {
 	}
 }
 
-// refusedError says what the cluster does not have, and will not get.
+// refusedError returns an error that lists the objects which the API server rejected in the last push, or nil if there
+// were none.
 func (t *tank) refusedError() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -83,7 +87,9 @@ func (t *tank) quietPeriod() time.Duration {
 	return quietPeriod
 }
 
-// pollOnce looks once at everything. state differs if anything that matters changed.
+// pollOnce syncs the model from the cluster, and checks that every agent is up to date, idle, and has no retry due
+// before timers. busy describes the first unfinished work, or is "". If there is none, state is a fingerprint that
+// changes whenever a relevant object changes.
 func (t *tank) pollOnce(ctx context.Context, timers time.Time) (busy, state string, err error) {
 	if busy, err = t.syncFromCluster(ctx); busy != "" || err != nil {
 		return busy, "", err
@@ -121,8 +127,8 @@ func (t *tank) pollOnce(ctx context.Context, timers time.Time) (busy, state stri
 	return "", fmt.Sprint(t.model.Version(), kinds), nil
 }
 
-// expectedKinds is what an agent knows that was told everything. Of Pods it hears those of its node alone, and of those the
-// kubelet's work is the last.
+// expectedKinds returns, for each watched kind, the object count and highest resourceVersion that an up-to-date agent
+// reports. Pods are left out: an agent watches only the Pods of its node, and syncPod already waits for the kubelet.
 func (t *tank) expectedKinds(ctx context.Context) (map[string]shell.Known, error) {
 	out := map[string]shell.Known{}
 	for _, kind := range []string{
@@ -153,14 +159,15 @@ func (t *tank) expectedKinds(ctx context.Context) (map[string]shell.Known, error
 	return out, nil
 }
 
-// holdAddressScript adds an address beside that of a node until its input ends. The image has no ip: then the node's own is taken.
-// Standard error stays open: containerd closes the input with it.
+// holdAddressScript adds an address to the interface that has the node's IP, and deletes it when the script's input
+// closes. If the image lacks ip, it uses the node's. It keeps standard error open, because containerd would close the
+// input along with it.
 const holdAddressScript = `command -v ip >/dev/null || ip() { chroot ` + nodeRoot + ` ip "$@"; }
 set -- $(ip -o addr show to %s)
 ip addr add %[2]s dev "$2" 2>&1 && echo added && cat && ip addr del %[2]s dev "$2"`
 
-// changeAddress has a node add or delete an address by hand, as a scenario writes it. A process holds it: the address goes
-// with that, also if this program is killed.
+// changeAddress adds or deletes (op "del") the address prefix on node n, as an administrator would. A helper process
+// holds each added address, so the address is also removed if this program is killed.
 func (t *tank) changeAddress(op, prefix string, n *node) error {
 	key := n.name + " " + prefix
 	t.mu.Lock()

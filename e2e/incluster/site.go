@@ -1,14 +1,16 @@
 //go:build linux
 
-// Package incluster runs scenarios in a real cluster that has the agent. Its Pods are real, in Namespaces that go with
-// the run, and probes are made by peers in them (e2e/peer). The machine on which it runs is the host outside.
+// Package incluster is the backend "cluster", which runs scenarios in a real cluster that has Towtank installed. The
+// Pods are real, in Namespaces that are deleted after the run, and peers in them (e2e/peer) send the probes. The
+// machine that runs the scenario acts as the external host. Start reading at Site.Run.
 //
 //	scenario ──▶ simulated Kubernetes ──push──▶ API server ──▶ kubelets, controllers, agents
 //	               ▲                               │
 //	               └── addresses, status, Events ◀─┘        peers in Pods, on nodes, here ◀── probes
 //
-// A scenario changes the objects of a simulated Kubernetes, as on all backends. What changed there is written to the
-// real API server under names of the run, and what the cluster says of it is read back.
+// As on all backends, a scenario changes the objects of a simulated Kubernetes, called the model. Changed objects are
+// written to the real API server, with the run's name as a prefix. Addresses, statuses and Events are read back into
+// the model.
 package incluster
 
 import (
@@ -38,55 +40,57 @@ import (
 	"towtank/sim/kube"
 )
 
-// Settings say which cluster it is, and what of it scenarios may use.
+// Settings selects the cluster in which scenarios run, and the image and addresses that they may use.
 type Settings struct {
-	Kubeconfig string // "": as kubectl finds it
-	Image      string // that has towtank-peer; "": that of an agent
-	// Free are addresses of the nodes' network that nobody has, FIRST-LAST: Egresses get them. "": there are none.
+	Kubeconfig string // path of the kubeconfig file; "" finds it as kubectl does
+	Image      string // an image with towtank-peer; "" uses an agent's image
+	// Free is a range FIRST-LAST of unused IPv4 addresses in the nodes' network, for use as Egress IPs. If it is "",
+	// scenarios that need such addresses are skipped.
 	Free string
 }
 
-// Names of what is made. Everything has the label, with the name of its run.
+// The label, port and time limits of a run.
 const (
 	runLabel     = "towtank-run"
-	servedPort   = 8080            // by nodes and the host outside, and by Pods that say nothing else
+	servedPort   = 8080            // of nodes, the external host, and Pods without declared ports
 	startTimeout = 3 * time.Minute // a busy machine takes long to start a container
-	// staleAfter is when a run that was killed has ended for certain: what it left is removed.
+	// staleAfter is the age at which a run has certainly ended, so that objects which it left behind can be deleted.
 	staleAfter = 2 * time.Hour
 )
 
-// Reach is how processes in Pods are reached, and the host outside: *remote.Cluster everywhere but in tests.
+// Reach starts processes in Pods and on the external host. *remote.Cluster implements it, and tests replace it.
 type Reach interface {
 	Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error)
 	Peer(namespace, pod string) (p *peer.Client, mtu int, err error)
-	// Here is a peer outside the cluster, with the address that a node sees.
+	// Here starts a peer outside the cluster, and returns the address that the given node sees for it.
 	Here(node netip.Addr) (*peer.Client, netip.Addr, error)
 }
 
-// Site is what all files have in common: the nodes, with a peer on each.
+// Site is the state that all scenario runs in one cluster share: the usable nodes with a peer on each, the agents'
+// settings, and the peer on this machine.
 type Site struct {
 	*remote.Cluster
 	reach             Reach
-	runMu             sync.Mutex // one file at a time
+	runMu             sync.Mutex // lets one scenario run at a time
 	runs              int
 	image             string
-	run               string // of its own Namespace
-	unregisterCleanup func() // that this is to be removed at the end
+	run               string // the Namespace of the node peers, and their run label
+	unregisterCleanup func() // cancels the removal on a signal or at exit
 	nodes             []*node
 	agents            agentSettings
 	serviceCIDR       netip.Prefix // the IPv4 network of Services
-	firstFreeIP       netip.Addr   // of the free addresses
-	numFreeIPs        int          // how many there are
+	firstFreeIP       netip.Addr   // start of the range Settings.Free
+	numFreeIPs        int          // size of that range
 	// policyVersion is the version in which the cluster serves ClusterNetworkPolicies, "" if it has no such kind.
 	policyVersion string
 
-	outsideIP netip.Addr // the address of this machine that nodes see
+	outsideIP netip.Addr // the address of this machine, as the nodes see it
 	outside   *peer.Client
-	// whyNoOutside says why nodes do not reach this machine, "" if they do.
+	// whyNoOutside is the reason why this machine cannot be the external host, or "" if it can.
 	whyNoOutside string
 }
 
-// agentSettings are those of the agents that a scenario may ask for.
+// agentSettings is the part of the agents' settings.yaml that scenarios depend on.
 type agentSettings struct {
 	ServiceCIDRs     []string `json:"serviceCIDRs"`
 	TrafficMode      string   `json:"trafficMode"`
@@ -95,24 +99,25 @@ type agentSettings struct {
 	LoadBalancerMode string   `json:"loadBalancerMode"`
 }
 
-// node is a real one.
+// node is a node of the real cluster that scenarios can use.
 type node struct {
 	name, hostname string
 	ip             netip.Addr
 	podCIDR        netip.Prefix
-	peer           *peer.Client // in its own network
-	serveErr       error        // the port 8080 is
+	peer           *peer.Client // runs on the node's host network
+	serveErr       error        // set if the peer could not listen on servedPort
 	agent          *agentSession
 }
 
-// agentSession answers questions about its state.
+// agentSession is a shell in an agent's Pod that runs towtank-agent commands, one at a time.
 type agentSession struct {
 	mu  sync.Mutex
 	in  io.Writer
 	out *bufio.Reader
 }
 
-// query reads what towtank-agent prints to a command, such as status. That has no spaces within its words.
+// query runs towtank-agent with a command, such as "status", and decodes its JSON output. The shell splits command at
+// spaces, so arguments cannot contain any.
 func (a *agentSession) query(command string, into any) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -129,10 +134,12 @@ func (a *agentSession) query(command string, into any) error {
 	return json.Unmarshal(line, into)
 }
 
-// agentCommandLoop has the agent's own program answer one command a line.
+// agentCommandLoop is a shell script that runs towtank-agent for each input line, and prints its JSON output as one
+// line.
 const agentCommandLoop = `while read -r command; do towtank-agent $command --json | tr -d '\n'; echo; done`
 
-// Open finds the nodes of a cluster, and has a peer on each.
+// Open prepares a cluster for scenarios. It finds the usable nodes, deletes the objects of stale runs, and starts a
+// peer on each node and on this machine.
 func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
 	t := &Site{Cluster: c, reach: r, image: s.Image, run: fmt.Sprintf("tt%d-0", os.Getpid())}
 	var err error
@@ -166,13 +173,13 @@ func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
 	return t, t.startOutsidePeer()
 }
 
-// Close removes what is on the nodes.
+// Close deletes the Pods and the Namespace that Open created.
 func (t *Site) Close() {
 	t.remove(t.run)
 	t.unregisterCleanup()
 }
 
-// setFree reads FIRST-LAST.
+// setFree parses the range of free addresses, FIRST-LAST. An empty text means that there are none.
 func (t *Site) setFree(text string) error {
 	if text == "" {
 		return nil
@@ -187,19 +194,20 @@ func (t *Site) setFree(text string) error {
 	return nil
 }
 
-// ipv4ToUint returns an IPv4 address as one.
+// ipv4ToUint returns an IPv4 address as an integer.
 func ipv4ToUint(a netip.Addr) uint32 {
 	b := a.As4()
 	return uint32(b[0])<<24 | uint32(b[1])<<16 | uint32(b[2])<<8 | uint32(b[3])
 }
 
-// addToIPv4 returns the address so many after one.
+// addToIPv4 returns the IPv4 address n addresses after a.
 func addToIPv4(a netip.Addr, n int) netip.Addr {
 	v := ipv4ToUint(a) + uint32(n)
 	return netip.AddrFrom4([4]byte{byte(v >> 24), byte(v >> 16), byte(v >> 8), byte(v)})
 }
 
-// discoverNodes reads which nodes are ready and have an agent that is, and how the agents are set.
+// discoverNodes finds the ready IPv4 nodes that have a ready agent, and opens a session with each agent. It also reads
+// the agents' settings and the Service CIDR.
 func (t *Site) discoverNodes(ctx context.Context) error {
 	core := t.Kube.CoreV1()
 	nodes, err := core.Nodes().List(ctx, metav1.ListOptions{})
@@ -253,7 +261,7 @@ func (t *Site) discoverNodes(ctx context.Context) error {
 		return fmt.Errorf("none of %d nodes is ready and has an agent of Towtank that is: towtank check says why",
 			len(nodes.Items))
 	}
-	if len(t.agents.ServiceCIDRs) == 0 { // as the agents find them
+	if len(t.agents.ServiceCIDRs) == 0 { // the agents use the same fallback
 		if c, err := t.Kube.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{}); err == nil {
 			t.agents.ServiceCIDRs = c.Spec.CIDRs
 		}
@@ -276,15 +284,16 @@ func isReady(list []corev1.PodCondition) bool {
 	})
 }
 
-// nodeRoot is where the Pod on a node has the node's own files.
+// nodeRoot is where the node's root file system is mounted in the Pod of its peer.
 const nodeRoot = "/node"
 
-// startNodePeer starts the peer in a node's own network.
+// startNodePeer starts a peer in a new host-network Pod on n. It first waits until the node's agent sees all nodes as
+// alive.
 func (t *Site) startNodePeer(ctx context.Context, n *node) error {
 	pod := remote.PodOn(n.name, n.name, t.image, staleAfter)
 	pod.Labels = map[string]string{runLabel: t.run}
 	pod.Spec.HostNetwork = true
-	// For addresses that a scenario adds by hand, see holdAddressScript.
+	// holdAddressScript needs these privileges and the mount.
 	c := &pod.Spec.Containers[0]
 	c.SecurityContext = &corev1.SecurityContext{
 		Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"NET_ADMIN", "SYS_CHROOT"}},
@@ -308,7 +317,7 @@ func (t *Site) startNodePeer(ctx context.Context, n *node) error {
 			got = now
 		}
 	}
-	// On a new cluster kubelets bring the agents the key of their gossip after up to two minutes.
+	// In a new cluster, the kubelet can take up to two minutes to deliver the gossip key to an agent.
 	for {
 		var r shell.Report
 		if err := n.agent.query("status", &r); err != nil {
@@ -328,8 +337,8 @@ func (t *Site) startNodePeer(ctx context.Context, n *node) error {
 	return err
 }
 
-// missingMember says whom the agent of a node does not take for alive, "" if it hears all.
-// Who has an Egress IP depends on it.
+// missingMember returns a message about the first node that is not alive according to r, the status of the agent on n.
+// It returns "" if all nodes are alive. The placement of Egress IPs depends on this membership.
 func (t *Site) missingMember(n *node, r shell.Report) string {
 	for _, o := range t.nodes {
 		if !slices.Contains(r.Alive, o.name) {
@@ -339,7 +348,7 @@ func (t *Site) missingMember(n *node, r shell.Report) string {
 	return ""
 }
 
-// whyNotStarted says what a Pod waits for.
+// whyNotStarted describes why a Pod is not running yet, from its status.
 func whyNotStarted(p *corev1.Pod) string {
 	for _, c := range p.Status.ContainerStatuses {
 		if w := c.State.Waiting; w != nil && w.Message != "" {
@@ -352,7 +361,8 @@ func whyNotStarted(p *corev1.Pod) string {
 	return "it is " + strings.ToLower(string(p.Status.Phase))
 }
 
-// startOutsidePeer starts the host outside: this machine.
+// startOutsidePeer starts the peer on this machine, which acts as the external host, and checks that every node can
+// reach it. If this machine cannot take that role, it sets whyNoOutside instead of returning an error.
 func (t *Site) startOutsidePeer() (err error) {
 	if t.outside, t.outsideIP, err = t.reach.Here(t.nodes[0].ip); err != nil {
 		return err
@@ -378,7 +388,8 @@ func (t *Site) startOutsidePeer() (err error) {
 	return nil
 }
 
-// serve has a peer serve ports, in a name; none: 8080 of TCP and UDP.
+// serve makes the peer p listen on ports, and answer with name. If ports is empty, it listens on servedPort for TCP and
+// UDP.
 func serve(p *peer.Client, name string, ports []kube.PodPort) error {
 	if len(ports) == 0 {
 		ports = []kube.PodPort{{Port: servedPort, Protocol: corev1.ProtocolTCP},
@@ -386,7 +397,7 @@ func serve(p *peer.Client, name string, ports []kube.PodPort) error {
 	}
 	for _, at := range ports {
 		if at.Protocol == corev1.ProtocolSCTP {
-			continue // the peer has none: probes of it are skipped with that reason
+			continue // this backend skips SCTP probes
 		}
 		port := peer.Port{Proto: strings.ToLower(string(at.Protocol)), Port: at.Port, Name: name}
 		if err := p.Serve(port); err != nil {
@@ -396,14 +407,15 @@ func serve(p *peer.Client, name string, ports []kube.PodPort) error {
 	return nil
 }
 
-// remove removes what a run made, as far as the API server answers. The cluster ends its Pods by itself.
+// remove deletes the objects that have the label of run, and prints any errors. It does not wait until Pods and
+// Namespaces are gone.
 func (t *Site) remove(run string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	selector := metav1.ListOptions{LabelSelector: runLabel + "=" + run}
 	var errs []error
-	// Services and Pods would go with their Namespaces, but later: the next run wants the addresses of Services, and a
-	// scenario may have given a Pod an hour to end.
+	// Deleting a Namespace would also delete its Services and Pods, but too late: the next run needs the Services'
+	// addresses, and a scenario may have given a Pod a grace period of an hour.
 	for _, kind := range slices.Backward(pushedKinds) {
 		if (!kind.Namespaced() || kind == kube.KindService || kind == kube.KindPod) && t.serves(kind) {
 			errs = append(errs, t.removeAll(ctx, kind, selector))
@@ -436,11 +448,11 @@ func (t *Site) removeAll(ctx context.Context, kind kube.Kind, selector metav1.Li
 	return nil
 }
 
-// removeStaleRuns removes what runs left that were killed.
+// removeStaleRuns deletes the objects of runs older than staleAfter, which were killed before they could clean up.
 func (t *Site) removeStaleRuns(ctx context.Context) {
 	list, err := t.Kube.CoreV1().Namespaces().List(ctx, metav1.ListOptions{LabelSelector: runLabel})
 	if err != nil {
-		return // creating ours will say it
+		return // creating the Site's Namespace will report the problem
 	}
 	for i := range list.Items {
 		ns := &list.Items[i]
@@ -450,7 +462,7 @@ func (t *Site) removeStaleRuns(ctx context.Context) {
 	}
 }
 
-// nextRun names the next run.
+// nextRun returns a new run name, made of the process ID and a counter.
 func (t *Site) nextRun() string {
 	t.runs++
 	return fmt.Sprintf("tt%d-%d", os.Getpid(), t.runs)

@@ -11,13 +11,14 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Reasons that several steps have.
+// Skip reasons that several steps share.
 const (
 	reasonNoDisruption = "the agents, switches and nodes of a real cluster are left alone"
 	reasonNoFaults     = "faults are not made in a real cluster"
 )
 
-// steps are those of scenarios in a real cluster. Files with one that cannot be done are skipped, see unable.
+// steps maps each scenario step to its implementation in a real cluster, or to the reason why it is unsupported.
+// Site.whySkipFile skips files that have an unsupported step.
 var steps = scenarios.NewSteps(
 	scenarios.Does(func(t *tank, s lang.Nodes) error { return t.addNodes(s.Names) }),
 	scenarios.Does((*tank).addHost),
@@ -48,7 +49,7 @@ var steps = scenarios.NewSteps(
 		return nil
 	}),
 	scenarios.Cannot[*tank, lang.StepEvents]("only the simulator has single events"),
-	scenarios.Does(func(*tank, lang.Mark) error { return nil }), // for writes, which are not counted
+	scenarios.Does(func(*tank, lang.Mark) error { return nil }), // only matters for expect-writes, which is skipped
 
 	scenarios.Cannot[*tank, lang.Agent](reasonNoDisruption),
 	scenarios.Cannot[*tank, lang.OVS](reasonNoDisruption),
@@ -70,19 +71,20 @@ var steps = scenarios.NewSteps(
 	scenarios.Cannot[*tank, lang.Clock]("a real cluster has its own clocks"),
 	scenarios.Cannot[*tank, lang.Watch](reasonNoFaults),
 	scenarios.Cannot[*tank, lang.Fail](reasonNoFaults),
-	// The runner writes the command address so; the others of a host are refused before: see unable.
+	// The runner turns the command "address" into a Host step with "ip addr". Site.whySkipFile has already rejected all
+	// other host commands.
 	scenarios.Does(func(t *tank, s lang.Host) error {
 		f := strings.Fields(s.Text)
 		n := t.node(s.Node.Name)
 		if n == nil || len(f) < 4 || f[0] != "ip" || f[1] != "addr" {
 			return errors.New("nobody types commands on the nodes of a real cluster")
 		}
-		address, _, _ := strings.Cut(f[3], "/") // no network comes with it: the node's own is there
+		address, _, _ := strings.Cut(f[3], "/") // use /32: the node already has the subnet's route
 		return t.changeAddress(f[2], address+"/32", n)
 	}),
 )
 
-// maxAdvance is how much time a file may let pass.
+// maxAdvance limits the total duration of a file's advance steps, which take real time here.
 const maxAdvance = 60 * time.Second
 
 func (t *tank) Do(st lang.Step) (string, error) { return steps.Do(t, st) }

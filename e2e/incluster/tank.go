@@ -24,35 +24,35 @@ import (
 	"towtank/sim/kube"
 )
 
-// tank is what one scenario runs in.
+// tank implements scenarios.Tank for one scenario run in a real cluster.
 type tank struct {
 	*Site
-	run    string // begins the names of all that is made, with a "-"
+	run    string // with a "-", the prefix of this run's Namespaces and cluster-scoped objects
 	began  time.Time
-	host   string // the name of the host outside, "" for none
+	host   string // the scenario's name for the external host; "" if it has none
 	tokens atomic.Uint64
 
-	mu                  sync.Mutex // of what follows
+	mu                  sync.Mutex // guards the fields below
 	model               *kube.Cluster
-	names               []string // of the nodes, which are those of the Site in their order
+	names               []string // the scenario's node names; names[i] is Site.nodes[i]
 	pods                map[string]*pod
 	pushed              map[string]*object
-	version             uint64         // of the model that was pushed last
-	importedEventCounts map[string]int // how often each was read back
+	version             uint64         // the model's version at the last push
+	importedEventCounts map[string]int // by the Event's namespace/name
 	problems            []string
-	refused             []string             // what the API server said of objects that it does not take
-	helpers             map[string]io.Closer // processes that hold an address of a node, or keep a Pod running
+	refused             []string             // errors for the objects that the API server rejected in the last push
+	helpers             map[string]io.Closer // processes that hold an address on a node, or keep a Pod running
 
 	unregisterCleanup func()
 	once              sync.Once
 }
 
-// pod is a Pod of the scenario.
+// pod is the state of one Pod of the scenario, and of its peer.
 type pod struct {
 	notReady bool
-	uid      string // of the real one that the rest is of
+	uid      string // UID of the real Pod that the fields below describe
 	peer     *peer.Client
-	onNode   *node // whose network it uses, nil for its own
+	onNode   *node // the node of a host-network Pod; otherwise nil
 	ports    []kube.PodPort
 	ips      []netip.Addr
 }
@@ -75,7 +75,7 @@ func newTank(s *Site) (*tank, error) {
 	return t, nil
 }
 
-// close removes everything.
+// close stops the run's helper processes, and deletes its objects from the cluster.
 func (t *tank) close() {
 	t.takeDown()
 	t.unregisterCleanup()
@@ -90,7 +90,7 @@ func (t *tank) takeDown() {
 	})
 }
 
-// API runs f with the simulated Kubernetes, and writes what changed there to the real one.
+// API calls f with the model, and then pushes the changes to the real cluster.
 func (t *tank) API(f func(k *kube.Cluster)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,7 +98,7 @@ func (t *tank) API(f func(k *kube.Cluster)) {
 	t.push()
 }
 
-// lockedPodOf returns what a scenario says of a Pod.
+// lockedPodOf returns the state of the Pod key (namespace/name), and creates it if needed. Unlike podOf, it takes t.mu.
 func (t *tank) lockedPodOf(key string) *pod {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,7 +112,8 @@ func (t *tank) podOf(key string) *pod {
 	return t.pods[key]
 }
 
-// addNode gives the next node of the Site a name.
+// addNode assigns the scenario's node name to the next unused real node, starts the node's servers, and creates the
+// Node in the model.
 func (t *tank) addNode(name string) error {
 	n := t.Site.nodes[len(t.names)]
 	t.names = append(t.names, name)
@@ -136,7 +137,7 @@ func (t *tank) addHost(x lang.External) error {
 	return serve(t.outside, x.Name, ports)
 }
 
-// node returns a node by the name that the scenario gives it, nil if there is none.
+// node returns the real node that the scenario calls name, or nil if there is none.
 func (t *tank) node(name string) *node {
 	if i := slices.Index(t.names, name); i >= 0 {
 		return t.Site.nodes[i]
@@ -144,7 +145,8 @@ func (t *tank) node(name string) *node {
 	return nil
 }
 
-// scenarioNodeName returns what the scenario calls a real node; others keep their name.
+// scenarioNodeName returns the scenario's name for the real node named real. It returns real unchanged if the scenario
+// does not use that node.
 func (t *tank) scenarioNodeName(real string) string {
 	for i, name := range t.names {
 		if t.Site.nodes[i].name == real {
@@ -154,7 +156,7 @@ func (t *tank) scenarioNodeName(real string) string {
 	return real
 }
 
-// nodeAt returns the node that others reach at an address.
+// nodeAt returns the scenario's node whose InternalIP is a, or nil.
 func (t *tank) nodeAt(a netip.Addr) *node {
 	for i := range t.names {
 		if t.Site.nodes[i].ip == a {
@@ -164,7 +166,7 @@ func (t *tank) nodeAt(a netip.Addr) *node {
 	return nil
 }
 
-// onLink reports whether an address is a node's own, also an Egress IP.
+// onLink reports whether a is the address of one of the scenario's nodes, or in the free range for Egress IPs.
 func (t *tank) onLink(a netip.Addr) bool {
 	return t.nodeAt(a) != nil || (t.numFreeIPs > 0 && !a.Less(t.firstFreeIP) && a.Less(addToIPv4(t.firstFreeIP, t.numFreeIPs)))
 }
@@ -215,10 +217,10 @@ func (t *tank) Holders(ip netip.Addr) []string {
 
 func (t *tank) Now() time.Duration { return time.Since(t.began) }
 
-// eventDelay is how long after an agent has settled its Events may still come: they are written aside.
+// eventDelay is how long to wait for Events after an agent has settled. The agent writes them asynchronously.
 const eventDelay = time.Second
 
-// BeginStep reads Events for who asks for them.
+// BeginStep copies the real cluster's Events to the model before an expect-event step. It does nothing for other steps.
 func (t *tank) BeginStep(_, text string) {
 	if !strings.HasPrefix(text, "expect-event ") {
 		return
@@ -233,10 +235,10 @@ func (t *tank) BeginStep(_, text string) {
 
 func (t *tank) Note(string, string) {}
 
-// Report has no hash of a log: in a real cluster no two runs are the same.
+// Report returns an empty report. It has no log hash, because runs in a real cluster are not deterministic.
 func (t *tank) Report() scenarios.Report { return scenarios.Report{} }
 
-// recordProblem notes what went wrong besides the scenario; nil is nothing. The caller does not have the lock.
+// recordProblem records err, unless it is nil, for Problems to return. The caller must not hold t.mu.
 func (t *tank) recordProblem(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -257,14 +259,15 @@ func (t *tank) Problems() []string {
 	return p
 }
 
-// stripRunPrefix returns a text of the cluster with the names that the scenario gives.
+// stripRunPrefix removes the run's prefix from all names in text, which restores the names that the scenario uses.
 func (t *tank) stripRunPrefix(text string) string { return strings.ReplaceAll(text, t.run+"-", "") }
 
-// store returns what the agent of a node wants for objects of this run.
+// store returns the units of the agent on the named node that concern objects of this run, with the run's prefix
+// removed.
 func (t *tank) store(name string) ([]inspect.Unit, error) {
 	n := t.node(name)
 	if n == nil {
-		return nil, nil // the pool allocation has none
+		return nil, nil // the pool controller is no node, and has no store
 	}
 	var all, mine []inspect.Unit
 	if err := n.agent.query("store", &all); err != nil {
@@ -330,7 +333,7 @@ func (t *tank) Inject(scenarios.Machine, []sim.Field) (sim.Injected, error) {
 	return sim.Injected{}, errors.New(whySkipStep(lang.Inject{}))
 }
 
-// Traced returns no way: packets are seen at their ends only.
+// Traced calls do and returns no trace, because this backend sees packets only at their endpoints.
 func (t *tank) Traced(do func()) []scenarios.TraceLine {
 	do()
 	return nil

@@ -24,15 +24,15 @@ import (
 	"towtank/sim/packet"
 )
 
-// protocols are those of ports.
+// protocols maps the protocol names of the scenario language to Kubernetes protocols.
 var protocols = map[string]corev1.Protocol{
 	lang.ProtoTCP: corev1.ProtocolTCP, lang.ProtoUDP: corev1.ProtocolUDP, lang.ProtoSCTP: corev1.ProtocolSCTP,
 }
 
-// peerProtocols are the protocols of a peer.
+// peerProtocols maps the IP protocol numbers that this backend supports to their names in a peer.Flow.
 var peerProtocols = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp"}
 
-// heldAddress is an address that a process holds on a node until its input ends.
+// heldAddress is a running holdAddressScript. Closing it removes the address from the node.
 type heldAddress struct {
 	in  io.Closer
 	out *bufio.Reader
@@ -54,7 +54,8 @@ func stopServing(p *peer.Client, ports []kube.PodPort) error {
 	return errors.Join(errs...)
 }
 
-// peerOf finds who sends as it is now: a Pod may have been started anew. It is nil if nobody runs there.
+// peerOf returns the current peer of a node, the external host or a Pod, or nil if there is none. Callers should not
+// cache it, because a Pod can be recreated.
 func (t *tank) peerOf(m scenarios.Machine) *peer.Client {
 	if n := t.node(m.Name); n != nil {
 		return n.peer
@@ -70,7 +71,7 @@ func (t *tank) peerOf(m scenarios.Machine) *peer.Client {
 	return nil
 }
 
-// conn is scenarios.Conn; also that of a probe, which is not kept.
+// conn implements scenarios.Conn with a connection of a peer. Probes also use it, for a single exchange.
 type conn struct {
 	t    *tank
 	flow scenarios.Flow
@@ -78,12 +79,13 @@ type conn struct {
 	peer *peer.Client
 
 	mu       sync.Mutex
-	id       uint64 // at the peer; 0: not open
+	id       uint64 // the peer's connection ID; 0 if it is not open
 	last     sim.Result
 	wasReset bool
 }
 
-// dial makes a connection and asks once; keep leaves it open.
+// dial makes the client of f connect and exchange one message. The outcome is in the returned conn. If keep is set, the
+// connection stays open.
 func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 	k := &conn{t: t, flow: f, peer: t.peerOf(f.From)}
 	switch {
@@ -112,7 +114,8 @@ func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 
 func (t *tank) token() string { return fmt.Sprint(t.tokens.Add(1)) }
 
-// exchange has the peer send once, and says what became of it in the scenario's words.
+// exchange calls send, which makes the peer send one message, and stores the outcome in k.last as a sim.Result. If the
+// peer has exited, the outcome is a drop.
 func (k *conn) exchange(send func() (peer.Result, error)) error {
 	r, err := send()
 	switch {
@@ -129,7 +132,7 @@ func (k *conn) exchange(send func() (peer.Result, error)) error {
 		out.Port = r.Port
 		out.Source = r.Source
 		out.To = r.To
-		if r.Name == "" { // the kernel answered, or a health port
+		if r.Name == "" { // the reply came from the kernel or a health check port
 			out.Backend = k.t.owner(k.flow.To)
 			out.Port = k.flow.Port
 			out.To = k.flow.To
@@ -142,7 +145,7 @@ func (k *conn) exchange(send func() (peer.Result, error)) error {
 	return nil
 }
 
-// owner names the machine or Pod that has an address, "" if it is none of the scenario's.
+// owner returns the scenario's name for the node, external host or Pod that has the address a, or "" if there is none.
 func (t *tank) owner(a netip.Addr) string {
 	for i, name := range t.names {
 		if n := t.Site.nodes[i]; n.ip == a || n.podCIDR.Addr().Next() == a {

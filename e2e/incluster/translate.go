@@ -14,8 +14,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// The addresses that scenarios write: docs/reference/scenarios.md has the plan. Nodes are 172.18.0.(10+k), the host
-// outside is 172.18.0.101, Egress IPs are other ones of that network. Services are in 10.96.0.0/16, Pods in
+// Scenarios use the fixed address plan of docs/reference/scenarios.md. Node k is 172.18.0.(10+k), the external host is
+// 172.18.0.101, and Egress IPs are other addresses of that network. Services are in 10.96.0.0/16, and Pods in
 // 10.10.0.0/16.
 var (
 	scenarioAddrPattern = regexp.MustCompile(`\b(172\.18|10\.96)\.(\d+)\.(\d+)\b(/\d+)?`)
@@ -25,16 +25,16 @@ var (
 const (
 	firstNodeOctet   = 11
 	outsideHostOctet = 101
-	// serviceIPOffset is where the Services of scenarios begin in the cluster's network, which gives its first addresses
-	// to those who ask for one, and others to those who don't.
+	// serviceIPOffset is the offset in the cluster's Service CIDR at which the ClusterIPs of scenarios start.
+	// Kubernetes keeps the low addresses for explicit requests, and allocates higher ones automatically.
 	serviceIPOffset = 128
 )
 
-// ipv6Pattern is what a file says of the other family that cannot be left out.
+// ipv6Pattern matches a use of IPv6 in a manifest, which prevents the file from running with IPv4 only.
 var ipv6Pattern = regexp.MustCompile(`IPv6|fd00:`)
 
-// rewriteForIPv4 returns a dual-stack file as it is for IPv4 alone, or why it cannot be. Its steps for IPv6 are left out
-// by unseen.
+// rewriteForIPv4 rewrites the lines of a dual-stack scenario file in place, so that it runs with IPv4 only. It returns
+// the reason if that is impossible, and otherwise "". whySkipStep later skips the steps for IPv6.
 func rewriteForIPv4(lines []string) string {
 	steps := true
 	dual := false
@@ -60,7 +60,8 @@ func rewriteForIPv4(lines []string) string {
 	return ""
 }
 
-// dropSurplusNodes leaves out nodes that the cluster does not have, if nothing but the line that makes them names them.
+// dropSurplusNodes removes the nodes that exceed the cluster's size from the "nodes" lines, in place. If another line
+// uses such a node, it returns the reason for skipping the file.
 func (t *Site) dropSurplusNodes(lines []string) (why string) {
 	known := 0
 	for i, l := range lines {
@@ -86,10 +87,11 @@ func (t *Site) dropSurplusNodes(lines []string) (why string) {
 	return ""
 }
 
-// variableAddrPattern is an address of which a loop gives a part.
+// variableAddrPattern matches a line with a node or Service address that contains a loop variable.
 var variableAddrPattern = regexp.MustCompile(`^[^#]*\b(172\.18|10\.96)\.[\d.]*\$`)
 
-// findVariableAddress says where a file has such an address. It cannot be moved to those that are free.
+// findVariableAddress returns a reason for skipping the file if an address contains a loop variable, and otherwise "".
+// Such an address cannot be translated.
 func findVariableAddress(lines []string) (why string) {
 	if i := slices.IndexFunc(lines, variableAddrPattern.MatchString); i >= 0 {
 		return fmt.Sprintf("line %d: an address with a variable in it cannot be made one of this cluster", i+1)
@@ -97,10 +99,11 @@ func findVariableAddress(lines []string) (why string) {
 	return ""
 }
 
-// podAddrPattern is an address or a network of Pods.
+// podAddrPattern matches a line with an address or subnet of the scenarios' Pod network.
 var podAddrPattern = regexp.MustCompile(`^[^#]*[^#\d.]10\.10\.\d`)
 
-// findPodAddress says where a manifest names addresses of Pods.
+// findPodAddress returns a reason for skipping the file if one of its manifests contains a Pod address, and otherwise
+// "".
 func findPodAddress(lines []string) (why string) {
 	manifests := false
 	for i, l := range lines {
@@ -112,15 +115,15 @@ func findPodAddress(lines []string) (why string) {
 	return ""
 }
 
-// translate returns a file with the addresses that this cluster has in place of those that are written, or why there
-// are none.
+// translate returns a copy of f in which the addresses of the scenarios' address plan are replaced by addresses of this
+// cluster. If that is impossible, it returns f and the reason for skipping it.
 func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 	lines := strings.Split(string(f.Format()), "\n")
 	if why := cmp.Or(rewriteForIPv4(lines), t.dropSurplusNodes(lines), findVariableAddress(lines), findPodAddress(lines),
 		t.lacksPolicies(lines)); why != "" {
 		return f, why, nil
 	}
-	low, high, block, why := 255, 0, 1, "" // block is the size of the largest network of Egress IPs
+	low, high, block, why := 255, 0, 1, ""
 	rewriteAddrs := func(do func(subnet bool, a, b int, length string) string) string {
 		one := func(s string) string {
 			m := scenarioAddrPattern.FindStringSubmatch(s)

@@ -14,18 +14,20 @@ import (
 	"towtank/sim/packet"
 )
 
-// A frame carries after its end (where padding is, which OVS passes on) the number under which the packet is
-// known here: what is not on a wire is taken from there when it comes out.
+// Each frame sent to OVS ends with a trailer of trailerMagic and a packet ID, which OVS passes on as padding. When the
+// frame comes out, the ID finds the original packet, and restores the simulator's fields that have no wire format.
 const (
 	trailerMagic = 0x746f7774 // "towt"
 	trailerLen   = 12
 )
 
-// maxWireSize is the largest IP packet that is put on the wire in full: with a tunnel's headers it is below the
-// MTU of the dummy ports. One that says that it is larger is made so long, and comes out as large as it was.
+// maxWireSize is the size of the largest IP packet that is sent to OVS, in bytes. It is below the MTU of the dummy
+// ports even with tunnel headers. A larger packet is sent with this size, and gets its original size back when it comes
+// out.
 const maxWireSize = 1400
 
-// marshalFrames marshals a packet, with its number behind it. One that travels in fragments is made two.
+// marshalFrames converts p to an Ethernet frame with a trailer, and remembers p for unmarshalFrame. A fragmented packet
+// becomes two frames.
 func (s *Switch) marshalFrames(p *packet.Packet) ([][]byte, error) {
 	small := *p
 	small.Size = min(p.Size, maxWireSize)
@@ -49,7 +51,8 @@ func (s *Switch) marshalFrames(p *packet.Packet) ([][]byte, error) {
 	return list, nil
 }
 
-// unmarshalFrame unmarshals a frame that came out.
+// unmarshalFrame parses a frame that left OVS. If it has a trailer, the payload, size and trace are restored from the
+// original packet.
 func (s *Switch) unmarshalFrame(b []byte) (*packet.Packet, error) {
 	p, rest, err := packet.Unmarshal(b)
 	if err != nil {
@@ -60,7 +63,7 @@ func (s *Switch) unmarshalFrame(b []byte) (*packet.Packet, error) {
 		p.Inner.Size = 0
 	}
 	if len(rest) < trailerLen || binary.BigEndian.Uint32(rest) != trailerMagic {
-		return p, nil // made by OVS itself
+		return p, nil // OVS generated this frame
 	}
 	if from := s.sent[binary.BigEndian.Uint64(rest[4:])]; from != nil {
 		p.Payload = from.Payload
@@ -77,11 +80,14 @@ func (s *Switch) unmarshalFrame(b []byte) (*packet.Packet, error) {
 	return p, nil
 }
 
-// ErrParted says that the fragments of a packet had different fates, which the world, where they are one packet, cannot
-// express: a meter counts each, and a group's hash has the ports of the first.
+// ErrParted means that OVS treated the fragments of one packet differently. The simulator cannot represent this,
+// because it handles them as a single packet. It can happen because a meter counts each fragment, and because only the
+// first fragment has ports for a group's hash.
 var ErrParted = errors.New("the fragments of a packet had different fates")
 
-// reassemble returns the packet whose fragments left by a way, once the last of them did; nil before that.
+// reassemble joins the fragments that leave through exit, a port or a tunnel. It returns nil for a first fragment, the
+// whole packet for the last fragment, and an unfragmented p unchanged. It returns ErrParted if the fragments do not
+// match.
 func (s *Switch) reassemble(exit string, p *packet.Packet) (*packet.Packet, error) {
 	switch p.Frag {
 	case 0:
@@ -103,13 +109,15 @@ func (s *Switch) reassemble(exit string, p *packet.Packet) (*packet.Packet, erro
 	return first, nil
 }
 
-// header is what the fragments of a packet have in common, unless flows or groups treated them differently.
+// header returns the fields that are equal in all fragments of a packet, unless flows or groups treated them
+// differently.
 func header(p *packet.Packet) [7]any {
 	return [...]any{p.EthSrc, p.EthDst, p.VLAN, p.Src, p.Dst, p.TOS, p.TTL}
 }
 
-// deliverOutput waits until OVS is idle, and hands out the frames of all ports and packet-ins. OVS writes one frame of
-// a port in each round of its main loop: there are no more when none came during some rounds.
+// deliverOutput waits until OVS is idle, and passes all output frames and packet-ins to the simulator. OVS writes one
+// frame per port in each iteration of its main loop, so the output is complete when several iterations have produced
+// none.
 func (s *Switch) deliverOutput() {
 	for more, mayRetry := true, true; more; {
 		s.waitIdle()
@@ -133,10 +141,10 @@ func (s *Switch) deliverOutput() {
 		}
 		if more {
 			mayRetry = false
-		} else if mayRetry { // before it is called lost, it gets a little more time
+		} else if mayRetry { // wait once more before treating the packet as dropped
 			mayRetry = false
 			more = true
-			time.Sleep(time.Millisecond) // OVS runs in another process, which does not say that it has nothing more
+			time.Sleep(time.Millisecond) // OVS is another process, and does not signal that it is done
 		}
 	}
 	s.wait("barrier", func(done func()) {
@@ -183,7 +191,7 @@ func (s *Switch) packetIn(in *openflow.PacketIn) error {
 	if err != nil || p.Frag == 3 {
 		return err
 	}
-	p.Frag = 0 // the sender's packet says that it was fragmented
+	p.Frag = 0 // MaxFragment of the original packet records the fragmentation
 	port := uint32(in.Get(openflow.InPort).Lo)
 	s.traceStep("controller", p.String(), false)
 	if s.cfg.PacketIn != nil {
@@ -219,7 +227,8 @@ const (
 	tunHeader  = 8
 )
 
-// deliverTunnelFrame takes an encapsulated frame off the underlay.
+// deliverTunnelFrame decapsulates a Geneve or VXLAN frame that left the underlay bridge, and passes the inner packet to
+// the simulator. It ignores other frames.
 func (s *Switch) deliverTunnelFrame(b []byte) error {
 	outer, _, err := packet.Unmarshal(b)
 	if err != nil {
@@ -256,7 +265,8 @@ func (s *Switch) deliverTunnelFrame(b []byte) error {
 		if st.IsTunnel() && st.OFPort != 0 {
 			s.traceStep("out_port "+openflow.PortName(st.OFPort)+" "+st.Name, p.String()+" to "+outer.Dst.String(), false)
 			if s.cfg.Tunnel != nil {
-				s.cfg.Tunnel(st, p, outer.Dst, netip.Addr{}, id) // no flow sets tun_src: the node's address
+				// no flow sets tun_src, so the node's address is used
+				s.cfg.Tunnel(st, p, outer.Dst, netip.Addr{}, id)
 			}
 			return nil
 		}
@@ -264,7 +274,7 @@ func (s *Switch) deliverTunnelFrame(b []byte) error {
 	return errors.New("a tunnel packet left and there is no tunnel port")
 }
 
-// encapsulate puts a frame into a tunnel packet from src to dst.
+// encapsulate wraps the frame inner in a tunnel packet from src to dst, with the VNI id. kind is "geneve" or "vxlan".
 func encapsulate(kind string, inner []byte, src, dst netip.Addr, id uint64) ([]byte, error) {
 	outer := packet.Packet{
 		EthSrc: neighbourMAC, EthDst: underlayMAC, Proto: packet.ProtoUDP, TTL: 64, SrcPort: 49152, DstPort: portGeneve,

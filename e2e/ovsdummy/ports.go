@@ -15,7 +15,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// port is a port in OVS. Frames that leave by one of type dummy come out of its socket.
+// port is a port in OVS. For a port of type dummy, OVS writes the outgoing frames to a Unix socket.
 type port struct {
 	name   string
 	number uint32
@@ -25,7 +25,7 @@ type port struct {
 	buf    []byte
 }
 
-// syncPorts brings the ports of OVS in line with the model's: those that have a number.
+// syncPorts adds and deletes ports in OVS so that it has exactly the model's ports that have a port number.
 func (s *Switch) syncPorts() {
 	if s.down {
 		return
@@ -81,7 +81,7 @@ func (s *Switch) syncPorts() {
 	s.waitIdle()
 }
 
-// writePorts writes to the database, and returns when vswitchd has taken it in.
+// writePorts applies port operations to OVSDB, and waits until vswitchd has processed them.
 func (s *Switch) writePorts(ops []datapath.Op) {
 	if len(ops) == 0 {
 		return
@@ -99,8 +99,8 @@ func (s *Switch) writePorts(ops []datapath.Op) {
 	})
 }
 
-// open connects to the socket of the port, which OVS listens on. It tries until the socket is there: nothing
-// tells of that.
+// open connects to the port's socket, on which OVS listens. It polls until the socket exists, because OVS gives no
+// notification.
 func (p *port) open() error {
 	p.buf = nil
 	if p.path == "" {
@@ -129,7 +129,7 @@ func (p *port) close() {
 	}
 }
 
-// readFrames returns what came out of the port.
+// readFrames returns the complete frames that OVS has written to the port's socket, without blocking.
 func (p *port) readFrames() (out [][]byte, err error) {
 	if p.fd < 0 {
 		return nil, nil
@@ -162,7 +162,7 @@ func (p *port) readFrames() (out [][]byte, err error) {
 	return out, nil
 }
 
-// The underlay: a network with one neighbour, by which everything else is reached.
+// The addresses of the underlay network. It has a single neighbour, which is the default gateway.
 var (
 	underlayMAC  = packet.MAC{2, 0, 0, 0, 0, 1}
 	neighbourMAC = packet.MAC{2, 0, 0, 0, 0, 2}
@@ -172,10 +172,10 @@ var (
 	neighbourIP6 = netip.MustParseAddr("2001:db8::fe")
 )
 
-// neighbourLifetime is how long OVS keeps a tunnel neighbour that is not used (tnl-neigh-cache.c).
+// neighbourLifetime is how long OVS keeps an unused tunnel neighbour (tnl-neigh-cache.c).
 const neighbourLifetime = 15 * time.Minute
 
-// addPhysical makes the port of the underlay that leads out, or connects to it again.
+// addPhysical creates the underlay bridge's uplink port and connects to its socket, unless the port already exists.
 func (s *Switch) addPhysical() error {
 	p := s.ports[physical]
 	if p == nil {
@@ -187,10 +187,11 @@ func (s *Switch) addPhysical() error {
 		s.ports[physical] = p
 		return p.open()
 	}
-	return nil // the caller opens all
+	return nil // after a restart, Start reopens all ports
 }
 
-// setTunnelAddress has the underlay take tunnel packets to an address; it has one of each family at a time.
+// setTunnelAddress assigns a to the underlay bridge, so that OVS accepts tunnel packets sent to a. The bridge has one
+// such address per IP family at a time.
 func (s *Switch) setTunnelAddress(a netip.Addr) {
 	i := 0
 	command := "netdev-dummy/ip4addr"
@@ -223,8 +224,8 @@ func (s *Switch) setUnderlay() error {
 	return s.setNeighbours()
 }
 
-// setNeighbours says where the neighbours of the underlay are. Addresses and routes are left alone: while those are
-// set, Open vSwitch loses what goes into a tunnel.
+// setNeighbours sets the static tunnel neighbour entries for the underlay's gateway. It leaves addresses and routes
+// alone, because Open vSwitch drops tunnel traffic while they are being set.
 func (s *Switch) setNeighbours() error {
 	s.neighboursSetAt = s.cfg.Now()
 	for _, c := range [][]string{

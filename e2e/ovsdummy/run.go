@@ -11,7 +11,8 @@ import (
 	simovs "towtank/sim/ovs"
 )
 
-// Run runs a file as scenarios.Run does, with Open vSwitch's code in the nodes' switches.
+// Run runs a scenario file like scenarios.Run, but with a real Open vSwitch as the switch of each node. It skips the
+// file if the installed version is too old for it.
 func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	why, err := vswitchd.TooOld(f.Options("ovsdummy"))
 	if err != nil {

@@ -9,22 +9,23 @@ import (
 	"towtank/sim/packet"
 )
 
-// sctpLimits knows what the userspace datapath cannot do with SCTP.
+// sctpLimits decides which SCTP steps must be skipped because of the limitations of OVS's userspace datapath.
 type sctpLimits struct {
 	api *kube.Cluster
 	// byAddresses is set if conntrack ignores SCTP ports. All traffic between the two ends of an association then
 	// counts as established, and policies never see it.
 	byAddresses bool
-	last        map[[2]netip.Addr]association // by its ends, the lower one first
+	last        map[[2]netip.Addr]association // by the two addresses, the lower one first
 }
 
-// association is what policies were asked about, and the version of the API's objects at that time.
+// association records the destination of an SCTP association, and the cluster's resourceVersion when it was opened.
 type association struct {
 	to      netip.AddrPort
 	version uint64
 }
 
-// whySkipFlow returns why a step with some traffic is skipped, or "".
+// whySkipFlow returns the reason for skipping a step that sends the traffic f, or "" if the step can run. In that case
+// it remembers an SCTP association for later calls.
 func (l *sctpLimits) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 	if f.Proto != packet.ProtoSCTP {
 		return ""

@@ -1,14 +1,14 @@
-// Package ovsdummy puts the code of Open vSwitch behind the nodes of a simulated world: each node has an
-// ovs-vswitchd of its own with the dummy datapath. No root is needed, and time is the world's.
+// Package ovsdummy is a scenario backend that replaces the simulator's switch model with real Open vSwitch: each
+// simulated node gets an ovs-vswitchd with the dummy datapath. It needs no root privileges, and OVS follows the
+// simulator's virtual clock. Start reading at Run and Switch.
 //
 //	sim.Node ──Receive──▶ Switch ──netdev-dummy/receive──▶ ovs-vswitchd ──unix sockets──▶ Switch ──Output──▶ sim.Node
 //	             Apply ──▶        ──OpenFlow, OVSDB──────▶    │  br-int: ports of type dummy, tunnels
 //	             now ────▶        ──time/warp────────────▶    │  br-phy: the underlay of the tunnels
 //
-// Each call waits until the switch has nothing left to do, so that the world stays deterministic as far as
-// the switch is. The numbers of ports, and whether a port has one yet, are decided by the model of the
-// switch (towtank/sim/ovs), which knows the devices of the simulated host: OVS gets every port with the
-// number that the model gave.
+// Each call waits until OVS is idle, so that the simulation stays as deterministic as OVS itself. The switch model
+// (towtank/sim/ovs) still decides port numbers, and when a port gets one, because it knows the devices of the simulated
+// host. Every port is added to OVS with the number that the model assigned.
 package ovsdummy
 
 import (
@@ -33,30 +33,30 @@ import (
 const (
 	bridge   = "br-int"
 	underlay = "br-phy"
-	physical = "phy0" // the port of the underlay that leads out
+	physical = "phy0" // the underlay bridge's uplink port
 )
 
-// ovsTimeout is how long OVS may take for anything, in real time.
+// ovsTimeout is how long OVS may take for one operation, in real time.
 const ovsTimeout = 20 * time.Second
 
-// Switch is the switch of a simulated node (sim.Switch) with the code of Open vSwitch. It is for one goroutine.
+// Switch implements sim.Switch for a simulated node with a real ovs-vswitchd. It is not safe for concurrent use.
 type Switch struct {
 	cfg       simovs.Config
-	model     *simovs.Switch // of the ports only
+	model     *simovs.Switch // manages only the ports
 	server    *vswitchd.Server
 	of        *ovs.Switch
 	loop      chan func()
 	packetIns chan *openflow.PacketIn
 	ports     map[string]*port // in OVS, by name
-	nextID    int              // of sockets
+	nextID    int              // counter for the names of port sockets
 
-	warped         time.Time // how far OVS's clock is
+	warped         time.Time // the virtual time that OVS's clock has reached
 	down           bool
 	sent           map[uint64]*packet.Packet
-	firstFragments map[string][]*packet.Packet // first fragments that left, by their way; the last ones are to come
+	firstFragments map[string][]*packet.Packet // by exit port or tunnel; they await their last fragment
 	nextPkt        uint64
 
-	neighboursSetAt time.Time     // when the neighbours were told last
+	neighboursSetAt time.Time     // the last call of setNeighbours
 	local           [2]netip.Addr // addresses of the underlay, IPv4 and IPv6
 
 	tracer packet.Tracer
@@ -65,7 +65,7 @@ type Switch struct {
 
 var _ sim.Switch = (*Switch)(nil)
 
-// New starts a switch.
+// New starts an Open vSwitch instance for the named node, creates its bridges, and connects to it.
 func New(node string, c simovs.Config) (*Switch, error) {
 	s := &Switch{
 		cfg: c, model: simovs.New(c), loop: make(chan func(), 1<<16), packetIns: make(chan *openflow.PacketIn, 1<<12),
@@ -83,7 +83,7 @@ func New(node string, c simovs.Config) (*Switch, error) {
 	return s, nil
 }
 
-// createBridges makes the bridges and connects.
+// createBridges creates the integration and underlay bridges, and connects to vswitchd.
 func (s *Switch) createBridges() error {
 	if err := s.server.AddBridge(bridge); err != nil {
 		return err
@@ -94,7 +94,7 @@ func (s *Switch) createBridges() error {
 	return s.connect()
 }
 
-// connect connects to a vswitchd that was just started.
+// connect connects to a newly started vswitchd, stops its clock, and configures the underlay.
 func (s *Switch) connect() (err error) {
 	s.of, err = ovs.Connect(ovs.Config{
 		Bridge: bridge, Database: s.server.Database(), OpenFlow: s.server.OpenFlow(bridge), Control: s.server.Control(),
@@ -113,10 +113,10 @@ func (s *Switch) connect() (err error) {
 	return s.setUnderlay()
 }
 
-// Features returns what the version of Open vSwitch can do.
+// Features returns the features that the installed version of Open vSwitch supports.
 func (s *Switch) Features() datapath.Features { return s.of.Features() }
 
-// Close ends the processes.
+// Close closes all connections to Open vSwitch, and stops its processes.
 func (s *Switch) Close() {
 	if s.of != nil {
 		s.of.Close()
@@ -127,14 +127,15 @@ func (s *Switch) Close() {
 	s.server.Close()
 }
 
-// reportError reports what should not happen; the run fails with it.
+// reportError reports err, unless it is nil, as an unexpected failure of the operation what. This fails the run.
 func (s *Switch) reportError(what string, err error) {
 	if err != nil && s.cfg.Disconnected != nil {
 		s.cfg.Disconnected(what + ": " + err.Error())
 	}
 }
 
-// wait runs start and then what was posted, until done was called.
+// wait makes an asynchronous operation synchronous. It calls start, and then runs the OVS driver's callbacks until done
+// is called. After ovsTimeout, it reports an error for the operation what.
 func (s *Switch) wait(what string, start func(done func())) {
 	finished := false
 	start(func() { finished = true })
@@ -157,14 +158,15 @@ func (s *Switch) call(command string, args ...string) string {
 	return out
 }
 
-// waitIdle returns when vswitchd's main loop has gone round: what was in its queues is then on its sockets.
+// waitIdle waits for three iterations of vswitchd's main loop, after which its queued frames have been written to the
+// port sockets.
 func (s *Switch) waitIdle() {
 	for range 3 {
 		s.reportError("round", s.server.Round())
 	}
 }
 
-// Tick has OVS's clock follow the world's.
+// Tick advances OVS's clock to the simulator's current time, and refreshes the tunnel neighbours before they expire.
 func (s *Switch) Tick() {
 	s.model.Tick()
 	if s.down {
@@ -176,7 +178,7 @@ func (s *Switch) Tick() {
 	}
 	s.warped = s.warped.Add(time.Duration(ms) * time.Millisecond)
 	s.call("time/warp", fmt.Sprint(ms))
-	if ms >= 500 { // something may have ended: vswitchd looks once a second
+	if ms >= 500 { // something may have expired: vswitchd checks once a second
 		s.waitIdle()
 	}
 	if s.cfg.Now().Sub(s.neighboursSetAt) > neighbourLifetime/2 {
@@ -184,7 +186,8 @@ func (s *Switch) Tick() {
 	}
 }
 
-// apply runs a stage.
+// apply sends the ops of one stage to OVS, and waits for the results. If the switch is stopped, their outcome is
+// Unknown.
 func (s *Switch) apply(stage datapath.Stage, ops []datapath.Op) []datapath.OpResult {
 	s.Tick()
 	res := datapath.AllResults(len(ops), datapath.Unknown, fmt.Errorf("the switch is not running"))
@@ -200,21 +203,24 @@ func (s *Switch) apply(stage datapath.Stage, ops []datapath.Op) []datapath.OpRes
 	return res
 }
 
+// ApplyMeters applies meter operations to OVS, and returns their results.
 func (s *Switch) ApplyMeters(ops []datapath.Op) []datapath.OpResult {
 	return s.apply(datapath.StageMeterAdd, ops)
 }
 
+// ApplyBundle applies ops to OVS as one atomic bundle, and returns their results.
 func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 	return s.apply(datapath.StageBundle, ops)
 }
 
+// ApplyPorts applies port operations to the model, and then updates the ports of OVS to match.
 func (s *Switch) ApplyPorts(ops []datapath.Op) []datapath.OpResult {
 	res := s.model.ApplyPorts(ops)
 	s.syncPorts()
 	return res
 }
 
-// tables reads the switch.
+// tables dumps the flows, groups and meters of OVS. The result is empty if the switch is stopped.
 func (s *Switch) tables() (t ovs.Tables) {
 	s.Tick()
 	if s.down {
@@ -230,7 +236,8 @@ func (s *Switch) tables() (t ovs.Tables) {
 	return t
 }
 
-// objects returns what is on the switch, less learned flows, and the model's ports, sorted by key.
+// objects returns the groups and meters of t, the flows of t that keep accepts, and the port objects in ports, sorted
+// by key. It leaves out learned affinity flows.
 func (s *Switch) objects(t ovs.Tables, ports []datapath.Object, keep func(*openflow.Flow) bool) []datapath.Object {
 	list := slices.DeleteFunc(ports, func(o datapath.Object) bool { return o.Kind() != datapath.KindPort })
 	for _, f := range t.Flows {
@@ -332,8 +339,8 @@ func (s *Switch) DumpConntrack(zones []uint16) (all []datapath.ConntrackEntry) {
 	return all
 }
 
-// Connections returns how many connections Open vSwitch has in all zones, those included whose time is over and that
-// wait to be swept.
+// Connections returns the number of conntrack entries in all zones, including expired entries that OVS has not removed
+// yet.
 func (s *Switch) Connections() int {
 	s.Tick()
 	out := strings.TrimSpace(s.call("dpctl/ct-get-nconns"))
@@ -408,13 +415,13 @@ func (s *Switch) Restart() {
 	s.Start()
 }
 
-// SetTracer sets who is told of packets. It hears what goes in and comes out, not what OVS does inside.
+// SetTracer sets the tracer that receives the packets entering and leaving OVS. The steps inside OVS are not traced.
 func (s *Switch) SetTracer(t packet.Tracer, node string) {
 	s.tracer = t
 	s.node = node
 }
 
-// Counters returns zeros: OVS does not count what the model counts.
+// Counters returns zeros, because OVS does not have the model's counters.
 func (s *Switch) Counters() simovs.Counters { return simovs.Counters{} }
 
 func (s *Switch) Receive(inPort uint32, p *packet.Packet) {
@@ -462,10 +469,10 @@ func (s *Switch) ReceiveTunnel(portNumber uint32, p *packet.Packet, tunSrc, tunD
 	s.inject(physical, frames...)
 }
 
-// inject has frames arrive at a port, and hands out all that follows from them.
+// inject makes OVS receive frames on the named port, and delivers all resulting output to the simulator.
 func (s *Switch) inject(name string, frames ...[]byte) {
 	s.Tick()
-	s.call("revalidator/purge") // no cached decision: what was programmed holds at once
+	s.call("revalidator/purge") // drop cached flows, so that the latest changes apply
 	for _, f := range frames {
 		s.call("netdev-dummy/receive", name, hex.EncodeToString(f))
 	}
@@ -478,7 +485,7 @@ func (s *Switch) traceStep(where, text string, drop bool) {
 	}
 }
 
-// Reset takes everything but ports off the switch, connections too.
+// Reset deletes all flows, groups, meters and conntrack entries. It keeps the ports.
 func (s *Switch) Reset() {
 	t := s.tables()
 	var ops, meters []datapath.Op
