@@ -39,7 +39,8 @@ func (f *clusterState) egressAdvice(hasPools bool, definition *unstructured.Unst
 		out = append(out, "set failback: false, so that addresses do not move again when a node returns")
 	}
 	if hasPools && len(f.egress) > 0 && !f.settings.StrictEgress {
-		out = append(out, "set strictEgress: true, so that Pods never use their node's address in place of an Egress IP")
+		const advice = "set strictEgress: true, so that Pods never use their node's address in place of an Egress IP"
+		out = append(out, advice)
 	}
 	if definition != nil && !definesDestinations(definition) {
 		out = append(out, "the installed definition of Egress lacks spec.to, so the API server drops that field; "+

@@ -34,6 +34,8 @@ func TestEgressAdvice(t *testing.T) {
 		ContainSubstring("failback: false"), ContainSubstring("strictEgress: true"),
 		ContainSubstring("lacks spec.to"), ContainSubstring("1 of 2 agents")))
 
-	f.settings.Failback, f.settings.StrictEgress, f.agents["n1"] = new(bool), true, agent("towtank:0.4.0")
+	f.settings.Failback = new(bool)
+	f.settings.StrictEgress = true
+	f.agents["n1"] = agent("towtank:0.4.0")
 	g.Expect(f.egressAdvice(true, definition(ours))).To(BeEmpty())
 }

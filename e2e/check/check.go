@@ -159,7 +159,8 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 
 	probes := s.planProbes(clients, nodes, state, o.Outside)
 	runProbes(ctx, probes, limits.retry)
-	if i := slices.IndexFunc(probes, func(t *probe) bool { return t.row == rowOutside && t.observedSource() != "" }); i >= 0 {
+	reportsSource := func(t *probe) bool { return t.row == rowOutside && t.observedSource() != "" }
+	if i := slices.IndexFunc(probes, reportsSource); i >= 0 {
 		more, err := s.probeEgresses(ctx, clients, state, probes[i])
 		probes = append(probes, more...)
 		if err != nil {

@@ -13,7 +13,10 @@ import (
 
 // healthy returns the state of a cluster with two healthy nodes.
 func healthy() *clusterState {
-	f := &clusterState{agents: map[string]*corev1.Pod{}, nodesByService: map[string][]string{defaultDNSService: {"n2"}, "ours": {"n1", "n2"}}}
+	f := &clusterState{
+		agents:         map[string]*corev1.Pod{},
+		nodesByService: map[string][]string{defaultDNSService: {"n2"}, "ours": {"n1", "n2"}},
+	}
 	for _, name := range []string{"n1", "n2"} {
 		f.nodes = append(f.nodes, corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -54,8 +57,8 @@ func TestReasons(t *testing.T) {
 			"n1 and n2 reach each other, but not each other's Pods"},
 		{"bulk only", nil, []*probe{silent(rowBulk, "n2")},
 			"run ethtool -K INTERFACE tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off"},
-		{"bulk without a tunnel", func(f *clusterState) { f.settings.TrafficMode = "noEncap" }, []*probe{silent(rowBulk, "n2")},
-			"run ethtool -K INTERFACE tso off"},
+		{"bulk without a tunnel", func(f *clusterState) { f.settings.TrafficMode = "noEncap" },
+			[]*probe{silent(rowBulk, "n2")}, "run ethtool -K INTERFACE tso off"},
 		{"bulk and large packets", nil, []*probe{silent(rowFull, "n2"), silent(rowBulk, "n2")}, "set a smaller mtu"},
 		{"bulk and small packets", nil, []*probe{silent(rowPods, "n2"), silent(rowBulk, "n2")}, "drops Geneve"},
 		{"a Service of Pods that are not reached", nil, []*probe{silent(rowPods, "n2"), silent(rowTCP, "")},
@@ -64,8 +67,8 @@ func TestReasons(t *testing.T) {
 			"Pod/n1 reaches Pods, but not by the tcp port of their Service at 10.0.0.2: no answer within 1s"},
 		{"DNS on the other node", nil, []*probe{silent(rowPods, "n2"), silent(rowDNS, "")},
 			"The Service kube-system/kube-dns leads to Pods on n2"},
-		{"DNS without Pods", func(f *clusterState) { f.nodesByService[defaultDNSService] = nil }, []*probe{silent(rowDNS, "")},
-			"No Pod behind the Service kube-system/kube-dns is ready"},
+		{"DNS without Pods", func(f *clusterState) { f.nodesByService[defaultDNSService] = nil },
+			[]*probe{silent(rowDNS, "")}, "No Pod behind the Service kube-system/kube-dns is ready"},
 		{"DNS by another name", func(f *clusterState) {
 			labelled := func(name string, port int32) corev1.Service {
 				labels := map[string]string{"k8s-app": "kube-dns"}
@@ -81,12 +84,14 @@ func TestReasons(t *testing.T) {
 		{"what the agent says", func(f *clusterState) {
 			f.events = []corev1.Event{{
 				Type: corev1.EventTypeWarning, Reason: "OpenVSwitchMissing", Message: "no socket",
-				InvolvedObject: corev1.ObjectReference{Name: "n1"}, Source: corev1.EventSource{Component: "towtank-agent"},
+				InvolvedObject: corev1.ObjectReference{Name: "n1"},
+				Source:         corev1.EventSource{Component: "towtank-agent"},
 			}}
 		}, []*probe{silent(rowAPI, "")}, "The agent on n1 says OpenVSwitchMissing: no socket"},
 		{"a node that is not ready", func(f *clusterState) {
 			f.nodes[1].Status.Conditions[0] = corev1.NodeCondition{
-				Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Message: "Kubelet stopped posting node status.",
+				Type: corev1.NodeReady, Status: corev1.ConditionUnknown,
+				Message: "Kubelet stopped posting node status.",
 			}
 		}, []*probe{silent(rowPods, "n2")}, "Node n2 is not ready: Kubelet stopped posting node status"},
 	} {

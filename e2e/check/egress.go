@@ -23,7 +23,9 @@ const maxEgresses = 4
 // probeEgresses tests up to maxEgresses assigned Egress IPs. For each IP, it creates a temporary Egress that gives the
 // test Pods that IP, and connects from each Pod to the target of the probe outside. That server must report the source
 // address that it sees.
-func (s *testNamespace) probeEgresses(ctx context.Context, clients []*client, f *clusterState, outside *probe) ([]*probe, error) {
+func (s *testNamespace) probeEgresses(
+	ctx context.Context, clients []*client, f *clusterState, outside *probe,
+) ([]*probe, error) {
 	var out []*probe
 	var done []netip.Addr
 	for i := range f.egress {

@@ -23,7 +23,9 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []c
 		answers[i] = make(chan string, 1)
 		go func() {
 			agent := f.agents[n.Name]
-			answers[i] <- bypassAdvice(n.Name, c.readFilterTable(agent, "iptables"), c.readFilterTable(agent, "ip6tables"))
+			v4 := c.readFilterTable(agent, "iptables")
+			v6 := c.readFilterTable(agent, "ip6tables")
+			answers[i] <- bypassAdvice(n.Name, v4, v6)
 		}()
 	}
 	for i, n := range nodes {
@@ -87,7 +89,8 @@ func bypassedRules(saved string) (out []string) {
 			if at < 0 {
 				continue
 			}
-			final := chain == "FORWARD" && (at == 2 || (at == 6 && words[3] == "comment"))
+			unconditional := at == 2 || (at == 6 && words[3] == "comment")
+			final := chain == "FORWARD" && unconditional
 			switch target := words[at+1]; {
 			case target == "DROP" || target == "REJECT":
 				if !final && !slices.Contains(words, "INVALID") {

@@ -119,7 +119,8 @@ func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*clie
 	for got.Status.Phase != corev1.PodRunning || len(got.Status.PodIPs) == 0 {
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("no Pod started within %s: %s", s.timeouts.podStart.Round(time.Second), s.diagnosePod(got))
+			limit := s.timeouts.podStart.Round(time.Second)
+			return nil, fmt.Errorf("no Pod started within %s: %s", limit, s.diagnosePod(got))
 		case <-time.After(250 * time.Millisecond):
 		}
 		if now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{}); err == nil {

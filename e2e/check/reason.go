@@ -23,7 +23,8 @@ type diagnosis struct {
 func (f *clusterState) explain(list []*probe) []Check {
 	j := diagnosis{f, map[probeKey]*probe{}}
 	for _, t := range list {
-		if !t.ok && !t.skipped && t.node != "" && (t.from.inPodNetwork || t.row == rowNodes) {
+		failed := !t.ok && !t.skipped
+		if failed && t.node != "" && (t.from.inPodNetwork || t.row == rowNodes) {
 			j.failed[probeKey{t.row, t.from.node, t.node}] = t
 		}
 	}
@@ -78,8 +79,9 @@ func (j diagnosis) why(t *probe) string {
 		if j.failed[probeKey{rowPods, a, b}] != nil {
 			return j.whyPodsUnreachable(a, b)
 		}
-		return fmt.Sprintf("the network between %s and %s carries small packets of Pods, but none of %d bytes with %s "+
-			"around it: set a smaller mtu in the agent's settings", min(a, b), max(a, b), t.flow.Size, j.describeTransport())
+		const format = "the network between %s and %s carries small packets of Pods, but none of %d bytes with %s " +
+			"around it: set a smaller mtu in the agent's settings"
+		return fmt.Sprintf(format, min(a, b), max(a, b), t.flow.Size, j.describeTransport())
 	case rowBulk:
 		for _, simpler := range []string{rowPods, rowFull} {
 			if cause := j.failed[probeKey{simpler, a, b}]; cause != nil {
@@ -113,8 +115,8 @@ func (j diagnosis) why(t *probe) string {
 // whyPodsUnreachable explains that Pods on nodes a and b cannot reach each other although the nodes can. It sorts the
 // names, so that both directions get the same text.
 func (j diagnosis) whyPodsUnreachable(a, b string) string {
-	return fmt.Sprintf("%s and %s reach each other, but not each other's Pods: see whether something between them drops %s",
-		min(a, b), max(a, b), j.describeTransport())
+	const format = "%s and %s reach each other, but not each other's Pods: see whether something between them drops %s"
+	return fmt.Sprintf(format, min(a, b), max(a, b), j.describeTransport())
 }
 
 // whyService explains a failed probe by the endpoints of service: none is ready, or one is on a node whose Pods the
@@ -126,7 +128,8 @@ func (j diagnosis) whyService(t *probe, service string) string {
 	}
 	for _, b := range nodes {
 		if b != t.from.node && j.failed[probeKey{rowPods, t.from.node, b}] != nil {
-			return fmt.Sprintf("the Service %s leads to Pods on %s, which those of %s don't reach", service, b, t.from.node)
+			const format = "the Service %s leads to Pods on %s, which those of %s don't reach"
+			return fmt.Sprintf(format, service, b, t.from.node)
 		}
 	}
 	return ""

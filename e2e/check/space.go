@@ -53,7 +53,8 @@ type testNamespace struct {
 // killed runs left behind. end is the deadline of the run.
 func (c *cluster) newTestNamespace(ctx context.Context, limits timeouts, end time.Time) (*testNamespace, error) {
 	c.removeStaleNamespaces(ctx)
-	s := &testNamespace{cluster: c, name: fmt.Sprintf("%s%d-%d", namespacePrefix, os.Getpid(), time.Now().Unix()%100000)}
+	name := fmt.Sprintf("%s%d-%d", namespacePrefix, os.Getpid(), time.Now().Unix()%100000)
+	s := &testNamespace{cluster: c, name: name}
 	s.timeouts = limits
 	s.end = end
 	var err error
@@ -73,7 +74,8 @@ func (s *testNamespace) create(ctx context.Context) error {
 	if s.removed {
 		return cleanup.ErrEnding
 	}
-	if err := s.NewNamespace(ctx, s.name, map[string]string{labelKey: strconv.FormatInt(s.end.Unix(), 10)}); err != nil {
+	labels := map[string]string{labelKey: strconv.FormatInt(s.end.Unix(), 10)}
+	if err := s.NewNamespace(ctx, s.name, labels); err != nil {
 		return err
 	}
 	svc := &corev1.Service{
@@ -111,7 +113,8 @@ func (s *testNamespace) remove() {
 	ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
 	defer cancel()
 	if s.createdEgress {
-		if err := s.CRD.Egresses().Delete(ctx, s.name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+		err := s.CRD.Egresses().Delete(ctx, s.name, metav1.DeleteOptions{})
+		if err != nil && !apierrors.IsNotFound(err) {
 			fmt.Fprintf(os.Stderr, "the Egress %s stays: %v\n", s.name, err)
 		}
 	}

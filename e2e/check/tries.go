@@ -55,7 +55,9 @@ type probe struct {
 }
 
 // planProbes returns the probes that the clients should run, in the order of the table's rows.
-func (s *testNamespace) planProbes(clients []*client, nodes []corev1.Node, f *clusterState, outside netip.AddrPort) []*probe {
+func (s *testNamespace) planProbes(
+	clients []*client, nodes []corev1.Node, f *clusterState, outside netip.AddrPort,
+) []*probe {
 	var out []*probe
 	add := func(t probe) {
 		t.times = max(t.times, 1)
@@ -81,7 +83,8 @@ func (s *testNamespace) planProbes(clients []*client, nodes []corev1.Node, f *cl
 				continue
 			}
 			for _, ip := range to.ips {
-				add(probe{row: rowPods, from: from, to: to.name, node: to.node, flow: peer.Flow{To: ip, Port: peerPort}})
+				small := peer.Flow{To: ip, Port: peerPort}
+				add(probe{row: rowPods, from: from, to: to.name, node: to.node, flow: small})
 				if size := min(from.mtu, to.mtu); from.inPodNetwork && size > 0 {
 					flow := peer.Flow{Proto: "udp", To: ip, Port: peerPort, Size: size, DF: true}
 					add(probe{row: rowFull, from: from, to: to.name, node: to.node, flow: flow})
@@ -94,7 +97,8 @@ func (s *testNamespace) planProbes(clients []*client, nodes []corev1.Node, f *cl
 	for i, from := range pods {
 		if to := pods[(i+1)%len(pods)]; to != from {
 			for _, ip := range to.ips {
-				add(probe{row: rowBulk, from: from, to: to.name, node: to.node, flow: peer.Flow{To: ip, Port: peerPort}})
+				flow := peer.Flow{To: ip, Port: peerPort}
+				add(probe{row: rowBulk, from: from, to: to.name, node: to.node, flow: flow})
 			}
 		}
 	}
@@ -106,7 +110,10 @@ func (s *testNamespace) planProbes(clients []*client, nodes []corev1.Node, f *cl
 		for _, ip := range ips {
 			for _, p := range [][2]string{{rowTCP, "tcp"}, {rowUDP, "udp"}} {
 				flow := peer.Flow{Proto: p[1], To: ip, Port: peerPort}
-				add(probe{row: p[0], from: from, to: ip.String(), service: name, times: serviceDials, wantSeveralBackends: served > 1, flow: flow})
+				add(probe{
+					row: p[0], from: from, to: ip.String(), service: name, flow: flow,
+					times: serviceDials, wantSeveralBackends: served > 1,
+				})
 			}
 		}
 		for i := range nodes {
@@ -118,10 +125,12 @@ func (s *testNamespace) planProbes(clients []*client, nodes []corev1.Node, f *cl
 			}
 		}
 		if from.inPodNetwork {
-			add(probe{row: rowDNS, from: from, to: serviceName + "." + s.name, dnsName: serviceName + "." + s.name, wantIPs: ips})
+			dnsName := serviceName + "." + s.name
+			add(probe{row: rowDNS, from: from, to: dnsName, dnsName: dnsName, wantIPs: ips})
 		}
 		for _, ip := range f.apiAddrs {
-			add(probe{row: rowAPI, from: from, to: ip.String(), flow: peer.Flow{To: ip.Addr(), Port: ip.Port(), HTTP: true}})
+			flow := peer.Flow{To: ip.Addr(), Port: ip.Port(), HTTP: true}
+			add(probe{row: rowAPI, from: from, to: ip.String(), flow: flow})
 		}
 		if outside.IsValid() {
 			flow := peer.Flow{To: outside.Addr(), Port: outside.Port(), HTTP: true, Path: "/clientip"}
@@ -210,7 +219,8 @@ func (t *probe) attempt() {
 		for i := range got {
 			got[i] = got[i].Unmap()
 		}
-		if t.err == nil && !slices.ContainsFunc(t.wantIPs, func(ip netip.Addr) bool { return slices.Contains(got, ip) }) {
+		resolved := func(ip netip.Addr) bool { return slices.Contains(got, ip) }
+		if t.err == nil && !slices.ContainsFunc(t.wantIPs, resolved) {
 			t.err = fmt.Errorf("the answer was %v, the Service has %v", got, t.wantIPs)
 		}
 		t.ok = t.err == nil
@@ -220,7 +230,8 @@ func (t *probe) attempt() {
 	for i := 0; i < t.times || (t.wantSeveralBackends && len(names) == 1 && i < maxServiceDials); i++ {
 		t.result, t.err = t.from.peer.Dial(t.flow)
 		// A server that resets the connection because it expects TLS counts as reachable.
-		if t.err != nil || (t.result.Verdict != peer.OK && !(t.flow.HTTP && t.result.Reset)) {
+		reached := t.result.Verdict == peer.OK || (t.flow.HTTP && t.result.Reset)
+		if t.err != nil || !reached {
 			return
 		}
 		names[t.result.Name] = true

@@ -94,8 +94,12 @@ func TestNodePortNeedsItsOtherEndpoints(t *testing.T) {
 		}
 		return peer.Result{Verdict: peer.OK, Name: "n1"}
 	})
-	clients := []*client{{node: "n1", inPodNetwork: true, peer: onlyLocal}, {node: "n2", inPodNetwork: true, peer: onlyLocal}}
-	s := &testNamespace{service: &corev1.Service{Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{NodePort: 30000}}}}}
+	clients := []*client{
+		{node: "n1", inPodNetwork: true, peer: onlyLocal},
+		{node: "n2", inPodNetwork: true, peer: onlyLocal},
+	}
+	ports := []corev1.ServicePort{{NodePort: 30000}}
+	s := &testNamespace{service: &corev1.Service{Spec: corev1.ServiceSpec{Ports: ports}}}
 	tries := s.planProbes(clients, largeNodeList().Items[:1], healthy(), netip.AddrPort{})
 	nodePort := tries[slices.IndexFunc(tries, func(t *probe) bool { return t.row == rowNodePort })]
 	for range 3 {

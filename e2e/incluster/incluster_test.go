@@ -127,7 +127,8 @@ spec: {ipRanges: [{cidr: 172.18.0.48/28}, {start: 172.18.0.66, end: 172.18.0.67}
 	if g, why, err = twoNodes(t).translate(f); err != nil || why != "" {
 		t.Fatal(why, err)
 	}
-	if want := "[{cidr: 192.168.77.32/28}, {start: 192.168.77.50, end: 192.168.77.51}]"; !strings.Contains(string(g.Format()), want) {
+	want := "[{cidr: 192.168.77.32/28}, {start: 192.168.77.50, end: 192.168.77.51}]"
+	if !strings.Contains(string(g.Format()), want) {
 		t.Errorf("want %q in:\n%s", want, g.Format())
 	}
 	few := twoNodes(t)

@@ -37,8 +37,9 @@ func (i invariants) AfterSettle() (out []check.Result) {
 				continue
 			}
 			if holders := i.t.Holders(ip); len(holders) != 1 || holders[0] != e.Status.EgressNode {
-				out = append(out, check.Result{ID: 3, Node: e.Status.EgressNode, Detail: fmt.Sprintf(
-					"Egress %s: the status says that %s has %s, and %v have it", e.Name, e.Status.EgressNode, ip, holders)})
+				const format = "Egress %s: the status says that %s has %s, and %v have it"
+				detail := fmt.Sprintf(format, e.Name, e.Status.EgressNode, ip, holders)
+				out = append(out, check.Result{ID: 3, Node: e.Status.EgressNode, Detail: detail})
 			}
 		}
 	}

@@ -107,7 +107,9 @@ func (t *tank) startPeers(real map[string]*corev1.Pod) {
 			if err != nil {
 				return // the next poll retries; the Pod may be terminating
 			}
-			mine.uid, mine.ports, mine.ips = string(p.UID), ports, addressesOf(p.Status.PodIPs)
+			mine.uid = string(p.UID)
+			mine.ports = ports
+			mine.ips = addressesOf(p.Status.PodIPs)
 		})
 	}
 	all.Wait()
@@ -310,7 +312,11 @@ func (t *tank) syncEvents(ctx context.Context) error {
 			if !strings.HasPrefix(of.Namespace+"/"+of.Name, t.run+"-") && !strings.HasPrefix(of.Name, t.run+"-") {
 				continue
 			}
-			ref := boundary.Ref{Kind: of.Kind, Namespace: t.stripRunPrefix(of.Namespace), Name: t.stripRunPrefix(of.Name)}
+			ref := boundary.Ref{
+				Kind:      of.Kind,
+				Namespace: t.stripRunPrefix(of.Namespace),
+				Name:      t.stripRunPrefix(of.Name),
+			}
 			if !kube.Kind(of.Kind).Namespaced() {
 				ref.Namespace = ""
 			}

@@ -189,8 +189,8 @@ func (t *tank) write(ctx context.Context, old, o *object) error {
 			if err == nil {
 				break
 			}
-			if (!apierrors.IsAlreadyExists(err) && !(isAllocated(err) && time.Since(began) < allocationRetryTimeout)) ||
-				ctx.Err() != nil {
+			retry := apierrors.IsAlreadyExists(err) || (isAllocated(err) && time.Since(began) < allocationRetryTimeout)
+			if !retry || ctx.Err() != nil {
 				return err
 			}
 			time.Sleep(200 * time.Millisecond) // an old object with this name or address is still being deleted

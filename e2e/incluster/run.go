@@ -3,6 +3,7 @@
 package incluster
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -115,14 +116,7 @@ func (t *Site) whySkipFile(f *lang.File) (string, error) {
 			}
 		case lang.External:
 			hosts++
-			switch {
-			case hosts > 1:
-				why = "there is one host outside the cluster, this machine"
-			case len(st.IPs) > 0 || st.Net != "" || !st.Next.IsZero():
-				why = "the host outside is this machine, with the address and the routes that it has"
-			case t.whyNoOutside != "":
-				why = t.whyNoOutside
-			}
+			why = cmp.Or(t.whySkipExternal(st, hosts), why)
 		case lang.Label:
 			for _, c := range st.Changes {
 				if strings.HasPrefix(c.Key, "topology.kubernetes.io/") {
@@ -163,6 +157,18 @@ func (t *Site) whySkipFile(f *lang.File) (string, error) {
 		}
 	}
 	return "", nil
+}
+
+// whySkipExternal returns the reason why this machine cannot act as the external host that st declares, or "" if it
+// can. hosts counts the file's external hosts up to and including st.
+func (t *Site) whySkipExternal(st lang.External, hosts int) string {
+	switch {
+	case hosts > 1:
+		return "there is one host outside the cluster, this machine"
+	case len(st.IPs) > 0 || st.Net != "" || !st.Next.IsZero():
+		return "the host outside is this machine, with the address and the routes that it has"
+	}
+	return t.whyNoOutside
 }
 
 const reasonFixedPodIPs = "Pods get the addresses that the cluster gives them"

@@ -108,7 +108,8 @@ func (t *tank) pollOnce(ctx context.Context, timers time.Time) (busy, state stri
 			applied, watched := r.Kinds[kind]
 			optional := kind == boundary.KindNetworkPolicy || kind == boundary.KindClusterNetworkPolicy
 			if want := kinds[kind]; applied != want && (watched || !optional) {
-				return fmt.Sprintf("the agent of %s was told of %s %s, the API has %s", name, kind, applied, want), "", nil
+				const format = "the agent of %s was told of %s %s, the API has %s"
+				return fmt.Sprintf(format, name, kind, applied, want), "", nil
 			}
 		}
 		if why := t.Site.missingMember(n, r); why != "" {

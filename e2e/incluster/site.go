@@ -51,7 +51,7 @@ type Settings struct {
 
 // The label, port and time limits of a run.
 const (
-	runLabel     = "towtank-run"
+	runLabel     = "towtank-run"   // labels a run's objects with the run's name
 	servedPort   = 8080            // of nodes, the external host, and Pods without declared ports
 	startTimeout = 3 * time.Minute // a busy machine takes long to start a container
 	// staleAfter is the age at which a run has certainly ended, so that objects which it left behind can be deleted.
@@ -155,7 +155,8 @@ func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
 		return nil, err
 	}
 	t.removeStaleRuns(ctx)
-	if t.unregisterCleanup, err = cleanup.OnSignal(func() { t.remove(t.run) }); err != nil { // also at the end of the process
+	// The cleanup also runs when the process exits normally.
+	if t.unregisterCleanup, err = cleanup.OnSignal(func() { t.remove(t.run) }); err != nil {
 		return nil, err
 	}
 	if err := t.NewNamespace(ctx, t.run, map[string]string{runLabel: t.run}); err != nil {
@@ -261,6 +262,11 @@ func (t *Site) discoverNodes(ctx context.Context) error {
 		return fmt.Errorf("none of %d nodes is ready and has an agent of Towtank that is: towtank check says why",
 			len(nodes.Items))
 	}
+	return t.findServiceCIDR(ctx)
+}
+
+// findServiceCIDR sets serviceCIDR to the cluster's IPv4 Service CIDR, which must have at least 256 addresses.
+func (t *Site) findServiceCIDR(ctx context.Context) error {
 	if len(t.agents.ServiceCIDRs) == 0 { // the agents use the same fallback
 		if c, err := t.Kube.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{}); err == nil {
 			t.agents.ServiceCIDRs = c.Spec.CIDRs
@@ -381,8 +387,8 @@ func (t *Site) startOutsidePeer() (err error) {
 			return err
 		}
 		if r.Verdict != peer.OK {
-			t.whyNoOutside = fmt.Sprintf("node %s does not reach %s:%d on this machine, which is the host outside", n.name,
-				t.outsideIP, servedPort)
+			const format = "node %s does not reach %s:%d on this machine, which is the host outside"
+			t.whyNoOutside = fmt.Sprintf(format, n.name, t.outsideIP, servedPort)
 		}
 	}
 	return nil

@@ -168,7 +168,10 @@ func (t *tank) nodeAt(a netip.Addr) *node {
 
 // onLink reports whether a is the address of one of the scenario's nodes, or in the free range for Egress IPs.
 func (t *tank) onLink(a netip.Addr) bool {
-	return t.nodeAt(a) != nil || (t.numFreeIPs > 0 && !a.Less(t.firstFreeIP) && a.Less(addToIPv4(t.firstFreeIP, t.numFreeIPs)))
+	if t.nodeAt(a) != nil {
+		return true
+	}
+	return t.numFreeIPs > 0 && !a.Less(t.firstFreeIP) && a.Less(addToIPv4(t.firstFreeIP, t.numFreeIPs))
 }
 
 func (t *tank) Nodes() []scenarios.Machine {

@@ -197,7 +197,9 @@ func (k *conn) Send(size int, df bool) sim.Result {
 	if k.id == 0 && k.to.Proto != "icmp" {
 		return sim.Result{Verdict: sim.Drop, Cause: sim.CauseClosed, Note: "the connection is closed"}
 	}
-	k.to.Size, k.to.DF, k.to.Token = size, df, k.t.token()
+	k.to.Size = size
+	k.to.DF = df
+	k.to.Token = k.t.token()
 	k.t.recordProblem(k.exchange(func() (peer.Result, error) {
 		if k.to.Proto == "icmp" {
 			return k.peer.Dial(k.to)

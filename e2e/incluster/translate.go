@@ -119,11 +119,18 @@ func findPodAddress(lines []string) (why string) {
 // cluster. If that is impossible, it returns f and the reason for skipping it.
 func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 	lines := strings.Split(string(f.Format()), "\n")
-	if why := cmp.Or(rewriteForIPv4(lines), t.dropSurplusNodes(lines), findVariableAddress(lines), findPodAddress(lines),
-		t.lacksPolicies(lines)); why != "" {
+	why := cmp.Or(
+		rewriteForIPv4(lines),
+		t.dropSurplusNodes(lines),
+		findVariableAddress(lines),
+		findPodAddress(lines),
+		t.lacksPolicies(lines),
+	)
+	if why != "" {
 		return f, why, nil
 	}
-	low, high, block, why := 255, 0, 1, ""
+	low, high := 255, 0 // the range of the last octets of the file's Egress IPs
+	block := 1          // the size of the largest subnet of Egress IPs
 	rewriteAddrs := func(do func(subnet bool, a, b int, length string) string) string {
 		one := func(s string) string {
 			m := scenarioAddrPattern.FindStringSubmatch(s)

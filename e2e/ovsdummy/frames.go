@@ -263,7 +263,8 @@ func (s *Switch) deliverTunnelFrame(b []byte) error {
 	}
 	for _, st := range s.model.Ports() {
 		if st.IsTunnel() && st.OFPort != 0 {
-			s.traceStep("out_port "+openflow.PortName(st.OFPort)+" "+st.Name, p.String()+" to "+outer.Dst.String(), false)
+			where := "out_port " + openflow.PortName(st.OFPort) + " " + st.Name
+			s.traceStep(where, p.String()+" to "+outer.Dst.String(), false)
 			if s.cfg.Tunnel != nil {
 				// no flow sets tun_src, so the node's address is used
 				s.cfg.Tunnel(st, p, outer.Dst, netip.Addr{}, id)

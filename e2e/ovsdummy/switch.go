@@ -69,8 +69,8 @@ var _ sim.Switch = (*Switch)(nil)
 func New(node string, c simovs.Config) (*Switch, error) {
 	s := &Switch{
 		cfg: c, model: simovs.New(c), loop: make(chan func(), 1<<16), packetIns: make(chan *openflow.PacketIn, 1<<12),
-		ports: map[string]*port{}, sent: map[uint64]*packet.Packet{}, firstFragments: map[string][]*packet.Packet{}, node: node,
-		warped: c.Now(),
+		ports: map[string]*port{}, sent: map[uint64]*packet.Packet{}, firstFragments: map[string][]*packet.Packet{},
+		node: node, warped: c.Now(),
 	}
 	var err error
 	if s.server, err = vswitchd.Start(); err != nil {

@@ -196,7 +196,8 @@ func (c *conn) send(f *Flow) Result {
 	c.flow.Size = f.Size
 	c.flow.DF = f.DF
 	if c.flow.Proto == "udp" {
-		if err := control(c.net.(*net.UDPConn), func(fd int) error { return setPMTUDiscovery(fd, &c.flow) }); err != nil {
+		setOptions := func(fd int) error { return setPMTUDiscovery(fd, &c.flow) }
+		if err := control(c.net.(*net.UDPConn), setOptions); err != nil {
 			return Result{Verdict: Drop, Note: err.Error()}
 		}
 	}

@@ -39,7 +39,8 @@ func echo(f *Flow) (Result, error) {
 	}
 	defer func() { _ = pc.Close() }()
 	c := pc.(*net.IPConn)
-	if err := control(c, func(fd int) error { return errors.Join(setMark(fd, f), setPMTUDiscovery(fd, f)) }); err != nil {
+	setOptions := func(fd int) error { return errors.Join(setMark(fd, f), setPMTUDiscovery(fd, f)) }
+	if err := control(c, setOptions); err != nil {
 		return Result{}, err
 	}
 	m := []byte{request, 0, 0, 0, byte(f.SPort >> 8), byte(f.SPort), 0, 1}

@@ -26,7 +26,8 @@ func (c *conn) requestReply() Result {
 	_ = gob.NewEncoder(w).Encode(c.flow.Reply)
 	_ = w.Close()
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
-	if _, err := io.WriteString(c.net, dictatedReplyPrefix+base64.StdEncoding.EncodeToString(packed.Bytes())+"\n"); err != nil {
+	question := dictatedReplyPrefix + base64.StdEncoding.EncodeToString(packed.Bytes()) + "\n"
+	if _, err := io.WriteString(c.net, question); err != nil {
 		return c.failureResult(err)
 	}
 	want := bytes.Join(c.flow.Reply.Pieces, nil)
