@@ -139,7 +139,7 @@ func (j diagnosis) whyService(t *probe, service string) string {
 // allow.
 func (f *clusterState) describeTransport() string {
 	switch {
-	case f.settings.TrafficMode != "" && f.settings.TrafficMode != "encap":
+	case f.settings.TrafficMode != "" && f.settings.TrafficMode != string(config.Encap):
 		return "packets with addresses of Pods"
 	case f.encrypts():
 		return fmt.Sprintf("WireGuard (UDP port %d)", config.WireGuardPort)
