@@ -28,20 +28,23 @@ import (
 	"towtank/sim/kube"
 )
 
-// running is a server on loopback.
-type running struct {
+const egressManifest = "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, " +
+	"spec: {appliedTo: {}, egressIP: 1.1.1.1}}"
+
+// testServer is a server that listens on loopback.
+type testServer struct {
 	*apiserver.Server
 	url string
 }
 
-func serve(t *testing.T, cfg apiserver.Config) *running {
+func serve(t *testing.T, cfg apiserver.Config) *testServer {
 	t.Helper()
 	s, url := apitest.Serve(t, cfg)
-	return &running{s, url}
+	return &testServer{s, url}
 }
 
-// clients of one name.
-func (s *running) clients(t *testing.T, name string) (kubernetes.Interface, clientset.Interface) {
+// clients returns typed clients that authenticate as the named client.
+func (s *testServer) clients(t *testing.T, name string) (kubernetes.Interface, clientset.Interface) {
 	t.Helper()
 	return clientsOf(t, s.RESTConfig(name, s.url))
 }
@@ -59,7 +62,7 @@ func clientsOf(t *testing.T, c *rest.Config) (kubernetes.Interface, clientset.In
 	return k, crd
 }
 
-func (s *running) apply(t *testing.T, yaml string) {
+func (s *testServer) apply(t *testing.T, yaml string) {
 	t.Helper()
 	s.Do(func(c *kube.Cluster) {
 		if _, err := c.Apply([]byte(yaml), "test.yaml"); err != nil {
@@ -75,16 +78,16 @@ func service(name string) *corev1.Service {
 	}
 }
 
-// ctx bounds a test's requests.
-func limit(t *testing.T) context.Context {
+// requestContext returns a context that limits a test's requests to 30 s.
+func requestContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// next returns the next events of a watch as texts, and fails if they do not come.
-func next(t *testing.T, w watch.Interface, n int) []string {
+// nextEvents returns the next n events of a watch as text, and fails the test if they do not arrive.
+func nextEvents(t *testing.T, w watch.Interface, n int) []string {
 	t.Helper()
 	var out []string
 	late := time.After(10 * time.Second)
@@ -94,7 +97,7 @@ func next(t *testing.T, w watch.Interface, n int) []string {
 			if !open {
 				return append(out, "closed")
 			}
-			out = append(out, text(e))
+			out = append(out, eventText(e))
 		case <-late:
 			t.Fatalf("after 10 s: %v, and %d more wanted", out, n-len(out))
 		}
@@ -102,7 +105,7 @@ func next(t *testing.T, w watch.Interface, n int) []string {
 	return out
 }
 
-func text(e watch.Event) string {
+func eventText(e watch.Event) string {
 	if st, ok := e.Object.(*metav1.Status); ok {
 		return fmt.Sprintf("%s %s", e.Type, st.Reason)
 	}
@@ -114,25 +117,26 @@ func text(e watch.Event) string {
 
 func expect(t *testing.T, w watch.Interface, want ...string) {
 	t.Helper()
-	if got := next(t, w, len(want)); !slices.Equal(got, want) {
+	if got := nextEvents(t, w, len(want)); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// silent fails if a watch has something to say within a short time.
-func silent(t *testing.T, w watch.Interface) {
+// expectNoEvent fails the test if the watch delivers an event or closes within a short time.
+func expectNoEvent(t *testing.T, w watch.Interface) {
 	t.Helper()
 	select {
 	case e, open := <-w.ResultChan():
-		t.Errorf("got %s (open %v), want silence", text(e), open)
+		t.Errorf("got %s (open %v), want silence", eventText(e), open)
 	case <-time.After(150 * time.Millisecond):
 	}
 }
 
-// The typed clients see an API server: defaults, validation, conflicts, the status subresource, and the error
-// bodies that client-go makes its errors of. Whether it is the simulator's is seen by the cluster IP.
+// Typed clients get the behaviour of an API server: defaults, validation, conflicts, the status subresource, and Status
+// bodies that client-go converts to errors. The cluster IP shows that the simulator's allocator is used.
 func TestCalls(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := requestContext(t)
 	k, crd := s.clients(t, "n1")
 	services := k.CoreV1().Services("default")
 	svc, err := services.Create(ctx, service("a"), metav1.CreateOptions{})
@@ -195,16 +199,22 @@ func TestCalls(t *testing.T) {
 		t.Errorf("get of what is gone: %v", err)
 	}
 
+	checkCustomResourceCalls(ctx, t, k, crd)
+}
+
+// checkCustomResourceCalls is the part of TestCalls for custom resources and their discovery.
+func checkCustomResourceCalls(ctx context.Context, t *testing.T, k kubernetes.Interface, crd clientset.Interface) {
 	e, err := crd.Egresses().Create(ctx,
 		&v1beta1.Egress{ObjectMeta: metav1.ObjectMeta{Name: "e"}, Spec: v1beta1.EgressSpec{EgressIP: "1.1.1.1"}},
 		metav1.CreateOptions{})
 	if err != nil || e.Generation != 1 {
 		t.Fatalf("egress: %+v, %v", e, err)
 	}
-	e.Spec.EgressIP, e.Status.EgressNode = "2.2.2.2", "n1"
+	e.Spec.EgressIP = "2.2.2.2"
+	e.Status.EgressNode = "n1"
 	old := e.ResourceVersion
-	if e, err = crd.Egresses().UpdateStatus(ctx, e, metav1.UpdateOptions{}); err != nil || e.Spec.EgressIP != "1.1.1.1" ||
-		e.Status.EgressNode != "n1" || e.Generation != 1 {
+	e, err = crd.Egresses().UpdateStatus(ctx, e, metav1.UpdateOptions{})
+	if err != nil || e.Spec.EgressIP != "1.1.1.1" || e.Status.EgressNode != "n1" || e.Generation != 1 {
 		t.Errorf("status: %+v, %v", e, err)
 	}
 	e.ResourceVersion = old
@@ -237,9 +247,10 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// Who has no token, or asks for what is not there, is told so as an API server does.
+// A request with an unknown token, path or method gets the same error as from a real API server.
 func TestRefused(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := requestContext(t)
 	guessing := s.RESTConfig("n1", s.url)
 	guessing.BearerToken = "guessed"
 	nobody, _ := clientsOf(t, guessing)
@@ -259,15 +270,17 @@ func TestRefused(t *testing.T) {
 			t.Errorf("%s: %v, want %d", path, err, want)
 		}
 	}
-	if err := k.CoreV1().RESTClient().Delete().AbsPath("/api/v1/nodes").Do(ctx).Error(); !apierrors.IsMethodNotSupported(err) {
+	err := k.CoreV1().RESTClient().Delete().AbsPath("/api/v1/nodes").Do(ctx).Error()
+	if !apierrors.IsMethodNotSupported(err) {
 		t.Errorf("deletion of all: %v", err)
 	}
 }
 
-// A watch that begins at the version of a list misses nothing that was written between, and sees objects come
-// and go as its selector does; without a version it begins with what is there.
+// A watch from the resourceVersion of a list misses no later write. Objects are added and deleted as they start and
+// stop matching the selector. A watch without a resourceVersion starts with the existing objects.
 func TestWatch(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := requestContext(t)
 	k, _ := s.clients(t, "n1")
 	services := k.CoreV1().Services("default")
 	for _, n := range []string{"a", "b"} {
@@ -309,7 +322,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// Watches are protobuf for who accepts it, as client-go does for Kubernetes' own kinds; custom resources have none.
+// Watches of built-in kinds use protobuf if the client accepts it. Watches of custom resources always use JSON.
 func TestWatchEncoding(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	c := s.RESTConfig("n1", s.url)
@@ -323,7 +336,7 @@ func TestWatchEncoding(t *testing.T) {
 		{"/api/v1/services", onlyJSON, "application/json"},
 		{"/apis/" + v1beta1.SchemeGroupVersion.String() + "/egresses", both, "application/json"},
 	} {
-		r, err := http.NewRequestWithContext(limit(t), http.MethodGet, c.Host+x.path+"?watch=1", nil)
+		r, err := http.NewRequestWithContext(requestContext(t), http.MethodGet, c.Host+x.path+"?watch=1", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -339,9 +352,10 @@ func TestWatchEncoding(t *testing.T) {
 	}
 }
 
-// A version that the history has forgotten is 410 Gone: at the begin of a watch, and for one that fell behind.
+// A compacted resourceVersion gives 410 Gone, both for a new watch and for an open watch that fell behind.
 func TestTooOld(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{History: 10}), limit(t)
+	s := serve(t, apiserver.Config{History: 10})
+	ctx := requestContext(t)
 	k, _ := s.clients(t, "n1")
 	services := k.CoreV1().Services("default")
 	l, err := services.List(ctx, metav1.ListOptions{})
@@ -357,7 +371,8 @@ func TestTooOld(t *testing.T) {
 	}
 	defer behind.Stop()
 	for i := range 40 {
-		s.apply(t, fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: s%d}, spec: {ports: [{port: 80}]}}", i))
+		const manifest = "{apiVersion: v1, kind: Service, metadata: {name: s%d}, spec: {ports: [{port: 80}]}}"
+		s.apply(t, fmt.Sprintf(manifest, i))
 	}
 	if err := s.Watch("n1", "release", nil, 0); err != nil {
 		t.Fatal(err)
@@ -369,9 +384,11 @@ func TestTooOld(t *testing.T) {
 	}
 }
 
-// Hold keeps writes back and in order, with a count so many pass; the other client notices nothing.
+// A held watch delays events and keeps their order. A release with a count delivers only that many. Other clients are
+// not affected.
 func TestHold(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := requestContext(t)
 	watches := map[string]watch.Interface{}
 	for _, name := range []string{"n1", "n2"} {
 		k, _ := s.clients(t, name)
@@ -400,10 +417,10 @@ func TestHold(t *testing.T) {
 		s.apply(t, "{apiVersion: v1, kind: Service, metadata: {name: "+n+"}, spec: {ports: [{port: 80}]}}")
 	}
 	expect(t, watches["n2"], "ADDED a", "ADDED b", "ADDED c")
-	silent(t, watches["n1"])
+	expectNoEvent(t, watches["n1"])
 	op("release", 2)
 	expect(t, watches["n1"], "ADDED a", "ADDED b")
-	silent(t, watches["n1"])
+	expectNoEvent(t, watches["n1"])
 	op("release", 0)
 	expect(t, watches["n1"], "ADDED c")
 	if s.Faulted("n1") {
@@ -414,24 +431,25 @@ func TestHold(t *testing.T) {
 	}
 }
 
-// A client that is cut off gets no answer; its watch is silent and goes on where it was. The other one does
-// not notice.
-func TestCut(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+// An unreachable client gets no responses. Its watch pauses, and later continues from the same position. Other clients
+// are not affected.
+func TestUnreachableClient(t *testing.T) {
+	s := serve(t, apiserver.Config{})
+	ctx := requestContext(t)
 	k, crd := s.clients(t, "n1")
 	w, err := k.CoreV1().Services("").Watch(ctx, metav1.ListOptions{ResourceVersion: "2"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer w.Stop()
-	s.apply(t, "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, egressIP: 1.1.1.1}}")
+	s.apply(t, egressManifest)
 	e, err := crd.Egresses().Get(ctx, "e", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.SetReachable("n1", false)
 	s.apply(t, "{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {ports: [{port: 80}]}}")
-	silent(t, w)
+	expectNoEvent(t, w)
 	var st apierrors.APIStatus
 	if _, err := crd.Egresses().UpdateStatus(ctx, e, metav1.UpdateOptions{}); err == nil || errors.As(err, &st) {
 		t.Errorf("a write: %v, want an error of the connection", err)
@@ -457,16 +475,17 @@ func TestCut(t *testing.T) {
 	}
 }
 
-// Faults hit the requests of one client, counted from when they were set, as in the simulator.
+// Faults apply to the requests of one client, which are counted from when the fault was added, as in the simulator.
 func TestFaults(t *testing.T) {
 	var mu sync.Mutex
 	var killed []string
-	s, ctx := serve(t, apiserver.Config{Unanswered: 50 * time.Millisecond, Kill: func(name string) {
+	s := serve(t, apiserver.Config{Unanswered: 50 * time.Millisecond, Kill: func(name string) {
 		mu.Lock()
 		defer mu.Unlock()
 		killed = append(killed, name)
-	}}), limit(t)
-	s.apply(t, "{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: e}, spec: {appliedTo: {}, egressIP: 1.1.1.1}}")
+	}})
+	ctx := requestContext(t)
+	s.apply(t, egressManifest)
 	_, crd := s.clients(t, "n1")
 	_, other := s.clients(t, "n2")
 	node := func() string {
@@ -509,7 +528,7 @@ func TestFaults(t *testing.T) {
 	}{
 		{effects.Conflict, apierrors.IsConflict, false}, {effects.Timeout, apierrors.IsTimeout, false},
 		{effects.LostReply, apierrors.IsTimeout, true},
-		{effects.Die, isConnection, false}, {effects.DieAfter, isConnection, true},
+		{effects.Die, isConnectionError, false}, {effects.DieAfter, isConnectionError, true},
 	} {
 		was := node()
 		s.AddFault("n1", effects.Fault{Effect: effects.APIStatus, Mode: c.mode})
@@ -555,13 +574,13 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// isConnection reports whether an error is one of the connection, not an answer.
-func isConnection(err error) bool {
+// isConnectionError reports whether err is a transport error instead of an API response.
+func isConnectionError(err error) bool {
 	var st apierrors.APIStatus
 	return err != nil && !errors.As(err, &st)
 }
 
-// The kubeconfig file of a client leads to the server.
+// A client can connect to the server with its kubeconfig file.
 func TestKubeconfig(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	path := t.TempDir() + "/config"
@@ -573,7 +592,7 @@ func TestKubeconfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	k, _ := clientsOf(t, c)
-	if _, err := k.CoreV1().Namespaces().Get(limit(t), "default", metav1.GetOptions{}); err != nil {
+	if _, err := k.CoreV1().Namespaces().Get(requestContext(t), "default", metav1.GetOptions{}); err != nil {
 		t.Error(err)
 	}
 	want := []apiserver.Access{{Verb: "get", Resource: "namespaces"}}

@@ -11,45 +11,46 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// encoding is how a watch is written.
+// encoding is the wire format of watch events.
 type encoding int
 
 const (
-	inJSON encoding = iota
-	// inProtobuf is for who accepts it, and for Kubernetes' own kinds: those of a CustomResourceDefinition have JSON only.
-	inProtobuf
-	encodings
+	encodingJSON encoding = iota
+	// encodingProtobuf is used for built-in kinds if the client accepts it. Custom resources have only JSON.
+	encodingProtobuf
+	numEncodings
 )
 
 const protobufType = "application/vnd.kubernetes.protobuf"
 
-// encodingOf returns what a client gets that watches objects such as this one.
+// encodingOf returns the encoding for the watch request r: protobuf if the client accepts it and the type of example
+// supports it, and otherwise JSON.
 func encodingOf(r *http.Request, example runtime.Object) encoding {
 	if _, ok := example.(marshaler); ok && strings.Contains(r.Header.Get("Accept"), protobufType) {
-		return inProtobuf
+		return encodingProtobuf
 	}
-	return inJSON
+	return encodingJSON
 }
 
 type marshaler interface{ Marshal() ([]byte, error) }
 
 func (e encoding) contentType() string {
-	if e == inProtobuf {
+	if e == encodingProtobuf {
 		return protobufType + ";stream=watch"
 	}
 	return "application/json"
 }
 
-// object returns an object as it is in an event.
-func (e encoding) object(o runtime.Object) ([]byte, error) {
-	if e == inJSON {
+// encodeObject serialises o for embedding in a watch event.
+func (e encoding) encodeObject(o runtime.Object) ([]byte, error) {
+	if e == encodingJSON {
 		return encode(o)
 	}
 	m, ok := o.(marshaler)
 	if !ok {
 		return nil, fmt.Errorf("object of type %T: it has no protobuf", o)
 	}
-	gvks, _, err := wire.ObjectKinds(o)
+	gvks, _, err := wireScheme.ObjectKinds(o)
 	if err != nil {
 		return nil, fmt.Errorf("object of type %T: %w", o, err)
 	}
@@ -62,9 +63,10 @@ func (e encoding) object(o runtime.Object) ([]byte, error) {
 	return append([]byte("k8s\x00"), b...), err
 }
 
-// event returns what a watch sends: a line of JSON, or the length (four bytes) and a message.
-func (e encoding) event(typ string, object []byte) []byte {
-	if e == inJSON {
+// encodeEvent wraps a serialised object in a watch event of type typ. The result is a line of JSON, or a protobuf
+// message with a four-byte length prefix.
+func (e encoding) encodeEvent(typ string, object []byte) []byte {
+	if e == encodingJSON {
 		return append(jsonOf(struct {
 			Type   string          `json:"type"`
 			Object json.RawMessage `json:"object"`
@@ -73,25 +75,25 @@ func (e encoding) event(typ string, object []byte) []byte {
 	w := metav1.WatchEvent{Type: typ, Object: runtime.RawExtension{Raw: object}}
 	b := make([]byte, 4+w.Size())
 	binary.BigEndian.PutUint32(b, uint32(w.Size()))
-	_, _ = w.MarshalTo(b[4:]) // there is room
+	_, _ = w.MarshalTo(b[4:]) // b is large enough
 	return b
 }
 
-// line returns the event that tells of an object, or why it cannot.
-func (e encoding) line(typ string, s *state) []byte {
+// objectEvent returns a watch event of type typ for the object s, or an ERROR event if s cannot be serialised.
+func (e encoding) objectEvent(typ string, s *cachedObject) []byte {
 	data, err := s.encoded[e]()
 	if err != nil {
-		return e.failure(err)
+		return e.errorEvent(err)
 	}
-	return e.event(typ, data)
+	return e.encodeEvent(typ, data)
 }
 
-func (e encoding) failure(err error) []byte {
+func (e encoding) errorEvent(err error) []byte {
 	st := statusOf(err)
 	st.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
-	data, err := e.object(&st)
+	data, err := e.encodeObject(&st)
 	if err != nil {
 		panic(err) // never: every scheme has Status
 	}
-	return e.event("ERROR", data)
+	return e.encodeEvent("ERROR", data)
 }

@@ -14,13 +14,15 @@ import (
 	"towtank/agent/boundary"
 )
 
-// eventResource is what recorders write. The cluster keeps Events in a form of its own.
+// eventResource is the resource of core/v1 Events, which client-go's event recorders write. It is handled separately
+// because kube.Cluster stores Events in a format of its own.
 var eventResource = schema.GroupResource{Resource: "events"}
 
-// maxEvents is how many Events can still be patched.
+// maxEvents is the number of Events that an eventStore keeps. Older Events can no longer be read or patched.
 const maxEvents = 10_000
 
-// eventStore has the last Events by namespace/name, for recorders that count one up.
+// eventStore keeps the most recently created Events by namespace/name, so that event recorders can patch an Event to
+// increase its count.
 type eventStore struct {
 	byKey map[string]*corev1.Event
 	order []string
@@ -39,8 +41,8 @@ func (e *eventStore) put(key string, ev *corev1.Event) {
 	}
 }
 
-// event creates an Event or counts one up. It needs the lock.
-func (s *Server) event(r *request, body []byte) (runtime.Object, error) {
+// handleEvent creates, patches or gets an Event. The caller must hold s.mu.
+func (s *Server) handleEvent(r *request, body []byte) (runtime.Object, error) {
 	switch r.verb {
 	case "create":
 		o, _, err := decoder.Decode(body, new(corev1.SchemeGroupVersion.WithKind("Event")), nil)
@@ -52,13 +54,14 @@ func (s *Server) event(r *request, body []byte) (runtime.Object, error) {
 			return nil, apierrors.NewBadRequest(fmt.Sprintf("events: found %T, allowed: Event", o))
 		}
 		if ev.Namespace != r.namespace {
-			return nil, apierrors.NewBadRequest(fmt.Sprintf("the namespace of the object (%s) is not the one of the request (%s)", ev.Namespace, r.namespace))
+			const format = "the namespace of the object (%s) is not the one of the request (%s)"
+			return nil, apierrors.NewBadRequest(fmt.Sprintf(format, ev.Namespace, r.namespace))
 		}
 		key := ev.Namespace + "/" + ev.Name
 		if s.events.byKey[key] != nil {
 			return nil, apierrors.NewAlreadyExists(eventResource, ev.Name)
 		}
-		s.record(r, key, ev)
+		s.recordEvent(r, key, ev)
 		return ev, nil
 	case "patch":
 		key := r.namespace + "/" + r.name
@@ -66,12 +69,12 @@ func (s *Server) event(r *request, body []byte) (runtime.Object, error) {
 		if old == nil {
 			return nil, apierrors.NewNotFound(eventResource, r.name)
 		}
-		// Recorders patch strategically; of an Event that is the same as merging, as it has no lists.
+		// Recorders send strategic merge patches. An Event has no lists, so a plain merge gives the same result.
 		ev := old.DeepCopy()
 		if err := json.Unmarshal(body, ev); err != nil {
 			return nil, apierrors.NewBadRequest(fmt.Sprintf("patch of event %s: %v", r.name, err))
 		}
-		s.record(r, key, ev)
+		s.recordEvent(r, key, ev)
 		return ev, nil
 	case "get":
 		if ev := s.events.byKey[r.namespace+"/"+r.name]; ev != nil {
@@ -82,15 +85,15 @@ func (s *Server) event(r *request, body []byte) (runtime.Object, error) {
 	return nil, r.notAllowed(r.verb)
 }
 
-func (s *Server) record(r *request, key string, ev *corev1.Event) {
+func (s *Server) recordEvent(r *request, key string, ev *corev1.Event) {
 	s.events.put(key, ev)
 	o := ev.InvolvedObject
-	s.cluster.RecordEvent(r.client.name, boundary.Ref{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}, ev.Type,
-		ev.Reason,
-		ev.Message)
+	ref := boundary.Ref{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}
+	s.cluster.RecordEvent(r.client.name, ref, ev.Type, ev.Reason, ev.Message)
 }
 
-// listEvents answers with the Events of a Namespace, all of them: selectors are for who has many.
+// listEvents responds with all Events of the request's namespace, or of all namespaces. It ignores selectors, because
+// tests have few Events.
 func (s *Server) listEvents(r *request) {
 	list := corev1.EventList{TypeMeta: metav1.TypeMeta{Kind: "EventList", APIVersion: "v1"}}
 	s.mu.Lock()
@@ -100,5 +103,5 @@ func (s *Server) listEvents(r *request) {
 		}
 	}
 	s.mu.Unlock()
-	answer(r.w, http.StatusOK, jsonOf(list))
+	writeJSON(r.w, http.StatusOK, jsonOf(list))
 }

@@ -14,18 +14,19 @@ import (
 	"towtank/sim/effects"
 )
 
-// errFault is what a fault of the mode refuse says.
+// errFault is the error of a request that an injected fault of mode refuse has rejected.
 var errFault = errors.New("refused by a fault of the scenario")
 
-// faulted has a request performed as far as the faults of its client let it, and returns what to answer. A
-// request that is cut ends here.
-func (s *Server) faulted(r *request, perform func() error) error {
+// withFaults calls perform with s.mu held, unless an injected fault of the client prevents the call, and returns the
+// error for the response. It adds a request that has an effect class to the client's journal. If the client is
+// unreachable or a fault kills it, withFaults aborts the HTTP handler with a panic.
+func (s *Server) withFaults(r *request, perform func() error) error {
 	s.mu.Lock()
-	if r.client.cut {
+	if r.client.unreachable {
 		s.mu.Unlock()
-		panic(http.ErrAbortHandler) // the connection ends without an answer
+		panic(http.ErrAbortHandler) // closes the connection without a response
 	}
-	class := r.class()
+	class := r.effectClass()
 	var mode effects.Mode
 	if class != "" {
 		mode = r.client.faults.Hit(class)
@@ -37,7 +38,7 @@ func (s *Server) faulted(r *request, perform func() error) error {
 	}
 	if class != "" {
 		r.client.journal = append(r.client.journal, effects.Entry{
-			At: s.cfg.Now(), Class: class, Units: []string{r.unit()}, Text: r.text(), Fault: mode,
+			At: s.cfg.Now(), Class: class, Units: []string{r.unitName()}, Text: r.journalText(), Fault: mode,
 		})
 	}
 	s.mu.Unlock()
@@ -48,7 +49,7 @@ func (s *Server) faulted(r *request, perform func() error) error {
 		return apierrors.NewConflict(r.kind.Resource(), r.name,
 			errors.New("the object has been modified (a fault of the scenario)"))
 	case effects.Timeout, effects.LostReply:
-		return s.unanswered(r)
+		return s.hang(r)
 	case effects.Die, effects.DieAfter:
 		s.kill(r.client)
 		panic(http.ErrAbortHandler)
@@ -56,19 +57,20 @@ func (s *Server) faulted(r *request, perform func() error) error {
 	return err
 }
 
-// kill ends the process of a client, if somebody said how.
+// kill stops the process of c, if Config.Kill is set.
 func (s *Server) kill(c *client) {
 	if s.cfg.Kill != nil {
 		s.cfg.Kill(c.name)
 	}
 }
 
-// unanswered keeps a request waiting, and then says that nothing is known of it.
-func (s *Server) unanswered(r *request) error {
+// hang blocks a request for Config.Unanswered, or until the client or the server goes away, and then returns a timeout
+// error.
+func (s *Server) hang(r *request) error {
 	count := func(n int) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		r.client.unanswered += n
+		r.client.hungRequests += n
 	}
 	count(1)
 	defer count(-1)
@@ -82,19 +84,20 @@ func (s *Server) unanswered(r *request) error {
 	return apierrors.NewTimeoutError("the request did not complete in time (a fault of the scenario)", 0)
 }
 
-// effects answers what an agent asks before it does something to its node (package faults), and tells it to die:
+// serveEffects serves the endpoints that an agent with fault injection (package faults) calls around each write to its
+// node. It returns false, and writes nothing, if the path is not below /towtank/.
 //
-//	POST /towtank/effects/CLASS   {"mode": "refuse"}, "" if nothing happens to it
-//	GET  /towtank/late            {"late": true} as long as ports are to be held back
-//	POST /towtank/die             the process is ended
-func (s *Server) effects(c *client, w http.ResponseWriter, hr *http.Request) bool {
+//	POST /towtank/effects/CLASS   returns {"mode": "refuse"}; the mode is "" if no fault applies
+//	GET  /towtank/late            returns {"late": true} while the agent should hold back port events
+//	POST /towtank/die             kills the agent's process
+func (s *Server) serveEffects(c *client, w http.ResponseWriter, hr *http.Request) bool {
 	path, ok := strings.CutPrefix(hr.URL.Path, "/towtank/")
 	if !ok {
 		return false
 	}
 	class, isEffect := strings.CutPrefix(path, "effects/")
 	s.mu.Lock()
-	cut, late := c.cut, c.faults.Late()
+	cut, late := c.unreachable, c.faults.Late()
 	var mode effects.Mode
 	if isEffect && !cut && hr.Method == http.MethodPost {
 		mode = c.faults.Hit(class)
@@ -105,26 +108,26 @@ func (s *Server) effects(c *client, w http.ResponseWriter, hr *http.Request) boo
 		panic(http.ErrAbortHandler)
 	case path == "die" && hr.Method == http.MethodPost:
 		s.kill(c)
-		answer(w, http.StatusOK, []byte("{}"))
+		writeJSON(w, http.StatusOK, []byte("{}"))
 	case isEffect && hr.Method == http.MethodPost:
 		if mode == effects.Die {
 			s.kill(c)
 		}
-		answer(w, http.StatusOK, jsonOf(map[string]effects.Mode{"mode": mode}))
+		writeJSON(w, http.StatusOK, jsonOf(map[string]effects.Mode{"mode": mode}))
 	case path == "late" && hr.Method == http.MethodGet:
-		answer(w, http.StatusOK, jsonOf(map[string]bool{"late": late}))
+		writeJSON(w, http.StatusOK, jsonOf(map[string]bool{"late": late}))
 	default:
-		fail(w, noSuchPath(hr))
+		writeError(w, noSuchPath(hr))
 	}
 	return true
 }
 
-// unit names what an effect is about: kind and name, as units of agents are named.
-func (r *request) unit() string { return fmt.Sprintf("%s/%s/%s", r.kind, r.namespace, r.name) }
+// unitName returns the request's object as kind/namespace/name, which is the format of an agent's unit names.
+func (r *request) unitName() string { return fmt.Sprintf("%s/%s/%s", r.kind, r.namespace, r.name) }
 
-// AddFault sets a fault on a client. Those of the classes api-status and api-get hit its requests; those of the node
-// hit what an agent does there, if it asks (package faults: towtank-agent --faults); any hits both, in the order in
-// which they come.
+// AddFault injects a fault for a client. Faults of the classes api-status and api-get apply to the client's API
+// requests. Faults of datapath classes apply to an agent's writes to its node, if the agent checks for faults (package
+// faults: towtank-agent --faults). The class "any" applies to both, in order of arrival.
 func (s *Server) AddFault(client string, f effects.Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,7 +135,8 @@ func (s *Server) AddFault(client string, f effects.Fault) {
 	c.faults = append(c.faults, &f)
 }
 
-// ClearFaults ends the faults of a client; it returns those that hit less than they were to hit.
+// ClearFaults removes all faults of a client. It returns descriptions of the faults that triggered fewer times than
+// configured.
 func (s *Server) ClearFaults(client string) (unused []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,15 +146,16 @@ func (s *Server) ClearFaults(client string) (unused []string) {
 	return unused
 }
 
-// Unspent reports whether a fault of the client may still hit, or keeps a request waiting.
+// Unspent reports whether a fault of the client can still trigger, or is currently blocking a request.
 func (s *Server) Unspent(client string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.client(client)
-	return c.unanswered > 0 || c.faults.Unspent()
+	return c.hungRequests > 0 || c.faults.Unspent()
 }
 
-// UnusedFaults returns the faults of all clients that hit less than they were to hit.
+// UnusedFaults describes the faults of all clients that have triggered fewer times than configured. Each entry starts
+// with the client's name.
 func (s *Server) UnusedFaults() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -163,27 +168,26 @@ func (s *Server) UnusedFaults() []string {
 	return out
 }
 
-// Mark begins a new count of writes for every client.
+// Mark remembers the current end of every client's journal. MarkedJournal returns the entries after that point.
 func (s *Server) Mark() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.clients {
-		c.marked = len(c.journal)
+		c.journalMark = len(c.journal)
 	}
 }
 
-// Journal returns what a client did to the API so far, as the simulator's journal has it: status writes, gets
-// and Events. MarkedJournal is that since the last Mark.
+// Journal returns a client's status writes, gets and Events so far, in the format of the simulator's journal.
 func (s *Server) Journal(client string) []effects.Entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.client(client).journal)
 }
 
-// MarkedJournal is Journal since the last Mark.
+// MarkedJournal returns the entries of Journal that were added since the last call of Mark.
 func (s *Server) MarkedJournal(client string) []effects.Entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.client(client)
-	return slices.Clone(c.journal[c.marked:])
+	return slices.Clone(c.journal[c.journalMark:])
 }

@@ -23,19 +23,19 @@ import (
 	"towtank/sim/kube"
 )
 
-// log has what an informer told, in order.
-type log struct {
+// informerLog records an informer's notifications in order.
+type informerLog struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (l *log) add(format string, a ...any) {
+func (l *informerLog) add(format string, a ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lines = append(l.lines, fmt.Sprintf(format, a...))
 }
 
-func (l *log) take() []string {
+func (l *informerLog) snapshot() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.lines)
@@ -47,13 +47,13 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	gomega.NewWithT(t).Eventually(ok, "20s", "10ms").Should(gomega.BeTrue(), what)
 }
 
-// watching runs an informer of Services as a client.
-func watching(t *testing.T, s *running, name string) (*log, cache.SharedIndexInformer) {
+// startInformer starts a Service informer as the named client.
+func startInformer(t *testing.T, s *testServer, name string) (*informerLog, cache.SharedIndexInformer) {
 	t.Helper()
 	k, _ := s.clients(t, name)
 	factory := informers.NewSharedInformerFactory(k, 0)
 	i := factory.Core().V1().Services().Informer()
-	l := &log{}
+	l := &informerLog{}
 	_, err := i.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(o any) { l.add("add %s", o.(*corev1.Service).Name) },
 		UpdateFunc: func(_, o any) { l.add("update %s %s", o.(*corev1.Service).Name, o.(*corev1.Service).Labels["v"]) },
@@ -73,12 +73,13 @@ func watching(t *testing.T, s *running, name string) (*log, cache.SharedIndexInf
 	return l, i
 }
 
-func (s *running) service(t *testing.T, name, v string) {
+func (s *testServer) service(t *testing.T, name, v string) {
 	t.Helper()
-	s.apply(t, "{apiVersion: v1, kind: Service, metadata: {name: "+name+", labels: {v: '"+v+"'}}, spec: {ports: [{port: 80}]}}")
+	metadata := "{name: " + name + ", labels: {v: '" + v + "'}}"
+	s.apply(t, "{apiVersion: v1, kind: Service, metadata: "+metadata+", spec: {ports: [{port: 80}]}}")
 }
 
-func (s *running) remove(t *testing.T, name string) {
+func (s *testServer) remove(t *testing.T, name string) {
 	t.Helper()
 	s.Do(func(c *kube.Cluster) {
 		if err := c.Delete(kube.KindService, "default", name); err != nil {
@@ -92,19 +93,20 @@ func (s *running) remove(t *testing.T, name string) {
 func TestInformerResumes(t *testing.T) {
 	s := serve(t, apiserver.Config{Bookmark: 20 * time.Millisecond})
 	s.service(t, "a", "1")
-	l, i := watching(t, s, "n1")
-	if !cache.WaitForCacheSync(limit(t).Done(), i.HasSynced) {
+	l, i := startInformer(t, s, "n1")
+	if !cache.WaitForCacheSync(requestContext(t).Done(), i.HasSynced) {
 		t.Fatal("not synced")
 	}
 	s.service(t, "a", "2")
 	want := []string{"add a", "update a 2"}
-	eventually(t, "the update", func() bool { return len(l.take()) == len(want) })
+	eventually(t, "the update", func() bool { return len(l.snapshot()) == len(want) })
 	s.Disconnect("n1")
 	s.service(t, "b", "1")
 	s.remove(t, "a")
 	want = append(want, "add b", "delete a")
-	eventually(t, "what was written while the connection was broken", func() bool { return len(l.take()) == len(want) })
-	if got := l.take(); !slices.Equal(got, want) {
+	caughtUp := func() bool { return len(l.snapshot()) == len(want) }
+	eventually(t, "what was written while the connection was broken", caughtUp)
+	if got := l.snapshot(); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	lists := 0
@@ -124,16 +126,16 @@ func TestInformerResumes(t *testing.T) {
 	})
 }
 
-// Close then release: what was written between is never delivered; the relist tells the difference, a deletion
-// as a tombstone, several changes of one object as one.
+// After close and release, the writes in between are never delivered as events. The relist reports the difference: a
+// deletion as a tombstone, and several changes of one object as one update.
 func TestInformerRelists(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	for _, n := range []string{"a", "b"} {
 		s.service(t, n, "1")
 	}
-	l, i := watching(t, s, "n1")
-	other, j := watching(t, s, "n2")
-	if !cache.WaitForCacheSync(limit(t).Done(), i.HasSynced, j.HasSynced) {
+	l, i := startInformer(t, s, "n1")
+	other, j := startInformer(t, s, "n2")
+	if !cache.WaitForCacheSync(requestContext(t).Done(), i.HasSynced, j.HasSynced) {
 		t.Fatal("not synced")
 	}
 	if err := s.Watch("n1", "close", []kube.Kind{kube.KindService}, 0); err != nil {
@@ -144,25 +146,27 @@ func TestInformerRelists(t *testing.T) {
 		s.service(t, "b", v)
 	}
 	s.service(t, "c", "1")
-	eventually(t, "the other client", func() bool { return slices.Contains(other.take(), "add c") })
-	if got := l.take(); len(got) != 2 {
+	eventually(t, "the other client", func() bool { return slices.Contains(other.snapshot(), "add c") })
+	if got := l.snapshot(); len(got) != 2 {
 		t.Errorf("while it is closed: %v", got)
 	}
 	if err := s.Watch("n1", "release", nil, 0); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the relist", func() bool { return len(l.take()) >= 5 })
-	got := l.take()[2:]
+	eventually(t, "the relist", func() bool { return len(l.snapshot()) >= 5 })
+	got := l.snapshot()[2:]
 	slices.Sort(got)
 	if want := []string{"add c", "missed deletion of default/a", "update b 4"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := other.take(); slices.Contains(got, "missed deletion of default/a") || !slices.Contains(got, "update b 3") {
+	got = other.snapshot()
+	if slices.Contains(got, "missed deletion of default/a") || !slices.Contains(got, "update b 3") {
 		t.Errorf("the other client: %v", got)
 	}
 }
 
-// A client that starts while its watches lag is told what there was when that began; the rest comes with the release.
+// A client that starts while its watches lag sees the objects from when the lag began. It gets the rest after the
+// release.
 func TestInformerStartsBehind(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	s.service(t, "a", "1")
@@ -171,8 +175,8 @@ func TestInformerStartsBehind(t *testing.T) {
 	}
 	s.service(t, "b", "1")
 	s.remove(t, "a")
-	l, i := watching(t, s, "n1")
-	if !cache.WaitForCacheSync(limit(t).Done(), i.HasSynced) {
+	l, i := startInformer(t, s, "n1")
+	if !cache.WaitForCacheSync(requestContext(t).Done(), i.HasSynced) {
 		t.Fatal("not synced")
 	}
 	k, _ := s.clients(t, "n1")
@@ -180,21 +184,21 @@ func TestInformerStartsBehind(t *testing.T) {
 	if err != nil || len(list.Items) != 1 || list.Items[0].Name != "a" {
 		t.Errorf("listed %v, %v", list, err)
 	}
-	if got := l.take(); !slices.Equal(got, []string{"add a"}) {
+	if got := l.snapshot(); !slices.Equal(got, []string{"add a"}) {
 		t.Errorf("before the release: %v", got)
 	}
 	if err := s.Watch("n1", "release", nil, 0); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the rest", func() bool { return len(l.take()) == 3 })
-	got := l.take()[1:]
+	eventually(t, "the rest", func() bool { return len(l.snapshot()) == 3 })
+	got := l.snapshot()[1:]
 	slices.Sort(got)
 	if want := []string{"add b", "missed deletion of default/a"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// A client that starts while its watches are held lists as far as they let it.
+// A client that starts while its watches are held cannot list until they are released.
 func TestInformerStartsHeld(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	for _, n := range []string{"a", "b", "c"} {
@@ -203,7 +207,7 @@ func TestInformerStartsHeld(t *testing.T) {
 	if err := s.Watch("n1", "hold", []kube.Kind{kube.KindService}, 0); err != nil {
 		t.Fatal(err)
 	}
-	l, i := watching(t, s, "n1")
+	l, i := startInformer(t, s, "n1")
 	listed := make(chan error, 1)
 	k, _ := s.clients(t, "n1")
 	go func() {
@@ -215,13 +219,13 @@ func TestInformerStartsHeld(t *testing.T) {
 		t.Error("a list went by the hold")
 	case <-time.After(200 * time.Millisecond):
 	}
-	if i.HasSynced() || len(l.take()) > 0 {
-		t.Errorf("held: %v", l.take())
+	if i.HasSynced() || len(l.snapshot()) > 0 {
+		t.Errorf("held: %v", l.snapshot())
 	}
 	if err := s.Watch("n1", "release", []kube.Kind{kube.KindService}, 0); err != nil {
 		t.Fatal(err)
 	}
-	if !cache.WaitForCacheSync(limit(t).Done(), i.HasSynced) {
+	if !cache.WaitForCacheSync(requestContext(t).Done(), i.HasSynced) {
 		t.Fatal("not synced")
 	}
 	if err := <-listed; err != nil {
@@ -229,7 +233,8 @@ func TestInformerStartsHeld(t *testing.T) {
 	}
 }
 
-// A recorder's Events are written, and counted up, as client-go does it: in protobuf, and by strategic patches.
+// The server accepts Events as client-go's recorder writes them: created in protobuf, and counted up by strategic merge
+// patches.
 func TestRecorder(t *testing.T) {
 	s := serve(t, apiserver.Config{})
 	k, _ := s.clients(t, "n1")
@@ -246,16 +251,18 @@ func TestRecorder(t *testing.T) {
 		return len(got) == 1 && got[0].Count == 3 && got[0].Reason == "Broken" && got[0].Source == "n1"
 	})
 	for namespace, want := range map[string]int{"default": 1, "other": 0, "": 1} {
-		list, err := k.CoreV1().Events(namespace).List(limit(t), metav1.ListOptions{})
-		if err != nil || len(list.Items) != want || want > 0 && list.Items[0].Count != 3 {
+		list, err := k.CoreV1().Events(namespace).List(requestContext(t), metav1.ListOptions{})
+		if err != nil || len(list.Items) != want || (want > 0 && list.Items[0].Count != 3) {
 			t.Errorf("Events of namespace %q: want %d that count 3, got %v, %v", namespace, want, list, err)
 		}
 	}
 }
 
-// Behind knows when a client has applied everything that its watches select, and says what is missing.
+// Behind returns nil once a client has applied all writes that its watches select, and otherwise names the kinds that
+// lag.
 func TestBehind(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := requestContext(t)
 	s.apply(t, `
 apiVersion: v1
 kind: Node

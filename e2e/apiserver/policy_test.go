@@ -16,9 +16,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// What is written in one version is listed and watched in both.
+// A ClusterNetworkPolicy that is written in one API version can be listed and watched in both.
 func TestClusterPoliciesHaveTwoVersions(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := requestContext(t)
 	k, _ := s.clients(t, "n1")
 	d := dynamic.NewForConfigOrDie(s.RESTConfig("n1", s.url))
 	for i, version := range []string{"v1alpha2", "v1beta1"} {
@@ -53,9 +54,11 @@ func TestClusterPoliciesHaveTwoVersions(t *testing.T) {
 	}
 }
 
-// An agent's watch of all Pods is counted apart from that of its own, and only while the agent says that it has it.
+// Behind tracks an agent's watch of all Pods separately from the watch of its node's Pods, and only while the agent
+// reports that watch.
 func TestBehindWithPeers(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := requestContext(t)
 	s.apply(t, "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: c, image: i}]}\n")
 	k, _ := s.clients(t, "n1")
 	for _, fields := range []string{"spec.nodeName=n1", ""} {
@@ -74,9 +77,11 @@ func TestBehindWithPeers(t *testing.T) {
 	}
 }
 
-// The objects of a watch's start are looked at 500 at a time, and it may select none of the first.
+// A watch processes its initial objects in batches of 500, and must continue even if it selects nothing in the first
+// batches.
 func TestWatchOfFewAmongMany(t *testing.T) {
-	s, ctx := serve(t, apiserver.Config{}), limit(t)
+	s := serve(t, apiserver.Config{})
+	ctx := requestContext(t)
 	s.Do(func(c *kube.Cluster) {
 		for i := range 1100 {
 			if err := c.CreateNamespace(fmt.Sprintf("n%04d", i), map[string]string{"n": fmt.Sprint(i)}); err != nil {

@@ -21,19 +21,19 @@ import (
 	"towtank/sim/kube"
 )
 
-// maxBody is how long what a client sends may be, in bytes (etcd's limit is 1.5 MiB).
+// maxBody is the maximum size of a request body, in bytes (etcd's limit is 1.5 MiB).
 const maxBody = 3 << 20
 
-// single answers a request that is about one object: get and all writes.
-func (s *Server) single(r *request) {
+// serveObject serves a request for a single object: get, create, update, patch or delete.
+func (s *Server) serveObject(r *request) {
 	body, err := io.ReadAll(http.MaxBytesReader(r.w, r.http.Body, maxBody))
 	if err != nil {
-		fail(r.w, apierrors.NewRequestEntityTooLargeError(err.Error()))
+		writeError(r.w, apierrors.NewRequestEntityTooLargeError(err.Error()))
 		return
 	}
 	code := http.StatusOK
 	var out []byte
-	err = s.faulted(r, func() error {
+	err = s.withFaults(r, func() error {
 		var o runtime.Object
 		o, err := s.perform(r, body)
 		if err != nil {
@@ -46,16 +46,16 @@ func (s *Server) single(r *request) {
 		return err
 	})
 	if err != nil {
-		fail(r.w, err)
+		writeError(r.w, err)
 		return
 	}
-	answer(r.w, code, r.converted(out))
+	writeJSON(r.w, code, r.withRequestedVersion(out))
 }
 
-// perform does what a request asks for. It needs the lock.
+// perform executes a request for a single object, and returns the object for the response. The caller must hold s.mu.
 func (s *Server) perform(r *request, body []byte) (runtime.Object, error) {
 	if r.kind == "" {
-		return s.event(r, body)
+		return s.handleEvent(r, body)
 	}
 	switch r.verb {
 	case "get":
@@ -76,7 +76,7 @@ func (s *Server) perform(r *request, body []byte) (runtime.Object, error) {
 	return nil, r.notAllowed(r.verb)
 }
 
-// decode reads the object that a client sent, and checks that it is the one that the path names.
+// decode decodes the object in a request body, and checks that its kind, namespace and name match the URL path.
 func (r *request) decode(body []byte) (runtime.Object, error) {
 	o, gvk, err := decoder.Decode(body, new(r.version.WithKind(string(r.kind))), nil)
 	if err != nil {
@@ -93,12 +93,12 @@ func (r *request) decode(body []byte) (runtime.Object, error) {
 		m.SetNamespace(r.namespace)
 	}
 	if m.GetNamespace() != r.namespace {
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("the namespace of the object (%s) is not the one of the request (%s)",
-			m.GetNamespace(), r.namespace))
+		const format = "the namespace of the object (%s) is not the one of the request (%s)"
+		return nil, apierrors.NewBadRequest(fmt.Sprintf(format, m.GetNamespace(), r.namespace))
 	}
 	if r.name != "" && m.GetName() != r.name {
-		return nil, apierrors.NewBadRequest(fmt.Sprintf("the name of the object (%s) is not the one of the request (%s)",
-			m.GetName(), r.name))
+		const format = "the name of the object (%s) is not the one of the request (%s)"
+		return nil, apierrors.NewBadRequest(fmt.Sprintf(format, m.GetName(), r.name))
 	}
 	return o, nil
 }
@@ -108,22 +108,22 @@ func (s *Server) update(r *request, body []byte) (runtime.Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, _ := meta.Accessor(o) // decode has looked
-	if m.GetResourceVersion() == "" && (r.custom() || r.kind == kube.KindClusterNetworkPolicy) {
+	m, _ := meta.Accessor(o) // decode has already checked this
+	if m.GetResourceVersion() == "" && (r.isCustomResource() || r.kind == kube.KindClusterNetworkPolicy) {
 		return nil, apierrors.NewInvalid(schema.GroupKind{Group: r.version.Group, Kind: string(r.kind)}, r.name,
 			field.ErrorList{
 				field.Invalid(field.NewPath("metadata", "resourceVersion"), "", "must be specified for an update"),
 			})
 	}
-	if r.sub == "status" {
+	if r.subresource == "status" {
 		return s.cluster.UpdateStatus(o)
 	}
 	return s.cluster.Update(o)
 }
 
-// custom reports whether the resource is one of a CustomResourceDefinition: those are updated only by who
-// says which version.
-func (r *request) custom() bool {
+// isCustomResource reports whether the request is for one of Towtank's custom resources. An update of a custom resource
+// must specify a resourceVersion.
+func (r *request) isCustomResource() bool {
 	return r.version.Group == v1beta1.GroupName
 }
 
@@ -136,14 +136,14 @@ func (s *Server) patch(r *request, body []byte) (runtime.Object, error) {
 			Message: fmt.Sprintf("patch of %s: found %q, allowed: %s", r.resource, t, types.MergePatchType),
 		}}
 	}
-	if r.sub == "status" {
+	if r.subresource == "status" {
 		return s.cluster.PatchStatus(r.kind, r.namespace, r.name, body)
 	}
 	return s.cluster.PatchObject(r.kind, r.namespace, r.name, body)
 }
 
 func (s *Server) delete(r *request, body []byte) (runtime.Object, error) {
-	if r.sub != "" {
+	if r.subresource != "" {
 		return nil, r.notAllowed("delete")
 	}
 	var opts metav1.DeleteOptions
@@ -161,29 +161,35 @@ func (s *Server) delete(r *request, body []byte) (runtime.Object, error) {
 		if err != nil {
 			return nil, err
 		}
-		if p.UID != nil && *p.UID != m.GetUID() || p.ResourceVersion != nil &&
-			*p.ResourceVersion != m.GetResourceVersion() {
+		wrongUID := p.UID != nil && *p.UID != m.GetUID()
+		wrongVersion := p.ResourceVersion != nil && *p.ResourceVersion != m.GetResourceVersion()
+		if wrongUID || wrongVersion {
 			return nil, apierrors.NewConflict(r.kind.Resource(), r.name,
 				fmt.Errorf("it is not the one of the preconditions: UID %s, version %s", m.GetUID(),
 					m.GetResourceVersion()))
 		}
 	}
-	if grace := opts.GracePeriodSeconds; r.kind == kube.KindPod && grace != nil && *grace > atOnce {
-		return deleted, s.terminate(r.namespace, r.name, time.Duration(*grace)*time.Second)
+	if grace := opts.GracePeriodSeconds; r.kind == kube.KindPod && grace != nil && *grace > maxImmediateGraceSeconds {
+		return deletedStatus, s.terminate(r.namespace, r.name, time.Duration(*grace)*time.Second)
 	}
 	if err := s.cluster.Delete(r.kind, r.namespace, r.name); err != nil {
 		return nil, err
 	}
-	return deleted, nil
+	return deletedStatus, nil
 }
 
-// deleted is what is answered to who deletes.
-var deleted = &metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusSuccess}
+// deletedStatus is the response to a successful delete request.
+var deletedStatus = &metav1.Status{
+	TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"},
+	Status:   metav1.StatusSuccess,
+}
 
-// atOnce is up to how many seconds of grace a Pod goes at once: its containers end when they are told to.
-const atOnce = 60
+// maxImmediateGraceSeconds is the longest grace period with which a deleted Pod disappears immediately. Its containers
+// are assumed to exit as soon as they are signalled.
+const maxImmediateGraceSeconds = 60
 
-// terminate has a Pod end that takes its time: it goes when that is over, or when it is deleted again with less.
+// terminate marks a Pod as terminating, and deletes it after the grace period. Another delete request with a shorter
+// grace period removes the Pod earlier.
 func (s *Server) terminate(namespace, name string, grace time.Duration) error {
 	o, err := s.cluster.Get(kube.KindPod, namespace, name)
 	if err != nil {
@@ -193,31 +199,31 @@ func (s *Server) terminate(namespace, name string, grace time.Duration) error {
 	time.AfterFunc(grace, func() {
 		s.Do(func(c *kube.Cluster) {
 			if o, err := c.Get(kube.KindPod, namespace, name); err == nil && o.(metav1.Object).GetUID() == uid {
-				_ = c.Delete(kube.KindPod, namespace, name) // it is there
+				_ = c.Delete(kube.KindPod, namespace, name) // cannot fail: the Pod exists
 			}
 		})
 	})
 	return s.cluster.SetPodTerminating(namespace, name, true)
 }
 
-// class is what a request counts as, in the words of the simulator's effects; "" if it is none: what an agent
-// only does at its start, and leases.
-func (r *request) class() string {
+// effectClass returns the request's class in package effects, which selects the faults that apply to it. It returns ""
+// for requests that have no class, such as an agent's start-up requests and requests for Leases.
+func (r *request) effectClass() string {
 	switch {
 	case r.kind == "" && r.verb != "get":
 		return effects.Record
-	case r.custom() && (r.verb == "create" || r.verb == "update" || r.verb == "patch"):
+	case r.isCustomResource() && (r.verb == "create" || r.verb == "update" || r.verb == "patch"):
 		return effects.APIStatus
 	case r.kind == kube.KindNode && r.verb == "patch": // the WireGuard key and the conditions
 		return effects.APIStatus
-	case r.verb == "get" && (r.custom() || r.kind == kube.KindPod || r.kind == kube.KindNamespace):
+	case r.verb == "get" && (r.isCustomResource() || r.kind == kube.KindPod || r.kind == kube.KindNamespace):
 		return effects.APIGet
 	}
 	return ""
 }
 
-// text is the request as the journal has it.
-func (r *request) text() string {
+// journalText describes the request for the client's journal.
+func (r *request) journalText() string {
 	t := r.access().String() + " " + r.name
 	if q := r.http.URL.RawQuery; q != "" {
 		t += "?" + q

@@ -15,17 +15,17 @@ import (
 	"towtank/sim/kube"
 )
 
-// Access is something that a client did, in the words of RBAC.
+// Access describes a client's request by the attributes that RBAC checks.
 type Access struct {
 	// Verb is get, list, watch, create, update, patch or delete.
 	Verb string
-	// Group and Resource are those of the API; Resource has its subresource: egresses/status.
+	// Group and Resource name the API resource. Resource includes the subresource, as in "egresses/status".
 	Group, Resource string
-	// Namespace is where; empty for cluster-scoped resources and for all namespaces.
+	// Namespace is empty for cluster-scoped resources, and for requests across all namespaces.
 	Namespace string
 }
 
-// String returns the access as kubectl auth can-i words it.
+// String formats the access in the style of kubectl auth can-i, for example "get pods in default".
 func (a Access) String() string {
 	r := a.Resource
 	if a.Group != "" {
@@ -45,42 +45,43 @@ type request struct {
 	kind            kube.Kind // empty for Events
 	resource        string
 	namespace, name string
-	sub             string
+	subresource     string
 	http            *http.Request
 	w               http.ResponseWriter
 }
 
-// access is the request in the words of RBAC.
+// access returns the attributes of the request that RBAC checks.
 func (r *request) access() Access {
 	a := Access{Verb: r.verb, Group: r.version.Group, Resource: r.resource, Namespace: r.namespace}
-	if r.sub != "" {
-		a.Resource += "/" + r.sub
+	if r.subresource != "" {
+		a.Resource += "/" + r.subresource
 	}
 	return a
 }
 
-// serve answers one request.
+// serve is the server's HTTP handler. It authenticates, parses, authorises and dispatches a request.
 func (s *Server) serve(w http.ResponseWriter, hr *http.Request) {
-	c := s.who(hr)
+	c := s.authenticate(hr)
 	if c == nil {
-		fail(w, apierrors.NewUnauthorized("no bearer token of a client of this server"))
+		writeError(w, apierrors.NewUnauthorized("no bearer token of a client of this server"))
 		return
 	}
-	if s.effects(c, w, hr) || s.discovery(w, hr) {
+	if s.serveEffects(c, w, hr) || s.serveDiscovery(w, hr) {
 		return
 	}
-	r, err := parse(hr)
+	r, err := parseRequest(hr)
 	if err != nil {
-		fail(w, err)
+		writeError(w, err)
 		return
 	}
-	r.client, r.w = c, w
+	r.client = c
+	r.w = w
 	s.mu.Lock()
-	c.access[r.access()] = true
-	err = r.forbidden()
+	c.accesses[r.access()] = true
+	err = r.authorize()
 	s.mu.Unlock()
 	if err != nil {
-		fail(w, err)
+		writeError(w, err)
 		return
 	}
 	switch r.verb {
@@ -89,12 +90,13 @@ func (s *Server) serve(w http.ResponseWriter, hr *http.Request) {
 	case "watch":
 		s.watch(r)
 	default:
-		s.single(r)
+		s.serveObject(r)
 	}
 }
 
-// who returns the client that a request is from, nil if its token is nobody's.
-func (s *Server) who(hr *http.Request) *client {
+// authenticate returns the client that owns the request's bearer token, or nil if the token is unknown. It also records
+// the connection as belonging to that client.
+func (s *Server) authenticate(hr *http.Request) *client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, _ := strings.CutPrefix(hr.Header.Get("Authorization"), "Bearer ")
@@ -105,47 +107,54 @@ func (s *Server) who(hr *http.Request) *client {
 	return c
 }
 
-// parse reads method and path: /api/v1/… or /apis/GROUP/VERSION/…, then
+// parseRequest parses the method and URL path of hr. The path is /api/v1/ or /apis/GROUP/VERSION/, followed by
 // [namespaces/NAMESPACE/]RESOURCE[/NAME[/SUBRESOURCE]].
-func parse(hr *http.Request) (*request, error) {
+func parseRequest(hr *http.Request) (*request, error) {
 	r := &request{http: hr}
 	parts := strings.Split(strings.Trim(hr.URL.Path, "/"), "/")
 	switch {
 	case len(parts) >= 3 && parts[0] == "api":
-		r.version, parts = schema.GroupVersion{Version: parts[1]}, parts[2:]
+		r.version = schema.GroupVersion{Version: parts[1]}
+		parts = parts[2:]
 	case len(parts) >= 4 && parts[0] == "apis":
-		r.version, parts = schema.GroupVersion{Group: parts[1], Version: parts[2]}, parts[3:]
+		r.version = schema.GroupVersion{Group: parts[1], Version: parts[2]}
+		parts = parts[3:]
 	default:
 		return nil, noSuchPath(hr)
 	}
 	if parts[0] == "namespaces" && len(parts) >= 3 && parts[2] != "status" {
-		r.namespace, parts = parts[1], parts[2:]
+		r.namespace = parts[1]
+		parts = parts[2:]
 	}
-	r.resource, parts = parts[0], parts[1:]
+	r.resource = parts[0]
+	parts = parts[1:]
 	if len(parts) > 0 {
-		r.name, parts = parts[0], parts[1:]
+		r.name = parts[0]
+		parts = parts[1:]
 	}
 	if len(parts) > 0 {
-		r.sub, parts = parts[0], parts[1:]
+		r.subresource = parts[0]
+		parts = parts[1:]
 	}
-	if err := r.known(len(parts)); err != nil {
+	if err := r.resolveKind(len(parts)); err != nil {
 		return nil, err
 	}
 	return r, r.setVerb(hr)
 }
 
-// known finds the kind of a request.
-func (r *request) known(left int) error {
+// resolveKind sets r.kind from the resource name. It returns a NotFound error if the server does not serve the path.
+// extraSegments is the number of path segments after the subresource.
+func (r *request) resolveKind(extraSegments int) error {
 	gr := schema.GroupResource{Group: r.version.Group, Resource: r.resource}
 	isEvent := gr == eventResource && r.version.Version == "v1"
 	kind, ok := kube.KindOfResource(gr)
 	r.kind = kind
 	switch {
-	case isEvent && r.sub == "":
-		r.kind = "" // see Server.event
-	case !ok || !serves(kind, r.version) || left > 0:
+	case isEvent && r.subresource == "":
+		r.kind = "" // see Server.handleEvent
+	case !ok || !isServed(kind, r.version) || extraSegments > 0:
 		return noSuchPath(r.http)
-	case r.sub != "" && (r.sub != "status" || !kind.HasStatus()):
+	case r.subresource != "" && (r.subresource != "status" || !kind.HasStatus()):
 		return noSuchPath(r.http)
 	case !kind.Namespaced() && r.namespace != "":
 		return noSuchPath(r.http)
@@ -162,7 +171,8 @@ func noSuchPath(hr *http.Request) error {
 	}}
 }
 
-// setVerb finds the verb of RBAC for a method.
+// setVerb sets r.verb to the RBAC verb for the HTTP method of hr. It returns an error if the method is not supported
+// for the path.
 func (r *request) setVerb(hr *http.Request) error {
 	collection := r.name == ""
 	watch := hr.URL.Query().Get("watch")
@@ -191,18 +201,18 @@ func (r *request) notAllowed(verb string) error {
 	return apierrors.NewMethodNotSupported(schema.GroupResource{Group: r.version.Group, Resource: r.resource}, verb)
 }
 
-// Accesses returns what a client did so far, each once, in no order.
+// Accesses returns the distinct accesses that a client has attempted so far, in no particular order.
 func (s *Server) Accesses(client string) []Access {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []Access
-	for a := range s.client(client).access {
+	for a := range s.client(client).accesses {
 		out = append(out, a)
 	}
 	return out
 }
 
-// statusOf makes an error one of the API.
+// statusOf converts err to a Kubernetes API Status. An error that has no Status becomes an internal error.
 func statusOf(err error) metav1.Status {
 	var invalid *kube.InvalidError
 	var api apierrors.APIStatus
@@ -217,8 +227,8 @@ func statusOf(err error) metav1.Status {
 	return apierrors.NewInternalError(err).Status()
 }
 
-// fail answers with an error.
-func fail(w http.ResponseWriter, err error) {
+// writeError writes err as a Status response.
+func writeError(w http.ResponseWriter, err error) {
 	st := statusOf(err)
 	st.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
 	data, err := json.Marshal(st)
@@ -226,11 +236,11 @@ func fail(w http.ResponseWriter, err error) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	answer(w, int(st.Code), data)
+	writeJSON(w, int(st.Code), data)
 }
 
-// answer writes JSON.
-func answer(w http.ResponseWriter, code int, data []byte) {
+// writeJSON writes a response with the given HTTP status code and JSON body. Code 0 becomes 500.
+func writeJSON(w http.ResponseWriter, code int, data []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	if code == 0 {
 		code = http.StatusInternalServerError

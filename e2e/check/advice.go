@@ -14,15 +14,15 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// egressAdvice recommends settings and upgrades to a cluster that uses Egresses or pools.
-func (c *cluster) egressAdvice(ctx context.Context, f *facts) (out []Check) {
+// egressAdvice returns recommendations about settings and upgrades for a cluster that uses Egresses or ExternalIPPools.
+func (c *cluster) egressAdvice(ctx context.Context, f *clusterState) (out []Check) {
 	pools, err := c.CRD.ExternalIPPools().List(ctx, metav1.ListOptions{Limit: 1})
 	hasPools := err == nil && len(pools.Items) > 0
 	var definition *unstructured.Unstructured
 	if len(f.egress) > 0 {
 		definitions := schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
 			Resource: "customresourcedefinitions"}
-		// If it cannot be read, there is no advice about it.
+		// If the CRD cannot be read, the advice about it is left out.
 		definition, _ = c.Dynamic.Resource(definitions).Get(ctx, "egresses.crd.antrea.io", metav1.GetOptions{})
 	}
 	for _, text := range f.egressAdvice(hasPools, definition) {
@@ -34,12 +34,13 @@ func (c *cluster) egressAdvice(ctx context.Context, f *facts) (out []Check) {
 // withoutDestinations matches the images of the releases that ignore spec.to.
 var withoutDestinations = regexp.MustCompile(`:v?0\.[123](\D|$)`)
 
-func (f *facts) egressAdvice(hasPools bool, definition *unstructured.Unstructured) (out []string) {
+func (f *clusterState) egressAdvice(hasPools bool, definition *unstructured.Unstructured) (out []string) {
 	if hasPools && ptr.Deref(f.settings.Failback, true) {
 		out = append(out, "set failback: false, so that addresses do not move again when a node returns")
 	}
 	if hasPools && len(f.egress) > 0 && !f.settings.StrictEgress {
-		out = append(out, "set strictEgress: true, so that Pods never use their node's address in place of an Egress IP")
+		const advice = "set strictEgress: true, so that Pods never use their node's address in place of an Egress IP"
+		out = append(out, advice)
 	}
 	if definition != nil && !definesDestinations(definition) {
 		out = append(out, "the installed definition of Egress lacks spec.to, so the API server drops that field; "+

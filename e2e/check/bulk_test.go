@@ -10,7 +10,7 @@ import (
 	"towtank/e2e/peer"
 )
 
-// slowPeer takes some time for a transfer, whose checksum at the sender is "intact".
+// slowPeer is a peer whose transfers take a given time. The sender's checksum is always "intact".
 type slowPeer struct {
 	dialer
 	takes    time.Duration
@@ -26,8 +26,8 @@ func (p slowPeer) Transfer(peer.Flow, int64) (sent, received string, err error) 
 func TestBulkMustArriveIntactAndInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ask := func(takes time.Duration, received string) error {
-			bulk := &try{what: rowBulk, from: &client{peer: slowPeer{takes: takes, received: received}}}
-			bulk.ask()
+			bulk := &probe{row: rowBulk, from: &client{peer: slowPeer{takes: takes, received: received}}}
+			bulk.attempt()
 			NewWithT(t).Expect(bulk.ok).To(Equal(bulk.err == nil))
 			return bulk.err
 		}

@@ -14,16 +14,19 @@ import (
 	"towtank/e2e/cleanup"
 )
 
-// rowEgress begins the rows of Egresses; their names follow.
+// rowEgress is the prefix of an Egress's row in the table. The name of the Egress follows it.
 const rowEgress = "Egress "
 
-// maxEgresses is how many addresses of Egresses are tried: they are one after the other.
+// maxEgresses limits the number of Egress IPs that are tested, because they are tested one after the other.
 const maxEgresses = 4
 
-// tryEgresses has our Pods leave with the address of each Egress that has one, by an Egress of ours with the same. It
-// needs a host outside that says which address it sees.
-func (s *space) tryEgresses(ctx context.Context, clients []*client, f *facts, outside *try) ([]*try, error) {
-	var out []*try
+// probeEgresses tests up to maxEgresses assigned Egress IPs. For each IP, it creates a temporary Egress that gives the
+// test Pods that IP, and connects from each Pod to the target of the probe outside. That server must report the source
+// address that it sees.
+func (s *testNamespace) probeEgresses(
+	ctx context.Context, clients []*client, f *clusterState, outside *probe,
+) ([]*probe, error) {
+	var out []*probe
 	var done []netip.Addr
 	for i := range f.egress {
 		e := &f.egress[i]
@@ -32,19 +35,19 @@ func (s *space) tryEgresses(ctx context.Context, clients []*client, f *facts, ou
 			continue
 		}
 		done = append(done, ip)
-		var list []*try
+		var list []*probe
 		for _, from := range clients {
-			if from.pod {
-				list = append(list, &try{
-					what: rowEgress + e.Name, from: from, to: outside.to, node: e.Status.Holders()[0], times: 1,
-					flow: outside.flow, source: ip,
+			if from.inPodNetwork {
+				list = append(list, &probe{
+					row: rowEgress + e.Name, from: from, to: outside.to, node: e.Status.Holders()[0], times: 1,
+					flow: outside.flow, wantSource: ip,
 				})
 			}
 		}
-		if err := s.borrow(ctx, ip); err != nil {
+		if err := s.createEgress(ctx, ip); err != nil {
 			return out, fmt.Errorf("cannot test Egress %s: %w", e.Name, err)
 		}
-		run(ctx, list, s.limits.patience)
+		runProbes(ctx, list, s.timeouts.retry)
 		out = append(out, list...)
 		if err := s.CRD.Egresses().Delete(ctx, s.name, metav1.DeleteOptions{}); err != nil {
 			return out, fmt.Errorf("cannot delete the temporary Egress: %w", err)
@@ -53,15 +56,16 @@ func (s *space) tryEgresses(ctx context.Context, clients []*client, f *facts, ou
 	return out, nil
 }
 
-// egresses reports on each Egress: what its status says, and whether packets have left with its address.
-func (f *facts) egresses(tries []*try) (out []Check) {
+// egressChecks returns one Check for each Egress, based on its status and on whether probes left the cluster with its
+// IP.
+func (f *clusterState) egressChecks(probes []*probe) (out []Check) {
 	for i := range f.egress {
-		out = append(out, egressCheck(&f.egress[i], tries))
+		out = append(out, egressCheck(&f.egress[i], probes))
 	}
 	return out
 }
 
-func egressCheck(e *v1beta1.Egress, tries []*try) Check {
+func egressCheck(e *v1beta1.Egress, probes []*probe) Check {
 	c := Check{What: "Egress", To: e.Name}
 	for _, cond := range e.Status.Conditions {
 		if cond.Status == corev1.ConditionFalse {
@@ -70,14 +74,17 @@ func egressCheck(e *v1beta1.Egress, tries []*try) Check {
 	}
 	var sent, failed, outside, reported bool
 	var source netip.Addr
-	for _, t := range tries {
-		if t.source.IsValid() && slices.Contains(addresses(e.IPs()), t.source) {
-			sent, failed, source = true, failed || !t.ok, t.source
-		} else if t.what == rowOutside {
-			outside, reported = true, reported || t.seen() != ""
+	for _, t := range probes {
+		if t.wantSource.IsValid() && slices.Contains(parseAddrs(e.IPs()), t.wantSource) {
+			sent = true
+			failed = failed || !t.ok
+			source = t.wantSource
+		} else if t.row == rowOutside {
+			outside, reported = true, reported || t.observedSource() != ""
 		}
 	}
-	ip, node := strings.Join(e.IPs(), " and "), strings.Join(e.Status.Holders(), " and ")
+	ip := strings.Join(e.IPs(), " and ")
+	node := strings.Join(e.Status.Holders(), " and ")
 	status := fmt.Sprintf("%s has %s on %s according to its status", e.Name, ip, node)
 	switch {
 	case c.Why != "":
@@ -88,25 +95,29 @@ func egressCheck(e *v1beta1.Egress, tries []*try) Check {
 	case sent:
 		c.OK, c.To = true, fmt.Sprintf("%s leaves %s as %s", e.Name, node, source)
 	case !outside:
-		c.OK, c.Untested, c.To = true, true, status+"; use --outside to send packets through it"
+		c.OK = true
+		c.Untested = true
+		c.To = status + "; use --outside to send packets through it"
 	case !reported:
 		c.Why = fmt.Sprintf("Egress %s was not tested: the server of --outside does not answer /clientip with the "+
 			"client's address", e.Name)
 	default:
-		c.OK, c.Untested = true, true
+		c.OK = true
+		c.Untested = true
 		c.To = fmt.Sprintf("%s; only %d addresses in the family of --outside are tested", status, maxEgresses)
 	}
 	return c
 }
 
-// borrow has our Pods leave the cluster with an address that a node has.
-func (s *space) borrow(ctx context.Context, ip netip.Addr) error {
+// createEgress creates a temporary Egress that makes the test Pods leave the cluster with ip, which must already be
+// assigned to a node.
+func (s *testNamespace) createEgress(ctx context.Context, ip netip.Addr) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.removed {
 		return cleanup.ErrEnding
 	}
-	s.borrowed = true
+	s.createdEgress = true
 	ours := &metav1.LabelSelector{MatchLabels: map[string]string{"kubernetes.io/metadata.name": s.name}}
 	_, err := s.CRD.Egresses().Create(ctx, &v1beta1.Egress{
 		ObjectMeta: metav1.ObjectMeta{Name: s.name},
@@ -115,13 +126,14 @@ func (s *space) borrow(ctx context.Context, ip netip.Addr) error {
 	return err
 }
 
-// whyEgress says why a Pod does not leave with the address of an Egress.
-func whyEgress(t *try, heard string) string {
-	name := strings.TrimPrefix(t.what, rowEgress)
+// whyEgress explains a failed Egress probe: either the Pod left with the wrong source address, or the connection failed
+// as failure describes.
+func whyEgress(t *probe, failure string) string {
+	name := strings.TrimPrefix(t.row, rowEgress)
 	if t.result.Body != "" {
 		return fmt.Sprintf("%s leaves the cluster as %s, not with the address %s of Egress %s",
-			t.from.name, t.seen(), t.source, name)
+			t.from.name, t.observedSource(), t.wantSource, name)
 	}
 	return fmt.Sprintf("%s does not reach %s with the address %s of Egress %s: %s",
-		t.from.name, t.to, t.source, name, heard)
+		t.from.name, t.to, t.wantSource, name, failure)
 }

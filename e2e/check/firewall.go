@@ -12,8 +12,9 @@ import (
 	"towtank/datapath/host"
 )
 
-// firewallAdvice warns about the rules of nodes that would drop forwarded packets if Towtank's did not come first.
-func (c *cluster) firewallAdvice(ctx context.Context, f *facts, nodes []corev1.Node) (out []Check) {
+// firewallAdvice warns about iptables rules on nodes that would drop forwarded packets, but that Pod traffic bypasses
+// because Towtank's rules come first.
+func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []corev1.Node) (out []Check) {
 	if f.settings.HostRulesFirst {
 		return nil
 	}
@@ -22,11 +23,13 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *facts, nodes []corev1.N
 		answers[i] = make(chan string, 1)
 		go func() {
 			agent := f.agents[n.Name]
-			answers[i] <- adviceOn(n.Name, c.filterOf(agent, "iptables"), c.filterOf(agent, "ip6tables"))
+			v4 := c.readFilterTable(agent, "iptables")
+			v6 := c.readFilterTable(agent, "ip6tables")
+			answers[i] <- bypassAdvice(n.Name, v4, v6)
 		}()
 	}
 	for i, n := range nodes {
-		advice := adviceOn(n.Name, "", "")
+		advice := bypassAdvice(n.Name, "", "")
 		select {
 		case advice = <-answers[i]:
 		case <-ctx.Done():
@@ -38,10 +41,11 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *facts, nodes []corev1.N
 	return out
 }
 
-// adviceOn takes the tables filter of a node, and returns "" if no rule is bypassed. The agent has a chain in the table
-// of each family that the cluster uses.
-func adviceOn(node, v4, v6 string) string {
-	if rules := append(overridden(v4), overridden(v6)...); len(rules) > 0 {
+// bypassAdvice returns a warning if Pod traffic bypasses a firewall rule of node, and otherwise "". v4 and v6 are the
+// node's filter tables in iptables-save format. If neither has a Towtank chain, it warns that they could not be read,
+// because the agent has a chain for each IP family in use.
+func bypassAdvice(node, v4, v6 string) string {
+	if rules := append(bypassedRules(v4), bypassedRules(v6)...); len(rules) > 0 {
 		return fmt.Sprintf("on %s, Pod traffic bypasses the rule %q (1 of %d); hostRulesFirst: true applies such "+
 			"rules, even if they then drop all of it", node, rules[0], len(rules))
 	}
@@ -51,8 +55,9 @@ func adviceOn(node, v4, v6 string) string {
 	return ""
 }
 
-// filterOf returns the table filter of an agent's node, or as much of it as could be read.
-func (c *cluster) filterOf(agent *corev1.Pod, program string) string {
+// readFilterTable runs iptables-save or ip6tables-save, as program selects, in an agent's Pod. It returns as much of
+// the filter table as it could read.
+func (c *cluster) readFilterTable(agent *corev1.Pod, program string) string {
 	if agent == nil {
 		return ""
 	}
@@ -65,9 +70,10 @@ func (c *cluster) filterOf(agent *corev1.Pod, program string) string {
 	return string(text)
 }
 
-// overridden returns the rules that drop or reject in the chain FORWARD, or in a chain that it leads to. It leaves out
-// the final rule of FORWARD, rules for invalid packets, and the chains of Kubernetes and Docker themselves.
-func overridden(saved string) (out []string) {
+// bypassedRules returns the DROP and REJECT rules in the FORWARD chain of the iptables-save output saved, and in the
+// chains that FORWARD jumps to. It leaves out unconditional rules in FORWARD itself, rules for invalid packets, and the
+// chains that Towtank, Kubernetes and Docker manage.
+func bypassedRules(saved string) (out []string) {
 	chains := map[string][][]string{}
 	for line := range strings.Lines(saved) {
 		if words, err := host.SplitWords(strings.TrimSpace(line)); err == nil && len(words) > 3 && words[0] == "-A" {
@@ -83,7 +89,8 @@ func overridden(saved string) (out []string) {
 			if at < 0 {
 				continue
 			}
-			final := chain == "FORWARD" && (at == 2 || at == 6 && words[3] == "comment")
+			unconditional := at == 2 || (at == 6 && words[3] == "comment")
+			final := chain == "FORWARD" && unconditional
 			switch target := words[at+1]; {
 			case target == "DROP" || target == "REJECT":
 				if !final && !slices.Contains(words, "INVALID") {

@@ -25,10 +25,11 @@ import (
 	"towtank/e2e/remote"
 )
 
-// largeCluster is an API server with 500 healthy nodes, on which Pods run at once, and the peers of these Pods.
+// largeCluster fakes an API server with 500 healthy nodes, on which Pods start immediately. It also fakes the peers in
+// these Pods.
 type largeCluster struct {
 	pods, dials atomic.Int64
-	// latency is how long a connection takes. If silent is set, none is answered.
+	// latency is how long a connection takes. If silent is set, all connections are dropped.
 	latency time.Duration
 	silent  bool
 }
@@ -41,7 +42,7 @@ const (
 func (l *largeCluster) Serve(peer.Port) error { return nil }
 
 func (l *largeCluster) Resolve(string) ([]netip.Addr, error) {
-	return addresses([]string{serviceIP}), nil
+	return parseAddrs([]string{serviceIP}), nil
 }
 
 func (l *largeCluster) Transfer(f peer.Flow, _ int64) (sent, received string, err error) {
@@ -67,7 +68,8 @@ func (l *largeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		o.Status.Phase, o.Status.PodIPs = corev1.PodRunning, []corev1.PodIP{{IP: fmt.Sprint("10.10.0.", l.pods.Add(1))}}
 		answer = o
 	case *corev1.Service:
-		o.Spec.ClusterIPs, o.Spec.Ports[0].NodePort = []string{serviceIP}, 30000
+		o.Spec.ClusterIPs = []string{serviceIP}
+		o.Spec.Ports[0].NodePort = 30000
 		answer = o
 	}
 	switch r.Method + " " + path.Base(r.URL.Path) {
@@ -89,7 +91,8 @@ func (l *largeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func largeNodeList() (list corev1.NodeList) {
 	for i := range largeNodes {
 		n := healthy().nodes[0]
-		n.Name, n.Status.DaemonEndpoints.KubeletEndpoint.Port = fmt.Sprint("node", i), 10250
+		n.Name = fmt.Sprint("node", i)
+		n.Status.DaemonEndpoints.KubeletEndpoint.Port = 10250
 		address := fmt.Sprintf("10.0.%d.%d", i/250, i%250+1)
 		n.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: address}}
 		list.Items = append(list.Items, n)
@@ -100,7 +103,8 @@ func largeNodeList() (list corev1.NodeList) {
 func largeAgentList() (list corev1.PodList) {
 	for i := range largeNodes {
 		p := healthy().agents["n1"]
-		p.Name, p.Namespace = fmt.Sprint("agent", i), metav1.NamespaceSystem
+		p.Name = fmt.Sprint("agent", i)
+		p.Namespace = metav1.NamespaceSystem
 		p.Labels = map[string]string{"app.kubernetes.io/name": "towtank", "app.kubernetes.io/component": "agent"}
 		p.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Controller: ptr.To(true)}}
 		p.Spec = corev1.PodSpec{NodeName: fmt.Sprint("node", i), HostNetwork: true, Containers: []corev1.Container{{}}}
@@ -111,7 +115,8 @@ func largeAgentList() (list corev1.PodList) {
 
 // check runs a whole check with the default options.
 func (l *largeCluster) check(t testing.TB) *Report {
-	g, server := NewWithT(t), httptest.NewServer(l)
+	g := NewWithT(t)
+	server := httptest.NewServer(l)
 	defer server.Close()
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	text := fmt.Appendf(nil, "clusters: [{name: c, cluster: {server: %q}}]\n"+
@@ -127,7 +132,8 @@ func (l *largeCluster) check(t testing.TB) *Report {
 
 // The work of a check depends on the size of its sample, and not on that of the cluster.
 func TestWorkOn500Nodes(t *testing.T) {
-	g, l := NewWithT(t), &largeCluster{}
+	g := NewWithT(t)
+	l := &largeCluster{}
 	r := l.check(t)
 	g.Expect(r.Checks).To(HaveEach(HaveField("OK", true)))
 	g.Expect(r.Checks).To(ContainElement(HaveField("To", "ready on 500 nodes")))
@@ -138,7 +144,7 @@ func TestWorkOn500Nodes(t *testing.T) {
 	g.Expect(l.dials.Load()).To(BeNumerically("<", 10_000))
 }
 
-// BenchmarkCheckOn500Nodes has the time of a whole check, if all connections work and if all time out.
+// BenchmarkCheckOn500Nodes measures a whole check, both when all connections succeed and when all time out.
 func BenchmarkCheckOn500Nodes(b *testing.B) {
 	for name, l := range map[string]*largeCluster{
 		"healthy": {latency: 100 * time.Millisecond},

@@ -16,17 +16,17 @@ import (
 	"towtank/e2e/remote"
 )
 
-// podPrefix begins the names of clients in Pods.
+// podPrefix is the prefix of a client's name if the client is on the Pod network.
 const podPrefix = "Pod/"
 
-// client is a peer that asks: in a Pod, or in the network of a node.
+// client is the peer in one test Pod, from which probes connect. The Pod is on the Pod network or on the host network.
 type client struct {
-	name string // as in the table
-	node string
-	pod  bool
-	ips  []netip.Addr
-	mtu  int // of a Pod's link
-	peer dialer
+	name         string // as in the table
+	node         string
+	inPodNetwork bool
+	ips          []netip.Addr
+	mtu          int // of a Pod's link
+	peer         dialer
 }
 
 // dialer is the part of a peer.Client that a check uses. Its calls have no time-out: they block if a kubelet stalls.
@@ -37,7 +37,8 @@ type dialer interface {
 	Resolve(name string) ([]netip.Addr, error)
 }
 
-// unlessDone returns the result of a call, or false if the context ends first. The call then goes on, unheard.
+// unlessDone returns the result of call, or false if ctx ends first. In that case call keeps running, and its result is
+// discarded.
 func unlessDone[T any](ctx context.Context, call func() T) (result T, ok bool) {
 	done := make(chan T, 1)
 	go func() { done <- call() }()
@@ -49,23 +50,28 @@ func unlessDone[T any](ctx context.Context, call func() T) (result T, ok bool) {
 	}
 }
 
-// podOn returns the Pod of a node that dials, and serves if it has a network of its own.
-func (s *space) podOn(node, image string, host bool) *corev1.Pod {
-	name, labels := "pod-"+node, map[string]string{label: service}
+// podOn returns the manifest of a test Pod for node, on the host network if host is set. Only Pods on the Pod network
+// get the label that the test Service selects.
+func (s *testNamespace) podOn(node, image string, host bool) *corev1.Pod {
+	name := "pod-" + node
+	labels := map[string]string{labelKey: serviceName}
 	if host {
-		name, labels = "node-"+node, map[string]string{label: "node"}
+		name = "node-" + node
+		labels = map[string]string{labelKey: "node"}
 	}
-	pod := remote.PodOn(node, name, image, time.Until(s.end)+oldAfter)
-	pod.Labels, pod.Spec.HostNetwork = labels, host
+	pod := remote.PodOn(node, name, image, time.Until(s.end)+staleAfter)
+	pod.Labels = labels
+	pod.Spec.HostNetwork = host
 	return pod
 }
 
-// start starts two test Pods on each of some nodes, and reports those that did not start.
-func (s *space) start(ctx context.Context, f *facts, sample []corev1.Node, image string) (
-	clients []*client, said []Check, err error,
+// startClients starts two test Pods on each node of sample, and returns the clients that started. It also returns a
+// failed Check for each node on which a Pod did not start, or else a single passed Check.
+func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sample []corev1.Node, image string) (
+	clients []*client, checks []Check, err error,
 ) {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, s.limits.start)
+	ctx, cancel := context.WithTimeout(ctx, s.timeouts.podStart)
 	defer cancel()
 	var nodes []string
 	for i := range sample {
@@ -77,9 +83,9 @@ func (s *space) start(ctx context.Context, f *facts, sample []corev1.Node, image
 	for i := range all {
 		image := image
 		if image == "" {
-			image = f.anAgent(nodes[i/2]).Spec.Containers[0].Image
+			image = f.agentOrAny(nodes[i/2]).Spec.Containers[0].Image
 		}
-		wait.Go(func() { all[i], errs[i] = s.startOn(ctx, s.podOn(nodes[i/2], image, i%2 == 1)) })
+		wait.Go(func() { all[i], errs[i] = s.startClient(ctx, s.podOn(nodes[i/2], image, i%2 == 1)) })
 	}
 	wait.Wait()
 	for i, c := range all {
@@ -88,22 +94,23 @@ func (s *space) start(ctx context.Context, f *facts, sample []corev1.Node, image
 			continue
 		}
 		x := Check{What: "Pods", To: nodes[i/2], Why: fmt.Sprintf("on %s %v", nodes[i/2], errs[i])}
-		if !slices.ContainsFunc(said, func(c Check) bool { return c.To == x.To }) { // mostly both Pods have one reason
-			said = append(said, x)
+		// both Pods usually fail for the same reason
+		if !slices.ContainsFunc(checks, func(c Check) bool { return c.To == x.To }) {
+			checks = append(checks, x)
 		}
 	}
-	if len(said) == 0 {
+	if len(checks) == 0 {
 		how := fmt.Sprintf("%d started within %.0f s", len(all), time.Since(began).Seconds()+0.5)
 		if len(nodes) < len(f.nodes) {
 			how += fmt.Sprintf(", on %d of the %d nodes", len(nodes), len(f.nodes))
 		}
-		said = append(said, Check{What: "Pods", OK: true, To: how})
+		checks = append(checks, Check{What: "Pods", OK: true, To: how})
 	}
-	return clients, said, nil
+	return clients, checks, nil
 }
 
-// startOn returns the peer in a new Pod, or why there is none.
-func (s *space) startOn(ctx context.Context, pod *corev1.Pod) (*client, error) {
+// startClient creates pod, waits until it runs, and starts a peer in it.
+func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*client, error) {
 	pods := s.Kube.CoreV1().Pods(s.name)
 	got, err := pods.Create(ctx, pod, metav1.CreateOptions{})
 	if err != nil {
@@ -112,46 +119,47 @@ func (s *space) startOn(ctx context.Context, pod *corev1.Pod) (*client, error) {
 	for got.Status.Phase != corev1.PodRunning || len(got.Status.PodIPs) == 0 {
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("no Pod started within %s: %s", s.limits.start.Round(time.Second), s.whyNot(got))
+			limit := s.timeouts.podStart.Round(time.Second)
+			return nil, fmt.Errorf("no Pod started within %s: %s", limit, s.diagnosePod(got))
 		case <-time.After(250 * time.Millisecond):
 		}
 		if now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{}); err == nil {
 			got = now
 		}
 	}
-	c := &client{name: pod.Spec.NodeName, node: pod.Spec.NodeName, pod: !pod.Spec.HostNetwork}
+	c := &client{name: pod.Spec.NodeName, node: pod.Spec.NodeName, inPodNetwork: !pod.Spec.HostNetwork}
 	for _, ip := range got.Status.PodIPs {
-		c.ips = append(c.ips, addresses([]string{ip.IP})...)
+		c.ips = append(c.ips, parseAddrs([]string{ip.IP})...)
 	}
-	if c.pod {
+	if c.inPodNetwork {
 		c.name = podPrefix + c.node
 	}
 	err, answered := unlessDone(ctx, func() error { return s.connect(c, pod.Name) })
 	if !answered {
-		limit := s.limits.start.Round(time.Second)
+		limit := s.timeouts.podStart.Round(time.Second)
 		return nil, fmt.Errorf("a Pod runs, but no command has started in it within %s", limit)
 	}
 	return c, err
 }
 
-// connect starts the peer of a client in its Pod.
-func (s *space) connect(c *client, pod string) (err error) {
+// connect starts the peer of c in the named Pod. On the Pod network, the peer also listens on peerPort for TCP and UDP.
+func (s *testNamespace) connect(c *client, pod string) (err error) {
 	if c.peer, c.mtu, err = s.startPeer(s.name, pod); err != nil {
 		return fmt.Errorf("a Pod runs, but nothing can be started in it: %w", err)
 	}
-	if !c.pod {
+	if !c.inPodNetwork {
 		return nil
 	}
 	for _, proto := range []string{"tcp", "udp"} {
-		if err := c.peer.Serve(peer.Port{Proto: proto, Port: port, Name: c.node}); err != nil {
+		if err := c.peer.Serve(peer.Port{Proto: proto, Port: peerPort, Name: c.node}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// whyNot tells why a Pod does not start: by what its container waits for, or by its newest warning.
-func (s *space) whyNot(pod *corev1.Pod) string {
+// diagnosePod explains why a Pod has not started, from its container status or its newest warning Event.
+func (s *testNamespace) diagnosePod(pod *corev1.Pod) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 	of := metav1.ListOptions{FieldSelector: "involvedObject.name=" + pod.Name}
@@ -173,7 +181,7 @@ func whyNotStarted(pod *corev1.Pod, events []corev1.Event) string {
 			return "its container runs since " + c.State.Running.StartedAt.UTC().Format(time.TimeOnly) + " UTC"
 		}
 	}
-	if e := newest(events); e != nil { // it has no network, or not what it mounts
+	if e := newestWarning(events); e != nil { // for example, its network or a volume failed
 		return fmt.Sprintf("%s: %s", e.Reason, e.Message) + pluginHint(e.Message)
 	}
 	return "its kubelet says nothing about it"
@@ -182,7 +190,8 @@ func whyNotStarted(pod *corev1.Pod, events []corev1.Event) string {
 // pluginNotFound matches the error of the CNI library in a container runtime, with the first directory of its path.
 var pluginNotFound = regexp.MustCompile(`failed to find plugin "[^"]+" in path \[([^ \]]+)`)
 
-// pluginHint names the chart value to set if the runtime looks for plugins in another directory, as Debian's does.
+// pluginHint returns advice to set the chart value cni.binDir if message shows that the container runtime did not find
+// a CNI plugin, and otherwise "". Debian's runtime, for example, looks in a different directory.
 func pluginHint(message string) string {
 	if m := pluginNotFound.FindStringSubmatch(message); m != nil {
 		return "; set the chart value cni.binDir=" + m[1]

@@ -15,18 +15,20 @@ import (
 	"towtank/sim/kube"
 )
 
-// objects are Kubernetes objects by kind, as the reference model of policies reads them.
-type objects map[kube.Kind][]runtime.Object
+// objectsByKind holds Kubernetes objects, and lists them for the reference model of network policies (package netpol).
+type objectsByKind map[kube.Kind][]runtime.Object
 
-func (o objects) List(kind kube.Kind) []runtime.Object { return o[kind] }
+func (o objectsByKind) List(kind kube.Kind) []runtime.Object { return o[kind] }
 
-// policies reads the policies that can apply to the test Pods, so that a failure which they cause is not blamed on the
-// network. It only improves the reasons: what cannot be read is left out. The result is nil if there are no policies.
-func (s *space) policies(ctx context.Context, f *facts) *netpol.State {
+// readPolicies reads the network policies that can apply to the test Pods, so that a failure which they cause is not
+// blamed on the network. They only improve the explanations, so objects that cannot be read are left out. It returns
+// nil if there are no policies, or if they are not enforced.
+func (s *testNamespace) readPolicies(ctx context.Context, f *clusterState) *netpol.State {
 	if f.settings.NetworkPolicy != config.PolicyEnforce {
 		return nil
 	}
-	all, everything := objects{}, metav1.ListOptions{}
+	all := objectsByKind{}
+	everything := metav1.ListOptions{}
 	for i := range f.nodes {
 		all[kube.KindNode] = append(all[kube.KindNode], &f.nodes[i])
 	}
@@ -70,22 +72,23 @@ func (c *cluster) clusterPolicies(ctx context.Context) (out []runtime.Object) {
 	return out
 }
 
-// whyDenied says which policy denies a connection, "" if none does.
-func (f *facts) whyDenied(t *try) string {
+// whyDenied names the network policy that denies the connection of probe t, or returns "" if none does.
+func (f *clusterState) whyDenied(t *probe) string {
 	if f.policies == nil {
 		return ""
 	}
-	proto, endpoints := corev1.ProtocolTCP, []netip.AddrPort{netip.AddrPortFrom(t.flow.To, t.flow.Port)}
+	proto := corev1.ProtocolTCP
+	endpoints := []netip.AddrPort{netip.AddrPortFrom(t.flow.To, t.flow.Port)}
 	if t.flow.Proto == "udp" {
 		proto = corev1.ProtocolUDP
 	}
-	switch t.what {
+	switch t.row {
 	case rowTCP, rowUDP, rowNodePort:
-		endpoints = f.backends[t.service]
+		endpoints = f.backendsByService[t.service]
 	case rowDNS:
-		proto, endpoints = corev1.ProtocolUDP, f.backends[f.dnsName()]
+		proto, endpoints = corev1.ProtocolUDP, f.backendsByService[f.dnsName()]
 	case rowAPI:
-		endpoints = f.backends["default/kubernetes"]
+		endpoints = f.backendsByService["default/kubernetes"]
 	}
 	for _, endpoint := range endpoints {
 		for _, ip := range t.from.ips {

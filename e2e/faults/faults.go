@@ -1,11 +1,13 @@
-// Package faults has the effects of a real agent on its node fail as a scenario says: a bundle is refused, an
-// answer gets lost, the agent dies between two stages. It sits between the agent's loop and its node, and asks the
-// API server of the scenario (e2e/apiserver) before each effect what happens to it. So faults are counted in one
-// place, with those of the API, and outlive the agent that they kill.
+// Package faults injects a scenario's faults into a real agent's effects, which are its writes to the node. For
+// example, a bundle is refused, a reply is lost, or the agent dies between two stages. Start reading at Injector.Wrap.
+//
+// The Injector sits between the agent's loop and the node. Before each effect, it asks the scenario's API server
+// (e2e/apiserver) which fault applies. Faults are therefore counted in one place, together with API faults, and outlive
+// an agent that they kill.
 //
 //	agent.Loop ──▶ journal ──▶ Wrap ──▶ Open vSwitch, kernel, addresses
-//	                            │ POST /towtank/effects/CLASS: refuse, timeout, lost-reply, late, die, die-after, or nothing
-//	                            ▼
+//	                            │ POST /towtank/effects/CLASS returns the fault mode, if any:
+//	                            ▼ refuse, timeout, lost-reply, late, die or die-after
 //	                     e2e/apiserver
 package faults
 
@@ -32,45 +34,55 @@ var (
 	errTimeout = errors.New("no answer")
 )
 
-// unanswered is when a lost answer is given up, as in the simulator; lateEvery is how often it is asked whether
-// late ports may come now.
+// replyTimeout is how long the agent waits before a lost reply becomes a timeout, as in the simulator. It also limits
+// requests to the server. latePollInterval is how often the Injector asks the server whether held port events may be
+// delivered.
 const (
-	unanswered = 2 * time.Second
-	lateEvery  = 100 * time.Millisecond
+	replyTimeout     = 2 * time.Second
+	latePollInterval = 100 * time.Millisecond
 )
 
-// Injector asks the server, and does to effects what it says.
+// Injector asks the scenario's API server which fault applies to each effect of an agent, and applies that fault.
 type Injector struct {
-	url    string
-	client *http.Client
-	log    klog.Logger
-	q      *shell.Queue // the loop's
-	asks   *shell.Queue // keeps the order of effects
-	handle func(any)
-	// late are the ports that are held back, with what was heard of them.
-	late map[string][]datapath.PortEvent
+	url      string
+	client   *http.Client
+	log      klog.Logger
+	loop     *shell.Queue // the queue of the agent's loop
+	requests *shell.Queue // sends the requests one at a time, which keeps effects in order
+	handle   func(any)
+	// heldEventsByPort has an entry for each port that a fault of mode late delays, with the events received for the
+	// port so far.
+	heldEventsByPort map[string][]datapath.PortEvent
 }
 
-// New returns an injector that asks the server which config leads to, as the client that it names.
+// New returns an Injector that connects to the scenario's API server with config. It applies the faults of the client
+// whose token config has.
 func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return nil, fmt.Errorf("faults: %w", err)
 	}
-	client.Timeout = unanswered
-	return &Injector{url: config.Host + "/towtank/", client: client, log: log, asks: shell.NewQueue(),
-		late: map[string][]datapath.PortEvent{}}, nil
+	client.Timeout = replyTimeout
+	return &Injector{url: config.Host + "/towtank/", client: client, log: log, requests: shell.NewQueue(),
+		heldEventsByPort: map[string][]datapath.PortEvent{}}, nil
 }
 
+// Wrap returns s with fault injection added to its Switch, Host and IPAM, and an event handler to use in place of
+// handle, which holds back the events of delayed ports. q is the queue of the agent's loop. Fault injection runs until
+// ctx ends.
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
-	i.q, i.handle = q, handle
-	go i.asks.Run(ctx)
-	s.Switch, s.Host, s.IPAM = faultySwitch{s.Switch, i}, faultyHost{s.Host, i}, faultyIPAM{s.IPAM, i}
-	return s, i.hear
+	i.loop = q
+	i.handle = handle
+	go i.requests.Run(ctx)
+	s.Switch = faultySwitch{s.Switch, i}
+	s.Host = faultyHost{s.Host, i}
+	s.IPAM = faultyIPAM{s.IPAM, i}
+	return s, i.handleEvent
 }
 
-// ask asks the server; into is what it answers. Whoever cannot ask has no faults.
-func (i *Injector) ask(method, path string, into any) {
+// request sends a request to the server, and decodes the JSON response into out. Errors are only logged, so an agent
+// that cannot reach the server runs its effects without faults.
+func (i *Injector) request(method, path string, out any) {
 	req, err := http.NewRequest(method, i.url+path, nil)
 	if err != nil {
 		i.log.Error(err, "A fault was not asked for", "path", path)
@@ -86,22 +98,26 @@ func (i *Injector) ask(method, path string, into any) {
 		i.log.Error(nil, "A fault was not asked for", "path", path, "status", resp.Status)
 		return
 	}
-	if err := json.NewDecoder(resp.Body).Decode(into); err != nil {
+	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
 		i.log.Error(err, "The answer about a fault is not understood", "path", path)
 	}
 }
 
-// effect has an effect happen, as far as the faults let it. perform does it, and calls then with what hands the
-// answer to the loop; refuse makes the answer of one that was not done, or of which nothing is known.
-func (i *Injector) effect(class datapath.Class, perform func(then func(answer func()), late bool),
+// runEffect asks the server which fault applies to an effect of the given class, and then runs the effect on the loop
+// accordingly.
+//
+// perform executes the effect. When the result arrives, it must call then with a function that delivers the result, so
+// that a fault can drop the reply. late tells perform to delay port events. refuse delivers an error in place of the
+// result: unknown is true for a timeout, where the agent cannot know whether the effect happened.
+func (i *Injector) runEffect(class datapath.Class, perform func(then func(answer func()), late bool),
 	refuse func(err error, unknown bool)) {
 	lost := func() {
-		time.AfterFunc(unanswered, func() { i.q.Post(func() { refuse(errTimeout, true) }) })
+		time.AfterFunc(replyTimeout, func() { i.loop.Post(func() { refuse(errTimeout, true) }) })
 	}
-	i.asks.Post(func() {
+	i.requests.Post(func() {
 		var answer struct{ Mode string }
-		i.ask(http.MethodPost, "effects/"+string(class), &answer)
-		i.q.Post(func() {
+		i.request(http.MethodPost, "effects/"+string(class), &answer)
+		i.loop.Post(func() {
 			switch answer.Mode {
 			case "", "late":
 				perform(func(answer func()) { answer() }, answer.Mode == "late")
@@ -109,9 +125,9 @@ func (i *Injector) effect(class datapath.Class, perform func(then func(answer fu
 				lost()
 			case "lost-reply":
 				perform(func(func()) { lost() }, false)
-			case "die": // the server ends this process
+			case "die": // the server kills this process
 			case "die-after":
-				perform(func(func()) { go i.ask(http.MethodPost, "die", &struct{}{}) }, false)
+				perform(func(func()) { go i.request(http.MethodPost, "die", &struct{}{}) }, false)
 			default:
 				refuse(errFault, false)
 			}
@@ -119,41 +135,43 @@ func (i *Injector) effect(class datapath.Class, perform func(then func(answer fu
 	})
 }
 
-// hear hands an event to the loop, unless it is of a port that is held back.
-func (i *Injector) hear(ev any) {
+// handleEvent passes ev to the loop, or buffers it if it is an event of a delayed port.
+func (i *Injector) handleEvent(ev any) {
 	if p, ok := ev.(datapath.PortEvent); ok {
-		if _, held := i.late[p.Name]; held {
-			i.late[p.Name] = append(i.late[p.Name], p)
+		if _, held := i.heldEventsByPort[p.Name]; held {
+			i.heldEventsByPort[p.Name] = append(i.heldEventsByPort[p.Name], p)
 			return
 		}
 	}
 	i.handle(ev)
 }
 
-// hold holds ports back until the server says that they may come.
-func (i *Injector) hold(ops []datapath.Op) {
-	first := len(i.late) == 0
+// holdPorts starts to buffer the events of the ports that ops add or update, until the server reports that the fault
+// has ended.
+func (i *Injector) holdPorts(ops []datapath.Op) {
+	first := len(i.heldEventsByPort) == 0
 	for _, op := range ops {
-		if k := op.Key(); k.Kind == datapath.KindPort && !op.Delete() && i.late[k.Name] == nil {
-			i.late[k.Name] = []datapath.PortEvent{}
+		if k := op.Key(); k.Kind == datapath.KindPort && !op.Delete() && i.heldEventsByPort[k.Name] == nil {
+			i.heldEventsByPort[k.Name] = []datapath.PortEvent{}
 		}
 	}
-	if first && len(i.late) > 0 {
-		i.await()
+	if first && len(i.heldEventsByPort) > 0 {
+		i.pollForRelease()
 	}
 }
 
-func (i *Injector) await() {
-	time.AfterFunc(lateEvery, func() {
+// pollForRelease polls the server until the fault of mode late has ended, and then delivers the buffered port events.
+func (i *Injector) pollForRelease() {
+	time.AfterFunc(latePollInterval, func() {
 		answer := struct{ Late bool }{Late: true}
-		i.ask(http.MethodGet, "late", &answer)
-		i.q.Post(func() {
+		i.request(http.MethodGet, "late", &answer)
+		i.loop.Post(func() {
 			if answer.Late {
-				i.await()
+				i.pollForRelease()
 				return
 			}
-			held := i.late
-			i.late = map[string][]datapath.PortEvent{}
+			held := i.heldEventsByPort
+			i.heldEventsByPort = map[string][]datapath.PortEvent{}
 			for _, events := range held {
 				for _, e := range events {
 					i.handle(e)
@@ -163,24 +181,24 @@ func (i *Injector) await() {
 	})
 }
 
-func outcome(unknown bool) datapath.Outcome {
+func failedOutcome(unknown bool) datapath.Outcome {
 	if unknown {
 		return datapath.Unknown
 	}
 	return datapath.Refused
 }
 
-// plain is an effect whose answer is an error or nothing.
-func (i *Injector) plain(class datapath.Class, call func(done func(error)), done func(error)) {
-	i.effect(class, func(then func(func()), _ bool) {
+// runErrorEffect is runEffect for a call whose only result is an error.
+func (i *Injector) runErrorEffect(class datapath.Class, call func(done func(error)), done func(error)) {
+	i.runEffect(class, func(then func(func()), _ bool) {
 		call(func(err error) { then(func() { done(err) }) })
 	}, func(err error, _ bool) { done(err) })
 }
 
-// conntrack is a dump of conntrack.
-func (i *Injector) conntrack(dump func(done func([]datapath.ConntrackEntry, error)),
+// dumpConntrack is runEffect for a conntrack dump.
+func (i *Injector) dumpConntrack(dump func(done func([]datapath.ConntrackEntry, error)),
 	done func([]datapath.ConntrackEntry, error)) {
-	i.effect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {
+	i.runEffect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {
 		dump(func(e []datapath.ConntrackEntry, err error) { then(func() { done(e, err) }) })
 	}, func(err error, _ bool) { done(nil, err) })
 }
@@ -191,24 +209,24 @@ type faultySwitch struct {
 }
 
 func (s faultySwitch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	s.i.effect(datapath.ClassOf(ops[0].Kind()), func(then func(func()), late bool) {
+	s.i.runEffect(datapath.ClassOf(ops[0].Kind()), func(then func(func()), late bool) {
 		if late {
-			s.i.hold(ops)
+			s.i.holdPorts(ops)
 		}
 		s.Switch.Apply(stage, ops, func(r []datapath.OpResult) { then(func() { done(r) }) })
-	}, func(err error, unknown bool) { done(datapath.AllResults(len(ops), outcome(unknown), err)) })
+	}, func(err error, unknown bool) { done(datapath.AllResults(len(ops), failedOutcome(unknown), err)) })
 }
 
 func (s faultySwitch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	s.i.plain(datapath.ClassFlush, func(done func(error)) { s.Switch.FlushConntrack(tuples, done) }, done)
+	s.i.runErrorEffect(datapath.ClassFlush, func(done func(error)) { s.Switch.FlushConntrack(tuples, done) }, done)
 }
 
 func (s faultySwitch) DumpConntrack(zones []uint16, done func([]datapath.ConntrackEntry, error)) {
-	s.i.conntrack(func(done func([]datapath.ConntrackEntry, error)) { s.Switch.DumpConntrack(zones, done) }, done)
+	s.i.dumpConntrack(func(done func([]datapath.ConntrackEntry, error)) { s.Switch.DumpConntrack(zones, done) }, done)
 }
 
 func (s faultySwitch) ResolveTunnel(peers []netip.Addr, done func(error)) {
-	s.i.plain(datapath.ClassResolve, func(done func(error)) { s.Switch.ResolveTunnel(peers, done) }, done)
+	s.i.runErrorEffect(datapath.ClassResolve, func(done func(error)) { s.Switch.ResolveTunnel(peers, done) }, done)
 }
 
 type faultyHost struct {
@@ -216,13 +234,13 @@ type faultyHost struct {
 	i *Injector
 }
 
-// Apply writes objects of a stage. As in the simulator each class of a stage is an effect of its own, and what comes
-// after one without an answer is not tried.
+// Apply applies the ops of a stage. As in the simulator, each class of ops is a separate effect. If the outcome of an
+// effect is unknown, the remaining ops are skipped.
 func (h faultyHost) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	h.rest(stage, ops, nil, done)
+	h.applyRemaining(stage, ops, nil, done)
 }
 
-func (h faultyHost) rest(stage datapath.Stage, ops []datapath.Op, results []datapath.OpResult,
+func (h faultyHost) applyRemaining(stage datapath.Stage, ops []datapath.Op, results []datapath.OpResult,
 	done func([]datapath.OpResult)) {
 	part, rest := datapath.Part(ops)
 	if len(part) == 0 {
@@ -237,23 +255,23 @@ func (h faultyHost) rest(stage datapath.Stage, ops []datapath.Op, results []data
 				return
 			}
 		}
-		h.rest(stage, rest, results, done)
+		h.applyRemaining(stage, rest, results, done)
 	}
-	h.i.effect(datapath.ClassOf(part[0].Kind()), func(then func(func()), _ bool) {
+	h.i.runEffect(datapath.ClassOf(part[0].Kind()), func(then func(func()), _ bool) {
 		h.Host.Apply(stage, part, func(r []datapath.OpResult) { then(func() { next(r) }) })
-	}, func(err error, unknown bool) { next(datapath.AllResults(len(part), outcome(unknown), err)) })
+	}, func(err error, unknown bool) { next(datapath.AllResults(len(part), failedOutcome(unknown), err)) })
 }
 
 func (h faultyHost) Announce(a []datapath.Announcement, done func(error)) {
-	h.i.plain(datapath.ClassAnnounce, func(done func(error)) { h.Host.Announce(a, done) }, done)
+	h.i.runErrorEffect(datapath.ClassAnnounce, func(done func(error)) { h.Host.Announce(a, done) }, done)
 }
 
 func (h faultyHost) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	h.i.plain(datapath.ClassFlush, func(done func(error)) { h.Host.FlushConntrack(tuples, done) }, done)
+	h.i.runErrorEffect(datapath.ClassFlush, func(done func(error)) { h.Host.FlushConntrack(tuples, done) }, done)
 }
 
 func (h faultyHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
-	h.i.conntrack(h.Host.DumpConntrack, done)
+	h.i.dumpConntrack(h.Host.DumpConntrack, done)
 }
 
 type faultyIPAM struct {
@@ -262,11 +280,11 @@ type faultyIPAM struct {
 }
 
 func (m faultyIPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
-	m.i.effect(shell.ClassIPAM, func(then func(func()), _ bool) {
+	m.i.runEffect(shell.ClassIPAM, func(then func(func()), _ bool) {
 		m.IPAM.Add(a, func(ips []netip.Prefix, err error) { then(func() { done(ips, err) }) })
 	}, func(err error, _ bool) { done(nil, err) })
 }
 
 func (m faultyIPAM) Del(a boundary.Attachment, done func(error)) {
-	m.i.plain(shell.ClassIPAM, func(done func(error)) { m.IPAM.Del(a, done) }, done)
+	m.i.runErrorEffect(shell.ClassIPAM, func(done func(error)) { m.IPAM.Del(a, done) }, done)
 }

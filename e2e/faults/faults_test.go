@@ -24,65 +24,65 @@ import (
 	"towtank/sim/effects"
 )
 
-// node notes what is done to it, and answers at once.
-type node struct {
+// fakeNode records the calls that it receives, and replies immediately.
+type fakeNode struct {
 	datapath.Switch
 	datapath.Host
 	boundary.IPAM
-	mu   sync.Mutex
-	did  []string
-	post func(func())
+	mu    sync.Mutex
+	calls []string
+	post  func(func())
 }
 
-func (n *node) note(what string) {
+func (n *fakeNode) record(what string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.did = append(n.did, what)
+	n.calls = append(n.calls, what)
 }
 
-func (n *node) done() []string {
+func (n *fakeNode) recorded() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return slices.Clone(n.did)
+	return slices.Clone(n.calls)
 }
 
-// Apply is that of both seams.
-func (n *node) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	n.note(string(datapath.ClassOf(ops[0].Kind())))
+// Apply implements both Switch.Apply and Host.Apply.
+func (n *fakeNode) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
+	n.record(string(datapath.ClassOf(ops[0].Kind())))
 	n.post(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
 }
 
-func (n *node) FlushConntrack(_ []datapath.Tuple, done func(error)) {
-	n.note("flush")
+func (n *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) {
+	n.record("flush")
 	n.post(func() { done(nil) })
 }
 
-func (n *node) Add(boundary.Attachment, func([]netip.Prefix, error)) { n.note("ipam") }
+func (n *fakeNode) Add(boundary.Attachment, func([]netip.Prefix, error)) { n.record("ipam") }
 
-// switchOf and hostOf are the node as one seam each.
-type switchOf struct{ *node }
+// fakeSwitch and fakeHost adapt a fakeNode to datapath.Switch and datapath.Host.
+type fakeSwitch struct{ *fakeNode }
 
-func (s switchOf) Dump(func([]datapath.Object, error))                            {}
-func (s switchOf) DumpConntrack([]uint16, func([]datapath.ConntrackEntry, error)) {}
-func (s switchOf) Features() datapath.Features                                    { return datapath.Features{} }
-func (s switchOf) ResolveTunnel([]netip.Addr, func(error))                        {}
+func (s fakeSwitch) Dump(func([]datapath.Object, error))                            {}
+func (s fakeSwitch) DumpConntrack([]uint16, func([]datapath.ConntrackEntry, error)) {}
+func (s fakeSwitch) Features() datapath.Features                                    { return datapath.Features{} }
+func (s fakeSwitch) ResolveTunnel([]netip.Addr, func(error))                        {}
 
-type hostOf struct{ *node }
+type fakeHost struct{ *fakeNode }
 
-func (h hostOf) Dump(func([]datapath.Object, error))                  {}
-func (h hostOf) DumpConntrack(func([]datapath.ConntrackEntry, error)) {}
-func (h hostOf) Announce([]datapath.Announcement, func(error))        {}
-func (h hostOf) Check(datapath.Object, func(error))                   {}
+func (h fakeHost) Dump(func([]datapath.Object, error))                  {}
+func (h fakeHost) DumpConntrack(func([]datapath.ConntrackEntry, error)) {}
+func (h fakeHost) Announce([]datapath.Announcement, func(error))        {}
+func (h fakeHost) Check(datapath.Object, func(error))                   {}
 
-// rig is a node behind an injector, and the server that it asks.
+// rig is a fakeNode behind an Injector, together with the API server that holds the faults.
 type rig struct {
-	api    *apiserver.Server
-	q      *shell.Queue
-	node   *node
-	seams  agent.Seams
-	hear   func(any)
-	heard  []any // the queue's
-	killed chan string
+	api      *apiserver.Server
+	q        *shell.Queue
+	node     *fakeNode
+	seams    agent.Seams
+	handle   func(any)
+	received []any // accessed only on q
+	killed   chan string
 }
 
 func newRig(t *testing.T) *rig {
@@ -96,14 +96,14 @@ func newRig(t *testing.T) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.node = &node{post: r.q.Post}
-	r.seams, r.hear = i.Wrap(ctx, r.q, agent.Seams{Switch: switchOf{r.node}, Host: hostOf{r.node}, IPAM: r.node},
-		func(ev any) { r.heard = append(r.heard, ev) })
+	r.node = &fakeNode{post: r.q.Post}
+	r.seams, r.handle = i.Wrap(ctx, r.q, agent.Seams{Switch: fakeSwitch{r.node}, Host: fakeHost{r.node}, IPAM: r.node},
+		func(ev any) { r.received = append(r.received, ev) })
 	go r.q.Run(ctx)
 	return r
 }
 
-// op makes an object.
+// op returns an operation that adds o.
 func op(o datapath.Object) datapath.Op { return datapath.Op{New: o} }
 
 var (
@@ -117,7 +117,8 @@ var (
 	}()
 )
 
-// apply has ops applied by a seam, and returns what came back; "" if nothing has within the time.
+// apply applies ops through the Switch or the Host, and returns their outcomes. It returns "" if there is no result
+// within limit.
 func (r *rig) apply(onSwitch bool, limit time.Duration, ops ...datapath.Op) string {
 	answered := make(chan []datapath.OpResult, 1)
 	r.q.Post(func() {
@@ -139,13 +140,13 @@ func (r *rig) apply(onSwitch bool, limit time.Duration, ops ...datapath.Op) stri
 	}
 }
 
-// Every mode does to an effect what it does in the simulator, and faults are counted as there.
+// Each fault mode behaves as in the simulator, and faults are counted in the same way.
 func TestModes(t *testing.T) {
 	r := newRig(t)
 	for _, c := range []struct {
 		fault  effects.Fault
-		first  string // what the first effect is answered
-		did    bool   // whether it was done
+		first  string // the outcome of the first effect
+		did    bool   // whether the effect reached the node
 		killed bool
 	}{
 		{effects.Fault{Effect: effects.Ports, Skip: 1}, "done", true, false},
@@ -159,7 +160,7 @@ func TestModes(t *testing.T) {
 	} {
 		r.api.ClearFaults("n1")
 		r.api.AddFault("n1", c.fault)
-		before := len(r.node.done())
+		before := len(r.node.recorded())
 		limit := 5 * time.Second
 		if c.killed {
 			limit = 500 * time.Millisecond
@@ -167,7 +168,7 @@ func TestModes(t *testing.T) {
 		if got := r.apply(true, limit, port); got != c.first {
 			t.Errorf("%s: answered %q, want %q", &c.fault, got, c.first)
 		}
-		if did := len(r.node.done()) > before; did != c.did {
+		if did := len(r.node.recorded()) > before; did != c.did {
 			t.Errorf("%s: done %v, want %v", &c.fault, did, c.did)
 		}
 		select {
@@ -183,8 +184,8 @@ func TestModes(t *testing.T) {
 	}
 }
 
-// Of a stage of the host each class is an effect of its own. A refused one leaves the others be; after one without
-// an answer the rest is not tried.
+// Each class of ops in a host stage is a separate effect. A refused effect does not stop the others, but after a
+// timeout the rest is skipped.
 func TestHostStage(t *testing.T) {
 	r := newRig(t)
 	link := op(host.Link{Name: "l1"})
@@ -196,35 +197,36 @@ func TestHostStage(t *testing.T) {
 	if got := r.apply(false, 5*time.Second, link, sysctl); got != "unknown skipped" {
 		t.Errorf("timeout: %q", got)
 	}
-	if got := r.node.done(); !slices.Equal(got, []string{"sysctl"}) {
+	if got := r.node.recorded(); !slices.Equal(got, []string{"sysctl"}) {
 		t.Errorf("done: %v", got)
 	}
 }
 
-// A late port has no number until the fault is cleared.
+// The agent does not learn the number of a delayed port until the fault is cleared.
 func TestLate(t *testing.T) {
 	r := newRig(t)
 	r.api.AddFault("n1", effects.Fault{Effect: effects.Ports, Mode: effects.Late})
 	if got := r.apply(true, 5*time.Second, port); got != "done" {
 		t.Fatalf("answered %q", got)
 	}
-	heard := func() (n int) {
-		r.q.Do(t.Context(), func() { n = len(r.heard) })
+	received := func() (n int) {
+		r.q.Do(t.Context(), func() { n = len(r.received) })
 		return n
 	}
 	r.q.Post(func() {
-		r.hear(datapath.PortEvent{Name: "p1", OFPort: 5})
-		r.hear(datapath.PortEvent{Name: "p2", OFPort: 6})
+		r.handle(datapath.PortEvent{Name: "p1", OFPort: 5})
+		r.handle(datapath.PortEvent{Name: "p2", OFPort: 6})
 	})
-	time.Sleep(300 * time.Millisecond) // three times as long as it waits between its questions: nothing may come
-	if n := heard(); n != 1 {
+	time.Sleep(300 * time.Millisecond) // three poll intervals, in which the held event must not arrive
+	if n := received(); n != 1 {
 		t.Errorf("%d events were heard, want that of the other port", n)
 	}
 	r.api.ClearFaults("n1")
-	gomega.NewWithT(t).Eventually(heard, "5s", "10ms").Should(gomega.Equal(2), "the port, after the fault was cleared")
+	g := gomega.NewWithT(t)
+	g.Eventually(received, "5s", "10ms").Should(gomega.Equal(2), "the port, after the fault was cleared")
 }
 
-// Effects stay in the order in which the loop had them, and whoever cannot ask goes on without faults.
+// Effects keep the order in which the loop issued them. An agent that cannot reach the server continues without faults.
 func TestOrder(t *testing.T) {
 	r := newRig(t)
 	r.api.SetReachable("n1", false)
@@ -241,7 +243,7 @@ func TestOrder(t *testing.T) {
 		r.seams.Switch.FlushConntrack(nil, func(error) { close(last) })
 	})
 	<-last
-	for i, what := range r.node.done()[1:] {
+	for i, what := range r.node.recorded()[1:] {
 		if want := []string{"flush", "ports"}[i%2]; what != want {
 			t.Fatalf("effect %d is %s, want %s", i, what, want)
 		}

@@ -16,12 +16,12 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// twoNodes is a cluster as "make cluster" makes it.
+// twoNodes returns a Site like the cluster that "make cluster" creates.
 func twoNodes(t *testing.T) *Site {
 	t.Helper()
 	s := &Site{
-		agents: agentSettings{ProxyAll: true}, services: netip.MustParsePrefix("10.96.0.0/16"),
-		here: netip.MustParseAddr("192.168.77.254"),
+		agents: agentSettings{ProxyAll: true}, serviceCIDR: netip.MustParsePrefix("10.96.0.0/16"),
+		outsideIP: netip.MustParseAddr("192.168.77.254"),
 	}
 	if err := s.setFree("192.168.77.20-192.168.77.199"); err != nil {
 		t.Fatal(err)
@@ -29,14 +29,14 @@ func twoNodes(t *testing.T) *Site {
 	for i := 1; i <= 2; i++ {
 		s.nodes = append(s.nodes, &node{
 			name: fmt.Sprintf("node%d", i), ip: netip.AddrFrom4([4]byte{192, 168, 77, byte(i)}),
-			pods: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 10, byte(i), 0}), 24),
+			podCIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 10, byte(i), 0}), 24),
 		})
 	}
 	return s
 }
 
-// Files are skipped with a reason, or say nothing of addresses that the cluster does not have. Of each suite enough are
-// run to tell something.
+// Every shipped scenario is either skipped with a reason, or translated so that no address of the scenarios' node
+// network remains. At least ten files of each suite must run.
 func TestShippedScenarios(t *testing.T) {
 	s := twoNodes(t)
 	for _, dir := range []string{"pods", "services", "egress"} {
@@ -53,7 +53,7 @@ func TestShippedScenarios(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			why, err := s.unable(f)
+			why, err := s.whySkipFile(f)
 			if err == nil && why == "" && len(f.Backends()) == 0 {
 				f, why, err = s.translate(f)
 			}
@@ -64,7 +64,7 @@ func TestShippedScenarios(t *testing.T) {
 			t.Logf("%s runs", path)
 			run++
 			for i, line := range strings.Split(string(f.Format()), "\n") {
-				if written.MatchString(line) && strings.Contains(line, "172.18.") &&
+				if scenarioAddrPattern.MatchString(line) && strings.Contains(line, "172.18.") &&
 					!strings.HasPrefix(strings.TrimSpace(line), "#") {
 					t.Errorf("%s:%d: %s", path, i+1, line)
 				}
@@ -74,7 +74,8 @@ func TestShippedScenarios(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if t.Logf("%s: %d files run", dir, run); run < 10 {
+		t.Logf("%s: %d files run", dir, run)
+		if run < 10 {
 			t.Errorf("scenarios/%s: %d files run, want 10 or more", dir, run)
 		}
 	}
@@ -126,11 +127,12 @@ spec: {ipRanges: [{cidr: 172.18.0.48/28}, {start: 172.18.0.66, end: 172.18.0.67}
 	if g, why, err = twoNodes(t).translate(f); err != nil || why != "" {
 		t.Fatal(why, err)
 	}
-	if want := "[{cidr: 192.168.77.32/28}, {start: 192.168.77.50, end: 192.168.77.51}]"; !strings.Contains(string(g.Format()), want) {
+	want := "[{cidr: 192.168.77.32/28}, {start: 192.168.77.50, end: 192.168.77.51}]"
+	if !strings.Contains(string(g.Format()), want) {
 		t.Errorf("want %q in:\n%s", want, g.Format())
 	}
 	few := twoNodes(t)
-	few.free = 9
+	few.numFreeIPs = 9
 	if _, why, _ := few.translate(f); !strings.Contains(why, "free addresses in a row") {
 		t.Errorf("with 9 free addresses: %q", why)
 	}
@@ -140,15 +142,16 @@ func TestDifference(t *testing.T) {
 	from := map[string]any{"a": map[string]any{"x": int64(1), "y": "gone"}, "b": []any{int64(1)}, "c": "same"}
 	to := map[string]any{"a": map[string]any{"x": int64(2)}, "b": []any{int64(1), int64(2)}, "c": "same"}
 	want := map[string]any{"a": map[string]any{"x": int64(2), "y": nil}, "b": []any{int64(1), int64(2)}}
-	if d := cmp.Diff(want, difference(from, to)); d != "" {
+	if d := cmp.Diff(want, mergePatch(from, to)); d != "" {
 		t.Error(d)
 	}
-	if d := difference(to, to); len(d) > 0 {
+	if d := mergePatch(to, to); len(d) > 0 {
 		t.Errorf("no difference: got %v", d)
 	}
 }
 
-// With only its digits translated, 172.18.0.5$K would be 192.168.77.201: not a free address, and perhaps a machine's.
+// If only its digits were translated, 172.18.0.5$K would become 192.168.77.201, which is not free and may belong to a
+// machine.
 func TestAddressWithAVariableIsNotTranslated(t *testing.T) {
 	for _, address := range []string{"172.18.0.5$K", "172.18.0.$K", "172.18.$K.5", "10.96.0.1$K"} {
 		text := "nodes n1\npod default/a node=n1\nfor K in 1..2 {\n  probe default/a -> " + address + " expect ok\n}\n"
@@ -199,7 +202,7 @@ func TestFilesThatNeedTheClustersOwnObjectsAreSkipped(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := twoNodes(t)
-		why, err := s.unable(f)
+		why, err := s.whySkipFile(f)
 		if err == nil && why == "" {
 			_, why, err = s.translate(f)
 		}

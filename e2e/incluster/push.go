@@ -33,21 +33,21 @@ import (
 	"towtank/sim/kube"
 )
 
-// pushedKinds are the kinds that are written to the cluster, in the order in which they are made; they are deleted in
-// the opposite one. Workloads are not: the simulated Kubernetes makes Pods of them, and those are written.
+// pushedKinds are the kinds that are copied from the model to the real cluster, in order of creation. They are deleted
+// in reverse order. Workloads are not copied: the model creates their Pods, and the Pods are copied.
 var pushedKinds = []kube.Kind{
 	kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool, kube.KindEgress, kube.KindService, kube.KindEndpoints,
 	kube.KindEndpointSlice, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindPod,
 }
 
-// object is one that was written to the cluster.
+// object is an object of the model, translated to the form in which it is written to the real cluster.
 type object struct {
 	kind            kube.Kind
-	namespace, name string // in the cluster
+	namespace, name string // in the real cluster
 	uid             types.UID
-	tree            map[string]any // without its status
-	status          map[string]any // if the scenario writes that
-	ending          bool           // a Pod that is to end, but not soon
+	content         map[string]any // the object without its status
+	status          map[string]any // set only if the scenario writes the status
+	terminating     bool           // a Pod that should stay in the state Terminating
 }
 
 func (o *object) String() string {
@@ -76,24 +76,26 @@ func (t *tank) client(o *object) dynamic.ResourceInterface {
 	return r.Namespace(o.namespace)
 }
 
-// pushWithin bounds the writes of one change. What was deleted may have to go first before it comes anew.
-const pushWithin = 60 * time.Second
+// pushTimeout limits the API requests of one push. A push may have to wait until a deleted object is gone before it can
+// create it again.
+const pushTimeout = 60 * time.Second
 
-// push writes to the cluster what changed in the simulated Kubernetes. The caller has the lock.
+// push creates, patches and deletes objects in the real cluster so that it matches the model. The caller must hold
+// t.mu.
 func (t *tank) push() {
 	if t.model.Version() == t.version {
 		return
 	}
 	t.version = t.model.Version()
-	ctx, cancel := context.WithTimeout(context.Background(), pushWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), pushTimeout)
 	defer cancel()
 	wanted := map[string]*object{}
 	var order []string
 	for _, kind := range pushedKinds {
 		for _, x := range t.model.List(kind) {
-			o, err := t.wish(kind, x)
+			o, err := t.desiredObject(kind, x)
 			if err != nil {
-				t.noteProblem(err)
+				t.recordProblemLocked(err)
 			}
 			if o != nil {
 				key := o.String()
@@ -106,7 +108,7 @@ func (t *tank) push() {
 		for _, key := range slices.Sorted(maps.Keys(t.pushed)) {
 			if old := t.pushed[key]; old.kind == kind && (wanted[key] == nil || wanted[key].uid != old.uid) {
 				delete(t.pushed, key)
-				t.noteProblem(t.deleteObject(ctx, old, nil))
+				t.recordProblemLocked(t.deleteObject(ctx, old, nil))
 			}
 		}
 	}
@@ -117,7 +119,7 @@ func (t *tank) push() {
 			err = fmt.Errorf("the API server refused %s: %w", key, err)
 			t.refused = append(t.refused, err.Error())
 			if !slices.Contains(before, err.Error()) {
-				t.noteProblem(err)
+				t.recordProblemLocked(err)
 			}
 			continue
 		}
@@ -126,103 +128,109 @@ func (t *tank) push() {
 }
 
 func (t *tank) deleteObject(ctx context.Context, o *object, grace *int64) error {
-	if o.ending && grace == nil {
+	if o.terminating && grace == nil {
 		grace = ptr.To[int64](0)
-		t.letEnd(o)
+		t.releaseLock(o)
 	}
 	err := t.client(o).Delete(ctx, o.name, metav1.DeleteOptions{GracePeriodSeconds: grace})
-	if gone(err) {
+	if isNotFound(err) {
 		return nil
 	}
 	return err
 }
 
-func gone(err error) bool { return apierrors.IsNotFound(err) }
+func isNotFound(err error) bool { return apierrors.IsNotFound(err) }
 
-// endsLater is for how many seconds a Pod goes on that is to end: until the scenario deletes it.
-const endsLater = 3600
+// terminatingGraceSeconds is the grace period of a Pod that a scenario marks as terminating. It is long enough for the
+// Pod to stay until the scenario deletes it.
+const terminatingGraceSeconds = 3600
 
-// A kubelet that has begun to wait for so long goes on waiting when the Pod is deleted by force. So the container ends
-// by itself: a second after it is told to, or after a lock is given up. The process that has the lock ends with its
-// input, also if this program is killed.
+// These scripts control when a terminating Pod exits. A kubelet that has begun a long grace period keeps waiting even
+// after a forced deletion, so the container has to exit by itself. After SIGTERM, exitWhenUnlockedScript waits until it
+// can take a file lock, and exits a second later. holdLockScript holds that lock until its input closes, which also
+// happens if this program is killed.
 const (
-	untilUnlocked = `trap 'flock / sleep 1; exit' TERM; "$@" & wait`
-	locking       = `flock --shared / sh -c 'echo locked; cat'`
+	exitWhenUnlockedScript = `trap 'flock / sleep 1; exit' TERM; "$@" & wait`
+	holdLockScript         = `flock --shared / sh -c 'echo locked; cat'`
 )
 
-// keepRunning has a Pod go on after it is told to end, until letEnd. One that does not run has nothing to keep.
+// keepRunning takes the lock that keeps a Pod's container running after SIGTERM, until releaseLock is called. It has no
+// effect on a Pod that is not running.
 func (t *tank) keepRunning(o *object) {
 	if o.kind != kube.KindPod {
 		return
 	}
-	in, out, err := t.reach.Exec(o.namespace, o.name, "sh", "-c", locking)
+	in, out, err := t.reach.Exec(o.namespace, o.name, "sh", "-c", holdLockScript)
 	if err == nil {
-		_, _ = out.ReadString('\n') // it has the lock, or has ended
-		t.added[o.String()] = in
+		_, _ = out.ReadString('\n') // wait until it has the lock, or has exited
+		t.helpers[o.String()] = in
 	}
 }
 
-func (t *tank) letEnd(o *object) {
-	if lock := t.added[o.String()]; lock != nil {
-		delete(t.added, o.String())
-		t.noteProblem(lock.Close())
+func (t *tank) releaseLock(o *object) {
+	if lock := t.helpers[o.String()]; lock != nil {
+		delete(t.helpers, o.String())
+		t.recordProblemLocked(lock.Close())
 	}
 }
 
-// write creates an object, or changes what is different from what was written before: the rest may be others'.
+// write creates o in the real cluster if old is nil. Otherwise it patches only the fields that differ from old, the
+// version written before, because controllers may own other fields. If o has become terminating, write deletes it with
+// a long grace period.
 func (t *tank) write(ctx context.Context, old, o *object) error {
 	client := t.client(o)
 	if old == nil {
-		tree := runtime.DeepCopyJSON(o.tree)
-		tree["apiVersion"], tree["kind"] = t.resourceOf(o.kind).GroupVersion().String(), string(o.kind)
+		tree := runtime.DeepCopyJSON(o.content)
+		tree["apiVersion"] = t.resourceOf(o.kind).GroupVersion().String()
+		tree["kind"] = string(o.kind)
 		began := time.Now()
 		for {
 			_, err := client.Create(ctx, &unstructured.Unstructured{Object: tree}, metav1.CreateOptions{})
 			if err == nil {
 				break
 			}
-			if !apierrors.IsAlreadyExists(err) && !(isAllocated(err) && time.Since(began) < freeWithin) ||
-				ctx.Err() != nil {
+			retry := apierrors.IsAlreadyExists(err) || (isAllocated(err) && time.Since(began) < allocationRetryTimeout)
+			if !retry || ctx.Err() != nil {
 				return err
 			}
-			time.Sleep(200 * time.Millisecond) // one of its name, or with its address, is still going
+			time.Sleep(200 * time.Millisecond) // an old object with this name or address is still being deleted
 		}
 		if o.kind == kube.KindNamespace {
-			if err := t.account(ctx, o.name); err != nil {
+			if err := t.createServiceAccount(ctx, o.name); err != nil {
 				return err
 			}
 		}
-		old = &object{tree: o.tree}
+		old = &object{content: o.content}
 	}
-	if change := difference(old.tree, o.tree); len(change) > 0 {
+	if change := mergePatch(old.content, o.content); len(change) > 0 {
 		if err := patch(ctx, client, o.name, change); err != nil {
 			return err
 		}
 	}
-	if change := difference(old.status, o.status); len(change) > 0 {
+	if change := mergePatch(old.status, o.status); len(change) > 0 {
 		if err := patch(ctx, client, o.name, map[string]any{"status": change}, "status"); err != nil {
 			return err
 		}
 	}
-	if o.ending && !old.ending {
+	if o.terminating && !old.terminating {
 		t.keepRunning(o)
-		return t.deleteObject(ctx, o, ptr.To[int64](endsLater))
+		return t.deleteObject(ctx, o, ptr.To[int64](terminatingGraceSeconds))
 	}
 	return nil
 }
 
-// freeWithin is how long the Service of a run that has just ended may keep its addresses and ports. Scenarios name
-// them, so they are not left to the cluster.
-const freeWithin = 10 * time.Second
+// allocationRetryTimeout is how long the creation of a Service is retried while its ClusterIP or node port is still
+// allocated to a Service of the previous run. Scenarios specify these values, so the cluster cannot choose others.
+const allocationRetryTimeout = 10 * time.Second
 
-// isAllocated reports whether another Service has the ClusterIP or the node port. The API server says it in words
-// alone.
+// isAllocated reports whether err means that another Service has the ClusterIP or the node port. The API server reveals
+// this only in the message text.
 func isAllocated(err error) bool {
 	return apierrors.IsInvalid(err) && strings.Contains(err.Error(), "already allocated")
 }
 
-// account makes the ServiceAccount of the Pods in a Namespace.
-func (t *tank) account(ctx context.Context, namespace string) error {
+// createServiceAccount creates the ServiceAccount that the peers' Pods use in a Namespace.
+func (t *tank) createServiceAccount(ctx context.Context, namespace string) error {
 	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: remote.Account}}
 	_, err := t.Kube.CoreV1().ServiceAccounts(namespace).Create(ctx, account, metav1.CreateOptions{})
 	return err
@@ -237,8 +245,8 @@ func patch(ctx context.Context, c dynamic.ResourceInterface, name string, change
 	return err
 }
 
-// difference returns the merge patch (RFC 7396) that leads from one object to another.
-func difference(from, to map[string]any) map[string]any {
+// mergePatch returns the JSON merge patch (RFC 7396) that turns the object from into the object to.
+func mergePatch(from, to map[string]any) map[string]any {
 	out := map[string]any{}
 	for k := range from {
 		if _, stays := to[k]; !stays {
@@ -250,7 +258,7 @@ func difference(from, to map[string]any) map[string]any {
 		now, is := v.(map[string]any)
 		switch {
 		case was && is:
-			if d := difference(old, now); len(d) > 0 {
+			if d := mergePatch(old, now); len(d) > 0 {
 				out[k] = d
 			}
 		case !reflect.DeepEqual(from[k], v):
@@ -260,8 +268,10 @@ func difference(from, to map[string]any) map[string]any {
 	return out
 }
 
-// wish returns an object as the cluster is to have it, nil if it is the cluster's own affair.
-func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
+// desiredObject translates the model's object x for the real cluster: it prefixes names with the run's name, limits
+// selectors to the run, and gives Pods the peer container. It returns nil for objects that are not copied:
+// EndpointSlices that a controller manages, and Pods without a node.
+func (t *tank) desiredObject(kind kube.Kind, x runtime.Object) (*object, error) {
 	x = x.DeepCopyObject()
 	m := x.(metav1.Object)
 	o := &object{kind: kind, uid: m.GetUID(), name: t.run + "-" + m.GetName()}
@@ -276,20 +286,20 @@ func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
 		x.Spec = corev1.NamespaceSpec{}
 	case *corev1.Service:
 		if x.Spec.Type == corev1.ServiceTypeLoadBalancer {
-			x.Spec.LoadBalancerClass = ptr.To("towtank.io/scenario") // the cluster's own keep away from it
+			x.Spec.LoadBalancerClass = ptr.To("towtank.io/scenario") // other controllers then ignore it
 			status = &x.Status
 		}
 	case *discoveryv1.EndpointSlice:
 		if x.Labels[discoveryv1.LabelManagedBy] != "" {
-			return nil, nil // the cluster's controllers make their own
+			return nil, nil // the cluster's controllers create their own slices
 		}
 		for i := range x.Endpoints {
-			t.real(x.Endpoints[i].NodeName)
+			t.toRealNodeName(x.Endpoints[i].NodeName)
 		}
 	case *v1beta1.Egress:
-		// without both nothing is selected
+		// an Egress without either selector selects nothing, and must stay that way
 		if a := &x.Spec.AppliedTo; a.PodSelector != nil || a.NamespaceSelector != nil {
-			a.NamespaceSelector = t.ofRun(a.NamespaceSelector)
+			a.NamespaceSelector = t.limitToRun(a.NamespaceSelector)
 		}
 		if x.Spec.ExternalIPPool != "" {
 			x.Spec.ExternalIPPool = t.run + "-" + x.Spec.ExternalIPPool
@@ -313,14 +323,14 @@ func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
 		if x.Spec.NodeName == "" || t.node(x.Spec.NodeName) == nil {
 			return nil, nil // no node runs it
 		}
-		o.ending = x.DeletionTimestamp != nil
-		t.asPeer(x)
+		o.terminating = x.DeletionTimestamp != nil
+		t.usePeerContainer(x)
 	}
 	tree, err := runtime.DefaultUnstructuredConverter.ToUnstructured(x)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", o, err)
 	}
-	all := map[string]any{label: t.run}
+	all := map[string]any{runLabel: t.run}
 	for k, v := range m.GetLabels() {
 		all[k] = v
 	}
@@ -340,7 +350,7 @@ func (t *tank) wish(kind kube.Kind, x runtime.Object) (*object, error) {
 	}
 	tree["metadata"] = meta
 	delete(tree, "status")
-	o.tree = tree
+	o.content = tree
 	if status != nil {
 		if o.status, err = runtime.DefaultUnstructuredConverter.ToUnstructured(status); err != nil {
 			return nil, fmt.Errorf("%s: %w", o, err)
@@ -355,15 +365,17 @@ func withLabels(of map[string]string, key, value string) map[string]string {
 	return out
 }
 
-// real changes the name of a node to that in the cluster.
-func (t *tank) real(name *string) {
+// toRealNodeName replaces *name, the scenario's name for a node, with the name of the real node. It leaves nil and
+// unknown names alone.
+func (t *tank) toRealNodeName(name *string) {
 	if name != nil && t.node(*name) != nil {
 		*name = t.node(*name).name
 	}
 }
 
-// ofRun limits a selector of Namespaces to those of this run, and has it name them as the cluster does.
-func (t *tank) ofRun(s *metav1.LabelSelector) *metav1.LabelSelector {
+// limitToRun modifies the Namespace selector s so that it matches only Namespaces of this run, and adds the run's
+// prefix to the Namespace names in it. It returns s, or a new selector if s is nil.
+func (t *tank) limitToRun(s *metav1.LabelSelector) *metav1.LabelSelector {
 	if s == nil {
 		s = &metav1.LabelSelector{}
 	}
@@ -378,18 +390,18 @@ func (t *tank) ofRun(s *metav1.LabelSelector) *metav1.LabelSelector {
 			}
 		}
 	}
-	s.MatchLabels = withLabels(s.MatchLabels, label, t.run)
+	s.MatchLabels = withLabels(s.MatchLabels, runLabel, t.run)
 	return s
 }
 
-// nodesMatching returns a selector of the nodes that match one now: labels that a scenario gives stay in the simulated
-// Kubernetes.
+// nodesMatching returns a selector that lists, by hostname, the real nodes whose Nodes in the model currently match s.
+// This is needed because the node labels that a scenario sets exist only in the model.
 func (t *tank) nodesMatching(s *metav1.LabelSelector) (*metav1.LabelSelector, error) {
 	match, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {
 		return nil, err
 	}
-	values := []string{t.run} // no node is called so, and one has to be named
+	values := []string{t.run} // matches no node; the operator In needs at least one value
 	for _, x := range t.model.List(kube.KindNode) {
 		if n := x.(*corev1.Node); match.Matches(labels.Set(n.Labels)) {
 			values = append(values, t.node(n.Name).hostname)
@@ -400,25 +412,28 @@ func (t *tank) nodesMatching(s *metav1.LabelSelector) (*metav1.LabelSelector, er
 	}}}, nil
 }
 
-// gate is the condition without which a Pod is not ready: the scenario decides.
-const gate corev1.PodConditionType = "towtank.io/scenario"
+// readinessGate is the Pod readiness gate through which the scenario controls whether a Pod is ready.
+const readinessGate corev1.PodConditionType = "towtank.io/scenario"
 
-// asPeer gives a Pod our own container, with the ports that its containers declare.
-func (t *tank) asPeer(x *corev1.Pod) {
+// usePeerContainer replaces the spec of x with the spec of a peer Pod on the matching real node. It keeps the declared
+// ports, hostNetwork, hostname and subdomain, and adds readinessGate.
+func (t *tank) usePeerContainer(x *corev1.Pod) {
 	ports := []corev1.ContainerPort{}
 	for _, p := range kube.ServedPorts(x) {
 		ports = append(ports, corev1.ContainerPort{Name: p.Name, ContainerPort: int32(p.Port), Protocol: p.Protocol})
 	}
-	p := remote.PodOn(t.node(x.Spec.NodeName).name, x.Name, t.image, oldAfter)
+	p := remote.PodOn(t.node(x.Spec.NodeName).name, x.Name, t.image, staleAfter)
 	p.Spec.HostNetwork = x.Spec.HostNetwork
-	p.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: gate}}
-	p.Spec.Subdomain, p.Spec.Hostname = x.Spec.Subdomain, x.Spec.Hostname
+	p.Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: readinessGate}}
+	p.Spec.Subdomain = x.Spec.Subdomain
+	p.Spec.Hostname = x.Spec.Hostname
 	c := &p.Spec.Containers[0]
-	c.Ports, c.Command = ports, append([]string{"sh", "-c", untilUnlocked, "sh"}, c.Command...)
+	c.Ports = ports
+	c.Command = append([]string{"sh", "-c", exitWhenUnlockedScript, "sh"}, c.Command...)
 	x.Spec = p.Spec
 }
 
-// addressesOf reads a list of addresses.
+// addressesOf returns the IPv4 addresses in list.
 func addressesOf(list []corev1.PodIP) (out []netip.Addr) {
 	for _, p := range list {
 		if ip, err := netip.ParseAddr(p.IP); err == nil && ip.Is4() {

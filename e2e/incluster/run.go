@@ -3,6 +3,7 @@
 package incluster
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -18,47 +19,49 @@ import (
 	"towtank/sim/packet"
 )
 
-// backend is what scenarios call this one.
+// backend is the name of this backend in scenario files and results.
 const backend = "cluster"
 
-// place is the cluster that this process uses.
-var place struct {
+// sharedSite is the Site of this process. The first call of Settings.Available opens it.
+var sharedSite struct {
 	once sync.Once
 	site *Site
 	err  error
 }
 
-// Available says why scenarios cannot run in the cluster, nil if they can.
+// Available returns nil if scenarios can run in the cluster, and otherwise the reason. The first call in a process
+// connects to the cluster and starts the peers; later calls return the same result.
 func (s Settings) Available() error {
-	place.once.Do(func() {
+	sharedSite.once.Do(func() {
 		c, err := remote.Connect(s.Kubeconfig)
 		if err == nil {
-			place.site, err = Open(s, c, c)
+			sharedSite.site, err = Open(s, c, c)
 		}
-		place.err = err
+		sharedSite.err = err
 	})
-	return place.err
+	return sharedSite.err
 }
 
-// Run runs a file as scenarios.Run does, in the cluster.
+// Run runs a scenario file in the real cluster, like scenarios.Run.
 func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	if err := s.Available(); err != nil {
 		return scenarios.End{File: f.Name, Backend: backend, Outcome: scenarios.Fail},
 			fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	return place.site.Run(f, opts, obs)
+	return sharedSite.site.Run(f, opts, obs)
 }
 
-// Run runs a file. One follows the other: node ports and addresses are the cluster's.
+// Run runs a scenario file in the cluster, or skips it if the cluster cannot support it. Concurrent calls run one after
+// the other, because they share the cluster's node ports and addresses.
 func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-	t.turn.Lock()
-	defer t.turn.Unlock()
+	t.runMu.Lock()
+	defer t.runMu.Unlock()
 	opts.Backend = backend
 	failed := scenarios.End{File: f.Name, Backend: backend, Outcome: scenarios.Fail}
 	var why string
 	if len(f.Backends()) == 0 {
 		var err error
-		if why, err = t.unable(f); err != nil {
+		if why, err = t.whySkipFile(f); err != nil {
 			return failed, fmt.Errorf("%w: %w", scenarios.ErrCall, err)
 		}
 		if why == "" {
@@ -77,8 +80,8 @@ func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer)
 		in, err = newTank(t)
 		return in, err
 	}
-	opts.Cannot = func(to lang.Address, f scenarios.Flow) string { return in.cannot(to, f) }
-	opts.Unseen = unseen
+	opts.Cannot = func(to lang.Address, f scenarios.Flow) string { return in.whySkipFlow(to, f) }
+	opts.Unseen = whySkipStep
 	defer func() {
 		if in != nil {
 			in.close()
@@ -87,38 +90,33 @@ func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer)
 	return scenarios.Run(f, opts, obs)
 }
 
-// unable says why a file cannot run in a real cluster, "" if it can.
-func (t *Site) unable(f *lang.File) (string, error) {
+// whySkipFile returns the line and the reason of the first step that prevents f from running in a real cluster, or ""
+// if there is no such step.
+func (t *Site) whySkipFile(f *lang.File) (string, error) {
 	list, err := f.Expand()
 	if err != nil {
 		return "", err
 	}
 	hosts := 0
-	var passes time.Duration
+	var totalAdvance time.Duration
 	for i := range list {
 		in := &list[i]
-		if !in.RunsOn(backend) || unseen(in.Step) != "" {
+		if !in.RunsOn(backend) || whySkipStep(in.Step) != "" {
 			continue
 		}
 		why := steps.Cannot(in.Step)
 		switch st := in.Step.(type) {
 		case lang.Option:
-			why = t.otherSettings(st)
+			why = t.settingsMismatch(st)
 		case lang.Advance:
-			if passes += st.Duration; passes > maxAdvance {
+			totalAdvance += st.Duration
+			if totalAdvance > maxAdvance {
 				why = fmt.Sprintf("more than %s pass in all advances of the file together, and they are real ones",
 					maxAdvance)
 			}
 		case lang.External:
 			hosts++
-			switch {
-			case hosts > 1:
-				why = "there is one host outside the cluster, this machine"
-			case len(st.IPs) > 0 || st.Net != "" || !st.Next.IsZero():
-				why = "the host outside is this machine, with the address and the routes that it has"
-			case t.unreached != "":
-				why = t.unreached
-			}
+			why = cmp.Or(t.whySkipExternal(st, hosts), why)
 		case lang.Label:
 			for _, c := range st.Changes {
 				if strings.HasPrefix(c.Key, "topology.kubernetes.io/") {
@@ -138,7 +136,7 @@ func (t *Site) unable(f *lang.File) (string, error) {
 		case lang.Pod:
 			switch {
 			case len(st.IPs) > 0:
-				why = givenAddresses
+				why = reasonFixedPodIPs
 			case st.NoAdd:
 				why = "a kubelet starts every Pod of its node"
 			}
@@ -147,12 +145,12 @@ func (t *Site) unable(f *lang.File) (string, error) {
 		case lang.Host:
 			why = "nobody types commands on the nodes of a real cluster"
 		case lang.HostAddress:
-			if t.free == 0 {
-				why = noFree
+			if t.numFreeIPs == 0 {
+				why = reasonNoFreeIPs
 			}
 		}
 		if why == "" && namesIPv6(in.Step) {
-			why = only4
+			why = reasonIPv4Only
 		}
 		if why != "" {
 			return fmt.Sprintf("line %d: %s", in.Line.Number, why), nil
@@ -161,12 +159,24 @@ func (t *Site) unable(f *lang.File) (string, error) {
 	return "", nil
 }
 
-const givenAddresses = "Pods get the addresses that the cluster gives them"
+// whySkipExternal returns the reason why this machine cannot act as the external host that st declares, or "" if it
+// can. hosts counts the file's external hosts up to and including st.
+func (t *Site) whySkipExternal(st lang.External, hosts int) string {
+	switch {
+	case hosts > 1:
+		return "there is one host outside the cluster, this machine"
+	case len(st.IPs) > 0 || st.Net != "" || !st.Next.IsZero():
+		return "the host outside is this machine, with the address and the routes that it has"
+	}
+	return t.whyNoOutside
+}
 
-const noFree = "no addresses are free for Egresses: --free-addresses says which are"
+const reasonFixedPodIPs = "Pods get the addresses that the cluster gives them"
 
-// otherSettings says which settings a file wants that the agents do not have.
-func (t *Site) otherSettings(o lang.Option) string {
+const reasonNoFreeIPs = "no addresses are free for Egresses: --free-addresses says which are"
+
+// settingsMismatch describes the first setting in o that the cluster's agents do not have, or returns "" if all match.
+func (t *Site) settingsMismatch(o lang.Option) string {
 	mode := t.agents.LoadBalancerMode
 	if mode == "" {
 		mode = "nat"
@@ -186,7 +196,7 @@ func (t *Site) otherSettings(o lang.Option) string {
 		switch now, known := have[s.Key]; {
 		case s.Key == "ip":
 			if s.Value == "v6" {
-				return only4
+				return reasonIPv4Only
 			}
 		case !known:
 			return fmt.Sprintf("it sets %s of the agents, which stay as they are in a real cluster", s.Key)
@@ -197,7 +207,7 @@ func (t *Site) otherSettings(o lang.Option) string {
 	return ""
 }
 
-const only4 = "scenarios have IPv4 alone in a real cluster"
+const reasonIPv4Only = "scenarios have IPv4 alone in a real cluster"
 
 var hexAndColons = regexp.MustCompile(`[0-9a-fA-F:]+`)
 
@@ -211,7 +221,7 @@ func namesIPv6(st lang.Step) bool {
 }
 
 // onlyIPv6 reports whether a step is for IPv6, and cannot affect the steps for IPv4. Any other step that names an IPv6
-// address causes Site.unable to skip the whole file.
+// address causes Site.whySkipFile to skip the whole file.
 func onlyIPv6(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Probe, lang.Trace, lang.Open, lang.Send, lang.Stream, lang.StreamStop, lang.HostAddress,
@@ -221,10 +231,11 @@ func onlyIPv6(st lang.Step) bool {
 	return false
 }
 
-// unseen says why a step is left out that only looks, or is for IPv6, "" if it is not.
-func unseen(st lang.Step) string {
+// whySkipStep returns the reason for skipping a single step while the rest of its file runs, or "" if the step can run.
+// It skips steps for IPv6, injected frames, and checks that a real cluster cannot support.
+func whySkipStep(st lang.Step) string {
 	if onlyIPv6(st) {
-		return only4
+		return reasonIPv4Only
 	}
 	switch s := st.(type) {
 	case lang.ExpectStatus:
@@ -247,8 +258,8 @@ func unseen(st lang.Step) string {
 	return ""
 }
 
-// cannot says why traffic to an address cannot be made.
-func (t *tank) cannot(to lang.Address, f scenarios.Flow) string {
+// whySkipFlow returns the reason why this backend cannot send the traffic f to the address to, or "" if it can.
+func (t *tank) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 	if f.Proto == packet.ProtoSCTP {
 		return "the peers have no SCTP"
 	}
@@ -266,11 +277,11 @@ func (t *tank) cannot(to lang.Address, f scenarios.Flow) string {
 	if to.Kind == lang.AddrIP && podAddresses.Contains(to.IP) {
 		return "it names a Pod's address, and the cluster gives others"
 	}
-	if n := t.nodeAt(f.To); n != nil && n.taken != nil && f.Port == servedPort {
-		return n.taken.Error()
+	if n := t.nodeAt(f.To); n != nil && n.serveErr != nil && f.Port == servedPort {
+		return n.serveErr.Error()
 	}
 	return ""
 }
 
-// maxSegment is the most that a TCP packet has that is sent in one, in bytes.
+// maxSegment is the size of the largest TCP packet, in bytes, that is sent as a single segment.
 const maxSegment = 1430

@@ -1,14 +1,16 @@
 //go:build linux
 
-// Package incluster runs scenarios in a real cluster that has the agent. Its Pods are real, in Namespaces that go with
-// the run, and probes are made by peers in them (e2e/peer). The machine on which it runs is the host outside.
+// Package incluster is the backend "cluster", which runs scenarios in a real cluster that has Towtank installed. The
+// Pods are real, in Namespaces that are deleted after the run, and peers in them (e2e/peer) send the probes. The
+// machine that runs the scenario acts as the external host. Start reading at Site.Run.
 //
 //	scenario ──▶ simulated Kubernetes ──push──▶ API server ──▶ kubelets, controllers, agents
 //	               ▲                               │
 //	               └── addresses, status, Events ◀─┘        peers in Pods, on nodes, here ◀── probes
 //
-// A scenario changes the objects of a simulated Kubernetes, as on all backends. What changed there is written to the
-// real API server under names of the run, and what the cluster says of it is read back.
+// As on all backends, a scenario changes the objects of a simulated Kubernetes, called the model. Changed objects are
+// written to the real API server, with the run's name as a prefix. Addresses, statuses and Events are read back into
+// the model.
 package incluster
 
 import (
@@ -38,55 +40,57 @@ import (
 	"towtank/sim/kube"
 )
 
-// Settings say which cluster it is, and what of it scenarios may use.
+// Settings selects the cluster in which scenarios run, and the image and addresses that they may use.
 type Settings struct {
-	Kubeconfig string // "": as kubectl finds it
-	Image      string // that has towtank-peer; "": that of an agent
-	// Free are addresses of the nodes' network that nobody has, FIRST-LAST: Egresses get them. "": there are none.
+	Kubeconfig string // path of the kubeconfig file; "" finds it as kubectl does
+	Image      string // an image with towtank-peer; "" uses an agent's image
+	// Free is a range FIRST-LAST of unused IPv4 addresses in the nodes' network, for use as Egress IPs. If it is "",
+	// scenarios that need such addresses are skipped.
 	Free string
 }
 
-// Names of what is made. Everything has the label, with the name of its run.
+// The label, port and time limits of a run.
 const (
-	label       = "towtank-run"
-	servedPort  = 8080            // by nodes and the host outside, and by Pods that say nothing else
-	startWithin = 3 * time.Minute // a busy machine takes long to start a container
-	// oldAfter is when a run that was killed has ended for certain: what it left is removed.
-	oldAfter = 2 * time.Hour
+	runLabel     = "towtank-run"   // labels a run's objects with the run's name
+	servedPort   = 8080            // of nodes, the external host, and Pods without declared ports
+	startTimeout = 3 * time.Minute // a busy machine takes long to start a container
+	// staleAfter is the age at which a run has certainly ended, so that objects which it left behind can be deleted.
+	staleAfter = 2 * time.Hour
 )
 
-// Reach is how processes in Pods are reached, and the host outside: *remote.Cluster everywhere but in tests.
+// Reach starts processes in Pods and on the external host. *remote.Cluster implements it, and tests replace it.
 type Reach interface {
 	Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error)
 	Peer(namespace, pod string) (p *peer.Client, mtu int, err error)
-	// Here is a peer outside the cluster, with the address that a node sees.
+	// Here starts a peer outside the cluster, and returns the address that the given node sees for it.
 	Here(node netip.Addr) (*peer.Client, netip.Addr, error)
 }
 
-// Site is what all files have in common: the nodes, with a peer on each.
+// Site is the state that all scenario runs in one cluster share: the usable nodes with a peer on each, the agents'
+// settings, and the peer on this machine.
 type Site struct {
 	*remote.Cluster
-	reach    Reach
-	turn     sync.Mutex // one file at a time
-	runs     int
-	image    string
-	run      string // of its own Namespace
-	forget   func() // that this is to be removed at the end
-	nodes    []*node
-	agents   agentSettings
-	services netip.Prefix // the IPv4 network of Services
-	first    netip.Addr   // of the free addresses
-	free     int          // how many there are
+	reach             Reach
+	runMu             sync.Mutex // lets one scenario run at a time
+	runs              int
+	image             string
+	run               string // the Namespace of the node peers, and their run label
+	unregisterCleanup func() // cancels the removal on a signal or at exit
+	nodes             []*node
+	agents            agentSettings
+	serviceCIDR       netip.Prefix // the IPv4 network of Services
+	firstFreeIP       netip.Addr   // start of the range Settings.Free
+	numFreeIPs        int          // size of that range
 	// policyVersion is the version in which the cluster serves ClusterNetworkPolicies, "" if it has no such kind.
 	policyVersion string
 
-	here    netip.Addr // the address of this machine that nodes see
-	outside *peer.Client
-	// unreached says why nodes do not reach this machine, "" if they do.
-	unreached string
+	outsideIP netip.Addr // the address of this machine, as the nodes see it
+	outside   *peer.Client
+	// whyNoOutside is the reason why this machine cannot be the external host, or "" if it can.
+	whyNoOutside string
 }
 
-// agentSettings are those of the agents that a scenario may ask for.
+// agentSettings is the part of the agents' settings.yaml that scenarios depend on.
 type agentSettings struct {
 	ServiceCIDRs     []string `json:"serviceCIDRs"`
 	TrafficMode      string   `json:"trafficMode"`
@@ -95,25 +99,26 @@ type agentSettings struct {
 	LoadBalancerMode string   `json:"loadBalancerMode"`
 }
 
-// node is a real one.
+// node is a node of the real cluster that scenarios can use.
 type node struct {
 	name, hostname string
 	ip             netip.Addr
-	pods           netip.Prefix
-	peer           *peer.Client // in its own network
-	taken          error        // the port 8080 is
-	agent          *agent
+	podCIDR        netip.Prefix
+	peer           *peer.Client // runs on the node's host network
+	serveErr       error        // set if the peer could not listen on servedPort
+	agent          *agentSession
 }
 
-// agent answers questions about its state.
-type agent struct {
+// agentSession is a shell in an agent's Pod that runs towtank-agent commands, one at a time.
+type agentSession struct {
 	mu  sync.Mutex
 	in  io.Writer
 	out *bufio.Reader
 }
 
-// ask reads what towtank-agent prints to a command, such as status. That has no spaces within its words.
-func (a *agent) ask(command string, into any) error {
+// query runs towtank-agent with a command, such as "status", and decodes its JSON output. The shell splits command at
+// spaces, so arguments cannot contain any.
+func (a *agentSession) query(command string, into any) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if _, err := fmt.Fprintln(a.in, command); err != nil {
@@ -129,50 +134,53 @@ func (a *agent) ask(command string, into any) error {
 	return json.Unmarshal(line, into)
 }
 
-// answering has the agent's own program answer one command a line.
-const answering = `while read -r command; do towtank-agent $command --json | tr -d '\n'; echo; done`
+// agentCommandLoop is a shell script that runs towtank-agent for each input line, and prints its JSON output as one
+// line.
+const agentCommandLoop = `while read -r command; do towtank-agent $command --json | tr -d '\n'; echo; done`
 
-// Open finds the nodes of a cluster, and has a peer on each.
+// Open prepares a cluster for scenarios. It finds the usable nodes, deletes the objects of stale runs, and starts a
+// peer on each node and on this machine.
 func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
 	t := &Site{Cluster: c, reach: r, image: s.Image, run: fmt.Sprintf("tt%d-0", os.Getpid())}
 	var err error
 	if err := t.setFree(s.Free); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), startWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	if err := t.find(ctx); err != nil {
+	if err := t.discoverNodes(ctx); err != nil {
 		return nil, err
 	}
 	if err := t.findPolicyVersion(ctx); err != nil {
 		return nil, err
 	}
-	t.removeOld(ctx)
-	if t.forget, err = cleanup.OnSignal(func() { t.remove(t.run) }); err != nil { // also at the end of the process
+	t.removeStaleRuns(ctx)
+	// The cleanup also runs when the process exits normally.
+	if t.unregisterCleanup, err = cleanup.OnSignal(func() { t.remove(t.run) }); err != nil {
 		return nil, err
 	}
-	if err := t.NewNamespace(ctx, t.run, map[string]string{label: t.run}); err != nil {
+	if err := t.NewNamespace(ctx, t.run, map[string]string{runLabel: t.run}); err != nil {
 		return nil, err
 	}
 	errs := make([]error, len(t.nodes))
 	var all sync.WaitGroup
 	for i, n := range t.nodes {
-		all.Go(func() { errs[i] = t.startOn(ctx, n) })
+		all.Go(func() { errs[i] = t.startNodePeer(ctx, n) })
 	}
 	all.Wait()
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	return t, t.startHere()
+	return t, t.startOutsidePeer()
 }
 
-// Close removes what is on the nodes.
+// Close deletes the Pods and the Namespace that Open created.
 func (t *Site) Close() {
 	t.remove(t.run)
-	t.forget()
+	t.unregisterCleanup()
 }
 
-// setFree reads FIRST-LAST.
+// setFree parses the range of free addresses, FIRST-LAST. An empty text means that there are none.
 func (t *Site) setFree(text string) error {
 	if text == "" {
 		return nil
@@ -183,24 +191,25 @@ func (t *Site) setFree(text string) error {
 	if err1 != nil || err2 != nil || !first.Is4() || !last.Is4() || last.Less(first) {
 		return fmt.Errorf("--free-addresses: found %q, allowed: FIRST-LAST, two IPv4 addresses", text)
 	}
-	t.first, t.free = first, int(number(last)-number(first))+1
+	t.firstFreeIP, t.numFreeIPs = first, int(ipv4ToUint(last)-ipv4ToUint(first))+1
 	return nil
 }
 
-// number returns an IPv4 address as one.
-func number(a netip.Addr) uint32 {
+// ipv4ToUint returns an IPv4 address as an integer.
+func ipv4ToUint(a netip.Addr) uint32 {
 	b := a.As4()
 	return uint32(b[0])<<24 | uint32(b[1])<<16 | uint32(b[2])<<8 | uint32(b[3])
 }
 
-// plus returns the address so many after one.
-func plus(a netip.Addr, n int) netip.Addr {
-	v := number(a) + uint32(n)
+// addToIPv4 returns the IPv4 address n addresses after a.
+func addToIPv4(a netip.Addr, n int) netip.Addr {
+	v := ipv4ToUint(a) + uint32(n)
 	return netip.AddrFrom4([4]byte{byte(v >> 24), byte(v >> 16), byte(v >> 8), byte(v)})
 }
 
-// find reads which nodes are ready and have an agent that is, and how the agents are set.
-func (t *Site) find(ctx context.Context) error {
+// discoverNodes finds the ready IPv4 nodes that have a ready agent, and opens a session with each agent. It also reads
+// the agents' settings and the Service CIDR.
+func (t *Site) discoverNodes(ctx context.Context) error {
 	core := t.Kube.CoreV1()
 	nodes, err := core.Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -223,23 +232,23 @@ func (t *Site) find(ctx context.Context) error {
 		}
 		for _, text := range o.Spec.PodCIDRs {
 			if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
-				n.pods = p.Masked()
+				n.podCIDR = p.Masked()
 			}
 		}
 		ready := slices.ContainsFunc(o.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 		})
-		if !hasAgent || !ready || !n.ip.IsValid() || !n.pods.IsValid() {
+		if !hasAgent || !ready || !n.ip.IsValid() || !n.podCIDR.IsValid() {
 			continue
 		}
 		if t.image == "" {
 			t.image = p.Spec.Containers[0].Image
 		}
-		in, out, err := t.reach.Exec(p.Namespace, p.Name, "sh", "-c", answering)
+		in, out, err := t.reach.Exec(p.Namespace, p.Name, "sh", "-c", agentCommandLoop)
 		if err != nil {
 			return err
 		}
-		n.agent = &agent{in: in, out: out}
+		n.agent = &agentSession{in: in, out: out}
 		t.nodes = append(t.nodes, n)
 		m, err := core.ConfigMaps(p.Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{})
 		if err != nil {
@@ -253,17 +262,22 @@ func (t *Site) find(ctx context.Context) error {
 		return fmt.Errorf("none of %d nodes is ready and has an agent of Towtank that is: towtank check says why",
 			len(nodes.Items))
 	}
-	if len(t.agents.ServiceCIDRs) == 0 { // as the agents find them
+	return t.findServiceCIDR(ctx)
+}
+
+// findServiceCIDR sets serviceCIDR to the cluster's IPv4 Service CIDR, which must have at least 256 addresses.
+func (t *Site) findServiceCIDR(ctx context.Context) error {
+	if len(t.agents.ServiceCIDRs) == 0 { // the agents use the same fallback
 		if c, err := t.Kube.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{}); err == nil {
 			t.agents.ServiceCIDRs = c.Spec.CIDRs
 		}
 	}
 	for _, text := range t.agents.ServiceCIDRs {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
-			t.services = p.Masked()
+			t.serviceCIDR = p.Masked()
 		}
 	}
-	if !t.services.IsValid() || t.services.Bits() > 24 {
+	if !t.serviceCIDR.IsValid() || t.serviceCIDR.Bits() > 24 {
 		return fmt.Errorf("the network of Services is %v: scenarios need an IPv4 network of 256 addresses",
 			t.agents.ServiceCIDRs)
 	}
@@ -276,14 +290,16 @@ func isReady(list []corev1.PodCondition) bool {
 	})
 }
 
-// nodeRoot is where the Pod on a node has the node's own files.
+// nodeRoot is where the node's root file system is mounted in the Pod of its peer.
 const nodeRoot = "/node"
 
-// startOn starts the peer in a node's own network.
-func (t *Site) startOn(ctx context.Context, n *node) error {
-	pod := remote.PodOn(n.name, n.name, t.image, oldAfter)
-	pod.Labels, pod.Spec.HostNetwork = map[string]string{label: t.run}, true
-	// For addresses that a scenario adds by hand, see byHand.
+// startNodePeer starts a peer in a new host-network Pod on n. It first waits until the node's agent sees all nodes as
+// alive.
+func (t *Site) startNodePeer(ctx context.Context, n *node) error {
+	pod := remote.PodOn(n.name, n.name, t.image, staleAfter)
+	pod.Labels = map[string]string{runLabel: t.run}
+	pod.Spec.HostNetwork = true
+	// holdAddressScript needs these privileges and the mount.
 	c := &pod.Spec.Containers[0]
 	c.SecurityContext = &corev1.SecurityContext{
 		Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"NET_ADMIN", "SYS_CHROOT"}},
@@ -300,20 +316,20 @@ func (t *Site) startOn(ctx context.Context, n *node) error {
 	for got.Status.Phase != corev1.PodRunning {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("on node %s no Pod started within %s: %s", n.name, startWithin, notStarted(got))
+			return fmt.Errorf("on node %s no Pod started within %s: %s", n.name, startTimeout, whyNotStarted(got))
 		case <-time.After(200 * time.Millisecond):
 		}
 		if now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{}); err == nil {
 			got = now
 		}
 	}
-	// On a new cluster kubelets bring the agents the key of their gossip after up to two minutes.
+	// In a new cluster, the kubelet can take up to two minutes to deliver the gossip key to an agent.
 	for {
 		var r shell.Report
-		if err := n.agent.ask("status", &r); err != nil {
+		if err := n.agent.query("status", &r); err != nil {
 			return fmt.Errorf("the agent of node %s: %w", n.name, err)
 		}
-		why := t.unheard(n, r)
+		why := t.missingMember(n, r)
 		if why == "" {
 			break
 		}
@@ -327,9 +343,9 @@ func (t *Site) startOn(ctx context.Context, n *node) error {
 	return err
 }
 
-// unheard says whom the agent of a node does not take for alive, "" if it hears all.
-// Who has an Egress IP depends on it.
-func (t *Site) unheard(n *node, r shell.Report) string {
+// missingMember returns a message about the first node that is not alive according to r, the status of the agent on n.
+// It returns "" if all nodes are alive. The placement of Egress IPs depends on this membership.
+func (t *Site) missingMember(n *node, r shell.Report) string {
 	for _, o := range t.nodes {
 		if !slices.Contains(r.Alive, o.name) {
 			return fmt.Sprintf("the agent of node %s does not hear that of %s", n.name, o.name)
@@ -338,8 +354,8 @@ func (t *Site) unheard(n *node, r shell.Report) string {
 	return ""
 }
 
-// notStarted says what a Pod waits for.
-func notStarted(p *corev1.Pod) string {
+// whyNotStarted describes why a Pod is not running yet, from its status.
+func whyNotStarted(p *corev1.Pod) string {
 	for _, c := range p.Status.ContainerStatuses {
 		if w := c.State.Waiting; w != nil && w.Message != "" {
 			return w.Reason + ": " + w.Message
@@ -351,33 +367,35 @@ func notStarted(p *corev1.Pod) string {
 	return "it is " + strings.ToLower(string(p.Status.Phase))
 }
 
-// startHere starts the host outside: this machine.
-func (t *Site) startHere() (err error) {
-	if t.outside, t.here, err = t.reach.Here(t.nodes[0].ip); err != nil {
+// startOutsidePeer starts the peer on this machine, which acts as the external host, and checks that every node can
+// reach it. If this machine cannot take that role, it sets whyNoOutside instead of returning an error.
+func (t *Site) startOutsidePeer() (err error) {
+	if t.outside, t.outsideIP, err = t.reach.Here(t.nodes[0].ip); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(t.nodes, func(n *node) bool { return n.ip == t.here }) {
-		t.unreached = "this machine is a node, so there is no host outside"
+	if slices.ContainsFunc(t.nodes, func(n *node) bool { return n.ip == t.outsideIP }) {
+		t.whyNoOutside = "this machine is a node, so there is no host outside"
 		return nil
 	}
 	if err := serve(t.outside, "outside", nil); err != nil {
-		t.unreached = "this machine cannot be the host outside: " + err.Error()
+		t.whyNoOutside = "this machine cannot be the host outside: " + err.Error()
 		return nil
 	}
 	for _, n := range t.nodes {
-		r, err := n.peer.Dial(peer.Flow{Proto: "tcp", To: t.here, Port: servedPort, Token: "here"})
+		r, err := n.peer.Dial(peer.Flow{Proto: "tcp", To: t.outsideIP, Port: servedPort, Token: "here"})
 		if err != nil {
 			return err
 		}
 		if r.Verdict != peer.OK {
-			t.unreached = fmt.Sprintf("node %s does not reach %s:%d on this machine, which is the host outside", n.name,
-				t.here, servedPort)
+			const format = "node %s does not reach %s:%d on this machine, which is the host outside"
+			t.whyNoOutside = fmt.Sprintf(format, n.name, t.outsideIP, servedPort)
 		}
 	}
 	return nil
 }
 
-// serve has a peer serve ports, in a name; none: 8080 of TCP and UDP.
+// serve makes the peer p listen on ports, and answer with name. If ports is empty, it listens on servedPort for TCP and
+// UDP.
 func serve(p *peer.Client, name string, ports []kube.PodPort) error {
 	if len(ports) == 0 {
 		ports = []kube.PodPort{{Port: servedPort, Protocol: corev1.ProtocolTCP},
@@ -385,7 +403,7 @@ func serve(p *peer.Client, name string, ports []kube.PodPort) error {
 	}
 	for _, at := range ports {
 		if at.Protocol == corev1.ProtocolSCTP {
-			continue // the peer has none: probes of it are skipped with that reason
+			continue // this backend skips SCTP probes
 		}
 		port := peer.Port{Proto: strings.ToLower(string(at.Protocol)), Port: at.Port, Name: name}
 		if err := p.Serve(port); err != nil {
@@ -395,61 +413,62 @@ func serve(p *peer.Client, name string, ports []kube.PodPort) error {
 	return nil
 }
 
-// remove removes what a run made, as far as the API server answers. The cluster ends its Pods by itself.
+// remove deletes the objects that have the label of run, and prints any errors. It does not wait until Pods and
+// Namespaces are gone.
 func (t *Site) remove(run string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	of := metav1.ListOptions{LabelSelector: label + "=" + run}
+	selector := metav1.ListOptions{LabelSelector: runLabel + "=" + run}
 	var errs []error
-	// Services and Pods would go with their Namespaces, but later: the next run wants the addresses of Services, and a
-	// scenario may have given a Pod an hour to end.
+	// Deleting a Namespace would also delete its Services and Pods, but too late: the next run needs the Services'
+	// addresses, and a scenario may have given a Pod a grace period of an hour.
 	for _, kind := range slices.Backward(pushedKinds) {
 		if (!kind.Namespaced() || kind == kube.KindService || kind == kube.KindPod) && t.serves(kind) {
-			errs = append(errs, t.removeAll(ctx, kind, of))
+			errs = append(errs, t.removeAll(ctx, kind, selector))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		fmt.Fprintf(os.Stderr, "what has the label %s=%s stays: %v\n", label, run, err)
+		fmt.Fprintf(os.Stderr, "what has the label %s=%s stays: %v\n", runLabel, run, err)
 	}
 }
 
-func (t *Site) removeAll(ctx context.Context, kind kube.Kind, of metav1.ListOptions) error {
+func (t *Site) removeAll(ctx context.Context, kind kube.Kind, selector metav1.ListOptions) error {
 	r := t.Dynamic.Resource(t.resourceOf(kind))
-	list, err := r.List(ctx, of)
+	list, err := r.List(ctx, selector)
 	if err != nil {
 		return err
 	}
 	for i := range list.Items {
 		o := &list.Items[i]
-		var how metav1.DeleteOptions
+		var options metav1.DeleteOptions
 		if o.GetDeletionTimestamp() != nil {
 			if kind != kube.KindPod {
 				continue
 			}
-			how.GracePeriodSeconds = ptr.To[int64](0)
+			options.GracePeriodSeconds = ptr.To[int64](0)
 		}
-		if err := r.Namespace(o.GetNamespace()).Delete(ctx, o.GetName(), how); err != nil && !gone(err) {
+		if err := r.Namespace(o.GetNamespace()).Delete(ctx, o.GetName(), options); err != nil && !isNotFound(err) {
 			return err
 		}
 	}
 	return nil
 }
 
-// removeOld removes what runs left that were killed.
-func (t *Site) removeOld(ctx context.Context) {
-	list, err := t.Kube.CoreV1().Namespaces().List(ctx, metav1.ListOptions{LabelSelector: label})
+// removeStaleRuns deletes the objects of runs older than staleAfter, which were killed before they could clean up.
+func (t *Site) removeStaleRuns(ctx context.Context) {
+	list, err := t.Kube.CoreV1().Namespaces().List(ctx, metav1.ListOptions{LabelSelector: runLabel})
 	if err != nil {
-		return // creating ours will say it
+		return // creating the Site's Namespace will report the problem
 	}
 	for i := range list.Items {
 		ns := &list.Items[i]
-		if time.Since(ns.CreationTimestamp.Time) > oldAfter && ns.DeletionTimestamp == nil {
-			t.remove(ns.Labels[label])
+		if time.Since(ns.CreationTimestamp.Time) > staleAfter && ns.DeletionTimestamp == nil {
+			t.remove(ns.Labels[runLabel])
 		}
 	}
 }
 
-// nextRun names the next run.
+// nextRun returns a new run name, made of the process ID and a counter.
 func (t *Site) nextRun() string {
 	t.runs++
 	return fmt.Sprintf("tt%d-%d", os.Getpid(), t.runs)

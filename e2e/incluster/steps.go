@@ -11,13 +11,14 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Reasons that several steps have.
+// Skip reasons that several steps share.
 const (
-	leftAlone = "the agents, switches and nodes of a real cluster are left alone"
-	noFaults  = "faults are not made in a real cluster"
+	reasonNoDisruption = "the agents, switches and nodes of a real cluster are left alone"
+	reasonNoFaults     = "faults are not made in a real cluster"
 )
 
-// steps are those of scenarios in a real cluster. Files with one that cannot be done are skipped, see unable.
+// steps maps each scenario step to its implementation in a real cluster, or to the reason why it is unsupported.
+// Site.whySkipFile skips files that have an unsupported step.
 var steps = scenarios.NewSteps(
 	scenarios.Does(func(t *tank, s lang.Nodes) error { return t.addNodes(s.Names) }),
 	scenarios.Does((*tank).addHost),
@@ -25,18 +26,18 @@ var steps = scenarios.NewSteps(
 	scenarios.Cannot[*tank, lang.Endpoints]("no machines answer for endpoints that are none of Pods"),
 
 	scenarios.Does(func(t *tank, s lang.Pod) error {
-		t.options(s.Namespace + "/" + s.Name).notReady = s.NotReady
+		t.lockedPodOf(s.Namespace + "/" + s.Name).notReady = s.NotReady
 		return nil
 	}),
 	scenarios.Cannot[*tank, lang.PodStart]("a kubelet starts every Pod of its node"),
 	scenarios.Cannot[*tank, lang.PodStop]("a kubelet stops a Pod when it is deleted"),
 	scenarios.Does(func(t *tank, s lang.PodReady) error {
-		t.options(s.Pod.String()).notReady = !s.Ready
+		t.lockedPodOf(s.Pod.String()).notReady = !s.Ready
 		return nil
 	}),
 	scenarios.Does(func(t *tank, s lang.PodTerminate) error {
 		if s.NotServing {
-			return t.endServers(s.Pod.String())
+			return t.stopServers(s.Pod.String())
 		}
 		return nil
 	}),
@@ -48,41 +49,42 @@ var steps = scenarios.NewSteps(
 		return nil
 	}),
 	scenarios.Cannot[*tank, lang.StepEvents]("only the simulator has single events"),
-	scenarios.Does(func(*tank, lang.Mark) error { return nil }), // for writes, which are not counted
+	scenarios.Does(func(*tank, lang.Mark) error { return nil }), // only matters for expect-writes, which is skipped
 
-	scenarios.Cannot[*tank, lang.Agent](leftAlone),
-	scenarios.Cannot[*tank, lang.OVS](leftAlone),
-	scenarios.Cannot[*tank, lang.Encryption](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeDown](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeUp](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeJoin](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeDrain](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeShutdown](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeRemove](leftAlone),
-	scenarios.Cannot[*tank, lang.NodeChange](leftAlone),
-	scenarios.Cannot[*tank, lang.APIBackup](noFaults),
-	scenarios.Cannot[*tank, lang.APIRestore](noFaults),
-	scenarios.Cannot[*tank, lang.ConntrackFill](noFaults),
+	scenarios.Cannot[*tank, lang.Agent](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.OVS](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.Encryption](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeDown](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeUp](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeJoin](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeDrain](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeShutdown](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeRemove](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeChange](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.APIBackup](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.APIRestore](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.ConntrackFill](reasonNoFaults),
 	scenarios.Cannot[*tank, lang.NamespaceTerminate]("the objects of a real cluster are deleted one by one"),
-	scenarios.Cannot[*tank, lang.Partition](noFaults),
-	scenarios.Cannot[*tank, lang.Heal](noFaults),
-	scenarios.Cannot[*tank, lang.Loss](noFaults),
+	scenarios.Cannot[*tank, lang.Partition](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.Heal](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.Loss](reasonNoFaults),
 	scenarios.Cannot[*tank, lang.Clock]("a real cluster has its own clocks"),
-	scenarios.Cannot[*tank, lang.Watch](noFaults),
-	scenarios.Cannot[*tank, lang.Fail](noFaults),
-	// The runner writes the command address so; the others of a host are refused before: see unable.
+	scenarios.Cannot[*tank, lang.Watch](reasonNoFaults),
+	scenarios.Cannot[*tank, lang.Fail](reasonNoFaults),
+	// The runner turns the command "address" into a Host step with "ip addr". Site.whySkipFile has already rejected all
+	// other host commands.
 	scenarios.Does(func(t *tank, s lang.Host) error {
 		f := strings.Fields(s.Text)
 		n := t.node(s.Node.Name)
 		if n == nil || len(f) < 4 || f[0] != "ip" || f[1] != "addr" {
 			return errors.New("nobody types commands on the nodes of a real cluster")
 		}
-		address, _, _ := strings.Cut(f[3], "/") // no network comes with it: the node's own is there
-		return t.address(f[2], address+"/32", n)
+		address, _, _ := strings.Cut(f[3], "/") // use /32: the node already has the subnet's route
+		return t.changeAddress(f[2], address+"/32", n)
 	}),
 )
 
-// maxAdvance is how much time a file may let pass.
+// maxAdvance limits the total duration of a file's advance steps, which take real time here.
 const maxAdvance = 60 * time.Second
 
 func (t *tank) Do(st lang.Step) (string, error) { return steps.Do(t, st) }

@@ -24,35 +24,35 @@ import (
 	"towtank/sim/kube"
 )
 
-// tank is what one scenario runs in.
+// tank implements scenarios.Tank for one scenario run in a real cluster.
 type tank struct {
 	*Site
-	run    string // begins the names of all that is made, with a "-"
+	run    string // with a "-", the prefix of this run's Namespaces and cluster-scoped objects
 	began  time.Time
-	host   string // the name of the host outside, "" for none
+	host   string // the scenario's name for the external host; "" if it has none
 	tokens atomic.Uint64
 
-	mu       sync.Mutex // of what follows
-	model    *kube.Cluster
-	names    []string // of the nodes, which are those of the Site in their order
-	pods     map[string]*pod
-	pushed   map[string]*object
-	version  uint64         // of the model that was pushed last
-	events   map[string]int // how often each was read back
-	problems []string
-	refused  []string             // what the API server said of objects that it does not take
-	added    map[string]io.Closer // processes that hold an address of a node, or keep a Pod running
+	mu                  sync.Mutex // guards the fields below
+	model               *kube.Cluster
+	names               []string // the scenario's node names; names[i] is Site.nodes[i]
+	pods                map[string]*pod
+	pushed              map[string]*object
+	version             uint64         // the model's version at the last push
+	importedEventCounts map[string]int // by the Event's namespace/name
+	problems            []string
+	refused             []string             // errors for the objects that the API server rejected in the last push
+	helpers             map[string]io.Closer // processes that hold an address on a node, or keep a Pod running
 
-	forget func()
-	once   sync.Once
+	unregisterCleanup func()
+	once              sync.Once
 }
 
-// pod is a Pod of the scenario.
+// pod is the state of one Pod of the scenario, and of its peer.
 type pod struct {
 	notReady bool
-	uid      string // of the real one that the rest is of
+	uid      string // UID of the real Pod that the fields below describe
 	peer     *peer.Client
-	onNode   *node // whose network it uses, nil for its own
+	onNode   *node // the node of a host-network Pod; otherwise nil
 	ports    []kube.PodPort
 	ips      []netip.Addr
 }
@@ -60,13 +60,13 @@ type pod struct {
 func newTank(s *Site) (*tank, error) {
 	t := &tank{
 		Site: s, run: s.nextRun(), began: time.Now(), pods: map[string]*pod{}, pushed: map[string]*object{},
-		events: map[string]int{}, added: map[string]io.Closer{},
+		importedEventCounts: map[string]int{}, helpers: map[string]io.Closer{},
 	}
 	var err error
-	if t.forget, err = cleanup.OnSignal(t.takeDown); err != nil {
+	if t.unregisterCleanup, err = cleanup.OnSignal(t.takeDown); err != nil {
 		return nil, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	mine := netip.PrefixFrom(plus(s.services.Addr(), servicesFrom), 25)
+	mine := netip.PrefixFrom(addToIPv4(s.serviceCIDR.Addr(), serviceIPOffset), 25)
 	t.model, err = kube.New(kube.Config{Now: time.Now, IPv4: true, ServiceCIDRs: []netip.Prefix{mine}})
 	if err != nil {
 		t.close()
@@ -75,22 +75,22 @@ func newTank(s *Site) (*tank, error) {
 	return t, nil
 }
 
-// close removes everything.
+// close stops the run's helper processes, and deletes its objects from the cluster.
 func (t *tank) close() {
 	t.takeDown()
-	t.forget()
+	t.unregisterCleanup()
 }
 
 func (t *tank) takeDown() {
 	t.once.Do(func() {
-		for _, a := range t.added {
+		for _, a := range t.helpers {
 			_ = a.Close()
 		}
 		t.remove(t.run)
 	})
 }
 
-// API runs f with the simulated Kubernetes, and writes what changed there to the real one.
+// API calls f with the model, and then pushes the changes to the real cluster.
 func (t *tank) API(f func(k *kube.Cluster)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,8 +98,8 @@ func (t *tank) API(f func(k *kube.Cluster)) {
 	t.push()
 }
 
-// options returns what a scenario says of a Pod.
-func (t *tank) options(key string) *pod {
+// lockedPodOf returns the state of the Pod key (namespace/name), and creates it if needed. Unlike podOf, it takes t.mu.
+func (t *tank) lockedPodOf(key string) *pod {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.podOf(key)
@@ -112,16 +112,18 @@ func (t *tank) podOf(key string) *pod {
 	return t.pods[key]
 }
 
-// addNode gives the next node of the Site a name.
+// addNode assigns the scenario's node name to the next unused real node, starts the node's servers, and creates the
+// Node in the model.
 func (t *tank) addNode(name string) error {
 	n := t.Site.nodes[len(t.names)]
 	t.names = append(t.names, name)
-	if n.taken = serve(n.peer, "node/"+name, nil); n.taken != nil {
-		n.taken = fmt.Errorf("on node %s %w", n.name, n.taken)
+	n.serveErr = serve(n.peer, "node/"+name, nil)
+	if n.serveErr != nil {
+		n.serveErr = fmt.Errorf("on node %s %w", n.name, n.serveErr)
 	}
 	var err error
 	t.API(func(k *kube.Cluster) {
-		err = k.CreateNode(kube.NodeConfig{Name: name, IPs: []netip.Addr{n.ip}, PodCIDRs: []netip.Prefix{n.pods}})
+		err = k.CreateNode(kube.NodeConfig{Name: name, IPs: []netip.Addr{n.ip}, PodCIDRs: []netip.Prefix{n.podCIDR}})
 	})
 	return err
 }
@@ -135,7 +137,7 @@ func (t *tank) addHost(x lang.External) error {
 	return serve(t.outside, x.Name, ports)
 }
 
-// node returns a node by the name that the scenario gives it, nil if there is none.
+// node returns the real node that the scenario calls name, or nil if there is none.
 func (t *tank) node(name string) *node {
 	if i := slices.Index(t.names, name); i >= 0 {
 		return t.Site.nodes[i]
@@ -143,8 +145,9 @@ func (t *tank) node(name string) *node {
 	return nil
 }
 
-// nameOf returns what the scenario calls a real node; others keep their name.
-func (t *tank) nameOf(real string) string {
+// scenarioNodeName returns the scenario's name for the real node named real. It returns real unchanged if the scenario
+// does not use that node.
+func (t *tank) scenarioNodeName(real string) string {
 	for i, name := range t.names {
 		if t.Site.nodes[i].name == real {
 			return name
@@ -153,7 +156,7 @@ func (t *tank) nameOf(real string) string {
 	return real
 }
 
-// nodeAt returns the node that others reach at an address.
+// nodeAt returns the scenario's node whose InternalIP is a, or nil.
 func (t *tank) nodeAt(a netip.Addr) *node {
 	for i := range t.names {
 		if t.Site.nodes[i].ip == a {
@@ -163,9 +166,12 @@ func (t *tank) nodeAt(a netip.Addr) *node {
 	return nil
 }
 
-// onLink reports whether an address is a node's own, also an Egress IP.
+// onLink reports whether a is the address of one of the scenario's nodes, or in the free range for Egress IPs.
 func (t *tank) onLink(a netip.Addr) bool {
-	return t.nodeAt(a) != nil || t.free > 0 && !a.Less(t.first) && a.Less(plus(t.first, t.free))
+	if t.nodeAt(a) != nil {
+		return true
+	}
+	return t.numFreeIPs > 0 && !a.Less(t.firstFreeIP) && a.Less(addToIPv4(t.firstFreeIP, t.numFreeIPs))
 }
 
 func (t *tank) Nodes() []scenarios.Machine {
@@ -173,7 +179,7 @@ func (t *tank) Nodes() []scenarios.Machine {
 	for i, name := range t.names {
 		n := t.Site.nodes[i]
 		out = append(out, scenarios.Machine{Name: name, Addrs: []netip.Addr{n.ip},
-			Gateways: []netip.Addr{n.pods.Addr().Next()}})
+			Gateways: []netip.Addr{n.podCIDR.Addr().Next()}})
 	}
 	return out
 }
@@ -182,7 +188,7 @@ func (t *tank) Externals() []scenarios.Machine {
 	if t.host == "" {
 		return nil
 	}
-	return []scenarios.Machine{{Name: t.host, Addrs: []netip.Addr{t.here}}}
+	return []scenarios.Machine{{Name: t.host, Addrs: []netip.Addr{t.outsideIP}}}
 }
 
 func (t *tank) Pod(key string) (scenarios.Machine, error) {
@@ -204,7 +210,7 @@ func (t *tank) Holders(ip netip.Addr) []string {
 	var out []string
 	for i, name := range t.names {
 		list, err := t.Site.nodes[i].peer.Addresses()
-		t.problem(err)
+		t.recordProblem(err)
 		if slices.Contains(list, ip) {
 			out = append(out, name)
 		}
@@ -214,37 +220,37 @@ func (t *tank) Holders(ip netip.Addr) []string {
 
 func (t *tank) Now() time.Duration { return time.Since(t.began) }
 
-// eventsLater is how long after an agent has settled its Events may still come: they are written aside.
-const eventsLater = time.Second
+// eventDelay is how long to wait for Events after an agent has settled. The agent writes them asynchronously.
+const eventDelay = time.Second
 
-// BeginStep reads Events for who asks for them.
+// BeginStep copies the real cluster's Events to the model before an expect-event step. It does nothing for other steps.
 func (t *tank) BeginStep(_, text string) {
 	if !strings.HasPrefix(text, "expect-event ") {
 		return
 	}
-	time.Sleep(eventsLater)
-	ctx, cancel := context.WithTimeout(context.Background(), pushWithin)
+	time.Sleep(eventDelay)
+	ctx, cancel := context.WithTimeout(context.Background(), pushTimeout)
 	defer cancel()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.noteProblem(t.lookAtEvents(ctx))
+	t.recordProblemLocked(t.syncEvents(ctx))
 }
 
 func (t *tank) Note(string, string) {}
 
-// Report has no hash of a log: in a real cluster no two runs are the same.
+// Report returns an empty report. It has no log hash, because runs in a real cluster are not deterministic.
 func (t *tank) Report() scenarios.Report { return scenarios.Report{} }
 
-// problem notes what went wrong besides the scenario; nil is nothing. The caller does not have the lock.
-func (t *tank) problem(err error) {
+// recordProblem records err, unless it is nil, for Problems to return. The caller must not hold t.mu.
+func (t *tank) recordProblem(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.noteProblem(err)
+	t.recordProblemLocked(err)
 }
 
-func (t *tank) noteProblem(err error) {
+func (t *tank) recordProblemLocked(err error) {
 	if err != nil {
-		t.problems = append(t.problems, t.inWords(err.Error()))
+		t.problems = append(t.problems, t.stripRunPrefix(err.Error()))
 	}
 }
 
@@ -256,25 +262,26 @@ func (t *tank) Problems() []string {
 	return p
 }
 
-// inWords returns a text of the cluster with the names that the scenario gives.
-func (t *tank) inWords(text string) string { return strings.ReplaceAll(text, t.run+"-", "") }
+// stripRunPrefix removes the run's prefix from all names in text, which restores the names that the scenario uses.
+func (t *tank) stripRunPrefix(text string) string { return strings.ReplaceAll(text, t.run+"-", "") }
 
-// store returns what the agent of a node wants for objects of this run.
+// store returns the units of the agent on the named node that concern objects of this run, with the run's prefix
+// removed.
 func (t *tank) store(name string) ([]inspect.Unit, error) {
 	n := t.node(name)
 	if n == nil {
-		return nil, nil // the pool allocation has none
+		return nil, nil // the pool controller is no node, and has no store
 	}
 	var all, mine []inspect.Unit
-	if err := n.agent.ask("store", &all); err != nil {
+	if err := n.agent.query("store", &all); err != nil {
 		return nil, fmt.Errorf("the agent of %s: %w", name, err)
 	}
 	for _, u := range all {
 		ours := strings.Contains(u.Name, t.run+"-")
-		u.Name = t.inWords(u.Name)
+		u.Name = t.stripRunPrefix(u.Name)
 		for i, a := range u.About {
 			ours = ours || strings.Contains(a, t.run+"-")
-			u.About[i] = t.inWords(a)
+			u.About[i] = t.stripRunPrefix(a)
 		}
 		if ours {
 			mine = append(mine, u)
@@ -290,7 +297,7 @@ func (t *tank) Objects(node string, match func(unit string) bool) ([]string, err
 
 func (t *tank) Dump(node, what string) (string, error) {
 	if what != "" && what != "store" {
-		return fmt.Sprintf("# %s: %s: %s\n", node, what, unseen(lang.ExpectDump{Where: what})), nil
+		return fmt.Sprintf("# %s: %s: %s\n", node, what, whySkipStep(lang.ExpectDump{Where: what})), nil
 	}
 	var b strings.Builder
 	units, err := t.store(node)
@@ -313,23 +320,23 @@ func (t *tank) Service(node, of string, client netip.Addr) (s inspect.Service, e
 	if client.IsValid() {
 		command += " --from " + client.String()
 	}
-	err = n.agent.ask(command, &s)
-	s.Name = t.inWords(s.Name)
+	err = n.agent.query(command, &s)
+	s.Name = t.stripRunPrefix(s.Name)
 	for i := range s.Objects {
-		s.Objects[i].Text = t.inWords(s.Objects[i].Text)
+		s.Objects[i].Text = t.stripRunPrefix(s.Objects[i].Text)
 	}
 	return s, err
 }
 
 func (t *tank) Writes(string, func([]string) bool) (scenarios.Writes, error) {
-	return scenarios.Writes{}, errors.New(unseen(lang.ExpectWrites{}))
+	return scenarios.Writes{}, errors.New(whySkipStep(lang.ExpectWrites{}))
 }
 
 func (t *tank) Inject(scenarios.Machine, []sim.Field) (sim.Injected, error) {
-	return sim.Injected{}, errors.New(unseen(lang.Inject{}))
+	return sim.Injected{}, errors.New(whySkipStep(lang.Inject{}))
 }
 
-// Traced returns no way: packets are seen at their ends only.
+// Traced calls do and returns no trace, because this backend sees packets only at their endpoints.
 func (t *tank) Traced(do func()) []scenarios.TraceLine {
 	do()
 	return nil

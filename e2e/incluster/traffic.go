@@ -24,21 +24,21 @@ import (
 	"towtank/sim/packet"
 )
 
-// protocols are those of ports.
+// protocols maps the protocol names of the scenario language to Kubernetes protocols.
 var protocols = map[string]corev1.Protocol{
 	lang.ProtoTCP: corev1.ProtocolTCP, lang.ProtoUDP: corev1.ProtocolUDP, lang.ProtoSCTP: corev1.ProtocolSCTP,
 }
 
-// spoken are the protocols of a peer.
-var spoken = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp"}
+// peerProtocols maps the IP protocol numbers that this backend supports to their names in a peer.Flow.
+var peerProtocols = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp"}
 
-// held is an address that a process holds on a node until its input ends.
-type held struct {
+// heldAddress is a running holdAddressScript. Closing it removes the address from the node.
+type heldAddress struct {
 	in  io.Closer
 	out *bufio.Reader
 }
 
-func (h *held) Close() error {
+func (h *heldAddress) Close() error {
 	err := h.in.Close()
 	_, other := io.Copy(io.Discard, h.out)
 	return errors.Join(err, other)
@@ -54,7 +54,8 @@ func stopServing(p *peer.Client, ports []kube.PodPort) error {
 	return errors.Join(errs...)
 }
 
-// peerOf finds who sends as it is now: a Pod may have been started anew. It is nil if nobody runs there.
+// peerOf returns the current peer of a node, the external host or a Pod, or nil if there is none. Callers should not
+// cache it, because a Pod can be recreated.
 func (t *tank) peerOf(m scenarios.Machine) *peer.Client {
 	if n := t.node(m.Name); n != nil {
 		return n.peer
@@ -70,20 +71,21 @@ func (t *tank) peerOf(m scenarios.Machine) *peer.Client {
 	return nil
 }
 
-// conn is scenarios.Conn; also that of a probe, which is not kept.
+// conn implements scenarios.Conn with a connection of a peer. Probes also use it, for a single exchange.
 type conn struct {
 	t    *tank
 	flow scenarios.Flow
 	to   peer.Flow
 	peer *peer.Client
 
-	mu   sync.Mutex
-	id   uint64 // at the peer; 0: not open
-	last sim.Result
-	rst  bool
+	mu       sync.Mutex
+	id       uint64 // the peer's connection ID; 0 if it is not open
+	last     sim.Result
+	wasReset bool
 }
 
-// dial makes a connection and asks once; keep leaves it open.
+// dial makes the client of f connect and exchange one message. The outcome is in the returned conn. If keep is set, the
+// connection stays open.
 func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 	k := &conn{t: t, flow: f, peer: t.peerOf(f.From)}
 	switch {
@@ -95,13 +97,13 @@ func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 		return k, nil
 	}
 	k.to = peer.Flow{
-		Proto: spoken[f.Proto], To: f.To, Port: f.Port, SPort: f.SPort, Size: f.Size, DF: f.DF, HTTP: f.HTTP,
+		Proto: peerProtocols[f.Proto], To: f.To, Port: f.Port, SPort: f.SPort, Size: f.Size, DF: f.DF, HTTP: f.HTTP,
 		Token: t.token(),
 	}
 	if k.to.Proto == "" {
 		return nil, fmt.Errorf("protocol %s: the peers have none", packet.ProtoName(f.Proto))
 	}
-	return k, k.ask(func() (r peer.Result, err error) {
+	return k, k.exchange(func() (r peer.Result, err error) {
 		if !keep || k.to.Proto == "icmp" {
 			return k.peer.Dial(k.to)
 		}
@@ -112,38 +114,45 @@ func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 
 func (t *tank) token() string { return fmt.Sprint(t.tokens.Add(1)) }
 
-// ask has the peer send once, and says what became of it in the scenario's words.
-func (k *conn) ask(send func() (peer.Result, error)) error {
+// exchange calls send, which makes the peer send one message, and stores the outcome in k.last as a sim.Result. If the
+// peer has exited, the outcome is a drop.
+func (k *conn) exchange(send func() (peer.Result, error)) error {
 	r, err := send()
 	switch {
 	case errors.Is(err, peer.ErrGone):
-		r, err = peer.Result{Verdict: peer.Drop, Note: k.flow.From.Name + " has ended"}, nil
+		r = peer.Result{Verdict: peer.Drop, Note: k.flow.From.Name + " has ended"}
+		err = nil
 	case err != nil:
 		return fmt.Errorf("%w: %s to %s: %w", scenarios.ErrTank, k.flow.From.Name, k.to.To, err)
 	}
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP}
 	if r.Verdict == peer.OK {
 		out.Arrived = true
-		out.Backend, out.Port, out.Source, out.To = r.Name, r.Port, r.Source, r.To
-		if r.Name == "" { // the kernel answered, or a health port
-			out.Backend, out.Port, out.To = k.t.owner(k.flow.To), k.flow.Port, k.flow.To
+		out.Backend = r.Name
+		out.Port = r.Port
+		out.Source = r.Source
+		out.To = r.To
+		if r.Name == "" { // the reply came from the kernel or a health check port
+			out.Backend = k.t.owner(k.flow.To)
+			out.Port = k.flow.Port
+			out.To = k.flow.To
 		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.rst = k.rst || r.Reset || r.Verdict == peer.Reject && k.to.Proto == "tcp"
+	k.wasReset = k.wasReset || r.Reset || (r.Verdict == peer.Reject && k.to.Proto == "tcp")
 	k.last = out
 	return nil
 }
 
-// owner names the machine or Pod that has an address, "" if it is none of the scenario's.
+// owner returns the scenario's name for the node, external host or Pod that has the address a, or "" if there is none.
 func (t *tank) owner(a netip.Addr) string {
 	for i, name := range t.names {
-		if n := t.Site.nodes[i]; n.ip == a || n.pods.Addr().Next() == a {
+		if n := t.Site.nodes[i]; n.ip == a || n.podCIDR.Addr().Next() == a {
 			return "node/" + name
 		}
 	}
-	if a == t.here {
+	if a == t.outsideIP {
 		return t.host
 	}
 	t.mu.Lock()
@@ -181,15 +190,17 @@ func (k *conn) Last() sim.Result {
 func (k *conn) WasReset() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.rst
+	return k.wasReset
 }
 
 func (k *conn) Send(size int, df bool) sim.Result {
 	if k.id == 0 && k.to.Proto != "icmp" {
 		return sim.Result{Verdict: sim.Drop, Cause: sim.CauseClosed, Note: "the connection is closed"}
 	}
-	k.to.Size, k.to.DF, k.to.Token = size, df, k.t.token()
-	k.t.problem(k.ask(func() (peer.Result, error) {
+	k.to.Size = size
+	k.to.DF = df
+	k.to.Token = k.t.token()
+	k.t.recordProblem(k.exchange(func() (peer.Result, error) {
 		if k.to.Proto == "icmp" {
 			return k.peer.Dial(k.to)
 		}

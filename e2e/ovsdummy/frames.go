@@ -14,22 +14,25 @@ import (
 	"towtank/sim/packet"
 )
 
-// A frame carries after its end (where padding is, which OVS passes on) the number under which the packet is
-// known here: what is not on a wire is taken from there when it comes out.
+// Each frame sent to OVS ends with a trailer of trailerMagic and a packet ID, which OVS passes on as padding. When the
+// frame comes out, the ID finds the original packet, and restores the simulator's fields that have no wire format.
 const (
 	trailerMagic = 0x746f7774 // "towt"
 	trailerLen   = 12
 )
 
-// biggest is the largest IP packet that is put on the wire in full: with a tunnel's headers it is below the
-// MTU of the dummy ports. One that says that it is larger is made so long, and comes out as large as it was.
-const biggest = 1400
+// maxWireSize is the size of the largest IP packet that is sent to OVS, in bytes. It is below the MTU of the dummy
+// ports even with tunnel headers. A larger packet is sent with this size, and gets its original size back when it comes
+// out.
+const maxWireSize = 1400
 
-// frames marshals a packet, with its number behind it. One that travels in fragments is made two.
-func (s *Switch) frames(p *packet.Packet) ([][]byte, error) {
+// marshalFrames converts p to an Ethernet frame with a trailer, and remembers p for unmarshalFrame. A fragmented packet
+// becomes two frames.
+func (s *Switch) marshalFrames(p *packet.Packet) ([][]byte, error) {
 	small := *p
-	if small.Size = min(p.Size, biggest); p.Fragmented() {
-		small.Size = biggest
+	small.Size = min(p.Size, maxWireSize)
+	if p.Fragmented() {
+		small.Size = maxWireSize
 	}
 	b, err := packet.Marshal(&small)
 	if err != nil {
@@ -48,8 +51,9 @@ func (s *Switch) frames(p *packet.Packet) ([][]byte, error) {
 	return list, nil
 }
 
-// packet unmarshals a frame that came out.
-func (s *Switch) packet(b []byte) (*packet.Packet, error) {
+// unmarshalFrame parses a frame that left OVS. If it has a trailer, the payload, size and trace are restored from the
+// original packet.
+func (s *Switch) unmarshalFrame(b []byte) (*packet.Packet, error) {
 	p, rest, err := packet.Unmarshal(b)
 	if err != nil {
 		return nil, err
@@ -59,111 +63,123 @@ func (s *Switch) packet(b []byte) (*packet.Packet, error) {
 		p.Inner.Size = 0
 	}
 	if len(rest) < trailerLen || binary.BigEndian.Uint32(rest) != trailerMagic {
-		return p, nil // made by OVS itself
+		return p, nil // OVS generated this frame
 	}
 	if from := s.sent[binary.BigEndian.Uint64(rest[4:])]; from != nil {
-		p.Payload, p.Size, p.MaxFragment, p.Trace = from.Payload, from.Size, from.MaxFragment, from.Trace
+		p.Payload = from.Payload
+		p.Size = from.Size
+		p.MaxFragment = from.MaxFragment
+		p.Trace = from.Trace
 		if p.Inner != nil && from.Inner != nil {
-			p.Inner.Payload, p.Inner.Size, p.Inner.Trace = from.Inner.Payload, from.Inner.Size, from.Inner.Trace
+			p.Inner.Payload = from.Inner.Payload
+			p.Inner.Size = from.Inner.Size
+			p.Inner.Trace = from.Inner.Trace
 			p.Inner.Inner = from.Inner.Inner
 		}
 	}
 	return p, nil
 }
 
-// ErrParted says that the fragments of a packet had different fates, which the world, where they are one packet, cannot
-// express: a meter counts each, and a group's hash has the ports of the first.
+// ErrParted means that OVS treated the fragments of one packet differently. The simulator cannot represent this,
+// because it handles them as a single packet. It can happen because a meter counts each fragment, and because only the
+// first fragment has ports for a group's hash.
 var ErrParted = errors.New("the fragments of a packet had different fates")
 
-// joined returns the packet whose fragments left by a way, once the last of them did; nil before that.
-func (s *Switch) joined(way string, p *packet.Packet) (*packet.Packet, error) {
+// reassemble joins the fragments that leave through exit, a port or a tunnel. It returns nil for a first fragment, the
+// whole packet for the last fragment, and an unfragmented p unchanged. It returns ErrParted if the fragments do not
+// match.
+func (s *Switch) reassemble(exit string, p *packet.Packet) (*packet.Packet, error) {
 	switch p.Frag {
 	case 0:
 		return p, nil
 	case 1:
-		s.halves[way] = append(s.halves[way], p)
+		s.firstFragments[exit] = append(s.firstFragments[exit], p)
 		return nil, nil
 	}
-	list := s.halves[way]
+	list := s.firstFragments[exit]
 	if len(list) == 0 {
-		return nil, fmt.Errorf("%w: only the last one left by %s: %s", ErrParted, way, p)
+		return nil, fmt.Errorf("%w: only the last one left by %s: %s", ErrParted, exit, p)
 	}
 	first := list[0]
-	if s.halves[way] = list[1:]; header(first) != header(p) {
-		return nil, fmt.Errorf("%w: by %s they left as %v and as %v", ErrParted, way, header(first), header(p))
+	s.firstFragments[exit] = list[1:]
+	if header(first) != header(p) {
+		return nil, fmt.Errorf("%w: by %s they left as %v and as %v", ErrParted, exit, header(first), header(p))
 	}
 	first.Frag = 0
 	return first, nil
 }
 
-// header is what the fragments of a packet have in common, unless flows or groups treated them differently.
+// header returns the fields that are equal in all fragments of a packet, unless flows or groups treated them
+// differently.
 func header(p *packet.Packet) [7]any {
 	return [...]any{p.EthSrc, p.EthDst, p.VLAN, p.Src, p.Dst, p.TOS, p.TTL}
 }
 
-// handOut waits until OVS is idle, and hands out the frames of all ports and packet-ins. OVS writes one frame of
-// a port in each round of its main loop: there are no more when none came during some rounds.
-func (s *Switch) handOut() {
-	for more, none := true, true; more; {
-		s.idle()
+// deliverOutput waits until OVS is idle, and passes all output frames and packet-ins to the simulator. OVS writes one
+// frame per port in each iteration of its main loop, so the output is complete when several iterations have produced
+// none.
+func (s *Switch) deliverOutput() {
+	for more, mayRetry := true, true; more; {
+		s.waitIdle()
 		more = false
 		for _, name := range slices.Sorted(maps.Keys(s.ports)) {
 			p := s.ports[name]
 			if p == nil {
 				continue
 			}
-			list, err := p.frames()
-			s.fault("port "+name, err)
+			list, err := p.readFrames()
+			s.reportError("port "+name, err)
 			for _, b := range list {
 				more = true
 				if name == physical {
-					err = s.leftByTunnel(b)
+					err = s.deliverTunnelFrame(b)
 				} else {
-					err = s.left(p, b)
+					err = s.deliverFrame(p, b)
 				}
-				s.fault("port "+name, err)
+				s.reportError("port "+name, err)
 			}
 		}
 		if more {
-			none = false
-		} else if none { // before it is called lost, it gets a little more time
-			none, more = false, true
-			time.Sleep(time.Millisecond) // OVS runs in another process, which does not say that it has nothing more
+			mayRetry = false
+		} else if mayRetry { // wait once more before treating the packet as dropped
+			mayRetry = false
+			more = true
+			time.Sleep(time.Millisecond) // OVS is another process, and does not signal that it is done
 		}
 	}
 	s.wait("barrier", func(done func()) {
 		s.of.Barrier(func(err error) {
-			s.fault("barrier", err)
+			s.reportError("barrier", err)
 			done()
 		})
 	})
 	for {
 		select {
-		case in := <-s.in:
-			s.fault("packet-in", s.packetIn(in))
+		case in := <-s.packetIns:
+			s.reportError("packet-in", s.packetIn(in))
 			continue
 		default:
 		}
 		break
 	}
 	clear(s.sent)
-	for _, way := range slices.Sorted(maps.Keys(s.halves)) {
-		if len(s.halves[way]) > 0 {
-			s.fault(way, fmt.Errorf("%w: only the first one left: %s", ErrParted, s.halves[way][0]))
+	for _, exit := range slices.Sorted(maps.Keys(s.firstFragments)) {
+		if len(s.firstFragments[exit]) > 0 {
+			s.reportError(exit, fmt.Errorf("%w: only the first one left: %s", ErrParted, s.firstFragments[exit][0]))
 		}
 	}
-	clear(s.halves)
+	clear(s.firstFragments)
 }
 
-func (s *Switch) left(p *port, b []byte) error {
-	out, err := s.packet(b)
+func (s *Switch) deliverFrame(p *port, b []byte) error {
+	out, err := s.unmarshalFrame(b)
 	if err == nil {
-		out, err = s.joined("port "+p.name, out)
+		out, err = s.reassemble("port "+p.name, out)
 	}
 	if out == nil || err != nil {
 		return err
 	}
-	s.step("out_port "+openflow.PortName(p.number)+" "+p.name, out.String(), false)
+	s.traceStep("out_port "+openflow.PortName(p.number)+" "+p.name, out.String(), false)
 	if s.cfg.Output != nil {
 		s.cfg.Output(p.number, out)
 	}
@@ -171,26 +187,28 @@ func (s *Switch) left(p *port, b []byte) error {
 }
 
 func (s *Switch) packetIn(in *openflow.PacketIn) error {
-	p, err := s.packet(in.Packet)
+	p, err := s.unmarshalFrame(in.Packet)
 	if err != nil || p.Frag == 3 {
 		return err
 	}
-	p.Frag = 0 // the sender's packet says that it was fragmented
+	p.Frag = 0 // MaxFragment of the original packet records the fragmentation
 	port := uint32(in.Get(openflow.InPort).Lo)
-	s.step("controller", p.String(), false)
+	s.traceStep("controller", p.String(), false)
 	if s.cfg.PacketIn != nil {
 		x := simovs.PacketIn{
 			Packet: p, InPort: port, Userdata: in.Userdata, Cookie: in.Cookie, TableID: in.Table,
 			CTState: uint32(in.Get(openflow.CTState).Lo), CTMark: uint32(in.Get(openflow.CTMark).Lo),
 			CTZone: uint16(in.Get(openflow.CTZone).Lo), TunSrc: in.TunnelPeer(),
 		}
-		src, dst := in.Get(openflow.CTNwSrc).Addr4(), in.Get(openflow.CTNwDst).Addr4()
+		src := in.Get(openflow.CTNwSrc).Addr4()
+		dst := in.Get(openflow.CTNwDst).Addr4()
 		if p.Src.Is6() {
 			src, dst = in.Get(openflow.CTIPv6Src).Addr6(), in.Get(openflow.CTIPv6Dst).Addr6()
 		}
 		x.CTSrc = netip.AddrPortFrom(src, uint16(in.Get(openflow.CTTpSrc).Lo))
 		x.CTDst = netip.AddrPortFrom(dst, uint16(in.Get(openflow.CTTpDst).Lo))
-		if x.TunDst = in.Get(openflow.TunDst).Addr4(); x.TunDst.IsUnspecified() {
+		x.TunDst = in.Get(openflow.TunDst).Addr4()
+		if x.TunDst.IsUnspecified() {
 			x.TunDst = in.Get(openflow.TunIPv6Dst).Addr6()
 		}
 		for i := range 16 {
@@ -209,13 +227,14 @@ const (
 	tunHeader  = 8
 )
 
-// leftByTunnel takes an encapsulated frame off the underlay.
-func (s *Switch) leftByTunnel(b []byte) error {
+// deliverTunnelFrame decapsulates a Geneve or VXLAN frame that left the underlay bridge, and passes the inner packet to
+// the simulator. It ignores other frames.
+func (s *Switch) deliverTunnelFrame(b []byte) error {
 	outer, _, err := packet.Unmarshal(b)
 	if err != nil {
 		return err
 	}
-	if outer.Proto != packet.ProtoUDP || outer.DstPort != portGeneve && outer.DstPort != portVXLAN {
+	if outer.Proto != packet.ProtoUDP || (outer.DstPort != portGeneve && outer.DstPort != portVXLAN) {
 		return nil // ARP and neighbour discovery of the underlay
 	}
 	at := 14 + 20 + udpHeader
@@ -235,18 +254,20 @@ func (s *Switch) leftByTunnel(b []byte) error {
 		}
 		inner = inner[options:]
 	}
-	p, err := s.packet(inner)
+	p, err := s.unmarshalFrame(inner)
 	if err == nil {
-		p, err = s.joined("the tunnel to "+outer.Dst.String(), p)
+		p, err = s.reassemble("the tunnel to "+outer.Dst.String(), p)
 	}
 	if p == nil || err != nil {
 		return err
 	}
 	for _, st := range s.model.Ports() {
 		if st.IsTunnel() && st.OFPort != 0 {
-			s.step("out_port "+openflow.PortName(st.OFPort)+" "+st.Name, p.String()+" to "+outer.Dst.String(), false)
+			where := "out_port " + openflow.PortName(st.OFPort) + " " + st.Name
+			s.traceStep(where, p.String()+" to "+outer.Dst.String(), false)
 			if s.cfg.Tunnel != nil {
-				s.cfg.Tunnel(st, p, outer.Dst, netip.Addr{}, id) // no flow sets tun_src: the node's address
+				// no flow sets tun_src, so the node's address is used
+				s.cfg.Tunnel(st, p, outer.Dst, netip.Addr{}, id)
 			}
 			return nil
 		}
@@ -254,7 +275,7 @@ func (s *Switch) leftByTunnel(b []byte) error {
 	return errors.New("a tunnel packet left and there is no tunnel port")
 }
 
-// encapsulate puts a frame into a tunnel packet from src to dst.
+// encapsulate wraps the frame inner in a tunnel packet from src to dst, with the VNI id. kind is "geneve" or "vxlan".
 func encapsulate(kind string, inner []byte, src, dst netip.Addr, id uint64) ([]byte, error) {
 	outer := packet.Packet{
 		EthSrc: neighbourMAC, EthDst: underlayMAC, Proto: packet.ProtoUDP, TTL: 64, SrcPort: 49152, DstPort: portGeneve,

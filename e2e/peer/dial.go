@@ -25,39 +25,39 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// conn is a connection, or a socket that is connected to one destination.
+// conn is a client's open TCP or SCTP connection, or its connected UDP socket.
 type conn struct {
-	mu    sync.Mutex // one question at a time
-	flow  Flow
-	net   net.Conn
-	lines *bufio.Reader // TCP only
-	dead  *Result       // what ended it
+	mu          sync.Mutex // allows one exchange at a time
+	flow        Flow
+	net         net.Conn
+	lines       *bufio.Reader // nil for UDP
+	resetResult *Result       // set once the connection is reset; later sends return it
 }
 
-// dial connects and asks once. Without a connection c is nil. The error is about the call; what the network
-// does is in the result.
+// dial connects as f describes, and exchanges one message. c is nil for ICMP, and if the connection failed. Network
+// failures are reported in r; err is only for local problems, such as an unknown protocol.
 func dial(f *Flow) (c *conn, r Result, err error) {
 	if f.Proto == "icmp" {
 		r, err = echo(f)
 		return nil, r, err
 	}
-	if !stream(f.Proto) && f.Proto != "udp" {
+	if !isStream(f.Proto) && f.Proto != "udp" {
 		return nil, r, fmt.Errorf("protocol %q: allowed are tcp, udp, sctp, icmp", f.Proto)
 	}
 	nc, err := connect(f)
 	if err != nil {
-		r, err = judge(err)
+		r, err = classifyError(err)
 		return nil, r, err
 	}
 	c = &conn{flow: *f, net: nc}
-	if stream(f.Proto) {
+	if isStream(f.Proto) {
 		c.lines = bufio.NewReader(nc)
 	}
 	if f.HTTP {
-		return c, c.get(), nil
+		return c, c.httpGet(), nil
 	}
 	if f.Reply != nil {
-		return c, c.dictate(), nil
+		return c, c.requestReply(), nil
 	}
 	return c, c.send(f), nil
 }
@@ -67,7 +67,7 @@ func connect(f *Flow) (net.Conn, error) {
 	defer cancel()
 	d := net.Dialer{KeepAlive: -1, Control: func(_, _ string, rc syscall.RawConn) error {
 		var err error
-		if e := rc.Control(func(fd uintptr) { err = prepare(int(fd), f) }); e != nil {
+		if e := rc.Control(func(fd uintptr) { err = setSocketOptions(int(fd), f) }); e != nil {
 			return e
 		}
 		return err
@@ -77,7 +77,7 @@ func connect(f *Flow) (net.Conn, error) {
 		local = netip.IPv6Unspecified()
 	}
 	network := f.Proto
-	if at := netip.AddrPortFrom(local, f.SPort); stream(f.Proto) {
+	if at := netip.AddrPortFrom(local, f.SPort); isStream(f.Proto) {
 		network, d.LocalAddr = "tcp", net.TCPAddrFromAddrPort(at)
 	} else {
 		d.LocalAddr = net.UDPAddrFromAddrPort(at)
@@ -85,8 +85,9 @@ func connect(f *Flow) (net.Conn, error) {
 	return d.DialContext(ctx, network, netip.AddrPortFrom(f.To, f.Port).String())
 }
 
-// prepare sets the options of a client's socket. Without don't-fragment its packets are cut at the sender.
-func prepare(fd int, f *Flow) error {
+// setSocketOptions configures a client's socket for f before it connects. Unless f.DF is set, the sender fragments
+// large UDP packets.
+func setSocketOptions(fd int, f *Flow) error {
 	if f.Proto == "sctp" {
 		if err := makeSCTP(fd); err != nil {
 			return err
@@ -95,24 +96,24 @@ func prepare(fd int, f *Flow) error {
 	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
 		return err
 	}
-	if err := mark(fd, f); err != nil {
+	if err := setMark(fd, f); err != nil {
 		return err
 	}
-	if stream(f.Proto) {
-		// The port can be used again at once, as those of the simulator.
+	if isStream(f.Proto) {
+		// Closing sends an RST, so the source port can be reused immediately, as in the simulator.
 		return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	}
-	return discover(fd, f)
+	return setPMTUDiscovery(fd, f)
 }
 
-func mark(fd int, f *Flow) error {
+func setMark(fd int, f *Flow) error {
 	if f.Mark == 0 {
 		return nil
 	}
 	return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, f.Mark)
 }
 
-func discover(fd int, f *Flow) error {
+func setPMTUDiscovery(fd int, f *Flow) error {
 	mode := unix.IP_PMTUDISC_DONT
 	if f.DF {
 		mode = unix.IP_PMTUDISC_PROBE
@@ -126,7 +127,7 @@ func discover(fd int, f *Flow) error {
 	return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, mode)
 }
 
-// control runs f with the descriptor of a socket.
+// control calls f with the file descriptor of the socket c.
 func control(c syscall.Conn, f func(fd int) error) error {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -139,8 +140,9 @@ func control(c syscall.Conn, f func(fd int) error) error {
 	return inner
 }
 
-// judge turns what a socket says into a verdict; an error that is not about the network stays one.
-func judge(err error) (Result, error) {
+// classifyError converts a socket error to a Result with the verdict Drop or Reject. It returns the error itself if the
+// cause is local, such as a source port in use.
+func classifyError(err error) (Result, error) {
 	var timeout net.Error
 	var call *os.SyscallError
 	switch {
@@ -154,11 +156,11 @@ func judge(err error) (Result, error) {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return Result{Verdict: Drop}, nil
 	}
-	// No route, no neighbour, too big for the link, or the other end ended the connection.
+	// No route, no neighbour, a packet too big for the link, or a connection closed by the other end.
 	return Result{Verdict: Drop, Note: err.Error()}, nil
 }
 
-// Bytes of headers without options.
+// Header lengths in bytes, without options.
 const (
 	header4   = 20
 	header6   = 40
@@ -166,7 +168,7 @@ const (
 	headerUDP = 8
 )
 
-// padded fills a text up so that its packet has the size that is asked for.
+// padded returns text, padded with dots so that its IP packet is f.Size bytes long.
 func padded(f *Flow, text string) []byte {
 	header := header4
 	if f.To.Is6() {
@@ -184,37 +186,39 @@ func padded(f *Flow, text string) []byte {
 	return b
 }
 
-// send asks once and waits for the answer.
+// send sends one question with the size, DF flag and token of f, and waits for the matching answer.
 func (c *conn) send(f *Flow) Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dead != nil {
-		return *c.dead
+	if c.resetResult != nil {
+		return *c.resetResult
 	}
-	c.flow.Size, c.flow.DF = f.Size, f.DF
+	c.flow.Size = f.Size
+	c.flow.DF = f.DF
 	if c.flow.Proto == "udp" {
-		if err := control(c.net.(*net.UDPConn), func(fd int) error { return discover(fd, &c.flow) }); err != nil {
+		setOptions := func(fd int) error { return setPMTUDiscovery(fd, &c.flow) }
+		if err := control(c.net.(*net.UDPConn), setOptions); err != nil {
 			return Result{Verdict: Drop, Note: err.Error()}
 		}
 	}
 	question := padded(&c.flow, QuestionMark+f.Token+" ")
-	if stream(c.flow.Proto) {
+	if isStream(c.flow.Proto) {
 		question[len(question)-1] = '\n'
 	}
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
 	if _, err := c.net.Write(question); err != nil {
-		return c.ended(err)
+		return c.failureResult(err)
 	}
 	for {
 		text, err := c.read()
 		if err != nil {
-			return c.ended(err)
+			return c.failureResult(err)
 		}
 		rest, mine := strings.CutPrefix(text, AnswerMark+f.Token+" ")
 		if !mine {
-			continue // a late answer to what was asked before
+			continue // a late answer to an earlier question
 		}
-		var s seen
+		var s answerBody
 		if err := json.Unmarshal([]byte(rest), &s); err != nil {
 			return Result{Verdict: Drop, Note: "the answer cannot be read: " + err.Error()}
 		}
@@ -231,9 +235,10 @@ func (c *conn) read() (string, error) {
 	return string(b[:n]), err
 }
 
-// ended judges an error of an open connection; a reset ends it for good.
-func (c *conn) ended(err error) Result {
-	r, other := judge(err)
+// failureResult converts an error on an open connection to a Result. It remembers a reset, so that later sends fail in
+// the same way.
+func (c *conn) failureResult(err error) Result {
+	r, other := classifyError(err)
 	if other != nil {
 		r = Result{Verdict: Drop, Note: other.Error()}
 	}
@@ -241,38 +246,39 @@ func (c *conn) ended(err error) Result {
 		r = Result{Verdict: Reject, Reset: true, Note: "the other end closed it"}
 	}
 	if r.Reset {
-		c.dead = &r
+		c.resetResult = &r
 	}
 	return r
 }
 
-// get asks a server of HTTP.
-func (c *conn) get() Result {
+// httpGet sends an HTTP GET request, and returns the status code. It also returns the body if the flow has a Path.
+func (c *conn) httpGet() Result {
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
 	if _, err := fmt.Fprintf(c.net, "GET %s HTTP/1.0\r\n\r\n", cmp.Or(c.flow.Path, "/healthz")); err != nil {
-		return c.ended(err)
+		return c.failureResult(err)
 	}
 	text, err := c.read()
 	if err != nil {
-		return c.ended(err)
+		return c.failureResult(err)
 	}
 	r := Result{Verdict: OK, To: c.flow.To, Port: c.flow.Port}
 	if _, err := fmt.Sscanf(text, "HTTP/1.%1d %d", new(int), &r.HTTP); err != nil {
 		r.Note = "not an answer of HTTP: " + text
 	}
 	if c.flow.Path != "" {
-		rest, _ := io.ReadAll(io.LimitReader(c.lines, maxBody)) // what came until it broke off is shown
+		rest, _ := io.ReadAll(io.LimitReader(c.lines, maxBody)) // a partial body is still useful
 		_, r.Body, _ = strings.Cut(string(rest), "\r\n\r\n")
 	}
 	return r
 }
 
-// maxBody is how much of an answer of HTTP is read, in bytes.
+// maxBody is the maximum number of bytes that are read from an HTTP response after its status line.
 const maxBody = 1 << 12
 
 func (c *conn) close() { _ = c.net.Close() }
 
-// finish sends a FIN and waits for the server's. It returns which one was lost, "" if none was.
+// finish sends a FIN and waits for the server's FIN. It returns "" on success, and otherwise describes which FIN was
+// lost.
 func (c *conn) finish() string {
 	tcp := c.net.(*net.TCPConn)
 	_ = tcp.SetDeadline(time.Now().Add(AnswerWithin))
@@ -294,22 +300,23 @@ func (c *conn) finish() string {
 	if err == nil && info.State == unix.BPF_TCP_FIN_WAIT2 {
 		return "the server's FIN did not reach the client"
 	}
-	// The server's FIN carries the ACK of ours, so from here the two losses may look alike.
+	// The server's FIN carries the ACK of the client's FIN, so the client cannot always tell which was lost.
 	return "the client's FIN was not acknowledged"
 }
 
-// transferLimit bounds a transfer.
-const transferLimit = 2 * time.Minute
+// transferTimeout limits the duration of a transfer.
+const transferTimeout = 2 * time.Minute
 
-// transfer sends random bytes and returns their checksum, and that of the other end.
+// transfer sends count random bytes on a new connection. It returns their SHA-256 checksum, and the checksum that the
+// server computed.
 func transfer(f *Flow, count int64) (sent, received string, err error) {
 	nc, err := connect(f)
 	if err != nil {
 		return "", "", err
 	}
 	defer func() { _ = nc.Close() }()
-	_ = nc.SetDeadline(time.Now().Add(transferLimit))
-	if _, err := fmt.Fprintf(nc, "%s%d\n", transferMark, count); err != nil {
+	_ = nc.SetDeadline(time.Now().Add(transferTimeout))
+	if _, err := fmt.Fprintf(nc, "%s%d\n", transferPrefix, count); err != nil {
 		return "", "", err
 	}
 	sum := sha256.New()

@@ -20,11 +20,18 @@ const (
 	echoRequest6, echoReply6, unreachable6 = 128, 129, 1
 )
 
-// echo sends one echo request. The kernel answers, so that nothing is known of what it saw.
+// echo sends one ICMP echo request, and waits for the reply. The destination's kernel replies instead of a peer, so the
+// Result has no server name and no source address.
 func echo(f *Flow) (Result, error) {
-	network, request, reply, unreachable := "ip4:icmp", byte(echoRequest4), byte(echoReply4), byte(unreachable4)
+	network := "ip4:icmp"
+	request := byte(echoRequest4)
+	reply := byte(echoReply4)
+	unreachable := byte(unreachable4)
 	if f.To.Is6() {
-		network, request, reply, unreachable = "ip6:ipv6-icmp", echoRequest6, echoReply6, unreachable6
+		network = "ip6:ipv6-icmp"
+		request = echoRequest6
+		reply = echoReply6
+		unreachable = unreachable6
 	}
 	pc, err := net.ListenPacket(network, "")
 	if err != nil {
@@ -32,7 +39,8 @@ func echo(f *Flow) (Result, error) {
 	}
 	defer func() { _ = pc.Close() }()
 	c := pc.(*net.IPConn)
-	if err := control(c, func(fd int) error { return errors.Join(mark(fd, f), discover(fd, f)) }); err != nil {
+	setOptions := func(fd int) error { return errors.Join(setMark(fd, f), setPMTUDiscovery(fd, f)) }
+	if err := control(c, setOptions); err != nil {
 		return Result{}, err
 	}
 	m := []byte{request, 0, 0, 0, byte(f.SPort >> 8), byte(f.SPort), 0, 1}
@@ -42,13 +50,13 @@ func echo(f *Flow) (Result, error) {
 	}
 	_ = c.SetDeadline(time.Now().Add(AnswerWithin))
 	if _, err := c.WriteTo(m, &net.IPAddr{IP: f.To.AsSlice()}); err != nil {
-		return judge(err)
+		return classifyError(err)
 	}
 	b := make([]byte, maxDatagram)
 	for {
 		n, from, err := c.ReadFrom(b)
 		if err != nil {
-			return judge(err)
+			return classifyError(err)
 		}
 		if ip, ok := from.(*net.IPAddr); !ok || !ip.IP.Equal(f.To.AsSlice()) || n < 8 {
 			continue
@@ -62,7 +70,7 @@ func echo(f *Flow) (Result, error) {
 	}
 }
 
-// transmit sends a frame by a link.
+// transmit sends a raw Ethernet frame on the named interface.
 func transmit(link string, frame []byte) error {
 	l, err := net.InterfaceByName(link)
 	if err != nil {

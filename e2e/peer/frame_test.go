@@ -2,11 +2,13 @@ package peer
 
 import "testing"
 
-// Whoever watches the wire tells a question from the kernel's answer to a ping, which has the same payload.
+// Question distinguishes an echo request from the kernel's echo reply, which has the same payload.
 func TestTokensOfFrames(t *testing.T) {
 	ping := func(kind byte) []byte {
 		f := make([]byte, 14+20+8)
-		f[14], f[14+9], f[14+20] = 0x45, 1, kind
+		f[14] = 0x45
+		f[14+9] = 1
+		f[14+20] = kind
 		return append(f, QuestionMark+"a1b2 rest"...)
 	}
 	for _, c := range []struct {

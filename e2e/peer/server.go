@@ -29,15 +29,17 @@ type server struct {
 	name     atomic.Pointer[string]
 	port     uint16
 	zoneFile string
-	close    []io.Closer
+	sockets  []io.Closer
 
 	mu    sync.Mutex
 	cache dns.Cache
 }
 
 func (p *peer) serve(at Port) error {
-	name, zoneFile := at.Name, at.ZoneFile
-	at.Name, at.ZoneFile = "", ""
+	name := at.Name
+	zoneFile := at.ZoneFile
+	at.Name = ""
+	at.ZoneFile = ""
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.served[at]; s != nil {
@@ -58,7 +60,7 @@ func (p *peer) serve(at Port) error {
 		err = fmt.Errorf("protocol %q: allowed are tcp, udp, sctp", at.Proto)
 	}
 	if err != nil {
-		s.end()
+		s.closeSockets()
 		return fmt.Errorf("serve %d/%s: %w", at.Port, at.Proto, err)
 	}
 	p.served[at] = s
@@ -66,38 +68,41 @@ func (p *peer) serve(at Port) error {
 }
 
 func (p *peer) stop(at Port) error {
-	at.Name, at.ZoneFile = "", ""
+	at.Name = ""
+	at.ZoneFile = ""
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.served[at]; s != nil {
-		s.end()
+		s.closeSockets()
 		delete(p.served, at)
 	}
 	return nil
 }
 
-func (s *server) end() {
-	for _, c := range s.close {
+func (s *server) closeSockets() {
+	for _, c := range s.sockets {
 		_ = c.Close()
 	}
 }
 
-// answer is what is sent back to a question.
+// answer returns the server's usual response to a question: AnswerMark, the question's token, and an answerBody as
+// JSON.
 func (s *server) answer(question string, source, to netip.Addr) []byte {
 	token, _, _ := strings.Cut(strings.TrimPrefix(question, QuestionMark), " ")
-	what, err := json.Marshal(seen{Name: *s.name.Load(), Port: s.port, Source: source.Unmap(), To: to.Unmap()})
+	what, err := json.Marshal(answerBody{Name: *s.name.Load(), Port: s.port, Source: source.Unmap(), To: to.Unmap()})
 	if err != nil {
 		what = []byte("{}")
 	}
 	return []byte(AnswerMark + token + " " + string(what) + "\n")
 }
 
-// listenStream serves TCP, or what change makes of its socket.
-func (s *server) listenStream(network string, change func(fd int) error) error {
+// listenStream listens on the server's TCP port, and serves connections in the background. convert, if not nil, is
+// applied to the socket before it is bound, for example makeSCTP.
+func (s *server) listenStream(network string, convert func(fd int) error) error {
 	var config net.ListenConfig
-	if change != nil {
+	if convert != nil {
 		config.Control = func(_, _ string, rc syscall.RawConn) (err error) {
-			outer := rc.Control(func(fd uintptr) { err = change(int(fd)) })
+			outer := rc.Control(func(fd uintptr) { err = convert(int(fd)) })
 			return errors.Join(outer, err)
 		}
 	}
@@ -105,21 +110,21 @@ func (s *server) listenStream(network string, change func(fd int) error) error {
 	if err != nil {
 		return err
 	}
-	s.close = append(s.close, l)
+	s.sockets = append(s.sockets, l)
 	go func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
-			go s.talk(c.(*net.TCPConn))
+			go s.serveConn(c.(*net.TCPConn))
 		}
 	}()
 	return nil
 }
 
-// talk answers questions on a connection until the client ends it.
-func (s *server) talk(c *net.TCPConn) {
+// serveConn answers the questions, DNS queries and transfers on a connection until the client closes it.
+func (s *server) serveConn(c *net.TCPConn) {
 	defer func() { _ = c.Close() }()
 	source := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr()
 	to := c.LocalAddr().(*net.TCPAddr).AddrPort().Addr()
@@ -138,14 +143,14 @@ func (s *server) talk(c *net.TCPConn) {
 		if err != nil {
 			return
 		}
-		if n, ok := strings.CutPrefix(line, transferMark); ok {
+		if n, ok := strings.CutPrefix(line, transferPrefix); ok {
 			line = receive(r, strings.TrimSpace(n)) + "\n"
 			if _, err := io.WriteString(c, line); err != nil {
 				return
 			}
 			continue
 		}
-		for _, piece := range s.answers(strings.TrimSpace(line), source, to) {
+		for _, piece := range s.replyPieces(strings.TrimSpace(line), source, to) {
 			if _, err := c.Write(piece); err != nil {
 				return
 			}
@@ -153,10 +158,10 @@ func (s *server) talk(c *net.TCPConn) {
 	}
 }
 
-// transferMark begins the line that says how many bytes follow.
-const transferMark = "transfer "
+// transferPrefix starts the header line of a transfer. The rest of the line is the number of bytes that follow.
+const transferPrefix = "transfer "
 
-// receive reads so many bytes and returns their checksum.
+// receive reads count bytes from r, and returns their SHA-256 checksum in hex, or the text of an error.
 func receive(r io.Reader, count string) string {
 	n, err := strconv.ParseInt(count, 10, 64)
 	if err != nil {
@@ -169,10 +174,11 @@ func receive(r io.Reader, count string) string {
 	return hex.EncodeToString(sum.Sum(nil))
 }
 
-// maxDatagram is the most that a datagram can have, in bytes.
+// maxDatagram is the size of a receive buffer that fits any datagram, in bytes.
 const maxDatagram = 1 << 16
 
-// listenUDP answers every datagram from the address that it was sent to.
+// listenUDP listens on the server's UDP port, and answers datagrams in the background. Each answer's source is the
+// address that the datagram was sent to.
 func (s *server) listenUDP(network string) error {
 	pc, err := net.ListenPacket(network, fmt.Sprintf(":%d", s.port))
 	if err != nil {
@@ -182,10 +188,12 @@ func (s *server) listenUDP(network string) error {
 		return err
 	}
 	c := pc.(*net.UDPConn)
-	s.close = append(s.close, c)
-	level, option := unix.IPPROTO_IP, unix.IP_PKTINFO
+	s.sockets = append(s.sockets, c)
+	level := unix.IPPROTO_IP
+	option := unix.IP_PKTINFO
 	if network == "udp6" {
-		level, option = unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO
+		level = unix.IPPROTO_IPV6
+		option = unix.IPV6_RECVPKTINFO
 	}
 	if err := control(c, func(fd int) error { return unix.SetsockoptInt(fd, level, option, 1) }); err != nil {
 		return err
@@ -195,7 +203,8 @@ func (s *server) listenUDP(network string) error {
 }
 
 func (s *server) answerDatagrams(c *net.UDPConn) {
-	b, oob := make([]byte, maxDatagram), make([]byte, 256)
+	b := make([]byte, maxDatagram)
+	oob := make([]byte, 256)
 	for {
 		n, m, _, from, err := c.ReadMsgUDPAddrPort(b, oob)
 		if errors.Is(err, net.ErrClosed) {
@@ -205,17 +214,18 @@ func (s *server) answerDatagrams(c *net.UDPConn) {
 			continue // an ICMP error about an earlier answer
 		}
 		to, info := destination(oob[:m])
-		if reply := s.lookUp(b[:n]); reply != nil {
+		if reply := s.answerFromZone(b[:n]); reply != nil {
 			_, _, _ = c.WriteMsgUDPAddrPort(reply, info, from)
 			continue
 		}
-		for _, piece := range s.answers(string(b[:n]), from.Addr(), to) {
+		for _, piece := range s.replyPieces(string(b[:n]), from.Addr(), to) {
 			_, _, _ = c.WriteMsgUDPAddrPort(piece, info, from)
 		}
 	}
 }
 
-// destination reads where a datagram was sent to, and returns the control message that sends from there.
+// destination returns a datagram's destination address from its control messages oob, and a control message that makes
+// this address the source of the reply.
 func destination(oob []byte) (to netip.Addr, info []byte) {
 	messages, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {

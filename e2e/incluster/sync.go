@@ -22,10 +22,11 @@ import (
 	"towtank/sim/kube"
 )
 
-// look reads back what the cluster made of the scenario's objects, and returns what is still on its way, "" for
-// nothing.
-func (t *tank) look(ctx context.Context) (busy string, err error) {
-	pods, err := t.Kube.CoreV1().Pods("").List(ctx, t.ours())
+// syncFromCluster copies Pod addresses, Pod readiness and Egress statuses from the real cluster to the model, starts
+// the peers of new Pods, and pushes any resulting changes. busy describes something that the cluster has not finished
+// yet, or is "" if there is nothing.
+func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
+	pods, err := t.Kube.CoreV1().Pods("").List(ctx, t.runSelector())
 	if err != nil {
 		return "", err
 	}
@@ -39,7 +40,7 @@ func (t *tank) look(ctx context.Context) (busy string, err error) {
 	real := map[string]*corev1.Pod{}
 	for i := range pods.Items {
 		p := &pods.Items[i]
-		key := t.inWords(p.Namespace) + "/" + p.Name
+		key := t.stripRunPrefix(p.Namespace) + "/" + p.Name
 		real[key] = p
 		if o := t.pushed[(&object{kind: kube.KindPod, namespace: p.Namespace, name: p.Name}).String()]; o == nil {
 			waits("Pod " + key + " is still ending")
@@ -48,7 +49,7 @@ func (t *tank) look(ctx context.Context) (busy string, err error) {
 	t.startPeers(real)
 	for _, x := range t.model.List(kube.KindPod) {
 		if p := x.(*corev1.Pod); t.node(p.Spec.NodeName) != nil {
-			waits(t.lookAtPod(ctx, p, real[p.Namespace+"/"+p.Name]))
+			waits(t.syncPod(ctx, p, real[p.Namespace+"/"+p.Name]))
 		}
 	}
 	for key := range t.pods {
@@ -57,23 +58,24 @@ func (t *tank) look(ctx context.Context) (busy string, err error) {
 			t.forgetPod(key)
 		}
 	}
-	for _, read := range []func(context.Context) (string, error){t.lookAtSlices, t.lookAtEgresses} {
+	for _, read := range []func(context.Context) (string, error){t.compareEndpointSlices, t.syncEgresses} {
 		why, err := read(ctx)
 		if err != nil {
 			return "", err
 		}
 		waits(why)
 	}
-	t.push() // what follows from that: a rolling update goes on
+	t.push() // the model may have reacted, for example by continuing a rolling update
 	return busy, nil
 }
 
-// ours selects what this run made.
-func (t *tank) ours() metav1.ListOptions {
-	return metav1.ListOptions{LabelSelector: label + "=" + t.run}
+// runSelector returns list options that select the objects of this run.
+func (t *tank) runSelector() metav1.ListOptions {
+	return metav1.ListOptions{LabelSelector: runLabel + "=" + t.run}
 }
 
-// startPeers starts the peers of Pods that run and have none yet.
+// startPeers starts a peer in each running Pod of real that has none yet, and makes it listen on the Pod's ports. A
+// host-network Pod uses the peer of its node.
 func (t *tank) startPeers(real map[string]*corev1.Pod) {
 	var all sync.WaitGroup
 	for key, p := range real {
@@ -92,7 +94,8 @@ func (t *tank) startPeers(real map[string]*corev1.Pod) {
 		ports := kube.ServedPorts(x.(*corev1.Pod))
 		all.Go(func() {
 			var err error
-			if mine.onNode = nil; p.Spec.HostNetwork {
+			mine.onNode = nil
+			if p.Spec.HostNetwork {
 				mine.onNode = t.node(x.(*corev1.Pod).Spec.NodeName)
 				mine.peer = mine.onNode.peer
 			} else {
@@ -102,68 +105,72 @@ func (t *tank) startPeers(real map[string]*corev1.Pod) {
 				err = serve(mine.peer, key, ports)
 			}
 			if err != nil {
-				return // it is tried again: the Pod may be ending
+				return // the next poll retries; the Pod may be terminating
 			}
-			mine.uid, mine.ports, mine.ips = string(p.UID), ports, addressesOf(p.Status.PodIPs)
+			mine.uid = string(p.UID)
+			mine.ports = ports
+			mine.ips = addressesOf(p.Status.PodIPs)
 		})
 	}
 	all.Wait()
 }
 
-// forgetPod ends what a Pod that is gone served on its node's network.
+// forgetPod drops the state of a deleted Pod. If the Pod used the host network, it also stops the Pod's servers in the
+// node's peer.
 func (t *tank) forgetPod(key string) {
 	p := t.pods[key]
 	delete(t.pods, key)
 	if p.onNode != nil {
-		t.noteProblem(t.endServing(p))
+		t.recordProblemLocked(t.stopPodServers(p))
 	}
 }
 
-// lookAtPod brings the simulated Pod in line with the real one, and says what that waits for.
-func (t *tank) lookAtPod(ctx context.Context, x, p *corev1.Pod) (busy string) {
+// syncPod sets the readiness gate of the real Pod p as the scenario wants it, and copies its addresses and readiness to
+// the model's Pod x. busy describes what the Pod is still waiting for, or is "".
+func (t *tank) syncPod(ctx context.Context, x, p *corev1.Pod) (busy string) {
 	key := x.Namespace + "/" + x.Name
 	mine := t.podOf(key)
 	switch {
 	case p == nil:
 		return "Pod " + key + " does not exist yet"
 	case mine.uid != string(p.UID):
-		return "Pod " + key + " has not started: " + notStarted(p)
+		return "Pod " + key + " has not started: " + whyNotStarted(p)
 	}
 	ready := !mine.notReady
-	if open := condition(p, gate); open != ready {
-		if err := t.setGate(ctx, p, ready); err != nil && !gone(err) {
-			t.noteProblem(fmt.Errorf("pod %s: %w", key, err))
+	if open := hasCondition(p, readinessGate); open != ready {
+		if err := t.setGate(ctx, p, ready); err != nil && !isNotFound(err) {
+			t.recordProblemLocked(fmt.Errorf("pod %s: %w", key, err))
 		}
 		busy = "Pod " + key + " was told whether it is ready"
 	}
-	if condition(p, corev1.PodReady) != ready {
+	if hasCondition(p, corev1.PodReady) != ready {
 		busy = fmt.Sprintf("the kubelet has not written yet that Pod %s is ready=%t", key, ready)
 	}
 	if !slices.Equal(addressesOf(x.Status.PodIPs), mine.ips) {
-		t.noteProblem(t.model.SetPodIPs(x.Namespace, x.Name, mine.ips))
+		t.recordProblemLocked(t.model.SetPodIPs(x.Namespace, x.Name, mine.ips))
 	}
-	if busy == "" && condition(x, corev1.PodReady) != ready {
-		t.noteProblem(t.model.SetPodReady(x.Namespace, x.Name, ready))
+	if busy == "" && hasCondition(x, corev1.PodReady) != ready {
+		t.recordProblemLocked(t.model.SetPodReady(x.Namespace, x.Name, ready))
 	}
 	return busy
 }
 
-func condition(p *corev1.Pod, typ corev1.PodConditionType) bool {
+func hasCondition(p *corev1.Pod, typ corev1.PodConditionType) bool {
 	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == typ && c.Status == corev1.ConditionTrue
 	})
 }
 
-// setGate opens or closes the gate of a Pod. If somebody else wrote its status meanwhile, the next round tries it
-// again.
+// setGate sets the readinessGate condition of p to open. It ignores a conflict with another writer, because the next
+// poll retries.
 func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 	p = p.DeepCopy()
-	list := slices.DeleteFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == gate })
+	list := slices.DeleteFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == readinessGate })
 	status := corev1.ConditionFalse
 	if open {
 		status = corev1.ConditionTrue
 	}
-	p.Status.Conditions = append(list, corev1.PodCondition{Type: gate, Status: status,
+	p.Status.Conditions = append(list, corev1.PodCondition{Type: readinessGate, Status: status,
 		LastTransitionTime: metav1.Now()})
 	_, err := t.Kube.CoreV1().Pods(p.Namespace).UpdateStatus(ctx, p, metav1.UpdateOptions{})
 	if apierrors.IsConflict(err) {
@@ -172,11 +179,13 @@ func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 	return err
 }
 
-// lookAtSlices compares the endpoints that the cluster's controllers found with those of the simulated ones.
-func (t *tank) lookAtSlices(ctx context.Context) (busy string, err error) {
-	want, have := map[string]bool{}, map[string]bool{}
+// compareEndpointSlices compares the ready endpoints in the real cluster's EndpointSlices with those in the model. busy
+// describes one difference, or is "" if they match.
+func (t *tank) compareEndpointSlices(ctx context.Context) (busy string, err error) {
+	want := map[string]bool{}
+	have := map[string]bool{}
 	for _, x := range t.model.List(kube.KindEndpointSlice) {
-		endpointsOf(x.(*discoveryv1.EndpointSlice), want)
+		addReadyEndpoints(x.(*discoveryv1.EndpointSlice), want)
 	}
 	for _, x := range t.model.List(kube.KindNamespace) {
 		list, err := t.Kube.DiscoveryV1().EndpointSlices(t.run+"-"+x.(*corev1.Namespace).Name).List(ctx,
@@ -185,8 +194,8 @@ func (t *tank) lookAtSlices(ctx context.Context) (busy string, err error) {
 			return "", err
 		}
 		for i := range list.Items {
-			list.Items[i].Namespace = t.inWords(list.Items[i].Namespace)
-			endpointsOf(&list.Items[i], have)
+			list.Items[i].Namespace = t.stripRunPrefix(list.Items[i].Namespace)
+			addReadyEndpoints(&list.Items[i], have)
 		}
 	}
 	for _, side := range []struct {
@@ -202,8 +211,8 @@ func (t *tank) lookAtSlices(ctx context.Context) (busy string, err error) {
 	return "", nil
 }
 
-// endpointsOf notes the endpoints of a slice that get new connections.
-func endpointsOf(s *discoveryv1.EndpointSlice, into map[string]bool) {
+// addReadyEndpoints adds a description of each ready address and port of s to the set into.
+func addReadyEndpoints(s *discoveryv1.EndpointSlice, into map[string]bool) {
 	for _, e := range s.Endpoints {
 		if !ptr.Deref(e.Conditions.Ready, true) {
 			continue
@@ -218,37 +227,39 @@ func endpointsOf(s *discoveryv1.EndpointSlice, into map[string]bool) {
 	}
 }
 
-// lookAtEgresses reads back what the controller and the agents wrote: addresses, and the status.
-func (t *tank) lookAtEgresses(ctx context.Context) (busy string, err error) {
+// syncEgresses copies the allocated IPs and statuses of Egresses, and the statuses of ExternalIPPools, from the real
+// cluster to the model. busy names an Egress that the cluster has not yet processed or deleted, or is "".
+func (t *tank) syncEgresses(ctx context.Context) (busy string, err error) {
 	if len(t.model.List(kube.KindEgress))+len(t.model.List(kube.KindExternalIPPool)) == 0 {
 		return "", nil
 	}
-	list, err := t.CRD.Egresses().List(ctx, t.ours())
+	list, err := t.CRD.Egresses().List(ctx, t.runSelector())
 	if err != nil {
 		return "", err
 	}
 	for i := range list.Items {
 		real := &list.Items[i]
-		x, err := t.model.Get(kube.KindEgress, "", t.inWords(real.Name))
+		x, err := t.model.Get(kube.KindEgress, "", t.stripRunPrefix(real.Name))
 		if err != nil {
-			busy = "Egress " + t.inWords(real.Name) + " is still there"
+			busy = "Egress " + t.stripRunPrefix(real.Name) + " is still there"
 			continue
 		}
 		e := x.DeepCopyObject().(*v1beta1.Egress)
-		e.Spec.EgressIP, e.Spec.EgressIPs = real.Spec.EgressIP, real.Spec.EgressIPs
+		e.Spec.EgressIP = real.Spec.EgressIP
+		e.Spec.EgressIPs = real.Spec.EgressIPs
 		real.Status.DeepCopyInto(&e.Status)
-		e.Status.EgressNode = t.nameOf(e.Status.EgressNode)
-		if len(e.Status.Conditions) == 0 && slices.ContainsFunc(e.Spec.Addresses(), isWanting) {
+		e.Status.EgressNode = t.scenarioNodeName(e.Status.EgressNode)
+		if len(e.Status.Conditions) == 0 && slices.ContainsFunc(e.Spec.Addresses(), awaitsAllocation) {
 			busy = "the controller has not looked at Egress " + e.Name
 		}
 		t.readBack(e)
 	}
-	pools, err := t.CRD.ExternalIPPools().List(ctx, t.ours())
+	pools, err := t.CRD.ExternalIPPools().List(ctx, t.runSelector())
 	if err != nil {
 		return "", err
 	}
 	for i := range pools.Items {
-		if x, err := t.model.Get(kube.KindExternalIPPool, "", t.inWords(pools.Items[i].Name)); err == nil {
+		if x, err := t.model.Get(kube.KindExternalIPPool, "", t.stripRunPrefix(pools.Items[i].Name)); err == nil {
 			p := x.DeepCopyObject().(*v1beta1.ExternalIPPool)
 			p.Status = pools.Items[i].Status
 			t.readBack(p)
@@ -257,17 +268,18 @@ func (t *tank) lookAtEgresses(ctx context.Context) (busy string, err error) {
 	return busy, nil
 }
 
-// isWanting reports whether a pool is to give this address, and has not.
-func isWanting(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
+// awaitsAllocation reports whether a names a pool, but has no IP from it yet.
+func awaitsAllocation(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
 
-// readBack stores what the cluster says of an object, which is not written there again.
+// readBack stores o, an Egress or ExternalIPPool with data from the real cluster, in the model. It also records o as
+// pushed, so that push does not write the same data back.
 func (t *tank) readBack(o runtime.Object) {
 	o.(metav1.Object).SetResourceVersion("")
 	_, err := t.model.Update(o)
 	if err == nil {
 		_, err = t.model.UpdateStatus(o)
 	}
-	t.noteProblem(err)
+	t.recordProblemLocked(err)
 	kind := kube.KindEgress
 	if _, pool := o.(*v1beta1.ExternalIPPool); pool {
 		kind = kube.KindExternalIPPool
@@ -276,15 +288,15 @@ func (t *tank) readBack(o runtime.Object) {
 	if err != nil {
 		return
 	}
-	if w, err := t.wish(kind, now); err == nil && t.pushed[w.String()] != nil {
+	if w, err := t.desiredObject(kind, now); err == nil && t.pushed[w.String()] != nil {
 		t.pushed[w.String()] = w
 	}
 }
 
-// lookAtEvents reads back what was said of the scenario's objects.
-func (t *tank) lookAtEvents(ctx context.Context) error {
+// syncEvents copies new Events about this run's objects from the real cluster to the model.
+func (t *tank) syncEvents(ctx context.Context) error {
 	var errs []error
-	spaces := []string{metav1.NamespaceDefault} // has those of objects without a Namespace
+	spaces := []string{metav1.NamespaceDefault} // holds the Events of cluster-scoped objects
 	for _, x := range t.model.List(kube.KindNamespace) {
 		spaces = append(spaces, t.run+"-"+x.(*corev1.Namespace).Name)
 	}
@@ -300,35 +312,39 @@ func (t *tank) lookAtEvents(ctx context.Context) error {
 			if !strings.HasPrefix(of.Namespace+"/"+of.Name, t.run+"-") && !strings.HasPrefix(of.Name, t.run+"-") {
 				continue
 			}
-			ref := boundary.Ref{Kind: of.Kind, Namespace: t.inWords(of.Namespace), Name: t.inWords(of.Name)}
+			ref := boundary.Ref{
+				Kind:      of.Kind,
+				Namespace: t.stripRunPrefix(of.Namespace),
+				Name:      t.stripRunPrefix(of.Name),
+			}
 			if !kube.Kind(of.Kind).Namespaced() {
 				ref.Namespace = ""
 			}
 			key := e.Namespace + "/" + e.Name
-			for n := max(int(e.Count), 1); t.events[key] < n; t.events[key]++ {
-				t.model.RecordEvent(e.Source.Component, ref, e.Type, e.Reason, t.inWords(e.Message))
+			for n := max(int(e.Count), 1); t.importedEventCounts[key] < n; t.importedEventCounts[key]++ {
+				t.model.RecordEvent(e.Source.Component, ref, e.Type, e.Reason, t.stripRunPrefix(e.Message))
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// endServers ends the processes of a Pod, which is not ready any more; its network stays.
-func (t *tank) endServers(key string) error {
+// stopServers stops the servers of the Pod key, and marks the Pod as not ready. The Pod keeps its network.
+func (t *tank) stopServers(key string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.podOf(key)
 	p.notReady = true
-	return t.endServing(p)
+	return t.stopPodServers(p)
 }
 
-func (t *tank) endServing(p *pod) error {
+func (t *tank) stopPodServers(p *pod) error {
 	if p.peer == nil {
 		return nil
 	}
 	err := stopServing(p.peer, p.ports)
-	if p.onNode != nil && p.onNode.taken == nil { // the node itself serves there again
-		err = errors.Join(err, serve(p.peer, "node/"+t.nameOf(p.onNode.name), nil))
+	if p.onNode != nil && p.onNode.serveErr == nil { // restore the node's own servers
+		err = errors.Join(err, serve(p.peer, "node/"+t.scenarioNodeName(p.onNode.name), nil))
 	}
 	return err
 }
