@@ -151,6 +151,9 @@ func (h *Host) putAddress(o host.Address) error {
 		return fmt.Errorf("link %s: %w", o.Link, err)
 	}
 	i := link.Attrs().Index
+	if err := h.deleteOtherLength(o, i); err != nil {
+		return err
+	}
 	have, found, err := h.findAddress(o, i)
 	switch {
 	case err != nil:
@@ -177,6 +180,24 @@ func (h *Host) putAddress(o host.Address) error {
 	}
 	_, _, err = h.findAddress(o, i) // it learns from this one
 	return err
+}
+
+// deleteOtherLength deletes an IPv6 address of ours if the link has it with another prefix length. A link has such an
+// address only once, and replacing it would keep the old length.
+func (h *Host) deleteOtherLength(o host.Address, index int) error {
+	if !o.Prefix.Addr().Is6() {
+		return nil
+	}
+	all, err := h.addresses(map[int]string{index: o.Link})
+	if err != nil {
+		return err
+	}
+	for _, a := range all {
+		if a.Link == o.Link && a.Proto == o.Proto && a.Prefix.Addr() == o.Prefix.Addr() && a.Prefix != o.Prefix {
+			return h.deleteAddress(a)
+		}
+	}
+	return nil
 }
 
 func (h *Host) deleteAddress(o host.Address) error {

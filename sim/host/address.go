@@ -148,9 +148,13 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 		delete(n.local, ip)
 	}
 	st := n.ip[fi]
-	st.table(host.TableLocal).remove(func(r *route) bool {
-		return r.link == l && r.Type == typeLocal && r.Dst.Addr() == ip && r.Dst.IsSingleIP()
-	}, netip.PrefixFrom(ip, ip.BitLen()))
+	// A link can have an IPv4 address with two prefix lengths. It keeps the address until both are gone.
+	stays := slices.ContainsFunc(n.local[ip], func(o *address) bool { return o.link == l })
+	if !stays {
+		st.table(host.TableLocal).remove(func(r *route) bool {
+			return r.link == l && r.Type == typeLocal && r.Dst.Addr() == ip && r.Dst.IsSingleIP()
+		}, netip.PrefixFrom(ip, ip.BitLen()))
+	}
 	if !a.secondary {
 		stillThere := slices.ContainsFunc(l.addrs[fi], func(o *address) bool {
 			return !o.secondary && !o.NoPrefixRoute && o.Prefix.Masked() == subnet
@@ -191,7 +195,9 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 		// Without any address, IPv4 is disabled on the link: its routes go.
 		st.deleteRoutesOf(l, func(*route) bool { return true })
 	}
-	n.event(datapath.AddressEvent{Addr: ip, Link: l.name})
+	if !stays {
+		n.event(datapath.AddressEvent{Addr: ip, Link: l.name})
+	}
 }
 
 // AddAddress puts an address on a link in the name of somebody else than the agent, which uses Apply.

@@ -338,6 +338,12 @@ func (n *Netns) putAddress(o host.Address) error {
 		}
 		n.removeAddress(a, true)
 	}
+	// A link has an IPv6 address only once, so ours with another prefix length has to go first.
+	ip := o.Prefix.Addr()
+	isOurs := func(a *address) bool { return a.link == l && a.Proto == o.Proto }
+	if i := slices.IndexFunc(n.local[ip], isOurs); ip.Is6() && i >= 0 {
+		n.removeAddress(n.local[ip][i], true)
+	}
 	return n.addAddress(&address{Address: o, link: l})
 }
 
