@@ -87,6 +87,19 @@ func (w *World) RouterAt(a netip.Addr) (vlan int, found bool) {
 	return 0, false
 }
 
+// VLANsOf returns the VLANs of the networks that contain an address. Any other address is on the untagged VLAN 0.
+func (w *World) VLANsOf(a netip.Addr) (vlans []int) {
+	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
+		if n := w.nets[name]; n.cidr.Contains(a) {
+			vlans = append(vlans, int(n.vlan))
+		}
+	}
+	if len(vlans) == 0 {
+		return []int{0}
+	}
+	return vlans
+}
+
 // AddNetwork adds a VLAN with a router at its first address.
 func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 	if w.nets[name] != nil {

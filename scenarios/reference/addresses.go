@@ -1,6 +1,7 @@
 package reference
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -64,6 +65,23 @@ func (v *View) HasOwnSubnet(a netip.Addr) bool {
 		}
 	}
 	return false
+}
+
+// PoolOf returns the pool from which an Egress or a Service has an address, or nil.
+func (v *View) PoolOf(a netip.Addr) *v1beta1.ExternalIPPool {
+	for _, name := range slices.Sorted(maps.Keys(v.Egresses)) {
+		for _, w := range wishesOf(v.Egresses[name]) {
+			if w.pool != "" && contains([]string{w.ip}, a) {
+				return v.Pools[w.pool]
+			}
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
+		if ip, pool := BalancerOf(v.Services[key]); ip == a {
+			return v.Pools[pool]
+		}
+	}
+	return nil
 }
 
 // Wishes returns the addresses in the spec of an Egress, each with its pool. Either may be empty.

@@ -101,7 +101,11 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 			}
 		}
 		if l.upper == nil {
-			n.drop("link "+l.name, fmt.Sprintf("no link for VLAN %d", p.VLAN&0xfff))
+			end := packet.NoVLANLink{VLAN: p.VLAN & 0xfff}
+			n.record("link "+l.name, end, true)
+			if n.q.OnStop != nil {
+				n.q.OnStop(p, end)
+			}
 		}
 		return
 	}

@@ -83,6 +83,11 @@ type NoLink struct{}
 
 func (NoLink) String() string { return "no such link" }
 
+// NoVLANLink means that a host received a tagged frame, and has no link for its VLAN.
+type NoVLANLink struct{ VLAN uint16 }
+
+func (e NoVLANLink) String() string { return fmt.Sprintf("no link for VLAN %d", e.VLAN) }
+
 // NoListener means that a host reset a TCP connection because no process listens on the port.
 type NoListener struct{ Port uint16 }
 

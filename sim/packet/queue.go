@@ -17,7 +17,8 @@ type Queue struct {
 	OnLoop func(error)
 	// Hosts is how many hear a broadcast. Each may send a few at one instant, which is no loop.
 	Hosts int
-	// OnStop, if set, is told of each packet that a host's rule drops, or that waits for the next hop's MAC address.
+	// OnStop, if set, is told of each packet that a host's rule drops, that has a VLAN without a link, or that waits for
+	// the next hop's MAC address.
 	OnStop func(p *Packet, why Event)
 }
 

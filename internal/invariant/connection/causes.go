@@ -182,8 +182,7 @@ func (h tunnelHop) missedUnannounced() bool {
 		return false
 	}
 	n := h.cluster.World.Node(holders[0])
-	has := func(p netip.Prefix) bool { return p.Addr() == h.Dst }
-	return !history.AgentHasPut(n, h.Dst) && !slices.ContainsFunc(n.Netns().Link(sim.Uplink).Addresses(), has)
+	return !history.AgentHasPut(n, h.Dst) && !isOnUplink(n, h.Dst)
 }
 
 func (a *Attempt) missedUnannounced() bool {
@@ -245,7 +244,20 @@ func (a *Attempt) lackedPeer() bool {
 func (a *Attempt) metCapturedHost() bool {
 	captured := func(x *sim.External) bool { return x != nil && a.cluster.IsBalancer(x) }
 	return captured(a.Flow.From.Ext) || captured(a.cluster.ExternalAt(a.destination().Addr())) ||
-		(a.dial == nil || a.Flow.From.Ext != nil) && captured(a.cluster.ExternalAt(a.Flow.To))
+		(a.dial == nil || a.Flow.From.Ext != nil) && captured(a.cluster.ExternalAt(a.Flow.To)) ||
+		a.repliedToCapturedNode()
+}
+
+// repliedToCapturedNode reports whether a switch has dropped the reply to a node, because that node has sent its
+// request from a Service's address that other software has put there. In IPv6 the kernel may choose such a source.
+func (a *Attempt) repliedToCapturedNode() bool {
+	client, last := a.Flow.From.Node, a.cluster.World.Node(a.Journey.At())
+	if client == nil || a.Flow.From.Pod != "" || last == nil || last == client || !a.Result.Arrived ||
+		!a.Journey.EndedInSwitch() {
+		return false
+	}
+	source := client.Netns().SourceTo(a.Flow.To)
+	return !history.AgentHasPut(client, source) && a.cluster.View(last).Serves(source)
 }
 
 // wasChainedAtHolder reports whether the first Service's endpoint is the address of another Service, and the Pod's

@@ -79,13 +79,21 @@ var (
 	capturedHost = invariant.NewExemption(invariant.Exemption{
 		Name: "captured-host", Kind: invariant.Limit, Doc: "reference/services.md#addresses-that-have-another-use",
 		Scenario: "services/external-ip-of-a-machine", Mutant: 2011,
-		Accepts: "The client or the server is an external host whose address the nodes serve for a Service.",
+		Accepts: "The client or the server is an external host whose address the nodes serve for a Service, or " +
+			"the client is a node to which other software has given such an address.",
 	})
 	unannounced = invariant.NewExemption(invariant.Exemption{
 		Name: "unannounced-address", Kind: invariant.Fault,
 		Scenario: "foreign/address-by-hand-that-is-refused", Mutant: 2705,
 		NotGenerated: "Seeds put static addresses on the uplink.",
 		Accepts:      "The Egress IP was put on another link than the uplink by hand, so frames do not find it.",
+	})
+	subnetMismatch = invariant.NewExemption(invariant.Exemption{
+		Name: "subnet-mismatch", Kind: invariant.Fault,
+		Scenario: "egress/pool-does-not-match-the-network", Mutant: 3101,
+		NotGenerated: "Seeds give a pool the subnet of its network.",
+		Accepts: "The packet's next address is on another VLAN than its pool or its place on the uplink says, or a " +
+			"pool's gateway is a host that does not route.",
 	})
 	pathMTU = invariant.NewExemption(invariant.Exemption{
 		Name: "path-mtu", Kind: invariant.Gap,
@@ -125,6 +133,7 @@ var (
 		excuse(addressesApart, (*Attempt).lackedPeer),
 		excuse(capturedHost, (*Attempt).metCapturedHost),
 		excuse(unannounced, (*Attempt).missedUnannounced),
+		excuse(subnetMismatch, (*Attempt).endedAtSubnetMismatch),
 		excuse(hostFirewall, (*Attempt).endedAtBlocklist),
 		excuse(policy.TypedCommand, (*Attempt).endedAtTypedCommand),
 	}

@@ -115,6 +115,9 @@ func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
 
 func (c *Checker) probedService(t trials.Target, o trials.Observation) {
 	p, d, why := c.expect(o.Flow.From, t, o.Flow.Next)
+	if why == "" {
+		p, d, why = c.followClient(p, d, o)
+	}
 	if why != "" {
 		c.judge.Skip(serviceRule, why)
 		return

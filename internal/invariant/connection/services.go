@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"towtank/internal/invariant"
+	"towtank/internal/invariant/history"
 	"towtank/internal/invariant/trials"
 	"towtank/scenarios/reference"
 	"towtank/sim"
@@ -118,6 +119,11 @@ func (c *Checker) expect(src *sim.Source, t trials.Target, next *sim.Node) (plan
 	if why != "" {
 		return p, nil, why
 	}
+	return c.expectAtDecider(p)
+}
+
+// expectAtDecider is expect for a plan whose deciding node is known.
+func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
 	if !c.cluster.Settled(p.decider) {
 		return p, nil, invariant.Unsettled
 	}
@@ -126,6 +132,25 @@ func (c *Checker) expect(src *sim.Source, t trials.Target, next *sim.Node) (plan
 		return p, nil, invariant.NoExpectation
 	}
 	return p, d, ""
+}
+
+// followClient corrects a plan and its expectation for an external client that has sent its request to the former
+// holder of an address. That is right only if other software has moved the address: the agents do not announce such an
+// address, so the client's neighbour cache decides. The node that receives the request must serve it as any other.
+func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Dial, invariant.Reason) {
+	if p.src.Ext == nil || p.next != nil || len(o.Journey.Hops) == 0 {
+		return p, d, ""
+	}
+	ip, entry := p.At.Addr(), c.world.Node(o.Journey.Hops[0].To)
+	if entry == nil || entry == p.decider {
+		return p, d, ""
+	}
+	byHand := p.decider.Netns().HasAddress(ip) && !history.AgentHasPut(p.decider, ip)
+	if !byHand || c.cluster.IsEgressIP(ip) {
+		return p, d, ""
+	}
+	p.decider = entry
+	return c.expectAtDecider(p)
 }
 
 // services tries some of the connections to Services that could be opened.
@@ -154,6 +179,10 @@ func (c *Checker) services() {
 			}
 			o, ok := prober.Insist(p.flow())
 			if !ok {
+				continue
+			}
+			if p, d, why = c.followClient(p, d, o); why != "" {
+				c.judge.Skip(serviceRule, why)
 				continue
 			}
 			a := c.dialledBy(&p, d, o)

@@ -1,0 +1,91 @@
+package connection
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/invariant/history"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// This file has the causes of the exemption subnet-mismatch. They compare what the scenario has configured with the
+// scenario's networks. They never ask what the agent has made of it, so they hide no mistake of the agent.
+
+func (a *Attempt) endedAtSubnetMismatch() bool {
+	return a.dropped() && (a.endedAtWrongVLAN() || a.endedOnPoolLink())
+}
+
+// endedAtWrongVLAN reports whether the last packet was for an address that the scenario has configured on a VLAN where
+// the network does not look for it. Nobody has replied for the address, or its holder has not taken the frame.
+func (a *Attempt) endedAtWrongVLAN() bool {
+	path := &a.Journey
+	ip := path.AwaitedNeighbour()
+	if _, untaken := path.End.(packet.NoVLANLink); untaken && len(path.Hops) > 0 {
+		ip = path.Hops[len(path.Hops)-1].Dst
+	}
+	if !ip.IsValid() {
+		return false
+	}
+	w := a.cluster.World
+	return slices.ContainsFunc(w.Holders(ip), func(holder string) bool {
+		vlan, known := a.configuredVLAN(w.Node(holder), ip)
+		return known && !slices.Contains(w.VLANsOf(ip), vlan)
+	})
+}
+
+// configuredVLAN returns the VLAN that the scenario has chosen for an address of a node, by its pool or by putting it
+// on the uplink. It does not ask where the agent has put the address.
+func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, known bool) {
+	pool := a.cluster.View(n).PoolOf(ip)
+	switch {
+	case pool == nil:
+		return 0, isOnUplink(n, ip) && !history.AgentHasPut(n, ip)
+	case pool.Spec.SubnetInfo == nil:
+		return 0, true
+	}
+	return int(pool.Spec.SubnetInfo.VLAN), true
+}
+
+func isOnUplink(n *sim.Node, ip netip.Addr) bool {
+	return slices.ContainsFunc(n.Netns().Link(sim.Uplink).Addresses(), func(p netip.Prefix) bool {
+		return p.Addr() == ip
+	})
+}
+
+// endedOnPoolLink reports whether a holder has followed a subnetInfo that does not describe the network. It has looked
+// on the pool's VLAN for an address of another VLAN, or has sent the packet to a gateway that is no router.
+func (a *Attempt) endedOnPoolLink() bool {
+	w, path := a.cluster.World, &a.Journey
+	if awaited := path.AwaitedNeighbour(); awaited.IsValid() {
+		return slices.ContainsFunc(a.subnetsHeldBy(path.At()), func(s *v1beta1.SubnetInfo) bool {
+			gateway, _ := netip.ParseAddr(s.Gateway)
+			return netip.PrefixFrom(gateway, int(s.PrefixLength)).Contains(awaited) &&
+				!slices.Contains(w.VLANsOf(awaited), int(s.VLAN))
+		})
+	}
+	if path.End != nil || len(path.Hops) == 0 {
+		return false
+	}
+	last := path.Hops[len(path.Hops)-1]
+	return slices.ContainsFunc(a.subnetsHeldBy(last.From), func(s *v1beta1.SubnetInfo) bool {
+		gateway, _ := netip.ParseAddr(s.Gateway)
+		host := a.cluster.ExternalAt(gateway)
+		return host != nil && host.Name() == last.To && last.Dst != gateway
+	})
+}
+
+// subnetsHeldBy returns the subnetInfo of the pools from which a machine has an address.
+func (a *Attempt) subnetsHeldBy(machine string) (subnets []*v1beta1.SubnetInfo) {
+	n := a.cluster.World.Node(machine)
+	if n == nil {
+		return nil
+	}
+	for _, own := range n.Netns().Addresses() {
+		if pool := a.cluster.View(n).PoolOf(own.Addr()); pool != nil && pool.Spec.SubnetInfo != nil {
+			subnets = append(subnets, pool.Spec.SubnetInfo)
+		}
+	}
+	return subnets
+}
