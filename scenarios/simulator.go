@@ -57,8 +57,8 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds, FlowLog: o.FlowLog, Encryption: o.Encryption,
 		Resolvers: o.Resolvers, MinDomainTTL: o.MinDomainTTL, ClusterCIDRs: o.ClusterCIDRs,
 		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames,
-		HostRulesFirst: o.HostRulesFirst,
-		NoLeaveOnStop:  o.NoLeaveOnStop, NoTuneConntrack: o.NoTuneConntrack, AgentLog: run.AgentLog,
+		HostRulesFirst: o.HostRulesFirst, FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip,
+		NoLeaveOnStop: o.NoLeaveOnStop, NoTuneConntrack: o.NoTuneConntrack, AgentLog: run.AgentLog,
 	}
 }
 

@@ -116,6 +116,7 @@ func (n *Node) config() *config.Config {
 	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
 	c.Resolvers, c.MinDomainTTL, c.ResolveNames = o.Resolvers, o.MinDomainTTL, o.ResolveNames
 	c.NoFailback, c.StrictEgress, c.HostRulesFirst = o.NoFailback, o.StrictEgress, o.HostRulesFirst
+	c.FastPath, c.UntrackedGossip = o.FastPath, o.UntrackedGossip
 	c.UsePorts(n.ports())
 	for _, s := range o.ServiceCIDRs {
 		if (s.Addr().Is6() && o.V6) || (!s.Addr().Is6() && o.V4) {

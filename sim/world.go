@@ -40,6 +40,8 @@ type Options struct {
 	NoFailback           bool
 	StrictEgress         bool
 	HostRulesFirst       bool
+	FastPath             bool
+	UntrackedGossip      bool
 	NoLeaveOnStop        bool
 	NoTuneConntrack      bool
 	SkipServices         []string

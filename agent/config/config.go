@@ -53,6 +53,10 @@ type Config struct {
 	StrictEgress bool `json:",omitempty"`
 	// HostRulesFirst applies the host's own rules in the iptables chain FORWARD to Pod traffic.
 	HostRulesFirst bool `json:",omitempty"`
+	// FastPath speeds up the kernel datapath. A Pod that reaches another through the host may then lose its address.
+	FastPath bool `json:",omitempty"`
+	// UntrackedGossip exempts the gossip port from conntrack, so that no proxy can translate it.
+	UntrackedGossip bool `json:",omitempty"`
 	// DropAntreaProtection lets the agent replace Antrea's flows even if policies or encryption end with them.
 	DropAntreaProtection bool `json:",omitempty"`
 	// FlowLog says which connections are logged: dropped or all. Any other allowed value means none.

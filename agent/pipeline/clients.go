@@ -40,21 +40,26 @@ func (n *Node) clientRules(l *List, v6 bool) {
 		rule(l, v6, "nat", chainPostrouting, bandMasquerade+15, "-s %s -o %s -j SNAT --to-source %s", ServiceVIP(v6),
 			gateway, NodePortVIP(v6))
 		n.keepClients(l, v6, "")
+	} else if !n.Cfg.FastPath {
+		n.clientMarks(l, v6)
 	}
 }
 
-// ClientMarks adds the other rules of the kernel's datapath. Every packet through the host pays for them, so a node has
-// them only while policies select one of its Pods, or while it is observed.
+// ClientMarks adds the other rules of the kernel's datapath. Every packet through the host pays for them, so with
+// fastPath a node has them only while policies select one of its Pods, or while it is observed.
 func (n *Node) ClientMarks(l *List) {
-	mark := n.ownMark()
-	if mark == 0 {
+	if n.ownMark() == 0 || !n.Cfg.FastPath {
 		return
 	}
 	for _, v6 := range n.Cfg.Families() {
-		rule(l, v6, "mangle", chainPostrouting, bandOurs,
-			"-o %s -m addrtype --src-type LOCAL -j MARK --set-xmark %#x/%#[2]x", n.Cfg.ToHost.Name, mark)
-		n.keepClients(l, v6, fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6)))
+		n.clientMarks(l, v6)
 	}
+}
+
+func (n *Node) clientMarks(l *List, v6 bool) {
+	rule(l, v6, "mangle", chainPostrouting, bandOurs,
+		"-o %s -m addrtype --src-type LOCAL -j MARK --set-xmark %#x/%#[2]x", n.Cfg.ToHost.Name, n.ownMark())
+	n.keepClients(l, v6, fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6)))
 }
 
 // keepClients keeps others from masquerading some clients. portmap and kube-proxy do that to the packets that they have

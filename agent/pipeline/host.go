@@ -256,7 +256,11 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	}
 	n.betweenNodes(l, v6)
 	n.untrackedTunnels(l, v6)
-	n.untrackedGossip(l, v6)
+	if n.Cfg.UntrackedGossip {
+		n.untrackedGossip(l, v6)
+	} else {
+		n.dropTranslatedGossip(l, v6)
+	}
 	n.dsrHost(l, v6)
 	n.relayedTunnels(l, v6)
 	if n.Cfg.GossipPort != 0 {
@@ -327,6 +331,20 @@ func (n *Node) untrackedTunnels(l *List, v6 bool) {
 	// A firewall that lets out new and established connections would drop them.
 	hook(l, family(v6), "filter", "OUTPUT", chainLeaving)
 	rule(l, v6, "filter", chainLeaving, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
+}
+
+// dropTranslatedGossip drops the gossip for this node that another table of nftables, such as kube-proxy's, has
+// redirected. Gossip stays tracked, because the host's firewall may accept it by its connection state.
+func (n *Node) dropTranslatedGossip(l *List, v6 bool) {
+	own, ok := n.Cfg.Transport(v6)
+	if !ok || n.Cfg.GossipPort == 0 {
+		return
+	}
+	for _, proto := range []string{"tcp", "udp"} {
+		rule(l, v6, "filter", chainForward, bandForged+1,
+			"! -i %s -p %s -m conntrack --ctorigdst %s --ctorigdstport %d -j DROP",
+			n.Cfg.ToHost.Name, proto, own, n.Cfg.GossipPort)
+	}
 }
 
 // untrackedGossip keeps the gossip port from every translation. The rules of betweenNodes do not apply to other tables

@@ -71,14 +71,17 @@ func whole(v6 bool, proto uint8, more ...of.Term) []of.Term {
 }
 
 // betweenPods adds the shortcuts between the Pods of this node and those of others. Two local Pods have none, because
-// the host may have translated their connection, for example for a host port, and must then see its replies.
+// the host may have translated their connection, for example for a host port, and must then see its replies. The
+// same can happen to a client behind a tunnel, so what local Pods send takes a shortcut only with fastPath (viaHost).
 func (n *Node) betweenPods(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
 	ip, route := of.IPFamily(v6), []of.Action{regTrackLater.Set(laterCommit), of.Goto(TableL3Forwarding)}
 	n.exclude(l, c, of.L4(v6, of.ProtoTCP), tcpRST.Is(1))
 	n.exclude(l, c, ip, regSource.Is(fromPod), of.Dst(pods))
 	for _, proto := range []uint8{of.ProtoTCP, of.ProtoUDP} {
-		flow(l, c, tableShortcut, 100, whole(v6, proto, regSource.Is(fromPod), of.Src(pods)), route...)
+		if n.Cfg.FastPath {
+			flow(l, c, tableShortcut, 100, whole(v6, proto, regSource.Is(fromPod), of.Src(pods)), route...)
+		}
 		flow(l, c, tableShortcut, 100, whole(v6, proto, regSource.Is(fromTunnel), of.Dst(pods)), route...)
 	}
 	flow(l, c, TableL3Forwarding, 196, terms(ip, regTrackLater.Is(laterCommit)), regTrackLater.Set(0), noShortcut)
@@ -101,12 +104,18 @@ func (n *Node) fromTheHost(l *List, c uint64, pods netip.Prefix) {
 }
 
 // viaHost adds the flow for the Pods behind a tunnel whose connections the host has translated to a Pod of this node.
-// That happens if they dial a port of the gateway's address, or leave by an Egress. Their replies would take the
-// shortcut past the host, so they get the gateway's address after the verdict of the policies.
+// That happens if they dial a port of the gateway's address, or leave by an Egress. With fastPath, their replies would
+// take the shortcut past the host, so they get the gateway's address after the verdict of the policies. Without it they
+// keep their own, but a connection that was opened with fastPath still needs the SNAT zone.
 func (n *Node) viaHost(l *List, c uint64, pods netip.Prefix) {
-	if n.hasShortcuts() {
-		match := terms(of.IPFamily(pods.Addr().Is6()), regSource.Is(fromGateway), of.Src(pods))
+	if !n.hasShortcuts() {
+		return
+	}
+	match := terms(of.IPFamily(pods.Addr().Is6()), regSource.Is(fromGateway), of.Src(pods))
+	if n.Cfg.FastPath {
 		flow(l, c, tableShortcut, priorityViaHost, match, regViaHost.Set(1), routed, noShortcut)
+	} else {
+		flow(l, c, tableShortcut, priorityViaHost, match, routed, noShortcut)
 	}
 }
 

@@ -38,6 +38,7 @@ func settings(o lang.Options) ([]byte, error) {
 		Resolvers:     o.Resolvers, MinDomainTTL: unlessZero(o.MinDomainTTL),
 		Failback: falseIf(o.NoFailback), TuneConntrack: falseIf(o.NoTuneConntrack),
 		StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames, HostRulesFirst: o.HostRulesFirst,
+		FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip,
 		LeaveOnStop: !o.NoLeaveOnStop, // for agent N stop; agent N restart kills
 	})
 }

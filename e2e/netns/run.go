@@ -42,7 +42,7 @@ var supportedOptions = []string{
 	"ip", "loadBalancerMode", "maxEgressIPsPerNode", "memberRejoin", "memberTimeout", "membership", "minDomainTTL",
 	"networkPolicy", "nics", "nodePortAddresses", "nodePortRange", "openvswitch", "podCIDRSize", "proxyAll",
 	"proxyLoadBalancerIPs", "resolveNames", "resolvers", "serviceCIDR", "skipServices", "strictEgress", "thresholds",
-	"traffic", "tunnel", "leaveOnStop", "tuneConntrack", "defaults", "hostRulesFirst",
+	"traffic", "tunnel", "leaveOnStop", "tuneConntrack", "defaults", "hostRulesFirst", "fastPath", "untrackedGossip",
 }
 
 var (

@@ -144,7 +144,8 @@ spec:
 // newTestbed starts Towtank's cluster. Audits are off, because their work would count for whichever network is measured
 // at that moment.
 func newTestbed(tb testing.TB) *testbed {
-	text := "option auditEvery=1h\nnodes n1 n2\nlabel node/n1 index=1\nlabel node/n2 index=2\nexternal ext\n"
+	text := "option auditEvery=1h fastPath=true\n" +
+		"nodes n1 n2\nlabel node/n1 index=1\nlabel node/n2 index=2\nexternal ext\n"
 	for _, p := range testbedPods {
 		text += fmt.Sprintf("pod default/%s node=n%d ip=%s name=%[1]s app=%[4]s\n", p.name, p.node, p.address, p.app)
 	}

@@ -28,6 +28,8 @@ type Options struct {
 	NoFailback, StrictEgress bool
 	// HostRulesFirst applies the rules of a node's own chain FORWARD to Pod traffic.
 	HostRulesFirst bool
+	// FastPath and UntrackedGossip are the agent settings of these names.
+	FastPath, UntrackedGossip bool
 	// NoLeaveOnStop stands for leaveOnStop=false, and NoTuneConntrack for tuneConntrack=false.
 	NoLeaveOnStop, NoTuneConntrack bool
 	// SkipServices are Services that the agents leave alone, as NS/NAME or ClusterIP.
@@ -122,6 +124,8 @@ func (o *Options) parts() []part {
 		either("failback", &o.NoFailback, false, "true", "false"),
 		either("strictEgress", &o.StrictEgress, true, "true", "false"),
 		either("hostRulesFirst", &o.HostRulesFirst, true, "true", "false"),
+		either("fastPath", &o.FastPath, true, "true", "false"),
+		either("untrackedGossip", &o.UntrackedGossip, true, "true", "false"),
 		either("leaveOnStop", &o.NoLeaveOnStop, false, "true", "false"),
 		either("tuneConntrack", &o.NoTuneConntrack, false, "true", "false"),
 		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),

@@ -47,6 +47,7 @@ var canonicalSteps = []string{
 	"lookup default/client api.example.com",
 	"lookup default/client api.example.com server=ext family=v6 tcp buffer=512 expect drop|reject",
 	"option resolvers=a/b,169.254.20.10 minDomainTTL=5s resolveNames=true",
+	"option fastPath=true untrackedGossip=true",
 	"probe default/client -> ext",
 	"probe default/client -> ext expect ok source=172.18.0.50",
 	"probe default/client -> svc/default/web:http/tcp sport=40000 size=1400 df family=v6 count=20 as=p1 expect ok backend=default/a|default/b:8080 source=node/n1|node/owner/10.0.0.1 to=lb/default/web via=n1 reply-via!=n2 sticky",

@@ -11,11 +11,14 @@ type Setting struct {
 	On   bool
 }
 
-// Of returns the settings in which a version's defaults differ from those of an empty file. A released version's list
-// never changes. It is nil for a version without defaults.
+// Of returns the settings in which a version's defaults differ from those of an empty file. What a released
+// version's defaults do never changes. It is nil for a version without defaults.
 func Of(version string) []Setting {
 	if version == Latest {
-		return []Setting{{"failback", false}, {"strictEgress", true}, {"hostRulesFirst", true}}
+		return []Setting{
+			{"failback", false}, {"strictEgress", true}, {"hostRulesFirst", true},
+			{"fastPath", true}, {"untrackedGossip", true},
+		}
 	}
 	return nil
 }

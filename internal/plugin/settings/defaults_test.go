@@ -7,18 +7,20 @@ import (
 )
 
 func TestDefaults(t *testing.T) {
-	for file, want := range map[string][3]bool{
+	for file, want := range map[string][5]bool{
 		"":                {},
-		`defaults: "0.5"`: {true, true, true},
-		"defaults: 0.5":   {true, true, true},
-		"strictEgress: false\ndefaults: 0.5\nfailback: true": {false, false, true},
+		`defaults: "0.5"`: {true, true, true, true, true},
+		"defaults: 0.5":   {true, true, true, true, true},
+		"strictEgress: false\ndefaults: 0.5\nfailback: true": {false, false, true, true, true},
+		"defaults: 0.5\nfastPath: false":                     {true, true, true, false, true},
 	} {
 		g := NewWithT(t)
 		s, err := Parse[Mode]([]byte(file))
 		g.Expect(err).NotTo(HaveOccurred())
 		c, err := s.Config()
 		g.Expect(err).NotTo(HaveOccurred())
-		g.Expect([3]bool{c.NoFailback, c.StrictEgress, c.HostRulesFirst}).To(Equal(want), file)
+		got := [5]bool{c.NoFailback, c.StrictEgress, c.HostRulesFirst, c.FastPath, c.UntrackedGossip}
+		g.Expect(got).To(Equal(want), file)
 	}
 }
 

@@ -74,6 +74,10 @@ type File[M ~string] struct {
 	StrictEgress bool `json:"strictEgress,omitempty"`
 	// HostRulesFirst applies the host's own rules in the iptables chain FORWARD to Pod traffic.
 	HostRulesFirst bool `json:"hostRulesFirst,omitempty"`
+	// FastPath speeds up the kernel datapath. A Pod that reaches another through the host may then lose its address.
+	FastPath bool `json:"fastPath,omitempty"`
+	// UntrackedGossip exempts the gossip port from conntrack, so that no proxy can translate it.
+	UntrackedGossip bool `json:"untrackedGossip,omitempty"`
 	// TuneConntrack has an agent with ProxyAll set conntrack's size and timeouts. It is true if left out.
 	TuneConntrack *bool `json:"tuneConntrack,omitempty"`
 	// DropAntreaProtection lets an agent take over a node from Antrea even if policies or encryption end with that.
@@ -149,6 +153,7 @@ func (s *File[M]) Config() (*config.Config, error) {
 		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
 		Encryption: string(s.Encryption), ClusterCIDRs: s.ClusterCIDRs, Resolvers: s.Resolvers,
 		NoFailback: s.Failback != nil && !*s.Failback, StrictEgress: s.StrictEgress, HostRulesFirst: s.HostRulesFirst,
+		FastPath: s.FastPath, UntrackedGossip: s.UntrackedGossip,
 		DomainRepliesPerSecond: s.DomainRepliesPerSecond, ResolveNames: s.ResolveNames,
 	}
 	if c.Encrypts() && s.HardwareOffload {
