@@ -130,6 +130,7 @@ func (n *Node) config() *config.Config {
 	c.NoFailback = o.NoFailback
 	c.StrictEgress = o.StrictEgress
 	c.HostRulesFirst = o.HostRulesFirst
+	c.FastPath, c.UntrackedGossip = o.FastPath, o.UntrackedGossip
 	c.UsePorts(n.ports())
 	for _, s := range o.ServiceCIDRs {
 		if (s.Addr().Is6() && o.V6) || (!s.Addr().Is6() && o.V4) {

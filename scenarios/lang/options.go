@@ -28,6 +28,8 @@ type Options struct {
 	NoFailback, StrictEgress bool
 	// HostRulesFirst applies the rules of a node's own chain FORWARD to Pod traffic.
 	HostRulesFirst bool
+	// FastPath and UntrackedGossip are the agent settings of these names.
+	FastPath, UntrackedGossip bool
 	// NoLeaveOnStop stands for leaveOnStop=false, and NoTuneConntrack for tuneConntrack=false.
 	NoLeaveOnStop, NoTuneConntrack bool
 	// SkipServices are Services that the agents leave alone, as NS/NAME or ClusterIP.
@@ -127,6 +129,8 @@ func (o *Options) parts() []part {
 		boolChoice("failback", &o.NoFailback, false, "true", "false"),
 		boolChoice("strictEgress", &o.StrictEgress, true, "true", "false"),
 		boolChoice("hostRulesFirst", &o.HostRulesFirst, true, "true", "false"),
+		boolChoice("fastPath", &o.FastPath, true, "true", "false"),
+		boolChoice("untrackedGossip", &o.UntrackedGossip, true, "true", "false"),
 		boolChoice("leaveOnStop", &o.NoLeaveOnStop, false, "true", "false"),
 		boolChoice("tuneConntrack", &o.NoTuneConntrack, false, "true", "false"),
 		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),

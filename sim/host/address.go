@@ -154,9 +154,13 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 		delete(n.addrsByIP, ip)
 	}
 	st := n.ip[family]
-	st.table(host.TableLocal).remove(func(r *route) bool {
-		return r.link == l && r.Type == typeLocal && r.Dst.Addr() == ip && r.Dst.IsSingleIP()
-	}, netip.PrefixFrom(ip, ip.BitLen()))
+	// A link can have an IPv4 address with two prefix lengths. It keeps the address until both are gone.
+	stays := slices.ContainsFunc(n.addrsByIP[ip], func(o *address) bool { return o.link == l })
+	if !stays {
+		st.table(host.TableLocal).remove(func(r *route) bool {
+			return r.link == l && r.Type == typeLocal && r.Dst.Addr() == ip && r.Dst.IsSingleIP()
+		}, netip.PrefixFrom(ip, ip.BitLen()))
+	}
 	if !a.secondary {
 		stillThere := slices.ContainsFunc(l.addrs[family], func(o *address) bool {
 			return !o.secondary && !o.NoPrefixRoute && o.Prefix.Masked() == subnet
@@ -186,7 +190,9 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 		// Linux disables IPv4 on a link that has no address, which deletes the link's routes.
 		st.deleteRoutesOf(l, func(*route) bool { return true })
 	}
-	n.emitEvent(datapath.AddressEvent{Addr: ip, Link: l.name})
+	if !stays {
+		n.emitEvent(datapath.AddressEvent{Addr: ip, Link: l.name})
+	}
 }
 
 // promoteAddress turns the secondary IPv4 address a into the primary address of its subnet, and adds its routes.

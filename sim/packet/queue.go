@@ -19,8 +19,8 @@ type Queue struct {
 	// Hosts is the number of hosts that receive a broadcast. Each of them may send a few broadcasts at one instant, so
 	// the limit for loop detection grows with the square of Hosts.
 	Hosts int
-	// OnStop, if set, is called for each packet that an iptables rule drops, or that has to wait for the MAC address of
-	// its next hop.
+	// OnStop, if set, is called for each packet that an iptables rule drops, that has the tag of a VLAN without a link,
+	// or that has to wait for the MAC address of its next hop.
 	OnStop func(p *Packet, why Event)
 }
 

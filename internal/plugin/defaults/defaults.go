@@ -12,10 +12,13 @@ type Setting struct {
 }
 
 // Of returns the settings whose recommended value in version differs from their value in an empty settings file. It
-// returns nil for a version without recommended settings. The list of a released version must never change.
+// returns nil for a version without recommended settings. The behaviour that a released version selects never changes.
 func Of(version string) []Setting {
 	if version == Latest {
-		return []Setting{{"failback", false}, {"strictEgress", true}, {"hostRulesFirst", true}}
+		return []Setting{
+			{"failback", false}, {"strictEgress", true}, {"hostRulesFirst", true},
+			{"fastPath", true}, {"untrackedGossip", true},
+		}
 	}
 	return nil
 }
