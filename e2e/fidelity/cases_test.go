@@ -123,7 +123,8 @@ var cases = []struct {
 func udp(src, dst string) packet.Packet {
 	p := packet.Packet{EthSrc: packet.MAC{2, 0, 0, 0, 0, 1}, EthDst: packet.MAC{2, 0, 0, 0, 0, 2}, Proto: packet.ProtoUDP,
 		TTL: 64}
-	from, to := netip.MustParseAddrPort(src), netip.MustParseAddrPort(dst)
+	from := netip.MustParseAddrPort(src)
+	to := netip.MustParseAddrPort(dst)
 	p.SetIPs(from.Addr(), to.Addr())
 	p.SrcPort, p.DstPort = from.Port(), to.Port()
 	return p
@@ -131,7 +132,8 @@ func udp(src, dst string) packet.Packet {
 
 // long returns the packet as one that travels in fragments.
 func long(p packet.Packet) packet.Packet {
-	p.Size, p.MaxFragment = 2000, 1400
+	p.Size = 2000
+	p.MaxFragment = 1400
 	return p
 }
 
@@ -148,7 +150,8 @@ func TestCasesAreAsOpenVSwitch(t *testing.T) {
 	clock := func() time.Time { return now }
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			real, model := &side{t: t}, &side{t: t}
+			real := &side{t: t}
+			model := &side{t: t}
 			sw, err := ovsdummy.New("fidelity", real.config(clock))
 			if err != nil {
 				t.Fatal(err)
@@ -195,10 +198,12 @@ func TestFragmentsInDifferentBuckets(t *testing.T) {
 	}
 	sw.ApplyBundle([]datapath.Op{{New: group}})
 	put(t, real, []string{"table=0, priority=1,udp actions=group:1"})
-	whole, parted := 0, 0
+	whole := 0
+	parted := 0
 	for i := range 20 {
 		p := long(udp(fmt.Sprint("10.0.0.1:", 1000+i), "10.0.0.2:53"))
-		real.out, real.ended = nil, ""
+		real.out = nil
+		real.ended = ""
 		sw.Receive(1, &p)
 		if strings.Contains(real.ended, ovsdummy.ErrParted.Error()) {
 			parted++
@@ -217,7 +222,8 @@ func TestRecirculationsAreAsOpenVSwitch(t *testing.T) {
 	needOpenVSwitch(t)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return now }
-	real, model := &side{t: t}, &side{t: t}
+	real := &side{t: t}
+	model := &side{t: t}
 	sw, err := ovsdummy.New("fidelity", real.config(clock))
 	if err != nil {
 		t.Fatal(err)

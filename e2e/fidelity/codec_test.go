@@ -104,7 +104,8 @@ func objects(t *testing.T) *coded {
 	c := &coded{objs: map[datapath.Kind][]datapath.Object{}, seen: map[string]bool{}}
 	c.file(t, "../../scenarios/testdata/corpus.txt", "\t", 0)
 	c.file(t, "../../datapath/openflow/testdata/wire.txt", " ", 1)
-	first, count := number("TOWTANK_SEED", 1), number("TOWTANK_PIPELINES", 15)
+	first := number("TOWTANK_SEED", 1)
+	count := number("TOWTANK_PIPELINES", 15)
 	for seed := first; seed < first+count; seed++ {
 		for _, o := range (generator{Rand: rand.New(rand.NewPCG(uint64(seed), 1))}).pipeline() {
 			// Open vSwitch reads no flow that may put a third VLAN tag on a packet; ours does not count them.

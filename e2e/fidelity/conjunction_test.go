@@ -60,7 +60,8 @@ func conjoined(id int) packet.MAC { return packet.MAC{2, 0, 0, 0, 0xcc, byte(id)
 func pair(t *testing.T) (real, model *side) {
 	needOpenVSwitch(t)
 	clock := func() time.Time { return time.Unix(1e9, 0) }
-	real, model = &side{name: "Open vSwitch", t: t}, &side{name: "the model", t: t}
+	real = &side{name: "Open vSwitch", t: t}
+	model = &side{name: "the model", t: t}
 	sw, err := ovsdummy.New("fidelity", real.config(clock))
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +78,8 @@ func pair(t *testing.T) (real, model *side) {
 // expect sends a packet, and checks by which ports it leaves.
 func (s *side) expect(p packet.Packet, want ...uint32) {
 	s.t.Helper()
-	s.out, s.ended = nil, ""
+	s.out = nil
+	s.ended = ""
 	s.sw.Receive(1, &p)
 	var got []uint32
 	for _, r := range s.out {
@@ -158,7 +160,8 @@ func TestVerdictOnFragmentsIsAsOpenVSwitch(t *testing.T) {
 					for i, fragments := range []bool{false, true} {
 						send := func(client, port int, want ...uint32) {
 							p := udp(fmt.Sprintf(ends[0], client), fmt.Sprintf(ends[1], port))
-							if p.Proto = proto; proto == packet.ProtoTCP {
+							p.Proto = proto
+							if proto == packet.ProtoTCP {
 								p.TCPFlags = packet.SYN
 							}
 							if fragments {

@@ -40,14 +40,17 @@ func TestConntrackIsAsLinux(t *testing.T) {
 		}
 		t.Skip(err) // a developer's machine; CI fails above
 	}
-	linux, host, sw := newKernelRouter(t), newModelRouter(), newTrackingSwitch(t)
+	linux := newKernelRouter(t)
+	host := newModelRouter()
+	sw := newTrackingSwitch(t)
 	defer linux.close()
 	for _, c := range trackingCommands() {
 		if a, b := host.do(c), linux.do(c); a != nil || b != nil {
 			t.Fatalf("%s: the model says %v, Linux %v", c, a, b)
 		}
 	}
-	first, count := number("TOWTANK_SEED", 1), connectionsOfHost*number("TOWTANK_HOSTS", 8)
+	first := number("TOWTANK_SEED", 1)
+	count := connectionsOfHost * number("TOWTANK_HOSTS", 8)
 	met := map[string]int{}
 	for i, differ := 0, 0; i < count && differ < 5; i++ {
 		c := newConversation(first+i/connectionsOfHost, i)
@@ -88,9 +91,15 @@ func trackingCommands() (list []string) {
 	add("sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
 	add("sysctl -w net.netfilter.nf_conntrack_udp_timeout_stream=30") // however long a connection takes here
 	for _, v6 := range []bool{false, true} {
-		ip, iptables, bits, nodad := "ip", "iptables", 24, ""
+		ip := "ip"
+		iptables := "iptables"
+		bits := 24
+		nodad := ""
 		if v6 {
-			ip, iptables, bits, nodad = "ip -6", "ip6tables", 64, " nodad"
+			ip = "ip -6"
+			iptables = "ip6tables"
+			bits = 64
+			nodad = " nodad"
 		}
 		add("%s -t nat -A PREROUTING -d %s -j DNAT --to-destination %s", iptables, serviceOf(v6), endOf(1, v6))
 		for link := range 2 {
@@ -190,9 +199,11 @@ type conversation struct {
 
 func newConversation(seed, i int) *conversation {
 	c := &conversation{generator: generator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i%connectionsOfHost)))}}
-	c.v6, c.port = c.chance(35), uint16(2000+i%60000)
+	c.v6 = c.chance(35)
+	c.port = uint16(2000 + i%60000)
 	c.proto = []uint8{packet.ProtoTCP, packet.ProtoTCP, packet.ProtoTCP, packet.ProtoUDP, packet.ProtoICMP}[c.IntN(5)]
-	if c.dialled = endOf(1, c.v6); c.chance(50) {
+	c.dialled = endOf(1, c.v6)
+	if c.chance(50) {
 		c.dialled = serviceOf(c.v6)
 	}
 	return c
@@ -233,19 +244,27 @@ func (c *conversation) turns() (list []turn) {
 // packet returns the packet of a turn as it is sent. Sequence numbers stay where a handshake leaves them.
 func (c *conversation) packet(t turn) *packet.Packet {
 	p := &packet.Packet{TTL: 64, Proto: c.proto, SrcPort: c.port, DstPort: 80}
-	if p.SetIPs(endOf(0, c.v6), c.dialled); t.link == 1 {
+	p.SetIPs(endOf(0, c.v6), c.dialled)
+	if t.link == 1 {
 		p.SetIPs(endOf(1, c.v6), endOf(0, c.v6))
 		p.SrcPort, p.DstPort = p.DstPort, p.SrcPort
 	}
 	switch c.proto {
 	case packet.ProtoTCP:
-		if p.TCPFlags, p.Seq, p.Ack = t.flags, sequence+1, sequence+1; t.flags&packet.SYN != 0 {
+		p.TCPFlags = t.flags
+		p.Seq = sequence + 1
+		p.Ack = sequence + 1
+		if t.flags&packet.SYN != 0 {
 			p.Seq = sequence
 		}
 	case packet.ProtoICMP:
-		p.SrcPort, p.DstPort, p.ICMPID = 0, 0, c.port
-		if p.ICMPType = []uint8{packet.ICMPEchoRequest, packet.ICMPEchoReply}[t.link]; c.v6 {
-			p.Proto, p.ICMPType = packet.ProtoICMPv6, packet.ICMPv6EchoRequest+uint8(t.link)
+		p.SrcPort = 0
+		p.DstPort = 0
+		p.ICMPID = c.port
+		p.ICMPType = []uint8{packet.ICMPEchoRequest, packet.ICMPEchoReply}[t.link]
+		if c.v6 {
+			p.Proto = packet.ProtoICMPv6
+			p.ICMPType = packet.ICMPv6EchoRequest + uint8(t.link)
 		}
 	}
 	return p
@@ -256,8 +275,11 @@ func (c *conversation) report(link int, own *packet.Packet) *packet.Packet {
 	in := c.packet(turn{1 - link, packet.ACK})
 	in.SetIPs(own.Dst, own.Src)
 	e := &packet.Packet{TTL: 64, Proto: packet.ProtoICMP, ICMPType: packet.ICMPUnreachable, ICMPCode: 3, Inner: in}
-	if e.SetIPs(own.Src, own.Dst); c.v6 {
-		e.Proto, e.ICMPType, e.ICMPCode = packet.ProtoICMPv6, packet.ICMPv6Unreachable, 4
+	e.SetIPs(own.Src, own.Dst)
+	if c.v6 {
+		e.Proto = packet.ProtoICMPv6
+		e.ICMPType = packet.ICMPv6Unreachable
+		e.ICMPCode = 4
 	}
 	if c.chance(20) {
 		e.Dst = netip.MustParseAddr(onLink(1-link, c.v6, 7))
@@ -276,7 +298,8 @@ func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRou
 		if c.chance(10) {
 			p = c.report(turn.link, p)
 		} else if c.proto != packet.ProtoTCP && c.chance(40) {
-			p.Size, p.MaxFragment = fragmented, 1400
+			p.Size = fragmented
+			p.MaxFragment = 1400
 			met["fragments"]++
 		}
 		p.EthSrc, p.EthDst = peerMAC(turn.link), routerMAC(turn.link)
@@ -286,13 +309,15 @@ func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRou
 		}
 		frames := [][]byte{frame}
 		if p.Fragmented() {
-			if frames = packet.Fragments(frame, c.Uint32()); c.chance(50) {
+			frames = packet.Fragments(frame, c.Uint32())
+			if c.chance(50) {
 				slices.Reverse(frames)
 			}
 		}
 		var want []string
 		for i, f := range frames {
-			if want = trackedAll(linux.send(turn.link, f)); len(want) > 0 && i < len(frames)-1 {
+			want = trackedAll(linux.send(turn.link, f))
+			if len(want) > 0 && i < len(frames)-1 {
 				return fmt.Sprintf("Linux has passed a fragment on before the other came: %v", want)
 			}
 		}
@@ -305,7 +330,8 @@ func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRou
 				strings.Join(way, "\n  "), got, sw.out)
 		}
 		state, text, _ := strings.Cut(want[0], " ")
-		if met[state]++; text != p.String() {
+		met[state]++
+		if text != p.String() {
 			met["translated"]++
 		}
 		if state == "NEW" && turn.link == 1 && c.dialled == serviceOf(c.v6) {
@@ -337,7 +363,8 @@ func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *m
 		slices.SortFunc(out, func(a, b []string) int { return strings.Compare(a[2], b[2]) })
 		return out
 	}
-	want, got := entries(string(text)), entries(host.n.ConntrackText())
+	want := entries(string(text))
+	got := entries(host.n.ConntrackText())
 	if slices.EqualFunc(want, got, func(w, g []string) bool {
 		state, _, _ := strings.Cut(w[2], " ")
 		if c.proto == packet.ProtoTCP {

@@ -135,7 +135,8 @@ func needOpenVSwitch(t *testing.T) {
 // TOWTANK_PIPELINES and TOWTANK_SEED say how many, and where to begin.
 func TestModelIsAsOpenVSwitch(t *testing.T) {
 	needOpenVSwitch(t)
-	first, count := number("TOWTANK_SEED", 1), number("TOWTANK_PIPELINES", 15)
+	first := number("TOWTANK_SEED", 1)
+	count := number("TOWTANK_PIPELINES", 15)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return now }
 	real := &side{name: "Open vSwitch", t: t}
@@ -236,7 +237,8 @@ func compare(g generator, model, real *side, now *time.Time, met map[string]int)
 		if o.Kind() == datapath.KindMeter {
 			apply = sim.Switch.ApplyMeters
 		}
-		a, b := apply(model.sw, ops)[0], apply(real.sw, ops)[0]
+		a := apply(model.sw, ops)[0]
+		b := apply(real.sw, ops)[0]
 		if a.Outcome != b.Outcome {
 			return fmt.Sprintf("%s\nis %v (%v) for the model and %v (%v) for Open vSwitch", o, a.Outcome, a.Err, b.Outcome,
 				b.Err)
@@ -283,7 +285,8 @@ func compare(g generator, model, real *side, now *time.Time, met map[string]int)
 			real.sw.Restart()
 			return ""
 		}
-		a, b := model.texts(), real.texts()
+		a := model.texts()
+		b := real.texts()
 		flows := difference(model.sw.DumpText(), real.sw.DumpText())
 		note(met, real)
 		if i%10 == 9 {
@@ -351,7 +354,8 @@ func connections(sw sim.Switch) string {
 
 // difference returns the lines that only one of two texts has.
 func difference(model, real string) string {
-	a, b := strings.Split(model, "\n"), strings.Split(real, "\n")
+	a := strings.Split(model, "\n")
+	b := strings.Split(real, "\n")
 	var out []string
 	for _, l := range a {
 		if !slices.Contains(b, l) {

@@ -20,7 +20,8 @@ import (
 // same for the model of the host and for Linux. TOWTANK_HOSTS and TOWTANK_SEED say how many, and where to begin.
 func TestModelIsAsLinux(t *testing.T) {
 	needRoot(t)
-	first, count := number("TOWTANK_SEED", 1), number("TOWTANK_HOSTS", 8)
+	first := number("TOWTANK_SEED", 1)
+	count := number("TOWTANK_HOSTS", 8)
 	met := map[string]int{}
 	differ := 0
 	for seed := first; seed < first+count && differ < 5; seed++ {
@@ -43,7 +44,8 @@ func TestModelIsAsLinux(t *testing.T) {
 // The reset of a REJECT rule has the server's address. If the host rejects that too, the error goes to the server.
 func TestRejectedResetIsAsInLinux(t *testing.T) {
 	needRoot(t)
-	model, real := newModelRouter(), newKernelRouter(t)
+	model := newModelRouter()
+	real := newKernelRouter(t)
 	defer real.close()
 	for _, c := range []string{
 		"ip -6 addr add fd01::1/64 dev r1 nodad", "ip -6 addr add fd02::1/64 dev r2 nodad",
@@ -95,11 +97,13 @@ func rooted() error {
 const packetsOfHost = 60
 
 func compareRouters(t *testing.T, g hostGenerator, met map[string]int) string {
-	model, real := newModelRouter(), newKernelRouter(t)
+	model := newModelRouter()
+	real := newKernelRouter(t)
 	defer real.close()
 	var written []string
 	for _, c := range g.commands() {
-		a, b := model.do(c), real.do(c)
+		a := model.do(c)
+		b := real.do(c)
 		if (a == nil) != (b == nil) {
 			return fmt.Sprintf("%s\nis refused by one only: the model says %v, Linux %v\nafter\n  %s", c, a, b,
 				strings.Join(written, "\n  "))
@@ -120,7 +124,8 @@ func compareRouters(t *testing.T, g hostGenerator, met map[string]int) string {
 		}
 		way = append(way, fmt.Sprintf("%s: %s %s > %s ttl=%d", linkName(i), p, p.EthSrc, p.EthDst, p.TTL))
 		out := real.send(i, frame)
-		a, b := texts(model.send(i, frame)), texts(out)
+		a := texts(model.send(i, frame))
+		b := texts(out)
 		if !slices.Equal(a, b) || model.err != nil {
 			return fmt.Sprintf("packets:\n  %s\ncommands:\n  %s\nout of the model: %v\n  %s\nout of Linux:\n  %s",
 				strings.Join(way, "\n  "), strings.Join(written, "\n  "), model.err, strings.Join(a, "\n  "),
@@ -169,7 +174,7 @@ func texts(list []left) (out []string) {
 				p.Dst, p.NDTarget, p.NDTLL, p.TTL, p.EthSrc, p.EthDst))
 			continue
 		}
-		if p.Dst.IsMulticast() || p.Proto == packet.ProtoICMP && p.ICMPType == 3 && p.ICMPCode == 0 {
+		if p.Dst.IsMulticast() || (p.Proto == packet.ProtoICMP && p.ICMPType == 3 && p.ICMPCode == 0) {
 			continue // Linux says only now and then that there is no route (net.ipv4.route.error_cost, of the whole machine)
 		}
 		if p.Proto == packet.ProtoICMPv6 && p.ICMPType >= 130 && p.ICMPType <= 143 {
@@ -232,9 +237,15 @@ func (g hostGenerator) commands() (list []string) {
 	add := func(format string, a ...any) { list = append(list, fmt.Sprintf(format, a...)) }
 	for i := range routerLinks {
 		for _, v6 := range []bool{false, true} {
-			ip, bits, far, nodad := "ip", 24, 24, ""
+			ip := "ip"
+			bits := 24
+			far := 24
+			nodad := ""
 			if v6 {
-				ip, bits, far, nodad = "ip -6", 64, 32, " nodad"
+				ip = "ip -6"
+				bits = 64
+				far = 32
+				nodad = " nodad"
 			}
 			add("%s addr add %s/%d dev %s%s", ip, onLink(i, v6, 1), bits, linkName(i), nodad)
 			for _, last := range []int{2, 9} {
@@ -276,9 +287,13 @@ func (g hostGenerator) commands() (list []string) {
 func (g hostGenerator) routes() (list []string) {
 	add := func(format string, a ...any) { list = append(list, fmt.Sprintf(format, a...)) }
 	for _, v6 := range []bool{false, true} {
-		ip, everything, virtual := "ip", "10.0.0.0/8", "10.96.0.0/16"
+		ip := "ip"
+		everything := "10.0.0.0/8"
+		virtual := "10.96.0.0/16"
 		if v6 {
-			ip, everything, virtual = "ip -6", "fd00::/8", "fd96::/64"
+			ip = "ip -6"
+			everything = "fd00::/8"
+			virtual = "fd96::/64"
 		}
 		if g.chance(40) {
 			add("%s route add default via %s", ip, onLink(g.link(), v6, 2))
@@ -306,9 +321,13 @@ func (g hostGenerator) routes() (list []string) {
 
 func (g hostGenerator) sets() (list []string) {
 	for _, v6 := range []bool{false, true} {
-		n, family, net := "", "", "10.9.0.0/16"
+		n := ""
+		family := ""
+		net := "10.9.0.0/16"
 		if v6 {
-			n, family, net = "6", " family inet6", "fd09::/16"
+			n = "6"
+			family = " family inet6"
+			net = "fd09::/16"
 		}
 		list = append(list, "ipset create IP"+n+" hash:ip"+family, "ipset create NET"+n+" hash:net"+family,
 			"ipset create PORT"+n+" hash:ip,port"+family)
@@ -499,17 +518,23 @@ func (g hostGenerator) packet(seen []left) (int, *packet.Packet) {
 	p.SetIPs(netip.MustParseAddr(src), netip.MustParseAddr(g.address(v6)))
 	switch g.IntN(5) {
 	case 0, 1:
-		p.Proto, p.TCPFlags, p.Seq = packet.ProtoTCP, packet.SYN, sequence
+		p.Proto = packet.ProtoTCP
+		p.TCPFlags = packet.SYN
+		p.Seq = sequence
 		if g.chance(6) {
-			p.TCPFlags, p.Ack = packet.ACK, sequence
+			p.TCPFlags = packet.ACK
+			p.Ack = sequence
 		}
 	case 2, 3:
 		p.Proto = packet.ProtoUDP
 	default:
 		*g.ports++
-		p.Proto, p.ICMPType, p.ICMPID = packet.ProtoICMP, packet.ICMPEchoRequest, *g.ports
+		p.Proto = packet.ProtoICMP
+		p.ICMPType = packet.ICMPEchoRequest
+		p.ICMPID = *g.ports
 		if v6 {
-			p.Proto, p.ICMPType = packet.ProtoICMPv6, packet.ICMPv6EchoRequest
+			p.Proto = packet.ProtoICMPv6
+			p.ICMPType = packet.ICMPv6EchoRequest
 		}
 		return i, p
 	}

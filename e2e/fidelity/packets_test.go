@@ -48,15 +48,20 @@ func (g generator) packet(out []received) (uint32, *packet.Packet) {
 		return port, p
 	}
 	pool := addrs4
-	icmp, echo := packet.ProtoICMP, packet.ICMPEchoRequest
+	icmp := packet.ProtoICMP
+	echo := packet.ICMPEchoRequest
 	if g.chance(30) {
-		pool, icmp, echo = addrs6, packet.ProtoICMPv6, packet.ICMPv6EchoRequest
+		pool = addrs6
+		icmp = packet.ProtoICMPv6
+		echo = packet.ICMPv6EchoRequest
 	}
 	src := g.IntN(len(pool))
 	p.SetIPs(pool[src], pool[(src+1+g.IntN(len(pool)-1))%len(pool)])
 	switch g.IntN(5) {
 	case 0, 1:
-		p.Proto, p.TCPFlags, p.Seq = packet.ProtoTCP, packet.SYN, sequence
+		p.Proto = packet.ProtoTCP
+		p.TCPFlags = packet.SYN
+		p.Seq = sequence
 		if g.closes && g.chance(15) {
 			p.TCPFlags = []uint8{packet.ACK, packet.RST, packet.FIN | packet.ACK}[g.IntN(3)]
 		}
@@ -71,7 +76,8 @@ func (g generator) packet(out []received) (uint32, *packet.Packet) {
 	// To OpenFlow the protocol of an IPv6 fragment but the first is "fragment": flows for udp6 would part them. Flows that
 	// match TCP flags, which only the first one has, would part those of TCP.
 	if p.Proto != packet.ProtoTCP && p.EthType == packet.EthIPv4 && g.chance(25) {
-		p.Size, p.MaxFragment = 2000, 1400
+		p.Size = 2000
+		p.MaxFragment = 1400
 	}
 	return port, p
 }

@@ -65,7 +65,8 @@ func (g generator) pipeline() (objs []datapath.Object) {
 		objs = g.choice(objs, i)
 	}
 	for table := range lastTable + 1 {
-		if g.groups = firstChoice - 1 + choices; table > lastGroupTable {
+		g.groups = firstChoice - 1 + choices
+		if table > lastGroupTable {
 			g.groups = 0
 		}
 		if g.chance(20) {
@@ -227,7 +228,7 @@ func (g generator) actions(table int, proto string, bucket bool) []string {
 	for range 1 + g.IntN(3) {
 		a = append(a, g.action(proto, next))
 		if last := a[len(a)-1]; strings.HasPrefix(last, "ct(") || strings.HasPrefix(last, "group") ||
-			strings.HasPrefix(last, "resubmit") && last != toLearned {
+			(strings.HasPrefix(last, "resubmit") && last != toLearned) {
 			return a // what comes after a ct has the packet as NAT left it, which the model does not do
 		}
 	}
@@ -292,10 +293,12 @@ func (g generator) action(proto string, next func() int) string {
 // learn learns from TCP over IPv4. Learned flows with the same match have the same timeout; with another they have
 // another priority.
 func (g generator) learn() string {
-	n, port := g.IntN(3), ""
+	n := g.IntN(3)
+	port := ""
 	priority := 2 * n
 	if g.chance(50) {
-		port, priority = "NXM_OF_TCP_DST[],", priority+1
+		port = "NXM_OF_TCP_DST[],"
+		priority = priority + 1
 	}
 	return fmt.Sprintf("learn(table=%d,hard_timeout=%d,priority=%d,%scookie=%#x,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],%sload:NXM_NX_REG0[]->NXM_NX_REG1[],load:0x1->NXM_NX_REG2[0])",
 		learnTable, []int{0, 3, 10}[n], priority, g.of("", "delete_learned,"), 1+g.IntN(5), port)

@@ -34,7 +34,8 @@ func TestPortsAreUsedAgain(t *testing.T) {
 	for range 30 {
 		for _, flags := range []uint8{packet.SYN, packet.RST} {
 			p := udp("10.0.0.1:1000", "10.0.0.2:80")
-			p.Proto, p.TCPFlags = packet.ProtoTCP, flags
+			p.Proto = packet.ProtoTCP
+			p.TCPFlags = flags
 			real.out = nil
 			sw.Receive(1, &p)
 			if real.ended != "" {

@@ -75,7 +75,8 @@ func (m *modelRouter) do(command string) error {
 
 func (m *modelRouter) send(i int, frame []byte) []left {
 	p, _, err := packet.Unmarshal(frame)
-	m.out, m.err = nil, err
+	m.out = nil
+	m.err = err
 	if err == nil {
 		m.n.Receive(linkName(i), p)
 	}

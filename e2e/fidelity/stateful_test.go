@@ -25,7 +25,8 @@ func TestStatefulMatchesAreAsLinux(t *testing.T) {
 		}
 		t.Skip(err) // a developer's machine; CI fails above
 	}
-	model, linux := newModelRouter(), newKernelRouter(t)
+	model := newModelRouter()
+	linux := newKernelRouter(t)
 	defer linux.close()
 	do := func(accepted bool, command string) {
 		t.Helper()

@@ -55,7 +55,8 @@ func (c *cluster) writeSystemImages(root, dir string) error {
 	if err != nil {
 		return err
 	}
-	layer, tools := filepath.Join(c.work, "netfilter.tar"), filepath.Join(c.source, "bin/kubeadm-tools")
+	layer := filepath.Join(c.work, "netfilter.tar")
+	tools := filepath.Join(c.source, "bin/kubeadm-tools")
 	if err := guest.Run("tar", "-cf", layer, "-C", netfilter, "--exclude=./var", "--exclude=./dev", "."); err != nil {
 		return err
 	}

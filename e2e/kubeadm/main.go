@@ -93,7 +93,9 @@ func run(source, release string, command []string) error {
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.kubeconfig(), "PATH="+c.work+":"+os.Getenv("PATH"),
 		releaseVariable+"="+earlier)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := c.space.Do(cmd.Start); err != nil {
 		return err
@@ -187,7 +189,9 @@ func (c *cluster) background(name string, env []string, args ...string) error {
 	}
 	defer out.Close()
 	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), env...), out, out
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stdout = out
+	cmd.Stderr = out
 	// Linux shares the processors between sessions, so on a busy machine each guest needs its own.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
 	if err := c.space.Do(cmd.Start); err != nil {

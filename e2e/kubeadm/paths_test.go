@@ -128,7 +128,8 @@ var verdictLine = regexp.MustCompile(`(?m)^verdict: (ok source=\S+|\w+)`)
 
 // traceAll traces all paths, two at a time.
 func (o *operator) traceAll() []trace {
-	traces, slots := make([]trace, len(paths)), make(chan struct{}, 2)
+	traces := make([]trace, len(paths))
+	slots := make(chan struct{}, 2)
 	var all sync.WaitGroup
 	for i, p := range paths {
 		all.Go(func() {

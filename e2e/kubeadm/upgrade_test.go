@@ -59,7 +59,8 @@ func (o *operator) upgrade() {
 			path{from: "web2", to: "outside"})
 	})
 	const checksum = "sha256sum /usr/lib/cni/towtank-cni"
-	plugin, began := o.on(nodes[0], checksum), time.Now()
+	plugin := o.on(nodes[0], checksum)
+	began := time.Now()
 	o.run("helm upgrade towtank %s -n kube-system --reset-values --wait --timeout %s", chart, patience)
 	// Helm 3 does not wait for the last Pod of a DaemonSet.
 	o.run("kubectl -n kube-system rollout status daemonset/towtank-agent --timeout=%s", patience)
@@ -106,7 +107,9 @@ func (o *operator) keepDenied(stop <-chan struct{}, paths ...path) {
 
 // keepAlive sends a request each second on an open connection. It returns at the first reply after stop is closed.
 func (o *operator) keepAlive(p path, conn uint64, stop <-chan struct{}) {
-	last, replies, longest := time.Now(), 0, time.Duration(0)
+	last := time.Now()
+	replies := 0
+	longest := time.Duration(0)
 	for stopped := false; ; {
 		select {
 		case <-stop:

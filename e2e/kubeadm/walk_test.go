@@ -42,7 +42,8 @@ func TestOperator(t *testing.T) {
 		{"uninstall", o.uninstall}, {"upgrade", o.upgrade},
 	} {
 		passed := t.Run(step.name, func(t *testing.T) {
-			o.WithT, o.t = NewWithT(t), t
+			o.WithT = NewWithT(t)
+			o.t = t
 			o.SetDefaultEventuallyTimeout(patience)
 			o.SetDefaultEventuallyPollingInterval(2 * time.Second)
 			defer o.describeFailure()

@@ -289,7 +289,7 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 // dropped a connection to an eligible endpoint. kube-proxy's own rules are in other chains.
 func (j *judge) endedAtHostFirewall(d *connection.Dial, o *trials.Observation) bool {
 	chosen := o.Journey.Endpoint() // no switch sees an endpoint that is outside the cluster
-	if !d.Answer.Allows(reference.OK) || chosen.IsValid() && !slices.Contains(d.Answer.Backends, chosen) {
+	if !d.Answer.Allows(reference.OK) || (chosen.IsValid() && !slices.Contains(d.Answer.Backends, chosen)) {
 		return false
 	}
 	end, _ := o.Journey.End.(packet.Filtered)
@@ -338,7 +338,7 @@ type endpoint struct {
 	ready, serving, terminating bool
 }
 
-func usable(e endpoint) bool { return e.ready || e.serving && e.terminating }
+func usable(e endpoint) bool { return e.ready || (e.serving && e.terminating) }
 
 // dropDuplicates leaves one entry for each endpoint of a frontend in a view. Kubernetes does not define which entry
 // counts, except that a running Pod goes before a terminating one. This takes the last entry that is not terminating,

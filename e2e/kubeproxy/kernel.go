@@ -193,7 +193,7 @@ func (k *kernel) DeleteEntries(_ uint8, flows []*netlink.ConntrackFlow) (int, er
 	shared := sharedFrontends(*k.services)
 	return k.deleteFlows(func(f *netlink.ConntrackFlow) bool {
 		t := f.Forward
-		return doomed[fmt.Sprint(t)] || t.Protocol == packet.ProtoUDP && shared[fmt.Sprint(t.DstIP, " ", t.DstPort)]
+		return doomed[fmt.Sprint(t)] || (t.Protocol == packet.ProtoUDP && shared[fmt.Sprint(t.DstIP, " ", t.DstPort)])
 	})
 }
 

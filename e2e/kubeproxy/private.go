@@ -14,7 +14,8 @@ import (
 func private[T any](pointer any, path ...string) *T {
 	v := reflect.ValueOf(pointer)
 	for _, name := range path {
-		if v = v.Elem().FieldByName(name); !v.IsValid() {
+		v = v.Elem().FieldByName(name)
+		if !v.IsValid() {
 			panic(fmt.Sprintf("%T has no field %v", pointer, path))
 		}
 	}

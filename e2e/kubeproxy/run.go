@@ -128,7 +128,7 @@ func (j *judge) Step(s scenarios.Step) {
 // machines that are up.
 func (j *judge) quiet(n *sim.Node) bool {
 	w := j.world
-	if p := n.Process(); p == nil || !p.Quiet() || !j.alone && (n.Unquiet() != "" || !n.Idle()) {
+	if p := n.Process(); p == nil || !p.Quiet() || (!j.alone && (n.Unquiet() != "" || !n.Idle())) {
 		return false
 	}
 	for _, other := range w.Nodes() {

@@ -139,7 +139,8 @@ func (s *served) attempt(t *testing.T, token *served, r request) error {
 	if strings.HasSuffix(r.path, "/status") && !strings.HasPrefix(r.path, paths["node"]) {
 		patched, err := s.send(t, r, true)
 		s.Expect(err).NotTo(HaveOccurred())
-		r.method, r.body = http.MethodPut, string(patched)
+		r.method = http.MethodPut
+		r.body = string(patched)
 	}
 	_, err := token.send(t, r, true)
 	return err
@@ -150,8 +151,10 @@ const publicKey = `{"metadata":{"annotations":{"` + boundary.PublicKeyAnnotation
 func TestNodeToken(t *testing.T) {
 	s := installed(t)
 	s.apply(t, owned)
-	ready, unavailable := condition("Ready", "True"), condition("NetworkUnavailable", "True")
-	allocated, ofN2 := condition("IPAllocated", "True"), condition("Node/n2", "False")
+	ready := condition("Ready", "True")
+	unavailable := condition("NetworkUnavailable", "True")
+	allocated := condition("IPAllocated", "True")
+	ofN2 := condition("Node/n2", "False")
 	db := address("10.50.0.2", "db", "n2")
 	for _, r := range []request{
 		status("node/n1", conditions(ready, unavailable), `"addresses":[{"type":"InternalIP","address":"192.0.2.1"}]`),
@@ -256,7 +259,8 @@ func agentWrites(t *testing.T, admin, s *served) {
 	for name, ip := range map[string]string{"out": "fd00::50", "default/pooled": "192.0.2.50"} {
 		eg := get(boundary.KindEgress, name).(*v1beta1.Egress)
 		for _, holder := range []string{"n2", "", "n1"} { // it comments on n2, takes n2 for dead, and takes over
-			eg.Status.EgressNode, eg.Status.EgressIP = holder, ip
+			eg.Status.EgressNode = holder
+			eg.Status.EgressIP = ip
 			eg.Status.Conditions = eg.Status.Conditions[:1]
 			for _, c := range []v1beta1.EgressConditionType{v1beta1.IPAssigned, v1beta1.NodeCondition + "n1"} {
 				eg.Status.Conditions = append(eg.Status.Conditions, v1beta1.EgressCondition{Type: c,

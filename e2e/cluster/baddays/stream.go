@@ -123,7 +123,7 @@ func (q *questions) answered(i int) {
 func count(list []question, now time.Time) (l loss) {
 	var last time.Time
 	for _, q := range list {
-		if now.Sub(q.asked) < peer.AnswerWithin || !q.answered && last.IsZero() {
+		if now.Sub(q.asked) < peer.AnswerWithin || (!q.answered && last.IsZero()) {
 			continue
 		}
 		l.asked++

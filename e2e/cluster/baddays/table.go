@@ -71,7 +71,8 @@ var titles = [2]string{"kube-proxy", "Towtank"}
 func read(directory string) (both [2]network, err error) {
 	for i, name := range names {
 		n := &both[i]
-		n.lost, n.measured = map[string]loss{}, map[string]measure{}
+		n.lost = map[string]loss{}
+		n.measured = map[string]measure{}
 		for _, day := range days {
 			for _, s := range streams {
 				text, err := lines(filepath.Join(directory, name, day.name, s.name))
@@ -148,13 +149,17 @@ func earlier(old, day string) (streams, measured string) {
 func (n *network) worstStream(day string) (worst string) {
 	most := loss{lost: -1}
 	for _, s := range streams {
-		sum, ran := loss{}, false
+		sum := loss{}
+		ran := false
 		for _, k := range kinds {
 			l, found := n.lost[day+" "+s.name+" "+k.name]
-			sum.lost, sum.silent, ran = sum.lost+l.lost, max(sum.silent, l.silent), ran || found
+			sum.lost = sum.lost + l.lost
+			sum.silent = max(sum.silent, l.silent)
+			ran = ran || found
 		}
 		if ran && cmp.Or(cmp.Compare(sum.lost, most.lost), cmp.Compare(sum.silent, most.silent)) > 0 {
-			worst, most = s.name, sum
+			worst = s.name
+			most = sum
 		}
 	}
 	return worst
@@ -188,7 +193,8 @@ func table(both [2]network, old string) (text string, worse []failure) {
 		fmt.Fprintf(&b, "- `%s`: %s\n", day.name, day.what)
 	}
 	b.WriteString(losses)
-	reference, towtank := both[0], both[1]
+	reference := both[0]
+	towtank := both[1]
 	for _, day := range days {
 		began := b.Len()
 		for i := range both {

@@ -115,7 +115,7 @@ func (s *stream) flow() peer.Flow {
 }
 
 func (s *stream) judge(r peer.Result, err error) error {
-	if err == nil && (r.Verdict != peer.OK || s.seen.IsValid() && r.Source != s.seen) {
+	if err == nil && (r.Verdict != peer.OK || (s.seen.IsValid() && r.Source != s.seen)) {
 		err = fmt.Errorf("%s: %s, seen as %s %s", time.Now().Format(time.TimeOnly), r.Verdict, r.Source, r.Note)
 	}
 	return err

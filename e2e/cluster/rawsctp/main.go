@@ -151,7 +151,7 @@ func connect(args []string) error {
 	}
 	for {
 		p, _, _, err := receive(c)
-		if err != nil || p.chunk == chunkInitAck && p.src == sent.dst && p.verification == sent.initiate {
+		if err != nil || (p.chunk == chunkInitAck && p.src == sent.dst && p.verification == sent.initiate) {
 			return err
 		}
 	}

@@ -114,7 +114,8 @@ type spec struct{ section, why string }
 func read(text string) (map[string]spec, error) {
 	list := map[string]spec{}
 	for i, line := range strings.Split(text, "\n") {
-		if line = strings.TrimSpace(line); line == "" {
+		line = strings.TrimSpace(line)
+		if line == "" {
 			continue
 		}
 		section, rest, _ := strings.Cut(line, "\t")
@@ -157,7 +158,7 @@ func merge(list map[string]spec, suites []types.Report) (_ map[string]spec, wors
 				if was.section == conforms || was.section == passes || knownFailures.of(full) == "" {
 					worse = append(worse, name)
 				}
-			case known && (was.section != notRun || said == "" && leftOut.of(full) == ""):
+			case known && (was.section != notRun || (said == "" && leftOut.of(full) == "")):
 				now = was
 			default:
 				now = spec{notRun, cmp.Or(leftOut.of(full), said)}
@@ -191,7 +192,8 @@ func page(list map[string]spec) string {
 	var b strings.Builder
 	b.WriteString(head)
 	fmt.Fprintf(&b, "| conformance | %d | %d |\n", len(named(list, conforms)), len(named(list, violates)))
-	passed, failed := bySuite(named(list, passes)), bySuite(named(list, fails))
+	passed := bySuite(named(list, passes))
+	failed := bySuite(named(list, fails))
 	for _, suite := range []string{"NetworkPolicy", "ClusterNetworkPolicy", "others"} {
 		if passed[suite]+failed[suite] > 0 {
 			fmt.Fprintf(&b, "| %s | %d | %d |\n", suite, passed[suite], failed[suite])
