@@ -52,9 +52,9 @@ var cases = []struct {
 			"table=1, priority=1 actions=output:3",
 		},
 		[]packet.Packet{
-			long(udp("10.0.0.1:1", "10.0.0.2:53")), udp("10.0.0.1:1", "10.0.0.2:53"), long(udp("10.0.0.1:1", "10.0.0.2:53")),
-			long(udp("[fd00::1]:1", "[fd00::2]:53")), udp("[fd00::1]:1", "[fd00::2]:53"),
-			long(udp("[fd00::1]:1", "[fd00::2]:53")),
+			withFragments(udp("10.0.0.1:1", "10.0.0.2:53")), udp("10.0.0.1:1", "10.0.0.2:53"), withFragments(udp("10.0.0.1:1", "10.0.0.2:53")),
+			withFragments(udp("[fd00::1]:1", "[fd00::2]:53")), udp("[fd00::1]:1", "[fd00::2]:53"),
+			withFragments(udp("[fd00::1]:1", "[fd00::2]:53")),
 		},
 	},
 	{
@@ -66,7 +66,7 @@ var cases = []struct {
 			"table=1, priority=2,udp,tp_src=1001 actions=output:2",
 			"table=1, priority=1 actions=output:3",
 		},
-		[]packet.Packet{long(udp("10.0.0.1:1", "10.0.0.2:53")), udp("10.0.0.1:2", "10.0.0.2:53")},
+		[]packet.Packet{withFragments(udp("10.0.0.1:1", "10.0.0.2:53")), udp("10.0.0.1:2", "10.0.0.2:53")},
 	},
 	{
 		// A packet that the zone has translated already belongs to the connection to which its answer would belong. If
@@ -106,7 +106,7 @@ var cases = []struct {
 			"table=1, priority=1,icmp,ct_state=+new+trk actions=output:2",
 			"table=1, priority=1,icmp,ct_state=+inv+trk actions=output:4",
 		},
-		[]packet.Packet{long(ping("10.0.0.1", "10.0.0.2")), long(ping("10.0.0.1", "10.0.0.2"))},
+		[]packet.Packet{withFragments(ping("10.0.0.1", "10.0.0.2")), withFragments(ping("10.0.0.1", "10.0.0.2"))},
 	},
 	{
 		// Flows do not see it in the same pass either.
@@ -116,7 +116,7 @@ var cases = []struct {
 			"table=1, priority=2,udp,tp_src=1001 actions=output:2",
 			"table=1, priority=1 actions=output:3",
 		},
-		[]packet.Packet{long(udp("10.0.0.1:1", "10.0.0.2:53")), udp("10.0.0.1:2", "10.0.0.2:53")},
+		[]packet.Packet{withFragments(udp("10.0.0.1:1", "10.0.0.2:53")), udp("10.0.0.1:2", "10.0.0.2:53")},
 	},
 }
 
@@ -130,8 +130,8 @@ func udp(src, dst string) packet.Packet {
 	return p
 }
 
-// long returns the packet as one that travels in fragments.
-func long(p packet.Packet) packet.Packet {
+// withFragments returns the packet as one that travels in fragments.
+func withFragments(p packet.Packet) packet.Packet {
 	p.Size = 2000
 	p.MaxFragment = 1400
 	return p
@@ -144,26 +144,26 @@ func ping(src, dst string) packet.Packet {
 	return p
 }
 
-func TestCasesAreAsOpenVSwitch(t *testing.T) {
+func TestCasesMatchOpenVSwitch(t *testing.T) {
 	needOpenVSwitch(t)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return now }
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			real := &side{t: t}
-			model := &side{t: t}
+			real := &testSwitch{t: t}
+			model := &testSwitch{t: t}
 			sw, err := ovsdummy.New("fidelity", real.config(clock))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer sw.Close()
 			real.sw, model.sw = sw, ovs.New(model.config(clock))
-			for _, s := range []*side{real, model} {
-				s.sw.ApplyPorts(portsOf(t))
-				put(t, s, c.flows)
+			for _, s := range []*testSwitch{real, model} {
+				s.sw.ApplyPorts(portOps(t))
+				addFlows(t, s, c.flows)
 			}
 			for i, p := range c.packets {
-				for _, s := range []*side{real, model} {
+				for _, s := range []*testSwitch{real, model} {
 					s.out = nil
 					s.sw.Receive(1, p.Clone())
 				}
@@ -182,14 +182,14 @@ func TestCasesAreAsOpenVSwitch(t *testing.T) {
 // buckets. Such a packet is not whole any more: conntrack, for example, waits for the rest in vain.
 func TestFragmentsInDifferentBuckets(t *testing.T) {
 	needOpenVSwitch(t)
-	real := &side{t: t}
+	real := &testSwitch{t: t}
 	sw, err := ovsdummy.New("fidelity", real.config(func() time.Time { return time.Unix(1e9, 0) }))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sw.Close()
 	real.sw = sw
-	sw.ApplyPorts(portsOf(t))
+	sw.ApplyPorts(portOps(t))
 	group, err := openflow.ParseGroup("group_id=1,type=select,selection_method=hash,fields(udp_src)," +
 		"bucket=bucket_id:0,weight:1,actions=set_field:02:00:00:00:ee:00->eth_src,output:2," +
 		"bucket=bucket_id:1,weight:1,actions=set_field:02:00:00:00:ee:01->eth_src,output:2")
@@ -197,57 +197,57 @@ func TestFragmentsInDifferentBuckets(t *testing.T) {
 		t.Fatal(err)
 	}
 	sw.ApplyBundle([]datapath.Op{{New: group}})
-	put(t, real, []string{"table=0, priority=1,udp actions=group:1"})
+	addFlows(t, real, []string{"table=0, priority=1,udp actions=group:1"})
 	whole := 0
-	parted := 0
+	split := 0
 	for i := range 20 {
-		p := long(udp(fmt.Sprint("10.0.0.1:", 1000+i), "10.0.0.2:53"))
+		p := withFragments(udp(fmt.Sprint("10.0.0.1:", 1000+i), "10.0.0.2:53"))
 		real.out = nil
-		real.ended = ""
+		real.failure = ""
 		sw.Receive(1, &p)
-		if strings.Contains(real.ended, ovsdummy.ErrParted.Error()) {
-			parted++
+		if strings.Contains(real.failure, ovsdummy.ErrParted.Error()) {
+			split++
 		} else if len(real.out) == 1 {
 			whole++
 		}
 	}
-	if whole == 0 || parted == 0 || whole+parted != 20 {
-		t.Errorf("of 20 packets %d came out whole, and the fragments of %d took different buckets", whole, parted)
+	if whole == 0 || split == 0 || whole+split != 20 {
+		t.Errorf("of 20 packets %d came out whole, and the fragments of %d took different buckets", whole, split)
 	}
 }
 
 // How often a packet may go through the datapath again is a matter of its own way there, and not of what else became
 // of it: chains of ct actions, with and without something after each, for packets of a port and of a tunnel.
-func TestRecirculationsAreAsOpenVSwitch(t *testing.T) {
+func TestRecirculationsMatchOpenVSwitch(t *testing.T) {
 	needOpenVSwitch(t)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return now }
-	real := &side{t: t}
-	model := &side{t: t}
+	real := &testSwitch{t: t}
+	model := &testSwitch{t: t}
 	sw, err := ovsdummy.New("fidelity", real.config(clock))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sw.Close()
 	real.sw = sw
-	real.sw.ApplyPorts(portsOf(t))
+	real.sw.ApplyPorts(portOps(t))
 	for _, after := range []string{"", ",output:2", ",ct(table=50,zone=1)", ",ct(table=50,zone=1),output:2"} {
 		for length := range 10 {
 			sw.Reset()
 			model.sw = ovs.New(model.config(clock))
-			model.sw.ApplyPorts(portsOf(t))
+			model.sw.ApplyPorts(portOps(t))
 			flows := []string{fmt.Sprintf("table=%d, priority=1,ip actions=IN_PORT,output:3", length),
 				"table=50, priority=1,ip actions=output:1"}
 			for i := range length {
 				flows = append(flows, fmt.Sprintf("table=%d, priority=1,ip actions=ct(commit,table=%d,zone=%d)%s", i, i+1, i%3,
 					after))
 			}
-			for _, s := range []*side{real, model} {
-				put(t, s, flows)
+			for _, s := range []*testSwitch{real, model} {
+				addFlows(t, s, flows)
 			}
 			for _, port := range []uint32{4, tunnelPort} {
 				p := udp("10.0.0.9:1001", "10.0.0.1:81")
-				for _, s := range []*side{real, model} {
+				for _, s := range []*testSwitch{real, model} {
 					s.out = nil
 					if port == tunnelPort {
 						s.sw.ReceiveTunnel(port, p.Clone(), tunnelPeer, tunnelLocal, 7)
@@ -266,8 +266,8 @@ func TestRecirculationsAreAsOpenVSwitch(t *testing.T) {
 	}
 }
 
-// put adds flows, which must be taken.
-func put(t *testing.T, s *side, flows []string) {
+// addFlows adds flows, which must be taken.
+func addFlows(t *testing.T, s *testSwitch, flows []string) {
 	t.Helper()
 	for _, text := range flows {
 		f, err := openflow.ParseFlow(text)

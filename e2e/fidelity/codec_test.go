@@ -42,16 +42,16 @@ func ofctl(t *testing.T) string {
 	return p
 }
 
-// coded are objects, each once, by kind.
-type coded struct {
+// objectSet are objects, each once, by kind.
+type objectSet struct {
 	objs map[datapath.Kind][]datapath.Object
 	seen map[string]bool
 }
 
-// codedKinds are the kinds that OpenFlow carries.
-var codedKinds = []datapath.Kind{datapath.KindMeter, datapath.KindGroup, datapath.KindFlow}
+// openFlowKinds are the kinds that OpenFlow carries.
+var openFlowKinds = []datapath.Kind{datapath.KindMeter, datapath.KindGroup, datapath.KindFlow}
 
-func (c *coded) add(o datapath.Object) {
+func (c *objectSet) add(o datapath.Object) {
 	kind := o.Kind()
 	if id := string(kind) + " " + o.String(); !c.seen[id] {
 		c.seen[id] = true
@@ -59,7 +59,7 @@ func (c *coded) add(o datapath.Object) {
 	}
 }
 
-func parseCoded(kind datapath.Kind, text string) (datapath.Object, error) {
+func parseObject(kind datapath.Kind, text string) (datapath.Object, error) {
 	switch kind {
 	case datapath.KindFlow:
 		return openflow.ParseFlow(text)
@@ -71,9 +71,9 @@ func parseCoded(kind datapath.Kind, text string) (datapath.Object, error) {
 	return nil, nil // of the host or the database
 }
 
-// file adds the objects of a file with one in each line: the kind, a space or tab, some words that are skipped, and the
+// addFile adds the objects of a file with one in each line: the kind, a space or tab, some words that are skipped, and the
 // text.
-func (c *coded) file(t *testing.T, path, separator string, skip int) {
+func (c *objectSet) addFile(t *testing.T, path, separator string, skip int) {
 	t.Helper()
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -88,7 +88,7 @@ func (c *coded) file(t *testing.T, path, separator string, skip int) {
 		for range skip {
 			_, text, _ = strings.Cut(text, separator)
 		}
-		o, err := parseCoded(datapath.Kind(kind), text)
+		o, err := parseObject(datapath.Kind(kind), text)
 		if err != nil {
 			t.Fatalf("%s: %s: %v", path, line, err)
 		}
@@ -99,13 +99,13 @@ func (c *coded) file(t *testing.T, path, separator string, skip int) {
 }
 
 // objects returns what is held against Open vSwitch.
-func objects(t *testing.T) *coded {
+func objects(t *testing.T) *objectSet {
 	t.Helper()
-	c := &coded{objs: map[datapath.Kind][]datapath.Object{}, seen: map[string]bool{}}
-	c.file(t, "../../scenarios/testdata/corpus.txt", "\t", 0)
-	c.file(t, "../../datapath/openflow/testdata/wire.txt", " ", 1)
-	first := number("TOWTANK_SEED", 1)
-	count := number("TOWTANK_PIPELINES", 15)
+	c := &objectSet{objs: map[datapath.Kind][]datapath.Object{}, seen: map[string]bool{}}
+	c.addFile(t, "../../scenarios/testdata/corpus.txt", "\t", 0)
+	c.addFile(t, "../../datapath/openflow/testdata/wire.txt", " ", 1)
+	first := envInt("TOWTANK_SEED", 1)
+	count := envInt("TOWTANK_PIPELINES", 15)
 	for seed := first; seed < first+count; seed++ {
 		for _, o := range (generator{Rand: rand.New(rand.NewPCG(uint64(seed), 1))}).pipeline() {
 			// Open vSwitch reads no flow that may put a third VLAN tag on a packet; ours does not count them.
@@ -114,7 +114,7 @@ func objects(t *testing.T) *coded {
 			}
 		}
 	}
-	for _, kind := range codedKinds {
+	for _, kind := range openFlowKinds {
 		if len(c.objs[kind]) == 0 {
 			t.Errorf("there is no %s", kind)
 		}
@@ -124,8 +124,8 @@ func objects(t *testing.T) *coded {
 	return c
 }
 
-// encoded returns the message that puts an object.
-func encoded(t *testing.T, o datapath.Object) (b []byte) {
+// encode returns the message that puts an object.
+func encode(t *testing.T, o datapath.Object) (b []byte) {
 	t.Helper()
 	var err error
 	switch o := o.(type) {
@@ -142,15 +142,15 @@ func encoded(t *testing.T, o datapath.Object) (b []byte) {
 	return b
 }
 
-// printed are what ofp-parse prints before the object.
-var printed = regexp.MustCompile(`^OFPT_(FLOW|GROUP|METER)_MOD \(OF1\.5\) \(xid=0x0\):`)
+// messagePrefix are what ofp-parse prints before the object.
+var messagePrefix = regexp.MustCompile(`^OFPT_(FLOW|GROUP|METER)_MOD \(OF1\.5\) \(xid=0x0\):`)
 
 // flowMod is the text of a flow_mod: how a dump would have it is in other places.
 var flowMod = regexp.MustCompile(`^ ADD (?:table:(\d+) ?)?(.*?) ?(?:cookie:(0x[0-9a-f]+) )?(?:idle:(\d+) )?(?:hard:(\d+) )?actions=(.*)$`)
 
 // canonical makes the canonical text of what ofp-parse printed for a message.
 func canonical(line string) (string, error) {
-	text := printed.ReplaceAllString(line, "")
+	text := messagePrefix.ReplaceAllString(line, "")
 	switch {
 	case strings.HasPrefix(line, "OFPT_FLOW_MOD"):
 		m := flowMod.FindStringSubmatch(text)
@@ -208,10 +208,10 @@ func ofpParse(t *testing.T, messages []byte) []string {
 func TestOpenVSwitchReadsWhatWeEncode(t *testing.T) {
 	ofctl(t)
 	c := objects(t)
-	for _, kind := range codedKinds {
+	for _, kind := range openFlowKinds {
 		var all []byte
 		for _, o := range c.objs[kind] {
-			all = append(all, encoded(t, o)...)
+			all = append(all, encode(t, o)...)
 		}
 		lines := ofpParse(t, all)
 		if len(lines) != len(c.objs[kind]) {
@@ -230,19 +230,19 @@ func TestOpenVSwitchReadsWhatWeEncode(t *testing.T) {
 	}
 }
 
-// listener takes what ovs-ofctl sends to a switch.
-type listener struct {
+// fakeSwitch takes what ovs-ofctl sends to a switch.
+type fakeSwitch struct {
 	l    net.Listener
 	mods chan [][]byte // of one connection
 }
 
-// newListener listens at a socket as a switch of OpenFlow 1.5 does.
-func newListener(path string) (*listener, error) {
+// newFakeSwitch listens at a socket as a switch of OpenFlow 1.5 does.
+func newFakeSwitch(path string) (*fakeSwitch, error) {
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, err
 	}
-	s := &listener{l: l, mods: make(chan [][]byte, 1)}
+	s := &fakeSwitch{l: l, mods: make(chan [][]byte, 1)}
 	go func() {
 		for {
 			conn, err := l.Accept()
@@ -256,7 +256,7 @@ func newListener(path string) (*listener, error) {
 }
 
 // serve answers what must be for the mods to come, and returns them without their transaction ids.
-func (s *listener) serve(conn net.Conn) (mods [][]byte) {
+func (s *fakeSwitch) serve(conn net.Conn) (mods [][]byte) {
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	if _, err := conn.Write(openflow.AppendHello(nil, 0)); err != nil {
@@ -286,12 +286,12 @@ func (s *listener) serve(conn net.Conn) (mods [][]byte) {
 	}
 }
 
-// transmitted returns what ovs-ofctl sends for objects of a kind.
-func transmitted(t *testing.T, kind datapath.Kind, objs []datapath.Object) [][]byte {
+// encodeWithOfctl returns what ovs-ofctl sends for objects of a kind.
+func encodeWithOfctl(t *testing.T, kind datapath.Kind, objs []datapath.Object) [][]byte {
 	t.Helper()
 	dir := t.TempDir()
 	socket := filepath.Join(dir, "s")
-	l, err := newListener(socket)
+	l, err := newFakeSwitch(socket)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -328,27 +328,27 @@ func transmitted(t *testing.T, kind datapath.Kind, objs []datapath.Object) [][]b
 func TestWeReadWhatOpenVSwitchEncodes(t *testing.T) {
 	ofctl(t)
 	c := objects(t)
-	for _, kind := range codedKinds {
-		objs := slices.DeleteFunc(slices.Clone(c.objs[kind]), unsaid)
-		mods := transmitted(t, kind, objs)
+	for _, kind := range openFlowKinds {
+		objs := slices.DeleteFunc(slices.Clone(c.objs[kind]), rejectedByOfctl)
+		mods := encodeWithOfctl(t, kind, objs)
 		if len(mods) != len(objs) {
 			t.Errorf("%s: %d objects, ovs-ofctl sends %d messages", kind, len(objs), len(mods))
 			continue
 		}
 		t.Logf("%s: %d of %d", kind, len(objs), len(c.objs[kind]))
 		for i, o := range objs {
-			if err := same(mods[i], o); err != nil {
+			if err := checkDecodesTo(mods[i], o); err != nil {
 				t.Errorf("%s\n%x\n%v", o, mods[i], err)
-			} else if ours := encoded(t, o); !bytes.Equal(ours, mods[i]) {
+			} else if ours := encode(t, o); !bytes.Equal(ours, mods[i]) {
 				t.Errorf("%s\nwe send:        %x\novs-ofctl sends: %x", o, ours, mods[i])
 			}
 		}
 	}
 }
 
-// unsaid reports whether ovs-ofctl takes no such text, though a switch takes such a message: groups in which a meter is
+// rejectedByOfctl reports whether ovs-ofctl takes no such text, though a switch takes such a message: groups in which a meter is
 // not the first action of a bucket. The agent wants none.
-func unsaid(o datapath.Object) bool {
+func rejectedByOfctl(o datapath.Object) bool {
 	g, ok := o.(*openflow.Group)
 	return ok && slices.ContainsFunc(g.Buckets(), func(b openflow.Bucket) bool {
 		return slices.ContainsFunc(b.Actions[min(1, len(b.Actions)):], func(a openflow.Action) bool {
@@ -358,8 +358,8 @@ func unsaid(o datapath.Object) bool {
 	})
 }
 
-// same says why a message is not that of an object, nil if it is.
-func same(b []byte, o datapath.Object) error {
+// checkDecodesTo says why a message is not that of an object, nil if it is.
+func checkDecodesTo(b []byte, o datapath.Object) error {
 	c, m, err := openflow.DecodeMod(b)
 	if err != nil {
 		return err

@@ -30,7 +30,7 @@ func (g generator) conjunctive(objs []datapath.Object, table int) []datapath.Obj
 	places := g.Perm(levels)
 	for id := 1; id <= levels; id++ {
 		if g.chance(30) {
-			add(2*id, g.of(pool...), strings.Join(g.actions(table, "", false), ","))
+			add(2*id, g.oneOf(pool...), strings.Join(g.actions(table, "", false), ","))
 		}
 		clauses := 2 + g.IntN(2)
 		for i, at := range g.Perm(len(pool))[:clauses+g.IntN(6)] {
@@ -45,23 +45,23 @@ func (g generator) conjunctive(objs []datapath.Object, table int) []datapath.Obj
 			if g.chance(30) {
 				priority = 2*places[id-1] + 11
 			}
-			add(priority, fmt.Sprint("conj_id=", id, g.of("", "", ",ip")),
-				fmt.Sprintf("set_field:%s->eth_dst,output:%d,%s", conjoined(id), 1+g.IntN(ports),
+			add(priority, fmt.Sprint("conj_id=", id, g.oneOf("", "", ",ip")),
+				fmt.Sprintf("set_field:%s->eth_dst,output:%d,%s", conjunctionMAC(id), 1+g.IntN(ports),
 					strings.Join(g.actions(table, "", false), ",")))
 		}
 	}
 	return objs
 }
 
-// conjoined is the destination address that tells of a conjunction.
-func conjoined(id int) packet.MAC { return packet.MAC{2, 0, 0, 0, 0xcc, byte(id)} }
+// conjunctionMAC is the destination address that tells of a conjunction.
+func conjunctionMAC(id int) packet.MAC { return packet.MAC{2, 0, 0, 0, 0xcc, byte(id)} }
 
-// pair returns both switches, with ports.
-func pair(t *testing.T) (real, model *side) {
+// newSwitchPair returns both switches, with ports.
+func newSwitchPair(t *testing.T) (real, model *testSwitch) {
 	needOpenVSwitch(t)
 	clock := func() time.Time { return time.Unix(1e9, 0) }
-	real = &side{name: "Open vSwitch", t: t}
-	model = &side{name: "the model", t: t}
+	real = &testSwitch{name: "Open vSwitch", t: t}
+	model = &testSwitch{name: "the model", t: t}
 	sw, err := ovsdummy.New("fidelity", real.config(clock))
 	if err != nil {
 		t.Fatal(err)
@@ -70,29 +70,29 @@ func pair(t *testing.T) (real, model *side) {
 	c := model.config(clock)
 	c.SCTPByAddress = true
 	real.sw, model.sw = sw, ovs.New(c)
-	real.sw.ApplyPorts(portsOf(t))
-	model.sw.ApplyPorts(portsOf(t))
+	real.sw.ApplyPorts(portOps(t))
+	model.sw.ApplyPorts(portOps(t))
 	return real, model
 }
 
 // expect sends a packet, and checks by which ports it leaves.
-func (s *side) expect(p packet.Packet, want ...uint32) {
+func (s *testSwitch) expect(p packet.Packet, want ...uint32) {
 	s.t.Helper()
 	s.out = nil
-	s.ended = ""
+	s.failure = ""
 	s.sw.Receive(1, &p)
 	var got []uint32
 	for _, r := range s.out {
 		got = append(got, r.port)
 	}
-	if !slices.Equal(got, want) || s.ended != "" {
-		s.t.Errorf("%s: %s (in fragments: %v) leaves by %v, want %v %s", s.name, &p, p.Fragmented(), got, want, s.ended)
+	if !slices.Equal(got, want) || s.failure != "" {
+		s.t.Errorf("%s: %s (in fragments: %v) leaves by %v, want %v %s", s.name, &p, p.Fragmented(), got, want, s.failure)
 	}
 }
 
 // More rules share a match than a flow has room for. Flows that differ in a mask on a register that is 0 all match, and
 // each can be as long as Build allows.
-func TestLongClausesAreAsOpenVSwitch(t *testing.T) {
+func TestLongClausesMatchOpenVSwitch(t *testing.T) {
 	const perFlow, flows = 4086, 3
 	var ops []datapath.Op
 	for part := range flows {
@@ -107,15 +107,15 @@ func TestLongClausesAreAsOpenVSwitch(t *testing.T) {
 		}
 		ops = append(ops, datapath.Op{New: b.Must()})
 	}
-	real, model := pair(t)
-	for _, s := range []*side{real, model} {
+	real, model := newSwitchPair(t)
+	for _, s := range []*testSwitch{real, model} {
 		for _, r := range s.sw.ApplyBundle(ops) {
 			if r.Outcome != datapath.Done {
 				t.Fatalf("%s: %v", s.name, r.Err)
 			}
 		}
 		for _, id := range []int{1, perFlow + 1, 5001, 5000 + perFlow, 10000 + perFlow, 20000} {
-			put(t, s, []string{fmt.Sprintf("priority=200,udp,tp_dst=%d actions=conjunction(%d,2/2)", id, id),
+			addFlows(t, s, []string{fmt.Sprintf("priority=200,udp,tp_dst=%d actions=conjunction(%d,2/2)", id, id),
 				fmt.Sprintf("priority=190,conj_id=%d actions=output:2", id)})
 			to := fmt.Sprint("10.0.0.3:", id)
 			s.expect(udp("10.0.0.2:1", to))
@@ -134,7 +134,7 @@ func TestLongClausesAreAsOpenVSwitch(t *testing.T) {
 // No flow can match the port of a fragment, but an action can move that of the first one to a register, from the header
 // or, but for SCTP, from conntrack. Later fragments have the port in neither place. They need no verdict of their own:
 // the ct that commits waits for the first one.
-func TestVerdictOnFragmentsIsAsOpenVSwitch(t *testing.T) {
+func TestVerdictOnFragmentsMatchesOpenVSwitch(t *testing.T) {
 	protocols := map[string]uint8{"tcp": packet.ProtoTCP, "udp": packet.ProtoUDP, "sctp": packet.ProtoSCTP}
 	for _, c := range [][2]string{
 		{"tcp", "ct_tp_dst"}, {"udp", "ct_tp_dst"}, {"tcp", "tcp_dst"}, {"udp", "udp_dst"}, {"sctp", "sctp_dst"},
@@ -153,9 +153,9 @@ func TestVerdictOnFragmentsIsAsOpenVSwitch(t *testing.T) {
 			flows = append(flows,
 				fmt.Sprintf("table=2,priority=1,reg0=0x%02x%02x0035 actions=goto_table:3", proto, proto),
 				"table=4,priority=1 actions=output:2")
-			real, model := pair(t)
-			for _, s := range []*side{real, model} {
-				put(t, s, flows)
+			real, model := newSwitchPair(t)
+			for _, s := range []*testSwitch{real, model} {
+				addFlows(t, s, flows)
 				for _, ends := range [][2]string{{"10.0.0.%d:1", "10.0.1.1:%d"}, {"[fd00::%d]:1", "[fd00::1:1]:%d"}} {
 					for i, fragments := range []bool{false, true} {
 						send := func(client, port int, want ...uint32) {
@@ -165,7 +165,7 @@ func TestVerdictOnFragmentsIsAsOpenVSwitch(t *testing.T) {
 								p.TCPFlags = packet.SYN
 							}
 							if fragments {
-								p = long(p)
+								p = withFragments(p)
 							}
 							s.expect(p, want...)
 						}

@@ -30,7 +30,7 @@ import (
 // Connections open and close in order, with packets lost, repeated and made up in between; with ICMP errors, and in
 // fragments. After each, Linux and the host have the same entries, with the same state and timeout.
 func TestConntrackIsAsLinux(t *testing.T) {
-	err := rooted()
+	err := checkRootAndTools()
 	if err == nil {
 		_, err = exec.LookPath("conntrack")
 	}
@@ -49,30 +49,30 @@ func TestConntrackIsAsLinux(t *testing.T) {
 			t.Fatalf("%s: the model says %v, Linux %v", c, a, b)
 		}
 	}
-	first := number("TOWTANK_SEED", 1)
-	count := connectionsOfHost * number("TOWTANK_HOSTS", 8)
-	met := map[string]int{}
+	first := envInt("TOWTANK_SEED", 1)
+	count := connectionsPerHost * envInt("TOWTANK_HOSTS", 8)
+	coverage := map[string]int{}
 	for i, differ := 0, 0; i < count && differ < 5; i++ {
-		c := newConversation(first+i/connectionsOfHost, i)
-		if why := c.compare(t, linux, host, sw, met); why != "" {
+		c := newConversation(first+i/connectionsPerHost, i)
+		if why := c.compare(t, linux, host, sw, coverage); why != "" {
 			differ++
-			t.Errorf("TOWTANK_SEED=%d TOWTANK_HOSTS=1, connection %d: %s", first+i/connectionsOfHost,
-				i%connectionsOfHost, why)
+			t.Errorf("TOWTANK_SEED=%d TOWTANK_HOSTS=1, connection %d: %s", first+i/connectionsPerHost,
+				i%connectionsPerHost, why)
 		}
 	}
-	t.Logf("%d connections: %v", count, met)
-	if count < 20*connectionsOfHost { // among fewer, something rare may be missing by chance
+	t.Logf("%d connections: %v", count, coverage)
+	if count < 20*connectionsPerHost { // among fewer, something rare may be missing by chance
 		return
 	}
 	for _, what := range append(ctStates[1:], "fragments", "translated", "entry TIME_WAIT", "entry CLOSE") {
-		if met[what] == 0 {
+		if coverage[what] == 0 {
 			t.Errorf("%d connections, and none met %s", count, what)
 		}
 	}
 }
 
-// connectionsOfHost is how many there are for each of TOWTANK_HOSTS.
-const connectionsOfHost = 10
+// connectionsPerHost is how many there are for each of TOWTANK_HOSTS.
+const connectionsPerHost = 10
 
 // ctStates are what a packet is called, by the last byte of the MAC that it is sent to.
 var ctStates = []string{1: "NEW", "ESTABLISHED", "RELATED", "INVALID"}
@@ -80,10 +80,10 @@ var ctStates = []string{1: "NEW", "ESTABLISHED", "RELATED", "INVALID"}
 func stateMAC(state int) packet.MAC { return packet.MAC{2, 0, 0, 0, 3, byte(state)} }
 
 // The client is on link 0, the server on link 1.
-func endOf(link int, v6 bool) netip.Addr { return netip.MustParseAddr(onLink(link, v6, 2)) }
+func peerAddr(link int, v6 bool) netip.Addr { return netip.MustParseAddr(onLink(link, v6, 2)) }
 
-// serviceOf is the address that is translated to the server's.
-func serviceOf(v6 bool) netip.Addr { return netip.MustParseAddr(onLink(1, v6, 9)) }
+// serviceAddr is the address that is translated to the server's.
+func serviceAddr(v6 bool) netip.Addr { return netip.MustParseAddr(onLink(1, v6, 9)) }
 
 // trackingCommands set a router up: a mark for each state, and for each mark a next hop with the state's MAC.
 func trackingCommands() (list []string) {
@@ -101,7 +101,7 @@ func trackingCommands() (list []string) {
 			bits = 64
 			nodad = " nodad"
 		}
-		add("%s -t nat -A PREROUTING -d %s -j DNAT --to-destination %s", iptables, serviceOf(v6), endOf(1, v6))
+		add("%s -t nat -A PREROUTING -d %s -j DNAT --to-destination %s", iptables, serviceAddr(v6), peerAddr(1, v6))
 		for link := range 2 {
 			add("%s addr add %s/%d dev %s%s", ip, onLink(link, v6, 1), bits, linkName(link), nodad)
 		}
@@ -112,7 +112,7 @@ func trackingCommands() (list []string) {
 			for link := range 2 {
 				hop := onLink(link, v6, 20+state)
 				add("%s neigh add %s lladdr %s dev %s nud permanent", ip, hop, stateMAC(state), linkName(link))
-				add("%s route add %s via %s table %d", ip, netip.PrefixFrom(endOf(link, v6), bits).Masked(), hop,
+				add("%s route add %s via %s table %d", ip, netip.PrefixFrom(peerAddr(link, v6), bits).Masked(), hop,
 					100+state)
 			}
 		}
@@ -130,8 +130,8 @@ func newTrackingSwitch(t *testing.T) *trackingSwitch {
 	s := &trackingSwitch{}
 	now := time.Now()
 	s.sw = ovs.New(ovs.Config{Name: "br", Datapath: "system", Now: func() time.Time { return now },
-		Output: func(_ uint32, p *packet.Packet) { s.out = append(s.out, tracked(p)) }})
-	s.sw.ApplyPorts(portsOf(t))
+		Output: func(_ uint32, p *packet.Packet) { s.out = append(s.out, describeTracked(p)) }})
+	s.sw.ApplyPorts(portOps(t))
 	flows := []string{
 		"table=2, priority=1,in_port=1 actions=output:2", "table=2, priority=1,in_port=2 actions=output:1"}
 	for _, ip := range []struct {
@@ -144,8 +144,8 @@ func newTrackingSwitch(t *testing.T) *trackingSwitch {
 				priority, state, ip.match, match, stateMAC(mac), then))
 		}
 		flows = append(flows, fmt.Sprintf("table=0, priority=1,%s actions=ct(zone=1,nat,table=1)", ip.match))
-		on(2, "+new", fmt.Sprintf(",%s=%s", ip.dst, serviceOf(ip.v6)), 1,
-			fmt.Sprintf("ct(commit,zone=1,nat(dst=%s),table=2)", endOf(1, ip.v6)))
+		on(2, "+new", fmt.Sprintf(",%s=%s", ip.dst, serviceAddr(ip.v6)), 1,
+			fmt.Sprintf("ct(commit,zone=1,nat(dst=%s),table=2)", peerAddr(1, ip.v6)))
 		on(1, "+new", "", 1, "ct(commit,zone=1,nat(src),table=2)")
 		on(3, "+est", "", 2, "goto_table:2")
 		on(4, "+rel", "", 3, "ct(commit,zone=1,nat,table=2)")
@@ -167,8 +167,8 @@ func newTrackingSwitch(t *testing.T) *trackingSwitch {
 	return s
 }
 
-// tracked says what a router has made of a packet.
-func tracked(p *packet.Packet) string {
+// describeTracked says what a router has made of a packet.
+func describeTracked(p *packet.Packet) string {
 	state := p.EthDst.String()
 	if i := int(p.EthDst[5]); i < len(ctStates) && p.EthDst == stateMAC(i) {
 		state = ctStates[i]
@@ -176,13 +176,13 @@ func tracked(p *packet.Packet) string {
 	return state + " " + p.String()
 }
 
-// trackedAll is tracked of frames. The first fragment stands for its packet.
-func trackedAll(frames []left) (out []string) {
+// describeFrames is tracked of frames. The first fragment stands for its packet.
+func describeFrames(frames []outputFrame) (out []string) {
 	for _, l := range frames {
 		if p, _, err := packet.Unmarshal(l.frame); err != nil {
 			out = append(out, err.Error())
 		} else if p.Frag != 3 && !p.EthDst.IsMulticast() {
-			out = append(out, tracked(p))
+			out = append(out, describeTracked(p))
 		}
 	}
 	return out
@@ -198,13 +198,13 @@ type conversation struct {
 }
 
 func newConversation(seed, i int) *conversation {
-	c := &conversation{generator: generator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i%connectionsOfHost)))}}
+	c := &conversation{generator: generator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i%connectionsPerHost)))}}
 	c.v6 = c.chance(35)
 	c.port = uint16(2000 + i%60000)
 	c.proto = []uint8{packet.ProtoTCP, packet.ProtoTCP, packet.ProtoTCP, packet.ProtoUDP, packet.ProtoICMP}[c.IntN(5)]
-	c.dialled = endOf(1, c.v6)
+	c.dialled = peerAddr(1, c.v6)
 	if c.chance(50) {
-		c.dialled = serviceOf(c.v6)
+		c.dialled = serviceAddr(c.v6)
 	}
 	return c
 }
@@ -244,9 +244,9 @@ func (c *conversation) turns() (list []turn) {
 // packet returns the packet of a turn as it is sent. Sequence numbers stay where a handshake leaves them.
 func (c *conversation) packet(t turn) *packet.Packet {
 	p := &packet.Packet{TTL: 64, Proto: c.proto, SrcPort: c.port, DstPort: 80}
-	p.SetIPs(endOf(0, c.v6), c.dialled)
+	p.SetIPs(peerAddr(0, c.v6), c.dialled)
 	if t.link == 1 {
-		p.SetIPs(endOf(1, c.v6), endOf(0, c.v6))
+		p.SetIPs(peerAddr(1, c.v6), peerAddr(0, c.v6))
 		p.SrcPort, p.DstPort = p.DstPort, p.SrcPort
 	}
 	switch c.proto {
@@ -270,8 +270,8 @@ func (c *conversation) packet(t turn) *packet.Packet {
 	return p
 }
 
-// report returns the ICMP error with which the sender of a packet refuses the other end's, now and then to a stranger.
-func (c *conversation) report(link int, own *packet.Packet) *packet.Packet {
+// icmpError returns the ICMP error with which the sender of a packet refuses the other end's, now and then to a stranger.
+func (c *conversation) icmpError(link int, own *packet.Packet) *packet.Packet {
 	in := c.packet(turn{1 - link, packet.ACK})
 	in.SetIPs(own.Dst, own.Src)
 	e := &packet.Packet{TTL: 64, Proto: packet.ProtoICMP, ICMPType: packet.ICMPUnreachable, ICMPCode: 3, Inner: in}
@@ -287,20 +287,20 @@ func (c *conversation) report(link int, own *packet.Packet) *packet.Packet {
 	return e
 }
 
-// fragmented is the length of a packet that travels in two fragments, in bytes.
-const fragmented = 2000
+// fragmentedSize is the length of a packet that travels in two fragments, in bytes.
+const fragmentedSize = 2000
 
 func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRouter, sw *trackingSwitch,
-	met map[string]int) string {
-	var way []string
+	coverage map[string]int) string {
+	var history []string
 	for _, turn := range c.turns() {
 		p := c.packet(turn)
 		if c.chance(10) {
-			p = c.report(turn.link, p)
+			p = c.icmpError(turn.link, p)
 		} else if c.proto != packet.ProtoTCP && c.chance(40) {
-			p.Size = fragmented
+			p.Size = fragmentedSize
 			p.MaxFragment = 1400
-			met["fragments"]++
+			coverage["fragments"]++
 		}
 		p.EthSrc, p.EthDst = peerMAC(turn.link), routerMAC(turn.link)
 		frame, err := packet.Marshal(p)
@@ -316,7 +316,7 @@ func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRou
 		}
 		var want []string
 		for i, f := range frames {
-			want = trackedAll(linux.send(turn.link, f))
+			want = describeFrames(linux.send(turn.link, f))
 			if len(want) > 0 && i < len(frames)-1 {
 				return fmt.Sprintf("Linux has passed a fragment on before the other came: %v", want)
 			}
@@ -324,22 +324,22 @@ func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRou
 		host.out, sw.out = nil, nil
 		host.n.Receive(linkName(turn.link), p)
 		sw.sw.Receive(uint32(turn.link+1), p)
-		way = append(way, fmt.Sprintf("%s, %d bytes: %v", p, p.Size, want))
-		if got := trackedAll(host.out); !slices.Equal(got, want) || !slices.Equal(sw.out, want) || len(want) != 1 {
+		history = append(history, fmt.Sprintf("%s, %d bytes: %v", p, p.Size, want))
+		if got := describeFrames(host.out); !slices.Equal(got, want) || !slices.Equal(sw.out, want) || len(want) != 1 {
 			return fmt.Sprintf("packets, and what Linux made of them:\n  %s\nthe host: %v\nthe switch: %v",
-				strings.Join(way, "\n  "), got, sw.out)
+				strings.Join(history, "\n  "), got, sw.out)
 		}
 		state, text, _ := strings.Cut(want[0], " ")
-		met[state]++
+		coverage[state]++
 		if text != p.String() {
-			met["translated"]++
+			coverage["translated"]++
 		}
-		if state == "NEW" && turn.link == 1 && c.dialled == serviceOf(c.v6) {
+		if state == "NEW" && turn.link == 1 && c.dialled == serviceAddr(c.v6) {
 			break // the client's packets would collide with this connection, and get a port of Linux's choice
 		}
 	}
-	if why := c.compareEntries(t, linux, host, met); why != "" {
-		return fmt.Sprintf("packets:\n  %s\n%s", strings.Join(way, "\n  "), why)
+	if why := c.compareEntries(t, linux, host, coverage); why != "" {
+		return fmt.Sprintf("packets:\n  %s\n%s", strings.Join(history, "\n  "), why)
 	}
 	return ""
 }
@@ -350,7 +350,7 @@ var entryLine = regexp.MustCompile(`(?m)^\w+ +\d+ (\d+) (.*?)(?: \[ASSURED\])? m
 // compareEntries compares the entries that the connection has left. Linux's clock runs: its entries may have less
 // time left, but not so little that it would be another timeout. The models do not know when data is unacknowledged,
 // which shortens the timeout of ESTABLISHED.
-func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *modelRouter, met map[string]int) string {
+func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *modelRouter, coverage map[string]int) string {
 	family := map[bool]string{false: "ipv4", true: "ipv6"}[c.v6]
 	text, err := exec.Command("ip", "netns", "exec", linux.name, "conntrack", "-L", "-f", family).Output()
 	if err != nil {
@@ -368,7 +368,7 @@ func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *m
 	if slices.EqualFunc(want, got, func(w, g []string) bool {
 		state, _, _ := strings.Cut(w[2], " ")
 		if c.proto == packet.ProtoTCP {
-			met["entry "+state]++
+			coverage["entry "+state]++
 		}
 		left, _ := strconv.Atoi(w[1]) // digits
 		full, _ := strconv.Atoi(g[1])

@@ -22,47 +22,47 @@ import (
 	"towtank/sim/packet"
 )
 
-// received is a packet that came out of a port.
-type received struct {
+// outputPacket is a packet that came out of a port.
+type outputPacket struct {
 	port uint32
 	p    *packet.Packet
 	tun  string // by which tunnel, for a tunnel port
 }
 
-// side is one of the two switches.
-type side struct {
+// testSwitch is one of the two switches.
+type testSwitch struct {
 	name string
 	sw   sim.Switch
-	out  []received // of the packet that was sent last
+	out  []outputPacket // of the packet that was sent last
 	// picks are the buckets to take, of each group; for the model.
 	picks map[uint32][]int
-	// ended is what went wrong with the switch itself; nothing can be compared then.
-	ended string
+	// failure is what went wrong with the switch itself; nothing can be compared then.
+	failure string
 	// connections is how many connections are tracked, those whose time is over but for which nobody looked yet included.
 	connections func() int
 	t           *testing.T
 }
 
-func (s *side) config(now func() time.Time) ovs.Config {
+func (s *testSwitch) config(now func() time.Time) ovs.Config {
 	return ovs.Config{
 		Name: "br-int", Now: now,
-		Output: func(port uint32, p *packet.Packet) { s.out = append(s.out, received{port: port, p: p}) },
+		Output: func(port uint32, p *packet.Packet) { s.out = append(s.out, outputPacket{port: port, p: p}) },
 		Tunnel: func(port *ovs.PortState, p *packet.Packet, dst, _ netip.Addr, id uint64) {
 			// To its own address Open vSwitch has no neighbour; who carries for the model, knows that too.
 			if dst != tunnelLocal {
-				s.out = append(s.out, received{port.OFPort, p, fmt.Sprintf(" to %s id=%d", dst, id)})
+				s.out = append(s.out, outputPacket{port.OFPort, p, fmt.Sprintf(" to %s id=%d", dst, id)})
 			}
 		},
 		Disconnected: func(why string) {
-			if s.ended == "" {
-				s.ended = why
+			if s.failure == "" {
+				s.failure = why
 			}
 		},
 	}
 }
 
 // texts returns what came out, in an order of its own.
-func (s *side) texts() []string {
+func (s *testSwitch) texts() []string {
 	var out []string
 	for _, r := range s.out {
 		q := *r.p
@@ -79,7 +79,7 @@ func (s *side) texts() []string {
 }
 
 // bucketsTaken returns which buckets the groups with several took, in order, from the marks that they left.
-func (s *side) bucketsTaken() map[uint32][]int {
+func (s *testSwitch) bucketsTaken() map[uint32][]int {
 	picks := map[uint32][]int{}
 	for _, r := range s.out {
 		if r.port >= markPort && r.port < markPort+choices {
@@ -91,7 +91,7 @@ func (s *side) bucketsTaken() map[uint32][]int {
 }
 
 // pick is the model's choice among n buckets that have a weight: what Open vSwitch took.
-func (s *side) pick(group uint32, n int, _ uint32) int {
+func (s *testSwitch) pick(group uint32, n int, _ uint32) int {
 	list := s.picks[group]
 	if group < firstChoice || len(list) == 0 {
 		return 0 // it has one bucket, or takes what Open vSwitch did not: the difference shows
@@ -114,7 +114,7 @@ func (s *side) pick(group uint32, n int, _ uint32) int {
 	return 0
 }
 
-func number(name string, otherwise int) int {
+func envInt(name string, otherwise int) int {
 	if n, err := strconv.Atoi(os.Getenv(name)); err == nil && n > 0 {
 		return n
 	}
@@ -135,30 +135,30 @@ func needOpenVSwitch(t *testing.T) {
 // TOWTANK_PIPELINES and TOWTANK_SEED say how many, and where to begin.
 func TestModelIsAsOpenVSwitch(t *testing.T) {
 	needOpenVSwitch(t)
-	first := number("TOWTANK_SEED", 1)
-	count := number("TOWTANK_PIPELINES", 15)
+	first := envInt("TOWTANK_SEED", 1)
+	count := envInt("TOWTANK_PIPELINES", 15)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	clock := func() time.Time { return now }
-	real := &side{name: "Open vSwitch", t: t}
+	real := &testSwitch{name: "Open vSwitch", t: t}
 	sw, err := ovsdummy.New("fidelity", real.config(clock))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sw.Close()
 	real.sw, real.connections = sw, sw.Connections
-	portOps := portsOf(t)
-	sw.ApplyPorts(portOps)
+	addPorts := portOps(t)
+	sw.ApplyPorts(addPorts)
 	differ := 0
-	met := map[string]int{}
-	defer func() { checkMet(t, count, met) }()
-	for seed := first; seed < first+count && differ < 5 && real.ended == ""; seed++ {
+	coverage := map[string]int{}
+	defer func() { checkCoverage(t, count, coverage) }()
+	for seed := first; seed < first+count && differ < 5 && real.failure == ""; seed++ {
 		sw.Reset()
-		model := &side{name: "the model", t: t}
+		model := &testSwitch{name: "the model", t: t}
 		c := model.config(clock)
 		c.PickBucket = model.pick
 		model.sw = ovs.New(c)
-		model.sw.ApplyPorts(portOps)
-		if why := compare(generator{Rand: rand.New(rand.NewPCG(uint64(seed), 1))}, model, real, &now, met); why != "" {
+		model.sw.ApplyPorts(addPorts)
+		if why := compare(generator{Rand: rand.New(rand.NewPCG(uint64(seed), 1))}, model, real, &now, coverage); why != "" {
 			differ++
 			t.Errorf("TOWTANK_SEED=%d TOWTANK_PIPELINES=1: %s", seed, why)
 		}
@@ -166,8 +166,8 @@ func TestModelIsAsOpenVSwitch(t *testing.T) {
 	}
 }
 
-// portsOf returns the ops that make the ports: ordinary ones, a tunnel, and those that tell of buckets.
-func portsOf(t *testing.T) (ops []datapath.Op) {
+// portOps returns the ops that make the ports: ordinary ones, a tunnel, and those that tell of buckets.
+func portOps(t *testing.T) (ops []datapath.Op) {
 	add := func(s ovsdb.PortSpec) {
 		p, err := ovsdb.NewPort(s)
 		if err != nil {
@@ -189,46 +189,46 @@ func portsOf(t *testing.T) (ops []datapath.Op) {
 // zones are those of the pipelines' ct actions.
 var zones = []uint16{0, 1, 2}
 
-// packetsOfOne is how many packets go through a pipeline.
-const packetsOfOne = 100
+// packetsPerPipeline is how many packets go through a pipeline.
+const packetsPerPipeline = 100
 
-// checkMet checks that the packets met what is to be compared: pipelines in which nothing happens show nothing.
-func checkMet(t *testing.T, pipelines int, met map[string]int) {
-	t.Logf("%d pipelines: %v", pipelines, met)
+// checkCoverage checks that the packets met what is to be compared: pipelines in which nothing happens show nothing.
+func checkCoverage(t *testing.T, pipelines int, coverage map[string]int) {
+	t.Logf("%d pipelines: %v", pipelines, coverage)
 	if pipelines < 50 { // as many as CI takes: among fewer, something rare may be missing by chance
 		return
 	}
 	for _, what := range []string{"out", "tunnel", "choice", "metered", "tracked", "translated", "given another port",
 		"in fragments", "learned", "refused", "conjoined"} {
-		if met[what] == 0 {
+		if coverage[what] == 0 {
 			t.Errorf("%d pipelines, and no packet or object was %s", pipelines, what)
 		}
 	}
 }
 
-// note counts what a packet met.
-func note(met map[string]int, real *side) {
-	met["packets"]++
+// countSwitchOutput counts what a packet met.
+func countSwitchOutput(coverage map[string]int, real *testSwitch) {
+	coverage["packets"]++
 	for _, r := range real.out {
 		if r.p.Fragmented() {
-			met["in fragments"]++
+			coverage["in fragments"]++
 		}
-		if r.p.EthDst == conjoined(int(r.p.EthDst[5])) {
-			met["conjoined"]++
+		if r.p.EthDst == conjunctionMAC(int(r.p.EthDst[5])) {
+			coverage["conjoined"]++
 		}
 		switch {
 		case r.tun != "":
-			met["tunnel"]++
+			coverage["tunnel"]++
 		case r.port >= markPort:
-			met["choice"]++
+			coverage["choice"]++
 		default:
-			met["out"]++
+			coverage["out"]++
 		}
 	}
 }
 
-func compare(g generator, model, real *side, now *time.Time, met map[string]int) string {
-	defer func() { met["metered"] += int(model.sw.Counters().Metered) }()
+func compare(g generator, model, real *testSwitch, now *time.Time, coverage map[string]int) string {
+	defer func() { coverage["metered"] += int(model.sw.Counters().Metered) }()
 	var written []string
 	g.closes = g.chance(40)
 	for _, o := range g.pipeline() {
@@ -246,12 +246,12 @@ func compare(g generator, model, real *side, now *time.Time, met map[string]int)
 		if a.Outcome == datapath.Done {
 			written = append(written, o.String())
 		} else {
-			met["refused"]++
+			coverage["refused"]++
 		}
 	}
-	var seen []received
-	var way []string
-	for i := range packetsOfOne {
+	var seen []outputPacket
+	var history []string
+	for i := range packetsPerPipeline {
 		if g.chance(20) {
 			*now = now.Add(time.Duration(1100+g.IntN(8000)) * time.Millisecond)
 			expire(model, real, now)
@@ -261,9 +261,9 @@ func compare(g generator, model, real *side, now *time.Time, met map[string]int)
 		if p.Fragmented() {
 			line += " in fragments"
 		}
-		way = append(way, line)
+		history = append(history, line)
 		id := uint64(7 + g.IntN(2))
-		for _, s := range []*side{real, model} {
+		for _, s := range []*testSwitch{real, model} {
 			s.out, s.picks = nil, real.bucketsTaken()
 			if port == tunnelPort {
 				s.sw.ReceiveTunnel(port, p.Clone(), tunnelPeer, tunnelLocal, id)
@@ -271,16 +271,16 @@ func compare(g generator, model, real *side, now *time.Time, met map[string]int)
 				s.sw.Receive(port, p.Clone())
 			}
 		}
-		parted := strings.Contains(real.ended, ovsdummy.ErrParted.Error())
-		if parted {
-			real.ended = ""
-			met["parted"]++
+		split := strings.Contains(real.failure, ovsdummy.ErrParted.Error())
+		if split {
+			real.failure = ""
+			coverage["parted"]++
 		}
-		if why := model.ended + real.ended; why != "" {
-			return fmt.Sprintf("a switch ended: %s\npackets:\n  %s\nflows:\n  %s", why, strings.Join(way, "\n  "),
+		if why := model.failure + real.failure; why != "" {
+			return fmt.Sprintf("a switch ended: %s\npackets:\n  %s\nflows:\n  %s", why, strings.Join(history, "\n  "),
 				strings.Join(written, "\n  "))
 		}
-		if parted || model.sw.Counters().Unmodelled > 0 { // the two cannot be compared any more
+		if split || model.sw.Counters().Unmodelled > 0 { // the two cannot be compared any more
 			// Conntrack may still wait for a fragment. After 15 s it would send on the others, into the next pipeline.
 			real.sw.Restart()
 			return ""
@@ -288,28 +288,28 @@ func compare(g generator, model, real *side, now *time.Time, met map[string]int)
 		a := model.texts()
 		b := real.texts()
 		flows := difference(model.sw.DumpText(), real.sw.DumpText())
-		note(met, real)
+		countSwitchOutput(coverage, real)
 		if i%10 == 9 {
-			met["learned"] += strings.Count(real.sw.DumpText(), fmt.Sprintf("table=%d, ", learnTable))
+			coverage["learned"] += strings.Count(real.sw.DumpText(), fmt.Sprintf("table=%d, ", learnTable))
 			for _, e := range real.sw.DumpConntrack(zones) {
-				met["tracked"]++
+				coverage["tracked"]++
 				if e.OrigSrc != e.ReplyDst || e.OrigDst != e.ReplySrc {
-					met["translated"]++
+					coverage["translated"]++
 				}
 				if e.OrigSrc.Addr() == e.ReplyDst.Addr() && e.OrigSrc.Port() != e.ReplyDst.Port() {
-					met["given another port"]++
+					coverage["given another port"]++
 				}
 			}
 			flows += difference(connections(model.sw), connections(real.sw))
 		}
 		if !slices.Equal(a, b) || flows != "" {
 			return fmt.Sprintf("%s\npackets:\n  %s\nflows:\n  %s\nout of the model:\n  %s\nout of Open vSwitch:\n  %s", flows,
-				strings.Join(way, "\n  "),
+				strings.Join(history, "\n  "),
 				strings.Join(written, "\n  "), strings.Join(a, "\n  "), strings.Join(b, "\n  "))
 		}
 		for _, r := range model.out {
 			if r.port <= ports {
-				seen = append(seen, received{port: r.port, p: r.p.Clone()})
+				seen = append(seen, outputPacket{port: r.port, p: r.p.Clone()})
 			}
 		}
 	}
@@ -320,7 +320,7 @@ func compare(g generator, model, real *side, now *time.Time, met map[string]int)
 // datapath, at most once a second for flows and once in 5 s for connections, and says nothing of it; until then an
 // address and port that a translated connection had is taken. So it is asked until it has none that the model has
 // not.
-func expire(model, real *side, now *time.Time) {
+func expire(model, real *testSwitch, now *time.Time) {
 	over := func() bool {
 		return difference(model.sw.DumpText(), real.sw.DumpText()) == "" &&
 			real.connections() == len(model.sw.DumpConntrack(zones))

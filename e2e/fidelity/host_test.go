@@ -20,29 +20,29 @@ import (
 // same for the model of the host and for Linux. TOWTANK_HOSTS and TOWTANK_SEED say how many, and where to begin.
 func TestModelIsAsLinux(t *testing.T) {
 	needRoot(t)
-	first := number("TOWTANK_SEED", 1)
-	count := number("TOWTANK_HOSTS", 8)
-	met := map[string]int{}
+	first := envInt("TOWTANK_SEED", 1)
+	count := envInt("TOWTANK_HOSTS", 8)
+	coverage := map[string]int{}
 	differ := 0
 	for seed := first; seed < first+count && differ < 5; seed++ {
-		if why := compareRouters(t, newHostGenerator(seed), met); why != "" {
+		if why := compareRouters(t, newHostGenerator(seed), coverage); why != "" {
 			differ++
 			t.Errorf("TOWTANK_SEED=%d TOWTANK_HOSTS=1: %s", seed, why)
 		}
 	}
-	t.Logf("%d hosts: %v", count, met)
+	t.Logf("%d hosts: %v", count, coverage)
 	if count < 30 { // as many as CI takes: among fewer, something rare may be missing by chance
 		return
 	}
 	for _, what := range []string{"refused", "forwarded", "answered", "dropped", "translated", "told a MAC", "too big"} {
-		if met[what] == 0 {
+		if coverage[what] == 0 {
 			t.Errorf("%d hosts, and no packet or command was %s", count, what)
 		}
 	}
 }
 
 // The reset of a REJECT rule has the server's address. If the host rejects that too, the error goes to the server.
-func TestRejectedResetIsAsInLinux(t *testing.T) {
+func TestRejectedResetMatchesLinux(t *testing.T) {
 	needRoot(t)
 	model := newModelRouter()
 	real := newKernelRouter(t)
@@ -72,7 +72,7 @@ func TestRejectedResetIsAsInLinux(t *testing.T) {
 
 func needRoot(t *testing.T) {
 	t.Helper()
-	if err := rooted(); err != nil {
+	if err := checkRootAndTools(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
 			t.Fatal(err)
 		}
@@ -80,8 +80,8 @@ func needRoot(t *testing.T) {
 	}
 }
 
-// rooted says why namespaces cannot be made here.
-func rooted() error {
+// checkRootAndTools says why namespaces cannot be made here.
+func checkRootAndTools() error {
 	if os.Getuid() != 0 {
 		return fmt.Errorf("not root")
 	}
@@ -93,10 +93,10 @@ func rooted() error {
 	return nil
 }
 
-// packetsOfHost is how many packets go through one host.
-const packetsOfHost = 60
+// packetsPerHost is how many packets go through one host.
+const packetsPerHost = 60
 
-func compareRouters(t *testing.T, g hostGenerator, met map[string]int) string {
+func compareRouters(t *testing.T, g hostGenerator, coverage map[string]int) string {
 	model := newModelRouter()
 	real := newKernelRouter(t)
 	defer real.close()
@@ -111,58 +111,58 @@ func compareRouters(t *testing.T, g hostGenerator, met map[string]int) string {
 		if a == nil {
 			written = append(written, c)
 		} else {
-			met["refused"]++
+			coverage["refused"]++
 		}
 	}
-	var way []string
-	var seen []left
-	for range packetsOfHost {
+	var history []string
+	var seen []outputFrame
+	for range packetsPerHost {
 		i, p := g.packet(seen)
 		frame, err := packet.Marshal(p)
 		if err != nil {
 			t.Fatal(err)
 		}
-		way = append(way, fmt.Sprintf("%s: %s %s > %s ttl=%d", linkName(i), p, p.EthSrc, p.EthDst, p.TTL))
+		history = append(history, fmt.Sprintf("%s: %s %s > %s ttl=%d", linkName(i), p, p.EthSrc, p.EthDst, p.TTL))
 		out := real.send(i, frame)
 		a := texts(model.send(i, frame))
 		b := texts(out)
 		if !slices.Equal(a, b) || model.err != nil {
 			return fmt.Sprintf("packets:\n  %s\ncommands:\n  %s\nout of the model: %v\n  %s\nout of Linux:\n  %s",
-				strings.Join(way, "\n  "), strings.Join(written, "\n  "), model.err, strings.Join(a, "\n  "),
+				strings.Join(history, "\n  "), strings.Join(written, "\n  "), model.err, strings.Join(a, "\n  "),
 				strings.Join(b, "\n  "))
 		}
-		note2(met, i, p, out)
+		countHostOutput(coverage, i, p, out)
 		seen = append(seen, out...)
 	}
 	return ""
 }
 
-// note2 counts what became of a packet.
-func note2(met map[string]int, in int, p *packet.Packet, out []left) {
-	met["packets"]++
+// countHostOutput counts what became of a packet.
+func countHostOutput(coverage map[string]int, in int, p *packet.Packet, out []outputFrame) {
+	coverage["packets"]++
 	if len(out) == 0 {
-		met["dropped"]++
+		coverage["dropped"]++
 	}
 	for _, l := range out {
 		q, _, err := packet.Unmarshal(l.frame)
 		switch {
 		case err != nil:
 		case q.TooBig():
-			met["too big"]++
+			coverage["too big"]++
 		case q.EthType == packet.EthARP, q.Proto == packet.ProtoICMPv6 && q.ICMPType == packet.ICMPv6NeighAdvert:
-			met["told a MAC"]++
+			coverage["told a MAC"]++
 		case q.Dst == p.Src && l.link == in && !p.IsICMPError():
-			met["answered"]++
+			coverage["answered"]++
 		case q.Src != p.Src || q.Dst != p.Dst || q.DstPort != p.DstPort:
-			met["translated"]++
+			coverage["translated"]++
 		default:
-			met["forwarded"]++
+			coverage["forwarded"]++
 		}
 	}
 }
 
 // texts returns what left, in an order of its own, without what nobody chose.
-func texts(list []left) (out []string) {
+func texts(list []outputFrame) (out []string) {
 	for _, l := range list {
 		p, _, err := packet.Unmarshal(l.frame)
 		if err != nil {
@@ -196,20 +196,20 @@ func texts(list []left) (out []string) {
 // hostGenerator makes commands and packets.
 type hostGenerator struct {
 	generator
-	ports *uint16 // the last source port
-	last  *sent   // the last packet with ports
-	open6 *bool   // nothing filters IPv6, which neighbour discovery would meet in Linux, and does not in the model
+	lastPort    *uint16      // the last source port
+	last        *inputPacket // the last packet with ports
+	unfiltered6 *bool        // nothing filters IPv6, which neighbour discovery would meet in Linux, and does not in the model
 }
 
-// sent is a packet and the link that it went to.
-type sent struct {
+// inputPacket is a packet and the link that it went to.
+type inputPacket struct {
 	link int
 	p    *packet.Packet
 }
 
 func newHostGenerator(seed int) hostGenerator {
 	ports := uint16(2000)
-	return hostGenerator{generator{Rand: rand.New(rand.NewPCG(uint64(seed), 2))}, &ports, &sent{}, new(bool)}
+	return hostGenerator{generator{Rand: rand.New(rand.NewPCG(uint64(seed), 2))}, &ports, &inputPacket{}, new(bool)}
 }
 
 // Addresses: .1 is the router's, .2 and .9 are neighbours, and 10.9.i.0/24 is behind the neighbour of link i.
@@ -262,21 +262,21 @@ func (g hostGenerator) commands() (list []string) {
 	}
 	add("sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
 	for range g.IntN(3) {
-		add("sysctl -w net.ipv4.conf.%s.rp_filter=%d", g.of("all", linkName(g.link())), g.IntN(3))
+		add("sysctl -w net.ipv4.conf.%s.rp_filter=%d", g.oneOf("all", linkName(g.link())), g.IntN(3))
 	}
 	for range g.IntN(4) {
 		l := linkName(g.link())
-		list = append(list, g.of("sysctl -w net.ipv4.conf."+l+".proxy_arp=1",
+		list = append(list, g.oneOf("sysctl -w net.ipv4.conf."+l+".proxy_arp=1",
 			fmt.Sprintf("sysctl -w net.ipv4.conf.%s.arp_ignore=%d", l, 1+g.IntN(2)),
 			"sysctl -w net.ipv4.conf."+l+".accept_local=1", "sysctl -w net.ipv6.conf."+l+".proxy_ndp=1",
-			"ip -6 neigh add proxy "+g.of(onLink(g.link(), true, 9), behind(g.link(), true))+" dev "+l,
-			"ip neigh add proxy "+g.of(onLink(g.link(), false, 9), behind(g.link(), false))+" dev "+l))
+			"ip -6 neigh add proxy "+g.oneOf(onLink(g.link(), true, 9), behind(g.link(), true))+" dev "+l,
+			"ip neigh add proxy "+g.oneOf(onLink(g.link(), false, 9), behind(g.link(), false))+" dev "+l))
 	}
 	list = append(list, g.routes()...)
 	list = append(list, g.sets()...)
-	*g.open6 = g.chance(30)
+	*g.unfiltered6 = g.chance(30)
 	for _, tool := range []string{"iptables", "ip6tables"} {
-		if tool == "ip6tables" && *g.open6 {
+		if tool == "ip6tables" && *g.unfiltered6 {
 			continue
 		}
 		list = append(list, g.tables(tool == "ip6tables", tool)...)
@@ -304,13 +304,13 @@ func (g hostGenerator) routes() (list []string) {
 			add("%s route add %s via %s", ip, virtual, onLink(g.link(), v6, 9))
 		}
 		if g.chance(60) {
-			add("%s route add %s via %s table 101", ip, g.of("default", everything, virtual),
+			add("%s route add %s via %s table 101", ip, g.oneOf("default", everything, virtual),
 				onLink(g.link(), v6, g.IntN(2)*7+2))
 		}
 		for range g.IntN(3) {
 			add("%s rule add %s lookup %s", ip,
-				g.of("fwmark 0x1/0xff", "fwmark 0x2/0xff", "from "+onLink(g.link(), v6, 2), "iif "+linkName(g.link())),
-				g.of("101", "101", "main"))
+				g.oneOf("fwmark 0x1/0xff", "fwmark 0x2/0xff", "from "+onLink(g.link(), v6, 2), "iif "+linkName(g.link())),
+				g.oneOf("101", "101", "main"))
 		}
 		if g.chance(10) {
 			add("%s route add %s via %s", ip, everything, map[bool]string{false: "9.9.9.9", true: "fd77::9"}[v6]) // nobody there
@@ -333,9 +333,9 @@ func (g hostGenerator) sets() (list []string) {
 			"ipset create PORT"+n+" hash:ip,port"+family)
 		for range 1 + g.IntN(3) {
 			list = append(list, fmt.Sprintf("ipset add IP%s %s", n, g.address(v6)),
-				fmt.Sprintf("ipset add PORT%s %s,%s:%d", n, g.address(v6), g.of("tcp", "udp"), 80+g.IntN(2)))
+				fmt.Sprintf("ipset add PORT%s %s,%s:%d", n, g.address(v6), g.oneOf("tcp", "udp"), 80+g.IntN(2)))
 		}
-		list = append(list, fmt.Sprintf("ipset add NET%s %s", n, g.of(net, g.address(v6))))
+		list = append(list, fmt.Sprintf("ipset add NET%s %s", n, g.oneOf(net, g.address(v6))))
 	}
 	return list
 }
@@ -346,7 +346,7 @@ func (g hostGenerator) address(v6 bool) string {
 	if v6 {
 		virtual = "fd96::10"
 	}
-	return g.of(onLink(g.link(), v6, 1), onLink(g.link(), v6, 2), onLink(g.link(), v6, 2), onLink(g.link(), v6, 9),
+	return g.oneOf(onLink(g.link(), v6, 1), onLink(g.link(), v6, 2), onLink(g.link(), v6, 2), onLink(g.link(), v6, 9),
 		behind(g.link(), v6), virtual)
 }
 
@@ -363,7 +363,7 @@ func (g hostGenerator) tables(v6 bool, tool string) (list []string) {
 			list = append(list, fmt.Sprintf("%s -t mangle -N OWN", tool))
 			for range 1 + g.IntN(2) {
 				list = append(list, fmt.Sprintf("%s -t mangle -A OWN%s -j %s", tool, g.matches("OWN", v6),
-					g.of("RETURN", "MARK --set-xmark 0x2/0xff", "MARK --or-mark 0x1")))
+					g.oneOf("RETURN", "MARK --set-xmark 0x2/0xff", "MARK --or-mark 0x1")))
 			}
 		}
 		for range g.IntN(5) {
@@ -389,15 +389,15 @@ func (g hostGenerator) matches(chain string, v6 bool) string {
 	if v6 {
 		n = "6"
 	}
-	if proto := g.of("", "", "tcp", "udp"); proto != "" {
+	if proto := g.oneOf("", "", "tcp", "udp"); proto != "" {
 		m = append(m, "-p "+proto)
-		add(40, fmt.Sprintf("-m %s --dport %s", proto, g.of("80", "81", "80:81")))
+		add(40, fmt.Sprintf("-m %s --dport %s", proto, g.oneOf("80", "81", "80:81")))
 		if proto == "tcp" {
 			add(15, "--syn")
 		}
 	}
 	add(20, "-s "+g.address(v6))
-	add(20, g.of("", "", "! ")+"-d "+g.address(v6))
+	add(20, g.oneOf("", "", "! ")+"-d "+g.address(v6))
 	add(1, "-d "+g.address(v6)) // twice is refused
 	if chain != "POSTROUTING" && chain != "OUTPUT" && chain != "OWN" {
 		add(25, "-i "+linkName(g.link()))
@@ -405,15 +405,15 @@ func (g hostGenerator) matches(chain string, v6 bool) string {
 	if chain == "POSTROUTING" || chain == "OUTPUT" || chain == "FORWARD" {
 		add(25, "-o "+linkName(g.link()))
 	}
-	add(15, "-m conntrack --ctstate "+g.of("NEW", "ESTABLISHED", "RELATED,ESTABLISHED", "INVALID", "NEW,INVALID"))
-	add(10, "-m mark --mark "+g.of("0x1/0xff", "0x2/0xff", "0/0xff"))
-	add(15, "-m set --match-set "+g.of("IP"+n+" src", "IP"+n+" dst", "NET"+n+" dst", "PORT"+n+" dst,dst"))
+	add(15, "-m conntrack --ctstate "+g.oneOf("NEW", "ESTABLISHED", "RELATED,ESTABLISHED", "INVALID", "NEW,INVALID"))
+	add(10, "-m mark --mark "+g.oneOf("0x1/0xff", "0x2/0xff", "0/0xff"))
+	add(15, "-m set --match-set "+g.oneOf("IP"+n+" src", "IP"+n+" dst", "NET"+n+" dst", "PORT"+n+" dst,dst"))
 	if chain == "PREROUTING" {
 		add(10, "-m mac --mac-source "+peerMAC(g.link()).String())
 	}
 	add(8, "-m addrtype --dst-type LOCAL")
-	add(5, "-m statistic --mode random --probability "+g.of("0", "1"))
-	add(15, "-m recent --name "+g.of("a", "a", "b")+" "+g.of("--set", "--rcheck", "--rcheck --seconds 600 --reap"))
+	add(5, "-m statistic --mode random --probability "+g.oneOf("0", "1"))
+	add(15, "-m recent --name "+g.oneOf("a", "a", "b")+" "+g.oneOf("--set", "--rcheck", "--rcheck --seconds 600 --reap"))
 	if len(m) == 0 {
 		return ""
 	}
@@ -428,18 +428,18 @@ func (g hostGenerator) target(table, chain string, v6 bool) string {
 	}
 	switch table {
 	case "raw":
-		return g.of("ACCEPT", "DROP", "ACCEPT")
+		return g.oneOf("ACCEPT", "DROP", "ACCEPT")
 	case "mangle":
-		return g.of("MARK --set-xmark 0x1/0xff", "MARK --set-xmark 0x2/0xff", "MARK --set-xmark 0x0/0xff", "ACCEPT", "RETURN",
+		return g.oneOf("MARK --set-xmark 0x1/0xff", "MARK --set-xmark 0x2/0xff", "MARK --set-xmark 0x0/0xff", "ACCEPT", "RETURN",
 			"CONNMARK --save-mark --nfmask 0xff --ctmask 0xff", "CONNMARK --restore-mark --nfmask 0xff --ctmask 0xff", "DROP")
 	case "nat":
 		if chain == "POSTROUTING" {
-			return g.of("MASQUERADE", "SNAT --to-source "+onLink(g.link(), v6, 1), "SNAT --to-source "+onLink(g.link(), v6, 9),
+			return g.oneOf("MASQUERADE", "SNAT --to-source "+onLink(g.link(), v6, 1), "SNAT --to-source "+onLink(g.link(), v6, 9),
 				"ACCEPT")
 		}
-		return g.of("ACCEPT", "DNAT --to-destination "+to, "DNAT --to-destination "+to, "DNAT --to-destination "+port)
+		return g.oneOf("ACCEPT", "DNAT --to-destination "+to, "DNAT --to-destination "+to, "DNAT --to-destination "+port)
 	}
-	return g.of("ACCEPT", "DROP", "REJECT", "REJECT --reject-with tcp-reset", "RETURN")
+	return g.oneOf("ACCEPT", "DROP", "REJECT", "REJECT --reject-with tcp-reset", "RETURN")
 }
 
 // arp returns an ARP request or reply, of whomever, and the link that it arrives at.
@@ -450,11 +450,11 @@ func (g hostGenerator) arp() (int, *packet.Packet) {
 	if p.ARPOp == 2 {
 		p.ARPTHA = routerMAC(i)
 	}
-	sender := g.of(onLink(i, false, 2), onLink(i, false, 7), g.address(false), onLink(g.link(), false, 7), "0.0.0.0",
+	sender := g.oneOf(onLink(i, false, 2), onLink(i, false, 7), g.address(false), onLink(g.link(), false, 7), "0.0.0.0",
 		"127.0.0.1", "0.0.0.5", "224.0.0.1", "255.255.255.255", "240.0.0.1")
 	p.ARPSPA, p.ARPTPA = netip.MustParseAddr(sender),
-		netip.MustParseAddr(g.of(onLink(i, false, 1), onLink(i, false, 1), g.address(false), onLink(g.link(), false, 7),
-			g.of("127.0.0.1", "224.0.0.1", "0.0.0.0")))
+		netip.MustParseAddr(g.oneOf(onLink(i, false, 1), onLink(i, false, 1), g.address(false), onLink(g.link(), false, 7),
+			g.oneOf("127.0.0.1", "224.0.0.1", "0.0.0.0")))
 	if g.chance(10) {
 		p.ARPTPA = p.ARPSPA
 	}
@@ -465,9 +465,9 @@ func (g hostGenerator) arp() (int, *packet.Packet) {
 func (g hostGenerator) solicitation() (int, *packet.Packet) {
 	i := g.link()
 	p := &packet.Packet{EthSrc: peerMAC(i), EthDst: routerMAC(i), TTL: 255, ICMPType: packet.ICMPv6NeighSolicit}
-	p.NDTarget = netip.MustParseAddr(g.of(onLink(i, true, 1), onLink(i, true, 1), g.address(true),
+	p.NDTarget = netip.MustParseAddr(g.oneOf(onLink(i, true, 1), onLink(i, true, 1), g.address(true),
 		onLink(g.link(), true, 7)))
-	src := g.of(onLink(i, true, 2), onLink(i, true, 7), onLink(g.link(), true, 7), behind(i, true), "::", "::1")
+	src := g.oneOf(onLink(i, true, 2), onLink(i, true, 7), onLink(g.link(), true, 7), behind(i, true), "::", "::1")
 	dst := p.NDTarget
 	if src == "::" || g.chance(50) {
 		a := p.NDTarget.As16()
@@ -486,11 +486,11 @@ func (g hostGenerator) solicitation() (int, *packet.Packet) {
 }
 
 // packet returns a random packet and the link that it arrives at. Often it answers one that came out.
-func (g hostGenerator) packet(seen []left) (int, *packet.Packet) {
+func (g hostGenerator) packet(seen []outputFrame) (int, *packet.Packet) {
 	if len(seen) > 0 && g.chance(40) {
 		o := seen[len(seen)-1-g.IntN(min(len(seen), 4))]
 		if q, _, err := packet.Unmarshal(o.frame); err == nil {
-			if a := answer(q); a != nil {
+			if a := replyTo(q); a != nil {
 				a.EthSrc, a.EthDst = peerMAC(o.link), routerMAC(o.link)
 				return o.link, a
 			}
@@ -502,7 +502,7 @@ func (g hostGenerator) packet(seen []left) (int, *packet.Packet) {
 	switch {
 	case g.chance(12):
 		return g.arp()
-	case *g.open6 && g.chance(10):
+	case *g.unfiltered6 && g.chance(10):
 		return g.solicitation()
 	}
 	i := g.link()
@@ -511,7 +511,7 @@ func (g hostGenerator) packet(seen []left) (int, *packet.Packet) {
 	if g.chance(4) {
 		p.TTL = 1
 	}
-	src := g.of(onLink(i, v6, 2), onLink(i, v6, 2), onLink(i, v6, 9), behind(i, v6))
+	src := g.oneOf(onLink(i, v6, 2), onLink(i, v6, 2), onLink(i, v6, 9), behind(i, v6))
 	if g.chance(5) {
 		src = onLink(g.link(), v6, 2) // not from there
 	}
@@ -528,10 +528,10 @@ func (g hostGenerator) packet(seen []left) (int, *packet.Packet) {
 	case 2, 3:
 		p.Proto = packet.ProtoUDP
 	default:
-		*g.ports++
+		*g.lastPort++
 		p.Proto = packet.ProtoICMP
 		p.ICMPType = packet.ICMPEchoRequest
-		p.ICMPID = *g.ports
+		p.ICMPID = *g.lastPort
 		if v6 {
 			p.Proto = packet.ProtoICMPv6
 			p.ICMPType = packet.ICMPv6EchoRequest
@@ -542,8 +542,8 @@ func (g hostGenerator) packet(seen []left) (int, *packet.Packet) {
 		p.Size, p.DF = narrowMTU+100, true // what may be cut would leave as two
 	}
 	// A port of its own for each connection: which one a NAT takes when two meet is Linux's own choice.
-	*g.ports++
-	p.SrcPort, p.DstPort = *g.ports, uint16(80+g.IntN(2))
-	*g.last = sent{i, p}
+	*g.lastPort++
+	p.SrcPort, p.DstPort = *g.lastPort, uint16(80+g.IntN(2))
+	*g.last = inputPacket{i, p}
 	return i, p
 }

@@ -20,10 +20,10 @@ var tunnelPeer, tunnelLocal = netip.MustParseAddr("172.18.0.12"), netip.MustPars
 const sequence = 1000
 
 // packet returns a random packet, and the port that it comes from. Often it answers one that came out before.
-func (g generator) packet(out []received) (uint32, *packet.Packet) {
+func (g generator) packet(out []outputPacket) (uint32, *packet.Packet) {
 	if len(out) > 0 && g.chance(40) {
 		o := out[len(out)-1-g.IntN(min(len(out), 4))]
-		if p := answer(o.p); p != nil {
+		if p := replyTo(o.p); p != nil {
 			return o.port, p
 		}
 	}
@@ -82,8 +82,8 @@ func (g generator) packet(out []received) (uint32, *packet.Packet) {
 	return port, p
 }
 
-// answer returns what the receiver of a packet may send back, nil if there is no such thing.
-func answer(p *packet.Packet) *packet.Packet {
+// replyTo returns what the receiver of a packet may send back, nil if there is no such thing.
+func replyTo(p *packet.Packet) *packet.Packet {
 	a := &packet.Packet{EthSrc: p.EthDst, EthDst: p.EthSrc, TTL: 64, Proto: p.Proto, VLAN: p.VLAN}
 	if !p.IsIP() || p.IsICMPError() {
 		return nil

@@ -19,7 +19,7 @@ type generator struct {
 	closes bool
 }
 
-func (g generator) of(list ...string) string { return list[g.IntN(len(list))] }
+func (g generator) oneOf(list ...string) string { return list[g.IntN(len(list))] }
 
 func (g generator) chance(percent int) bool { return g.IntN(100) < percent }
 
@@ -34,12 +34,12 @@ const (
 	// leads to a table of its own, from markTable on, where the packet is sent out of that port with the bucket in its
 	// source address. So it shows which bucket Open vSwitch took.
 	firstChoice, choices = 4, 2
-	mostBuckets          = 3
+	maxBuckets           = 3
 	markTable, markPort  = 40, 11
 )
 
-// mark is the source address that tells of a bucket.
-func mark(bucket int) packet.MAC { return packet.MAC{2, 0, 0, 0, 0xee, byte(bucket)} }
+// bucketMAC is the source address that tells of a bucket.
+func bucketMAC(bucket int) packet.MAC { return packet.MAC{2, 0, 0, 0, 0xee, byte(bucket)} }
 
 var toLearned = fmt.Sprintf("resubmit(,%d)", learnTable)
 
@@ -55,7 +55,7 @@ func (g generator) pipeline() (objs []datapath.Object) {
 	}
 	for id := 1; id < firstChoice; id++ {
 		g.groups = id - 1 // no loops: where OVS gives up a packet that went too deep, the model has sent some of it
-		text := fmt.Sprintf("group_id=%d,type=%s,bucket=actions=%s", id, g.of("select", "all", "indirect"),
+		text := fmt.Sprintf("group_id=%d,type=%s,bucket=actions=%s", id, g.oneOf("select", "all", "indirect"),
 			strings.Join(g.actions(lastGroupTable, "ip", true), ","))
 		if o, err := openflow.ParseGroup(text); err == nil {
 			objs = append(objs, o)
@@ -100,15 +100,15 @@ func (g generator) group(v4 bool) int {
 // fallback makes a flow for what no other of the table takes, so that packets get to where there is something to see.
 // What leads on comes last: behind it the packet would be as NAT left it, which the model does not do.
 func (g generator) fallback(objs []datapath.Object, table int) []datapath.Object {
-	family := g.of("ip", "ip", "ip", "ipv6")
-	action := g.of(fmt.Sprintf("group:%d", g.group(family == "ip")), fmt.Sprintf("group:%d", firstChoice+g.IntN(choices)),
+	family := g.oneOf("ip", "ip", "ip", "ipv6")
+	action := g.oneOf(fmt.Sprintf("group:%d", g.group(family == "ip")), fmt.Sprintf("group:%d", firstChoice+g.IntN(choices)),
 		fmt.Sprintf("meter:%d,goto_table:%d", 1+g.IntN(2), table+1), fmt.Sprintf("goto_table:%d", table+1),
 		fmt.Sprintf("ct(table=%d)", table+1), fmt.Sprintf("ct(commit,table=%d,zone=1)", table+1),
 		fmt.Sprintf("%s,output:reg1[],resubmit(,%d)", toLearned, table+1),
 		fmt.Sprintf("output:%d,resubmit(,%d)", 1+g.IntN(ports), table+1))
 	switch {
 	case table == 0 && !g.closes && g.chance(60): // else few pipelines would translate much
-		action = fmt.Sprintf("ct(commit,table=%d,zone=%d,%s)", table+1, g.IntN(untranslated), g.nat(family == "ipv6"))
+		action = fmt.Sprintf("ct(commit,table=%d,zone=%d,%s)", table+1, g.IntN(noNATZone), g.nat(family == "ipv6"))
 	case g.chance(15):
 		family, action = "tcp", fmt.Sprintf("%s,goto_table:%d", g.learn(), table+1)
 	case g.chance(25):
@@ -124,14 +124,14 @@ func (g generator) fallback(objs []datapath.Object, table int) []datapath.Object
 // choice makes the i-th select group with several buckets, and the tables that they lead to.
 func (g generator) choice(objs []datapath.Object, i int) []datapath.Object {
 	g.groups = 0
-	text := fmt.Sprintf("group_id=%d,type=select", firstChoice+i) + g.of("", ",selection_method=dp_hash",
+	text := fmt.Sprintf("group_id=%d,type=select", firstChoice+i) + g.oneOf("", ",selection_method=dp_hash",
 		",selection_method=hash,fields(ip_src,udp_src,tcp_src)", ",selection_method=hash")
 	var flows []datapath.Object
-	for b := range 2 + g.IntN(mostBuckets-1) {
-		table := markTable + i*mostBuckets + b
+	for b := range 2 + g.IntN(maxBuckets-1) {
+		table := markTable + i*maxBuckets + b
 		text += fmt.Sprintf(",bucket=bucket_id:%d,weight:%d,actions=%sresubmit(,%d)", b, []int{1, 2, 50, 100, 0}[g.IntN(5)],
-			g.of("", "set_field:1->reg0,", "set_field:2->reg1,"), table)
-		first := fmt.Sprintf("set_field:%s->eth_src,output:%d", mark(b), markPort+i)
+			g.oneOf("", "set_field:1->reg0,", "set_field:2->reg1,"), table)
+		first := fmt.Sprintf("set_field:%s->eth_src,output:%d", bucketMAC(b), markPort+i)
 		for _, f := range []string{
 			fmt.Sprintf("table=%d,priority=1,actions=%s", table, first),
 			fmt.Sprintf("table=%d,priority=2,ip,actions=%s,%s", table, first,
@@ -149,7 +149,7 @@ func (g generator) choice(objs []datapath.Object, i int) []datapath.Object {
 }
 
 func (g generator) flow(objs []datapath.Object, table, priority int) []datapath.Object {
-	proto := g.of("", "ip", "ip", "tcp", "udp", "icmp", "ipv6", "tcp6", "udp6", "icmp6", "arp")
+	proto := g.oneOf("", "ip", "ip", "tcp", "udp", "icmp", "ipv6", "tcp6", "udp6", "icmp6", "arp")
 	match := g.match(proto)
 	cookie := 1 + g.IntN(5)
 	text := fmt.Sprintf("cookie=%#x,table=%d,priority=%d%s,actions=%s", cookie, table, priority, match,
@@ -180,41 +180,41 @@ func (g generator) match(proto string) string {
 		return "," + proto // with more conditions few packets meet them all
 	}
 	add(20, fmt.Sprint("in_port=", 1+g.IntN(tunnelPort)))
-	add(5, "tun_id="+g.of("0", "7", "8"))
-	add(5, "tun_src="+g.of("0.0.0.0", "172.18.0.12", "172.18.0.13"))
-	add(3, "tun_dst="+g.of("0.0.0.0", "172.18.0.11"))
-	add(20, fmt.Sprintf("reg%d=%s", g.IntN(3), g.of("0", "1", "2", "0x1/0x1", "0/0x2")))
-	add(5, "metadata="+g.of("0", "1"))
-	add(5, "vlan_tci="+g.of("0x0000/0x1fff", "0x1000/0x1000", "0x1005/0x1fff"))
-	add(5, "dl_dst="+g.of("02:00:00:00:00:01", "02:00:00:00:00:02", "01:00:00:00:00:00/01:00:00:00:00:00"))
+	add(5, "tun_id="+g.oneOf("0", "7", "8"))
+	add(5, "tun_src="+g.oneOf("0.0.0.0", "172.18.0.12", "172.18.0.13"))
+	add(3, "tun_dst="+g.oneOf("0.0.0.0", "172.18.0.11"))
+	add(20, fmt.Sprintf("reg%d=%s", g.IntN(3), g.oneOf("0", "1", "2", "0x1/0x1", "0/0x2")))
+	add(5, "metadata="+g.oneOf("0", "1"))
+	add(5, "vlan_tci="+g.oneOf("0x0000/0x1fff", "0x1000/0x1000", "0x1005/0x1fff"))
+	add(5, "dl_dst="+g.oneOf("02:00:00:00:00:01", "02:00:00:00:00:02", "01:00:00:00:00:00/01:00:00:00:00:00"))
 	if is4(proto) || is6(proto) {
-		add(25, "ct_state="+g.of("+trk", "-trk", "+new+trk", "+est+trk", "-new+trk", "+rpl+trk", "+inv+trk", "+rel+trk",
+		add(25, "ct_state="+g.oneOf("+trk", "-trk", "+new+trk", "+est+trk", "-new+trk", "+rpl+trk", "+inv+trk", "+rel+trk",
 			"+dnat+trk", "+snat+trk"))
-		add(8, "ct_mark="+g.of("0", "1", "0x1/0x1"))
-		add(5, "ct_zone="+g.of("0", "1", "2"))
-		add(5, "nw_ttl="+g.of("64", "63", "1"))
-		add(5, "nw_tos="+g.of("0", "32"))
+		add(8, "ct_mark="+g.oneOf("0", "1", "0x1/0x1"))
+		add(5, "ct_zone="+g.oneOf("0", "1", "2"))
+		add(5, "nw_ttl="+g.oneOf("64", "63", "1"))
+		add(5, "nw_tos="+g.oneOf("0", "32"))
 	}
 	switch {
 	case is4(proto):
-		add(25, "nw_src="+g.of("10.0.0.1", "10.0.0.2", "10.0.0.0/31", "10.0.0.0/8"))
-		add(25, "nw_dst="+g.of("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.2/31"))
+		add(25, "nw_src="+g.oneOf("10.0.0.1", "10.0.0.2", "10.0.0.0/31", "10.0.0.0/8"))
+		add(25, "nw_dst="+g.oneOf("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.2/31"))
 	case is6(proto):
-		add(25, "ipv6_src="+g.of("fd00::1", "fd00::2", "fd00::/64"))
-		add(25, "ipv6_dst="+g.of("fd00::1", "fd00::2", "fd00::3"))
+		add(25, "ipv6_src="+g.oneOf("fd00::1", "fd00::2", "fd00::/64"))
+		add(25, "ipv6_dst="+g.oneOf("fd00::1", "fd00::2", "fd00::3"))
 	case proto == "arp":
-		add(30, "arp_op="+g.of("1", "2"))
-		add(30, "arp_tpa="+g.of("10.0.0.1", "10.0.0.2"))
+		add(30, "arp_op="+g.oneOf("1", "2"))
+		add(30, "arp_tpa="+g.oneOf("10.0.0.1", "10.0.0.2"))
 	}
 	if strings.HasPrefix(proto, "tcp") || strings.HasPrefix(proto, "udp") {
-		add(20, "tp_dst="+g.of("80", "81", "1000", "0x50/0xfffe"))
-		add(10, "tp_src="+g.of("80", "1000", "1001"))
+		add(20, "tp_dst="+g.oneOf("80", "81", "1000", "0x50/0xfffe"))
+		add(10, "tp_src="+g.oneOf("80", "1000", "1001"))
 	}
 	if strings.HasPrefix(proto, "tcp") {
-		add(10, "tcp_flags="+g.of("+syn", "+ack", "-ack"))
+		add(10, "tcp_flags="+g.oneOf("+syn", "+ack", "-ack"))
 	}
 	if strings.HasPrefix(proto, "icmp") {
-		add(20, "icmp_type="+g.of("8", "0", "128", "129", "3"))
+		add(20, "icmp_type="+g.oneOf("8", "0", "128", "129", "3"))
 	}
 	if len(m) == 0 {
 		return ""
@@ -246,42 +246,42 @@ func (g generator) action(proto string, next func() int) string {
 		case 0, 1:
 			return fmt.Sprint("output:", 1+g.IntN(ports))
 		case 2:
-			return g.of("in_port", "output:reg1[]", "output:reg0[0..15]")
+			return g.oneOf("in_port", "output:reg1[]", "output:reg0[0..15]")
 		case 3, 4:
-			return fmt.Sprintf("set_field:%s->reg%d", g.of("1", "2", "3", "0x1/0x1", "0x2/0x2"), g.IntN(3))
+			return fmt.Sprintf("set_field:%s->reg%d", g.oneOf("1", "2", "3", "0x1/0x1", "0x2/0x2"), g.IntN(3))
 		case 5:
-			return g.of("move:reg0[0..3]->reg1[0..3]", "move:eth_src->eth_dst", "move:in_port->reg1[0..15]",
+			return g.oneOf("move:reg0[0..3]->reg1[0..3]", "move:eth_src->eth_dst", "move:in_port->reg1[0..15]",
 				"set_field:02:00:00:00:00:02->eth_dst", "set_field:1->metadata")
 		case 6, 7:
-			return g.of(fmt.Sprintf("resubmit(,%d)", next()), fmt.Sprintf("resubmit(,%d)", next()), toLearned)
+			return g.oneOf(fmt.Sprintf("resubmit(,%d)", next()), fmt.Sprintf("resubmit(,%d)", next()), toLearned)
 		case 8:
 			if is4(proto) {
-				return g.of("set_field:10.0.0.3->ip_dst", "set_field:10.0.0.2->ip_src", "move:ip_src->ip_dst", "dec_ttl",
+				return g.oneOf("set_field:10.0.0.3->ip_dst", "set_field:10.0.0.2->ip_src", "move:ip_src->ip_dst", "dec_ttl",
 					"set_field:32->nw_tos")
 			}
 			if is6(proto) {
-				return g.of("set_field:fd00::3->ipv6_dst", "dec_ttl", "move:ipv6_src->xxreg1")
+				return g.oneOf("set_field:fd00::3->ipv6_dst", "dec_ttl", "move:ipv6_src->xxreg1")
 			}
 		case 9:
 			if strings.HasPrefix(proto, "tcp") || strings.HasPrefix(proto, "udp") {
 				p := proto[:3]
-				return g.of("set_field:81->"+p+"_dst", "set_field:1001->"+p+"_src")
+				return g.oneOf("set_field:81->"+p+"_dst", "set_field:1001->"+p+"_src")
 			}
 		case 10, 11, 12:
 			if is4(proto) || is6(proto) {
 				return g.ct(is6(proto), next)
 			}
 		case 13:
-			return g.of("push_vlan:0x8100,set_field:4101->vlan_vid", "pop_vlan", "ct_clear")
+			return g.oneOf("push_vlan:0x8100,set_field:4101->vlan_vid", "pop_vlan", "ct_clear")
 		case 14:
 			if n := g.group(is4(proto)); n > 0 {
 				return fmt.Sprint("group:", n)
 			}
 		case 16:
-			return g.of("set_field:172.18.0.12->tun_dst,set_field:7->tun_id,", "set_field:172.18.0.13->tun_dst,",
+			return g.oneOf("set_field:172.18.0.12->tun_dst,set_field:7->tun_id,", "set_field:172.18.0.13->tun_dst,",
 				"set_field:8->tun_id,", "") + fmt.Sprint("output:", tunnelPort)
 		case 17:
-			return g.of("meter:1", "meter:1", "meter:2", "meter:2", "meter:9") // there is no meter 9: it is refused
+			return g.oneOf("meter:1", "meter:1", "meter:2", "meter:2", "meter:9") // there is no meter 9: it is refused
 		case 15:
 			if strings.HasPrefix(proto, "tcp") && len(proto) == 3 {
 				return g.learn()
@@ -301,19 +301,19 @@ func (g generator) learn() string {
 		priority = priority + 1
 	}
 	return fmt.Sprintf("learn(table=%d,hard_timeout=%d,priority=%d,%scookie=%#x,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],%sload:NXM_NX_REG0[]->NXM_NX_REG1[],load:0x1->NXM_NX_REG2[0])",
-		learnTable, []int{0, 3, 10}[n], priority, g.of("", "delete_learned,"), 1+g.IntN(5), port)
+		learnTable, []int{0, 3, 10}[n], priority, g.oneOf("", "delete_learned,"), 1+g.IntN(5), port)
 }
 
 // nat returns what a connection may be translated to.
 func (g generator) nat(v6 bool) string {
 	if v6 {
-		return g.of("nat(dst=[fd00::3]:81)", "nat(dst=fd00::2)", "nat(src=fd00::9)", "nat(src)", "nat(src)")
+		return g.oneOf("nat(dst=[fd00::3]:81)", "nat(dst=fd00::2)", "nat(src=fd00::9)", "nat(src)", "nat(src)")
 	}
-	return g.of("nat(dst=10.0.0.3:81)", "nat(dst=10.0.0.2)", "nat(src=10.0.0.9)", "nat(src)", "nat(src)")
+	return g.oneOf("nat(dst=10.0.0.3:81)", "nat(dst=10.0.0.2)", "nat(src=10.0.0.9)", "nat(src)", "nat(src)")
 }
 
-// untranslated is a zone without NAT.
-const untranslated = 2
+// noNATZone is a zone without NAT.
+const noNATZone = 2
 
 func (g generator) ct(v6 bool, next func() int) string {
 	var a []string
@@ -330,7 +330,7 @@ func (g generator) ct(v6 bool, next func() int) string {
 	}
 	switch {
 	case g.closes:
-	case commit && zone == untranslated:
+	case commit && zone == noNATZone:
 		// Open vSwitch 3.1 ends with a segmentation fault when force meets an answer of a translated connection.
 		if g.chance(20) {
 			a = append(a, "force")
@@ -341,7 +341,7 @@ func (g generator) ct(v6 bool, next func() int) string {
 		a = append(a, g.nat(v6))
 	}
 	if commit && g.chance(40) {
-		a = append(a, "exec("+g.of("set_field:1->ct_mark", "set_field:0x2/0x2->ct_mark", "move:reg0[0..3]->ct_mark[0..3]",
+		a = append(a, "exec("+g.oneOf("set_field:1->ct_mark", "set_field:0x2/0x2->ct_mark", "move:reg0[0..3]->ct_mark[0..3]",
 			"set_field:0x5->ct_label")+")")
 	}
 	return "ct(" + strings.Join(a, ",") + ")"

@@ -13,19 +13,19 @@ import (
 func TestPortsAreUsedAgain(t *testing.T) {
 	needOpenVSwitch(t)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	real := &side{t: t}
+	real := &testSwitch{t: t}
 	sw, err := ovsdummy.New("fidelity", real.config(func() time.Time { return now }))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sw.Close()
 	real.sw = sw
-	sw.ApplyPorts(portsOf(t))
+	sw.ApplyPorts(portOps(t))
 	nat := "nat(src),"
 	if sw.Features().KeepsPorts {
 		nat = ""
 	}
-	put(t, real, []string{
+	addFlows(t, real, []string{
 		"table=0, priority=1,ip actions=ct(zone=1,nat,table=1)",
 		"table=1, priority=2,ct_state=+new+trk,ip actions=ct(commit,zone=1," + nat + "table=2)",
 		"table=1, priority=1,ip actions=output:3",
@@ -38,8 +38,8 @@ func TestPortsAreUsedAgain(t *testing.T) {
 			p.TCPFlags = flags
 			real.out = nil
 			sw.Receive(1, &p)
-			if real.ended != "" {
-				t.Fatal(real.ended)
+			if real.failure != "" {
+				t.Fatal(real.failure)
 			}
 		}
 		now = now.Add(29900 * time.Millisecond) // Open vSwitch looks, and it is not yet over

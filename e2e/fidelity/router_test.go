@@ -33,8 +33,8 @@ import (
 // do runs a command; its error says that it was refused. send has a frame arrive at the i-th link, and returns what
 // leaves the router because of it.
 
-// left is a frame that left by a link.
-type left struct {
+// outputFrame is a frame that left by a link.
+type outputFrame struct {
 	link  int
 	frame []byte
 }
@@ -50,7 +50,7 @@ func peerMAC(i int) packet.MAC { return packet.MAC{2, 0, 0, 0, 2, byte(i + 1)} }
 // modelRouter is the router of the simulator.
 type modelRouter struct {
 	n   *host.Netns
-	out []left
+	out []outputFrame
 	err error
 }
 
@@ -62,7 +62,7 @@ func newModelRouter() *modelRouter {
 		m.n.AddLink(linkName(i), routerMAC(i), 1500, func(p *packet.Packet) {
 			b, err := packet.Marshal(p)
 			m.err = errors.Join(m.err, err)
-			m.out = append(m.out, left{i, b})
+			m.out = append(m.out, outputFrame{i, b})
 		})
 	}
 	return m
@@ -73,7 +73,7 @@ func (m *modelRouter) do(command string) error {
 	return err
 }
 
-func (m *modelRouter) send(i int, frame []byte) []left {
+func (m *modelRouter) send(i int, frame []byte) []outputFrame {
 	p, _, err := packet.Unmarshal(frame)
 	m.out = nil
 	m.err = err
@@ -224,7 +224,7 @@ func (k *kernelRouter) do(command string) error {
 	if _, err := fmt.Fprintf(k.in, "{ %s\n} 2>&1; s=$?; echo; echo \"%s $s\"\n", line, end); err != nil {
 		return err
 	}
-	var said []string
+	var output []string
 	for {
 		l, err := k.out.ReadString('\n')
 		if err != nil {
@@ -232,23 +232,23 @@ func (k *kernelRouter) do(command string) error {
 		}
 		if status, ok := strings.CutPrefix(strings.TrimSpace(l), end+" "); ok {
 			if status != "0" {
-				return fmt.Errorf("status %s: %s", status, strings.Join(said, " "))
+				return fmt.Errorf("status %s: %s", status, strings.Join(output, " "))
 			}
 			return nil
 		}
-		said = append(said, strings.TrimSpace(l))
+		output = append(output, strings.TrimSpace(l))
 	}
 }
 
-// quiet is how long nothing has to come out to be all that comes: the kernel forwards before the sender goes on, so
+// quietPeriod is how long nothing has to come out to be all that comes: the kernel forwards before the sender goes on, so
 // this is for its timers and for a busy machine.
-const quiet = 4 * time.Millisecond
+const quietPeriod = 4 * time.Millisecond
 
-func (k *kernelRouter) send(i int, frame []byte) (out []left) {
+func (k *kernelRouter) send(i int, frame []byte) (out []outputFrame) {
 	if _, err := unix.Write(k.sockets[i], frame); err != nil {
-		return []left{{i, []byte(err.Error())}}
+		return []outputFrame{{i, []byte(err.Error())}}
 	}
-	for last := time.Now(); time.Since(last) < quiet; {
+	for last := time.Now(); time.Since(last) < quietPeriod; {
 		got := false
 		for l, fd := range k.sockets {
 			for {
@@ -261,7 +261,7 @@ func (k *kernelRouter) send(i int, frame []byte) (out []left) {
 					continue // our own
 				}
 				got = true
-				out = append(out, left{l, bytes.Clone(b[:n])})
+				out = append(out, outputFrame{l, bytes.Clone(b[:n])})
 			}
 		}
 		if got {

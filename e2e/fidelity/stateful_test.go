@@ -18,8 +18,8 @@ import (
 
 // The matches that kube-proxy needs: the model and Linux accept and print the same rules, forget a list of -m recent at
 // the same moment, and let about the same share of packets pass -m statistic.
-func TestStatefulMatchesAreAsLinux(t *testing.T) {
-	if err := rooted(); err != nil {
+func TestStatefulMatchesBehaveLikeLinux(t *testing.T) {
+	if err := checkRootAndTools(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
 			t.Fatal(err)
 		}

@@ -70,7 +70,7 @@ func (c *cluster) startControlPlane() (token string, err error) {
 			continue
 		}
 		admin := "--kubeconfig=" + filepath.Join(c.controlRoot(), "etc/kubernetes/super-admin.conf")
-		err := until(3*time.Minute, func() error { return c.space.Feed("", "kubectl", admin, "get", "--raw=/readyz") })
+		err := retry(3*time.Minute, func() error { return c.space.Feed("", "kubectl", admin, "get", "--raw=/readyz") })
 		if err != nil {
 			return "", err
 		}
@@ -113,5 +113,5 @@ func (c *cluster) startStaticPod(name string) error {
 	if name == "kube-controller-manager" { // it would create the default directory, outside of the root
 		args = append(args, "--flex-volume-plugin-dir="+filepath.Join(c.controlRoot(), "flexvolume"))
 	}
-	return c.background(name, nil, args...)
+	return c.startBackground(name, nil, args...)
 }

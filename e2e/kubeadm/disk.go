@@ -23,9 +23,9 @@ var nodeFiles embed.FS
 const nodePackages = "systemd,systemd-sysv,containerd,crun,iptables,nftables,ipset,iproute2,conntrack,kmod,procps," +
 	"catatonit"
 
-// prepare runs in the nodes' file system. Importing the images here takes seconds, and in a guest minutes. The
+// prepareScript runs in the nodes' file system. Importing the images here takes seconds, and in a guest minutes. The
 // configuration of containerd stays as Debian ships it.
-const prepare = `mount -t proc proc /proc
+const prepareScript = `mount -t proc proc /proc
 echo 'version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri"]' >/images/config
 containerd --config /images/config --log-level error &
@@ -43,7 +43,7 @@ systemctl mask modprobe@.service getty.target timers.target systemd-logind.servi
 `
 
 // writeDisks writes a disk for each node. Only Debian's files come from the cache.
-func (c *cluster) writeDisks(linux guest.DiskLinux, earlier string) error {
+func (c *cluster) writeDisks(linux guest.DiskLinux, releaseDir string) error {
 	debian, err := guest.Cached("node", guest.DiskSuite+nodePackages, func(_, made string) error {
 		log.Print("installing Debian for the nodes, once")
 		// mmdebstrap mounts parts of the host into the new root. In its own namespaces, they go if it is killed.
@@ -74,7 +74,7 @@ func (c *cluster) writeDisks(linux guest.DiskLinux, earlier string) error {
 		}
 		copies[path] = filepath.Join(root, "usr/bin")
 	}
-	for _, dir := range []string{filepath.Join(c.source, "dist"), earlier} {
+	for _, dir := range []string{filepath.Join(c.source, "dist"), releaseDir} {
 		found, _ := filepath.Glob(filepath.Join(dir, "*.oci.tar"))
 		if len(found) != 2 {
 			return errors.New(dir + " does not have the two images of make dist")
@@ -89,7 +89,7 @@ func (c *cluster) writeDisks(linux guest.DiskLinux, earlier string) error {
 		}
 	}
 	isolated := strings.Fields("unshare --mount --pid --fork --kill-child chroot")
-	if _, err := c.space.Run(append(isolated, root, "sh", "-ec", prepare)...); err != nil {
+	if _, err := c.space.Run(append(isolated, root, "sh", "-ec", prepareScript)...); err != nil {
 		return err
 	}
 	const complete = "lazy_itable_init=0,lazy_journal_init=0" // or the guest would spend its time on that

@@ -16,7 +16,7 @@ func (o *operator) domains() {
 			"policy.networking.k8s.io_clusternetworkpolicies.yaml"
 		objects = "sed s/OUTSIDE/" + outsideIP + "/ e2e/kubeadm/testdata/domains.yaml"
 	)
-	o.openShop(version.Image)
+	o.createShop(version.Image)
 	o.run("kubectl apply --server-side -f %s; kubectl wait --for=condition=Established -f %[1]s", crd)
 	o.run("%s | kubectl apply -f -", objects)
 	for _, client := range []string{"client1", "client2"} {

@@ -33,17 +33,17 @@ var byEgress = []path{{from: "client1", to: "outside"}, {from: "client2", to: "o
 
 // encryption turns encryption on with helm upgrade, and looks at the wire between the guests before and after.
 func (o *operator) encryption() {
-	o.openShop(version.Image)
+	o.createShop(version.Image)
 	o.addEgress()
 	for _, paths := range [][]path{betweenPods, byEgress} {
-		o.Expect(o.readableOnTheWire(paths)).NotTo(BeZero(), "without encryption the capture sees %s", paths)
+		o.Expect(o.countPlaintextFrames(paths)).NotTo(BeZero(), "without encryption the capture sees %s", paths)
 	}
 	conn := o.open(betweenPods[0])
 	for _, mode := range []string{config.EncryptionPreferred, config.EncryptionRequired} {
 		o.run(`helm upgrade towtank %s -n kube-system --reuse-values --set settings.encryption=%s \
 				--set 'settings.clusterCIDRs={%s}'
 			kubectl -n kube-system rollout status daemonset/towtank-agent --timeout=%s`, chart, mode, podNetwork,
-			patience)
+			waitTimeout)
 		o.Eventually(func() string {
 			out, _ := exec.Command("kubectl", "-n", "kube-system", "exec", o.agentOn(nodes[0]), "--", "towtank-agent",
 				"status").CombinedOutput()
@@ -55,9 +55,9 @@ func (o *operator) encryption() {
 		return o.hosts[betweenPods[0].from].peer.Send(conn, flow)
 	}, "1m").Should(HaveField("Verdict", peer.OK), "a connection from before the rollout")
 	o.addEgress()
-	o.Expect(o.readableOnTheWire(slices.Concat(betweenPods, byEgress))).To(BeZero())
+	o.Expect(o.countPlaintextFrames(slices.Concat(betweenPods, byEgress))).To(BeZero())
 	o.run("kubectl delete -f e2e/kubeadm/testdata/egress.yaml")
-	o.keysOfOthers()
+	o.checkOnlyOwnKeyWritable()
 	out := o.run("towtank check --timeout 10m")
 	o.t.Log(out)
 	o.Expect(out).To(ContainSubstring("✓ Encryption: required; 2 of 2 nodes"))
@@ -68,8 +68,8 @@ func (o *operator) agentOn(n node) string {
 		"--field-selector=spec.nodeName=%s -o jsonpath={.items[0].metadata.name}", n.name)
 }
 
-// keysOfOthers has the token of node1's agent write a key to both Nodes, as a dry run.
-func (o *operator) keysOfOthers() {
+// checkOnlyOwnKeyWritable has the token of node1's agent write a key to both Nodes, as a dry run.
+func (o *operator) checkOnlyOwnKeyWritable() {
 	token := o.run("kubectl -n kube-system create token towtank-agent --bound-object-kind=Pod --bound-object-name=%s",
 		o.agentOn(nodes[0]))
 	admin, err := clientcmd.BuildConfigFromFlags("", os.Getenv("KUBECONFIG"))
@@ -88,17 +88,17 @@ func (o *operator) keysOfOthers() {
 	o.Expect(write(nodes[1])).To(MatchError(ContainSubstring("an agent may change only its own Node")))
 }
 
-// ofOutside reports whether an Ethernet frame has an IPv4 packet from or to the outside host.
-func ofOutside(frame []byte) bool {
+// isOutsideTraffic reports whether an Ethernet frame has an IPv4 packet from or to the outside host.
+func isOutsideTraffic(frame []byte) bool {
 	const source, destination, end = 26, 30, 34
 	outside := netip.MustParseAddr(outsideIP).AsSlice()
 	return len(frame) >= end &&
 		(bytes.Equal(frame[source:destination], outside) || bytes.Equal(frame[destination:end], outside))
 }
 
-// readableOnTheWire probes paths, and returns how many frames between the guests showed a probe's payload. All of them
+// countPlaintextFrames probes paths, and returns how many frames between the guests showed a probe's payload. All of them
 // pass this namespace.
-func (o *operator) readableOnTheWire(paths []path) int64 {
+func (o *operator) countPlaintextFrames(paths []path) int64 {
 	everything := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ALL))
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, int(everything))
 	o.Expect(err).NotTo(HaveOccurred())
@@ -114,7 +114,7 @@ func (o *operator) readableOnTheWire(paths []path) int64 {
 				return
 			}
 			has := func(mark string) bool { return bytes.Contains(frame[:n], []byte(mark)) }
-			if !ofOutside(frame[:n]) && (has(peer.QuestionMark) || has(peer.AnswerMark)) {
+			if !isOutsideTraffic(frame[:n]) && (has(peer.QuestionMark) || has(peer.AnswerMark)) {
 				readable++
 			}
 		}

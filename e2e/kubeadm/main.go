@@ -78,11 +78,11 @@ func run(source, release string, command []string) error {
 	if err != nil {
 		return err
 	}
-	earlier, err := c.buildRelease(release)
+	releaseDir, err := c.buildRelease(release)
 	if err != nil {
 		return err
 	}
-	if err := c.start(earlier); err != nil {
+	if err := c.start(releaseDir); err != nil {
 		return fmt.Errorf("%w\nThe logs are in %s", err, c.logs)
 	}
 	archive := filepath.Join(c.source, "dist", "towtank_"+version.Release+"_linux_amd64.tar.gz")
@@ -92,7 +92,7 @@ func run(source, release string, command []string) error {
 	log.Printf("the cluster is up, in the network namespace %s; logs are in %s", c.space.Name, c.logs)
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.kubeconfig(), "PATH="+c.work+":"+os.Getenv("PATH"),
-		releaseVariable+"="+earlier)
+		releaseVariable+"="+releaseDir)
 	cmd.Stdin = os.Stdin
 	cmd.Stdout = os.Stdout
 	cmd.Stderr = os.Stderr
@@ -153,12 +153,12 @@ func newCluster(source string) (*cluster, error) {
 	return c, c.space.Feed(links, "ip", "-batch", "-")
 }
 
-func (c *cluster) start(earlier string) error {
+func (c *cluster) start(releaseDir string) error {
 	linux, err := guest.NewDiskLinux(os.Stderr)
 	if err != nil {
 		return err
 	}
-	if err := c.writeDisks(linux, earlier); err != nil {
+	if err := c.writeDisks(linux, releaseDir); err != nil {
 		return err
 	}
 	log.Print("starting the guests and the control plane")
@@ -181,8 +181,8 @@ func (c *cluster) start(earlier string) error {
 	return errors.Join(errs...)
 }
 
-// background starts a program in the namespace, with a log file. It runs until the cluster is removed.
-func (c *cluster) background(name string, env []string, args ...string) error {
+// startBackground starts a program in the namespace, with a log file. It runs until the cluster is removed.
+func (c *cluster) startBackground(name string, env []string, args ...string) error {
 	out, err := os.Create(filepath.Join(c.logs, name+".log"))
 	if err != nil {
 		return err
@@ -204,10 +204,10 @@ func (c *cluster) background(name string, env []string, args ...string) error {
 	return err
 }
 
-// until repeats try until it succeeds, and returns its last error if the time is up.
-func until(within time.Duration, try func() error) error {
+// retry repeats try until it succeeds, and returns its last error if the time is up.
+func retry(timeout time.Duration, try func() error) error {
 	var last error
-	_ = wait.PollUntilContextTimeout(context.Background(), time.Second, within, true,
+	_ = wait.PollUntilContextTimeout(context.Background(), time.Second, timeout, true,
 		func(context.Context) (bool, error) {
 			last = try()
 			return last == nil, nil

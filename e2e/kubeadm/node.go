@@ -43,7 +43,7 @@ func (c *cluster) boot(n node, linux guest.DiskLinux) error {
 		return err
 	}
 	libraries := filepath.Join(qemu, "usr/lib/x86_64-linux-gnu")
-	return c.background(n.name, []string{"QEMU_MODULE_DIR=" + libraries + "/qemu"},
+	return c.startBackground(n.name, []string{"QEMU_MODULE_DIR=" + libraries + "/qemu"},
 		libraries+"/ld-linux-x86-64.so.2", "--library-path", libraries, qemu+"/usr/bin/qemu-system-x86_64",
 		"-L", qemu+"/usr/share/qemu", "-L", qemu+"/usr/share/seabios",
 		"-accel", "tcg,tb-size=1024", "-icount", "shift=1", "-cpu", "qemu64,+rdrand", "-smp", "1", "-m", "3072",
@@ -71,7 +71,7 @@ kubeadm join --config /run/join.yaml`
 
 func (c *cluster) join(n node, token string) error {
 	var shell net.Conn
-	err := until(5*time.Minute, func() error {
+	err := retry(5*time.Minute, func() error {
 		return c.space.Do(func() (err error) {
 			shell, err = n.dialShell()
 			return err

@@ -26,7 +26,7 @@ const (
 // The node ports are 30001 for web1, 30002 for web2, and 30003 for web2 with externalTrafficPolicy Local.
 var paths = []struct {
 	path
-	open, guarded string
+	withoutPolicy, withPolicy string
 }{
 	// Pod IPs
 	{path{"client1", "web1", ""}, "web1", drop},
@@ -70,26 +70,26 @@ var paths = []struct {
 
 // testPaths compares real packets with the expected outcomes and with towtank trace, for one mode of kube-proxy.
 func (o *operator) testPaths(mode string) {
-	o.openShop(version.Image)
+	o.createShop(version.Image)
 	o.awaitKubeProxy(mode)
-	for _, guarded := range []bool{false, true} {
-		if guarded {
+	for _, withPolicy := range []bool{false, true} {
+		if withPolicy {
 			o.addPolicy()
 		} else {
 			o.removePolicy()
 		}
 		traced := o.traceAll()
 		for i, p := range paths {
-			want := p.open
-			if guarded {
-				want = p.guarded
+			want := p.withoutPolicy
+			if withPolicy {
+				want = p.withPolicy
 			}
 			got := o.probe(p.path)
 			outcome := string(got.Verdict)
 			if got.Verdict == peer.OK {
 				outcome = got.Name
 			}
-			where := fmt.Sprintf("policy=%t, %s", guarded, p.path)
+			where := fmt.Sprintf("policy=%t, %s", withPolicy, p.path)
 			o.t.Logf("%s: %s; trace: %s", where, outcome, traced[i].verdict)
 			if outcome != want {
 				o.t.Errorf("%s: packets get %s, want %s", where, outcome, want)
@@ -116,7 +116,7 @@ func (o *operator) awaitKubeProxy(mode string) {
 			if name != mode {
 				served = Not(ContainSubstring("shop/"))
 			}
-			o.Eventually(o.on).WithArguments(n, command).Should(served)
+			o.Eventually(o.runOn).WithArguments(n, command).Should(served)
 		}
 	}
 }

@@ -35,13 +35,13 @@ var outside = sync.OnceValues(func() (*peer.Client, error) {
 	return client, err
 })
 
-// openShop creates the objects of testdata/shop.yaml, and starts a peer in each Pod.
-func (o *operator) openShop(image string) {
+// createShop creates the objects of testdata/shop.yaml, and starts a peer in each Pod.
+func (o *operator) createShop(image string) {
 	if o.hosts != nil {
 		return
 	}
 	o.run(`sed s/IMAGE/%s/ e2e/kubeadm/testdata/shop.yaml | kubectl apply --server-side -f -
-		kubectl -n shop wait --for=condition=Ready pods --all --timeout=%s`, image, patience)
+		kubectl -n shop wait --for=condition=Ready pods --all --timeout=%s`, image, waitTimeout)
 	api, err := remote.Connect("")
 	o.Expect(err).NotTo(HaveOccurred())
 	here, err := outside()

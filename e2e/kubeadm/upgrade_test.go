@@ -25,7 +25,7 @@ func (o *operator) upgrade() {
 	charts, _ := filepath.Glob(filepath.Join(os.Getenv(releaseVariable), "towtank-*.tgz"))
 	o.Expect(charts).To(HaveLen(1))
 	o.useNftables() // so that this step can run alone
-	o.run("helm install towtank %s -n kube-system --wait --timeout %s", charts[0], patience)
+	o.run("helm install towtank %s -n kube-system --wait --timeout %s", charts[0], waitTimeout)
 	const (
 		pods   = "kubectl -n kube-system get pods -l app.kubernetes.io/component=%s -o jsonpath={%s}"
 		images = "..status.containerStatuses[*].image"
@@ -33,7 +33,7 @@ func (o *operator) upgrade() {
 	earlier := strings.Fields(o.run(pods, "agent", images))[0]
 	o.Expect(earlier).NotTo(HaveSuffix(version.Image))
 	switches := o.run(pods, "ovs", "..containerID")
-	o.openShop(strings.TrimPrefix(earlier, "docker.io/library/"))
+	o.createShop(strings.TrimPrefix(earlier, "docker.io/library/"))
 	o.awaitKubeProxy("nftables")
 	o.addEgress()
 	o.addPolicy()
@@ -59,13 +59,13 @@ func (o *operator) upgrade() {
 			path{from: "web2", to: "outside"})
 	})
 	const checksum = "sha256sum /usr/lib/cni/towtank-cni"
-	plugin := o.on(nodes[0], checksum)
+	plugin := o.runOn(nodes[0], checksum)
 	began := time.Now()
-	o.run("helm upgrade towtank %s -n kube-system --reset-values --wait --timeout %s", chart, patience)
+	o.run("helm upgrade towtank %s -n kube-system --reset-values --wait --timeout %s", chart, waitTimeout)
 	// Helm 3 does not wait for the last Pod of a DaemonSet.
-	o.run("kubectl -n kube-system rollout status daemonset/towtank-agent --timeout=%s", patience)
+	o.run("kubectl -n kube-system rollout status daemonset/towtank-agent --timeout=%s", waitTimeout)
 	for _, n := range nodes {
-		o.Expect(o.on(n, checksum)).NotTo(Equal(plugin), "the plugin in /usr/lib/cni is replaced")
+		o.Expect(o.runOn(n, checksum)).NotTo(Equal(plugin), "the plugin in /usr/lib/cni is replaced")
 	}
 	o.t.Logf("helm upgrade from %s took %s", earlier, time.Since(began).Round(time.Second))
 	both := ConsistOf(HaveSuffix(version.Image), HaveSuffix(version.Image))

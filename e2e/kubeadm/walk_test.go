@@ -21,8 +21,8 @@ import (
 
 const (
 	chart = "dist/towtank-" + version.Release + ".tgz"
-	// patience limits each wait. It only catches hangs: emulated nodes take minutes for a rollout.
-	patience = 15 * time.Minute
+	// waitTimeout limits each wait. It only catches hangs: emulated nodes take minutes for a rollout.
+	waitTimeout = 15 * time.Minute
 )
 
 // TestOperator follows an operator from the installation to the removal. The upgrade comes last, so that both this
@@ -44,7 +44,7 @@ func TestOperator(t *testing.T) {
 		passed := t.Run(step.name, func(t *testing.T) {
 			o.WithT = NewWithT(t)
 			o.t = t
-			o.SetDefaultEventuallyTimeout(patience)
+			o.SetDefaultEventuallyTimeout(waitTimeout)
 			o.SetDefaultEventuallyPollingInterval(2 * time.Second)
 			defer o.describeFailure()
 			step.run()
@@ -71,7 +71,7 @@ func (o *operator) run(format string, a ...any) string {
 	return strings.TrimSpace(string(out))
 }
 
-func (o *operator) on(n node, script string) string {
+func (o *operator) runOn(n node, script string) string {
 	o.t.Helper()
 	shell, err := n.dialShell()
 	o.Expect(err).NotTo(HaveOccurred())
@@ -93,24 +93,24 @@ func (o *operator) describeFailure() {
 // install installs the chart with its default values, on Debian's containerd with its own configuration.
 func (o *operator) install() {
 	for _, n := range nodes {
-		o.Expect(o.on(n, "containerd config dump")).To(ContainSubstring(`bin_dir = "/usr/lib/cni"`))
-		o.on(n, "test ! -e /usr/lib/cni; test ! -e /opt/cni")
+		o.Expect(o.runOn(n, "containerd config dump")).To(ContainSubstring(`bin_dir = "/usr/lib/cni"`))
+		o.runOn(n, "test ! -e /usr/lib/cni; test ! -e /opt/cni")
 	}
 	o.Expect(o.run("kubectl get node node1 -o jsonpath={.spec.taints}")).To(ContainSubstring("/control-plane"))
 	api := o.run("kubectl get endpointslice kubernetes -o jsonpath={.endpoints[*].addresses[*]}")
 	o.Expect(api).To(Equal(nodes[0].ip.String()))
-	o.run("helm install towtank %s -n kube-system --wait --timeout %s", chart, patience)
+	o.run("helm install towtank %s -n kube-system --wait --timeout %s", chart, waitTimeout)
 	o.startDNS()
 	for _, n := range nodes {
-		o.on(n, "test -d /sys/class/net/ovs-system") // the kernel's datapath
-		o.Expect(o.on(n, "cat /etc/cni/net.d/*")).To(ContainSubstring(`"1.1.0"`), "portmap supports CNI 1.1.0")
+		o.runOn(n, "test -d /sys/class/net/ovs-system") // the kernel's datapath
+		o.Expect(o.runOn(n, "cat /etc/cni/net.d/*")).To(ContainSubstring(`"1.1.0"`), "portmap supports CNI 1.1.0")
 	}
 }
 
 // startDNS starts CoreDNS, which becomes ready only if its Pod reaches the API server through the Service.
 func (o *operator) startDNS() {
 	o.run(`kubectl -n kube-system scale deployment/coredns --replicas=1
-		kubectl -n kube-system rollout status deployment/coredns --timeout=%s`, patience)
+		kubectl -n kube-system rollout status deployment/coredns --timeout=%s`, waitTimeout)
 }
 
 func (o *operator) iptables() { o.testPaths("iptables") }
@@ -128,7 +128,7 @@ func (o *operator) useNftables() {
 
 // egress checks the source addresses that the outside host sees.
 func (o *operator) egress() {
-	o.openShop(version.Image)
+	o.createShop(version.Image)
 	o.addEgress()
 	o.Expect(o.dial(path{from: "web2", to: "outside"}).Source).To(Equal(nodes[1].ip), "a Pod that has no Egress")
 }
@@ -154,7 +154,7 @@ func (o *operator) check() {
 	o.Expect(out).To(MatchRegexp("shop leaves node. as " + egressIP.String()))
 	o.run("kubectl delete -f e2e/kubeadm/testdata/egress.yaml")
 	const checkPods = "--field-selector=metadata.namespace!=kube-system,metadata.namespace!=shop"
-	o.run("kubectl wait --for=delete pods -A %s --timeout=%s", checkPods, patience)
+	o.run("kubectl wait --for=delete pods -A %s --timeout=%s", checkPods, waitTimeout)
 }
 
 // leftovers match what Towtank puts on a node, by the command that lists it.
@@ -171,26 +171,26 @@ var leftovers = map[string]string{
 
 // uninstall runs the commands of the documentation, while an Egress and a policy are in use.
 func (o *operator) uninstall() {
-	o.openShop(version.Image)
+	o.createShop(version.Image)
 	o.addEgress()
 	o.addPolicy()
 	// No Pod can be deleted without a network plugin, and the next step needs nodes without Pods.
 	o.hosts = nil
 	o.run(`kubectl -n shop delete pods,services --all
 		kubectl -n kube-system scale deployment/coredns --replicas=0
-		kubectl -n kube-system wait --for=delete pods -l k8s-app=kube-dns --timeout=%s`, patience)
+		kubectl -n kube-system wait --for=delete pods -l k8s-app=kube-dns --timeout=%s`, waitTimeout)
 	for command, pattern := range leftovers {
-		o.Expect(o.on(nodes[0], command)).To(MatchRegexp(pattern), "before the removal: %s", command)
+		o.Expect(o.runOn(nodes[0], command)).To(MatchRegexp(pattern), "before the removal: %s", command)
 	}
 	page, err := os.ReadFile("docs/plugin/install.md")
 	o.Expect(err).NotTo(HaveOccurred())
 	commands := regexp.MustCompile(`(?s)\n## Uninstall\n.*?\n(    .*?)\n\n`).FindSubmatch(page)
 	o.Expect(commands).NotTo(BeNil())
 	o.run("%s", commands[1])
-	o.run("kubectl -n kube-system wait --for=delete pods -l app.kubernetes.io/name=towtank --timeout=%s", patience)
+	o.run("kubectl -n kube-system wait --for=delete pods -l app.kubernetes.io/name=towtank --timeout=%s", waitTimeout)
 	for _, n := range nodes {
 		for command, pattern := range leftovers {
-			o.Expect(o.on(n, command)).NotTo(MatchRegexp(pattern), "%s: %s", n.name, command)
+			o.Expect(o.runOn(n, command)).NotTo(MatchRegexp(pattern), "%s: %s", n.name, command)
 		}
 	}
 	o.run("kubectl delete namespace shop; kubectl delete -f deploy/crds.yaml")

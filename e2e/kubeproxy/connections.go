@@ -22,19 +22,19 @@ const connectionsPerSettle = 48
 
 // frontend is an address and port of a Service.
 type frontend struct {
-	at      netip.AddrPort
-	proto   uint8
-	service *corev1.Service
-	port    string
-	node    string // for a node port, the node that has the address
-	inner   bool   // a cluster IP
+	at          netip.AddrPort
+	proto       uint8
+	service     *corev1.Service
+	port        string
+	node        string // for a node port, the node that has the address
+	isClusterIP bool   // a cluster IP
 }
 
 func (j *judge) frontends() []frontend {
 	var out []frontend
 	for _, o := range j.world.Kube.List(kube.KindService) {
 		s := o.(*corev1.Service)
-		if !proxied(s) {
+		if !isProxied(s) {
 			continue
 		}
 		addresses := slices.Concat(s.Spec.ClusterIPs, s.Spec.ExternalIPs)
@@ -42,14 +42,14 @@ func (j *judge) frontends() []frontend {
 			addresses = append(addresses, in.IP)
 		}
 		for _, p := range s.Spec.Ports {
-			add := func(a netip.Addr, port int32, node string, inner bool) {
+			add := func(a netip.Addr, port int32, node string, isClusterIP bool) {
 				family := corev1.IPv4Protocol
 				if a.Is6() {
 					family = corev1.IPv6Protocol
 				}
 				if a.IsValid() && port != 0 && slices.Contains(s.Spec.IPFamilies, family) {
 					at := netip.AddrPortFrom(a, uint16(port))
-					out = append(out, frontend{at, kube.ProtocolNumber(p.Protocol), s, p.Name, node, inner})
+					out = append(out, frontend{at, kube.ProtocolNumber(p.Protocol), s, p.Name, node, isClusterIP})
 				}
 			}
 			for i, text := range addresses {
@@ -66,7 +66,7 @@ func (j *judge) frontends() []frontend {
 }
 
 // claims returns the frontends with an address and port. Two Services may claim the same external address.
-func claims(all []frontend, at netip.AddrPort, proto uint8) []frontend {
+func frontendsAt(all []frontend, at netip.AddrPort, proto uint8) []frontend {
 	return slices.DeleteFunc(slices.Clone(all), func(f frontend) bool { return f.at != at || f.proto != proto })
 }
 
@@ -131,12 +131,12 @@ func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Di
 }
 
 // judgeable reports whether kube-proxy decides a connection, and Kubernetes says how.
-func (j *judge) judgeable(src *sim.Source, f frontend, all []frontend) bool {
+func (j *judge) isCheckable(src *sim.Source, f frontend, all []frontend) bool {
 	v6 := f.at.Addr().Is6()
 	switch {
-	case !src.Addr(v6).IsValid(), src.Ext != nil && f.inner, len(claims(all, f.at, f.proto)) > 1:
+	case !src.Addr(v6).IsValid(), src.Ext != nil && f.isClusterIP, len(frontendsAt(all, f.at, f.proto)) > 1:
 		return false
-	case slices.ContainsFunc(all, func(o frontend) bool { return borrows(f, o) }):
+	case slices.ContainsFunc(all, func(o frontend) bool { return sharesLoadBalancerIP(f, o) }):
 		return false
 	case j.alone:
 		return true
@@ -150,7 +150,7 @@ func (j *judge) judgeable(src *sim.Source, f frontend, all []frontend) bool {
 
 // servedStrictly reports whether the agent serves a node port in place of kube-proxy. With strictEgress it does so for
 // a Pod with an Egress, if the Service leads outside.
-func (j *judge) servedStrictly(src *sim.Source, d *connection.Dial) bool {
+func (j *judge) servedByAgent(src *sim.Source, d *connection.Dial) bool {
 	if j.alone || src.Pod == "" || !j.world.Options().StrictEgress || !d.Answer.Outside {
 		return false
 	}
@@ -168,7 +168,7 @@ func (j *judge) onLink(a netip.Addr) bool {
 
 // borrows reports whether the address of f is an external IP that is also the load balancer's address of the Service
 // of o. kube-proxy serves such an external IP, and the agent does not.
-func borrows(f, o frontend) bool {
+func sharesLoadBalancerIP(f, o frontend) bool {
 	address := f.at.Addr().String()
 	return o.service != f.service && slices.Contains(f.service.Spec.ExternalIPs, address) &&
 		slices.ContainsFunc(o.service.Status.LoadBalancer.Ingress,
@@ -176,7 +176,7 @@ func borrows(f, o frontend) bool {
 }
 
 // passes reports whether a connection may pass a node.
-func (j *judge) passes(src *sim.Source, d *connection.Dial, n *sim.Node) bool {
+func (j *judge) mayTraverse(src *sim.Source, d *connection.Dial, n *sim.Node) bool {
 	onNode := func(at netip.AddrPort) bool {
 		machine, _ := j.world.Answers(at, d.Proto)
 		return machine == n.Name()
@@ -191,21 +191,21 @@ func (j *judge) checkConnections(unquiet []*sim.Node) {
 	var reports []func()
 	err := w.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
 		for range min(len(clients)*len(all), connectionsPerSettle) {
-			j.dialled++
-			i := j.dialled % (len(clients) * len(all))
+			j.dialCount++
+			i := j.dialCount % (len(clients) * len(all))
 			src, f := clients[i%len(clients)], all[(i/len(clients)+i%len(clients))%len(all)]
-			if !j.judgeable(src, f, all) {
+			if !j.isCheckable(src, f, all) {
 				continue
 			}
-			next := w.Nodes()[j.dialled%len(w.Nodes())]
+			next := w.Nodes()[j.dialCount%len(w.Nodes())]
 			d := j.dial(src, f, next)
-			if !d.Answer.Known || d.Answer.Nested || differs(d, f) || j.servedStrictly(src, d) ||
-				slices.ContainsFunc(unquiet, func(n *sim.Node) bool { return j.passes(src, d, n) }) {
+			if !d.Answer.Known || d.Answer.Nested || hasKnownDifference(d, f) || j.servedByAgent(src, d) ||
+				slices.ContainsFunc(unquiet, func(n *sim.Node) bool { return j.mayTraverse(src, d, n) }) {
 				continue
 			}
-			j.judged++
+			j.checks++
 			flow := sim.Flow{From: src, To: f.at.Addr(), Port: f.at.Port(), Proto: f.proto, Next: next}
-			if wrong := j.connect(flow, d, probe); wrong != "" {
+			if wrong := j.checkConnection(flow, d, probe); wrong != "" {
 				n := w.Node(d.View.Node)
 				reports = append(reports, func() { j.report(j.explain(d, f), n, wrong) })
 			}
@@ -220,30 +220,30 @@ func (j *judge) checkConnections(unquiet []*sim.Node) {
 }
 
 // differs reports whether a connection meets one of the listed differences between kube-proxy and the reference model.
-func differs(d *connection.Dial, f frontend) bool {
-	if d.Client.Kind == reference.ThisNode && !f.inner && f.node == "" && d.Answer.Allows(reference.Reject) {
+func hasKnownDifference(d *connection.Dial, f frontend) bool {
+	if d.Client.Kind == reference.ThisNode && !f.isClusterIP && f.node == "" && d.Answer.Allows(reference.Reject) {
 		return true // no rule rejects the node's own connections to an external address
 	}
 	elsewhere := func(at netip.AddrPort) bool {
 		return !sim.ClusterCIDR(at.Addr().Is6()).Contains(at.Addr()) && !d.View.HasItself(d.View.Node, at.Addr())
 	}
-	if f.service.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !f.inner &&
+	if f.service.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !f.isClusterIP &&
 		d.Client.Kind == reference.Outside && slices.ContainsFunc(d.Answer.Backends, elsewhere) {
 		return true // without masquerading, an endpoint that only claims to be on the node answers the client directly
 	}
 	ranges := f.service.Spec.LoadBalancerSourceRanges
-	if f.inner || f.node != "" || len(ranges) == 0 {
+	if f.isClusterIP || f.node != "" || len(ranges) == 0 {
 		return false
 	}
 	ofFamily := slices.ContainsFunc(ranges, func(text string) bool {
 		p, err := netip.ParsePrefix(text)
 		return err == nil && p.Addr().Is6() == f.at.Addr().Is6()
 	})
-	return !ofFamily || !slices.ContainsFunc(endpoints(d.View, f), usable)
+	return !ofFamily || !slices.ContainsFunc(endpoints(d.View, f), isUsable)
 }
 
 // connect makes a connection, and says what is wrong with it, or "".
-func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (sim.Result, error)) string {
+func (j *judge) checkConnection(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (sim.Result, error)) string {
 	r, err := probe(f)
 	o := trials.Observation{Flow: f, Result: r, Journey: j.world.LastJourney()}
 	// The first packet in each direction may be lost while a tunnel's neighbour is resolved.
@@ -255,9 +255,9 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 		return err.Error()
 	}
 	if r.Verdict == sim.Drop && r.Denied != nil {
-		return j.denials.wrong(d, o)
+		return j.denials.checkDrop(d, o)
 	}
-	if r.Verdict == sim.Drop && j.endedAtHostFirewall(d, &o) {
+	if r.Verdict == sim.Drop && j.droppedByHostFirewall(d, &o) {
 		return ""
 	}
 	// kube-proxy masquerades more often than the agent. Kubernetes promises the source only for the policy Local.
@@ -287,7 +287,7 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 
 // endedAtHostFirewall reports whether a rule for certain addresses, which the node's owner has put into FORWARD, has
 // dropped a connection to an eligible endpoint. kube-proxy's own rules are in other chains.
-func (j *judge) endedAtHostFirewall(d *connection.Dial, o *trials.Observation) bool {
+func (j *judge) droppedByHostFirewall(d *connection.Dial, o *trials.Observation) bool {
 	chosen := o.Journey.Endpoint() // no switch sees an endpoint that is outside the cluster
 	if !d.Answer.Allows(reference.OK) || (chosen.IsValid() && !slices.Contains(d.Answer.Backends, chosen)) {
 		return false
@@ -316,7 +316,7 @@ func (j *judge) explain(d *connection.Dial, f frontend) bug {
 		case x.kernel.v6 != f.at.Addr().Is6():
 		case !x.kernel.restored && x.kernel.failures > 0:
 			return failedFirstSync
-		case refused && j.unfiltered[d.View.Node] && !x.kernel.filters():
+		case refused && j.filterFlushed[d.View.Node] && !x.kernel.filterJumpsToProxy():
 			return natFlush // the rules that reject or drop are in the filter table
 		}
 	}
@@ -324,9 +324,9 @@ func (j *judge) explain(d *connection.Dial, f frontend) bug {
 }
 
 // checkHooks checks that kube-proxy has restored a nat table that somebody has flushed.
-func (j *judge) checkHooks() {
+func (j *judge) checkNATRestored() {
 	for _, n := range j.world.Nodes() {
-		if k := j.proxies[n].proxiers[0].kernel; k.restored && !k.hooked() && j.world.Now() > j.flushedAt+2*syncPeriod {
+		if k := j.proxies[n].proxiers[0].kernel; k.restored && !k.natJumpsToProxy() && j.world.Now() > j.flushedAt+2*syncPeriod {
 			j.report(natFlush, n, "the nat table does not jump to KUBE-SERVICES")
 		}
 	}
@@ -338,7 +338,7 @@ type endpoint struct {
 	ready, serving, terminating bool
 }
 
-func usable(e endpoint) bool { return e.ready || (e.serving && e.terminating) }
+func isUsable(e endpoint) bool { return e.ready || (e.serving && e.terminating) }
 
 // dropDuplicates leaves one entry for each endpoint of a frontend in a view. Kubernetes does not define which entry
 // counts, except that a running Pod goes before a terminating one. This takes the last entry that is not terminating,
@@ -349,21 +349,21 @@ func dropDuplicates(v *reference.View, f frontend) {
 		index int
 	}
 	all := v.Slices[f.service.Namespace+"/"+f.service.Name]
-	counts := map[netip.AddrPort]place{}
+	kept := map[netip.AddrPort]place{}
 	var dropped []place
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		one := &reference.View{Slices: map[string]map[string]*discoveryv1.EndpointSlice{
 			f.service.Namespace + "/" + f.service.Name: {name: all[name]}}}
 		for i, e := range endpoints(one, f) {
-			earlier, twice := counts[e.at]
-			if twice && e.terminating {
+			earlier, duplicate := kept[e.at]
+			if duplicate && e.terminating {
 				dropped = append(dropped, place{name, i})
 				continue
 			}
-			if twice {
+			if duplicate {
 				dropped = append(dropped, earlier)
 			}
-			counts[e.at] = place{name, i}
+			kept[e.at] = place{name, i}
 		}
 	}
 	for _, p := range dropped {

@@ -10,7 +10,7 @@ import (
 )
 
 // fixed are the known bugs that this version of kube-proxy must not show.
-var fixed = []bug{scaledToZero}
+var fixedBugs = []bug{scaledToZero}
 
 func construct(s settings, k *kernel) (*iptables.Proxier, error) {
 	c := &config.KubeProxyConfiguration{NodePortAddresses: s.nodePortAddresses}

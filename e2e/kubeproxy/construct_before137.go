@@ -9,7 +9,7 @@ import (
 )
 
 // fixed are the known bugs that this version of kube-proxy must not show.
-var fixed []bug
+var fixedBugs []bug
 
 func construct(s settings, k *kernel) (*iptables.Proxier, error) {
 	return iptables.NewProxier(context.Background(), s.family, k, k, syncPeriod, minSyncPeriod, false, !k.v6,

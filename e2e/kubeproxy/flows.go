@@ -15,12 +15,12 @@ import (
 )
 
 // history is what has happened since a UDP flow was last found to be right. It tells the known bugs apart.
-type history struct {
-	formerOwner bool // another Service has had the flow's destination
-	late        bool // its present Service has not had it all the time
-	proxy       *kubeProxy
-	failures    int
-	reported    netip.AddrPort // where the flow went when it was reported
+type flowHistory struct {
+	hadOtherService    bool // another Service has had the flow's destination
+	serviceArrivedLate bool // its present Service has not had it all the time
+	proxy              *kubeProxy
+	failures           int
+	reported           netip.AddrPort // where the flow went when it was reported
 }
 
 // socket is a UDP address and port that Services may have.
@@ -35,10 +35,10 @@ type owners struct {
 // udpFlow is a stream that sends UDP from one socket.
 type udpFlow struct {
 	sim.Flow
-	stream *sim.Stream
-	sport  uint16
-	node   *sim.Node // whose kube-proxy translates it
-	claims []frontend
+	stream    *sim.Stream
+	sport     uint16
+	node      *sim.Node // whose kube-proxy translates it
+	frontends []frontend
 }
 
 // udpFlows returns the flows that only kube-proxy handles. An external client sends to the first node.
@@ -53,7 +53,7 @@ func (j *judge) udpFlows() []udpFlow {
 		if all == nil {
 			all = j.frontends()
 		}
-		u := udpFlow{f, s, sport, f.From.Node, claims(all, netip.AddrPortFrom(f.To, f.Port), f.Proto)}
+		u := udpFlow{f, s, sport, f.From.Node, frontendsAt(all, netip.AddrPortFrom(f.To, f.Port), f.Proto)}
 		if u.node == nil {
 			u.node = j.world.Nodes()[0]
 		}
@@ -63,10 +63,10 @@ func (j *judge) udpFlows() []udpFlow {
 }
 
 func (u udpFlow) owner() types.UID {
-	if len(u.claims) != 1 {
+	if len(u.frontends) != 1 {
 		return ""
 	}
-	return u.claims[0].service.UID
+	return u.frontends[0].service.UID
 }
 
 func (k *kubeProxy) failures() int {
@@ -77,7 +77,7 @@ func (k *kubeProxy) failures() int {
 	return sum
 }
 
-func (j *judge) noteOwners() {
+func (j *judge) recordOwners() {
 	for _, f := range j.frontends() {
 		if f.proto != packet.ProtoUDP {
 			continue
@@ -92,19 +92,19 @@ func (j *judge) noteOwners() {
 }
 
 // followFlows notes after each step whether the destination of a flow has changed its Service.
-func (j *judge) followFlows() {
+func (j *judge) updateFlowHistories() {
 	if !j.alone {
 		return
 	}
-	j.noteOwners()
+	j.recordOwners()
 	for _, u := range j.udpFlows() {
 		if j.flows[u.stream] == nil {
-			j.flows[u.stream] = &history{proxy: j.proxies[u.node], failures: j.failuresAtSettle[j.proxies[u.node]]}
+			j.flows[u.stream] = &flowHistory{proxy: j.proxies[u.node], failures: j.failuresAtSettle[j.proxies[u.node]]}
 		}
 		h, o := j.flows[u.stream], cmp.Or(j.owners[netip.AddrPortFrom(u.To, u.Port)], &owners{})
 		other := func(uid types.UID) bool { return uid != u.owner() }
-		h.formerOwner = h.formerOwner || slices.ContainsFunc(o.since, other)
-		h.late = h.late || h.formerOwner || o.settled != u.owner()
+		h.hadOtherService = h.hadOtherService || slices.ContainsFunc(o.since, other)
+		h.serviceArrivedLate = h.serviceArrivedLate || h.hadOtherService || o.settled != u.owner()
 	}
 }
 
@@ -112,10 +112,10 @@ func (j *judge) followFlows() {
 // translated if a new flow would be.
 func (j *judge) checkFlows() {
 	for _, u := range j.udpFlows() {
-		if len(u.claims) > 1 {
+		if len(u.frontends) > 1 {
 			continue
 		}
-		j.judged++
+		j.checks++
 		h, k := j.flows[u.stream], j.proxies[u.node]
 		to := netip.AddrPortFrom(u.To, u.Port)
 		entries := u.node.Netns().DumpConntrack()
@@ -127,7 +127,7 @@ func (j *judge) checkFlows() {
 			b, stale = j.stale(u, entries[i].ReplySrc)
 		}
 		if !stale {
-			*h = history{proxy: k, failures: k.failures()}
+			*h = flowHistory{proxy: k, failures: k.failures()}
 		} else if h.reported != entries[i].ReplySrc {
 			h.reported = entries[i].ReplySrc
 			j.report(b, u.node, fmt.Sprintf("the UDP flow %s -> %s still goes to %s", u.From.Name, to, h.reported))
@@ -137,7 +137,7 @@ func (j *judge) checkFlows() {
 		j.failuresAtSettle[k] = k.failures()
 	}
 	clear(j.owners)
-	j.noteOwners()
+	j.recordOwners()
 	for _, o := range j.owners {
 		if len(o.since) == 1 {
 			o.settled = o.since[0]
@@ -146,30 +146,30 @@ func (j *judge) checkFlows() {
 }
 
 // stale reports whether a flow must not go to an address any more, and which known bug explains that it does.
-func (j *judge) stale(u udpFlow, goes netip.AddrPort) (bug, bool) {
+func (j *judge) stale(u udpFlow, target netip.AddrPort) (bug, bool) {
 	h, k := j.flows[u.stream], j.proxies[u.node]
-	translated := goes != netip.AddrPortFrom(u.To, u.Port)
-	if len(u.claims) == 0 {
-		if !h.formerOwner {
+	translated := target != netip.AddrPortFrom(u.To, u.Port)
+	if len(u.frontends) == 0 {
+		if !h.hadOtherService {
 			return unknown, translated
 		}
 		return deletedService, translated
 	}
-	f := u.claims[0]
+	f := u.frontends[0]
 	d := j.dial(u.From, f, u.node)
 	serving := slices.DeleteFunc(endpoints(d.View, f), func(e endpoint) bool { return !e.serving })
 	switch {
-	case translated && slices.ContainsFunc(serving, func(e endpoint) bool { return e.at == goes }):
+	case translated && slices.ContainsFunc(serving, func(e endpoint) bool { return e.at == target }):
 		return unknown, false
 	case !translated && !slices.Equal(d.Answer.Verdicts, []reference.Verdict{reference.OK}):
 		return unknown, false
 	case j.explain(d, f) != unknown:
 		return j.explain(d, f), true
-	case h.formerOwner && translated:
+	case h.hadOtherService && translated:
 		return deletedService, true
 	case k == h.proxy && k.failures() > h.failures, k != h.proxy && k.failures() > 0:
 		return failedSync, true
-	case h.late && !translated:
+	case h.serviceArrivedLate && !translated:
 		return lateAddress, true
 	case len(serving) > 0:
 		return unknown, true

@@ -50,7 +50,7 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 		case alone && len(l.Only) > 0 && !(isOption && option.Settings[0].Key == "datapath"):
 			// These are the steps of encryption, which needs the agent.
 		case alone:
-			a.withoutAgent(l)
+			a.addWithoutAgent(l)
 		default:
 			f.Lines = append(f.Lines, l)
 		}
@@ -96,7 +96,7 @@ func (a *adapter) add(format string, args ...any) {
 func (a *adapter) pick(list ...string) string { return list[a.rand.IntN(len(list))] }
 
 // withoutAgent leaves out a step that needs the agent, directs faults at kube-proxy, and adds UDP flows.
-func (a *adapter) withoutAgent(l lang.Line) {
+func (a *adapter) addWithoutAgent(l lang.Line) {
 	switch s := l.Step.(type) {
 	case lang.CNI:
 		a.skipped = append(a.skipped, s.Pod.Name)
@@ -134,10 +134,10 @@ func (a *adapter) withoutAgent(l lang.Line) {
 		return
 	case lang.External:
 		if s.Name == "ext" {
-			defer a.earlyClients()
+			defer a.addEarlyClients()
 		}
 	case lang.Apply:
-		defer a.clientsOf(s.File)
+		defer a.addServiceClients(s.File)
 	}
 	a.file.Lines = append(a.file.Lines, l)
 }
@@ -147,7 +147,7 @@ func (a *adapter) neverCreated(name string) bool {
 }
 
 // earlyClients send to addresses that Services may get later.
-func (a *adapter) earlyClients() {
+func (a *adapter) addEarlyClients() {
 	a.add("pod default/udp node=n1")
 	a.add("settle")
 	if !a.file.Options("sim").IPv4() {
@@ -161,7 +161,7 @@ func (a *adapter) earlyClients() {
 }
 
 // clientsOf adds a client for each UDP port, if a manifest is a Service.
-func (a *adapter) clientsOf(name string) {
+func (a *adapter) addServiceClients(name string) {
 	i := slices.IndexFunc(a.file.Files, func(m lang.Manifest) bool { return m.Name == name })
 	var s corev1.Service
 	if yaml.Unmarshal(a.file.Files[i].Data, &s) != nil || s.Kind != "Service" {

@@ -52,13 +52,13 @@ func (k *kernel) iptables(args ...string) (string, error) {
 }
 
 // hooked reports whether the nat table jumps to kube-proxy's rules.
-func (k *kernel) hooked() bool {
+func (k *kernel) natJumpsToProxy() bool {
 	rules, err := k.iptables("-t", "nat", "-S", "PREROUTING")
 	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")
 }
 
 // filters reports whether the filter table jumps to kube-proxy's rules.
-func (k *kernel) filters() bool {
+func (k *kernel) filterJumpsToProxy() bool {
 	rules, err := k.iptables("-t", "filter", "-S", "FORWARD")
 	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")
 }
@@ -67,7 +67,7 @@ func (k *kernel) write(text string, do func() (string, error)) error {
 	err := k.process.Write(effects.IPTables, text, func() error {
 		_, err := do()
 		// After somebody has flushed the nat table, Linux rejects a partial sync too.
-		if err != nil && (k.hooked() || !k.restored) {
+		if err != nil && (k.natJumpsToProxy() || !k.restored) {
 			k.process.Fail(err)
 		}
 		return err
@@ -112,7 +112,7 @@ func (k *kernel) RestoreAll(data []byte, flush ipt.FlushFlag, _ ipt.RestoreCount
 	if flush == ipt.NoFlushTables {
 		command += " --noflush"
 	}
-	command += "\n" + ordered(string(data), k.process.Options().Seed)
+	command += "\n" + sortRestoreInput(string(data), k.process.Options().Seed)
 	err := k.write(command, func() (string, error) { return k.process.Node.Netns().Exec(command) })
 	k.restored = k.restored || err == nil
 	return err
@@ -186,14 +186,14 @@ func (k *kernel) deleteFlows(matches func(*netlink.ConntrackFlow) bool) (int, er
 }
 
 func (k *kernel) DeleteEntries(_ uint8, flows []*netlink.ConntrackFlow) (int, error) {
-	doomed := map[string]bool{}
+	toDelete := map[string]bool{}
 	for _, f := range flows {
-		doomed[fmt.Sprint(f.Forward)] = true
+		toDelete[fmt.Sprint(f.Forward)] = true
 	}
 	shared := sharedFrontends(*k.services)
 	return k.deleteFlows(func(f *netlink.ConntrackFlow) bool {
 		t := f.Forward
-		return doomed[fmt.Sprint(t)] || (t.Protocol == packet.ProtoUDP && shared[fmt.Sprint(t.DstIP, " ", t.DstPort)])
+		return toDelete[fmt.Sprint(t)] || (t.Protocol == packet.ProtoUDP && shared[fmt.Sprint(t.DstIP, " ", t.DstPort)])
 	})
 }
 

@@ -12,7 +12,7 @@ import (
 	"towtank/sim/kube"
 )
 
-func passes(t *testing.T, k *tank, f *lang.File, seed uint64) *fuzz.Run {
+func expectPass(t *testing.T, k *tank, f *lang.File, seed uint64) *fuzz.Run {
 	t.Helper()
 	run := k.do(f, seed)
 	if run.Wrong != nil || len(run.Findings) > 0 {
@@ -21,7 +21,7 @@ func passes(t *testing.T, k *tank, f *lang.File, seed uint64) *fuzz.Run {
 	return run
 }
 
-func scenario(t *testing.T, name string) *lang.File {
+func loadScenario(t *testing.T, name string) *lang.File {
 	t.Helper()
 	f, _, err := load(filepath.Join("testdata", name+".scenario"))
 	if err != nil {
@@ -34,13 +34,13 @@ func scenario(t *testing.T, name string) *lang.File {
 func TestKnownBugs(t *testing.T) {
 	for _, b := range allBugs {
 		k := &tank{alone: true}
-		passes(t, k, scenario(t, string(b)), 1)
+		expectPass(t, k, loadScenario(t, string(b)), 1)
 		want := []bug{b}
-		if slices.Contains(fixed, b) {
+		if slices.Contains(fixedBugs, b) {
 			want = nil
 		}
-		if got := k.bugs(); !slices.Equal(got, want) || k.judged == 0 {
-			t.Errorf("%s: found %v in %d checks, want %v", b, got, k.judged, want)
+		if got := k.bugs(); !slices.Equal(got, want) || k.checks == 0 {
+			t.Errorf("%s: found %v in %d checks, want %v", b, got, k.checks, want)
 		}
 	}
 }
@@ -48,9 +48,9 @@ func TestKnownBugs(t *testing.T) {
 // kube-proxy uses the last of two entries for one address. That is a listed difference, and no bug.
 func TestDuplicateEndpoint(t *testing.T) {
 	k := &tank{alone: true}
-	passes(t, k, scenario(t, "duplicate-endpoint"), 1)
-	if len(k.seen) > 0 || k.judged == 0 {
-		t.Errorf("found %v in %d checks", k.bugs(), k.judged)
+	expectPass(t, k, loadScenario(t, "duplicate-endpoint"), 1)
+	if len(k.seen) > 0 || k.checks == 0 {
+		t.Errorf("found %v in %d checks", k.bugs(), k.checks)
 	}
 }
 
@@ -58,7 +58,7 @@ func TestDuplicateEndpoint(t *testing.T) {
 // however young the flow and its Service are.
 func TestStaleFlowOfAnotherCause(t *testing.T) {
 	k := &tank{alone: true}
-	if run := k.do(scenario(t, "cleanup-fails"), 1); len(run.Findings) == 0 || len(k.seen) > 0 {
+	if run := k.do(loadScenario(t, "cleanup-fails"), 1); len(run.Findings) == 0 || len(k.seen) > 0 {
 		t.Errorf("found %v and the known bugs %v, want only a finding", run.Findings, k.bugs())
 	}
 }
@@ -66,7 +66,7 @@ func TestStaleFlowOfAnotherCause(t *testing.T) {
 // Beside kube-proxy, a change to its rules is noticed also if kube-proxy writes before the next settle.
 func TestDamagedRulesOfKubeProxy(t *testing.T) {
 	for _, damage := range []string{"iptables -t mangle -N DAMAGE", "iptables -t filter -F KUBE-FORWARD"} {
-		run := fuzz.Do(scenario(t, "damage"), fuzz.RunOptions{On: (&tank{}).run, Hook: func(w *sim.World) {
+		run := fuzz.Do(loadScenario(t, "damage"), fuzz.RunOptions{On: (&tank{}).run, Hook: func(w *sim.World) {
 			checked, done := w.OnProgramWrite, false
 			w.OnProgramWrite = func(n *sim.Node, write func() error) error {
 				if _, err := w.Kube.Get(kube.KindService, "default", "web"); err == nil && !done {
@@ -86,7 +86,7 @@ func TestDamagedRulesOfKubeProxy(t *testing.T) {
 
 func TestBesideTheAgent(t *testing.T) {
 	k := &tank{}
-	passes(t, k, scenario(t, "beside"), 1)
+	expectPass(t, k, loadScenario(t, "beside"), 1)
 	if len(k.seen) > 0 {
 		t.Errorf("found %v", k.bugs())
 	}
@@ -97,13 +97,13 @@ func TestDocumentedCases(t *testing.T) {
 	for _, name := range []string{
 		"masqueraded-pod", "ignored-service", "node-port-leads-back", "strict-egress", "host-firewall",
 	} {
-		t.Run(name, func(t *testing.T) { passes(t, &tank{}, scenario(t, name), 1) })
+		t.Run(name, func(t *testing.T) { expectPass(t, &tank{}, loadScenario(t, name), 1) })
 	}
 }
 
 func TestFlushOfTheFilterTable(t *testing.T) {
 	k := &tank{}
-	passes(t, k, scenario(t, "filter-flush"), 1)
+	expectPass(t, k, loadScenario(t, "filter-flush"), 1)
 	if got := k.bugs(); !slices.Equal(got, []bug{natFlush}) {
 		t.Errorf("found %v", got)
 	}
@@ -111,7 +111,7 @@ func TestFlushOfTheFilterTable(t *testing.T) {
 
 // The judge notices if a node drops what kube-proxy has forwarded, although the agent's invariants are off.
 func TestJudgeNoticesADrop(t *testing.T) {
-	f, k := scenario(t, "beside"), &tank{}
+	f, k := loadScenario(t, "beside"), &tank{}
 	f.Lines = slices.DeleteFunc(f.Lines, func(l lang.Line) bool {
 		_, probe := l.Step.(lang.Probe)
 		return probe
@@ -136,8 +136,8 @@ func TestJudgeNoticesADrop(t *testing.T) {
 
 // The judge notices if a client loses its address in spite of externalTrafficPolicy: Local, and is denied for that.
 func TestJudgeNoticesAWrongMasquerade(t *testing.T) {
-	f := scenario(t, "client-keeps-its-source")
-	passes(t, &tank{}, f, 1)
+	f := loadScenario(t, "client-keeps-its-source")
+	expectPass(t, &tank{}, f, 1)
 	run := fuzz.Do(f, fuzz.RunOptions{On: (&tank{}).run, Hook: func(w *sim.World) {
 		w.OnNode("n1", func(n *sim.Node) {
 			const masquerade = "iptables -t mangle -A FORWARD -j MARK --set-xmark 0x4000/0x4000"
@@ -152,23 +152,23 @@ func TestJudgeNoticesAWrongMasquerade(t *testing.T) {
 }
 
 // twice runs a seed, which has to pass and to give the same log hash again, although the proxier ranges over maps.
-func twice(t *testing.T, k *tank, seed uint64) {
+func expectRepeatablePass(t *testing.T, k *tank, seed uint64) {
 	t.Helper()
 	f, err := generate(seed, k.alone)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a, b := passes(t, k, f, seed), k.do(f, seed); a.Hash != b.Hash {
+	if a, b := expectPass(t, k, f, seed), k.do(f, seed); a.Hash != b.Hash {
 		t.Errorf("seed %d: the log hash is %s, and then %s", seed, a.Hash, b.Hash)
 	}
-	if k.judged == 0 {
+	if k.checks == 0 {
 		t.Errorf("seed %d: nothing was judged", seed)
 	}
 }
 
 func TestSeedsBesideTheAgent(t *testing.T) {
 	for seed := uint64(1); seed <= 3; seed++ {
-		twice(t, &tank{}, seed)
+		expectRepeatablePass(t, &tank{}, seed)
 	}
 }
 
@@ -177,9 +177,9 @@ func TestSeedsBesideTheAgent(t *testing.T) {
 func TestSeedsFindKnownBugs(t *testing.T) {
 	for seed, bugs := range map[uint64][]bug{6: {deletedService, lateAddress, scaledToZero}, 35: {natFlush}} {
 		k := &tank{alone: true}
-		twice(t, k, seed)
+		expectRepeatablePass(t, k, seed)
 		for _, b := range bugs {
-			if want := !slices.Contains(fixed, b); k.seen[b] != want {
+			if want := !slices.Contains(fixedBugs, b); k.seen[b] != want {
 				t.Errorf("seed %d has found %v; want %s: %t", seed, k.bugs(), b, want)
 			}
 		}
@@ -187,12 +187,12 @@ func TestSeedsFindKnownBugs(t *testing.T) {
 }
 
 func TestEndpointIsAnExternalIP(t *testing.T) {
-	passes(t, &tank{}, scenario(t, "endpoint-is-external-ip"), 1)
+	expectPass(t, &tank{}, loadScenario(t, "endpoint-is-external-ip"), 1)
 }
 
 func TestExternalIPsGetNoPacketsBetweenNodes(t *testing.T) {
 	for _, datapath := range []string{lang.Userspace, lang.Kernel} {
-		run := fuzz.Do(scenario(t, "ports-between-nodes"), fuzz.RunOptions{On: (&tank{}).run,
+		run := fuzz.Do(loadScenario(t, "ports-between-nodes"), fuzz.RunOptions{On: (&tank{}).run,
 			With: func(o scenarios.Options) scenarios.Options {
 				o.Datapath = datapath
 				return o

@@ -74,7 +74,7 @@ func (t *tank) runAll(seeds string, files []string, out string) (bool, error) {
 		run := t.do(f, seed)
 		passed = t.print(f.Name, run) && passed
 		ran++
-		if t.judged == 0 {
+		if t.checks == 0 {
 			unjudged++
 		}
 		if out != "" && len(run.Findings) > 0 {
@@ -106,7 +106,7 @@ func (t *tank) do(f *lang.File, seed uint64) *fuzz.Run {
 
 // print prints the result of a run with its first finding, and reports whether the run passed.
 func (t *tank) print(name string, run *fuzz.Run) bool {
-	fmt.Printf("%s: hash %s, %d checks, known bugs %v\n", name, run.Hash, t.judged, t.bugs())
+	fmt.Printf("%s: hash %s, %d checks, known bugs %v\n", name, run.Hash, t.checks, t.bugs())
 	if run.Wrong != nil {
 		fmt.Printf("FAIL %s: %v\n", name, run.Wrong)
 	}

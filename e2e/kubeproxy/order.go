@@ -21,7 +21,7 @@ var sharedChains = []string{"KUBE-SERVICES", "KUBE-NODEPORTS", "KUBE-EXTERNAL-SE
 
 // ordered sorts the input of iptables-restore. The seed decides the order of the Services in a shared chain. The rules
 // of one Service port keep their order.
-func ordered(text string, seed uint64) string {
+func sortRestoreInput(text string, seed uint64) string {
 	type line struct {
 		part             int // table name, chains, rules, deletions, COMMIT
 		chain, key, text string

@@ -11,21 +11,21 @@ import (
 )
 
 // denials applies the agent's rule for policies to the connections that kube-proxy serves.
-type denials struct {
+type denialChecker struct {
 	world    *sim.World
 	judge    invariant.Judge
 	policies *policy.Checker
 }
 
-func newDenials(w *sim.World, h *received.Cluster) *denials {
-	d := &denials{world: w}
+func newDenialChecker(w *sim.World, h *received.Cluster) *denialChecker {
+	d := &denialChecker{world: w}
 	sender := trials.NewSender(h, &d.judge)
 	d.policies = policy.New(h, sender, &d.judge)
 	dns.New(h, sender, &d.judge, d.policies)
-	others := w.BeforeTold
+	previousHook := w.BeforeTold
 	w.BeforeTold = func(n *sim.Node, ev any) {
-		if others != nil {
-			others(n, ev)
+		if previousHook != nil {
+			previousHook(n, ev)
 		}
 		d.policies.BeforeTold(n, ev)
 	}
@@ -33,7 +33,7 @@ func newDenials(w *sim.World, h *received.Cluster) *denials {
 }
 
 // wrong says why policies should not have dropped a connection, or returns "".
-func (d *denials) wrong(dial *connection.Dial, o trials.Observation) string {
+func (d *denialChecker) checkDrop(dial *connection.Dial, o trials.Observation) string {
 	way := new(policy.WayOf(o.Flow))
 	way.Entry, way.Kept = dial.View.Node, true
 	if !dial.Answer.Local && masqueraded(d.world.Node(dial.View.Node), &o) {

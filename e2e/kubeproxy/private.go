@@ -11,7 +11,7 @@ import (
 
 // private returns a pointer to an unexported field of a struct. It panics if Kubernetes has renamed the field or
 // changed its type.
-func private[T any](pointer any, path ...string) *T {
+func privateField[T any](pointer any, path ...string) *T {
 	v := reflect.ValueOf(pointer)
 	for _, name := range path {
 		v = v.Elem().FieldByName(name)

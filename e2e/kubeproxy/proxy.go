@@ -52,7 +52,7 @@ func start(p *sim.Process) (*kubeProxy, error) {
 }
 
 // each calls f with each proxier, and schedules the syncs that the proxiers then ask for.
-func (k *kubeProxy) each(f func(*proxier)) {
+func (k *kubeProxy) forEachProxier(f func(*proxier)) {
 	for _, x := range k.proxiers {
 		x.onVirtualTime(func() { f(x) })
 		x.schedule()
@@ -64,20 +64,20 @@ func (k *kubeProxy) handle(e kube.Event) {
 	switch o := e.Object.(type) {
 	case *corev1.Service:
 		old := k.services[e.Key]
-		if e.Type == kube.Deleted || !proxied(o) {
+		if e.Type == kube.Deleted || !isProxied(o) {
 			o = nil
 		}
 		k.services[e.Key] = o
-		k.each(func(x *proxier) { x.OnServiceUpdate(old, o) })
+		k.forEachProxier(func(x *proxier) { x.OnServiceUpdate(old, o) })
 	case *discoveryv1.EndpointSlice:
 		if _, headless := o.Labels[corev1.IsHeadlessService]; headless || e.Type == kube.Deleted {
 			o = nil
 		}
 		for _, c := range k.slices.set(e.Key, o) {
 			if c.deleted {
-				k.each(func(x *proxier) { x.OnEndpointSliceDelete(c.slice) })
+				k.forEachProxier(func(x *proxier) { x.OnEndpointSliceDelete(c.slice) })
 			} else {
-				k.each(func(x *proxier) { x.OnEndpointSliceUpdate(nil, c.slice) })
+				k.forEachProxier(func(x *proxier) { x.OnEndpointSliceUpdate(nil, c.slice) })
 			}
 		}
 	case *corev1.Node:
@@ -87,18 +87,18 @@ func (k *kubeProxy) handle(e kube.Event) {
 		}
 		if o.Name == k.node && !maps.Equal(topology, k.topology) {
 			k.topology = topology
-			k.each(func(x *proxier) { x.OnTopologyChange(topology) })
+			k.forEachProxier(func(x *proxier) { x.OnTopologyChange(topology) })
 		}
 	}
 	if e.Type == kube.Synced && e.Kind == kube.KindService {
-		k.each((*proxier).OnServiceSynced)
+		k.forEachProxier((*proxier).OnServiceSynced)
 	}
 	if e.Type == kube.Synced && e.Kind == kube.KindEndpointSlice {
-		k.each((*proxier).OnEndpointSlicesSynced)
+		k.forEachProxier((*proxier).OnEndpointSlicesSynced)
 	}
 }
 
-func proxied(s *corev1.Service) bool {
+func isProxied(s *corev1.Service) bool {
 	_, other := s.Labels["service.kubernetes.io/service-proxy-name"]
 	return !other && s.Spec.ClusterIP != corev1.ClusterIPNone
 }
@@ -109,17 +109,17 @@ type proxier struct {
 	process *sim.Process
 	kernel  *kernel
 
-	sync      func() error  // syncProxyRules
-	requested chan struct{} // has a value after Proxier.Sync
-	stamps    []stamp
-	notBefore time.Duration
-	soon      bool           // a sync is scheduled
-	retrying  bool           // the last scheduled sync has failed
-	later     boundary.Timer // the retry, or the hourly sync
+	sync          func() error  // syncProxyRules
+	requested     chan struct{} // has a value after Proxier.Sync
+	timestamps    []timestamp
+	notBefore     time.Duration
+	syncScheduled bool           // a sync is scheduled
+	retrying      bool           // the last scheduled sync has failed
+	nextSync      boundary.Timer // the retry, or the hourly sync
 }
 
 // stamp is a time that the proxier has stored in a field, with the virtual time at which it did so.
-type stamp struct {
+type timestamp struct {
 	field *time.Time
 	at    time.Duration
 }
@@ -139,20 +139,20 @@ func newProxier(p *sim.Process, v6 bool) (*proxier, error) {
 	if failed := withoutSockets(func() { x.Proxier, err = construct(c, k) }); failed != nil || err != nil {
 		return nil, errors.Join(failed, err)
 	}
-	if *private[nfacct.Interface](x.Proxier, "nfacct") != nil {
+	if *privateField[nfacct.Interface](x.Proxier, "nfacct") != nil {
 		return nil, errors.New("the constructor has opened a netlink socket of the real host")
 	}
-	*private[nfacct.Interface](x.Proxier, "nfacct") = counters{process: p}
-	*private[conntrack.Interface](x.Proxier, "conntrack") = k
-	*private[proxyutil.NetworkInterfacer](x.Proxier, "networkInterfacer") = k
-	*private[healthcheck.ServiceHealthServer](x.Proxier, "serviceHealthServer") = noHealthServer{}
-	k.services = private[proxy.ServicePortMap](x.Proxier, "svcPortMap")
-	x.sync = *private[func() error](x.Proxier, "syncRunner", "fn")
-	x.requested = *private[chan struct{}](x.Proxier, "syncRunner", "run")
+	*privateField[nfacct.Interface](x.Proxier, "nfacct") = counters{process: p}
+	*privateField[conntrack.Interface](x.Proxier, "conntrack") = k
+	*privateField[proxyutil.NetworkInterfacer](x.Proxier, "networkInterfacer") = k
+	*privateField[healthcheck.ServiceHealthServer](x.Proxier, "serviceHealthServer") = noHealthServer{}
+	k.services = privateField[proxy.ServicePortMap](x.Proxier, "svcPortMap")
+	x.sync = *privateField[func() error](x.Proxier, "syncRunner", "fn")
+	x.requested = *privateField[chan struct{}](x.Proxier, "syncRunner", "run")
 	for _, name := range []string{"lastFullSync", "lastIPTablesCleanup"} {
-		x.stamps = append(x.stamps, stamp{field: private[time.Time](x.Proxier, name)})
+		x.timestamps = append(x.timestamps, timestamp{field: privateField[time.Time](x.Proxier, name)})
 	}
-	x.later = p.After(proxyutil.FullSyncPeriod, boundary.Background, x.run)
+	x.nextSync = p.After(proxyutil.FullSyncPeriod, boundary.Background, x.run)
 	x.monitor(<-k.reload)
 	return x, nil
 }
@@ -171,7 +171,7 @@ type settings struct {
 func (x *proxier) onVirtualTime(f func()) {
 	now := x.process.Now()
 	var before []time.Time
-	for _, s := range x.stamps {
+	for _, s := range x.timestamps {
 		if !s.field.IsZero() {
 			// With whole minutes, half a minute away from the limit of an hour, the real time of a sync cannot matter.
 			age := (now - s.at).Truncate(time.Minute)
@@ -183,19 +183,19 @@ func (x *proxier) onVirtualTime(f func()) {
 		before = append(before, *s.field)
 	}
 	f()
-	for i, s := range x.stamps {
+	for i, s := range x.timestamps {
 		if !s.field.Equal(before[i]) {
-			x.stamps[i].at = now
+			x.timestamps[i].at = now
 		}
 	}
 }
 
 // schedule and run do what Kubernetes' BoundedFrequencyRunner does.
 func (x *proxier) schedule() {
-	if len(x.requested) > 0 && !x.soon {
-		x.soon = true
+	if len(x.requested) > 0 && !x.syncScheduled {
+		x.syncScheduled = true
 		x.process.After(max(x.notBefore-x.process.Now(), 0), boundary.Work, func() {
-			x.soon = false
+			x.syncScheduled = false
 			<-x.requested
 			x.run()
 		})
@@ -203,14 +203,14 @@ func (x *proxier) schedule() {
 }
 
 func (x *proxier) run() {
-	x.later.Stop()
+	x.nextSync.Stop()
 	x.onVirtualTime(func() { x.retrying = x.sync() != nil })
 	x.notBefore = x.process.Now() + minSyncPeriod
 	next := proxyutil.FullSyncPeriod
 	if x.retrying {
 		next = syncPeriod
 	}
-	x.later = x.process.After(next, boundary.Background, x.run)
+	x.nextSync = x.process.After(next, boundary.Background, x.run)
 }
 
 // monitor does what the Monitor of Kubernetes' iptables package does: it creates a canary chain in each table, and

@@ -42,44 +42,44 @@ func TestRealKubeProxy(t *testing.T) {
 
 	run(lateAddress, func(t *testing.T) {
 		old := r.socket("192.0.2.10:53")
-		r.stays(old, false)
+		r.expectStays(old, false)
 		r.apply("192.0.2.10", ready)
 		r.await("new flows work", func() bool { return r.works(r.socket("192.0.2.10:53")) })
-		r.stays(old, false)
+		r.expectStays(old, false)
 		r.apply("192.0.2.10", ready+", {addresses: [10.2.0.9], conditions: {ready: false}}")
 		r.await("a change of endpoints repairs the flow", func() bool { return r.works(old) })
 	})
 	run(deletedService, func(t *testing.T) {
 		old := r.socket(clusterIP)
-		r.stays(old, true)
+		r.expectStays(old, true)
 		r.sh("node", "kubectl delete service,endpointslice web")
 		refused()
-		r.stays(old, true)
+		r.expectStays(old, true)
 	})
 	run(emptyNodePort, func(t *testing.T) {
 		old, control := r.socket("10.1.0.1:30053"), r.socket(clusterIP)
-		r.stays(old, true)
-		r.stays(control, true)
+		r.expectStays(old, true)
+		r.expectStays(control, true)
 		r.apply("", "")
 		r.await("the flow to the cluster IP ends", func() bool { return !r.works(control) })
-		r.stays(old, true)
+		r.expectStays(old, true)
 	})
 	run(emptyAtStart, func(t *testing.T) {
 		old := r.socket(clusterIP)
-		r.stays(old, true)
+		r.expectStays(old, true)
 		r.stop()
 		r.apply("", "")
 		r.stop = r.kubeProxy()
 		refused()
-		r.stays(old, true)
+		r.expectStays(old, true)
 	})
 	run(failedSync, func(t *testing.T) {
 		old := r.socket(clusterIP)
-		r.stays(old, true)
+		r.expectStays(old, true)
 		r.sh("node", "touch fail")
 		r.apply("", "")
 		r.await("the retry works", func() bool { return r.works(old) && !r.works(r.socket(clusterIP)) })
-		r.stays(old, true)
+		r.expectStays(old, true)
 	})
 	run("duplicate-endpoint", func(t *testing.T) {
 		r.apply("", ready+", {addresses: [10.2.0.2], conditions: {ready: false, serving: false}}")
@@ -92,13 +92,13 @@ func TestRealKubeProxy(t *testing.T) {
 		r.stop = r.kubeProxy()
 		r.await("the first sync fails", func() bool { return exec.Command("test", "-e", r.dir+"/fail").Run() != nil })
 		time.Sleep(3 * realSyncPeriod) // a retry would have come by now
-		r.stays(r.socket("192.0.2.11:53"), false)
+		r.expectStays(r.socket("192.0.2.11:53"), false)
 	})
 	run(natFlush, func(t *testing.T) {
 		time.Sleep(2 * minSyncPeriod) // for the syncs that are already requested
 		r.sh("node", flushNAT)
 		time.Sleep(3 * realSyncPeriod) // the monitor would have noticed by now
-		r.stays(r.socket(clusterIP), false)
+		r.expectStays(r.socket(clusterIP), false)
 	})
 }
 
@@ -157,7 +157,7 @@ func newRealNode(t *testing.T, program string) *realNode {
 		time.Sleep(time.Second) // kubectl is expensive
 		return r.command("node", "kubectl get service kubernetes && kubectl create -f node.yaml").Run() == nil
 	})
-	server := r.listen("backend", func() (net.Conn, error) {
+	server := r.openIn("backend", func() (net.Conn, error) {
 		return net.ListenUDP("udp4", &net.UDPAddr{Port: 8080})
 	}).(*net.UDPConn)
 	go func() {
@@ -227,7 +227,7 @@ END`, externalIP, endpoints))
 }
 
 // listen opens a socket in a namespace.
-func (r *realNode) listen(ns string, open func() (net.Conn, error)) net.Conn {
+func (r *realNode) openIn(ns string, open func() (net.Conn, error)) net.Conn {
 	var c net.Conn
 	done := make(chan error)
 	go func() {
@@ -250,7 +250,7 @@ func (r *realNode) listen(ns string, open func() (net.Conn, error)) net.Conn {
 }
 
 func (r *realNode) socket(to string) net.Conn {
-	return r.listen("client", func() (net.Conn, error) { return net.Dial("udp4", to) })
+	return r.openIn("client", func() (net.Conn, error) { return net.Dial("udp4", to) })
 }
 
 func (r *realNode) works(c net.Conn) bool {
@@ -263,7 +263,7 @@ func (r *realNode) works(c net.Conn) bool {
 }
 
 // stays checks that a flow keeps working, or keeps failing, for longer than a sync period.
-func (r *realNode) stays(c net.Conn, works bool) {
+func (r *realNode) expectStays(c net.Conn, works bool) {
 	r.t.Helper()
 	for end := time.Now().Add(realSyncPeriod + minSyncPeriod); time.Now().Before(end); {
 		if r.works(c) != works {

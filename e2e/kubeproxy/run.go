@@ -21,15 +21,15 @@ type tank struct {
 	// wanted is a known bug that fails the run. Other known bugs are only recorded in seen.
 	wanted bug
 	seen   map[bug]bool
-	judged int       // connections and UDP flows
+	checks int       // connections and UDP flows
 	events io.Writer // gets the event log, if set
 }
 
 // run is a fuzz.Backend.
 func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-	t.seen, t.judged = map[bug]bool{}, 0
-	j := &judge{Observer: obs, tank: t, proxies: map[*sim.Node]*kubeProxy{}, flows: map[*sim.Stream]*history{},
-		owners: map[socket]*owners{}, failuresAtSettle: map[*kubeProxy]int{}, unfiltered: map[string]bool{}}
+	t.seen, t.checks = map[bug]bool{}, 0
+	j := &judge{Observer: obs, tank: t, proxies: map[*sim.Node]*kubeProxy{}, flows: map[*sim.Stream]*flowHistory{},
+		owners: map[socket]*owners{}, failuresAtSettle: map[*kubeProxy]int{}, filterFlushed: map[string]bool{}}
 	o.LogTo = t.events
 	hook := o.Hook
 	o.Hook = func(w *sim.World) {
@@ -39,7 +39,7 @@ func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (s
 			Kinds: []kube.Kind{kube.KindService, kube.KindEndpointSlice, kube.KindNode},
 		})
 		j.received = received.New(w)
-		j.denials = newDenials(w, j.received)
+		j.denials = newDenialChecker(w, j.received)
 		if hook != nil {
 			hook(w)
 		}
@@ -56,16 +56,16 @@ type judge struct {
 	*tank
 	world     *sim.World
 	received  *received.Cluster
-	denials   *denials
+	denials   *denialChecker
 	proxies   map[*sim.Node]*kubeProxy
-	flows     map[*sim.Stream]*history
+	flows     map[*sim.Stream]*flowHistory
 	owners    map[socket]*owners
 	line      int
-	dialled   int
+	dialCount int
 	flushed   bool // the scenario has flushed a nat table
 	flushedAt time.Duration
 	// unfiltered has the nodes whose filter table the scenario has flushed.
-	unfiltered map[string]bool
+	filterFlushed map[string]bool
 	// failuresAtSettle has the failed writes of each kube-proxy up to the last quiet settle.
 	failuresAtSettle map[*kubeProxy]int
 }
@@ -101,13 +101,13 @@ func (j *judge) Step(s scenarios.Step) {
 		return
 	}
 	j.line = s.Line
-	j.followFlows()
+	j.updateFlowHistories()
 	step, _ := lang.ParseStep(s.Text)
 	switch host, _ := step.(lang.Host); host.Text {
 	case flushNAT:
 		j.flushed, j.flushedAt = true, j.world.Now()
 	case "iptables -t filter -F", "ip6tables -t filter -F":
-		j.unfiltered[host.Node.Name] = true
+		j.filterFlushed[host.Node.Name] = true
 	}
 	if _, settled := step.(lang.Settle); !settled || !j.world.NetworkSettled() || j.world.Lossy() {
 		return
@@ -115,7 +115,7 @@ func (j *judge) Step(s scenarios.Step) {
 	unquiet := slices.DeleteFunc(slices.Clone(j.world.Nodes()), j.quiet)
 	switch {
 	case j.flushed && len(unquiet) == 0: // the node's masquerade rule is gone too, so nothing else can be judged
-		j.checkHooks()
+		j.checkNATRestored()
 	case !j.flushed:
 		j.checkConnections(unquiet)
 		if len(unquiet) == 0 {
@@ -141,14 +141,14 @@ func (j *judge) quiet(n *sim.Node) bool {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(j.proxies[n].proxiers, func(x *proxier) bool { return x.soon || x.retrying })
+	return !slices.ContainsFunc(j.proxies[n].proxiers, func(x *proxier) bool { return x.syncScheduled || x.retrying })
 }
 
 // report records a known bug. Anything else, and the bug that is wanted, fails the run.
 func (j *judge) report(b bug, n *sim.Node, detail string) {
 	if b != unknown {
 		j.seen[b] = true
-		if b != j.wanted && !slices.Contains(fixed, b) {
+		if b != j.wanted && !slices.Contains(fixedBugs, b) {
 			return
 		}
 		detail = string(b) + "\n" + detail

@@ -44,7 +44,7 @@ metadata: {name: stray, namespace: kube-system, labels: ` + agentLabels + `}
 spec: {nodeName: n2, containers: [{name: agent, image: look-alike}]}
 `
 
-func (s *served) apply(t *testing.T, manifests string) {
+func (s *server) apply(t *testing.T, manifests string) {
 	file := filepath.Join(t.TempDir(), "manifests.yaml")
 	s.Expect(os.WriteFile(file, []byte("---\n"+manifests), 0o600)).To(Succeed()) // kubectl reads a leading { as JSON
 	s.run("kubectl apply -f " + file)
@@ -63,7 +63,7 @@ func agents(t *testing.T, c *remote.Cluster) func() ([]string, error) {
 }
 
 // check, bundle and trace all find agents with remote.Cluster.Agents.
-func TestLookAlikesAreNoAgents(t *testing.T) {
+func TestLookAlikesAreNotAgents(t *testing.T) {
 	s := start(t, "--no-controller-manager")
 	admin, err := remote.Connect(s.kubeconfig)
 	s.Expect(err).NotTo(HaveOccurred())
@@ -99,7 +99,7 @@ func TestLookAlikesAreNoAgents(t *testing.T) {
 }
 
 // login returns a kubeconfig with other credentials.
-func (s *served) login(t *testing.T, change func(*clientcmdapi.AuthInfo)) string {
+func (s *server) login(t *testing.T, change func(*clientcmdapi.AuthInfo)) string {
 	config, err := clientcmd.LoadFromFile(s.kubeconfig)
 	s.Expect(err).NotTo(HaveOccurred())
 	for _, auth := range config.AuthInfos {

@@ -12,8 +12,8 @@ import (
 	"towtank/internal/plugin/antrea"
 )
 
-// definition has the group, plural, kind, scope and version of a CRD without a schema.
-const definition = `apiVersion: apiextensions.k8s.io/v1
+// crdTemplate has the group, plural, kind, scope and version of a CRD without a schema.
+const crdTemplate = `apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: %[2]s.%[1]s, annotations: {api-approved.kubernetes.io: unapproved}}
 spec:
@@ -26,8 +26,8 @@ spec:
 
 // towtank check and the agent, with its own rights, find what a takeover from Antrea would drop.
 func TestAntreaProtections(t *testing.T) {
-	s := installed(t)
-	agent, err := remote.Connect(s.withToken(t, ofAgentPod).kubeconfig)
+	s := startWithAgentManifests(t)
+	agent, err := remote.Connect(s.withToken(t, boundToAgentPod).kubeconfig)
 	s.Expect(err).NotTo(HaveOccurred())
 	find := func() ([]string, error) {
 		return antrea.Protections(t.Context(), agent.Kube, antrea.Options{Namespace: "kube-system", PoliciesOff: true})
@@ -46,7 +46,7 @@ func TestAntreaProtections(t *testing.T) {
 		{"policy.networking.k8s.io", "baselineadminnetworkpolicies", "BaselineAdminNetworkPolicy", "Cluster",
 			"v1alpha1"},
 	} {
-		crds += fmt.Sprintf(definition, k...)
+		crds += fmt.Sprintf(crdTemplate, k...)
 		policies += fmt.Sprintf("{apiVersion: %s/%s, kind: %s, metadata: {name: deny}}\n---\n", k[0], k[4], k[2])
 	}
 	s.apply(t, crds)

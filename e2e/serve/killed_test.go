@@ -9,7 +9,7 @@ import (
 	. "github.com/onsi/gomega"
 )
 
-const extension = `apiVersion: apiregistration.k8s.io/v1
+const apiServiceTemplate = `apiVersion: apiregistration.k8s.io/v1
 kind: APIService
 metadata: {name: v1.%[1]s.example.com}
 spec:
@@ -23,8 +23,8 @@ spec:
 
 // The clean-up in docs/reference/serve.md removes what a killed serve has left in a cluster that it had joined.
 func TestCleanUpAfterKill(t *testing.T) {
-	host := bare(t)
-	host.apply(t, guard+"---\n"+fmt.Sprintf(extension, "kept")+"---\n"+fmt.Sprintf(extension, "deleted"))
+	host := startAPIServer(t)
+	host.apply(t, nodeDeletionWebhook+"---\n"+fmt.Sprintf(apiServiceTemplate, "kept")+"---\n"+fmt.Sprintf(apiServiceTemplate, "deleted"))
 	s := start(t, "--kubeconfig", host.kubeconfig)
 	host.eventually("kubectl get crd -o name").
 		Should(And(ContainSubstring("kept.example.com"), ContainSubstring("deleted.example.com")))
@@ -38,7 +38,7 @@ func TestCleanUpAfterKill(t *testing.T) {
 	host.run("kubectl -n kube-system delete lease towtank-tank") // instead of waiting until it expires
 	host.run(towtank(t) + " serve --kubeconfig " + host.kubeconfig + " -- true")
 
-	s.Eventually(host.try, soon).WithArguments("kubectl get apiservice,crd -o name").
+	s.Eventually(host.try, shortTimeout).WithArguments("kubectl get apiservice,crd -o name").
 		ShouldNot(Or(ContainSubstring("deleted"), ContainSubstring("placeholder")))
 	s.Expect(host.run("kubectl get apiservice v1.kept.example.com -o jsonpath={.spec.service.name}")).To(Equal("kept"))
 	s.Expect(host.run("kubectl get apiservice,validatingwebhookconfiguration -o yaml")).

@@ -22,27 +22,27 @@ func TestPageActsOnTheCluster(t *testing.T) {
 	s.Expect(err).NotTo(HaveOccurred())
 	defer b.Close() //nolint:errcheck // the test has ended
 	wait := func(expression string) { s.ExpectWithOffset(1, b.Wait(expression, time.Minute)).To(Succeed()) }
-	says := func(text string) { wait(`document.getElementById("live").textContent.includes("` + text + `")`) }
+	waitForText := func(text string) { wait(`document.getElementById("live").textContent.includes("` + text + `")`) }
 	press := func(text string) {
 		wait(`(b => b && (b.click(), true))([...document.querySelectorAll("button")].find(b => b.textContent == "` +
 			text + `"))`)
 	}
 	s.Expect(b.Size(1440, 900, false)).To(Succeed())
 	s.Expect(b.Open(s.url)).To(Succeed())
-	says("Live:")
+	waitForText("Live:")
 	press("Cluster")
 	wait(`(n => n && (n.click(), true))(document.querySelector('#board [data-id="node/n2"]'))`)
 	press("Kill the node")
-	s.eventually("kubectl get node n2").WithTimeout(soon).Should(ContainSubstring("NotReady"))
-	says("node-down n2")
+	s.eventually("kubectl get node n2").WithTimeout(shortTimeout).Should(ContainSubstring("NotReady"))
+	waitForText("node-down n2")
 	wait(`towtankPage.things.get("node/n2")?.wrong == "off"`)
 	press("Switch it on")
 	s.eventually("kubectl get node n2").Should(ContainSubstring(" Ready"))
 
 	wait(`(towtankPage.load({name: "other", source: "nodes a\n"}), true)`)
-	says("Not live: this is a copy")
+	waitForText("Not live: this is a copy")
 	press("Back to the live cluster")
-	says("Live:")
+	waitForText("Live:")
 	s.Expect(s.interrupt()).To(Succeed())
-	says("does not answer")
+	waitForText("does not answer")
 }

@@ -20,8 +20,8 @@ import (
 	"towtank/tank"
 )
 
-// trap listens on the ClusterIP of the chart's webhook, which is a loopback address, and counts the connections.
-func (s *served) trap(t *testing.T) (port int, connections *atomic.Int32) {
+// countWebhookDials listens on the ClusterIP of the chart's webhook, which is a loopback address, and counts the connections.
+func (s *server) countWebhookDials(t *testing.T) (port int, connections *atomic.Int32) {
 	s.apply(t, "{apiVersion: networking.k8s.io/v1, kind: ServiceCIDR, metadata: {name: loopback}, "+
 		"spec: {cidrs: [127.96.0.0/24]}}")
 	l, err := net.Listen("tcp", "127.96.0.10:0")
@@ -37,7 +37,7 @@ func (s *served) trap(t *testing.T) (port int, connections *atomic.Int32) {
 	return l.Addr().(*net.TCPAddr).Port, connections
 }
 
-func (s *served) fails(line string) string {
+func (s *server) fails(line string) string {
 	out, err := s.try(line)
 	s.ExpectWithOffset(1, err).To(HaveOccurred(), "%s: %s", line, out)
 	return out
@@ -46,7 +46,7 @@ func (s *served) fails(line string) string {
 // One cluster serves all subtests, because starting it takes most of the time.
 func TestPlatform(t *testing.T) {
 	s := start(t)
-	port, connections := s.trap(t)
+	port, connections := s.countWebhookDials(t)
 	helm := fmt.Sprint("helm upgrade --install platform testdata/platform --wait --timeout=2m --set hookPort=", port)
 	run := func(name string, f func(t *testing.T)) {
 		t.Run(name, func(t *testing.T) { s.WithT = NewWithT(t); f(t) })
@@ -58,7 +58,7 @@ func TestPlatform(t *testing.T) {
 		address := s.run("kubectl get service web -o jsonpath={.status.loadBalancer.ingress[0].ip}")
 		s.eventually("kubectl exec deployment/web -- curl " + address).Should(HavePrefix("web-"))
 		s.apply(t, "{apiVersion: example.com/v2, kind: Widget, metadata: {name: converted}}")
-		s.Eventually(s.try, soon).WithArguments("kubectl api-resources").Should(ContainSubstring("widgets"))
+		s.Eventually(s.try, shortTimeout).WithArguments("kubectl api-resources").Should(ContainSubstring("widgets"))
 		s.run("helm test platform --timeout=2m")
 
 		s.run(helm + ",testPort=81")
@@ -71,7 +71,7 @@ func TestPlatform(t *testing.T) {
 			Should(ContainSubstring("passed-over"))
 		// The API server changes a webhook before it stores it, so no request can come too early.
 		file := t.TempDir() + "/alias.yaml"
-		s.Expect(os.WriteFile(file, fmt.Appendf(nil, throughName, port), 0o600)).To(Succeed())
+		s.Expect(os.WriteFile(file, fmt.Appendf(nil, externalNameWebhook, port), 0o600)).To(Succeed())
 		s.Expect(s.run("kubectl create --dry-run=server -o yaml -f " + file)).To(ContainSubstring("passed-over"))
 		s.run("kubectl create -f " + file)
 		s.eventually("kubectl create secret generic refused --dry-run=server").
@@ -94,16 +94,16 @@ func TestPlatform(t *testing.T) {
 		s.eventually("kubectl exec deployment/web -- curl nginx").Should(HavePrefix("nginx-"))
 	})
 
-	run("lives", s.checkLives)
+	run("lives", s.checkPodLifecycles)
 
 	run("faults", func(*testing.T) {
 		fault := towtank(t) + " fault --url " + s.url + " "
 		const ready = `kubectl get node n2 -o jsonpath={.status.conditions[?(@.type=="Ready")].status}`
 		for _, steps := range [][2]string{{"node-down n2", "node-up n2"}, {"partition n2 | *", "heal"}} {
 			s.run(fault + steps[0])
-			s.eventually(ready).WithTimeout(soon).Should(Equal("Unknown"))
+			s.eventually(ready).WithTimeout(shortTimeout).Should(Equal("Unknown"))
 			s.run(fault + steps[1])
-			s.eventually(ready).WithTimeout(soon).Should(Equal("True"))
+			s.eventually(ready).WithTimeout(shortTimeout).Should(Equal("True"))
 		}
 		s.Expect(s.fails(fault + "node-down n9")).To(ContainSubstring("n9"))
 	})
@@ -113,14 +113,14 @@ func TestPlatform(t *testing.T) {
 			To(ContainSubstring("passed-over"))
 		s.run("helm uninstall platform --wait --timeout=2m")
 		s.Expect(s.run("kubectl get apiservice,crd -o name")).NotTo(ContainSubstring("metrics.example.com"))
-		s.Eventually(s.try, soon).WithArguments("kubectl get pv,crd -o name").
+		s.Eventually(s.try, shortTimeout).WithArguments("kubectl get pv,crd -o name").
 			ShouldNot(Or(ContainSubstring("pvc-"), ContainSubstring("placeholder")))
 		s.Expect(connections.Load()).To(BeZero())
 	})
 }
 
-// throughName has a webhook that is not passed over, because its Service is an ExternalName, but leads to a ClusterIP.
-const throughName = `apiVersion: v1
+// externalNameWebhook has a webhook that is not passed over, because its Service is an ExternalName, but leads to a ClusterIP.
+const externalNameWebhook = `apiVersion: v1
 kind: Service
 metadata: {name: alias}
 spec: {type: ExternalName, externalName: 127.96.0.10}
@@ -136,7 +136,7 @@ webhooks:
   rules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [secrets]}]
 `
 
-const guard = `apiVersion: admissionregistration.k8s.io/v1
+const nodeDeletionWebhook = `apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata: {name: guard}
 webhooks:
@@ -149,7 +149,7 @@ webhooks:
 
 // The same steps work under Start and under Join, without Eventually.
 func TestStepsCarryOver(t *testing.T) {
-	host := bare(t)
+	host := startAPIServer(t)
 	config, err := clientcmd.BuildConfigFromFlags("", host.kubeconfig)
 	host.Expect(err).NotTo(HaveOccurred())
 	manifests, err := exec.Command("helm", "template", "../../examples/chart/shop").Output()
@@ -158,7 +158,7 @@ func TestStepsCarryOver(t *testing.T) {
 	host.Expect(os.WriteFile(file, manifests, 0o600)).To(Succeed())
 
 	// This webhook would reject the deletion of the Nodes if it were restored too early.
-	host.apply(t, guard)
+	host.apply(t, nodeDeletionWebhook)
 	t.Cleanup(func() {
 		host.Expect(host.run("kubectl get nodes,mutatingadmissionpolicies -o name")).To(BeEmpty())
 		host.Expect(host.run("kubectl get validatingwebhookconfiguration guard -o yaml")).
@@ -183,13 +183,13 @@ func TestStepsCarryOver(t *testing.T) {
 	host.Expect(joined.Client().CoreV1().Nodes().Get(t.Context(), "n1", metav1.GetOptions{})).To(HaveField(
 		"Status.Addresses", ContainElement(corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: "172.18.0.11"})))
 	joined.Do("node-down n2")
-	host.eventually("kubectl get node n2").WithTimeout(soon).Should(ContainSubstring("NotReady"))
+	host.eventually("kubectl get node n2").WithTimeout(shortTimeout).Should(ContainSubstring("NotReady"))
 }
 
-// soon is less than the 40 s after which a controller manager or a scenario calls a node dead.
-const soon = 20 * time.Second
+// shortTimeout is less than the 40 s after which a controller manager or a scenario calls a node dead.
+const shortTimeout = 20 * time.Second
 
-const lives = `apiVersion: batch/v1
+const lifecycleManifests = `apiVersion: batch/v1
 kind: Job
 metadata: {name: good}
 spec:
@@ -216,16 +216,16 @@ spec:
     spec: {containers: [{name: c, image: c, lifecycle: {preStop: {sleep: {seconds: 5}}}}]}
 `
 
-// checkLives checks that Jobs end, and that a Pod terminates before it goes.
-func (s *served) checkLives(t *testing.T) {
-	s.apply(t, lives)
+// checkPodLifecycles checks that Jobs end, and that a Pod terminates before it goes.
+func (s *server) checkPodLifecycles(t *testing.T) {
+	s.apply(t, lifecycleManifests)
 	s.run("kubectl wait --timeout=1m --for=condition=Complete job/good")
 	s.run("kubectl wait --timeout=1m --for=condition=Failed job/bad")
 	s.Expect(s.run("kubectl get pods -o jsonpath={..state.terminated.exitCode}")).To(ContainSubstring("3"))
 	s.run("kubectl rollout status deployment/slow --timeout=1m")
 	s.run("kubectl scale deployment/slow --replicas=0")
-	s.eventually("kubectl get pods -l app=slow").WithTimeout(soon).Should(ContainSubstring("Terminating"))
-	s.eventually("kubectl get pods -l app=slow").WithTimeout(soon).Should(ContainSubstring("No resources"))
+	s.eventually("kubectl get pods -l app=slow").WithTimeout(shortTimeout).Should(ContainSubstring("Terminating"))
+	s.eventually("kubectl get pods -l app=slow").WithTimeout(shortTimeout).Should(ContainSubstring("No resources"))
 }
 
-func TestLivesWithBuiltInControllers(t *testing.T) { start(t, "--no-controller-manager").checkLives(t) }
+func TestPodLifecyclesWithBuiltInControllers(t *testing.T) { start(t, "--no-controller-manager").checkPodLifecycles(t) }

@@ -20,8 +20,8 @@ import (
 	"towtank/internal/serve/controlplane"
 )
 
-// served is a towtank serve that runs.
-type served struct {
+// server is a towtank serve that runs.
+type server struct {
 	*WithT
 	process         *exec.Cmd
 	kubeconfig, url string
@@ -35,8 +35,8 @@ func towtank(t *testing.T) string {
 	return filepath.Join(dir, "towtank")
 }
 
-func start(t *testing.T, args ...string) *served {
-	s := &served{WithT: NewWithT(t), process: exec.Command(towtank(t), append([]string{"serve"}, args...)...)}
+func start(t *testing.T, args ...string) *server {
+	s := &server{WithT: NewWithT(t), process: exec.Command(towtank(t), append([]string{"serve"}, args...)...)}
 	s.process.Stderr = os.Stderr
 	out, err := s.process.StdoutPipe()
 	s.Expect(err).NotTo(HaveOccurred())
@@ -47,12 +47,12 @@ func start(t *testing.T, args ...string) *served {
 	return s
 }
 
-func (s *served) interrupt() error {
+func (s *server) interrupt() error {
 	_ = s.process.Process.Signal(syscall.SIGINT)
 	return s.process.Wait()
 }
 
-func (s *served) try(line string) (string, error) {
+func (s *server) try(line string) (string, error) {
 	words := strings.Fields(line)
 	c := exec.Command(words[0], words[1:]...)
 	c.Env = append(os.Environ(), "KUBECONFIG="+s.kubeconfig, "HOME="+filepath.Dir(s.kubeconfig))
@@ -60,18 +60,18 @@ func (s *served) try(line string) (string, error) {
 	return string(out), err
 }
 
-func (s *served) run(line string) string {
+func (s *server) run(line string) string {
 	out, err := s.try(line)
 	s.ExpectWithOffset(1, err).NotTo(HaveOccurred(), "%s: %s", line, out)
 	return out
 }
 
-func (s *served) eventually(line string) AsyncAssertion {
+func (s *server) eventually(line string) AsyncAssertion {
 	return s.EventuallyWithOffset(1, func() string { out, _ := s.try(line); return out }, "3m", "200ms")
 }
 
 // children returns the process ids of what it has started, by name.
-func (s *served) children() map[string]int {
+func (s *server) children() map[string]int {
 	found := map[string]int{}
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", s.process.Process.Pid))
 	for _, list := range lists {
@@ -121,8 +121,8 @@ func TestServe(t *testing.T) {
 
 	// Only the API server gets in at the kubelet's port.
 	port := s.run("kubectl get node n1 -o jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}")
-	anybody := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
-	s.Expect(anybody.Get("https://127.0.0.1:" + port + "/exec/default/other/other?command=ping&output=1")).
+	anonymous := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+	s.Expect(anonymous.Get("https://127.0.0.1:" + port + "/exec/default/other/other?command=ping&output=1")).
 		To(HaveHTTPStatus(http.StatusForbidden))
 
 	s.Expect(s.children()).To(HaveKey("kube-apiserver"))
@@ -139,10 +139,10 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// bare starts an API server without nodes.
-func bare(t *testing.T) *served {
+// startAPIServer starts an API server without nodes.
+func startAPIServer(t *testing.T) *server {
 	towtank(t)
-	s := &served{WithT: NewWithT(t)}
+	s := &server{WithT: NewWithT(t)}
 	plane, err := controlplane.Start(t.Context(), "10.96.0.0/16", false)
 	s.Expect(err).NotTo(HaveOccurred())
 	t.Cleanup(func() { s.Expect(plane.Stop()).To(Succeed()) })
@@ -152,7 +152,7 @@ func bare(t *testing.T) *served {
 
 // A tank joins an API server that has a real node.
 func TestJoin(t *testing.T) {
-	host := bare(t)
+	host := startAPIServer(t)
 	manifest := filepath.Join(t.TempDir(), "node.yaml")
 	host.Expect(os.WriteFile(manifest, []byte("apiVersion: v1\nkind: Node\nmetadata: {name: real}\n"),
 		0o600)).To(Succeed())

@@ -27,11 +27,11 @@ import (
 	"towtank/internal/serve/controlplane"
 )
 
-// installed is an API server with Towtank's CRDs and agent.yaml. Nothing else writes to it.
-func installed(t *testing.T) *served {
+// startWithAgentManifests is an API server with Towtank's CRDs and agent.yaml. Nothing else writes to it.
+func startWithAgentManifests(t *testing.T) *server {
 	towtank(t)
 	plane, err := controlplane.Start(t.Context(), "10.96.0.0/16", false)
-	s := &served{WithT: NewWithT(t)}
+	s := &server{WithT: NewWithT(t)}
 	s.Expect(err).NotTo(HaveOccurred())
 	t.Cleanup(func() { s.Expect(plane.Stop()).To(Succeed()) })
 	s.kubeconfig = plane.Kubeconfig
@@ -48,17 +48,17 @@ spec: {nodeName: n1, serviceAccountName: towtank-agent, containers: [{name: agen
 	return s
 }
 
-const ofAgentPod = "--bound-object-kind=Pod --bound-object-name=agent"
+const boundToAgentPod = "--bound-object-kind=Pod --bound-object-name=agent"
 
 // withToken returns the server as the agents' ServiceAccount sees it.
-func (s *served) withToken(t *testing.T, binding string) *served {
+func (s *server) withToken(t *testing.T, binding string) *server {
 	token := strings.TrimSpace(s.run("kubectl -n kube-system create token towtank-agent " + binding))
-	return &served{WithT: s.WithT, kubeconfig: s.login(t, func(a *clientcmdapi.AuthInfo) {
+	return &server{WithT: s.WithT, kubeconfig: s.login(t, func(a *clientcmdapi.AuthInfo) {
 		*a = clientcmdapi.AuthInfo{Token: token}
 	})}
 }
 
-const owned = `apiVersion: v1
+const statusObjects = `apiVersion: v1
 kind: Service
 metadata: {name: pooled, annotations: {service.antrea.io/external-ip-pool: a}}
 spec: {type: LoadBalancer, ports: [{port: 80}]}
@@ -118,7 +118,7 @@ func event(component, host, node string) request {
 		`"source":{"component":%q,"host":%q},"involvedObject":{"kind":"Node","name":%q}}`, component, host, node)}
 }
 
-func (s *served) send(t *testing.T, r request, dryRun bool) ([]byte, error) {
+func (s *server) send(t *testing.T, r request, dryRun bool) ([]byte, error) {
 	c, err := remote.Connect(s.kubeconfig)
 	s.Expect(err).NotTo(HaveOccurred())
 	call := c.Kube.CoreV1().RESTClient().Verb(r.method).AbsPath(r.path).Body([]byte(r.body))
@@ -135,7 +135,7 @@ func (s *served) send(t *testing.T, r request, dryRun bool) ([]byte, error) {
 }
 
 // attempt tries a request with a token. Where the token may update and not patch, it sends the patched object.
-func (s *served) attempt(t *testing.T, token *served, r request) error {
+func (s *server) attempt(t *testing.T, token *server, r request) error {
 	if strings.HasSuffix(r.path, "/status") && !strings.HasPrefix(r.path, paths["node"]) {
 		patched, err := s.send(t, r, true)
 		s.Expect(err).NotTo(HaveOccurred())
@@ -149,8 +149,8 @@ func (s *served) attempt(t *testing.T, token *served, r request) error {
 const publicKey = `{"metadata":{"annotations":{"` + boundary.PublicKeyAnnotation + `":"a"}}}`
 
 func TestNodeToken(t *testing.T) {
-	s := installed(t)
-	s.apply(t, owned)
+	s := startWithAgentManifests(t)
+	s.apply(t, statusObjects)
 	ready := condition("Ready", "True")
 	unavailable := condition("NetworkUnavailable", "True")
 	allocated := condition("IPAllocated", "True")
@@ -166,7 +166,7 @@ func TestNodeToken(t *testing.T) {
 	} {
 		s.Expect(s.send(t, r, false)).Error().NotTo(HaveOccurred())
 	}
-	n1 := s.withToken(t, ofAgentPod)
+	n1 := s.withToken(t, boundToAgentPod)
 	available := conditions(ready, condition("NetworkUnavailable", "False"))
 	s.Eventually(func() error { return s.attempt(t, n1, status("node/n2", available)) }, "1m", "200ms").
 		Should(MatchError(ContainSubstring("only its own Node")))
@@ -220,7 +220,7 @@ func TestNodeToken(t *testing.T) {
 }
 
 // agentWrites sends each kind of write with the agent's own client code.
-func agentWrites(t *testing.T, admin, s *served) {
+func agentWrites(t *testing.T, admin, s *server) {
 	api, err := shell.Connect(s.kubeconfig, "towtank-agent", "n1")
 	s.Expect(err).NotTo(HaveOccurred())
 	defer api.Close()

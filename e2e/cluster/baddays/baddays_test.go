@@ -14,25 +14,25 @@ import (
 // answer may still come.
 func TestCount(t *testing.T) {
 	now := time.Now()
-	var list []question
+	var list []request
 	for i, c := range "--++---+-+" {
 		at := now.Add(-2*time.Second + time.Duration(i)*10*time.Millisecond)
-		list = append(list, question{asked: at, answered: c == '+'})
+		list = append(list, request{sentAt: at, answered: c == '+'})
 	}
-	list = append(list, question{asked: now.Add(-time.Millisecond)})
-	if got, want := count(list, now), (loss{asked: 8, lost: 4, silent: 40 * time.Millisecond}); got != want {
+	list = append(list, request{sentAt: now.Add(-time.Millisecond)})
+	if got, want := countLoss(list, now), (loss{sent: 8, lost: 4, longestGap: 40 * time.Millisecond}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	// A silence that goes on counts, too.
-	list = []question{
+	list = []request{
 		{now.Add(-9 * time.Second), true}, {now.Add(-6 * time.Second), false}, {now.Add(-2 * time.Second), false},
 	}
-	if got, want := count(list, now), (loss{asked: 3, lost: 2, silent: 7 * time.Second}); got != want {
+	if got, want := countLoss(list, now), (loss{sent: 3, lost: 2, longestGap: 7 * time.Second}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 
-func TestTableSaysWhatIsWorse(t *testing.T) {
+func TestPageReportsExceededLimits(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"reference/agents/pod":      "packets 3000 100 1000\nconnections 600 20 1010\n",
@@ -52,7 +52,7 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	both, err := read(dir)
+	both, err := readResults(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func TestTableSaysWhatIsWorse(t *testing.T) {
 		"| disk | until all | 12 s | 10 s |\n",
 	}
 	reboot := "| reboot | pod | Towtank | old |\n"
-	text, worse := table(both, head+losses+kept[0]+reboot+middle+kept[1])
+	text, worse := renderPage(both, head+lossHeader+kept[0]+reboot+measuresHeader+kept[1])
 	agents := "Agents, or kube-proxy, restart node by node"
 	crowd := "180 Pods are created at once, and deleted"
 	for _, row := range []string{
@@ -98,7 +98,7 @@ func TestPageIsKept(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text, _ := table([2]network{}, string(old)); text != string(old) {
+	if text, _ := renderPage([2]networkResults{}, string(old)); text != string(old) {
 		t.Errorf("docs/reference/bad-days.md would become\n%s", text)
 	}
 }
@@ -106,7 +106,7 @@ func TestPageIsKept(t *testing.T) {
 func TestOnlyNewFailuresFail(t *testing.T) {
 	old := failure{limit{"churn", lossLimit}, 1.2, "as always"}
 	var out strings.Builder
-	if err := judge(&out, []failure{old}); err != nil || !strings.Contains(out.String(), old.text) {
+	if err := checkFailures(&out, []failure{old}); err != nil || !strings.Contains(out.String(), old.text) {
 		t.Errorf("a known failure: error %v, output %q", err, &out)
 	}
 	for _, f := range []failure{
@@ -114,7 +114,7 @@ func TestOnlyNewFailuresFail(t *testing.T) {
 		{limit{"crowd", lossLimit}, 0.1, "another limit of a known day"},
 		{limit{"churn", lossLimit}, 60, "far more than is known"},
 	} {
-		err := judge(&out, []failure{old, f})
+		err := checkFailures(&out, []failure{old, f})
 		if err == nil || !strings.Contains(err.Error(), f.text) || strings.Contains(err.Error(), old.text) {
 			t.Errorf("%s: error %v", f.text, err)
 		}

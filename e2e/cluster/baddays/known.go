@@ -9,7 +9,7 @@ import (
 )
 
 // limit is one comparison with kube-proxy on one day: lossLimit, or the name of a measure.
-type limit struct{ day, what string }
+type limit struct{ day, metric string }
 
 const lossLimit = "loss"
 
@@ -21,20 +21,20 @@ type failure struct {
 	text  string
 }
 
-// known are the limits that Towtank exceeds on two cores, each with the value up to which that is expected. The page
+// knownFailures are the limits that Towtank exceeds on two cores, each with the value up to which that is expected. The page
 // gives the causes.
-var known = map[limit]float64{
+var knownFailures = map[limit]float64{
 	{"crowd", "until all are ready"}:   135,
 	{"crowd", "until all are deleted"}: 135,
 	{"churn", lossLimit}:               2,
 	{"ovs_pod", lossLimit}:             4,
 }
 
-// judge prints the known failures, and returns the others as an error.
-func judge(w io.Writer, failures []failure) error {
+// checkFailures prints the known failures, and returns the others as an error.
+func checkFailures(w io.Writer, failures []failure) error {
 	var unknown []string
 	for _, f := range failures {
-		if most, is := known[f.limit]; is && f.value <= most {
+		if bound, known := knownFailures[f.limit]; known && f.value <= bound {
 			fmt.Fprintln(w, "known failure:", f.text)
 		} else {
 			unknown = append(unknown, f.text)

@@ -36,16 +36,16 @@ func main() {
 func run(args []string) error {
 	switch {
 	case len(args) == 2 && args[0] == "serve":
-		p := here()
+		p := startLocalPeer()
 		if err := errors.Join(p.Serve(peer.Port{Proto: "tcp", Port: port, Name: args[1]}),
 			p.Serve(peer.Port{Proto: "udp", Port: port, Name: args[1]})); err != nil {
 			return err
 		}
 		select {}
 	case len(args) > 2 && args[0] == "ask":
-		return askAll(args[1], args[2:])
+		return runStreams(args[1], args[2:])
 	case len(args) == 3 && args[0] == "table":
-		days, err := read(args[1])
+		days, err := readResults(args[1])
 		if err != nil {
 			return err
 		}
@@ -53,37 +53,37 @@ func run(args []string) error {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		text, worse := table(days, string(old))
+		text, worse := renderPage(days, string(old))
 		if err := os.WriteFile(args[2], []byte(text), 0o644); err != nil {
 			return err
 		}
-		return judge(os.Stdout, worse)
+		return checkFailures(os.Stdout, worse)
 	}
 	return errors.New("usage: baddays serve NAME | ask DIRECTORY STREAM=TO … | table DIRECTORY LIST.md")
 }
 
-// here starts a peer in this process.
-func here() *peer.Client {
+// startLocalPeer starts a peer in this process.
+func startLocalPeer() *peer.Client {
 	in, toPeer := io.Pipe()
 	fromPeer, out := io.Pipe()
 	go func() { _ = out.CloseWithError(peer.Run(in, out)) }()
 	return peer.NewClient(toPeer, fromPeer)
 }
 
-// askAll asks by all streams, and notes each second what came of it. A stream has no file before its first answer.
-func askAll(directory string, streams []string) error {
-	client := here()
-	asked := map[string]*stream{}
+// runStreams asks by all streams, and notes each second what came of it. A stream has no file before its first answer.
+func runStreams(directory string, streams []string) error {
+	client := startLocalPeer()
+	running := map[string]*stream{}
 	for _, s := range streams {
 		name, to, _ := strings.Cut(s, "=")
 		d, err := parseDestination(to)
 		if err != nil {
 			return err
 		}
-		asked[name] = start(client, d)
+		running[name] = startStream(client, d)
 	}
 	for range time.Tick(time.Second) { // for as long as the Pod is there
-		for name, s := range asked {
+		for name, s := range running {
 			text := s.result()
 			if text == "" {
 				continue

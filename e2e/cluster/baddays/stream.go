@@ -16,8 +16,8 @@ import (
 
 // How often is asked: by datagrams of one flow, and by a new TCP connection each time.
 const (
-	packetEvery     = 10 * time.Millisecond
-	connectionEvery = 50 * time.Millisecond
+	packetInterval     = 10 * time.Millisecond
+	connectionInterval = 50 * time.Millisecond
 )
 
 // destination is whom a stream asks.
@@ -35,25 +35,25 @@ func parseDestination(text string) (d destination, err error) {
 }
 
 // stream is one flow of datagrams to a destination, and new connections beside it.
-type stream struct{ packets, connections questions }
+type stream struct{ packets, connections requestLog }
 
-func start(client *peer.Client, d destination) *stream {
+func startStream(client *peer.Client, d destination) *stream {
 	s := &stream{}
-	go s.packets.ask(packetEvery, datagrams(&s.packets, d))
-	go s.connections.ask(connectionEvery, func(i int) {
+	go s.packets.sendForever(packetInterval, udpSender(&s.packets, d))
+	go s.connections.sendForever(connectionInterval, func(i int) {
 		go func() {
 			f := peer.Flow{Proto: "tcp", To: d.to.Addr(), Port: d.to.Port(), Token: strconv.Itoa(i)}
 			r, err := client.Dial(f)
 			if err == nil && r.Verdict == peer.OK && (!d.source.IsValid() || r.Source == d.source) {
-				s.connections.answered(i)
+				s.connections.recordReply(i)
 			}
 		}()
 	})
 	return s
 }
 
-// datagrams returns what sends a question from one port, and notes the answers that come there.
-func datagrams(q *questions, d destination) (send func(i int)) {
+// udpSender returns what sends a question from one port, and notes the answers that come there.
+func udpSender(q *requestLog, d destination) (send func(i int)) {
 	var c net.Conn
 	return func(i int) {
 		if c == nil { // a network that is not there yet refuses the socket
@@ -62,14 +62,14 @@ func datagrams(q *questions, d destination) (send func(i int)) {
 				c = nil
 				return
 			}
-			go receive(q, c, d.source)
+			go receiveReplies(q, c, d.source)
 		}
 		// What an ICMP error says of an earlier question is no matter.
 		_, _ = fmt.Fprintf(c, "%s%d ", peer.QuestionMark, i)
 	}
 }
 
-func receive(q *questions, c net.Conn, source netip.Addr) {
+func receiveReplies(q *requestLog, c net.Conn, source netip.Addr) {
 	from := ""
 	if source.IsValid() {
 		from = fmt.Sprintf("%q:%q", "source", source) // as the server says it
@@ -82,56 +82,56 @@ func receive(q *questions, c net.Conn, source netip.Addr) {
 			continue
 		}
 		if i, err := strconv.Atoi(peer.Answer(b[:n])); err == nil && strings.Contains(string(b[:n]), from) {
-			q.answered(i)
+			q.recordReply(i)
 		}
 	}
 }
 
-// questions are those of one kind, in the order in which they were asked.
-type questions struct {
+// requestLog are those of one kind, in the order in which they were asked.
+type requestLog struct {
 	mu   sync.Mutex
-	list []question
+	list []request
 }
 
-type question struct {
-	asked    time.Time
+type request struct {
+	sentAt   time.Time
 	answered bool
 }
 
-// ask asks for ever. What waits for the answer may not keep the next question waiting.
-func (q *questions) ask(every time.Duration, send func(i int)) {
+// sendForever asks for ever. What waits for the answer may not keep the next question waiting.
+func (q *requestLog) sendForever(every time.Duration, send func(i int)) {
 	for range time.Tick(every) {
 		q.mu.Lock()
 		i := len(q.list)
-		q.list = append(q.list, question{asked: time.Now()})
+		q.list = append(q.list, request{sentAt: time.Now()})
 		q.mu.Unlock()
 		send(i)
 	}
 }
 
-// answered notes an answer, if it came in time.
-func (q *questions) answered(i int) {
+// recordReply notes an answer, if it came in time.
+func (q *requestLog) recordReply(i int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if i >= 0 && i < len(q.list) && time.Since(q.list[i].asked) < peer.AnswerWithin {
+	if i >= 0 && i < len(q.list) && time.Since(q.list[i].sentAt) < peer.AnswerWithin {
 		q.list[i].answered = true
 	}
 }
 
-// count says how many questions there were from the first answer on until an answer may still come, how many were lost,
+// countLoss says how many questions there were from the first answer on until an answer may still come, how many were lost,
 // and the longest time between two that were answered.
-func count(list []question, now time.Time) (l loss) {
+func countLoss(list []request, now time.Time) (l loss) {
 	var last time.Time
 	for _, q := range list {
-		if now.Sub(q.asked) < peer.AnswerWithin || (!q.answered && last.IsZero()) {
+		if now.Sub(q.sentAt) < peer.AnswerWithin || (!q.answered && last.IsZero()) {
 			continue
 		}
-		l.asked++
+		l.sent++
 		if !last.IsZero() {
-			l.silent = max(l.silent, q.asked.Sub(last))
+			l.longestGap = max(l.longestGap, q.sentAt.Sub(last))
 		}
 		if q.answered {
-			last = q.asked
+			last = q.sentAt
 		} else {
 			l.lost++
 		}
@@ -141,8 +141,8 @@ func count(list []question, now time.Time) (l loss) {
 
 // loss is what became of questions.
 type loss struct {
-	asked, lost int
-	silent      time.Duration
+	sent, lost int
+	longestGap time.Duration
 }
 
 // result is empty until both kinds had an answer.
@@ -150,15 +150,15 @@ func (s *stream) result() string {
 	text := ""
 	for _, k := range []struct {
 		name string
-		q    *questions
+		q    *requestLog
 	}{{"packets", &s.packets}, {"connections", &s.connections}} {
 		k.q.mu.Lock()
-		l := count(k.q.list, time.Now())
+		l := countLoss(k.q.list, time.Now())
 		k.q.mu.Unlock()
-		if l.asked == 0 {
+		if l.sent == 0 {
 			return ""
 		}
-		text += fmt.Sprintf("%s %d %d %d\n", k.name, l.asked, l.lost, l.silent.Milliseconds())
+		text += fmt.Sprintf("%s %d %d %d\n", k.name, l.sent, l.lost, l.longestGap.Milliseconds())
 	}
 	return text
 }

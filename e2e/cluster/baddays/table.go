@@ -15,7 +15,7 @@ import (
 )
 
 // days are the bad days in the order of the list, with their directories.
-var days = []struct{ name, what string }{
+var days = []struct{ name, description string }{
 	{"quiet", "Nothing happens for 30 s"},
 	{"agents", "Agents, or kube-proxy, restart node by node"},
 	{"update", "Agents and controller are downgraded by one commit, and upgraded again"},
@@ -31,7 +31,7 @@ var days = []struct{ name, what string }{
 }
 
 // streams are what is asked all the time, by the names of their files.
-var streams = []struct{ name, what string }{
+var streams = []struct{ name, description string }{
 	{"pod", "Pod → Pod"},
 	{"service", "Pod → Service"},
 	{"nodeport", "outside → node port"},
@@ -40,15 +40,15 @@ var streams = []struct{ name, what string }{
 
 // kinds of questions, and how many there are a second.
 var kinds = []struct {
-	name   string
-	second int
+	name      string
+	perSecond int
 }{
-	{"packets", int(time.Second / packetEvery)},
-	{"connections", int(time.Second / connectionEvery)},
+	{"packets", int(time.Second / packetInterval)},
+	{"connections", int(time.Second / connectionInterval)},
 }
 
-// network is what came of the days with one of the two.
-type network struct {
+// networkResults is what came of the days with one of the two.
+type networkResults struct {
 	lost     map[string]loss // by "DAY STREAM KIND"
 	measured map[string]measure
 	order    []string // of measured: "DAY WHAT"
@@ -60,22 +60,22 @@ type measure struct {
 	unit  string
 }
 
-// names are the directories of both networks: what is compared with comes first.
-var names = [2]string{"reference", "towtank"}
+// networkDirs are the directories of both networks: what is compared with comes first.
+var networkDirs = [2]string{"reference", "towtank"}
 
-// titles are what the page calls them.
-var titles = [2]string{"kube-proxy", "Towtank"}
+// networkTitles are what the page calls them.
+var networkTitles = [2]string{"kube-proxy", "Towtank"}
 
-// read reads DIRECTORY/NETWORK/DAY/STREAM, as ask writes it, and DAY/measured: lines of a value, its unit and what it
+// readResults reads DIRECTORY/NETWORK/DAY/STREAM, as ask writes it, and DAY/measured: lines of a value, its unit and what it
 // is.
-func read(directory string) (both [2]network, err error) {
-	for i, name := range names {
+func readResults(directory string) (both [2]networkResults, err error) {
+	for i, name := range networkDirs {
 		n := &both[i]
 		n.lost = map[string]loss{}
 		n.measured = map[string]measure{}
 		for _, day := range days {
 			for _, s := range streams {
-				text, err := lines(filepath.Join(directory, name, day.name, s.name))
+				text, err := readLines(filepath.Join(directory, name, day.name, s.name))
 				if err != nil {
 					return both, err
 				}
@@ -83,14 +83,14 @@ func read(directory string) (both [2]network, err error) {
 					var kind string
 					var l loss
 					var ms int
-					if _, err := fmt.Sscanf(line, "%s %d %d %d", &kind, &l.asked, &l.lost, &ms); err != nil {
+					if _, err := fmt.Sscanf(line, "%s %d %d %d", &kind, &l.sent, &l.lost, &ms); err != nil {
 						return both, fmt.Errorf("%s, %s of %s: %q: %w", name, s.name, day.name, line, err)
 					}
-					l.silent = time.Duration(ms) * time.Millisecond
+					l.longestGap = time.Duration(ms) * time.Millisecond
 					n.lost[day.name+" "+s.name+" "+kind] = l
 				}
 			}
-			text, err := lines(filepath.Join(directory, name, day.name, "measured"))
+			text, err := readLines(filepath.Join(directory, name, day.name, "measured"))
 			if err != nil {
 				return both, err
 			}
@@ -108,8 +108,8 @@ func read(directory string) (both [2]network, err error) {
 	return both, nil
 }
 
-// lines of a file; none if it is not there: that was not run.
-func lines(file string) ([]string, error) {
+// readLines of a file; none if it is not there: that was not run.
+func readLines(file string) ([]string, error) {
 	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) || len(data) == 0 {
 		return nil, nil
@@ -120,19 +120,19 @@ func lines(file string) ([]string, error) {
 // Noise: what may be lost without being worse, in parts of what the reference loses and in parts of a second; and for
 // how long a stream may be silent that the reference does not have. In units that are measured it is a number.
 const (
-	noisePart   = 4 // a quarter
-	noiseSecond = 5 // a fifth
-	alone       = 2 // seconds
+	marginDivisor        = 4 // a quarter
+	trafficMarginDivisor = 5 // a fifth
+	maxUncomparedLoss    = 2 // seconds
 )
 
-var noise = map[string]float64{"s": 5, "MiB": 24, "files": 10}
+var marginByUnit = map[string]float64{"s": 5, "MiB": 24, "files": 10}
 
 // inBenchmarks is checked like the other measures, but has no row: docs/reference/benchmarks.md has the time that 180
 // Pods take to start, from three rounds instead of one.
 var inBenchmarks = limit{"crowd", "until all are ready"}
 
-// earlier returns the rows of a day, by its name, in both tables of the list as it was.
-func earlier(old, day string) (streams, measured string) {
+// previousRows returns the rows of a day, by its name, in both tables of the list as it was.
+func previousRows(old, day string) (streams, measured string) {
 	rows := func(text string) (found string) {
 		for line := range strings.Lines(text) {
 			if strings.HasPrefix(line, "| "+day+" |") {
@@ -141,88 +141,88 @@ func earlier(old, day string) (streams, measured string) {
 		}
 		return found
 	}
-	lost, more, _ := strings.Cut(old, middle)
+	lost, more, _ := strings.Cut(old, measuresHeader)
 	return rows(lost), rows(more)
 }
 
 // worstStream returns the stream that lost the most on a day, and among those the one with the longest gap.
-func (n *network) worstStream(day string) (worst string) {
-	most := loss{lost: -1}
+func (n *networkResults) worstStream(day string) (worst string) {
+	worstLoss := loss{lost: -1}
 	for _, s := range streams {
 		sum := loss{}
 		ran := false
 		for _, k := range kinds {
 			l, found := n.lost[day+" "+s.name+" "+k.name]
 			sum.lost = sum.lost + l.lost
-			sum.silent = max(sum.silent, l.silent)
+			sum.longestGap = max(sum.longestGap, l.longestGap)
 			ran = ran || found
 		}
-		if ran && cmp.Or(cmp.Compare(sum.lost, most.lost), cmp.Compare(sum.silent, most.silent)) > 0 {
+		if ran && cmp.Or(cmp.Compare(sum.lost, worstLoss.lost), cmp.Compare(sum.longestGap, worstLoss.longestGap)) > 0 {
 			worst = s.name
-			most = sum
+			worstLoss = sum
 		}
 	}
 	return worst
 }
 
 // row is what a stream sent and lost on a day with this network, "" if that was not run.
-func (n *network) row(day, stream, title string) string {
+func (n *networkResults) row(day, stream, title string) string {
 	cells := []string{day, stream, title}
-	silent := time.Duration(-1)
+	gap := time.Duration(-1)
 	for _, k := range kinds {
 		l, ran := n.lost[day+" "+stream+" "+k.name]
 		if !ran {
 			cells = append(cells, "–", "–")
 			continue
 		}
-		cells = append(cells, fmt.Sprint(l.asked), fmt.Sprint(l.lost))
-		silent = max(silent, l.silent)
+		cells = append(cells, fmt.Sprint(l.sent), fmt.Sprint(l.lost))
+		gap = max(gap, l.longestGap)
 	}
-	if silent < 0 {
+	if gap < 0 {
 		return ""
 	}
-	return fmt.Sprintf("| %s | %.2f |\n", strings.Join(cells, " | "), silent.Seconds())
+	return fmt.Sprintf("| %s | %.2f |\n", strings.Join(cells, " | "), gap.Seconds())
 }
 
-// table writes the list, and names what was worse with Towtank than with the reference. Days that were not run here
+// renderPage writes the list, and names what was worse with Towtank than with the reference. Days that were not run here
 // keep what the list had.
-func table(both [2]network, old string) (text string, worse []failure) {
+func renderPage(both [2]networkResults, old string) (text string, worse []failure) {
 	var b strings.Builder
 	b.WriteString(head)
 	for _, day := range days {
-		fmt.Fprintf(&b, "- `%s`: %s\n", day.name, day.what)
+		fmt.Fprintf(&b, "- `%s`: %s\n", day.name, day.description)
 	}
-	b.WriteString(losses)
+	b.WriteString(lossHeader)
 	reference := both[0]
 	towtank := both[1]
 	for _, day := range days {
 		began := b.Len()
 		for i := range both {
-			b.WriteString(both[i].row(day.name, both[i].worstStream(day.name), titles[i]))
+			b.WriteString(both[i].row(day.name, both[i].worstStream(day.name), networkTitles[i]))
 		}
 		for _, s := range streams {
 			for _, k := range kinds {
 				key := day.name + " " + s.name + " " + k.name
 				_, compared := reference.lost[key]
 				now, ran := towtank.lost[key]
-				most := reference.most(day.name, k.name)
-				allowed, than := most+most/noisePart+k.second/noiseSecond, fmt.Sprint(most)
+				most := reference.maxLost(day.name, k.name)
+				allowed, than := most+most/marginDivisor+k.perSecond/trafficMarginDivisor, fmt.Sprint(most)
 				if !compared {
-					allowed, than = alone*k.second, fmt.Sprintf("at most %d", alone*k.second)
+					allowed, than = maxUncomparedLoss*k.perSecond, fmt.Sprintf("at most %d", maxUncomparedLoss*k.perSecond)
 				}
 				if ran && now.lost > allowed {
-					seconds := float64(now.lost) / float64(k.second)
-					text := fmt.Sprintf("%s, %s: %d %s lost, %s", day.what, s.what, now.lost, k.name, than)
+					seconds := float64(now.lost) / float64(k.perSecond)
+					text := fmt.Sprintf("%s, %s: %d %s lost, %s", day.description, s.description, now.lost, k.name, than)
 					worse = append(worse, failure{limit{day.name, lossLimit}, seconds, text})
 				}
 			}
 		}
 		if b.Len() == began {
-			rows, _ := earlier(old, day.name)
+			rows, _ := previousRows(old, day.name)
 			b.WriteString(rows)
 		}
 	}
-	b.WriteString(middle)
+	b.WriteString(measuresHeader)
 	for _, day := range days {
 		began := b.Len()
 		for _, key := range union(reference.order, towtank.order) {
@@ -233,26 +233,26 @@ func table(both [2]network, old string) (text string, worse []failure) {
 			was, compared := reference.measured[key]
 			now, ran := towtank.measured[key]
 			if (limit{day.name, what}) != inBenchmarks {
-				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, value(was, compared), value(now, ran))
+				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, formatMeasure(was, compared), formatMeasure(now, ran))
 			}
 			base := max(was.value, 0)
 			// What the agent uses must not grow, whether or not kube-proxy was measured.
-			if ran && (compared || now.unit != "s") && now.value > base+base/noisePart+noise[now.unit] {
-				text := fmt.Sprintf("%s, %s: %s, %s", day.what, what, value(now, true), value(was, compared))
+			if ran && (compared || now.unit != "s") && now.value > base+base/marginDivisor+marginByUnit[now.unit] {
+				text := fmt.Sprintf("%s, %s: %s, %s", day.description, what, formatMeasure(now, true), formatMeasure(was, compared))
 				worse = append(worse, failure{limit{day.name, what}, now.value, text})
 			}
 		}
 		if b.Len() == began {
-			_, rows := earlier(old, day.name)
+			_, rows := previousRows(old, day.name)
 			b.WriteString(rows)
 		}
 	}
 	return b.String(), worse
 }
 
-// most is what the stream lost that lost most on a day. With any of them it is chance whether its one flow led to the
+// maxLost is what the stream lost that lost most on a day. With any of them it is chance whether its one flow led to the
 // Pod that died.
-func (n *network) most(day, kind string) (lost int) {
+func (n *networkResults) maxLost(day, kind string) (lost int) {
 	for _, s := range streams {
 		lost = max(lost, n.lost[day+" "+s.name+" "+kind].lost)
 	}
@@ -266,8 +266,8 @@ func union(a, b []string) []string {
 	})...)
 }
 
-func value(m measure, there bool) string {
-	if !there {
+func formatMeasure(m measure, measured bool) string {
+	if !measured {
 		return "–"
 	}
 	return fmt.Sprintf("%g %s", m.value, m.unit)
@@ -307,7 +307,7 @@ if they exceed the bounds in ´e2e/cluster/baddays/known.go´:
 
 `, "´", "`")
 
-var losses = strings.ReplaceAll(`
+var lossHeader = strings.ReplaceAll(`
 With Towtank, ´churn´ is spread over an hour, so that kubelet renews the agent's token during the run. The day ´clock´
 patches ´time.Now´, because network namespaces share the machine's clock. If an agent's clock is earlier than the start
 of the API server's certificate, the agent keeps its connections but cannot open new ones.
@@ -323,7 +323,7 @@ The table has the stream that lost the most on each day.
 |---|---|---|---|---|---|---|---|
 `, "´", "`")
 
-const middle = `
+const measuresHeader = `
 ## Recovery and resources
 
 | day | measure | kube-proxy | Towtank |

@@ -26,8 +26,8 @@ type cluster struct {
 	t *testing.T
 }
 
-// shop has a client on node1, and servers that differ in name only on node2, each with a Service.
-func shop(t *testing.T, servers ...string) *cluster {
+// newShop has a client on node1, and servers that differ in name only on node2, each with a Service.
+func newShop(t *testing.T, servers ...string) *cluster {
 	if os.Getenv("TOWTANK_CLUSTER") == "" {
 		t.Skip("needs make cluster") // that takes root and minutes: see the make targets in doc.go
 	}

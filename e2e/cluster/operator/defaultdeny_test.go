@@ -24,16 +24,16 @@ import (
 //	outside ──node port──▶ web ──▶ api ──▶ db        each of them also uses DNS,
 //	client ────────────────▶┘       └──▶ API server   and the stranger does nothing until the end
 func TestDefaultDeny(t *testing.T) {
-	c := shop(t)
+	c := newShop(t)
 	page, err := os.ReadFile("../../../docs/plugin/default-deny.md")
 	c.Expect(err).NotTo(HaveOccurred())
 	commands := regexp.MustCompile(`(?m)^(.*\S) +# \d\. `).FindAllStringSubmatch(string(page), -1)
 	c.Expect(commands).To(HaveLen(4))
-	c.settings("flowLog=all", "networkPolicy=audit")
-	t.Cleanup(func() { c.settings() })
+	c.applySettings("flowLog=all", "networkPolicy=audit")
+	t.Cleanup(func() { c.applySettings() })
 	longEnough := time.After(time.Minute) // a shorter recording counts as incomplete
 	a := newApplication(c)
-	a.works()
+	a.expectWorking()
 	<-longEnough
 
 	dir := t.TempDir()
@@ -56,19 +56,19 @@ func TestDefaultDeny(t *testing.T) {
 	c.Expect(err).To(MatchError("exit status 1"), out)
 	c.Expect(strings.Count(out, "LOST ")).To(Equal(len(forbidden)), out)
 
-	c.settings("flowLog=all", "networkPolicy=enforce")
+	c.applySettings("flowLog=all", "networkPolicy=enforce")
 	for _, pair := range forbidden {
 		c.Eventually(a.dial, time.Minute).WithArguments(pair[0], pair[1]).Should(Equal(peer.Drop), "%v", pair)
 	}
-	a.works()
+	a.expectWorking()
 	c.run("kubectl -n shop rollout restart deployment && kubectl -n shop rollout status --timeout=3m deployment")
 	a.connect()
-	a.works()
+	a.expectWorking()
 	c.Expect(a.dial("stranger", "db")).To(Equal(peer.Drop))
 }
 
-// settings installs the chart again with some settings changed, and waits for the agents.
-func (c *cluster) settings(changed ...string) {
+// applySettings installs the chart again with some settings changed, and waits for the agents.
+func (c *cluster) applySettings(changed ...string) {
 	chart := cache + "/dist/towtank-" + version.Release + ".tgz"
 	line := "helm upgrade towtank " + chart + " -n kube-system -f ../values.yaml"
 	for _, setting := range changed {
@@ -84,15 +84,15 @@ type application struct {
 	peers map[string][]*peer.Client
 }
 
-var tiers = map[string]int{"web": 2, "api": 2, "db": 1, "stranger": 1}
+var replicasByApp = map[string]int{"web": 2, "api": 2, "db": 1, "stranger": 1}
 
 func newApplication(c *cluster) *application {
-	for _, name := range slices.Sorted(maps.Keys(tiers)) {
+	for _, name := range slices.Sorted(maps.Keys(replicasByApp)) {
 		c.apply(fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: %s, namespace: shop},
   spec: {replicas: %d, selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}},
     spec: {terminationGracePeriodSeconds: 0,
       containers: [{name: c, image: %[3]q, command: [sleep, infinity], ports: [{containerPort: 8080}]}]}}}}`,
-			name, tiers[name], version.Image))
+			name, replicasByApp[name], version.Image))
 	}
 	c.run("kubectl -n shop expose deployment web --port=80 --target-port=8080 --type=NodePort")
 	c.run("kubectl -n shop expose deployment api --port=80 --target-port=8080")
@@ -105,16 +105,16 @@ func newApplication(c *cluster) *application {
 
 // connect starts a server in each Pod.
 func (a *application) connect() {
-	way, err := remote.Connect("")
+	api, err := remote.Connect("")
 	a.Expect(err).NotTo(HaveOccurred())
 	a.peers = map[string][]*peer.Client{}
-	for _, app := range append(slices.Collect(maps.Keys(tiers)), "client") {
+	for _, app := range append(slices.Collect(maps.Keys(replicasByApp)), "client") {
 		pods := func() []string {
 			return strings.Fields(a.run("kubectl -n shop get pods -o jsonpath={.items[*].metadata.name} -l app=" + app))
 		}
-		a.Eventually(pods, time.Minute, time.Second).Should(HaveLen(max(tiers[app], 1)))
+		a.Eventually(pods, time.Minute, time.Second).Should(HaveLen(max(replicasByApp[app], 1)))
 		for _, pod := range pods() {
-			p, _, err := way.Peer("shop", pod)
+			p, _, err := api.Peer("shop", pod)
 			a.Expect(err).NotTo(HaveOccurred())
 			if app != "client" {
 				a.Expect(p.Serve(peer.Port{Proto: "tcp", Port: 8080, Name: pod})).To(Succeed())
@@ -138,9 +138,9 @@ func dialName(p *peer.Client, name string, port uint16) (peer.Result, error) {
 	return p.Dial(peer.Flow{Proto: "tcp", To: addresses[0], Port: port})
 }
 
-// works checks that each Pod of a client gets an answer from each endpoint of its Service, and that the ways from
+// expectWorking checks that each Pod of a client gets an answer from each endpoint of its Service, and that the ways from
 // outside and to the API server are open.
-func (a *application) works() {
+func (a *application) expectWorking() {
 	a.t.Helper()
 	for _, pair := range [][2]string{{"client", "web"}, {"web", "api"}, {"api", "db"}} {
 		for _, p := range a.peers[pair[0]] {
@@ -151,7 +151,7 @@ func (a *application) works() {
 					answered[r.Name] = true
 				}
 				return answered, err
-			}, time.Minute).Should(HaveLen(tiers[pair[1]]), "%v", pair)
+			}, time.Minute).Should(HaveLen(replicasByApp[pair[1]]), "%v", pair)
 		}
 	}
 	a.run("kubectl -n shop exec deployment/api -- timeout 5 bash -c ': </dev/tcp/$KUBERNETES_SERVICE_HOST/443'")

@@ -21,37 +21,37 @@ import (
 // Of four Services three are broken: by a selector, by a flow that somebody typed, and by a policy. Real packets show
 // that. A trace names each cause, and so does try on a bundle, where there is no cluster.
 func TestDiagnose(t *testing.T) {
-	c := shop(t, "sound", "selector", "flow", "policy")
-	way, err := remote.Connect("")
+	c := newShop(t, "sound", "selector", "flow", "policy")
+	api, err := remote.Connect("")
 	c.Expect(err).NotTo(HaveOccurred())
-	client, _, err := way.Peer("shop", "client")
+	client, _, err := api.Peer("shop", "client")
 	c.Expect(err).NotTo(HaveOccurred())
 	verdict := func(service string) (peer.Verdict, error) {
 		r, err := client.Dial(peer.Flow{Proto: "tcp", To: c.address("service/"+service, ".spec.clusterIP"), Port: 80})
 		return r.Verdict, err
 	}
-	typed := fmt.Sprintf("table=0,priority=500,ip,nw_dst=%s", c.address("pod/flow", ".status.podIP"))
+	manualFlow := fmt.Sprintf("table=0,priority=500,ip,nw_dst=%s", c.address("pod/flow", ".status.podIP"))
 	cases := []struct {
 		name    string
 		verdict peer.Verdict
-		says    string
+		cause   string
 	}{
 		{"sound", peer.OK, ""},
 		{"selector", peer.Reject, "selector app=selectro matches no Pod"},
 		{"flow", peer.Drop, "node2 has a flow that Towtank did not write: cookie=0x0, " +
-			strings.Replace(typed, ",", ", ", 1) + " actions=drop"},
+			strings.Replace(manualFlow, ",", ", ", 1) + " actions=drop"},
 		{"policy", peer.Drop, "NetworkPolicy shop/closed denies "},
 	}
 	for _, x := range cases {
-		server, _, err := way.Peer("shop", x.name)
+		server, _, err := api.Peer("shop", x.name)
 		c.Expect(err).NotTo(HaveOccurred())
 		c.Expect(server.Serve(peer.Port{Proto: "tcp", Port: 8080, Name: x.name})).To(Succeed())
 		c.Eventually(verdict, time.Minute, time.Second).WithArguments(x.name).Should(Equal(peer.OK))
 	}
 
 	c.run(`kubectl -n shop patch service selector -p '{"spec": {"selector": {"app": "selectro"}}}'`)
-	c.run("../node 2 ovs-ofctl -O OpenFlow15 add-flow br-int " + typed + ",actions=drop")
-	t.Cleanup(func() { c.run("../node 2 ovs-ofctl -O OpenFlow15 --strict del-flows br-int " + typed) })
+	c.run("../node 2 ovs-ofctl -O OpenFlow15 add-flow br-int " + manualFlow + ",actions=drop")
+	t.Cleanup(func() { c.run("../node 2 ovs-ofctl -O OpenFlow15 --strict del-flows br-int " + manualFlow) })
 	c.apply(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed, namespace: shop},
   spec: {podSelector: {matchLabels: {app: policy}}, policyTypes: [Ingress]}}`)
 	for _, x := range cases {
@@ -61,9 +61,9 @@ func TestDiagnose(t *testing.T) {
 	for _, x := range cases {
 		out := c.run("kubectl towtank trace shop/client svc/shop/" + x.name)
 		t.Log(out)
-		c.Expect(out).To(And(ContainSubstring(x.says), MatchRegexp(`\nverdict: %s\b[^\n]*$`, x.verdict)))
+		c.Expect(out).To(And(ContainSubstring(x.cause), MatchRegexp(`\nverdict: %s\b[^\n]*$`, x.verdict)))
 	}
-	c.onlyWithRightsOfTheDocs()
+	c.addReporterContext()
 	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
 	c.Expect(c.run("towtank bundle --context reporter -o " + file)).To(HavePrefix("wrote "))
 	c.Expect(c.run("tar -xzOf " + file + " | grep -c -e " + password + " -e '\"kind\":\"Secret\"' || true")).
@@ -72,15 +72,15 @@ func TestDiagnose(t *testing.T) {
 	t.Log(out)
 	c.Expect(err).To(MatchError("exit status 1"))
 	out = strings.Join(strings.Fields(out), " ")
-	c.Expect(out).To(ContainSubstring(cases[1].says))
+	c.Expect(out).To(ContainSubstring(cases[1].cause))
 	c.Expect(out).To(ContainSubstring("no client can use port 80/TCP of Service shop/policy: " +
 		"its Pods are selected by NetworkPolicy shop/closed, and no rule admits 8080/TCP"))
-	c.Expect(out).To(ContainSubstring("Real nodes: " + cases[2].says + " node1: no difference"))
+	c.Expect(out).To(ContainSubstring("Real nodes: " + cases[2].cause + " node1: no difference"))
 }
 
-// onlyWithRightsOfTheDocs adds the context reporter. It is refused at first, and then has the rules of
+// addReporterContext adds the context reporter. It is refused at first, and then has the rules of
 // docs/reference/trace.md.
-func (c *cluster) onlyWithRightsOfTheDocs() {
+func (c *cluster) addReporterContext() {
 	file := filepath.Join(c.t.TempDir(), "kubeconfig")
 	c.run("cp " + kubeconfig + " " + file)
 	c.t.Setenv("KUBECONFIG", file)

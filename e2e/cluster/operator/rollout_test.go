@@ -19,14 +19,14 @@ import (
 func TestRollout(t *testing.T) {
 	for _, chart := range []string{"abrupt", "graceful"} {
 		t.Run(chart, func(t *testing.T) {
-			c := shop(t)
+			c := newShop(t)
 			c.run("helm install web ../../../examples/rollout/" + chart + " -n shop --wait --timeout 2m")
 			c.run(`kubectl -n shop patch service web -p '{"spec": {"type": "NodePort"}}'`)
 			url := "http://192.168.77.1:" + c.run("kubectl -n shop get service web -o jsonpath={..nodePort}") + "/hostname"
 			c.Eventually(func() error { _, err := get(url); return err }, time.Minute).Should(Succeed())
 
 			const rollouts, replicas = 3, 2
-			got := request(url, func(reached func() int) {
+			got := sendTrafficDuring(url, func(reached func() int) {
 				for i := 0; ; i++ {
 					// A client waits for seconds on a lost connection, and could miss a whole rollout meanwhile.
 					c.Eventually(reached, time.Minute).Should(Equal((i+1)*replicas), "the traffic reaches each Pod")
@@ -49,16 +49,16 @@ func TestRollout(t *testing.T) {
 	}
 }
 
-type requests struct {
+type trafficResult struct {
 	answered int
 	pods     map[string]bool
 	lost     []error
 }
 
-// request opens one connection after another to url, from several clients, until work returns. Work can ask how many
+// sendTrafficDuring opens one connection after another to url, from several clients, until work returns. Work can ask how many
 // Pods have answered.
-func request(url string, work func(reached func() int)) *requests {
-	r := &requests{pods: map[string]bool{}}
+func sendTrafficDuring(url string, work func(reached func() int)) *trafficResult {
+	r := &trafficResult{pods: map[string]bool{}}
 	var mu sync.Mutex
 	var clients sync.WaitGroup
 	ctx, stop := context.WithCancel(context.Background())

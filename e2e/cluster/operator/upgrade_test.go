@@ -23,7 +23,7 @@ import (
 // Meanwhile a Pod dials a Pod, a Service and, by an Egress, the outside, and the outside dials a node port. No new
 // connection is lost, and no open one. Two may need a second SYN, but only while a node's links change.
 func TestUpgrade(t *testing.T) {
-	c := shop(t, "web")
+	c := newShop(t, "web")
 	images := "kubectl -n kube-system get pods -l app.kubernetes.io/name=towtank -o jsonpath={..containers[*].image}"
 	c.Expect(c.run(images)).NotTo(ContainSubstring(version.Image), "make cluster RELEASE=… installs a release")
 	released := strings.Fields(c.run(images))[0]
@@ -35,14 +35,14 @@ func TestUpgrade(t *testing.T) {
   spec: {appliedTo: {podSelector: {matchLabels: {app: client}}}, externalIPPool: shop, egressIP: %[1]s}}`, egress))
 	t.Cleanup(func() { c.run("kubectl delete egress/shop externalippool/shop") })
 
-	way, err := remote.Connect("")
+	api, err := remote.Connect("")
 	c.Expect(err).NotTo(HaveOccurred())
-	client, _, err := way.Peer("shop", "client")
+	client, _, err := api.Peer("shop", "client")
 	c.Expect(err).NotTo(HaveOccurred())
-	web, _, err := way.Peer("shop", "web")
+	web, _, err := api.Peer("shop", "web")
 	c.Expect(err).NotTo(HaveOccurred())
 	node1 := netip.MustParseAddr("192.168.77.1")
-	outside, here, err := way.Here(node1)
+	outside, here, err := api.Here(node1)
 	c.Expect(err).NotTo(HaveOccurred())
 	for _, p := range []*peer.Client{web, outside} {
 		c.Expect(p.Serve(peer.Port{Proto: "tcp", Port: 8080, Name: "server"})).To(Succeed())
@@ -51,7 +51,7 @@ func TestUpgrade(t *testing.T) {
 	streams := []*stream{
 		{name: "Pod", from: client, to: c.address("pod/web", ".status.podIP"), port: 8080},
 		{name: "Service", from: client, to: c.address("service/web", ".spec.clusterIP"), port: 80},
-		{name: "Egress", from: client, to: here, port: 8080, seen: egress},
+		{name: "Egress", from: client, to: here, port: 8080, wantSource: egress},
 		{name: "node port", from: outside, to: node1, port: uint16(nodePort)},
 	}
 	for _, s := range streams {
@@ -96,14 +96,14 @@ func TestUpgrade(t *testing.T) {
 		c.Expect(s.lost).To(BeEmpty(), s.name)
 		retries += s.retries
 	}
-	c.Expect(retries).To(BeNumerically("<=", mostRetries), "retries")
+	c.Expect(retries).To(BeNumerically("<=", maxRetries), "retries")
 }
 
 type stream struct {
-	name     string
-	from     *peer.Client
-	to, seen netip.Addr
-	port     uint16
+	name           string
+	from           *peer.Client
+	to, wantSource netip.Addr
+	port           uint16
 
 	rounds  int
 	retries int
@@ -114,20 +114,20 @@ func (s *stream) flow() peer.Flow {
 	return peer.Flow{Proto: "tcp", To: s.to, Port: s.port, Token: fmt.Sprint("t", s.rounds)}
 }
 
-func (s *stream) judge(r peer.Result, err error) error {
-	if err == nil && (r.Verdict != peer.OK || (s.seen.IsValid() && r.Source != s.seen)) {
+func (s *stream) checkResult(r peer.Result, err error) error {
+	if err == nil && (r.Verdict != peer.OK || (s.wantSource.IsValid() && r.Source != s.wantSource)) {
 		err = fmt.Errorf("%s: %s, seen as %s %s", time.Now().Format(time.TimeOnly), r.Verdict, r.Source, r.Note)
 	}
 	return err
 }
 
-func (s *stream) dial() error { return s.judge(s.from.Dial(s.flow())) }
+func (s *stream) dial() error { return s.checkResult(s.from.Dial(s.flow())) }
 
 const (
 	// dialInterval is the time between two connections of a stream. A successful connection takes less.
 	dialInterval = 50 * time.Millisecond
-	// mostRetries applies to all streams together, so that an outage of all of them fails the test.
-	mostRetries = 2
+	// maxRetries applies to all streams together, so that an outage of all of them fails the test.
+	maxRetries = 2
 )
 
 // dialWithRetry repeats a connection that was dropped while a node's links changed, as TCP would after a second. That is
@@ -139,7 +139,7 @@ func (s *stream) dialWithRetry(links *link.Changes) error {
 		s.retries++
 		return s.dial()
 	}
-	return s.judge(r, err)
+	return s.checkResult(r, err)
 }
 
 func (s *stream) run(stop <-chan struct{}, links *link.Changes) {
@@ -149,14 +149,14 @@ func (s *stream) run(stop <-chan struct{}, links *link.Changes) {
 		}
 	}
 	open, first, err := s.from.Open(s.flow())
-	note("the open", s.judge(first, err))
+	note("the open", s.checkResult(first, err))
 	for tick := time.Tick(dialInterval); ; s.rounds++ {
 		select {
 		case <-stop:
 			return
 		case <-tick:
 			note("a new", s.dialWithRetry(links))
-			note("the open", s.judge(s.from.Send(open, s.flow())))
+			note("the open", s.checkResult(s.from.Send(open, s.flow())))
 		}
 	}
 }

@@ -26,8 +26,8 @@ const (
 	network = "ip4:132"
 	// Types of chunks (RFC 9260, section 3.2).
 	chunkInit, chunkInitAck = 1, 2
-	// length is that of the common header and an INIT chunk without parameters.
-	length = 12 + 20
+	// packetLength is that of the common header and an INIT chunk without parameters.
+	packetLength = 12 + 20
 )
 
 var be = binary.BigEndian
@@ -35,7 +35,7 @@ var be = binary.BigEndian
 func main() {
 	log.SetFlags(0)
 	args := os.Args[1:]
-	port, serves := withPrefix(os.Environ(), "SERVE_SCTP_PORT_")
+	port, serves := findPrefixed(os.Environ(), "SERVE_SCTP_PORT_")
 	switch {
 	case slices.Equal(args, []string{"porter"}) && serves && !kernelHasSCTP():
 		port, _, _ = strings.Cut(port, "=")
@@ -51,8 +51,8 @@ func main() {
 	}
 }
 
-// withPrefix returns the rest of the first word that has a prefix.
-func withPrefix(words []string, prefix string) (string, bool) {
+// findPrefixed returns the rest of the first word that has a prefix.
+func findPrefixed(words []string, prefix string) (string, bool) {
 	for _, w := range words {
 		if rest, ok := strings.CutPrefix(w, prefix); ok {
 			return rest, true
@@ -90,7 +90,7 @@ func receive(c *net.IPConn) (p packet, from, to net.IP, err error) {
 		if err != nil {
 			return p, nil, nil, err
 		}
-		if header := int(b[0]&15) * 4; n >= header+length {
+		if header := int(b[0]&15) * 4; n >= header+packetLength {
 			s := b[header:]
 			return packet{be.Uint16(s), be.Uint16(s[2:]), s[12], be.Uint32(s[4:]), be.Uint32(s[16:])},
 				b[12:16], b[16:20], nil
@@ -128,7 +128,7 @@ func serve(port string) error {
 
 // connect takes the arguments of "connect --timeout=D --protocol=sctp ADDRESS:PORT".
 func connect(args []string) error {
-	text, _ := withPrefix(args, "--timeout=")
+	text, _ := findPrefixed(args, "--timeout=")
 	timeout, err := time.ParseDuration(text)
 	if err != nil {
 		return fmt.Errorf("--timeout: %w", err)

@@ -36,15 +36,15 @@ var sections = []string{violates, conforms, fails, passes, notRun}
 
 // reasons say why specs do not pass. The first that matches counts.
 type reasons []struct {
-	spec *regexp.Regexp
-	why  string
+	spec   *regexp.Regexp
+	reason string
 }
 
-// of returns the reason for a spec, "" if none is known.
-func (list reasons) of(name string) string {
+// lookup returns the reason for a spec, "" if none is known.
+func (list reasons) lookup(name string) string {
 	for _, r := range list {
 		if r.spec.MatchString(name) {
-			return r.why
+			return r.reason
 		}
 	}
 	return ""
@@ -91,15 +91,15 @@ func main() {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Fatal(err)
 	}
-	list, err := read(string(old))
+	list, err := parseList(string(old))
 	if err != nil {
 		log.Fatalf("%s: %v", os.Args[2], err)
 	}
 	list, worse := merge(list, suites)
-	if err := os.WriteFile(os.Args[2], []byte(write(list)), 0o644); err != nil {
+	if err := os.WriteFile(os.Args[2], []byte(formatList(list)), 0o644); err != nil {
 		log.Fatal(err)
 	}
-	if err := os.WriteFile(os.Args[3], []byte(page(list)), 0o644); err != nil {
+	if err := os.WriteFile(os.Args[3], []byte(renderPage(list)), 0o644); err != nil {
 		log.Fatal(err)
 	}
 	if len(worse) > 0 {
@@ -107,12 +107,12 @@ func main() {
 	}
 }
 
-// spec is what came of one, and why if it did not pass.
-type spec struct{ section, why string }
+// specResult is what came of one, and why if it did not pass.
+type specResult struct{ section, reason string }
 
-// read returns the specs of a list by name. A line has a result, a name and perhaps a reason, separated by tabs.
-func read(text string) (map[string]spec, error) {
-	list := map[string]spec{}
+// parseList returns the specs of a list by name. A line has a result, a name and perhaps a reason, separated by tabs.
+func parseList(text string) (map[string]specResult, error) {
+	list := map[string]specResult{}
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		if line == "" {
@@ -123,45 +123,45 @@ func read(text string) (map[string]spec, error) {
 		if !slices.Contains(sections, section) || name == "" {
 			return nil, fmt.Errorf("line %d: found %q, want one of %v, a tab and a name", i+1, line, sections)
 		}
-		list[name] = spec{section, why}
+		list[name] = specResult{section, why}
 	}
 	return list, nil
 }
 
 // merge puts the results of a run into a list, and names the specs that fail unexpectedly.
-func merge(list map[string]spec, suites []types.Report) (_ map[string]spec, worse []string) {
+func merge(list map[string]specResult, suites []types.Report) (_ map[string]specResult, worse []string) {
 	for i := range suites {
 		worse = append(worse, suites[i].SpecialSuiteFailureReasons...) // a timeout, an interrupt
 		for _, r := range suites[i].SpecReports {
 			full := r.FullText()
-			said, _, _ := strings.Cut(strings.TrimSpace(r.Failure.Message), "\n")
+			message, _, _ := strings.Cut(strings.TrimSpace(r.Failure.Message), "\n")
 			name, ours := strings.CutPrefix(full, "[sig-network] ")
 			if r.LeafNodeType != types.NodeTypeIt || !ours {
 				if r.Failed() { // such as the setup of the suite
-					worse = append(worse, fmt.Sprintf("%s %s: %s", r.LeafNodeType, full, said))
+					worse = append(worse, fmt.Sprintf("%s %s: %s", r.LeafNodeType, full, message))
 				}
 				continue
 			}
-			must := strings.Contains(name, "[Conformance]")
+			isConformance := strings.Contains(name, "[Conformance]")
 			name = strings.TrimSpace(strings.ReplaceAll(name, "[Conformance]", ""))
 			was, known := list[name]
-			now := spec{passes, ""}
+			now := specResult{passes, ""}
 			switch {
-			case r.State.Is(types.SpecStatePassed) && must:
+			case r.State.Is(types.SpecStatePassed) && isConformance:
 				now.section = conforms
 			case r.State.Is(types.SpecStatePassed):
 			case r.State.Is(types.SpecStateFailureStates):
-				now = spec{fails, cmp.Or(knownFailures.of(full), said)}
-				if must {
+				now = specResult{fails, cmp.Or(knownFailures.lookup(full), message)}
+				if isConformance {
 					now.section = violates
 				}
-				if was.section == conforms || was.section == passes || knownFailures.of(full) == "" {
+				if was.section == conforms || was.section == passes || knownFailures.lookup(full) == "" {
 					worse = append(worse, name)
 				}
-			case known && (was.section != notRun || (said == "" && leftOut.of(full) == "")):
+			case known && (was.section != notRun || (message == "" && leftOut.lookup(full) == "")):
 				now = was
 			default:
-				now = spec{notRun, cmp.Or(leftOut.of(full), said)}
+				now = specResult{notRun, cmp.Or(leftOut.lookup(full), message)}
 			}
 			list[name] = now
 		}
@@ -169,46 +169,46 @@ func merge(list map[string]spec, suites []types.Report) (_ map[string]spec, wors
 	return list, worse
 }
 
-// named returns the sorted names of the specs with a result.
-func named(list map[string]spec, section string) []string {
+// namesIn returns the sorted names of the specs with a result.
+func namesIn(list map[string]specResult, section string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(list)), func(name string) bool {
 		return list[name].section != section
 	})
 }
 
-// write returns the list as read takes it.
-func write(list map[string]spec) string {
+// formatList returns the list as read takes it.
+func formatList(list map[string]specResult) string {
 	var b strings.Builder
 	for _, section := range sections {
-		for _, name := range named(list, section) {
-			fmt.Fprintln(&b, strings.TrimSpace(section+"\t"+name+"\t"+list[name].why))
+		for _, name := range namesIn(list, section) {
+			fmt.Fprintln(&b, strings.TrimSpace(section+"\t"+name+"\t"+list[name].reason))
 		}
 	}
 	return b.String()
 }
 
-// page returns the counts, the failures, and how many specs were not run for each reason.
-func page(list map[string]spec) string {
+// renderPage returns the counts, the failures, and how many specs were not run for each reason.
+func renderPage(list map[string]specResult) string {
 	var b strings.Builder
 	b.WriteString(head)
-	fmt.Fprintf(&b, "| conformance | %d | %d |\n", len(named(list, conforms)), len(named(list, violates)))
-	passed := bySuite(named(list, passes))
-	failed := bySuite(named(list, fails))
+	fmt.Fprintf(&b, "| conformance | %d | %d |\n", len(namesIn(list, conforms)), len(namesIn(list, violates)))
+	passed := countBySuite(namesIn(list, passes))
+	failed := countBySuite(namesIn(list, fails))
 	for _, suite := range []string{"NetworkPolicy", "ClusterNetworkPolicy", "others"} {
 		if passed[suite]+failed[suite] > 0 {
 			fmt.Fprintf(&b, "| %s | %d | %d |\n", suite, passed[suite], failed[suite])
 		}
 	}
-	if failed := slices.Concat(named(list, violates), named(list, fails)); len(failed) > 0 {
+	if failed := slices.Concat(namesIn(list, violates), namesIn(list, fails)); len(failed) > 0 {
 		b.WriteString("\n## Failures\n\n")
 		for _, name := range failed {
-			fmt.Fprintf(&b, "- %s:\n  %s\n", name, list[name].why)
+			fmt.Fprintf(&b, "- %s:\n  %s\n", name, list[name].reason)
 		}
 	}
-	if skipped := named(list, notRun); len(skipped) > 0 {
+	if skipped := namesIn(list, notRun); len(skipped) > 0 {
 		counts := map[string]int{}
 		for _, name := range skipped {
-			counts[cmp.Or(list[name].why, "not selected")]++
+			counts[cmp.Or(list[name].reason, "not selected")]++
 		}
 		fmt.Fprintf(&b, "\n## Not run (%d)\n\n| reason | tests |\n|---|---|\n", len(skipped))
 		for _, why := range slices.Sorted(maps.Keys(counts)) {
@@ -218,14 +218,14 @@ func page(list map[string]spec) string {
 	return b.String()
 }
 
-// bySuite counts specs by the rows of the page.
-func bySuite(names []string) map[string]int {
+// countBySuite counts specs by the rows of the page.
+func countBySuite(names []string) map[string]int {
 	counts := map[string]int{}
 	for _, name := range names {
 		switch {
 		case strings.HasPrefix(name, "Netpol "):
 			counts["NetworkPolicy"]++
-		case strings.HasPrefix(name, policyAPI):
+		case strings.HasPrefix(name, policyAPIPrefix):
 			counts["ClusterNetworkPolicy"]++
 		default:
 			counts["others"]++

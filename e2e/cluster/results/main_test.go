@@ -9,7 +9,7 @@ import (
 	"github.com/onsi/ginkgo/v2/types"
 )
 
-func ran(name string, state types.SpecState) types.SpecReport {
+func specReport(name string, state types.SpecState) types.SpecReport {
 	return types.SpecReport{
 		LeafNodeType: types.NodeTypeIt, ContainerHierarchyTexts: []string{"[sig-network] Services"}, LeafNodeText: name,
 		State: state,
@@ -20,22 +20,22 @@ func ran(name string, state types.SpecState) types.SpecReport {
 // worse.
 func TestListKeepsWhatWasNotRun(t *testing.T) {
 	whole := []types.Report{{SpecReports: types.SpecReports{
-		ran("serves [Conformance]", types.SpecStatePassed), ran("balances", types.SpecStatePassed),
-		ran("works with IPv6", types.SpecStateSkipped),
+		specReport("serves [Conformance]", types.SpecStatePassed), specReport("balances", types.SpecStatePassed),
+		specReport("works with IPv6", types.SpecStateSkipped),
 	}}}
-	list, worse := merge(map[string]spec{}, whole)
+	list, worse := merge(map[string]specResult{}, whole)
 	if len(worse) > 0 {
 		t.Errorf("worse than nothing: %v", worse)
 	}
-	text := write(list)
+	text := formatList(list)
 	if !strings.Contains(text, "\nnot-run\tServices works with IPv6\tthe test cluster is IPv4 only\n") {
 		t.Errorf("the list is\n%s", text)
 	}
 	part := []types.Report{{SpecReports: types.SpecReports{
-		ran("serves [Conformance]", types.SpecStateSkipped), ran("balances", types.SpecStateFailed),
-		ran("works with IPv6", types.SpecStateSkipped),
+		specReport("serves [Conformance]", types.SpecStateSkipped), specReport("balances", types.SpecStateFailed),
+		specReport("works with IPv6", types.SpecStateSkipped),
 	}}}
-	list, err := read(text)
+	list, err := parseList(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestListKeepsWhatWasNotRun(t *testing.T) {
 		"## Failures\n\n- Services balances:\n",
 		"| the test cluster is IPv4 only | 1 |\n",
 	} {
-		if got := page(list); !strings.Contains(got, want) {
+		if got := renderPage(list); !strings.Contains(got, want) {
 			t.Errorf("the page lacks\n%s\nit is\n%s", want, got)
 		}
 	}
@@ -63,37 +63,37 @@ func TestPageMatchesList(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, err := read(string(data))
+	list, err := parseList(string(data))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if write(list) != string(data) {
+	if formatList(list) != string(data) {
 		t.Error("specs.tsv changes when it is read and written")
 	}
 	got, err := os.ReadFile("../../../docs/reference/conformance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := page(list); string(got) != want {
+	if want := renderPage(list); string(got) != want {
 		t.Errorf("docs/reference/conformance.md should be\n%s", want)
 	}
 }
 
 func TestBadLineIsNamed(t *testing.T) {
-	if _, err := read("passes\tone\npasses two\n"); err == nil || !strings.HasPrefix(err.Error(), "line 2: ") {
+	if _, err := parseList("passes\tone\npasses two\n"); err == nil || !strings.HasPrefix(err.Error(), "line 2: ") {
 		t.Errorf("got %v, want an error about line 2", err)
 	}
 }
 
 // Why a spec would be left out is no excuse when it runs and fails, also not the second time.
 func TestOnlyKnownFailuresAreAccepted(t *testing.T) {
-	sctp := ran("serves SCTP", types.SpecStateFailed)
+	sctp := specReport("serves SCTP", types.SpecStateFailed)
 	sctp.Failure.Message = "no endpoints"
-	run := []types.Report{{SpecReports: types.SpecReports{sctp, ran("has kube-proxy urls", types.SpecStateFailed)}}}
-	list := map[string]spec{}
+	run := []types.Report{{SpecReports: types.SpecReports{sctp, specReport("has kube-proxy urls", types.SpecStateFailed)}}}
+	list := map[string]specResult{}
 	for range 2 {
 		_, worse := merge(list, run)
-		if name := "Services serves SCTP"; !slices.Equal(worse, []string{name}) || list[name].why != "no endpoints" {
+		if name := "Services serves SCTP"; !slices.Equal(worse, []string{name}) || list[name].reason != "no endpoints" {
 			t.Errorf("worse: %v; the list: %v", worse, list)
 		}
 	}
@@ -104,13 +104,13 @@ func TestOnlyKnownFailuresAreAccepted(t *testing.T) {
 }
 
 func TestLogOfPolicyAPIIsRecorded(t *testing.T) {
-	list, worse := merge(map[string]spec{}, readTestLog(`=== RUN   TestConformance
+	list, worse := merge(map[string]specResult{}, readTestLog(`=== RUN   TestConformance
 --- FAIL: TestConformance (9.00s)
     --- PASS: TestConformance/One (4.00s)
         --- PASS: TestConformance/One/Should_pass (4.00s)
     --- FAIL: TestConformance/Two (5.00s)
 `))
-	if got := page(list); !strings.Contains(got, "| ClusterNetworkPolicy | 1 | 1 |\n") {
+	if got := renderPage(list); !strings.Contains(got, "| ClusterNetworkPolicy | 1 | 1 |\n") {
 		t.Errorf("the page is\n%s", got)
 	}
 	if !slices.Contains(worse, "ClusterNetworkPolicy Two") {

@@ -7,11 +7,11 @@ import (
 	"github.com/onsi/ginkgo/v2/types"
 )
 
-// policyAPI is how the names of network-policy-api's tests begin in the list.
-const policyAPI = "ClusterNetworkPolicy "
+// policyAPIPrefix is how the names of network-policy-api's tests begin in the list.
+const policyAPIPrefix = "ClusterNetworkPolicy "
 
-// testEnd is the line of "go test -v" with the result of one of those tests.
-var testEnd = regexp.MustCompile(`(?m)^ {4}--- (PASS|FAIL|SKIP): TestConformance/([^/ ]+) `)
+// resultLine is the line of "go test -v" with the result of one of those tests.
+var resultLine = regexp.MustCompile(`(?m)^ {4}--- (PASS|FAIL|SKIP): TestConformance/([^/ ]+) `)
 
 // readTestLog returns what ../policyapi has printed as a report of Ginkgo.
 func readTestLog(log string) []types.Report {
@@ -19,9 +19,9 @@ func readTestLog(log string) []types.Report {
 		"PASS": types.SpecStatePassed, "FAIL": types.SpecStateFailed, "SKIP": types.SpecStateSkipped,
 	}
 	var r types.Report
-	for _, m := range testEnd.FindAllStringSubmatch(log, -1) {
+	for _, m := range resultLine.FindAllStringSubmatch(log, -1) {
 		r.SpecReports = append(r.SpecReports, types.SpecReport{
-			LeafNodeType: types.NodeTypeIt, LeafNodeText: "[sig-network] " + policyAPI + m[2], State: states[m[1]],
+			LeafNodeType: types.NodeTypeIt, LeafNodeText: "[sig-network] " + policyAPIPrefix + m[2], State: states[m[1]],
 		})
 	}
 	if len(r.SpecReports) == 0 || !strings.Contains(log, "\n--- PASS: TestConformance ") {
