@@ -23,13 +23,13 @@ var (
 	datapath = flag.String("datapath", "netdev", "the datapath of the switches: netdev, or system for the kernel's")
 )
 
-// unusual are the tags of the cases that "cyclonus generate" leaves out by default.
+// unusual lists the tags of the cases that "cyclonus generate" leaves out by default.
 var unusual = []string{
 	generator.TagMultiPeer, generator.TagUpstreamE2E, generator.TagExample, generator.TagEndPort,
 	generator.TagNamespacesByDefaultLabel,
 }
 
-// A Pod always reaches itself here, whatever Cyclonus predicts.
+// ignoreLoopback excludes a Pod's connections to itself, which Towtank always allows, whatever Cyclonus predicts.
 const ignoreLoopback = true
 
 func TestMain(m *testing.M) {
@@ -37,7 +37,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// setUp makes a cluster with the Pods and Services of "cyclonus generate", and the cases for it.
+// setUp creates a simulated cluster with the Pods and Services of "cyclonus generate". It also returns an interpreter
+// for that cluster, and the generated cases that have none of the tags in without.
 func setUp(t *testing.T, o sim.Options, without []string) (*tank, *connectivity.Interpreter, []*generator.TestCase) {
 	o.V6, o.Datapath = *ipv6, *datapath
 	k, err := newTank(o)
@@ -62,7 +63,7 @@ func setUp(t *testing.T, o sim.Options, without []string) (*tank, *connectivity.
 	return k, interpreter, cases
 }
 
-// The cases are dealt out to a few clusters, which run at once. No probe is retried.
+// The cases are divided among a few clusters, which run in parallel. No probe is retried.
 func TestGeneratedCases(t *testing.T) {
 	const clusters = 4
 	without, want := unusual, 112
@@ -113,7 +114,7 @@ func explain(result *connectivity.Result) (text string) {
 	return text
 }
 
-// The harness can fail: agents that do not enforce policies get a case wrong that denies everything.
+// The harness can detect errors: a deny-all case must fail if the agents do not enforce policies.
 func TestCaseFailsWithoutEnforcement(t *testing.T) {
 	_, interpreter, cases := setUp(t, sim.Options{Seed: 1, NetworkPolicy: "off"}, nil)
 	i := slices.IndexFunc(cases, func(c *generator.TestCase) bool { return c.Tags[generator.TagDenyAll] })

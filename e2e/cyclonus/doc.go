@@ -1,6 +1,6 @@
 // Package cyclonus runs the generated NetworkPolicy cases of github.com/mattfenwick/cyclonus against the tank. Cyclonus
-// makes the policies, predicts who reaches whom, and compares; the tank is its cluster. It is a module of its own, so
-// that Towtank does not depend on Cyclonus.
+// generates the policies, predicts which Pods can connect, and compares that with probes. tank_test.go presents the
+// simulator to Cyclonus as a cluster. This is a separate module, so that Towtank does not depend on Cyclonus.
 //
 //	go test .                            the 112 cases that Cyclonus runs by default
 //	go test . -all                       all 230

@@ -23,16 +23,17 @@ import (
 
 type policy = networkingv1.NetworkPolicy
 
-// tank is a simulated cluster as Cyclonus' kube.IKubernetes. A write returns when the agents have settled, so Cyclonus
-// has nothing to wait for.
+// tank implements Cyclonus' kube.IKubernetes with a simulated cluster. Each write returns only after the agents have
+// settled, so Cyclonus does not need to wait.
 type tank struct {
 	w *sim.World
-	// probing is held by a probe: only they come from several goroutines.
+	// probing serializes probes, the only calls that Cyclonus makes concurrently.
 	probing sync.Mutex
 	probes  int
 }
 
-// newTank has two nodes. The scheduler spreads Pods, so a case has traffic within a node and between nodes.
+// newTank creates a cluster of two nodes. The scheduler spreads Pods, so each case has traffic within a node and
+// between nodes.
 func newTank(o sim.Options) (*tank, error) {
 	w, err := sim.New(o)
 	if err != nil {
@@ -180,9 +181,10 @@ func (k *tank) GetPodsInNamespace(namespace string) ([]corev1.Pod, error) {
 
 var errTimeout, errRefused = errors.New("TIMEOUT"), errors.New("REFUSED")
 
-// ExecuteRemoteCommand runs "/agnhost connect HOST:PORT --timeout=… --protocol=…". To Cyclonus any failure of the
-// command means blocked. Here only silence does, and the refusal of a Service that selects no Pod, as after one case
-// has replaced a Pod's labels. All else is an error that fails the case.
+// ExecuteRemoteCommand simulates "/agnhost connect HOST:PORT --timeout=… --protocol=…" in a Pod. Cyclonus treats any
+// failure of the command as a blocked connection, so blocked is set in only two cases: the request was dropped before
+// it arrived, or a Service that selects no Pod rejected it, as happens after a case replaces a Pod's labels. Any other
+// failure is returned in err, and fails the case.
 func (k *tank) ExecuteRemoteCommand(namespace, pod, _ string, command []string) (_, _ string, blocked, err error) {
 	k.probing.Lock()
 	defer k.probing.Unlock()
@@ -206,7 +208,7 @@ func (k *tank) ExecuteRemoteCommand(namespace, pod, _ string, command []string) 
 	return "", "", nil, fmt.Errorf("neither answered nor dropped on its way there: %+v", r)
 }
 
-// selectsNothing reports whether an address is that of a Service without Pods.
+// selectsNothing reports whether a is the cluster IP of a Service that selects no Pods.
 func (k *tank) selectsNothing(a netip.Addr) bool {
 	for _, o := range k.w.Kube.List(kube.KindService) {
 		if s := o.(*corev1.Service); s.Spec.ClusterIP == a.String() {
@@ -218,7 +220,7 @@ func (k *tank) selectsNothing(a netip.Addr) bool {
 	return false
 }
 
-// flow returns where a command connects to.
+// flow parses an agnhost connect command into a flow that has no source yet.
 func (k *tank) flow(command []string) (f sim.Flow, err error) {
 	if len(command) != 5 || command[1] != "connect" {
 		return f, errors.New("want /agnhost connect HOST:PORT --timeout=… --protocol=…")
@@ -237,7 +239,7 @@ func (k *tank) flow(command []string) (f sim.Flow, err error) {
 	return f, err
 }
 
-// resolve stands in for DNS, which the tank lacks: a Service's name is looked up in the API.
+// resolve returns the IP address of host. Instead of using DNS, it looks up a Service name in the API server.
 func (k *tank) resolve(host string) (netip.Addr, error) {
 	if service, ok := strings.CutSuffix(host, ".svc.cluster.local"); ok {
 		name, namespace, _ := strings.Cut(service, ".")

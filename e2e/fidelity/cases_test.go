@@ -16,17 +16,17 @@ import (
 	"towtank/sim/packet"
 )
 
-// cases are pipelines and packets on which the two once differed.
+// cases holds regression tests: flows and packets that exercise corner cases of Open vSwitch.
 var cases = []struct {
 	name    string
 	flows   []string
 	packets []packet.Packet
 }{
 	{
-		// A packet for which no tuple is left is new, is tracked by nobody, and goes on as it came.
+		// If NAT finds no free tuple, the packet is marked new, gets no conntrack entry, and continues unchanged.
 		"no tuple is left for a translation",
 		[]string{
-			// of several ports each takes its own
+			// a single port: with a range, each switch would pick a different one
 			"table=0, priority=2,udp actions=ct(commit,table=1,zone=1,nat(src=10.0.0.99:1000))",
 			"table=0, priority=1,icmp actions=ct(commit,table=1,zone=1,nat(dst=10.0.0.3:81))",
 			"table=1, priority=2,ct_state=+new+trk,ip actions=output:2",
@@ -40,7 +40,8 @@ var cases = []struct {
 		},
 	},
 	{
-		// OpenFlow knows no ports of fragments, conntrack does: those of the second datagram belong to a connection.
+		// Flows cannot match the ports of fragments, but conntrack sees them: the second fragmented datagram belongs to
+		// an existing connection.
 		"fragments",
 		[]string{
 			"table=0, priority=3,udp,tp_dst=53 actions=ct(commit,table=1,zone=1,nat(dst=10.0.0.3:81),exec(set_field:1->ct_mark))",
@@ -58,8 +59,8 @@ var cases = []struct {
 		},
 	},
 	{
-		// A port that a flow sets is written into the first fragment, where conntrack finds it; the flows after that see
-		// none.
+		// A port that a flow sets is written into the first fragment, where conntrack finds it. Later flows still
+		// cannot match the port.
 		"a port is set in fragments",
 		[]string{
 			"table=0, priority=1,udp actions=set_field:1001->udp_src,ct(commit,table=1,zone=1)",
@@ -69,8 +70,9 @@ var cases = []struct {
 		[]packet.Packet{withFragments(udp("10.0.0.1:1", "10.0.0.2:53")), udp("10.0.0.1:2", "10.0.0.2:53")},
 	},
 	{
-		// A packet that the zone has translated already belongs to the connection to which its answer would belong. If
-		// there is none, but one that begins with the packet's tuple, it gets neither that nor a connection of its own.
+		// A packet that was already translated in the zone belongs to the connection that its reply would match. If
+		// there is none, but another connection has the packet's tuple as its original tuple, the packet neither joins
+		// that connection nor gets a new one.
 		"a translated packet has the tuple of another connection",
 		[]string{
 			"table=0, priority=1,udp actions=ct(commit,table=1,zone=1,nat(src=10.0.0.9))",
@@ -84,8 +86,8 @@ var cases = []struct {
 		},
 	},
 	{
-		// The second ping gets no translation, and so the reply tuple of the first. The third, once translated, is taken
-		// for one of the second: it finds that mark.
+		// The second ping is not translated, so it has the same reply tuple as the first. After translation, the third
+		// ping matches the second ping's connection, and gets its mark.
 		"after a ct with nat the connection is looked up again",
 		[]string{
 			"table=0, priority=1,ip actions=ct(commit,table=1,zone=1,nat(dst=10.0.0.2))",
@@ -97,7 +99,7 @@ var cases = []struct {
 		[]packet.Packet{ping("10.0.0.3", "10.0.0.9"), ping("10.0.0.3", "10.0.0.2"), ping("10.0.0.3", "10.0.0.9")},
 	},
 	{
-		// The type and code of ICMP are like ports: flows do not see them, conntrack does.
+		// As with ports, flows cannot match the ICMP type and code of fragments, but conntrack sees them.
 		"ICMP in fragments",
 		[]string{
 			"table=0, priority=2,icmp,icmp_type=8 actions=output:3",
@@ -109,7 +111,7 @@ var cases = []struct {
 		[]packet.Packet{withFragments(ping("10.0.0.1", "10.0.0.2")), withFragments(ping("10.0.0.1", "10.0.0.2"))},
 	},
 	{
-		// Flows do not see it in the same pass either.
+		// Flows cannot match the new port within the same pass either.
 		"a port is set in fragments, without ct",
 		[]string{
 			"table=0, priority=1,udp actions=set_field:1001->udp_src,goto_table:1",
@@ -130,7 +132,7 @@ func udp(src, dst string) packet.Packet {
 	return p
 }
 
-// withFragments returns the packet as one that travels in fragments.
+// withFragments returns a copy of p that is so large that it is sent in two fragments.
 func withFragments(p packet.Packet) packet.Packet {
 	p.Size = 2000
 	p.MaxFragment = 1400
@@ -178,8 +180,8 @@ func TestCasesMatchOpenVSwitch(t *testing.T) {
 	}
 }
 
-// The hash of a group can have the ports of the first fragment, which the others lack: so they may take different
-// buckets. Such a packet is not whole any more: conntrack, for example, waits for the rest in vain.
+// A select group's hash can include ports, which only the first fragment has, so the fragments of one packet may take
+// different buckets. The packet is then incomplete: conntrack, for example, never gets the other fragments.
 func TestFragmentsInDifferentBuckets(t *testing.T) {
 	needOpenVSwitch(t)
 	real := &testSwitch{t: t}
@@ -216,8 +218,8 @@ func TestFragmentsInDifferentBuckets(t *testing.T) {
 	}
 }
 
-// How often a packet may go through the datapath again is a matter of its own way there, and not of what else became
-// of it: chains of ct actions, with and without something after each, for packets of a port and of a tunnel.
+// The recirculation limit applies to each copy of a packet separately. The test runs chains of ct actions, with and
+// without further actions after each, for packets from a normal port and from a tunnel.
 func TestRecirculationsMatchOpenVSwitch(t *testing.T) {
 	needOpenVSwitch(t)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -266,7 +268,7 @@ func TestRecirculationsMatchOpenVSwitch(t *testing.T) {
 	}
 }
 
-// addFlows adds flows, which must be taken.
+// addFlows installs flows in s, and fails the test if the switch rejects one.
 func addFlows(t *testing.T, s *testSwitch, flows []string) {
 	t.Helper()
 	for _, text := range flows {

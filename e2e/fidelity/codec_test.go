@@ -21,15 +21,14 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// The codec against Open vSwitch's own, in both directions, without a switch:
+// These tests compare our OpenFlow codec with that of Open vSwitch, in both directions, without a switch:
 //
-//	object ── datapath/openflow ──▶ bytes ── ovs-ofctl ofp-parse ──▶ text     is the canonical one
-//	text ── ovs-ofctl add-flows … ──▶ bytes ── datapath/openflow ──▶ object   is that of the text
+//	object ── datapath/openflow ──▶ bytes ── ovs-ofctl ofp-parse ──▶ text     must be the object's canonical text
+//	text ── ovs-ofctl add-flows … ──▶ bytes ── datapath/openflow ──▶ object   must be the original object
 //
-// over every flow, group and meter that scenarios want (the corpus), those of the codec's own tests, and those of
-// random pipelines.
+// The input is every flow, group and meter from the scenarios (the corpus), the codec's own tests and random pipelines.
 
-// ofctl needs ovs-ofctl. With TOWTANK_OVS=1, as CI sets it, a machine without it fails.
+// ofctl returns the path of ovs-ofctl. If it is missing, the test is skipped, or fails with TOWTANK_OVS=1 as in CI.
 func ofctl(t *testing.T) string {
 	t.Helper()
 	p, err := exec.LookPath("ovs-ofctl")
@@ -42,7 +41,7 @@ func ofctl(t *testing.T) string {
 	return p
 }
 
-// objectSet are objects, each once, by kind.
+// objectSet holds objects by kind, without duplicates.
 type objectSet struct {
 	objs map[datapath.Kind][]datapath.Object
 	seen map[string]bool
@@ -68,11 +67,11 @@ func parseObject(kind datapath.Kind, text string) (datapath.Object, error) {
 	case datapath.KindMeter:
 		return openflow.ParseMeter(text)
 	}
-	return nil, nil // of the host or the database
+	return nil, nil // a host or OVSDB object
 }
 
-// addFile adds the objects of a file with one in each line: the kind, a space or tab, some words that are skipped, and the
-// text.
+// addFile adds the OpenFlow objects from the file at path. Each line has the kind, skip fields to ignore, and the
+// object's text, with separator between them.
 func (c *objectSet) addFile(t *testing.T, path, separator string, skip int) {
 	t.Helper()
 	data, err := os.ReadFile(path)
@@ -98,7 +97,7 @@ func (c *objectSet) addFile(t *testing.T, path, separator string, skip int) {
 	}
 }
 
-// objects returns what is held against Open vSwitch.
+// objects returns all flows, groups and meters on which the two codecs are compared.
 func objects(t *testing.T) *objectSet {
 	t.Helper()
 	c := &objectSet{objs: map[datapath.Kind][]datapath.Object{}, seen: map[string]bool{}}
@@ -108,7 +107,7 @@ func objects(t *testing.T) *objectSet {
 	count := envInt("TOWTANK_PIPELINES", 15)
 	for seed := first; seed < first+count; seed++ {
 		for _, o := range (generator{Rand: rand.New(rand.NewPCG(uint64(seed), 1))}).pipeline() {
-			// Open vSwitch reads no flow that may put a third VLAN tag on a packet; ours does not count them.
+			// ovs-ofctl rejects flows that might push a third VLAN tag. Our codec does not count tags.
 			if strings.Count(o.String(), "push_vlan") < 2 {
 				c.add(o)
 			}
@@ -124,7 +123,7 @@ func objects(t *testing.T) *objectSet {
 	return c
 }
 
-// encode returns the message that puts an object.
+// encode returns the OpenFlow message that installs o.
 func encode(t *testing.T, o datapath.Object) (b []byte) {
 	t.Helper()
 	var err error
@@ -142,13 +141,13 @@ func encode(t *testing.T, o datapath.Object) (b []byte) {
 	return b
 }
 
-// messagePrefix are what ofp-parse prints before the object.
+// messagePrefix matches the header that ofp-parse prints before an object.
 var messagePrefix = regexp.MustCompile(`^OFPT_(FLOW|GROUP|METER)_MOD \(OF1\.5\) \(xid=0x0\):`)
 
-// flowMod is the text of a flow_mod: how a dump would have it is in other places.
+// flowMod matches a flow_mod as ofp-parse prints it, with the fields in a different order than in a flow dump.
 var flowMod = regexp.MustCompile(`^ ADD (?:table:(\d+) ?)?(.*?) ?(?:cookie:(0x[0-9a-f]+) )?(?:idle:(\d+) )?(?:hard:(\d+) )?actions=(.*)$`)
 
-// canonical makes the canonical text of what ofp-parse printed for a message.
+// canonical converts a message that ofp-parse printed into the object's canonical text.
 func canonical(line string) (string, error) {
 	text := messagePrefix.ReplaceAllString(line, "")
 	switch {
@@ -183,7 +182,7 @@ func canonical(line string) (string, error) {
 	return "", fmt.Errorf("it is no message that puts: %s", line)
 }
 
-// ofpParse has ovs-ofctl print messages, one in each line.
+// ofpParse decodes messages with ovs-ofctl ofp-parse, and returns one line for each message.
 func ofpParse(t *testing.T, messages []byte) []string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "messages")
@@ -230,13 +229,13 @@ func TestOpenVSwitchReadsWhatWeEncode(t *testing.T) {
 	}
 }
 
-// fakeSwitch takes what ovs-ofctl sends to a switch.
+// fakeSwitch records the flow, group and meter mods that ovs-ofctl sends to it.
 type fakeSwitch struct {
 	l    net.Listener
-	mods chan [][]byte // of one connection
+	mods chan [][]byte // receives the mods of each connection when it ends
 }
 
-// newFakeSwitch listens at a socket as a switch of OpenFlow 1.5 does.
+// newFakeSwitch starts a fake OpenFlow 1.5 switch on the Unix socket at path.
 func newFakeSwitch(path string) (*fakeSwitch, error) {
 	l, err := net.Listen("unix", path)
 	if err != nil {
@@ -255,7 +254,8 @@ func newFakeSwitch(path string) (*fakeSwitch, error) {
 	return s, nil
 }
 
-// serve answers what must be for the mods to come, and returns them without their transaction ids.
+// serve sends the hello and the barrier replies that ovs-ofctl needs. It returns the mods received on conn, with their
+// transaction IDs set to 0.
 func (s *fakeSwitch) serve(conn net.Conn) (mods [][]byte) {
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
@@ -286,7 +286,7 @@ func (s *fakeSwitch) serve(conn net.Conn) (mods [][]byte) {
 	}
 }
 
-// encodeWithOfctl returns what ovs-ofctl sends for objects of a kind.
+// encodeWithOfctl returns the messages that ovs-ofctl sends to install objs, which are all of the given kind.
 func encodeWithOfctl(t *testing.T, kind datapath.Kind, objs []datapath.Object) [][]byte {
 	t.Helper()
 	dir := t.TempDir()
@@ -346,8 +346,8 @@ func TestWeReadWhatOpenVSwitchEncodes(t *testing.T) {
 	}
 }
 
-// rejectedByOfctl reports whether ovs-ofctl takes no such text, though a switch takes such a message: groups in which a meter is
-// not the first action of a bucket. The agent wants none.
+// rejectedByOfctl reports whether o is a group with a bucket in which a meter is not the first action. ovs-ofctl cannot
+// parse such a group, although a switch accepts the message. The agent never creates one.
 func rejectedByOfctl(o datapath.Object) bool {
 	g, ok := o.(*openflow.Group)
 	return ok && slices.ContainsFunc(g.Buckets(), func(b openflow.Bucket) bool {
@@ -358,7 +358,7 @@ func rejectedByOfctl(o datapath.Object) bool {
 	})
 }
 
-// checkDecodesTo says why a message is not that of an object, nil if it is.
+// checkDecodesTo returns an error unless b decodes to a message that installs o.
 func checkDecodesTo(b []byte, o datapath.Object) error {
 	c, m, err := openflow.DecodeMod(b)
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// conjunctive makes a table of conjunctions and ordinary flows. They take turns in the priorities from 1 on, and share
-// a few matches, so that they lie above and under each other. The answer is defined: a priority has one conjunction or
-// one ordinary flow, or both, and then the ordinary one wins; each conj_id flow has a priority of its own.
+// conjunctive appends a table of conjunctions and ordinary flows to objs. They use interleaved priorities and a small
+// pool of matches, so that they shadow each other. The result of a lookup is always defined: each priority has at most
+// one conjunction and one ordinary flow, which wins over the conjunction, and each conj_id flow has a unique priority.
 func (g generator) conjunctive(objs []datapath.Object, table int) []datapath.Object {
 	add := func(priority int, match, actions string) {
 		f, err := openflow.ParseFlow(fmt.Sprintf("table=%d,priority=%d,%s,actions=%s", table, priority, match, actions))
@@ -35,7 +35,7 @@ func (g generator) conjunctive(objs []datapath.Object, table int) []datapath.Obj
 		clauses := 2 + g.IntN(2)
 		for i, at := range g.Perm(len(pool))[:clauses+g.IntN(6)] {
 			actions := fmt.Sprintf("conjunction(%d,%d/%d)", id, 1+i%clauses, clauses)
-			if g.chance(20) { // a part of another clause, or of a conjunction that is never complete
+			if g.chance(20) { // also join another clause, or a conjunction that never completes
 				actions += fmt.Sprintf(",conjunction(%d,1/%d)", []int{id, 99}[g.IntN(2)], clauses)
 			}
 			add(2*id, pool[at], actions)
@@ -53,10 +53,10 @@ func (g generator) conjunctive(objs []datapath.Object, table int) []datapath.Obj
 	return objs
 }
 
-// conjunctionMAC is the destination address that tells of a conjunction.
+// conjunctionMAC returns the destination MAC that marks packets that matched the conjunction id.
 func conjunctionMAC(id int) packet.MAC { return packet.MAC{2, 0, 0, 0, 0xcc, byte(id)} }
 
-// newSwitchPair returns both switches, with ports.
+// newSwitchPair returns a real Open vSwitch and the model, each with the test ports.
 func newSwitchPair(t *testing.T) (real, model *testSwitch) {
 	needOpenVSwitch(t)
 	clock := func() time.Time { return time.Unix(1e9, 0) }
@@ -75,7 +75,7 @@ func newSwitchPair(t *testing.T) (real, model *testSwitch) {
 	return real, model
 }
 
-// expect sends a packet, and checks by which ports it leaves.
+// expect sends p into port 1, and checks that it leaves through exactly the ports in want.
 func (s *testSwitch) expect(p packet.Packet, want ...uint32) {
 	s.t.Helper()
 	s.out = nil
@@ -90,8 +90,8 @@ func (s *testSwitch) expect(p packet.Packet, want ...uint32) {
 	}
 }
 
-// More rules share a match than a flow has room for. Flows that differ in a mask on a register that is 0 all match, and
-// each can be as long as Build allows.
+// One flow cannot hold the conjunction actions of all rules that share a match, so they are spread over flows that
+// differ only in the mask on a register that is 0. All these flows must match, and each can be as long as Build allows.
 func TestLongClausesMatchOpenVSwitch(t *testing.T) {
 	const perFlow, flows = 4086, 3
 	var ops []datapath.Op
@@ -131,9 +131,9 @@ func TestLongClausesMatchOpenVSwitch(t *testing.T) {
 	}
 }
 
-// No flow can match the port of a fragment, but an action can move that of the first one to a register, from the header
-// or, but for SCTP, from conntrack. Later fragments have the port in neither place. They need no verdict of their own:
-// the ct that commits waits for the first one.
+// No flow can match the port of a fragment, but an action can copy the first fragment's port to a register, from the
+// header or, except for SCTP, from conntrack. Later fragments have the port in neither place. They need no verdict,
+// because the committing ct action holds them until the first fragment arrives.
 func TestVerdictOnFragmentsMatchesOpenVSwitch(t *testing.T) {
 	protocols := map[string]uint8{"tcp": packet.ProtoTCP, "udp": packet.ProtoUDP, "sctp": packet.ProtoSCTP}
 	for _, c := range [][2]string{

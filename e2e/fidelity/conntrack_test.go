@@ -21,14 +21,14 @@ import (
 	"towtank/sim/packet"
 )
 
-// Three routers get the same packets: Linux, the model of a host, and the model of a switch on the kernel's datapath,
-// whose ct is the same code in Linux. Each translates one address, and tells in the destination MAC what conntrack has
-// called the packet.
+// Three routers get the same packets: Linux, the host model, and the switch model with the kernel datapath, whose ct
+// action uses Linux's conntrack. Each router translates one address, and encodes the packet's conntrack state in the
+// destination MAC.
 //
 //	client ── r1 ── conntrack, DNAT ── r2 ── server
 //
-// Connections open and close in order, with packets lost, repeated and made up in between; with ICMP errors, and in
-// fragments. After each, Linux and the host have the same entries, with the same state and timeout.
+// Connections open and close normally, mixed with lost, repeated and stray packets, ICMP errors and fragments. After
+// each connection, Linux and the host model must have the same entries, with the same state and timeout.
 func TestConntrackIsAsLinux(t *testing.T) {
 	err := checkRootAndTools()
 	if err == nil {
@@ -61,7 +61,7 @@ func TestConntrackIsAsLinux(t *testing.T) {
 		}
 	}
 	t.Logf("%d connections: %v", count, coverage)
-	if count < 20*connectionsPerHost { // among fewer, something rare may be missing by chance
+	if count < 20*connectionsPerHost { // a small sample may miss rare cases by chance
 		return
 	}
 	for _, what := range append(ctStates[1:], "fragments", "translated", "entry TIME_WAIT", "entry CLOSE") {
@@ -71,25 +71,26 @@ func TestConntrackIsAsLinux(t *testing.T) {
 	}
 }
 
-// connectionsPerHost is how many there are for each of TOWTANK_HOSTS.
+// connectionsPerHost is multiplied by TOWTANK_HOSTS to give the number of connections to test.
 const connectionsPerHost = 10
 
-// ctStates are what a packet is called, by the last byte of the MAC that it is sent to.
+// ctStates lists the conntrack states. The index is the last byte of the destination MAC that encodes the state.
 var ctStates = []string{1: "NEW", "ESTABLISHED", "RELATED", "INVALID"}
 
 func stateMAC(state int) packet.MAC { return packet.MAC{2, 0, 0, 0, 3, byte(state)} }
 
-// The client is on link 0, the server on link 1.
+// peerAddr returns the address of the client (link 0) or of the server (link 1).
 func peerAddr(link int, v6 bool) netip.Addr { return netip.MustParseAddr(onLink(link, v6, 2)) }
 
-// serviceAddr is the address that is translated to the server's.
+// serviceAddr returns the virtual address that the routers translate to the server's address.
 func serviceAddr(v6 bool) netip.Addr { return netip.MustParseAddr(onLink(1, v6, 9)) }
 
-// trackingCommands set a router up: a mark for each state, and for each mark a next hop with the state's MAC.
+// trackingCommands returns the commands that configure a router. Each conntrack state sets a mark, and each mark
+// selects a next hop with that state's MAC.
 func trackingCommands() (list []string) {
 	add := func(format string, a ...any) { list = append(list, fmt.Sprintf(format, a...)) }
 	add("sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
-	add("sysctl -w net.netfilter.nf_conntrack_udp_timeout_stream=30") // however long a connection takes here
+	add("sysctl -w net.netfilter.nf_conntrack_udp_timeout_stream=30") // the timeout must not depend on test speed
 	for _, v6 := range []bool{false, true} {
 		ip := "ip"
 		iptables := "iptables"
@@ -120,7 +121,7 @@ func trackingCommands() (list []string) {
 	return list
 }
 
-// trackingSwitch does with flows what trackingCommands do. Link i is port i+1.
+// trackingSwitch is a switch model whose flows are equivalent to trackingCommands. Link i is port i+1.
 type trackingSwitch struct {
 	sw  *ovs.Switch
 	out []string
@@ -167,7 +168,7 @@ func newTrackingSwitch(t *testing.T) *trackingSwitch {
 	return s
 }
 
-// describeTracked says what a router has made of a packet.
+// describeTracked returns the conntrack state that is encoded in the destination MAC of p, followed by the text of p.
 func describeTracked(p *packet.Packet) string {
 	state := p.EthDst.String()
 	if i := int(p.EthDst[5]); i < len(ctStates) && p.EthDst == stateMAC(i) {
@@ -176,7 +177,7 @@ func describeTracked(p *packet.Packet) string {
 	return state + " " + p.String()
 }
 
-// describeFrames is tracked of frames. The first fragment stands for its packet.
+// describeFrames applies describeTracked to frames. It skips multicast frames and all fragments but the first.
 func describeFrames(frames []outputFrame) (out []string) {
 	for _, l := range frames {
 		if p, _, err := packet.Unmarshal(l.frame); err != nil {
@@ -188,7 +189,7 @@ func describeFrames(frames []outputFrame) (out []string) {
 	return out
 }
 
-// conversation is one connection, with a client port of its own.
+// conversation generates the packets of one connection, which has a unique client port.
 type conversation struct {
 	generator
 	v6      bool
@@ -215,7 +216,7 @@ type turn struct {
 	flags uint8
 }
 
-// turns returns an orderly connection, of which some packets are lost or repeated, with others in between.
+// turns returns the packets of a normal connection, with some lost or repeated, and with stray packets in between.
 func (c *conversation) turns() (list []turn) {
 	const syn, ack, fin, rst = packet.SYN, packet.ACK, packet.FIN, packet.RST
 	closer := c.IntN(2)
@@ -241,7 +242,7 @@ func (c *conversation) turns() (list []turn) {
 	return list
 }
 
-// packet returns the packet of a turn as it is sent. Sequence numbers stay where a handshake leaves them.
+// packet returns the packet for turn t, before any NAT. Sequence numbers do not advance after the handshake.
 func (c *conversation) packet(t turn) *packet.Packet {
 	p := &packet.Packet{TTL: 64, Proto: c.proto, SrcPort: c.port, DstPort: 80}
 	p.SetIPs(peerAddr(0, c.v6), c.dialled)
@@ -270,7 +271,8 @@ func (c *conversation) packet(t turn) *packet.Packet {
 	return p
 }
 
-// icmpError returns the ICMP error with which the sender of a packet refuses the other end's, now and then to a stranger.
+// icmpError returns a "port unreachable" error that the sender of own, on link, sends about a packet from the other
+// end. Some errors are addressed to an unrelated host.
 func (c *conversation) icmpError(link int, own *packet.Packet) *packet.Packet {
 	in := c.packet(turn{1 - link, packet.ACK})
 	in.SetIPs(own.Dst, own.Src)
@@ -335,7 +337,7 @@ func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRou
 			coverage["translated"]++
 		}
 		if state == "NEW" && turn.link == 1 && c.dialled == serviceAddr(c.v6) {
-			break // the client's packets would collide with this connection, and get a port of Linux's choice
+			break // the client's packets would collide with this connection, and Linux would pick a random port
 		}
 	}
 	if why := c.compareEntries(t, linux, host, coverage); why != "" {
@@ -344,12 +346,13 @@ func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRou
 	return ""
 }
 
-// entryLine takes from a line of conntrack -L the seconds that are left, and state and tuples.
+// entryLine matches a line of conntrack -L. It captures the remaining seconds, and the state with the tuples.
 var entryLine = regexp.MustCompile(`(?m)^\w+ +\d+ (\d+) (.*?)(?: \[ASSURED\])? mark=`)
 
-// compareEntries compares the entries that the connection has left. Linux's clock runs: its entries may have less
-// time left, but not so little that it would be another timeout. The models do not know when data is unacknowledged,
-// which shortens the timeout of ESTABLISHED.
+// compareEntries compares the connection's conntrack entries in Linux and in the host model, and describes any
+// difference. The model's clock is stopped, so Linux's entries may have less time left, but not so little that another
+// timeout must apply. The timeout of ESTABLISHED may be much shorter, because the models do not track unacknowledged
+// data.
 func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *modelRouter, coverage map[string]int) string {
 	family := map[bool]string{false: "ipv4", true: "ipv6"}[c.v6]
 	text, err := exec.Command("ip", "netns", "exec", linux.name, "conntrack", "-L", "-f", family).Output()

@@ -1,5 +1,9 @@
-// Package fidelity compares the models with the real thing on random input: the switch (towtank/sim/ovs) with the
-// code of Open vSwitch, and the host (towtank/sim/host) with Linux. What is refused and what comes out must be equal,
-// and of the switch learned flows and tracked connections, too. The OpenFlow codec (towtank/datapath/openflow) is
-// compared with that of ovs-ofctl, in both directions.
+// Package fidelity compares the simulator's models with the real implementations, on random input:
+//
+//   - the switch (towtank/sim/ovs) with Open vSwitch, starting in fidelity_test.go;
+//   - the host (towtank/sim/host) with Linux, starting in host_test.go;
+//   - the OpenFlow codec (towtank/datapath/openflow) with ovs-ofctl, in both directions, in codec_test.go.
+//
+// A model must reject the same configuration and output the same packets as the real implementation. The switches must
+// also have the same learned flows and conntrack entries.
 package fidelity

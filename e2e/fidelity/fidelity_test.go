@@ -26,19 +26,19 @@ import (
 type outputPacket struct {
 	port uint32
 	p    *packet.Packet
-	tun  string // by which tunnel, for a tunnel port
+	tun  string // the tunnel's destination and ID, for a tunnel port
 }
 
-// testSwitch is one of the two switches.
+// testSwitch is one of the two switches under comparison, real or model, together with its recorded output.
 type testSwitch struct {
 	name string
 	sw   sim.Switch
-	out  []outputPacket // of the packet that was sent last
-	// picks are the buckets to take, of each group; for the model.
+	out  []outputPacket // the output for the last packet sent
+	// picks lists, by group ID, the buckets that the model should choose next.
 	picks map[uint32][]int
-	// failure is what went wrong with the switch itself; nothing can be compared then.
+	// failure describes the first error of the switch itself, such as a crash. Results cannot be compared after it.
 	failure string
-	// connections is how many connections are tracked, those whose time is over but for which nobody looked yet included.
+	// connections returns the number of conntrack entries, including expired ones that have not been removed yet.
 	connections func() int
 	t           *testing.T
 }
@@ -48,7 +48,8 @@ func (s *testSwitch) config(now func() time.Time) ovs.Config {
 		Name: "br-int", Now: now,
 		Output: func(port uint32, p *packet.Packet) { s.out = append(s.out, outputPacket{port: port, p: p}) },
 		Tunnel: func(port *ovs.PortState, p *packet.Packet, dst, _ netip.Addr, id uint64) {
-			// To its own address Open vSwitch has no neighbour; who carries for the model, knows that too.
+			// Open vSwitch has no neighbour entry for its own address, so it cannot tunnel there. Drop the model's
+			// packet too.
 			if dst != tunnelLocal {
 				s.out = append(s.out, outputPacket{port.OFPort, p, fmt.Sprintf(" to %s id=%d", dst, id)})
 			}
@@ -61,7 +62,7 @@ func (s *testSwitch) config(now func() time.Time) ovs.Config {
 	}
 }
 
-// texts returns what came out, in an order of its own.
+// texts returns a sorted description of each packet in s.out.
 func (s *testSwitch) texts() []string {
 	var out []string
 	for _, r := range s.out {
@@ -78,7 +79,8 @@ func (s *testSwitch) texts() []string {
 	return out
 }
 
-// bucketsTaken returns which buckets the groups with several took, in order, from the marks that they left.
+// bucketsTaken returns, by group ID, the buckets that the select groups chose for the last packet, in order. It reads
+// them from the source MACs of the copies sent to the mark ports.
 func (s *testSwitch) bucketsTaken() map[uint32][]int {
 	picks := map[uint32][]int{}
 	for _, r := range s.out {
@@ -90,14 +92,15 @@ func (s *testSwitch) bucketsTaken() map[uint32][]int {
 	return picks
 }
 
-// pick is the model's choice among n buckets that have a weight: what Open vSwitch took.
+// pick is the model's PickBucket function. It replays the choice that Open vSwitch made for group, as an index among
+// the n buckets that have a weight.
 func (s *testSwitch) pick(group uint32, n int, _ uint32) int {
 	list := s.picks[group]
 	if group < firstChoice || len(list) == 0 {
-		return 0 // it has one bucket, or takes what Open vSwitch did not: the difference shows
+		return 0 // the group has one bucket, or Open vSwitch did not use it, which the comparison will show
 	}
 	s.picks[group] = list[1:]
-	// The number of a bucket among those with a weight.
+	// Convert the bucket ID to an index among the buckets with a weight.
 	for _, o := range s.sw.DumpAll() {
 		if g, ok := o.(*openflow.Group); ok && g.ID() == group {
 			at := 0
@@ -131,8 +134,8 @@ func needOpenVSwitch(t *testing.T) {
 	}
 }
 
-// Random pipelines and packets: what comes out, what is refused and learned flows are the same.
-// TOWTANK_PIPELINES and TOWTANK_SEED say how many, and where to begin.
+// On random pipelines and packets, the model and Open vSwitch must output the same packets, reject the same objects and
+// learn the same flows. TOWTANK_PIPELINES sets the number of pipelines, and TOWTANK_SEED the first seed.
 func TestModelIsAsOpenVSwitch(t *testing.T) {
 	needOpenVSwitch(t)
 	first := envInt("TOWTANK_SEED", 1)
@@ -166,7 +169,8 @@ func TestModelIsAsOpenVSwitch(t *testing.T) {
 	}
 }
 
-// portOps returns the ops that make the ports: ordinary ones, a tunnel, and those that tell of buckets.
+// portOps returns the operations that create the test ports: ordinary ports, a tunnel, and the mark ports that reveal
+// bucket choices.
 func portOps(t *testing.T) (ops []datapath.Op) {
 	add := func(s ovsdb.PortSpec) {
 		p, err := ovsdb.NewPort(s)
@@ -186,16 +190,17 @@ func portOps(t *testing.T) (ops []datapath.Op) {
 	return ops
 }
 
-// zones are those of the pipelines' ct actions.
+// zones lists the conntrack zones that the pipelines use.
 var zones = []uint16{0, 1, 2}
 
 // packetsPerPipeline is how many packets go through a pipeline.
 const packetsPerPipeline = 100
 
-// checkCoverage checks that the packets met what is to be compared: pipelines in which nothing happens show nothing.
+// checkCoverage fails the test if some feature was never exercised, because a comparison in which nothing happens
+// proves nothing.
 func checkCoverage(t *testing.T, pipelines int, coverage map[string]int) {
 	t.Logf("%d pipelines: %v", pipelines, coverage)
-	if pipelines < 50 { // as many as CI takes: among fewer, something rare may be missing by chance
+	if pipelines < 50 { // a small sample may miss rare cases by chance
 		return
 	}
 	for _, what := range []string{"out", "tunnel", "choice", "metered", "tracked", "translated", "given another port",
@@ -206,7 +211,7 @@ func checkCoverage(t *testing.T, pipelines int, coverage map[string]int) {
 	}
 }
 
-// countSwitchOutput counts what a packet met.
+// countSwitchOutput adds to coverage the features that the last packet exercised in real.
 func countSwitchOutput(coverage map[string]int, real *testSwitch) {
 	coverage["packets"]++
 	for _, r := range real.out {
@@ -316,10 +321,10 @@ func compare(g generator, model, real *testSwitch, now *time.Time, coverage map[
 	return ""
 }
 
-// expire has flows and connections whose time is over go. Open vSwitch looks for them after its own round through the
-// datapath, at most once a second for flows and once in 5 s for connections, and says nothing of it; until then an
-// address and port that a translated connection had is taken. So it is asked until it has none that the model has
-// not.
+// expire waits until Open vSwitch has removed the flows and conntrack entries that have expired in the model. Open
+// vSwitch sweeps in the background, without notification, at most once a second for flows and every 5 s for conntrack.
+// Until then, an expired translated connection still occupies its address and port. So expire polls, and advances now
+// by a second after each round, up to eight times.
 func expire(model, real *testSwitch, now *time.Time) {
 	over := func() bool {
 		return difference(model.sw.DumpText(), real.sw.DumpText()) == "" &&
@@ -336,7 +341,7 @@ func expire(model, real *testSwitch, now *time.Time) {
 	}
 }
 
-// connections returns what is tracked, one entry a line, sorted.
+// connections returns the conntrack entries of sw, one on each line, sorted.
 func connections(sw sim.Switch) string {
 	var lines []string
 	for _, e := range sw.DumpConntrack(zones) {

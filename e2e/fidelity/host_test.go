@@ -16,8 +16,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// Random routes, rules, ipsets and iptables, and random packets: what is refused and what leaves by which link is the
-// same for the model of the host and for Linux. TOWTANK_HOSTS and TOWTANK_SEED say how many, and where to begin.
+// With random routes, rules, ipsets, iptables rules and packets, the host model and Linux must reject the same commands
+// and output the same packets on the same links. TOWTANK_HOSTS sets the number of hosts, and TOWTANK_SEED the first
+// seed.
 func TestModelIsAsLinux(t *testing.T) {
 	needRoot(t)
 	first := envInt("TOWTANK_SEED", 1)
@@ -31,7 +32,7 @@ func TestModelIsAsLinux(t *testing.T) {
 		}
 	}
 	t.Logf("%d hosts: %v", count, coverage)
-	if count < 30 { // as many as CI takes: among fewer, something rare may be missing by chance
+	if count < 30 { // a small sample may miss rare cases by chance
 		return
 	}
 	for _, what := range []string{"refused", "forwarded", "answered", "dropped", "translated", "told a MAC", "too big"} {
@@ -41,7 +42,8 @@ func TestModelIsAsLinux(t *testing.T) {
 	}
 }
 
-// The reset of a REJECT rule has the server's address. If the host rejects that too, the error goes to the server.
+// The TCP reset from a REJECT rule has the server's address as its source. If the host rejects that reset too, the ICMP
+// error goes to the server.
 func TestRejectedResetMatchesLinux(t *testing.T) {
 	needRoot(t)
 	model := newModelRouter()
@@ -80,7 +82,7 @@ func needRoot(t *testing.T) {
 	}
 }
 
-// checkRootAndTools says why namespaces cannot be made here.
+// checkRootAndTools returns an error unless the test runs as root and the required network tools are installed.
 func checkRootAndTools() error {
 	if os.Getuid() != 0 {
 		return fmt.Errorf("not root")
@@ -137,7 +139,7 @@ func compareRouters(t *testing.T, g hostGenerator, coverage map[string]int) stri
 	return ""
 }
 
-// countHostOutput counts what became of a packet.
+// countHostOutput adds to coverage the outcome of the packet p, which arrived on link in and caused the frames in out.
 func countHostOutput(coverage map[string]int, in int, p *packet.Packet, out []outputFrame) {
 	coverage["packets"]++
 	if len(out) == 0 {
@@ -161,7 +163,8 @@ func countHostOutput(coverage map[string]int, in int, p *packet.Packet, out []ou
 	}
 }
 
-// texts returns what left, in an order of its own, without what nobody chose.
+// texts returns a sorted description of each frame in list. It skips frames that Linux sends on its own or only
+// sometimes.
 func texts(list []outputFrame) (out []string) {
 	for _, l := range list {
 		p, _, err := packet.Unmarshal(l.frame)
@@ -175,10 +178,10 @@ func texts(list []outputFrame) (out []string) {
 			continue
 		}
 		if p.Dst.IsMulticast() || (p.Proto == packet.ProtoICMP && p.ICMPType == 3 && p.ICMPCode == 0) {
-			continue // Linux says only now and then that there is no route (net.ipv4.route.error_cost, of the whole machine)
+			continue // Linux rate-limits "network unreachable" for the whole machine (net.ipv4.route.error_cost)
 		}
 		if p.Proto == packet.ProtoICMPv6 && p.ICMPType >= 130 && p.ICMPType <= 143 {
-			continue // neighbours, routers and groups: the kernel's own affair
+			continue // the kernel's own neighbour, router and multicast discovery
 		}
 		inner := ""
 		if p.Inner != nil {
@@ -193,15 +196,16 @@ func texts(list []outputFrame) (out []string) {
 	return out
 }
 
-// hostGenerator makes commands and packets.
+// hostGenerator generates random configuration commands and packets for a router.
 type hostGenerator struct {
 	generator
-	lastPort    *uint16      // the last source port
-	last        *inputPacket // the last packet with ports
-	unfiltered6 *bool        // nothing filters IPv6, which neighbour discovery would meet in Linux, and does not in the model
+	lastPort *uint16      // the last source port
+	last     *inputPacket // the last packet with ports
+	// set if there are no ip6tables rules, which apply to neighbour discovery in Linux but not in the model
+	unfiltered6 *bool
 }
 
-// inputPacket is a packet and the link that it went to.
+// inputPacket is a packet and the link on which it was sent to the router.
 type inputPacket struct {
 	link int
 	p    *packet.Packet
@@ -212,7 +216,8 @@ func newHostGenerator(seed int) hostGenerator {
 	return hostGenerator{generator{Rand: rand.New(rand.NewPCG(uint64(seed), 2))}, &ports, &inputPacket{}, new(bool)}
 }
 
-// Addresses: .1 is the router's, .2 and .9 are neighbours, and 10.9.i.0/24 is behind the neighbour of link i.
+// onLink returns the address with the host part last in the subnet of link i. Host 1 is the router, and 2 and 9 are
+// neighbours.
 func onLink(i int, v6 bool, last int) string {
 	if v6 {
 		return fmt.Sprintf("fd0%d::%d", i+1, last)
@@ -220,6 +225,7 @@ func onLink(i int, v6 bool, last int) string {
 	return fmt.Sprintf("10.%d.0.%d", i+1, last)
 }
 
+// behind returns an address in the network that is routed through the neighbour on link i.
 func behind(i int, v6 bool) string {
 	if v6 {
 		return fmt.Sprintf("fd09:%d::5", i+1)
@@ -227,12 +233,12 @@ func behind(i int, v6 bool) string {
 	return fmt.Sprintf("10.9.%d.5", i+1)
 }
 
-// narrow is the link that takes shorter packets than the others on some hosts, of narrowMTU bytes.
+// On some hosts, the link with index narrow has the smaller MTU narrowMTU.
 const narrow, narrowMTU = 0, 1300
 
 func (g hostGenerator) link() int { return g.IntN(routerLinks) }
 
-// commands returns what is typed, in order.
+// commands returns random shell commands that configure a router, in the order in which they must run.
 func (g hostGenerator) commands() (list []string) {
 	add := func(format string, a ...any) { list = append(list, fmt.Sprintf(format, a...)) }
 	for i := range routerLinks {
@@ -313,7 +319,8 @@ func (g hostGenerator) routes() (list []string) {
 				g.oneOf("101", "101", "main"))
 		}
 		if g.chance(10) {
-			add("%s route add %s via %s", ip, everything, map[bool]string{false: "9.9.9.9", true: "fd77::9"}[v6]) // nobody there
+			// an unreachable gateway
+			add("%s route add %s via %s", ip, everything, map[bool]string{false: "9.9.9.9", true: "fd77::9"}[v6])
 		}
 	}
 	return list
@@ -340,7 +347,7 @@ func (g hostGenerator) sets() (list []string) {
 	return list
 }
 
-// address returns one that packets have.
+// address returns a random address from the pool that packets use.
 func (g hostGenerator) address(v6 bool) string {
 	virtual := "10.96.0.10"
 	if v6 {
@@ -398,7 +405,7 @@ func (g hostGenerator) matches(chain string, v6 bool) string {
 	}
 	add(20, "-s "+g.address(v6))
 	add(20, g.oneOf("", "", "! ")+"-d "+g.address(v6))
-	add(1, "-d "+g.address(v6)) // twice is refused
+	add(1, "-d "+g.address(v6)) // a second -d must be rejected
 	if chain != "POSTROUTING" && chain != "OUTPUT" && chain != "OWN" {
 		add(25, "-i "+linkName(g.link()))
 	}
@@ -442,7 +449,7 @@ func (g hostGenerator) target(table, chain string, v6 bool) string {
 	return g.oneOf("ACCEPT", "DROP", "REJECT", "REJECT --reject-with tcp-reset", "RETURN")
 }
 
-// arp returns an ARP request or reply, of whomever, and the link that it arrives at.
+// arp returns a link, and an ARP request or reply for it with random, possibly invalid addresses.
 func (g hostGenerator) arp() (int, *packet.Packet) {
 	i := g.link()
 	p := &packet.Packet{EthType: packet.EthARP, EthSrc: peerMAC(i), EthDst: routerMAC(i), ARPOp: uint16(1 + g.IntN(10)/8),
@@ -461,7 +468,7 @@ func (g hostGenerator) arp() (int, *packet.Packet) {
 	return i, p
 }
 
-// solicitation returns a neighbour solicitation, of whomever, and the link that it arrives at.
+// solicitation returns a link, and a neighbour solicitation for it with random, possibly invalid addresses.
 func (g hostGenerator) solicitation() (int, *packet.Packet) {
 	i := g.link()
 	p := &packet.Packet{EthSrc: peerMAC(i), EthDst: routerMAC(i), TTL: 255, ICMPType: packet.ICMPv6NeighSolicit}
@@ -485,7 +492,7 @@ func (g hostGenerator) solicitation() (int, *packet.Packet) {
 	return i, p
 }
 
-// packet returns a random packet and the link that it arrives at. Often it answers one that came out.
+// packet returns a link and a random packet that arrives on it. Often the packet is a reply to a recent frame in seen.
 func (g hostGenerator) packet(seen []outputFrame) (int, *packet.Packet) {
 	if len(seen) > 0 && g.chance(40) {
 		o := seen[len(seen)-1-g.IntN(min(len(seen), 4))]
@@ -513,7 +520,7 @@ func (g hostGenerator) packet(seen []outputFrame) (int, *packet.Packet) {
 	}
 	src := g.oneOf(onLink(i, v6, 2), onLink(i, v6, 2), onLink(i, v6, 9), behind(i, v6))
 	if g.chance(5) {
-		src = onLink(g.link(), v6, 2) // not from there
+		src = onLink(g.link(), v6, 2) // possibly from the wrong link
 	}
 	p.SetIPs(netip.MustParseAddr(src), netip.MustParseAddr(g.address(v6)))
 	switch g.IntN(5) {
@@ -539,9 +546,9 @@ func (g hostGenerator) packet(seen []outputFrame) (int, *packet.Packet) {
 		return i, p
 	}
 	if i != narrow && g.chance(20) {
-		p.Size, p.DF = narrowMTU+100, true // what may be cut would leave as two
+		p.Size, p.DF = narrowMTU+100, true // without DF, the packet would leave as two fragments
 	}
-	// A port of its own for each connection: which one a NAT takes when two meet is Linux's own choice.
+	// Use a unique source port, because Linux picks an unpredictable port when translated connections collide.
 	*g.lastPort++
 	p.SrcPort, p.DstPort = *g.lastPort, uint16(80+g.IntN(2))
 	*g.last = inputPacket{i, p}

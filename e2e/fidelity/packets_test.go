@@ -13,13 +13,13 @@ var (
 		netip.MustParseAddr("fd00::9")}
 )
 
-// The ends of the tunnel that packets come by.
+// These are the remote and local addresses of the tunnel through which packets arrive.
 var tunnelPeer, tunnelLocal = netip.MustParseAddr("172.18.0.12"), netip.MustParseAddr("172.18.0.11")
 
 // sequence is the sequence number of every TCP packet.
 const sequence = 1000
 
-// packet returns a random packet, and the port that it comes from. Often it answers one that came out before.
+// packet returns an input port and a random packet for it. Often the packet is a reply to a recent packet in out.
 func (g generator) packet(out []outputPacket) (uint32, *packet.Packet) {
 	if len(out) > 0 && g.chance(40) {
 		o := out[len(out)-1-g.IntN(min(len(out), 4))]
@@ -73,8 +73,9 @@ func (g generator) packet(out []outputPacket) (uint32, *packet.Packet) {
 	if p.Proto != icmp {
 		p.SrcPort, p.DstPort = uint16(1000+g.IntN(2)), uint16(80+g.IntN(2))
 	}
-	// To OpenFlow the protocol of an IPv6 fragment but the first is "fragment": flows for udp6 would part them. Flows that
-	// match TCP flags, which only the first one has, would part those of TCP.
+	// Fragment only IPv4 packets other than TCP, so that flows treat all fragments of a packet alike. In OpenFlow,
+	// later IPv6 fragments have the protocol "fragment" and do not match udp6. In TCP, only the first fragment has
+	// flags.
 	if p.Proto != packet.ProtoTCP && p.EthType == packet.EthIPv4 && g.chance(25) {
 		p.Size = 2000
 		p.MaxFragment = 1400
@@ -82,7 +83,7 @@ func (g generator) packet(out []outputPacket) (uint32, *packet.Packet) {
 	return port, p
 }
 
-// replyTo returns what the receiver of a packet may send back, nil if there is no such thing.
+// replyTo returns a reply that the receiver of p could send, or nil if p has no reply.
 func replyTo(p *packet.Packet) *packet.Packet {
 	a := &packet.Packet{EthSrc: p.EthDst, EthDst: p.EthSrc, TTL: 64, Proto: p.Proto, VLAN: p.VLAN}
 	if !p.IsIP() || p.IsICMPError() {
@@ -93,7 +94,7 @@ func replyTo(p *packet.Packet) *packet.Packet {
 	case packet.ProtoUDP:
 		a.SrcPort, a.DstPort = p.DstPort, p.SrcPort
 	case packet.ProtoTCP:
-		// The model does not look at sequence numbers: all are in everybody's window.
+		// The model ignores sequence numbers, so use constant ones that are always within the TCP window.
 		a.SrcPort, a.DstPort, a.Seq, a.Ack, a.TCPFlags = p.DstPort, p.SrcPort, sequence, sequence+1, packet.ACK
 		if p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN {
 			a.TCPFlags |= packet.SYN

@@ -10,12 +10,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// generator makes pipelines and packets. Values come from small pools, so that they meet.
+// generator generates random pipelines and packets. Values come from small pools, so that packets often match flows.
 type generator struct {
 	*rand.Rand
-	groups int // that actions may use: 1 to this
-	// closes: TCP connections end, and none is translated. Open vSwitch gives a connection that begins again another
-	// port, as long as it has not swept the translation of the one before.
+	groups int // the highest group ID that actions may use
+	// closes is set if TCP connections may be closed. NAT is then off, because Open vSwitch gives a reopened connection
+	// another port until it has removed the previous translation.
 	closes bool
 }
 
@@ -25,26 +25,26 @@ func (g generator) chance(percent int) bool { return g.IntN(100) < percent }
 
 const (
 	lastTable = 12
-	// Groups are used up to this table, and lead to later ones.
+	// Only tables up to lastGroupTable use groups, and buckets lead only to later tables.
 	lastGroupTable = 8
 	learnTable     = 32
 	ports          = 4
 	tunnelPort     = 5
-	// Select groups with several buckets have ids from firstChoice on, and a port each from markPort on: each bucket
-	// leads to a table of its own, from markTable on, where the packet is sent out of that port with the bucket in its
-	// source address. So it shows which bucket Open vSwitch took.
+	// Select groups with several buckets have IDs starting at firstChoice, and each has a mark port, starting at
+	// markPort. Each bucket leads to a separate table, starting at markTable, which writes the bucket number into the
+	// source MAC and outputs to the mark port. That reveals which bucket Open vSwitch chose.
 	firstChoice, choices = 4, 2
 	maxBuckets           = 3
 	markTable, markPort  = 40, 11
 )
 
-// bucketMAC is the source address that tells of a bucket.
+// bucketMAC returns the source MAC that marks packets that went through bucket.
 func bucketMAC(bucket int) packet.MAC { return packet.MAC{2, 0, 0, 0, 0xee, byte(bucket)} }
 
 var toLearned = fmt.Sprintf("resubmit(,%d)", learnTable)
 
-// pipeline returns objects in the order in which they are to be written: meters and groups come first. Each is one
-// that the codec takes; a switch may refuse it still.
+// pipeline returns a random pipeline in installation order: meters and groups come before the flows that use them. The
+// codec accepts every object, but a switch may still reject some.
 func (g generator) pipeline() (objs []datapath.Object) {
 	for id := 1; id <= 2; id++ {
 		m, err := openflow.NewMeter(openflow.Meter{ID: uint32(id), PktPS: true, Burst: true, Rate: uint32(1 + g.IntN(3)),
@@ -54,7 +54,7 @@ func (g generator) pipeline() (objs []datapath.Object) {
 		}
 	}
 	for id := 1; id < firstChoice; id++ {
-		g.groups = id - 1 // no loops: where OVS gives up a packet that went too deep, the model has sent some of it
+		g.groups = id - 1 // no loops: at the depth limit, OVS drops all output but the model does not
 		text := fmt.Sprintf("group_id=%d,type=%s,bucket=actions=%s", id, g.oneOf("select", "all", "indirect"),
 			strings.Join(g.actions(lastGroupTable, "ip", true), ","))
 		if o, err := openflow.ParseGroup(text); err == nil {
@@ -72,7 +72,7 @@ func (g generator) pipeline() (objs []datapath.Object) {
 		if g.chance(20) {
 			objs = g.conjunctive(objs, table)
 		} else {
-			// Of two flows with one priority that both match, either may be taken: each has its own.
+			// Use distinct priorities, because the result is undefined if two flows of equal priority match.
 			for _, priority := range g.Perm(5)[:1+g.IntN(4)] {
 				objs = g.flow(objs, table, 1+priority)
 			}
@@ -84,9 +84,9 @@ func (g generator) pipeline() (objs []datapath.Object) {
 	return objs
 }
 
-// group returns a group that packets of a flow may go to, 0 if there is none. Those with one bucket are for IPv4: their
-// buckets translate without asking for the family, and Open vSwitch 3.1 ends on an assertion if an IPv6 packet gets
-// there.
+// group returns the ID of a random group that a flow may use, or 0 if there is none. Groups with one bucket are used
+// only if v4 is set: their buckets apply IPv4 NAT unconditionally, and Open vSwitch 3.1 fails an assertion if an IPv6
+// packet reaches them.
 func (g generator) group(v4 bool) int {
 	if v4 && g.groups > 0 {
 		return 1 + g.IntN(g.groups)
@@ -97,8 +97,9 @@ func (g generator) group(v4 bool) int {
 	return 0
 }
 
-// fallback makes a flow for what no other of the table takes, so that packets get to where there is something to see.
-// What leads on comes last: behind it the packet would be as NAT left it, which the model does not do.
+// fallback appends a priority 0 flow for table to objs, so that more packets reach later tables and produce output. The
+// action that continues the pipeline comes last, because in Open vSwitch a later action would see the packet after NAT,
+// which the model does not reproduce.
 func (g generator) fallback(objs []datapath.Object, table int) []datapath.Object {
 	family := g.oneOf("ip", "ip", "ip", "ipv6")
 	action := g.oneOf(fmt.Sprintf("group:%d", g.group(family == "ip")), fmt.Sprintf("group:%d", firstChoice+g.IntN(choices)),
@@ -107,7 +108,7 @@ func (g generator) fallback(objs []datapath.Object, table int) []datapath.Object
 		fmt.Sprintf("%s,output:reg1[],resubmit(,%d)", toLearned, table+1),
 		fmt.Sprintf("output:%d,resubmit(,%d)", 1+g.IntN(ports), table+1))
 	switch {
-	case table == 0 && !g.closes && g.chance(60): // else few pipelines would translate much
+	case table == 0 && !g.closes && g.chance(60): // otherwise few pipelines would exercise NAT
 		action = fmt.Sprintf("ct(commit,table=%d,zone=%d,%s)", table+1, g.IntN(noNATZone), g.nat(family == "ipv6"))
 	case g.chance(15):
 		family, action = "tcp", fmt.Sprintf("%s,goto_table:%d", g.learn(), table+1)
@@ -121,7 +122,8 @@ func (g generator) fallback(objs []datapath.Object, table int) []datapath.Object
 	return append(objs, f)
 }
 
-// choice makes the i-th select group with several buckets, and the tables that they lead to.
+// choice appends to objs the i-th select group with several buckets, and the flows of the tables that its buckets lead
+// to.
 func (g generator) choice(objs []datapath.Object, i int) []datapath.Object {
 	g.groups = 0
 	text := fmt.Sprintf("group_id=%d,type=select", firstChoice+i) + g.oneOf("", ",selection_method=dp_hash",
@@ -177,7 +179,7 @@ func (g generator) match(proto string) string {
 		m = append(m, proto)
 	}
 	if proto != "" && g.chance(40) {
-		return "," + proto // with more conditions few packets meet them all
+		return "," + proto // no other conditions, so that the flow matches often
 	}
 	add(20, fmt.Sprint("in_port=", 1+g.IntN(tunnelPort)))
 	add(5, "tun_id="+g.oneOf("0", "7", "8"))
@@ -229,7 +231,7 @@ func (g generator) actions(table int, proto string, bucket bool) []string {
 		a = append(a, g.action(proto, next))
 		if last := a[len(a)-1]; strings.HasPrefix(last, "ct(") || strings.HasPrefix(last, "group") ||
 			(strings.HasPrefix(last, "resubmit") && last != toLearned) {
-			return a // what comes after a ct has the packet as NAT left it, which the model does not do
+			return a // in OVS, actions after a ct see the packet after NAT, which the model does not reproduce
 		}
 	}
 	if !bucket && table < lastTable && g.chance(60) {
@@ -290,8 +292,8 @@ func (g generator) action(proto string, next func() int) string {
 	}
 }
 
-// learn learns from TCP over IPv4. Learned flows with the same match have the same timeout; with another they have
-// another priority.
+// learn returns a random learn action for TCP over IPv4. Each combination of timeout and match fields has its own
+// priority, so two actions never learn the same flow with different timeouts.
 func (g generator) learn() string {
 	n := g.IntN(3)
 	port := ""
@@ -304,7 +306,7 @@ func (g generator) learn() string {
 		learnTable, []int{0, 3, 10}[n], priority, g.oneOf("", "delete_learned,"), 1+g.IntN(5), port)
 }
 
-// nat returns what a connection may be translated to.
+// nat returns a random nat argument for a ct action.
 func (g generator) nat(v6 bool) string {
 	if v6 {
 		return g.oneOf("nat(dst=[fd00::3]:81)", "nat(dst=fd00::2)", "nat(src=fd00::9)", "nat(src)", "nat(src)")
@@ -331,7 +333,7 @@ func (g generator) ct(v6 bool, next func() int) string {
 	switch {
 	case g.closes:
 	case commit && zone == noNATZone:
-		// Open vSwitch 3.1 ends with a segmentation fault when force meets an answer of a translated connection.
+		// Open vSwitch 3.1 crashes if force is applied to a reply of a translated connection.
 		if g.chance(20) {
 			a = append(a, "force")
 		}

@@ -8,8 +8,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// TestPortsAreUsedAgain has a client use its port again when its last connection is over, and Open vSwitch has not yet
-// swept that from conntrack. Older versions end, unless the connection was committed without a NAT.
+// TestPortsAreUsedAgain reuses a client port after its previous connection has expired, but before Open vSwitch has
+// removed the conntrack entry. Older versions crash on this, unless the connection was committed without NAT.
 func TestPortsAreUsedAgain(t *testing.T) {
 	needOpenVSwitch(t)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -42,7 +42,7 @@ func TestPortsAreUsedAgain(t *testing.T) {
 				t.Fatal(real.failure)
 			}
 		}
-		now = now.Add(29900 * time.Millisecond) // Open vSwitch looks, and it is not yet over
+		now = now.Add(29900 * time.Millisecond) // sweep just before the entry expires
 		sw.Tick()
 		now = now.Add(200 * time.Millisecond)
 	}

@@ -23,17 +23,17 @@ import (
 	"towtank/sim/packet"
 )
 
-// A router is a host with a few links, behind each of which somebody sends and listens: once the model, once a
-// namespace of this machine.
+// The host tests compare two routers with the same links: modelRouter, in the simulator, and kernelRouter, in a network
+// namespace. The test sends and receives frames at the far end of each link.
 //
 //	p1 ─── r1 ┐
 //	p2 ─── r2 ├ router: routes, rules, iptables, ipsets
 //	p3 ─── r3 ┘
 //
-// do runs a command; its error says that it was refused. send has a frame arrive at the i-th link, and returns what
-// leaves the router because of it.
+// Both types have the same two methods. do runs a command, and returns an error if the router rejects it. send delivers
+// a frame to the i-th link, and returns the frames that the router outputs in response.
 
-// outputFrame is a frame that left by a link.
+// outputFrame is a frame that a router sent, and the index of the link that it used.
 type outputFrame struct {
 	link  int
 	frame []byte
@@ -56,7 +56,7 @@ type modelRouter struct {
 
 func newModelRouter() *modelRouter {
 	m := &modelRouter{}
-	now := time.Now() // stands still: nothing of one comparison is over before its end
+	now := time.Now() // the clock is stopped, so nothing expires during a comparison
 	m.n = host.New(host.Config{Name: "router", Now: func() time.Time { return now }})
 	for i := range routerLinks {
 		m.n.AddLink(linkName(i), routerMAC(i), 1500, func(p *packet.Packet) {
@@ -83,7 +83,8 @@ func (m *modelRouter) send(i int, frame []byte) []outputFrame {
 	return m.out
 }
 
-// kernelRouter is a namespace of this machine, with a shell in it, and another one with the far ends of its links.
+// kernelRouter is a real Linux router: a network namespace with a shell for commands. A second namespace holds the far
+// ends of its links.
 type kernelRouter struct {
 	name    string
 	shell   *exec.Cmd
@@ -92,7 +93,7 @@ type kernelRouter struct {
 	sockets [routerLinks]int
 }
 
-// newKernelRouter makes the namespaces; close removes them.
+// newKernelRouter creates the namespaces and their links. The caller must call close to remove them.
 func newKernelRouter(t *testing.T) *kernelRouter {
 	t.Helper()
 	k := &kernelRouter{name: fmt.Sprintf("ttf%d", os.Getpid())}
@@ -109,7 +110,7 @@ func newKernelRouter(t *testing.T) *kernelRouter {
 			k.name, linkName(i), routerMAC(i), i+1, k.far(), peerMAC(i)),
 			fmt.Sprintf("ip netns exec %s ethtool -K %s tx off", k.name, linkName(i)))
 	}
-	// Nobody speaks by himself, errors are not limited, and sequence numbers are nobody's business.
+	// Turn off unsolicited packets, redirects, ICMP rate limits and TCP window checks.
 	setup = append(setup,
 		"ip netns exec "+k.far()+" sysctl -qw net.ipv6.conf.all.disable_ipv6=1 net.ipv6.conf.default.disable_ipv6=1",
 		"ip netns exec "+k.name+" sysctl -qw net.ipv6.conf.default.router_solicitations=0 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.default.send_redirects=0 net.ipv4.icmp_ratelimit=0 net.ipv6.icmp.ratelimit=0 net.netfilter.nf_conntrack_tcp_be_liberal=1")
@@ -132,7 +133,7 @@ func newKernelRouter(t *testing.T) *kernelRouter {
 	return k
 }
 
-// far is the namespace of the far ends.
+// far returns the name of the namespace that holds the far ends of the links.
 func (k *kernelRouter) far() string { return k.name + "p" }
 
 // open starts the shell, and opens the sockets at the far ends.
@@ -177,7 +178,7 @@ func (k *kernelRouter) open() error {
 	return err
 }
 
-// packetSocket opens a socket for all frames of a link of the thread's namespace.
+// packetSocket opens a raw socket for all frames on link, in the network namespace of the current thread.
 func packetSocket(link string) (int, error) {
 	const all = unix.ETH_P_ALL<<8&0xff00 | unix.ETH_P_ALL>>8
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, all)
@@ -240,8 +241,8 @@ func (k *kernelRouter) do(command string) error {
 	}
 }
 
-// quietPeriod is how long nothing has to come out to be all that comes: the kernel forwards before the sender goes on, so
-// this is for its timers and for a busy machine.
+// quietPeriod is how long send waits after the last frame before it treats the output as complete. The kernel forwards
+// during the write, so the wait only allows for kernel timers and a busy machine.
 const quietPeriod = 4 * time.Millisecond
 
 func (k *kernelRouter) send(i int, frame []byte) (out []outputFrame) {

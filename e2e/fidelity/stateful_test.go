@@ -16,8 +16,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// The matches that kube-proxy needs: the model and Linux accept and print the same rules, forget a list of -m recent at
-// the same moment, and let about the same share of packets pass -m statistic.
+// This tests the iptables matches that kube-proxy needs. The model and Linux must accept and print the same rules,
+// delete a list of -m recent at the same moment, and match about the same share of packets with -m statistic.
 func TestStatefulMatchesBehaveLikeLinux(t *testing.T) {
 	if err := checkRootAndTools(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" {

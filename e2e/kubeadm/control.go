@@ -15,7 +15,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// initConfig differs from kubeadm's defaults where slow guests need it. cgroupDriver has to match Debian's containerd.
+// initConfig is the format string for the configuration of kubeadm init. It differs from kubeadm's defaults where slow
+// guests need that. cgroupDriver has to match Debian's containerd.
 const initConfig = `apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 bootstrapTokens: [{token: %[1]s}]
@@ -37,7 +38,7 @@ cgroupDriver: cgroupfs
 localStorageCapacityIsolation: false
 `
 
-// controlRoot is the root directory of kubeadm init.
+// controlRoot returns the directory that kubeadm init uses as its root file system.
 func (c *cluster) controlRoot() string { return filepath.Join(c.work, "control") }
 
 func (c *cluster) kubeconfig() string {
@@ -78,7 +79,7 @@ func (c *cluster) startControlPlane() (token string, err error) {
 	if err := c.initPhases("upload-config all", "bootstrap-token", "addon all"); err != nil {
 		return "", err
 	}
-	// Pods that wait for a network plugin would take much of a guest's processor.
+	// Scale CoreDNS down: Pods that wait for a network plugin would use much of a guest's CPU.
 	return token, c.space.Feed("", "kubectl", "--kubeconfig="+c.kubeconfig(), "-n", "kube-system", "scale",
 		"deployment/coredns", "--replicas=0")
 }
@@ -93,7 +94,8 @@ func (c *cluster) initPhases(phases ...string) error {
 	return nil
 }
 
-// startStaticPod starts the command of one of kubeadm's manifests as a process.
+// startStaticPod runs a control plane component as a plain process, with the command from the static Pod manifest that
+// kubeadm wrote for it.
 func (c *cluster) startStaticPod(name string) error {
 	manifest, err := os.ReadFile(filepath.Join(c.controlRoot(), "etc/kubernetes/manifests", name+".yaml"))
 	if err != nil {
@@ -110,7 +112,7 @@ func (c *cluster) startStaticPod(name string) error {
 	for i := range args {
 		args[i] = strings.Replace(args[i], "=/", "="+c.controlRoot()+"/", 1)
 	}
-	if name == "kube-controller-manager" { // it would create the default directory, outside of the root
+	if name == "kube-controller-manager" { // it would otherwise create its default directory on the host
 		args = append(args, "--flex-volume-plugin-dir="+filepath.Join(c.controlRoot(), "flexvolume"))
 	}
 	return c.startBackground(name, nil, args...)

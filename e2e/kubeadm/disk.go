@@ -15,7 +15,7 @@ import (
 	"towtank/internal/real/guest"
 )
 
-// nodeFiles are added to Debian's files.
+// nodeFiles holds the systemd units and configuration files that are copied into each node's file system.
 //
 //go:embed node
 var nodeFiles embed.FS
@@ -23,8 +23,8 @@ var nodeFiles embed.FS
 const nodePackages = "systemd,systemd-sysv,containerd,crun,iptables,nftables,ipset,iproute2,conntrack,kmod,procps," +
 	"catatonit"
 
-// prepareScript runs in the nodes' file system. Importing the images here takes seconds, and in a guest minutes. The
-// configuration of containerd stays as Debian ships it.
+// prepareScript runs in a chroot of the nodes' file system. It imports the container images, which takes seconds here
+// but minutes in a guest, and enables the node's services. The configuration of containerd stays as Debian ships it.
 const prepareScript = `mount -t proc proc /proc
 echo 'version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri"]' >/images/config
@@ -42,11 +42,13 @@ systemctl enable address.service kubelet.service shell.socket apiserver.socket
 systemctl mask modprobe@.service getty.target timers.target systemd-logind.service ldconfig.service
 `
 
-// writeDisks writes a disk for each node. Only Debian's files come from the cache.
+// writeDisks builds a disk image for each node, with Debian, kubeadm, kubelet and all container images. releaseDir
+// contains the images of the earlier release. Only Debian's files are cached between runs.
 func (c *cluster) writeDisks(linux guest.DiskLinux, releaseDir string) error {
 	debian, err := guest.Cached("node", guest.DiskSuite+nodePackages, func(_, made string) error {
 		log.Print("installing Debian for the nodes, once")
-		// mmdebstrap mounts parts of the host into the new root. In its own namespaces, they go if it is killed.
+		// mmdebstrap mounts parts of the host into the new root. In separate namespaces, those mounts disappear even if
+		// it is killed.
 		return guest.Run("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "mmdebstrap",
 			"--quiet", "--variant=apt", "--architectures=amd64", "--include="+nodePackages, guest.DiskSuite, made)
 	})
@@ -92,7 +94,7 @@ func (c *cluster) writeDisks(linux guest.DiskLinux, releaseDir string) error {
 	if _, err := c.space.Run(append(isolated, root, "sh", "-ec", prepareScript)...); err != nil {
 		return err
 	}
-	const complete = "lazy_itable_init=0,lazy_journal_init=0" // or the guest would spend its time on that
+	const complete = "lazy_itable_init=0,lazy_journal_init=0" // or the guest would spend its time initializing ext4
 	if err := guest.Run("mke2fs", "-q", "-t", "ext4", "-E", complete, "-d", root, c.disk(nodes[0]), "8G"); err != nil {
 		return err
 	}

@@ -28,10 +28,10 @@ import (
 // betweenPods are paths whose packets cross between the nodes only in the tunnel.
 var betweenPods = []path{{from: "client1", to: "web2"}, {from: "client2", to: "svc/web1", proto: "udp"}}
 
-// byEgress are paths of which one leads through the tunnel to the node with the Egress IP.
+// byEgress are paths from both nodes to the outside. One of them crosses the tunnel to the node with the Egress IP.
 var byEgress = []path{{from: "client1", to: "outside"}, {from: "client2", to: "outside"}}
 
-// encryption turns encryption on with helm upgrade, and looks at the wire between the guests before and after.
+// encryption turns encryption on with helm upgrade, and captures the traffic between the guests before and after.
 func (o *operator) encryption() {
 	o.createShop(version.Image)
 	o.addEgress()
@@ -68,7 +68,8 @@ func (o *operator) agentOn(n node) string {
 		"--field-selector=spec.nodeName=%s -o jsonpath={.items[0].metadata.name}", n.name)
 }
 
-// checkOnlyOwnKeyWritable has the token of node1's agent write a key to both Nodes, as a dry run.
+// checkOnlyOwnKeyWritable checks, with dry runs, that the token of node1's agent may write the public key annotation of
+// node1 but not of node2.
 func (o *operator) checkOnlyOwnKeyWritable() {
 	token := o.run("kubectl -n kube-system create token towtank-agent --bound-object-kind=Pod --bound-object-name=%s",
 		o.agentOn(nodes[0]))
@@ -96,8 +97,8 @@ func isOutsideTraffic(frame []byte) bool {
 		(bytes.Equal(frame[source:destination], outside) || bytes.Equal(frame[destination:end], outside))
 }
 
-// countPlaintextFrames probes paths, and returns how many frames between the guests showed a probe's payload. All of them
-// pass this namespace.
+// countPlaintextFrames probes paths, and returns how many frames between the guests contained a probe's payload in
+// clear text. The test can capture them because all such frames cross its network namespace.
 func (o *operator) countPlaintextFrames(paths []path) int64 {
 	everything := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ALL))
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, int(everything))

@@ -14,7 +14,8 @@ import (
 	"towtank/internal/real/guest"
 )
 
-// buildRelease returns a directory with the images and the chart of a commit, made by that commit's own tool.
+// buildRelease builds the images and the chart of commit with that commit's own tools/dist, and returns their
+// directory. The result is cached.
 func (c *cluster) buildRelease(commit string) (string, error) {
 	id, err := c.space.Run("git", "-C", c.source, "rev-parse", "--verify", commit+"^{commit}")
 	if err != nil {

@@ -48,13 +48,14 @@ const outsideIP = "192.168.78.200"
 // podNetwork contains the Pod CIDRs of the nodes.
 const podNetwork = "10.244.0.0/16"
 
-// releaseVariable tells the command where the packages of the earlier release are.
+// releaseVariable names the environment variable that gives the command the directory with the images and the chart of
+// the earlier release.
 const releaseVariable = "TOWTANK_KUBEADM_RELEASE"
 
 type cluster struct {
 	source string // the checkout
 	logs   string
-	work   string // is removed at the end
+	work   string // a temporary directory, removed at the end
 	space  *space.Space
 }
 
@@ -103,7 +104,8 @@ func run(source, release string, command []string) error {
 	return cmd.Wait()
 }
 
-// checkMachine reports what is missing, before minutes of building.
+// checkMachine returns an error if the command, root privileges or a required program is missing, so that a run fails
+// before minutes of building. It also adds /usr/sbin and /sbin to PATH.
 func checkMachine(command []string) error {
 	if len(command) == 0 {
 		return errors.New("give the command to run beside the cluster")
@@ -181,7 +183,8 @@ func (c *cluster) start(releaseDir string) error {
 	return errors.Join(errs...)
 }
 
-// startBackground starts a program in the namespace, with a log file. It runs until the cluster is removed.
+// startBackground starts the command args in the cluster's network namespace, with its output in the log file name.log.
+// The process runs until the cluster is removed.
 func (c *cluster) startBackground(name string, env []string, args ...string) error {
 	out, err := os.Create(filepath.Join(c.logs, name+".log"))
 	if err != nil {
@@ -192,7 +195,7 @@ func (c *cluster) startBackground(name string, env []string, args ...string) err
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Stdout = out
 	cmd.Stderr = out
-	// Linux shares the processors between sessions, so on a busy machine each guest needs its own.
+	// Linux divides CPU time between sessions, so on a busy machine each guest needs its own session.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
 	if err := c.space.Do(cmd.Start); err != nil {
 		return err
@@ -204,7 +207,7 @@ func (c *cluster) startBackground(name string, env []string, args ...string) err
 	return err
 }
 
-// retry repeats try until it succeeds, and returns its last error if the time is up.
+// retry calls try every second until it succeeds. After timeout, it returns the last error.
 func retry(timeout time.Duration, try func() error) error {
 	var last error
 	_ = wait.PollUntilContextTimeout(context.Background(), time.Second, timeout, true,

@@ -28,8 +28,8 @@ var nodes = []node{
 	{"node2", netip.MustParseAddr("192.168.78.2"), "[]"},
 }
 
-// bootArgs turn off what costs instructions and protects nothing here. With the same addresses in each process, qemu
-// need not translate a program again.
+// bootArgs are the guests' kernel arguments. They turn off hardening and checks that only slow down a test guest.
+// Without address randomization, qemu can reuse its translation of a program across processes.
 const bootArgs = "console=ttyS0 quiet mitigations=off nokaslr norandmaps cryptomgr.notests init_on_alloc=0 " +
 	"tsc=reliable no_timer_check nowatchdog audit=0 apparmor=0 selinux=0 panic=-1 systemd.setenv=GOGC=400"
 
@@ -89,7 +89,8 @@ func (n node) dialShell() (net.Conn, error) {
 	return net.DialTimeout("tcp", netip.AddrPortFrom(n.ip, 2323).String(), 10*time.Second)
 }
 
-// runIn runs a script as root, and returns its output. The first command that fails ends the script.
+// runIn runs script as root over a connection from dialShell, closes the connection, and returns the output. The first
+// command that fails ends the script.
 func (n node) runIn(shell net.Conn, script string) (string, error) {
 	defer shell.Close()
 	const succeeded = "the script has succeeded\n"

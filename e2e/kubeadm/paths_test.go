@@ -21,9 +21,9 @@ const (
 	reject = string(peer.Reject)
 )
 
-// paths have the outcomes that docs/reference/services.md and policies.md promise, without and with
-// testdata/policy.yaml.
-// The node ports are 30001 for web1, 30002 for web2, and 30003 for web2 with externalTrafficPolicy Local.
+// paths lists connections with the outcomes that docs/reference/services.md and policies.md promise, without and with
+// testdata/policy.yaml. The node ports are 30001 for web1, 30002 for web2, and 30003 for web2 with
+// externalTrafficPolicy Local.
 var paths = []struct {
 	path
 	withoutPolicy, withPolicy string
@@ -106,7 +106,8 @@ func (o *operator) testPaths(mode string) {
 	o.removePolicy()
 }
 
-// awaitKubeProxy waits until both nodes have the endpoints of the shop in the rules of one mode, and only there.
+// awaitKubeProxy waits until, on both nodes, kube-proxy's rules for mode contain the shop's endpoints, and the rules
+// for the other mode do not mention the shop.
 func (o *operator) awaitKubeProxy(mode string) {
 	rules := map[string]string{"iptables": "iptables-save -t nat", "nftables": "nft list table ip kube-proxy || true"}
 	for _, n := range nodes {

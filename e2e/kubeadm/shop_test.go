@@ -21,7 +21,7 @@ import (
 // egressIP is the only address of the pool in testdata/egress.yaml.
 var egressIP = netip.MustParseAddr("192.168.78.150")
 
-// host is a Pod, a node or the outside host, which all serve port 8080. It can also be a Service.
+// host is one end of a path: a Pod, a node or the outside host, which all serve port 8080, or a Service on port 80.
 type host struct {
 	traceName string
 	ip        netip.Addr
@@ -29,7 +29,7 @@ type host struct {
 	peer      *peer.Client
 }
 
-// outside is the peer in this process.
+// outside returns the peer that acts as the outside host. It is started on the first call.
 var outside = sync.OnceValues(func() (*peer.Client, error) {
 	client, _, err := new(remote.Cluster).Here(nodes[0].ip)
 	return client, err
@@ -80,7 +80,7 @@ type path struct {
 
 func (p path) String() string { return strings.TrimSpace(p.from + " -> " + p.to + " " + p.proto) }
 
-// target returns where a path leads, and a flow for it with a new token.
+// target returns the destination of p, and a flow to it with a new token.
 func (o *operator) target(p path) (*host, peer.Flow) {
 	name, other, _ := strings.Cut(p.to, ":")
 	to := o.hosts[name]
@@ -89,7 +89,8 @@ func (o *operator) target(p path) (*host, peer.Flow) {
 	return to, flow
 }
 
-// dial tries a path once. It has no verdict if the peer has failed.
+// dial tries the path p once. If the peer itself fails, dial marks the test as failed and returns a result without a
+// verdict.
 func (o *operator) dial(p path) peer.Result {
 	_, flow := o.target(p)
 	result, err := o.hosts[p.from].peer.Dial(flow)
@@ -100,7 +101,7 @@ func (o *operator) dial(p path) peer.Result {
 	return result
 }
 
-// probe returns what packets experience on a path. An emulated node can stall for longer than a peer waits. So silence
+// probe dials p and returns a reliable result. An emulated node can stall for longer than a peer waits. So a timeout
 // counts as a drop only after three tries during which the same client got replies from both nodes.
 func (o *operator) probe(p path) peer.Result {
 	controls := []path{{from: p.from, to: "client1"}, {from: p.from, to: "client2"}}

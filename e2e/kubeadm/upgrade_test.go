@@ -90,7 +90,7 @@ func (o *operator) open(p path) (conn uint64) {
 	return conn
 }
 
-// keepDenied dials paths that the policy denies, until stop is closed.
+// keepDenied dials paths in turn until stop is closed, and fails the test if a connection succeeds.
 func (o *operator) keepDenied(stop <-chan struct{}, paths ...path) {
 	for tries := 0; ; tries++ {
 		select {

@@ -55,7 +55,8 @@ func TestOperator(t *testing.T) {
 	}
 }
 
-// operator is the state of the walk. Each step creates the objects that it needs, so -run can repeat it.
+// operator holds the state that the steps of TestOperator share. Each step creates the objects that it needs, so -run
+// can repeat it.
 type operator struct {
 	*WithT
 	t     *testing.T // of the current step
@@ -157,7 +158,7 @@ func (o *operator) check() {
 	o.run("kubectl wait --for=delete pods -A %s --timeout=%s", checkPods, waitTimeout)
 }
 
-// leftovers match what Towtank puts on a node, by the command that lists it.
+// leftovers maps a command that lists a node's state to a regular expression that matches Towtank's part of the output.
 var leftovers = map[string]string{
 	"ip -o link":              `gw0|towtank-wg`,
 	"ip -o address":           `10\.244\.|192\.168\.78\.150`,

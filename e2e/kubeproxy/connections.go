@@ -17,7 +17,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// connectionsPerSettle is how many pairs of client and frontend are tried after a settle.
+// connectionsPerSettle is the maximum number of client and frontend pairs that are tried after each settle step.
 const connectionsPerSettle = 48
 
 // frontend is an address and port of a Service.
@@ -27,9 +27,11 @@ type frontend struct {
 	service     *corev1.Service
 	port        string
 	node        string // for a node port, the node that has the address
-	isClusterIP bool   // a cluster IP
+	isClusterIP bool
 }
 
+// frontends returns the cluster IPs, external IPs, load-balancer IPs and node ports of all Services that kube-proxy
+// handles.
 func (j *judge) frontends() []frontend {
 	var out []frontend
 	for _, o := range j.world.Kube.List(kube.KindService) {
@@ -65,12 +67,13 @@ func (j *judge) frontends() []frontend {
 	return out
 }
 
-// claims returns the frontends with an address and port. Two Services may claim the same external address.
+// frontendsAt returns the frontends in all that have the address and port at, and the protocol proto. There can be
+// several, because two Services may use the same external address.
 func frontendsAt(all []frontend, at netip.AddrPort, proto uint8) []frontend {
 	return slices.DeleteFunc(slices.Clone(all), func(f frontend) bool { return f.at != at || f.proto != proto })
 }
 
-// view returns the objects of the API for the reference model.
+// view returns the reference model's input for node: the API server's current Services, Nodes and EndpointSlices.
 func (j *judge) view(node string) *reference.View {
 	o := j.world.Options()
 	v := &reference.View{
@@ -97,6 +100,7 @@ func (j *judge) view(node string) *reference.View {
 	return v
 }
 
+// clients returns the possible sources of a connection: running Pods, nodes, and external hosts on the default network.
 func (j *judge) clients() []*sim.Source {
 	w := j.world
 	var out []*sim.Source
@@ -116,7 +120,8 @@ func (j *judge) clients() []*sim.Source {
 	return out
 }
 
-// dial returns what the reference model expects of a new connection. An external client sends it to the node next.
+// dial returns the result that the reference model expects for a new connection from src to f. If src is an external
+// host, next is the node that it uses as its next hop.
 func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Dial {
 	v6 := f.at.Addr().Is6()
 	caller := connection.Caller{Addr: src.Addr(v6), Pod: src.Pod != ""}
@@ -130,7 +135,8 @@ func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Di
 	return &connection.Dial{From: src.Name, At: f.at, Proto: f.proto, Client: client, View: v, Answer: &answer}
 }
 
-// judgeable reports whether kube-proxy decides a connection, and Kubernetes says how.
+// isCheckable reports whether a connection from src to f is handled by kube-proxy and has a result that Kubernetes
+// defines. all lists the frontends of every Service.
 func (j *judge) isCheckable(src *sim.Source, f frontend, all []frontend) bool {
 	v6 := f.at.Addr().Is6()
 	switch {
@@ -141,15 +147,16 @@ func (j *judge) isCheckable(src *sim.Source, f frontend, all []frontend) bool {
 	case j.alone:
 		return true
 	case src.Pod != "":
-		// The usual invariants judge what the agent serves. Egresses and IPPools change a Pod's source address.
+		// The agent serves a Pod's other frontends, and the usual invariants check those. Pods whose source address an
+		// Egress or an IPPool may change are skipped.
 		return f.node != "" && sim.ClusterCIDR(v6).Contains(src.Addr(v6)) &&
 			(f.node == src.Node.Name() || len(j.world.Kube.List(kube.KindEgress)) == 0)
 	}
 	return f.node != "" || !j.onLink(f.at.Addr()) // otherwise it depends on which node holds the address
 }
 
-// servedStrictly reports whether the agent serves a node port in place of kube-proxy. With strictEgress it does so for
-// a Pod with an Egress, if the Service leads outside.
+// servedByAgent reports whether the agent, instead of kube-proxy, serves the connection d to a node port. That happens
+// with strictEgress, if src is a Pod with an Egress and the Service has an endpoint outside the cluster.
 func (j *judge) servedByAgent(src *sim.Source, d *connection.Dial) bool {
 	if j.alone || src.Pod == "" || !j.world.Options().StrictEgress || !d.Answer.Outside {
 		return false
@@ -158,7 +165,8 @@ func (j *judge) servedByAgent(src *sim.Source, d *connection.Dial) bool {
 	return len(leaves.IPs) > 0 || leaves.Awaited
 }
 
-// onLink reports whether an address is in the nodes' subnet or in a VLAN, where its holder answers for it.
+// onLink reports whether a is in the nodes' subnet or in a VLAN. Packets to such an address go directly to the machine
+// that holds it.
 func (j *judge) onLink(a netip.Addr) bool {
 	contains := func(p netip.Prefix) bool { return p.Masked().Contains(a) }
 	return sim.InFirstSubnet(a) || slices.ContainsFunc(j.world.Externals(), func(x *sim.External) bool {
@@ -166,8 +174,8 @@ func (j *judge) onLink(a netip.Addr) bool {
 	})
 }
 
-// borrows reports whether the address of f is an external IP that is also the load balancer's address of the Service
-// of o. kube-proxy serves such an external IP, and the agent does not.
+// sharesLoadBalancerIP reports whether the address of f is an external IP of its Service, and also a load-balancer IP
+// of o's Service, which is a different one. kube-proxy serves such an external IP, but the agent does not.
 func sharesLoadBalancerIP(f, o frontend) bool {
 	address := f.at.Addr().String()
 	return o.service != f.service && slices.Contains(f.service.Spec.ExternalIPs, address) &&
@@ -175,7 +183,8 @@ func sharesLoadBalancerIP(f, o frontend) bool {
 			func(in corev1.LoadBalancerIngress) bool { return in.IP == address })
 }
 
-// passes reports whether a connection may pass a node.
+// mayTraverse reports whether the connection d from src may cross node n: n is the client's node, picks the endpoint,
+// or hosts an eligible endpoint.
 func (j *judge) mayTraverse(src *sim.Source, d *connection.Dial, n *sim.Node) bool {
 	onNode := func(at netip.AddrPort) bool {
 		machine, _ := j.world.Answers(at, d.Proto)
@@ -184,7 +193,9 @@ func (j *judge) mayTraverse(src *sim.Source, d *connection.Dial, n *sim.Node) bo
 	return src.Node == n || d.View.Node == n.Name() || slices.ContainsFunc(d.Answer.Backends, onNode)
 }
 
-// checkConnections compares new connections with the reference model, unless they may pass a node that is not quiet.
+// checkConnections probes the next batch of client and frontend pairs, and reports results that differ from the
+// reference model. It skips connections that may cross a node in unquiet. The probes are rolled back, so they do not
+// affect the run.
 func (j *judge) checkConnections(unquiet []*sim.Node) {
 	w := j.world
 	clients, all := j.clients(), j.frontends()
@@ -219,7 +230,8 @@ func (j *judge) checkConnections(unquiet []*sim.Node) {
 	}
 }
 
-// differs reports whether a connection meets one of the listed differences between kube-proxy and the reference model.
+// hasKnownDifference reports whether kube-proxy is known to differ from the reference model for the connection d to f.
+// README.md lists these differences.
 func hasKnownDifference(d *connection.Dial, f frontend) bool {
 	if d.Client.Kind == reference.ThisNode && !f.isClusterIP && f.node == "" && d.Answer.Allows(reference.Reject) {
 		return true // no rule rejects the node's own connections to an external address
@@ -229,7 +241,7 @@ func hasKnownDifference(d *connection.Dial, f frontend) bool {
 	}
 	if f.service.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !f.isClusterIP &&
 		d.Client.Kind == reference.Outside && slices.ContainsFunc(d.Answer.Backends, elsewhere) {
-		return true // without masquerading, an endpoint that only claims to be on the node answers the client directly
+		return true // without masquerading, an endpoint that names this node but runs elsewhere replies directly
 	}
 	ranges := f.service.Spec.LoadBalancerSourceRanges
 	if f.isClusterIP || f.node != "" || len(ranges) == 0 {
@@ -242,7 +254,8 @@ func hasKnownDifference(d *connection.Dial, f frontend) bool {
 	return !ofFamily || !slices.ContainsFunc(endpoints(d.View, f), isUsable)
 }
 
-// connect makes a connection, and says what is wrong with it, or "".
+// checkConnection probes the flow f and compares the result with the expectation d. It returns a description of the
+// mismatch, or "" if the result is allowed.
 func (j *judge) checkConnection(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (sim.Result, error)) string {
 	r, err := probe(f)
 	o := trials.Observation{Flow: f, Result: r, Journey: j.world.LastJourney()}
@@ -260,7 +273,8 @@ func (j *judge) checkConnection(f sim.Flow, d *connection.Dial, probe func(sim.F
 	if r.Verdict == sim.Drop && j.droppedByHostFirewall(d, &o) {
 		return ""
 	}
-	// kube-proxy masquerades more often than the agent. Kubernetes promises the source only for the policy Local.
+	// kube-proxy masquerades more often than the agent, so accept any source address here. Kubernetes preserves the
+	// source only with externalTrafficPolicy Local, which is checked below.
 	anySource := *d.Answer
 	anySource.Nested, anySource.HidesClient = true, true
 	relaxed := *d
@@ -285,8 +299,9 @@ func (j *judge) checkConnection(f sim.Flow, d *connection.Dial, probe func(sim.F
 	return ""
 }
 
-// endedAtHostFirewall reports whether a rule for certain addresses, which the node's owner has put into FORWARD, has
-// dropped a connection to an eligible endpoint. kube-proxy's own rules are in other chains.
+// droppedByHostFirewall reports whether a connection that should succeed was dropped by an address blocklist that the
+// node's administrator put into the FORWARD chain. This requires hostRulesFirst. kube-proxy's own rules are in other
+// chains.
 func (j *judge) droppedByHostFirewall(d *connection.Dial, o *trials.Observation) bool {
 	chosen := o.Journey.Endpoint() // no switch sees an endpoint that is outside the cluster
 	if !d.Answer.Allows(reference.OK) || (chosen.IsValid() && !slices.Contains(d.Answer.Backends, chosen)) {
@@ -296,8 +311,9 @@ func (j *judge) droppedByHostFirewall(d *connection.Dial, o *trials.Observation)
 	return end.Blocklist && end.Chain == "FORWARD" && j.world.Options().HostRulesFirst
 }
 
-// closedEndpoint returns the chosen endpoint if nothing listens there. No switch sees kube-proxy's choice of an address
-// that no machine has, so any closed endpoint then counts.
+// closedEndpoint returns the endpoint that the connection was sent to if nothing listens there, and otherwise the zero
+// value. If kube-proxy picks an address that no machine has, no switch records the choice; then any eligible endpoint
+// without a listener is returned.
 func (j *judge) closedEndpoint(d *connection.Dial, o *trials.Observation) netip.AddrPort {
 	chosen := o.Journey.Endpoint()
 	for _, at := range d.Answer.Backends {
@@ -308,7 +324,7 @@ func (j *judge) closedEndpoint(d *connection.Dial, o *trials.Observation) netip.
 	return netip.AddrPort{}
 }
 
-// explain returns the known bug that explains a wrong connection.
+// explain returns the known kube-proxy bug that accounts for a wrong result of the connection d to f, or unknown.
 func (j *judge) explain(d *connection.Dial, f frontend) bug {
 	for _, x := range j.proxies[j.world.Node(d.View.Node)].proxiers {
 		refused := d.Answer.Allows(reference.Reject) || d.Answer.Allows(reference.Drop)
@@ -323,7 +339,8 @@ func (j *judge) explain(d *connection.Dial, f frontend) bug {
 	return unknown
 }
 
-// checkHooks checks that kube-proxy has restored a nat table that somebody has flushed.
+// checkNATRestored reports the bug natFlush for each node whose nat table still has no jump to kube-proxy's rules two
+// sync periods after the scenario's last flush.
 func (j *judge) checkNATRestored() {
 	for _, n := range j.world.Nodes() {
 		if k := j.proxies[n].proxiers[0].kernel; k.restored && !k.natJumpsToProxy() && j.world.Now() > j.flushedAt+2*syncPeriod {
@@ -340,9 +357,9 @@ type endpoint struct {
 
 func isUsable(e endpoint) bool { return e.ready || (e.serving && e.terminating) }
 
-// dropDuplicates leaves one entry for each endpoint of a frontend in a view. Kubernetes does not define which entry
-// counts, except that a running Pod goes before a terminating one. This takes the last entry that is not terminating,
-// or else the first.
+// dropDuplicates edits v so that the EndpointSlices list each endpoint of f only once. Kubernetes does not define which
+// duplicate wins, except that a running Pod is preferred to a terminating one. Like kube-proxy, dropDuplicates keeps
+// the last entry that is not terminating, or else the first entry.
 func dropDuplicates(v *reference.View, f frontend) {
 	type place struct {
 		slice string
@@ -372,6 +389,7 @@ func dropDuplicates(v *reference.View, f frontend) {
 	}
 }
 
+// endpoints returns the EndpointSlice entries in v that match the Service, port and IP family of f.
 func endpoints(v *reference.View, f frontend) []endpoint {
 	var out []endpoint
 	for _, s := range v.Slices[f.service.Namespace+"/"+f.service.Name] {

@@ -8,7 +8,7 @@ import (
 	"k8s.io/kubernetes/pkg/proxy/iptables"
 )
 
-// fixed are the known bugs that this version of kube-proxy must not show.
+// fixedBugs lists the known bugs that are fixed in this version of kube-proxy. Finding one fails the run.
 var fixedBugs []bug
 
 func construct(s settings, k *kernel) (*iptables.Proxier, error) {

@@ -14,34 +14,37 @@ import (
 	"towtank/sim/packet"
 )
 
-// history is what has happened since a UDP flow was last found to be right. It tells the known bugs apart.
+// flowHistory records what has happened since a UDP flow last passed its check. It is used to decide which known bug
+// explains a stale flow.
 type flowHistory struct {
-	hadOtherService    bool // another Service has had the flow's destination
-	serviceArrivedLate bool // its present Service has not had it all the time
-	proxy              *kubeProxy
-	failures           int
-	reported           netip.AddrPort // where the flow went when it was reported
+	hadOtherService    bool // another Service has owned the flow's destination
+	serviceArrivedLate bool // the current Service has not owned the destination the whole time
+	// proxy is the node's kube-proxy process when the history began, and failures is its count of failed writes then.
+	proxy    *kubeProxy
+	failures int
+	reported netip.AddrPort // the stale target that was last reported, to avoid repeats
 }
 
-// socket is a UDP address and port that Services may have.
+// socket is the address and port of a UDP frontend.
 type socket = netip.AddrPort
 
-// owners are the Services of a socket, for which nodes may still have rules.
+// owners records which Services have owned a socket recently. Nodes may still have rules for any of them.
 type owners struct {
-	settled types.UID   // at the last quiet settle
-	since   []types.UID // then or at any time since
+	settled types.UID   // the only owner at the last settle step at which all nodes were quiet
+	since   []types.UID // all owners at that step or since
 }
 
-// udpFlow is a stream that sends UDP from one socket.
+// udpFlow is a scenario's stream that sends all its UDP packets from one source port.
 type udpFlow struct {
 	sim.Flow
 	stream    *sim.Stream
 	sport     uint16
-	node      *sim.Node // whose kube-proxy translates it
+	node      *sim.Node // the node whose kube-proxy translates the flow
 	frontends []frontend
 }
 
-// udpFlows returns the flows that only kube-proxy handles. An external client sends to the first node.
+// udpFlows returns the running UDP flows, or nil if the agent runs beside kube-proxy. Flows from external hosts are
+// assigned to the first node.
 func (j *judge) udpFlows() []udpFlow {
 	var out []udpFlow
 	var all []frontend
@@ -62,6 +65,7 @@ func (j *judge) udpFlows() []udpFlow {
 	return out
 }
 
+// owner returns the UID of the Service that has the flow's destination, or "" unless exactly one frontend matches.
 func (u udpFlow) owner() types.UID {
 	if len(u.frontends) != 1 {
 		return ""
@@ -91,7 +95,8 @@ func (j *judge) recordOwners() {
 	}
 }
 
-// followFlows notes after each step whether the destination of a flow has changed its Service.
+// updateFlowHistories records whether the destination of each UDP flow has changed its Service. It is called after
+// every step that passes.
 func (j *judge) updateFlowHistories() {
 	if !j.alone {
 		return
@@ -108,8 +113,8 @@ func (j *judge) updateFlowHistories() {
 	}
 }
 
-// checkFlows checks that a UDP flow that keeps sending goes to a serving endpoint of its Service, and that it is
-// translated if a new flow would be.
+// checkFlows looks for UDP flows with a stale conntrack entry. A flow must go to a serving endpoint of its Service, and
+// must be translated if a new flow would be. checkFlows then resets the owners and failure counts for the next check.
 func (j *judge) checkFlows() {
 	for _, u := range j.udpFlows() {
 		if len(u.frontends) > 1 {
@@ -145,7 +150,8 @@ func (j *judge) checkFlows() {
 	}
 }
 
-// stale reports whether a flow must not go to an address any more, and which known bug explains that it does.
+// stale reports whether it is wrong that the conntrack entry of u sends packets to target. If so, it also returns the
+// known bug that explains the entry, or unknown.
 func (j *judge) stale(u udpFlow, target netip.AddrPort) (bug, bool) {
 	h, k := j.flows[u.stream], j.proxies[u.node]
 	translated := target != netip.AddrPortFrom(u.To, u.Port)

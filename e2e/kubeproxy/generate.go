@@ -17,8 +17,9 @@ import (
 
 const flushNAT = "iptables -t nat -F"
 
-// externalIPs are removed from the hostile tenant's Services, and from the one that takes a resolver's address.
-// kube-proxy lets them take over any address, which Kubernetes knows as CVE-2020-8554.
+// externalIPs matches the externalIPs field in a manifest. generate empties that field in the hostile tenant's
+// Services, and in the Service that takes a DNS resolver's address, because kube-proxy lets a Service take over any
+// address (CVE-2020-8554).
 var externalIPs = regexp.MustCompile(`externalIPs: \[[^\]]*\]`)
 
 // generate returns the fuzzer's scenario for a seed, adapted to kube-proxy.
@@ -46,7 +47,7 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 		option, isOption := l.Step.(lang.Option)
 		switch {
 		case isOption && slices.Contains([]string{"proxyAll", "dirty"}, option.Settings[0].Key):
-			// A dirty node has the rules of a kube-proxy that is gone.
+			// Drop these options. "dirty" would install leftover rules of an uninstalled kube-proxy.
 		case alone && len(l.Only) > 0 && !(isOption && option.Settings[0].Key == "datapath"):
 			// These are the steps of encryption, which needs the agent.
 		case alone:
@@ -61,8 +62,8 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 	return f, a.err
 }
 
-// beforeLifecycle returns the lines before the first event in the life of the cluster, which end a scenario. The model
-// does not restart kube-proxy after a change of its node.
+// beforeLifecycle cuts lines at the first cluster lifecycle step, such as a node joining. The fuzzer puts those steps
+// at the end of a scenario. They are left out because the model does not restart kube-proxy when its Node changes.
 func beforeLifecycle(lines []lang.Line) []lang.Line {
 	for i, l := range lines {
 		switch l.Step.(type) {
@@ -73,12 +74,12 @@ func beforeLifecycle(lines []lang.Line) []lang.Line {
 	return lines
 }
 
-// adapter rewrites a scenario.
+// adapter builds a scenario for kube-proxy from the lines of a generated scenario.
 type adapter struct {
 	file    *lang.File
 	rand    *rand.Rand
 	streams []string
-	started int      // streams
+	started int      // the number of streams started so far
 	skipped []string // the Pods of cni steps, which are left out
 	created []string // the Pods of pod steps
 	err     error
@@ -95,7 +96,8 @@ func (a *adapter) add(format string, args ...any) {
 
 func (a *adapter) pick(list ...string) string { return list[a.rand.IntN(len(list))] }
 
-// withoutAgent leaves out a step that needs the agent, directs faults at kube-proxy, and adds UDP flows.
+// addWithoutAgent adds the line l to a scenario whose nodes have no agent. It drops steps that need the agent,
+// redirects faults at kube-proxy, and adds UDP clients for Services.
 func (a *adapter) addWithoutAgent(l lang.Line) {
 	switch s := l.Step.(type) {
 	case lang.CNI:
@@ -146,7 +148,8 @@ func (a *adapter) neverCreated(name string) bool {
 	return name != "" && slices.Contains(a.skipped, name) && !slices.Contains(a.created, name)
 }
 
-// earlyClients send to addresses that Services may get later.
+// addEarlyClients adds a client Pod and, in an IPv4 cluster, external UDP streams to addresses that Services may get
+// later.
 func (a *adapter) addEarlyClients() {
 	a.add("pod default/udp node=n1")
 	a.add("settle")
@@ -160,7 +163,8 @@ func (a *adapter) addEarlyClients() {
 	a.streams = nil // they never stop
 }
 
-// clientsOf adds a client for each UDP port, if a manifest is a Service.
+// addServiceClients adds a stream to each UDP port of the Service in the manifest called name. It ignores other kinds
+// of manifest.
 func (a *adapter) addServiceClients(name string) {
 	i := slices.IndexFunc(a.file.Files, func(m lang.Manifest) bool { return m.Name == name })
 	var s corev1.Service
@@ -179,7 +183,7 @@ func (a *adapter) addServiceClients(name string) {
 	}
 }
 
-// maxStreams is how many clients of Services send at once.
+// maxStreams limits the streams to Services that run at once. Starting another stops the oldest.
 const maxStreams = 8
 
 func (a *adapter) stream(from, to string) {

@@ -21,14 +21,15 @@ import (
 	"towtank/sim/packet"
 )
 
-// kernel gives a proxier the iptables, sysctls, conntrack table and addresses of a simulated node.
+// kernel implements the interfaces through which a proxier uses iptables, sysctls, conntrack and interface addresses,
+// on top of a simulated node. There is one kernel for each IP family.
 type kernel struct {
-	ipt.Interface // nil: a method that the proxier did not call before panics
+	ipt.Interface // always nil, so calling a method that kernel does not implement panics
 
 	process  *sim.Process
 	v6       bool
-	services *proxy.ServicePortMap // of the proxier
-	reload   chan func()           // gets the argument of Monitor
+	services *proxy.ServicePortMap // points to the proxier's own map
+	reload   chan func()           // receives the reload callback that the proxier passes to Monitor
 	// failures counts the iptables writes that have failed.
 	failures int
 	restored bool // iptables-restore has succeeded once
@@ -63,10 +64,12 @@ func (k *kernel) filterJumpsToProxy() bool {
 	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")
 }
 
+// write runs do as an iptables write that the simulator may fail on purpose, and counts the failures. text describes
+// the write. If the model of Linux itself rejects the write, the run fails.
 func (k *kernel) write(text string, do func() (string, error)) error {
 	err := k.process.Write(effects.IPTables, text, func() error {
 		_, err := do()
-		// After somebody has flushed the nat table, Linux rejects a partial sync too.
+		// Tolerate a rejection after a flush of the nat table: real Linux rejects a partial sync then, too.
 		if err != nil && (k.natJumpsToProxy() || !k.restored) {
 			k.process.Fail(err)
 		}
@@ -78,7 +81,8 @@ func (k *kernel) write(text string, do func() (string, error)) error {
 	return err
 }
 
-// ensure runs the command add unless the command check succeeds, and reports whether check did.
+// ensure creates a chain or rule if it is missing, and reports whether it already existed. check and add are iptables
+// options, such as -C and -A.
 func (k *kernel) ensure(table ipt.Table, chain ipt.Chain, check, add string, args ...string) (bool, error) {
 	run := func(op string) (string, error) {
 		return k.iptables(append([]string{"-t", string(table), op, string(chain)}, args...)...)
@@ -118,7 +122,8 @@ func (k *kernel) RestoreAll(data []byte, flush ipt.FlushFlag, _ ipt.RestoreCount
 	return err
 }
 
-// Monitor is called in a goroutine of its own, so it only hands over its argument.
+// Monitor sends reload to newProxier and returns. The proxier calls Monitor in a separate goroutine, which must not
+// touch the simulator, so proxier.monitor does the polling instead.
 func (k *kernel) Monitor(_ ipt.Chain, _ []ipt.Table, reload func(), _ time.Duration, _ <-chan struct{}) {
 	k.reload <- reload
 }
@@ -197,7 +202,8 @@ func (k *kernel) DeleteEntries(_ uint8, flows []*netlink.ConntrackFlow) (int, er
 	})
 }
 
-// counters are the nfacct counters of a node. Only metrics, which are not simulated, read them.
+// counters implements nfacct.Interface for a simulated node. It only creates counters: they are read only for metrics,
+// which are not simulated.
 type counters struct {
 	nfacct.Interface
 	process *sim.Process

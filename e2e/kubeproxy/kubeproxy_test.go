@@ -54,8 +54,8 @@ func TestDuplicateEndpoint(t *testing.T) {
 	}
 }
 
-// A flow that stays with its endpoint because the deletion of conntrack entries has failed is none of the known bugs,
-// however young the flow and its Service are.
+// If a flow is stale because deleting its conntrack entry failed, the judge must not attribute it to a known bug, even
+// if the flow and its Service are new.
 func TestStaleFlowOfAnotherCause(t *testing.T) {
 	k := &tank{alone: true}
 	if run := k.do(loadScenario(t, "cleanup-fails"), 1); len(run.Findings) == 0 || len(k.seen) > 0 {
@@ -63,7 +63,7 @@ func TestStaleFlowOfAnotherCause(t *testing.T) {
 	}
 }
 
-// Beside kube-proxy, a change to its rules is noticed also if kube-proxy writes before the next settle.
+// Invariant 2 detects a change to kube-proxy's rules, even if kube-proxy writes again before the next settle step.
 func TestDamagedRulesOfKubeProxy(t *testing.T) {
 	for _, damage := range []string{"iptables -t mangle -N DAMAGE", "iptables -t filter -F KUBE-FORWARD"} {
 		run := fuzz.Do(loadScenario(t, "damage"), fuzz.RunOptions{On: (&tank{}).run, Hook: func(w *sim.World) {
@@ -134,7 +134,8 @@ func TestJudgeNoticesADrop(t *testing.T) {
 	}
 }
 
-// The judge notices if a client loses its address in spite of externalTrafficPolicy: Local, and is denied for that.
+// The judge notices if a client is masqueraded despite externalTrafficPolicy: Local, and a policy denies it as a
+// result.
 func TestJudgeNoticesAWrongMasquerade(t *testing.T) {
 	f := loadScenario(t, "client-keeps-its-source")
 	expectPass(t, &tank{}, f, 1)
@@ -151,7 +152,8 @@ func TestJudgeNoticesAWrongMasquerade(t *testing.T) {
 	}
 }
 
-// twice runs a seed, which has to pass and to give the same log hash again, although the proxier ranges over maps.
+// expectRepeatablePass runs a seed twice. The run must pass and check something, and both log hashes must be equal
+// although the proxier ranges over maps.
 func expectRepeatablePass(t *testing.T, k *tank, seed uint64) {
 	t.Helper()
 	f, err := generate(seed, k.alone)

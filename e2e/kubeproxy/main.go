@@ -1,5 +1,8 @@
-// Command kubeproxy runs the iptables proxier of Kubernetes in the simulator, beside the agent or alone. See
-// docs/development/kube-proxy.md.
+// Command kubeproxy runs the iptables proxier of Kubernetes in the simulator, beside the agent or alone, and checks it
+// against the reference model. See docs/development/kube-proxy.md.
+//
+// Start reading at run.go, which runs a scenario and schedules the checks. proxy.go and kernel.go connect the proxier
+// to a simulated node.
 package main
 
 import (
@@ -46,6 +49,8 @@ func main() {
 	}
 }
 
+// runAll runs the scenario files or, if there are none, the range of seeds. It reports whether all runs passed. If out
+// is set, failing seeds are shrunk and saved in that directory.
 func (t *tank) runAll(seeds string, files []string, out string) (bool, error) {
 	if t.wanted != unknown && !slices.Contains(allBugs, t.wanted) {
 		return false, fmt.Errorf("-find: found %q, allowed: %v", t.wanted, allBugs)
@@ -117,6 +122,7 @@ func (t *tank) print(name string, run *fuzz.Run) bool {
 	return run.Wrong == nil && len(run.Findings) == 0
 }
 
+// save shrinks the failing scenario f, and writes the result to dir.
 func (t *tank) save(f *lang.File, seed uint64, dir string) error {
 	proxyAll := f.Options("sim").ProxyAll
 	on := func(smaller *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {

@@ -14,13 +14,13 @@ import (
 	"k8s.io/kubernetes/pkg/proxy"
 )
 
-// The proxier ranges over Go maps in three places where the order shows. This file makes them deterministic.
+// In three places, the proxier's behavior depends on Go's random map order. This file makes them deterministic.
 
-// sharedChains have rules of several Services.
+// sharedChains lists the iptables chains that contain rules of several Services.
 var sharedChains = []string{"KUBE-SERVICES", "KUBE-NODEPORTS", "KUBE-EXTERNAL-SERVICES", "KUBE-PROXY-FIREWALL"}
 
-// ordered sorts the input of iptables-restore. The seed decides the order of the Services in a shared chain. The rules
-// of one Service port keep their order.
+// sortRestoreInput sorts the iptables-restore input text, so that it does not depend on map order. seed decides the
+// order of the Services in a shared chain. The rules of one Service port keep their order.
 func sortRestoreInput(text string, seed uint64) string {
 	type line struct {
 		part             int // table name, chains, rules, deletions, COMMIT
@@ -62,8 +62,9 @@ func sortRestoreInput(text string, seed uint64) string {
 	return out.String()
 }
 
-// sharedFrontends returns the UDP addresses and ports that several Services claim. Map order decides whose endpoints
-// the conntrack cleanup keeps for them, so the simulator keeps none.
+// sharedFrontends returns the set of external UDP frontends, as "IP PORT", that several Services use. Map order would
+// decide whose endpoints survive kube-proxy's conntrack cleanup, so the simulator deletes all entries for these
+// frontends.
 func sharedFrontends(services proxy.ServicePortMap) map[string]bool {
 	owner, shared := map[string]proxy.ServicePortName{}, map[string]bool{}
 	for name, s := range services {
@@ -87,8 +88,8 @@ func hash(text string) string {
 	return fmt.Sprintf("%016x", h.Sum64())
 }
 
-// sliceMerger joins the EndpointSlices of a Service that have the same family and ports, in the order of their names.
-// If two slices have the same address, map order would otherwise decide which conditions the proxier uses.
+// sliceMerger holds EndpointSlices by key, and merges those of one Service that have the same IP family and ports, in
+// name order. If two slices list the same address, map order would otherwise decide which conditions the proxier uses.
 type sliceMerger map[string]namedSlice
 
 type namedSlice struct {
@@ -101,7 +102,8 @@ type sliceChange struct {
 	deleted bool
 }
 
-// set stores a slice, or deletes it if s is nil, and returns the joined slices that this changes.
+// set stores s under key, or deletes the key if s is nil. It returns the merged slices that are affected, to be passed
+// to the proxier.
 func (m sliceMerger) set(key string, s *discoveryv1.EndpointSlice) []sliceChange {
 	var touched []namedSlice
 	if old, ok := m[key]; ok {

@@ -10,7 +10,8 @@ import (
 	"towtank/sim"
 )
 
-// denials applies the agent's rule for policies to the connections that kube-proxy serves.
+// denialChecker verifies network policy drops of connections that kube-proxy serves. It uses the same checker as the
+// agent's policy invariant.
 type denialChecker struct {
 	world    *sim.World
 	judge    invariant.Judge
@@ -32,12 +33,13 @@ func newDenialChecker(w *sim.World, h *received.Cluster) *denialChecker {
 	return d
 }
 
-// wrong says why policies should not have dropped a connection, or returns "".
+// checkDrop checks a connection that a network policy dropped. It returns a description of why the drop was wrong, or
+// "" if the drop was correct.
 func (d *denialChecker) checkDrop(dial *connection.Dial, o trials.Observation) string {
 	way := new(policy.WayOf(o.Flow))
 	way.Entry, way.Kept = dial.View.Node, true
 	if !dial.Answer.Local && masqueraded(d.world.Node(dial.View.Node), &o) {
-		way = nil // the policies must deny the address that they saw
+		way = nil // the drop is then correct only if the policies deny the masqueraded address
 	}
 	before := d.judge.Tally().Total().Failed
 	d.policies.Denied(&o, way)
@@ -50,8 +52,9 @@ func (d *denialChecker) checkDrop(dial *connection.Dial, o trials.Observation) s
 	return ""
 }
 
-// masqueraded reports whether a denied connection had an address of the node whose kube-proxy served it, where
-// docs/reference/policies.md says so. A client and an endpoint that are both on that node are never such a case.
+// masqueraded reports whether the denied connection o had an address of entry as its source, in one of the cases that
+// docs/reference/policies.md documents. entry is the node whose kube-proxy served the connection. The result is false
+// if the client is on entry and entry dropped the connection.
 func masqueraded(entry *sim.Node, o *trials.Observation) bool {
 	drop := o.Result.Denied
 	v6 := drop.From.Is6()

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// private returns a pointer to an unexported field of a struct. It panics if Kubernetes has renamed the field or
-// changed its type.
+// privateField returns a pointer to an unexported field of the struct that pointer refers to. path names the field,
+// through nested struct pointers. It panics if Kubernetes has renamed the field or changed its type.
 func privateField[T any](pointer any, path ...string) *T {
 	v := reflect.ValueOf(pointer)
 	for _, name := range path {

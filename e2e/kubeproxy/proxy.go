@@ -51,7 +51,7 @@ func start(p *sim.Process) (*kubeProxy, error) {
 	return k, nil
 }
 
-// each calls f with each proxier, and schedules the syncs that the proxiers then ask for.
+// forEachProxier calls f with each proxier, and schedules any sync that the proxier requests during the call.
 func (k *kubeProxy) forEachProxier(f func(*proxier)) {
 	for _, x := range k.proxiers {
 		x.onVirtualTime(func() { f(x) })
@@ -59,7 +59,8 @@ func (k *kubeProxy) forEachProxier(f func(*proxier)) {
 	}
 }
 
-// handle passes on a watch event, if kube-proxy's selectors select its object.
+// handle delivers a watch event to the proxiers. An object that kube-proxy's informers would filter out is treated as
+// deleted.
 func (k *kubeProxy) handle(e kube.Event) {
 	switch o := e.Object.(type) {
 	case *corev1.Service:
@@ -103,22 +104,23 @@ func isProxied(s *corev1.Service) bool {
 	return !other && s.Spec.ClusterIP != corev1.ClusterIPNone
 }
 
-// proxier is Kubernetes' proxier. Timers of the simulator replace its goroutines.
+// proxier wraps the iptables proxier of Kubernetes for one IP family. Simulator timers replace its goroutines.
 type proxier struct {
 	*iptables.Proxier
 	process *sim.Process
 	kernel  *kernel
 
-	sync          func() error  // syncProxyRules
-	requested     chan struct{} // has a value after Proxier.Sync
-	timestamps    []timestamp
+	sync       func() error  // syncProxyRules
+	requested  chan struct{} // holds a value while a sync is requested
+	timestamps []timestamp
+	// notBefore is the earliest virtual time for the next requested sync.
 	notBefore     time.Duration
-	syncScheduled bool           // a sync is scheduled
+	syncScheduled bool
 	retrying      bool           // the last scheduled sync has failed
 	nextSync      boundary.Timer // the retry, or the hourly sync
 }
 
-// stamp is a time that the proxier has stored in a field, with the virtual time at which it did so.
+// timestamp tracks a time.Time field of the proxier, and the virtual time at which the proxier last set it.
 type timestamp struct {
 	field *time.Time
 	at    time.Duration
@@ -166,14 +168,15 @@ type settings struct {
 	nodePortAddresses []string
 }
 
-// onVirtualTime calls f. The proxier compares the real clock with times that it has stored, so those are first moved
-// back by the virtual time that has passed.
+// onVirtualTime calls f so that the proxier observes virtual time. The proxier compares its stored timestamps with the
+// real clock, so each one is first set to the real time minus its virtual age.
 func (x *proxier) onVirtualTime(f func()) {
 	now := x.process.Now()
 	var before []time.Time
 	for _, s := range x.timestamps {
 		if !s.field.IsZero() {
-			// With whole minutes, half a minute away from the limit of an hour, the real time of a sync cannot matter.
+			// Round the age to the middle of its minute. It then stays 30 s away from the proxier's one-hour threshold,
+			// so the real duration of a sync cannot change the outcome.
 			age := (now - s.at).Truncate(time.Minute)
 			if age > 0 {
 				age += time.Minute / 2
@@ -190,7 +193,8 @@ func (x *proxier) onVirtualTime(f func()) {
 	}
 }
 
-// schedule and run do what Kubernetes' BoundedFrequencyRunner does.
+// schedule starts a timer for a requested sync, at least minSyncPeriod after the previous sync. Together with run, it
+// replaces the BoundedFrequencyRunner of Kubernetes.
 func (x *proxier) schedule() {
 	if len(x.requested) > 0 && !x.syncScheduled {
 		x.syncScheduled = true
@@ -202,6 +206,7 @@ func (x *proxier) schedule() {
 	}
 }
 
+// run syncs the rules now, and schedules a retry or the next periodic sync.
 func (x *proxier) run() {
 	x.nextSync.Stop()
 	x.onVirtualTime(func() { x.retrying = x.sync() != nil })
@@ -213,8 +218,8 @@ func (x *proxier) run() {
 	x.nextSync = x.process.After(next, boundary.Background, x.run)
 }
 
-// monitor does what the Monitor of Kubernetes' iptables package does: it creates a canary chain in each table, and
-// reloads all rules if the canary in the mangle table is gone.
+// monitor replaces the Monitor function of Kubernetes' iptables package. It creates a canary chain in the mangle, nat
+// and filter tables, and polls every sync period. If the canary in the mangle table is gone, it calls reload.
 func (x *proxier) monitor(reload func()) {
 	const canary = "KUBE-PROXY-CANARY"
 	create := func() {

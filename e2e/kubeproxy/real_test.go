@@ -226,7 +226,7 @@ endpoints: [%s]
 END`, externalIP, endpoints))
 }
 
-// listen opens a socket in a namespace.
+// openIn calls open in the network namespace ns, and closes the returned socket when the test ends.
 func (r *realNode) openIn(ns string, open func() (net.Conn, error)) net.Conn {
 	var c net.Conn
 	done := make(chan error)

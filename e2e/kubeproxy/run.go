@@ -15,17 +15,18 @@ import (
 	"towtank/sim/kube"
 )
 
-// tank runs scenarios with kube-proxy on every node, and counts what they show.
+// tank runs scenarios with kube-proxy on every node, and holds the results of the latest run.
 type tank struct {
+	// alone is set if the nodes run kube-proxy without the agent.
 	alone bool
 	// wanted is a known bug that fails the run. Other known bugs are only recorded in seen.
 	wanted bug
 	seen   map[bug]bool
-	checks int       // connections and UDP flows
-	events io.Writer // gets the event log, if set
+	checks int       // the number of connections and UDP flows checked
+	events io.Writer // receives the event log, if set
 }
 
-// run is a fuzz.Backend.
+// run runs the scenario f with kube-proxy on every node. It has the signature of a fuzz.Backend.
 func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	t.seen, t.checks = map[bug]bool{}, 0
 	j := &judge{Observer: obs, tank: t, proxies: map[*sim.Node]*kubeProxy{}, flows: map[*sim.Stream]*flowHistory{},
@@ -50,7 +51,7 @@ func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (s
 	return scenarios.Run(f, o, j)
 }
 
-// judge watches a run, and checks kube-proxy's work after each settle.
+// judge is a scenarios.Observer that checks connections and UDP flows through kube-proxy after each settle step.
 type judge struct {
 	scenarios.Observer
 	*tank
@@ -64,12 +65,14 @@ type judge struct {
 	dialCount int
 	flushed   bool // the scenario has flushed a nat table
 	flushedAt time.Duration
-	// unfiltered has the nodes whose filter table the scenario has flushed.
+	// filterFlushed is the set of nodes, by name, whose filter table the scenario has flushed.
 	filterFlushed map[string]bool
-	// failuresAtSettle has the failed writes of each kube-proxy up to the last quiet settle.
+	// failuresAtSettle holds each kube-proxy's count of failed writes at the last settle step at which all nodes were
+	// quiet.
 	failuresAtSettle map[*kubeProxy]int
 }
 
+// start starts kube-proxy in the process p, and returns its handler for watch events.
 func (j *judge) start(p *sim.Process) (func(kube.Event), error) {
 	// kube-proxy needs a default route, which simulated nodes lack. This one leads to a router that drops everything.
 	for _, router := range []string{"172.18.0.1", "fd00:18::1"} {
@@ -114,7 +117,8 @@ func (j *judge) Step(s scenarios.Step) {
 	}
 	unquiet := slices.DeleteFunc(slices.Clone(j.world.Nodes()), j.quiet)
 	switch {
-	case j.flushed && len(unquiet) == 0: // the node's masquerade rule is gone too, so nothing else can be judged
+	// the flush also removed the node's masquerade rule, so skip the other checks
+	case j.flushed && len(unquiet) == 0:
 		j.checkNATRestored()
 	case !j.flushed:
 		j.checkConnections(unquiet)
@@ -144,7 +148,8 @@ func (j *judge) quiet(n *sim.Node) bool {
 	return !slices.ContainsFunc(j.proxies[n].proxiers, func(x *proxier) bool { return x.syncScheduled || x.retrying })
 }
 
-// report records a known bug. Anything else, and the bug that is wanted, fails the run.
+// report handles a failed check on node n. A known bug b is only recorded, unless it is the wanted bug or should be
+// fixed in this version of kube-proxy. In all other cases the run fails with invariant 5.
 func (j *judge) report(b bug, n *sim.Node, detail string) {
 	if b != unknown {
 		j.seen[b] = true

@@ -18,8 +18,8 @@ import (
 
 const agentLabels = "{app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}"
 
-// lookAlikes has a tenant's copy of the DaemonSet, and Pods with the agents' labels that name the real DaemonSet (its
-// UID is the argument) as their owner.
+// lookAlikes is a format string for objects that imitate the agents: a tenant's copy of the DaemonSet, and two Pods
+// with the agents' labels. One Pod names the real DaemonSet as its owner; the argument is that DaemonSet's UID.
 const lookAlikes = `apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: towtank-agent, namespace: tenant, labels: ` + agentLabels + `}
@@ -50,7 +50,7 @@ func (s *server) apply(t *testing.T, manifests string) {
 	s.run("kubectl apply -f " + file)
 }
 
-// agents returns the namespace and image of each agent that the command line would use.
+// agents returns a function that lists the namespace and image of each agent Pod that the towtank command would use.
 func agents(t *testing.T, c *remote.Cluster) func() ([]string, error) {
 	return func() (found []string, err error) {
 		pods, err := c.Agents(t.Context())
@@ -98,7 +98,7 @@ func TestLookAlikesAreNotAgents(t *testing.T) {
 	s.Eventually(agents(t, admin), "3m", "200ms").Should(ConsistOf("network towtank", "network towtank"))
 }
 
-// login returns a kubeconfig with other credentials.
+// login writes a copy of the kubeconfig, with change applied to its credentials, and returns the path.
 func (s *server) login(t *testing.T, change func(*clientcmdapi.AuthInfo)) string {
 	config, err := clientcmd.LoadFromFile(s.kubeconfig)
 	s.Expect(err).NotTo(HaveOccurred())

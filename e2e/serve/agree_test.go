@@ -8,7 +8,8 @@ import (
 	. "github.com/onsi/gomega"
 )
 
-// The cluster has the faults that try finds in the same manifests, and its kubelets wait for a Secret.
+// towtank try finds the same mistakes in the manifests and in a served cluster that runs them. A Pod in that cluster
+// stays Pending until its Secret exists.
 func TestServeAgreesWithTry(t *testing.T) {
 	s := start(t, "--no-controller-manager", "--strict")
 	const file = "testdata/faults.yaml"

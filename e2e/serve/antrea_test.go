@@ -12,7 +12,8 @@ import (
 	"towtank/internal/plugin/antrea"
 )
 
-// crdTemplate has the group, plural, kind, scope and version of a CRD without a schema.
+// crdTemplate is a format string for a CRD without a schema. Its arguments are the group, plural, kind, scope and
+// version.
 const crdTemplate = `apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: %[2]s.%[1]s, annotations: {api-approved.kubernetes.io: unapproved}}
@@ -24,7 +25,8 @@ spec:
 ---
 `
 
-// towtank check and the agent, with its own rights, find what a takeover from Antrea would drop.
+// Both towtank check and the agent, with its own RBAC permissions, find the Antrea policies and encryption that would
+// stop working if Towtank took over.
 func TestAntreaProtections(t *testing.T) {
 	s := startWithAgentManifests(t)
 	agent, err := remote.Connect(s.withToken(t, boundToAgentPod).kubeconfig)
@@ -41,7 +43,8 @@ func TestAntreaProtections(t *testing.T) {
 	var crds, policies string
 	for _, k := range [][]any{
 		{"crd.antrea.io", "clusternetworkpolicies", "ClusterNetworkPolicy", "Cluster", "v1beta1"},
-		{"crd.antrea.io", "networkpolicies", "NetworkPolicy", "Namespaced", "v7"}, // only discovery knows that version
+		// a version known only through discovery
+		{"crd.antrea.io", "networkpolicies", "NetworkPolicy", "Namespaced", "v7"},
 		{"policy.networking.k8s.io", "adminnetworkpolicies", "AdminNetworkPolicy", "Cluster", "v1alpha1"},
 		{"policy.networking.k8s.io", "baselineadminnetworkpolicies", "BaselineAdminNetworkPolicy", "Cluster",
 			"v1alpha1"},

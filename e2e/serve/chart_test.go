@@ -8,7 +8,8 @@ import (
 	. "github.com/onsi/gomega"
 )
 
-// The steps of docs/plugin/install.md, under a real API server. No agent runs in these Pods.
+// Helm takes over an installation made with plain manifests, as in docs/plugin/install.md. The API server is real, but
+// no agent runs in these Pods.
 func TestChartTakesOver(t *testing.T) {
 	s := start(t, "--no-controller-manager")
 	s.run("kubectl apply -f ../../deploy/towtank.yaml")

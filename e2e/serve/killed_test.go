@@ -21,7 +21,8 @@ spec:
   service: {namespace: default, name: %[1]s}
 `
 
-// The clean-up in docs/reference/serve.md removes what a killed serve has left in a cluster that it had joined.
+// The cleanup steps in docs/reference/serve.md remove the objects that a killed towtank serve leaves in a cluster that
+// it had joined.
 func TestCleanUpAfterKill(t *testing.T) {
 	host := startAPIServer(t)
 	host.apply(t, nodeDeletionWebhook+"---\n"+fmt.Sprintf(apiServiceTemplate, "kept")+"---\n"+fmt.Sprintf(apiServiceTemplate, "deleted"))

@@ -20,7 +20,8 @@ import (
 	"towtank/tank"
 )
 
-// countWebhookDials listens on the ClusterIP of the chart's webhook, which is a loopback address, and counts the connections.
+// countWebhookDials listens on the ClusterIP of the chart's webhook, which is a loopback address, and counts the
+// connections to it.
 func (s *server) countWebhookDials(t *testing.T) (port int, connections *atomic.Int32) {
 	s.apply(t, "{apiVersion: networking.k8s.io/v1, kind: ServiceCIDR, metadata: {name: loopback}, "+
 		"spec: {cidrs: [127.96.0.0/24]}}")
@@ -69,7 +70,8 @@ func TestPlatform(t *testing.T) {
 	run("no dial", func(t *testing.T) {
 		s.eventually("kubectl get validatingwebhookconfiguration platform -o yaml").
 			Should(ContainSubstring("passed-over"))
-		// The API server changes a webhook before it stores it, so no request can come too early.
+		// The API server modifies the webhook configuration before storing it, so the webhook is never active
+		// unmodified.
 		file := t.TempDir() + "/alias.yaml"
 		s.Expect(os.WriteFile(file, fmt.Appendf(nil, externalNameWebhook, port), 0o600)).To(Succeed())
 		s.Expect(s.run("kubectl create --dry-run=server -o yaml -f " + file)).To(ContainSubstring("passed-over"))
@@ -90,7 +92,7 @@ func TestPlatform(t *testing.T) {
 		s.Expect(s.run("kubectl run -i --rm --image=busybox d -- wget -qO- web")).To(ContainSubstring("web-"))
 		s.Expect(s.run("kubectl get node n1 -o jsonpath={.status.nodeInfo.kubeletVersion}")).To(HavePrefix("v1."))
 		s.run("kubectl create deployment nginx --image=nginx")
-		s.run("kubectl expose deployment nginx --port 80 --cluster-ip 10.96.0.80") // not in the trap's range
+		s.run("kubectl expose deployment nginx --port 80 --cluster-ip 10.96.0.80") // outside the loopback ServiceCIDR
 		s.eventually("kubectl exec deployment/web -- curl nginx").Should(HavePrefix("nginx-"))
 	})
 
@@ -119,7 +121,8 @@ func TestPlatform(t *testing.T) {
 	})
 }
 
-// externalNameWebhook has a webhook that is not passed over, because its Service is an ExternalName, but leads to a ClusterIP.
+// externalNameWebhook defines a webhook that the tank does not bypass, because its Service is of type ExternalName. The
+// external name is a ClusterIP.
 const externalNameWebhook = `apiVersion: v1
 kind: Service
 metadata: {name: alias}
@@ -186,7 +189,7 @@ func TestStepsCarryOver(t *testing.T) {
 	host.eventually("kubectl get node n2").WithTimeout(shortTimeout).Should(ContainSubstring("NotReady"))
 }
 
-// shortTimeout is less than the 40 s after which a controller manager or a scenario calls a node dead.
+// shortTimeout is less than the 40 s after which a controller manager or a scenario declares a node dead.
 const shortTimeout = 20 * time.Second
 
 const lifecycleManifests = `apiVersion: batch/v1
@@ -216,7 +219,7 @@ spec:
     spec: {containers: [{name: c, image: c, lifecycle: {preStop: {sleep: {seconds: 5}}}}]}
 `
 
-// checkPodLifecycles checks that Jobs end, and that a Pod terminates before it goes.
+// checkPodLifecycles checks that Jobs complete or fail, and that a deleted Pod is Terminating before it disappears.
 func (s *server) checkPodLifecycles(t *testing.T) {
 	s.apply(t, lifecycleManifests)
 	s.run("kubectl wait --timeout=1m --for=condition=Complete job/good")
@@ -228,4 +231,6 @@ func (s *server) checkPodLifecycles(t *testing.T) {
 	s.eventually("kubectl get pods -l app=slow").WithTimeout(shortTimeout).Should(ContainSubstring("No resources"))
 }
 
-func TestPodLifecyclesWithBuiltInControllers(t *testing.T) { start(t, "--no-controller-manager").checkPodLifecycles(t) }
+func TestPodLifecyclesWithBuiltInControllers(t *testing.T) {
+	start(t, "--no-controller-manager").checkPodLifecycles(t)
+}

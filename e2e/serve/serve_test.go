@@ -20,7 +20,8 @@ import (
 	"towtank/internal/serve/controlplane"
 )
 
-// server is a towtank serve that runs.
+// server is a running towtank serve, or a plain API server if process is nil. Its methods run commands with its
+// kubeconfig.
 type server struct {
 	*WithT
 	process         *exec.Cmd
@@ -70,7 +71,7 @@ func (s *server) eventually(line string) AsyncAssertion {
 	return s.EventuallyWithOffset(1, func() string { out, _ := s.try(line); return out }, "3m", "200ms")
 }
 
-// children returns the process ids of what it has started, by name.
+// children returns the process IDs of the children of towtank serve, by program name.
 func (s *server) children() map[string]int {
 	found := map[string]int{}
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", s.process.Process.Pid))
@@ -95,7 +96,8 @@ func TestServe(t *testing.T) {
 	s.Expect(s.run(towtank(t) + " trace " + s.url + " default/other svc/default/db")).
 		To(ContainSubstring("NetworkPolicy default/db"))
 
-	// Drops are always recorded. The first command also has the nodes record allowed connections for a minute.
+	// Drops are always recorded. The first observe command also makes the nodes record allowed connections for a
+	// minute.
 	observe := towtank(t) + " observe --url " + s.url
 	// An early connection can also time out without a policy, before the client's node has the Service.
 	denied := func() string {
@@ -114,12 +116,12 @@ func TestServe(t *testing.T) {
 	s.Expect(http.Post(withoutKey+"tank", "application/json", strings.NewReader("{}"))).
 		To(HaveHTTPStatus(http.StatusForbidden))
 
-	// That is what the controller manager writes when it has not heard of a node.
+	// The controller manager writes this when a node stops sending heartbeats. The kubelet must correct it.
 	s.run(`kubectl patch pod other --subresource=status -p ` +
 		`{"status":{"conditions":[{"type":"Ready","status":"False"}]}}`)
 	s.run("kubectl wait --for=condition=Ready pod/other --timeout=3m")
 
-	// Only the API server gets in at the kubelet's port.
+	// The kubelet's port accepts only the API server.
 	port := s.run("kubectl get node n1 -o jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}")
 	anonymous := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	s.Expect(anonymous.Get("https://127.0.0.1:" + port + "/exec/default/other/other?command=ping&output=1")).
@@ -174,7 +176,7 @@ func TestJoin(t *testing.T) {
 	s.Expect(s.run("kubectl get node n1 -o jsonpath={.spec.podCIDRs}{.status.addresses[*].address}")).
 		To(Equal("127.0.0.1"))
 
-	// What the API server refuses does not run.
+	// Pods that the API server rejects do not run.
 	s.run("kubectl create namespace strict")
 	s.run("kubectl label namespace strict pod-security.kubernetes.io/enforce=restricted")
 	s.run("kubectl -n strict create deployment refused --image=refused")

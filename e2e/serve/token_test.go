@@ -27,7 +27,8 @@ import (
 	"towtank/internal/serve/controlplane"
 )
 
-// startWithAgentManifests is an API server with Towtank's CRDs and agent.yaml. Nothing else writes to it.
+// startWithAgentManifests starts an API server with deploy/agent.yaml, two Nodes and an agent Pod on n1. No controller
+// writes to it.
 func startWithAgentManifests(t *testing.T) *server {
 	towtank(t)
 	plane, err := controlplane.Start(t.Context(), "10.96.0.0/16", false)
@@ -50,7 +51,8 @@ spec: {nodeName: n1, serviceAccountName: towtank-agent, containers: [{name: agen
 
 const boundToAgentPod = "--bound-object-kind=Pod --bound-object-name=agent"
 
-// withToken returns the server as the agents' ServiceAccount sees it.
+// withToken returns a handle to the same server that authenticates as the agents' ServiceAccount. binding holds extra
+// flags for kubectl create token.
 func (s *server) withToken(t *testing.T, binding string) *server {
 	token := strings.TrimSpace(s.run("kubectl -n kube-system create token towtank-agent " + binding))
 	return &server{WithT: s.WithT, kubeconfig: s.login(t, func(a *clientcmdapi.AuthInfo) {
@@ -103,7 +105,7 @@ var paths = map[string]string{
 
 const events = "/api/v1/namespaces/default/events"
 
-// patch writes to the status subresource of an object, named KIND/NAME.
+// patch returns a request that patches the status subresource of object, which is written as KIND/NAME.
 func patch(object, body string) request {
 	kind, name, _ := strings.Cut(object, "/")
 	return request{http.MethodPatch, paths[kind] + name + "/status", body}
@@ -130,11 +132,12 @@ func (s *server) send(t *testing.T, r request, dryRun bool) ([]byte, error) {
 		call.Param("dryRun", metav1.DryRunAll)
 	}
 	result := call.Do(t.Context())
-	body, _ := result.Raw() // Error has what the server said
+	body, _ := result.Raw() // result.Error returns the server's message
 	return body, result.Error()
 }
 
-// attempt tries a request with a token. Where the token may update and not patch, it sends the patched object.
+// attempt sends r as a dry run with the credentials of token. For statuses that the agent may update but not patch, it
+// first computes the patched object with the credentials of s, and sends that as an update.
 func (s *server) attempt(t *testing.T, token *server, r request) error {
 	if strings.HasSuffix(r.path, "/status") && !strings.HasPrefix(r.path, paths["node"]) {
 		patched, err := s.send(t, r, true)
@@ -258,7 +261,7 @@ func agentWrites(t *testing.T, admin, s *server) {
 
 	for name, ip := range map[string]string{"out": "fd00::50", "default/pooled": "192.0.2.50"} {
 		eg := get(boundary.KindEgress, name).(*v1beta1.Egress)
-		for _, holder := range []string{"n2", "", "n1"} { // it comments on n2, takes n2 for dead, and takes over
+		for _, holder := range []string{"n2", "", "n1"} { // report on n2, treat n2 as dead, then take over
 			eg.Status.EgressNode = holder
 			eg.Status.EgressIP = ip
 			eg.Status.Conditions = eg.Status.Conditions[:1]

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Questions are asked every 10 ms: first unanswered, as the network is not there yet; then a silence; for the last an
-// answer may still come.
+// Requests are sent every 10 ms; + marks those with a reply. The first two are ignored because the network is not up
+// yet, and so is the last, because its reply may still arrive.
 func TestCount(t *testing.T) {
 	now := time.Now()
 	var list []request
@@ -23,7 +23,7 @@ func TestCount(t *testing.T) {
 	if got, want := countLoss(list, now), (loss{sent: 8, lost: 4, longestGap: 40 * time.Millisecond}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	// A silence that goes on counts, too.
+	// A gap that has not ended yet counts too.
 	list = []request{
 		{now.Add(-9 * time.Second), true}, {now.Add(-6 * time.Second), false}, {now.Add(-2 * time.Second), false},
 	}
@@ -92,7 +92,7 @@ func TestPageReportsExceededLimits(t *testing.T) {
 	}
 }
 
-// A run of no day leaves the page in the repository as it is.
+// If no day was run, the page in the repository stays unchanged.
 func TestPageIsKept(t *testing.T) {
 	old, err := os.ReadFile("../../../docs/reference/bad-days.md")
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// limit is one comparison with kube-proxy on one day: lossLimit, or the name of a measure.
+// limit identifies one comparison with kube-proxy: the name of a day, and a metric, which is lossLimit or the name of a
+// measure.
 type limit struct{ day, metric string }
 
 const lossLimit = "loss"
@@ -16,13 +17,13 @@ const lossLimit = "loss"
 // failure is a limit that Towtank has exceeded.
 type failure struct {
 	limit
-	// value is in the unit of the measure. A loss is in seconds of a stream's traffic.
+	// value is Towtank's result, in the unit of the measure. Loss is given in seconds of a stream's traffic.
 	value float64
 	text  string
 }
 
-// knownFailures are the limits that Towtank exceeds on two cores, each with the value up to which that is expected. The page
-// gives the causes.
+// knownFailures maps each limit that Towtank is known to exceed on two cores to the highest value that is tolerated.
+// docs/reference/bad-days.md gives the causes.
 var knownFailures = map[limit]float64{
 	{"crowd", "until all are ready"}:   135,
 	{"crowd", "until all are deleted"}: 135,
@@ -30,7 +31,7 @@ var knownFailures = map[limit]float64{
 	{"ovs_pod", lossLimit}:             4,
 }
 
-// checkFailures prints the known failures, and returns the others as an error.
+// checkFailures prints to w the failures that knownFailures tolerates, and returns an error that lists all others.
 func checkFailures(w io.Writer, failures []failure) error {
 	var unknown []string
 	for _, f := range failures {

@@ -1,12 +1,13 @@
 //go:build linux
 
-// Command baddays measures what traffic loses while a cluster has a bad day; ../bad-days.sh makes the days.
+// Command baddays measures how much traffic a cluster loses during a failure, such as a node reboot. Each kind of
+// failure is called a day; ../bad-days.sh causes them.
 //
-//	baddays serve NAME                     answers questions at port 7000, by TCP and UDP
-//	baddays ask DIRECTORY STREAM=TO …      asks for ever; the directory has what was lost, in a file for each stream
-//	baddays table DIRECTORY LIST.md        writes the list of all days; fails if more was lost than with kube-proxy
+//	baddays serve NAME                     replies to TCP and UDP requests on port 7000
+//	baddays ask DIRECTORY STREAM=TO …      sends requests forever, and writes each stream's loss to DIRECTORY/STREAM
+//	baddays table DIRECTORY LIST.md        writes the results page; fails if Towtank is much worse than kube-proxy
 //
-// TO is ADDRESS:PORT, with /SOURCE if the other end has to see that address.
+// TO is ADDRESS:PORT, followed by /SOURCE if the server must see that source address.
 package main
 
 import (
@@ -22,7 +23,7 @@ import (
 	"towtank/e2e/peer"
 )
 
-// port is served by each server here.
+// port is the TCP and UDP port on which "baddays serve" listens.
 const port = 7000
 
 func main() {
@@ -62,7 +63,7 @@ func run(args []string) error {
 	return errors.New("usage: baddays serve NAME | ask DIRECTORY STREAM=TO … | table DIRECTORY LIST.md")
 }
 
-// startLocalPeer starts a peer in this process.
+// startLocalPeer runs a peer, the test client and server, in this process, and returns a handle to control it.
 func startLocalPeer() *peer.Client {
 	in, toPeer := io.Pipe()
 	fromPeer, out := io.Pipe()
@@ -70,7 +71,8 @@ func startLocalPeer() *peer.Client {
 	return peer.NewClient(toPeer, fromPeer)
 }
 
-// runStreams asks by all streams, and notes each second what came of it. A stream has no file before its first answer.
+// runStreams starts the streams, given as NAME=TO, and rewrites each stream's file in directory every second. It
+// returns only on an error. A stream has no file until both its UDP and its TCP requests have had a reply.
 func runStreams(directory string, streams []string) error {
 	client := startLocalPeer()
 	running := map[string]*stream{}
@@ -82,7 +84,7 @@ func runStreams(directory string, streams []string) error {
 		}
 		running[name] = startStream(client, d)
 	}
-	for range time.Tick(time.Second) { // for as long as the Pod is there
+	for range time.Tick(time.Second) { // until the Pod is deleted
 		for name, s := range running {
 			text := s.result()
 			if text == "" {

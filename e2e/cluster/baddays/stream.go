@@ -14,16 +14,17 @@ import (
 	"towtank/e2e/peer"
 )
 
-// How often is asked: by datagrams of one flow, and by a new TCP connection each time.
+// These are the intervals between a stream's UDP packets, which all belong to one flow, and between its new TCP
+// connections.
 const (
 	packetInterval     = 10 * time.Millisecond
 	connectionInterval = 50 * time.Millisecond
 )
 
-// destination is whom a stream asks.
+// destination is the server to which a stream sends its requests.
 type destination struct {
 	to     netip.AddrPort
-	source netip.Addr // that the other end has to see; none: any
+	source netip.Addr // the source address that the server must see; zero allows any
 }
 
 func parseDestination(text string) (d destination, err error) {
@@ -34,7 +35,7 @@ func parseDestination(text string) (d destination, err error) {
 	return d, err
 }
 
-// stream is one flow of datagrams to a destination, and new connections beside it.
+// stream is the test traffic to one destination: one UDP flow, and a series of new TCP connections.
 type stream struct{ packets, connections requestLog }
 
 func startStream(client *peer.Client, d destination) *stream {
@@ -52,11 +53,12 @@ func startStream(client *peer.Client, d destination) *stream {
 	return s
 }
 
-// udpSender returns what sends a question from one port, and notes the answers that come there.
+// udpSender returns a function that sends request number i to d, always from the same UDP socket. Replies are recorded
+// in q.
 func udpSender(q *requestLog, d destination) (send func(i int)) {
 	var c net.Conn
 	return func(i int) {
-		if c == nil { // a network that is not there yet refuses the socket
+		if c == nil { // Dial fails until the network is up, so retry it on each call
 			var err error
 			if c, err = net.Dial("udp", d.to.String()); err != nil {
 				c = nil
@@ -64,15 +66,17 @@ func udpSender(q *requestLog, d destination) (send func(i int)) {
 			}
 			go receiveReplies(q, c, d.source)
 		}
-		// What an ICMP error says of an earlier question is no matter.
+		// Ignore write errors, which report an ICMP error for an earlier request.
 		_, _ = fmt.Fprintf(c, "%s%d ", peer.QuestionMark, i)
 	}
 }
 
+// receiveReplies reads from c forever, and records the replies in q. If source is valid, a reply counts only if the
+// server saw that source address.
 func receiveReplies(q *requestLog, c net.Conn, source netip.Addr) {
 	from := ""
 	if source.IsValid() {
-		from = fmt.Sprintf("%q:%q", "source", source) // as the server says it
+		from = fmt.Sprintf("%q:%q", "source", source) // the JSON field in the server's reply
 	}
 	b := make([]byte, 1500)
 	for {
@@ -87,7 +91,7 @@ func receiveReplies(q *requestLog, c net.Conn, source netip.Addr) {
 	}
 }
 
-// requestLog are those of one kind, in the order in which they were asked.
+// requestLog records the UDP or the TCP requests of a stream, in the order in which they were sent.
 type requestLog struct {
 	mu   sync.Mutex
 	list []request
@@ -98,7 +102,8 @@ type request struct {
 	answered bool
 }
 
-// sendForever asks for ever. What waits for the answer may not keep the next question waiting.
+// sendForever logs a request at each interval and calls send with its index. send must not wait for the reply, because
+// that would delay the next request.
 func (q *requestLog) sendForever(every time.Duration, send func(i int)) {
 	for range time.Tick(every) {
 		q.mu.Lock()
@@ -109,7 +114,7 @@ func (q *requestLog) sendForever(every time.Duration, send func(i int)) {
 	}
 }
 
-// recordReply notes an answer, if it came in time.
+// recordReply marks request i as answered, unless the reply is later than peer.AnswerWithin.
 func (q *requestLog) recordReply(i int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -118,8 +123,9 @@ func (q *requestLog) recordReply(i int) {
 	}
 }
 
-// countLoss says how many questions there were from the first answer on until an answer may still come, how many were lost,
-// and the longest time between two that were answered.
+// countLoss summarizes the requests in list. It ignores those before the first answered request, and those so recent
+// that a reply may still arrive. The gap is measured from an answered request to the next answered one, or to the last
+// request counted.
 func countLoss(list []request, now time.Time) (l loss) {
 	var last time.Time
 	for _, q := range list {
@@ -139,13 +145,14 @@ func countLoss(list []request, now time.Time) (l loss) {
 	return l
 }
 
-// loss is what became of questions.
+// loss holds how many requests were sent and lost, and the longest time without a reply.
 type loss struct {
 	sent, lost int
 	longestGap time.Duration
 }
 
-// result is empty until both kinds had an answer.
+// result returns the contents of the stream's file: one line each for packets and connections, with the numbers sent
+// and lost and the longest gap in milliseconds. It returns "" until both have had a reply.
 func (s *stream) result() string {
 	text := ""
 	for _, k := range []struct {

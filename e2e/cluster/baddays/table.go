@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// days are the bad days in the order of the list, with their directories.
+// days lists the failure tests in the order of the results page. name is also the directory of the day's results.
 var days = []struct{ name, description string }{
 	{"quiet", "Nothing happens for 30 s"},
 	{"agents", "Agents, or kube-proxy, restart node by node"},
@@ -30,7 +30,7 @@ var days = []struct{ name, description string }{
 	{"churn", "1,000 Pods are created and deleted, 20 at a time"},
 }
 
-// streams are what is asked all the time, by the names of their files.
+// streams lists the test traffic that runs during the days. name is also the file with the stream's results.
 var streams = []struct{ name, description string }{
 	{"pod", "Pod → Pod"},
 	{"service", "Pod → Service"},
@@ -38,7 +38,7 @@ var streams = []struct{ name, description string }{
 	{"egress", "Pod → outside, Egress IP"},
 }
 
-// kinds of questions, and how many there are a second.
+// kinds lists the two kinds of request in a stream, with their rates.
 var kinds = []struct {
 	name      string
 	perSecond int
@@ -47,27 +47,27 @@ var kinds = []struct {
 	{"connections", int(time.Second / connectionInterval)},
 }
 
-// networkResults is what came of the days with one of the two.
+// networkResults holds the results of all days for one network: kube-proxy or Towtank.
 type networkResults struct {
 	lost     map[string]loss // by "DAY STREAM KIND"
 	measured map[string]measure
-	order    []string // of measured: "DAY WHAT"
+	order    []string // the keys of measured, "DAY MEASURE", in the order read
 }
 
-// measure is a number of which less is better.
+// measure is a recovery time or an amount of a resource. Lower is better.
 type measure struct {
 	value float64
 	unit  string
 }
 
-// networkDirs are the directories of both networks: what is compared with comes first.
+// networkDirs names the result directories of the two networks. The reference, kube-proxy, comes first.
 var networkDirs = [2]string{"reference", "towtank"}
 
-// networkTitles are what the page calls them.
+// networkTitles holds the names of the two networks on the page, in the order of networkDirs.
 var networkTitles = [2]string{"kube-proxy", "Towtank"}
 
-// readResults reads DIRECTORY/NETWORK/DAY/STREAM, as ask writes it, and DAY/measured: lines of a value, its unit and what it
-// is.
+// readResults loads the results of both networks from directory. "baddays ask" writes the files NETWORK/DAY/STREAM.
+// Each line of NETWORK/DAY/measured has a value, a unit and the name of the measure.
 func readResults(directory string) (both [2]networkResults, err error) {
 	for i, name := range networkDirs {
 		n := &both[i]
@@ -108,7 +108,7 @@ func readResults(directory string) (both [2]networkResults, err error) {
 	return both, nil
 }
 
-// readLines of a file; none if it is not there: that was not run.
+// readLines returns the lines of file. A missing file is not an error: it means that the test was not run.
 func readLines(file string) ([]string, error) {
 	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) || len(data) == 0 {
@@ -117,21 +117,21 @@ func readLines(file string) ([]string, error) {
 	return strings.Split(strings.TrimSpace(string(data)), "\n"), err
 }
 
-// Noise: what may be lost without being worse, in parts of what the reference loses and in parts of a second; and for
-// how long a stream may be silent that the reference does not have. In units that are measured it is a number.
+// These margins keep measurement noise from failing the comparison with kube-proxy.
 const (
-	marginDivisor        = 4 // a quarter
-	trafficMarginDivisor = 5 // a fifth
-	maxUncomparedLoss    = 2 // seconds
+	marginDivisor        = 4 // Towtank may exceed kube-proxy's result by a quarter,
+	trafficMarginDivisor = 5 // and may lose another fifth of a second of traffic
+	maxUncomparedLoss    = 2 // seconds of traffic that a stream may lose if kube-proxy has no result for it
 )
 
+// marginByUnit is the absolute margin that is added to the limit of a measure.
 var marginByUnit = map[string]float64{"s": 5, "MiB": 24, "files": 10}
 
-// inBenchmarks is checked like the other measures, but has no row: docs/reference/benchmarks.md has the time that 180
-// Pods take to start, from three rounds instead of one.
+// inBenchmarks identifies a measure that is checked like the others, but has no row on the page:
+// docs/reference/benchmarks.md has the time that 180 Pods take to start, from three rounds instead of one.
 var inBenchmarks = limit{"crowd", "until all are ready"}
 
-// previousRows returns the rows of a day, by its name, in both tables of the list as it was.
+// previousRows returns the rows of day from the loss table and from the measures table of the previous page, old.
 func previousRows(old, day string) (streams, measured string) {
 	rows := func(text string) (found string) {
 		for line := range strings.Lines(text) {
@@ -145,7 +145,8 @@ func previousRows(old, day string) (streams, measured string) {
 	return rows(lost), rows(more)
 }
 
-// worstStream returns the stream that lost the most on a day, and among those the one with the longest gap.
+// worstStream returns the name of the stream that lost the most requests on day, or "" if none ran. The longest gap
+// breaks ties.
 func (n *networkResults) worstStream(day string) (worst string) {
 	worstLoss := loss{lost: -1}
 	for _, s := range streams {
@@ -165,7 +166,8 @@ func (n *networkResults) worstStream(day string) (worst string) {
 	return worst
 }
 
-// row is what a stream sent and lost on a day with this network, "" if that was not run.
+// row returns the Markdown row of the loss table for stream on day, or "" if that stream was not run. title is the
+// network's name.
 func (n *networkResults) row(day, stream, title string) string {
 	cells := []string{day, stream, title}
 	gap := time.Duration(-1)
@@ -184,8 +186,8 @@ func (n *networkResults) row(day, stream, title string) string {
 	return fmt.Sprintf("| %s | %.2f |\n", strings.Join(cells, " | "), gap.Seconds())
 }
 
-// renderPage writes the list, and names what was worse with Towtank than with the reference. Days that were not run here
-// keep what the list had.
+// renderPage returns the text of the results page, and the limits that Towtank exceeded. Days without new results keep
+// their rows from the previous page, old.
 func renderPage(both [2]networkResults, old string) (text string, worse []failure) {
 	var b strings.Builder
 	b.WriteString(head)
@@ -236,7 +238,7 @@ func renderPage(both [2]networkResults, old string) (text string, worse []failur
 				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, formatMeasure(was, compared), formatMeasure(now, ran))
 			}
 			base := max(was.value, 0)
-			// What the agent uses must not grow, whether or not kube-proxy was measured.
+			// Resource use must not grow, even if kube-proxy was not measured. Times need a reference.
 			if ran && (compared || now.unit != "s") && now.value > base+base/marginDivisor+marginByUnit[now.unit] {
 				text := fmt.Sprintf("%s, %s: %s, %s", day.description, what, formatMeasure(now, true), formatMeasure(was, compared))
 				worse = append(worse, failure{limit{day.name, what}, now.value, text})
@@ -250,8 +252,8 @@ func renderPage(both [2]networkResults, old string) (text string, worse []failur
 	return b.String(), worse
 }
 
-// maxLost is what the stream lost that lost most on a day. With any of them it is chance whether its one flow led to the
-// Pod that died.
+// maxLost returns the highest number of requests of one kind that any stream lost on day. The limit uses this maximum
+// because it is a matter of chance whether a stream's single flow led to the Pod that died.
 func (n *networkResults) maxLost(day, kind string) (lost int) {
 	for _, s := range streams {
 		lost = max(lost, n.lost[day+" "+s.name+" "+kind].lost)
@@ -259,7 +261,7 @@ func (n *networkResults) maxLost(day, kind string) (lost int) {
 	return lost
 }
 
-// union has the words of both, those of a first.
+// union returns the elements of a, followed by the elements of b that are not in a.
 func union(a, b []string) []string {
 	return append(slices.Clone(a), slices.DeleteFunc(slices.Clone(b), func(x string) bool {
 		return slices.Contains(a, x)

@@ -1,5 +1,5 @@
-// Command kubernetes is Kubernetes' own programs in one, so that they are linked once: the name that it is called by,
-// or its first argument, says which. It is built for the cluster that tests make on one machine.
+// Command kubernetes combines the Kubernetes components and kubectl in one binary, so that they are linked only once.
+// The name of the executable, or else the first argument, selects the program. The single-machine test cluster uses it.
 package main
 
 import (
@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/component-base/cli"
-	_ "k8s.io/component-base/metrics/prometheus/clientgo" // metrics of the clients
-	_ "k8s.io/component-base/metrics/prometheus/version"  // and of the build, as the programs have them
+	_ "k8s.io/component-base/metrics/prometheus/clientgo" // registers the client metrics
+	_ "k8s.io/component-base/metrics/prometheus/version"  // registers the build metric, as upstream does
 	kubectl "k8s.io/kubectl/pkg/cmd"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 	controllers "k8s.io/kubernetes/cmd/kube-controller-manager/app"

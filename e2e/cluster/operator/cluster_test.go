@@ -26,7 +26,8 @@ type cluster struct {
 	t *testing.T
 }
 
-// newShop has a client on node1, and servers that differ in name only on node2, each with a Service.
+// newShop creates the namespace shop, with a client Pod on node1. For each name in servers, it creates a Pod on node2
+// and a NodePort Service. It skips the test unless TOWTANK_CLUSTER is set.
 func newShop(t *testing.T, servers ...string) *cluster {
 	if os.Getenv("TOWTANK_CLUSTER") == "" {
 		t.Skip("needs make cluster") // that takes root and minutes: see the make targets in doc.go
@@ -53,7 +54,7 @@ func newShop(t *testing.T, servers ...string) *cluster {
 
 const password = "open-sesame"
 
-// try runs a line of a shell, and returns all that it prints.
+// try runs a shell command, and returns its combined output.
 func (c *cluster) try(line string) (string, error) {
 	out, err := exec.Command("sh", "-c", line).CombinedOutput()
 	return strings.TrimSpace(string(out)), err

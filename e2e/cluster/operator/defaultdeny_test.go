@@ -19,7 +19,8 @@ import (
 	"towtank/internal/ground/version"
 )
 
-// An application runs in an open cluster, and the commands of docs/plugin/default-deny.md close its namespace:
+// An application runs without policies, and the commands of docs/plugin/default-deny.md make its namespace
+// default-deny:
 //
 //	outside ──node port──▶ web ──▶ api ──▶ db        each of them also uses DNS,
 //	client ────────────────▶┘       └──▶ API server   and the stranger does nothing until the end
@@ -41,7 +42,7 @@ func TestDefaultDeny(t *testing.T) {
 		t.Log("$ " + command[1] + "\n" + c.run("cd "+dir+" && "+command[1]))
 	}
 	t.Log(c.run("cat " + dir + "/policies.yaml"))
-	// Closing the node port loses the outside's connections, also those that a node has masqueraded.
+	// try reports that removing the node port would break the connections from outside, including masqueraded ones.
 	closed, err := c.try("cd " + dir + " && kubectl -n shop create service clusterip web --tcp=80:8080 " +
 		"--dry-run=client -o yaml | towtank try cluster: - -n shop --seen seen.json")
 	c.Expect(err).To(MatchError("exit status 1"), closed)
@@ -50,7 +51,7 @@ func TestDefaultDeny(t *testing.T) {
 	for _, pair := range forbidden {
 		c.Expect(a.dial(pair[0], pair[1])).To(Equal(peer.OK), "in audit mode: %v", pair)
 	}
-	// The policies were not written for these connections, and a new recording has them.
+	// The policies do not allow these connections, so try reports them as lost when it gets a new recording.
 	c.run("cd " + dir + " && " + commands[0][1])
 	out, err := c.try("cd " + dir + " && " + commands[2][1])
 	c.Expect(err).To(MatchError("exit status 1"), out)
@@ -138,8 +139,8 @@ func dialName(p *peer.Client, name string, port uint16) (peer.Result, error) {
 	return p.Dial(peer.Flow{Proto: "tcp", To: addresses[0], Port: port})
 }
 
-// expectWorking checks that each Pod of a client gets an answer from each endpoint of its Service, and that the ways from
-// outside and to the API server are open.
+// expectWorking checks that each client Pod gets a reply from each endpoint of the Service that it uses, that the node
+// port is reachable from outside, and that api reaches the API server.
 func (a *application) expectWorking() {
 	a.t.Helper()
 	for _, pair := range [][2]string{{"client", "web"}, {"web", "api"}, {"api", "db"}} {

@@ -18,8 +18,9 @@ import (
 	"towtank/e2e/remote"
 )
 
-// Of four Services three are broken: by a selector, by a flow that somebody typed, and by a policy. Real packets show
-// that. A trace names each cause, and so does try on a bundle, where there is no cluster.
+// Three of four Services are broken: by a wrong selector, by a manually added flow, and by a policy. Real packets
+// confirm the failures. towtank trace must name each cause, and so must towtank try on a support bundle, without access
+// to the cluster.
 func TestDiagnose(t *testing.T) {
 	c := newShop(t, "sound", "selector", "flow", "policy")
 	api, err := remote.Connect("")
@@ -78,8 +79,8 @@ func TestDiagnose(t *testing.T) {
 	c.Expect(out).To(ContainSubstring("Real nodes: " + cases[2].cause + " node1: no difference"))
 }
 
-// addReporterContext adds the context reporter. It is refused at first, and then has the rules of
-// docs/reference/trace.md.
+// addReporterContext adds the kubeconfig context "reporter", with exactly the RBAC rules of docs/reference/trace.md. It
+// first checks that towtank trace names the missing permission when the rule for pods/exec is left out.
 func (c *cluster) addReporterContext() {
 	file := filepath.Join(c.t.TempDir(), "kubeconfig")
 	c.run("cp " + kubeconfig + " " + file)

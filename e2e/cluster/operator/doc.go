@@ -1,3 +1,4 @@
-// Package operator does in the cluster of make cluster what the docs tell an operator to do, with the programs and the
-// chart of make dist: make cluster-upgrade, make cluster-diagnose, make cluster-rollout, make cluster-default-deny.
+// Package operator tests the procedures that the docs give to cluster operators. The tests run in the cluster of make
+// cluster, with the programs and the chart of make dist. The make targets are cluster-upgrade, cluster-diagnose,
+// cluster-rollout and cluster-default-deny.
 package operator

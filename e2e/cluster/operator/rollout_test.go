@@ -55,8 +55,8 @@ type trafficResult struct {
 	lost     []error
 }
 
-// sendTrafficDuring opens one connection after another to url, from several clients, until work returns. Work can ask how many
-// Pods have answered.
+// sendTrafficDuring requests url on new connections, from several clients, until work returns. The function passed to
+// work returns how many different Pods have replied so far.
 func sendTrafficDuring(url string, work func(reached func() int)) *trafficResult {
 	r := &trafficResult{pods: map[string]bool{}}
 	var mu sync.Mutex

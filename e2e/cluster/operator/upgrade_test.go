@@ -19,9 +19,9 @@ import (
 	"towtank/internal/real/link"
 )
 
-// Helm upgrades the last release, turns on the recommended defaults, rolls back and upgrades again.
-// Meanwhile a Pod dials a Pod, a Service and, by an Egress, the outside, and the outside dials a node port. No new
-// connection is lost, and no open one. Two may need a second SYN, but only while a node's links change.
+// Helm upgrades the last release, turns on the recommended defaults, rolls back and upgrades again. Meanwhile a Pod
+// dials a Pod, a Service and, through an Egress, the outside host, which dials a node port. No new or open connection
+// may be lost. Up to two may need a second SYN, but only while a node's links change.
 func TestUpgrade(t *testing.T) {
 	c := newShop(t, "web")
 	images := "kubectl -n kube-system get pods -l app.kubernetes.io/name=towtank -o jsonpath={..containers[*].image}"
@@ -130,8 +130,9 @@ const (
 	maxRetries = 2
 )
 
-// dialWithRetry repeats a connection that was dropped while a node's links changed, as TCP would after a second. That is
-// a limit of the userspace datapath (docs/reference/nodes.md), which a link of any other program triggers too.
+// dialWithRetry opens a connection, and retries once if it was dropped while a node's links changed, as TCP would after
+// a second. Such drops are a limit of the userspace datapath (docs/reference/nodes.md), and a link change by any other
+// program causes them too.
 func (s *stream) dialWithRetry(links *link.Changes) error {
 	began := time.Now()
 	r, err := s.from.Dial(s.flow())

@@ -1,5 +1,5 @@
-// Package policyapi is the conformance tests of sigs.k8s.io/network-policy-api, to be run against the cluster that
-// KUBECONFIG names: see ../policy-api.sh. It is a module of its own, so that Towtank does not depend on their code.
+// Package policyapi runs the conformance tests of sigs.k8s.io/network-policy-api against the cluster that KUBECONFIG
+// names: see ../policy-api.sh. It is a separate module, so that Towtank does not depend on their code.
 package policyapi
 
 import (
@@ -57,7 +57,8 @@ func TestConformance(t *testing.T) {
 	s.Run(t, tests.ConformanceTests)
 }
 
-// sctpHook runs the command of -before-sctp before it passes on a request to connect by SCTP.
+// sctpHook is an http.RoundTripper that runs the -before-sctp command before each exec request that makes a Pod connect
+// over SCTP.
 type sctpHook struct{ next http.RoundTripper }
 
 func (h sctpHook) RoundTrip(r *http.Request) (*http.Response, error) {

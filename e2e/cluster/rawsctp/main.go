@@ -1,8 +1,9 @@
 //go:build linux
 
-// Command rawsctp stands in for /agnhost, the server and client of Kubernetes' tests, so that they run on a kernel
-// without SCTP. There it does "porter" for a SERVE_SCTP_PORT_N, and "connect --protocol=sctp", on raw IPv4 sockets: the
-// client sends an INIT, the server an INIT ACK. That is enough for a policy's verdict. All else goes to /agnhost-real.
+// Command rawsctp replaces /agnhost, the server and client of the Kubernetes tests, so that they run on a kernel
+// without SCTP. On such a kernel it emulates "porter" with SERVE_SCTP_PORT_N, and "connect --protocol=sctp", on raw
+// IPv4 sockets: the client sends an INIT, and the server replies with an INIT ACK. That is enough to test a policy's
+// verdict. In all other cases it executes /agnhost-real.
 package main
 
 import (
@@ -26,7 +27,7 @@ const (
 	network = "ip4:132"
 	// Types of chunks (RFC 9260, section 3.2).
 	chunkInit, chunkInitAck = 1, 2
-	// packetLength is that of the common header and an INIT chunk without parameters.
+	// packetLength is the size in bytes of the SCTP common header plus an INIT chunk without parameters.
 	packetLength = 12 + 20
 )
 
@@ -51,7 +52,7 @@ func main() {
 	}
 }
 
-// findPrefixed returns the rest of the first word that has a prefix.
+// findPrefixed returns the first of words that starts with prefix, without that prefix, and whether there is one.
 func findPrefixed(words []string, prefix string) (string, bool) {
 	for _, w := range words {
 		if rest, ok := strings.CutPrefix(w, prefix); ok {
@@ -82,7 +83,8 @@ func (p packet) marshal() []byte {
 	return b
 }
 
-// receive returns the next packet with its addresses. A raw socket gets those for all ports.
+// receive reads the next SCTP packet from c, and returns it with its source and destination IPs. A raw socket receives
+// the packets for all ports, so the caller must filter them.
 func receive(c *net.IPConn) (p packet, from, to net.IP, err error) {
 	b := make([]byte, 1500)
 	for {
@@ -126,7 +128,8 @@ func serve(port string) error {
 	}
 }
 
-// connect takes the arguments of "connect --timeout=D --protocol=sctp ADDRESS:PORT".
+// connect sends an INIT and waits for the matching INIT ACK. args has agnhost's form: "connect --timeout=D
+// --protocol=sctp ADDRESS:PORT".
 func connect(args []string) error {
 	text, _ := findPrefixed(args, "--timeout=")
 	timeout, err := time.ParseDuration(text)

@@ -1,9 +1,9 @@
-// Command results records the results of Kubernetes' network specs in a list, and sums them up on a page. It fails if
-// a spec fails that is not known to. A spec that was not run this time keeps its result.
+// Command results merges a test report of Kubernetes' network specs into a list of results, and writes a summary page.
+// It fails if a spec fails unexpectedly. A spec that was not run this time keeps its previous result.
 //
 //	go run ./e2e/cluster/results report.json e2e/cluster/results/specs.tsv docs/reference/conformance.md
 //
-// A report whose name does not end in .json is the output of network-policy-api's tests.
+// A report whose name does not end in .json is read as the output of network-policy-api's tests.
 package main
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/onsi/ginkgo/v2/types"
 )
 
-// The results of a spec, as the list has them. The first two are those of conformance specs.
+// These are the results of a spec, as written in specs.tsv. The first two are used for specs tagged [Conformance].
 const (
 	conforms = "conforms"
 	violates = "violates"
@@ -34,13 +34,13 @@ const (
 
 var sections = []string{violates, conforms, fails, passes, notRun}
 
-// reasons say why specs do not pass. The first that matches counts.
+// reasons maps patterns of spec names to the reason why those specs fail or are skipped. The first match wins.
 type reasons []struct {
 	spec   *regexp.Regexp
 	reason string
 }
 
-// lookup returns the reason for a spec, "" if none is known.
+// lookup returns the reason for the spec called name, or "" if no pattern matches.
 func (list reasons) lookup(name string) string {
 	for _, r := range list {
 		if r.spec.MatchString(name) {
@@ -57,7 +57,7 @@ var knownFailures = reasons{
 		"the Pod sees the [gateway address](services.md#source-addresses)"},
 }
 
-// leftOut are the specs that are not run.
+// leftOut explains why specs are not run.
 var leftOut = reasons{
 	{regexp.MustCompile(`SCTPConnectivity`), "the test machine's kernel has no SCTP"},
 	{regexp.MustCompile(`(?i)LoadBalancer|GCE|CloudProvider|Firewall`), "needs a cloud"},
@@ -107,10 +107,11 @@ func main() {
 	}
 }
 
-// specResult is what came of one, and why if it did not pass.
+// specResult is the result of one spec, which is one of sections, and the reason if the spec did not pass.
 type specResult struct{ section, reason string }
 
-// parseList returns the specs of a list by name. A line has a result, a name and perhaps a reason, separated by tabs.
+// parseList parses the text of specs.tsv into results by spec name. Each line has a result, a name and an optional
+// reason, separated by tabs.
 func parseList(text string) (map[string]specResult, error) {
 	list := map[string]specResult{}
 	for i, line := range strings.Split(text, "\n") {
@@ -128,7 +129,8 @@ func parseList(text string) (map[string]specResult, error) {
 	return list, nil
 }
 
-// merge puts the results of a run into a list, and names the specs that fail unexpectedly.
+// merge updates list with the results in suites, and returns it. worse describes the unexpected failures: specs that
+// passed before or are not in knownFailures, and failures of the suite itself.
 func merge(list map[string]specResult, suites []types.Report) (_ map[string]specResult, worse []string) {
 	for i := range suites {
 		worse = append(worse, suites[i].SpecialSuiteFailureReasons...) // a timeout, an interrupt
@@ -169,14 +171,14 @@ func merge(list map[string]specResult, suites []types.Report) (_ map[string]spec
 	return list, worse
 }
 
-// namesIn returns the sorted names of the specs with a result.
+// namesIn returns the sorted names of the specs whose result is section.
 func namesIn(list map[string]specResult, section string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(list)), func(name string) bool {
 		return list[name].section != section
 	})
 }
 
-// formatList returns the list as read takes it.
+// formatList returns list in the format of specs.tsv, which parseList reads.
 func formatList(list map[string]specResult) string {
 	var b strings.Builder
 	for _, section := range sections {
@@ -187,7 +189,8 @@ func formatList(list map[string]specResult) string {
 	return b.String()
 }
 
-// renderPage returns the counts, the failures, and how many specs were not run for each reason.
+// renderPage returns the Markdown summary of list: the counts, the failures, and how many specs were not run for each
+// reason.
 func renderPage(list map[string]specResult) string {
 	var b strings.Builder
 	b.WriteString(head)
@@ -218,7 +221,7 @@ func renderPage(list map[string]specResult) string {
 	return b.String()
 }
 
-// countBySuite counts specs by the rows of the page.
+// countBySuite counts the specs in names by test suite. The keys are the row titles of the summary page.
 func countBySuite(names []string) map[string]int {
 	counts := map[string]int{}
 	for _, name := range names {
@@ -234,7 +237,7 @@ func countBySuite(names []string) map[string]int {
 	return counts
 }
 
-// head is the page up to the rows of the results.
+// head is the fixed start of the summary page, up to the first row of results.
 //
 //go:embed head.txt
 var head string

@@ -16,8 +16,8 @@ func specReport(name string, state types.SpecState) types.SpecReport {
 	}
 }
 
-// TestListKeepsWhatWasNotRun merges a run of a part into the list of a whole one, and then one in which something got
-// worse.
+// TestListKeepsWhatWasNotRun merges a partial run with a regression into the results of a full run. Skipped specs must
+// keep their results.
 func TestListKeepsWhatWasNotRun(t *testing.T) {
 	whole := []types.Report{{SpecReports: types.SpecReports{
 		specReport("serves [Conformance]", types.SpecStatePassed), specReport("balances", types.SpecStatePassed),
@@ -85,7 +85,7 @@ func TestBadLineIsNamed(t *testing.T) {
 	}
 }
 
-// Why a spec would be left out is no excuse when it runs and fails, also not the second time.
+// A spec that runs and fails is reported unless it is in knownFailures, even if the list already records its failure.
 func TestOnlyKnownFailuresAreAccepted(t *testing.T) {
 	sctp := specReport("serves SCTP", types.SpecStateFailed)
 	sctp.Failure.Message = "no endpoints"

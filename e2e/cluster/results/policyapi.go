@@ -7,13 +7,13 @@ import (
 	"github.com/onsi/ginkgo/v2/types"
 )
 
-// policyAPIPrefix is how the names of network-policy-api's tests begin in the list.
+// policyAPIPrefix starts the name of each network-policy-api test in specs.tsv.
 const policyAPIPrefix = "ClusterNetworkPolicy "
 
-// resultLine is the line of "go test -v" with the result of one of those tests.
+// resultLine matches the line of "go test -v" output that has the result of one network-policy-api test.
 var resultLine = regexp.MustCompile(`(?m)^ {4}--- (PASS|FAIL|SKIP): TestConformance/([^/ ]+) `)
 
-// readTestLog returns what ../policyapi has printed as a report of Ginkgo.
+// readTestLog converts the "go test -v" output of ../policyapi into a Ginkgo report.
 func readTestLog(log string) []types.Report {
 	states := map[string]types.SpecState{
 		"PASS": types.SpecStatePassed, "FAIL": types.SpecStateFailed, "SKIP": types.SpecStateSkipped,

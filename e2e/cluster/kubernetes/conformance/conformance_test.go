@@ -1,4 +1,4 @@
-// Package conformance is the network specs of Kubernetes' own end-to-end suite, to be run against a cluster.
+// Package conformance runs the network specs of the Kubernetes end-to-end suite against a cluster.
 package conformance
 
 import (
@@ -12,8 +12,8 @@ import (
 	"k8s.io/kubernetes/test/e2e/framework/testfiles"
 	manifests "k8s.io/kubernetes/test/e2e/testing-manifests"
 
-	_ "k8s.io/kubernetes/test/e2e/common/network" // the specs
-	_ "k8s.io/kubernetes/test/e2e/network"        // of sig-network
+	_ "k8s.io/kubernetes/test/e2e/common/network" // registers the common network specs
+	_ "k8s.io/kubernetes/test/e2e/network"        // registers the other specs of sig-network
 )
 
 func TestMain(m *testing.M) {

@@ -1,11 +1,12 @@
-// Command coredns is CoreDNS with the plugins that a cluster's DNS, and the DNS servers of Kubernetes' own specs, need.
+// Command coredns is a build of CoreDNS with only the plugins that the cluster's DNS and the Kubernetes end-to-end
+// specs need.
 package main
 
 import (
 	_ "github.com/coredns/coredns/core/dnsserver" // the server itself
 	"github.com/coredns/coredns/coremain"
 
-	_ "github.com/coredns/coredns/plugin/cache" // what Corefiles name
+	_ "github.com/coredns/coredns/plugin/cache" // the plugins that the Corefiles use
 	_ "github.com/coredns/coredns/plugin/errors"
 	_ "github.com/coredns/coredns/plugin/forward"
 	_ "github.com/coredns/coredns/plugin/health"

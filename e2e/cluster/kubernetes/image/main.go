@@ -1,5 +1,5 @@
-// Command image writes a container image without a container engine, for "ctr images import": of layers that are tar
-// files, and of single files.
+// Command image builds a container image from tar layers and single files, without a container engine. The output is
+// for "ctr images import".
 //
 //	image -o towtank.tar -tags towtank:0.1 debian.tar /usr/local/bin/towtank-agent=bin/towtank-agent
 package main
@@ -53,7 +53,8 @@ func main() {
 	}
 }
 
-// build makes an image of layers, and of single files in a layer above them.
+// build creates an image from parts. A part without "=" is a tar file that becomes a layer. Parts of the form PATH=FILE
+// or LINK=>TARGET go into one top layer.
 func build(parts []string, config v1.Config) (v1.Image, error) {
 	img, err := mutate.ConfigFile(empty.Image,
 		&v1.ConfigFile{Architecture: runtime.GOARCH, OS: "linux", RootFS: v1.RootFS{Type: "layers"}})
@@ -92,7 +93,8 @@ func build(parts []string, config v1.Config) (v1.Image, error) {
 	return mutate.Config(img, config)
 }
 
-// add writes a file or, where the source begins with >, a link.
+// add writes the file source to w under the name path. If source is ">TARGET", it writes a symbolic link to TARGET
+// instead.
 func add(w *tar.Writer, path, source string) error {
 	h := tar.Header{Name: strings.TrimPrefix(path, "/"), Mode: 0o755}
 	if target, ok := strings.CutPrefix(source, ">"); ok {
