@@ -44,8 +44,10 @@ var cases = []struct {
 		// an existing connection.
 		"fragments",
 		[]string{
-			"table=0, priority=3,udp,tp_dst=53 actions=ct(commit,table=1,zone=1,nat(dst=10.0.0.3:81),exec(set_field:1->ct_mark))",
-			"table=0, priority=3,udp6,tp_dst=53 actions=ct(commit,table=1,zone=1,nat(dst=[fd00::3]:81),exec(set_field:1->ct_mark))",
+			"table=0, priority=3,udp,tp_dst=53 actions=ct(commit,table=1,zone=1,nat(dst=10.0.0.3:81)," +
+				"exec(set_field:1->ct_mark))",
+			"table=0, priority=3,udp6,tp_dst=53 actions=ct(commit,table=1,zone=1,nat(dst=[fd00::3]:81)," +
+				"exec(set_field:1->ct_mark))",
 			"table=0, priority=1,ip actions=ct(table=1,zone=1,nat)",
 			"table=0, priority=1,ipv6 actions=ct(table=1,zone=1,nat)",
 			"table=1, priority=2,ct_mark=1,ip actions=output:2",
@@ -53,7 +55,8 @@ var cases = []struct {
 			"table=1, priority=1 actions=output:3",
 		},
 		[]packet.Packet{
-			withFragments(udp("10.0.0.1:1", "10.0.0.2:53")), udp("10.0.0.1:1", "10.0.0.2:53"), withFragments(udp("10.0.0.1:1", "10.0.0.2:53")),
+			withFragments(udp("10.0.0.1:1", "10.0.0.2:53")), udp("10.0.0.1:1", "10.0.0.2:53"),
+			withFragments(udp("10.0.0.1:1", "10.0.0.2:53")),
 			withFragments(udp("[fd00::1]:1", "[fd00::2]:53")), udp("[fd00::1]:1", "[fd00::2]:53"),
 			withFragments(udp("[fd00::1]:1", "[fd00::2]:53")),
 		},
@@ -123,8 +126,10 @@ var cases = []struct {
 }
 
 func udp(src, dst string) packet.Packet {
-	p := packet.Packet{EthSrc: packet.MAC{2, 0, 0, 0, 0, 1}, EthDst: packet.MAC{2, 0, 0, 0, 0, 2}, Proto: packet.ProtoUDP,
-		TTL: 64}
+	p := packet.Packet{
+		EthSrc: packet.MAC{2, 0, 0, 0, 0, 1}, EthDst: packet.MAC{2, 0, 0, 0, 0, 2},
+		Proto: packet.ProtoUDP, TTL: 64,
+	}
 	from := netip.MustParseAddrPort(src)
 	to := netip.MustParseAddrPort(dst)
 	p.SetIPs(from.Addr(), to.Addr())
@@ -140,8 +145,10 @@ func withFragments(p packet.Packet) packet.Packet {
 }
 
 func ping(src, dst string) packet.Packet {
-	p := packet.Packet{EthSrc: packet.MAC{2, 0, 0, 0, 0, 1}, EthDst: packet.MAC{2, 0, 0, 0, 0, 2}, Proto: packet.ProtoICMP,
-		TTL: 64, ICMPType: 8}
+	p := packet.Packet{
+		EthSrc: packet.MAC{2, 0, 0, 0, 0, 1}, EthDst: packet.MAC{2, 0, 0, 0, 0, 2},
+		Proto: packet.ProtoICMP, TTL: 64, ICMPType: 8,
+	}
 	p.SetIPs(netip.MustParseAddr(src), netip.MustParseAddr(dst))
 	return p
 }
@@ -241,8 +248,8 @@ func TestRecirculationsMatchOpenVSwitch(t *testing.T) {
 			flows := []string{fmt.Sprintf("table=%d, priority=1,ip actions=IN_PORT,output:3", length),
 				"table=50, priority=1,ip actions=output:1"}
 			for i := range length {
-				flows = append(flows, fmt.Sprintf("table=%d, priority=1,ip actions=ct(commit,table=%d,zone=%d)%s", i, i+1, i%3,
-					after))
+				flow := fmt.Sprintf("table=%d, priority=1,ip actions=ct(commit,table=%d,zone=%d)%s", i, i+1, i%3, after)
+				flows = append(flows, flow)
 			}
 			for _, s := range []*testSwitch{real, model} {
 				addFlows(t, s, flows)
@@ -258,7 +265,8 @@ func TestRecirculationsMatchOpenVSwitch(t *testing.T) {
 					}
 				}
 				if a, b := model.texts(), real.texts(); !slices.Equal(a, b) {
-					t.Errorf("%d ct actions, each followed by %q, port %d: the model %q, Open vSwitch %q", length, after, port, a, b)
+					t.Errorf("%d ct actions, each followed by %q, port %d: the model %q, Open vSwitch %q",
+						length, after, port, a, b)
 				}
 				if why := difference(connections(model.sw), connections(real.sw)); why != "" {
 					t.Errorf("%d ct actions, each followed by %q, port %d: %s", length, after, port, why)

@@ -145,7 +145,8 @@ func encode(t *testing.T, o datapath.Object) (b []byte) {
 var messagePrefix = regexp.MustCompile(`^OFPT_(FLOW|GROUP|METER)_MOD \(OF1\.5\) \(xid=0x0\):`)
 
 // flowMod matches a flow_mod as ofp-parse prints it, with the fields in a different order than in a flow dump.
-var flowMod = regexp.MustCompile(`^ ADD (?:table:(\d+) ?)?(.*?) ?(?:cookie:(0x[0-9a-f]+) )?(?:idle:(\d+) )?(?:hard:(\d+) )?actions=(.*)$`)
+var flowMod = regexp.MustCompile(`^ ADD (?:table:(\d+) ?)?(.*?) ?(?:cookie:(0x[0-9a-f]+) )?` +
+	`(?:idle:(\d+) )?(?:hard:(\d+) )?actions=(.*)$`)
 
 // canonical converts a message that ofp-parse printed into the object's canonical text.
 func canonical(line string) (string, error) {

@@ -86,7 +86,8 @@ func (s *testSwitch) expect(p packet.Packet, want ...uint32) {
 		got = append(got, r.port)
 	}
 	if !slices.Equal(got, want) || s.failure != "" {
-		s.t.Errorf("%s: %s (in fragments: %v) leaves by %v, want %v %s", s.name, &p, p.Fragmented(), got, want, s.failure)
+		s.t.Errorf("%s: %s (in fragments: %v) leaves by %v, want %v %s",
+			s.name, &p, p.Fragmented(), got, want, s.failure)
 	}
 }
 

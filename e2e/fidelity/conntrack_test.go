@@ -353,7 +353,8 @@ var entryLine = regexp.MustCompile(`(?m)^\w+ +\d+ (\d+) (.*?)(?: \[ASSURED\])? m
 // difference. The model's clock is stopped, so Linux's entries may have less time left, but not so little that another
 // timeout must apply. The timeout of ESTABLISHED may be much shorter, because the models do not track unacknowledged
 // data.
-func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *modelRouter, coverage map[string]int) string {
+func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *modelRouter,
+	coverage map[string]int) string {
 	family := map[bool]string{false: "ipv4", true: "ipv6"}[c.v6]
 	text, err := exec.Command("ip", "netns", "exec", linux.name, "conntrack", "-L", "-f", family).Output()
 	if err != nil {
@@ -375,7 +376,8 @@ func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *m
 		}
 		left, _ := strconv.Atoi(w[1]) // digits
 		full, _ := strconv.Atoi(g[1])
-		return w[2] == g[2] && left <= full && (left > full/2 || full <= 10 || state == "ESTABLISHED")
+		enoughLeft := left > full/2 || full <= 10 || state == "ESTABLISHED"
+		return w[2] == g[2] && left <= full && enoughLeft
 	}) {
 		return ""
 	}

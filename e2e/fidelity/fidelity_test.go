@@ -161,7 +161,8 @@ func TestModelIsAsOpenVSwitch(t *testing.T) {
 		c.PickBucket = model.pick
 		model.sw = ovs.New(c)
 		model.sw.ApplyPorts(addPorts)
-		if why := compare(generator{Rand: rand.New(rand.NewPCG(uint64(seed), 1))}, model, real, &now, coverage); why != "" {
+		g := generator{Rand: rand.New(rand.NewPCG(uint64(seed), 1))}
+		if why := compare(g, model, real, &now, coverage); why != "" {
 			differ++
 			t.Errorf("TOWTANK_SEED=%d TOWTANK_PIPELINES=1: %s", seed, why)
 		}
@@ -245,8 +246,8 @@ func compare(g generator, model, real *testSwitch, now *time.Time, coverage map[
 		a := apply(model.sw, ops)[0]
 		b := apply(real.sw, ops)[0]
 		if a.Outcome != b.Outcome {
-			return fmt.Sprintf("%s\nis %v (%v) for the model and %v (%v) for Open vSwitch", o, a.Outcome, a.Err, b.Outcome,
-				b.Err)
+			return fmt.Sprintf("%s\nis %v (%v) for the model and %v (%v) for Open vSwitch",
+				o, a.Outcome, a.Err, b.Outcome, b.Err)
 		}
 		if a.Outcome == datapath.Done {
 			written = append(written, o.String())
@@ -308,8 +309,8 @@ func compare(g generator, model, real *testSwitch, now *time.Time, coverage map[
 			flows += difference(connections(model.sw), connections(real.sw))
 		}
 		if !slices.Equal(a, b) || flows != "" {
-			return fmt.Sprintf("%s\npackets:\n  %s\nflows:\n  %s\nout of the model:\n  %s\nout of Open vSwitch:\n  %s", flows,
-				strings.Join(history, "\n  "),
+			const format = "%s\npackets:\n  %s\nflows:\n  %s\nout of the model:\n  %s\nout of Open vSwitch:\n  %s"
+			return fmt.Sprintf(format, flows, strings.Join(history, "\n  "),
 				strings.Join(written, "\n  "), strings.Join(a, "\n  "), strings.Join(b, "\n  "))
 		}
 		for _, r := range model.out {
@@ -350,8 +351,8 @@ func connections(sw sim.Switch) string {
 				*end = netip.AddrPortFrom(end.Addr(), 0)
 			}
 		}
-		lines = append(lines, fmt.Sprintf("zone=%d %s %s -> %s, answers %s -> %s, mark=%d", e.Zone, packet.ProtoName(e.Proto),
-			e.OrigSrc, e.OrigDst, e.ReplySrc, e.ReplyDst, e.Mark))
+		lines = append(lines, fmt.Sprintf("zone=%d %s %s -> %s, answers %s -> %s, mark=%d",
+			e.Zone, packet.ProtoName(e.Proto), e.OrigSrc, e.OrigDst, e.ReplySrc, e.ReplyDst, e.Mark))
 	}
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")

@@ -35,7 +35,8 @@ func TestModelIsAsLinux(t *testing.T) {
 	if count < 30 { // a small sample may miss rare cases by chance
 		return
 	}
-	for _, what := range []string{"refused", "forwarded", "answered", "dropped", "translated", "told a MAC", "too big"} {
+	outcomes := []string{"refused", "forwarded", "answered", "dropped", "translated", "told a MAC", "too big"}
+	for _, what := range outcomes {
 		if coverage[what] == 0 {
 			t.Errorf("%d hosts, and no packet or command was %s", count, what)
 		}
@@ -62,7 +63,9 @@ func TestRejectedResetMatchesLinux(t *testing.T) {
 		}
 	}
 	p := udp("[fd01::2]:2000", "[fd02::2]:80")
-	p.EthSrc, p.EthDst, p.Proto, p.TCPFlags = peerMAC(0), routerMAC(0), packet.ProtoTCP, packet.SYN
+	p.EthSrc, p.EthDst = peerMAC(0), routerMAC(0)
+	p.Proto = packet.ProtoTCP
+	p.TCPFlags = packet.SYN
 	frame, err := packet.Marshal(&p)
 	if err != nil {
 		t.Fatal(err)
@@ -173,11 +176,12 @@ func texts(list []outputFrame) (out []string) {
 			continue
 		}
 		if p.Proto == packet.ProtoICMPv6 && p.ICMPType == packet.ICMPv6NeighAdvert {
-			out = append(out, fmt.Sprintf("%s: advertisement %s -> %s of %s tll=%s ttl=%d %s > %s", linkName(l.link), p.Src,
-				p.Dst, p.NDTarget, p.NDTLL, p.TTL, p.EthSrc, p.EthDst))
+			out = append(out, fmt.Sprintf("%s: advertisement %s -> %s of %s tll=%s ttl=%d %s > %s",
+				linkName(l.link), p.Src, p.Dst, p.NDTarget, p.NDTLL, p.TTL, p.EthSrc, p.EthDst))
 			continue
 		}
-		if p.Dst.IsMulticast() || (p.Proto == packet.ProtoICMP && p.ICMPType == 3 && p.ICMPCode == 0) {
+		netUnreachable := p.Proto == packet.ProtoICMP && p.ICMPType == 3 && p.ICMPCode == 0
+		if p.Dst.IsMulticast() || netUnreachable {
 			continue // Linux rate-limits "network unreachable" for the whole machine (net.ipv4.route.error_cost)
 		}
 		if p.Proto == packet.ProtoICMPv6 && p.ICMPType >= 130 && p.ICMPType <= 143 {
@@ -258,8 +262,8 @@ func (g hostGenerator) commands() (list []string) {
 				add("%s neigh add %s lladdr %s dev %s nud permanent", ip, onLink(i, v6, last), peerMAC(i), linkName(i))
 			}
 			if g.chance(80) {
-				add("%s route add %s/%d via %s", ip, netip.MustParsePrefix(behind(i, v6)+fmt.Sprintf("/%d", far)).Masked().Addr(),
-					far, onLink(i, v6, 2))
+				network := netip.MustParsePrefix(behind(i, v6) + fmt.Sprintf("/%d", far)).Masked()
+				add("%s route add %s/%d via %s", ip, network.Addr(), far, onLink(i, v6, 2))
 			}
 		}
 	}
@@ -314,9 +318,9 @@ func (g hostGenerator) routes() (list []string) {
 				onLink(g.link(), v6, g.IntN(2)*7+2))
 		}
 		for range g.IntN(3) {
-			add("%s rule add %s lookup %s", ip,
-				g.oneOf("fwmark 0x1/0xff", "fwmark 0x2/0xff", "from "+onLink(g.link(), v6, 2), "iif "+linkName(g.link())),
-				g.oneOf("101", "101", "main"))
+			selector := g.oneOf("fwmark 0x1/0xff", "fwmark 0x2/0xff",
+				"from "+onLink(g.link(), v6, 2), "iif "+linkName(g.link()))
+			add("%s rule add %s lookup %s", ip, selector, g.oneOf("101", "101", "main"))
 		}
 		if g.chance(10) {
 			// an unreachable gateway
@@ -420,7 +424,8 @@ func (g hostGenerator) matches(chain string, v6 bool) string {
 	}
 	add(8, "-m addrtype --dst-type LOCAL")
 	add(5, "-m statistic --mode random --probability "+g.oneOf("0", "1"))
-	add(15, "-m recent --name "+g.oneOf("a", "a", "b")+" "+g.oneOf("--set", "--rcheck", "--rcheck --seconds 600 --reap"))
+	recentList := g.oneOf("a", "a", "b")
+	add(15, "-m recent --name "+recentList+" "+g.oneOf("--set", "--rcheck", "--rcheck --seconds 600 --reap"))
 	if len(m) == 0 {
 		return ""
 	}
@@ -437,14 +442,16 @@ func (g hostGenerator) target(table, chain string, v6 bool) string {
 	case "raw":
 		return g.oneOf("ACCEPT", "DROP", "ACCEPT")
 	case "mangle":
-		return g.oneOf("MARK --set-xmark 0x1/0xff", "MARK --set-xmark 0x2/0xff", "MARK --set-xmark 0x0/0xff", "ACCEPT", "RETURN",
-			"CONNMARK --save-mark --nfmask 0xff --ctmask 0xff", "CONNMARK --restore-mark --nfmask 0xff --ctmask 0xff", "DROP")
+		return g.oneOf("MARK --set-xmark 0x1/0xff", "MARK --set-xmark 0x2/0xff", "MARK --set-xmark 0x0/0xff",
+			"ACCEPT", "RETURN", "CONNMARK --save-mark --nfmask 0xff --ctmask 0xff",
+			"CONNMARK --restore-mark --nfmask 0xff --ctmask 0xff", "DROP")
 	case "nat":
 		if chain == "POSTROUTING" {
-			return g.oneOf("MASQUERADE", "SNAT --to-source "+onLink(g.link(), v6, 1), "SNAT --to-source "+onLink(g.link(), v6, 9),
-				"ACCEPT")
+			return g.oneOf("MASQUERADE", "SNAT --to-source "+onLink(g.link(), v6, 1),
+				"SNAT --to-source "+onLink(g.link(), v6, 9), "ACCEPT")
 		}
-		return g.oneOf("ACCEPT", "DNAT --to-destination "+to, "DNAT --to-destination "+to, "DNAT --to-destination "+port)
+		const dnat = "DNAT --to-destination "
+		return g.oneOf("ACCEPT", dnat+to, dnat+to, dnat+port)
 	}
 	return g.oneOf("ACCEPT", "DROP", "REJECT", "REJECT --reject-with tcp-reset", "RETURN")
 }
@@ -452,16 +459,17 @@ func (g hostGenerator) target(table, chain string, v6 bool) string {
 // arp returns a link, and an ARP request or reply for it with random, possibly invalid addresses.
 func (g hostGenerator) arp() (int, *packet.Packet) {
 	i := g.link()
-	p := &packet.Packet{EthType: packet.EthARP, EthSrc: peerMAC(i), EthDst: routerMAC(i), ARPOp: uint16(1 + g.IntN(10)/8),
-		ARPSHA: peerMAC(i)}
+	p := &packet.Packet{EthType: packet.EthARP, EthSrc: peerMAC(i), EthDst: routerMAC(i),
+		ARPOp: uint16(1 + g.IntN(10)/8), ARPSHA: peerMAC(i)}
 	if p.ARPOp == 2 {
 		p.ARPTHA = routerMAC(i)
 	}
 	sender := g.oneOf(onLink(i, false, 2), onLink(i, false, 7), g.address(false), onLink(g.link(), false, 7), "0.0.0.0",
 		"127.0.0.1", "0.0.0.5", "224.0.0.1", "255.255.255.255", "240.0.0.1")
-	p.ARPSPA, p.ARPTPA = netip.MustParseAddr(sender),
-		netip.MustParseAddr(g.oneOf(onLink(i, false, 1), onLink(i, false, 1), g.address(false), onLink(g.link(), false, 7),
-			g.oneOf("127.0.0.1", "224.0.0.1", "0.0.0.0")))
+	target := g.oneOf(onLink(i, false, 1), onLink(i, false, 1), g.address(false), onLink(g.link(), false, 7),
+		g.oneOf("127.0.0.1", "224.0.0.1", "0.0.0.0"))
+	p.ARPSPA = netip.MustParseAddr(sender)
+	p.ARPTPA = netip.MustParseAddr(target)
 	if g.chance(10) {
 		p.ARPTPA = p.ARPSPA
 	}

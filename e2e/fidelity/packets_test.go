@@ -9,8 +9,8 @@ import (
 var (
 	addrs4 = []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2"),
 		netip.MustParseAddr("10.0.0.3"), netip.MustParseAddr("10.0.0.9")}
-	addrs6 = []netip.Addr{netip.MustParseAddr("fd00::1"), netip.MustParseAddr("fd00::2"), netip.MustParseAddr("fd00::3"),
-		netip.MustParseAddr("fd00::9")}
+	addrs6 = []netip.Addr{netip.MustParseAddr("fd00::1"), netip.MustParseAddr("fd00::2"),
+		netip.MustParseAddr("fd00::3"), netip.MustParseAddr("fd00::9")}
 )
 
 // These are the remote and local addresses of the tunnel through which packets arrive.
@@ -43,8 +43,13 @@ func (g generator) packet(out []outputPacket) (uint32, *packet.Packet) {
 		port = tunnelPort
 	}
 	if g.chance(6) {
-		p.EthType, p.ARPOp, p.ARPSHA, p.ARPSPA, p.ARPTPA, p.TTL, p.TOS = packet.EthARP, uint16(1+g.IntN(2)), p.EthSrc,
-			addrs4[g.IntN(2)], addrs4[g.IntN(3)], 0, 0
+		p.EthType = packet.EthARP
+		p.ARPOp = uint16(1 + g.IntN(2))
+		p.ARPSHA = p.EthSrc
+		p.ARPSPA = addrs4[g.IntN(2)]
+		p.ARPTPA = addrs4[g.IntN(3)]
+		p.TTL = 0
+		p.TOS = 0
 		return port, p
 	}
 	pool := addrs4
@@ -68,7 +73,9 @@ func (g generator) packet(out []outputPacket) (uint32, *packet.Packet) {
 	case 2, 3:
 		p.Proto = packet.ProtoUDP
 	case 4:
-		p.Proto, p.ICMPType, p.ICMPID = icmp, echo, uint16(1+g.IntN(2))
+		p.Proto = icmp
+		p.ICMPType = echo
+		p.ICMPID = uint16(1 + g.IntN(2))
 	}
 	if p.Proto != icmp {
 		p.SrcPort, p.DstPort = uint16(1000+g.IntN(2)), uint16(80+g.IntN(2))
@@ -95,7 +102,10 @@ func replyTo(p *packet.Packet) *packet.Packet {
 		a.SrcPort, a.DstPort = p.DstPort, p.SrcPort
 	case packet.ProtoTCP:
 		// The model ignores sequence numbers, so use constant ones that are always within the TCP window.
-		a.SrcPort, a.DstPort, a.Seq, a.Ack, a.TCPFlags = p.DstPort, p.SrcPort, sequence, sequence+1, packet.ACK
+		a.SrcPort, a.DstPort = p.DstPort, p.SrcPort
+		a.Seq = sequence
+		a.Ack = sequence + 1
+		a.TCPFlags = packet.ACK
 		if p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN {
 			a.TCPFlags |= packet.SYN
 		}

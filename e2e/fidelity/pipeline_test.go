@@ -47,8 +47,8 @@ var toLearned = fmt.Sprintf("resubmit(,%d)", learnTable)
 // codec accepts every object, but a switch may still reject some.
 func (g generator) pipeline() (objs []datapath.Object) {
 	for id := 1; id <= 2; id++ {
-		m, err := openflow.NewMeter(openflow.Meter{ID: uint32(id), PktPS: true, Burst: true, Rate: uint32(1 + g.IntN(3)),
-			BurstSize: uint32(1 + g.IntN(3))})
+		m, err := openflow.NewMeter(openflow.Meter{ID: uint32(id), PktPS: true, Burst: true,
+			Rate: uint32(1 + g.IntN(3)), BurstSize: uint32(1 + g.IntN(3))})
 		if err == nil {
 			objs = append(objs, m)
 		}
@@ -102,7 +102,8 @@ func (g generator) group(v4 bool) int {
 // which the model does not reproduce.
 func (g generator) fallback(objs []datapath.Object, table int) []datapath.Object {
 	family := g.oneOf("ip", "ip", "ip", "ipv6")
-	action := g.oneOf(fmt.Sprintf("group:%d", g.group(family == "ip")), fmt.Sprintf("group:%d", firstChoice+g.IntN(choices)),
+	action := g.oneOf(fmt.Sprintf("group:%d", g.group(family == "ip")),
+		fmt.Sprintf("group:%d", firstChoice+g.IntN(choices)),
 		fmt.Sprintf("meter:%d,goto_table:%d", 1+g.IntN(2), table+1), fmt.Sprintf("goto_table:%d", table+1),
 		fmt.Sprintf("ct(table=%d)", table+1), fmt.Sprintf("ct(commit,table=%d,zone=1)", table+1),
 		fmt.Sprintf("%s,output:reg1[],resubmit(,%d)", toLearned, table+1),
@@ -131,8 +132,9 @@ func (g generator) choice(objs []datapath.Object, i int) []datapath.Object {
 	var flows []datapath.Object
 	for b := range 2 + g.IntN(maxBuckets-1) {
 		table := markTable + i*maxBuckets + b
-		text += fmt.Sprintf(",bucket=bucket_id:%d,weight:%d,actions=%sresubmit(,%d)", b, []int{1, 2, 50, 100, 0}[g.IntN(5)],
-			g.oneOf("", "set_field:1->reg0,", "set_field:2->reg1,"), table)
+		weight := []int{1, 2, 50, 100, 0}[g.IntN(5)]
+		setField := g.oneOf("", "set_field:1->reg0,", "set_field:2->reg1,")
+		text += fmt.Sprintf(",bucket=bucket_id:%d,weight:%d,actions=%sresubmit(,%d)", b, weight, setField, table)
 		first := fmt.Sprintf("set_field:%s->eth_src,output:%d", bucketMAC(b), markPort+i)
 		for _, f := range []string{
 			fmt.Sprintf("table=%d,priority=1,actions=%s", table, first),
@@ -190,8 +192,8 @@ func (g generator) match(proto string) string {
 	add(5, "vlan_tci="+g.oneOf("0x0000/0x1fff", "0x1000/0x1000", "0x1005/0x1fff"))
 	add(5, "dl_dst="+g.oneOf("02:00:00:00:00:01", "02:00:00:00:00:02", "01:00:00:00:00:00/01:00:00:00:00:00"))
 	if is4(proto) || is6(proto) {
-		add(25, "ct_state="+g.oneOf("+trk", "-trk", "+new+trk", "+est+trk", "-new+trk", "+rpl+trk", "+inv+trk", "+rel+trk",
-			"+dnat+trk", "+snat+trk"))
+		add(25, "ct_state="+g.oneOf("+trk", "-trk", "+new+trk", "+est+trk", "-new+trk", "+rpl+trk",
+			"+inv+trk", "+rel+trk", "+dnat+trk", "+snat+trk"))
 		add(8, "ct_mark="+g.oneOf("0", "1", "0x1/0x1"))
 		add(5, "ct_zone="+g.oneOf("0", "1", "2"))
 		add(5, "nw_ttl="+g.oneOf("64", "63", "1"))
@@ -229,8 +231,9 @@ func (g generator) actions(table int, proto string, bucket bool) []string {
 	next := func() int { return table + 1 + g.IntN(max(lastTable-table, 1)) }
 	for range 1 + g.IntN(3) {
 		a = append(a, g.action(proto, next))
-		if last := a[len(a)-1]; strings.HasPrefix(last, "ct(") || strings.HasPrefix(last, "group") ||
-			(strings.HasPrefix(last, "resubmit") && last != toLearned) {
+		last := a[len(a)-1]
+		resubmits := strings.HasPrefix(last, "resubmit") && last != toLearned
+		if strings.HasPrefix(last, "ct(") || strings.HasPrefix(last, "group") || resubmits {
 			return a // in OVS, actions after a ct see the packet after NAT, which the model does not reproduce
 		}
 	}
@@ -258,8 +261,8 @@ func (g generator) action(proto string, next func() int) string {
 			return g.oneOf(fmt.Sprintf("resubmit(,%d)", next()), fmt.Sprintf("resubmit(,%d)", next()), toLearned)
 		case 8:
 			if is4(proto) {
-				return g.oneOf("set_field:10.0.0.3->ip_dst", "set_field:10.0.0.2->ip_src", "move:ip_src->ip_dst", "dec_ttl",
-					"set_field:32->nw_tos")
+				return g.oneOf("set_field:10.0.0.3->ip_dst", "set_field:10.0.0.2->ip_src", "move:ip_src->ip_dst",
+					"dec_ttl", "set_field:32->nw_tos")
 			}
 			if is6(proto) {
 				return g.oneOf("set_field:fd00::3->ipv6_dst", "dec_ttl", "move:ipv6_src->xxreg1")
@@ -302,7 +305,9 @@ func (g generator) learn() string {
 		port = "NXM_OF_TCP_DST[],"
 		priority = priority + 1
 	}
-	return fmt.Sprintf("learn(table=%d,hard_timeout=%d,priority=%d,%scookie=%#x,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],%sload:NXM_NX_REG0[]->NXM_NX_REG1[],load:0x1->NXM_NX_REG2[0])",
+	return fmt.Sprintf("learn(table=%d,hard_timeout=%d,priority=%d,%scookie=%#x,"+
+		"eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],%s"+
+		"load:NXM_NX_REG0[]->NXM_NX_REG1[],load:0x1->NXM_NX_REG2[0])",
 		learnTable, []int{0, 3, 10}[n], priority, g.oneOf("", "delete_learned,"), 1+g.IntN(5), port)
 }
 
@@ -343,8 +348,9 @@ func (g generator) ct(v6 bool, next func() int) string {
 		a = append(a, g.nat(v6))
 	}
 	if commit && g.chance(40) {
-		a = append(a, "exec("+g.oneOf("set_field:1->ct_mark", "set_field:0x2/0x2->ct_mark", "move:reg0[0..3]->ct_mark[0..3]",
-			"set_field:0x5->ct_label")+")")
+		action := g.oneOf("set_field:1->ct_mark", "set_field:0x2/0x2->ct_mark", "move:reg0[0..3]->ct_mark[0..3]",
+			"set_field:0x5->ct_label")
+		a = append(a, "exec("+action+")")
 	}
 	return "ct(" + strings.Join(a, ",") + ")"
 }

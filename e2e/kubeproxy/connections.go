@@ -25,7 +25,7 @@ type frontend struct {
 	at          netip.AddrPort
 	proto       uint8
 	service     *corev1.Service
-	port        string
+	port        string // the name of the Service port
 	node        string // for a node port, the node that has the address
 	isClusterIP bool
 }
@@ -100,7 +100,7 @@ func (j *judge) view(node string) *reference.View {
 	return v
 }
 
-// clients returns the possible sources of a connection: running Pods, nodes, and external hosts on the default network.
+// clients returns the possible sources of a connection: running Pods, nodes, and external hosts in the nodes' subnet.
 func (j *judge) clients() []*sim.Source {
 	w := j.world
 	var out []*sim.Source
@@ -343,7 +343,8 @@ func (j *judge) explain(d *connection.Dial, f frontend) bug {
 // sync periods after the scenario's last flush.
 func (j *judge) checkNATRestored() {
 	for _, n := range j.world.Nodes() {
-		if k := j.proxies[n].proxiers[0].kernel; k.restored && !k.natJumpsToProxy() && j.world.Now() > j.flushedAt+2*syncPeriod {
+		k := j.proxies[n].proxiers[0].kernel
+		if k.restored && !k.natJumpsToProxy() && j.world.Now() > j.flushedAt+2*syncPeriod {
 			j.report(natFlush, n, "the nat table does not jump to KUBE-SERVICES")
 		}
 	}

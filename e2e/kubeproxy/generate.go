@@ -47,7 +47,7 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 		option, isOption := l.Step.(lang.Option)
 		switch {
 		case isOption && slices.Contains([]string{"proxyAll", "dirty"}, option.Settings[0].Key):
-			// Drop these options. "dirty" would install leftover rules of an uninstalled kube-proxy.
+			// Drop these options. "dirty" would install leftover rules of an earlier kube-proxy.
 		case alone && len(l.Only) > 0 && !(isOption && option.Settings[0].Key == "datapath"):
 			// These are the steps of encryption, which needs the agent.
 		case alone:
@@ -78,7 +78,7 @@ func beforeLifecycle(lines []lang.Line) []lang.Line {
 type adapter struct {
 	file    *lang.File
 	rand    *rand.Rand
-	streams []string
+	streams []string // the names of the streams that may be stopped, oldest first
 	started int      // the number of streams started so far
 	skipped []string // the Pods of cni steps, which are left out
 	created []string // the Pods of pod steps

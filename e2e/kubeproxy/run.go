@@ -46,7 +46,9 @@ func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (s
 		}
 	}
 	if t.alone {
-		o.NoInvariants, o.NoEnd, o.CheckProbes = true, true, false
+		o.NoInvariants = true
+		o.NoEnd = true
+		o.CheckProbes = false
 	}
 	return scenarios.Run(f, o, j)
 }
@@ -132,7 +134,10 @@ func (j *judge) Step(s scenarios.Step) {
 // machines that are up.
 func (j *judge) quiet(n *sim.Node) bool {
 	w := j.world
-	if p := n.Process(); p == nil || !p.Quiet() || (!j.alone && (n.Unquiet() != "" || !n.Idle())) {
+	if p := n.Process(); p == nil || !p.Quiet() {
+		return false
+	}
+	if !j.alone && (n.Unquiet() != "" || !n.Idle()) {
 		return false
 	}
 	for _, other := range w.Nodes() {

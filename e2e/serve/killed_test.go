@@ -25,7 +25,9 @@ spec:
 // it had joined.
 func TestCleanUpAfterKill(t *testing.T) {
 	host := startAPIServer(t)
-	host.apply(t, nodeDeletionWebhook+"---\n"+fmt.Sprintf(apiServiceTemplate, "kept")+"---\n"+fmt.Sprintf(apiServiceTemplate, "deleted"))
+	kept := fmt.Sprintf(apiServiceTemplate, "kept")
+	deleted := fmt.Sprintf(apiServiceTemplate, "deleted")
+	host.apply(t, nodeDeletionWebhook+"---\n"+kept+"---\n"+deleted)
 	s := start(t, "--kubeconfig", host.kubeconfig)
 	host.eventually("kubectl get crd -o name").
 		Should(And(ContainSubstring("kept.example.com"), ContainSubstring("deleted.example.com")))

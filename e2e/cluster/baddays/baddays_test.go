@@ -36,7 +36,7 @@ func TestPageReportsExceededLimits(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"reference/agents/pod":      "packets 3000 100 1000\nconnections 600 20 1010\n",
-		"towtank/agents/pod":        "packets 3000 145 1500\nconnections 600 30 1500\n", // 145 is noise, 30 is not
+		"towtank/agents/pod":        "packets 3000 145 1500\nconnections 600 30 1500\n", // only 30 is over its limit
 		"towtank/agents/egress":     "packets 3000 201 2010\nconnections 600 40 2000\n",
 		"reference/crowd/measured":  "60 s until 180 Pods are ready\n",
 		"towtank/crowd/measured":    "90 s until 180 Pods are ready\n3 files more open afterwards\n",

@@ -45,7 +45,8 @@ func startStream(client *peer.Client, d destination) *stream {
 		go func() {
 			f := peer.Flow{Proto: "tcp", To: d.to.Addr(), Port: d.to.Port(), Token: strconv.Itoa(i)}
 			r, err := client.Dial(f)
-			if err == nil && r.Verdict == peer.OK && (!d.source.IsValid() || r.Source == d.source) {
+			sourceOK := !d.source.IsValid() || r.Source == d.source
+			if err == nil && r.Verdict == peer.OK && sourceOK {
 				s.connections.recordReply(i)
 			}
 		}()

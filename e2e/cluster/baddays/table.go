@@ -154,7 +154,7 @@ func (n *networkResults) worstStream(day string) (worst string) {
 		ran := false
 		for _, k := range kinds {
 			l, found := n.lost[day+" "+s.name+" "+k.name]
-			sum.lost = sum.lost + l.lost
+			sum.lost += l.lost
 			sum.longestGap = max(sum.longestGap, l.longestGap)
 			ran = ran || found
 		}
@@ -208,13 +208,16 @@ func renderPage(both [2]networkResults, old string) (text string, worse []failur
 				_, compared := reference.lost[key]
 				now, ran := towtank.lost[key]
 				most := reference.maxLost(day.name, k.name)
-				allowed, than := most+most/marginDivisor+k.perSecond/trafficMarginDivisor, fmt.Sprint(most)
+				allowed := most + most/marginDivisor + k.perSecond/trafficMarginDivisor
+				baseline := fmt.Sprint(most)
 				if !compared {
-					allowed, than = maxUncomparedLoss*k.perSecond, fmt.Sprintf("at most %d", maxUncomparedLoss*k.perSecond)
+					allowed = maxUncomparedLoss * k.perSecond
+					baseline = fmt.Sprintf("at most %d", allowed)
 				}
 				if ran && now.lost > allowed {
 					seconds := float64(now.lost) / float64(k.perSecond)
-					text := fmt.Sprintf("%s, %s: %d %s lost, %s", day.description, s.description, now.lost, k.name, than)
+					text := fmt.Sprintf("%s, %s: %d %s lost, %s",
+						day.description, s.description, now.lost, k.name, baseline)
 					worse = append(worse, failure{limit{day.name, lossLimit}, seconds, text})
 				}
 			}
@@ -234,13 +237,17 @@ func renderPage(both [2]networkResults, old string) (text string, worse []failur
 			}
 			was, compared := reference.measured[key]
 			now, ran := towtank.measured[key]
+			referenceText := formatMeasure(was, compared)
+			towtankText := formatMeasure(now, ran)
 			if (limit{day.name, what}) != inBenchmarks {
-				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, formatMeasure(was, compared), formatMeasure(now, ran))
+				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, referenceText, towtankText)
 			}
 			base := max(was.value, 0)
+			allowed := base + base/marginDivisor + marginByUnit[now.unit]
 			// Resource use must not grow, even if kube-proxy was not measured. Times need a reference.
-			if ran && (compared || now.unit != "s") && now.value > base+base/marginDivisor+marginByUnit[now.unit] {
-				text := fmt.Sprintf("%s, %s: %s, %s", day.description, what, formatMeasure(now, true), formatMeasure(was, compared))
+			hasLimit := compared || now.unit != "s"
+			if ran && hasLimit && now.value > allowed {
+				text := fmt.Sprintf("%s, %s: %s, %s", day.description, what, towtankText, referenceText)
 				worse = append(worse, failure{limit{day.name, what}, now.value, text})
 			}
 		}

@@ -22,7 +22,8 @@ func TestRollout(t *testing.T) {
 			c := newShop(t)
 			c.run("helm install web ../../../examples/rollout/" + chart + " -n shop --wait --timeout 2m")
 			c.run(`kubectl -n shop patch service web -p '{"spec": {"type": "NodePort"}}'`)
-			url := "http://192.168.77.1:" + c.run("kubectl -n shop get service web -o jsonpath={..nodePort}") + "/hostname"
+			nodePort := c.run("kubectl -n shop get service web -o jsonpath={..nodePort}")
+			url := "http://192.168.77.1:" + nodePort + "/hostname"
 			c.Eventually(func() error { _, err := get(url); return err }, time.Minute).Should(Succeed())
 
 			const rollouts, replicas = 3, 2
@@ -35,7 +36,8 @@ func TestRollout(t *testing.T) {
 					}
 					c.run("kubectl -n shop rollout restart deployment/web")
 					c.run("kubectl -n shop rollout status deployment/web --timeout=2m")
-					c.Eventually(c.run, time.Minute).WithArguments("kubectl -n shop get pods -l app=web -o name | wc -l").
+					const countPods = "kubectl -n shop get pods -l app=web -o name | wc -l"
+					c.Eventually(c.run, time.Minute).WithArguments(countPods).
 						Should(Equal(fmt.Sprint(replicas)), "the old Pods are gone")
 				}
 			})

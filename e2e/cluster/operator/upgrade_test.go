@@ -115,7 +115,8 @@ func (s *stream) flow() peer.Flow {
 }
 
 func (s *stream) checkResult(r peer.Result, err error) error {
-	if err == nil && (r.Verdict != peer.OK || (s.wantSource.IsValid() && r.Source != s.wantSource)) {
+	wrongSource := s.wantSource.IsValid() && r.Source != s.wantSource
+	if err == nil && (r.Verdict != peer.OK || wrongSource) {
 		err = fmt.Errorf("%s: %s, seen as %s %s", time.Now().Format(time.TimeOnly), r.Verdict, r.Source, r.Note)
 	}
 	return err

@@ -154,7 +154,8 @@ func connect(args []string) error {
 	}
 	for {
 		p, _, _, err := receive(c)
-		if err != nil || (p.chunk == chunkInitAck && p.src == sent.dst && p.verification == sent.initiate) {
+		isReply := p.chunk == chunkInitAck && p.src == sent.dst && p.verification == sent.initiate
+		if err != nil || isReply {
 			return err
 		}
 	}

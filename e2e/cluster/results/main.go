@@ -161,7 +161,7 @@ func merge(list map[string]specResult, suites []types.Report) (_ map[string]spec
 					worse = append(worse, name)
 				}
 			case known && (was.section != notRun || (message == "" && leftOut.lookup(full) == "")):
-				now = was
+				now = was // skipped this time: keep the old result, unless there is a new reason for a skip
 			default:
 				now = specResult{notRun, cmp.Or(leftOut.lookup(full), message)}
 			}

@@ -89,7 +89,8 @@ func TestBadLineIsNamed(t *testing.T) {
 func TestOnlyKnownFailuresAreAccepted(t *testing.T) {
 	sctp := specReport("serves SCTP", types.SpecStateFailed)
 	sctp.Failure.Message = "no endpoints"
-	run := []types.Report{{SpecReports: types.SpecReports{sctp, specReport("has kube-proxy urls", types.SpecStateFailed)}}}
+	knownFailure := specReport("has kube-proxy urls", types.SpecStateFailed)
+	run := []types.Report{{SpecReports: types.SpecReports{sctp, knownFailure}}}
 	list := map[string]specResult{}
 	for range 2 {
 		_, worse := merge(list, run)

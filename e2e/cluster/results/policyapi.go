@@ -21,7 +21,8 @@ func readTestLog(log string) []types.Report {
 	var r types.Report
 	for _, m := range resultLine.FindAllStringSubmatch(log, -1) {
 		r.SpecReports = append(r.SpecReports, types.SpecReport{
-			LeafNodeType: types.NodeTypeIt, LeafNodeText: "[sig-network] " + policyAPIPrefix + m[2], State: states[m[1]],
+			LeafNodeType: types.NodeTypeIt, LeafNodeText: "[sig-network] " + policyAPIPrefix + m[2],
+			State: states[m[1]],
 		})
 	}
 	if len(r.SpecReports) == 0 || !strings.Contains(log, "\n--- PASS: TestConformance ") {
