@@ -21,16 +21,16 @@ import (
 	"towtank/sim/packet"
 )
 
-// Three routers get the same packets: Linux, the model of a host, and the model of a switch on the kernel's datapath,
-// whose ct is the same code in Linux. Each translates one address, and tells in the destination MAC what conntrack has
-// called the packet.
+// Three routers get the same packets: Linux, the host model, and the switch model with the kernel datapath, whose ct
+// action uses Linux's conntrack. Each router translates one address, and encodes the packet's conntrack state in the
+// destination MAC.
 //
 //	client ── r1 ── conntrack, DNAT ── r2 ── server
 //
-// Connections open and close in order, with packets lost, repeated and made up in between; with ICMP errors, and in
-// fragments. After each, Linux and the host have the same entries, with the same state and timeout.
+// Connections open and close normally, mixed with lost, repeated and stray packets, ICMP errors and fragments. After
+// each connection, Linux and the host model must have the same entries, with the same state and timeout.
 func TestConntrackIsAsLinux(t *testing.T) {
-	err := rooted()
+	err := checkRootAndTools()
 	if err == nil {
 		_, err = exec.LookPath("conntrack")
 	}
@@ -40,59 +40,69 @@ func TestConntrackIsAsLinux(t *testing.T) {
 		}
 		t.Skip(err) // a developer's machine; CI fails above
 	}
-	linux, host, sw := newKernelRouter(t), newModelRouter(), newTrackingSwitch(t)
+	linux := newKernelRouter(t)
+	host := newModelRouter()
+	sw := newTrackingSwitch(t)
 	defer linux.close()
 	for _, c := range trackingCommands() {
 		if a, b := host.do(c), linux.do(c); a != nil || b != nil {
 			t.Fatalf("%s: the model says %v, Linux %v", c, a, b)
 		}
 	}
-	first, count := number("TOWTANK_SEED", 1), connectionsOfHost*number("TOWTANK_HOSTS", 8)
-	met := map[string]int{}
+	first := envInt("TOWTANK_SEED", 1)
+	count := connectionsPerHost * envInt("TOWTANK_HOSTS", 8)
+	coverage := map[string]int{}
 	for i, differ := 0, 0; i < count && differ < 5; i++ {
-		c := newConversation(first+i/connectionsOfHost, i)
-		if why := c.compare(t, linux, host, sw, met); why != "" {
+		c := newConversation(first+i/connectionsPerHost, i)
+		if why := c.compare(t, linux, host, sw, coverage); why != "" {
 			differ++
-			t.Errorf("TOWTANK_SEED=%d TOWTANK_HOSTS=1, connection %d: %s", first+i/connectionsOfHost,
-				i%connectionsOfHost, why)
+			t.Errorf("TOWTANK_SEED=%d TOWTANK_HOSTS=1, connection %d: %s", first+i/connectionsPerHost,
+				i%connectionsPerHost, why)
 		}
 	}
-	t.Logf("%d connections: %v", count, met)
-	if count < 20*connectionsOfHost { // among fewer, something rare may be missing by chance
+	t.Logf("%d connections: %v", count, coverage)
+	if count < 20*connectionsPerHost { // a small sample may miss rare cases by chance
 		return
 	}
 	for _, what := range append(ctStates[1:], "fragments", "translated", "entry TIME_WAIT", "entry CLOSE") {
-		if met[what] == 0 {
+		if coverage[what] == 0 {
 			t.Errorf("%d connections, and none met %s", count, what)
 		}
 	}
 }
 
-// connectionsOfHost is how many there are for each of TOWTANK_HOSTS.
-const connectionsOfHost = 10
+// connectionsPerHost is multiplied by TOWTANK_HOSTS to give the number of connections to test.
+const connectionsPerHost = 10
 
-// ctStates are what a packet is called, by the last byte of the MAC that it is sent to.
+// ctStates lists the conntrack states. The index is the last byte of the destination MAC that encodes the state.
 var ctStates = []string{1: "NEW", "ESTABLISHED", "RELATED", "INVALID"}
 
 func stateMAC(state int) packet.MAC { return packet.MAC{2, 0, 0, 0, 3, byte(state)} }
 
-// The client is on link 0, the server on link 1.
-func endOf(link int, v6 bool) netip.Addr { return netip.MustParseAddr(onLink(link, v6, 2)) }
+// peerAddr returns the address of the client (link 0) or of the server (link 1).
+func peerAddr(link int, v6 bool) netip.Addr { return netip.MustParseAddr(onLink(link, v6, 2)) }
 
-// serviceOf is the address that is translated to the server's.
-func serviceOf(v6 bool) netip.Addr { return netip.MustParseAddr(onLink(1, v6, 9)) }
+// serviceAddr returns the virtual address that the routers translate to the server's address.
+func serviceAddr(v6 bool) netip.Addr { return netip.MustParseAddr(onLink(1, v6, 9)) }
 
-// trackingCommands set a router up: a mark for each state, and for each mark a next hop with the state's MAC.
+// trackingCommands returns the commands that configure a router. Each conntrack state sets a mark, and each mark
+// selects a next hop with that state's MAC.
 func trackingCommands() (list []string) {
 	add := func(format string, a ...any) { list = append(list, fmt.Sprintf(format, a...)) }
 	add("sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
-	add("sysctl -w net.netfilter.nf_conntrack_udp_timeout_stream=30") // however long a connection takes here
+	add("sysctl -w net.netfilter.nf_conntrack_udp_timeout_stream=30") // the timeout must not depend on test speed
 	for _, v6 := range []bool{false, true} {
-		ip, iptables, bits, nodad := "ip", "iptables", 24, ""
+		ip := "ip"
+		iptables := "iptables"
+		bits := 24
+		nodad := ""
 		if v6 {
-			ip, iptables, bits, nodad = "ip -6", "ip6tables", 64, " nodad"
+			ip = "ip -6"
+			iptables = "ip6tables"
+			bits = 64
+			nodad = " nodad"
 		}
-		add("%s -t nat -A PREROUTING -d %s -j DNAT --to-destination %s", iptables, serviceOf(v6), endOf(1, v6))
+		add("%s -t nat -A PREROUTING -d %s -j DNAT --to-destination %s", iptables, serviceAddr(v6), peerAddr(1, v6))
 		for link := range 2 {
 			add("%s addr add %s/%d dev %s%s", ip, onLink(link, v6, 1), bits, linkName(link), nodad)
 		}
@@ -103,7 +113,7 @@ func trackingCommands() (list []string) {
 			for link := range 2 {
 				hop := onLink(link, v6, 20+state)
 				add("%s neigh add %s lladdr %s dev %s nud permanent", ip, hop, stateMAC(state), linkName(link))
-				add("%s route add %s via %s table %d", ip, netip.PrefixFrom(endOf(link, v6), bits).Masked(), hop,
+				add("%s route add %s via %s table %d", ip, netip.PrefixFrom(peerAddr(link, v6), bits).Masked(), hop,
 					100+state)
 			}
 		}
@@ -111,7 +121,7 @@ func trackingCommands() (list []string) {
 	return list
 }
 
-// trackingSwitch does with flows what trackingCommands do. Link i is port i+1.
+// trackingSwitch is a switch model whose flows are equivalent to trackingCommands. Link i is port i+1.
 type trackingSwitch struct {
 	sw  *ovs.Switch
 	out []string
@@ -121,8 +131,8 @@ func newTrackingSwitch(t *testing.T) *trackingSwitch {
 	s := &trackingSwitch{}
 	now := time.Now()
 	s.sw = ovs.New(ovs.Config{Name: "br", Datapath: "system", Now: func() time.Time { return now },
-		Output: func(_ uint32, p *packet.Packet) { s.out = append(s.out, tracked(p)) }})
-	s.sw.ApplyPorts(portsOf(t))
+		Output: func(_ uint32, p *packet.Packet) { s.out = append(s.out, describeTracked(p)) }})
+	s.sw.ApplyPorts(portOps(t))
 	flows := []string{
 		"table=2, priority=1,in_port=1 actions=output:2", "table=2, priority=1,in_port=2 actions=output:1"}
 	for _, ip := range []struct {
@@ -135,8 +145,8 @@ func newTrackingSwitch(t *testing.T) *trackingSwitch {
 				priority, state, ip.match, match, stateMAC(mac), then))
 		}
 		flows = append(flows, fmt.Sprintf("table=0, priority=1,%s actions=ct(zone=1,nat,table=1)", ip.match))
-		on(2, "+new", fmt.Sprintf(",%s=%s", ip.dst, serviceOf(ip.v6)), 1,
-			fmt.Sprintf("ct(commit,zone=1,nat(dst=%s),table=2)", endOf(1, ip.v6)))
+		on(2, "+new", fmt.Sprintf(",%s=%s", ip.dst, serviceAddr(ip.v6)), 1,
+			fmt.Sprintf("ct(commit,zone=1,nat(dst=%s),table=2)", peerAddr(1, ip.v6)))
 		on(1, "+new", "", 1, "ct(commit,zone=1,nat(src),table=2)")
 		on(3, "+est", "", 2, "goto_table:2")
 		on(4, "+rel", "", 3, "ct(commit,zone=1,nat,table=2)")
@@ -158,8 +168,8 @@ func newTrackingSwitch(t *testing.T) *trackingSwitch {
 	return s
 }
 
-// tracked says what a router has made of a packet.
-func tracked(p *packet.Packet) string {
+// describeTracked returns the conntrack state that is encoded in the destination MAC of p, followed by the text of p.
+func describeTracked(p *packet.Packet) string {
 	state := p.EthDst.String()
 	if i := int(p.EthDst[5]); i < len(ctStates) && p.EthDst == stateMAC(i) {
 		state = ctStates[i]
@@ -167,19 +177,19 @@ func tracked(p *packet.Packet) string {
 	return state + " " + p.String()
 }
 
-// trackedAll is tracked of frames. The first fragment stands for its packet.
-func trackedAll(frames []left) (out []string) {
+// describeFrames applies describeTracked to frames. It skips multicast frames and all fragments but the first.
+func describeFrames(frames []outputFrame) (out []string) {
 	for _, l := range frames {
 		if p, _, err := packet.Unmarshal(l.frame); err != nil {
 			out = append(out, err.Error())
 		} else if p.Frag != 3 && !p.EthDst.IsMulticast() {
-			out = append(out, tracked(p))
+			out = append(out, describeTracked(p))
 		}
 	}
 	return out
 }
 
-// conversation is one connection, with a client port of its own.
+// conversation generates the packets of one connection, which has a unique client port.
 type conversation struct {
 	generator
 	v6      bool
@@ -189,11 +199,13 @@ type conversation struct {
 }
 
 func newConversation(seed, i int) *conversation {
-	c := &conversation{generator: generator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i%connectionsOfHost)))}}
-	c.v6, c.port = c.chance(35), uint16(2000+i%60000)
+	c := &conversation{generator: generator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i%connectionsPerHost)))}}
+	c.v6 = c.chance(35)
+	c.port = uint16(2000 + i%60000)
 	c.proto = []uint8{packet.ProtoTCP, packet.ProtoTCP, packet.ProtoTCP, packet.ProtoUDP, packet.ProtoICMP}[c.IntN(5)]
-	if c.dialled = endOf(1, c.v6); c.chance(50) {
-		c.dialled = serviceOf(c.v6)
+	c.dialled = peerAddr(1, c.v6)
+	if c.chance(50) {
+		c.dialled = serviceAddr(c.v6)
 	}
 	return c
 }
@@ -204,7 +216,7 @@ type turn struct {
 	flags uint8
 }
 
-// turns returns an orderly connection, of which some packets are lost or repeated, with others in between.
+// turns returns the packets of a normal connection, with some lost or repeated, and with stray packets in between.
 func (c *conversation) turns() (list []turn) {
 	const syn, ack, fin, rst = packet.SYN, packet.ACK, packet.FIN, packet.RST
 	closer := c.IntN(2)
@@ -230,34 +242,46 @@ func (c *conversation) turns() (list []turn) {
 	return list
 }
 
-// packet returns the packet of a turn as it is sent. Sequence numbers stay where a handshake leaves them.
+// packet returns the packet for turn t, before any NAT. Sequence numbers do not advance after the handshake.
 func (c *conversation) packet(t turn) *packet.Packet {
 	p := &packet.Packet{TTL: 64, Proto: c.proto, SrcPort: c.port, DstPort: 80}
-	if p.SetIPs(endOf(0, c.v6), c.dialled); t.link == 1 {
-		p.SetIPs(endOf(1, c.v6), endOf(0, c.v6))
+	p.SetIPs(peerAddr(0, c.v6), c.dialled)
+	if t.link == 1 {
+		p.SetIPs(peerAddr(1, c.v6), peerAddr(0, c.v6))
 		p.SrcPort, p.DstPort = p.DstPort, p.SrcPort
 	}
 	switch c.proto {
 	case packet.ProtoTCP:
-		if p.TCPFlags, p.Seq, p.Ack = t.flags, sequence+1, sequence+1; t.flags&packet.SYN != 0 {
+		p.TCPFlags = t.flags
+		p.Seq = sequence + 1
+		p.Ack = sequence + 1
+		if t.flags&packet.SYN != 0 {
 			p.Seq = sequence
 		}
 	case packet.ProtoICMP:
-		p.SrcPort, p.DstPort, p.ICMPID = 0, 0, c.port
-		if p.ICMPType = []uint8{packet.ICMPEchoRequest, packet.ICMPEchoReply}[t.link]; c.v6 {
-			p.Proto, p.ICMPType = packet.ProtoICMPv6, packet.ICMPv6EchoRequest+uint8(t.link)
+		p.SrcPort = 0
+		p.DstPort = 0
+		p.ICMPID = c.port
+		p.ICMPType = []uint8{packet.ICMPEchoRequest, packet.ICMPEchoReply}[t.link]
+		if c.v6 {
+			p.Proto = packet.ProtoICMPv6
+			p.ICMPType = packet.ICMPv6EchoRequest + uint8(t.link)
 		}
 	}
 	return p
 }
 
-// report returns the ICMP error with which the sender of a packet refuses the other end's, now and then to a stranger.
-func (c *conversation) report(link int, own *packet.Packet) *packet.Packet {
+// icmpError returns a "port unreachable" error that the sender of own, on link, sends about a packet from the other
+// end. Some errors are addressed to an unrelated host.
+func (c *conversation) icmpError(link int, own *packet.Packet) *packet.Packet {
 	in := c.packet(turn{1 - link, packet.ACK})
 	in.SetIPs(own.Dst, own.Src)
 	e := &packet.Packet{TTL: 64, Proto: packet.ProtoICMP, ICMPType: packet.ICMPUnreachable, ICMPCode: 3, Inner: in}
-	if e.SetIPs(own.Src, own.Dst); c.v6 {
-		e.Proto, e.ICMPType, e.ICMPCode = packet.ProtoICMPv6, packet.ICMPv6Unreachable, 4
+	e.SetIPs(own.Src, own.Dst)
+	if c.v6 {
+		e.Proto = packet.ProtoICMPv6
+		e.ICMPType = packet.ICMPv6Unreachable
+		e.ICMPCode = 4
 	}
 	if c.chance(20) {
 		e.Dst = netip.MustParseAddr(onLink(1-link, c.v6, 7))
@@ -265,19 +289,20 @@ func (c *conversation) report(link int, own *packet.Packet) *packet.Packet {
 	return e
 }
 
-// fragmented is the length of a packet that travels in two fragments, in bytes.
-const fragmented = 2000
+// fragmentedSize is the length of a packet that travels in two fragments, in bytes.
+const fragmentedSize = 2000
 
 func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRouter, sw *trackingSwitch,
-	met map[string]int) string {
-	var way []string
+	coverage map[string]int) string {
+	var history []string
 	for _, turn := range c.turns() {
 		p := c.packet(turn)
 		if c.chance(10) {
-			p = c.report(turn.link, p)
+			p = c.icmpError(turn.link, p)
 		} else if c.proto != packet.ProtoTCP && c.chance(40) {
-			p.Size, p.MaxFragment = fragmented, 1400
-			met["fragments"]++
+			p.Size = fragmentedSize
+			p.MaxFragment = 1400
+			coverage["fragments"]++
 		}
 		p.EthSrc, p.EthDst = peerMAC(turn.link), routerMAC(turn.link)
 		frame, err := packet.Marshal(p)
@@ -286,45 +311,50 @@ func (c *conversation) compare(t *testing.T, linux *kernelRouter, host *modelRou
 		}
 		frames := [][]byte{frame}
 		if p.Fragmented() {
-			if frames = packet.Fragments(frame, c.Uint32()); c.chance(50) {
+			frames = packet.Fragments(frame, c.Uint32())
+			if c.chance(50) {
 				slices.Reverse(frames)
 			}
 		}
 		var want []string
 		for i, f := range frames {
-			if want = trackedAll(linux.send(turn.link, f)); len(want) > 0 && i < len(frames)-1 {
+			want = describeFrames(linux.send(turn.link, f))
+			if len(want) > 0 && i < len(frames)-1 {
 				return fmt.Sprintf("Linux has passed a fragment on before the other came: %v", want)
 			}
 		}
 		host.out, sw.out = nil, nil
 		host.n.Receive(linkName(turn.link), p)
 		sw.sw.Receive(uint32(turn.link+1), p)
-		way = append(way, fmt.Sprintf("%s, %d bytes: %v", p, p.Size, want))
-		if got := trackedAll(host.out); !slices.Equal(got, want) || !slices.Equal(sw.out, want) || len(want) != 1 {
+		history = append(history, fmt.Sprintf("%s, %d bytes: %v", p, p.Size, want))
+		if got := describeFrames(host.out); !slices.Equal(got, want) || !slices.Equal(sw.out, want) || len(want) != 1 {
 			return fmt.Sprintf("packets, and what Linux made of them:\n  %s\nthe host: %v\nthe switch: %v",
-				strings.Join(way, "\n  "), got, sw.out)
+				strings.Join(history, "\n  "), got, sw.out)
 		}
 		state, text, _ := strings.Cut(want[0], " ")
-		if met[state]++; text != p.String() {
-			met["translated"]++
+		coverage[state]++
+		if text != p.String() {
+			coverage["translated"]++
 		}
-		if state == "NEW" && turn.link == 1 && c.dialled == serviceOf(c.v6) {
-			break // the client's packets would collide with this connection, and get a port of Linux's choice
+		if state == "NEW" && turn.link == 1 && c.dialled == serviceAddr(c.v6) {
+			break // the client's packets would collide with this connection, and Linux would pick a random port
 		}
 	}
-	if why := c.compareEntries(t, linux, host, met); why != "" {
-		return fmt.Sprintf("packets:\n  %s\n%s", strings.Join(way, "\n  "), why)
+	if why := c.compareEntries(t, linux, host, coverage); why != "" {
+		return fmt.Sprintf("packets:\n  %s\n%s", strings.Join(history, "\n  "), why)
 	}
 	return ""
 }
 
-// entryLine takes from a line of conntrack -L the seconds that are left, and state and tuples.
+// entryLine matches a line of conntrack -L. It captures the remaining seconds, and the state with the tuples.
 var entryLine = regexp.MustCompile(`(?m)^\w+ +\d+ (\d+) (.*?)(?: \[ASSURED\])? mark=`)
 
-// compareEntries compares the entries that the connection has left. Linux's clock runs: its entries may have less
-// time left, but not so little that it would be another timeout. The models do not know when data is unacknowledged,
-// which shortens the timeout of ESTABLISHED.
-func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *modelRouter, met map[string]int) string {
+// compareEntries compares the connection's conntrack entries in Linux and in the host model, and describes any
+// difference. The model's clock is stopped, so Linux's entries may have less time left, but not so little that another
+// timeout must apply. The timeout of ESTABLISHED may be much shorter, because the models do not track unacknowledged
+// data.
+func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *modelRouter,
+	coverage map[string]int) string {
 	family := map[bool]string{false: "ipv4", true: "ipv6"}[c.v6]
 	text, err := exec.Command("ip", "netns", "exec", linux.name, "conntrack", "-L", "-f", family).Output()
 	if err != nil {
@@ -337,15 +367,17 @@ func (c *conversation) compareEntries(t *testing.T, linux *kernelRouter, host *m
 		slices.SortFunc(out, func(a, b []string) int { return strings.Compare(a[2], b[2]) })
 		return out
 	}
-	want, got := entries(string(text)), entries(host.n.ConntrackText())
+	want := entries(string(text))
+	got := entries(host.n.ConntrackText())
 	if slices.EqualFunc(want, got, func(w, g []string) bool {
 		state, _, _ := strings.Cut(w[2], " ")
 		if c.proto == packet.ProtoTCP {
-			met["entry "+state]++
+			coverage["entry "+state]++
 		}
 		left, _ := strconv.Atoi(w[1]) // digits
 		full, _ := strconv.Atoi(g[1])
-		return w[2] == g[2] && left <= full && (left > full/2 || full <= 10 || state == "ESTABLISHED")
+		enoughLeft := left > full/2 || full <= 10 || state == "ESTABLISHED"
+		return w[2] == g[2] && left <= full && enoughLeft
 	}) {
 		return ""
 	}

@@ -16,16 +16,17 @@ import (
 	"towtank/sim/packet"
 )
 
-// The matches that kube-proxy needs: the model and Linux accept and print the same rules, forget a list of -m recent at
-// the same moment, and let about the same share of packets pass -m statistic.
-func TestStatefulMatchesAreAsLinux(t *testing.T) {
-	if err := rooted(); err != nil {
+// This tests the iptables matches that kube-proxy needs. The model and Linux must accept and print the same rules,
+// delete a list of -m recent at the same moment, and match about the same share of packets with -m statistic.
+func TestStatefulMatchesBehaveLikeLinux(t *testing.T) {
+	if err := checkRootAndTools(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
 			t.Fatal(err)
 		}
 		t.Skip(err) // a developer's machine; CI fails above
 	}
-	model, linux := newModelRouter(), newKernelRouter(t)
+	model := newModelRouter()
+	linux := newKernelRouter(t)
 	defer linux.close()
 	do := func(accepted bool, command string) {
 		t.Helper()

@@ -14,7 +14,8 @@ import (
 	"towtank/internal/real/guest"
 )
 
-// buildRelease returns a directory with the images and the chart of a commit, made by that commit's own tool.
+// buildRelease builds the images and the chart of commit with that commit's own tools/dist, and returns their
+// directory. The result is cached.
 func (c *cluster) buildRelease(commit string) (string, error) {
 	id, err := c.space.Run("git", "-C", c.source, "rev-parse", "--verify", commit+"^{commit}")
 	if err != nil {
@@ -55,7 +56,8 @@ func (c *cluster) writeSystemImages(root, dir string) error {
 	if err != nil {
 		return err
 	}
-	layer, tools := filepath.Join(c.work, "netfilter.tar"), filepath.Join(c.source, "bin/kubeadm-tools")
+	layer := filepath.Join(c.work, "netfilter.tar")
+	tools := filepath.Join(c.source, "bin/kubeadm-tools")
 	if err := guest.Run("tar", "-cf", layer, "-C", netfilter, "--exclude=./var", "--exclude=./dev", "."); err != nil {
 		return err
 	}

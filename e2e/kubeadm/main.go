@@ -48,13 +48,14 @@ const outsideIP = "192.168.78.200"
 // podNetwork contains the Pod CIDRs of the nodes.
 const podNetwork = "10.244.0.0/16"
 
-// releaseVariable tells the command where the packages of the earlier release are.
+// releaseVariable names the environment variable that gives the command the directory with the images and the chart of
+// the earlier release.
 const releaseVariable = "TOWTANK_KUBEADM_RELEASE"
 
 type cluster struct {
 	source string // the checkout
 	logs   string
-	work   string // is removed at the end
+	work   string // a temporary directory, removed at the end
 	space  *space.Space
 }
 
@@ -78,11 +79,11 @@ func run(source, release string, command []string) error {
 	if err != nil {
 		return err
 	}
-	earlier, err := c.buildRelease(release)
+	releaseDir, err := c.buildRelease(release)
 	if err != nil {
 		return err
 	}
-	if err := c.start(earlier); err != nil {
+	if err := c.start(releaseDir); err != nil {
 		return fmt.Errorf("%w\nThe logs are in %s", err, c.logs)
 	}
 	archive := filepath.Join(c.source, "dist", "towtank_"+version.Release+"_linux_amd64.tar.gz")
@@ -92,8 +93,10 @@ func run(source, release string, command []string) error {
 	log.Printf("the cluster is up, in the network namespace %s; logs are in %s", c.space.Name, c.logs)
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.kubeconfig(), "PATH="+c.work+":"+os.Getenv("PATH"),
-		releaseVariable+"="+earlier)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+		releaseVariable+"="+releaseDir)
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := c.space.Do(cmd.Start); err != nil {
 		return err
@@ -101,7 +104,8 @@ func run(source, release string, command []string) error {
 	return cmd.Wait()
 }
 
-// checkMachine reports what is missing, before minutes of building.
+// checkMachine returns an error if the command, root privileges or a required program is missing, so that a run fails
+// before minutes of building. It also adds /usr/sbin and /sbin to PATH.
 func checkMachine(command []string) error {
 	if len(command) == 0 {
 		return errors.New("give the command to run beside the cluster")
@@ -151,12 +155,12 @@ func newCluster(source string) (*cluster, error) {
 	return c, c.space.Feed(links, "ip", "-batch", "-")
 }
 
-func (c *cluster) start(earlier string) error {
+func (c *cluster) start(releaseDir string) error {
 	linux, err := guest.NewDiskLinux(os.Stderr)
 	if err != nil {
 		return err
 	}
-	if err := c.writeDisks(linux, earlier); err != nil {
+	if err := c.writeDisks(linux, releaseDir); err != nil {
 		return err
 	}
 	log.Print("starting the guests and the control plane")
@@ -179,16 +183,19 @@ func (c *cluster) start(earlier string) error {
 	return errors.Join(errs...)
 }
 
-// background starts a program in the namespace, with a log file. It runs until the cluster is removed.
-func (c *cluster) background(name string, env []string, args ...string) error {
+// startBackground starts the command args in the cluster's network namespace, with its output in the log file name.log.
+// The process runs until the cluster is removed.
+func (c *cluster) startBackground(name string, env []string, args ...string) error {
 	out, err := os.Create(filepath.Join(c.logs, name+".log"))
 	if err != nil {
 		return err
 	}
 	defer out.Close()
 	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), env...), out, out
-	// Linux shares the processors between sessions, so on a busy machine each guest needs its own.
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stdout = out
+	cmd.Stderr = out
+	// Linux divides CPU time between sessions, so on a busy machine each guest needs its own session.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
 	if err := c.space.Do(cmd.Start); err != nil {
 		return err
@@ -200,10 +207,10 @@ func (c *cluster) background(name string, env []string, args ...string) error {
 	return err
 }
 
-// until repeats try until it succeeds, and returns its last error if the time is up.
-func until(within time.Duration, try func() error) error {
+// retry calls try every second until it succeeds. After timeout, it returns the last error.
+func retry(timeout time.Duration, try func() error) error {
 	var last error
-	_ = wait.PollUntilContextTimeout(context.Background(), time.Second, within, true,
+	_ = wait.PollUntilContextTimeout(context.Background(), time.Second, timeout, true,
 		func(context.Context) (bool, error) {
 			last = try()
 			return last == nil, nil

@@ -21,12 +21,12 @@ const (
 	reject = string(peer.Reject)
 )
 
-// paths have the outcomes that docs/reference/services.md and policies.md promise, without and with
-// testdata/policy.yaml.
-// The node ports are 30001 for web1, 30002 for web2, and 30003 for web2 with externalTrafficPolicy Local.
+// paths lists connections with the outcomes that docs/reference/services.md and policies.md promise, without and with
+// testdata/policy.yaml. The node ports are 30001 for web1, 30002 for web2, and 30003 for web2 with
+// externalTrafficPolicy Local.
 var paths = []struct {
 	path
-	open, guarded string
+	withoutPolicy, withPolicy string
 }{
 	// Pod IPs
 	{path{"client1", "web1", ""}, "web1", drop},
@@ -70,26 +70,26 @@ var paths = []struct {
 
 // testPaths compares real packets with the expected outcomes and with towtank trace, for one mode of kube-proxy.
 func (o *operator) testPaths(mode string) {
-	o.openShop(version.Image)
+	o.createShop(version.Image)
 	o.awaitKubeProxy(mode)
-	for _, guarded := range []bool{false, true} {
-		if guarded {
+	for _, withPolicy := range []bool{false, true} {
+		if withPolicy {
 			o.addPolicy()
 		} else {
 			o.removePolicy()
 		}
 		traced := o.traceAll()
 		for i, p := range paths {
-			want := p.open
-			if guarded {
-				want = p.guarded
+			want := p.withoutPolicy
+			if withPolicy {
+				want = p.withPolicy
 			}
 			got := o.probe(p.path)
 			outcome := string(got.Verdict)
 			if got.Verdict == peer.OK {
 				outcome = got.Name
 			}
-			where := fmt.Sprintf("policy=%t, %s", guarded, p.path)
+			where := fmt.Sprintf("policy=%t, %s", withPolicy, p.path)
 			o.t.Logf("%s: %s; trace: %s", where, outcome, traced[i].verdict)
 			if outcome != want {
 				o.t.Errorf("%s: packets get %s, want %s", where, outcome, want)
@@ -106,7 +106,8 @@ func (o *operator) testPaths(mode string) {
 	o.removePolicy()
 }
 
-// awaitKubeProxy waits until both nodes have the endpoints of the shop in the rules of one mode, and only there.
+// awaitKubeProxy waits until, on both nodes, kube-proxy's rules for mode contain the shop's endpoints, and the rules
+// for the other mode do not mention the shop.
 func (o *operator) awaitKubeProxy(mode string) {
 	rules := map[string]string{"iptables": "iptables-save -t nat", "nftables": "nft list table ip kube-proxy || true"}
 	for _, n := range nodes {
@@ -116,7 +117,7 @@ func (o *operator) awaitKubeProxy(mode string) {
 			if name != mode {
 				served = Not(ContainSubstring("shop/"))
 			}
-			o.Eventually(o.on).WithArguments(n, command).Should(served)
+			o.Eventually(o.runOn).WithArguments(n, command).Should(served)
 		}
 	}
 }
@@ -128,7 +129,8 @@ var verdictLine = regexp.MustCompile(`(?m)^verdict: (ok source=\S+|\w+)`)
 
 // traceAll traces all paths, two at a time.
 func (o *operator) traceAll() []trace {
-	traces, slots := make([]trace, len(paths)), make(chan struct{}, 2)
+	traces := make([]trace, len(paths))
+	slots := make(chan struct{}, 2)
 	var all sync.WaitGroup
 	for i, p := range paths {
 		all.Go(func() {

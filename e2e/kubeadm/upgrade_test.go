@@ -25,7 +25,7 @@ func (o *operator) upgrade() {
 	charts, _ := filepath.Glob(filepath.Join(os.Getenv(releaseVariable), "towtank-*.tgz"))
 	o.Expect(charts).To(HaveLen(1))
 	o.useNftables() // so that this step can run alone
-	o.run("helm install towtank %s -n kube-system --wait --timeout %s", charts[0], patience)
+	o.run("helm install towtank %s -n kube-system --wait --timeout %s", charts[0], waitTimeout)
 	const (
 		pods   = "kubectl -n kube-system get pods -l app.kubernetes.io/component=%s -o jsonpath={%s}"
 		images = "..status.containerStatuses[*].image"
@@ -33,7 +33,7 @@ func (o *operator) upgrade() {
 	earlier := strings.Fields(o.run(pods, "agent", images))[0]
 	o.Expect(earlier).NotTo(HaveSuffix(version.Image))
 	switches := o.run(pods, "ovs", "..containerID")
-	o.openShop(strings.TrimPrefix(earlier, "docker.io/library/"))
+	o.createShop(strings.TrimPrefix(earlier, "docker.io/library/"))
 	o.awaitKubeProxy("nftables")
 	o.addEgress()
 	o.addPolicy()
@@ -59,12 +59,13 @@ func (o *operator) upgrade() {
 			path{from: "web2", to: "outside"})
 	})
 	const checksum = "sha256sum /usr/lib/cni/towtank-cni"
-	plugin, began := o.on(nodes[0], checksum), time.Now()
-	o.run("helm upgrade towtank %s -n kube-system --reset-values --wait --timeout %s", chart, patience)
+	plugin := o.runOn(nodes[0], checksum)
+	began := time.Now()
+	o.run("helm upgrade towtank %s -n kube-system --reset-values --wait --timeout %s", chart, waitTimeout)
 	// Helm 3 does not wait for the last Pod of a DaemonSet.
-	o.run("kubectl -n kube-system rollout status daemonset/towtank-agent --timeout=%s", patience)
+	o.run("kubectl -n kube-system rollout status daemonset/towtank-agent --timeout=%s", waitTimeout)
 	for _, n := range nodes {
-		o.Expect(o.on(n, checksum)).NotTo(Equal(plugin), "the plugin in /usr/lib/cni is replaced")
+		o.Expect(o.runOn(n, checksum)).NotTo(Equal(plugin), "the plugin in /usr/lib/cni is replaced")
 	}
 	o.t.Logf("helm upgrade from %s took %s", earlier, time.Since(began).Round(time.Second))
 	both := ConsistOf(HaveSuffix(version.Image), HaveSuffix(version.Image))
@@ -89,7 +90,7 @@ func (o *operator) open(p path) (conn uint64) {
 	return conn
 }
 
-// keepDenied dials paths that the policy denies, until stop is closed.
+// keepDenied dials paths in turn until stop is closed, and fails the test if a connection succeeds.
 func (o *operator) keepDenied(stop <-chan struct{}, paths ...path) {
 	for tries := 0; ; tries++ {
 		select {
@@ -106,7 +107,9 @@ func (o *operator) keepDenied(stop <-chan struct{}, paths ...path) {
 
 // keepAlive sends a request each second on an open connection. It returns at the first reply after stop is closed.
 func (o *operator) keepAlive(p path, conn uint64, stop <-chan struct{}) {
-	last, replies, longest := time.Now(), 0, time.Duration(0)
+	last := time.Now()
+	replies := 0
+	longest := time.Duration(0)
 	for stopped := false; ; {
 		select {
 		case <-stop:

@@ -17,24 +17,26 @@ import (
 	"towtank/sim/packet"
 )
 
-// connectionsPerSettle is how many pairs of client and frontend are tried after a settle.
+// connectionsPerSettle is the maximum number of client and frontend pairs that are tried after each settle step.
 const connectionsPerSettle = 48
 
 // frontend is an address and port of a Service.
 type frontend struct {
-	at      netip.AddrPort
-	proto   uint8
-	service *corev1.Service
-	port    string
-	node    string // for a node port, the node that has the address
-	inner   bool   // a cluster IP
+	at          netip.AddrPort
+	proto       uint8
+	service     *corev1.Service
+	port        string // the name of the Service port
+	node        string // for a node port, the node that has the address
+	isClusterIP bool
 }
 
+// frontends returns the cluster IPs, external IPs, load-balancer IPs and node ports of all Services that kube-proxy
+// handles.
 func (j *judge) frontends() []frontend {
 	var out []frontend
 	for _, o := range j.world.Kube.List(kube.KindService) {
 		s := o.(*corev1.Service)
-		if !proxied(s) {
+		if !isProxied(s) {
 			continue
 		}
 		addresses := slices.Concat(s.Spec.ClusterIPs, s.Spec.ExternalIPs)
@@ -42,14 +44,14 @@ func (j *judge) frontends() []frontend {
 			addresses = append(addresses, in.IP)
 		}
 		for _, p := range s.Spec.Ports {
-			add := func(a netip.Addr, port int32, node string, inner bool) {
+			add := func(a netip.Addr, port int32, node string, isClusterIP bool) {
 				family := corev1.IPv4Protocol
 				if a.Is6() {
 					family = corev1.IPv6Protocol
 				}
 				if a.IsValid() && port != 0 && slices.Contains(s.Spec.IPFamilies, family) {
 					at := netip.AddrPortFrom(a, uint16(port))
-					out = append(out, frontend{at, kube.ProtocolNumber(p.Protocol), s, p.Name, node, inner})
+					out = append(out, frontend{at, kube.ProtocolNumber(p.Protocol), s, p.Name, node, isClusterIP})
 				}
 			}
 			for i, text := range addresses {
@@ -65,12 +67,13 @@ func (j *judge) frontends() []frontend {
 	return out
 }
 
-// claims returns the frontends with an address and port. Two Services may claim the same external address.
-func claims(all []frontend, at netip.AddrPort, proto uint8) []frontend {
+// frontendsAt returns the frontends in all that have the address and port at, and the protocol proto. There can be
+// several, because two Services may use the same external address.
+func frontendsAt(all []frontend, at netip.AddrPort, proto uint8) []frontend {
 	return slices.DeleteFunc(slices.Clone(all), func(f frontend) bool { return f.at != at || f.proto != proto })
 }
 
-// view returns the objects of the API for the reference model.
+// view returns the reference model's input for node: the API server's current Services, Nodes and EndpointSlices.
 func (j *judge) view(node string) *reference.View {
 	o := j.world.Options()
 	v := &reference.View{
@@ -97,6 +100,7 @@ func (j *judge) view(node string) *reference.View {
 	return v
 }
 
+// clients returns the possible sources of a connection: running Pods, nodes, and external hosts in the nodes' subnet.
 func (j *judge) clients() []*sim.Source {
 	w := j.world
 	var out []*sim.Source
@@ -116,7 +120,8 @@ func (j *judge) clients() []*sim.Source {
 	return out
 }
 
-// dial returns what the reference model expects of a new connection. An external client sends it to the node next.
+// dial returns the result that the reference model expects for a new connection from src to f. If src is an external
+// host, next is the node that it uses as its next hop.
 func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Dial {
 	v6 := f.at.Addr().Is6()
 	caller := connection.Caller{Addr: src.Addr(v6), Pod: src.Pod != ""}
@@ -130,27 +135,29 @@ func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Di
 	return &connection.Dial{From: src.Name, At: f.at, Proto: f.proto, Client: client, View: v, Answer: &answer}
 }
 
-// judgeable reports whether kube-proxy decides a connection, and Kubernetes says how.
-func (j *judge) judgeable(src *sim.Source, f frontend, all []frontend) bool {
+// isCheckable reports whether a connection from src to f is handled by kube-proxy and has a result that Kubernetes
+// defines. all lists the frontends of every Service.
+func (j *judge) isCheckable(src *sim.Source, f frontend, all []frontend) bool {
 	v6 := f.at.Addr().Is6()
 	switch {
-	case !src.Addr(v6).IsValid(), src.Ext != nil && f.inner, len(claims(all, f.at, f.proto)) > 1:
+	case !src.Addr(v6).IsValid(), src.Ext != nil && f.isClusterIP, len(frontendsAt(all, f.at, f.proto)) > 1:
 		return false
-	case slices.ContainsFunc(all, func(o frontend) bool { return borrows(f, o) }):
+	case slices.ContainsFunc(all, func(o frontend) bool { return sharesLoadBalancerIP(f, o) }):
 		return false
 	case j.alone:
 		return true
 	case src.Pod != "":
-		// The usual invariants judge what the agent serves. Egresses and IPPools change a Pod's source address.
+		// The agent serves a Pod's other frontends, and the usual invariants check those. Pods whose source address an
+		// Egress or an IPPool may change are skipped.
 		return f.node != "" && sim.ClusterCIDR(v6).Contains(src.Addr(v6)) &&
 			(f.node == src.Node.Name() || len(j.world.Kube.List(kube.KindEgress)) == 0)
 	}
 	return f.node != "" || !j.onLink(f.at.Addr()) // otherwise it depends on which node holds the address
 }
 
-// servedStrictly reports whether the agent serves a node port in place of kube-proxy. With strictEgress it does so for
-// a Pod with an Egress, if the Service leads outside.
-func (j *judge) servedStrictly(src *sim.Source, d *connection.Dial) bool {
+// servedByAgent reports whether the agent, instead of kube-proxy, serves the connection d to a node port. That happens
+// with strictEgress, if src is a Pod with an Egress and the Service has an endpoint outside the cluster.
+func (j *judge) servedByAgent(src *sim.Source, d *connection.Dial) bool {
 	if j.alone || src.Pod == "" || !j.world.Options().StrictEgress || !d.Answer.Outside {
 		return false
 	}
@@ -158,7 +165,8 @@ func (j *judge) servedStrictly(src *sim.Source, d *connection.Dial) bool {
 	return len(leaves.IPs) > 0 || leaves.Awaited
 }
 
-// onLink reports whether an address is in the nodes' subnet or in a VLAN, where its holder answers for it.
+// onLink reports whether a is in the nodes' subnet or in a VLAN. Packets to such an address go directly to the machine
+// that holds it.
 func (j *judge) onLink(a netip.Addr) bool {
 	contains := func(p netip.Prefix) bool { return p.Masked().Contains(a) }
 	return sim.InFirstSubnet(a) || slices.ContainsFunc(j.world.Externals(), func(x *sim.External) bool {
@@ -166,17 +174,18 @@ func (j *judge) onLink(a netip.Addr) bool {
 	})
 }
 
-// borrows reports whether the address of f is an external IP that is also the load balancer's address of the Service
-// of o. kube-proxy serves such an external IP, and the agent does not.
-func borrows(f, o frontend) bool {
+// sharesLoadBalancerIP reports whether the address of f is an external IP of its Service, and also a load-balancer IP
+// of o's Service, which is a different one. kube-proxy serves such an external IP, but the agent does not.
+func sharesLoadBalancerIP(f, o frontend) bool {
 	address := f.at.Addr().String()
 	return o.service != f.service && slices.Contains(f.service.Spec.ExternalIPs, address) &&
 		slices.ContainsFunc(o.service.Status.LoadBalancer.Ingress,
 			func(in corev1.LoadBalancerIngress) bool { return in.IP == address })
 }
 
-// passes reports whether a connection may pass a node.
-func (j *judge) passes(src *sim.Source, d *connection.Dial, n *sim.Node) bool {
+// mayTraverse reports whether the connection d from src may cross node n: n is the client's node, picks the endpoint,
+// or hosts an eligible endpoint.
+func (j *judge) mayTraverse(src *sim.Source, d *connection.Dial, n *sim.Node) bool {
 	onNode := func(at netip.AddrPort) bool {
 		machine, _ := j.world.Answers(at, d.Proto)
 		return machine == n.Name()
@@ -184,28 +193,30 @@ func (j *judge) passes(src *sim.Source, d *connection.Dial, n *sim.Node) bool {
 	return src.Node == n || d.View.Node == n.Name() || slices.ContainsFunc(d.Answer.Backends, onNode)
 }
 
-// checkConnections compares new connections with the reference model, unless they may pass a node that is not quiet.
+// checkConnections probes the next batch of client and frontend pairs, and reports results that differ from the
+// reference model. It skips connections that may cross a node in unquiet. The probes are rolled back, so they do not
+// affect the run.
 func (j *judge) checkConnections(unquiet []*sim.Node) {
 	w := j.world
 	clients, all := j.clients(), j.frontends()
 	var reports []func()
 	err := w.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
 		for range min(len(clients)*len(all), connectionsPerSettle) {
-			j.dialled++
-			i := j.dialled % (len(clients) * len(all))
+			j.dialCount++
+			i := j.dialCount % (len(clients) * len(all))
 			src, f := clients[i%len(clients)], all[(i/len(clients)+i%len(clients))%len(all)]
-			if !j.judgeable(src, f, all) {
+			if !j.isCheckable(src, f, all) {
 				continue
 			}
-			next := w.Nodes()[j.dialled%len(w.Nodes())]
+			next := w.Nodes()[j.dialCount%len(w.Nodes())]
 			d := j.dial(src, f, next)
-			if !d.Answer.Known || d.Answer.Nested || differs(d, f) || j.servedStrictly(src, d) ||
-				slices.ContainsFunc(unquiet, func(n *sim.Node) bool { return j.passes(src, d, n) }) {
+			if !d.Answer.Known || d.Answer.Nested || hasKnownDifference(d, f) || j.servedByAgent(src, d) ||
+				slices.ContainsFunc(unquiet, func(n *sim.Node) bool { return j.mayTraverse(src, d, n) }) {
 				continue
 			}
-			j.judged++
+			j.checks++
 			flow := sim.Flow{From: src, To: f.at.Addr(), Port: f.at.Port(), Proto: f.proto, Next: next}
-			if wrong := j.connect(flow, d, probe); wrong != "" {
+			if wrong := j.checkConnection(flow, d, probe); wrong != "" {
 				n := w.Node(d.View.Node)
 				reports = append(reports, func() { j.report(j.explain(d, f), n, wrong) })
 			}
@@ -219,31 +230,33 @@ func (j *judge) checkConnections(unquiet []*sim.Node) {
 	}
 }
 
-// differs reports whether a connection meets one of the listed differences between kube-proxy and the reference model.
-func differs(d *connection.Dial, f frontend) bool {
-	if d.Client.Kind == reference.ThisNode && !f.inner && f.node == "" && d.Answer.Allows(reference.Reject) {
+// hasKnownDifference reports whether kube-proxy is known to differ from the reference model for the connection d to f.
+// README.md lists these differences.
+func hasKnownDifference(d *connection.Dial, f frontend) bool {
+	if d.Client.Kind == reference.ThisNode && !f.isClusterIP && f.node == "" && d.Answer.Allows(reference.Reject) {
 		return true // no rule rejects the node's own connections to an external address
 	}
 	elsewhere := func(at netip.AddrPort) bool {
 		return !sim.ClusterCIDR(at.Addr().Is6()).Contains(at.Addr()) && !d.View.HasItself(d.View.Node, at.Addr())
 	}
-	if f.service.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !f.inner &&
+	if f.service.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !f.isClusterIP &&
 		d.Client.Kind == reference.Outside && slices.ContainsFunc(d.Answer.Backends, elsewhere) {
-		return true // without masquerading, an endpoint that only claims to be on the node answers the client directly
+		return true // without masquerading, an endpoint that names this node but runs elsewhere replies directly
 	}
 	ranges := f.service.Spec.LoadBalancerSourceRanges
-	if f.inner || f.node != "" || len(ranges) == 0 {
+	if f.isClusterIP || f.node != "" || len(ranges) == 0 {
 		return false
 	}
 	ofFamily := slices.ContainsFunc(ranges, func(text string) bool {
 		p, err := netip.ParsePrefix(text)
 		return err == nil && p.Addr().Is6() == f.at.Addr().Is6()
 	})
-	return !ofFamily || !slices.ContainsFunc(endpoints(d.View, f), usable)
+	return !ofFamily || !slices.ContainsFunc(endpoints(d.View, f), isUsable)
 }
 
-// connect makes a connection, and says what is wrong with it, or "".
-func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (sim.Result, error)) string {
+// checkConnection probes the flow f and compares the result with the expectation d. It returns a description of the
+// mismatch, or "" if the result is allowed.
+func (j *judge) checkConnection(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (sim.Result, error)) string {
 	r, err := probe(f)
 	o := trials.Observation{Flow: f, Result: r, Journey: j.world.LastJourney()}
 	// The first packet in each direction may be lost while a tunnel's neighbour is resolved.
@@ -255,12 +268,13 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 		return err.Error()
 	}
 	if r.Verdict == sim.Drop && r.Denied != nil {
-		return j.denials.wrong(d, o)
+		return j.denials.checkDrop(d, o)
 	}
-	if r.Verdict == sim.Drop && j.endedAtHostFirewall(d, &o) {
+	if r.Verdict == sim.Drop && j.droppedByHostFirewall(d, &o) {
 		return ""
 	}
-	// kube-proxy masquerades more often than the agent. Kubernetes promises the source only for the policy Local.
+	// kube-proxy masquerades more often than the agent, so accept any source address here. Kubernetes preserves the
+	// source only with externalTrafficPolicy Local, which is checked below.
 	anySource := *d.Answer
 	anySource.Nested, anySource.HidesClient = true, true
 	relaxed := *d
@@ -285,19 +299,21 @@ func (j *judge) connect(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (si
 	return ""
 }
 
-// endedAtHostFirewall reports whether a rule for certain addresses, which the node's owner has put into FORWARD, has
-// dropped a connection to an eligible endpoint. kube-proxy's own rules are in other chains.
-func (j *judge) endedAtHostFirewall(d *connection.Dial, o *trials.Observation) bool {
+// droppedByHostFirewall reports whether a connection that should succeed was dropped by an address blocklist that the
+// node's administrator put into the FORWARD chain. This requires hostRulesFirst. kube-proxy's own rules are in other
+// chains.
+func (j *judge) droppedByHostFirewall(d *connection.Dial, o *trials.Observation) bool {
 	chosen := o.Journey.Endpoint() // no switch sees an endpoint that is outside the cluster
-	if !d.Answer.Allows(reference.OK) || chosen.IsValid() && !slices.Contains(d.Answer.Backends, chosen) {
+	if !d.Answer.Allows(reference.OK) || (chosen.IsValid() && !slices.Contains(d.Answer.Backends, chosen)) {
 		return false
 	}
 	end, _ := o.Journey.End.(packet.Filtered)
 	return end.Blocklist && end.Chain == "FORWARD" && j.world.Options().HostRulesFirst
 }
 
-// closedEndpoint returns the chosen endpoint if nothing listens there. No switch sees kube-proxy's choice of an address
-// that no machine has, so any closed endpoint then counts.
+// closedEndpoint returns the endpoint that the connection was sent to if nothing listens there, and otherwise the zero
+// value. If kube-proxy picks an address that no machine has, no switch records the choice; then any eligible endpoint
+// without a listener is returned.
 func (j *judge) closedEndpoint(d *connection.Dial, o *trials.Observation) netip.AddrPort {
 	chosen := o.Journey.Endpoint()
 	for _, at := range d.Answer.Backends {
@@ -308,7 +324,7 @@ func (j *judge) closedEndpoint(d *connection.Dial, o *trials.Observation) netip.
 	return netip.AddrPort{}
 }
 
-// explain returns the known bug that explains a wrong connection.
+// explain returns the known kube-proxy bug that accounts for a wrong result of the connection d to f, or unknown.
 func (j *judge) explain(d *connection.Dial, f frontend) bug {
 	for _, x := range j.proxies[j.world.Node(d.View.Node)].proxiers {
 		refused := d.Answer.Allows(reference.Reject) || d.Answer.Allows(reference.Drop)
@@ -316,17 +332,19 @@ func (j *judge) explain(d *connection.Dial, f frontend) bug {
 		case x.kernel.v6 != f.at.Addr().Is6():
 		case !x.kernel.restored && x.kernel.failures > 0:
 			return failedFirstSync
-		case refused && j.unfiltered[d.View.Node] && !x.kernel.filters():
+		case refused && j.filterFlushed[d.View.Node] && !x.kernel.filterJumpsToProxy():
 			return natFlush // the rules that reject or drop are in the filter table
 		}
 	}
 	return unknown
 }
 
-// checkHooks checks that kube-proxy has restored a nat table that somebody has flushed.
-func (j *judge) checkHooks() {
+// checkNATRestored reports the bug natFlush for each node whose nat table still has no jump to kube-proxy's rules two
+// sync periods after the scenario's last flush.
+func (j *judge) checkNATRestored() {
 	for _, n := range j.world.Nodes() {
-		if k := j.proxies[n].proxiers[0].kernel; k.restored && !k.hooked() && j.world.Now() > j.flushedAt+2*syncPeriod {
+		k := j.proxies[n].proxiers[0].kernel
+		if k.restored && !k.natJumpsToProxy() && j.world.Now() > j.flushedAt+2*syncPeriod {
 			j.report(natFlush, n, "the nat table does not jump to KUBE-SERVICES")
 		}
 	}
@@ -338,32 +356,32 @@ type endpoint struct {
 	ready, serving, terminating bool
 }
 
-func usable(e endpoint) bool { return e.ready || e.serving && e.terminating }
+func isUsable(e endpoint) bool { return e.ready || (e.serving && e.terminating) }
 
-// dropDuplicates leaves one entry for each endpoint of a frontend in a view. Kubernetes does not define which entry
-// counts, except that a running Pod goes before a terminating one. This takes the last entry that is not terminating,
-// or else the first.
+// dropDuplicates edits v so that the EndpointSlices list each endpoint of f only once. Kubernetes does not define which
+// duplicate wins, except that a running Pod is preferred to a terminating one. Like kube-proxy, dropDuplicates keeps
+// the last entry that is not terminating, or else the first entry.
 func dropDuplicates(v *reference.View, f frontend) {
 	type place struct {
 		slice string
 		index int
 	}
 	all := v.Slices[f.service.Namespace+"/"+f.service.Name]
-	counts := map[netip.AddrPort]place{}
+	kept := map[netip.AddrPort]place{}
 	var dropped []place
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		one := &reference.View{Slices: map[string]map[string]*discoveryv1.EndpointSlice{
 			f.service.Namespace + "/" + f.service.Name: {name: all[name]}}}
 		for i, e := range endpoints(one, f) {
-			earlier, twice := counts[e.at]
-			if twice && e.terminating {
+			earlier, duplicate := kept[e.at]
+			if duplicate && e.terminating {
 				dropped = append(dropped, place{name, i})
 				continue
 			}
-			if twice {
+			if duplicate {
 				dropped = append(dropped, earlier)
 			}
-			counts[e.at] = place{name, i}
+			kept[e.at] = place{name, i}
 		}
 	}
 	for _, p := range dropped {
@@ -372,6 +390,7 @@ func dropDuplicates(v *reference.View, f frontend) {
 	}
 }
 
+// endpoints returns the EndpointSlice entries in v that match the Service, port and IP family of f.
 func endpoints(v *reference.View, f frontend) []endpoint {
 	var out []endpoint
 	for _, s := range v.Slices[f.service.Namespace+"/"+f.service.Name] {

@@ -10,34 +10,36 @@ import (
 	"towtank/sim"
 )
 
-// denials applies the agent's rule for policies to the connections that kube-proxy serves.
-type denials struct {
+// denialChecker verifies network policy drops of connections that kube-proxy serves. It uses the same checker as the
+// agent's policy invariant.
+type denialChecker struct {
 	world    *sim.World
 	judge    invariant.Judge
 	policies *policy.Checker
 }
 
-func newDenials(w *sim.World, h *received.Cluster) *denials {
-	d := &denials{world: w}
+func newDenialChecker(w *sim.World, h *received.Cluster) *denialChecker {
+	d := &denialChecker{world: w}
 	sender := trials.NewSender(h, &d.judge)
 	d.policies = policy.New(h, sender, &d.judge)
 	dns.New(h, sender, &d.judge, d.policies)
-	others := w.BeforeTold
+	previousHook := w.BeforeTold
 	w.BeforeTold = func(n *sim.Node, ev any) {
-		if others != nil {
-			others(n, ev)
+		if previousHook != nil {
+			previousHook(n, ev)
 		}
 		d.policies.BeforeTold(n, ev)
 	}
 	return d
 }
 
-// wrong says why policies should not have dropped a connection, or returns "".
-func (d *denials) wrong(dial *connection.Dial, o trials.Observation) string {
+// checkDrop checks a connection that a network policy dropped. It returns a description of why the drop was wrong, or
+// "" if the drop was correct.
+func (d *denialChecker) checkDrop(dial *connection.Dial, o trials.Observation) string {
 	way := new(policy.WayOf(o.Flow))
 	way.Entry, way.Kept = dial.View.Node, true
 	if !dial.Answer.Local && masqueraded(d.world.Node(dial.View.Node), &o) {
-		way = nil // the policies must deny the address that they saw
+		way = nil // the drop is then correct only if the policies deny the masqueraded address
 	}
 	before := d.judge.Tally().Total().Failed
 	d.policies.Denied(&o, way)
@@ -50,8 +52,9 @@ func (d *denials) wrong(dial *connection.Dial, o trials.Observation) string {
 	return ""
 }
 
-// masqueraded reports whether a denied connection had an address of the node whose kube-proxy served it, where
-// docs/reference/policies.md says so. A client and an endpoint that are both on that node are never such a case.
+// masqueraded reports whether the denied connection o had an address of entry as its source, in one of the cases that
+// docs/reference/policies.md documents. entry is the node whose kube-proxy served the connection. The result is false
+// if the client is on entry and entry dropped the connection.
 func masqueraded(entry *sim.Node, o *trials.Observation) bool {
 	drop := o.Result.Denied
 	v6 := drop.From.Is6()

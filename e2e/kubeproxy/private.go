@@ -9,12 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// private returns a pointer to an unexported field of a struct. It panics if Kubernetes has renamed the field or
-// changed its type.
-func private[T any](pointer any, path ...string) *T {
+// privateField returns a pointer to an unexported field of the struct that pointer refers to. path names the field,
+// through nested struct pointers. It panics if Kubernetes has renamed the field or changed its type.
+func privateField[T any](pointer any, path ...string) *T {
 	v := reflect.ValueOf(pointer)
 	for _, name := range path {
-		if v = v.Elem().FieldByName(name); !v.IsValid() {
+		v = v.Elem().FieldByName(name)
+		if !v.IsValid() {
 			panic(fmt.Sprintf("%T has no field %v", pointer, path))
 		}
 	}

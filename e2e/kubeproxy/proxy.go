@@ -51,33 +51,34 @@ func start(p *sim.Process) (*kubeProxy, error) {
 	return k, nil
 }
 
-// each calls f with each proxier, and schedules the syncs that the proxiers then ask for.
-func (k *kubeProxy) each(f func(*proxier)) {
+// forEachProxier calls f with each proxier, and schedules any sync that the proxier requests during the call.
+func (k *kubeProxy) forEachProxier(f func(*proxier)) {
 	for _, x := range k.proxiers {
 		x.onVirtualTime(func() { f(x) })
 		x.schedule()
 	}
 }
 
-// handle passes on a watch event, if kube-proxy's selectors select its object.
+// handle delivers a watch event to the proxiers. An object that kube-proxy's informers would filter out is treated as
+// deleted.
 func (k *kubeProxy) handle(e kube.Event) {
 	switch o := e.Object.(type) {
 	case *corev1.Service:
 		old := k.services[e.Key]
-		if e.Type == kube.Deleted || !proxied(o) {
+		if e.Type == kube.Deleted || !isProxied(o) {
 			o = nil
 		}
 		k.services[e.Key] = o
-		k.each(func(x *proxier) { x.OnServiceUpdate(old, o) })
+		k.forEachProxier(func(x *proxier) { x.OnServiceUpdate(old, o) })
 	case *discoveryv1.EndpointSlice:
 		if _, headless := o.Labels[corev1.IsHeadlessService]; headless || e.Type == kube.Deleted {
 			o = nil
 		}
 		for _, c := range k.slices.set(e.Key, o) {
 			if c.deleted {
-				k.each(func(x *proxier) { x.OnEndpointSliceDelete(c.slice) })
+				k.forEachProxier(func(x *proxier) { x.OnEndpointSliceDelete(c.slice) })
 			} else {
-				k.each(func(x *proxier) { x.OnEndpointSliceUpdate(nil, c.slice) })
+				k.forEachProxier(func(x *proxier) { x.OnEndpointSliceUpdate(nil, c.slice) })
 			}
 		}
 	case *corev1.Node:
@@ -87,39 +88,40 @@ func (k *kubeProxy) handle(e kube.Event) {
 		}
 		if o.Name == k.node && !maps.Equal(topology, k.topology) {
 			k.topology = topology
-			k.each(func(x *proxier) { x.OnTopologyChange(topology) })
+			k.forEachProxier(func(x *proxier) { x.OnTopologyChange(topology) })
 		}
 	}
 	if e.Type == kube.Synced && e.Kind == kube.KindService {
-		k.each((*proxier).OnServiceSynced)
+		k.forEachProxier((*proxier).OnServiceSynced)
 	}
 	if e.Type == kube.Synced && e.Kind == kube.KindEndpointSlice {
-		k.each((*proxier).OnEndpointSlicesSynced)
+		k.forEachProxier((*proxier).OnEndpointSlicesSynced)
 	}
 }
 
-func proxied(s *corev1.Service) bool {
+func isProxied(s *corev1.Service) bool {
 	_, other := s.Labels["service.kubernetes.io/service-proxy-name"]
 	return !other && s.Spec.ClusterIP != corev1.ClusterIPNone
 }
 
-// proxier is Kubernetes' proxier. Timers of the simulator replace its goroutines.
+// proxier wraps the iptables proxier of Kubernetes for one IP family. Simulator timers replace its goroutines.
 type proxier struct {
 	*iptables.Proxier
 	process *sim.Process
 	kernel  *kernel
 
-	sync      func() error  // syncProxyRules
-	requested chan struct{} // has a value after Proxier.Sync
-	stamps    []stamp
-	notBefore time.Duration
-	soon      bool           // a sync is scheduled
-	retrying  bool           // the last scheduled sync has failed
-	later     boundary.Timer // the retry, or the hourly sync
+	sync       func() error  // syncProxyRules
+	requested  chan struct{} // holds a value while a sync is requested
+	timestamps []timestamp
+	// notBefore is the earliest virtual time for the next requested sync.
+	notBefore     time.Duration
+	syncScheduled bool
+	retrying      bool           // the last scheduled sync has failed
+	nextSync      boundary.Timer // the retry, or the hourly sync
 }
 
-// stamp is a time that the proxier has stored in a field, with the virtual time at which it did so.
-type stamp struct {
+// timestamp tracks a time.Time field of the proxier, and the virtual time at which the proxier last set it.
+type timestamp struct {
 	field *time.Time
 	at    time.Duration
 }
@@ -139,20 +141,20 @@ func newProxier(p *sim.Process, v6 bool) (*proxier, error) {
 	if failed := withoutSockets(func() { x.Proxier, err = construct(c, k) }); failed != nil || err != nil {
 		return nil, errors.Join(failed, err)
 	}
-	if *private[nfacct.Interface](x.Proxier, "nfacct") != nil {
+	if *privateField[nfacct.Interface](x.Proxier, "nfacct") != nil {
 		return nil, errors.New("the constructor has opened a netlink socket of the real host")
 	}
-	*private[nfacct.Interface](x.Proxier, "nfacct") = counters{process: p}
-	*private[conntrack.Interface](x.Proxier, "conntrack") = k
-	*private[proxyutil.NetworkInterfacer](x.Proxier, "networkInterfacer") = k
-	*private[healthcheck.ServiceHealthServer](x.Proxier, "serviceHealthServer") = noHealthServer{}
-	k.services = private[proxy.ServicePortMap](x.Proxier, "svcPortMap")
-	x.sync = *private[func() error](x.Proxier, "syncRunner", "fn")
-	x.requested = *private[chan struct{}](x.Proxier, "syncRunner", "run")
+	*privateField[nfacct.Interface](x.Proxier, "nfacct") = counters{process: p}
+	*privateField[conntrack.Interface](x.Proxier, "conntrack") = k
+	*privateField[proxyutil.NetworkInterfacer](x.Proxier, "networkInterfacer") = k
+	*privateField[healthcheck.ServiceHealthServer](x.Proxier, "serviceHealthServer") = noHealthServer{}
+	k.services = privateField[proxy.ServicePortMap](x.Proxier, "svcPortMap")
+	x.sync = *privateField[func() error](x.Proxier, "syncRunner", "fn")
+	x.requested = *privateField[chan struct{}](x.Proxier, "syncRunner", "run")
 	for _, name := range []string{"lastFullSync", "lastIPTablesCleanup"} {
-		x.stamps = append(x.stamps, stamp{field: private[time.Time](x.Proxier, name)})
+		x.timestamps = append(x.timestamps, timestamp{field: privateField[time.Time](x.Proxier, name)})
 	}
-	x.later = p.After(proxyutil.FullSyncPeriod, boundary.Background, x.run)
+	x.nextSync = p.After(proxyutil.FullSyncPeriod, boundary.Background, x.run)
 	x.monitor(<-k.reload)
 	return x, nil
 }
@@ -166,14 +168,15 @@ type settings struct {
 	nodePortAddresses []string
 }
 
-// onVirtualTime calls f. The proxier compares the real clock with times that it has stored, so those are first moved
-// back by the virtual time that has passed.
+// onVirtualTime calls f so that the proxier observes virtual time. The proxier compares its stored timestamps with the
+// real clock, so each one is first set to the real time minus its virtual age.
 func (x *proxier) onVirtualTime(f func()) {
 	now := x.process.Now()
 	var before []time.Time
-	for _, s := range x.stamps {
+	for _, s := range x.timestamps {
 		if !s.field.IsZero() {
-			// With whole minutes, half a minute away from the limit of an hour, the real time of a sync cannot matter.
+			// Round the age to the middle of its minute. It then stays 30 s away from the proxier's one-hour threshold,
+			// so the real duration of a sync cannot change the outcome.
 			age := (now - s.at).Truncate(time.Minute)
 			if age > 0 {
 				age += time.Minute / 2
@@ -183,38 +186,40 @@ func (x *proxier) onVirtualTime(f func()) {
 		before = append(before, *s.field)
 	}
 	f()
-	for i, s := range x.stamps {
+	for i, s := range x.timestamps {
 		if !s.field.Equal(before[i]) {
-			x.stamps[i].at = now
+			x.timestamps[i].at = now
 		}
 	}
 }
 
-// schedule and run do what Kubernetes' BoundedFrequencyRunner does.
+// schedule starts a timer for a requested sync, at least minSyncPeriod after the previous sync. Together with run, it
+// replaces the BoundedFrequencyRunner of Kubernetes.
 func (x *proxier) schedule() {
-	if len(x.requested) > 0 && !x.soon {
-		x.soon = true
+	if len(x.requested) > 0 && !x.syncScheduled {
+		x.syncScheduled = true
 		x.process.After(max(x.notBefore-x.process.Now(), 0), boundary.Work, func() {
-			x.soon = false
+			x.syncScheduled = false
 			<-x.requested
 			x.run()
 		})
 	}
 }
 
+// run syncs the rules now, and schedules a retry or the next periodic sync.
 func (x *proxier) run() {
-	x.later.Stop()
+	x.nextSync.Stop()
 	x.onVirtualTime(func() { x.retrying = x.sync() != nil })
 	x.notBefore = x.process.Now() + minSyncPeriod
 	next := proxyutil.FullSyncPeriod
 	if x.retrying {
 		next = syncPeriod
 	}
-	x.later = x.process.After(next, boundary.Background, x.run)
+	x.nextSync = x.process.After(next, boundary.Background, x.run)
 }
 
-// monitor does what the Monitor of Kubernetes' iptables package does: it creates a canary chain in each table, and
-// reloads all rules if the canary in the mangle table is gone.
+// monitor replaces the Monitor function of Kubernetes' iptables package. It creates a canary chain in the mangle, nat
+// and filter tables, and polls every sync period. If the canary in the mangle table is gone, it calls reload.
 func (x *proxier) monitor(reload func()) {
 	const canary = "KUBE-PROXY-CANARY"
 	create := func() {

@@ -18,8 +18,8 @@ import (
 
 const agentLabels = "{app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}"
 
-// lookAlikes has a tenant's copy of the DaemonSet, and Pods with the agents' labels that name the real DaemonSet (its
-// UID is the argument) as their owner.
+// lookAlikes is a format string for objects that imitate the agents: a tenant's copy of the DaemonSet, and two Pods
+// with the agents' labels. One Pod names the real DaemonSet as its owner; the argument is that DaemonSet's UID.
 const lookAlikes = `apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: towtank-agent, namespace: tenant, labels: ` + agentLabels + `}
@@ -44,13 +44,13 @@ metadata: {name: stray, namespace: kube-system, labels: ` + agentLabels + `}
 spec: {nodeName: n2, containers: [{name: agent, image: look-alike}]}
 `
 
-func (s *served) apply(t *testing.T, manifests string) {
+func (s *server) apply(t *testing.T, manifests string) {
 	file := filepath.Join(t.TempDir(), "manifests.yaml")
 	s.Expect(os.WriteFile(file, []byte("---\n"+manifests), 0o600)).To(Succeed()) // kubectl reads a leading { as JSON
 	s.run("kubectl apply -f " + file)
 }
 
-// agents returns the namespace and image of each agent that the command line would use.
+// agents returns a function that lists the namespace and image of each agent Pod that the towtank command would use.
 func agents(t *testing.T, c *remote.Cluster) func() ([]string, error) {
 	return func() (found []string, err error) {
 		pods, err := c.Agents(t.Context())
@@ -63,7 +63,7 @@ func agents(t *testing.T, c *remote.Cluster) func() ([]string, error) {
 }
 
 // check, bundle and trace all find agents with remote.Cluster.Agents.
-func TestLookAlikesAreNoAgents(t *testing.T) {
+func TestLookAlikesAreNotAgents(t *testing.T) {
 	s := start(t, "--no-controller-manager")
 	admin, err := remote.Connect(s.kubeconfig)
 	s.Expect(err).NotTo(HaveOccurred())
@@ -98,8 +98,8 @@ func TestLookAlikesAreNoAgents(t *testing.T) {
 	s.Eventually(agents(t, admin), "3m", "200ms").Should(ConsistOf("network towtank", "network towtank"))
 }
 
-// login returns a kubeconfig with other credentials.
-func (s *served) login(t *testing.T, change func(*clientcmdapi.AuthInfo)) string {
+// login writes a copy of the kubeconfig, with change applied to its credentials, and returns the path.
+func (s *server) login(t *testing.T, change func(*clientcmdapi.AuthInfo)) string {
 	config, err := clientcmd.LoadFromFile(s.kubeconfig)
 	s.Expect(err).NotTo(HaveOccurred())
 	for _, auth := range config.AuthInfos {

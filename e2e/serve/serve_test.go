@@ -20,8 +20,9 @@ import (
 	"towtank/internal/serve/controlplane"
 )
 
-// served is a towtank serve that runs.
-type served struct {
+// server is a running towtank serve, or a plain API server if process is nil. Its methods run commands with its
+// kubeconfig.
+type server struct {
 	*WithT
 	process         *exec.Cmd
 	kubeconfig, url string
@@ -35,8 +36,8 @@ func towtank(t *testing.T) string {
 	return filepath.Join(dir, "towtank")
 }
 
-func start(t *testing.T, args ...string) *served {
-	s := &served{WithT: NewWithT(t), process: exec.Command(towtank(t), append([]string{"serve"}, args...)...)}
+func start(t *testing.T, args ...string) *server {
+	s := &server{WithT: NewWithT(t), process: exec.Command(towtank(t), append([]string{"serve"}, args...)...)}
 	s.process.Stderr = os.Stderr
 	out, err := s.process.StdoutPipe()
 	s.Expect(err).NotTo(HaveOccurred())
@@ -47,12 +48,12 @@ func start(t *testing.T, args ...string) *served {
 	return s
 }
 
-func (s *served) interrupt() error {
+func (s *server) interrupt() error {
 	_ = s.process.Process.Signal(syscall.SIGINT)
 	return s.process.Wait()
 }
 
-func (s *served) try(line string) (string, error) {
+func (s *server) try(line string) (string, error) {
 	words := strings.Fields(line)
 	c := exec.Command(words[0], words[1:]...)
 	c.Env = append(os.Environ(), "KUBECONFIG="+s.kubeconfig, "HOME="+filepath.Dir(s.kubeconfig))
@@ -60,18 +61,18 @@ func (s *served) try(line string) (string, error) {
 	return string(out), err
 }
 
-func (s *served) run(line string) string {
+func (s *server) run(line string) string {
 	out, err := s.try(line)
 	s.ExpectWithOffset(1, err).NotTo(HaveOccurred(), "%s: %s", line, out)
 	return out
 }
 
-func (s *served) eventually(line string) AsyncAssertion {
+func (s *server) eventually(line string) AsyncAssertion {
 	return s.EventuallyWithOffset(1, func() string { out, _ := s.try(line); return out }, "3m", "200ms")
 }
 
-// children returns the process ids of what it has started, by name.
-func (s *served) children() map[string]int {
+// children returns the process IDs of the children of towtank serve, by program name.
+func (s *server) children() map[string]int {
 	found := map[string]int{}
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", s.process.Process.Pid))
 	for _, list := range lists {
@@ -95,7 +96,8 @@ func TestServe(t *testing.T) {
 	s.Expect(s.run(towtank(t) + " trace " + s.url + " default/other svc/default/db")).
 		To(ContainSubstring("NetworkPolicy default/db"))
 
-	// Drops are always recorded. The first command also has the nodes record allowed connections for a minute.
+	// Drops are always recorded. The first observe command also makes the nodes record allowed connections for a
+	// minute.
 	observe := towtank(t) + " observe --url " + s.url
 	// An early connection can also time out without a policy, before the client's node has the Service.
 	denied := func() string {
@@ -114,15 +116,15 @@ func TestServe(t *testing.T) {
 	s.Expect(http.Post(withoutKey+"tank", "application/json", strings.NewReader("{}"))).
 		To(HaveHTTPStatus(http.StatusForbidden))
 
-	// That is what the controller manager writes when it has not heard of a node.
+	// The controller manager writes this when a node stops sending heartbeats. The kubelet must correct it.
 	s.run(`kubectl patch pod other --subresource=status -p ` +
 		`{"status":{"conditions":[{"type":"Ready","status":"False"}]}}`)
 	s.run("kubectl wait --for=condition=Ready pod/other --timeout=3m")
 
-	// Only the API server gets in at the kubelet's port.
+	// The kubelet's port accepts only the API server.
 	port := s.run("kubectl get node n1 -o jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}")
-	anybody := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
-	s.Expect(anybody.Get("https://127.0.0.1:" + port + "/exec/default/other/other?command=ping&output=1")).
+	anonymous := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+	s.Expect(anonymous.Get("https://127.0.0.1:" + port + "/exec/default/other/other?command=ping&output=1")).
 		To(HaveHTTPStatus(http.StatusForbidden))
 
 	s.Expect(s.children()).To(HaveKey("kube-apiserver"))
@@ -139,10 +141,10 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// bare starts an API server without nodes.
-func bare(t *testing.T) *served {
+// startAPIServer starts an API server without nodes.
+func startAPIServer(t *testing.T) *server {
 	towtank(t)
-	s := &served{WithT: NewWithT(t)}
+	s := &server{WithT: NewWithT(t)}
 	plane, err := controlplane.Start(t.Context(), "10.96.0.0/16", false)
 	s.Expect(err).NotTo(HaveOccurred())
 	t.Cleanup(func() { s.Expect(plane.Stop()).To(Succeed()) })
@@ -152,7 +154,7 @@ func bare(t *testing.T) *served {
 
 // A tank joins an API server that has a real node.
 func TestJoin(t *testing.T) {
-	host := bare(t)
+	host := startAPIServer(t)
 	manifest := filepath.Join(t.TempDir(), "node.yaml")
 	host.Expect(os.WriteFile(manifest, []byte("apiVersion: v1\nkind: Node\nmetadata: {name: real}\n"),
 		0o600)).To(Succeed())
@@ -174,7 +176,7 @@ func TestJoin(t *testing.T) {
 	s.Expect(s.run("kubectl get node n1 -o jsonpath={.spec.podCIDRs}{.status.addresses[*].address}")).
 		To(Equal("127.0.0.1"))
 
-	// What the API server refuses does not run.
+	// Pods that the API server rejects do not run.
 	s.run("kubectl create namespace strict")
 	s.run("kubectl label namespace strict pod-security.kubernetes.io/enforce=restricted")
 	s.run("kubectl -n strict create deployment refused --image=refused")

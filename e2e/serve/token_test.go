@@ -27,11 +27,12 @@ import (
 	"towtank/internal/serve/controlplane"
 )
 
-// installed is an API server with Towtank's CRDs and agent.yaml. Nothing else writes to it.
-func installed(t *testing.T) *served {
+// startWithAgentManifests starts an API server with deploy/agent.yaml, two Nodes and an agent Pod on n1. No controller
+// writes to it.
+func startWithAgentManifests(t *testing.T) *server {
 	towtank(t)
 	plane, err := controlplane.Start(t.Context(), "10.96.0.0/16", false)
-	s := &served{WithT: NewWithT(t)}
+	s := &server{WithT: NewWithT(t)}
 	s.Expect(err).NotTo(HaveOccurred())
 	t.Cleanup(func() { s.Expect(plane.Stop()).To(Succeed()) })
 	s.kubeconfig = plane.Kubeconfig
@@ -48,17 +49,18 @@ spec: {nodeName: n1, serviceAccountName: towtank-agent, containers: [{name: agen
 	return s
 }
 
-const ofAgentPod = "--bound-object-kind=Pod --bound-object-name=agent"
+const boundToAgentPod = "--bound-object-kind=Pod --bound-object-name=agent"
 
-// withToken returns the server as the agents' ServiceAccount sees it.
-func (s *served) withToken(t *testing.T, binding string) *served {
+// withToken returns a handle to the same server that authenticates as the agents' ServiceAccount. binding holds extra
+// flags for kubectl create token.
+func (s *server) withToken(t *testing.T, binding string) *server {
 	token := strings.TrimSpace(s.run("kubectl -n kube-system create token towtank-agent " + binding))
-	return &served{WithT: s.WithT, kubeconfig: s.login(t, func(a *clientcmdapi.AuthInfo) {
+	return &server{WithT: s.WithT, kubeconfig: s.login(t, func(a *clientcmdapi.AuthInfo) {
 		*a = clientcmdapi.AuthInfo{Token: token}
 	})}
 }
 
-const owned = `apiVersion: v1
+const statusObjects = `apiVersion: v1
 kind: Service
 metadata: {name: pooled, annotations: {service.antrea.io/external-ip-pool: a}}
 spec: {type: LoadBalancer, ports: [{port: 80}]}
@@ -103,7 +105,7 @@ var paths = map[string]string{
 
 const events = "/api/v1/namespaces/default/events"
 
-// patch writes to the status subresource of an object, named KIND/NAME.
+// patch returns a request that patches the status subresource of object, which is written as KIND/NAME.
 func patch(object, body string) request {
 	kind, name, _ := strings.Cut(object, "/")
 	return request{http.MethodPatch, paths[kind] + name + "/status", body}
@@ -118,7 +120,7 @@ func event(component, host, node string) request {
 		`"source":{"component":%q,"host":%q},"involvedObject":{"kind":"Node","name":%q}}`, component, host, node)}
 }
 
-func (s *served) send(t *testing.T, r request, dryRun bool) ([]byte, error) {
+func (s *server) send(t *testing.T, r request, dryRun bool) ([]byte, error) {
 	c, err := remote.Connect(s.kubeconfig)
 	s.Expect(err).NotTo(HaveOccurred())
 	call := c.Kube.CoreV1().RESTClient().Verb(r.method).AbsPath(r.path).Body([]byte(r.body))
@@ -130,16 +132,18 @@ func (s *served) send(t *testing.T, r request, dryRun bool) ([]byte, error) {
 		call.Param("dryRun", metav1.DryRunAll)
 	}
 	result := call.Do(t.Context())
-	body, _ := result.Raw() // Error has what the server said
+	body, _ := result.Raw() // result.Error returns the server's message
 	return body, result.Error()
 }
 
-// attempt tries a request with a token. Where the token may update and not patch, it sends the patched object.
-func (s *served) attempt(t *testing.T, token *served, r request) error {
+// attempt sends r as a dry run with the credentials of token. For statuses that the agent may update but not patch, it
+// first computes the patched object with the credentials of s, and sends that as an update.
+func (s *server) attempt(t *testing.T, token *server, r request) error {
 	if strings.HasSuffix(r.path, "/status") && !strings.HasPrefix(r.path, paths["node"]) {
 		patched, err := s.send(t, r, true)
 		s.Expect(err).NotTo(HaveOccurred())
-		r.method, r.body = http.MethodPut, string(patched)
+		r.method = http.MethodPut
+		r.body = string(patched)
 	}
 	_, err := token.send(t, r, true)
 	return err
@@ -148,10 +152,12 @@ func (s *served) attempt(t *testing.T, token *served, r request) error {
 const publicKey = `{"metadata":{"annotations":{"` + boundary.PublicKeyAnnotation + `":"a"}}}`
 
 func TestNodeToken(t *testing.T) {
-	s := installed(t)
-	s.apply(t, owned)
-	ready, unavailable := condition("Ready", "True"), condition("NetworkUnavailable", "True")
-	allocated, ofN2 := condition("IPAllocated", "True"), condition("Node/n2", "False")
+	s := startWithAgentManifests(t)
+	s.apply(t, statusObjects)
+	ready := condition("Ready", "True")
+	unavailable := condition("NetworkUnavailable", "True")
+	allocated := condition("IPAllocated", "True")
+	ofN2 := condition("Node/n2", "False")
 	db := address("10.50.0.2", "db", "n2")
 	for _, r := range []request{
 		status("node/n1", conditions(ready, unavailable), `"addresses":[{"type":"InternalIP","address":"192.0.2.1"}]`),
@@ -163,7 +169,7 @@ func TestNodeToken(t *testing.T) {
 	} {
 		s.Expect(s.send(t, r, false)).Error().NotTo(HaveOccurred())
 	}
-	n1 := s.withToken(t, ofAgentPod)
+	n1 := s.withToken(t, boundToAgentPod)
 	available := conditions(ready, condition("NetworkUnavailable", "False"))
 	s.Eventually(func() error { return s.attempt(t, n1, status("node/n2", available)) }, "1m", "200ms").
 		Should(MatchError(ContainSubstring("only its own Node")))
@@ -217,7 +223,7 @@ func TestNodeToken(t *testing.T) {
 }
 
 // agentWrites sends each kind of write with the agent's own client code.
-func agentWrites(t *testing.T, admin, s *served) {
+func agentWrites(t *testing.T, admin, s *server) {
 	api, err := shell.Connect(s.kubeconfig, "towtank-agent", "n1")
 	s.Expect(err).NotTo(HaveOccurred())
 	defer api.Close()
@@ -255,8 +261,9 @@ func agentWrites(t *testing.T, admin, s *served) {
 
 	for name, ip := range map[string]string{"out": "fd00::50", "default/pooled": "192.0.2.50"} {
 		eg := get(boundary.KindEgress, name).(*v1beta1.Egress)
-		for _, holder := range []string{"n2", "", "n1"} { // it comments on n2, takes n2 for dead, and takes over
-			eg.Status.EgressNode, eg.Status.EgressIP = holder, ip
+		for _, holder := range []string{"n2", "", "n1"} { // report on n2, treat n2 as dead, then take over
+			eg.Status.EgressNode = holder
+			eg.Status.EgressIP = ip
 			eg.Status.Conditions = eg.Status.Conditions[:1]
 			for _, c := range []v1beta1.EgressConditionType{v1beta1.IPAssigned, v1beta1.NodeCondition + "n1"} {
 				eg.Status.Conditions = append(eg.Status.Conditions, v1beta1.EgressCondition{Type: c,

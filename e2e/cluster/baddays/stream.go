@@ -14,16 +14,17 @@ import (
 	"towtank/e2e/peer"
 )
 
-// How often is asked: by datagrams of one flow, and by a new TCP connection each time.
+// These are the intervals between a stream's UDP packets, which all belong to one flow, and between its new TCP
+// connections.
 const (
-	packetEvery     = 10 * time.Millisecond
-	connectionEvery = 50 * time.Millisecond
+	packetInterval     = 10 * time.Millisecond
+	connectionInterval = 50 * time.Millisecond
 )
 
-// destination is whom a stream asks.
+// destination is the server to which a stream sends its requests.
 type destination struct {
 	to     netip.AddrPort
-	source netip.Addr // that the other end has to see; none: any
+	source netip.Addr // the source address that the server must see; zero allows any
 }
 
 func parseDestination(text string) (d destination, err error) {
@@ -34,45 +35,49 @@ func parseDestination(text string) (d destination, err error) {
 	return d, err
 }
 
-// stream is one flow of datagrams to a destination, and new connections beside it.
-type stream struct{ packets, connections questions }
+// stream is the test traffic to one destination: one UDP flow, and a series of new TCP connections.
+type stream struct{ packets, connections requestLog }
 
-func start(client *peer.Client, d destination) *stream {
+func startStream(client *peer.Client, d destination) *stream {
 	s := &stream{}
-	go s.packets.ask(packetEvery, datagrams(&s.packets, d))
-	go s.connections.ask(connectionEvery, func(i int) {
+	go s.packets.sendForever(packetInterval, udpSender(&s.packets, d))
+	go s.connections.sendForever(connectionInterval, func(i int) {
 		go func() {
 			f := peer.Flow{Proto: "tcp", To: d.to.Addr(), Port: d.to.Port(), Token: strconv.Itoa(i)}
 			r, err := client.Dial(f)
-			if err == nil && r.Verdict == peer.OK && (!d.source.IsValid() || r.Source == d.source) {
-				s.connections.answered(i)
+			sourceOK := !d.source.IsValid() || r.Source == d.source
+			if err == nil && r.Verdict == peer.OK && sourceOK {
+				s.connections.recordReply(i)
 			}
 		}()
 	})
 	return s
 }
 
-// datagrams returns what sends a question from one port, and notes the answers that come there.
-func datagrams(q *questions, d destination) (send func(i int)) {
+// udpSender returns a function that sends request number i to d, always from the same UDP socket. Replies are recorded
+// in q.
+func udpSender(q *requestLog, d destination) (send func(i int)) {
 	var c net.Conn
 	return func(i int) {
-		if c == nil { // a network that is not there yet refuses the socket
+		if c == nil { // Dial fails until the network is up, so retry it on each call
 			var err error
 			if c, err = net.Dial("udp", d.to.String()); err != nil {
 				c = nil
 				return
 			}
-			go receive(q, c, d.source)
+			go receiveReplies(q, c, d.source)
 		}
-		// What an ICMP error says of an earlier question is no matter.
+		// Ignore write errors, which report an ICMP error for an earlier request.
 		_, _ = fmt.Fprintf(c, "%s%d ", peer.QuestionMark, i)
 	}
 }
 
-func receive(q *questions, c net.Conn, source netip.Addr) {
+// receiveReplies reads from c forever, and records the replies in q. If source is valid, a reply counts only if the
+// server saw that source address.
+func receiveReplies(q *requestLog, c net.Conn, source netip.Addr) {
 	from := ""
 	if source.IsValid() {
-		from = fmt.Sprintf("%q:%q", "source", source) // as the server says it
+		from = fmt.Sprintf("%q:%q", "source", source) // the JSON field in the server's reply
 	}
 	b := make([]byte, 1500)
 	for {
@@ -82,56 +87,58 @@ func receive(q *questions, c net.Conn, source netip.Addr) {
 			continue
 		}
 		if i, err := strconv.Atoi(peer.Answer(b[:n])); err == nil && strings.Contains(string(b[:n]), from) {
-			q.answered(i)
+			q.recordReply(i)
 		}
 	}
 }
 
-// questions are those of one kind, in the order in which they were asked.
-type questions struct {
+// requestLog records the UDP or the TCP requests of a stream, in the order in which they were sent.
+type requestLog struct {
 	mu   sync.Mutex
-	list []question
+	list []request
 }
 
-type question struct {
-	asked    time.Time
+type request struct {
+	sentAt   time.Time
 	answered bool
 }
 
-// ask asks for ever. What waits for the answer may not keep the next question waiting.
-func (q *questions) ask(every time.Duration, send func(i int)) {
+// sendForever logs a request at each interval and calls send with its index. send must not wait for the reply, because
+// that would delay the next request.
+func (q *requestLog) sendForever(every time.Duration, send func(i int)) {
 	for range time.Tick(every) {
 		q.mu.Lock()
 		i := len(q.list)
-		q.list = append(q.list, question{asked: time.Now()})
+		q.list = append(q.list, request{sentAt: time.Now()})
 		q.mu.Unlock()
 		send(i)
 	}
 }
 
-// answered notes an answer, if it came in time.
-func (q *questions) answered(i int) {
+// recordReply marks request i as answered, unless the reply is later than peer.AnswerWithin.
+func (q *requestLog) recordReply(i int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if i >= 0 && i < len(q.list) && time.Since(q.list[i].asked) < peer.AnswerWithin {
+	if i >= 0 && i < len(q.list) && time.Since(q.list[i].sentAt) < peer.AnswerWithin {
 		q.list[i].answered = true
 	}
 }
 
-// count says how many questions there were from the first answer on until an answer may still come, how many were lost,
-// and the longest time between two that were answered.
-func count(list []question, now time.Time) (l loss) {
+// countLoss summarizes the requests in list. It ignores those before the first answered request, and those so recent
+// that a reply may still arrive. The gap is measured from an answered request to the next answered one, or to the last
+// request counted.
+func countLoss(list []request, now time.Time) (l loss) {
 	var last time.Time
 	for _, q := range list {
-		if now.Sub(q.asked) < peer.AnswerWithin || !q.answered && last.IsZero() {
+		if now.Sub(q.sentAt) < peer.AnswerWithin || (!q.answered && last.IsZero()) {
 			continue
 		}
-		l.asked++
+		l.sent++
 		if !last.IsZero() {
-			l.silent = max(l.silent, q.asked.Sub(last))
+			l.longestGap = max(l.longestGap, q.sentAt.Sub(last))
 		}
 		if q.answered {
-			last = q.asked
+			last = q.sentAt
 		} else {
 			l.lost++
 		}
@@ -139,26 +146,27 @@ func count(list []question, now time.Time) (l loss) {
 	return l
 }
 
-// loss is what became of questions.
+// loss holds how many requests were sent and lost, and the longest time without a reply.
 type loss struct {
-	asked, lost int
-	silent      time.Duration
+	sent, lost int
+	longestGap time.Duration
 }
 
-// result is empty until both kinds had an answer.
+// result returns the contents of the stream's file: one line each for packets and connections, with the numbers sent
+// and lost and the longest gap in milliseconds. It returns "" until both have had a reply.
 func (s *stream) result() string {
 	text := ""
 	for _, k := range []struct {
 		name string
-		q    *questions
+		q    *requestLog
 	}{{"packets", &s.packets}, {"connections", &s.connections}} {
 		k.q.mu.Lock()
-		l := count(k.q.list, time.Now())
+		l := countLoss(k.q.list, time.Now())
 		k.q.mu.Unlock()
-		if l.asked == 0 {
+		if l.sent == 0 {
 			return ""
 		}
-		text += fmt.Sprintf("%s %d %d %d\n", k.name, l.asked, l.lost, l.silent.Milliseconds())
+		text += fmt.Sprintf("%s %d %d %d\n", k.name, l.sent, l.lost, l.longestGap.Milliseconds())
 	}
 	return text
 }

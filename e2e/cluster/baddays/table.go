@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// days are the bad days in the order of the list, with their directories.
-var days = []struct{ name, what string }{
+// days lists the failure tests in the order of the results page. name is also the directory of the day's results.
+var days = []struct{ name, description string }{
 	{"quiet", "Nothing happens for 30 s"},
 	{"agents", "Agents, or kube-proxy, restart node by node"},
 	{"update", "Agents and controller are downgraded by one commit, and upgraded again"},
@@ -30,51 +30,52 @@ var days = []struct{ name, what string }{
 	{"churn", "1,000 Pods are created and deleted, 20 at a time"},
 }
 
-// streams are what is asked all the time, by the names of their files.
-var streams = []struct{ name, what string }{
+// streams lists the test traffic that runs during the days. name is also the file with the stream's results.
+var streams = []struct{ name, description string }{
 	{"pod", "Pod → Pod"},
 	{"service", "Pod → Service"},
 	{"nodeport", "outside → node port"},
 	{"egress", "Pod → outside, Egress IP"},
 }
 
-// kinds of questions, and how many there are a second.
+// kinds lists the two kinds of request in a stream, with their rates.
 var kinds = []struct {
-	name   string
-	second int
+	name      string
+	perSecond int
 }{
-	{"packets", int(time.Second / packetEvery)},
-	{"connections", int(time.Second / connectionEvery)},
+	{"packets", int(time.Second / packetInterval)},
+	{"connections", int(time.Second / connectionInterval)},
 }
 
-// network is what came of the days with one of the two.
-type network struct {
+// networkResults holds the results of all days for one network: kube-proxy or Towtank.
+type networkResults struct {
 	lost     map[string]loss // by "DAY STREAM KIND"
 	measured map[string]measure
-	order    []string // of measured: "DAY WHAT"
+	order    []string // the keys of measured, "DAY MEASURE", in the order read
 }
 
-// measure is a number of which less is better.
+// measure is a recovery time or an amount of a resource. Lower is better.
 type measure struct {
 	value float64
 	unit  string
 }
 
-// names are the directories of both networks: what is compared with comes first.
-var names = [2]string{"reference", "towtank"}
+// networkDirs names the result directories of the two networks. The reference, kube-proxy, comes first.
+var networkDirs = [2]string{"reference", "towtank"}
 
-// titles are what the page calls them.
-var titles = [2]string{"kube-proxy", "Towtank"}
+// networkTitles holds the names of the two networks on the page, in the order of networkDirs.
+var networkTitles = [2]string{"kube-proxy", "Towtank"}
 
-// read reads DIRECTORY/NETWORK/DAY/STREAM, as ask writes it, and DAY/measured: lines of a value, its unit and what it
-// is.
-func read(directory string) (both [2]network, err error) {
-	for i, name := range names {
+// readResults loads the results of both networks from directory. "baddays ask" writes the files NETWORK/DAY/STREAM.
+// Each line of NETWORK/DAY/measured has a value, a unit and the name of the measure.
+func readResults(directory string) (both [2]networkResults, err error) {
+	for i, name := range networkDirs {
 		n := &both[i]
-		n.lost, n.measured = map[string]loss{}, map[string]measure{}
+		n.lost = map[string]loss{}
+		n.measured = map[string]measure{}
 		for _, day := range days {
 			for _, s := range streams {
-				text, err := lines(filepath.Join(directory, name, day.name, s.name))
+				text, err := readLines(filepath.Join(directory, name, day.name, s.name))
 				if err != nil {
 					return both, err
 				}
@@ -82,14 +83,14 @@ func read(directory string) (both [2]network, err error) {
 					var kind string
 					var l loss
 					var ms int
-					if _, err := fmt.Sscanf(line, "%s %d %d %d", &kind, &l.asked, &l.lost, &ms); err != nil {
+					if _, err := fmt.Sscanf(line, "%s %d %d %d", &kind, &l.sent, &l.lost, &ms); err != nil {
 						return both, fmt.Errorf("%s, %s of %s: %q: %w", name, s.name, day.name, line, err)
 					}
-					l.silent = time.Duration(ms) * time.Millisecond
+					l.longestGap = time.Duration(ms) * time.Millisecond
 					n.lost[day.name+" "+s.name+" "+kind] = l
 				}
 			}
-			text, err := lines(filepath.Join(directory, name, day.name, "measured"))
+			text, err := readLines(filepath.Join(directory, name, day.name, "measured"))
 			if err != nil {
 				return both, err
 			}
@@ -107,8 +108,8 @@ func read(directory string) (both [2]network, err error) {
 	return both, nil
 }
 
-// lines of a file; none if it is not there: that was not run.
-func lines(file string) ([]string, error) {
+// readLines returns the lines of file. A missing file is not an error: it means that the test was not run.
+func readLines(file string) ([]string, error) {
 	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) || len(data) == 0 {
 		return nil, nil
@@ -116,22 +117,22 @@ func lines(file string) ([]string, error) {
 	return strings.Split(strings.TrimSpace(string(data)), "\n"), err
 }
 
-// Noise: what may be lost without being worse, in parts of what the reference loses and in parts of a second; and for
-// how long a stream may be silent that the reference does not have. In units that are measured it is a number.
+// These margins keep measurement noise from failing the comparison with kube-proxy.
 const (
-	noisePart   = 4 // a quarter
-	noiseSecond = 5 // a fifth
-	alone       = 2 // seconds
+	marginDivisor        = 4 // Towtank may exceed kube-proxy's result by a quarter,
+	trafficMarginDivisor = 5 // and may lose another fifth of a second of traffic
+	maxUncomparedLoss    = 2 // seconds of traffic that a stream may lose if kube-proxy has no result for it
 )
 
-var noise = map[string]float64{"s": 5, "MiB": 24, "files": 10}
+// marginByUnit is the absolute margin that is added to the limit of a measure.
+var marginByUnit = map[string]float64{"s": 5, "MiB": 24, "files": 10}
 
-// inBenchmarks is checked like the other measures, but has no row: docs/reference/benchmarks.md has the time that 180
-// Pods take to start, from three rounds instead of one.
+// inBenchmarks identifies a measure that is checked like the others, but has no row on the page:
+// docs/reference/benchmarks.md has the time that 180 Pods take to start, from three rounds instead of one.
 var inBenchmarks = limit{"crowd", "until all are ready"}
 
-// earlier returns the rows of a day, by its name, in both tables of the list as it was.
-func earlier(old, day string) (streams, measured string) {
+// previousRows returns the rows of day from the loss table and from the measures table of the previous page, old.
+func previousRows(old, day string) (streams, measured string) {
 	rows := func(text string) (found string) {
 		for line := range strings.Lines(text) {
 			if strings.HasPrefix(line, "| "+day+" |") {
@@ -140,83 +141,93 @@ func earlier(old, day string) (streams, measured string) {
 		}
 		return found
 	}
-	lost, more, _ := strings.Cut(old, middle)
+	lost, more, _ := strings.Cut(old, measuresHeader)
 	return rows(lost), rows(more)
 }
 
-// worstStream returns the stream that lost the most on a day, and among those the one with the longest gap.
-func (n *network) worstStream(day string) (worst string) {
-	most := loss{lost: -1}
+// worstStream returns the name of the stream that lost the most requests on day, or "" if none ran. The longest gap
+// breaks ties.
+func (n *networkResults) worstStream(day string) (worst string) {
+	worstLoss := loss{lost: -1}
 	for _, s := range streams {
-		sum, ran := loss{}, false
+		sum := loss{}
+		ran := false
 		for _, k := range kinds {
 			l, found := n.lost[day+" "+s.name+" "+k.name]
-			sum.lost, sum.silent, ran = sum.lost+l.lost, max(sum.silent, l.silent), ran || found
+			sum.lost += l.lost
+			sum.longestGap = max(sum.longestGap, l.longestGap)
+			ran = ran || found
 		}
-		if ran && cmp.Or(cmp.Compare(sum.lost, most.lost), cmp.Compare(sum.silent, most.silent)) > 0 {
-			worst, most = s.name, sum
+		if ran && cmp.Or(cmp.Compare(sum.lost, worstLoss.lost), cmp.Compare(sum.longestGap, worstLoss.longestGap)) > 0 {
+			worst = s.name
+			worstLoss = sum
 		}
 	}
 	return worst
 }
 
-// row is what a stream sent and lost on a day with this network, "" if that was not run.
-func (n *network) row(day, stream, title string) string {
+// row returns the Markdown row of the loss table for stream on day, or "" if that stream was not run. title is the
+// network's name.
+func (n *networkResults) row(day, stream, title string) string {
 	cells := []string{day, stream, title}
-	silent := time.Duration(-1)
+	gap := time.Duration(-1)
 	for _, k := range kinds {
 		l, ran := n.lost[day+" "+stream+" "+k.name]
 		if !ran {
 			cells = append(cells, "–", "–")
 			continue
 		}
-		cells = append(cells, fmt.Sprint(l.asked), fmt.Sprint(l.lost))
-		silent = max(silent, l.silent)
+		cells = append(cells, fmt.Sprint(l.sent), fmt.Sprint(l.lost))
+		gap = max(gap, l.longestGap)
 	}
-	if silent < 0 {
+	if gap < 0 {
 		return ""
 	}
-	return fmt.Sprintf("| %s | %.2f |\n", strings.Join(cells, " | "), silent.Seconds())
+	return fmt.Sprintf("| %s | %.2f |\n", strings.Join(cells, " | "), gap.Seconds())
 }
 
-// table writes the list, and names what was worse with Towtank than with the reference. Days that were not run here
-// keep what the list had.
-func table(both [2]network, old string) (text string, worse []failure) {
+// renderPage returns the text of the results page, and the limits that Towtank exceeded. Days without new results keep
+// their rows from the previous page, old.
+func renderPage(both [2]networkResults, old string) (text string, worse []failure) {
 	var b strings.Builder
 	b.WriteString(head)
 	for _, day := range days {
-		fmt.Fprintf(&b, "- `%s`: %s\n", day.name, day.what)
+		fmt.Fprintf(&b, "- `%s`: %s\n", day.name, day.description)
 	}
-	b.WriteString(losses)
-	reference, towtank := both[0], both[1]
+	b.WriteString(lossHeader)
+	reference := both[0]
+	towtank := both[1]
 	for _, day := range days {
 		began := b.Len()
 		for i := range both {
-			b.WriteString(both[i].row(day.name, both[i].worstStream(day.name), titles[i]))
+			b.WriteString(both[i].row(day.name, both[i].worstStream(day.name), networkTitles[i]))
 		}
 		for _, s := range streams {
 			for _, k := range kinds {
 				key := day.name + " " + s.name + " " + k.name
 				_, compared := reference.lost[key]
 				now, ran := towtank.lost[key]
-				most := reference.most(day.name, k.name)
-				allowed, than := most+most/noisePart+k.second/noiseSecond, fmt.Sprint(most)
+				most := reference.maxLost(day.name, k.name)
+				allowed := most + most/marginDivisor + k.perSecond/trafficMarginDivisor
+				baseline := fmt.Sprint(most)
 				if !compared {
-					allowed, than = alone*k.second, fmt.Sprintf("at most %d", alone*k.second)
+					allowed = maxUncomparedLoss * k.perSecond
+					baseline = fmt.Sprintf("at most %d", allowed)
 				}
 				if ran && now.lost > allowed {
-					seconds := float64(now.lost) / float64(k.second)
-					text := fmt.Sprintf("%s, %s: %d %s lost, %s", day.what, s.what, now.lost, k.name, than)
+					seconds := float64(now.lost) / float64(k.perSecond)
+					text := fmt.Sprintf("%s, %s: %d %s lost, %s",
+						day.description, s.description, now.lost, k.name, baseline)
 					worse = append(worse, failure{limit{day.name, lossLimit}, seconds, text})
 				}
 			}
 		}
 		if b.Len() == began {
-			rows, _ := earlier(old, day.name)
+			rows, _ := previousRows(old, day.name)
 			b.WriteString(rows)
 		}
 	}
-	b.WriteString(middle)
+	b.WriteString(measuresHeader)
 	for _, day := range days {
 		began := b.Len()
 		for _, key := range union(reference.order, towtank.order) {
@@ -226,42 +237,46 @@ func table(both [2]network, old string) (text string, worse []failure) {
 			}
 			was, compared := reference.measured[key]
 			now, ran := towtank.measured[key]
+			referenceText := formatMeasure(was, compared)
+			towtankText := formatMeasure(now, ran)
 			if (limit{day.name, what}) != inBenchmarks {
-				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, value(was, compared), value(now, ran))
+				fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", day.name, what, referenceText, towtankText)
 			}
 			base := max(was.value, 0)
-			// What the agent uses must not grow, whether or not kube-proxy was measured.
-			if ran && (compared || now.unit != "s") && now.value > base+base/noisePart+noise[now.unit] {
-				text := fmt.Sprintf("%s, %s: %s, %s", day.what, what, value(now, true), value(was, compared))
+			allowed := base + base/marginDivisor + marginByUnit[now.unit]
+			// Resource use must not grow, even if kube-proxy was not measured. Times need a reference.
+			hasLimit := compared || now.unit != "s"
+			if ran && hasLimit && now.value > allowed {
+				text := fmt.Sprintf("%s, %s: %s, %s", day.description, what, towtankText, referenceText)
 				worse = append(worse, failure{limit{day.name, what}, now.value, text})
 			}
 		}
 		if b.Len() == began {
-			_, rows := earlier(old, day.name)
+			_, rows := previousRows(old, day.name)
 			b.WriteString(rows)
 		}
 	}
 	return b.String(), worse
 }
 
-// most is what the stream lost that lost most on a day. With any of them it is chance whether its one flow led to the
-// Pod that died.
-func (n *network) most(day, kind string) (lost int) {
+// maxLost returns the highest number of requests of one kind that any stream lost on day. The limit uses this maximum
+// because it is a matter of chance whether a stream's single flow led to the Pod that died.
+func (n *networkResults) maxLost(day, kind string) (lost int) {
 	for _, s := range streams {
 		lost = max(lost, n.lost[day+" "+s.name+" "+kind].lost)
 	}
 	return lost
 }
 
-// union has the words of both, those of a first.
+// union returns the elements of a, followed by the elements of b that are not in a.
 func union(a, b []string) []string {
 	return append(slices.Clone(a), slices.DeleteFunc(slices.Clone(b), func(x string) bool {
 		return slices.Contains(a, x)
 	})...)
 }
 
-func value(m measure, there bool) string {
-	if !there {
+func formatMeasure(m measure, measured bool) string {
+	if !measured {
 		return "–"
 	}
 	return fmt.Sprintf("%g %s", m.value, m.unit)
@@ -301,7 +316,7 @@ if they exceed the bounds in ´e2e/cluster/baddays/known.go´:
 
 `, "´", "`")
 
-var losses = strings.ReplaceAll(`
+var lossHeader = strings.ReplaceAll(`
 With Towtank, ´churn´ is spread over an hour, so that kubelet renews the agent's token during the run. The day ´clock´
 patches ´time.Now´, because network namespaces share the machine's clock. If an agent's clock is earlier than the start
 of the API server's certificate, the agent keeps its connections but cannot open new ones.
@@ -317,7 +332,7 @@ The table has the stream that lost the most on each day.
 |---|---|---|---|---|---|---|---|
 `, "´", "`")
 
-const middle = `
+const measuresHeader = `
 ## Recovery and resources
 
 | day | measure | kube-proxy | Towtank |

@@ -7,21 +7,22 @@ import (
 	"github.com/onsi/ginkgo/v2/types"
 )
 
-// policyAPI is how the names of network-policy-api's tests begin in the list.
-const policyAPI = "ClusterNetworkPolicy "
+// policyAPIPrefix starts the name of each network-policy-api test in specs.tsv.
+const policyAPIPrefix = "ClusterNetworkPolicy "
 
-// testEnd is the line of "go test -v" with the result of one of those tests.
-var testEnd = regexp.MustCompile(`(?m)^ {4}--- (PASS|FAIL|SKIP): TestConformance/([^/ ]+) `)
+// resultLine matches the line of "go test -v" output that has the result of one network-policy-api test.
+var resultLine = regexp.MustCompile(`(?m)^ {4}--- (PASS|FAIL|SKIP): TestConformance/([^/ ]+) `)
 
-// readTestLog returns what ../policyapi has printed as a report of Ginkgo.
+// readTestLog converts the "go test -v" output of ../policyapi into a Ginkgo report.
 func readTestLog(log string) []types.Report {
 	states := map[string]types.SpecState{
 		"PASS": types.SpecStatePassed, "FAIL": types.SpecStateFailed, "SKIP": types.SpecStateSkipped,
 	}
 	var r types.Report
-	for _, m := range testEnd.FindAllStringSubmatch(log, -1) {
+	for _, m := range resultLine.FindAllStringSubmatch(log, -1) {
 		r.SpecReports = append(r.SpecReports, types.SpecReport{
-			LeafNodeType: types.NodeTypeIt, LeafNodeText: "[sig-network] " + policyAPI + m[2], State: states[m[1]],
+			LeafNodeType: types.NodeTypeIt, LeafNodeText: "[sig-network] " + policyAPIPrefix + m[2],
+			State: states[m[1]],
 		})
 	}
 	if len(r.SpecReports) == 0 || !strings.Contains(log, "\n--- PASS: TestConformance ") {
