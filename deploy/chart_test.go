@@ -52,7 +52,8 @@ func TestChartMakesTheManifests(t *testing.T) {
 		made[file] = strings.TrimSpace(strings.TrimPrefix(source.ReplaceAllString(text, ""), "---\n")) + "\n"
 	}
 	for file, text := range made {
-		if text = "# Made of deploy/chart by make manifests.\n" + text; *update {
+		text = "# Made of deploy/chart by make manifests.\n" + text
+		if *update {
 			NewWithT(t).Expect(os.WriteFile(file, []byte(text), 0o644)).To(Succeed())
 		} else if read(t, file) != text {
 			t.Errorf("%s is not what the chart makes: make manifests", file)

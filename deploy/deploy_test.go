@@ -66,7 +66,8 @@ func TestManifests(t *testing.T) {
 		if spec.AutomountServiceAccountToken == nil { // else it asks Kubernetes nothing
 			get[*corev1.ServiceAccount](t, c, "ServiceAccount", spec.ServiceAccountName)
 		}
-		volumes, used := map[string]bool{}, map[string]bool{}
+		volumes := map[string]bool{}
+		used := map[string]bool{}
 		for _, v := range spec.Volumes {
 			volumes[v.Name] = true
 			if v.ConfigMap != nil {
@@ -81,7 +82,8 @@ func TestManifests(t *testing.T) {
 				t.Errorf("%s: image %s with pull policy %q: what is loaded into a node by hand would not be used", name, container.Image, container.ImagePullPolicy)
 			}
 			for _, m := range container.VolumeMounts {
-				if used[m.Name] = true; !volumes[m.Name] {
+				used[m.Name] = true
+				if !volumes[m.Name] {
 					t.Errorf("%s: container %s mounts %s, which is no volume", name, container.Name, m.Name)
 				}
 			}

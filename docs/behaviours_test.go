@@ -33,9 +33,12 @@ type scenario struct {
 func TestBehaviours(t *testing.T) {
 	files := scenarioFiles(t)
 	passed := readPassed(t)
-	inTable, due := map[string]bool{}, map[string]bool{}
+	inTable := map[string]bool{}
+	due := map[string]bool{}
 	var entries bytes.Buffer
-	whole, partly, missing := 0, 0, 0
+	whole := 0
+	partly := 0
+	missing := 0
 	for _, b := range behaviours {
 		if prefix, first := strings.CutSuffix(b.id, "-01"); first {
 			fmt.Fprintf(&entries, "\n## %s\n\n", subjects[prefix])
@@ -50,7 +53,8 @@ func TestBehaviours(t *testing.T) {
 			}
 			link := fmt.Sprintf("[scenario](../../scenarios/%s.scenario)", s.name)
 			if !onRealNodes && slices.Contains(s.on, "netns") {
-				examples, onRealNodes = slices.Insert(examples, 0, link), true
+				examples = slices.Insert(examples, 0, link)
+				onRealNodes = true
 			} else {
 				examples = append(examples, link)
 			}
@@ -109,10 +113,12 @@ var subjects = map[string]string{"EG": "Egress", "PD": "Pod interfaces", "SV": "
 
 // listItem returns words as an item of a Markdown list, wrapped at 120 columns.
 func listItem(words []string) string {
-	text, line := "", "-"
+	text := ""
+	line := "-"
 	for _, word := range words {
 		if len(line)+1+len(word) > 120 {
-			text, line = text+line+"\n", " "
+			text = text + line + "\n"
+			line = " "
 		}
 		line += " " + word
 	}

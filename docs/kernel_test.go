@@ -27,11 +27,13 @@ func TestKernelList(t *testing.T) {
 	listed := map[string]bool{}
 	line := regexp.MustCompile(`(?m)^scenarios/(.*)\.scenario$`)
 	for _, m := range line.FindAllStringSubmatch(read("../e2e/kernel.txt"), -1) {
-		if listed[m[1]] = true; !forKernel(m[1]) {
+		listed[m[1]] = true
+		if !forKernel(m[1]) {
 			t.Errorf("e2e/kernel.txt: %s is not for the backend kernel", m[1])
 		}
 	}
-	files, passed := scenarioFiles(t), readPassed(t)
+	files := scenarioFiles(t)
+	passed := readPassed(t)
 	for _, b := range behaviours {
 		able := slices.DeleteFunc(showing(t, b, files, passed), func(s scenario) bool { return !forKernel(s.name) })
 		if len(able) > 0 && !slices.ContainsFunc(able, func(s scenario) bool { return listed[s.name] }) {

@@ -34,7 +34,10 @@ func TestReadmeInstallsFromGit(t *testing.T) {
 	if os.Getenv("TOWTANK_README") == "" {
 		t.Skip("part of make readme: it compiles Towtank again")
 	}
-	g, host, module, bin := gomega.NewWithT(t), t.TempDir(), t.TempDir(), t.TempDir()
+	g := gomega.NewWithT(t)
+	host := t.TempDir()
+	module := t.TempDir()
+	bin := t.TempDir()
 	page := readPage(t, "simulator/go.md")
 	shell := func(dir, script string) string {
 		t.Helper()

@@ -57,7 +57,7 @@ func takeResults(t *testing.T, backend string, passed map[string][]string) {
 		now := c.Failure == nil && c.Error == nil && c.Skipped == nil
 		var on []string
 		for _, b := range shown {
-			if b == backend && now || b != backend && slices.Contains(passed[name], b) {
+			if (b == backend && now) || (b != backend && slices.Contains(passed[name], b)) {
 				on = append(on, b)
 			}
 		}

@@ -97,7 +97,10 @@ func readPage(t *testing.T, name string) string {
 func follow(t *testing.T, dir, page string) {
 	ran := 0
 	for _, m := range tutorialBlock.FindAllStringSubmatch(page, -1) {
-		name, content, command, shown := m[1], m[2], m[3], m[4]
+		name := m[1]
+		content := m[2]
+		command := m[3]
+		shown := m[4]
 		if name != "" {
 			file := filepath.Join(dir, name)
 			if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {

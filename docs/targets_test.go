@@ -37,7 +37,7 @@ func TestEveryGatedTestHasATarget(t *testing.T) {
 		name := filepath.ToSlash(file)
 		isTest := strings.HasSuffix(name, "_test.go")
 		isRecipe := d.Name() == "Makefile" || strings.HasSuffix(name, ".mk") || name == "../.ci/run" ||
-			!isTest && (strings.HasPrefix(name, "../tools/compat/") || strings.HasPrefix(name, "../tools/e2e/"))
+			(!isTest && (strings.HasPrefix(name, "../tools/compat/") || strings.HasPrefix(name, "../tools/e2e/")))
 		if !isTest && !isRecipe {
 			return nil
 		}

@@ -187,7 +187,8 @@ func TestPage(t *testing.T) {
 	p.ok(p.Size(1440, 900, false))
 
 	p.wait("towtankPage.hash && document.getElementById('verdict').textContent !== 'checking …'")
-	source, hash := p.text("towtankPage.source"), p.text("towtankPage.hash")
+	source := p.text("towtankPage.source")
+	hash := p.text("towtankPage.hash")
 	if end := run(t, source, silent{}, scenarios.Options{Seed: 1}); end.LogHash != hash {
 		t.Errorf("the browser's run has hash %s, that of towtank run %s", hash, end.LogHash)
 	}
@@ -404,7 +405,8 @@ spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.51, ports: [{port: 80}]}
 
 // The timeline lists the moves of an Egress IP and a load-balancer IP, and the editor shows the whole of a long line.
 func TestPageShowsMovesAndLongLines(t *testing.T) {
-	g, p := gomega.NewWithT(t), served(t, "x.scenario", moving)
+	g := gomega.NewWithT(t)
+	p := served(t, "x.scenario", moving)
 	var moves []string
 	p.ok(p.Eval("[...document.querySelectorAll('#moves button')].map((b) => b.textContent)", &moves))
 	const failover = ` moved from n1 to n2, (\d{3} ms|1\.\d+ s) after line 8 \(node-down\)$`

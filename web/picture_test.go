@@ -84,7 +84,9 @@ func shop(replicas, nodes int) string {
 	}
 	for _, name := range strings.Fields(`accounts basket billing catalogue checkout currencies frontend mailer
 		recommendations reviews shipping warehouse`) {
-		selector, port, kind := name, 8080, "ClusterIP"
+		selector := name
+		port := 8080
+		kind := "ClusterIP"
 		switch name {
 		case "mailer":
 			selector = "mialer"

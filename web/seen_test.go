@@ -14,7 +14,8 @@ import (
 func TestMapOfSeenConnections(t *testing.T) {
 	p := open(t)
 	pod := func(namespace, name string) seen.End { return seen.End{Namespace: namespace, Workload: name} }
-	front, db := pod("shop", "web"), pod("shop", "db")
+	front := pod("shop", "web")
+	db := pod("shop", "db")
 	var graph observe.Graph
 	add := func(client, server seen.End, port uint16, verdict seen.Verdict, policy string) {
 		graph.AddRecord(&seen.Record{Policy: policy, Direction: "ingress",

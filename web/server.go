@@ -104,7 +104,7 @@ func onlyHere(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, _, err := net.SplitHostPort(r.Host)
 		ip := net.ParseIP(host)
-		if err != nil || host != "localhost" && (ip == nil || !ip.IsLoopback()) {
+		if err != nil || (host != "localhost" && (ip == nil || !ip.IsLoopback())) {
 			http.Error(w, fmt.Sprintf("found host %q, allowed: localhost", r.Host), http.StatusForbidden)
 			return
 		}

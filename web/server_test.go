@@ -29,7 +29,8 @@ func TestServer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Host = host; origin != "" {
+		r.Host = host
+		if origin != "" {
 			r.Header.Set("Origin", origin)
 		}
 		a, err := http.DefaultClient.Do(r)

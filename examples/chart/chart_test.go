@@ -20,14 +20,16 @@ func install(t *testing.T, values ...string) *tank.Tank {
 }
 
 func TestOnlyWebReachesTheDatabase(t *testing.T) {
-	g, k := NewWithT(t), install(t)
+	g := NewWithT(t)
+	k := install(t)
 	g.Expect(k.Connection("default/stranger", "svc/default/web")).To(tank.BeAnswered())
 	g.Expect(k.Connection("default/web-0", "svc/default/db")).To(tank.BeAnsweredBy("default/db-0:5432"))
 	g.Expect(k.Connection("default/stranger", "svc/default/db")).To(tank.BeDenied())
 }
 
 func TestValues(t *testing.T) {
-	g, k := NewWithT(t), install(t, "--set", "replicas=3,networkPolicy=false")
+	g := NewWithT(t)
+	k := install(t, "--set", "replicas=3,networkPolicy=false")
 	g.Expect(k.Connection("default/stranger", "svc/default/web", "count=50").Try().Backends).To(HaveLen(3))
 	g.Expect(k.Connection("default/stranger", "svc/default/db")).To(tank.BeAnswered())
 }

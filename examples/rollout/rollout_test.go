@@ -28,7 +28,8 @@ func TestGracefulChartLosesNothing(t *testing.T) {
 
 // This is the failure that the test above reports for the other chart.
 func TestAbruptChartFailsWithTheReason(t *testing.T) {
-	stream, matcher := restart(t, "abrupt"), tank.LoseNothing()
+	stream := restart(t, "abrupt")
+	matcher := tank.LoseNothing()
 	g := NewWithT(t)
 	g.Expect(matcher.Match(stream)).To(BeFalse())
 	g.Expect(matcher.FailureMessage(stream)).To(ContainSubstring("containers[0].lifecycle.preStop"))

@@ -14,7 +14,7 @@ func TestAQuarterWorseFails(t *testing.T) {
 		"--- FAIL: BenchmarkEgressDeath\n":                                           "no result",
 	} {
 		_, err := compare(page, results(output))
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: error %v, want %q", output, err, want)
 		}
 	}

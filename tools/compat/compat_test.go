@@ -60,7 +60,7 @@ func TestBreaksInTheSource(t *testing.T) {
 	} {
 		current := moduleOf(t, strings.Replace(releasedSource, c.old, c.new, 1))
 		got := append(compareModules(released, current), compareGoAPI(released, current)...)
-		if c.want == "" && len(got) > 0 || c.want != "" && (len(got) != 1 || !strings.HasPrefix(got[0], c.want)) {
+		if (c.want == "" && len(got) > 0) || (c.want != "" && (len(got) != 1 || !strings.HasPrefix(got[0], c.want))) {
 			t.Errorf("%q in place of %q: %q, want %q", c.new, c.old, got, c.want)
 		}
 	}

@@ -52,7 +52,8 @@ func main() {
 				fmt.Fprintf(os.Stderr, "compat %s, release %s: %v\n", name, r.commit, err)
 				os.Exit(2)
 			}
-			if breaks = without(breaks, strings.Split(accepted, "\n")); len(breaks) == 0 {
+			breaks = without(breaks, strings.Split(accepted, "\n"))
+			if len(breaks) == 0 {
 				fmt.Printf("ok    %s of %s\n", name, r.commit)
 				continue
 			}
@@ -71,7 +72,8 @@ func without(lines, others []string) (rest []string) {
 		count[line]++
 	}
 	for _, line := range lines {
-		if count[line]--; count[line] < 0 {
+		count[line]--
+		if count[line] < 0 {
 			rest = append(rest, line)
 		}
 	}

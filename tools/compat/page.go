@@ -33,7 +33,8 @@ func (p pair) records() ([]string, error) {
 	defer os.RemoveAll(dir)
 	var breaks []string
 	for _, name := range []string{"first", "faults"} {
-		report, file := filepath.Join(dir, name+".html"), "scenarios/tour/"+name+".scenario"
+		report := filepath.Join(dir, name+".html")
+		file := "scenarios/tour/" + name + ".scenario"
 		if _, err := run(p.tree, filepath.Join(p.releasedBin, "towtank"), "run", "--report", report, file); err != nil {
 			return nil, err
 		}

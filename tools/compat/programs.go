@@ -134,7 +134,7 @@ func (p pair) scenarioFiles() (breaks []string, err error) {
 			return nil, errors.Join(failed, fmt.Errorf("towtank run --json: %w", err))
 		}
 		text := fmt.Sprintf("scenario %s: does not pass", l.File)
-		if (l.Result == "broken" || l.Kind == "end" && l.Result != "pass") && !slices.Contains(breaks, text) {
+		if (l.Result == "broken" || (l.Kind == "end" && l.Result != "pass")) && !slices.Contains(breaks, text) {
 			breaks = append(breaks, text)
 		}
 	}

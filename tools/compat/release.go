@@ -92,7 +92,8 @@ func build(tree string) (string, error) {
 func run(dir, program string, args ...string) ([]byte, error) {
 	c := exec.Command(program, args...)
 	var stderr bytes.Buffer
-	c.Dir, c.Stderr = dir, &stderr
+	c.Dir = dir
+	c.Stderr = &stderr
 	out, err := c.Output()
 	if err != nil {
 		err = fmt.Errorf("%s %s: %w: %s", program, strings.Join(args[:min(len(args), 3)], " "), err, &stderr)

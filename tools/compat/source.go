@@ -45,11 +45,13 @@ func (m *module) served() []string {
 		if !ok || len(call.Args) < 2 {
 			return
 		}
-		called, name := types.ExprString(call.Fun), m.text(call.Args[0])
+		called := types.ExprString(call.Fun)
+		name := m.text(call.Args[0])
 		if name == "" {
 			return
 		}
-		switch called = called[strings.LastIndex(called, ".")+1:]; called {
+		called = called[strings.LastIndex(called, ".")+1:]
+		switch called {
 		case "byKind": // makes a gauge of that name
 			metrics = append(metrics, "gauge "+name, "label kind of gauge "+name)
 		case "Handle", "HandleFunc":

@@ -47,7 +47,8 @@ func (c *checker) use(id *ast.Ident, stack []ast.Node) {
 		if obj.Pkg() == nil {
 			return
 		}
-		path, name := obj.Pkg().Path(), obj.Name()
+		path := obj.Pkg().Path()
+		name := obj.Name()
 		if sig := obj.Signature(); sig.Recv() != nil {
 			c.method(id, obj, path)
 			return
@@ -87,8 +88,8 @@ func (c *checker) iterator(id *ast.Ident, name string, stack []ast.Node) {
 		switch p := stack[i].(type) {
 		case *ast.SelectorExpr, *ast.ParenExpr, *ast.IndexExpr, *ast.IndexListExpr:
 		case *ast.CallExpr:
-			if len(calls) == 0 && ast.Unparen(p.Fun) != n || len(calls) == 1 &&
-				!slices.ContainsFunc(p.Args, func(a ast.Expr) bool { return a == n }) {
+			if (len(calls) == 0 && ast.Unparen(p.Fun) != n) || (len(calls) == 1 &&
+				!slices.ContainsFunc(p.Args, func(a ast.Expr) bool { return a == n })) {
 				i = 0
 				continue
 			}
@@ -102,8 +103,8 @@ func (c *checker) iterator(id *ast.Ident, name string, stack []ast.Node) {
 	if len(calls) == 2 {
 		if f := callee(c.pass.TypesInfo, calls[1]); f != nil && f.Pkg() != nil {
 			p := f.Pkg().Path()
-			if p == "slices" && slices.Contains(sorters, f.Name()) || p == "maps" &&
-				(f.Name() == "Collect" || f.Name() == "Insert") && name == "All" {
+			if (p == "slices" && slices.Contains(sorters, f.Name())) || (p == "maps" &&
+				(f.Name() == "Collect" || f.Name() == "Insert") && name == "All") {
 				return
 			}
 		}
@@ -173,7 +174,7 @@ var pureMethods = map[string][]string{
 func matches(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool {
 		prefix, open := strings.CutSuffix(p, "*")
-		return p == name || open && strings.HasPrefix(name, prefix)
+		return p == name || (open && strings.HasPrefix(name, prefix))
 	})
 }
 

@@ -51,7 +51,7 @@ func inScope(path string) bool {
 	in := false
 	for s := range strings.SplitSeq(scope, ",") {
 		s, without := strings.CutPrefix(s, "-")
-		if base, below := strings.CutSuffix(s, "/..."); path == base || below && strings.HasPrefix(path, base+"/") {
+		if base, below := strings.CutSuffix(s, "/..."); path == base || (below && strings.HasPrefix(path, base+"/")) {
 			in = !without
 		}
 	}
@@ -143,7 +143,8 @@ func (c *checker) readIgnores(f *ast.File) {
 				continue
 			}
 			// A later comment of the same line is not the reason.
-			if reason, _, _ = strings.Cut(reason, "//"); strings.TrimSpace(reason) == "" {
+			reason, _, _ = strings.Cut(reason, "//")
+			if strings.TrimSpace(reason) == "" {
 				c.pass.Reportf(cm.Pos(), "%s needs a reason: say why the order or the source does not matter",
 					ignorePrefix)
 			}
@@ -212,7 +213,7 @@ func inSelect(stack []ast.Node) bool {
 	for i := len(stack) - 1; i >= 0; i-- {
 		switch n := stack[i].(type) {
 		case *ast.CommClause:
-			return n.Comm != nil && i+1 < len(stack) && stack[i+1] == ast.Node(n.Comm) || i+1 == len(stack)
+			return (n.Comm != nil && i+1 < len(stack) && stack[i+1] == ast.Node(n.Comm)) || i+1 == len(stack)
 		case *ast.BlockStmt, *ast.FuncLit:
 			return false
 		}

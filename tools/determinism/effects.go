@@ -322,8 +322,10 @@ func (r *region) bound(s *ast.IfStmt) (class, path string) {
 	if !ok || a.Tok != token.ASSIGN || len(a.Lhs) != 1 {
 		return "", ""
 	}
-	x, e := types.ExprString(a.Lhs[0]), types.ExprString(a.Rhs[0])
-	one, two := types.ExprString(cond.X), types.ExprString(cond.Y)
+	x := types.ExprString(a.Lhs[0])
+	e := types.ExprString(a.Rhs[0])
+	one := types.ExprString(cond.X)
+	two := types.ExprString(cond.Y)
 	less := cond.Op == token.LSS || cond.Op == token.LEQ
 	if one == e && two == x {
 		one, two, less = two, one, !less
@@ -366,7 +368,7 @@ func (r *region) branch(s *ast.BranchStmt, breaks bool) *leak {
 	switch {
 	case r.loop == nil || s.Tok == token.FALLTHROUGH:
 		return nil
-	case s.Tok == token.GOTO || s.Label != nil && !r.inner(r.c.pass.TypesInfo.ObjectOf(s.Label)):
+	case s.Tok == token.GOTO || (s.Label != nil && !r.inner(r.c.pass.TypesInfo.ObjectOf(s.Label))):
 		r.exits = append(r.exits, exit{s.Pos(), r.block, s.Tok.String() + " " + s.Label.Name})
 	case s.Tok == token.BREAK && s.Label == nil && !breaks:
 		r.exits = append(r.exits, exit{s.Pos(), r.block, "break"})
@@ -394,7 +396,7 @@ func (r *region) mentionsInner(e ast.Expr) bool {
 	ast.Inspect(e, func(n ast.Node) bool {
 		if id, ok := n.(*ast.Ident); ok {
 			v, isVar := r.c.pass.TypesInfo.ObjectOf(id).(*types.Var)
-			found = found || isVar && !v.IsField() && r.inner(v)
+			found = found || (isVar && !v.IsField() && r.inner(v))
 		}
 		return !found
 	})

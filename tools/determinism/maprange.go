@@ -26,7 +26,8 @@ func (c *checker) mapRange(s *ast.RangeStmt, after *ast.BlockStmt) *leak {
 		return nil // every iteration is the same
 	}
 	r := c.region(s)
-	r.loop, r.after = s, after
+	r.loop = s
+	r.after = after
 	if l := r.rangeTargets(s); l != nil {
 		return l
 	}
@@ -39,7 +40,7 @@ func (c *checker) mapRange(s *ast.RangeStmt, after *ast.BlockStmt) *leak {
 
 func isBlank(e ast.Expr) bool {
 	id, ok := e.(*ast.Ident)
-	return e == nil || ok && id.Name == "_"
+	return e == nil || (ok && id.Name == "_")
 }
 
 // findChanged notes the paths that the loop changes outside itself.
@@ -233,7 +234,7 @@ func (r *region) accumulation(path string, rhs ast.Expr) (rest []ast.Expr, class
 				continue
 			}
 			i := slices.IndexFunc(e.Args, same)
-			if i < 0 || b == "append" && i > 0 {
+			if i < 0 || (b == "append" && i > 0) {
 				return nil, ""
 			}
 			return slices.Delete(slices.Clone(e.Args), i, i+1), b
@@ -257,7 +258,7 @@ func (r *region) sortedLater(path string) bool {
 	found := false
 	ast.Inspect(r.after, func(n ast.Node) bool {
 		if call, ok := n.(*ast.CallExpr); ok && call.Pos() > r.loop.End() && len(call.Args) > 0 {
-			found = found || sameSlice(call.Args[0], path) && r.c.sorts(callee(r.c.pass.TypesInfo, call))
+			found = found || (sameSlice(call.Args[0], path) && r.c.sorts(callee(r.c.pass.TypesInfo, call)))
 		}
 		return !found
 	})

@@ -79,7 +79,8 @@ func TestRunThatSkipsAWholePartFails(t *testing.T) {
 func TestProgramWithoutAReportFails(t *testing.T) {
 	reasons := map[string]string{"exit 0": "no result", "kill -9 $$": "killed", "echo why; false": "why"}
 	for script, want := range reasons {
-		g, bin := NewWithT(t), t.TempDir()
+		g := NewWithT(t)
+		bin := t.TempDir()
 		g.Expect(os.WriteFile(filepath.Join(bin, "towtank"), []byte("#!/bin/sh\n"+script), 0o755)).To(Succeed())
 		got := (&finder{bin: bin, dir: bin}).file("a.scenario").run(t.Context())
 		g.Expect(got.verdict).To(Equal(failed))
@@ -97,7 +98,8 @@ system:any.scenario) result='<failure/>' ;;
 esac
 echo "<testsuite><testcase>$result</testcase></testsuite>" >"$7"
 `
-	g, bin := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	bin := t.TempDir()
 	t.Setenv("TOWTANK_DATAPATH", "")
 	g.Expect(os.WriteFile(filepath.Join(bin, "towtank"), []byte(towtank), 0o755)).To(Succeed())
 	for _, c := range []struct {

@@ -45,7 +45,8 @@ func main() {
 	flag.IntVar(&o.jobs, "jobs", jobsPerProcessor*runtime.GOMAXPROCS(0), "how many tests to run at once, at most")
 	flag.StringVar(&o.junit, "junit", "", "write all results to this `file` as JUnit XML")
 	flag.Parse()
-	if o.scenarios = flag.Args(); len(o.scenarios) == 0 {
+	o.scenarios = flag.Args()
+	if len(o.scenarios) == 0 {
 		o.scenarios = []string{"scenarios/"}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -83,7 +84,8 @@ func run(ctx context.Context, o options) (passed bool, err error) {
 		return false, err
 	}
 	fmt.Printf("e2e: running %d tests\n", len(tests))
-	began, control := time.Now(), pressure.StartControl(ctx)
+	began := time.Now()
+	control := pressure.StartControl(ctx)
 	q := &queue{out: os.Stdout, jobs: o.jobs, admit: new(pressure.Gate).Admit, stalls: control.During}
 	results := q.run(ctx, tests)
 	if ctx.Err() != nil {

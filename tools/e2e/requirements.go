@@ -34,7 +34,9 @@ func ensureSoftware(ctx context.Context, out io.Writer, cniPath string) error {
 	install := append([]string{"install", "-yq", "--no-install-recommends"}, packages...)
 	for _, args := range [][]string{{"update", "-q"}, install} {
 		apt := exec.CommandContext(ctx, "apt-get", args...)
-		apt.Stdin, apt.Stdout, apt.Stderr = os.Stdin, out, out
+		apt.Stdin = os.Stdin
+		apt.Stdout = out
+		apt.Stderr = out
 		if err := apt.Run(); err != nil {
 			return errors.Join(fmt.Errorf("apt-get %s: %w", args[0], err), missingError(missing))
 		}

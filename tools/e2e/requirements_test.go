@@ -73,7 +73,8 @@ On Debian, install these packages: nftables containernetworking-plugins`))
 
 func TestAptGetInstallsWhatIsMissing(t *testing.T) {
 	m := newFakeMachine(t)
-	nft, packaged := filepath.Join(m.bin, "nft"), filepath.Join(m.bin, "packaged")
+	nft := filepath.Join(m.bin, "nft")
+	packaged := filepath.Join(m.bin, "packaged")
 	m.g.Expect(os.Rename(nft, packaged)).To(Succeed())
 
 	m.write(m.bin, "apt-get", "")

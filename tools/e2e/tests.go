@@ -132,7 +132,8 @@ func (f *finder) files() (tests []test, err error) {
 }
 
 func (f *finder) file(path string) test {
-	maxAdvance, report := time.Minute, f.report()
+	maxAdvance := time.Minute
+	report := f.report()
 	if f.long {
 		maxAdvance = time.Hour
 	}
@@ -179,7 +180,8 @@ func estimate(path string, maxAdvance time.Duration) time.Duration {
 }
 
 func (f *finder) specs(ctx context.Context, pkg string) (tests []test, err error) {
-	labels, list := "", f.report()
+	labels := ""
+	list := f.report()
 	if f.core {
 		labels = "core"
 	}

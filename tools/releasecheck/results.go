@@ -71,7 +71,9 @@ func (r results) anyRanOn(commit string) bool {
 func (r results) print(w io.Writer, all []check, head string) bool {
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprint(table, "\nCHECK\tRESULT\tCOMMIT\tTIME\tLOG\n")
-	passed, failed, older := 0, 0, 0
+	passed := 0
+	failed := 0
+	older := 0
 	for _, c := range all {
 		last, ran := r.byName[c.name]
 		if !ran {

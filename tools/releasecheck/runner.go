@@ -83,8 +83,10 @@ func (r *runner) record(ctx context.Context, c check) error {
 	if err != nil {
 		return err
 	}
-	commit, began := r.commit(), time.Now()
-	failure, outcome := r.one(ctx, c, log), "ok   "+c.name
+	commit := r.commit()
+	began := time.Now()
+	failure := r.one(ctx, c, log)
+	outcome := "ok   " + c.name
 	if failure != nil {
 		outcome = fmt.Sprintf("FAIL %s: %v", c.name, failure)
 		fmt.Fprintln(log, outcome)
@@ -127,7 +129,8 @@ func runMake(ctx context.Context, in lane, log io.Writer, args ...string) error 
 	// With these, a test that lacks root, Open vSwitch or tshark fails, and is not skipped.
 	c.Env = append(os.Environ(), "TOWTANK_ROOT=1", "TOWTANK_OVS=1", "TOWTANK_TSHARK=1")
 	c.Env = append(c.Env, "MAKEFLAGS=", "MFLAGS=") // make -i release-check must not hide failures
-	c.Stdout, c.Stderr = log, log
+	c.Stdout = log
+	c.Stderr = log
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGINT) }
 	if err := c.Start(); err != nil {

@@ -49,7 +49,8 @@ type server struct {
 func (b *Backend) Prepare() error {
 	b.prepare.Do(func() {
 		var self string
-		if self, b.err = os.Executable(); b.err == nil {
+		self, b.err = os.Executable()
+		if b.err == nil {
 			b.image, b.err = NewImage(b.System, Job{Program: self, Args: []string{Command}}, b.Log)
 		}
 	})

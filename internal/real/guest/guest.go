@@ -99,7 +99,8 @@ func (j Job) pack(w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	a, inside := newArchive(w), home+filepath.Base(j.Program)
+	a := newArchive(w)
+	inside := home + filepath.Base(j.Program)
 	errs := []error{a.file(inside, j.Program)}
 	for _, name := range programs.Names {
 		errs = append(errs, a.file(home+name, filepath.Join(dir, name)))
@@ -167,7 +168,8 @@ func (im *Image) Boot() (*Guest, error) {
 	if err != nil {
 		return nil, err
 	}
-	ours, theirs := os.NewFile(uintptr(pair[0]), "port"), os.NewFile(uintptr(pair[1]), "port")
+	ours := os.NewFile(uintptr(pair[0]), "port")
+	theirs := os.NewFile(uintptr(pair[1]), "port")
 	defer ours.Close()
 	defer theirs.Close()
 	g := &Guest{console: &space.Tail{}}
@@ -183,7 +185,9 @@ func (im *Image) Boot() (*Guest, error) {
 	} else {
 		c.Args = append(append(c.Args, emulated...), "-append", bootArgs+emulatedBootArgs)
 	}
-	c.Stdout, c.Stderr, c.ExtraFiles = g.console, g.console, []*os.File{im.initrd, theirs}
+	c.Stdout = g.console
+	c.Stderr = g.console
+	c.ExtraFiles = []*os.File{im.initrd, theirs}
 	if g.qemu, err = start(c); err != nil {
 		return nil, errors.Join(err, g.Port.Close())
 	}

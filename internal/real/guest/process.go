@@ -17,7 +17,8 @@ type process struct {
 
 func start(c *exec.Cmd) (*process, error) {
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
-	p, started := &process{ended: make(chan struct{})}, make(chan error)
+	p := &process{ended: make(chan struct{})}
+	started := make(chan error)
 	go func() {
 		runtime.LockOSThread() // Pdeathsig follows the thread
 		defer close(p.ended)

@@ -50,7 +50,10 @@ func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error)
 	if err != nil {
 		return scenarios.End{File: r.Name, Backend: name, Outcome: scenarios.Fail}, err
 	}
-	eachLine(f.Lines, func(l *lang.Line) { l.Number, r.Numbers = r.Numbers[0], r.Numbers[1:] })
+	eachLine(f.Lines, func(l *lang.Line) {
+		l.Number = r.Numbers[0]
+		r.Numbers = r.Numbers[1:]
+	})
 	return run(f, scenarios.Options{Seed: r.Seed, StopAfter: r.StopAfter, Dirty: r.Dirty, NoEnd: r.NoEnd,
 		NoInvariants: r.NoInvariants, CheckProbes: r.CheckProbes}, obs)
 }
@@ -128,7 +131,7 @@ func (f *failure) error() error {
 func (f *failure) Error() string { return f.Text }
 
 func (f *failure) Is(target error) bool {
-	return f.Call && target == scenarios.ErrCall || f.Tank && target == scenarios.ErrTank
+	return (f.Call && target == scenarios.ErrCall) || (f.Tank && target == scenarios.ErrTank)
 }
 
 func (f *failure) Unwrap() (out []error) {
@@ -140,7 +143,8 @@ func (f *failure) Unwrap() (out []error) {
 
 // Serve is the guest's end of a Backend: it runs the files that come in, one by one, until the input ends.
 func Serve(in io.Reader, out io.Writer, run RunFunc) error {
-	requests, to := gob.NewDecoder(in), &sender{out: gob.NewEncoder(out)}
+	requests := gob.NewDecoder(in)
+	to := &sender{out: gob.NewEncoder(out)}
 	for to.err == nil {
 		var r request
 		if err := requests.Decode(&r); errors.Is(err, io.EOF) {

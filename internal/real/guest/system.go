@@ -173,13 +173,16 @@ func Run(name string, args ...string) error {
 	if err != nil {
 		return err
 	}
-	c, out := exec.Command(path, args...), &space.Tail{}
-	c.Stdout, c.Stderr = out, out
+	c := exec.Command(path, args...)
+	out := &space.Tail{}
+	c.Stdout = out
+	c.Stderr = out
 	p, err := start(c)
 	if err != nil {
 		return err
 	}
-	if <-p.ended; p.err != nil {
+	<-p.ended
+	if p.err != nil {
 		return fmt.Errorf("%s: %w: %s", name, p.err, strings.TrimSpace(out.String()))
 	}
 	return nil
@@ -220,7 +223,8 @@ func packLinux(p part, unpacked, to string) error {
 		return fmt.Errorf("%s has %d kernels, want one", p.packages, len(kernels))
 	}
 	version := strings.TrimPrefix(filepath.Base(kernels[0]), "vmlinuz-")
-	dir, keep := filepath.Join(unpacked, "lib", "modules", version), regexp.MustCompile(p.keep)
+	dir := filepath.Join(unpacked, "lib", "modules", version)
+	keep := regexp.MustCompile(p.keep)
 	var kept, compressed []string
 	err := filepath.WalkDir(filepath.Join(dir, "kernel"), func(path string, d fs.DirEntry, err error) error {
 		switch {
@@ -228,7 +232,8 @@ func packLinux(p part, unpacked, to string) error {
 		case !keep.MatchString(strings.TrimPrefix(path, dir)):
 			return os.Remove(path)
 		case strings.HasSuffix(path, ".xz"):
-			kept, compressed = append(kept, strings.TrimSuffix(path, ".xz")), append(compressed, path)
+			kept = append(kept, strings.TrimSuffix(path, ".xz"))
+			compressed = append(compressed, path)
 		default:
 			kept = append(kept, path)
 		}

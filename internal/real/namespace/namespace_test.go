@@ -105,7 +105,8 @@ func TestNewNamespaceHasTheValuesOfTheFile(t *testing.T) {
 }
 
 func TestForeignNamespaceGetsNoMarker(t *testing.T) {
-	g, name := NewWithT(t), newName(t)
+	g := NewWithT(t)
+	name := newName(t)
 	g.Expect(exec.Command("ip", "netns", "add", name).Run()).To(Succeed())
 	g.Expect(errors.Is(Add(name), fs.ErrExist)).To(BeTrue())
 	g.Expect(marker.Namespaces()).NotTo(ContainElement(name))

@@ -27,7 +27,8 @@ type Stall struct {
 }
 
 func (s Stall) String() string {
-	at, length := s.From.Format("15:04:05.0"), s.To.Sub(s.From).Round(10*time.Millisecond)
+	at := s.From.Format("15:04:05.0")
+	length := s.To.Sub(s.From).Round(10 * time.Millisecond)
 	if s.Queue == 0 {
 		return fmt.Sprintf("at %s, a control timer fired %s late", at, length)
 	}

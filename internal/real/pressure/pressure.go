@@ -50,7 +50,8 @@ func parseTicks(text string, isNiced bool) ticks {
 
 // busySince returns the share of the time in which the processors were busy, or 1 if that is not known.
 func (t ticks) busySince(before ticks) float64 {
-	busy, spare := t.busy-before.busy, t.spare-before.spare
+	busy := t.busy - before.busy
+	spare := t.spare - before.spare
 	if busy+spare <= 0 {
 		return 1
 	}

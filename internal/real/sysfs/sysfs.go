@@ -36,7 +36,8 @@ func Write(dir string, cards ...Card) error {
 		port := func(name, port string) {
 			attributes := map[string]string{"address": "0a:00:00:00:00:01"}
 			if c.Switch != "" {
-				attributes["phys_switch_id"], attributes["phys_port_name"] = c.Switch, port
+				attributes["phys_switch_id"] = c.Switch
+				attributes["phys_port_name"] = port
 			}
 			w.netdev(physical, name, attributes)
 		}
