@@ -17,7 +17,7 @@ func TestAdmissionPolicyCoversEveryWrite(t *testing.T) {
 	g := gomega.NewWithT(t)
 	roles, err := apiserver.ReadRoles(deploy.Agent)
 	g.Expect(err).NotTo(gomega.HaveOccurred())
-	o, err := applied(t).Get("ValidatingAdmissionPolicy", "", "towtank-agent")
+	o, err := clusterWithManifests(t).Get("ValidatingAdmissionPolicy", "", "towtank-agent")
 	g.Expect(err).NotTo(gomega.HaveOccurred())
 	rules := o.(*admissionv1.ValidatingAdmissionPolicy).Spec.MatchConstraints.ResourceRules
 	for _, right := range roles[deploy.AgentAccount] {
@@ -36,7 +36,7 @@ func TestAdmissionPolicyCoversEveryWrite(t *testing.T) {
 // find a difference if the manifest lacked one.
 func TestAdmissionPolicyHasItsDefaults(t *testing.T) {
 	g := gomega.NewWithT(t)
-	o, err := applied(t).Get("ValidatingAdmissionPolicy", "", "towtank-agent")
+	o, err := clusterWithManifests(t).Get("ValidatingAdmissionPolicy", "", "towtank-agent")
 	g.Expect(err).NotTo(gomega.HaveOccurred())
 	set := func(field string) gomega.OmegaMatcher { return gomega.HaveField(field, gomega.Not(gomega.BeNil())) }
 	g.Expect(o.(*admissionv1.ValidatingAdmissionPolicy).Spec.MatchConstraints).To(gomega.And(

@@ -155,7 +155,7 @@ func TestChartKnowsEachSetting(t *testing.T) {
 	g.Expect(slices.Collect(maps.Keys(schema.Properties["settings"].Properties))).To(ConsistOf(want))
 }
 
-func TestChartAsksForMetricsThatExist(t *testing.T) {
+func TestChartQueriesMetricsThatExist(t *testing.T) {
 	source := read(t, "../agent/shell/metrics.go") + read(t, "../agent/shell/drops.go") +
 		read(t, "../agent/shell/encryption.go") + read(t, "../agent/shell/egressmetrics.go")
 	metric := regexp.MustCompile(`towtank_(?:agent|controller)_(\w+)`)

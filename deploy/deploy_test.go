@@ -24,9 +24,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// applied returns a cluster to which all manifests were applied: unknown fields, wrong types and selectors that
+// clusterWithManifests returns a cluster to which all manifests were applied: unknown fields, wrong types and selectors that
 // do not match their templates are errors of that.
-func applied(t *testing.T) *kube.Cluster {
+func clusterWithManifests(t *testing.T) *kube.Cluster {
 	t.Helper()
 	c, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
 	if err != nil {
@@ -57,7 +57,7 @@ func get[T runtime.Object](t *testing.T, c *kube.Cluster, kind kube.Kind, name s
 
 // The manifests are objects, and what they name is there: volumes, ServiceAccounts, keys of the ConfigMap.
 func TestManifests(t *testing.T) {
-	c := applied(t)
+	c := clusterWithManifests(t)
 	agent := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-agent").Spec.Template.Spec
 	controller := get[*appsv1.Deployment](t, c, kube.KindDeployment, "towtank-controller").Spec.Template.Spec
 	ovs := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-ovs").Spec.Template.Spec
@@ -96,7 +96,7 @@ func TestManifests(t *testing.T) {
 
 // The settings of the ConfigMap are settings, and the CNI configuration names our plugin.
 func TestConfigMap(t *testing.T) {
-	files := get[*corev1.ConfigMap](t, applied(t), "ConfigMap", "towtank-agent").Data
+	files := get[*corev1.ConfigMap](t, clusterWithManifests(t), "ConfigMap", "towtank-agent").Data
 	path := filepath.Join(t.TempDir(), "settings.yaml")
 	if err := os.WriteFile(path, []byte(files["settings.yaml"]), 0o600); err != nil {
 		t.Fatal(err)
@@ -113,13 +113,13 @@ func TestConfigMap(t *testing.T) {
 	}
 }
 
-// schemaOf is the part of a schema that is compared with the Go types.
-type schemaOf struct {
-	Type                 string              `json:"type"`
-	Properties           map[string]schemaOf `json:"properties"`
-	Items                *schemaOf           `json:"items"`
-	AdditionalProperties *schemaOf           `json:"additionalProperties"`
-	Required             []string            `json:"required"`
+// crdSchema is the part of a schema that is compared with the Go types.
+type crdSchema struct {
+	Type                 string               `json:"type"`
+	Properties           map[string]crdSchema `json:"properties"`
+	Items                *crdSchema           `json:"items"`
+	AdditionalProperties *crdSchema           `json:"additionalProperties"`
+	Required             []string             `json:"required"`
 }
 
 // Every field of the types is in the schemas with its type, and the other way round: the API server drops what a
@@ -137,7 +137,7 @@ func TestSchemas(t *testing.T) {
 				Names    struct{ Kind, Plural string }
 				Versions []struct {
 					Name   string
-					Schema struct{ OpenAPIV3Schema schemaOf }
+					Schema struct{ OpenAPIV3Schema crdSchema }
 				}
 			}
 		}
@@ -160,7 +160,7 @@ func TestSchemas(t *testing.T) {
 }
 
 // compare compares a type with a schema, field by field.
-func compare(t *testing.T, path string, typ reflect.Type, s schemaOf) {
+func compare(t *testing.T, path string, typ reflect.Type, s crdSchema) {
 	t.Helper()
 	for typ.Kind() == reflect.Pointer {
 		typ = typ.Elem()

@@ -26,7 +26,7 @@ func TestInstallCNI(t *testing.T) {
 		opt     = "opt/cni/bin/loopback opt/cni/bin/portmap opt/cni/bin/towtank-cni"
 		both    = opt + " usr/lib/cni/loopback usr/lib/cni/portmap usr/lib/cni/towtank-cni"
 	)
-	objects := applied(t)
+	objects := clusterWithManifests(t)
 	pod := get[*appsv1.DaemonSet](t, objects, "DaemonSet", "towtank-agent").Spec.Template.Spec
 	script := pod.InitContainers[0].Args[0]
 	script = strings.NewReplacer("/host/", "./host/", "/node/", "./node/", "/etc/towtank/", "settings/",

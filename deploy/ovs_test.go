@@ -25,8 +25,8 @@ func script(dir string, args ...string) *exec.Cmd {
 func serve(t *testing.T, dir, what string) (cmd *exec.Cmd, ended chan error) {
 	t.Helper()
 	c := script(dir, what)
-	var said strings.Builder
-	c.Stderr = &said
+	var stderr strings.Builder
+	c.Stderr = &stderr
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func serve(t *testing.T, dir, what string) (cmd *exec.Cmd, ended chan error) {
 		_ = c.Process.Kill() // it may have ended
 		<-ended
 		if t.Failed() {
-			t.Logf("%s: %s", what, said.String())
+			t.Logf("%s: %s", what, stderr.String())
 		}
 	})
 	return c, ended

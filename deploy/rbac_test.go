@@ -52,7 +52,7 @@ type server struct {
 	roles apiserver.Roles
 }
 
-func restricted(t *testing.T) *server {
+func newRestrictedServer(t *testing.T) *server {
 	t.Helper()
 	// Without streamed lists clients list, too: the manifests have to be enough for both.
 	s, url := apitest.Serve(t, apiserver.Config{NoStreamedLists: true})
@@ -93,8 +93,8 @@ func (s *server) apply(t *testing.T, yaml string) {
 	})
 }
 
-// did waits until a client has done something.
-func (s *server) did(t *testing.T, client, verb, resource string) {
+// waitForAccess waits until a client has done something.
+func (s *server) waitForAccess(t *testing.T, client, verb, resource string) {
 	t.Helper()
 	within20s(t, client+" did "+verb+" "+resource, func() bool {
 		return slices.ContainsFunc(s.Accesses(client), func(a apiserver.Access) bool { return a.Verb == verb && a.Resource == resource })
@@ -105,8 +105,8 @@ func (s *server) did(t *testing.T, client, verb, resource string) {
 // writer can use them all up.
 var conflictAlways = effects.Fault{Effect: effects.APIStatus, Mode: effects.Conflict, Count: math.MaxInt}
 
-// usesAll waits until a client has used every right of its account.
-func (s *server) usesAll(t *testing.T, client, account string) {
+// waitForAllRightsUsed waits until a client has used every right of its account.
+func (s *server) waitForAllRightsUsed(t *testing.T, client, account string) {
 	t.Helper()
 	for _, g := range s.roles[account] {
 		resource, _, _ := strings.Cut(g.Resource, "/")
@@ -119,8 +119,8 @@ func (s *server) usesAll(t *testing.T, client, account string) {
 	}
 }
 
-// needsNoMore checks that a client has tried nothing that its account may not do.
-func (s *server) needsNoMore(t *testing.T, client, account string) {
+// checkNoForbiddenAccess checks that a client has tried nothing that its account may not do.
+func (s *server) checkNoForbiddenAccess(t *testing.T, client, account string) {
 	t.Helper()
 	for _, a := range s.Accesses(client) {
 		if !slices.ContainsFunc(s.roles[account], func(g apiserver.Grant) bool { return g.Gives(a, g.Name) }) {
@@ -166,8 +166,8 @@ status:
 // The agent may do what it does, and nothing else. It runs as in production, but for the node, which takes and
 // keeps everything.
 func TestAgentRights(t *testing.T) {
-	s := restricted(t)
-	defer s.needsNoMore(t, "n1", deploy.AgentAccount)
+	s := newRestrictedServer(t)
+	defer s.checkNoForbiddenAccess(t, "n1", deploy.AgentAccount)
 	k, crd, recorder := s.clients(t, "n1")
 	s.apply(t, cluster)
 
@@ -178,8 +178,8 @@ func TestAgentRights(t *testing.T) {
 		started <- daemon.Run(ctx, daemon.Options{Node: "n1", Kube: k, CRD: crd, Recorder: recorder,
 			Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{}}, Log: klog.Background(), Database: "/nowhere"})
 	}()
-	s.did(t, "n1", "get", "nodes")
-	s.did(t, "n1", "list", "servicecidrs")
+	s.waitForAccess(t, "n1", "get", "nodes")
+	s.waitForAccess(t, "n1", "list", "servicecidrs")
 	cancel()
 	if err := <-started; err != nil {
 		t.Error(err)
@@ -193,9 +193,9 @@ func TestAgentRights(t *testing.T) {
 	// After a conflict it reads the object again.
 	s.AddFault("n1", conflictAlways)
 	a := startAgent(t, k, crd, dynamic.NewForConfigOrDie(s.RESTConfig("n1", s.url)), recorder)
-	a.ready(t)
-	s.did(t, "n1", "get", "egresses")
-	s.did(t, "n1", "get", "services")
+	a.waitReady(t)
+	s.waitForAccess(t, "n1", "get", "egresses")
+	s.waitForAccess(t, "n1", "get", "services")
 	s.ClearFaults("n1")
 
 	// It asks for Pods, Namespaces and IPPools that it was not told of.
@@ -228,18 +228,18 @@ spec: {nodeName: n1, containers: [{name: c, image: c}]}
 			a.cluster.Record(boundary.Ref{Kind: "Egress", Name: "static"}, "Warning", "Reason", "said twice")
 		})
 	}
-	s.usesAll(t, "n1", deploy.AgentAccount)
+	s.waitForAllRightsUsed(t, "n1", deploy.AgentAccount)
 }
 
-// running is an agent without a node.
-type running struct {
+// testAgent is an agent without a node.
+type testAgent struct {
 	q       *shell.Queue
 	loop    *agent.Loop
 	cluster *shell.Cluster
 }
 
-// ready waits until the agent was told of everything.
-func (a *running) ready(t *testing.T) {
+// waitReady waits until the agent was told of everything.
+func (a *testAgent) waitReady(t *testing.T) {
 	t.Helper()
 	var s agent.Status
 	gomega.NewWithT(t).Eventually(func() bool {
@@ -248,19 +248,19 @@ func (a *running) ready(t *testing.T) {
 }
 
 func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, policies dynamic.Interface,
-	recorder record.EventRecorder) *running {
+	recorder record.EventRecorder) *testAgent {
 	t.Helper()
 	q := shell.NewQueue()
-	a := &running{q: q}
+	a := &testAgent{q: q}
 	a.cluster = shell.NewCluster(q, k, crd, recorder, func(ev any) { a.loop.Handle(ev) }, klog.Background())
-	node := &memory{q: q, handle: func(ev any) { a.loop.Handle(ev) }, objects: map[datapath.Key]datapath.Object{}}
+	node := &fakeNode{q: q, handle: func(ev any) { a.loop.Handle(ev) }, objects: map[datapath.Key]datapath.Object{}}
 	var err error
 	a.loop, err = agent.New(&config.Config{
 		NodeName: "n1", Uplink: "eth0", TransportV4: netip.MustParsePrefix("192.0.2.11/24"), PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}, MaxEgressIPsPerNode: 255,
 		NetworkPolicy: config.PolicyEnforce,
 	}, agent.Seams{WatchPeers: a.cluster.WatchPolicies(t.Context(), policies),
-		Switch: node, Host: hostOf{node}, Cluster: a.cluster, IPAM: node, Members: node, Clock: shell.NewClock(q),
+		Switch: node, Host: fakeHost{node}, Cluster: a.cluster, IPAM: node, Members: node, Clock: shell.NewClock(q),
 		Post: q.Post, Log: klog.Background()})
 	if err != nil {
 		t.Fatal(err)
@@ -291,16 +291,16 @@ func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, p
 	return a
 }
 
-// memory is a node that takes and keeps everything, and gives every port a number.
-type memory struct {
+// fakeNode is a node that takes and keeps everything, and gives every port a number.
+type fakeNode struct {
 	q       *shell.Queue
 	handle  func(any)
 	objects map[datapath.Key]datapath.Object
 }
 
-func (m *memory) Features() datapath.Features { return datapath.Features{Datapath: "netdev"} }
+func (m *fakeNode) Features() datapath.Features { return datapath.Features{Datapath: "netdev"} }
 
-func (m *memory) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
+func (m *fakeNode) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	for _, op := range ops {
 		if op.Delete() {
 			delete(m.objects, op.Key())
@@ -318,7 +318,7 @@ func (m *memory) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath
 	m.q.Post(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
 }
 
-func (m *memory) dump(onSwitch bool, done func([]datapath.Object, error)) {
+func (m *fakeNode) dump(onSwitch bool, done func([]datapath.Object, error)) {
 	var out []datapath.Object
 	for k, o := range m.objects {
 		if slices.Contains([]datapath.Kind{datapath.KindFlow, datapath.KindGroup, datapath.KindMeter, datapath.KindPort}, k.Kind) == onSwitch {
@@ -328,47 +328,47 @@ func (m *memory) dump(onSwitch bool, done func([]datapath.Object, error)) {
 	m.q.Post(func() { done(out, nil) })
 }
 
-func (m *memory) Dump(done func([]datapath.Object, error)) { m.dump(true, done) }
+func (m *fakeNode) Dump(done func([]datapath.Object, error)) { m.dump(true, done) }
 
-func (m *memory) FlushConntrack(_ []datapath.Tuple, done func(error)) { m.q.Post(func() { done(nil) }) }
+func (m *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) { m.q.Post(func() { done(nil) }) }
 
-func (m *memory) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
+func (m *fakeNode) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
 	m.q.Post(func() { done(nil, nil) })
 }
 
-func (m *memory) ResolveTunnel(_ []netip.Addr, done func(error)) { m.q.Post(func() { done(nil) }) }
+func (m *fakeNode) ResolveTunnel(_ []netip.Addr, done func(error)) { m.q.Post(func() { done(nil) }) }
 
-func (m *memory) Add(_ boundary.Attachment, done func([]netip.Prefix, error)) {
+func (m *fakeNode) Add(_ boundary.Attachment, done func([]netip.Prefix, error)) {
 	m.q.Post(func() { done([]netip.Prefix{netip.MustParsePrefix("10.10.1.2/24")}, nil) })
 }
 
-func (m *memory) Del(_ boundary.Attachment, done func(error)) { m.q.Post(func() { done(nil) }) }
+func (m *fakeNode) Del(_ boundary.Attachment, done func(error)) { m.q.Post(func() { done(nil) }) }
 
-func (m *memory) GC(_ []boundary.Attachment, _ []netip.Addr, done func(error)) {
+func (m *fakeNode) GC(_ []boundary.Attachment, _ []netip.Addr, done func(error)) {
 	m.q.Post(func() { done(nil) })
 }
 
-func (m *memory) SetPeers(map[string]netip.Addr) {}
+func (m *fakeNode) SetPeers(map[string]netip.Addr) {}
 
-func (m *memory) Leave() {}
+func (m *fakeNode) Leave() {}
 
-// hostOf is the same node as a host.
-type hostOf struct{ *memory }
+// fakeHost is the same node as a host.
+type fakeHost struct{ *fakeNode }
 
-func (h hostOf) Dump(done func([]datapath.Object, error)) { h.dump(false, done) }
+func (h fakeHost) Dump(done func([]datapath.Object, error)) { h.dump(false, done) }
 
-func (h hostOf) Announce(_ []datapath.Announcement, done func(error)) { h.q.Post(func() { done(nil) }) }
+func (h fakeHost) Announce(_ []datapath.Announcement, done func(error)) { h.q.Post(func() { done(nil) }) }
 
-func (h hostOf) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
+func (h fakeHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 	h.q.Post(func() { done(nil, nil) })
 }
 
-func (h hostOf) Check(_ datapath.Object, done func(error)) { h.q.Post(func() { done(nil) }) }
+func (h fakeHost) Check(_ datapath.Object, done func(error)) { h.q.Post(func() { done(nil) }) }
 
 // The controller may do what it does, and nothing else.
 func TestControllerRights(t *testing.T) {
-	s := restricted(t)
-	defer s.needsNoMore(t, sim.ControllerName, deploy.ControllerAccount)
+	s := newRestrictedServer(t)
+	defer s.checkNoForbiddenAccess(t, sim.ControllerName, deploy.ControllerAccount)
 	k, crd, recorder := s.clients(t, sim.ControllerName)
 	s.apply(t, cluster)
 	s.apply(t, `
@@ -409,7 +409,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 		})
 	}()
 	for _, resource := range []string{"egresses", "externalippools", "services"} {
-		s.did(t, sim.ControllerName, "get", resource)
+		s.waitForAccess(t, sim.ControllerName, "get", resource)
 	}
 	s.ClearFaults(sim.ControllerName)
 	within20s(t, "the group is there", func() (ok bool) {
@@ -427,7 +427,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 	for range 2 {
 		recorder.Event(&corev1.ObjectReference{Kind: "Egress", Name: "late"}, "Warning", "Reason", "said twice")
 	}
-	s.usesAll(t, sim.ControllerName, deploy.ControllerAccount)
+	s.waitForAllRightsUsed(t, sim.ControllerName, deploy.ControllerAccount)
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)

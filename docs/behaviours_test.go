@@ -20,8 +20,8 @@ import (
 
 var update = flag.Bool("update", false, "write behaviours.md anew")
 
-// shown are the backends whose results are recorded. What a real cluster has differs from one to the next.
-var shown = []string{"sim", "ovsdummy", "netns"}
+// recordedBackends are the backends whose results are recorded. What a real cluster has differs from one to the next.
+var recordedBackends = []string{"sim", "ovsdummy", "netns"}
 
 // scenario is a file that shows a behaviour.
 type scenario struct {
@@ -45,9 +45,9 @@ func TestBehaviours(t *testing.T) {
 		}
 		var examples []string
 		onRealNodes := false
-		for _, s := range showing(t, b, files, passed) {
+		for _, s := range scenariosOf(t, b, files, passed) {
 			inTable[s.name] = true
-			if want := ableOn(t, s.name); !slices.Equal(s.on, want) {
+			if want := supportedBackends(t, s.name); !slices.Equal(s.on, want) {
 				t.Errorf("%s can run on %v and has passed on %v", s.name, want, s.on)
 				due["scenarios/"+s.name+".scenario"] = true
 			}
@@ -165,8 +165,8 @@ func scenarioFiles(t *testing.T) map[string]bool {
 	return files
 }
 
-// showing returns the scenarios of a behaviour: those with its id in their names first.
-func showing(t *testing.T, b behaviour, files map[string]bool, passed map[string][]string) []scenario {
+// scenariosOf returns the scenarios of a behaviour: those with its id in their names first.
+func scenariosOf(t *testing.T, b behaviour, files map[string]bool, passed map[string][]string) []scenario {
 	t.Helper()
 	var names []string
 	for name := range files {
@@ -189,8 +189,8 @@ func showing(t *testing.T, b behaviour, files map[string]bool, passed map[string
 	return list
 }
 
-// ableOn returns the backends on which a scenario is not skipped.
-func ableOn(t *testing.T, name string) []string {
+// supportedBackends returns the backends on which a scenario is not skipped.
+func supportedBackends(t *testing.T, name string) []string {
 	t.Helper()
 	path := "../scenarios/" + name + ".scenario"
 	data, err := os.ReadFile(path)
@@ -206,7 +206,7 @@ func ableOn(t *testing.T, name string) []string {
 		t.Fatal(err)
 	}
 	var on []string
-	for _, backend := range shown {
+	for _, backend := range recordedBackends {
 		limited := len(f.Backends()) > 0 && !slices.Contains(f.Backends(), backend)
 		if !limited && (backend != "netns" || why == "") {
 			on = append(on, backend)

@@ -35,7 +35,7 @@ func TestKernelList(t *testing.T) {
 	files := scenarioFiles(t)
 	passed := readPassed(t)
 	for _, b := range behaviours {
-		able := slices.DeleteFunc(showing(t, b, files, passed), func(s scenario) bool { return !forKernel(s.name) })
+		able := slices.DeleteFunc(scenariosOf(t, b, files, passed), func(s scenario) bool { return !forKernel(s.name) })
 		if len(able) > 0 && !slices.ContainsFunc(able, func(s scenario) bool { return listed[s.name] }) {
 			t.Errorf("e2e/kernel.txt has no file that shows %s, such as %s", b.id, able[0].name)
 		}

@@ -34,15 +34,15 @@ func readPassed(t *testing.T) map[string][]string {
 		passed[words[0]] = words[1:]
 	}
 	if *results != "" {
-		for _, backend := range shown {
-			takeResults(t, backend, passed)
+		for _, backend := range recordedBackends {
+			mergeResults(t, backend, passed)
 		}
 	}
 	return passed
 }
 
-// takeResults puts the results of a run in the place of earlier ones.
-func takeResults(t *testing.T, backend string, passed map[string][]string) {
+// mergeResults puts the results of a run in the place of earlier ones.
+func mergeResults(t *testing.T, backend string, passed map[string][]string) {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(*results, backend+".xml"))
 	if err != nil {
@@ -54,10 +54,10 @@ func takeResults(t *testing.T, backend string, passed map[string][]string) {
 	}
 	for _, c := range run.Cases {
 		name := strings.TrimSuffix(strings.TrimPrefix(c.Name, "scenarios/"), ".scenario")
-		now := c.Failure == nil && c.Error == nil && c.Skipped == nil
+		hasPassed := c.Failure == nil && c.Error == nil && c.Skipped == nil
 		var on []string
-		for _, b := range shown {
-			if (b == backend && now) || (b != backend && slices.Contains(passed[name], b)) {
+		for _, b := range recordedBackends {
+			if (b == backend && hasPassed) || (b != backend && slices.Contains(passed[name], b)) {
 				on = append(on, b)
 			}
 		}

@@ -25,8 +25,8 @@ var (
 // runElsewhere are the README's commands that make test-fresh runs.
 var runElsewhere = []string{"make run", "make test"}
 
-// serves is the command that runs until it is stopped.
-const serves = "towtank view"
+// serverCommand is the command that runs until it is stopped.
+const serverCommand = "towtank view"
 
 // TestReadmeAndTutorial runs the commands of both pages as they are written, and compares the output that they show.
 func TestReadmeAndTutorial(t *testing.T) {
@@ -54,7 +54,7 @@ func TestReadmeAndTutorial(t *testing.T) {
 		t.Run(line, func(t *testing.T) {
 			c := exec.Command("sh", "-c", "exec "+line)
 			c.Dir = ".."
-			if line == serves {
+			if line == serverCommand {
 				c.Env = []string{"PATH=" + bin} // where it finds no browser to open
 				visit(t, c)
 			} else if out, err := c.CombinedOutput(); err != nil {

@@ -10,10 +10,10 @@ import (
 	"towtank/web"
 )
 
-// blanks is a body without an end.
-type blanks struct{}
+// endlessReader is a body without an end.
+type endlessReader struct{}
 
-func (blanks) Read(p []byte) (int, error) { return len(p), nil }
+func (endlessReader) Read(p []byte) (int, error) { return len(p), nil }
 
 func TestRequestOf70MB(t *testing.T) {
 	handler, err := web.Handler(nil)
@@ -22,7 +22,7 @@ func TestRequestOf70MB(t *testing.T) {
 	}
 	const size, unknown = 70_000_000, -1
 	for _, announced := range []int64{size, unknown} {
-		request := httptest.NewRequest(http.MethodPost, "http://localhost:80/tank", io.LimitReader(blanks{}, size))
+		request := httptest.NewRequest(http.MethodPost, "http://localhost:80/tank", io.LimitReader(endlessReader{}, size))
 		request.ContentLength = announced
 		answer := httptest.NewRecorder()
 		handler.ServeHTTP(answer, request)

@@ -18,8 +18,8 @@ import (
 	"towtank/scenarios/record"
 )
 
-// guarded is three workloads. Everybody reaches web, web reaches api, and only the named client reaches db.
-func guarded(client string) string {
+// policyManifests is three workloads. Everybody reaches web, web reaches api, and only the named client reaches db.
+func policyManifests(client string) string {
 	var b strings.Builder
 	for _, name := range []string{"web", "api", "db"} {
 		fmt.Fprintf(&b, `---
@@ -94,14 +94,14 @@ func box(name string) string { return fmt.Sprintf("#map .box[data-node='default/
 
 // A change moves the access to db from api to web. The map shows that, and its packets fare as its arrows say.
 func TestMapOfAChange(t *testing.T) {
-	p := served(t, "x.scenario", "nodes n1\n")
+	p := openScenario(t, "x.scenario", "nodes n1\n")
 	p.press("Paste manifests")
 	p.do("document.getElementById('compare').open = true")
-	p.do("document.getElementById('manifests').value = " + quote(guarded("web")))
+	p.do("document.getElementById('manifests').value = " + quote(policyManifests("web")))
 	p.do("document.getElementById('earlier').value = 'kind: [Pod'")
 	p.press("Run it")
 	p.wait("document.getElementById('paste-error').textContent.includes('earlier manifests')")
-	p.do("document.getElementById('earlier').value = " + quote(guarded("api")))
+	p.do("document.getElementById('earlier').value = " + quote(policyManifests("api")))
 	p.press("Run it")
 	p.wait("document.querySelector('#map .link')")
 	p.wantTitles("#map .link.lost", "api → db on 8080: lost")
@@ -141,7 +141,7 @@ func TestMapOfAChange(t *testing.T) {
 	var link bytes.Buffer
 	z, err := flate.NewWriter(&link, flate.BestSpeed)
 	p.ok(err)
-	p.ok(json.NewEncoder(z).Encode([]any{"old.scenario", failing, 1, 1, json.RawMessage(`{"ok": false,
+	p.ok(json.NewEncoder(z).Encode([]any{"old.scenario", failingScenario, 1, 1, json.RawMessage(`{"ok": false,
 		"clients": [{"name": "default/client", "workload": "Pod default/client", "pods": 1}], "reasons": ["A typo."],
 		"rows": [{"to": "Service default/web:80/tcp", "outside": {"verdict": "none", "text": "-"}, "inside": {
 			"verdict": "unreached", "text": "✗ (1)", "reasons": [1],
@@ -159,7 +159,7 @@ func TestReportHasThePacketsOfArrows(t *testing.T) {
 	var plans [2]*plan.Plan
 	for i, client := range []string{"warehouse", "web"} {
 		var err error
-		manifests := lang.Manifest{Name: client, Data: []byte(shop(1, 0) + guarded(client))}
+		manifests := lang.Manifest{Name: client, Data: []byte(shop(1, 0) + policyManifests(client))}
 		if plans[i], err = plan.New("", manifests); err != nil {
 			t.Fatal(err)
 		}

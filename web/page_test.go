@@ -34,8 +34,8 @@ import (
 // The picture of the README is one of the real page: go test ./web -run Page -picture docs/page.png
 var picture = flag.String("picture", "", "write a picture of the page to this `file`")
 
-// patience is how long a page may take on a machine that does other things, too.
-const patience = 90 * time.Second
+// pageTimeout is how long a page may take on a machine that does other things, too.
+const pageTimeout = 90 * time.Second
 
 // page is a browser in which a test clicks.
 type page struct {
@@ -77,7 +77,7 @@ func (p page) ok(err error) {
 
 func (p page) wait(expression string) {
 	p.t.Helper()
-	p.ok(p.Wait(expression, patience))
+	p.ok(p.Wait(expression, pageTimeout))
 }
 
 func (p page) do(expression string) {
@@ -118,11 +118,11 @@ func site(t testing.TB) string {
 	return s.URL
 }
 
-type silent struct{}
+type nopObserver struct{}
 
-func (silent) Step(scenarios.Step)           {}
-func (silent) Invariant(scenarios.Invariant) {}
-func (silent) End(scenarios.End)             {}
+func (nopObserver) Step(scenarios.Step)           {}
+func (nopObserver) Invariant(scenarios.Invariant) {}
+func (nopObserver) End(scenarios.End)             {}
 
 func run(t testing.TB, source string, obs scenarios.Observer, o scenarios.Options) scenarios.End {
 	t.Helper()
@@ -147,7 +147,7 @@ func TestPage(t *testing.T) {
 	axe := newAxe(t)
 	axe.check(p, "the first example")
 	if *picture != "" {
-		p.photograph(*picture)
+		p.writeReadmePicture(*picture)
 	}
 	p.press("Examples")
 	axe.check(p, "the gallery")
@@ -189,7 +189,7 @@ func TestPage(t *testing.T) {
 	p.wait("towtankPage.hash && document.getElementById('verdict').textContent !== 'checking …'")
 	source := p.text("towtankPage.source")
 	hash := p.text("towtankPage.hash")
-	if end := run(t, source, silent{}, scenarios.Options{Seed: 1}); end.LogHash != hash {
+	if end := run(t, source, nopObserver{}, scenarios.Options{Seed: 1}); end.LogHash != hash {
 		t.Errorf("the browser's run has hash %s, that of towtank run %s", hash, end.LogHash)
 	}
 	p.press("Copy link")
@@ -251,8 +251,8 @@ func TestPageShowsErrorsInPlace(t *testing.T) {
 	newAxe(t).check(p, "an error")
 }
 
-// served opens the page with the simulator of this process behind it.
-func served(t testing.TB, name, source string) page {
+// openScenario opens the page with the simulator of this process behind it.
+func openScenario(t testing.TB, name, source string) page {
 	t.Helper()
 	p := open(t)
 	h, err := web.Handler(&gallery.Example{Name: name, Source: source})
@@ -268,7 +268,7 @@ func served(t testing.TB, name, source string) page {
 // Each button does what it says, as lines of the scenario that run at once. Undo takes them back, and the timeline
 // shows the cluster as it was before.
 func TestButtonsWriteLines(t *testing.T) {
-	p := served(t, "x.scenario", "# Two nodes\n# It is not much.\nnodes n1 n2\npod default/a node=n1\nsettle\n")
+	p := openScenario(t, "x.scenario", "# Two nodes\n# It is not much.\nnodes n1 n2\npod default/a node=n1\nsettle\n")
 	if got := p.text("document.getElementById('story').textContent"); got != "Two nodes It is not much." {
 		t.Errorf("what it is about: found %q", got)
 	}
@@ -308,7 +308,7 @@ func TestButtonsWriteLines(t *testing.T) {
 
 // What is shown of a scenario is gone as soon as another one is opened, also if its run ends after that.
 func TestPageForgetsTheScenarioBefore(t *testing.T) {
-	p := served(t, "failing.scenario", failing)
+	p := openScenario(t, "failing.scenario", failingScenario)
 	p.wait("document.querySelector('#problems button')")
 	p.do("towtankPage.load({name: 'slow', source: 'nodes n1\\n'}), towtankPage.load({name: 'wrong', source: 'nods n1\\n'})")
 	p.wait("document.querySelector('#problems').textContent.includes('nods')")
@@ -321,8 +321,8 @@ func TestPageForgetsTheScenarioBefore(t *testing.T) {
 }
 
 // The gallery of towtank view has the bugs of others, too, as they are without them.
-func TestGalleryHasMendedBugs(t *testing.T) {
-	p := served(t, "x.scenario", "nodes n1\n")
+func TestGalleryHasFixedBugs(t *testing.T) {
+	p := openScenario(t, "x.scenario", "nodes n1\n")
 	p.wait("document.querySelectorAll('#examples .card').length === 15")
 	p.press("Examples")
 	p.press("Mended")
@@ -339,7 +339,7 @@ func TestTimeStaysInSight(t *testing.T) {
 		nodes += fmt.Sprintf(" n%d", i+1)
 	}
 	pods := "\nfor K in 1..30 {\n  pod default/a$K node=n$K\n  pod default/b$K node=n$K\n}\n"
-	p := served(t, "x.scenario", nodes+pods)
+	p := openScenario(t, "x.scenario", nodes+pods)
 	p.wait("towtankPage.things.has('node/n30')")
 	for _, width := range []int{1440, 390} {
 		p.ok(p.Size(width, 700, false))
@@ -351,7 +351,7 @@ func TestTimeStaysInSight(t *testing.T) {
 
 // The editor says how the command at the cursor is written, and Tab completes it.
 func TestEditorKnowsTheLanguage(t *testing.T) {
-	p := served(t, "x.scenario", "")
+	p := openScenario(t, "x.scenario", "")
 	write := func(text string) {
 		p.ok(p.Call("Input.insertText", map[string]any{"text": text}, nil))
 	}
@@ -371,7 +371,7 @@ func TestEditorKnowsTheLanguage(t *testing.T) {
 	newAxe(t).check(p, "a hint")
 }
 
-const moving = `option failback=false
+const movingIPScenario = `option failback=false
 nodes n1 n2
 settle
 label node/n1 egress=yes
@@ -406,7 +406,7 @@ spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.51, ports: [{port: 80}]}
 // The timeline lists the moves of an Egress IP and a load-balancer IP, and the editor shows the whole of a long line.
 func TestPageShowsMovesAndLongLines(t *testing.T) {
 	g := gomega.NewWithT(t)
-	p := served(t, "x.scenario", moving)
+	p := openScenario(t, "x.scenario", movingIPScenario)
 	var moves []string
 	p.ok(p.Eval("[...document.querySelectorAll('#moves button')].map((b) => b.textContent)", &moves))
 	const failover = ` moved from n1 to n2, (\d{3} ms|1\.\d+ s) after line 8 \(node-down\)$`
@@ -427,7 +427,7 @@ func TestPageShowsMovesAndLongLines(t *testing.T) {
 	g.Expect(p.text(difference + " < 5")).To(gomega.Equal("true"))
 }
 
-const failing = `nodes n1 n2
+const failingScenario = `nodes n1 n2
 pod default/client node=n1
 pod default/web node=n2 app=web
 apply web.yaml
@@ -456,12 +456,12 @@ func report(t *testing.T, title string, runs []*record.Run) string {
 
 // A report opens from disk, without a network, at what failed.
 func TestReport(t *testing.T) {
-	f, err := lang.Parse("</script>.scenario", []byte(failing))
+	f, err := lang.Parse("</script>.scenario", []byte(failingScenario))
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := record.New(f, failing)
-	run(t, failing, r, r.Watch(scenarios.Options{Seed: 1}))
+	r := record.New(f, failingScenario)
+	run(t, failingScenario, r, r.Watch(scenarios.Options{Seed: 1}))
 	file := report(t, "A report", []*record.Run{r.Run, {File: "other.scenario", Result: scenarios.Pass}})
 	p := open(t)
 	p.ok(p.Call("Network.emulateNetworkConditions",
@@ -481,7 +481,7 @@ func TestReport(t *testing.T) {
 }
 
 // Of what held a report has only the results. It says so at once, and still does when the window changes.
-func TestReportOfWhatHeld(t *testing.T) {
+func TestReportOfPassedRuns(t *testing.T) {
 	held := &record.Run{File: "a.scenario", Source: "nodes n1\n", Result: scenarios.Pass,
 		Steps: []record.Step{{Line: 1, Text: "nodes n1", Result: scenarios.Pass}}}
 	file := report(t, "All is well", []*record.Run{held, {File: "b.scenario", Result: scenarios.Pass}})
@@ -518,8 +518,8 @@ func TestReportBeginsAtABrokenInvariant(t *testing.T) {
 	}
 }
 
-// photograph takes the picture of the README: a packet that has arrived.
-func (p page) photograph(file string) {
+// writeReadmePicture takes the picture of the README: a packet that has arrived.
+func (p page) writeReadmePicture(file string) {
 	p.t.Helper()
 	p.ok(p.Call("Emulation.setDeviceMetricsOverride",
 		map[string]any{"width": 1500, "height": 640, "deviceScaleFactor": 1.3, "mobile": false}, nil))

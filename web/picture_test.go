@@ -42,8 +42,8 @@ func (p page) want(expression, want string) {
 	}
 }
 
-// inSight waits until an element is in the window, and nothing lies over its middle.
-func (p page) inSight(selector string) {
+// waitVisible waits until an element is in the window, and nothing lies over its middle.
+func (p page) waitVisible(selector string) {
 	p.t.Helper()
 	p.wait(fmt.Sprintf(`((e, r = e.getBoundingClientRect()) => r.top >= 0 && r.bottom <= innerHeight &&
 		e.contains(document.elementFromPoint(r.x + r.width / 2, r.y + r.height / 2)))(document.querySelector(%q))`,
@@ -115,8 +115,8 @@ spec: {type: %[3]s, selector: {app: %[4]s}, ports: [{port: 80, targetPort: %[5]d
 	return b.String()
 }
 
-// tried returns the table of towtank try.
-func tried(t *testing.T, manifests string) (*plan.Plan, *format.Table) {
+// tryTable returns the table of towtank try.
+func tryTable(t *testing.T, manifests string) (*plan.Plan, *format.Table) {
 	t.Helper()
 	p, err := plan.New("", lang.Manifest{Name: "manifests", Data: []byte(manifests)})
 	if err != nil {
@@ -138,9 +138,9 @@ const verdict = "document.getElementById('verdict').textContent"
 // Pasted manifests get the table of try. Each cell's packet fares as the cell says, a link keeps the table, and it
 // follows an edit.
 func TestPastedManifestsGetTheTableOfTry(t *testing.T) {
-	p := served(t, "x.scenario", "nodes n1\n")
+	p := openScenario(t, "x.scenario", "nodes n1\n")
 	p.paste(shop(1, 0))
-	_, table := tried(t, shop(1, 0))
+	_, table := tryTable(t, shop(1, 0))
 	want, err := json.Marshal(table)
 	p.ok(err)
 	p.want("JSON.stringify(towtankPage.table) === JSON.stringify("+string(want)+")", "true")
@@ -178,7 +178,7 @@ func TestPastedManifestsGetTheTableOfTry(t *testing.T) {
 
 // Any scenario has a table on request, with a column for each client while they fit.
 func TestTableOfAScenario(t *testing.T) {
-	p := served(t, "x.scenario", failing)
+	p := openScenario(t, "x.scenario", failingScenario)
 	p.press("Table")
 	p.wait("document.querySelector('#cells td button')")
 	p.want("[...document.querySelectorAll('#cells thead th')].map((h) => h.textContent)",
@@ -188,7 +188,7 @@ func TestTableOfAScenario(t *testing.T) {
 
 // The report of try has its table, and a cell leads to the recorded packet.
 func TestReportHasTheTable(t *testing.T) {
-	made, table := tried(t, shop(1, 0))
+	made, table := tryTable(t, shop(1, 0))
 	made.File = table.WithProbes(made.File, true)
 	text := string(made.File.Format())
 	r := record.New(made.File, text)
@@ -209,7 +209,7 @@ func TestReportHasTheTable(t *testing.T) {
 
 // The sign on the picture and the red stop in the list are where a packet ends, and an answered one has neither.
 func TestPacketsAreMarkedWhereTheyEnd(t *testing.T) {
-	p := served(t, "x.scenario", failing)
+	p := openScenario(t, "x.scenario", failingScenario)
 	p.do("document.getElementById('motion').checked = false")
 	for i, x := range []struct{ to, sign, stop, at string }{
 		{"default/web", "", "", ""},
@@ -233,12 +233,12 @@ func TestPacketsAreMarkedWhereTheyEnd(t *testing.T) {
 		}
 		p.shot(fmt.Sprint("end-", i))
 	}
-	p.inSight("#legend")
+	p.waitVisible("#legend")
 }
 
 // The cluster has most of a laptop's width, and on each screen one sees who sends and what became of it.
 func TestSenderStaysInSight(t *testing.T) {
-	p := served(t, "x.scenario", "nodes n1\n")
+	p := openScenario(t, "x.scenario", "nodes n1\n")
 	for _, x := range []struct{ replicas, nodes int }{{1, 0}, {5, 30}} {
 		p.paste(shop(x.replicas, x.nodes))
 		p.press("Cluster")
@@ -250,8 +250,8 @@ func TestSenderStaysInSight(t *testing.T) {
 				document.getElementById('to').value = 'svc/default/shipping'`)
 			p.press("Send a packet")
 			p.wait("towtankPage.packet")
-			p.inSight(`[data-id="pod/default/warehouse-0"]`)
-			p.inSight("#answer")
+			p.waitVisible(`[data-id="pod/default/warehouse-0"]`)
+			p.waitVisible("#answer")
 			p.want("document.documentElement.scrollWidth <= innerWidth", "true")
 			p.shot(fmt.Sprintf("sender-%d-%d", x.nodes, size[0]))
 		}
@@ -260,26 +260,26 @@ func TestSenderStaysInSight(t *testing.T) {
 
 // On a phone the buttons of a node come into sight with it, however many nodes follow.
 func TestButtonsOfANodeOnAPhone(t *testing.T) {
-	p := served(t, "x.scenario", "nodes n1 n2 n3 n4 n5 n6\nfor K in 1..6 {\n  pod default/p$K node=n$K\n}\nsettle\n")
+	p := openScenario(t, "x.scenario", "nodes n1 n2 n3 n4 n5 n6\nfor K in 1..6 {\n  pod default/p$K node=n$K\n}\nsettle\n")
 	p.ok(p.Size(390, 844, false))
 	p.wait("innerWidth === 390")
 	p.click("node/n4")
-	p.inSight(`[data-id="node/n4"]`)
-	p.inSight(".deeds button:first-child")
-	p.inSight(".deeds button:last-child")
+	p.waitVisible(`[data-id="node/n4"]`)
+	p.waitVisible(".deeds button:first-child")
+	p.waitVisible(".deeds button:last-child")
 	p.shot("phone")
 	newAxe(t).check(p, "the buttons of a node")
 	p.do("document.querySelector('.sheet button').click()")
-	p.inSight("#clock")
+	p.waitVisible("#clock")
 }
 
 // After a syntax error the cluster is marked as that of an earlier text, until the text runs again.
 func TestClusterLooksStaleAfterAMistake(t *testing.T) {
-	p := served(t, "x.scenario", small+"probe default/a -> default/b\n")
+	p := openScenario(t, "x.scenario", small+"probe default/a -> default/b\n")
 	const look = "[document.getElementById('board').inert, getComputedStyle(document.getElementById('board')).opacity]"
 	p.edit("s.value + 'probee\\n'")
 	p.wait("document.getElementById('stale').textContent.includes('Line 6 has a mistake')")
-	p.inSight("#stale")
+	p.waitVisible("#stale")
 	p.want(look, "true,0.4")
 	p.want(verdict, "")
 	p.shot("stale")
@@ -314,7 +314,7 @@ func TestRunEndsWhenItsClientLeaves(t *testing.T) {
 
 // What a policy blocks is no failure, and its packet ends with the policy's name.
 func TestBlockedCells(t *testing.T) {
-	p := served(t, "x.scenario", "nodes n1\n")
+	p := openScenario(t, "x.scenario", "nodes n1\n")
 	p.paste(strings.NewReplacer("mialer", "mailer", "8081", "8080").Replace(shop(1, 0)) + `
 ---
 apiVersion: networking.k8s.io/v1

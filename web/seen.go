@@ -20,5 +20,5 @@ func Seen(graph func() []byte) http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(graph())
 	})
-	return onlyHere(mux)
+	return requireLocalOrigin(mux)
 }

@@ -14,8 +14,8 @@ import (
 	"towtank/scenarios/session"
 )
 
-// maxRequest is how long a request may be, in bytes: a scenario with the manifests of a large cluster.
-const maxRequest = 64 << 20
+// maxRequestBytes is how long a request may be, in bytes: a scenario with the manifests of a large cluster.
+const maxRequestBytes = 64 << 20
 
 // Handler serves the page with the simulator of this process behind it. start is the scenario that it opens with; nil:
 // the first of the gallery.
@@ -66,29 +66,29 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 		_, _ = w.Write(Commands())
 	})
 	// The end of a run and its table are in a session of their own, so that a click does not wait for them.
-	var clicks, ends struct {
+	var interactive, background struct {
 		sync.Mutex
 		session.Session
 	}
 	mux.HandleFunc("POST /tank", func(w http.ResponseWriter, r *http.Request) {
 		var data []byte
 		var err error
-		if r.ContentLength <= maxRequest {
-			data, err = io.ReadAll(io.LimitReader(r.Body, maxRequest+1))
+		if r.ContentLength <= maxRequestBytes {
+			data, err = io.ReadAll(io.LimitReader(r.Body, maxRequestBytes+1))
 		}
-		if r.ContentLength > maxRequest || len(data) > maxRequest {
-			_, _ = io.CopyN(io.Discard, r.Body, 16*maxRequest) // a browser reads no answer until it has sent everything
+		if r.ContentLength > maxRequestBytes || len(data) > maxRequestBytes {
+			_, _ = io.CopyN(io.Discard, r.Body, 16*maxRequestBytes) // a browser reads no answer until it has sent everything
 			http.Error(w, fmt.Sprintf("found a request of more than %d MiB, allowed: %[1]d MiB; towtank try and "+
-				"towtank run read larger files", maxRequest>>20), http.StatusRequestEntityTooLarge)
+				"towtank run read larger files", maxRequestBytes>>20), http.StatusRequestEntityTooLarge)
 			return
 		} else if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		s := &clicks
+		s := &interactive
 		var q session.Request
 		if json.Unmarshal(data, &q) == nil && (q.Do == "end" || q.Do == "reach") {
-			s = &ends
+			s = &background
 		}
 		s.Lock()
 		answer := s.JSONContext(r.Context(), data)
@@ -96,11 +96,11 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(answer)
 	})
-	return onlyHere(mux), nil
+	return requireLocalOrigin(mux), nil
 }
 
-// onlyHere refuses what another page, or another name for this machine, asks for.
-func onlyHere(next http.Handler) http.Handler {
+// requireLocalOrigin refuses what another page, or another name for this machine, asks for.
+func requireLocalOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, _, err := net.SplitHostPort(r.Host)
 		ip := net.ParseIP(host)

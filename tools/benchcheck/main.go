@@ -17,9 +17,9 @@ import (
 // tolerance is the factor by which a ratio may exceed the stated one.
 const tolerance = 1.25
 
-// ratios say for each row of the page which results make its ratio: one, or two to be divided. A result is named by its
+// resultsByRow say for each row of the page which results make its ratio: one, or two to be divided. A result is named by its
 // benchmark and unit.
-var ratios = map[string][]string{
+var resultsByRow = map[string][]string{
 	"Cold start, 10,000 Services":                      {"ColdStart/agent s-median", "ColdStart/kube-proxy s-median"},
 	"Cold start, compared with OVS alone":              {"ColdStart/agent cold/floor"},
 	"Endpoint change, from the watch event":            {"ServiceUpdate heard/floor-median"},
@@ -53,7 +53,7 @@ func main() {
 	output, errOutput := os.ReadFile(os.Args[2])
 	if err = errors.Join(err, errOutput); err == nil {
 		var report string
-		report, err = compare(string(page), results(string(output)))
+		report, err = compare(string(page), parseResults(string(output)))
 		fmt.Print(report)
 	}
 	if err != nil {
@@ -64,8 +64,8 @@ func main() {
 
 var resultLine = regexp.MustCompile(`(?m)^Benchmark(\S+?)(?:-\d+)?\s+\d+\s+(.*)$`)
 
-// results returns the median of each result in the output of go test.
-func results(output string) map[string]float64 {
+// parseResults returns the median of each result in the output of go test.
+func parseResults(output string) map[string]float64 {
 	all := map[string][]float64{}
 	for _, m := range resultLine.FindAllStringSubmatch(output, -1) {
 		for pair := range slices.Chunk(strings.Fields(m[2]), 2) {
@@ -91,9 +91,9 @@ func compare(page string, measured map[string]float64) (report string, err error
 		return "", errors.New("the page has no row of make bench-real")
 	}
 	for _, row := range rows {
-		stated, wrong := strconv.ParseFloat(row[2], 64)
-		names := ratios[row[1]]
-		if wrong != nil || names == nil {
+		stated, parseErr := strconv.ParseFloat(row[2], 64)
+		names := resultsByRow[row[1]]
+		if parseErr != nil || names == nil {
 			err = errors.Join(err, fmt.Errorf("%s: want a number as its ratio, and an entry in benchcheck", row[1]))
 			continue
 		}

@@ -13,7 +13,7 @@ func TestAQuarterWorseFails(t *testing.T) {
 		"BenchmarkEgressDeath-2 \t 30\t 600.0 detected-ms-median\t 1080 ms-median\n": "1.8 is over a quarter worse",
 		"--- FAIL: BenchmarkEgressDeath\n":                                           "no result",
 	} {
-		_, err := compare(page, results(output))
+		_, err := compare(page, parseResults(output))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: error %v, want %q", output, err, want)
 		}
@@ -26,13 +26,13 @@ func TestEveryRowOfThePageIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	measured := map[string]float64{}
-	for _, names := range ratios {
+	for _, names := range resultsByRow {
 		for _, name := range names {
 			measured[name] = 1
 		}
 	}
 	report, err := compare(string(page), measured)
-	if rows := strings.Count(string(page), "`make bench-real` |"); strings.Count(report, "\n") != rows || rows != len(ratios) {
-		t.Errorf("the page has %d rows, benchcheck knows %d, and compares:\n%s%v", rows, len(ratios), report, err)
+	if rows := strings.Count(string(page), "`make bench-real` |"); strings.Count(report, "\n") != rows || rows != len(resultsByRow) {
+		t.Errorf("the page has %d rows, benchcheck knows %d, and compares:\n%s%v", rows, len(resultsByRow), report, err)
 	}
 }

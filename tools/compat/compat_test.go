@@ -146,7 +146,7 @@ Flags:
 	if !slices.Equal(lines, want) || !slices.Equal(below, []string{"run", "try"}) {
 		t.Errorf("got %q and the commands %q, want %q, run and try", lines, below, want)
 	}
-	if got := gone(lines, want[:3]); !slices.Equal(got, []string{"flag towtank --verbose: removed or changed"}) {
+	if got := removedLines(lines, want[:3]); !slices.Equal(got, []string{"flag towtank --verbose: removed or changed"}) {
 		t.Errorf("without a flag: %q", got)
 	}
 }

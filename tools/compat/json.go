@@ -9,19 +9,19 @@ import (
 	"strings"
 )
 
-// shape is a struct with JSON tags: settings, statuses, state.json, --json, records, the CNI plugin's calls.
-type shape struct {
+// jsonStruct is a struct with JSON tags: settings, statuses, state.json, --json, records, the CNI plugin's calls.
+type jsonStruct struct {
 	name string   // package and type; the package alone if the struct has no name
 	keys []string // each with the JSON type of its value
 }
 
-func (m *module) shapes() (all []shape) {
+func (m *module) jsonStructs() (all []jsonStruct) {
 	names := map[ast.Expr]string{}
 	add := func(p *types.Package, e ast.Expr) {
 		if t := m.info.Types[e].Type; t != nil {
 			if s, ok := t.Underlying().(*types.Struct); ok {
-				if keys, tagged := keysOf(s); tagged {
-					all = append(all, shape{p.Path() + names[e], keys})
+				if keys, tagged := jsonKeys(s); tagged {
+					all = append(all, jsonStruct{p.Path() + names[e], keys})
 				}
 			}
 		}
@@ -40,15 +40,15 @@ func (m *module) shapes() (all []shape) {
 	return all
 }
 
-// keysOf returns the keys that encoding/json writes, and whether any has a tag.
-func keysOf(s *types.Struct) (keys []string, tagged bool) {
+// jsonKeys returns the keys that encoding/json writes, and whether any has a tag.
+func jsonKeys(s *types.Struct) (keys []string, tagged bool) {
 	for i := range s.NumFields() {
 		f := s.Field(i)
 		tag, has := reflect.StructTag(s.Tag(i)).Lookup("json")
 		name, _, _ := strings.Cut(tag, ",")
 		tagged = tagged || has
 		if inner, ok := pointee(f.Type()).Underlying().(*types.Struct); ok && f.Embedded() && name == "" {
-			more, _ := keysOf(inner)
+			more, _ := jsonKeys(inner)
 			keys = append(keys, more...)
 		} else if f.Exported() && tag != "-" {
 			keys = append(keys, cmp.Or(name, f.Name())+" ("+jsonType(f.Type())+")")
@@ -90,15 +90,15 @@ func jsonType(t types.Type) string {
 
 // compareJSON looks for the keys of each released struct in the current one of its name. If there is none, it was
 // renamed or moved, and the struct that lacks the fewest stands for it.
-func compareJSON(released, current []shape) (breaks []string) {
+func compareJSON(released, current []jsonStruct) (breaks []string) {
 	for _, r := range released {
-		candidates := slices.DeleteFunc(slices.Clone(current), func(c shape) bool { return c.name != r.name })
+		candidates := slices.DeleteFunc(slices.Clone(current), func(c jsonStruct) bool { return c.name != r.name })
 		if len(candidates) == 0 || !strings.Contains(r.name, ".") {
 			candidates = current
 		}
 		lacking := r.keys
 		for _, c := range candidates {
-			if rest := without(r.keys, c.keys); len(rest) < len(lacking) {
+			if rest := subtract(r.keys, c.keys); len(rest) < len(lacking) {
 				lacking = rest
 			}
 		}

@@ -21,18 +21,18 @@ type module struct {
 	info     *types.Info
 }
 
-// listed is a package as go list prints it.
-type listed struct {
+// listedPackage is a package as go list prints it.
+type listedPackage struct {
 	ImportPath, Dir, Export string
 	GoFiles                 []string
 	Module                  struct{ Main bool }
 }
 
-func list(tree string, args ...string) (packages []listed, err error) {
+func goList(tree string, args ...string) (packages []listedPackage, err error) {
 	args = append([]string{"list", "-json=ImportPath,Dir,Export,GoFiles,Module"}, args...)
 	out, err := run(tree, "go", args...)
 	for d := json.NewDecoder(bytes.NewReader(out)); err == nil && d.More(); {
-		var p listed
+		var p listedPackage
 		err = d.Decode(&p)
 		packages = append(packages, p)
 	}
@@ -42,7 +42,7 @@ func list(tree string, args ...string) (packages []listed, err error) {
 // load reads a tree. go/packages would compile all of it first, which takes minutes for a release. Here only the
 // dependencies come from the compiler, and those are in its cache.
 func load(tree string) (*module, error) {
-	all, err := list(tree, "-deps", "./...") // each after those that it imports
+	all, err := goList(tree, "-deps", "./...") // each after those that it imports
 	if err != nil {
 		return nil, err
 	}
@@ -52,14 +52,14 @@ func load(tree string) (*module, error) {
 			args = append(args, p.ImportPath)
 		}
 	}
-	compiled, err := list(tree, args...)
+	compiled, err := goList(tree, args...)
 	if err != nil {
 		return nil, err
 	}
 	fset := token.NewFileSet()
-	from := imports{own: map[string]*types.Package{}}
-	from.others = importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
-		return os.Open(compiled[slices.IndexFunc(compiled, func(p listed) bool { return p.ImportPath == path })].Export)
+	imports := sourceImporter{fromSource: map[string]*types.Package{}}
+	imports.compiled = importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
+		return os.Open(compiled[slices.IndexFunc(compiled, func(p listedPackage) bool { return p.ImportPath == path })].Export)
 	})
 	m := &module{files: map[*types.Package][]*ast.File{}, info: &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}}
 	for _, p := range all {
@@ -74,26 +74,26 @@ func load(tree string) (*module, error) {
 			}
 			files = append(files, f)
 		}
-		pkg, err := (&types.Config{Importer: from}).Check(p.ImportPath, fset, files, m.info)
+		pkg, err := (&types.Config{Importer: imports}).Check(p.ImportPath, fset, files, m.info)
 		if err != nil {
 			return nil, err
 		}
-		from.own[p.ImportPath], m.files[pkg], m.packages = pkg, files, append(m.packages, pkg)
+		imports.fromSource[p.ImportPath], m.files[pkg], m.packages = pkg, files, append(m.packages, pkg)
 	}
 	return m, nil
 }
 
-// imports is a types.Importer.
-type imports struct {
-	own    map[string]*types.Package
-	others types.Importer
+// sourceImporter is a types.Importer.
+type sourceImporter struct {
+	fromSource map[string]*types.Package
+	compiled   types.Importer
 }
 
-func (i imports) Import(path string) (*types.Package, error) {
-	if p := i.own[path]; p != nil {
+func (i sourceImporter) Import(path string) (*types.Package, error) {
+	if p := i.fromSource[path]; p != nil {
 		return p, nil
 	}
-	return i.others.Import(path)
+	return i.compiled.Import(path)
 }
 
 // inspect calls f for every node of every file.

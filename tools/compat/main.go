@@ -17,7 +17,7 @@ import (
 
 // releases are the released commits, the oldest first.
 var releases = []release{
-	{commit: "4fbce76", goAPILost: true, upgrade: gnostic},
+	{commit: "4fbce76", skipGoAPI: true, upgrade: gnostic},
 	{commit: "3c1e34c", upgrade: gnostic},
 	{commit: "72f57327"},
 	{commit: "efb23363"},
@@ -52,7 +52,7 @@ func main() {
 				fmt.Fprintf(os.Stderr, "compat %s, release %s: %v\n", name, r.commit, err)
 				os.Exit(2)
 			}
-			breaks = without(breaks, strings.Split(accepted, "\n"))
+			breaks = subtract(breaks, strings.Split(accepted, "\n"))
 			if len(breaks) == 0 {
 				fmt.Printf("ok    %s of %s\n", name, r.commit)
 				continue
@@ -65,8 +65,8 @@ func main() {
 	os.Exit(status)
 }
 
-// without returns some lines, sorted, less others. A line that is there twice has to be among the others twice.
-func without(lines, others []string) (rest []string) {
+// subtract returns some lines, sorted, less others. A line that is there twice has to be among the others twice.
+func subtract(lines, others []string) (rest []string) {
 	count := map[string]int{}
 	for _, line := range others {
 		count[line]++
@@ -81,9 +81,9 @@ func without(lines, others []string) (rest []string) {
 	return rest
 }
 
-// gone says of each line of a release that the working tree lacks that it is gone.
-func gone(released, current []string) (breaks []string) {
-	for _, line := range without(released, current) {
+// removedLines says of each line of a release that the working tree lacks that it is gone.
+func removedLines(released, current []string) (breaks []string) {
+	for _, line := range subtract(released, current) {
 		breaks = append(breaks, line+": removed or changed")
 	}
 	return breaks

@@ -15,15 +15,15 @@ import (
 
 var reportRuns = regexp.MustCompile(`(?s)<script type="application/json" id="runs">(.*?)</script>`)
 
-// lacks reports whether the release was made before there was such a file.
-func (p pair) lacks(name string) bool {
-	_, err := os.Stat(filepath.Join(p.tree, name))
+// releaseLacks reports whether the release was made before there was such a file.
+func (p builtTrees) releaseLacks(name string) bool {
+	_, err := os.Stat(filepath.Join(p.releasedTree, name))
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// records has the release record its tour, and reads that: written again, it has all that it had.
-func (p pair) records() ([]string, error) {
-	if p.lacks("scenarios/record") {
+// compareRecords has the release record its tour, and reads that: written again, it has all that it had.
+func (p builtTrees) compareRecords() ([]string, error) {
+	if p.releaseLacks("scenarios/record") {
 		return nil, nil
 	}
 	dir, err := os.MkdirTemp("", "towtank-compat-")
@@ -35,7 +35,7 @@ func (p pair) records() ([]string, error) {
 	for _, name := range []string{"first", "faults"} {
 		report := filepath.Join(dir, name+".html")
 		file := "scenarios/tour/" + name + ".scenario"
-		if _, err := run(p.tree, filepath.Join(p.releasedBin, "towtank"), "run", "--report", report, file); err != nil {
+		if _, err := run(p.releasedTree, filepath.Join(p.releasedBin, "towtank"), "run", "--report", report, file); err != nil {
 			return nil, err
 		}
 		page, err := os.ReadFile(report)
@@ -90,11 +90,11 @@ const opened = await current.fromLink(await released.toLink(run)).catch(() => nu
 if (Object.keys(run).some((key) => opened?.[key] !== run[key])) console.log("lost");
 `
 
-func (p pair) pageLinks() ([]string, error) {
-	if p.lacks(linkModule) {
+func (p builtTrees) comparePageLinks() ([]string, error) {
+	if p.releaseLacks(linkModule) {
 		return nil, nil
 	}
-	out, err := run(".", "node", "--input-type=module", "-e", openLink, filepath.Join(p.tree, linkModule), linkModule)
+	out, err := run(".", "node", "--input-type=module", "-e", openLink, filepath.Join(p.releasedTree, linkModule), linkModule)
 	if len(out) > 0 {
 		return []string{"page link: does not open whole"}, nil
 	}

@@ -13,14 +13,14 @@ import (
 	"strings"
 )
 
-// pair is a release and the working tree, both built.
-type pair struct{ tree, releasedBin, currentBin string }
+// builtTrees is a release and the working tree, both built.
+type builtTrees struct{ releasedTree, releasedBin, currentBin string }
 
-func (r release) build() (p pair, err error) {
-	if p.tree, err = r.source(); err != nil {
+func (r release) build() (p builtTrees, err error) {
+	if p.releasedTree, err = r.source(); err != nil {
 		return p, err
 	}
-	if p.releasedBin, err = build(p.tree); err != nil {
+	if p.releasedBin, err = build(p.releasedTree); err != nil {
 		return p, err
 	}
 	p.currentBin, err = build(".")
@@ -33,7 +33,7 @@ func comparePrograms(r release) (breaks []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, compare := range []func() ([]string, error){p.commandLines, p.scenarioFiles, p.records, p.pageLinks} {
+	for _, compare := range []func() ([]string, error){p.compareCommandLines, p.runReleasedScenarios, p.compareRecords, p.comparePageLinks} {
 		more, err := compare()
 		if err != nil {
 			return nil, err
@@ -43,7 +43,7 @@ func comparePrograms(r release) (breaks []string, err error) {
 	return breaks, nil
 }
 
-func (p pair) commandLines() (breaks []string, err error) {
+func (p builtTrees) compareCommandLines() (breaks []string, err error) {
 	for _, name := range programNames {
 		released, err := commandLine(p.releasedBin, name)
 		if err != nil {
@@ -53,7 +53,7 @@ func (p pair) commandLines() (breaks []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		breaks = append(breaks, gone(released, current)...)
+		breaks = append(breaks, removedLines(released, current)...)
 	}
 	return breaks, nil
 }
@@ -64,8 +64,8 @@ func commandLine(bin string, words ...string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	lines, below := parseHelp(strings.Join(words, " "), string(help))
-	for _, name := range below {
+	lines, subcommands := parseHelp(strings.Join(words, " "), string(help))
+	for _, name := range subcommands {
 		more, err := commandLine(bin, slices.Concat(words, []string{name})...)
 		if err != nil {
 			return nil, err
@@ -76,15 +76,15 @@ func commandLine(bin string, words ...string) ([]string, error) {
 }
 
 var (
-	// A title and the indented lines below it. Commands are listed under every title but those of notCommands.
-	helpSection = regexp.MustCompile(`(?m)^(\S.*):\n((?:  .*\n)+)`)
-	notCommands = []string{"Usage", "Aliases", "Examples", "Flags", "Global Flags"}
+	// A title and the indented lines below it. Commands are listed under every title but those of nonCommandSections.
+	helpSection        = regexp.MustCompile(`(?m)^(\S.*):\n((?:  .*\n)+)`)
+	nonCommandSections = []string{"Usage", "Aliases", "Examples", "Flags", "Global Flags"}
 	// A flag's long name, then the name of its value if it takes one.
 	helpFlag = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)( \S)?`)
 )
 
 // parseHelp reads what cobra prints for a command.
-func parseHelp(command, help string) (lines, below []string) {
+func parseHelp(command, help string) (lines, subcommands []string) {
 	lines = []string{"command " + command}
 	_, flags, _ := strings.Cut(help, "\nFlags:\n")
 	for _, m := range helpFlag.FindAllStringSubmatch(flags, -1) {
@@ -99,26 +99,26 @@ func parseHelp(command, help string) (lines, below []string) {
 	}
 	_, sections, _ := strings.Cut(help, "Usage:\n")
 	for _, m := range helpSection.FindAllStringSubmatch(sections, -1) {
-		if slices.Contains(notCommands, m[1]) {
+		if slices.Contains(nonCommandSections, m[1]) {
 			continue
 		}
 		for line := range strings.Lines(m[2]) {
 			if name := strings.Fields(line)[0]; name != "help" && name != "completion" {
-				below = append(below, name)
+				subcommands = append(subcommands, name)
 			}
 		}
 	}
-	return lines, below
+	return lines, subcommands
 }
 
-// scenarioFiles runs the scenarios that the release shipped, but for those that are still shipped as they were.
-func (p pair) scenarioFiles() (breaks []string, err error) {
+// runReleasedScenarios runs the scenarios that the release shipped, but for those that are still shipped as they were.
+func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 	args := []string{"run", "--json"}
-	err = fs.WalkDir(os.DirFS(p.tree), "scenarios", func(name string, _ fs.DirEntry, err error) error {
+	err = fs.WalkDir(os.DirFS(p.releasedTree), "scenarios", func(name string, _ fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(name) != ".scenario" || strings.Contains(name, "/testdata/") {
 			return err
 		}
-		released, err := os.ReadFile(filepath.Join(p.tree, name))
+		released, err := os.ReadFile(filepath.Join(p.releasedTree, name))
 		if current, _ := os.ReadFile(name); !bytes.Equal(released, current) {
 			args = append(args, name)
 		}
@@ -127,11 +127,11 @@ func (p pair) scenarioFiles() (breaks []string, err error) {
 	if err != nil || len(args) == 2 {
 		return nil, err
 	}
-	out, failed := run(p.tree, filepath.Join(p.currentBin, "towtank"), args...)
+	out, runErr := run(p.releasedTree, filepath.Join(p.currentBin, "towtank"), args...)
 	for line := range bytes.Lines(out) {
 		var l struct{ Kind, File, Result string }
 		if err := json.Unmarshal(line, &l); err != nil {
-			return nil, errors.Join(failed, fmt.Errorf("towtank run --json: %w", err))
+			return nil, errors.Join(runErr, fmt.Errorf("towtank run --json: %w", err))
 		}
 		text := fmt.Sprintf("scenario %s: does not pass", l.File)
 		if (l.Result == "broken" || (l.Kind == "end" && l.Result != "pass")) && !slices.Contains(breaks, text) {
@@ -139,9 +139,9 @@ func (p pair) scenarioFiles() (breaks []string, err error) {
 		}
 	}
 	if len(breaks) > 0 {
-		failed = nil
+		runErr = nil
 	}
-	return breaks, failed
+	return breaks, runErr
 }
 
 // updateNodes has TestRollingUpdate of e2e/netns run with the programs of a release. For the last release, the test of

@@ -15,8 +15,8 @@ import (
 // release is a commit that users may have built.
 type release struct {
 	commit string
-	// goAPILost is set if a later release has removed Go names of it, so that its API is not compared.
-	goAPILost bool
+	// skipGoAPI is set if a later release has removed Go names of it, so that its API is not compared.
+	skipGoAPI bool
 	// upgrade is an indirect dependency, as MODULE@VERSION, that the release gets in the version of the working tree.
 	// The packages that import it are then not compiled a second time.
 	upgrade string

@@ -26,19 +26,19 @@ func compareSource(r release) ([]string, error) {
 		return nil, err
 	}
 	breaks := compareModules(released, current)
-	if !r.goAPILost {
+	if !r.skipGoAPI {
 		breaks = append(breaks, compareGoAPI(released, current)...)
 	}
 	return breaks, nil
 }
 
 func compareModules(released, current *module) []string {
-	return append(gone(released.served(), current.served()), compareJSON(released.shapes(), current.shapes())...)
+	return append(removedLines(released.routesAndMetrics(), current.routesAndMetrics()), compareJSON(released.jsonStructs(), current.jsonStructs())...)
 }
 
-// served returns the HTTP routes, and the metrics with their types and labels. They are found by the calls that make
+// routesAndMetrics returns the HTTP routes, and the metrics with their types and labels. They are found by the calls that make
 // them: a scrape shows only those metrics for which something has happened.
-func (m *module) served() []string {
+func (m *module) routesAndMetrics() []string {
 	var routes, metrics []string
 	m.inspect(func(_ *types.Package, n ast.Node) {
 		call, ok := n.(*ast.CallExpr)
@@ -46,7 +46,7 @@ func (m *module) served() []string {
 			return
 		}
 		called := types.ExprString(call.Fun)
-		name := m.text(call.Args[0])
+		name := m.constantString(call.Args[0])
 		if name == "" {
 			return
 		}
@@ -60,7 +60,7 @@ func (m *module) served() []string {
 			metric := called + " " + name
 			metrics = append(metrics, metric)
 			for i := 3; i < len(call.Args); i += 2 {
-				metrics = append(metrics, "label "+m.text(call.Args[i])+" of "+metric)
+				metrics = append(metrics, "label "+m.constantString(call.Args[i])+" of "+metric)
 			}
 		}
 	})
@@ -69,8 +69,8 @@ func (m *module) served() []string {
 	return append(routes, slices.Compact(metrics)...)
 }
 
-// text returns the value of a constant string, "" of anything else.
-func (m *module) text(e ast.Expr) string {
+// constantString returns the value of a constant string, "" of anything else.
+func (m *module) constantString(e ast.Expr) string {
 	if v := m.info.Types[e].Value; v != nil && v.Kind() == constant.String {
 		return constant.StringVal(v)
 	}

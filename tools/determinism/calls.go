@@ -36,8 +36,8 @@ var banned = map[string]struct {
 	"k8s.io/apimachinery/pkg/util/wait": {[]string{"*"}, "waits on the wall clock"},
 }
 
-// use reports a use of something banned, whether it is called or passed on.
-func (c *checker) use(id *ast.Ident, stack []ast.Node) {
+// checkUse reports a use of something banned, whether it is called or passed on.
+func (c *checker) checkUse(id *ast.Ident, stack []ast.Node) {
 	switch obj := c.pass.TypesInfo.Uses[id].(type) {
 	case *types.Var:
 		if obj.Pkg() != nil && obj.Pkg().Path() == "crypto/rand" {
@@ -50,7 +50,7 @@ func (c *checker) use(id *ast.Ident, stack []ast.Node) {
 		path := obj.Pkg().Path()
 		name := obj.Name()
 		if sig := obj.Signature(); sig.Recv() != nil {
-			c.method(id, obj, path)
+			c.checkMethod(id, obj, path)
 			return
 		}
 		if b, ok := banned[path]; ok && (slices.Contains(b.names, name) || slices.Contains(b.names, "*")) &&
@@ -58,13 +58,13 @@ func (c *checker) use(id *ast.Ident, stack []ast.Node) {
 			c.report(id.Pos(), "%s.%s %s", path, name, b.why)
 		}
 		if path == "maps" && (name == "Keys" || name == "Values" || name == "All") {
-			c.iterator(id, name, stack)
+			c.checkMapIterator(id, name, stack)
 		}
 	}
 }
 
-// method reports the methods that hand out elements in the order of a map.
-func (c *checker) method(id *ast.Ident, obj *types.Func, path string) {
+// checkMethod reports the methods that hand out elements in the order of a map.
+func (c *checker) checkMethod(id *ast.Ident, obj *types.Func, path string) {
 	name := obj.Name()
 	switch {
 	case path == "k8s.io/apimachinery/pkg/util/sets" && (name == "UnsortedList" || name == "PopAny"):
@@ -79,8 +79,8 @@ func (c *checker) method(id *ast.Ident, obj *types.Func, path string) {
 // sorters are the functions of package slices that put what an iterator yields in order.
 var sorters = []string{"Sorted", "SortedFunc", "SortedStableFunc"}
 
-// iterator reports maps.Keys, Values and All, unless their result is sorted, or put into a map, at once.
-func (c *checker) iterator(id *ast.Ident, name string, stack []ast.Node) {
+// checkMapIterator reports maps.Keys, Values and All, unless their result is sorted, or put into a map, at once.
+func (c *checker) checkMapIterator(id *ast.Ident, name string, stack []ast.Node) {
 	// The identifier is the Sel of a selector, the selector the Fun of a call, the call an argument.
 	n := ast.Node(id)
 	var calls []*ast.CallExpr

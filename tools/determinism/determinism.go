@@ -67,7 +67,7 @@ func run(pass *analysis.Pass) (any, error) {
 		if strings.HasSuffix(pass.Fset.Position(f.Package).Filename, "_test.go") {
 			continue
 		}
-		c.file(f)
+		c.checkFile(f)
 	}
 	return nil, nil
 }
@@ -78,12 +78,12 @@ type checker struct {
 	decls map[*types.Func]*ast.FuncDecl
 	// pure says which functions of the package change nothing that their caller can see; a function
 	// that is being looked at counts as pure, so that recursion ends.
-	pure    map[*types.Func]bool
-	ignores map[int]*ignore // of the file at hand, by the line that the comment speaks of
+	pure          map[*types.Func]bool
+	ignoresByLine map[int]*ignoreDirective // of the file at hand, by the line that the comment speaks of
 }
 
-// ignore is a comment that keeps the findings of a line.
-type ignore struct {
+// ignoreDirective is a comment that keeps the findings of a line.
+type ignoreDirective struct {
 	pos  token.Pos
 	used bool
 }
@@ -104,7 +104,7 @@ func declarations(pass *analysis.Pass) map[*types.Func]*ast.FuncDecl {
 	return m
 }
 
-func (c *checker) file(f *ast.File) {
+func (c *checker) checkFile(f *ast.File) {
 	c.readIgnores(f)
 	var stack []ast.Node // from the file down to the parent of the node at hand
 	ast.Inspect(f, func(n ast.Node) bool {
@@ -112,11 +112,11 @@ func (c *checker) file(f *ast.File) {
 			stack = stack[:len(stack)-1]
 			return true
 		}
-		c.node(n, stack)
+		c.checkNode(n, stack)
 		stack = append(stack, n)
 		return true
 	})
-	for _, i := range c.ignores {
+	for _, i := range c.ignoresByLine {
 		if !i.used {
 			c.pass.Reportf(i.pos, "nothing to ignore here: remove the comment")
 		}
@@ -126,7 +126,7 @@ func (c *checker) file(f *ast.File) {
 // readIgnores finds the comments of a file. One at the end of a line speaks of that line, one on a
 // line of its own of the next.
 func (c *checker) readIgnores(f *ast.File) {
-	c.ignores = make(map[int]*ignore)
+	c.ignoresByLine = make(map[int]*ignoreDirective)
 	code := make(map[int]bool) // lines on which something other than a comment starts or ends
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n.(type) {
@@ -152,7 +152,7 @@ func (c *checker) readIgnores(f *ast.File) {
 			if !code[line] {
 				line = c.line(g.End()) + 1
 			}
-			c.ignores[line] = &ignore{pos: cm.Pos()}
+			c.ignoresByLine[line] = &ignoreDirective{pos: cm.Pos()}
 		}
 	}
 }
@@ -161,15 +161,15 @@ func (c *checker) line(p token.Pos) int { return c.pass.Fset.Position(p).Line }
 
 // report reports a finding, unless a comment keeps it.
 func (c *checker) report(pos token.Pos, format string, args ...any) {
-	if i := c.ignores[c.line(pos)]; i != nil {
+	if i := c.ignoresByLine[c.line(pos)]; i != nil {
 		i.used = true
 		return
 	}
 	c.pass.Reportf(pos, format, args...)
 }
 
-// node reports what is wrong with one node by itself.
-func (c *checker) node(n ast.Node, stack []ast.Node) {
+// checkNode reports what is wrong with one node by itself.
+func (c *checker) checkNode(n ast.Node, stack []ast.Node) {
 	switch n := n.(type) {
 	case *ast.GoStmt:
 		c.report(n.Pos(), "go statement: the scheduler decides what happens first; post an event instead")
@@ -194,13 +194,13 @@ func (c *checker) node(n ast.Node, stack []ast.Node) {
 			c.report(n.Pos(), "channel closed: only goroutines need one")
 		}
 	case *ast.Ident:
-		c.use(n, stack)
+		c.checkUse(n, stack)
 	case *ast.RangeStmt:
 		switch t := c.pass.TypesInfo.TypeOf(n.X); {
 		case coreIs[*types.Chan](t):
 			c.report(n.Pos(), "range over a channel: waits for another goroutine")
 		case coreIs[*types.Map](t):
-			if l := c.mapRange(n, enclosingFunc(stack)); l != nil {
+			if l := c.checkMapRange(n, enclosingFunc(stack)); l != nil {
 				c.report(n.Pos(), "range over a map may show its order: line %d %s; sort the keys first", c.line(l.pos),
 					l.why)
 			}

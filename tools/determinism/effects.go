@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// leak is a place where the order of a loop could show, and how.
-type leak struct {
+// orderLeak is a place where the order of a loop could show, and how.
+type orderLeak struct {
 	pos token.Pos
 	why string
 }
@@ -18,19 +18,19 @@ type leak struct {
 // region is a piece of code whose effects are looked at: the body of a loop over a map, or a
 // function. What is declared inside it is its own business; what it changes outside counts.
 type region struct {
-	c     *checker
-	node  ast.Node
-	loop  *ast.RangeStmt // nil for a function, which may change nothing outside
-	after *ast.BlockStmt // the function around the loop, where a slice may be sorted later
-	fresh map[types.Object]bool
-	// changed are the paths (x, x.f) that the loop changes: reading one would show how many of the
+	c             *checker
+	node          ast.Node
+	loop          *ast.RangeStmt // nil for a function, which may change nothing outside
+	enclosingBody *ast.BlockStmt // the function around the loop, where a slice may be sorted later
+	fresh         map[types.Object]bool
+	// changedPaths are the paths (x, x.f) that the loop changes: reading one would show how many of the
 	// other iterations came before.
-	changed []string
-	// how is the way in which a path is changed. Two different ways do not commute.
-	how   map[string]string
-	block ast.Node // the innermost list of statements at hand
-	ways  []change
-	exits []exit
+	changedPaths []string
+	// classByPath is the way in which a path is changed. Two different ways do not commute.
+	classByPath map[string]string
+	block       ast.Node // the innermost list of statements at hand
+	changes     []change
+	exits       []exit
 }
 
 // change is one assignment to something outside; exit a statement that ends the loop early.
@@ -60,20 +60,20 @@ func (c *checker) isPure(f *types.Func) bool {
 		return p
 	}
 	c.pure[f] = true // for recursion
-	r := c.region(decl)
-	p := r.statements(decl.Body, decl.Body.List, true) == nil
+	r := c.newRegion(decl)
+	p := r.checkStmts(decl.Body, decl.Body.List, true) == nil
 	c.pure[f] = p
 	return p
 }
 
-func (c *checker) region(n ast.Node) *region {
-	r := &region{c: c, node: n, how: make(map[string]string), fresh: make(map[types.Object]bool)}
+func (c *checker) newRegion(n ast.Node) *region {
+	r := &region{c: c, node: n, classByPath: make(map[string]string), fresh: make(map[types.Object]bool)}
 	r.findFresh()
 	return r
 }
 
-// inner reports whether an object is declared in the region.
-func (r *region) inner(o types.Object) bool {
+// isLocal reports whether an object is declared in the region.
+func (r *region) isLocal(o types.Object) bool {
 	return o != nil && r.node.Pos() <= o.Pos() && o.Pos() < r.node.End()
 }
 
@@ -89,7 +89,7 @@ func (r *region) object(e ast.Expr) types.Object {
 func (r *region) findFresh() {
 	set := func(lhs, rhs ast.Expr) {
 		o := r.object(lhs)
-		if !r.inner(o) {
+		if !r.isLocal(o) {
 			return
 		}
 		is := rhs == nil || r.isFresh(rhs, o)
@@ -156,15 +156,15 @@ func (r *region) isFresh(e ast.Expr, self types.Object) bool {
 	return false
 }
 
-// outside returns the path that an assignment to e changes outside the region, "" if none; keyed is
+// outerPath returns the path that an assignment to e changes outside the region, "" if none; keyed is
 // the index if an element of a map, slice or array is assigned, and then the path is the whole's.
-func (r *region) outside(e ast.Expr) (path string, keyed ast.Expr) {
+func (r *region) outerPath(e ast.Expr) (path string, keyed ast.Expr) {
 	info := r.c.pass.TypesInfo
 	e = ast.Unparen(e)
-	own := func(x ast.Expr) bool { o := r.object(x); return r.inner(o) && r.fresh[o] }
+	own := func(x ast.Expr) bool { o := r.object(x); return r.isLocal(o) && r.fresh[o] }
 	switch e := e.(type) {
 	case *ast.Ident:
-		if o := r.object(e); e.Name == "_" || r.inner(o) {
+		if o := r.object(e); e.Name == "_" || r.isLocal(o) {
 			return "", nil
 		}
 	case *ast.SelectorExpr:
@@ -172,7 +172,7 @@ func (r *region) outside(e ast.Expr) (path string, keyed ast.Expr) {
 			return "", nil
 		}
 		if sel := info.Selections[e]; sel != nil && !sel.Indirect() && !isPointer(info.TypeOf(e.X)) {
-			if p, _ := r.outside(e.X); p == "" {
+			if p, _ := r.outerPath(e.X); p == "" {
 				return "", nil
 			}
 		}
@@ -181,7 +181,7 @@ func (r *region) outside(e ast.Expr) (path string, keyed ast.Expr) {
 			return "", nil
 		}
 		if coreIs[*types.Array](info.TypeOf(e.X)) {
-			if p, _ := r.outside(e.X); p == "" {
+			if p, _ := r.outerPath(e.X); p == "" {
 				return "", nil
 			}
 		}
@@ -199,71 +199,71 @@ func isPointer(t types.Type) bool {
 	return ok
 }
 
-// statements looks at a list of statements; breaks tells whether a break stays in the region.
-func (r *region) statements(block ast.Node, list []ast.Stmt, breaks bool) *leak {
+// checkStmts looks at a list of statements; breaks tells whether a break stays in the region.
+func (r *region) checkStmts(block ast.Node, list []ast.Stmt, breakIsLocal bool) *orderLeak {
 	outer := r.block
 	r.block = block
 	defer func() { r.block = outer }()
 	for _, s := range list {
-		if l := r.statement(s, breaks); l != nil {
+		if l := r.checkStmt(s, breakIsLocal); l != nil {
 			return l
 		}
 	}
 	return nil
 }
 
-func (r *region) statement(s ast.Stmt, breaks bool) *leak {
+func (r *region) checkStmt(s ast.Stmt, breakIsLocal bool) *orderLeak {
 	switch s := s.(type) {
 	case nil, *ast.EmptyStmt:
 		return nil
 	case *ast.BlockStmt:
-		return r.statements(s, s.List, breaks)
+		return r.checkStmts(s, s.List, breakIsLocal)
 	case *ast.DeclStmt:
-		return r.declaration(s)
+		return r.checkDecl(s)
 	case *ast.AssignStmt:
-		return r.assign(s)
+		return r.checkAssign(s)
 	case *ast.IncDecStmt:
-		return r.target(s.X, "add", nil)
+		return r.checkTarget(s.X, "add", nil)
 	case *ast.ExprStmt:
-		return r.bareCall(s)
+		return r.checkExprStmt(s)
 	case *ast.IfStmt:
-		return r.ifElse(s, breaks)
+		return r.checkIf(s, breakIsLocal)
 	case *ast.ForStmt:
 		return firstLeak(
-			func() *leak { return r.statement(s.Init, true) }, func() *leak { return r.expr(s.Cond) },
-			func() *leak { return r.statement(s.Post, true) }, func() *leak { return r.statement(s.Body, true) })
+			func() *orderLeak { return r.checkStmt(s.Init, true) }, func() *orderLeak { return r.checkExpr(s.Cond) },
+			func() *orderLeak { return r.checkStmt(s.Post, true) }, func() *orderLeak { return r.checkStmt(s.Body, true) })
 	case *ast.RangeStmt:
-		return firstLeak(func() *leak { return r.expr(s.X) }, func() *leak { return r.rangeTargets(s) },
-			func() *leak { return r.rangedFunc(s) }, func() *leak { return r.statement(s.Body, true) })
+		return firstLeak(func() *orderLeak { return r.checkExpr(s.X) }, func() *orderLeak { return r.checkRangeTargets(s) },
+			func() *orderLeak { return r.checkRangeFunc(s) }, func() *orderLeak { return r.checkStmt(s.Body, true) })
 	case *ast.SwitchStmt:
-		return firstLeak(func() *leak { return r.statement(s.Init, true) }, func() *leak { return r.expr(s.Tag) },
-			func() *leak { return r.cases(s.Body) })
+		return firstLeak(func() *orderLeak { return r.checkStmt(s.Init, true) }, func() *orderLeak { return r.checkExpr(s.Tag) },
+			func() *orderLeak { return r.checkCases(s.Body) })
 	case *ast.TypeSwitchStmt:
-		return firstLeak(func() *leak { return r.statement(s.Init, true) },
-			func() *leak { return r.asserted(s.Assign) },
-			func() *leak { return r.cases(s.Body) })
+		return firstLeak(func() *orderLeak { return r.checkStmt(s.Init, true) },
+			func() *orderLeak { return r.checkTypeAssert(s.Assign) },
+			func() *orderLeak { return r.checkCases(s.Body) })
 	case *ast.LabeledStmt:
-		return r.statement(s.Stmt, breaks)
+		return r.checkStmt(s.Stmt, breakIsLocal)
 	case *ast.BranchStmt:
-		return r.branch(s, breaks)
+		return r.checkBranch(s, breakIsLocal)
 	case *ast.ReturnStmt:
-		return r.returns(s)
+		return r.checkReturn(s)
 	}
-	return &leak{s.Pos(), "does what cannot be followed (defer, go, select or a channel)"}
+	return &orderLeak{s.Pos(), "does what cannot be followed (defer, go, select or a channel)"}
 }
 
-// asserted looks at the x of switch v := x.(type); each clause has a v of its own.
-func (r *region) asserted(s ast.Stmt) *leak {
+// checkTypeAssert looks at the x of switch v := x.(type); each clause has a v of its own.
+func (r *region) checkTypeAssert(s ast.Stmt) *orderLeak {
 	switch s := s.(type) {
 	case *ast.AssignStmt:
-		return r.expr(s.Rhs[0])
+		return r.checkExpr(s.Rhs[0])
 	case *ast.ExprStmt:
-		return r.expr(s.X)
+		return r.checkExpr(s.X)
 	}
 	return nil
 }
 
-func firstLeak(steps ...func() *leak) *leak {
+func firstLeak(steps ...func() *orderLeak) *orderLeak {
 	for _, f := range steps {
 		if l := f(); l != nil {
 			return l
@@ -272,26 +272,26 @@ func firstLeak(steps ...func() *leak) *leak {
 	return nil
 }
 
-func (r *region) cases(b *ast.BlockStmt) *leak {
+func (r *region) checkCases(b *ast.BlockStmt) *orderLeak {
 	for _, s := range b.List {
 		c := s.(*ast.CaseClause)
 		for _, e := range c.List {
-			if l := r.expr(e); l != nil {
+			if l := r.checkExpr(e); l != nil {
 				return l
 			}
 		}
-		if l := r.statements(c, c.Body, true); l != nil {
+		if l := r.checkStmts(c, c.Body, true); l != nil {
 			return l
 		}
 	}
 	return nil
 }
 
-func (r *region) declaration(s *ast.DeclStmt) *leak {
+func (r *region) checkDecl(s *ast.DeclStmt) *orderLeak {
 	for _, spec := range s.Decl.(*ast.GenDecl).Specs {
 		if v, ok := spec.(*ast.ValueSpec); ok {
 			for _, e := range v.Values {
-				if l := r.expr(e); l != nil {
+				if l := r.checkExpr(e); l != nil {
 					return l
 				}
 			}
@@ -300,19 +300,19 @@ func (r *region) declaration(s *ast.DeclStmt) *leak {
 	return nil
 }
 
-func (r *region) ifElse(s *ast.IfStmt, breaks bool) *leak {
-	if l := r.statement(s.Init, true); l != nil {
+func (r *region) checkIf(s *ast.IfStmt, breakIsLocal bool) *orderLeak {
+	if l := r.checkStmt(s.Init, true); l != nil {
 		return l
 	}
-	if class, path := r.bound(s); class != "" {
-		return r.record(s.Pos(), path, class, false)
+	if class, path := r.matchMinMax(s); class != "" {
+		return r.recordChange(s.Pos(), path, class, false)
 	}
-	return firstLeak(func() *leak { return r.expr(s.Cond) }, func() *leak { return r.statement(s.Body, breaks) },
-		func() *leak { return r.statement(s.Else, breaks) })
+	return firstLeak(func() *orderLeak { return r.checkExpr(s.Cond) }, func() *orderLeak { return r.checkStmt(s.Body, breakIsLocal) },
+		func() *orderLeak { return r.checkStmt(s.Else, breakIsLocal) })
 }
 
-// bound recognises if x < e { x = e }, which leaves the greatest e whatever the order.
-func (r *region) bound(s *ast.IfStmt) (class, path string) {
+// matchMinMax recognises if x < e { x = e }, which leaves the greatest e whatever the order.
+func (r *region) matchMinMax(s *ast.IfStmt) (class, path string) {
 	cond, ok := ast.Unparen(s.Cond).(*ast.BinaryExpr)
 	if !ok || s.Else != nil || len(s.Body.List) != 1 ||
 		!slices.Contains([]token.Token{token.LSS, token.LEQ, token.GTR, token.GEQ}, cond.Op) {
@@ -324,14 +324,14 @@ func (r *region) bound(s *ast.IfStmt) (class, path string) {
 	}
 	x := types.ExprString(a.Lhs[0])
 	e := types.ExprString(a.Rhs[0])
-	one := types.ExprString(cond.X)
-	two := types.ExprString(cond.Y)
+	left := types.ExprString(cond.X)
+	right := types.ExprString(cond.Y)
 	less := cond.Op == token.LSS || cond.Op == token.LEQ
-	if one == e && two == x {
-		one, two, less = two, one, !less
+	if left == e && right == x {
+		left, right, less = right, left, !less
 	}
-	path, keyed := r.outside(a.Lhs[0])
-	if one != x || two != e || path == "" || keyed != nil || r.expr(a.Rhs[0]) != nil {
+	path, keyed := r.outerPath(a.Lhs[0])
+	if left != x || right != e || path == "" || keyed != nil || r.checkExpr(a.Rhs[0]) != nil {
 		return "", ""
 	}
 	if less {
@@ -340,50 +340,50 @@ func (r *region) bound(s *ast.IfStmt) (class, path string) {
 	return "min", path
 }
 
-func (r *region) rangeTargets(s *ast.RangeStmt) *leak {
+func (r *region) checkRangeTargets(s *ast.RangeStmt) *orderLeak {
 	if s.Tok != token.ASSIGN {
 		return nil
 	}
 	for _, e := range []ast.Expr{s.Key, s.Value} {
 		if e != nil {
-			if p, _ := r.outside(e); p != "" {
-				return &leak{e.Pos(), fmt.Sprintf("leaves its last value in %s", p)}
+			if p, _ := r.outerPath(e); p != "" {
+				return &orderLeak{e.Pos(), fmt.Sprintf("leaves its last value in %s", p)}
 			}
 		}
 	}
 	return nil
 }
 
-// rangedFunc refuses a range over a function that could change something.
-func (r *region) rangedFunc(s *ast.RangeStmt) *leak {
+// checkRangeFunc refuses a range over a function that could change something.
+func (r *region) checkRangeFunc(s *ast.RangeStmt) *orderLeak {
 	if _, ok := r.c.pass.TypesInfo.TypeOf(s.X).Underlying().(*types.Signature); ok {
 		if _, call := ast.Unparen(s.X).(*ast.CallExpr); !call { // a pure call returns a pure iterator
-			return &leak{s.Pos(), "ranges over " + types.ExprString(s.X) + ", a function value"}
+			return &orderLeak{s.Pos(), "ranges over " + types.ExprString(s.X) + ", a function value"}
 		}
 	}
 	return nil
 }
 
-func (r *region) branch(s *ast.BranchStmt, breaks bool) *leak {
+func (r *region) checkBranch(s *ast.BranchStmt, breakIsLocal bool) *orderLeak {
 	switch {
 	case r.loop == nil || s.Tok == token.FALLTHROUGH:
 		return nil
-	case s.Tok == token.GOTO || (s.Label != nil && !r.inner(r.c.pass.TypesInfo.ObjectOf(s.Label))):
+	case s.Tok == token.GOTO || (s.Label != nil && !r.isLocal(r.c.pass.TypesInfo.ObjectOf(s.Label))):
 		r.exits = append(r.exits, exit{s.Pos(), r.block, s.Tok.String() + " " + s.Label.Name})
-	case s.Tok == token.BREAK && s.Label == nil && !breaks:
+	case s.Tok == token.BREAK && s.Label == nil && !breakIsLocal:
 		r.exits = append(r.exits, exit{s.Pos(), r.block, "break"})
 	}
 	return nil
 }
 
-func (r *region) returns(s *ast.ReturnStmt) *leak {
+func (r *region) checkReturn(s *ast.ReturnStmt) *orderLeak {
 	var text []string
 	for _, e := range s.Results {
-		if l := r.expr(e); l != nil {
+		if l := r.checkExpr(e); l != nil {
 			return l
 		}
-		if r.loop != nil && r.mentionsInner(e) {
-			return &leak{s.Pos(), "returns what the iteration that came first found"}
+		if r.loop != nil && r.usesLocal(e) {
+			return &orderLeak{s.Pos(), "returns what the iteration that came first found"}
 		}
 		text = append(text, types.ExprString(e))
 	}
@@ -391,12 +391,12 @@ func (r *region) returns(s *ast.ReturnStmt) *leak {
 	return nil
 }
 
-func (r *region) mentionsInner(e ast.Expr) bool {
+func (r *region) usesLocal(e ast.Expr) bool {
 	found := false
 	ast.Inspect(e, func(n ast.Node) bool {
 		if id, ok := n.(*ast.Ident); ok {
 			v, isVar := r.c.pass.TypesInfo.ObjectOf(id).(*types.Var)
-			found = found || (isVar && !v.IsField() && r.inner(v))
+			found = found || (isVar && !v.IsField() && r.isLocal(v))
 		}
 		return !found
 	})

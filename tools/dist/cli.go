@@ -30,25 +30,25 @@ func (r *release) commandLine() error {
 	if err != nil {
 		return err
 	}
-	beside := []entry{{name: plugin, link: "towtank"}}
+	extras := []entry{{name: plugin, link: "towtank"}}
 	for _, name := range licences {
-		beside = append(beside, entry{name: name, from: filepath.Join(r.root, name)})
+		extras = append(extras, entry{name: name, from: filepath.Join(r.root, name)})
 	}
 	for _, s := range shells {
 		text, err := r.command(nil, filepath.Join(here, "towtank"), "completion", s.name)
 		if err = cmp.Or(err, os.WriteFile(filepath.Join(r.work, s.name), text, 0o644)); err != nil {
 			return err
 		}
-		beside = append(beside, entry{name: "completions/towtank." + s.name, text: string(text)})
+		extras = append(extras, entry{name: "completions/towtank." + s.name, text: string(text)})
 	}
 	for _, p := range r.platforms {
-		path := r.file("towtank_%s_%s_%s.tar.gz", r.version, p.os, p.arch)
+		path := r.outputPath("towtank_%s_%s_%s.tar.gz", r.version, p.os, p.arch)
 		dir, err := r.build(p, "towtank")
 		if err != nil {
 			return err
 		}
 		program := entry{name: "towtank", from: filepath.Join(dir, "towtank"), mode: 0o755}
-		err = writeArchive(path, func(w *tar.Writer) error { return cmp.Or(r.add(w, program), r.add(w, beside...)) })
+		err = writeArchive(path, func(w *tar.Writer) error { return cmp.Or(r.add(w, program), r.add(w, extras...)) })
 		if err == nil && p.os == "linux" {
 			err = r.debianPackage(program.from, p.arch)
 		}
@@ -82,7 +82,7 @@ func (r *release) debianPackage(program, arch string) error {
 			"It runs scenarios and manifests in a simulated cluster, and checks and traces real ones.",
 		Overridables: nfpm.Overridables{Contents: contents},
 	})
-	f, err := os.Create(r.file("towtank_%s_%s.deb", r.version, arch))
+	f, err := os.Create(r.outputPath("towtank_%s_%s.deb", r.version, arch))
 	if err != nil {
 		return err
 	}

@@ -18,17 +18,17 @@ import (
 const suite = "trixie"
 
 // base is what scripts and people need of Debian's slim image.
-var base = []string{
+var basePackages = []string{
 	"base-files", "bash", "coreutils", "dash", "findutils", "grep", "mawk", "netbase", "sed", "util-linux",
 }
 
-// unused files are left out; each package's copyright stays.
-var unused = regexp.MustCompile(`^(dev/.|var/(cache|lib/apt|run|lock)|etc/(apt|hostname|resolv.conf)|` +
+// unusedFiles files are left out; each package's copyright stays.
+var unusedFiles = regexp.MustCompile(`^(dev/.|var/(cache|lib/apt|run|lock)|etc/(apt|hostname|resolv.conf)|` +
 	`usr/share/(man|info|locale|lintian)/)`)
 
-// configured is what the scripts of the packages would make. They are only unpacked, which works for any architecture
+// postInstallFiles is what the scripts of the packages would make. They are only unpacked, which works for any architecture
 // and without root. A link is made if the image has its target.
-var configured = []entry{
+var postInstallFiles = []entry{
 	{name: "etc/passwd", text: "root:x:0:0:root:/root:/bin/bash\n"}, {name: "etc/group", text: "root:x:0:\n"},
 	{name: "var/run", link: "/run"}, {name: "usr/bin/awk", link: "/usr/bin/mawk"},
 	{name: "usr/sbin/ovs-vswitchd", link: "/usr/lib/openvswitch-switch/ovs-vswitchd"},
@@ -53,7 +53,7 @@ func (r *release) packages(target string) ([]string, error) {
 	if m == nil {
 		return nil, fmt.Errorf("deploy/Dockerfile: the target %s installs no packages", target)
 	}
-	return slices.Concat(base, strings.Fields(string(m[1]))), nil
+	return slices.Concat(basePackages, strings.Fields(string(m[1]))), nil
 }
 
 // mirrors returns those of this machine if it is Debian, with that of security updates; else none, for Debian's own.
@@ -73,7 +73,7 @@ func (r *release) debianLayer(target, arch string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	recipe := sha256.Sum256(fmt.Append(nil, suite, packages, unused, configured))
+	recipe := sha256.Sum256(fmt.Append(nil, suite, packages, unusedFiles, postInstallFiles))
 	layer := filepath.Join(r.cache, fmt.Sprintf("%s-%s-%x.tar.gz", target, arch, recipe[:4]))
 	if _, err := os.Stat(layer); err == nil {
 		return layer, nil
@@ -96,20 +96,20 @@ func (r *release) debianLayer(target, arch string) (string, error) {
 	return layer, writeArchive(layer, func(w *tar.Writer) error { return r.slim(w, tar.NewReader(f)) })
 }
 
-// slim copies the files that are used, as root's, and adds what is configured.
+// slim copies the files that are used, as root's, and adds what is postInstallFiles.
 func (r *release) slim(to *tar.Writer, from *tar.Reader) error {
 	has := map[string]bool{"": true}
 	for {
 		h, err := from.Next()
 		if err == io.EOF {
-			return r.add(to, slices.DeleteFunc(slices.Clone(configured), func(e entry) bool { return !has[e.link] })...)
+			return r.add(to, slices.DeleteFunc(slices.Clone(postInstallFiles), func(e entry) bool { return !has[e.link] })...)
 		} else if err != nil {
 			return err
 		}
 		name := path.Clean(h.Name)
 		file := path.Base(name)
 		switch {
-		case unused.MatchString(name):
+		case unusedFiles.MatchString(name):
 		case strings.HasPrefix(name, "usr/share/doc/") && h.Typeflag == tar.TypeReg && file != "copyright":
 		default:
 			has["/"+name], h.Uid, h.Gid, h.Uname, h.Gname = true, 0, 0, "", ""

@@ -27,7 +27,7 @@ func (r *release) imageName(target string) string { return target + "_" + r.tag 
 
 // image writes a target of deploy/Dockerfile as one OCI archive, with all architectures of Linux.
 func (r *release) image(target string) error {
-	path := r.file("%s", r.imageName(target))
+	path := r.outputPath("%s", r.imageName(target))
 	var all []mutate.IndexAddendum
 	for _, p := range r.platforms {
 		if p.os != "linux" {

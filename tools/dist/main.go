@@ -70,11 +70,11 @@ func run(ctx context.Context, args []string) error {
 	platforms := f.String("platforms", strings.Join(allPlatforms, ","), "for what")
 	registry := f.String("push", "", "make nothing, and push the images and the chart to this `registry`")
 	_ = f.Parse(args) // it exits
-	wanted, err := among("-parts", *parts, allParts)
+	wanted, err := parseList("-parts", *parts, allParts)
 	if err != nil {
 		return err
 	}
-	names, err := among("-platforms", *platforms, allPlatforms)
+	names, err := parseList("-platforms", *platforms, allPlatforms)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func run(ctx context.Context, args []string) error {
 	return r.make(wanted)
 }
 
-func among(flag, list string, allowed []string) ([]string, error) {
+func parseList(flag, list string, allowed []string) ([]string, error) {
 	names := strings.Split(list, ",")
 	for _, name := range names {
 		if !slices.Contains(allowed, name) {
@@ -153,7 +153,7 @@ func (r *release) make(parts []string) error {
 }
 
 // file returns the path of a result, and says that it is made.
-func (r *release) file(format string, a ...any) string {
+func (r *release) outputPath(format string, a ...any) string {
 	path := filepath.Join(r.out, fmt.Sprintf(format, a...))
 	log.Print(path)
 	return path
@@ -163,11 +163,11 @@ func (r *release) file(format string, a ...any) string {
 func (r *release) command(env []string, name string, args ...string) ([]byte, error) {
 	c := exec.CommandContext(r.ctx, name, args...)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // so that it removes what it made
-	var said strings.Builder
-	c.Env, c.Stderr = append(os.Environ(), env...), &said
+	var stderr strings.Builder
+	c.Env, c.Stderr = append(os.Environ(), env...), &stderr
 	out, err := c.Output()
 	if err != nil {
-		err = fmt.Errorf("%s: %w: %s", name, err, strings.TrimSpace(said.String()))
+		err = fmt.Errorf("%s: %w: %s", name, err, strings.TrimSpace(stderr.String()))
 	}
 	return out, err
 }
@@ -194,14 +194,14 @@ func (r *release) chartName() string { return "towtank-" + r.version + ".tgz" }
 
 // chart packs the chart, and copies the manifests that are made of it.
 func (r *release) chart() error {
-	r.file("%s", r.chartName())
+	r.outputPath("%s", r.chartName())
 	if _, err := r.command(nil, "helm", "package", filepath.Join(r.root, "deploy/chart"), "-d", r.out); err != nil {
 		return err
 	}
 	for _, name := range []string{"towtank.yaml", "uninstall.yaml"} {
 		data, err := os.ReadFile(filepath.Join(r.root, "deploy", name))
 		if err == nil {
-			err = os.WriteFile(r.file("%s", name), data, 0o644)
+			err = os.WriteFile(r.outputPath("%s", name), data, 0o644)
 		}
 		if err != nil {
 			return err
@@ -228,5 +228,5 @@ func (r *release) checksums() error {
 		}
 		list = fmt.Appendf(list, "%x  %s\n", sha256.Sum256(data), e.Name())
 	}
-	return os.WriteFile(r.file(name), list, 0o644)
+	return os.WriteFile(r.outputPath(name), list, 0o644)
 }

@@ -16,9 +16,9 @@ var (
 	kernelDatapath    = datapath{backend: "kernel", env: []string{"TOWTANK_DATAPATH=system"}}
 )
 
-// onFirstDatapath returns a function that runs a test on the userspace datapath. If the test is skipped there, and the
+// withKernelFallback returns a function that runs a test on the userspace datapath. If the test is skipped there, and the
 // machine has the kernel datapath, the function runs it on the kernel datapath instead.
-func (f *finder) onFirstDatapath(run func(context.Context, datapath) outcome) func(context.Context) outcome {
+func (f *finder) withKernelFallback(run func(context.Context, datapath) outcome) func(context.Context) outcome {
 	return func(ctx context.Context) outcome {
 		first := run(ctx, userspaceDatapath)
 		if first.verdict != skipped || !f.hasKernelDatapath {

@@ -62,7 +62,7 @@ func TestFailureDuringAStallIsRepeatedOnce(t *testing.T) {
 	}
 }
 
-func TestTestThatRunsAloneCannotExcuseItself(t *testing.T) {
+func TestOwnLoadDoesNotRepeatATestThatRunsAlone(t *testing.T) {
 	flood := scripted("flood", 1, failed, passed)
 	flood.alone = true
 	_, _, summary, ok := runAll(t, []pressure.Stall{{Queue: 50}}, scripted("a", 1, passed), flood)
@@ -82,7 +82,7 @@ func TestProgramWithoutAReportFails(t *testing.T) {
 		g := NewWithT(t)
 		bin := t.TempDir()
 		g.Expect(os.WriteFile(filepath.Join(bin, "towtank"), []byte("#!/bin/sh\n"+script), 0o755)).To(Succeed())
-		got := (&finder{bin: bin, dir: bin}).file("a.scenario").run(t.Context())
+		got := (&finder{bin: bin, dir: bin}).scenarioTest("a.scenario").run(t.Context())
 		g.Expect(got.verdict).To(Equal(failed))
 		g.Expect(got.reason).To(ContainSubstring(want))
 	}
@@ -114,7 +114,7 @@ echo "<testsuite><testcase>$result</testcase></testsuite>" >"$7"
 		{false, "kernel.scenario", skipped, false},
 	} {
 		f := &finder{bin: bin, dir: bin, hasKernelDatapath: c.hasKernelDatapath}
-		got := f.file(c.file).run(t.Context())
+		got := f.scenarioTest(c.file).run(t.Context())
 		g.Expect(got.verdict).To(Equal(c.want), "%+v: %s", c, got.reason)
 		g.Expect(got.onKernel).To(Equal(c.onKernel), "%+v", c)
 	}

@@ -21,14 +21,14 @@ type execution struct {
 	cpu    time.Duration // including that of the programs that it has waited for
 }
 
-// stopLimit is how long a program may take to remove its namespaces after a signal.
-const stopLimit = 30 * time.Second
+// stopTimeout is how long a program may take to remove its namespaces after a signal.
+const stopTimeout = 30 * time.Second
 
 // Dozens of idle agents and switches would spend a fifth of the processors on waking threads. With one thread for Go
 // code, and timers that may be a little late, they wake less often.
 const (
-	oneThread  = "GOMAXPROCS=1"
-	timerSlack = 2 * time.Millisecond
+	singleThreadEnv = "GOMAXPROCS=1"
+	timerSlack      = 2 * time.Millisecond
 )
 
 // executeShared is execute for a test that runs beside many others.
@@ -38,7 +38,7 @@ func executeShared(ctx context.Context, dir string, env []string, args ...string
 	if unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack.Nanoseconds()), 0, 0, 0) == nil {
 		defer func() { _ = unix.Prctl(unix.PR_SET_TIMERSLACK, 0, 0, 0, 0) }() // 0 restores the default
 	}
-	return execute(ctx, dir, append(env, oneThread), args...)
+	return execute(ctx, dir, append(env, singleThreadEnv), args...)
 }
 
 // execute runs a program in its own process group, which gets a signal when ctx ends.
@@ -47,7 +47,7 @@ func execute(ctx context.Context, dir string, env []string, args ...string) exec
 	c.Dir, c.Env = dir, append(os.Environ(), env...)
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGTERM) }
-	c.WaitDelay = stopLimit
+	c.WaitDelay = stopTimeout
 	out, err := c.CombinedOutput()
 	e := execution{output: string(out), err: err}
 	if c.ProcessState != nil {

@@ -48,8 +48,8 @@ type result struct {
 	took time.Duration
 	// stalls are those of the machine while the test ran.
 	stalls []pressure.Stall
-	// first is the failed run, if the test was repeated.
-	first *result
+	// firstRun is the failed run, if the test was repeated.
+	firstRun *result
 }
 
 // queue runs tests side by side.
@@ -74,7 +74,7 @@ func (q *queue) run(ctx context.Context, tests []test) []result {
 	for i, first := range results {
 		if first.verdict == failed && len(first.stalls) > 0 && ctx.Err() == nil {
 			results[i] = q.runOne(ctx, first.test)
-			results[i].first = &first
+			results[i].firstRun = &first
 			if results[i].verdict == skipped { // that is no pass
 				results[i].outcome = first.outcome
 			}
@@ -116,15 +116,15 @@ func (q *queue) runTogether(ctx context.Context, tests []test, total int) []resu
 	return results
 }
 
-// evidenceWindow is how long before the end of a test a stall counts. A test that takes an hour would always meet one.
-const evidenceWindow = time.Minute
+// stallWindow is how long before the end of a test a stall counts. A test that takes an hour would always meet one.
+const stallWindow = time.Minute
 
 func (q *queue) runOne(ctx context.Context, t test) result {
 	began := time.Now()
 	o := t.run(ctx)
 	ended := time.Now()
 	took := ended.Sub(began)
-	stalls := q.stalls(ended.Add(-min(took, evidenceWindow)), ended)
+	stalls := q.stalls(ended.Add(-min(took, stallWindow)), ended)
 	if t.alone { // it may have caused the queue itself
 		stalls = slices.DeleteFunc(slices.Clone(stalls), func(s pressure.Stall) bool { return s.Queue > 0 })
 	}

@@ -50,9 +50,9 @@ func byPart(results []result) map[string][]result {
 // summarize prints the results, and reports whether no test failed and each part has a test that passed.
 func summarize(w io.Writer, results []result, took time.Duration, stalls []pressure.Stall) bool {
 	for _, r := range results {
-		if r.first != nil {
+		if r.firstRun != nil {
 			fmt.Fprintf(w, "\nREPEATED %s: %s when run alone. Its first run failed:\n", r.name, r.verdict)
-			printReason(w, *r.first)
+			printReason(w, *r.firstRun)
 		}
 		if r.verdict == failed {
 			fmt.Fprintf(w, "\nFAIL %s\n", r.name)
@@ -65,20 +65,20 @@ func summarize(w io.Writer, results []result, took time.Duration, stalls []press
 		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%s\n", name, v[passed], v[failed], v[skipped], t.cpu.Round(time.Second))
 	}
 	fmt.Fprint(table, "\nPART\tPASSED\tFAILED\tSKIPPED\tCPU\n")
-	var idle []string
+	var skippedParts []string
 	parts := byPart(results)
 	for _, name := range slices.Sorted(maps.Keys(parts)) {
 		t := tallyOf(parts[name])
 		row(name, t)
 		if t.verdicts[skipped] == len(parts[name]) {
-			idle = append(idle, name)
+			skippedParts = append(skippedParts, name)
 		}
 	}
 	all := tallyOf(results)
 	row("all", all)
 	table.Flush()
 	printSkipped(w, results)
-	for _, name := range idle {
+	for _, name := range skippedParts {
 		fmt.Fprintf(w, "FAIL all %s were skipped\n", name)
 	}
 	var stalled time.Duration
@@ -88,17 +88,17 @@ func summarize(w io.Writer, results []result, took time.Duration, stalls []press
 	fmt.Fprintf(w, "The tests took %s, and the machine stalled for %.1fs.\n", took.Round(time.Second), stalled.Seconds())
 	fmt.Fprintf(w, "e2e: %d passed, %d failed, %d skipped\n", all.verdicts[passed], all.verdicts[failed],
 		all.verdicts[skipped])
-	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(idle) == 0
+	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(skippedParts) == 0
 }
 
-// lineOfReason is left out where the reasons of several files are counted.
-var lineOfReason = regexp.MustCompile(`^line \d+: `)
+// lineNumberPrefix is left out where the reasons of several files are counted.
+var lineNumberPrefix = regexp.MustCompile(`^line \d+: `)
 
 func printSkipped(w io.Writer, results []result) {
 	counts := map[string]int{}
 	for _, r := range results {
 		if r.verdict == skipped {
-			counts[lineOfReason.ReplaceAllString(r.reason, "")]++
+			counts[lineNumberPrefix.ReplaceAllString(r.reason, "")]++
 		}
 	}
 	for _, reason := range slices.Sorted(maps.Keys(counts)) {
@@ -158,9 +158,9 @@ func junitCase(r result) reporters.JUnitTestCase {
 	case skipped:
 		c.Skipped = &reporters.JUnitSkipped{Message: r.reason}
 	}
-	if r.first != nil {
+	if r.firstRun != nil {
 		var text strings.Builder
-		printReason(&text, *r.first)
+		printReason(&text, *r.firstRun)
 		c.SystemOut = "The test was repeated alone. Its first run failed:\n" + text.String()
 	}
 	return c

@@ -51,7 +51,7 @@ func findTests(ctx context.Context, o options, dir string) ([]test, error) {
 		return nil, err
 	}
 	f := &finder{options: o, bin: bin, dir: dir, hasKernelDatapath: prereq.KernelDatapath.Probe() == nil}
-	tests, err := f.files()
+	tests, err := f.scenarioTests()
 	if err != nil || o.onlyFiles {
 		return tests, err
 	}
@@ -67,7 +67,7 @@ func findTests(ctx context.Context, o options, dir string) ([]test, error) {
 		return nil, fmt.Errorf("building the tests: %w\n%s", built.err, built.output)
 	}
 	for _, p := range packages {
-		list := f.specs
+		list := f.specTests
 		if p == nodePackage {
 			list = f.nodeTests
 		}
@@ -93,8 +93,8 @@ func suiteDirs() (dirs []string) {
 	return dirs
 }
 
-// report returns the name for another report.
-func (f *finder) report() string {
+// nextReportPath returns the name for another report.
+func (f *finder) nextReportPath() string {
 	f.reports++
 	return filepath.Join(f.dir, fmt.Sprint(f.reports))
 }
@@ -110,8 +110,8 @@ func (f *finder) goTest(ctx context.Context, d datapath, pkg string, args ...str
 	return executeShared(ctx, pkg, env, args...)
 }
 
-// files returns the scenario files that the arguments name or contain.
-func (f *finder) files() (tests []test, err error) {
+// scenarioTests returns the scenario files that the arguments name or contain.
+func (f *finder) scenarioTests() (tests []test, err error) {
 	for _, root := range f.scenarios {
 		err = errors.Join(err, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 			switch {
@@ -120,7 +120,7 @@ func (f *finder) files() (tests []test, err error) {
 			case e.IsDir() && e.Name() == "testdata" && path != root:
 				return fs.SkipDir
 			case !e.IsDir() && (path == root || filepath.Ext(path) == ".scenario"):
-				tests = append(tests, f.file(path))
+				tests = append(tests, f.scenarioTest(path))
 			}
 			return nil
 		}))
@@ -131,9 +131,9 @@ func (f *finder) files() (tests []test, err error) {
 	return tests, err
 }
 
-func (f *finder) file(path string) test {
+func (f *finder) scenarioTest(path string) test {
 	maxAdvance := time.Minute
-	report := f.report()
+	report := f.nextReportPath()
 	if f.long {
 		maxAdvance = time.Hour
 	}
@@ -152,7 +152,7 @@ func (f *finder) file(path string) test {
 		}
 		return outcome{verdict: passed, cpu: e.cpu}
 	}
-	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: f.onFirstDatapath(run)}
+	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: f.withKernelFallback(run)}
 }
 
 // estimate returns how long a file takes, or 0 if it sleeps for too long to be run.
@@ -179,9 +179,9 @@ func estimate(path string, maxAdvance time.Duration) time.Duration {
 	return work + sleep
 }
 
-func (f *finder) specs(ctx context.Context, pkg string) (tests []test, err error) {
+func (f *finder) specTests(ctx context.Context, pkg string) (tests []test, err error) {
 	labels := ""
-	list := f.report()
+	list := f.nextReportPath()
 	if f.core {
 		labels = "core"
 	}
@@ -193,14 +193,14 @@ func (f *finder) specs(ctx context.Context, pkg string) (tests []test, err error
 	}
 	for _, suite := range suites {
 		for _, spec := range suite.SpecReports.WithLeafNodeType(types.NodeTypeIt).WithState(types.SpecStatePassed) {
-			tests = append(tests, f.spec(pkg, suite.SuiteDescription, spec.FullText()))
+			tests = append(tests, f.specTest(pkg, suite.SuiteDescription, spec.FullText()))
 		}
 	}
 	return tests, nil
 }
 
-func (f *finder) spec(pkg, suite, text string) test {
-	report := f.report()
+func (f *finder) specTest(pkg, suite, text string) test {
+	report := f.nextReportPath()
 	run := func(ctx context.Context, d datapath) outcome {
 		focus := "-ginkgo.focus=^" + regexp.QuoteMeta(suite+" "+text) + "$"
 		e := f.goTest(ctx, d, pkg, focus, "-ginkgo.no-color", "-ginkgo.silence-skips", "-ginkgo.json-report="+report)
@@ -219,7 +219,7 @@ func (f *finder) spec(pkg, suite, text string) test {
 		}
 		return e.failure()
 	}
-	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: f.onFirstDatapath(run)}
+	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: f.withKernelFallback(run)}
 }
 
 // nodeTests returns the Go tests of what only real nodes can show, such as large transfers. They flood the

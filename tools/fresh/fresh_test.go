@@ -13,7 +13,7 @@ import (
 
 // inEmptyCheckout changes to a new git repository.
 func inEmptyCheckout(t *testing.T) {
-	for _, program := range append([]string{"dpkg-query"}, named...) {
+	for _, program := range append([]string{"dpkg-query"}, requiredPrograms...) {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skip(err) // make test does not need Debian or a C compiler; CI has both
 		}
@@ -49,7 +49,7 @@ func TestInstalledProgramsAreFoundOnRequest(t *testing.T) {
 	})).To(Succeed())
 }
 
-func TestUserInheritsOnlyTheWayToTheModuleProxy(t *testing.T) {
+func TestUserInheritsOnlyProxySettings(t *testing.T) {
 	inEmptyCheckout(t)
 	t.Setenv("CGO_ENABLED", "0")
 	t.Setenv("GOFLAGS", "-trimpath")

@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// named are the programs that the README names, the parts of the C compiler, and awk, which Debian's packages provide
+// requiredPrograms are the programs that the README names, the parts of the C compiler, and awk, which Debian's packages provide
 // under other names.
-var named = []string{"go", "make", "git", "gcc", "cc", "as", "ld", "awk"}
+var requiredPrograms = []string{"go", "make", "git", "gcc", "cc", "as", "ld", "awk"}
 
 // linkPrograms creates a directory with the named programs and those of Debian's base system.
 func linkPrograms(dir string) error {
@@ -22,7 +22,7 @@ func linkPrograms(dir string) error {
 	if err != nil {
 		return err
 	}
-	for _, name := range named {
+	for _, name := range requiredPrograms {
 		path, err := exec.LookPath(name)
 		if err != nil {
 			return err

@@ -19,8 +19,8 @@ const (
 type check struct {
 	name string
 	lane lane
-	// make are the arguments of make. If it is empty, the name is the target.
-	make []string
+	// makeArgs are the arguments of make. If it is empty, the name is the target.
+	makeArgs []string
 	// cluster is set if the targets create the cluster of make cluster, which is deleted afterwards.
 	cluster bool
 	// needs are the programs that its targets do not install.
@@ -29,7 +29,7 @@ type check struct {
 
 // inCluster returns a check whose targets share one new cluster.
 func inCluster(name string, targets ...string) check {
-	return check{name: name, make: append([]string{"cluster"}, targets...), cluster: true}
+	return check{name: name, makeArgs: append([]string{"cluster"}, targets...), cluster: true}
 }
 
 // checks are the long tests of docs/development/testing.md. Those that need the least come first.
@@ -38,7 +38,7 @@ var checks = []check{
 	{name: "readme", lane: background},
 	{name: "crds", lane: background},
 	{name: "race", needs: []string{"gcc"}},
-	{name: "test-long-seeds", lane: background, make: []string{"test-long", "SEEDS=20"}},
+	{name: "test-long-seeds", lane: background, makeArgs: []string{"test-long", "SEEDS=20"}},
 	{name: "cyclonus", lane: background},
 	{name: "kube-proxy", lane: background},
 	{name: "kube-proxy-old", lane: background},
@@ -49,28 +49,28 @@ var checks = []check{
 	{name: "try-museum", lane: background},
 	{name: "bench", lane: alone},
 
-	{name: "e2e", make: []string{"e2e", "LONG=1"}},
-	{name: "test-ovs", make: []string{"test-ovs", "OVS_SCENARIOS=scenarios/"}},
-	{name: "suites-ovsdummy", make: []string{"suites", "BACKEND=ovsdummy"}},
+	{name: "e2e", makeArgs: []string{"e2e", "LONG=1"}},
+	{name: "test-ovs", makeArgs: []string{"test-ovs", "OVS_SCENARIOS=scenarios/"}},
+	{name: "suites-ovsdummy", makeArgs: []string{"suites", "BACKEND=ovsdummy"}},
 	{name: "fidelity"},
 	{name: "fuzz-real"},
 	{name: "compat"},
 	{name: "test-resolvers", needs: []string{"dig", "coredns"}},
 	{name: "conformance-serve", needs: []string{"etcd", "kube-apiserver", "kubectl"}},
-	{name: "test-dist", make: []string{"test-dist", "DIST_TESTS=."}},
+	{name: "test-dist", makeArgs: []string{"test-dist", "DIST_TESTS=."}},
 	{name: "bench-real", lane: alone},
 
 	// The first uses only one processor, for longer than the last four together.
-	{name: "suites-kernel", lane: background, make: []string{"suites", "BACKEND=kernel"}},
-	{name: "e2e-kernel", lane: background, make: []string{"e2e-kernel", "LIST=e2e/kernel.txt"}},
-	{name: "e2e-kernel-3.1", lane: background, make: []string{"e2e-kernel", "OPENVSWITCH=3.1"}},
-	{name: "test-encryption", lane: background, make: []string{"test-encryption", "ENCRYPTED="}},
+	{name: "suites-kernel", lane: background, makeArgs: []string{"suites", "BACKEND=kernel"}},
+	{name: "e2e-kernel", lane: background, makeArgs: []string{"e2e-kernel", "LIST=e2e/kernel.txt"}},
+	{name: "e2e-kernel-3.1", lane: background, makeArgs: []string{"e2e-kernel", "OPENVSWITCH=3.1"}},
+	{name: "test-encryption", lane: background, makeArgs: []string{"test-encryption", "ENCRYPTED="}},
 	{name: "test-handover", lane: background},
 	{name: "test-load", lane: background},
 	{name: "bench-kernel", lane: background},
 	{name: "cluster-kubeadm", needs: []string{"etcd", "kube-apiserver", "kubeadm", "kubelet"}},
 
-	{name: "cluster-upgrade", make: []string{"cluster-upgrade", "conformance", "cluster-uninstall"}, cluster: true},
+	{name: "cluster-upgrade", makeArgs: []string{"cluster-upgrade", "conformance", "cluster-uninstall"}, cluster: true},
 	inCluster("cluster-run", "cluster-run"),
 	inCluster("cluster-operator", "cluster-rollout", "cluster-default-deny", "cluster-diagnose"),
 	inCluster("cluster-policies", "conformance-policies", "conformance-policy-api"),
@@ -78,8 +78,8 @@ var checks = []check{
 }
 
 func (c check) arguments() []string {
-	if len(c.make) == 0 {
+	if len(c.makeArgs) == 0 {
 		return []string{c.name}
 	}
-	return c.make
+	return c.makeArgs
 }

@@ -50,7 +50,7 @@ func release(ctx context.Context, fresh, tableOnly bool, only []string) error {
 		return err
 	}
 	r := runner{results: results, out: os.Stdout, make: runMake, commit: commit, workers: runtime.NumCPU()}
-	due, err := r.due(checks, only)
+	due, err := r.selectChecks(checks, only)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func TestContinuesAndResumes(t *testing.T) {
 			}
 			return nil
 		}
-		due, err := r.due(all, only)
+		due, err := r.selectChecks(all, only)
 		g.Expect(err).NotTo(HaveOccurred())
 		g.Expect(r.run(ctx, due) != nil).To(Equal(interrupts != ""))
 		var out strings.Builder

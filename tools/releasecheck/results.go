@@ -29,7 +29,7 @@ type results struct {
 
 func (r results) path() string { return filepath.Join(r.dir, "results.json") }
 
-func (r results) log(name string) string { return filepath.Join(r.dir, name+".log") }
+func (r results) logPath(name string) string { return filepath.Join(r.dir, name+".log") }
 
 func openResults(dir string) (results, error) {
 	r := results{dir, map[string]result{}}
@@ -92,7 +92,7 @@ func (r results) print(w io.Writer, all []check, head string) bool {
 			passed++
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", c.name, outcome, last.Commit, last.Took.Round(time.Second),
-			r.log(c.name))
+			r.logPath(c.name))
 	}
 	table.Flush()
 	fmt.Fprintf(w, "%d passed (%d of them on another commit than %s), %d failed, %d not run\n", passed, older, head,

@@ -32,8 +32,8 @@ type runner struct {
 	out     io.Writer
 }
 
-// due returns the named checks, or without names those that have not passed.
-func (r *runner) due(all []check, names []string) ([]check, error) {
+// selectChecks returns the named checks, or without names those that have not passed.
+func (r *runner) selectChecks(all []check, names []string) ([]check, error) {
 	for _, name := range names {
 		if !slices.ContainsFunc(all, func(c check) bool { return c.name == name }) {
 			return nil, fmt.Errorf("-only: there is no check %q; -table lists them", name)
@@ -63,29 +63,29 @@ func (r *runner) runLane(ctx context.Context, due []check, in lane, workers int)
 	group.SetLimit(workers)
 	for _, c := range due {
 		if c.lane == in {
-			group.Go(func() error { return r.record(ctx, c) })
+			group.Go(func() error { return r.runAndRecord(ctx, c) })
 		}
 	}
 	return group.Wait()
 }
 
-// record runs a check, and stores its result unless it was interrupted.
-func (r *runner) record(ctx context.Context, c check) error {
+// runAndRecord runs a check, and stores its result unless it was interrupted.
+func (r *runner) runAndRecord(ctx context.Context, c check) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
 	// The last result goes first, because its log is about to be replaced.
-	started := fmt.Sprintf("make %s > %s", strings.Join(c.arguments(), " "), r.results.log(c.name))
+	started := fmt.Sprintf("make %s > %s", strings.Join(c.arguments(), " "), r.results.logPath(c.name))
 	if err := r.report(c, nil, started); err != nil {
 		return err
 	}
-	log, err := os.Create(r.results.log(c.name))
+	log, err := os.Create(r.results.logPath(c.name))
 	if err != nil {
 		return err
 	}
 	commit := r.commit()
 	began := time.Now()
-	failure := r.one(ctx, c, log)
+	failure := r.runTargets(ctx, c, log)
 	outcome := "ok   " + c.name
 	if failure != nil {
 		outcome = fmt.Sprintf("FAIL %s: %v", c.name, failure)
@@ -109,7 +109,7 @@ func (r *runner) report(c check, latest *result, line string) error {
 	return r.results.save()
 }
 
-func (r *runner) one(ctx context.Context, c check, log io.Writer) error {
+func (r *runner) runTargets(ctx context.Context, c check, log io.Writer) error {
 	if !c.cluster {
 		return r.make(ctx, c.lane, log, c.arguments()...)
 	}

@@ -22,10 +22,10 @@ type Browser struct {
 	in      io.WriteCloser
 	session string
 
-	mu      sync.Mutex
-	next    int
-	waiting map[int]chan reply
-	gone    error
+	mu          sync.Mutex
+	lastID      int
+	repliesByID map[int]chan reply
+	readErr     error
 	// Errors are what the console said as errors, and exceptions; Requests are the addresses that were asked for.
 	errors   []string
 	requests []string
@@ -60,7 +60,7 @@ func Start(args ...string) (*Browser, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Browser{dir: dir, in: in, waiting: map[int]chan reply{}}
+	b := &Browser{dir: dir, in: in, repliesByID: map[int]chan reply{}}
 	b.cmd = exec.Command(Path(), append([]string{
 		"--headless=new", "--remote-debugging-pipe", "--user-data-dir=" + dir, "--no-sandbox", "--disable-gpu",
 		"--disable-quic", "--no-first-run",
@@ -122,11 +122,11 @@ func (b *Browser) read(r io.Reader) {
 		data, err := in.ReadBytes(0)
 		if err != nil {
 			b.mu.Lock()
-			b.gone = fmt.Errorf("chromium is gone: %w", err)
-			for _, c := range b.waiting {
+			b.readErr = fmt.Errorf("chromium is gone: %w", err)
+			for _, c := range b.repliesByID {
 				close(c)
 			}
-			clear(b.waiting)
+			clear(b.repliesByID)
 			b.mu.Unlock()
 			return
 		}
@@ -140,17 +140,17 @@ func (b *Browser) read(r io.Reader) {
 			continue
 		}
 		b.mu.Lock()
-		if c := b.waiting[m.ID]; c != nil {
-			delete(b.waiting, m.ID)
+		if c := b.repliesByID[m.ID]; c != nil {
+			delete(b.repliesByID, m.ID)
 			c <- m.reply
 		} else {
-			b.event(m.Method, m.Params)
+			b.recordEvent(m.Method, m.Params)
 		}
 		b.mu.Unlock()
 	}
 }
 
-func (b *Browser) event(method string, params json.RawMessage) {
+func (b *Browser) recordEvent(method string, params json.RawMessage) {
 	var p struct {
 		Type             string
 		Args             []struct{ Value, Description any }
@@ -190,18 +190,18 @@ func (b *Browser) Requests() []string {
 	return append([]string(nil), b.requests...)
 }
 
-const answerWithin = 2 * time.Minute
+const callTimeout = 2 * time.Minute
 
 func (b *Browser) call(session, method string, params, result any) error {
 	b.mu.Lock()
-	if b.gone != nil {
+	if b.readErr != nil {
 		b.mu.Unlock()
-		return b.gone
+		return b.readErr
 	}
-	b.next++
+	b.lastID++
 	c := make(chan reply, 1)
-	b.waiting[b.next] = c
-	m := map[string]any{"id": b.next, "method": method}
+	b.repliesByID[b.lastID] = c
+	m := map[string]any{"id": b.lastID, "method": method}
 	b.mu.Unlock()
 	if params != nil {
 		m["params"] = params
@@ -227,8 +227,8 @@ func (b *Browser) call(session, method string, params, result any) error {
 			return json.Unmarshal(r.Result, result)
 		}
 		return nil
-	case <-time.After(answerWithin):
-		return fmt.Errorf("%s: no answer within %s", method, answerWithin)
+	case <-time.After(callTimeout):
+		return fmt.Errorf("%s: no answer within %s", method, callTimeout)
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 	"towtank/web"
 )
 
-// withBugs records the scenarios of the gallery's bugs, each with an agent that has the bug, below dir.
-func withBugs(dir string) (web.Group, error) {
+// recordBugs records the scenarios of the gallery's bugs, each with an agent that has the bug, below dir.
+func recordBugs(dir string) (web.Group, error) {
 	group := web.Group{Title: "Bugs that others had. With the bug it is a recording; mended it is the agent of this page."}
 	bugs, err := gallery.Bugs()
 	if err != nil {
@@ -33,7 +33,7 @@ func withBugs(dir string) (web.Group, error) {
 		return group, err
 	}
 	for _, x := range bugs {
-		data, err := withBug(recorder, x)
+		data, err := recordBug(recorder, x)
 		if err != nil {
 			return group, fmt.Errorf("bug %d: %w", x.Bug, err)
 		}
@@ -46,8 +46,8 @@ func withBugs(dir string) (web.Group, error) {
 	return group, nil
 }
 
-// withBug returns the packed record of a scenario, run with its bug of the museum, which must break it.
-func withBug(recorder string, x gallery.Example) ([]byte, error) {
+// recordBug returns the packed record of a scenario, run with its bug of the museum, which must break it.
+func recordBug(recorder string, x gallery.Example) ([]byte, error) {
 	run := exec.Command(recorder, x.Name)
 	run.Env = append(os.Environ(), fmt.Sprintf("%s=%d", bugVariable, x.Bug))
 	run.Stdin = strings.NewReader(x.Source)
@@ -64,5 +64,5 @@ func withBug(recorder string, x gallery.Example) ([]byte, error) {
 	if r.Result != "fail" {
 		return nil, fmt.Errorf("%s holds with the bug, too (%q)", x.Name, r.Result)
 	}
-	return pack(data)
+	return gzipRecord(data)
 }

@@ -21,11 +21,11 @@ func TestBugsBreakTheirScenarios(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, x := range bugs {
-		if _, err := withBug(recorder, x); err != nil {
+		if _, err := recordBug(recorder, x); err != nil {
 			t.Errorf("bug %d: %v", x.Bug, err)
 		}
 		x.Bug = 0
-		if _, err := withBug(recorder, x); err == nil || !strings.Contains(err.Error(), "holds with the bug") {
+		if _, err := recordBug(recorder, x); err == nil || !strings.Contains(err.Error(), "holds with the bug") {
 			t.Errorf("%s without a bug: %v, want that it holds", x.Name, err)
 		}
 	}

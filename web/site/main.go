@@ -57,10 +57,10 @@ func write(dir string, bugs bool) error {
 			return err
 		}
 		if strings.HasPrefix(path, "js/") || strings.HasSuffix(path, ".css") {
-			data = unneeded.ReplaceAll(data, nil)
+			data = removableLines.ReplaceAll(data, nil)
 		}
 		if filepath.Ext(path) == ".css" {
-			data = unneededInStyles.ReplaceAll(data, []byte("$1$2"))
+			data = removableInStyles.ReplaceAll(data, []byte("$1$2"))
 		}
 		return put(path, data)
 	}); err != nil {
@@ -68,7 +68,7 @@ func write(dir string, bugs bool) error {
 	}
 	var museum []web.Group
 	if bugs {
-		group, err := withBugs(dir)
+		group, err := recordBugs(dir)
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func write(dir string, bugs bool) error {
 		return err
 	}
 	list[0].Record = "first.json.gz"
-	first, err := firstRun(list[0])
+	first, err := recordFirstRun(list[0])
 	if err != nil {
 		return err
 	}
@@ -105,10 +105,10 @@ func write(dir string, bugs bool) error {
 		return err
 	}
 	licence, code, _ := bytes.Cut(glue, []byte("\n\n"))
-	if err := put("js/wasm_exec.js", fmt.Appendf(nil, "%s\n%s", licence, unneeded.ReplaceAll(code, nil))); err != nil {
+	if err := put("js/wasm_exec.js", fmt.Appendf(nil, "%s\n%s", licence, removableLines.ReplaceAll(code, nil))); err != nil {
 		return err
 	}
-	program, err := program()
+	program, err := buildWasm()
 	if err != nil {
 		return err
 	}
@@ -124,15 +124,15 @@ func write(dir string, bugs bool) error {
 	return nil
 }
 
-// unneeded matches the indentation, empty lines and comment lines of the page's own scripts and styles. A template
+// removableLines matches the indentation, empty lines and comment lines of the page's own scripts and styles. A template
 // literal must therefore not depend on those.
-var unneeded = regexp.MustCompile(`(?m)^[ \t]*(//.*|/\*([^*]|\*+[^*/])*\*+/)?\n|^[ \t]+`)
+var removableLines = regexp.MustCompile(`(?m)^[ \t]*(//.*|/\*([^*]|\*+[^*/])*\*+/)?\n|^[ \t]+`)
 
-// unneededInStyles matches comments, and the space around braces and after semicolons and colons.
-var unneededInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
+// removableInStyles matches comments, and the space around braces and after semicolons and colons.
+var removableInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
 
-// program builds the simulator for a browser, and packs it: not every server does.
-func program() ([]byte, error) {
+// buildWasm builds the simulator for a browser, and packs it: not every server does.
+func buildWasm() ([]byte, error) {
 	tmp, err := os.MkdirTemp("", "towtank-site-")
 	if err != nil {
 		return nil, err
@@ -159,8 +159,8 @@ func program() ([]byte, error) {
 	return z.EncodeAll(data, nil), nil
 }
 
-// pack compresses a record, which the browser itself unpacks.
-func pack(data []byte) ([]byte, error) {
+// gzipRecord compresses a record, which the browser itself unpacks.
+func gzipRecord(data []byte) ([]byte, error) {
 	var b bytes.Buffer
 	z, err := gzip.NewWriterLevel(&b, gzip.BestCompression)
 	if err != nil {
@@ -175,8 +175,8 @@ func pack(data []byte) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// firstRun returns the packed record of the scenario that the page opens with: it is there before the simulator is.
-func firstRun(x gallery.Example) ([]byte, error) {
+// recordFirstRun returns the packed record of the scenario that the page opens with: it is there before the simulator is.
+func recordFirstRun(x gallery.Example) ([]byte, error) {
 	answer := (&session.Session{}).Do(session.Request{Do: "run", File: x.Name, Source: x.Source, Seed: 1})
 	if answer.Run == nil || answer.Run.Result != scenarios.Pass {
 		return nil, fmt.Errorf("%s: %+v", x.Name, answer.Errors)
@@ -185,5 +185,5 @@ func firstRun(x gallery.Example) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pack(data)
+	return gzipRecord(data)
 }

@@ -18,12 +18,12 @@ import (
 // Command is that of towtank which calls Serve.
 const Command = "guest"
 
-// name is that of the backend.
-const name = "kernel"
+// backendName is that of the backend.
+const backendName = "kernel"
 
-// silenceLimit is how long a guest may say nothing, on this machine's clock. Steps have time-outs of their own, so this
+// replyTimeout is how long a guest may say nothing, on this machine's clock. Steps have time-outs of their own, so this
 // is for a kernel that hangs.
-const silenceLimit = time.Hour
+const replyTimeout = time.Hour
 
 // Backend runs scenarios in guests. It boots as many as there are files at a time, and uses each for file after file.
 type Backend struct {
@@ -41,8 +41,8 @@ type Backend struct {
 // server is a guest that runs Serve.
 type server struct {
 	*Guest
-	in  *gob.Encoder
-	out *gob.Decoder
+	requests *gob.Encoder
+	results  *gob.Decoder
 }
 
 // Prepare fetches what guests need, and says why there can be none on this machine.
@@ -70,7 +70,7 @@ func (b *Backend) Close() {
 	}
 }
 
-func (b *Backend) take() (*server, error) {
+func (b *Backend) acquire() (*server, error) {
 	if err := b.Prepare(); err != nil {
 		return nil, err
 	}
@@ -89,9 +89,9 @@ func (b *Backend) take() (*server, error) {
 	return &server{g, gob.NewEncoder(g.Port), gob.NewDecoder(g.Port)}, nil
 }
 
-// put keeps a guest for the next file. It is stopped meanwhile: one that skips idle time takes a whole processor for
+// release keeps a guest for the next file. It is stopped meanwhile: one that skips idle time takes a whole processor for
 // it.
-func (b *Backend) put(s *server) {
+func (b *Backend) release(s *server) {
 	s.qemu.signal(syscall.SIGSTOP)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -100,17 +100,17 @@ func (b *Backend) put(s *server) {
 
 // Run runs a file as scenarios.Run does.
 func (b *Backend) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-	if !f.RunsOn(name) { // it is skipped, for which no guest is needed
-		opts.Backend = name
+	if !f.RunsOn(backendName) { // it is skipped, for which no guest is needed
+		opts.Backend = backendName
 		return scenarios.Run(f, opts, obs)
 	}
 	began := time.Now()
 	complete := func(e scenarios.End) scenarios.End {
-		e.Wall, e.Replay = time.Since(began), strings.Replace(e.Replay, "--seed", b.flags()+"--seed", 1)
+		e.Wall, e.Replay = time.Since(began), strings.Replace(e.Replay, "--seed", b.replayFlags()+"--seed", 1)
 		return e
 	}
-	failed := scenarios.End{File: f.Name, Backend: name, Seed: opts.Seed, Outcome: scenarios.Fail}
-	s, err := b.take()
+	failed := scenarios.End{File: f.Name, Backend: backendName, Seed: opts.Seed, Outcome: scenarios.Fail}
+	s, err := b.acquire()
 	if err != nil {
 		return failed, fmt.Errorf("%s: %w: %w", f.Name, scenarios.ErrTank, err)
 	}
@@ -122,12 +122,12 @@ func (b *Backend) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 		}
 		return failed, fmt.Errorf("%s: %w: the guest: %w\n%s", f.Name, scenarios.ErrTank, err, s.Console())
 	}
-	b.put(s)
-	return complete(last.end()), last.Err.error()
+	b.release(s)
+	return complete(last.end()), last.Err.asError()
 }
 
-// flags are those that choose this system.
-func (b *Backend) flags() (out string) {
+// replayFlags are those that choose this system.
+func (b *Backend) replayFlags() (out string) {
 	if b.System.Linux != Default.Linux {
 		out += "--linux " + b.System.Linux + " "
 	}
@@ -138,29 +138,29 @@ func (b *Backend) flags() (out string) {
 }
 
 // run sends a request, passes its results on, and returns the last one.
-func (s *server) run(r request, obs scenarios.Observer, complete func(scenarios.End) scenarios.End) (result, error) {
-	_ = s.Port.SetDeadline(time.Now().Add(silenceLimit))
-	if err := s.in.Encode(r); err != nil {
-		return result{}, err
+func (s *server) run(r request, obs scenarios.Observer, complete func(scenarios.End) scenarios.End) (message, error) {
+	_ = s.Port.SetDeadline(time.Now().Add(replyTimeout))
+	if err := s.requests.Encode(r); err != nil {
+		return message{}, err
 	}
 	for {
-		var x result
-		if err := s.out.Decode(&x); err != nil {
+		var x message
+		if err := s.results.Decode(&x); err != nil {
 			return x, err
 		}
-		_ = s.Port.SetDeadline(time.Now().Add(silenceLimit))
+		_ = s.Port.SetDeadline(time.Now().Add(replyTimeout))
 		switch x.Kind {
-		case isStep:
+		case kindStep:
 			obs.Step(x.Step)
-		case isStopped:
+		case kindStopped:
 			if o, ok := obs.(scenarios.Stopped); ok {
 				o.Stopped(x.Step)
 			}
-		case isInvariant:
+		case kindInvariant:
 			obs.Invariant(x.Invariant)
-		case isEnd:
+		case kindEnd:
 			obs.End(complete(x.end()))
-		case isReturn:
+		case kindReturn:
 			return x, nil
 		}
 	}

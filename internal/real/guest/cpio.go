@@ -17,19 +17,19 @@ import (
 // archive writes files as Linux unpacks them at its start (cpio, format newc). Several archives may follow each other.
 // The first error stays, and close returns it.
 type archive struct {
-	w    *bufio.Writer
-	dirs map[string]bool
-	err  error
+	w           *bufio.Writer
+	writtenDirs map[string]bool
+	err         error
 }
 
 func newArchive(w io.Writer) *archive {
-	return &archive{w: bufio.NewWriterSize(w, 1<<20), dirs: map[string]bool{".": true}}
+	return &archive{w: bufio.NewWriterSize(w, 1<<20), writtenDirs: map[string]bool{".": true}}
 }
 
 // add writes one entry, after the directories above it.
 func (a *archive) add(name string, mode uint32, size int64, data io.Reader) {
 	name = strings.TrimPrefix(name, "/")
-	a.dir(path.Dir(name))
+	a.addDir(path.Dir(name))
 	if a.err != nil {
 		return
 	}
@@ -45,21 +45,21 @@ func (a *archive) add(name string, mode uint32, size int64, data io.Reader) {
 
 func (a *archive) pad(length int64) { _, _ = a.w.Write(make([]byte, -length&3)) } // Flush has the error
 
-func (a *archive) dir(name string) {
-	if !a.dirs[name] {
-		a.dirs[name] = true
-		a.text(name, unix.S_IFDIR|0o755, "")
+func (a *archive) addDir(name string) {
+	if !a.writtenDirs[name] {
+		a.writtenDirs[name] = true
+		a.addText(name, unix.S_IFDIR|0o755, "")
 	}
 }
 
-func (a *archive) text(name string, mode uint32, text string) {
+func (a *archive) addText(name string, mode uint32, text string) {
 	a.add(name, mode, int64(len(text)), strings.NewReader(text))
 }
 
-func (a *archive) link(name, to string) { a.text(name, unix.S_IFLNK|0o777, to) }
+func (a *archive) addSymlink(name, to string) { a.addText(name, unix.S_IFLNK|0o777, to) }
 
-// tree writes a file, or a directory with those of its files that keep accepts by their names in the archive.
-func (a *archive) tree(name, from string, keep func(name string) bool) {
+// addTree writes a file, or a directory with those of its files that keep accepts by their names in the archive.
+func (a *archive) addTree(name, from string, keep func(name string) bool) {
 	err := filepath.WalkDir(from, func(p string, d fs.DirEntry, err error) error {
 		in := path.Join(name, strings.TrimPrefix(p, from))
 		switch {
@@ -68,10 +68,10 @@ func (a *archive) tree(name, from string, keep func(name string) bool) {
 		case d.IsDir() || !keep(in):
 		case d.Type() == fs.ModeSymlink:
 			to, err := os.Readlink(p)
-			a.link(in, to)
+			a.addSymlink(in, to)
 			return err
 		case d.Type().IsRegular():
-			return a.file(in, p)
+			return a.addFile(in, p)
 		}
 		return nil
 	})
@@ -80,9 +80,9 @@ func (a *archive) tree(name, from string, keep func(name string) bool) {
 	}
 }
 
-// file writes a regular file. A program goes without what only a debugger reads: a third of one of ours. A profile
+// addFile writes a regular file. A program goes without what only a debugger reads: a third of one of ours. A profile
 // needs that part.
-func (a *archive) file(name, from string) error {
+func (a *archive) addFile(name, from string) error {
 	f, err := os.Open(from)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (a *archive) file(name, from string) error {
 }
 
 func (a *archive) close() error {
-	a.text("TRAILER!!!", 0, "")
+	a.addText("TRAILER!!!", 0, "")
 	if a.err != nil {
 		return a.err
 	}

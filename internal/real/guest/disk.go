@@ -30,9 +30,9 @@ exec /busybox switch_root /root /sbin/init
 
 // NewDiskLinux returns Debian's kernel for clouds. It reports to log what it has to fetch.
 func NewDiskLinux(log io.Writer) (DiskLinux, error) {
-	linux := part{
+	linux := packageSet{
 		suite: DiskSuite, packages: "linux-image-cloud-amd64,busybox-static",
-		keep: modules + `|/(overlay|autofs4|virtio_blk|virtio_net|net_failover)\.ko`,
+		keep: kernelModules + `|/(overlay|autofs4|virtio_blk|virtio_net|net_failover)\.ko`,
 	}
 	name := fmt.Sprintf("kernel-disk-%.4x", sha256.Sum256([]byte(diskInit))) // the initrd is cached too
 	dir, err := linux.cached(name, log, packDiskLinux)
@@ -42,7 +42,7 @@ func NewDiskLinux(log io.Writer) (DiskLinux, error) {
 	}, err
 }
 
-func packDiskLinux(p part, unpacked, to string) error {
+func packDiskLinux(p packageSet, unpacked, to string) error {
 	if err := os.Symlink("usr/lib", filepath.Join(unpacked, "lib")); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
@@ -55,11 +55,11 @@ func packDiskLinux(p part, unpacked, to string) error {
 	}
 	var missing error
 	err := writeArchive(to, func(a *archive) { // in place of the archive with all modules
-		a.dir("dev")
-		a.dir("root")
-		a.text("/init", unix.S_IFREG|0o755, diskInit)
-		missing = errors.Join(a.file("/busybox", filepath.Join(unpacked, "usr/bin/busybox")),
-			a.file("/virtio_blk.ko", drivers[0]))
+		a.addDir("dev")
+		a.addDir("root")
+		a.addText("/init", unix.S_IFREG|0o755, diskInit)
+		missing = errors.Join(a.addFile("/busybox", filepath.Join(unpacked, "usr/bin/busybox")),
+			a.addFile("/virtio_blk.ko", drivers[0]))
 	})
 	return errors.Join(err, missing, os.Rename(filepath.Join(unpacked, moduleDir), filepath.Join(to, "modules")))
 }
@@ -67,7 +67,7 @@ func packDiskLinux(p part, unpacked, to string) error {
 // Unpacked returns a directory with the files of packages of DiskSuite and of their dependencies. The names of the
 // packages are separated by commas. It reports to log what it has to fetch.
 func Unpacked(name, packages string, log io.Writer) (string, error) {
-	dir, err := part{suite: DiskSuite, packages: packages}.cached(name, log, func(_ part, unpacked, to string) error {
+	dir, err := packageSet{suite: DiskSuite, packages: packages}.cached(name, log, func(_ packageSet, unpacked, to string) error {
 		return os.Rename(unpacked, filepath.Join(to, "root"))
 	})
 	return filepath.Join(dir, "root"), err

@@ -54,15 +54,15 @@ func NewImage(s System, job Job, log io.Writer) (*Image, error) {
 	if err := s.Check(); err != nil {
 		return nil, err
 	}
-	qemu, err := program("qemu-system-x86_64", "qemu-system-x86")
+	qemu, err := findProgram("qemu-system-x86_64", "qemu-system-x86")
 	if err != nil {
 		return nil, err
 	}
-	root, err := roots[s.OpenVSwitch].cached("openvswitch-"+s.OpenVSwitch, log, packRoot)
+	root, err := rootsByOVSVersion[s.OpenVSwitch].cached("openvswitch-"+s.OpenVSwitch, log, packRoot)
 	if err != nil {
 		return nil, err
 	}
-	linux, err := linuxes[s.Linux].cached("kernel-"+s.Linux, log, packLinux)
+	linux, err := kernelsByVersion[s.Linux].cached("kernel-"+s.Linux, log, packLinux)
 	if err != nil {
 		return nil, err
 	}
@@ -71,17 +71,17 @@ func NewImage(s System, job Job, log io.Writer) (*Image, error) {
 		return nil, fmt.Errorf("the guest's files: %w", err)
 	}
 	im := &Image{qemu: qemu, kernel: filepath.Join(linux, kernelFile), initrd: os.NewFile(uintptr(fd), "initrd")}
-	if err := errors.Join(im.append(root), im.append(linux), job.pack(im.initrd)); err != nil {
+	if err := errors.Join(im.appendArchive(root), im.appendArchive(linux), job.pack(im.initrd)); err != nil {
 		im.Close()
 		return nil, err
 	}
 	return im, nil
 }
 
-func (im *Image) append(part string) error {
-	f, err := os.Open(filepath.Join(part, archiveFile))
+func (im *Image) appendArchive(dir string) error {
+	f, err := os.Open(filepath.Join(dir, archiveFile))
 	if err != nil {
-		return fmt.Errorf("%w: remove %s", err, part)
+		return fmt.Errorf("%w: remove %s", err, dir)
 	}
 	defer f.Close()
 	_, err = io.Copy(im.initrd, f)
@@ -91,8 +91,8 @@ func (im *Image) append(part string) error {
 // Close frees the image.
 func (im *Image) Close() { _ = im.initrd.Close() }
 
-// home is the directory of our programs in a guest; see init.sh.
-const home = "/towtank/"
+// programDir is the directory of our programs in a guest; see init.sh.
+const programDir = "/towtank/"
 
 func (j Job) pack(w io.Writer) error {
 	dir, err := programs.Dir()
@@ -100,31 +100,31 @@ func (j Job) pack(w io.Writer) error {
 		return err
 	}
 	a := newArchive(w)
-	inside := home + filepath.Base(j.Program)
-	errs := []error{a.file(inside, j.Program)}
+	inside := programDir + filepath.Base(j.Program)
+	errs := []error{a.addFile(inside, j.Program)}
 	for _, name := range programs.Names {
-		errs = append(errs, a.file(home+name, filepath.Join(dir, name)))
+		errs = append(errs, a.addFile(programDir+name, filepath.Join(dir, name)))
 	}
 	const copies = "/host" // below /tmp or /run they would be hidden by the mounts there
 	script := "set -e\n"
 	for _, name := range j.Files {
-		a.tree(copies+name, name, func(string) bool { return true })
+		a.addTree(copies+name, name, func(string) bool { return true })
 	}
 	if len(j.Files) > 0 {
 		script += "cp -r " + copies + "/* /\n"
 	}
 	if j.Dir != "" {
-		script += fmt.Sprintf("mkdir -p %[1]s\ncd %[1]s\n", quoted(j.Dir))
+		script += fmt.Sprintf("mkdir -p %[1]s\ncd %[1]s\n", shellQuote(j.Dir))
 	}
-	script += "exec env " + quoted(j.Env...) + " " + quoted(inside) + " " + quoted(j.Args...) + "\n"
-	a.text(home+"job", unix.S_IFREG|0o644, script)
-	a.text("/etc/hosts", unix.S_IFREG|0o644, "127.0.0.1 localhost towtank\n")
-	a.text("/init", unix.S_IFREG|0o755, initScript)
+	script += "exec env " + shellQuote(j.Env...) + " " + shellQuote(inside) + " " + shellQuote(j.Args...) + "\n"
+	a.addText(programDir+"job", unix.S_IFREG|0o644, script)
+	a.addText("/etc/hosts", unix.S_IFREG|0o644, "127.0.0.1 localhost towtank\n")
+	a.addText("/init", unix.S_IFREG|0o755, initScript)
 	return errors.Join(append(errs, a.close())...)
 }
 
-// quoted writes words for a shell.
-func quoted(words ...string) string {
+// shellQuote writes words for a shell.
+func shellQuote(words ...string) string {
 	var out []string
 	for _, w := range words {
 		out = append(out, "'"+strings.ReplaceAll(w, "'", `'\''`)+"'")
@@ -143,8 +143,8 @@ type Guest struct {
 // Without KVM the guest's clock counts instructions, 1 ns each, and skips the time in which it is idle. So no time-out
 // depends on how slow the emulation is, or how busy this machine.
 var (
-	emulated = []string{"-accel", "tcg", "-icount", "shift=0,sleep=off", "-cpu", "qemu64,+rdrand", "-smp", "1"}
-	native   = []string{"-accel", "kvm", "-cpu", "host", "-smp", "2"}
+	emulatedQEMUArgs = []string{"-accel", "tcg", "-icount", "shift=0,sleep=off", "-cpu", "qemu64,+rdrand", "-smp", "1"}
+	kvmQEMUArgs      = []string{"-accel", "kvm", "-cpu", "host", "-smp", "2"}
 )
 
 // bootArgs turn off what costs instructions and protects nothing here. With the same addresses in each process, qemu
@@ -181,14 +181,14 @@ func (im *Image) Boot() (*Guest, error) {
 		"-chardev", "socket,id=port,fd=4", "-device", "virtio-serial-pci,max_ports=2",
 		"-device", "virtserialport,chardev=port,nr=1")
 	if hasKVM() {
-		c.Args = append(append(c.Args, native...), "-append", bootArgs)
+		c.Args = append(append(c.Args, kvmQEMUArgs...), "-append", bootArgs)
 	} else {
-		c.Args = append(append(c.Args, emulated...), "-append", bootArgs+emulatedBootArgs)
+		c.Args = append(append(c.Args, emulatedQEMUArgs...), "-append", bootArgs+emulatedBootArgs)
 	}
 	c.Stdout = g.console
 	c.Stderr = g.console
 	c.ExtraFiles = []*os.File{im.initrd, theirs}
-	if g.qemu, err = start(c); err != nil {
+	if g.qemu, err = startProcess(c); err != nil {
 		return nil, errors.Join(err, g.Port.Close())
 	}
 	return g, nil
@@ -209,7 +209,7 @@ var exitStatus = regexp.MustCompile(`guest: exit status (\d+)`)
 
 // Wait returns the exit status of the job.
 func (g *Guest) Wait() (int, error) {
-	<-g.qemu.ended
+	<-g.qemu.exited
 	m := exitStatus.FindStringSubmatch(g.Console())
 	if m == nil {
 		return 0, errors.Join(errors.New("the guest ended before its job"), g.qemu.err)

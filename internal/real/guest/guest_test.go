@@ -45,12 +45,12 @@ func TestResultsCrossThePort(t *testing.T) {
 	if d := cmp.Diff(want.String(), got.String()); d != "" || !strings.Contains(got.String(), `"line":14`) {
 		t.Errorf("the report:\n%s\n%s", got.String(), d)
 	}
-	if err := last.Err.error(); !errors.Is(err, scenarios.ErrCall) || err.Error() != wantErr.Error() {
+	if err := last.Err.asError(); !errors.Is(err, scenarios.ErrCall) || err.Error() != wantErr.Error() {
 		t.Errorf("the error is %v, want %v", err, wantErr)
 	}
 }
 
-func TestVersionsThatAreNotOffered(t *testing.T) {
+func TestUnsupportedVersionsAreRejected(t *testing.T) {
 	for s, want := range map[System]string{
 		{"4.19", "3.1"}: `--linux: found "4.19", allowed: 5.10, 6.1, 6.12`,
 		{"6.1", "2.17"}: `--openvswitch: found "2.17", allowed: 3.1, 3.5`,

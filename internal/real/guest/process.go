@@ -10,18 +10,18 @@ import (
 
 // process is a program that ends with this one, however that ends.
 type process struct {
-	pid   int
-	ended chan struct{}
-	err   error // once it has ended
+	pid    int
+	exited chan struct{}
+	err    error // once it has ended
 }
 
-func start(c *exec.Cmd) (*process, error) {
+func startProcess(c *exec.Cmd) (*process, error) {
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
-	p := &process{ended: make(chan struct{})}
+	p := &process{exited: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread() // Pdeathsig follows the thread
-		defer close(p.ended)
+		defer close(p.exited)
 		if err := c.Start(); err != nil {
 			started <- err
 			return
@@ -42,7 +42,7 @@ func start(c *exec.Cmd) (*process, error) {
 // signal sends a signal to the process and to what it has started.
 func (p *process) signal(s syscall.Signal) {
 	select {
-	case <-p.ended:
+	case <-p.exited:
 	default:
 		_ = syscall.Kill(-p.pid, s)
 	}
@@ -50,5 +50,5 @@ func (p *process) signal(s syscall.Signal) {
 
 func (p *process) kill() {
 	p.signal(syscall.SIGKILL)
-	<-p.ended
+	<-p.exited
 }

@@ -48,7 +48,7 @@ type RunFunc func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.
 func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error) {
 	f, err := lang.Parse(r.Name, r.Text)
 	if err != nil {
-		return scenarios.End{File: r.Name, Backend: name, Outcome: scenarios.Fail}, err
+		return scenarios.End{File: r.Name, Backend: backendName, Outcome: scenarios.Fail}, err
 	}
 	eachLine(f.Lines, func(l *lang.Line) {
 		l.Number = r.Numbers[0]
@@ -58,37 +58,37 @@ func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error)
 		NoInvariants: r.NoInvariants, CheckProbes: r.CheckProbes}, obs)
 }
 
-// result is one call of an observer, or at last what the run returns.
-type result struct {
+// message is one call of an observer, or at last what the run returns.
+type message struct {
 	Kind        int
 	Step        scenarios.Step
 	Invariant   scenarios.Invariant
 	End         scenarios.End
-	EndErr, Err *failure
+	EndErr, Err *wireError
 }
 
 // The kinds of result.
 const (
-	isStep = iota
-	isStopped
-	isInvariant
-	isEnd
-	isReturn
+	kindStep = iota
+	kindStopped
+	kindInvariant
+	kindEnd
+	kindReturn
 )
 
-func ended(kind int, e scenarios.End, err error) result {
-	r := result{Kind: kind, End: e, EndErr: newFailure(e.Err), Err: newFailure(err)}
+func newEndMessage(kind int, e scenarios.End, err error) message {
+	r := message{Kind: kind, End: e, EndErr: newWireError(e.Err), Err: newWireError(err)}
 	r.End.Err = nil
 	return r
 }
 
-func (r result) end() scenarios.End {
-	r.End.Err = r.EndErr.error()
+func (r message) end() scenarios.End {
+	r.End.Err = r.EndErr.asError()
 	return r.End
 }
 
-// failure is an error with what reports and exit statuses ask of it: whose fault it is, and its lines.
-type failure struct {
+// wireError is an error with what reports and exit statuses ask of it: whose fault it is, and its lines.
+type wireError struct {
 	Text       string
 	Call, Tank bool
 	Lines      []failedLine
@@ -99,42 +99,42 @@ type failedLine struct {
 	Line             int
 }
 
-func newFailure(err error) *failure {
+func newWireError(err error) *wireError {
 	if err == nil {
 		return nil
 	}
-	return &failure{err.Error(), errors.Is(err, scenarios.ErrCall), errors.Is(err, scenarios.ErrTank), linesOf(err)}
+	return &wireError{err.Error(), errors.Is(err, scenarios.ErrCall), errors.Is(err, scenarios.ErrTank), failedLines(err)}
 }
 
-func linesOf(err error) (out []failedLine) {
+func failedLines(err error) (out []failedLine) {
 	switch e := err.(type) {
 	case *scenarios.LineError:
 		return []failedLine{{e.File, e.Step, e.Err.Error(), e.Line}}
 	case interface{ Unwrap() error }:
-		return linesOf(e.Unwrap())
+		return failedLines(e.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, x := range e.Unwrap() {
-			out = append(out, linesOf(x)...)
+			out = append(out, failedLines(x)...)
 		}
 	}
 	return out
 }
 
-// error returns nil for no failure.
-func (f *failure) error() error {
+// asError returns nil for no failure.
+func (f *wireError) asError() error {
 	if f == nil {
 		return nil
 	}
 	return f
 }
 
-func (f *failure) Error() string { return f.Text }
+func (f *wireError) Error() string { return f.Text }
 
-func (f *failure) Is(target error) bool {
+func (f *wireError) Is(target error) bool {
 	return (f.Call && target == scenarios.ErrCall) || (f.Tank && target == scenarios.ErrTank)
 }
 
-func (f *failure) Unwrap() (out []error) {
+func (f *wireError) Unwrap() (out []error) {
 	for _, l := range f.Lines {
 		out = append(out, &scenarios.LineError{File: l.File, Line: l.Line, Step: l.Step, Err: errors.New(l.Text)})
 	}
@@ -153,7 +153,7 @@ func Serve(in io.Reader, out io.Writer, run RunFunc) error {
 			return err
 		}
 		end, err := r.run(run, to)
-		to.send(ended(isReturn, end, err))
+		to.send(newEndMessage(kindReturn, end, err))
 	}
 	return to.err
 }
@@ -165,7 +165,7 @@ type sender struct {
 	err error
 }
 
-func (s *sender) send(r result) {
+func (s *sender) send(r message) {
 	r.Step.Trace, r.Invariant.Trace = withoutEvents(r.Step.Trace), withoutEvents(r.Invariant.Trace)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -174,10 +174,10 @@ func (s *sender) send(r result) {
 	}
 }
 
-func (s *sender) Step(x scenarios.Step)           { s.send(result{Kind: isStep, Step: x}) }
-func (s *sender) Stopped(x scenarios.Step)        { s.send(result{Kind: isStopped, Step: x}) }
-func (s *sender) Invariant(x scenarios.Invariant) { s.send(result{Kind: isInvariant, Invariant: x}) }
-func (s *sender) End(e scenarios.End)             { s.send(ended(isEnd, e, nil)) }
+func (s *sender) Step(x scenarios.Step)           { s.send(message{Kind: kindStep, Step: x}) }
+func (s *sender) Stopped(x scenarios.Step)        { s.send(message{Kind: kindStopped, Step: x}) }
+func (s *sender) Invariant(x scenarios.Invariant) { s.send(message{Kind: kindInvariant, Invariant: x}) }
+func (s *sender) End(e scenarios.End)             { s.send(newEndMessage(kindEnd, e, nil)) }
 
 // Reports divide a trace into request and reply at this event.
 func init() { gob.Register(packet.Delivered{}) }

@@ -26,33 +26,33 @@ type System struct{ Linux, OpenVSwitch string }
 // Default is the system of Debian 12.
 var Default = System{Linux: "6.1", OpenVSwitch: "3.1"}
 
-// part is some of a guest's files: those of Debian packages, unpacked but not installed, so that no root is needed.
-type part struct {
+// packageSet is some of a guest's files: those of Debian packages, unpacked but not installed, so that no root is needed.
+type packageSet struct {
 	suite, packages string
 	// keep and drop match the names of files. What a guest has is in its memory, and is copied at each boot.
 	keep, drop string
 }
 
-// linuxes are the kernels with their modules, by version.
-var linuxes = map[string]part{
-	"5.10": {suite: "bullseye", packages: "linux-image-amd64", keep: modules},
-	"6.1":  {suite: "bookworm", packages: "linux-image-amd64", keep: modules},
-	"6.12": {suite: "bookworm", packages: "linux-image-6.12-amd64", keep: modules},
+// kernelsByVersion are the kernels with their modules, by version.
+var kernelsByVersion = map[string]packageSet{
+	"5.10": {suite: "bullseye", packages: "linux-image-amd64", keep: kernelModules},
+	"6.1":  {suite: "bookworm", packages: "linux-image-amd64", keep: kernelModules},
+	"6.12": {suite: "bookworm", packages: "linux-image-6.12-amd64", keep: kernelModules},
 }
 
-// roots are all other files, by their version of Open vSwitch. Debian 13 is what deploy/Dockerfile builds on.
-var roots = map[string]part{
-	"3.1": {suite: "bookworm", packages: tools, drop: unused},
-	"3.5": {suite: "trixie", packages: tools, drop: unused},
+// rootsByOVSVersion are all other files, by their version of Open vSwitch. Debian 13 is what deploy/Dockerfile builds on.
+var rootsByOVSVersion = map[string]packageSet{
+	"3.1": {suite: "bookworm", packages: rootPackages, drop: unusedFiles},
+	"3.5": {suite: "trixie", packages: rootPackages, drop: unusedFiles},
 }
 
 const (
-	modules = `/kernel/(arch/x86/crypto|lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|` +
+	kernelModules = `/kernel/(arch/x86/crypto|lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|` +
 		`openvswitch|psample|sched|sctp|xfrm)|` +
 		`drivers/(virtio|char/virtio_console|net/(dummy|geneve|ifb|macvlan|tun|veth|vxlan|wireguard)))[/.]`
-	tools = "base-files,bash,dash,coreutils,diffutils,findutils,grep,sed,mawk,util-linux,mount,kmod,procps,netbase," +
+	rootPackages = "base-files,bash,dash,coreutils,diffutils,findutils,grep,sed,mawk,util-linux,mount,kmod,procps,netbase," +
 		"openvswitch-switch,iproute2,iptables,ipset,nftables,conntrack,ethtool,containernetworking-plugins"
-	unused = `python|perl|/gconv/|/systemd/|^/usr/share/(doc|man|locale|info|zoneinfo)/|^/var/|` +
+	unusedFiles = `python|perl|/gconv/|/systemd/|^/usr/share/(doc|man|locale|info|zoneinfo)/|^/var/|` +
 		`^/usr/lib/cni/(dhcp|dummy|firewall|ipvlan|sbr|tap|vrf)`
 )
 
@@ -66,17 +66,17 @@ var alternatives = [][2]string{
 const nft = "/usr/sbin/xtables-nft-multi"
 
 // Linuxes returns the versions of Linux that a guest can have.
-func Linuxes() []string { return slices.Sorted(maps.Keys(linuxes)) }
+func Linuxes() []string { return slices.Sorted(maps.Keys(kernelsByVersion)) }
 
 // OpenVSwitches returns the versions of Open vSwitch that a guest can have.
-func OpenVSwitches() []string { return slices.Sorted(maps.Keys(roots)) }
+func OpenVSwitches() []string { return slices.Sorted(maps.Keys(rootsByOVSVersion)) }
 
 // Check refuses versions that are not offered, by the names of their flags.
 func (s System) Check() error {
-	if _, ok := linuxes[s.Linux]; !ok {
+	if _, ok := kernelsByVersion[s.Linux]; !ok {
 		return fmt.Errorf("--linux: found %q, allowed: %s", s.Linux, strings.Join(Linuxes(), ", "))
 	}
-	if _, ok := roots[s.OpenVSwitch]; !ok {
+	if _, ok := rootsByOVSVersion[s.OpenVSwitch]; !ok {
 		return fmt.Errorf("--openvswitch: found %q, allowed: %s", s.OpenVSwitch, strings.Join(OpenVSwitches(), ", "))
 	}
 	return nil
@@ -94,20 +94,20 @@ func cacheDir() (string, error) {
 	if dir == "" && os.Geteuid() == 0 {
 		dir = "/var/cache/towtank"
 	} else if dir == "" {
-		own, err := os.UserCacheDir()
+		userCache, err := os.UserCacheDir()
 		if err != nil {
 			return "", fmt.Errorf("%w: set TOWTANK_CACHE", err)
 		}
-		dir = filepath.Join(own, "towtank")
+		dir = filepath.Join(userCache, "towtank")
 	}
 	return filepath.Join(dir, "kernel"), nil
 }
 
 // cached returns the directory of a part, and makes it if it is not there.
-func (p part) cached(name string, log io.Writer, pack func(p part, unpacked, to string) error) (string, error) {
-	return Cached(name, fmt.Sprint(p, alternatives), func(work, made string) error {
+func (p packageSet) cached(name string, log io.Writer, pack func(p packageSet, unpacked, to string) error) (string, error) {
+	return Cached(name, fmt.Sprint(p, alternatives), func(work, dest string) error {
 		for _, tool := range [][2]string{{"mmdebstrap", "mmdebstrap"}, {"depmod", "kmod"}, {"xz", "xz-utils"}} {
-			if _, err := program(tool[0], tool[1]); err != nil {
+			if _, err := findProgram(tool[0], tool[1]); err != nil {
 				return err
 			}
 		}
@@ -118,13 +118,13 @@ func (p part) cached(name string, log io.Writer, pack func(p part, unpacked, to 
 		if err != nil {
 			return err
 		}
-		return pack(p, unpacked, made)
+		return pack(p, unpacked, dest)
 	})
 }
 
 // Cached returns a directory of the cache, whose name has a hash of the recipe. If it is not there, fill writes its
 // files into made, and may use work for temporary files. A directory is either complete or absent.
-func Cached(name, recipe string, fill func(work, made string) error) (string, error) {
+func Cached(name, recipe string, fill func(work, dest string) error) (string, error) {
 	cache, err := cacheDir()
 	if err != nil {
 		return "", err
@@ -138,15 +138,15 @@ func Cached(name, recipe string, fill func(work, made string) error) (string, er
 		return "", fmt.Errorf("the cache of guests (TOWTANK_CACHE): %w", err)
 	}
 	defer remove()
-	made := filepath.Join(work, "made")
-	err = os.Mkdir(made, 0o755)
+	dest := filepath.Join(work, "made")
+	err = os.Mkdir(dest, 0o755)
 	if err == nil {
-		err = fill(work, made)
+		err = fill(work, dest)
 	}
 	if err != nil {
 		return "", fmt.Errorf("fetching %s: %w", name, err)
 	}
-	if err := os.Rename(made, dir); err != nil && !errors.Is(err, fs.ErrExist) { // another run was faster
+	if err := os.Rename(dest, dir); err != nil && !errors.Is(err, fs.ErrExist) { // another run was faster
 		return "", err
 	}
 	return dir, nil
@@ -169,7 +169,7 @@ func workDir(cache string) (dir string, remove func(), err error) {
 
 // Run runs a program to its end. A signal ends it with all that it has started.
 func Run(name string, args ...string) error {
-	path, err := program(name, name)
+	path, err := findProgram(name, name)
 	if err != nil {
 		return err
 	}
@@ -177,47 +177,47 @@ func Run(name string, args ...string) error {
 	out := &space.Tail{}
 	c.Stdout = out
 	c.Stderr = out
-	p, err := start(c)
+	p, err := startProcess(c)
 	if err != nil {
 		return err
 	}
-	<-p.ended
+	<-p.exited
 	if p.err != nil {
 		return fmt.Errorf("%s: %w: %s", name, p.err, strings.TrimSpace(out.String()))
 	}
 	return nil
 }
 
-// program finds a program, in sbin too.
-func program(name, debian string) (string, error) {
+// findProgram finds a program, in sbin too.
+func findProgram(name, debianPackage string) (string, error) {
 	for _, p := range []string{name, "/usr/sbin/" + name, "/sbin/" + name} {
 		if path, err := exec.LookPath(p); err == nil {
 			return path, nil
 		}
 	}
-	return "", fmt.Errorf("%s is not installed (Debian: %s)", name, debian)
+	return "", fmt.Errorf("%s is not installed (Debian: %s)", name, debianPackage)
 }
 
 // moduleDir is where the modules of all kernels are. Debian 12 has no link from /lib to /usr/lib until it is installed,
 // so that packRoot adds one for this directory.
 const moduleDir = "/usr/lib/modules"
 
-func packRoot(p part, unpacked, to string) error {
+func packRoot(p packageSet, unpacked, to string) error {
 	drop := regexp.MustCompile(p.drop)
 	return writeArchive(to, func(a *archive) {
-		a.tree("/", unpacked, func(name string) bool { return !drop.MatchString(name) })
+		a.addTree("/", unpacked, func(name string) bool { return !drop.MatchString(name) })
 		for _, l := range alternatives {
-			a.link("/usr/sbin/"+l[0], l[1])
+			a.addSymlink("/usr/sbin/"+l[0], l[1])
 		}
 		if info, err := os.Lstat(filepath.Join(unpacked, "lib")); err == nil && info.IsDir() {
-			a.link("/lib/modules", moduleDir)
+			a.addSymlink("/lib/modules", moduleDir)
 		}
-		a.text("/etc/passwd", unix.S_IFREG|0o644, "root:x:0:0::/root:/bin/sh\n")
+		a.addText("/etc/passwd", unix.S_IFREG|0o644, "root:x:0:0::/root:/bin/sh\n")
 	})
 }
 
 // packLinux takes the kernel and the modules uncompressed: that is cheaper here than in each guest.
-func packLinux(p part, unpacked, to string) error {
+func packLinux(p packageSet, unpacked, to string) error {
 	kernels, _ := filepath.Glob(filepath.Join(unpacked, "boot", "vmlinuz-*"))
 	if len(kernels) != 1 {
 		return fmt.Errorf("%s has %d kernels, want one", p.packages, len(kernels))
@@ -254,7 +254,7 @@ func packLinux(p part, unpacked, to string) error {
 		return err
 	}
 	return errors.Join(unpackKernel(kernels[0], filepath.Join(to, kernelFile)), writeArchive(to, func(a *archive) {
-		a.tree(moduleDir+"/"+version, dir, func(string) bool { return true })
+		a.addTree(moduleDir+"/"+version, dir, func(string) bool { return true })
 	}))
 }
 

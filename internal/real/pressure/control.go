@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// The machine stalls if a timer that depends on nothing of Towtank fires maxLate late, or if more than maxQueue threads
-// want each processor throughout queueBeats beats.
+// The machine stalls if a timer that depends on nothing of Towtank fires maxTimerDelay late, or if more than maxRunQueue threads
+// want each processor throughout runQueueSamples beats.
 const (
-	beatEvery  = 50 * time.Millisecond
-	maxLate    = 200 * time.Millisecond
-	maxQueue   = 10
-	queueBeats = 10
+	sampleInterval  = 50 * time.Millisecond
+	maxTimerDelay   = 200 * time.Millisecond
+	maxRunQueue     = 10
+	runQueueSamples = 10
 )
 
 // Stall is a time in which the machine did not run programs promptly.
@@ -38,13 +38,13 @@ func (s Stall) String() string {
 // Control records the stalls of the machine.
 type Control struct {
 	processors int
-	recent     []beat
+	recent     []sample
 
 	mu     sync.Mutex
 	stalls []Stall
 }
 
-type beat struct {
+type sample struct {
 	at       time.Time
 	runnable int
 }
@@ -53,24 +53,24 @@ type beat struct {
 func StartControl(ctx context.Context) *Control {
 	c := &Control{processors: processors()}
 	go func() {
-		for ; ctx.Err() == nil; time.Sleep(beatEvery) { // the sleep is what is measured
-			c.note(beat{time.Now(), runnable()})
+		for ; ctx.Err() == nil; time.Sleep(sampleInterval) { // the sleep is what is measured
+			c.observe(sample{time.Now(), runnable()})
 		}
 	}()
 	return c
 }
 
-func (c *Control) note(b beat) {
+func (c *Control) observe(b sample) {
 	if n := len(c.recent); n > 0 {
-		if due := c.recent[n-1].at.Add(beatEvery); b.at.Sub(due) >= maxLate {
+		if due := c.recent[n-1].at.Add(sampleInterval); b.at.Sub(due) >= maxTimerDelay {
 			c.add(Stall{From: due, To: b.at})
 		}
 	}
-	c.recent = append(c.recent[max(0, len(c.recent)+1-queueBeats):], b)
-	least := slices.MinFunc(c.recent, func(a, b beat) int { return a.runnable - b.runnable }).runnable
-	if len(c.recent) == queueBeats && least > maxQueue*c.processors {
+	c.recent = append(c.recent[max(0, len(c.recent)+1-runQueueSamples):], b)
+	least := slices.MinFunc(c.recent, func(a, b sample) int { return a.runnable - b.runnable }).runnable
+	if len(c.recent) == runQueueSamples && least > maxRunQueue*c.processors {
 		c.add(Stall{From: c.recent[0].at, To: b.at, Queue: least})
-		c.recent = []beat{b}
+		c.recent = []sample{b}
 	}
 }
 

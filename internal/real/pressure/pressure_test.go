@@ -17,25 +17,25 @@ func TestNicedProgramsLeaveTimeToSpare(t *testing.T) {
 	g.Expect(parseTicks("", false).busySince(ticks{})).To(BeNumerically("~", 1))
 }
 
-func TestOnlyStallsAreEvidence(t *testing.T) {
+func TestOnlyStallsAreRecorded(t *testing.T) {
 	g, c, start := NewWithT(t), &Control{processors: 2}, time.Unix(1000, 0)
 	now := start
 	beats := func(n int, every time.Duration, runnable int) {
 		for range n {
 			now = now.Add(every)
-			c.note(beat{now, runnable})
+			c.observe(sample{now, runnable})
 		}
 	}
-	beats(100, 2*beatEvery, 2*maxQueue)
-	beats(queueBeats-1, beatEvery, 100)
-	beats(1, beatEvery, 1)
+	beats(100, 2*sampleInterval, 2*maxRunQueue)
+	beats(runQueueSamples-1, sampleInterval, 100)
+	beats(1, sampleInterval, 1)
 	g.Expect(c.During(start, now)).To(BeEmpty(), "a busy machine, and a short burst")
 
 	calm := now
 	beats(1, time.Second, 1)
-	g.Expect(c.During(calm, now)).To(ConsistOf(Stall{From: calm.Add(beatEvery), To: now}))
+	g.Expect(c.During(calm, now)).To(ConsistOf(Stall{From: calm.Add(sampleInterval), To: now}))
 	resumed := now
-	beats(queueBeats, beatEvery, 30)
+	beats(runQueueSamples, sampleInterval, 30)
 	g.Expect(c.During(resumed, now)).To(ConsistOf(HaveField("Queue", 30)))
 	g.Expect(c.During(start, calm)).To(BeEmpty(), "a stall after a test says nothing about it")
 }

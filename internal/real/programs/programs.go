@@ -23,7 +23,7 @@ const Variable = "TOWTANK_PROGRAMS"
 // Dir returns their directory. If they are not beside this program it builds them, once for this process.
 var Dir = sync.OnceValues(func() (string, error) {
 	if dir := os.Getenv(Variable); dir != "" {
-		if !allIn(dir) {
+		if !hasAllPrograms(dir) {
 			return "", fmt.Errorf("%s=%s: %s are not all there", Variable, dir, strings.Join(Names, ", "))
 		}
 		return dir, nil
@@ -32,7 +32,7 @@ var Dir = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if dir := filepath.Dir(self); allIn(dir) {
+	if dir := filepath.Dir(self); hasAllPrograms(dir) {
 		return dir, nil
 	}
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Path}} {{.Dir}}").Output()
@@ -63,7 +63,7 @@ func build(source string) (string, error) {
 	return to, nil
 }
 
-func allIn(dir string) bool {
+func hasAllPrograms(dir string) bool {
 	for _, name := range Names {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
 			return false

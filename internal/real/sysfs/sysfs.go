@@ -64,7 +64,7 @@ type writer struct {
 	errs []error
 }
 
-func (w *writer) note(err error) {
+func (w *writer) recordError(err error) {
 	if err != nil {
 		w.errs = append(w.errs, err)
 	}
@@ -72,11 +72,11 @@ func (w *writer) note(err error) {
 
 func (w *writer) dirs(names ...string) {
 	for _, n := range names {
-		w.note(os.MkdirAll(filepath.Join(w.dir, n), 0o755))
+		w.recordError(os.MkdirAll(filepath.Join(w.dir, n), 0o755))
 	}
 }
 
-func (w *writer) link(name, to string) { w.note(os.Symlink(to, filepath.Join(w.dir, name))) }
+func (w *writer) link(name, to string) { w.recordError(os.Symlink(to, filepath.Join(w.dir, name))) }
 
 // pci makes the directory of a PCI device, and the link by its address.
 func (w *writer) pci(device string) {
@@ -89,7 +89,7 @@ func (w *writer) netdev(device, name string, attributes map[string]string) {
 	at := filepath.Join(device, "net", name)
 	w.dirs(at)
 	for k, v := range attributes {
-		w.note(os.WriteFile(filepath.Join(w.dir, at, k), []byte(v+"\n"), 0o644))
+		w.recordError(os.WriteFile(filepath.Join(w.dir, at, k), []byte(v+"\n"), 0o644))
 	}
 	w.link(filepath.Join("class/net", name), filepath.Join("../..", at))
 }
