@@ -12,7 +12,7 @@ import (
 	"towtank/e2e/apiserver"
 )
 
-// A right to write that the admission policy does not match would reach the objects of all nodes.
+// A write permission that the admission policy does not cover would let an agent modify the objects of all nodes.
 func TestAdmissionPolicyCoversEveryWrite(t *testing.T) {
 	g := gomega.NewWithT(t)
 	roles, err := apiserver.ReadRoles(deploy.Agent)

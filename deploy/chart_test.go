@@ -132,7 +132,7 @@ func TestChartAlerts(t *testing.T) {
 	}
 }
 
-// It needs no helm.
+// TestOneVersion does not need helm.
 func TestOneVersion(t *testing.T) {
 	g := NewWithT(t)
 	g.Expect(read(t, "chart/Chart.yaml")).To(ContainSubstring("\nversion: %s\nappVersion: %[1]q\n", version.Release))

@@ -24,8 +24,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// clusterWithManifests returns a cluster to which all manifests were applied: unknown fields, wrong types and selectors that
-// do not match their templates are errors of that.
+// clusterWithManifests applies all manifests to a simulated cluster. It fails the test on unknown fields, wrong types,
+// and selectors that do not match their templates.
 func clusterWithManifests(t *testing.T) *kube.Cluster {
 	t.Helper()
 	c, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
@@ -55,7 +55,7 @@ func get[T runtime.Object](t *testing.T, c *kube.Cluster, kind kube.Kind, name s
 	return o.(T)
 }
 
-// The manifests are objects, and what they name is there: volumes, ServiceAccounts, keys of the ConfigMap.
+// The manifests are valid, and the volumes, ServiceAccounts and ConfigMaps that they refer to exist.
 func TestManifests(t *testing.T) {
 	c := clusterWithManifests(t)
 	agent := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-agent").Spec.Template.Spec
@@ -63,7 +63,7 @@ func TestManifests(t *testing.T) {
 	ovs := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-ovs").Spec.Template.Spec
 	uninstall := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-uninstall").Spec.Template.Spec
 	for name, spec := range map[string]corev1.PodSpec{"agent": agent, "controller": controller, "ovs": ovs, "uninstall": uninstall} {
-		if spec.AutomountServiceAccountToken == nil { // else it asks Kubernetes nothing
+		if spec.AutomountServiceAccountToken == nil { // otherwise the Pod does not use the Kubernetes API
 			get[*corev1.ServiceAccount](t, c, "ServiceAccount", spec.ServiceAccountName)
 		}
 		volumes := map[string]bool{}
@@ -94,7 +94,7 @@ func TestManifests(t *testing.T) {
 	}
 }
 
-// The settings of the ConfigMap are settings, and the CNI configuration names our plugin.
+// The ConfigMap's settings are valid, and its CNI configuration names towtank-cni.
 func TestConfigMap(t *testing.T) {
 	files := get[*corev1.ConfigMap](t, clusterWithManifests(t), "ConfigMap", "towtank-agent").Data
 	path := filepath.Join(t.TempDir(), "settings.yaml")
@@ -102,7 +102,7 @@ func TestConfigMap(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, err := daemon.ReadSettings(path)
-	if err != nil || s.ServiceCIDRs == nil || len(s.ServiceCIDRs) > 0 { // the agents find the CIDRs
+	if err != nil || s.ServiceCIDRs == nil || len(s.ServiceCIDRs) > 0 { // the agents discover the CIDRs
 		t.Errorf("settings: %+v, %v", s, err)
 	}
 	var cni struct {
@@ -122,8 +122,8 @@ type crdSchema struct {
 	Required             []string             `json:"required"`
 }
 
-// Every field of the types is in the schemas with its type, and the other way round: the API server drops what a
-// schema does not know. Whether values are valid is compared by the module crdtest.
+// The Go types and the CRD schemas must have the same fields with the same types, because the API server drops fields
+// that a schema lacks. The crdtest module checks the validation of values.
 func TestSchemas(t *testing.T) {
 	types := map[string]any{
 		"Egress": v1beta1.Egress{}, "ExternalIPPool": v1beta1.ExternalIPPool{}, "EgressGroup": v1beta1.EgressGroup{},
@@ -166,7 +166,7 @@ func compare(t *testing.T, path string, typ reflect.Type, s crdSchema) {
 		typ = typ.Elem()
 	}
 	if typ == reflect.TypeFor[metav1.ObjectMeta]() {
-		return // the API server's own
+		return // the API server defines this schema
 	}
 	want := map[reflect.Kind]string{reflect.String: "string", reflect.Int: "integer", reflect.Int32: "integer", reflect.Slice: "array", reflect.Struct: "object", reflect.Map: "object"}[typ.Kind()]
 	if typ == reflect.TypeFor[metav1.Time]() {

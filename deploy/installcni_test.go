@@ -13,7 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// The init container installs the plugins where containerd looks for them, and writes below /usr only for that.
+// The init container installs the plugins where containerd looks for them, and writes below /usr only if that requires
+// it.
 func TestInstallCNI(t *testing.T) {
 	const (
 		image = `mkdir -p image settings node/etc/containerd host/opt/cni/bin host/etc/cni/net.d host/usr/lib

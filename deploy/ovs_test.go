@@ -13,7 +13,7 @@ import (
 	"github.com/onsi/gomega"
 )
 
-// script runs towtank-ovs in a network namespace of its own, with its files in a directory.
+// script returns a command that runs towtank-ovs in a new network namespace, with its files in dir.
 func script(dir string, args ...string) *exec.Cmd {
 	c := exec.Command("unshare", append([]string{"--net", "./towtank-ovs"}, args...)...)
 	c.Env = append(os.Environ(), "OVS_RUNDIR="+dir, "OVS_DBDIR="+dir, "OVS_DATAPATH=netdev")
@@ -21,7 +21,7 @@ func script(dir string, args ...string) *exec.Cmd {
 	return c
 }
 
-// serve runs it until the test ends.
+// serve starts towtank-ovs with the argument what, and kills it when the test ends.
 func serve(t *testing.T, dir, what string) (cmd *exec.Cmd, ended chan error) {
 	t.Helper()
 	c := script(dir, what)
@@ -45,8 +45,8 @@ func serve(t *testing.T, dir, what string) (cmd *exec.Cmd, ended chan error) {
 	return c, ended
 }
 
-// The script of the image runs Open vSwitch as the agent wants it, takes over what a killed one left, and ends
-// when it is told to.
+// The image's script configures Open vSwitch as the agent needs it, restarts after the daemon was killed, and exits on
+// SIGTERM.
 func TestOVSScript(t *testing.T) {
 	if err := ovsAvailable(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
@@ -54,7 +54,7 @@ func TestOVSScript(t *testing.T) {
 		}
 		t.Skip(err) // a developer's machine without root or Open vSwitch; CI fails above
 	}
-	dir, err := os.MkdirTemp("", "ovs") // short: the names of sockets are
+	dir, err := os.MkdirTemp("", "ovs") // shorter than t.TempDir, because socket paths have a length limit
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,10 +99,10 @@ func TestOVSScript(t *testing.T) {
 	}
 }
 
-// In a container the script is process 1, which no signal ends unless it has a handler. A stop must not be a crash.
+// In a container the script is process 1, which ignores signals that it has no handler for. It must still stop cleanly.
 func TestOVSScriptAsProcess1(t *testing.T) {
 	if err := ovsAvailable(); err != nil {
-		t.Skip(err) // TestOVSScript fails where that must not be
+		t.Skip(err) // TestOVSScript fails if skipping is not allowed
 	}
 	dir, err := os.MkdirTemp("", "ovs")
 	if err != nil {

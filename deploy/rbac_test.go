@@ -45,7 +45,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// server is an API server at which the agent n1 and the controller may do what the manifests give them.
+// server is an API server that enforces the manifests' RBAC rules for the agent n1 and the controller.
 type server struct {
 	*apiserver.Server
 	url   string
@@ -54,7 +54,7 @@ type server struct {
 
 func newRestrictedServer(t *testing.T) *server {
 	t.Helper()
-	// Without streamed lists clients list, too: the manifests have to be enough for both.
+	// Without streamed lists, clients use list as well as watch, so the manifests must allow both.
 	s, url := apitest.Serve(t, apiserver.Config{NoStreamedLists: true})
 	roles, err := apiserver.ReadRoles(deploy.Agent, deploy.Controller)
 	if err != nil {
@@ -66,7 +66,7 @@ func newRestrictedServer(t *testing.T) *server {
 	return &server{s, url, roles}
 }
 
-// clients of the agent or the controller, with a recorder.
+// clients returns the API clients and an event recorder for name, which is the agent or the controller.
 func (s *server) clients(t *testing.T, name string) (kubernetes.Interface, clientset.Interface, record.EventRecorder) {
 	t.Helper()
 	c := s.RESTConfig(name, s.url)
@@ -93,7 +93,7 @@ func (s *server) apply(t *testing.T, yaml string) {
 	})
 }
 
-// waitForAccess waits until a client has done something.
+// waitForAccess waits until client has sent a request with verb for resource.
 func (s *server) waitForAccess(t *testing.T, client, verb, resource string) {
 	t.Helper()
 	within20s(t, client+" did "+verb+" "+resource, func() bool {
@@ -101,11 +101,11 @@ func (s *server) waitForAccess(t *testing.T, client, verb, resource string) {
 	})
 }
 
-// conflictAlways refuses every status write until it is cleared. A fixed number of conflicts would not do: the fastest
-// writer can use them all up.
+// conflictAlways makes every status write fail with a conflict until it is cleared. A fixed number of conflicts would
+// not work, because the fastest writer could use them all up.
 var conflictAlways = effects.Fault{Effect: effects.APIStatus, Mode: effects.Conflict, Count: math.MaxInt}
 
-// waitForAllRightsUsed waits until a client has used every right of its account.
+// waitForAllRightsUsed waits until client has used every permission of its account.
 func (s *server) waitForAllRightsUsed(t *testing.T, client, account string) {
 	t.Helper()
 	for _, g := range s.roles[account] {
@@ -119,7 +119,7 @@ func (s *server) waitForAllRightsUsed(t *testing.T, client, account string) {
 	}
 }
 
-// checkNoForbiddenAccess checks that a client has tried nothing that its account may not do.
+// checkNoForbiddenAccess checks that client has sent no request that its account does not permit.
 func (s *server) checkNoForbiddenAccess(t *testing.T, client, account string) {
 	t.Helper()
 	for _, a := range s.Accesses(client) {
@@ -163,15 +163,15 @@ status:
   - {type: IPAllocated, status: "True", reason: Allocated, message: "", lastTransitionTime: "2026-01-01T00:00:00Z"}
 `
 
-// The agent may do what it does, and nothing else. It runs as in production, but for the node, which takes and
-// keeps everything.
+// The agent's RBAC rules must permit exactly the requests that it sends. The agent runs as in production, except that
+// its node is a fakeNode.
 func TestAgentRights(t *testing.T) {
 	s := newRestrictedServer(t)
 	defer s.checkNoForbiddenAccess(t, "n1", deploy.AgentAccount)
 	k, crd, recorder := s.clients(t, "n1")
 	s.apply(t, cluster)
 
-	// Its start, as far as that comes without Open vSwitch.
+	// Run the agent's startup, as far as it gets without Open vSwitch.
 	ctx, cancel := context.WithCancel(t.Context())
 	started := make(chan error, 1)
 	go func() {
@@ -185,12 +185,12 @@ func TestAgentRights(t *testing.T) {
 		t.Error(err)
 	}
 
-	// On a node that Antrea left, it looks for what a takeover would drop.
+	// On a node that Antrea has left, the agent looks for the protections that a takeover would remove.
 	if found, err := antrea.Protections(t.Context(), k, antrea.Options{Namespace: "kube-system"}); err != nil {
 		t.Error(found, err)
 	}
 
-	// After a conflict it reads the object again.
+	// After a conflict, the agent gets the object again.
 	s.AddFault("n1", conflictAlways)
 	a := startAgent(t, k, crd, dynamic.NewForConfigOrDie(s.RESTConfig("n1", s.url)), recorder)
 	a.waitReady(t)
@@ -198,7 +198,7 @@ func TestAgentRights(t *testing.T) {
 	s.waitForAccess(t, "n1", "get", "services")
 	s.ClearFaults("n1")
 
-	// It asks for Pods, Namespaces and IPPools that it was not told of.
+	// The agent gets the Pods, Namespaces and IPPools that its watches have not delivered.
 	if err := s.Watch("n1", "hold", []kube.Kind{kube.KindPod, kube.KindNamespace, kube.KindIPPool}, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -231,14 +231,14 @@ spec: {nodeName: n1, containers: [{name: c, image: c}]}
 	s.waitForAllRightsUsed(t, "n1", deploy.AgentAccount)
 }
 
-// testAgent is an agent without a node.
+// testAgent is an agent that runs against a fakeNode.
 type testAgent struct {
 	q       *shell.Queue
 	loop    *agent.Loop
 	cluster *shell.Cluster
 }
 
-// waitReady waits until the agent was told of everything.
+// waitReady waits until the agent reports that it is ready.
 func (a *testAgent) waitReady(t *testing.T) {
 	t.Helper()
 	var s agent.Status
@@ -291,7 +291,7 @@ func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, p
 	return a
 }
 
-// fakeNode is a node that takes and keeps everything, and gives every port a number.
+// fakeNode is an in-memory node that accepts and stores every object, and assigns a number to every port.
 type fakeNode struct {
 	q       *shell.Queue
 	handle  func(any)
@@ -330,7 +330,9 @@ func (m *fakeNode) dump(onSwitch bool, done func([]datapath.Object, error)) {
 
 func (m *fakeNode) Dump(done func([]datapath.Object, error)) { m.dump(true, done) }
 
-func (m *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) { m.q.Post(func() { done(nil) }) }
+func (m *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) {
+	m.q.Post(func() { done(nil) })
+}
 
 func (m *fakeNode) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
 	m.q.Post(func() { done(nil, nil) })
@@ -352,12 +354,14 @@ func (m *fakeNode) SetPeers(map[string]netip.Addr) {}
 
 func (m *fakeNode) Leave() {}
 
-// fakeHost is the same node as a host.
+// fakeHost adapts a fakeNode to the agent's Host interface.
 type fakeHost struct{ *fakeNode }
 
 func (h fakeHost) Dump(done func([]datapath.Object, error)) { h.dump(false, done) }
 
-func (h fakeHost) Announce(_ []datapath.Announcement, done func(error)) { h.q.Post(func() { done(nil) }) }
+func (h fakeHost) Announce(_ []datapath.Announcement, done func(error)) {
+	h.q.Post(func() { done(nil) })
+}
 
 func (h fakeHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 	h.q.Post(func() { done(nil, nil) })
@@ -365,7 +369,7 @@ func (h fakeHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 
 func (h fakeHost) Check(_ datapath.Object, done func(error)) { h.q.Post(func() { done(nil) }) }
 
-// The controller may do what it does, and nothing else.
+// The controller's RBAC rules must permit exactly the requests that it sends.
 func TestControllerRights(t *testing.T) {
 	s := newRestrictedServer(t)
 	defer s.checkNoForbiddenAccess(t, sim.ControllerName, deploy.ControllerAccount)
@@ -397,7 +401,7 @@ metadata: {name: late}
 spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 `)
 	s.apply(t, "{apiVersion: v1, kind: Secret, metadata: {name: "+controller.GossipSecret+", namespace: kube-system}}")
-	// Each write meets a conflict, so that everything that can be read again is.
+	// Make every write conflict, so that the controller also uses its permissions to get objects again.
 	s.AddFault(sim.ControllerName, conflictAlways)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)

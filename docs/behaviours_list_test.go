@@ -3,13 +3,14 @@ package docs_test
 // behaviour is an entry of behaviours.md.
 type behaviour struct {
 	id, what string
-	// scenarios show it without its id in their names: names below scenarios/, without .scenario.
+	// scenarios lists further scenarios that test the behaviour, but do not have its id in their names. The names are
+	// relative to scenarios/, without .scenario.
 	scenarios []string
-	// tests are named as DIRECTORY.TestNAME.
+	// tests lists the Go tests of the behaviour, as DIRECTORY.TestNAME.
 	tests []string
-	// lacks is the part of it that is not there.
+	// lacks describes the part of the behaviour that is not implemented.
 	lacks string
-	// missing is why nothing shows it. It is left out as soon as something does.
+	// missing explains why the behaviour has no test. The page omits it once there is a test.
 	missing string
 }
 

@@ -1,4 +1,5 @@
-// Package docs_test keeps docs/development/behaviours.md as the scenarios and tests are.
+// Package docs_test checks that the Markdown pages match the code: their links, commands, import layers and test lists.
+// It also generates docs/development/behaviours.md.
 package docs_test
 
 import (
@@ -20,16 +21,17 @@ import (
 
 var update = flag.Bool("update", false, "write behaviours.md anew")
 
-// recordedBackends are the backends whose results are recorded. What a real cluster has differs from one to the next.
+// recordedBackends are the backends whose results are recorded. Real clusters are omitted, because their features vary.
 var recordedBackends = []string{"sim", "ovsdummy", "netns"}
 
-// scenario is a file that shows a behaviour.
+// scenario is a scenario file that tests a behaviour.
 type scenario struct {
 	name string   // below scenarios/, without .scenario
 	on   []string // backends on which it passed
 }
 
-// TestBehaviours holds behaviours.md to the list of behaviours, and to what shows them.
+// TestBehaviours checks that behaviours.md matches the list of behaviours, and their scenarios and tests. With -update,
+// it regenerates the page.
 func TestBehaviours(t *testing.T) {
 	files := scenarioFiles(t)
 	passed := readPassed(t)
@@ -138,7 +140,7 @@ each has passed. ` + "`sudo make behaviours`" + ` runs them and generates this p
 
 var idOfFile = regexp.MustCompile(`^(EG|PD|SV)-\d+`)
 
-// scenarioFiles returns all scenarios by name. One that has an id in its name must have one of the list.
+// scenarioFiles returns the set of all scenario names. It fails the test if a name starts with an unknown behaviour id.
 func scenarioFiles(t *testing.T) map[string]bool {
 	t.Helper()
 	const root = "../scenarios"
@@ -165,7 +167,7 @@ func scenarioFiles(t *testing.T) map[string]bool {
 	return files
 }
 
-// scenariosOf returns the scenarios of a behaviour: those with its id in their names first.
+// scenariosOf returns the scenarios that test b. The scenarios with b's id in their names come first.
 func scenariosOf(t *testing.T, b behaviour, files map[string]bool, passed map[string][]string) []scenario {
 	t.Helper()
 	var names []string
@@ -189,7 +191,7 @@ func scenariosOf(t *testing.T, b behaviour, files map[string]bool, passed map[st
 	return list
 }
 
-// supportedBackends returns the backends on which a scenario is not skipped.
+// supportedBackends returns the recorded backends on which the named scenario is not skipped.
 func supportedBackends(t *testing.T, name string) []string {
 	t.Helper()
 	path := "../scenarios/" + name + ".scenario"
@@ -215,7 +217,7 @@ func supportedBackends(t *testing.T, name string) []string {
 	return on
 }
 
-// testFile returns the file that has a test, which is named as DIRECTORY.TestNAME.
+// testFile returns the path of the file that defines the test name, which has the form DIRECTORY.TestNAME.
 func testFile(name string) (string, error) {
 	dir, test, _ := strings.Cut(name, ".")
 	files, err := filepath.Glob("../" + dir + "/*_test.go")

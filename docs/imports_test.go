@@ -43,7 +43,7 @@ func layerOf(pkg string) int {
 	}
 }
 
-// wrongImport says why one package must not import another, or returns "".
+// wrongImport returns the reason why the package from must not import the package to, or "" if the import is allowed.
 func wrongImport(from, to string) string {
 	switch {
 	case layerOf(from) < 0 || layerOf(to) < 0:
@@ -56,7 +56,7 @@ func wrongImport(from, to string) string {
 	return ""
 }
 
-// The files are parsed instead of listed by the go command, so that those of all platforms and build tags count.
+// The test parses the files instead of running go list, so that it covers all platforms and build tags.
 func TestImportsPointDownwards(t *testing.T) {
 	seen := 0
 	err := filepath.WalkDir("..", func(file string, d fs.DirEntry, err error) error {

@@ -10,8 +10,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// TestKernelList holds e2e/kernel.txt to what it is for: each behaviour that a scenario shows, and each scenario that
-// kernel-datapath.md names, as far as those are for the backend kernel.
+// TestKernelList checks that e2e/kernel.txt lists a scenario for each behaviour, and every scenario that
+// kernel-datapath.md names. Only scenarios that run on the kernel backend count.
 func TestKernelList(t *testing.T) {
 	read := func(name string) string {
 		text, err := os.ReadFile(name)

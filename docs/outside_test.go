@@ -29,7 +29,8 @@ func TestKustomization(t *testing.T) {
 }
 `
 
-// The commands of go.md work outside the checkout. Git takes the host that they name from the local disk.
+// The commands in go.md must work outside the checkout. Git is configured to fetch their repository from the local
+// disk.
 func TestReadmeInstallsFromGit(t *testing.T) {
 	if os.Getenv("TOWTANK_README") == "" {
 		t.Skip("part of make readme: it compiles Towtank again")

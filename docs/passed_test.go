@@ -18,10 +18,10 @@ import (
 var results = flag.String("results", "",
 	"a `directory` with BACKEND.xml of towtank run --junit: what passed and what did not is taken in")
 
-// passedFile has a line for each scenario that shows a behaviour: its name, and the backends on which it passed.
+// passedFile has a line for each scenario that tests a behaviour: its name, and the backends on which it passed.
 const passedFile = "testdata/passed.txt"
 
-// readPassed returns on which backends each scenario passed.
+// readPassed returns the backends on which each scenario passed, by scenario name.
 func readPassed(t *testing.T) map[string][]string {
 	t.Helper()
 	data, err := os.ReadFile(passedFile)
@@ -41,7 +41,7 @@ func readPassed(t *testing.T) map[string][]string {
 	return passed
 }
 
-// mergeResults puts the results of a run in the place of earlier ones.
+// mergeResults updates passed with the results in the JUnit file of backend, in the -results directory.
 func mergeResults(t *testing.T, backend string, passed map[string][]string) {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(*results, backend+".xml"))
@@ -65,7 +65,7 @@ func mergeResults(t *testing.T, backend string, passed map[string][]string) {
 	}
 }
 
-// writePassed writes what is known of the scenarios in the table.
+// writePassed writes passedFile, with one line for each scenario in inTable.
 func writePassed(t *testing.T, passed map[string][]string, inTable map[string]bool) {
 	t.Helper()
 	var b bytes.Buffer

@@ -25,7 +25,7 @@ var (
 // runElsewhere are the README's commands that make test-fresh runs.
 var runElsewhere = []string{"make run", "make test"}
 
-// serverCommand is the command that runs until it is stopped.
+// serverCommand is the documented command that runs until it is stopped.
 const serverCommand = "towtank view"
 
 // TestReadmeAndTutorial runs the commands of both pages as they are written, and compares the output that they show.
@@ -55,7 +55,7 @@ func TestReadmeAndTutorial(t *testing.T) {
 			c := exec.Command("sh", "-c", "exec "+line)
 			c.Dir = ".."
 			if line == serverCommand {
-				c.Env = []string{"PATH=" + bin} // where it finds no browser to open
+				c.Env = []string{"PATH=" + bin} // so that it finds no browser to open
 				visit(t, c)
 			} else if out, err := c.CombinedOutput(); err != nil {
 				t.Errorf("%v\n%s", err, out)
@@ -93,7 +93,7 @@ func readPage(t *testing.T, name string) string {
 	return string(text)
 }
 
-// follow does what a reader does in an empty directory: it saves the page's files and runs its console blocks.
+// follow acts like a reader of page: it saves the page's files in the empty directory dir, and runs its console blocks.
 func follow(t *testing.T, dir, page string) {
 	ran := 0
 	for _, m := range tutorialBlock.FindAllStringSubmatch(page, -1) {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// An agent enforces policies only if its settings say so. A recipe that writes the whole settings file, or starts an
-// agent without one, would otherwise turn policies off without a word.
+// An agent enforces policies only if its settings enable them. A recipe that writes the whole settings file, or starts
+// an agent without one, could otherwise disable policies silently.
 func TestRecipesEnforcePolicies(t *testing.T) {
 	pages, err := filepath.Glob("plugin/*.md")
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// onlyOptions are the variables and flags of tests that switch no test on. They change how long a test runs, what it
-// prints or writes, or with what it runs.
+// onlyOptions are the environment variables and test flags that do not enable a test. They only change a test's
+// duration, output or configuration.
 var onlyOptions = []string{
 	"TOWTANK_HOURS", "TOWTANK_SCENARIOS", "TOWTANK_TEST_VIEW", "TOWTANK_CACHE",
 	"before-sctp", "churn", "datapath", "ipv6", "picture", "results", "seeds", "shots", "soak", "soak-first",
@@ -23,10 +23,10 @@ var (
 	testFlag     = regexp.MustCompile(`flag\.[A-Z]\w*\("([\w-]+)"`)
 )
 
-// A test behind a variable or a flag that no target sets is never run.
+// A test that needs an environment variable or a flag never runs unless a make target sets it.
 func TestEveryGatedTestHasATarget(t *testing.T) {
 	var recipes strings.Builder
-	gates := map[string]string{} // the text that a recipe must have, and a file that needs it
+	gates := map[string]string{} // maps the text that some recipe must contain to a test file that needs it
 	err := filepath.WalkDir("..", func(file string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			if err == nil && (d.Name() == ".git" || d.Name() == "bin" || d.Name() == "node_modules") {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// RequireKey protects a Handler from other users of the machine: requests need the query parameter key. Only the files
-// that are the same for everyone, such as the page's scripts, are served without it.
+// RequireKey protects next from other users of the machine: it rejects a request unless its "key" query parameter
+// equals key. Only files that are the same for everyone, such as the page's scripts, are served without the key.
 func RequireKey(key string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		given := r.URL.Query().Get("key")
@@ -16,7 +16,7 @@ func RequireKey(key string, next http.Handler) http.Handler {
 			http.Error(w, "the URL lacks its key: use the whole URL that towtank printed", http.StatusForbidden)
 			return
 		}
-		w.Header().Set("Referrer-Policy", "no-referrer") // the page's URL has the key
+		w.Header().Set("Referrer-Policy", "no-referrer") // the page's URL contains the key
 		next.ServeHTTP(w, r)
 	})
 }

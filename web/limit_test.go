@@ -10,7 +10,7 @@ import (
 	"towtank/web"
 )
 
-// endlessReader is a body without an end.
+// endlessReader is a request body that never ends.
 type endlessReader struct{}
 
 func (endlessReader) Read(p []byte) (int, error) { return len(p), nil }

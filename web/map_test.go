@@ -18,7 +18,8 @@ import (
 	"towtank/scenarios/record"
 )
 
-// policyManifests is three workloads. Everybody reaches web, web reaches api, and only the named client reaches db.
+// policyManifests returns three workloads with policies. Everything reaches web, web reaches api, and only client
+// reaches db.
 func policyManifests(client string) string {
 	var b strings.Builder
 	for _, name := range []string{"web", "api", "db"} {
@@ -44,7 +45,7 @@ spec: {podSelector: {matchLabels: {app: %[1]s}}, ingress: [{from: [{podSelector:
 	return b.String()
 }
 
-// mouse clicks the middle of an element as a user does, so that it fails if something else lies on top.
+// mouse clicks the middle of an element with real mouse events, so the click misses if another element covers it.
 func (p page) mouse(selector string) {
 	p.t.Helper()
 	var at struct{ X, Y float64 }
@@ -64,7 +65,7 @@ func (p page) key(name string) {
 	p.ok(p.Call("Input.dispatchKeyEvent", map[string]any{"type": "keyDown", "key": name}, nil))
 }
 
-// titles returns what the elements of the map say of themselves, sorted.
+// titles returns the sorted titles of the map elements that match selector.
 func (p page) titles(selector string) (list []string) {
 	p.t.Helper()
 	p.ok(p.Eval(fmt.Sprintf("[...document.querySelectorAll(%q)].map((e) => e.firstChild.textContent)", selector),
@@ -80,7 +81,7 @@ func (p page) wantTitles(selector string, want ...string) {
 	}
 }
 
-// wantPacket waits for a packet, checks its sender, its verdict and a part of its reason, and puts it away.
+// wantPacket waits for a packet, checks its sender, its verdict and a part of its reason, and then closes it.
 func (p page) wantPacket(from, verdict, reason string) {
 	p.t.Helper()
 	p.wait("towtankPage.packet")
@@ -92,7 +93,8 @@ func (p page) wantPacket(from, verdict, reason string) {
 
 func box(name string) string { return fmt.Sprintf("#map .box[data-node='default/%s'] text", name) }
 
-// A change moves the access to db from api to web. The map shows that, and its packets fare as its arrows say.
+// A change moves the access to db from api to web. The map shows the change, and each packet's verdict matches its
+// arrow.
 func TestMapOfAChange(t *testing.T) {
 	p := openScenario(t, "x.scenario", "nodes n1\n")
 	p.press("Paste manifests")
@@ -154,7 +156,7 @@ func TestMapOfAChange(t *testing.T) {
 	p.wantPacket("default/client", "reject", "selector app=webb matches no Pod")
 }
 
-// A report has the packet of each arrow, also where its table has only one for all clients with the same result.
+// A report has a packet for each arrow, even where its table has a single packet for all clients with the same result.
 func TestReportHasThePacketsOfArrows(t *testing.T) {
 	var plans [2]*plan.Plan
 	for i, client := range []string{"warehouse", "web"} {
@@ -225,7 +227,7 @@ func TestMapOfManyWorkloads(t *testing.T) {
 	for i := range 100 {
 		namespace, name, _ := strings.Cut(id(i), "/")
 		graph.Nodes = append(graph.Nodes, format.Node{ID: id(i), Name: name, Namespace: namespace, Kind: "workload"})
-		// Each namespace is a tree, whose root is dialled from the namespace before it.
+		// Each namespace is a tree, whose root receives connections from the previous namespace.
 		if k := i % 10; k > 0 {
 			connect(id(i-k+(k-1)/3), id(i), facts.Reached)
 		} else if i > 0 {

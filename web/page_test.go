@@ -31,13 +31,13 @@ import (
 	"towtank/web/chromium"
 )
 
-// The picture of the README is one of the real page: go test ./web -run Page -picture docs/page.png
+// The README's picture is a screenshot of the real page: go test ./web -run Page -picture docs/page.png
 var picture = flag.String("picture", "", "write a picture of the page to this `file`")
 
-// pageTimeout is how long a page may take on a machine that does other things, too.
+// pageTimeout is how long a test waits for the page. It allows for a busy machine.
 const pageTimeout = 90 * time.Second
 
-// page is a browser in which a test clicks.
+// page is a browser with helper methods that fail the test on an error.
 type page struct {
 	*chromium.Browser
 	t testing.TB
@@ -92,7 +92,7 @@ func (p page) text(expression string) string {
 	return s
 }
 
-// click clicks what stands for a thing on the whiteboard.
+// click clicks the element with the given data-id on the whiteboard.
 func (p page) click(id string) {
 	p.t.Helper()
 	p.do(fmt.Sprintf("document.querySelector('#board [data-id=%q]').click()", id))
@@ -104,7 +104,7 @@ func (p page) press(text string) {
 	p.do(fmt.Sprintf("[...document.querySelectorAll('button')].find((b) => b.textContent.trim() === %q).click()", text))
 }
 
-// site builds the static site and serves it as any file server does.
+// site builds the static site, serves it with a plain file server, and returns its URL.
 func site(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -112,7 +112,7 @@ func site(t testing.TB) string {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	t.Logf("%s", out) // the size of the download, and the room that is left
+	t.Logf("%s", out) // the download size, and the margin to the limit
 	s := httptest.NewServer(http.FileServer(http.Dir(dir)))
 	t.Cleanup(s.Close)
 	return s.URL
@@ -137,8 +137,8 @@ func run(t testing.TB, source string, obs scenarios.Observer, o scenarios.Option
 	return end
 }
 
-// What a newcomer does: look, paste manifests, follow a packet, kill a node, send the link. Whoever opens it has the
-// same run, which is that of towtank run, and nothing is asked of another host.
+// TestPage follows a new user: paste manifests, trace a packet, kill a node, and share the link. The link must
+// reproduce the same run as towtank run, and the page must not contact any other host.
 func TestPage(t *testing.T) {
 	p := open(t)
 	url := site(t)
@@ -201,7 +201,7 @@ func TestPage(t *testing.T) {
 	if got := p.text("towtankPage.hash"); got != hash || p.text("towtankPage.source") != source {
 		t.Errorf("the link leads to a run with hash %s, want %s", got, hash)
 	}
-	// A run that takes minutes does not keep the next one waiting.
+	// A run that takes minutes must not delay the next run.
 	p.do("towtankPage.load({name: 'endless', source: 'nodes n1 n2 n3\\nfor K in 1..90000 {\\n  advance 60s\\n}\\n'})")
 	p.do("towtankPage.load({name: 'next', source: 'nodes n7\\n'})")
 	p.wait("towtankPage.things.has('node/n7')")
@@ -212,7 +212,7 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// A packet that should not arrive, and does not, is nothing red.
+// An expected drop is not shown as a failure.
 func TestPageShowsAnExpectedDropAsExpected(t *testing.T) {
 	p := open(t)
 	h, err := web.Handler(&gallery.Example{Name: "drop.scenario",
@@ -229,7 +229,7 @@ func TestPageShowsAnExpectedDropAsExpected(t *testing.T) {
 	}
 }
 
-// A line that is wrong is marked where it stands, and the picture stays.
+// An invalid line is marked in the editor, and the cluster stays visible.
 func TestPageShowsErrorsInPlace(t *testing.T) {
 	p := open(t)
 	h, err := web.Handler(nil)
@@ -251,7 +251,7 @@ func TestPageShowsErrorsInPlace(t *testing.T) {
 	newAxe(t).check(p, "an error")
 }
 
-// openScenario opens the page with the simulator of this process behind it.
+// openScenario opens the page on a scenario, backed by the simulator in this process.
 func openScenario(t testing.TB, name, source string) page {
 	t.Helper()
 	p := open(t)
@@ -259,14 +259,14 @@ func openScenario(t testing.TB, name, source string) page {
 	p.ok(err)
 	s := httptest.NewServer(web.RequireKey("sesame", h)) // as towtank view does
 	t.Cleanup(s.Close)
-	t.Cleanup(func() { p.ok(p.Open("about:blank")) }) // which ends the runs that the server would wait for
+	t.Cleanup(func() { p.ok(p.Open("about:blank")) }) // cancels the runs that the server would wait for
 	p.ok(p.Open(s.URL + "/?key=sesame"))
 	p.wait("globalThis.towtankPage?.run")
 	return p
 }
 
-// Each button does what it says, as lines of the scenario that run at once. Undo takes them back, and the timeline
-// shows the cluster as it was before.
+// Each button appends lines to the scenario, which run at once. Undo removes them, and the timeline shows earlier
+// states of the cluster.
 func TestButtonsWriteLines(t *testing.T) {
 	p := openScenario(t, "x.scenario", "# Two nodes\n# It is not much.\nnodes n1 n2\npod default/a node=n1\nsettle\n")
 	if got := p.text("document.getElementById('story').textContent"); got != "Two nodes It is not much." {
@@ -306,7 +306,7 @@ func TestButtonsWriteLines(t *testing.T) {
 	p.wait("towtankPage.things.get('node/n2') && !towtankPage.run.source.includes('node-down')")
 }
 
-// What is shown of a scenario is gone as soon as another one is opened, also if its run ends after that.
+// Opening another scenario clears the previous scenario's display, even if the previous run finishes later.
 func TestPageForgetsTheScenarioBefore(t *testing.T) {
 	p := openScenario(t, "failing.scenario", failingScenario)
 	p.wait("document.querySelector('#problems button')")
@@ -320,7 +320,7 @@ func TestPageForgetsTheScenarioBefore(t *testing.T) {
 	}
 }
 
-// The gallery of towtank view has the bugs of others, too, as they are without them.
+// The gallery of towtank view also lists the scenarios of other plugins' bugs, and runs them with the correct agent.
 func TestGalleryHasFixedBugs(t *testing.T) {
 	p := openScenario(t, "x.scenario", "nodes n1\n")
 	p.wait("document.querySelectorAll('#examples .card').length === 15")
@@ -332,7 +332,7 @@ func TestGalleryHasFixedBugs(t *testing.T) {
 	}
 }
 
-// Of thirty nodes one sees a part, on a desk and on a phone, and always the time.
+// The timeline stays visible on a desktop and on a phone, even if thirty nodes do not fit in the window.
 func TestTimeStaysInSight(t *testing.T) {
 	nodes := "nodes"
 	for i := range 30 {
@@ -349,7 +349,7 @@ func TestTimeStaysInSight(t *testing.T) {
 	newAxe(t).check(p, "thirty nodes")
 }
 
-// The editor says how the command at the cursor is written, and Tab completes it.
+// The editor shows the syntax of the command at the cursor, and Tab completes the command.
 func TestEditorKnowsTheLanguage(t *testing.T) {
 	p := openScenario(t, "x.scenario", "")
 	write := func(text string) {
@@ -454,7 +454,7 @@ func report(t *testing.T, title string, runs []*record.Run) string {
 	return file
 }
 
-// A report opens from disk, without a network, at what failed.
+// A report opens from disk without a network, and shows the failed step.
 func TestReport(t *testing.T) {
 	f, err := lang.Parse("</script>.scenario", []byte(failingScenario))
 	if err != nil {
@@ -480,7 +480,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// Of what held a report has only the results. It says so at once, and still does when the window changes.
+// A report has only the results of passed runs. The page explains that at once, and still does after a resize.
 func TestReportOfPassedRuns(t *testing.T) {
 	held := &record.Run{File: "a.scenario", Source: "nodes n1\n", Result: scenarios.Pass,
 		Steps: []record.Step{{Line: 1, Text: "nodes n1", Result: scenarios.Pass}}}
@@ -497,7 +497,7 @@ func TestReportOfPassedRuns(t *testing.T) {
 	}
 }
 
-// A report without a failed step begins where an invariant was broken, as that of a finding of towtank fuzz.
+// A report without a failed step opens at the violated invariant. Findings of towtank fuzz produce such reports.
 func TestReportBeginsAtABrokenInvariant(t *testing.T) {
 	const text = "nodes n1\nsettle\npod default/a node=n1\nsettle\nadvance 5s\n"
 	f, err := lang.Parse("x.scenario", []byte(text))
@@ -518,7 +518,7 @@ func TestReportBeginsAtABrokenInvariant(t *testing.T) {
 	}
 }
 
-// writeReadmePicture takes the picture of the README: a packet that has arrived.
+// writeReadmePicture writes the README's screenshot, which shows a delivered packet.
 func (p page) writeReadmePicture(file string) {
 	p.t.Helper()
 	p.ok(p.Call("Emulation.setDeviceMetricsOverride",
@@ -533,13 +533,13 @@ func (p page) writeReadmePicture(file string) {
 	p.ok(p.Size(1440, 900, false))
 }
 
-// axe finds what people with a screen reader, a keyboard or weak eyes cannot use.
+// axe runs axe-core, which finds accessibility problems for users of screen readers or keyboards, or with low vision.
 type axe struct {
 	t      testing.TB
 	script string
 }
 
-// The release of axe-core (MPL-2.0) that npm gives to the test. It is no part of Towtank.
+// The release of axe-core (MPL-2.0) that the test downloads with npm. It is not part of Towtank.
 const (
 	axeVersion   = "4.11.1"
 	axeIntegrity = "BASOg+YwO2C+346x3LZOeoovTIoTrRqEsqMa6fmfAV0P+U9mFr9NsyOEpiYvFjbc64NMrSswhV50WdXzdb/Z5A=="
@@ -592,13 +592,14 @@ func (a *axe) check(p page, what string) {
 	}
 	p.ok(p.Eval("axe.run().then((r) => r.violations)", &found))
 	for _, v := range found {
-		text, _ := json.MarshalIndent(v.Nodes[:min(3, len(v.Nodes))], "", "  ") // it came as JSON
+		// cannot fail: it was decoded from JSON
+		text, _ := json.MarshalIndent(v.Nodes[:min(3, len(v.Nodes))], "", "  ")
 		a.t.Errorf("%s: %s: %s, %d times\n%s", what, v.ID, v.Help, len(v.Nodes), text)
 	}
 }
 
-// BenchmarkPage measures what people wait for: the first packet after opening, and the answer to an edit of the first
-// scenario.
+// BenchmarkPage measures two delays that users notice: from opening the page to the first packet, and from an edit of
+// the first scenario to its result.
 func BenchmarkPage(b *testing.B) {
 	p := open(b)
 	url := site(b)
@@ -634,7 +635,7 @@ func BenchmarkPage(b *testing.B) {
 	b.ReportMetric(float64(edited.Milliseconds())/float64(edits), "ms/edit")
 }
 
-// BenchmarkScrub measures how long a picture of 500 Pods on 30 nodes takes while somebody drags the timeline.
+// BenchmarkScrub measures the time to draw a frame of 500 Pods on 30 nodes while the user drags the timeline.
 func BenchmarkScrub(b *testing.B) {
 	p := open(b)
 	url := site(b)

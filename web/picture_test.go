@@ -42,7 +42,7 @@ func (p page) want(expression, want string) {
 	}
 }
 
-// waitVisible waits until an element is in the window, and nothing lies over its middle.
+// waitVisible waits until an element is inside the window, and no other element covers its middle.
 func (p page) waitVisible(selector string) {
 	p.t.Helper()
 	p.wait(fmt.Sprintf(`((e, r = e.getBoundingClientRect()) => r.top >= 0 && r.bottom <= innerHeight &&
@@ -76,7 +76,8 @@ func (p page) cell(row string) {
 	p.wait("towtankPage.packet")
 }
 
-// shop is twelve workloads with a Service each. The selector of one has a typo, and another dials a closed port.
+// shop returns twelve workloads with a Service each. One selector has a typo, and one workload connects to a closed
+// port.
 func shop(replicas, nodes int) string {
 	var b strings.Builder
 	for i := range nodes {
@@ -115,7 +116,7 @@ spec: {type: %[3]s, selector: {app: %[4]s}, ports: [{port: 80, targetPort: %[5]d
 	return b.String()
 }
 
-// tryTable returns the table of towtank try.
+// tryTable returns the plan and the table that towtank try produces for manifests.
 func tryTable(t *testing.T, manifests string) (*plan.Plan, *format.Table) {
 	t.Helper()
 	p, err := plan.New("", lang.Manifest{Name: "manifests", Data: []byte(manifests)})
@@ -135,8 +136,8 @@ func tryTable(t *testing.T, manifests string) (*plan.Plan, *format.Table) {
 
 const verdict = "document.getElementById('verdict').textContent"
 
-// Pasted manifests get the table of try. Each cell's packet fares as the cell says, a link keeps the table, and it
-// follows an edit.
+// Pasted manifests get the same table as in towtank try. Each cell's packet has the cell's verdict, a shared link keeps
+// the table, and the table is updated after an edit.
 func TestPastedManifestsGetTheTableOfTry(t *testing.T) {
 	p := openScenario(t, "x.scenario", "nodes n1\n")
 	p.paste(shop(1, 0))
@@ -207,7 +208,7 @@ func TestReportHasTheTable(t *testing.T) {
 	p.shot("report")
 }
 
-// The sign on the picture and the red stop in the list are where a packet ends, and an answered one has neither.
+// The marker in the picture and the red hop in the list show where a packet is stopped. An answered packet has neither.
 func TestPacketsAreMarkedWhereTheyEnd(t *testing.T) {
 	p := openScenario(t, "x.scenario", failingScenario)
 	p.do("document.getElementById('motion').checked = false")
@@ -236,7 +237,7 @@ func TestPacketsAreMarkedWhereTheyEnd(t *testing.T) {
 	p.waitVisible("#legend")
 }
 
-// The cluster has most of a laptop's width, and on each screen one sees who sends and what became of it.
+// The cluster fills most of a laptop's width, and the sender and the packet's verdict are visible at every screen size.
 func TestSenderStaysInSight(t *testing.T) {
 	p := openScenario(t, "x.scenario", "nodes n1\n")
 	for _, x := range []struct{ replicas, nodes int }{{1, 0}, {5, 30}} {
@@ -258,7 +259,7 @@ func TestSenderStaysInSight(t *testing.T) {
 	}
 }
 
-// On a phone the buttons of a node come into sight with it, however many nodes follow.
+// On a phone, a selected node's buttons are visible, however many nodes follow it.
 func TestButtonsOfANodeOnAPhone(t *testing.T) {
 	p := openScenario(t, "x.scenario", "nodes n1 n2 n3 n4 n5 n6\nfor K in 1..6 {\n  pod default/p$K node=n$K\n}\nsettle\n")
 	p.ok(p.Size(390, 844, false))
@@ -273,7 +274,7 @@ func TestButtonsOfANodeOnAPhone(t *testing.T) {
 	p.waitVisible("#clock")
 }
 
-// After a syntax error the cluster is marked as that of an earlier text, until the text runs again.
+// After a syntax error, the cluster is marked as stale until the scenario runs again.
 func TestClusterLooksStaleAfterAMistake(t *testing.T) {
 	p := openScenario(t, "x.scenario", small+"probe default/a -> default/b\n")
 	const look = "[document.getElementById('board').inert, getComputedStyle(document.getElementById('board')).opacity]"
@@ -288,7 +289,7 @@ func TestClusterLooksStaleAfterAMistake(t *testing.T) {
 	p.want(look, "false,1")
 }
 
-// A run that would take hours ends when its client leaves, and the next one is answered.
+// A run that would take hours is cancelled when its client disconnects, and the next request is answered.
 func TestRunEndsWhenItsClientLeaves(t *testing.T) {
 	h, err := web.Handler(nil)
 	if err != nil {
@@ -312,7 +313,7 @@ func TestRunEndsWhenItsClientLeaves(t *testing.T) {
 	}
 }
 
-// What a policy blocks is no failure, and its packet ends with the policy's name.
+// A connection that a policy blocks is not a failure, and its packet's trace ends with the policy's name.
 func TestBlockedCells(t *testing.T) {
 	p := openScenario(t, "x.scenario", "nodes n1\n")
 	p.paste(strings.NewReplacer("mialer", "mailer", "8081", "8080").Replace(shop(1, 0)) + `

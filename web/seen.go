@@ -8,13 +8,14 @@ import (
 //go:embed seen.html
 var seenPage []byte
 
-// Seen serves the page of towtank observe --view: the map without a simulator. The page keeps asking for the graph.
+// Seen returns the handler for towtank observe --view: a page that shows the map of observed connections, without a
+// simulator. The page polls /seen.json, which returns the result of graph.
 func Seen(graph func() []byte) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(Page()))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		_, _ = w.Write(seenPage) // a client that went away needs no answer
+		_, _ = w.Write(seenPage) // fails only if the client has disconnected
 	})
 	mux.HandleFunc("GET /seen.json", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

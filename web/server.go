@@ -14,16 +14,16 @@ import (
 	"towtank/scenarios/session"
 )
 
-// maxRequestBytes is how long a request may be, in bytes: a scenario with the manifests of a large cluster.
+// maxRequestBytes limits the body of POST /tank. It leaves room for a scenario with the manifests of a large cluster.
 const maxRequestBytes = 64 << 20
 
-// Handler serves the page with the simulator of this process behind it. start is the scenario that it opens with; nil:
-// the first of the gallery.
+// Handler returns a handler that serves the web page, and runs the page's scenarios in this process. start is the
+// scenario that the page opens with. If start is nil, the page opens the first example in the gallery.
 func Handler(start *gallery.Example) (http.Handler, error) { return handler(start, nil) }
 
-// Following is Handler for a cluster that changes. The page asks cluster for /cluster.json?after=TAG again and again:
-// a gallery.Example with a tag. cluster also gets /manifests.json, /connections/, and POST /fault with the steps of
-// the page's buttons.
+// Following is like Handler, but the page follows a cluster that changes. The page polls /cluster.json?after=TAG, which
+// the cluster handler must answer with a gallery.Example and a tag. That handler also receives /manifests.json,
+// /connections/, and POST /fault, which carries the scenario steps of the page's buttons.
 func Following(cluster http.Handler) (http.Handler, error) { return handler(nil, cluster) }
 
 func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error) {
@@ -55,7 +55,7 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 	mux.Handle("GET /", http.FileServerFS(Page()))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		_, _ = io.WriteString(w, index) // who went away needs no answer
+		_, _ = io.WriteString(w, index) // fails only if the client has disconnected
 	})
 	mux.HandleFunc("GET /examples.json", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -65,7 +65,8 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(Commands())
 	})
-	// The end of a run and its table are in a session of their own, so that a click does not wait for them.
+	// The "end" and "reach" requests (a run's final checks and its connectivity table) use a separate session, so that
+	// the user's clicks do not wait for them.
 	var interactive, background struct {
 		sync.Mutex
 		session.Session
@@ -77,7 +78,8 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 			data, err = io.ReadAll(io.LimitReader(r.Body, maxRequestBytes+1))
 		}
 		if r.ContentLength > maxRequestBytes || len(data) > maxRequestBytes {
-			_, _ = io.CopyN(io.Discard, r.Body, 16*maxRequestBytes) // a browser reads no answer until it has sent everything
+			// Drain the body, because a browser does not read the response until it has sent the whole request.
+			_, _ = io.CopyN(io.Discard, r.Body, 16*maxRequestBytes)
 			http.Error(w, fmt.Sprintf("found a request of more than %d MiB, allowed: %[1]d MiB; towtank try and "+
 				"towtank run read larger files", maxRequestBytes>>20), http.StatusRequestEntityTooLarge)
 			return
@@ -99,7 +101,8 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 	return requireLocalOrigin(mux), nil
 }
 
-// requireLocalOrigin refuses what another page, or another name for this machine, asks for.
+// requireLocalOrigin rejects a request if its Host is not localhost or a loopback address, or if its Origin is another
+// site. This guards against DNS rebinding and cross-site requests.
 func requireLocalOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, _, err := net.SplitHostPort(r.Host)

@@ -15,7 +15,7 @@ import (
 
 const small = "nodes n1\npod default/a node=n1\npod default/b node=n1\nsettle\n"
 
-// The page of towtank view has its scenario, and the simulator answers it; another page gets nothing.
+// The page of towtank view contains its scenario, and can call the simulator. Requests from other sites are rejected.
 func TestServer(t *testing.T) {
 	h, err := web.Handler(&gallery.Example{Name: "</script>.scenario", Source: small})
 	if err != nil {
@@ -64,6 +64,6 @@ func TestServer(t *testing.T) {
 }
 
 func quote(s string) string {
-	data, _ := json.Marshal(s) // a string always can be
+	data, _ := json.Marshal(s) // cannot fail for a string
 	return string(data)
 }

@@ -1,5 +1,6 @@
-// Package web is the page on which one sees the tank: the same files as a static site with the simulator as
-// WebAssembly, behind `towtank view`, and as a report in one file.
+// Package web provides the web page that visualizes simulated clusters. The same files are used in three ways: as a
+// static site that runs the simulator as WebAssembly (web/site), served by `towtank view` (Handler), and as a
+// single-file report (Report).
 package web
 
 import (
@@ -20,7 +21,7 @@ import (
 //go:embed page
 var embedded embed.FS
 
-// Page is the directory of the page.
+// Page returns the page's embedded static files, with index.html at the root.
 func Page() fs.FS {
 	dir, err := fs.Sub(embedded, "page")
 	if err != nil {
@@ -29,13 +30,13 @@ func Page() fs.FS {
 	return dir
 }
 
-// Group is a part of the gallery.
+// Group is a section of the page's gallery of example scenarios.
 type Group struct {
 	Title    string            `json:"title,omitempty"`
 	Examples []gallery.Example `json:"examples"`
 }
 
-// Examples returns examples.json.
+// Examples returns the contents of examples.json: the gallery as a JSON list of Groups.
 func Examples() ([]byte, error) {
 	list, err := gallery.Examples()
 	if err != nil {
@@ -49,13 +50,13 @@ func Examples() ([]byte, error) {
 	return json.Marshal([]Group{{Examples: list}, {Title: title, Examples: bugs}})
 }
 
-// Commands returns commands.json, from which the editor knows the language.
+// Commands returns the contents of commands.json, which describes the scenario language to the page's editor.
 func Commands() []byte {
-	data, _ := json.Marshal(lang.Descriptions()) // they are texts
+	data, _ := json.Marshal(lang.Descriptions()) // cannot fail: the descriptions are plain strings
 	return data
 }
 
-// modules are the page's own, each after those that it needs.
+// modules lists the page's JavaScript modules in dependency order.
 var modules = []string{
 	"dom", "tank", "link", "frames", "way", "board", "hint", "editor", "details", "table", "graph", "layout", "drawing",
 	"viewport", "overview", "map", "reach", "paste", "main",
@@ -66,7 +67,8 @@ var (
 	exports = regexp.MustCompile(`(?m)^export `)
 )
 
-// bundle makes one script of the modules, whose names at the top are all different.
+// bundle concatenates the modules into one script, and strips their imports and export keywords. This works because
+// their top-level names are unique.
 func bundle() (string, error) {
 	var b strings.Builder
 	for _, m := range modules {
@@ -79,12 +81,12 @@ func bundle() (string, error) {
 	return b.String(), nil
 }
 
-// Report returns one file that shows runs, and needs nothing beside it. Runs that failed come first.
+// Report returns a self-contained HTML page that shows the recorded runs. The page lists failed runs first.
 func Report(title string, runs []*record.Run) ([]byte, error) {
 	read := func(name string) string {
 		data, err := fs.ReadFile(Page(), name)
 		if err != nil {
-			panic(err) // it is embedded
+			panic(err) // the file is embedded
 		}
 		return string(data)
 	}
@@ -92,11 +94,11 @@ func Report(title string, runs []*record.Run) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, err := json.Marshal(runs) // it writes < as \u003c, so that no text ends the element
+	data, err := json.Marshal(runs) // escapes < as \u003c, so the data cannot close the script element
 	if err != nil {
 		return nil, err
 	}
-	layout := "" // only a map needs the library
+	layout := "" // the layout library is needed only to draw a map
 	if slices.ContainsFunc(runs, func(r *record.Run) bool { return r.Table != nil }) {
 		layout = "<script>\n/* dagre\n\n" + read("third_party/dagre.LICENSE") + "*/\n" + read("third_party/dagre.js") +
 			"</script>"

@@ -1,5 +1,5 @@
-// Package crdtest has the API server's own code check the custom resource definitions, and compares what they
-// accept with what the simulated Kubernetes accepts. It is a module of its own: that code brings much along.
+// Package crdtest validates the custom resource definitions with the API server's own code, and checks that they accept
+// the same objects as the simulated Kubernetes. It is a separate module, because that code has many dependencies.
 package crdtest
 
 import (
@@ -32,7 +32,8 @@ type resource struct {
 	rules      *cel.Validator
 }
 
-// definitions reads deploy/crds.yaml; every one of them must pass what an API server asks of a definition.
+// definitions returns a validator for each CRD in deploy/crds.yaml, by kind. It fails the test if an API server would
+// reject a CRD.
 func definitions(t *testing.T) map[string]*resource {
 	t.Helper()
 	data, err := os.ReadFile("../crds.yaml")
@@ -52,7 +53,7 @@ func definitions(t *testing.T) map[string]*resource {
 			nil); err != nil {
 			t.Fatal(err)
 		}
-		internal.Status.StoredVersions = []string{"v1beta1"} // the server's to fill in
+		internal.Status.StoredVersions = []string{"v1beta1"} // normally set by the server
 		for _, e := range crdvalidation.ValidateCustomResourceDefinition(t.Context(), &internal) {
 			t.Errorf("%s: %v", crd.Name, e)
 		}
@@ -73,7 +74,7 @@ func definitions(t *testing.T) map[string]*resource {
 	return out
 }
 
-// validate returns what is wrong with an object; old is nil for a new one.
+// validate returns the validation errors of object. old is the previous version, or nil for a create.
 func (r *resource) validate(t *testing.T, object, old map[string]any) field.ErrorList {
 	t.Helper()
 	var list field.ErrorList
@@ -208,7 +209,8 @@ func TestNew(t *testing.T) {
 	}
 }
 
-// And about changes: ranges only grow, and an Egress whose pool went may be without an address.
+// The schemas and the simulated Kubernetes agree about updates: ranges may only be added, and an Egress may lose its
+// address when its pool is gone.
 func TestChanged(t *testing.T) {
 	defs := definitions(t)
 	const one, two = "{cidr: 10.0.0.0/24}", "{start: 10.1.0.1, end: 10.1.0.9}"
@@ -277,7 +279,7 @@ func TestRangesKeepAllocatedAddresses(t *testing.T) {
 	}
 }
 
-// What the scenarios apply, a cluster takes, too.
+// The real schemas accept the custom resources that the scenarios apply.
 func TestScenarios(t *testing.T) {
 	defs := definitions(t)
 	n := 0
@@ -298,7 +300,7 @@ func TestScenarios(t *testing.T) {
 				}
 				r := defs[kind]
 				if _, refused := newCluster(t).Apply([]byte(doc), f.Name); r == nil || refused != nil {
-					continue // by what else there is, or for good
+					continue // not one of these CRDs, or rejected by an empty simulated cluster
 				}
 				n++
 				if list := r.validate(t, o, nil); len(list) > 0 {
@@ -316,7 +318,7 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// What the agents and the controller write passes.
+// The schemas accept the statuses and EgressGroups that the agents and the controller write.
 func TestStatus(t *testing.T) {
 	defs := definitions(t)
 	for _, text := range []string{

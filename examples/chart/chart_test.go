@@ -10,7 +10,7 @@ import (
 	"towtank/tank"
 )
 
-// install starts a tank with the chart in it, and a Pod that is not the chart's.
+// install starts a tank, applies the chart, and creates a Pod that does not belong to the chart.
 func install(t *testing.T, values ...string) *tank.Tank {
 	manifests, err := exec.Command("helm", append([]string{"template", "shop"}, values...)...).Output()
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package operator is a small operator. For each Cache it makes a Deployment, a Service, and a NetworkPolicy that lets
-// in only the Cache's client.
+// Package operator is a small operator. For each Cache it creates a Deployment, a Service, and a NetworkPolicy that
+// allows traffic only from the Cache's client.
 package operator
 
 import (
@@ -18,7 +18,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 )
 
-// NewCache returns a Cache, as crd.yaml defines it.
+// NewCache returns a Cache, the custom resource that crd.yaml defines. Pods labelled app=clientApp may connect to it.
 func NewCache(namespace, name, clientApp string) *unstructured.Unstructured {
 	return &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "example.com/v1", "kind": "Cache",
@@ -26,7 +26,7 @@ func NewCache(namespace, name, clientApp string) *unstructured.Unstructured {
 	}}
 }
 
-// Add adds the operator to a manager.
+// Add registers the operator's controller with m.
 func Add(m manager.Manager) error {
 	return builder.ControllerManagedBy(m).For(NewCache("", "", "")).
 		Owns(&appsv1.Deployment{}).Owns(&corev1.Service{}).Owns(&networkingv1.NetworkPolicy{}).

@@ -18,8 +18,8 @@ import (
 	"towtank/tank"
 )
 
-// The operator's Service leads to its Pod, and its NetworkPolicy lets in the client alone. envtest finds etcd and
-// kube-apiserver by KUBEBUILDER_ASSETS.
+// TestCache checks that the operator's Service reaches its Pod, and that its NetworkPolicy allows only the client.
+// envtest finds etcd and kube-apiserver through KUBEBUILDER_ASSETS.
 func TestCache(t *testing.T) {
 	g := NewWithT(t)
 	g.SetDefaultEventuallyTimeout(2 * time.Minute)

@@ -26,7 +26,7 @@ func TestGracefulChartLosesNothing(t *testing.T) {
 	NewWithT(t).Expect(restart(t, "graceful")).To(tank.LoseNothing())
 }
 
-// This is the failure that the test above reports for the other chart.
+// This test shows the failure that the test above would report for the chart without a preStop hook.
 func TestAbruptChartFailsWithTheReason(t *testing.T) {
 	stream := restart(t, "abrupt")
 	matcher := tank.LoseNothing()

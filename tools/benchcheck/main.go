@@ -1,5 +1,5 @@
-// Command benchcheck reads the output of make bench-real, and fails if a ratio is a quarter worse than the one that a
-// page states.
+// Command benchcheck compares the output of make bench-real with the ratios in the benchmark documentation. It fails if
+// a measured ratio is more than 25% above the documented one.
 //
 //	benchcheck docs/reference/benchmarks.md bin/bench-real.txt
 package main
@@ -14,11 +14,11 @@ import (
 	"strings"
 )
 
-// tolerance is the factor by which a ratio may exceed the stated one.
+// tolerance is the factor by which a measured ratio may exceed the documented one.
 const tolerance = 1.25
 
-// resultsByRow say for each row of the page which results make its ratio: one, or two to be divided. A result is named by its
-// benchmark and unit.
+// resultsByRow maps the title of each row in the documentation to the benchmark results that give its ratio: either a
+// single result, or a numerator and a denominator. A result is named "BENCHMARK UNIT".
 var resultsByRow = map[string][]string{
 	"Cold start, 10,000 Services":                      {"ColdStart/agent s-median", "ColdStart/kube-proxy s-median"},
 	"Cold start, compared with OVS alone":              {"ColdStart/agent cold/floor"},
@@ -64,7 +64,7 @@ func main() {
 
 var resultLine = regexp.MustCompile(`(?m)^Benchmark(\S+?)(?:-\d+)?\s+\d+\s+(.*)$`)
 
-// parseResults returns the median of each result in the output of go test.
+// parseResults returns the median of each benchmark metric in the output of go test, keyed by "BENCHMARK UNIT".
 func parseResults(output string) map[string]float64 {
 	all := map[string][]float64{}
 	for _, m := range resultLine.FindAllStringSubmatch(output, -1) {
@@ -84,7 +84,8 @@ func parseResults(output string) map[string]float64 {
 
 var pageRow = regexp.MustCompile("(?m)^\\| (.*?) \\|.*\\| (\\S+) \\| `make bench-real` \\|$")
 
-// compare sets each ratio that the page has from make bench-real beside the measured one.
+// compare returns a report with the documented and the measured ratio of each bench-real row in page. The error lists
+// the rows that exceed the tolerance or could not be compared.
 func compare(page string, measured map[string]float64) (report string, err error) {
 	rows := pageRow.FindAllStringSubmatch(page, -1)
 	if len(rows) == 0 {

@@ -45,7 +45,7 @@ func moduleOf(t *testing.T, source string, internal ...string) *module {
 	return m
 }
 
-// Each kind of break in the source is found and named. Additions, and a new name for what users do not see, are none.
+// Each kind of incompatible source change is reported. Additions and renames of private types are not.
 func TestBreaksInTheSource(t *testing.T) {
 	released := moduleOf(t, releasedSource)
 	for _, c := range []struct{ old, new, want string }{

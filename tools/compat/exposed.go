@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// typePair is a type of a release, and the type that has its place in the API of the working tree.
+// typePair is a type in a release, and the type at the same position in the working tree's API.
 type typePair struct {
 	released *types.TypeName
 	current  *types.TypeName
@@ -30,7 +30,8 @@ func exposedTypes(released, current *module) []typePair {
 	return w.pairs
 }
 
-// apiWalker walks the APIs of two trees side by side. Where they differ it stops, and leaves the report to apidiff.
+// apiWalker traverses the APIs of a release and of the working tree in parallel, and collects the exposed internal
+// types. It does not descend where the APIs differ, because apidiff reports such differences.
 type apiWalker struct {
 	module  *module // the release
 	visited map[*types.TypeName]bool
@@ -104,7 +105,7 @@ func (w *apiWalker) walkMembers(released, current types.Type) {
 	}
 }
 
-// members returns the fields and methods that a selector finds in a variable of type t.
+// members returns the fields and methods that can be selected on a variable of type t, including promoted ones.
 func members(t types.Type, seen map[types.Type]bool) (found []types.Object) {
 	if seen[t] {
 		return nil

@@ -64,12 +64,12 @@ func incompatible(report apidiff.Report) (messages []string) {
 	return messages
 }
 
-// renamer changes the packages and names of types, and can undo that.
+// renamer temporarily changes the package and name of go/types type names. undo restores them.
 type renamer struct {
 	originals map[*types.TypeName]types.TypeName
 }
 
-// rename does nothing if the type has been renamed already.
+// rename gives object the package p and a new name, unless this renamer has already renamed it.
 func (r *renamer) rename(object *types.TypeName, p *types.Package, name string) {
 	if _, done := r.originals[object]; done {
 		return

@@ -9,12 +9,14 @@ import (
 	"strings"
 )
 
-// jsonStruct is a struct with JSON tags: settings, statuses, state.json, --json, records, the CNI plugin's calls.
+// jsonStruct describes the JSON encoding of a struct that has JSON tags. Such structs define the settings, statuses,
+// state.json, --json output, run records and the CNI plugin's requests.
 type jsonStruct struct {
-	name string   // package and type; the package alone if the struct has no name
-	keys []string // each with the JSON type of its value
+	name string   // PACKAGE.TYPE, or only the package for an anonymous struct
+	keys []string // each as "KEY (JSON TYPE)"
 }
 
+// jsonStructs returns all structs in the module that have a JSON tag.
 func (m *module) jsonStructs() (all []jsonStruct) {
 	names := map[ast.Expr]string{}
 	add := func(p *types.Package, e ast.Expr) {
@@ -40,7 +42,8 @@ func (m *module) jsonStructs() (all []jsonStruct) {
 	return all
 }
 
-// jsonKeys returns the keys that encoding/json writes, and whether any has a tag.
+// jsonKeys returns the keys that encoding/json writes for s, each with its JSON type. tagged reports whether any direct
+// field of s has a JSON tag.
 func jsonKeys(s *types.Struct) (keys []string, tagged bool) {
 	for i := range s.NumFields() {
 		f := s.Field(i)
@@ -64,6 +67,7 @@ func pointee(t types.Type) types.Type {
 	return t
 }
 
+// jsonType describes the kind of JSON value to which t is encoded.
 func jsonType(t types.Type) string {
 	t = pointee(t)
 	if marshal, _, _ := types.LookupFieldOrMethod(t, true, nil, "MarshalJSON"); marshal != nil {
@@ -88,8 +92,9 @@ func jsonType(t types.Type) string {
 	return "object"
 }
 
-// compareJSON looks for the keys of each released struct in the current one of its name. If there is none, it was
-// renamed or moved, and the struct that lacks the fewest stands for it.
+// compareJSON returns a message for each JSON key of a released struct that is missing or has another type in the
+// current struct of the same name. If the struct is anonymous, renamed or moved, it is compared with the current struct
+// that lacks the fewest of its keys.
 func compareJSON(released, current []jsonStruct) (breaks []string) {
 	for _, r := range released {
 		candidates := slices.DeleteFunc(slices.Clone(current), func(c jsonStruct) bool { return c.name != r.name })

@@ -14,20 +14,21 @@ import (
 	"slices"
 )
 
-// module is the type-checked source of a tree, without its tests.
+// module is the type-checked source of a release or of the working tree, without tests.
 type module struct {
 	packages []*types.Package
 	files    map[*types.Package][]*ast.File
 	info     *types.Info
 }
 
-// listedPackage is a package as go list prints it.
+// listedPackage is one package in the output of go list -json.
 type listedPackage struct {
 	ImportPath, Dir, Export string
 	GoFiles                 []string
 	Module                  struct{ Main bool }
 }
 
+// goList runs go list with args in the directory tree.
 func goList(tree string, args ...string) (packages []listedPackage, err error) {
 	args = append([]string{"list", "-json=ImportPath,Dir,Export,GoFiles,Module"}, args...)
 	out, err := run(tree, "go", args...)
@@ -39,10 +40,11 @@ func goList(tree string, args ...string) (packages []listedPackage, err error) {
 	return packages, err
 }
 
-// load reads a tree. go/packages would compile all of it first, which takes minutes for a release. Here only the
-// dependencies come from the compiler, and those are in its cache.
+// load parses and type-checks the module in the directory tree. It avoids go/packages, which would compile the whole
+// module first and take minutes for a release. Only the dependencies are loaded from compiler export data, which is in
+// the build cache.
 func load(tree string) (*module, error) {
-	all, err := goList(tree, "-deps", "./...") // each after those that it imports
+	all, err := goList(tree, "-deps", "./...") // in dependency order
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +85,8 @@ func load(tree string) (*module, error) {
 	return m, nil
 }
 
-// sourceImporter is a types.Importer.
+// sourceImporter is a types.Importer. It returns the module's own packages as load has type-checked them, and loads all
+// other packages from compiler export data.
 type sourceImporter struct {
 	fromSource map[string]*types.Package
 	compiled   types.Importer

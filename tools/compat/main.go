@@ -1,5 +1,5 @@
-// Command compat checks the two promises of docs/compatibility.md against the released commits. It runs in the root of
-// a clone that has them. Each part is quicker than the next:
+// Command compat checks the working tree against the released commits, for the two compatibility promises in
+// docs/compatibility.md. Run it in the root of a clone that contains those commits. The subcommands, fastest first:
 //
 //	compat source     reads the sources: Go API, JSON keys and settings, routes, metrics
 //	compat programs   runs the programs: commands and flags; the releases' scenario files, records and page links
@@ -25,15 +25,17 @@ var releases = []release{
 	{commit: "013b43f8"},
 }
 
-// gnostic is imported by most of client-go. The first releases have version 0.7.0.
+// gnostic is the version of gnostic-models to which the first releases are upgraded from 0.7.0; see release.upgrade.
+// Most of client-go imports this module.
 const gnostic = "github.com/google/gnostic-models@v0.7.1"
 
-// accepted has the differences that are no break, each below a comment that says why.
+// accepted lists the reported differences that do not break compatibility, each below a comment with the reason.
 //
 //go:embed accepted.txt
 var accepted string
 
-// parts return what a release has and the working tree lacks, one line for each.
+// parts maps each subcommand to its check. A check returns one message for each way in which the working tree is
+// incompatible with the release r.
 var parts = map[string]func(r release) (breaks []string, err error){
 	"source": compareSource, "programs": comparePrograms, "try": compareTry, "nodes": updateNodes,
 }
@@ -65,7 +67,8 @@ func main() {
 	os.Exit(status)
 }
 
-// subtract returns some lines, sorted, less others. A line that is there twice has to be among the others twice.
+// subtract returns the multiset difference of lines and others, sorted. Each entry in others cancels only one
+// occurrence in lines.
 func subtract(lines, others []string) (rest []string) {
 	count := map[string]int{}
 	for _, line := range others {
@@ -81,7 +84,7 @@ func subtract(lines, others []string) (rest []string) {
 	return rest
 }
 
-// removedLines says of each line of a release that the working tree lacks that it is gone.
+// removedLines returns a "removed or changed" message for each line that is in released but not in current.
 func removedLines(released, current []string) (breaks []string) {
 	for _, line := range subtract(released, current) {
 		breaks = append(breaks, line+": removed or changed")

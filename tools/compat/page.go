@@ -15,13 +15,14 @@ import (
 
 var reportRuns = regexp.MustCompile(`(?s)<script type="application/json" id="runs">(.*?)</script>`)
 
-// releaseLacks reports whether the release was made before there was such a file.
+// releaseLacks reports whether the file or directory name is absent from the release's source tree.
 func (p builtTrees) releaseLacks(name string) bool {
 	_, err := os.Stat(filepath.Join(p.releasedTree, name))
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// compareRecords has the release record its tour, and reads that: written again, it has all that it had.
+// compareRecords checks that the current code can read the run records that the release writes. It records two tour
+// scenarios with the released binary, decodes and re-encodes each record, and reports any loss of data.
 func (p builtTrees) compareRecords() ([]string, error) {
 	if p.releaseLacks("scenarios/record") {
 		return nil, nil
@@ -54,7 +55,8 @@ func (p builtTrees) compareRecords() ([]string, error) {
 	return breaks, nil
 }
 
-// includes reports whether a JSON value has all that another has; objects may have more keys.
+// includes reports whether the decoded JSON value whole contains all data in part. Objects in whole may have extra
+// keys.
 func includes(whole, part any) bool {
 	switch part := part.(type) {
 	case map[string]any:
@@ -77,10 +79,11 @@ func includes(whole, part any) bool {
 	return reflect.DeepEqual(whole, part)
 }
 
-// linkModule makes and opens the page's links.
+// linkModule is the JavaScript module that encodes and decodes the web page's shareable links.
 const linkModule = "web/page/js/link.js"
 
-// openLink is a program for Node.js: the module in its first argument makes a link, and that in the second opens it.
+// openLink is a Node.js script. It encodes a link with the module in its first argument, decodes the link with the
+// module in its second argument, and prints "lost" if the run has changed.
 const openLink = `
 import { readFileSync } from "node:fs";
 const load = (file) => import("data:text/javascript;base64," + readFileSync(file, "base64"));
@@ -90,6 +93,7 @@ const opened = await current.fromLink(await released.toLink(run)).catch(() => nu
 if (Object.keys(run).some((key) => opened?.[key] !== run[key])) console.log("lost");
 `
 
+// comparePageLinks checks that the current web page can decode a link that the release's page encodes.
 func (p builtTrees) comparePageLinks() ([]string, error) {
 	if p.releaseLacks(linkModule) {
 		return nil, nil

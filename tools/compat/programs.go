@@ -13,9 +13,10 @@ import (
 	"strings"
 )
 
-// builtTrees is a release and the working tree, both built.
+// builtTrees has the directories of a release's source, of its binaries, and of the working tree's binaries.
 type builtTrees struct{ releasedTree, releasedBin, currentBin string }
 
+// build builds the binaries of the release and of the working tree.
 func (r release) build() (p builtTrees, err error) {
 	if p.releasedTree, err = r.source(); err != nil {
 		return p, err
@@ -27,7 +28,8 @@ func (r release) build() (p builtTrees, err error) {
 	return p, err
 }
 
-// comparePrograms gives the current programs what users have from a release.
+// comparePrograms checks that the current binaries and web page still accept the commands, flags, scenario files, run
+// records and page links of the release r.
 func comparePrograms(r release) (breaks []string, err error) {
 	p, err := r.build()
 	if err != nil {
@@ -43,6 +45,7 @@ func comparePrograms(r release) (breaks []string, err error) {
 	return breaks, nil
 }
 
+// compareCommandLines reports the release's commands and flags that the current binaries lack.
 func (p builtTrees) compareCommandLines() (breaks []string, err error) {
 	for _, name := range programNames {
 		released, err := commandLine(p.releasedBin, name)
@@ -58,7 +61,8 @@ func (p builtTrees) compareCommandLines() (breaks []string, err error) {
 	return breaks, nil
 }
 
-// commandLine returns a command, its flags, and the same of the commands below it.
+// commandLine runs the command in words with --help, using the binaries in bin. It returns one line for the command and
+// one for each flag, and recursively the same for all subcommands.
 func commandLine(bin string, words ...string) ([]string, error) {
 	help, err := run(".", filepath.Join(bin, words[0]), slices.Concat(words[1:], []string{"--help"})...)
 	if err != nil {
@@ -76,14 +80,16 @@ func commandLine(bin string, words ...string) ([]string, error) {
 }
 
 var (
-	// A title and the indented lines below it. Commands are listed under every title but those of nonCommandSections.
+	// helpSection matches a heading and the indented lines below it. Every section lists subcommands, except for
+	// nonCommandSections.
 	helpSection        = regexp.MustCompile(`(?m)^(\S.*):\n((?:  .*\n)+)`)
 	nonCommandSections = []string{"Usage", "Aliases", "Examples", "Flags", "Global Flags"}
-	// A flag's long name, then the name of its value if it takes one.
+	// helpFlag captures a flag's short name, its long name, and the start of its value's name if it takes a value.
 	helpFlag = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)( \S)?`)
 )
 
-// parseHelp reads what cobra prints for a command.
+// parseHelp parses the cobra help text of command. It returns one line for the command and for each flag, and the names
+// of the subcommands.
 func parseHelp(command, help string) (lines, subcommands []string) {
 	lines = []string{"command " + command}
 	_, flags, _ := strings.Cut(help, "\nFlags:\n")
@@ -111,7 +117,8 @@ func parseHelp(command, help string) (lines, subcommands []string) {
 	return lines, subcommands
 }
 
-// runReleasedScenarios runs the scenarios that the release shipped, but for those that are still shipped as they were.
+// runReleasedScenarios runs the release's scenario files with the current binary, and reports the files that do not
+// pass. It skips files that are unchanged in the working tree.
 func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 	args := []string{"run", "--json"}
 	err = fs.WalkDir(os.DirFS(p.releasedTree), "scenarios", func(name string, _ fs.DirEntry, err error) error {
@@ -144,8 +151,9 @@ func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 	return breaks, runErr
 }
 
-// updateNodes has TestRollingUpdate of e2e/netns run with the programs of a release. For the last release, the test of
-// direct server return also runs in a guest, because the kernel's datapath remembers those connections differently.
+// updateNodes runs the rolling update tests in e2e/netns between the release r and the working tree. For the latest
+// release, the test of direct server return also runs in a guest, because the kernel datapath tracks those connections
+// differently.
 func updateNodes(r release) ([]string, error) {
 	p, err := r.build()
 	if err != nil {

@@ -12,20 +12,21 @@ import (
 	"strings"
 )
 
-// release is a commit that users may have built.
+// release is a released commit with which the working tree must stay compatible.
 type release struct {
 	commit string
-	// skipGoAPI is set if a later release has removed Go names of it, so that its API is not compared.
+	// skipGoAPI disables the Go API comparison. It is set if a later release has already removed exported names.
 	skipGoAPI bool
-	// upgrade is an indirect dependency, as MODULE@VERSION, that the release gets in the version of the working tree.
-	// The packages that import it are then not compiled a second time.
+	// upgrade names an indirect dependency, as MODULE@VERSION, to upgrade in the release to the working tree's version.
+	// The two trees then share the compiled packages that import it.
 	upgrade string
 }
 
-// programNames are the programs that have a command line.
+// programNames are the programs whose commands and flags are compared.
 var programNames = []string{"towtank", "towtank-agent", "towtank-controller"}
 
-// source returns the directory with the release's files. It is in the user's cache, where Go finds what it compiled.
+// source returns a directory with the release's source, and extracts it from git on first use. The directory is in the
+// user's cache, and its fixed path lets Go reuse its build cache.
 func (r release) source() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -80,7 +81,7 @@ func unpack(archive []byte, dir string) error {
 	}
 }
 
-// build builds the programs of a tree into its bin/, and returns that.
+// build builds all commands of the source directory tree into tree/bin, and returns the absolute path of tree/bin.
 func build(tree string) (string, error) {
 	if _, err := run(tree, "go", "build", "-o", "bin/", "./cmd/..."); err != nil {
 		return "", err
@@ -88,7 +89,7 @@ func build(tree string) (string, error) {
 	return filepath.Abs(filepath.Join(tree, "bin"))
 }
 
-// run returns what a command prints, also if it fails.
+// run runs program in dir and returns its standard output, even if it fails. The error includes its standard error.
 func run(dir, program string, args ...string) ([]byte, error) {
 	c := exec.Command(program, args...)
 	var stderr bytes.Buffer

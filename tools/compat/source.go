@@ -11,7 +11,8 @@ import (
 
 var workingTree = sync.OnceValues(func() (*module, error) { return load(".") })
 
-// compareSource compares what can be read from the sources.
+// compareSource compares the source of the release r with the working tree: HTTP routes, metrics, JSON keys and the Go
+// API.
 func compareSource(r release) ([]string, error) {
 	dir, err := r.source()
 	if err != nil {
@@ -36,8 +37,8 @@ func compareModules(released, current *module) []string {
 	return append(removedLines(released.routesAndMetrics(), current.routesAndMetrics()), compareJSON(released.jsonStructs(), current.jsonStructs())...)
 }
 
-// routesAndMetrics returns the HTTP routes, and the metrics with their types and labels. They are found by the calls that make
-// them: a scrape shows only those metrics for which something has happened.
+// routesAndMetrics returns one line for each HTTP route, metric and metric label in the module. It finds them by the
+// names of the functions that declare them, because a scrape shows only the metrics that already have a value.
 func (m *module) routesAndMetrics() []string {
 	var routes, metrics []string
 	m.inspect(func(_ *types.Package, n ast.Node) {
@@ -52,11 +53,11 @@ func (m *module) routesAndMetrics() []string {
 		}
 		called = called[strings.LastIndex(called, ".")+1:]
 		switch called {
-		case "byKind": // makes a gauge of that name
+		case "byKind": // declares a gauge with the label "kind"
 			metrics = append(metrics, "gauge "+name, "label kind of gauge "+name)
 		case "Handle", "HandleFunc":
 			routes = append(routes, "route "+name)
-		case "gauge", "counter", "histogram": // name, help, value, then names and values of labels
+		case "gauge", "counter", "histogram": // arguments: name, help, value, then pairs of label name and value
 			metric := called + " " + name
 			metrics = append(metrics, metric)
 			for i := 3; i < len(call.Args); i += 2 {
@@ -64,12 +65,13 @@ func (m *module) routesAndMetrics() []string {
 			}
 		}
 	})
-	// Routes count each time, since several servers may have one; a metric is one wherever it is set.
+	// Keep duplicate routes, because several servers may have the same route. A metric counts once, however many places
+	// set it.
 	slices.Sort(metrics)
 	return append(routes, slices.Compact(metrics)...)
 }
 
-// constantString returns the value of a constant string, "" of anything else.
+// constantString returns the value of e if it is a constant string expression, and "" otherwise.
 func (m *module) constantString(e ast.Expr) string {
 	if v := m.info.Types[e].Value; v != nil && v.Kind() == constant.String {
 		return constant.StringVal(v)

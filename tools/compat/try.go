@@ -10,14 +10,15 @@ import (
 	"sync"
 )
 
-// compareTry returns the inputs of our tests for which towtank try passes in only one of a release and the working
-// tree.
+// compareTry returns the test inputs for which towtank try passes in the release r but fails in the working tree, or
+// the other way round.
 func compareTry(r release) ([]string, error) {
 	differences, err := tryDifferences()
 	return differences[r.commit], err
 }
 
-// tryDifferences runs the tests once for all releases. cmd/towtank/cli/released_test.go writes the differences.
+// tryDifferences runs the CLI tests once against the binaries of all releases, and returns the differences by release
+// commit. cmd/towtank/cli/released_test.go writes the differences to files.
 var tryDifferences = sync.OnceValues(func() (map[string][]string, error) {
 	dir, err := os.MkdirTemp("", "compat-")
 	if err != nil {

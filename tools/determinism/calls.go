@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// banned are functions whose result or moment differs from run to run, by package. A name that
-// starts with a capital stands for itself; "*" for all package-level functions but those after "-".
+// banned lists, by package path, the functions whose result or timing differs between runs. In names, "*" matches every
+// package-level function, and "-Name" exempts one function.
 var banned = map[string]struct {
 	names []string
 	why   string
@@ -36,7 +36,8 @@ var banned = map[string]struct {
 	"k8s.io/apimachinery/pkg/util/wait": {[]string{"*"}, "waits on the wall clock"},
 }
 
-// checkUse reports a use of something banned, whether it is called or passed on.
+// checkUse reports id if it refers to a nondeterministic function or variable, whether it is called or used as a value.
+// stack has the ancestors of id.
 func (c *checker) checkUse(id *ast.Ident, stack []ast.Node) {
 	switch obj := c.pass.TypesInfo.Uses[id].(type) {
 	case *types.Var:
@@ -63,7 +64,7 @@ func (c *checker) checkUse(id *ast.Ident, stack []ast.Node) {
 	}
 }
 
-// checkMethod reports the methods that hand out elements in the order of a map.
+// checkMethod reports obj if it is a method that yields elements in map order. path is its package's path.
 func (c *checker) checkMethod(id *ast.Ident, obj *types.Func, path string) {
 	name := obj.Name()
 	switch {
@@ -76,12 +77,14 @@ func (c *checker) checkMethod(id *ast.Ident, obj *types.Func, path string) {
 	}
 }
 
-// sorters are the functions of package slices that put what an iterator yields in order.
+// sorters are the functions of package slices that collect an iterator into a sorted slice.
 var sorters = []string{"Sorted", "SortedFunc", "SortedStableFunc"}
 
-// checkMapIterator reports maps.Keys, Values and All, unless their result is sorted, or put into a map, at once.
+// checkMapIterator reports a use of maps.Keys, maps.Values or maps.All, unless the result is passed directly to one of
+// the sorters. The result of maps.All may also be passed to maps.Collect or maps.Insert.
 func (c *checker) checkMapIterator(id *ast.Ident, name string, stack []ast.Node) {
-	// The identifier is the Sel of a selector, the selector the Fun of a call, the call an argument.
+	// Walk up the ancestors to find two calls: the call of the maps function, and the call that takes its result as an
+	// argument.
 	n := ast.Node(id)
 	var calls []*ast.CallExpr
 	for i := len(stack) - 1; i >= 0 && len(calls) < 2; i-- {
@@ -112,7 +115,7 @@ func (c *checker) checkMapIterator(id *ast.Ident, name string, stack []ast.Node)
 	c.report(id.Pos(), "maps.%s yields in the order of the map; pass it directly to slices.Sorted, SortedFunc or SortedStableFunc", name)
 }
 
-// callee returns the function or method that a call names, nil for a function value or conversion.
+// callee returns the function or method that call invokes, or nil for a function value, builtin or conversion.
 func callee(info *types.Info, call *ast.CallExpr) *types.Func {
 	fun := ast.Unparen(call.Fun)
 	switch f := fun.(type) {
@@ -137,6 +140,7 @@ func callee(info *types.Info, call *ast.CallExpr) *types.Func {
 	return fn
 }
 
+// isBuiltin reports whether call invokes one of the named builtin functions.
 func isBuiltin(info *types.Info, call *ast.CallExpr, names ...string) bool {
 	id, ok := ast.Unparen(call.Fun).(*ast.Ident)
 	if !ok {
@@ -146,13 +150,13 @@ func isBuiltin(info *types.Info, call *ast.CallExpr, names ...string) bool {
 	return ok && slices.Contains(names, b.Name())
 }
 
-// purePackages are packages whose functions, and whose methods on values, change nothing.
+// purePackages are the packages whose functions and value-receiver methods have no side effects.
 var purePackages = []string{
 	"strings", "strconv", "unicode", "unicode/utf8", "math", "math/bits", "cmp", "errors", "net/netip", "path",
 	"k8s.io/apimachinery/pkg/types", "k8s.io/utils/ptr",
 }
 
-// pureFunctions are those of other packages. A trailing * stands for any ending.
+// pureFunctions lists, by package path, further functions without side effects. A trailing * matches any suffix.
 var pureFunctions = map[string][]string{
 	"fmt":   {"Sprint*", "Errorf"},
 	"net":   {"Parse*", "JoinHostPort", "SplitHostPort", "CIDRMask"},
@@ -163,9 +167,9 @@ var pureFunctions = map[string][]string{
 	"time": {"Duration", "Date", "Unix*", "Parse*"},
 }
 
-// pureMethods are those of types of other packages.
+// pureMethods lists, by package path, further methods that are treated as pure. A trailing * matches any suffix.
 var pureMethods = map[string][]string{
-	// Time and Duration are values; timers are reported where they are made
+	// Time and Duration are values. Timers are reported where they are created.
 	"time":                                 {"*"},
 	"k8s.io/apimachinery/pkg/apis/meta/v1": {"Get*", "DeepCopy*", "Before", "Equal", "IsZero"},
 	"k8s.io/apimachinery/pkg/labels":       {"Matches", "Empty", "String", "Has", "Get"},
@@ -178,7 +182,8 @@ func matches(patterns []string, name string) bool {
 	})
 }
 
-// knownPure reports whether a function of another package changes nothing but what it is called on.
+// knownPure reports whether f is treated as free of side effects without analyzing its body: it is in purePackages,
+// pureFunctions or pureMethods, or it is a String method or error.Error.
 func knownPure(f *types.Func) bool {
 	if f.Pkg() == nil {
 		return f.Name() == "Error" // the method of the predeclared interface

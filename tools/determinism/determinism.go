@@ -1,18 +1,19 @@
-// Package determinism is an analyzer for code that must do the same in every run: given the same
-// events, the agent and the simulator have to make the same decisions in the same order, or a seed
-// would not replay a run.
+// Package determinism is a static analyzer for code that must be deterministic. Given the same events, the agent and
+// the simulator must make the same decisions in the same order, or a seed would not replay a run.
 //
-// It reports what makes a run differ from the next: goroutines, channels, select, the wall clock and
-// its timers, randomness that nobody seeded, and the order in which Go walks a map, unless the body
-// of the loop can be seen not to show that order (see mapRange). What it reports is either mended,
-// usually by sorting, or kept with a reason, on the line or the one above:
+// The analyzer reports goroutines, channels, select, the wall clock and its timers, and unseeded randomness. It also
+// reports each loop over a map, unless it can see that the iteration order has no effect (see checkMapRange). Either
+// fix a finding, usually by sorting, or suppress it with a reason, on the same line or the line above:
 //
 //	//determinism:ignore each key is handled by itself
 //
-// Tests are exempt: they start what they like around the code they test.
+// Test files are not checked.
 //
-//	determinism.go  scope, findings, the comments that keep one    calls.go    clocks, randomness, iterators
-//	maprange.go     loops over maps                                effects.go  what a statement changes
+//	determinism.go  scope, entry point, ignore directives; start here
+//	calls.go        clocks, randomness, map iterators, pure functions
+//	maprange.go     loops over maps
+//	effects.go      side effects of statements
+//	expressions.go  side effects of expressions
 package determinism
 
 import (
@@ -24,8 +25,9 @@ import (
 	"golang.org/x/tools/go/analysis"
 )
 
-// DefaultScope are the packages that must be deterministic; "/..." adds those below, "-" takes away
-// again. What is not in it is the edge: the production shell, which turns goroutines into events.
+// DefaultScope is a comma-separated list of packages that must be deterministic. A "/..." suffix includes subpackages,
+// and a "-" prefix excludes packages again. The production shell is excluded, because its job is to turn the results of
+// goroutines into events.
 const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...,towtank/scenarios/reference/...,towtank/scenarios/check/...," +
 	"towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
 
@@ -33,7 +35,7 @@ const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...
 const internalScope = ",towtank/internal/reactors,towtank/internal/plugin/flowcache,towtank/internal/journey," +
 	"towtank/internal/invariant/..."
 
-// Analyzer reports what can make two runs with one seed differ.
+// Analyzer reports code that can make two runs with the same seed differ.
 var Analyzer = &analysis.Analyzer{
 	Name: "determinism",
 	Doc:  "report goroutines, clocks, unseeded randomness and map order in code that must be deterministic",
@@ -47,6 +49,7 @@ func init() {
 		"comma list of packages to check; PATH/... means PATH and all below, -PATH not PATH")
 }
 
+// inScope reports whether the -scope flag selects the package path. The last matching entry wins.
 func inScope(path string) bool {
 	in := false
 	for s := range strings.SplitSeq(scope, ",") {
@@ -72,17 +75,17 @@ func run(pass *analysis.Pass) (any, error) {
 	return nil, nil
 }
 
-// checker is the analysis of one package.
+// checker holds the state of the analysis of one package.
 type checker struct {
 	pass  *analysis.Pass
 	decls map[*types.Func]*ast.FuncDecl
-	// pure says which functions of the package change nothing that their caller can see; a function
-	// that is being looked at counts as pure, so that recursion ends.
+	// pure caches the results of isPure. A function counts as pure while it is being analyzed, so that recursion
+	// terminates.
 	pure          map[*types.Func]bool
-	ignoresByLine map[int]*ignoreDirective // of the file at hand, by the line that the comment speaks of
+	ignoresByLine map[int]*ignoreDirective // the current file's directives, by the line they apply to
 }
 
-// ignoreDirective is a comment that keeps the findings of a line.
+// ignoreDirective is a determinism:ignore comment, which suppresses the findings on one line.
 type ignoreDirective struct {
 	pos  token.Pos
 	used bool
@@ -104,9 +107,10 @@ func declarations(pass *analysis.Pass) map[*types.Func]*ast.FuncDecl {
 	return m
 }
 
+// checkFile checks every node of f, and then reports the ignore directives that suppressed nothing.
 func (c *checker) checkFile(f *ast.File) {
 	c.readIgnores(f)
-	var stack []ast.Node // from the file down to the parent of the node at hand
+	var stack []ast.Node // the ancestors of the current node, outermost first
 	ast.Inspect(f, func(n ast.Node) bool {
 		if n == nil {
 			stack = stack[:len(stack)-1]
@@ -123,8 +127,8 @@ func (c *checker) checkFile(f *ast.File) {
 	}
 }
 
-// readIgnores finds the comments of a file. One at the end of a line speaks of that line, one on a
-// line of its own of the next.
+// readIgnores collects the ignore directives in f, and reports any that lack a reason. A directive at the end of a line
+// applies to that line. A directive on its own line applies to the line after its comment block.
 func (c *checker) readIgnores(f *ast.File) {
 	c.ignoresByLine = make(map[int]*ignoreDirective)
 	code := make(map[int]bool) // lines on which something other than a comment starts or ends
@@ -142,7 +146,7 @@ func (c *checker) readIgnores(f *ast.File) {
 			if !ok {
 				continue
 			}
-			// A later comment of the same line is not the reason.
+			// A second comment on the same line does not count as the reason.
 			reason, _, _ = strings.Cut(reason, "//")
 			if strings.TrimSpace(reason) == "" {
 				c.pass.Reportf(cm.Pos(), "%s needs a reason: say why the order or the source does not matter",
@@ -159,7 +163,7 @@ func (c *checker) readIgnores(f *ast.File) {
 
 func (c *checker) line(p token.Pos) int { return c.pass.Fset.Position(p).Line }
 
-// report reports a finding, unless a comment keeps it.
+// report reports a finding at pos, unless an ignore directive applies to its line.
 func (c *checker) report(pos token.Pos, format string, args ...any) {
 	if i := c.ignoresByLine[c.line(pos)]; i != nil {
 		i.used = true
@@ -168,7 +172,7 @@ func (c *checker) report(pos token.Pos, format string, args ...any) {
 	c.pass.Reportf(pos, format, args...)
 }
 
-// checkNode reports what is wrong with one node by itself.
+// checkNode reports n if it is a source of nondeterminism. stack has the ancestors of n.
 func (c *checker) checkNode(n ast.Node, stack []ast.Node) {
 	switch n := n.(type) {
 	case *ast.GoStmt:
@@ -208,7 +212,8 @@ func (c *checker) checkNode(n ast.Node, stack []ast.Node) {
 	}
 }
 
-// inSelect reports whether a channel operation is the case of a select, which is reported itself.
+// inSelect reports whether the channel operation with the ancestors in stack is a case of a select statement. The
+// select is reported instead of its cases.
 func inSelect(stack []ast.Node) bool {
 	for i := len(stack) - 1; i >= 0; i-- {
 		switch n := stack[i].(type) {
@@ -221,7 +226,7 @@ func inSelect(stack []ast.Node) bool {
 	return false
 }
 
-// enclosingFunc returns the body of the innermost function around a node.
+// enclosingFunc returns the body of the innermost function in stack, or nil if there is none.
 func enclosingFunc(stack []ast.Node) *ast.BlockStmt {
 	for i := len(stack) - 1; i >= 0; i-- {
 		switch n := stack[i].(type) {
@@ -234,7 +239,8 @@ func enclosingFunc(stack []ast.Node) *ast.BlockStmt {
 	return nil
 }
 
-// coreIs reports whether the type, or every type that a type parameter can be, is a T underneath.
+// coreIs reports whether the underlying type of t is a T. For a type parameter, this must be true of every type that
+// its constraint allows.
 func coreIs[T types.Type](t types.Type) bool {
 	if t == nil {
 		return false

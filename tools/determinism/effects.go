@@ -9,31 +9,34 @@ import (
 	"strings"
 )
 
-// orderLeak is a place where the order of a loop could show, and how.
+// orderLeak is a position at which the iteration order of a map could affect the program, with an explanation.
 type orderLeak struct {
 	pos token.Pos
 	why string
 }
 
-// region is a piece of code whose effects are looked at: the body of a loop over a map, or a
-// function. What is declared inside it is its own business; what it changes outside counts.
+// region is the code whose side effects are being analyzed: a loop over a map, or a function. It may freely change the
+// variables that it declares. Only changes to outside state matter. Its check methods return the first orderLeak that
+// they find, or nil.
 type region struct {
 	c             *checker
 	node          ast.Node
-	loop          *ast.RangeStmt // nil for a function, which may change nothing outside
-	enclosingBody *ast.BlockStmt // the function around the loop, where a slice may be sorted later
-	fresh         map[types.Object]bool
-	// changedPaths are the paths (x, x.f) that the loop changes: reading one would show how many of the
-	// other iterations came before.
+	loop          *ast.RangeStmt // nil if the region is a function, which must change nothing outside
+	enclosingBody *ast.BlockStmt // the function around the loop, which may sort a slice afterwards
+	// fresh is true for the local variables that hold only values allocated in the region; see findFresh.
+	fresh map[types.Object]bool
+	// changedPaths are the outside paths (x, x.f) that the loop changes. Reading one would reveal which iterations ran
+	// earlier.
 	changedPaths []string
-	// classByPath is the way in which a path is changed. Two different ways do not commute.
+	// classByPath has the class of the changes to each path, such as "add" or "max". Changes of different classes do
+	// not commute.
 	classByPath map[string]string
-	block       ast.Node // the innermost list of statements at hand
+	block       ast.Node // the innermost statement list that is being checked
 	changes     []change
 	exits       []exit
 }
 
-// change is one assignment to something outside; exit a statement that ends the loop early.
+// A change is one modification of state outside the region. An exit is a statement that leaves the loop early.
 type (
 	change struct {
 		pos      token.Pos
@@ -47,7 +50,8 @@ type (
 	}
 )
 
-// isPure reports whether a function changes nothing that others can see.
+// isPure reports whether f has no side effects that its caller can observe. A function from another package is pure
+// only if knownPure lists it.
 func (c *checker) isPure(f *types.Func) bool {
 	if knownPure(f) {
 		return true
@@ -59,7 +63,7 @@ func (c *checker) isPure(f *types.Func) bool {
 	if p, ok := c.pure[f]; ok {
 		return p
 	}
-	c.pure[f] = true // for recursion
+	c.pure[f] = true // assumed during recursive calls
 	r := c.newRegion(decl)
 	p := r.checkStmts(decl.Body, decl.Body.List, true) == nil
 	c.pure[f] = p
@@ -72,11 +76,12 @@ func (c *checker) newRegion(n ast.Node) *region {
 	return r
 }
 
-// isLocal reports whether an object is declared in the region.
+// isLocal reports whether o is declared inside the region.
 func (r *region) isLocal(o types.Object) bool {
 	return o != nil && r.node.Pos() <= o.Pos() && o.Pos() < r.node.End()
 }
 
+// object returns the object that e refers to if e is an identifier, and nil otherwise.
 func (r *region) object(e ast.Expr) types.Object {
 	if id, ok := ast.Unparen(e).(*ast.Ident); ok {
 		return r.c.pass.TypesInfo.ObjectOf(id)
@@ -84,8 +89,8 @@ func (r *region) object(e ast.Expr) types.Object {
 	return nil
 }
 
-// findFresh finds the variables of the region that hold only what the region itself made, so that
-// nobody else sees a change of an element.
+// findFresh fills r.fresh. A local variable is fresh if every value assigned to it was allocated in the region, so that
+// changes to its elements are invisible outside.
 func (r *region) findFresh() {
 	set := func(lhs, rhs ast.Expr) {
 		o := r.object(lhs)
@@ -125,6 +130,7 @@ func (r *region) findFresh() {
 	})
 }
 
+// isFresh reports whether e is nil, newly allocated, or derived only from self, the variable being assigned.
 func (r *region) isFresh(e ast.Expr, self types.Object) bool {
 	info := r.c.pass.TypesInfo
 	switch e := ast.Unparen(e).(type) {
@@ -156,8 +162,8 @@ func (r *region) isFresh(e ast.Expr, self types.Object) bool {
 	return false
 }
 
-// outerPath returns the path that an assignment to e changes outside the region, "" if none; keyed is
-// the index if an element of a map, slice or array is assigned, and then the path is the whole's.
+// outerPath returns the text of the outside location that an assignment to e modifies, or "" if the assignment is local
+// to the region. If e is an element of a map, slice or array, path names the container and keyed is the index.
 func (r *region) outerPath(e ast.Expr) (path string, keyed ast.Expr) {
 	info := r.c.pass.TypesInfo
 	e = ast.Unparen(e)
@@ -199,7 +205,8 @@ func isPointer(t types.Type) bool {
 	return ok
 }
 
-// checkStmts looks at a list of statements; breaks tells whether a break stays in the region.
+// checkStmts checks the statements in list, which belong to block. breakIsLocal is true if an unlabelled break there
+// would not leave the loop over the map.
 func (r *region) checkStmts(block ast.Node, list []ast.Stmt, breakIsLocal bool) *orderLeak {
 	outer := r.block
 	r.block = block
@@ -252,7 +259,7 @@ func (r *region) checkStmt(s ast.Stmt, breakIsLocal bool) *orderLeak {
 	return &orderLeak{s.Pos(), "does what cannot be followed (defer, go, select or a channel)"}
 }
 
-// checkTypeAssert looks at the x of switch v := x.(type); each clause has a v of its own.
+// checkTypeAssert checks the x in switch v := x.(type). v needs no check, because it is local to each clause.
 func (r *region) checkTypeAssert(s ast.Stmt) *orderLeak {
 	switch s := s.(type) {
 	case *ast.AssignStmt:
@@ -263,6 +270,7 @@ func (r *region) checkTypeAssert(s ast.Stmt) *orderLeak {
 	return nil
 }
 
+// firstLeak runs steps in order, and returns the first non-nil result.
 func firstLeak(steps ...func() *orderLeak) *orderLeak {
 	for _, f := range steps {
 		if l := f(); l != nil {
@@ -311,7 +319,8 @@ func (r *region) checkIf(s *ast.IfStmt, breakIsLocal bool) *orderLeak {
 		func() *orderLeak { return r.checkStmt(s.Else, breakIsLocal) })
 }
 
-// matchMinMax recognises if x < e { x = e }, which leaves the greatest e whatever the order.
+// matchMinMax recognises a statement such as if x < e { x = e }, which computes a maximum or minimum regardless of the
+// iteration order. It returns "max" or "min" and the path of x, or empty strings if s has another form.
 func (r *region) matchMinMax(s *ast.IfStmt) (class, path string) {
 	cond, ok := ast.Unparen(s.Cond).(*ast.BinaryExpr)
 	if !ok || s.Else != nil || len(s.Body.List) != 1 ||
@@ -340,6 +349,7 @@ func (r *region) matchMinMax(s *ast.IfStmt) (class, path string) {
 	return "min", path
 }
 
+// checkRangeTargets returns a leak if s assigns its key or value to a variable outside the region.
 func (r *region) checkRangeTargets(s *ast.RangeStmt) *orderLeak {
 	if s.Tok != token.ASSIGN {
 		return nil
@@ -354,7 +364,7 @@ func (r *region) checkRangeTargets(s *ast.RangeStmt) *orderLeak {
 	return nil
 }
 
-// checkRangeFunc refuses a range over a function that could change something.
+// checkRangeFunc returns a leak if s ranges over a function value, which may have side effects.
 func (r *region) checkRangeFunc(s *ast.RangeStmt) *orderLeak {
 	if _, ok := r.c.pass.TypesInfo.TypeOf(s.X).Underlying().(*types.Signature); ok {
 		if _, call := ast.Unparen(s.X).(*ast.CallExpr); !call { // a pure call returns a pure iterator
@@ -364,6 +374,7 @@ func (r *region) checkRangeFunc(s *ast.RangeStmt) *orderLeak {
 	return nil
 }
 
+// checkBranch records s as an exit if it leaves the loop over the map.
 func (r *region) checkBranch(s *ast.BranchStmt, breakIsLocal bool) *orderLeak {
 	switch {
 	case r.loop == nil || s.Tok == token.FALLTHROUGH:
@@ -376,6 +387,7 @@ func (r *region) checkBranch(s *ast.BranchStmt, breakIsLocal bool) *orderLeak {
 	return nil
 }
 
+// checkReturn checks the results of s, which must not depend on the iteration, and records s as an exit.
 func (r *region) checkReturn(s *ast.ReturnStmt) *orderLeak {
 	var text []string
 	for _, e := range s.Results {
@@ -391,6 +403,7 @@ func (r *region) checkReturn(s *ast.ReturnStmt) *orderLeak {
 	return nil
 }
 
+// usesLocal reports whether e refers to a variable that is declared in the region, including the loop variables.
 func (r *region) usesLocal(e ast.Expr) bool {
 	found := false
 	ast.Inspect(e, func(n ast.Node) bool {

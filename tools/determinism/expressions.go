@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// checkExprStmt looks at a call whose result is not used.
+// checkExprStmt checks an expression statement, which is usually a call. It records a delete from a map that is visible
+// outside the region as a change.
 func (r *region) checkExprStmt(s *ast.ExprStmt) *orderLeak {
 	call, ok := ast.Unparen(s.X).(*ast.CallExpr)
 	if !ok {
@@ -35,8 +36,8 @@ func (r *region) checkExprStmt(s *ast.ExprStmt) *orderLeak {
 	return r.checkExpr(call)
 }
 
-// checkExpr looks at an expression: it may call only what changes nothing, and read nothing that the loop
-// changes.
+// checkExpr returns the first leak in e, or nil. An expression may call only pure functions, and must not read anything
+// that the loop changes.
 func (r *region) checkExpr(e ast.Expr) (found *orderLeak) {
 	if e == nil {
 		return nil
@@ -66,7 +67,8 @@ func (r *region) checkExpr(e ast.Expr) (found *orderLeak) {
 		case *ast.IndexExpr:
 			if r.isLoopKey(n.Index) && r.classByPath[types.ExprString(n.X)] != "delete" &&
 				coreIs[*types.Map](r.c.pass.TypesInfo.TypeOf(n.X)) {
-				return false // its own element: no other iteration changes it, or mapRange says so
+				// Only this iteration can change the element at the loop key. Other writes are reported separately.
+				return false
 			}
 		case *ast.SelectorExpr, *ast.Ident:
 			if path, ok := pathOf(n.(ast.Expr)); ok {
@@ -79,7 +81,7 @@ func (r *region) checkExpr(e ast.Expr) (found *orderLeak) {
 	return found
 }
 
-// pathOf returns x or x.f.g as text.
+// pathOf returns the text of e, and reports whether e is an identifier or a chain of selectors, such as x.f.g.
 func pathOf(e ast.Expr) (string, bool) {
 	switch e := ast.Unparen(e).(type) {
 	case *ast.Ident:
@@ -91,7 +93,7 @@ func pathOf(e ast.Expr) (string, bool) {
 	return "", false
 }
 
-// checkRead looks at the use of a variable's value.
+// checkRead returns a leak if reading e, whose text is path, could observe a change made by another iteration.
 func (r *region) checkRead(e ast.Expr, path string) *orderLeak {
 	if v, ok := r.object(e).(*types.Var); ok && r.isLocal(v) && !isPointer(v.Type()) {
 		return nil
@@ -104,13 +106,14 @@ func (r *region) checkRead(e ast.Expr, path string) *orderLeak {
 	return nil
 }
 
-// checkFuncLit looks at a function that something pure may call, or not.
+// checkFuncLit checks that a function literal is pure, because the function that receives it may call it.
 func (r *region) checkFuncLit(f *ast.FuncLit) *orderLeak {
 	in := r.c.newRegion(f)
 	in.changedPaths = r.changedPaths
 	return in.checkStmts(f.Body, f.Body.List, true)
 }
 
+// checkCall checks the callee and the arguments of call. Function values among the arguments must be pure too.
 func (r *region) checkCall(call *ast.CallExpr) *orderLeak {
 	info := r.c.pass.TypesInfo
 	if l := r.checkCallee(call); l != nil {
@@ -131,7 +134,7 @@ func (r *region) checkCall(call *ast.CallExpr) *orderLeak {
 	return nil
 }
 
-// checkCallee looks at what a call calls.
+// checkCallee returns a leak if the function that call invokes may have side effects outside the region.
 func (r *region) checkCallee(call *ast.CallExpr) *orderLeak {
 	info := r.c.pass.TypesInfo
 	if tv := info.Types[call.Fun]; tv.IsType() || tv.IsBuiltin() {
@@ -152,7 +155,7 @@ func (r *region) checkCallee(call *ast.CallExpr) *orderLeak {
 	isMethod = isMethod && f.Signature().Recv() != nil
 	if isMethod && r.isLocalValue(sel.X) && f.Pkg() != nil &&
 		slices.Contains([]string{"strings", "bytes"}, f.Pkg().Path()) {
-		return nil // a Builder or Buffer of the iteration's own
+		return nil // a Builder or Buffer that is local to the region
 	}
 	if !r.c.isPure(f) && !r.sortsFreshSlice(f, call) {
 		return &orderLeak{call.Pos(), "calls " + types.ExprString(call.Fun) + ", which may change something"}
@@ -163,23 +166,25 @@ func (r *region) checkCallee(call *ast.CallExpr) *orderLeak {
 	return nil
 }
 
-// firstArgIsFresh and ownValue report whether only the iteration sees what is changed.
+// firstArgIsFresh reports whether the first argument of call is a local variable that holds only values allocated in
+// the region, so that modifying it is invisible outside.
 func (r *region) firstArgIsFresh(call *ast.CallExpr) bool {
 	o := r.object(call.Args[0])
 	return len(call.Args) > 0 && r.isLocal(o) && r.fresh[o]
 }
 
+// isLocalValue reports whether e is a variable that is declared in the region and is not a pointer.
 func (r *region) isLocalValue(e ast.Expr) bool {
 	v, ok := r.object(e).(*types.Var)
 	return ok && r.isLocal(v) && !isPointer(v.Type())
 }
 
-// sortsFreshSlice reports whether a call sorts a slice that only the iteration sees.
+// sortsFreshSlice reports whether call, whose callee is f, sorts a slice that is visible only inside the region.
 func (r *region) sortsFreshSlice(f *types.Func, call *ast.CallExpr) bool {
 	return len(call.Args) > 0 && r.c.sortsFirstArg(f) && r.firstArgIsFresh(call)
 }
 
-// namedFunc returns the function that an expression names.
+// namedFunc returns the declared function or method to which e refers, or nil.
 func namedFunc(info *types.Info, e ast.Expr) *types.Func {
 	return callee(info, &ast.CallExpr{Fun: e})
 }

@@ -9,18 +9,17 @@ import (
 	"strings"
 )
 
-// checkMapRange looks for a way in which a loop over a map can show the order of the map. It returns nil
-// if the body, beside its own variables, does only this:
+// checkMapRange returns the first place where the iteration order of the map loop s could affect the program. It
+// returns nil if the body, apart from changing its own variables, only does the following:
 //
-//   - assigns to elements of maps under the loop's own key, or one and the same value under any key,
+//   - assigns to map elements at the loop key, or assigns the same value at any key,
 //   - deletes from maps,
-//   - accumulates what commutes: += of integers, |=, &=, && and ||, min, max, counting,
-//   - assigns one and the same value to a variable,
+//   - accumulates with a commutative operation: += of integers, |=, &=, && and ||, min, max, counting,
+//   - assigns the same value to a variable in every iteration,
 //   - appends to a slice that the same function sorts afterwards,
-//   - leaves the loop in one way only, with a value that no iteration has a part in,
+//   - leaves the loop in only one way, with a value that does not depend on the iteration.
 //
-// reads nothing that it changes, and calls only functions that change nothing. Two names for one
-// thing are not seen through.
+// The body must also read nothing that it changes, and call only pure functions. Aliasing is not detected.
 func (c *checker) checkMapRange(s *ast.RangeStmt, enclosingBody *ast.BlockStmt) *orderLeak {
 	if isBlank(s.Key) && isBlank(s.Value) {
 		return nil // every iteration is the same
@@ -43,7 +42,7 @@ func isBlank(e ast.Expr) bool {
 	return e == nil || (ok && id.Name == "_")
 }
 
-// findChanged notes the paths that the loop changes outside itself.
+// findChanged fills r.changedPaths with the outside paths that body modifies.
 func (r *region) findChanged(body *ast.BlockStmt) {
 	add := func(e ast.Expr) {
 		if p, _ := r.outerPath(e); p != "" && !slices.Contains(r.changedPaths, p) {
@@ -69,7 +68,8 @@ func (r *region) findChanged(body *ast.BlockStmt) {
 	})
 }
 
-// checkExits checks that ending the loop early shows nothing.
+// checkExits returns a leak if leaving the loop early could reveal the iteration order. All exits must be identical.
+// The loop may change outside state only by a constant change in the same block as its only exit.
 func (r *region) checkExits() *orderLeak {
 	if len(r.exits) == 0 {
 		return nil
@@ -81,7 +81,7 @@ func (r *region) checkExits() *orderLeak {
 		}
 	}
 	for _, w := range r.changes {
-		// Right before the only way out, the value is set once.
+		// A constant change in the block of the only exit happens exactly once.
 		if len(r.exits) > 1 || w.block != first.block || !w.constant {
 			return &orderLeak{w.pos, "changes something in a loop that ends early"}
 		}
@@ -89,7 +89,8 @@ func (r *region) checkExits() *orderLeak {
 	return nil
 }
 
-// recordChange notes a change of a path outside the region.
+// recordChange records a change of the given class to the outside path. It returns a leak if the region is a function,
+// or if path is also changed with another class. constant is true if the change does not depend on the iteration.
 func (r *region) recordChange(pos token.Pos, path, class string, constant bool) *orderLeak {
 	if r.loop == nil {
 		return &orderLeak{pos, "changes " + path}
@@ -102,7 +103,8 @@ func (r *region) recordChange(pos token.Pos, path, class string, constant bool) 
 	return nil
 }
 
-// checkTarget looks at a change of e of some class; rhs is what is assigned, nil for ++.
+// checkTarget checks an assignment to e. class is "set" for a plain assignment, or else names a commutative operation.
+// rhs is the assigned value, or nil for ++, -- and assignments from a multi-valued expression.
 func (r *region) checkTarget(e ast.Expr, class string, rhs ast.Expr) *orderLeak {
 	if l := r.checkIndexes(e); l != nil {
 		return l
@@ -129,7 +131,7 @@ func (r *region) checkTarget(e ast.Expr, class string, rhs ast.Expr) *orderLeak 
 	return &orderLeak{e.Pos(), fmt.Sprintf("assigns to %s what depends on the iteration", path)}
 }
 
-// checkIndexes looks at the indexes on the way to an assigned element.
+// checkIndexes checks the index expressions and calls inside the assignment target e.
 func (r *region) checkIndexes(e ast.Expr) *orderLeak {
 	switch e := ast.Unparen(e).(type) {
 	case *ast.IndexExpr:
@@ -144,8 +146,8 @@ func (r *region) checkIndexes(e ast.Expr) *orderLeak {
 	return nil
 }
 
-// isLoopKey reports whether an index differs whenever the loop's key does: it is the key, or a value
-// with the key in it.
+// isLoopKey reports whether e is the loop's key variable, or a composite literal that contains it. Such an index is
+// different in every iteration.
 func (r *region) isLoopKey(e ast.Expr) bool {
 	if r.loop == nil || r.loop.Key == nil {
 		return false
@@ -165,7 +167,8 @@ func (r *region) isLoopKey(e ast.Expr) bool {
 	return false
 }
 
-// commutingOps are the assignments whose order does not matter, by what they do to the value.
+// commutingOps maps each assignment operator whose order does not matter for integers to its class. Operators of the
+// same class commute with each other.
 var commutingOps = map[token.Token]string{
 	token.ADD_ASSIGN: "add", token.SUB_ASSIGN: "add", token.OR_ASSIGN: "or", token.AND_ASSIGN: "and",
 	token.AND_NOT_ASSIGN: "and", token.XOR_ASSIGN: "xor", token.MUL_ASSIGN: "multiply",
@@ -203,7 +206,8 @@ func (r *region) checkAssign(s *ast.AssignStmt) *orderLeak {
 	return nil
 }
 
-// checkSingleAssign looks at lhs = rhs, where rhs may be a step of an accumulation.
+// checkSingleAssign checks lhs = rhs. It allows accumulations such as x = max(x, y), and appending to a slice that is
+// sorted later.
 func (r *region) checkSingleAssign(lhs, rhs ast.Expr) *orderLeak {
 	path, keyed := r.outerPath(lhs)
 	if path != "" && keyed == nil && r.loop != nil {
@@ -223,8 +227,8 @@ func (r *region) checkSingleAssign(lhs, rhs ast.Expr) *orderLeak {
 	return firstLeak(func() *orderLeak { return r.checkExpr(rhs) }, func() *orderLeak { return r.checkTarget(lhs, "set", rhs) })
 }
 
-// matchAccumulation recognises the right sides of x = append(x, …), x = max(x, …), x = x && …; rest are
-// the operands beside x.
+// matchAccumulation recognises the right side of x = append(x, …), x = max(x, …), x = min(x, …), x = x && … and x = x
+// || …, where x is path. It returns the other operands, and the operation as class. class is "" if rhs does not match.
 func (r *region) matchAccumulation(path string, rhs ast.Expr) (rest []ast.Expr, class string) {
 	same := func(e ast.Expr) bool { return types.ExprString(ast.Unparen(e)) == path }
 	switch e := ast.Unparen(rhs).(type) {
@@ -253,7 +257,7 @@ func (r *region) matchAccumulation(path string, rhs ast.Expr) (rest []ast.Expr, 
 	return nil, ""
 }
 
-// sortedLater reports whether the function sorts a slice after the loop.
+// sortedLater reports whether the enclosing function sorts the slice at path after the loop.
 func (r *region) sortedLater(path string) bool {
 	found := false
 	ast.Inspect(r.enclosingBody, func(n ast.Node) bool {
@@ -276,7 +280,8 @@ func sameSlice(e ast.Expr, path string) bool {
 	}
 }
 
-// sortsFirstArg reports whether a function sorts its first argument.
+// sortsFirstArg reports whether f sorts its first argument. It recognises the standard sort functions,
+// datapath.SortObjects, and functions of the analyzed package that pass their first parameter to such a function.
 func (c *checker) sortsFirstArg(f *types.Func) bool {
 	if f == nil || f.Pkg() == nil || f.Signature().Recv() != nil {
 		return false
@@ -288,7 +293,7 @@ func (c *checker) sortsFirstArg(f *types.Func) bool {
 		return !strings.HasPrefix(f.Name(), "Search") && !strings.Contains(f.Name(), "IsSorted") &&
 			!strings.HasSuffix(f.Name(), "AreSorted")
 	case "towtank/datapath":
-		if f.Name() == "SortObjects" { // it sorts a list of keys beside it
+		if f.Name() == "SortObjects" { // sorts the objects by a separate slice of keys
 			return true
 		}
 	}

@@ -9,13 +9,15 @@ import (
 	"strings"
 )
 
-// entry is a file of an archive: a copy of one here, a text, or a symbolic link.
+// entry describes one file in a tar archive. It is a symlink if link is set, a copy of the local file from if that is
+// set, and otherwise has the contents text.
 type entry struct {
 	name, from, text, link string
 	mode                   int64
 }
 
-// writeArchive writes a tar file, compressed if its name says so. Half of one never has that name.
+// writeArchive writes a tar file with the entries that fill adds, and compresses it if path ends in .gz. It renames a
+// temporary file into place, so path never holds a partial archive.
 func writeArchive(path string, fill func(*tar.Writer) error) error {
 	f, err := os.Create(path + ".new")
 	if err != nil {
@@ -35,6 +37,7 @@ func writeArchive(path string, fill func(*tar.Writer) error) error {
 	return os.Rename(f.Name(), path)
 }
 
+// add writes entries to w, with the release's time as their modification time.
 func (r *release) add(w *tar.Writer, entries ...entry) (err error) {
 	for _, e := range entries {
 		h, data := &tar.Header{Name: e.name, Mode: cmp.Or(e.mode, 0o644), ModTime: r.time}, []byte(e.text)

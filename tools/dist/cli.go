@@ -12,10 +12,10 @@ import (
 	"github.com/goreleaser/nfpm/v2/files"
 )
 
-// plugin is the name by which kubectl finds the command line.
+// plugin is the file name under which kubectl finds towtank as a plugin.
 const plugin = "kubectl-towtank"
 
-// shells have completions, which Debian looks for in these files.
+// shells lists the shells that get a completion script, each with the script's path in the Debian package.
 var shells = []struct{ name, debian string }{
 	{"bash", "/usr/share/bash-completion/completions/towtank"},
 	{"fish", "/usr/share/fish/vendor_completions.d/towtank.fish"},
@@ -24,7 +24,8 @@ var shells = []struct{ name, debian string }{
 
 var licences = []string{"LICENSE", "NOTICE"}
 
-// commandLine makes an archive for each platform, and a Debian package for those of Linux.
+// commandLine builds the towtank command for each platform, and packs it as a .tar.gz archive. For Linux it also writes
+// a Debian package.
 func (r *release) commandLine() error {
 	here, err := r.build(platform{runtime.GOOS, runtime.GOARCH}, "towtank")
 	if err != nil {
@@ -59,6 +60,7 @@ func (r *release) commandLine() error {
 	return nil
 }
 
+// debianPackage writes the .deb file for arch, which installs the binary at program.
 func (r *release) debianPackage(program, arch string) error {
 	contents := files.Contents{
 		{Source: program, Destination: "/usr/bin/towtank", FileInfo: &files.ContentFileInfo{Mode: 0o755}},

@@ -14,20 +14,20 @@ import (
 	"strings"
 )
 
-// suite is the Debian that deploy/Dockerfile builds on.
+// suite is the Debian release on which deploy/Dockerfile is based.
 const suite = "trixie"
 
-// base is what scripts and people need of Debian's slim image.
+// basePackages are the packages of Debian's slim image that scripts and interactive users need.
 var basePackages = []string{
 	"base-files", "bash", "coreutils", "dash", "findutils", "grep", "mawk", "netbase", "sed", "util-linux",
 }
 
-// unusedFiles files are left out; each package's copyright stays.
+// unusedFiles matches the paths that are omitted from the images. The copyright file of each package is kept.
 var unusedFiles = regexp.MustCompile(`^(dev/.|var/(cache|lib/apt|run|lock)|etc/(apt|hostname|resolv.conf)|` +
 	`usr/share/(man|info|locale|lintian)/)`)
 
-// postInstallFiles is what the scripts of the packages would make. They are only unpacked, which works for any architecture
-// and without root. A link is made if the image has its target.
+// postInstallFiles are the files that the packages' installation scripts would create. The packages are only unpacked,
+// which works for any architecture and without root. A symlink is added only if the image contains its target.
 var postInstallFiles = []entry{
 	{name: "etc/passwd", text: "root:x:0:0:root:/root:/bin/bash\n"}, {name: "etc/group", text: "root:x:0:\n"},
 	{name: "var/run", link: "/run"}, {name: "usr/bin/awk", link: "/usr/bin/mawk"},
@@ -39,11 +39,12 @@ var postInstallFiles = []entry{
 
 const nft = "/usr/sbin/xtables-nft-multi"
 
-// listPackages writes which packages an image has where scanners for vulnerabilities look.
+// listPackages is an mmdebstrap hook. It writes the metadata of each package to /var/lib/dpkg/status.d, where
+// vulnerability scanners look for it.
 const listPackages = `d="$1/var/lib/dpkg/status.d"; mkdir -p "$d"; for p in "$1"/var/cache/apt/archives/*.deb; do ` +
 	`dpkg-deb -f "$p" >"$d/$(dpkg-deb -f "$p" Package)"; done`
 
-// packages returns those that a target of the Dockerfile installs.
+// packages returns basePackages and the Debian packages that the build stage target of deploy/Dockerfile installs.
 func (r *release) packages(target string) ([]string, error) {
 	text, err := os.ReadFile(filepath.Join(r.root, "deploy/Dockerfile"))
 	if err != nil {
@@ -56,7 +57,8 @@ func (r *release) packages(target string) ([]string, error) {
 	return slices.Concat(basePackages, strings.Fields(string(m[1]))), nil
 }
 
-// mirrors returns those of this machine if it is Debian, with that of security updates; else none, for Debian's own.
+// mirrors returns apt source lines for the Debian and Debian-Security mirrors that this machine uses. On other
+// distributions it returns nil, and mmdebstrap uses Debian's default mirrors.
 func mirrors() (out []string) {
 	list, _ := exec.Command("apt-get", "indextargets", "--format", "$(LABEL) $(REPO_URI)").Output()
 	for _, of := range []struct{ label, suite string }{{"Debian", suite}, {"Debian-Security", suite + "-security"}} {
@@ -67,7 +69,8 @@ func mirrors() (out []string) {
 	return out
 }
 
-// debianLayer returns the file of an image's lower layer.
+// debianLayer returns the path of the base layer of the image target for arch: a .tar.gz file of Debian packages. It
+// builds the layer with mmdebstrap unless it is cached.
 func (r *release) debianLayer(target, arch string) (string, error) {
 	packages, err := r.packages(target)
 	if err != nil {
@@ -96,7 +99,8 @@ func (r *release) debianLayer(target, arch string) (string, error) {
 	return layer, writeArchive(layer, func(w *tar.Writer) error { return r.slim(w, tar.NewReader(f)) })
 }
 
-// slim copies the files that are used, as root's, and adds what is postInstallFiles.
+// slim copies a tar archive, omitting unusedFiles and documentation, and making root the owner of every file. It then
+// appends postInstallFiles.
 func (r *release) slim(to *tar.Writer, from *tar.Reader) error {
 	has := map[string]bool{"": true}
 	for {

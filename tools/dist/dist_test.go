@@ -21,7 +21,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 )
 
-// made returns a directory with some parts, for this machine.
+// made runs dist for the given parts and this machine's platform, and returns the output directory.
 func made(t *testing.T, parts string) string {
 	dir := t.TempDir()
 	must(t, run(t.Context(), []string{"-root=../..", "-o=" + dir, "-parts=" + parts,
@@ -37,7 +37,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// shell runs a line in a directory. It has to succeed, and to print a text.
+// shell runs a command line in dir. It fails the test unless the command succeeds and its output contains want.
 func shell(t *testing.T, dir, line, want string) {
 	t.Helper()
 	c := exec.Command("sh", "-ec", line)
@@ -47,7 +47,7 @@ func shell(t *testing.T, dir, line, want string) {
 	}
 }
 
-// works uses the command line of a directory as its user would, where there is no checkout.
+// works checks that the towtank command in the directory bin works outside a checkout.
 func works(t *testing.T, bin string) {
 	r := &release{root: "../.."}
 	must(t, r.prepare())
@@ -111,7 +111,7 @@ func TestCNIPlugins(t *testing.T) {
 	}
 }
 
-// It packs a small file in place of the program, which saves compiling it.
+// TestDebianCopyright packs a small file in place of the program, to avoid compiling it.
 func TestDebianCopyright(t *testing.T) {
 	r := &release{root: "../..", work: t.TempDir(), out: t.TempDir()}
 	must(t, r.prepare())
@@ -122,7 +122,7 @@ func TestDebianCopyright(t *testing.T) {
 	shell(t, r.out, "dpkg-deb -x *.deb root && cat root/usr/share/doc/towtank/copyright", "Copyright")
 }
 
-// It tests what is committed.
+// TestClone installs from a git clone, so it does not see uncommitted changes.
 func TestClone(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	must(t, err)
@@ -131,7 +131,7 @@ func TestClone(t *testing.T) {
 	works(t, filepath.Join(dir, "bin"))
 }
 
-// It needs mmdebstrap, helm, and root to run the images' programs.
+// TestPush needs mmdebstrap and helm, and needs root to run the programs in the images.
 func TestPush(t *testing.T) {
 	dir := made(t, "towtank,towtank-ovs,chart")
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))

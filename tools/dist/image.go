@@ -15,17 +15,18 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// programs are those of the image towtank.
+// programs are the Towtank binaries in the towtank image.
 var programs = []string{"towtank-agent", "towtank-controller", "towtank-cni", "towtank-peer"}
 
 const bin = "usr/local/bin/"
 
-// unqualified is how container runtimes spell the name of an image that names no registry.
+// unqualified is the prefix that container runtimes add to an image name without a registry.
 const unqualified = "docker.io/library/"
 
 func (r *release) imageName(target string) string { return target + "_" + r.tag + ".oci.tar" }
 
-// image writes a target of deploy/Dockerfile as one OCI archive, with all architectures of Linux.
+// image builds the image for a stage of deploy/Dockerfile, and writes it as one OCI archive that covers all selected
+// Linux architectures.
 func (r *release) image(target string) error {
 	path := r.outputPath("%s", r.imageName(target))
 	var all []mutate.IndexAddendum
@@ -64,8 +65,8 @@ func (r *release) image(target string) error {
 	})
 }
 
-// cniPlugins builds the reference plugins, which are the tools in this module's go.mod. They are copied to nodes that
-// lack them, so they must not need a C library.
+// cniPlugins builds the reference CNI plugins, which are listed as tools in this module's go.mod, and returns their
+// archive entries. They are copied to nodes that lack them, so they must not depend on a C library.
 func (r *release) cniPlugins(p platform) ([]entry, error) {
 	dir := filepath.Join(r.work, "cni_"+p.arch)
 	err := r.compile(p, filepath.Join(r.root, "tools/dist"), dir, "tool")
@@ -76,6 +77,7 @@ func (r *release) cniPlugins(p platform) ([]entry, error) {
 	return files, err
 }
 
+// imageFor builds the image target for the platform p from two layers: Debian's packages, and Towtank's files.
 func (r *release) imageFor(target string, p platform) (v1.Image, error) {
 	config := v1.Config{
 		Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},

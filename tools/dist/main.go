@@ -1,6 +1,6 @@
-// Command dist makes what is installed: the command line as archives and Debian packages, the images, the chart and
-// the manifests, with their checksums. It needs no container engine. It is a module of its own, so that users of the
-// tank do not inherit its dependencies.
+// Command dist builds the release artifacts: archives and Debian packages of the towtank command, the container images,
+// the Helm chart, the manifests, and their checksums. It needs no container engine. It is a separate module, so that
+// programs that import Towtank do not inherit its dependencies.
 //
 //	make dist
 //	make dist DIST="-parts cli -platforms linux/amd64"
@@ -32,16 +32,16 @@ var (
 	allPlatforms = []string{"linux/amd64", "linux/arm64", "darwin/amd64", "darwin/arm64"}
 )
 
-// release is one run.
+// release holds the settings and directories for one run of dist.
 type release struct {
 	ctx       context.Context
-	root      string // of the checkout
-	source    string // of the programs
+	root      string // the root of the checkout
+	source    string // the source tree from which the programs are built
 	out, work string
-	cache     string // of Debian's layers
+	cache     string // the directory that caches the Debian layers
 	version   string
-	tag       string    // of the images
-	time      time.Time // of all files: that of the commit
+	tag       string    // the images' tag
+	time      time.Time // the modification time of all packed files: the commit time
 	platforms []platform
 }
 
@@ -69,7 +69,7 @@ func run(ctx context.Context, args []string) error {
 	parts := f.String("parts", strings.Join(allParts, ","), "what to make; towtank and towtank-ovs are the images")
 	platforms := f.String("platforms", strings.Join(allPlatforms, ","), "for what")
 	registry := f.String("push", "", "make nothing, and push the images and the chart to this `registry`")
-	_ = f.Parse(args) // it exits
+	_ = f.Parse(args) // exits on error
 	wanted, err := parseList("-parts", *parts, allParts)
 	if err != nil {
 		return err
@@ -95,6 +95,7 @@ func run(ctx context.Context, args []string) error {
 	return r.make(wanted)
 }
 
+// parseList splits the comma-separated value of flag, and returns an error if an item is not in allowed.
 func parseList(flag, list string, allowed []string) ([]string, error) {
 	names := strings.Split(list, ",")
 	for _, name := range names {
@@ -105,7 +106,7 @@ func parseList(flag, list string, allowed []string) ([]string, error) {
 	return names, nil
 }
 
-// prepare finds the version and the time.
+// prepare reads the version from Chart.yaml and the time from the last commit, and applies defaults to unset flags.
 func (r *release) prepare() error {
 	chart, err := os.ReadFile(filepath.Join(r.root, "deploy/chart/Chart.yaml"))
 	if err != nil {
@@ -117,15 +118,16 @@ func (r *release) prepare() error {
 	}
 	r.version, r.time = string(m[1]), time.Now()
 	r.tag, r.source, r.cache = cmp.Or(r.tag, r.version), cmp.Or(r.source, r.root), cmp.Or(r.cache, r.work)
-	committed, _ := exec.Command("git", "-C", r.root, "log", "-1", "--format=%ct").Output() // there may be no git
+	committed, _ := exec.Command("git", "-C", r.root, "log", "-1", "--format=%ct").Output() // git may be unavailable
 	if seconds, err := strconv.ParseInt(strings.TrimSpace(string(committed)), 10, 64); err == nil {
 		r.time = time.Unix(seconds, 0)
 	}
 	return nil
 }
 
+// make builds the named parts, and then writes the checksums.
 func (r *release) make(parts []string) error {
-	// What is missing is said before minutes of compiling.
+	// Report missing tools before spending minutes on compilation.
 	needs := map[string]string{"chart": "helm", "towtank": "mmdebstrap", "towtank-ovs": "mmdebstrap"}
 	for _, part := range parts {
 		if tool := needs[part]; tool != "" {
@@ -152,17 +154,18 @@ func (r *release) make(parts []string) error {
 	return r.checksums()
 }
 
-// file returns the path of a result, and says that it is made.
+// outputPath returns the path of an artifact in the output directory, and logs the path to show progress.
 func (r *release) outputPath(format string, a ...any) string {
 	path := filepath.Join(r.out, fmt.Sprintf(format, a...))
 	log.Print(path)
 	return path
 }
 
-// command runs a program to its end, and returns its output.
+// command runs a program with the extra environment variables in env, and returns its standard output. The error
+// includes its standard error.
 func (r *release) command(env []string, name string, args ...string) ([]byte, error) {
 	c := exec.CommandContext(r.ctx, name, args...)
-	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // so that it removes what it made
+	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // lets the program clean up
 	var stderr strings.Builder
 	c.Env, c.Stderr = append(os.Environ(), env...), &stderr
 	out, err := c.Output()
@@ -172,7 +175,7 @@ func (r *release) command(env []string, name string, args ...string) ([]byte, er
 	return out, err
 }
 
-// build compiles programs of cmd/, and returns their directory.
+// build compiles the named programs from cmd/ for the platform p, and returns the directory of the binaries.
 func (r *release) build(p platform, programs ...string) (string, error) {
 	dir := filepath.Join(r.work, p.os+"_"+p.arch)
 	var packages []string
@@ -192,7 +195,7 @@ func (r *release) compile(p platform, module, dir string, packages ...string) er
 
 func (r *release) chartName() string { return "towtank-" + r.version + ".tgz" }
 
-// chart packs the chart, and copies the manifests that are made of it.
+// chart packages the Helm chart, and copies the manifests that are generated from it to the output directory.
 func (r *release) chart() error {
 	r.outputPath("%s", r.chartName())
 	if _, err := r.command(nil, "helm", "package", filepath.Join(r.root, "deploy/chart"), "-d", r.out); err != nil {
@@ -210,7 +213,7 @@ func (r *release) chart() error {
 	return nil
 }
 
-// checksums lists all files of the directory, for sha256sum -c.
+// checksums writes checksums.txt, which lists every file in the output directory in the format of sha256sum.
 func (r *release) checksums() error {
 	const name = "checksums.txt"
 	entries, err := os.ReadDir(r.out)

@@ -16,10 +16,11 @@ import (
 
 var images = []string{"towtank", "towtank-ovs"}
 
-// push puts the images and the chart that were made into a registry, with the login of docker or helm.
+// push uploads the images and the chart in the output directory to registry, using the credentials stored by docker
+// login or helm registry login.
 func (r *release) push(registry string) error {
 	registry = strings.TrimSuffix(registry, "/")
-	// Without a host the library would take a public registry's.
+	// Require a host name, because the library would otherwise default to a public registry.
 	_, err := name.NewRepository(registry+"/charts", name.StrictValidation)
 	host, _, _ := strings.Cut(registry, "/")
 	if err != nil || !strings.ContainsAny(host, ".:") || strings.Contains(registry, "://") {
@@ -55,7 +56,7 @@ func (r *release) push(registry string) error {
 	return err
 }
 
-// readImage returns all architectures of an image's archive.
+// readImage unpacks the OCI archive of image, and returns its multi-architecture index.
 func (r *release) readImage(image string) (v1.ImageIndex, error) {
 	dir := filepath.Join(r.work, image)
 	if err := os.Mkdir(dir, 0o755); err != nil {

@@ -6,7 +6,7 @@ import "context"
 
 // datapath selects the datapath of a test's nodes.
 type datapath struct {
-	// backend is the name under which scenarios and suites know these nodes.
+	// backend is the name by which scenarios and suites refer to nodes with this datapath.
 	backend string
 	env     []string
 }
@@ -16,8 +16,8 @@ var (
 	kernelDatapath    = datapath{backend: "kernel", env: []string{"TOWTANK_DATAPATH=system"}}
 )
 
-// withKernelFallback returns a function that runs a test on the userspace datapath. If the test is skipped there, and the
-// machine has the kernel datapath, the function runs it on the kernel datapath instead.
+// withKernelFallback returns a function that runs a test on the userspace datapath. If the test is skipped there, and
+// the machine has the kernel datapath, the function runs it on the kernel datapath instead.
 func (f *finder) withKernelFallback(run func(context.Context, datapath) outcome) func(context.Context) outcome {
 	return func(ctx context.Context) outcome {
 		first := run(ctx, userspaceDatapath)

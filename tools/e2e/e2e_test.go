@@ -17,7 +17,7 @@ import (
 	"towtank/internal/real/pressure"
 )
 
-// scripted returns a test whose runs have these verdicts, in turn.
+// scripted returns a fake test whose successive runs have the given verdicts.
 func scripted(name string, estimate time.Duration, verdicts ...verdict) test {
 	return test{part: "files", name: name, estimate: estimate, run: func(context.Context) outcome {
 		v := verdicts[0]

@@ -14,24 +14,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// execution is the run of a program.
+// execution is the result of running a program.
 type execution struct {
 	output string
 	err    error
-	cpu    time.Duration // including that of the programs that it has waited for
+	cpu    time.Duration // includes the child processes that the program waited for
 }
 
-// stopTimeout is how long a program may take to remove its namespaces after a signal.
+// stopTimeout is how long a program has to remove its namespaces after SIGTERM, before it is killed.
 const stopTimeout = 30 * time.Second
 
-// Dozens of idle agents and switches would spend a fifth of the processors on waking threads. With one thread for Go
-// code, and timers that may be a little late, they wake less often.
+// Dozens of idle agents and switches would spend a fifth of the CPU time on waking threads. GOMAXPROCS=1 and a larger
+// timer slack make them wake less often.
 const (
 	singleThreadEnv = "GOMAXPROCS=1"
 	timerSlack      = 2 * time.Millisecond
 )
 
-// executeShared is execute for a test that runs beside many others.
+// executeShared is like execute, but for a test that runs in parallel with many others. It sets GOMAXPROCS=1 and a
+// timer slack to reduce idle CPU use.
 func executeShared(ctx context.Context, dir string, env []string, args ...string) execution {
 	runtime.LockOSThread() // a program inherits the slack of the thread that starts it
 	defer runtime.UnlockOSThread()
@@ -41,7 +42,8 @@ func executeShared(ctx context.Context, dir string, env []string, args ...string
 	return execute(ctx, dir, append(env, singleThreadEnv), args...)
 }
 
-// execute runs a program in its own process group, which gets a signal when ctx ends.
+// execute runs args in dir with the extra environment variables in env, and waits for the program to exit. The program
+// has its own process group, which receives SIGTERM when ctx is cancelled.
 func execute(ctx context.Context, dir string, env []string, args ...string) execution {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
 	c.Dir, c.Env = dir, append(os.Environ(), env...)
@@ -56,7 +58,8 @@ func execute(ctx context.Context, dir string, env []string, args ...string) exec
 	return e
 }
 
-// failure is the outcome of a test that did not report a pass.
+// failure returns a failed outcome whose reason is the program's output, with an explanation if the output may lack
+// one.
 func (e execution) failure() outcome {
 	reason := e.output
 	switch {
@@ -68,7 +71,8 @@ func (e execution) failure() outcome {
 	return outcome{verdict: failed, reason: reason, cpu: e.cpu}
 }
 
-// isExitStatus reports whether a program exited by itself, so that its output has the reason.
+// isExitStatus reports whether err means that the program exited with a non-zero status, as opposed to being killed or
+// failing to start.
 func isExitStatus(err error) bool {
 	exit, is := err.(*exec.ExitError)
 	return is && exit.Exited()

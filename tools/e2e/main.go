@@ -1,10 +1,10 @@
 //go:build linux
 
-// Command e2e is make e2e: it runs the Ginkgo suites, the scenario files and the tests of whole nodes on the backend
-// netns, each test in its own process. It prints each result when the test ends, and ends with one summary. It runs in
-// the root of a checkout, with the programs in bin/.
+// Command e2e implements make e2e. It runs the Ginkgo suites, the scenario files and the whole-node Go tests on the
+// netns backend, each test in its own process. It prints each result as the test finishes, and a summary at the end.
+// Run it in the root of a checkout, with the programs built in bin/.
 //
-// It first checks the machine, and installs missing software if there is apt-get. If the kernel has the openvswitch
+// It first checks the machine, and installs missing software if apt-get is available. If the kernel has the openvswitch
 // module, the tests that are skipped on the userspace datapath run on the kernel datapath.
 //
 //	e2e [-long] [-jobs N] [-junit FILE] [-core] [-files] [SCENARIO...]
@@ -24,7 +24,8 @@ import (
 	"towtank/internal/real/pressure"
 )
 
-// jobsPerProcessor is high because a test waits for nine tenths of its time. Fewer start while the processors are busy.
+// jobsPerProcessor is the default limit on concurrent tests per CPU. It is high because a test spends 90% of its time
+// waiting. Fewer tests start while the CPUs are busy.
 const jobsPerProcessor = 16
 
 type options struct {
@@ -71,7 +72,7 @@ func run(ctx context.Context, o options) (passed bool, err error) {
 		return true, nil
 	}
 	printOptionalFeatures(os.Stdout)
-	if err := writeJUnit(o.junit, nil); err != nil { // do not find out at the end that it cannot be written
+	if err := writeJUnit(o.junit, nil); err != nil { // fail early if the file cannot be written
 		return false, err
 	}
 	dir, err := os.MkdirTemp("", "towtank-e2e-")

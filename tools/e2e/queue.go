@@ -14,12 +14,13 @@ import (
 	"towtank/internal/real/pressure"
 )
 
-// test is one spec, scenario file or Go test.
+// test is one Ginkgo spec, scenario file or Go test.
 type test struct {
+	// part is the test's group in the summary, such as "specs" or "scenarios".
 	part, name string
-	// estimate is about how long it takes.
+	// estimate is the expected duration, which decides the order in which tests start.
 	estimate time.Duration
-	// alone is set if no other test may run meanwhile.
+	// alone is set if the test must not run in parallel with any other.
 	alone bool
 	run   func(context.Context) outcome
 }
@@ -41,18 +42,18 @@ type outcome struct {
 	onKernel bool
 }
 
-// result is what became of a test.
+// result is a test together with its outcome and duration.
 type result struct {
 	test
 	outcome
 	took time.Duration
-	// stalls are those of the machine while the test ran.
+	// stalls are the periods in which the machine was overloaded, within the last stallWindow of the test.
 	stalls []pressure.Stall
-	// firstRun is the failed run, if the test was repeated.
+	// firstRun is the failed first attempt if the test was retried, and nil otherwise.
 	firstRun *result
 }
 
-// queue runs tests side by side.
+// queue runs tests in parallel, at most jobs at a time.
 type queue struct {
 	out    io.Writer
 	jobs   int
@@ -60,8 +61,8 @@ type queue struct {
 	stalls func(from, to time.Time) []pressure.Stall
 }
 
-// run returns a result for each test. A test that failed while the machine stalled is repeated once, alone. Any other
-// failure is final.
+// run runs the parallel tests, then the tests that must run alone, and returns all results. A test that failed while
+// the machine stalled is retried once, alone. Any other failure is final.
 func (q *queue) run(ctx context.Context, tests []test) []result {
 	shared := slices.DeleteFunc(slices.Clone(tests), func(t test) bool { return t.alone })
 	results := q.runTogether(ctx, shared, len(tests))
@@ -75,7 +76,7 @@ func (q *queue) run(ctx context.Context, tests []test) []result {
 		if first.verdict == failed && len(first.stalls) > 0 && ctx.Err() == nil {
 			results[i] = q.runOne(ctx, first.test)
 			results[i].firstRun = &first
-			if results[i].verdict == skipped { // that is no pass
+			if results[i].verdict == skipped { // a skipped retry does not cancel the failure
 				results[i].outcome = first.outcome
 			}
 			q.print(ctx, "again", results[i])
@@ -84,7 +85,8 @@ func (q *queue) run(ctx context.Context, tests []test) []result {
 	return results
 }
 
-// runTogether starts the longest tests first, so that none of them is left to run by itself at the end.
+// runTogether runs tests in parallel. It starts the longest first, so that no long test is left running by itself at
+// the end. total is the number of tests to show in progress lines.
 func (q *queue) runTogether(ctx context.Context, tests []test, total int) []result {
 	slices.SortStableFunc(tests, func(a, b test) int { return cmp.Compare(b.estimate, a.estimate) })
 	var (
@@ -96,7 +98,7 @@ func (q *queue) runTogether(ctx context.Context, tests []test, total int) []resu
 	for _, t := range tests {
 		slots <- struct{}{}
 		done := func() {}
-		if t.estimate > 0 { // a file that is skipped starts no nodes
+		if t.estimate > 0 { // a file that will be skipped starts no nodes, so it need not wait
 			done = q.admit()
 		}
 		if ctx.Err() != nil {
@@ -116,7 +118,8 @@ func (q *queue) runTogether(ctx context.Context, tests []test, total int) []resu
 	return results
 }
 
-// stallWindow is how long before the end of a test a stall counts. A test that takes an hour would always meet one.
+// stallWindow is the period before the end of a test in which a stall justifies a retry. Without this limit, a test
+// that takes an hour would always overlap a stall.
 const stallWindow = time.Minute
 
 func (q *queue) runOne(ctx context.Context, t test) result {
@@ -125,13 +128,14 @@ func (q *queue) runOne(ctx context.Context, t test) result {
 	ended := time.Now()
 	took := ended.Sub(began)
 	stalls := q.stalls(ended.Add(-min(took, stallWindow)), ended)
-	if t.alone { // it may have caused the queue itself
+	if t.alone { // the test itself may have caused a long run queue
 		stalls = slices.DeleteFunc(slices.Clone(stalls), func(s pressure.Stall) bool { return s.Queue > 0 })
 	}
 	return result{test: t, outcome: o, took: took, stalls: stalls}
 }
 
-// print prints nothing after a signal, because tests then fail only as they are being stopped.
+// print prints the progress line for r, and the reason if r failed. It prints nothing once ctx is cancelled, because
+// tests then fail only because they are being stopped.
 func (q *queue) print(ctx context.Context, position string, r result) {
 	if ctx.Err() != nil {
 		return

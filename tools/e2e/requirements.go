@@ -53,7 +53,8 @@ func packagesOf(missing []prereq.Missing) (packages []string) {
 	return packages
 }
 
-// missingError returns nil if nothing is missing.
+// missingError returns an error that lists the missing requirements and the packages to install, or nil if there are
+// none.
 func missingError(missing []prereq.Missing) error {
 	if len(missing) == 0 {
 		return nil
@@ -69,7 +70,7 @@ func missingError(missing []prereq.Missing) error {
 	return errors.New(text.String())
 }
 
-// printOptionalFeatures prints which tests the kernel allows beyond those of the userspace datapath.
+// printOptionalFeatures prints whether the kernel has each optional feature, and why tests will be skipped if not.
 func printOptionalFeatures(out io.Writer) {
 	for _, f := range []prereq.Feature{prereq.KernelDatapath, prereq.VLAN, prereq.WireGuard} {
 		if err := f.Probe(); err != nil {

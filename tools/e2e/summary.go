@@ -20,7 +20,7 @@ import (
 	"towtank/internal/real/pressure"
 )
 
-// tally counts the results of a part.
+// tally has the number of results for each verdict, and their total CPU time.
 type tally struct {
 	verdicts map[verdict]int
 	cpu      time.Duration
@@ -35,7 +35,7 @@ func tallyOf(results []result) tally {
 	return t
 }
 
-// byPart groups the results, and sorts each group by name.
+// byPart groups results by test.part, and sorts each group by name.
 func byPart(results []result) map[string][]result {
 	parts := map[string][]result{}
 	for _, r := range results {
@@ -47,7 +47,8 @@ func byPart(results []result) map[string][]result {
 	return parts
 }
 
-// summarize prints the results, and reports whether no test failed and each part has a test that passed.
+// summarize prints the failures and a table of results. It reports whether the run succeeded: no test failed, at least
+// one passed, and no part was skipped entirely.
 func summarize(w io.Writer, results []result, took time.Duration, stalls []pressure.Stall) bool {
 	for _, r := range results {
 		if r.firstRun != nil {
@@ -91,7 +92,8 @@ func summarize(w io.Writer, results []result, took time.Duration, stalls []press
 	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(skippedParts) == 0
 }
 
-// lineNumberPrefix is left out where the reasons of several files are counted.
+// lineNumberPrefix matches the line number in a skip reason. It is removed so that equal reasons from different files
+// are counted together.
 var lineNumberPrefix = regexp.MustCompile(`^line \d+: `)
 
 func printSkipped(w io.Writer, results []result) {
@@ -120,7 +122,7 @@ func printReason(w io.Writer, r result) {
 	fmt.Fprintf(w, "    The machine stalled during this test: %s.\n", longest)
 }
 
-// writeJUnit does nothing if path is empty.
+// writeJUnit writes results to path as JUnit XML. It does nothing if path is empty.
 func writeJUnit(path string, results []result) error {
 	if path == "" {
 		return nil

@@ -30,13 +30,13 @@ const (
 	nodePackage   = "e2e/netns"
 )
 
-// Estimates of how long tests take.
+// Estimated durations of one scenario step and of one Ginkgo spec.
 const (
 	perStep = 200 * time.Millisecond
 	perSpec = 20 * time.Second
 )
 
-// finder lists the tests. They write their reports into dir.
+// finder discovers the tests to run. bin has the compiled programs, and the tests write their reports into dir.
 type finder struct {
 	options
 	bin, dir string
@@ -93,13 +93,13 @@ func suiteDirs() (dirs []string) {
 	return dirs
 }
 
-// nextReportPath returns the name for another report.
+// nextReportPath returns a new, unique path for a report file in f.dir.
 func (f *finder) nextReportPath() string {
 	f.reports++
 	return filepath.Join(f.dir, fmt.Sprint(f.reports))
 }
 
-// goTest runs the compiled test of a package.
+// goTest runs the compiled test binary of pkg with args, on the datapath d.
 func (f *finder) goTest(ctx context.Context, d datapath, pkg string, args ...string) execution {
 	program := filepath.Join(f.bin, "tests", filepath.Base(pkg)+".test")
 	env := append([]string{"TOWTANK_BACKEND=" + d.backend, "TOWTANK_E2E=1", "TOWTANK_PROGRAMS=" + f.bin}, d.env...)
@@ -110,7 +110,8 @@ func (f *finder) goTest(ctx context.Context, d datapath, pkg string, args ...str
 	return executeShared(ctx, pkg, env, args...)
 }
 
-// scenarioTests returns the scenario files that the arguments name or contain.
+// scenarioTests returns a test for each scenario file that the command-line arguments name, or that is below a
+// directory they name. It skips testdata subdirectories.
 func (f *finder) scenarioTests() (tests []test, err error) {
 	for _, root := range f.scenarios {
 		err = errors.Join(err, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
@@ -155,7 +156,8 @@ func (f *finder) scenarioTest(path string) test {
 	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: f.withKernelFallback(run)}
 }
 
-// estimate returns how long a file takes, or 0 if it sleeps for too long to be run.
+// estimate returns the expected duration of the scenario at path. It returns 0 if the scenario's advance steps add up
+// to more than maxAdvance, because the scenario is then skipped.
 func estimate(path string, maxAdvance time.Duration) time.Duration {
 	data, _ := reader.ReadFile(path) // towtank run reports all errors
 	file, err := lang.Parse(path, data)
@@ -179,6 +181,7 @@ func estimate(path string, maxAdvance time.Duration) time.Duration {
 	return work + sleep
 }
 
+// specTests returns a test for each Ginkgo spec in pkg, which it finds with a dry run.
 func (f *finder) specTests(ctx context.Context, pkg string) (tests []test, err error) {
 	labels := ""
 	list := f.nextReportPath()
@@ -213,7 +216,8 @@ func (f *finder) specTest(pkg, suite, text string) test {
 			case spec.FullText() != text:
 			case spec.State == types.SpecStatePassed:
 				return outcome{verdict: passed, cpu: e.cpu}
-			case spec.State == types.SpecStateSkipped && spec.Failure.Message != "": // and not left out by the focus
+			// no message means filtered out by the focus
+			case spec.State == types.SpecStateSkipped && spec.Failure.Message != "":
 				return outcome{verdict: skipped, reason: spec.Failure.Message, cpu: e.cpu}
 			}
 		}
@@ -222,8 +226,8 @@ func (f *finder) specTest(pkg, suite, text string) test {
 	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: f.withKernelFallback(run)}
 }
 
-// nodeTests returns the Go tests of what only real nodes can show, such as large transfers. They flood the
-// machine or measure time, so they run alone.
+// nodeTests returns the TestShow tests in pkg, which cover behaviour that needs real nodes, such as large transfers.
+// They saturate the machine or measure time, so they run alone.
 func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err error) {
 	list := f.goTest(ctx, userspaceDatapath, pkg, "-test.list=^TestShow")
 	if list.err != nil {
@@ -232,7 +236,7 @@ func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err e
 	for _, name := range strings.Fields(list.output) {
 		run := func(ctx context.Context) outcome {
 			e := f.goTest(ctx, userspaceDatapath, pkg, "-test.v", "-test.run=^"+name+"$")
-			if e.err != nil || !strings.Contains(e.output, "--- PASS: "+name+" ") { // none of them may skip
+			if e.err != nil || !strings.Contains(e.output, "--- PASS: "+name+" ") { // a skip counts as a failure
 				return e.failure()
 			}
 			return outcome{verdict: passed, cpu: e.cpu}
@@ -242,7 +246,8 @@ func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err e
 	return tests, nil
 }
 
-// readReport removes the file, so that a repeated test cannot pass with an earlier report.
+// readReport decodes the report at path and then removes the file, so that a retried test cannot pass with an earlier
+// report.
 func readReport(path string, unmarshal func([]byte, any) error, into any) error {
 	data, err := os.ReadFile(path)
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 	"path/filepath"
 )
 
-// These are all that the new user inherits from the caller, because they are needed to reach the module proxy.
+// The simulated new user inherits only these settings from the caller, because they are needed to reach the module
+// proxy.
 var (
 	// proxySettings are settings of the go command, which the caller may have stored with go env -w.
 	proxySettings = []string{"GOPROXY", "GOSUMDB", "GONOSUMDB", "GONOPROXY", "GOINSECURE"}
@@ -25,7 +26,7 @@ type goCaches struct {
 	modules string
 }
 
-// userEnvironment returns the whole environment of the new user, except PATH.
+// userEnvironment returns all environment variables of the simulated new user, except PATH.
 func userEnvironment(home string, caches goCaches) ([]string, error) {
 	env := []string{"HOME=" + home, "GOCACHE=" + caches.build, "GOMODCACHE=" + caches.modules}
 	values, err := output("go", append([]string{"env"}, proxySettings...)...)
@@ -60,8 +61,8 @@ func cacheDir() (string, error) {
 	return dir, os.MkdirAll(dir, 0o755)
 }
 
-// findGoCaches returns the caller's caches. Other users cannot read those of root, so for root it returns the ones in
-// Towtank's cache directory, which .ci/run also uses.
+// findGoCaches returns the Go build and module caches for the commands, normally the caller's own. If the caller is
+// root, whose caches other users cannot read, it creates them in the directory cache, where .ci/run also keeps them.
 func findGoCaches(cache string) (goCaches, error) {
 	if os.Geteuid() != 0 {
 		dirs, err := output("go", "env", "GOCACHE", "GOMODCACHE")

@@ -29,7 +29,7 @@ const nobody = 65534
 // systemPath has the directories in which Debian installs programs.
 const systemPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// command is a line for the shell.
+// command is a shell command line to run in the copy of the checkout.
 type command struct {
 	line string
 	// allPrograms adds systemPath to the command's PATH.
@@ -50,7 +50,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: fresh [-installed COMMAND] COMMAND...")
 		os.Exit(2)
 	}
-	// The running command gets the signal too. When it exits, run removes the copy.
+	// The running command receives the signal too. When it exits, run removes the copy.
 	signal.Notify(make(chan os.Signal, 1), os.Interrupt, syscall.SIGTERM)
 	if err := run(commands); err != nil {
 		fmt.Fprintln(os.Stderr, "fresh:", err)
@@ -64,14 +64,14 @@ func run(commands []command) error {
 	if err != nil {
 		return err
 	}
-	// The path is always the same, because Go's build cache serves a package only if its directory is unchanged.
+	// The path is fixed, because Go's build cache reuses a package only if its directory is unchanged.
 	home := filepath.Join(cache, "fresh")
 	lock, err := lockFile(home + ".lock")
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	if err := os.RemoveAll(home); err != nil { // a killed run leaves it
+	if err := os.RemoveAll(home); err != nil { // left over if an earlier run was killed
 		return err
 	}
 	defer os.RemoveAll(home)
@@ -113,7 +113,8 @@ func run(commands []command) error {
 	return nil
 }
 
-// lockFile waits until no other process has locked the file. Closing the result releases the lock.
+// lockFile takes an exclusive lock on the file name, and blocks until it is available. Closing the returned file
+// releases the lock.
 func lockFile(name string) (*os.File, error) {
 	f, err := os.Create(name)
 	if err != nil {
@@ -125,7 +126,7 @@ func lockFile(name string) (*os.File, error) {
 	return f, nil
 }
 
-// copyCheckout copies the files that git would commit.
+// copyCheckout copies the tracked files, and the untracked files that git does not ignore, into the directory to.
 func copyCheckout(to string) error {
 	files, err := output("git", "-c", "core.quotePath=false", "ls-files", "--cached", "--others", "--exclude-standard")
 	if err != nil {

@@ -12,11 +12,11 @@ import (
 	"strings"
 )
 
-// requiredPrograms are the programs that the README names, the parts of the C compiler, and awk, which Debian's packages provide
-// under other names.
+// requiredPrograms are the programs to put in the PATH besides Debian's essential ones: the README's prerequisites, the
+// C toolchain, and awk, which Debian's packages provide under other names.
 var requiredPrograms = []string{"go", "make", "git", "gcc", "cc", "as", "ld", "awk"}
 
-// linkPrograms creates a directory with the named programs and those of Debian's base system.
+// linkPrograms creates dir and fills it with symlinks to requiredPrograms and to the programs of Debian's base system.
 func linkPrograms(dir string) error {
 	programs, err := basePrograms()
 	if err != nil {

@@ -2,37 +2,37 @@
 
 package main
 
-// A lane says what may run beside a check.
+// A lane is a scheduling class. It decides which other checks may run at the same time as a check.
 type lane int
 
 const (
 	// realTime checks run one at a time. They mostly wait, but fail if the machine is slow.
 	realTime lane = iota
-	// background checks run beside those, at the lowest priority. They only compute, or run in a guest whose clock
-	// counts instructions.
+	// background checks run in parallel with the realTime checks, at the lowest priority. They are not sensitive to
+	// delays: they only compute, or run in a guest whose clock counts instructions.
 	background
 	// alone checks measure time, so they run after all others.
 	alone
 )
 
-// check is one row of the table.
+// check is one make invocation that must pass before a release. It has one row in the table of results.
 type check struct {
 	name string
 	lane lane
-	// makeArgs are the arguments of make. If it is empty, the name is the target.
+	// makeArgs are the arguments for make. If there are none, name is the target.
 	makeArgs []string
-	// cluster is set if the targets create the cluster of make cluster, which is deleted afterwards.
+	// cluster is set if the targets create a test cluster (make cluster), which must be deleted afterwards.
 	cluster bool
-	// needs are the programs that its targets do not install.
+	// needs lists the programs that must already be installed, because the targets do not install them.
 	needs []string
 }
 
-// inCluster returns a check whose targets share one new cluster.
+// inCluster returns a check that creates a test cluster, and then runs targets against it.
 func inCluster(name string, targets ...string) check {
 	return check{name: name, makeArgs: append([]string{"cluster"}, targets...), cluster: true}
 }
 
-// checks are the long tests of docs/development/testing.md. Those that need the least come first.
+// checks are the long tests in docs/development/testing.md. The checks with the fewest prerequisites come first.
 var checks = []check{
 	{name: "check", lane: background},
 	{name: "readme", lane: background},
@@ -60,7 +60,7 @@ var checks = []check{
 	{name: "test-dist", makeArgs: []string{"test-dist", "DIST_TESTS=."}},
 	{name: "bench-real", lane: alone},
 
-	// The first uses only one processor, for longer than the last four together.
+	// suites-kernel comes first, because it uses only one processor and takes longer than the last four together.
 	{name: "suites-kernel", lane: background, makeArgs: []string{"suites", "BACKEND=kernel"}},
 	{name: "e2e-kernel", lane: background, makeArgs: []string{"e2e-kernel", "LIST=e2e/kernel.txt"}},
 	{name: "e2e-kernel-3.1", lane: background, makeArgs: []string{"e2e-kernel", "OPENVSWITCH=3.1"}},

@@ -1,7 +1,8 @@
 //go:build linux
 
-// Command releasecheck is make release-check: it runs the long tests in lanes, continues after a failure, and
-// prints one table. The next run resumes with the checks that have not passed. It runs in the root of a checkout.
+// Command releasecheck implements make release-check. It runs the long tests, in parallel where possible, continues
+// after a failure, and prints a table of results. The next run resumes with the checks that have not passed. Run it in
+// the root of a checkout.
 //
 //	releasecheck [-fresh] [-only NAME,...] [-table]
 package main
@@ -38,7 +39,7 @@ func main() {
 }
 
 func release(ctx context.Context, fresh, tableOnly bool, only []string) error {
-	// The results of one version say nothing about the next.
+	// Results are stored per version, because they do not carry over to the next version.
 	dir := filepath.Join("bin", "release-check", version.Release)
 	if fresh {
 		if err := os.RemoveAll(dir); err != nil {
@@ -62,7 +63,7 @@ func release(ctx context.Context, fresh, tableOnly bool, only []string) error {
 		if err = findPrograms(due); err != nil {
 			return err
 		}
-		// The lanes then find the programs up to date, and none replaces a program that another one runs.
+		// Build first, so that no check rebuilds a program while another check is running it.
 		if err = runMake(ctx, realTime, os.Stdout, "build"); err != nil {
 			return err
 		}
@@ -74,7 +75,8 @@ func release(ctx context.Context, fresh, tableOnly bool, only []string) error {
 	return err
 }
 
-// findPrograms adds the programs that .ci/run installs to the PATH, and fails at once if the checks need others.
+// findPrograms adds the sbin directories and the programs that .ci/run installs to the PATH. It returns an error for
+// each program that the checks in due need and that is still missing.
 func findPrograms(due []check) error {
 	conda := filepath.Join(cmp.Or(os.Getenv("TOWTANK_CACHE"), "/var/cache/towtank"), "conda", "bin")
 	errs := []error{os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin:"+conda)}
@@ -88,7 +90,7 @@ func findPrograms(due []check) error {
 	return errors.Join(errs...)
 }
 
-// commit names the checkout's commit, with a suffix if files were changed.
+// commit returns the abbreviated hash of HEAD, with the suffix -dirty if there are uncommitted changes.
 func commit() string {
 	out, err := exec.Command("git", "describe", "--always", "--dirty", "--abbrev=8", "--exclude=*").Output()
 	if err != nil {

@@ -21,7 +21,8 @@ import (
 func TestContinuesAndResumes(t *testing.T) {
 	g := NewWithT(t)
 	all, dir := []check{{name: "a"}, {name: "b"}, {name: "c"}, {name: "d"}}, t.TempDir()
-	// release runs the checks at a commit. The target fails fails, and the target interrupts gets a Ctrl-C.
+	// release runs the checks at a commit. The target named by fails fails, and the target named by interrupts gets a
+	// Ctrl-C.
 	release := func(commit, fails, interrupts string, only ...string) (ran []string, table string, passed bool) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()

@@ -14,14 +14,14 @@ import (
 	"time"
 )
 
-// result is the latest run of a check.
+// result is the outcome of the latest run of a check.
 type result struct {
 	Passed bool          `json:"passed"`
 	Commit string        `json:"commit"`
 	Took   time.Duration `json:"nanoseconds"`
 }
 
-// results are stored in a directory, beside a log for each check.
+// results has the latest result of each check. It is stored as results.json in dir, next to one log file per check.
 type results struct {
 	dir    string
 	byName map[string]result
@@ -46,7 +46,7 @@ func openResults(dir string) (results, error) {
 	return r, nil
 }
 
-// save replaces the file in one step, because the run may be killed.
+// save writes results.json atomically, because the process may be killed at any time.
 func (r results) save() error {
 	data, err := json.MarshalIndent(r.byName, "", "  ")
 	if err == nil {
@@ -67,7 +67,8 @@ func (r results) anyRanOn(commit string) bool {
 	return false
 }
 
-// print writes the table, and reports whether every check has passed.
+// print writes a table with the result of each check in all, and reports whether every check has passed. A pass on a
+// commit other than head also counts.
 func (r results) print(w io.Writer, all []check, head string) bool {
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprint(table, "\nCHECK\tRESULT\tCOMMIT\tTIME\tLOG\n")

@@ -18,21 +18,22 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// clusterState exists while there is a cluster of make cluster.
+// clusterState is a directory that exists while a test cluster from make cluster exists.
 const clusterState = "/var/lib/towtank-cluster"
 
 // runner runs checks, and records their results.
 type runner struct {
 	make    func(ctx context.Context, in lane, log io.Writer, args ...string) error
 	commit  func() string
-	workers int // of the background lane
+	workers int // how many background checks run at once
 
 	mu      sync.Mutex // guards results and out
 	results results
 	out     io.Writer
 }
 
-// selectChecks returns the named checks, or without names those that have not passed.
+// selectChecks returns the checks with the given names. If names is empty, it returns all checks that have not passed
+// yet.
 func (r *runner) selectChecks(all []check, names []string) ([]check, error) {
 	for _, name := range names {
 		if !slices.ContainsFunc(all, func(c check) bool { return c.name == name }) {
@@ -47,7 +48,8 @@ func (r *runner) selectChecks(all []check, names []string) ([]check, error) {
 	}), nil
 }
 
-// run returns an error if it was interrupted, or cannot record a result.
+// run runs the realTime and background checks in parallel, and then the alone checks. A failed check is not an error:
+// run returns one only if it is interrupted or cannot record a result.
 func (r *runner) run(ctx context.Context, due []check) error {
 	both, shared := errgroup.WithContext(ctx)
 	both.Go(func() error { return r.runLane(shared, due, realTime, 1) })
@@ -69,12 +71,12 @@ func (r *runner) runLane(ctx context.Context, due []check, in lane, workers int)
 	return group.Wait()
 }
 
-// runAndRecord runs a check, and stores its result unless it was interrupted.
+// runAndRecord runs c, and stores its result unless the run was interrupted.
 func (r *runner) runAndRecord(ctx context.Context, c check) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	// The last result goes first, because its log is about to be replaced.
+	// Delete the previous result first, because its log is about to be overwritten.
 	started := fmt.Sprintf("make %s > %s", strings.Join(c.arguments(), " "), r.results.logPath(c.name))
 	if err := r.report(c, nil, started); err != nil {
 		return err
@@ -97,7 +99,7 @@ func (r *runner) runAndRecord(ctx context.Context, c check) error {
 	return r.report(c, &result{Passed: failure == nil, Commit: commit, Took: time.Since(began)}, outcome)
 }
 
-// report prints a line, and replaces the result of a check. nil means that it has none.
+// report prints line, and saves latest as the result of c. A nil latest deletes the stored result.
 func (r *runner) report(c check, latest *result, line string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -109,6 +111,8 @@ func (r *runner) report(c check, latest *result, line string) error {
 	return r.results.save()
 }
 
+// runTargets runs the make targets of c. If c creates a cluster, it deletes the cluster afterwards, even after a
+// failure or an interrupt.
 func (r *runner) runTargets(ctx context.Context, c check, log io.Writer) error {
 	if !c.cluster {
 		return r.make(ctx, c.lane, log, c.arguments()...)
@@ -126,7 +130,7 @@ func runMake(ctx context.Context, in lane, log io.Writer, args ...string) error 
 		command = append([]string{"nice", "-n", "19"}, command...)
 	}
 	c := exec.CommandContext(ctx, command[0], command[1:]...)
-	// With these, a test that lacks root, Open vSwitch or tshark fails, and is not skipped.
+	// These variables make a test fail instead of skip if root, Open vSwitch or tshark is missing.
 	c.Env = append(os.Environ(), "TOWTANK_ROOT=1", "TOWTANK_OVS=1", "TOWTANK_TSHARK=1")
 	c.Env = append(c.Env, "MAKEFLAGS=", "MFLAGS=") // make -i release-check must not hide failures
 	c.Stdout = log
@@ -137,7 +141,8 @@ func runMake(ctx context.Context, in lane, log io.Writer, args ...string) error 
 		return err
 	}
 	if in == background {
-		// If the kernel has this file, it shares the processors among sessions, and nice applies only within one.
+		// With autogroup scheduling, the kernel divides CPU time among sessions, and nice applies only within a
+		// session. So lower the session's priority too.
 		_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", c.Process.Pid), []byte("19"), 0)
 	}
 	return c.Wait()

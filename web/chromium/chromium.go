@@ -1,4 +1,4 @@
-// Package chromium drives a headless Chromium for tests, by the DevTools protocol over a pipe.
+// Package chromium drives a headless Chromium for tests, using the DevTools protocol over a pipe. Begin with Start.
 package chromium
 
 import (
@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// Browser is one Chromium with one page.
+// Browser is a running Chromium process with one page.
 type Browser struct {
 	cmd     *exec.Cmd
 	dir     string
@@ -26,17 +26,18 @@ type Browser struct {
 	lastID      int
 	repliesByID map[int]chan reply
 	readErr     error
-	// Errors are what the console said as errors, and exceptions; Requests are the addresses that were asked for.
+	// errors has the page's console errors and exceptions, and requests has the URLs that the page requested.
 	errors   []string
 	requests []string
 }
 
+// reply is the response to a DevTools call.
 type reply struct {
 	Result json.RawMessage
 	Error  *struct{ Message string }
 }
 
-// Path returns where Chromium is, "" if it is not installed.
+// Path returns the path of the Chromium or Chrome executable, or "" if neither is installed.
 func Path() string {
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if p, err := exec.LookPath(name); err == nil {
@@ -46,7 +47,7 @@ func Path() string {
 	return ""
 }
 
-// Start starts a browser with an empty page.
+// Start starts a headless browser with an empty page. args are extra command-line arguments.
 func Start(args ...string) (*Browser, error) {
 	dir, err := os.MkdirTemp("", "towtank-chromium-")
 	if err != nil {
@@ -72,7 +73,7 @@ func Start(args ...string) (*Browser, error) {
 	if err := b.cmd.Start(); err != nil {
 		return nil, err
 	}
-	_ = errors.Join(toBrowser.Close(), fromBrowser.Close()) // the browser has them
+	_ = errors.Join(toBrowser.Close(), fromBrowser.Close()) // the browser has its own copies
 	go b.read(out)
 	var targets struct {
 		TargetInfos []struct{ TargetID, Type string }
@@ -103,12 +104,12 @@ func Start(args ...string) (*Browser, error) {
 	return nil, errors.Join(errors.New("chromium opened no page"), b.Close())
 }
 
-// Close ends the browser and removes what it wrote.
+// Close stops the browser and removes its profile directory.
 func (b *Browser) Close() error {
-	_ = b.call("", "Browser.close", nil, nil) // it may be gone already
+	_ = b.call("", "Browser.close", nil, nil) // the browser may have exited already
 	_ = b.in.Close()
 	_ = b.cmd.Wait()
-	// Its other processes end after it, and write to the last.
+	// Retry, because Chromium's helper processes outlive the main process and keep writing to the directory.
 	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(50 * time.Millisecond) {
 		if err := os.RemoveAll(b.dir); err == nil || time.Now().After(deadline) {
 			return err
@@ -116,6 +117,8 @@ func (b *Browser) Close() error {
 	}
 }
 
+// read dispatches the browser's NUL-terminated messages until the pipe closes: replies to their callers, and events to
+// recordEvent.
 func (b *Browser) read(r io.Reader) {
 	in := bufio.NewReaderSize(r, 1<<20)
 	for {
@@ -150,6 +153,7 @@ func (b *Browser) read(r io.Reader) {
 	}
 }
 
+// recordEvent stores the DevTools events that report an error or a request. The caller must hold b.mu.
 func (b *Browser) recordEvent(method string, params json.RawMessage) {
 	var p struct {
 		Type             string
@@ -176,14 +180,14 @@ func (b *Browser) recordEvent(method string, params json.RawMessage) {
 	}
 }
 
-// Errors returns what went wrong in the page: errors in its console, and exceptions.
+// Errors returns the page's console errors and uncaught exceptions so far.
 func (b *Browser) Errors() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return append([]string(nil), b.errors...)
 }
 
-// Requests returns the addresses that the page asked for.
+// Requests returns the URLs that the page has requested so far.
 func (b *Browser) Requests() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -232,17 +236,18 @@ func (b *Browser) call(session, method string, params, result any) error {
 	}
 }
 
-// Call calls a method of the protocol for the page.
+// Call invokes a DevTools protocol method on the page, and decodes the reply into result unless result is nil.
 func (b *Browser) Call(method string, params, result any) error {
 	return b.call(b.session, method, params, result)
 }
 
-// Open opens an address.
+// Open navigates the page to url. It does not wait for the page to finish loading.
 func (b *Browser) Open(url string) error {
 	return b.Call("Page.navigate", map[string]any{"url": url}, nil)
 }
 
-// Size sets the size of the window, in pixels of CSS, and the colours that the page is asked for.
+// Size sets the viewport size in CSS pixels, and the preferred colour scheme. A width below 600 emulates a mobile
+// device.
 func (b *Browser) Size(width, height int, dark bool) error {
 	scheme := "light"
 	if dark {
@@ -255,7 +260,8 @@ func (b *Browser) Size(width, height int, dark bool) error {
 			map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}}, nil))
 }
 
-// Eval runs an expression in the page, awaits it, and returns its value.
+// Eval evaluates a JavaScript expression in the page, awaits it if it is a promise, and decodes its value into result
+// unless result is nil.
 func (b *Browser) Eval(expression string, result any) error {
 	var r struct {
 		Result           struct{ Value json.RawMessage }
@@ -277,7 +283,7 @@ func (b *Browser) Eval(expression string, result any) error {
 	return json.Unmarshal(r.Result.Value, result)
 }
 
-// Wait waits until an expression is true.
+// Wait polls a JavaScript expression until it is truthy. It returns an error if that takes longer than within.
 func (b *Browser) Wait(expression string, within time.Duration) error {
 	for deadline := time.Now().Add(within); ; time.Sleep(20 * time.Millisecond) {
 		var ok bool
@@ -292,7 +298,7 @@ func (b *Browser) Wait(expression string, within time.Duration) error {
 	}
 }
 
-// Screenshot returns what one sees, as PNG.
+// Screenshot returns a PNG image of the viewport. If whole is set, it also captures content beyond the viewport.
 func (b *Browser) Screenshot(whole bool) ([]byte, error) {
 	var r struct{ Data string }
 	if err := b.Call("Page.captureScreenshot", map[string]any{"format": "png", "captureBeyondViewport": whole},

@@ -13,7 +13,8 @@ import (
 	"towtank/web"
 )
 
-// recordBugs records the scenarios of the gallery's bugs, each with an agent that has the bug, below dir.
+// recordBugs runs each of the gallery's bug scenarios with an agent that has that bug, and writes the records to
+// dir/bugs. It returns the gallery section that refers to them.
 func recordBugs(dir string) (web.Group, error) {
 	group := web.Group{Title: "Bugs that others had. With the bug it is a recording; mended it is the agent of this page."}
 	bugs, err := gallery.Bugs()
@@ -46,7 +47,8 @@ func recordBugs(dir string) (web.Group, error) {
 	return group, nil
 }
 
-// recordBug returns the packed record of a scenario, run with its bug of the museum, which must break it.
+// recordBug runs the scenario x with its planted bug enabled, and returns the gzipped record. It returns an error if
+// the scenario does not fail.
 func recordBug(recorder string, x gallery.Example) ([]byte, error) {
 	run := exec.Command(recorder, x.Name)
 	run.Env = append(os.Environ(), fmt.Sprintf("%s=%d", bugVariable, x.Bug))

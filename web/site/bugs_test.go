@@ -7,7 +7,7 @@ import (
 	"towtank/scenarios/gallery"
 )
 
-// Each bug that the page shows breaks its scenario, and it is the bug that does.
+// Each bug scenario on the page must fail with its planted bug, and must not fail without it.
 func TestBugsBreakTheirScenarios(t *testing.T) {
 	if testing.Short() {
 		t.Skip("part of make test-page: it compiles the product once for each bug")

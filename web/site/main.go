@@ -1,4 +1,5 @@
-// Command site writes the page as a directory that any file server can have: the simulator is in it, as WebAssembly.
+// Command site writes the web page as a static site that any file server can host. The site includes the simulator,
+// compiled to WebAssembly.
 //
 //	go run ./web/site [-o site] [-bugs]
 package main
@@ -24,7 +25,7 @@ import (
 	"towtank/web"
 )
 
-// maxBytes is what a browser has to load at most.
+// maxBytes limits the total size of the site's files, not counting the records of bugs.
 const maxBytes = 9_000_000
 
 func main() {
@@ -37,6 +38,7 @@ func main() {
 	}
 }
 
+// write writes the site into dir. If bugs is set, it adds recorded runs of agents with planted bugs.
 func write(dir string, bugs bool) error {
 	total := 0
 	put := func(name string, data []byte) error {
@@ -124,14 +126,15 @@ func write(dir string, bugs bool) error {
 	return nil
 }
 
-// removableLines matches the indentation, empty lines and comment lines of the page's own scripts and styles. A template
-// literal must therefore not depend on those.
+// removableLines matches the indentation, empty lines and comment lines in scripts and styles, which the site omits. A
+// JavaScript template literal must therefore not depend on them.
 var removableLines = regexp.MustCompile(`(?m)^[ \t]*(//.*|/\*([^*]|\*+[^*/])*\*+/)?\n|^[ \t]+`)
 
-// removableInStyles matches comments, and the space around braces and after semicolons and colons.
+// removableInStyles matches CSS comments, and the space around braces and after semicolons and colons.
 var removableInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
 
-// buildWasm builds the simulator for a browser, and packs it: not every server does.
+// buildWasm compiles the simulator to WebAssembly, and returns it compressed with Zstandard, because not every file
+// server compresses responses.
 func buildWasm() ([]byte, error) {
 	tmp, err := os.MkdirTemp("", "towtank-site-")
 	if err != nil {
@@ -159,7 +162,7 @@ func buildWasm() ([]byte, error) {
 	return z.EncodeAll(data, nil), nil
 }
 
-// gzipRecord compresses a record, which the browser itself unpacks.
+// gzipRecord compresses the record of a run with gzip, which browsers can decompress natively.
 func gzipRecord(data []byte) ([]byte, error) {
 	var b bytes.Buffer
 	z, err := gzip.NewWriterLevel(&b, gzip.BestCompression)
@@ -175,7 +178,8 @@ func gzipRecord(data []byte) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// recordFirstRun returns the packed record of the scenario that the page opens with: it is there before the simulator is.
+// recordFirstRun runs x, the scenario that the page opens with, and returns its gzipped record. The page shows this
+// record while the simulator is still loading.
 func recordFirstRun(x gallery.Example) ([]byte, error) {
 	answer := (&session.Session{}).Do(session.Request{Do: "run", File: x.Name, Source: x.Source, Seed: 1})
 	if answer.Run == nil || answer.Run.Result != scenarios.Pass {

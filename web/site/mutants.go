@@ -10,10 +10,11 @@ import (
 	"towtank/scenarios/gallery"
 )
 
-// bugVariable is the environment variable by which the recorder is told which bug to have.
+// bugVariable is the environment variable that selects which planted bug the recorder enables.
 const bugVariable = mutant.Variable
 
-// buildRecorder builds one recorder below dir that has all the bugs, each behind a switch, and returns its path.
+// buildRecorder builds the recorder program in dir and returns its path. The binary contains all the given bugs, and
+// bugVariable selects one at run time.
 func buildRecorder(bugs []gallery.Example, dir string) (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {

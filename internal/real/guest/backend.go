@@ -15,20 +15,23 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Command is that of towtank which calls Serve.
+// Command is the towtank subcommand that runs inside a guest and calls Serve.
 const Command = "guest"
 
-// backendName is that of the backend.
+// backendName is the name of this backend in scenarios and reports.
 const backendName = "kernel"
 
-// replyTimeout is how long a guest may say nothing, on this machine's clock. Steps have time-outs of their own, so this
-// is for a kernel that hangs.
+// replyTimeout is how long the host waits for the next message from a guest. Scenario steps have their own timeouts, so
+// this one is for a guest kernel that hangs.
 const replyTimeout = time.Hour
 
-// Backend runs scenarios in guests. It boots as many as there are files at a time, and uses each for file after file.
+// Backend runs scenario files in guests. It boots one guest for each file that runs concurrently, and reuses idle
+// guests for later files.
 type Backend struct {
+	// System selects the versions of Linux and Open vSwitch.
 	System System
-	Log    io.Writer
+	// Log receives progress messages about downloads.
+	Log io.Writer
 
 	prepare sync.Once
 	image   *Image
@@ -38,14 +41,15 @@ type Backend struct {
 	idle []*server
 }
 
-// server is a guest that runs Serve.
+// server is the host's connection to a guest that runs Serve.
 type server struct {
 	*Guest
 	requests *gob.Encoder
 	results  *gob.Decoder
 }
 
-// Prepare fetches what guests need, and says why there can be none on this machine.
+// Prepare builds the boot image on its first call, downloading packages that are not cached. The error explains why
+// this machine cannot run guests.
 func (b *Backend) Prepare() error {
 	b.prepare.Do(func() {
 		var self string
@@ -57,7 +61,7 @@ func (b *Backend) Prepare() error {
 	return b.err
 }
 
-// Close ends the guests. No file may be running.
+// Close stops all guests and frees the boot image. It must not be called while Run is in progress.
 func (b *Backend) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -70,6 +74,7 @@ func (b *Backend) Close() {
 	}
 }
 
+// acquire resumes an idle guest, or boots a new one if none is idle.
 func (b *Backend) acquire() (*server, error) {
 	if err := b.Prepare(); err != nil {
 		return nil, err
@@ -89,8 +94,8 @@ func (b *Backend) acquire() (*server, error) {
 	return &server{g, gob.NewEncoder(g.Port), gob.NewDecoder(g.Port)}, nil
 }
 
-// release keeps a guest for the next file. It is stopped meanwhile: one that skips idle time takes a whole processor for
-// it.
+// release adds s to the idle guests. It pauses qemu with SIGSTOP, because an emulated guest skips idle time and would
+// use a whole CPU to do so.
 func (b *Backend) release(s *server) {
 	s.qemu.signal(syscall.SIGSTOP)
 	b.mu.Lock()
@@ -98,9 +103,9 @@ func (b *Backend) release(s *server) {
 	b.idle = append(b.idle, s)
 }
 
-// Run runs a file as scenarios.Run does.
+// Run runs the scenario f in a guest. Its parameters and results are the same as for scenarios.Run.
 func (b *Backend) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-	if !f.RunsOn(backendName) { // it is skipped, for which no guest is needed
+	if !f.RunsOn(backendName) { // scenarios.Run reports the file as skipped, which needs no guest
 		opts.Backend = backendName
 		return scenarios.Run(f, opts, obs)
 	}
@@ -126,7 +131,8 @@ func (b *Backend) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 	return complete(last.end()), last.Err.asError()
 }
 
-// replayFlags are those that choose this system.
+// replayFlags returns the --linux and --openvswitch flags that select b.System in a replay command. It omits default
+// values. Each flag ends with a space.
 func (b *Backend) replayFlags() (out string) {
 	if b.System.Linux != Default.Linux {
 		out += "--linux " + b.System.Linux + " "
@@ -137,7 +143,8 @@ func (b *Backend) replayFlags() (out string) {
 	return out
 }
 
-// run sends a request, passes its results on, and returns the last one.
+// run sends r to the guest and forwards the guest's messages to obs, passing the End through complete first. It returns
+// the final message, which has the return values of the run.
 func (s *server) run(r request, obs scenarios.Observer, complete func(scenarios.End) scenarios.End) (message, error) {
 	_ = s.Port.SetDeadline(time.Now().Add(replyTimeout))
 	if err := s.requests.Encode(r); err != nil {

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// archive writes files as Linux unpacks them at its start (cpio, format newc). Several archives may follow each other.
-// The first error stays, and close returns it.
+// archive writes an initramfs: a cpio archive in newc format, which Linux unpacks at boot. Several archives may be
+// concatenated. The first error is stored, and close returns it.
 type archive struct {
 	w           *bufio.Writer
 	writtenDirs map[string]bool
@@ -26,7 +26,7 @@ func newArchive(w io.Writer) *archive {
 	return &archive{w: bufio.NewWriterSize(w, 1<<20), writtenDirs: map[string]bool{".": true}}
 }
 
-// add writes one entry, after the directories above it.
+// add writes one entry, preceded by any parent directories that are not in the archive yet.
 func (a *archive) add(name string, mode uint32, size int64, data io.Reader) {
 	name = strings.TrimPrefix(name, "/")
 	a.addDir(path.Dir(name))
@@ -43,7 +43,8 @@ func (a *archive) add(name string, mode uint32, size int64, data io.Reader) {
 	a.pad(size)
 }
 
-func (a *archive) pad(length int64) { _, _ = a.w.Write(make([]byte, -length&3)) } // Flush has the error
+// pad writes the zeros that round length up to a multiple of four. Flush reports any write error.
+func (a *archive) pad(length int64) { _, _ = a.w.Write(make([]byte, -length&3)) }
 
 func (a *archive) addDir(name string) {
 	if !a.writtenDirs[name] {
@@ -58,7 +59,8 @@ func (a *archive) addText(name string, mode uint32, text string) {
 
 func (a *archive) addSymlink(name, to string) { a.addText(name, unix.S_IFLNK|0o777, to) }
 
-// addTree writes a file, or a directory with those of its files that keep accepts by their names in the archive.
+// addTree copies the host file or directory tree at from into the archive under name. It includes a regular file or
+// symlink only if keep returns true for its path in the archive.
 func (a *archive) addTree(name, from string, keep func(name string) bool) {
 	err := filepath.WalkDir(from, func(p string, d fs.DirEntry, err error) error {
 		in := path.Join(name, strings.TrimPrefix(p, from))
@@ -80,8 +82,9 @@ func (a *archive) addTree(name, from string, keep func(name string) bool) {
 	}
 }
 
-// addFile writes a regular file. A program goes without what only a debugger reads: a third of one of ours. A profile
-// needs that part.
+// addFile copies the regular file at from into the archive under name. It truncates an ELF executable after its last
+// segment, which drops the debug information (a third of a Towtank binary). If TOWTANK_PROFILE is set, it copies the
+// whole file, because profiling needs that information.
 func (a *archive) addFile(name, from string) error {
 	f, err := os.Open(from)
 	if err != nil {

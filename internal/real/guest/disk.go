@@ -14,13 +14,15 @@ import (
 // DiskSuite is the Debian release of guests that boot from a disk.
 const DiskSuite = "trixie"
 
-// DiskLinux is a kernel for a guest that has a network card, and its root file system (ext4) on a virtio disk.
+// DiskLinux has the host paths of a kernel, its initrd and its modules. They are for a guest that has a network card,
+// and an ext4 root file system on a virtio disk.
 type DiskLinux struct {
 	Kernel, Initrd string
-	// Modules is the directory that the disk needs as /usr/lib/modules.
+	// Modules is the directory of kernel modules, which must be copied to /usr/lib/modules on the disk.
 	Modules string
 }
 
+// diskInit is the initrd's /init. It mounts the disk and starts the init system on it.
 const diskInit = `#!/busybox sh
 /busybox mount -t devtmpfs dev /dev
 /busybox insmod /virtio_blk.ko
@@ -28,7 +30,8 @@ const diskInit = `#!/busybox sh
 exec /busybox switch_root /root /sbin/init
 `
 
-// NewDiskLinux returns Debian's kernel for clouds. It reports to log what it has to fetch.
+// NewDiskLinux returns Debian's cloud kernel from the cache. If the kernel is not cached, it downloads it and reports
+// that to log.
 func NewDiskLinux(log io.Writer) (DiskLinux, error) {
 	linux := packageSet{
 		suite: DiskSuite, packages: "linux-image-cloud-amd64,busybox-static",
@@ -42,6 +45,7 @@ func NewDiskLinux(log io.Writer) (DiskLinux, error) {
 	}, err
 }
 
+// packDiskLinux writes the kernel, a minimal initrd and the modules directory into the directory to.
 func packDiskLinux(p packageSet, unpacked, to string) error {
 	if err := os.Symlink("usr/lib", filepath.Join(unpacked, "lib")); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
@@ -54,7 +58,7 @@ func packDiskLinux(p packageSet, unpacked, to string) error {
 		return errors.New("the kernel has no module virtio_blk")
 	}
 	var missing error
-	err := writeArchive(to, func(a *archive) { // in place of the archive with all modules
+	err := writeArchive(to, func(a *archive) { // replaces the archive of all modules that packLinux wrote
 		a.addDir("dev")
 		a.addDir("root")
 		a.addText("/init", unix.S_IFREG|0o755, diskInit)
@@ -64,8 +68,8 @@ func packDiskLinux(p packageSet, unpacked, to string) error {
 	return errors.Join(err, missing, os.Rename(filepath.Join(unpacked, moduleDir), filepath.Join(to, "modules")))
 }
 
-// Unpacked returns a directory with the files of packages of DiskSuite and of their dependencies. The names of the
-// packages are separated by commas. It reports to log what it has to fetch.
+// Unpacked returns a cached directory with the extracted files of Debian packages from DiskSuite, and of their
+// dependencies. name names the cache entry, and packages is a comma-separated list. A download is reported to log.
 func Unpacked(name, packages string, log io.Writer) (string, error) {
 	dir, err := packageSet{suite: DiskSuite, packages: packages}.cached(name, log, func(_ packageSet, unpacked, to string) error {
 		return os.Rename(unpacked, filepath.Join(to, "root"))

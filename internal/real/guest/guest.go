@@ -1,9 +1,10 @@
-// Package guest boots virtual machines whose Linux has the datapath of Open vSwitch, and runs scenarios in them.
+// Package guest boots virtual machines (guests) whose kernel has the Open vSwitch datapath, and runs scenarios in them.
+// Start with Backend, which runs scenarios, or with NewImage and Image.Boot, which run any program.
 //
 //	towtank run ──▶ Backend ──virtio port: files in, results out──▶ qemu: init.sh ──▶ towtank guest: Serve ──▶ netns
 //
-// A guest has no disk and no network. Its files are three archives that Linux unpacks into memory: Debian's programs
-// and the kernel's modules, both cached (system.go), and ours.
+// A guest has no disk and no network. Its files come from three archives that Linux unpacks into memory: Debian's
+// programs, the kernel modules, and Towtank's programs. The first two are cached (system.go).
 package guest
 
 import (
@@ -29,24 +30,26 @@ import (
 //go:embed init.sh
 var initScript string
 
-// Job is what a guest does.
+// Job describes the program that a guest runs after it boots.
 type Job struct {
-	// Program is a file of this machine. It runs as root, in Dir if that is set.
+	// Program is the host path of the executable. It runs as root, in Dir if Dir is set.
 	Program string
 	Args    []string
 	Dir     string
 	Env     []string
-	// Files are files and directories of this machine. The guest has copies at the same absolute paths.
+	// Files are host files and directories to copy into the guest, at the same absolute paths.
 	Files []string
 }
 
-// Image is what guests boot from. It is in memory, so that nothing is left of it however this process ends.
+// Image is the kernel and initrd from which guests boot. The initrd is a memfd, so no file is left behind even if this
+// process is killed.
 type Image struct {
 	qemu, kernel string
 	initrd       *os.File
 }
 
-// NewImage makes an image. What it has to fetch for that, it tells to log.
+// NewImage builds an image that boots the system s and runs job. It downloads packages that are not cached, and reports
+// each download to log.
 func NewImage(s System, job Job, log io.Writer) (*Image, error) {
 	if runtime.GOARCH != "amd64" {
 		return nil, fmt.Errorf("guests are amd64, and run the programs of this machine, which is %s", runtime.GOARCH)
@@ -78,6 +81,7 @@ func NewImage(s System, job Job, log io.Writer) (*Image, error) {
 	return im, nil
 }
 
+// appendArchive appends the cpio archive in the cache directory dir to the initrd.
 func (im *Image) appendArchive(dir string) error {
 	f, err := os.Open(filepath.Join(dir, archiveFile))
 	if err != nil {
@@ -91,9 +95,11 @@ func (im *Image) appendArchive(dir string) error {
 // Close frees the image.
 func (im *Image) Close() { _ = im.initrd.Close() }
 
-// programDir is the directory of our programs in a guest; see init.sh.
+// programDir is the directory of Towtank's programs in a guest; see init.sh.
 const programDir = "/towtank/"
 
+// pack writes the job's cpio archive to w: the job's program and files, Towtank's programs, /init, and the script that
+// starts the job.
 func (j Job) pack(w io.Writer) error {
 	dir, err := programs.Dir()
 	if err != nil {
@@ -105,7 +111,7 @@ func (j Job) pack(w io.Writer) error {
 	for _, name := range programs.Names {
 		errs = append(errs, a.addFile(programDir+name, filepath.Join(dir, name)))
 	}
-	const copies = "/host" // below /tmp or /run they would be hidden by the mounts there
+	const copies = "/host" // staging directory: the guest's mounts would hide files below /tmp or /run
 	script := "set -e\n"
 	for _, name := range j.Files {
 		a.addTree(copies+name, name, func(string) bool { return true })
@@ -123,7 +129,7 @@ func (j Job) pack(w io.Writer) error {
 	return errors.Join(append(errs, a.close())...)
 }
 
-// shellQuote writes words for a shell.
+// shellQuote quotes each word for a POSIX shell, and joins the words with spaces.
 func shellQuote(words ...string) string {
 	var out []string
 	for _, w := range words {
@@ -134,35 +140,36 @@ func shellQuote(words ...string) string {
 
 // Guest is a virtual machine that runs a job.
 type Guest struct {
-	// Port is the standard input and output of the job.
+	// Port is connected to the job's standard input and output.
 	Port    net.Conn
 	qemu    *process
-	console *space.Tail // with the job's standard error
+	console *space.Tail // also receives the job's standard error
 }
 
-// Without KVM the guest's clock counts instructions, 1 ns each, and skips the time in which it is idle. So no time-out
-// depends on how slow the emulation is, or how busy this machine.
+// The qemu arguments without and with KVM. Without KVM, the guest's clock advances 1 ns for each instruction and skips
+// idle time. Timeouts in the guest therefore do not depend on the speed of the emulation or on the host's load.
 var (
 	emulatedQEMUArgs = []string{"-accel", "tcg", "-icount", "shift=0,sleep=off", "-cpu", "qemu64,+rdrand", "-smp", "1"}
 	kvmQEMUArgs      = []string{"-accel", "kvm", "-cpu", "host", "-smp", "2"}
 )
 
-// bootArgs turn off what costs instructions and protects nothing here. With the same addresses in each process, qemu
-// need not translate a program again.
+// bootArgs is the kernel command line. It disables hardening and self-tests, which are slow and protect nothing here.
+// Without address randomization, qemu can reuse its translated code when a program runs again.
 const bootArgs = "console=ttyS0 panic=-1 quiet loglevel=3 mitigations=off nokaslr norandmaps " +
 	"transparent_hugepage=never cryptomgr.notests init_on_alloc=0 random.trust_cpu=on rodata=off"
 
-// emulatedBootArgs leave out the calibration of timers: it spins on PAUSE, the slowest instruction of the emulation.
+// emulatedBootArgs is added to the kernel command line without KVM. It skips timer calibration, which spins on PAUSE,
+// the slowest instruction to emulate.
 const emulatedBootArgs = " nolapic_timer no_timer_check tsc=reliable"
 
-// hasKVM reports whether the processor can run guests and this user may have it do so.
+// hasKVM reports whether the CPU supports hardware virtualization and the current user can access /dev/kvm.
 func hasKVM() bool {
 	cpu, _ := os.ReadFile("/proc/cpuinfo")
 	return regexp.MustCompile(`(?m)^flags.* (vmx|svm)\b`).Match(cpu) &&
 		unix.Access("/dev/kvm", unix.R_OK|unix.W_OK) == nil
 }
 
-// Boot starts a guest. It ends with its job, or with Close.
+// Boot starts a guest, which runs until its job exits or Guest.Close is called.
 func (im *Image) Boot() (*Guest, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -194,20 +201,21 @@ func (im *Image) Boot() (*Guest, error) {
 	return g, nil
 }
 
-// Close ends the guest at once.
+// Close kills the guest and closes Port.
 func (g *Guest) Close() {
 	g.qemu.kill()
 	_ = g.Port.Close()
 }
 
-// Console returns the end of what the kernel, qemu and the job's standard error have said.
+// Console returns the last part of the combined output of the guest kernel, qemu and the job's standard error.
 func (g *Guest) Console() string {
 	return strings.TrimSpace(strings.ReplaceAll(g.console.String(), "\r", ""))
 }
 
 var exitStatus = regexp.MustCompile(`guest: exit status (\d+)`)
 
-// Wait returns the exit status of the job.
+// Wait waits for the guest to stop, and returns the job's exit status. It returns an error if the guest stopped before
+// the job finished.
 func (g *Guest) Wait() (int, error) {
 	<-g.qemu.exited
 	m := exitStatus.FindStringSubmatch(g.Console())

@@ -15,8 +15,8 @@ import (
 	"towtank/scenarios/report"
 )
 
-// A file gives the same report through the port as without it. The simulator stands in for the guest's nodes. The file
-// is not in canonical form, fails at one line and cannot go on at another.
+// A scenario must produce the same report through Serve as when it is run directly. The simulator replaces the guest's
+// nodes. The file is not in canonical form, has one failing step, and has one step that aborts the run.
 func TestResultsCrossThePort(t *testing.T) {
 	f, err := lang.Parse("x.scenario", []byte("\n\nnodes n1\n\n\n\n"+
 		"for I in 1..2 {\n\n\npod default/p$I node=n1\n}\nsettle\n"+

@@ -6,8 +6,9 @@ import (
 	"os"
 )
 
-// unpackKernel writes the ELF file inside a bzImage, which qemu boots too: an emulated processor takes as long to
-// decompress it as for all the rest of a boot. One that is not compressed with xz is copied.
+// unpackKernel extracts the ELF kernel from the bzImage at from, and writes it to the path to. qemu boots either form,
+// but under emulation decompression takes as long as the rest of the boot. An image that is not compressed with xz is
+// copied unchanged.
 func unpackKernel(from, to string) error {
 	image, err := os.ReadFile(from)
 	if err != nil {
@@ -23,8 +24,8 @@ func unpackKernel(from, to string) error {
 	return Run("xz", "--decompress", to+".xz")
 }
 
-// payloadOf returns the compressed kernel in a bzImage (Linux, Documentation/arch/x86/boot.rst), without the size that
-// follows it; nil if there is none.
+// payloadOf returns the compressed kernel in a bzImage, without the size field that follows it, or nil if the header is
+// invalid. See Documentation/arch/x86/boot.rst in Linux.
 func payloadOf(image []byte) []byte {
 	const setupSectors, payloadOffset, payloadLength = 0x1f1, 0x248, 0x24c
 	if len(image) < payloadLength+4 {
@@ -38,8 +39,8 @@ func payloadOf(image []byte) []byte {
 	return image[begin:end]
 }
 
-// dropSignature cuts the marker off a signed module, so that no guest verifies it: that takes longer than loading it.
-// apt has verified its package.
+// dropSignature removes the signature marker from the end of a kernel module file, so that guests skip the
+// verification, which takes longer than loading the module. apt has already verified the module's package.
 func dropSignature(module string) error {
 	data, err := os.ReadFile(module)
 	if err != nil {

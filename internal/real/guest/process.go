@@ -8,19 +8,21 @@ import (
 	"towtank/e2e/cleanup"
 )
 
-// process is a program that ends with this one, however that ends.
+// process is a child process that is killed when this process exits, for whatever reason.
 type process struct {
 	pid    int
 	exited chan struct{}
-	err    error // once it has ended
+	err    error // the result of Wait; valid once exited is closed
 }
 
+// startProcess starts c in its own process group, and waits for its exit in the background.
 func startProcess(c *exec.Cmd) (*process, error) {
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true} // a Ctrl-C is for us alone
+	// Setpgid keeps Ctrl-C from reaching the child directly.
+	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	p := &process{exited: make(chan struct{})}
 	started := make(chan error)
 	go func() {
-		runtime.LockOSThread() // Pdeathsig follows the thread
+		runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 		defer close(p.exited)
 		if err := c.Start(); err != nil {
 			started <- err
@@ -39,7 +41,7 @@ func startProcess(c *exec.Cmd) (*process, error) {
 	return p, <-started
 }
 
-// signal sends a signal to the process and to what it has started.
+// signal sends s to the child's process group, unless the child has exited.
 func (p *process) signal(s syscall.Signal) {
 	select {
 	case <-p.exited:

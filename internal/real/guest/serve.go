@@ -12,11 +12,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// request asks a guest to run a file. Both ends are the same program, so that none of these types is a promise.
+// request is the message that makes a guest run one scenario file. The host and the guest run the same binary, so the
+// types in this file need not stay compatible between releases.
 type request struct {
 	Name    string
 	Text    []byte
-	Numbers []int // of the lines, which the canonical text does not keep; see eachLine
+	Numbers []int // the original line numbers in eachLine order, which the canonical Text loses
 
 	Seed                                    uint64
 	StopAfter                               int
@@ -30,7 +31,7 @@ func newRequest(f *lang.File, o scenarios.Options) request {
 	return r
 }
 
-// eachLine visits the commands and loops.
+// eachLine calls visit for each command and loop in source order, including the lines inside loops.
 func eachLine(lines []lang.Line, visit func(*lang.Line)) {
 	for i := range lines {
 		if l := &lines[i]; l.Step != nil {
@@ -42,9 +43,10 @@ func eachLine(lines []lang.Line, visit func(*lang.Line)) {
 	}
 }
 
-// RunFunc runs a file as scenarios.Run does.
+// RunFunc is a function that runs a scenario file, such as scenarios.Run.
 type RunFunc func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
+// run parses the request's scenario, restores its line numbers, and passes it to run.
 func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error) {
 	f, err := lang.Parse(r.Name, r.Text)
 	if err != nil {
@@ -58,7 +60,8 @@ func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error)
 		NoInvariants: r.NoInvariants, CheckProbes: r.CheckProbes}, obs)
 }
 
-// message is one call of an observer, or at last what the run returns.
+// message is sent from the guest to the host. It carries one call of a scenarios.Observer method or, as the last
+// message of a run, the run's return values.
 type message struct {
 	Kind        int
 	Step        scenarios.Step
@@ -67,7 +70,7 @@ type message struct {
 	EndErr, Err *wireError
 }
 
-// The kinds of result.
+// The values of message.Kind. kindReturn marks the last message of a run, and the others name an observer method.
 const (
 	kindStep = iota
 	kindStopped
@@ -76,24 +79,29 @@ const (
 	kindReturn
 )
 
+// newEndMessage returns a message that carries e and err. It moves e.Err to EndErr, because gob cannot encode arbitrary
+// errors.
 func newEndMessage(kind int, e scenarios.End, err error) message {
 	r := message{Kind: kind, End: e, EndErr: newWireError(e.Err), Err: newWireError(err)}
 	r.End.Err = nil
 	return r
 }
 
+// end returns the message's End with its Err field restored.
 func (r message) end() scenarios.End {
 	r.End.Err = r.EndErr.asError()
 	return r.End
 }
 
-// wireError is an error with what reports and exit statuses ask of it: whose fault it is, and its lines.
+// wireError is an error that gob can encode. It keeps the information that reports and exit statuses need: the text,
+// whether the error is a scenarios.ErrCall or ErrTank, and the scenario lines that failed.
 type wireError struct {
 	Text       string
 	Call, Tank bool
 	Lines      []failedLine
 }
 
+// failedLine is a scenarios.LineError that gob can encode.
 type failedLine struct {
 	File, Step, Text string
 	Line             int
@@ -106,6 +114,7 @@ func newWireError(err error) *wireError {
 	return &wireError{err.Error(), errors.Is(err, scenarios.ErrCall), errors.Is(err, scenarios.ErrTank), failedLines(err)}
 }
 
+// failedLines returns the LineErrors that err is or wraps.
 func failedLines(err error) (out []failedLine) {
 	switch e := err.(type) {
 	case *scenarios.LineError:
@@ -120,7 +129,7 @@ func failedLines(err error) (out []failedLine) {
 	return out
 }
 
-// asError returns nil for no failure.
+// asError returns f as an error. For a nil f it returns a nil interface value.
 func (f *wireError) asError() error {
 	if f == nil {
 		return nil
@@ -141,7 +150,8 @@ func (f *wireError) Unwrap() (out []error) {
 	return out
 }
 
-// Serve is the guest's end of a Backend: it runs the files that come in, one by one, until the input ends.
+// Serve runs inside a guest. It reads a Backend's requests from in, runs each scenario with run, and writes the results
+// to out. It returns nil when in reaches EOF.
 func Serve(in io.Reader, out io.Writer, run RunFunc) error {
 	requests := gob.NewDecoder(in)
 	to := &sender{out: gob.NewEncoder(out)}
@@ -158,7 +168,7 @@ func Serve(in io.Reader, out io.Writer, run RunFunc) error {
 	return to.err
 }
 
-// sender is an observer in the guest.
+// sender is a scenarios.Observer that encodes each call as a message to the host.
 type sender struct {
 	mu  sync.Mutex
 	out *gob.Encoder
@@ -179,7 +189,7 @@ func (s *sender) Stopped(x scenarios.Step)        { s.send(message{Kind: kindSto
 func (s *sender) Invariant(x scenarios.Invariant) { s.send(message{Kind: kindInvariant, Invariant: x}) }
 func (s *sender) End(e scenarios.End)             { s.send(newEndMessage(kindEnd, e, nil)) }
 
-// Reports divide a trace into request and reply at this event.
+// Reports need the Delivered event to split a trace into request and reply.
 func init() { gob.Register(packet.Delivered{}) }
 
 // withoutEvents removes the typed events that reports do not need, because gob cannot encode all of them.

@@ -20,27 +20,30 @@ import (
 	"towtank/e2e/space"
 )
 
-// System is what a guest runs.
+// System selects a guest's versions of Linux and Open vSwitch.
 type System struct{ Linux, OpenVSwitch string }
 
-// Default is the system of Debian 12.
+// Default has the versions that Debian 12 ships.
 var Default = System{Linux: "6.1", OpenVSwitch: "3.1"}
 
-// packageSet is some of a guest's files: those of Debian packages, unpacked but not installed, so that no root is needed.
+// packageSet names Debian packages that provide some of a guest's files. The packages are extracted but not installed,
+// so root is not needed.
 type packageSet struct {
 	suite, packages string
-	// keep and drop match the names of files. What a guest has is in its memory, and is copied at each boot.
+	// keep and drop are regular expressions for the file paths to include or exclude. Fewer files are better, because
+	// each boot copies all of them into the guest's memory.
 	keep, drop string
 }
 
-// kernelsByVersion are the kernels with their modules, by version.
+// kernelsByVersion has the kernel package and its modules for each supported Linux version.
 var kernelsByVersion = map[string]packageSet{
 	"5.10": {suite: "bullseye", packages: "linux-image-amd64", keep: kernelModules},
 	"6.1":  {suite: "bookworm", packages: "linux-image-amd64", keep: kernelModules},
 	"6.12": {suite: "bookworm", packages: "linux-image-6.12-amd64", keep: kernelModules},
 }
 
-// rootsByOVSVersion are all other files, by their version of Open vSwitch. Debian 13 is what deploy/Dockerfile builds on.
+// rootsByOVSVersion has the root file system's packages for each supported Open vSwitch version. Debian 13 (trixie) is
+// also the base image of deploy/Dockerfile.
 var rootsByOVSVersion = map[string]packageSet{
 	"3.1": {suite: "bookworm", packages: rootPackages, drop: unusedFiles},
 	"3.5": {suite: "trixie", packages: rootPackages, drop: unusedFiles},
@@ -56,7 +59,8 @@ const (
 		`^/usr/lib/cni/(dhcp|dummy|firewall|ipvlan|sbr|tap|vrf)`
 )
 
-// alternatives are the links that installing the packages would make.
+// alternatives are the symlinks in /usr/sbin, as name and target, that stand in for the links that installing the
+// packages would create.
 var alternatives = [][2]string{
 	{"awk", "/usr/bin/mawk"}, {"ovs-vswitchd", "/usr/lib/openvswitch-switch/ovs-vswitchd"},
 	{"iptables", nft}, {"iptables-save", nft}, {"iptables-restore", nft},
@@ -65,13 +69,13 @@ var alternatives = [][2]string{
 
 const nft = "/usr/sbin/xtables-nft-multi"
 
-// Linuxes returns the versions of Linux that a guest can have.
+// Linuxes returns the supported Linux versions of guests.
 func Linuxes() []string { return slices.Sorted(maps.Keys(kernelsByVersion)) }
 
-// OpenVSwitches returns the versions of Open vSwitch that a guest can have.
+// OpenVSwitches returns the supported Open vSwitch versions of guests.
 func OpenVSwitches() []string { return slices.Sorted(maps.Keys(rootsByOVSVersion)) }
 
-// Check refuses versions that are not offered, by the names of their flags.
+// Check returns an error if either version is not supported. The error names the command-line flag.
 func (s System) Check() error {
 	if _, ok := kernelsByVersion[s.Linux]; !ok {
 		return fmt.Errorf("--linux: found %q, allowed: %s", s.Linux, strings.Join(Linuxes(), ", "))
@@ -82,13 +86,13 @@ func (s System) Check() error {
 	return nil
 }
 
-// Files of a part in the cache.
+// The file names in a packageSet's cache directory.
 const (
 	archiveFile = "files.cpio"
 	kernelFile  = "kernel"
 )
 
-// cacheDir returns where parts are kept.
+// cacheDir returns the directory in which the files of guests are cached.
 func cacheDir() (string, error) {
 	dir := os.Getenv("TOWTANK_CACHE")
 	if dir == "" && os.Geteuid() == 0 {
@@ -103,7 +107,8 @@ func cacheDir() (string, error) {
 	return filepath.Join(dir, "kernel"), nil
 }
 
-// cached returns the directory of a part, and makes it if it is not there.
+// cached returns the cache directory for p. On a cache miss it extracts the packages with mmdebstrap, and calls pack to
+// fill the directory from the extracted files.
 func (p packageSet) cached(name string, log io.Writer, pack func(p packageSet, unpacked, to string) error) (string, error) {
 	return Cached(name, fmt.Sprint(p, alternatives), func(work, dest string) error {
 		for _, tool := range [][2]string{{"mmdebstrap", "mmdebstrap"}, {"depmod", "kmod"}, {"xz", "xz-utils"}} {
@@ -122,8 +127,9 @@ func (p packageSet) cached(name string, log io.Writer, pack func(p packageSet, u
 	})
 }
 
-// Cached returns a directory of the cache, whose name has a hash of the recipe. If it is not there, fill writes its
-// files into made, and may use work for temporary files. A directory is either complete or absent.
+// Cached returns the cache directory whose name consists of name and a hash of recipe. If the directory does not exist,
+// Cached calls fill, which must write the contents into dest and may use work for temporary files. It then renames dest
+// into place, so a cache directory is never incomplete.
 func Cached(name, recipe string, fill func(work, dest string) error) (string, error) {
 	cache, err := cacheDir()
 	if err != nil {
@@ -146,13 +152,15 @@ func Cached(name, recipe string, fill func(work, dest string) error) (string, er
 	if err != nil {
 		return "", fmt.Errorf("fetching %s: %w", name, err)
 	}
-	if err := os.Rename(dest, dir); err != nil && !errors.Is(err, fs.ErrExist) { // another run was faster
+	// another process may have created dir first
+	if err := os.Rename(dest, dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
 	return dir, nil
 }
 
-// workDir makes a directory in the cache that goes when remove is called, or with a signal.
+// workDir creates a temporary directory in cache. The directory is deleted when remove is called, or when a signal
+// terminates this process.
 func workDir(cache string) (dir string, remove func(), err error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", nil, err
@@ -164,10 +172,11 @@ func workDir(cache string) (dir string, remove func(), err error) {
 	if err != nil {
 		return "", nil, errors.Join(err, os.Remove(dir))
 	}
-	return dir, func() { os.RemoveAll(dir); forget() }, os.Chmod(dir, 0o755) // apt fetches as a user of its own
+	return dir, func() { os.RemoveAll(dir); forget() }, os.Chmod(dir, 0o755) // apt downloads as a different user
 }
 
-// Run runs a program to its end. A signal ends it with all that it has started.
+// Run runs a program and waits for it to exit. If the program fails, the error includes the end of its output. If a
+// signal terminates this process, the program's whole process group is killed.
 func Run(name string, args ...string) error {
 	path, err := findProgram(name, name)
 	if err != nil {
@@ -188,7 +197,7 @@ func Run(name string, args ...string) error {
 	return nil
 }
 
-// findProgram finds a program, in sbin too.
+// findProgram looks for name in PATH, /usr/sbin and /sbin. If it is missing, the error suggests debianPackage.
 func findProgram(name, debianPackage string) (string, error) {
 	for _, p := range []string{name, "/usr/sbin/" + name, "/sbin/" + name} {
 		if path, err := exec.LookPath(p); err == nil {
@@ -198,10 +207,12 @@ func findProgram(name, debianPackage string) (string, error) {
 	return "", fmt.Errorf("%s is not installed (Debian: %s)", name, debianPackage)
 }
 
-// moduleDir is where the modules of all kernels are. Debian 12 has no link from /lib to /usr/lib until it is installed,
-// so that packRoot adds one for this directory.
+// moduleDir is the directory of kernel modules in a guest. Extracted Debian 12 packages have no symlink from /lib to
+// /usr/lib, so packRoot adds one for /lib/modules.
 const moduleDir = "/usr/lib/modules"
 
+// packRoot writes the archive of a guest's root file system into the directory to. It takes the files in unpacked that
+// do not match p.drop.
 func packRoot(p packageSet, unpacked, to string) error {
 	drop := regexp.MustCompile(p.drop)
 	return writeArchive(to, func(a *archive) {
@@ -216,7 +227,8 @@ func packRoot(p packageSet, unpacked, to string) error {
 	})
 }
 
-// packLinux takes the kernel and the modules uncompressed: that is cheaper here than in each guest.
+// packLinux writes the kernel, and an archive of the modules that match p.keep, into the directory to. It decompresses
+// both, which is cheaper to do once on the host than in each guest.
 func packLinux(p packageSet, unpacked, to string) error {
 	kernels, _ := filepath.Glob(filepath.Join(unpacked, "boot", "vmlinuz-*"))
 	if len(kernels) != 1 {
@@ -258,6 +270,7 @@ func packLinux(p packageSet, unpacked, to string) error {
 	}))
 }
 
+// writeArchive creates archiveFile in dir, with the entries that fill adds.
 func writeArchive(dir string, fill func(*archive)) error {
 	f, err := os.Create(filepath.Join(dir, archiveFile))
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// Changes records when the links or routes of nodes change. ovs-vswitchd then empties its copy of the routing table and
-// reads it again. A revalidator that runs in between makes the userspace datapath drop tunnel packets for a moment.
+// Changes records the times at which the links or routes of nodes change, so that tests can explain packet drops. After
+// such a change, ovs-vswitchd clears and reloads its copy of the routing table. If a revalidator runs in between, the
+// userspace datapath briefly drops tunnel packets.
 type Changes struct {
 	mu    sync.Mutex
 	times []time.Time
@@ -22,8 +23,8 @@ type Changes struct {
 // switchDelay is how long after a change ovs-vswitchd may still drop packets, because it may notice the change late.
 const switchDelay = 200 * time.Millisecond
 
-// WatchRoutes follows the routes of the calling thread's network namespace until done is closed. Routes also change
-// with every address.
+// WatchRoutes records route changes in the calling thread's network namespace until done is closed. This covers address
+// changes too, because they change routes.
 func (c *Changes) WatchRoutes(done <-chan struct{}) error {
 	updates := make(chan netlink.RouteUpdate, 64)
 	if err := netlink.RouteSubscribe(updates, done); err != nil {
@@ -33,7 +34,7 @@ func (c *Changes) WatchRoutes(done <-chan struct{}) error {
 	return nil
 }
 
-// WatchLinks follows the links of the named network namespace until done is closed.
+// WatchLinks records link changes in the named network namespace until done is closed.
 func (c *Changes) WatchLinks(name string, done <-chan struct{}) error {
 	namespace, err := netns.GetFromName(name)
 	if err != nil {
@@ -56,7 +57,8 @@ func record[T any](c *Changes, updates <-chan T) {
 	}
 }
 
-// Disturbed reports whether a change can have dropped a packet that was under way between two times.
+// Disturbed reports whether a recorded change may have dropped a packet that was in flight between from and to. Changes
+// up to switchDelay before from also count.
 func (c *Changes) Disturbed(from, to time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

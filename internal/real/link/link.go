@@ -19,7 +19,7 @@ func SetUp(name string, addrs ...netip.Prefix) error {
 	}
 	for _, a := range addrs {
 		network := &net.IPNet{IP: a.Addr().AsSlice(), Mask: net.CIDRMask(a.Bits(), a.Addr().BitLen())}
-		// Without a broadcast address, as ip addr add does it.
+		// Like ip addr add, set no broadcast address.
 		if err := netlink.AddrAdd(link, &netlink.Addr{IPNet: network, Broadcast: net.IPv4zero}); err != nil {
 			return fmt.Errorf("link %s: address %s: %w", name, a, err)
 		}

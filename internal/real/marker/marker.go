@@ -1,5 +1,6 @@
 // Package marker marks the temporary directories and the network namespaces that tests create. The cleanup after a
-// killed process often runs as root, so it deletes only what has a marker, and never trusts a name alone.
+// killed process often runs as root, so it deletes only marked directories and namespaces, and never trusts a name
+// alone.
 package marker
 
 import (
@@ -12,7 +13,8 @@ import (
 )
 
 const (
-	// File is the marker inside a directory. It contains the directory's name, so that a copy is not marked.
+	// File is the name of the marker file inside a directory. The file contains the directory's name, so that a copy of
+	// the directory does not count as marked.
 	File = ".created-by-towtank"
 	// NamespaceDir has an empty file with the name of each marked namespace. Only root can write to it.
 	NamespaceDir = "/run/towtank-test-netns"
@@ -20,7 +22,7 @@ const (
 
 // MkdirTemp creates a marked directory in os.TempDir(), whose name begins with prefix.
 func MkdirTemp(prefix string) (string, error) {
-	// The directory is hidden until it has its marker, so that no visible directory of ours ever lacks one.
+	// The directory has a hidden name until the marker is written, so it never appears under its final name unmarked.
 	hidden, err := os.MkdirTemp("", "."+prefix)
 	if err != nil {
 		return "", err

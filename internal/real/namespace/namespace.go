@@ -57,7 +57,7 @@ func AddAndEnter(name string) error {
 		return err
 	}
 	path := filepath.Join(mountDir, name)
-	if _, err := os.Lstat(path); err == nil { // it must not get our marker
+	if _, err := os.Lstat(path); err == nil { // an existing namespace must not get a marker
 		return fmt.Errorf("%s: %w", path, fs.ErrExist)
 	}
 	if err := marker.MarkNamespace(name); err != nil {

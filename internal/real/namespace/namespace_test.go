@@ -50,7 +50,7 @@ func readSysctl(g *WithT, name string) string {
 	return strings.Join(strings.Fields(string(text)), " ")
 }
 
-// hostSettings are changed by systemd, container engines, Kubernetes or hardening guides. %s is a device.
+// hostSettings are sysctls that systemd, container engines, Kubernetes or hardening guides change. %s is a device name.
 var hostSettings = []struct{ name, onHost, want string }{
 	{"net.ipv4.conf.%s.forwarding", "1", "0"},
 	{"net.ipv4.conf.%s.rp_filter", "2", "0"},
@@ -70,7 +70,7 @@ var hostSettings = []struct{ name, onHost, want string }{
 	{"net.ipv6.conf.%s.keep_addr_on_down", "1", "0"},
 }
 
-// The test must not change the host, so it writes a host's settings to where a namespace would have inherited them.
+// The test must not change the host's sysctls. It simulates inherited values by writing them inside a new namespace.
 func TestInheritedSysctlsAreReset(t *testing.T) {
 	g := NewWithT(t)
 	enter(t)

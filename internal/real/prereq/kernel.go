@@ -13,7 +13,7 @@ import (
 	"towtank/e2e/space"
 )
 
-// Feature is a feature of the kernel.
+// Feature is a kernel feature that tests on real nodes can probe for.
 type Feature struct {
 	Name string
 	// Probe returns nil if the kernel has the feature. Its first call needs root, and may load a module.

@@ -1,6 +1,7 @@
 //go:build linux
 
-// Package prereq checks what tests on real nodes need from the machine: programs, CNI plugins and kernel features.
+// Package prereq checks that the machine has the programs, CNI plugins and kernel features that tests on real nodes
+// need. Start with MissingSoftware and MissingFeatures.
 package prereq
 
 import (
@@ -15,16 +16,16 @@ import (
 
 // Missing is a requirement that the machine does not meet.
 type Missing struct {
-	// What names the requirement, and what was found instead.
+	// What describes the requirement, and any error or version that the check found.
 	What string
 	// Package is the Debian package that provides it, or "" if installing a package would not help.
 	Package string
 }
 
-// Program is a program that must be in the PATH.
+// Program is a program that must be in the PATH, and the Debian package that provides it.
 type Program struct{ Name, Package string }
 
-// NodePrograms are the programs without which no node starts.
+// NodePrograms are the programs that every test node needs in order to start.
 var NodePrograms = []Program{
 	{"ip", "iproute2"},
 	{"ovs-vsctl", ovsPackage},

@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// The machine stalls if a timer that depends on nothing of Towtank fires maxTimerDelay late, or if more than maxRunQueue threads
-// want each processor throughout runQueueSamples beats.
+// A Control takes a sample every sampleInterval. It records a stall if a sample is at least maxTimerDelay late, or if
+// runQueueSamples consecutive samples each find more than maxRunQueue runnable threads per processor. The sampling
+// timer does not depend on the code under test.
 const (
 	sampleInterval  = 50 * time.Millisecond
 	maxTimerDelay   = 200 * time.Millisecond
@@ -19,10 +20,11 @@ const (
 	runQueueSamples = 10
 )
 
-// Stall is a time in which the machine did not run programs promptly.
+// Stall is a period in which the machine was too overloaded to run programs promptly.
 type Stall struct {
 	From, To time.Time
-	// Queue is the least number of threads that wanted a processor, or 0 if the control itself was held up.
+	// Queue is the lowest number of runnable threads sampled during the stall. It is 0 if the stall was detected by a
+	// late timer instead.
 	Queue int
 }
 
@@ -35,7 +37,7 @@ func (s Stall) String() string {
 	return fmt.Sprintf("at %s, %d or more threads wanted a processor for %s", at, s.Queue, length)
 }
 
-// Control records the stalls of the machine.
+// Control monitors the machine's load and records stalls, so that a test failure can be attributed to overload.
 type Control struct {
 	processors int
 	recent     []sample
@@ -44,22 +46,24 @@ type Control struct {
 	stalls []Stall
 }
 
+// sample is the number of runnable threads at one moment.
 type sample struct {
 	at       time.Time
 	runnable int
 }
 
-// StartControl returns a Control that measures until ctx ends.
+// StartControl returns a Control that samples the load in the background until ctx is cancelled.
 func StartControl(ctx context.Context) *Control {
 	c := &Control{processors: processors()}
 	go func() {
-		for ; ctx.Err() == nil; time.Sleep(sampleInterval) { // the sleep is what is measured
+		for ; ctx.Err() == nil; time.Sleep(sampleInterval) { // observe measures how late this sleep returns
 			c.observe(sample{time.Now(), runnable()})
 		}
 	}()
 	return c
 }
 
+// observe adds the sample b, and records a stall if b is late or the run queue has stayed too long.
 func (c *Control) observe(b sample) {
 	if n := len(c.recent); n > 0 {
 		if due := c.recent[n-1].at.Add(sampleInterval); b.at.Sub(due) >= maxTimerDelay {
@@ -80,7 +84,7 @@ func (c *Control) add(s Stall) {
 	c.stalls = append(c.stalls, s)
 }
 
-// During returns the stalls that overlap a time.
+// During returns the recorded stalls that overlap the period between from and to.
 func (c *Control) During(from, to time.Time) (stalls []Stall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

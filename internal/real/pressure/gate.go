@@ -9,33 +9,34 @@ import (
 	"time"
 )
 
-// A test starts at once if few others are running. Otherwise the processors must have had time to spare, both just now
-// and during the last few windows, because a test needs them in bursts.
+// A test starts at once if fewer than ungatedPerProcessor tests per processor are running. Otherwise CPU utilization
+// must be below maxBusy, both in the latest gateWindow and over the last gateWindows windows, because tests use the CPU
+// in bursts.
 const (
 	ungatedPerProcessor = 2
 	gateWindow          = 400 * time.Millisecond
 	gateWindows         = 4
 	maxBusy             = 0.88
-	// maxWaiting limits the threads that want each processor. Niced programs do not give way if they are in another
-	// scheduling group, and then only this shows the load.
+	// maxWaiting limits the runnable threads per processor. Niced programs in another scheduling group do not yield to
+	// the tests, and only this count reveals their load.
 	maxWaiting = 4
 )
 
-// Gate lets tests start one at a time. The zero value is ready.
+// Gate delays the start of tests while the CPUs are busy. It admits one test at a time. The zero value is ready to use.
 type Gate struct {
 	admitMu sync.Mutex
 	running atomic.Int64
-	// recent are the readings at the start of the last windows.
+	// recent has the CPU counters at the start of each of the last gateWindows windows.
 	recent []ticks
 }
 
-// Admit waits until another test may start. Call done when it has ended.
+// Admit blocks until the load allows another test to start. The caller must call done when the test has finished.
 func (g *Gate) Admit() (done func()) {
 	g.admitMu.Lock()
 	defer g.admitMu.Unlock()
 	for g.running.Load() >= int64(ungatedPerProcessor*runtime.GOMAXPROCS(0)) {
 		before := readTicks()
-		time.Sleep(gateWindow) // to measure over this time
+		time.Sleep(gateWindow) // the measurement window
 		g.recent = append(g.recent[max(0, len(g.recent)+1-gateWindows):], before)
 		now := readTicks()
 		if max(now.busySince(before), now.busySince(g.recent[0])) < maxBusy && runnable() <= maxWaiting*processors() {

@@ -2,9 +2,9 @@
 
 // Package pressure measures how busy this machine is, for tests on real nodes.
 //
-// Such tests wait for most of their time, so many can run at once. But they need free processors: on a saturated
-// machine, gossip and probes time out and are repeated, which adds to the load. A Gate starts tests while the
-// processors have time to spare, and a Control notices when the machine stalls nevertheless.
+// These tests spend most of their time waiting, so many can run at once. But they need free processors: on a saturated
+// machine, gossip and probes time out and are retried, which adds to the load. A Gate starts tests only while there is
+// spare CPU time, and a Control records when the machine stalls anyway.
 package pressure
 
 import (
@@ -18,10 +18,10 @@ import (
 	"time"
 )
 
-// ticks are the times that all processors have spent since the machine booted, in units of 10 ms.
+// ticks is the busy and spare CPU time of all processors since boot, in units of 10 ms.
 type ticks struct{ busy, spare int64 }
 
-// readTicks returns zeros if /proc/stat cannot be read.
+// readTicks returns the current CPU time counters, or zeros if /proc/stat cannot be read.
 func readTicks() ticks {
 	text, _ := os.ReadFile("/proc/stat")
 	priority, _ := syscall.Getpriority(syscall.PRIO_PROCESS, 0)
@@ -31,8 +31,9 @@ func readTicks() ticks {
 // normalPriority is what the system call getpriority returns for a nice value of 0.
 const normalPriority = 20
 
-// parseTicks reads the first line of /proc/stat (proc_stat(5)). Niced programs give way to the tests, so their time is
-// spare, unless the tests are niced too. The kernel's pressure figures do not make that distinction.
+// parseTicks parses the first line of /proc/stat (proc_stat(5)). Niced programs yield to the tests, so their time
+// counts as spare, unless isNiced reports that the tests are niced too. The kernel's pressure stall information does
+// not make this distinction.
 func parseTicks(text string, isNiced bool) ticks {
 	var user, nice, system, idle, iowait, irq, softirq, steal int64
 	_, err := fmt.Sscan(text, new(string), &user, &nice, &system, &idle, &iowait, &irq, &softirq, &steal)
@@ -48,7 +49,8 @@ func parseTicks(text string, isNiced bool) ticks {
 	return t
 }
 
-// busySince returns the share of the time in which the processors were busy, or 1 if that is not known.
+// busySince returns the CPU utilization between before and t, from 0 to 1. It returns 1 if the counters did not
+// advance.
 func (t ticks) busySince(before ticks) float64 {
 	busy := t.busy - before.busy
 	spare := t.spare - before.spare
@@ -70,14 +72,14 @@ func runnable() int {
 	return n
 }
 
-// processors returns how many the whole machine has. This process may be limited to fewer, but the kernel's figures are
-// not.
+// processors returns the number of CPUs of the whole machine. This process may be restricted to fewer CPUs, but the
+// kernel's load figures cover all of them.
 var processors = sync.OnceValue(func() int {
 	text, _ := os.ReadFile("/proc/stat")
 	return max(strings.Count(string(text), "\ncpu"), runtime.NumCPU())
 })
 
-// Contended reports whether more threads want a processor than the machine has, in at least one of a few samples.
+// Contended reports whether runnable threads outnumber the machine's CPUs in any of ten samples, taken 10 ms apart.
 func Contended() bool {
 	for range 10 {
 		if runnable() > processors() {

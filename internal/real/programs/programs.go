@@ -1,4 +1,4 @@
-// Package programs finds the programs of ours that run on real nodes.
+// Package programs finds or builds the Towtank binaries that run on real test nodes. Start with Dir.
 package programs
 
 import (
@@ -14,13 +14,16 @@ import (
 	"towtank/internal/real/marker"
 )
 
-// Names are those of their files.
+// Names lists the file names of the binaries.
 var Names = []string{"towtank-agent", "towtank-agent-faults", "towtank-controller", "towtank-cni", "towtank-peer"}
 
-// Variable names their directory for what is not installed beside them, such as tests.
+// Variable is the environment variable that names the directory of the binaries. It is for callers that are not
+// installed in that directory, such as tests.
 const Variable = "TOWTANK_PROGRAMS"
 
-// Dir returns their directory. If they are not beside this program it builds them, once for this process.
+// Dir returns the directory that contains all binaries in Names. It uses the directory in the environment variable if
+// that is set, and otherwise the directory of the running executable. If the binaries are not next to the executable,
+// it builds them from the source tree, once per process.
 var Dir = sync.OnceValues(func() (string, error) {
 	if dir := os.Getenv(Variable); dir != "" {
 		if !hasAllPrograms(dir) {
@@ -44,6 +47,7 @@ var Dir = sync.OnceValues(func() (string, error) {
 	return build(source)
 })
 
+// build compiles the binaries from the module at source into a temporary directory, and returns that directory.
 func build(source string) (string, error) {
 	to, err := marker.MkdirTemp(cleanup.Prefix(os.Getpid()))
 	if err != nil {

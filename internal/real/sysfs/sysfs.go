@@ -1,5 +1,5 @@
-// Package sysfs writes what Linux tells below /sys of a network card with virtual functions (SR-IOV) in mode switchdev:
-// for tests, and for nodes that have no such card.
+// Package sysfs writes a fake /sys tree for SR-IOV network cards in switchdev mode. It is for tests, and for nodes that
+// have no such card. Start with Write.
 package sysfs
 
 import (
@@ -9,22 +9,22 @@ import (
 	"strconv"
 )
 
-// Card is one that has a physical function at ADDRESS.0.
+// Card describes an SR-IOV network card. Its physical function has the PCI address Address + ".0".
 type Card struct {
-	Address   string // less the function: 0000:03:00
-	Device    string // of the physical function
-	Switch    string // phys_switch_id; "": the card is in mode legacy
+	Address   string // the PCI address without the function number, such as 0000:03:00
+	Device    string // the network device of the physical function
+	Switch    string // phys_switch_id; empty if the card is in legacy mode
 	Functions []Function
 }
 
-// Function is a virtual function. The n-th has the PCI address ADDRESS.n, and is called n-1 by its card.
+// Function describes a virtual function. Card.Functions[i] has the VF index i and the PCI function number i+1.
 type Function struct {
-	Device      string // "": not on the node
+	Device      string // the network device; empty if it is not visible on the node
 	MAC         string
-	Representor string // "": it has none
+	Representor string // the representor's network device; empty if there is none
 }
 
-// Write makes the files of cards below a directory.
+// Write creates the sysfs files of cards, and of a loopback device, in dir, which stands in for /sys.
 func Write(dir string, cards ...Card) error {
 	w := &writer{dir: dir}
 	w.dirs("class/net", "bus/pci/devices")
@@ -59,6 +59,7 @@ func Write(dir string, cards ...Card) error {
 	return errors.Join(w.errs...)
 }
 
+// writer creates files below dir, and collects the errors.
 type writer struct {
 	dir  string
 	errs []error
@@ -78,13 +79,14 @@ func (w *writer) dirs(names ...string) {
 
 func (w *writer) link(name, to string) { w.recordError(os.Symlink(to, filepath.Join(w.dir, name))) }
 
-// pci makes the directory of a PCI device, and the link by its address.
+// pci creates the directory of a PCI device, and its symlink in bus/pci/devices.
 func (w *writer) pci(device string) {
 	w.dirs(device)
 	w.link(filepath.Join("bus/pci/devices", filepath.Base(device)), filepath.Join("../../..", device))
 }
 
-// netdev makes a network device of a device, and the link by its name.
+// netdev creates the network interface name below the directory device, with one file for each attribute, and its
+// symlink in class/net.
 func (w *writer) netdev(device, name string, attributes map[string]string) {
 	at := filepath.Join(device, "net", name)
 	w.dirs(at)

@@ -1,4 +1,5 @@
-// Command recorder runs the scenario on its standard input, and writes the record of the run.
+// Command recorder reads a scenario from standard input, runs it, and writes the record of the run to standard output
+// as JSON. Its argument is the scenario's file name.
 package main
 
 import (

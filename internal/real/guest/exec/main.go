@@ -1,5 +1,6 @@
-// Command exec runs a program in a guest, as root: above all a test or benchmark that needs the kernel's datapath, or
-// another Linux. The guest has a copy of ./testdata, and the variables of this process that begin with TOWTANK_.
+// Command exec runs a program as root in a virtual machine. It is mainly for tests and benchmarks that need the kernel
+// datapath or another Linux version. The guest gets a copy of ./testdata, and the environment variables that begin with
+// TOWTANK_.
 //
 //	go build -o bin/ ./cmd/... ./internal/real/guest/exec
 //	TOWTANK_PROGRAMS=$PWD/bin go test -exec "$PWD/bin/exec -linux 5.10" ./datapath/linux
@@ -52,7 +53,7 @@ func run() (int, error) {
 		job.Files = append(job.Files, filepath.Join(job.Dir, "testdata"))
 	}
 	job.Program = flag.Arg(0)
-	// go test names a file of this machine for the log of what the test reads.
+	// Drop -test.testlogfile, which go test sets to a path that exists only on the host.
 	job.Args = slices.DeleteFunc(flag.Args()[1:],
 		func(a string) bool { return strings.HasPrefix(a, "-test.testlogfile") })
 	job.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
@@ -68,7 +69,7 @@ func run() (int, error) {
 		return 0, err
 	}
 	defer g.Close()
-	_, _ = io.Copy(os.Stdout, g.Port) // it ends with the guest
+	_, _ = io.Copy(os.Stdout, g.Port) // returns when the guest stops
 	status, err := g.Wait()
 	if status != 0 || err != nil {
 		fmt.Fprintln(os.Stderr, g.Console())

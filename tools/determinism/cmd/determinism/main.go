@@ -1,5 +1,4 @@
-// Command determinism reports code of the agent and the simulator that could make two runs with one
-// seed differ.
+// Command determinism reports code in the agent and the simulator that could make two runs with the same seed differ.
 //
 //	go run ./tools/determinism/cmd/determinism ./...
 package main
