@@ -62,7 +62,8 @@ func TestManifests(t *testing.T) {
 	controller := get[*appsv1.Deployment](t, c, kube.KindDeployment, "towtank-controller").Spec.Template.Spec
 	ovs := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-ovs").Spec.Template.Spec
 	uninstall := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-uninstall").Spec.Template.Spec
-	for name, spec := range map[string]corev1.PodSpec{"agent": agent, "controller": controller, "ovs": ovs, "uninstall": uninstall} {
+	specs := map[string]corev1.PodSpec{"agent": agent, "controller": controller, "ovs": ovs, "uninstall": uninstall}
+	for name, spec := range specs {
 		if spec.AutomountServiceAccountToken == nil { // otherwise the Pod does not use the Kubernetes API
 			get[*corev1.ServiceAccount](t, c, "ServiceAccount", spec.ServiceAccountName)
 		}
@@ -78,8 +79,10 @@ func TestManifests(t *testing.T) {
 			if strings.ContainsAny(container.Image, "/") {
 				t.Errorf("%s: image %s names a registry", name, container.Image)
 			}
-			if _, tag, ok := strings.Cut(container.Image, ":"); !ok || tag == "latest" || container.ImagePullPolicy != corev1.PullIfNotPresent {
-				t.Errorf("%s: image %s with pull policy %q: what is loaded into a node by hand would not be used", name, container.Image, container.ImagePullPolicy)
+			_, tag, hasTag := strings.Cut(container.Image, ":")
+			if !hasTag || tag == "latest" || container.ImagePullPolicy != corev1.PullIfNotPresent {
+				t.Errorf("%s: image %s with pull policy %q: what is loaded into a node by hand would not be used",
+					name, container.Image, container.ImagePullPolicy)
 			}
 			for _, m := range container.VolumeMounts {
 				used[m.Name] = true
@@ -108,7 +111,8 @@ func TestConfigMap(t *testing.T) {
 	var cni struct {
 		Plugins []struct{ Type string }
 	}
-	if err := yaml.Unmarshal([]byte(files["10-towtank.conflist"]), &cni); err != nil || len(cni.Plugins) == 0 || cni.Plugins[0].Type != "towtank-cni" {
+	err = yaml.Unmarshal([]byte(files["10-towtank.conflist"]), &cni)
+	if err != nil || len(cni.Plugins) == 0 || cni.Plugins[0].Type != "towtank-cni" {
 		t.Errorf("CNI configuration: %+v, %v", cni, err)
 	}
 }
@@ -146,8 +150,10 @@ func TestSchemas(t *testing.T) {
 		}
 		kind := crd.Spec.Names.Kind
 		k, ok := kube.KindOfResource(kube.Kind(kind).Resource())
-		if !ok || k.Resource().Resource != crd.Spec.Names.Plural || crd.Spec.Group+"/"+crd.Spec.Versions[0].Name != k.APIVersion() {
-			t.Errorf("%s: %s of %s is not the resource that the clients use", crd.Metadata.Name, crd.Spec.Names.Plural, crd.Spec.Group)
+		plural := crd.Spec.Names.Plural
+		apiVersion := crd.Spec.Group + "/" + crd.Spec.Versions[0].Name
+		if !ok || k.Resource().Resource != plural || apiVersion != k.APIVersion() {
+			t.Errorf("%s: %s of %s is not the resource that the clients use", crd.Metadata.Name, plural, crd.Spec.Group)
 		}
 		for _, v := range crd.Spec.Versions {
 			compare(t, kind+" "+v.Name, reflect.TypeOf(types[kind]), v.Schema.OpenAPIV3Schema)
@@ -168,7 +174,11 @@ func compare(t *testing.T, path string, typ reflect.Type, s crdSchema) {
 	if typ == reflect.TypeFor[metav1.ObjectMeta]() {
 		return // the API server defines this schema
 	}
-	want := map[reflect.Kind]string{reflect.String: "string", reflect.Int: "integer", reflect.Int32: "integer", reflect.Slice: "array", reflect.Struct: "object", reflect.Map: "object"}[typ.Kind()]
+	schemaTypes := map[reflect.Kind]string{
+		reflect.String: "string", reflect.Int: "integer", reflect.Int32: "integer",
+		reflect.Slice: "array", reflect.Struct: "object", reflect.Map: "object",
+	}
+	want := schemaTypes[typ.Kind()]
 	if typ == reflect.TypeFor[metav1.Time]() {
 		want = "string"
 	}

@@ -68,8 +68,11 @@ func TestOVSScript(t *testing.T) {
 		_, err := os.Stat(filepath.Join(dir, "br-int.mgmt"))
 		return err == nil
 	})
-	out, err := exec.Command("ovs-vsctl", "--db=unix:"+dir+"/db.sock", "get", "bridge", "br-int", "datapath_type", "fail_mode", "protocols").Output()
-	if want := "netdev\nsecure\n[\"OpenFlow15\"]\n"; err != nil || strings.ReplaceAll(string(out), "[OpenFlow15]", `["OpenFlow15"]`) != want {
+	out, err := exec.Command("ovs-vsctl", "--db=unix:"+dir+"/db.sock",
+		"get", "bridge", "br-int", "datapath_type", "fail_mode", "protocols").Output()
+	want := "netdev\nsecure\n[\"OpenFlow15\"]\n"
+	got := strings.ReplaceAll(string(out), "[OpenFlow15]", `["OpenFlow15"]`)
+	if err != nil || got != want {
 		t.Errorf("the bridge: %v, %q, want %q", err, out, want)
 	}
 	if err := first.Process.Kill(); err != nil {

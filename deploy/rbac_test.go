@@ -60,7 +60,9 @@ func newRestrictedServer(t *testing.T) *server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(s.Restrict("n1", deploy.AgentAccount, roles), s.Restrict(sim.ControllerName, deploy.ControllerAccount, roles)); err != nil {
+	agentErr := s.Restrict("n1", deploy.AgentAccount, roles)
+	controllerErr := s.Restrict(sim.ControllerName, deploy.ControllerAccount, roles)
+	if err := errors.Join(agentErr, controllerErr); err != nil {
 		t.Fatal(err)
 	}
 	return &server{s, url, roles}
@@ -97,7 +99,9 @@ func (s *server) apply(t *testing.T, yaml string) {
 func (s *server) waitForAccess(t *testing.T, client, verb, resource string) {
 	t.Helper()
 	within20s(t, client+" did "+verb+" "+resource, func() bool {
-		return slices.ContainsFunc(s.Accesses(client), func(a apiserver.Access) bool { return a.Verb == verb && a.Resource == resource })
+		return slices.ContainsFunc(s.Accesses(client), func(a apiserver.Access) bool {
+			return a.Verb == verb && a.Resource == resource
+		})
 	})
 }
 
@@ -219,7 +223,8 @@ spec: {nodeName: n1, containers: [{name: c, image: c}]}
 `)
 	a.q.Post(func() {
 		a.loop.Handle(&boundary.CNIRequest{
-			Verb: boundary.CNIAdd, Attachment: boundary.Attachment{ContainerID: "c1", Ifname: "eth0"}, Netns: "/run/netns/c1", PodNamespace: "new", PodName: "web",
+			Verb: boundary.CNIAdd, Attachment: boundary.Attachment{ContainerID: "c1", Ifname: "eth0"},
+			Netns: "/run/netns/c1", PodNamespace: "new", PodName: "web",
 			Reply: func(boundary.CNIReply) {},
 		})
 	})
@@ -256,7 +261,8 @@ func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, p
 	node := &fakeNode{q: q, handle: func(ev any) { a.loop.Handle(ev) }, objects: map[datapath.Key]datapath.Object{}}
 	var err error
 	a.loop, err = agent.New(&config.Config{
-		NodeName: "n1", Uplink: "eth0", TransportV4: netip.MustParsePrefix("192.0.2.11/24"), PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
+		NodeName: "n1", Uplink: "eth0", TransportV4: netip.MustParsePrefix("192.0.2.11/24"),
+		PodCIDRs:     []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}, MaxEgressIPsPerNode: 255,
 		NetworkPolicy: config.PolicyEnforce,
 	}, agent.Seams{WatchPeers: a.cluster.WatchPolicies(t.Context(), policies),
@@ -320,8 +326,9 @@ func (m *fakeNode) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapa
 
 func (m *fakeNode) dump(onSwitch bool, done func([]datapath.Object, error)) {
 	var out []datapath.Object
+	switchKinds := []datapath.Kind{datapath.KindFlow, datapath.KindGroup, datapath.KindMeter, datapath.KindPort}
 	for k, o := range m.objects {
-		if slices.Contains([]datapath.Kind{datapath.KindFlow, datapath.KindGroup, datapath.KindMeter, datapath.KindPort}, k.Kind) == onSwitch {
+		if slices.Contains(switchKinds, k.Kind) == onSwitch {
 			out = append(out, o)
 		}
 	}

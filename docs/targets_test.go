@@ -36,8 +36,9 @@ func TestEveryGatedTestHasATarget(t *testing.T) {
 		}
 		name := filepath.ToSlash(file)
 		isTest := strings.HasSuffix(name, "_test.go")
-		isRecipe := d.Name() == "Makefile" || strings.HasSuffix(name, ".mk") || name == "../.ci/run" ||
-			(!isTest && (strings.HasPrefix(name, "../tools/compat/") || strings.HasPrefix(name, "../tools/e2e/")))
+		isMakefile := d.Name() == "Makefile" || strings.HasSuffix(name, ".mk")
+		inTestRunner := strings.HasPrefix(name, "../tools/compat/") || strings.HasPrefix(name, "../tools/e2e/")
+		isRecipe := isMakefile || name == "../.ci/run" || (!isTest && inTestRunner)
 		if !isTest && !isRecipe {
 			return nil
 		}

@@ -22,7 +22,8 @@ func TestRequestOf70MB(t *testing.T) {
 	}
 	const size, unknown = 70_000_000, -1
 	for _, announced := range []int64{size, unknown} {
-		request := httptest.NewRequest(http.MethodPost, "http://localhost:80/tank", io.LimitReader(endlessReader{}, size))
+		content := io.LimitReader(endlessReader{}, size)
+		request := httptest.NewRequest(http.MethodPost, "http://localhost:80/tank", content)
 		request.ContentLength = announced
 		answer := httptest.NewRecorder()
 		handler.ServeHTTP(answer, request)

@@ -222,8 +222,8 @@ func TestPageShowsAnExpectedDropAsExpected(t *testing.T) {
 	defer s.Close()
 	p.ok(p.Open(s.URL + "/"))
 	p.wait("towtankPage.packet")
-	if got := p.text(
-		"document.getElementById('answer').className + ' ' + document.getElementById('answer').textContent"); !strings.HasPrefix(got, "ok ") ||
+	got := p.text("document.getElementById('answer').className + ' ' + document.getElementById('answer').textContent")
+	if !strings.HasPrefix(got, "ok ") ||
 		!strings.HasSuffix(got, "No Service has the address 10.96.0.99. As expected.") {
 		t.Errorf("found %q", got)
 	}
@@ -238,7 +238,8 @@ func TestPageShowsErrorsInPlace(t *testing.T) {
 	defer s.Close()
 	p.ok(p.Open(s.URL + "/"))
 	p.wait("towtankPage.packet")
-	p.do("(() => { const s = document.getElementById('source'); s.value += 'probee a -> b\\n'; s.dispatchEvent(new Event('input')); })()")
+	p.do("(() => { const s = document.getElementById('source'); s.value += 'probee a -> b\\n'; " +
+		"s.dispatchEvent(new Event('input')); })()")
 	p.wait("document.querySelector('#problems button')")
 	if got := p.text("document.querySelector('#problems').textContent"); !strings.Contains(got, "probee") ||
 		!strings.Contains(got, "line ") {
@@ -299,8 +300,9 @@ func TestButtonsWriteLines(t *testing.T) {
 		t.Errorf("two minutes passed, found %q", got)
 	}
 	p.do("(() => { const c = document.getElementById('clock'); c.value = 0; c.dispatchEvent(new Event('input')); })()")
-	if got := p.text("[...towtankPage.things.keys()]"); strings.Contains(got, "pod/") || !strings.Contains(got, "node/n2") {
-		t.Errorf("at the beginning there was %s", got)
+	things := p.text("[...towtankPage.things.keys()]")
+	if strings.Contains(things, "pod/") || !strings.Contains(things, "node/n2") {
+		t.Errorf("at the beginning there was %s", things)
 	}
 	p.press("Undo")
 	p.wait("towtankPage.things.get('node/n2') && !towtankPage.run.source.includes('node-down')")
@@ -310,7 +312,8 @@ func TestButtonsWriteLines(t *testing.T) {
 func TestPageForgetsTheScenarioBefore(t *testing.T) {
 	p := openScenario(t, "failing.scenario", failingScenario)
 	p.wait("document.querySelector('#problems button')")
-	p.do("towtankPage.load({name: 'slow', source: 'nodes n1\\n'}), towtankPage.load({name: 'wrong', source: 'nods n1\\n'})")
+	p.do("towtankPage.load({name: 'slow', source: 'nodes n1\\n'}), " +
+		"towtankPage.load({name: 'wrong', source: 'nods n1\\n'})")
 	p.wait("document.querySelector('#problems').textContent.includes('nods')")
 	if got := p.text("document.getElementById('board').textContent"); !strings.HasPrefix(got, "It does not run yet") {
 		t.Errorf("the whiteboard: found %q", got)
@@ -344,7 +347,8 @@ func TestTimeStaysInSight(t *testing.T) {
 	for _, width := range []int{1440, 390} {
 		p.ok(p.Size(width, 700, false))
 		p.wait("document.querySelector('#board [data-id=\"node/n30\"]').getBoundingClientRect().top > innerHeight")
-		p.wait("(({top, bottom}) => top > 0 && bottom <= innerHeight + 1)(document.getElementById('clock').getBoundingClientRect())")
+		p.wait("(({top, bottom}) => top > 0 && bottom <= innerHeight + 1)" +
+			"(document.getElementById('clock').getBoundingClientRect())")
 	}
 	newAxe(t).check(p, "thirty nodes")
 }
@@ -645,7 +649,8 @@ func BenchmarkScrub(b *testing.B) {
 		fmt.Fprintf(&source, " n%d", n+1)
 	}
 	source.WriteString(
-		"\nexternal ext\napply web.yaml\nsettle\nnode-down n3\nadvance 60s\nsettle\n-- web.yaml --\napiVersion: apps/v1\nkind: Deployment\n" +
+		"\nexternal ext\napply web.yaml\nsettle\nnode-down n3\nadvance 60s\nsettle\n-- web.yaml --\n" +
+			"apiVersion: apps/v1\nkind: Deployment\n" +
 			"metadata: {name: web}\nspec:\n  replicas: 500\n  selector: {matchLabels: {app: web}}\n" +
 			"  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: nginx}]}}\n")
 	p.ok(p.Open(url + "/"))

@@ -261,7 +261,8 @@ func TestSenderStaysInSight(t *testing.T) {
 
 // On a phone, a selected node's buttons are visible, however many nodes follow it.
 func TestButtonsOfANodeOnAPhone(t *testing.T) {
-	p := openScenario(t, "x.scenario", "nodes n1 n2 n3 n4 n5 n6\nfor K in 1..6 {\n  pod default/p$K node=n$K\n}\nsettle\n")
+	const sixNodes = "nodes n1 n2 n3 n4 n5 n6\nfor K in 1..6 {\n  pod default/p$K node=n$K\n}\nsettle\n"
+	p := openScenario(t, "x.scenario", sixNodes)
 	p.ok(p.Size(390, 844, false))
 	p.wait("innerWidth === 390")
 	p.click("node/n4")

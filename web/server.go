@@ -107,7 +107,8 @@ func requireLocalOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, _, err := net.SplitHostPort(r.Host)
 		ip := net.ParseIP(host)
-		if err != nil || (host != "localhost" && (ip == nil || !ip.IsLoopback())) {
+		isLocal := host == "localhost" || (ip != nil && ip.IsLoopback())
+		if err != nil || !isLocal {
 			http.Error(w, fmt.Sprintf("found host %q, allowed: localhost", r.Host), http.StatusForbidden)
 			return
 		}

@@ -58,7 +58,8 @@ func definitions(t *testing.T) map[string]*resource {
 			t.Errorf("%s: %v", crd.Name, e)
 		}
 		var props apiextensions.JSONSchemaProps
-		if err := v1.Convert_v1_JSONSchemaProps_To_apiextensions_JSONSchemaProps(crd.Spec.Versions[0].Schema.OpenAPIV3Schema, &props, nil); err != nil {
+		v1Props := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
+		if err := v1.Convert_v1_JSONSchemaProps_To_apiextensions_JSONSchemaProps(v1Props, &props, nil); err != nil {
 			t.Fatal(err)
 		}
 		r := &resource{}
@@ -323,8 +324,11 @@ func TestStatus(t *testing.T) {
 	defs := definitions(t)
 	for _, text := range []string{
 		`{kind: Egress, spec: {appliedTo: {}, egressIP: 1.2.3.4}, status: {egressNode: "", egressIP: ""}}`,
-		`{kind: Egress, spec: {appliedTo: {}, egressIP: 1.2.3.4}, status: {egressNode: n1, egressIP: 1.2.3.4, conditions: [{type: IPAssigned, status: "True", lastTransitionTime: "2026-01-01T00:00:00Z", reason: Assigned, message: m}, {type: IPAllocated, status: "False", lastTransitionTime: null}]}}`,
-		`{kind: ExternalIPPool, spec: {ipRanges: [{cidr: 10.0.0.0/24}], nodeSelector: {}}, status: {usage: {total: 5, used: 0}}}`,
+		`{kind: Egress, spec: {appliedTo: {}, egressIP: 1.2.3.4}, status: {egressNode: n1, egressIP: 1.2.3.4, ` +
+			`conditions: [{type: IPAssigned, status: "True", lastTransitionTime: "2026-01-01T00:00:00Z", ` +
+			`reason: Assigned, message: m}, {type: IPAllocated, status: "False", lastTransitionTime: null}]}}`,
+		`{kind: ExternalIPPool, spec: {ipRanges: [{cidr: 10.0.0.0/24}], nodeSelector: {}}, ` +
+			`status: {usage: {total: 5, used: 0}}}`,
 		`{kind: EgressGroup, groupMembers: [{pod: {namespace: a, name: b}}]}`, `{kind: EgressGroup}`,
 	} {
 		o := parse(t, text)
@@ -332,7 +336,8 @@ func TestStatus(t *testing.T) {
 			t.Errorf("%s: %v", text, list.ToAggregate())
 		}
 	}
-	bad := parse(t, `{kind: Egress, spec: {appliedTo: {}, egressIP: 1.2.3.4}, status: {egressNode: n1, egressIP: nobody}}`)
+	bad := parse(t, `{kind: Egress, spec: {appliedTo: {}, egressIP: 1.2.3.4}, `+
+		`status: {egressNode: n1, egressIP: nobody}}`)
 	if len(defs["Egress"].validate(t, bad, nil)) == 0 {
 		t.Error("an address that is none passed")
 	}

@@ -32,7 +32,8 @@ func TestEveryRowOfThePageIsChecked(t *testing.T) {
 		}
 	}
 	report, err := compare(string(page), measured)
-	if rows := strings.Count(string(page), "`make bench-real` |"); strings.Count(report, "\n") != rows || rows != len(resultsByRow) {
+	rows := strings.Count(string(page), "`make bench-real` |")
+	if strings.Count(report, "\n") != rows || rows != len(resultsByRow) {
 		t.Errorf("the page has %d rows, benchcheck knows %d, and compares:\n%s%v", rows, len(resultsByRow), report, err)
 	}
 }

@@ -34,7 +34,8 @@ func moduleOf(t *testing.T, source string, internal ...string) *module {
 	}
 	for name, text := range map[string]string{"go.mod": "module towtank\ngo 1.26\n", "node.go": source,
 		"internal/moved.go": "package internal\n" + strings.Join(internal, "\n")} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.ReplaceAll(text, "~", "`")), 0o600); err != nil {
+		data := []byte(strings.ReplaceAll(text, "~", "`"))
+		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -60,7 +61,11 @@ func TestBreaksInTheSource(t *testing.T) {
 	} {
 		current := moduleOf(t, strings.Replace(releasedSource, c.old, c.new, 1))
 		got := append(compareModules(released, current), compareGoAPI(released, current)...)
-		if (c.want == "" && len(got) > 0) || (c.want != "" && (len(got) != 1 || !strings.HasPrefix(got[0], c.want))) {
+		ok := len(got) == 0
+		if c.want != "" {
+			ok = len(got) == 1 && strings.HasPrefix(got[0], c.want)
+		}
+		if !ok {
 			t.Errorf("%q in place of %q: %q, want %q", c.new, c.old, got, c.want)
 		}
 	}
@@ -146,7 +151,8 @@ Flags:
 	if !slices.Equal(lines, want) || !slices.Equal(below, []string{"run", "try"}) {
 		t.Errorf("got %q and the commands %q, want %q, run and try", lines, below, want)
 	}
-	if got := removedLines(lines, want[:3]); !slices.Equal(got, []string{"flag towtank --verbose: removed or changed"}) {
+	got := removedLines(lines, want[:3])
+	if !slices.Equal(got, []string{"flag towtank --verbose: removed or changed"}) {
 		t.Errorf("without a flag: %q", got)
 	}
 }
@@ -156,7 +162,8 @@ func TestRecordsMayGainKeysOnly(t *testing.T) {
 	if !includes(map[string]any{"v": 2.0, "steps": []any{map[string]any{"line": 1.0, "more": true}}}, stored) {
 		t.Error("a record with more keys lacks something")
 	}
-	for _, read := range []any{nil, map[string]any{"steps": []any{}}, map[string]any{"steps": []any{map[string]any{}}}} {
+	incomplete := []any{nil, map[string]any{"steps": []any{}}, map[string]any{"steps": []any{map[string]any{}}}}
+	for _, read := range incomplete {
 		if includes(read, stored) {
 			t.Errorf("%v has all of %v", read, stored)
 		}

@@ -61,7 +61,8 @@ func load(tree string) (*module, error) {
 	fset := token.NewFileSet()
 	imports := sourceImporter{fromSource: map[string]*types.Package{}}
 	imports.compiled = importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
-		return os.Open(compiled[slices.IndexFunc(compiled, func(p listedPackage) bool { return p.ImportPath == path })].Export)
+		i := slices.IndexFunc(compiled, func(p listedPackage) bool { return p.ImportPath == path })
+		return os.Open(compiled[i].Export)
 	})
 	m := &module{files: map[*types.Package][]*ast.File{}, info: &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}}
 	for _, p := range all {
@@ -80,7 +81,9 @@ func load(tree string) (*module, error) {
 		if err != nil {
 			return nil, err
 		}
-		imports.fromSource[p.ImportPath], m.files[pkg], m.packages = pkg, files, append(m.packages, pkg)
+		imports.fromSource[p.ImportPath] = pkg
+		m.files[pkg] = files
+		m.packages = append(m.packages, pkg)
 	}
 	return m, nil
 }

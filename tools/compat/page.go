@@ -36,7 +36,8 @@ func (p builtTrees) compareRecords() ([]string, error) {
 	for _, name := range []string{"first", "faults"} {
 		report := filepath.Join(dir, name+".html")
 		file := "scenarios/tour/" + name + ".scenario"
-		if _, err := run(p.releasedTree, filepath.Join(p.releasedBin, "towtank"), "run", "--report", report, file); err != nil {
+		towtank := filepath.Join(p.releasedBin, "towtank")
+		if _, err := run(p.releasedTree, towtank, "run", "--report", report, file); err != nil {
 			return nil, err
 		}
 		page, err := os.ReadFile(report)
@@ -98,7 +99,8 @@ func (p builtTrees) comparePageLinks() ([]string, error) {
 	if p.releaseLacks(linkModule) {
 		return nil, nil
 	}
-	out, err := run(".", "node", "--input-type=module", "-e", openLink, filepath.Join(p.releasedTree, linkModule), linkModule)
+	releasedModule := filepath.Join(p.releasedTree, linkModule)
+	out, err := run(".", "node", "--input-type=module", "-e", openLink, releasedModule, linkModule)
 	if len(out) > 0 {
 		return []string{"page link: does not open whole"}, nil
 	}

@@ -35,7 +35,10 @@ func comparePrograms(r release) (breaks []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, compare := range []func() ([]string, error){p.compareCommandLines, p.runReleasedScenarios, p.compareRecords, p.comparePageLinks} {
+	comparisons := []func() ([]string, error){
+		p.compareCommandLines, p.runReleasedScenarios, p.compareRecords, p.comparePageLinks,
+	}
+	for _, compare := range comparisons {
 		more, err := compare()
 		if err != nil {
 			return nil, err
@@ -141,7 +144,8 @@ func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 			return nil, errors.Join(runErr, fmt.Errorf("towtank run --json: %w", err))
 		}
 		text := fmt.Sprintf("scenario %s: does not pass", l.File)
-		if (l.Result == "broken" || (l.Kind == "end" && l.Result != "pass")) && !slices.Contains(breaks, text) {
+		failed := l.Result == "broken" || (l.Kind == "end" && l.Result != "pass")
+		if failed && !slices.Contains(breaks, text) {
 			breaks = append(breaks, text)
 		}
 	}

@@ -34,7 +34,8 @@ func compareSource(r release) ([]string, error) {
 }
 
 func compareModules(released, current *module) []string {
-	return append(removedLines(released.routesAndMetrics(), current.routesAndMetrics()), compareJSON(released.jsonStructs(), current.jsonStructs())...)
+	breaks := removedLines(released.routesAndMetrics(), current.routesAndMetrics())
+	return append(breaks, compareJSON(released.jsonStructs(), current.jsonStructs())...)
 }
 
 // routesAndMetrics returns one line for each HTTP route, metric and metric label in the module. It finds them by the

@@ -54,8 +54,10 @@ func (c *checker) checkUse(id *ast.Ident, stack []ast.Node) {
 			c.checkMethod(id, obj, path)
 			return
 		}
-		if b, ok := banned[path]; ok && (slices.Contains(b.names, name) || slices.Contains(b.names, "*")) &&
-			!slices.Contains(b.names, "-"+name) {
+		b := banned[path]
+		isListed := slices.Contains(b.names, name) || slices.Contains(b.names, "*")
+		isExempt := slices.Contains(b.names, "-"+name)
+		if isListed && !isExempt {
 			c.report(id.Pos(), "%s.%s %s", path, name, b.why)
 		}
 		if path == "maps" && (name == "Keys" || name == "Values" || name == "All") {
@@ -91,8 +93,9 @@ func (c *checker) checkMapIterator(id *ast.Ident, name string, stack []ast.Node)
 		switch p := stack[i].(type) {
 		case *ast.SelectorExpr, *ast.ParenExpr, *ast.IndexExpr, *ast.IndexListExpr:
 		case *ast.CallExpr:
-			if (len(calls) == 0 && ast.Unparen(p.Fun) != n) || (len(calls) == 1 &&
-				!slices.ContainsFunc(p.Args, func(a ast.Expr) bool { return a == n })) {
+			isCallee := ast.Unparen(p.Fun) == n
+			isArgument := slices.ContainsFunc(p.Args, func(a ast.Expr) bool { return a == n })
+			if (len(calls) == 0 && !isCallee) || (len(calls) == 1 && !isArgument) {
 				i = 0
 				continue
 			}
@@ -106,13 +109,15 @@ func (c *checker) checkMapIterator(id *ast.Ident, name string, stack []ast.Node)
 	if len(calls) == 2 {
 		if f := callee(c.pass.TypesInfo, calls[1]); f != nil && f.Pkg() != nil {
 			p := f.Pkg().Path()
-			if (p == "slices" && slices.Contains(sorters, f.Name())) || (p == "maps" &&
-				(f.Name() == "Collect" || f.Name() == "Insert") && name == "All") {
+			sorts := p == "slices" && slices.Contains(sorters, f.Name())
+			fillsMap := p == "maps" && (f.Name() == "Collect" || f.Name() == "Insert")
+			if sorts || (fillsMap && name == "All") {
 				return
 			}
 		}
 	}
-	c.report(id.Pos(), "maps.%s yields in the order of the map; pass it directly to slices.Sorted, SortedFunc or SortedStableFunc", name)
+	c.report(id.Pos(), "maps.%s yields in the order of the map; "+
+		"pass it directly to slices.Sorted, SortedFunc or SortedStableFunc", name)
 }
 
 // callee returns the function or method that call invokes, or nil for a function value, builtin or conversion.
@@ -182,7 +187,7 @@ func matches(patterns []string, name string) bool {
 	})
 }
 
-// knownPure reports whether f is treated as free of side effects without analyzing its body: it is in purePackages,
+// knownPure reports whether f is assumed to be free of side effects without analyzing its body: it is in purePackages,
 // pureFunctions or pureMethods, or it is a String method or error.Error.
 func knownPure(f *types.Func) bool {
 	if f.Pkg() == nil {

@@ -28,7 +28,8 @@ import (
 // DefaultScope is a comma-separated list of packages that must be deterministic. A "/..." suffix includes subpackages,
 // and a "-" prefix excludes packages again. The production shell is excluded, because its job is to turn the results of
 // goroutines into events.
-const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...,towtank/scenarios/reference/...,towtank/scenarios/check/...," +
+const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...," +
+	"towtank/scenarios/reference/...,towtank/scenarios/check/...," +
 	"towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
 
 // internalScope has the packages under internal/ that are checked too.
@@ -218,7 +219,10 @@ func inSelect(stack []ast.Node) bool {
 	for i := len(stack) - 1; i >= 0; i-- {
 		switch n := stack[i].(type) {
 		case *ast.CommClause:
-			return (n.Comm != nil && i+1 < len(stack) && stack[i+1] == ast.Node(n.Comm)) || i+1 == len(stack)
+			if i+1 == len(stack) {
+				return true
+			}
+			return n.Comm != nil && stack[i+1] == ast.Node(n.Comm)
 		case *ast.BlockStmt, *ast.FuncLit:
 			return false
 		}

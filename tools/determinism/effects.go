@@ -237,16 +237,24 @@ func (r *region) checkStmt(s ast.Stmt, breakIsLocal bool) *orderLeak {
 		return r.checkIf(s, breakIsLocal)
 	case *ast.ForStmt:
 		return firstLeak(
-			func() *orderLeak { return r.checkStmt(s.Init, true) }, func() *orderLeak { return r.checkExpr(s.Cond) },
-			func() *orderLeak { return r.checkStmt(s.Post, true) }, func() *orderLeak { return r.checkStmt(s.Body, true) })
+			func() *orderLeak { return r.checkStmt(s.Init, true) },
+			func() *orderLeak { return r.checkExpr(s.Cond) },
+			func() *orderLeak { return r.checkStmt(s.Post, true) },
+			func() *orderLeak { return r.checkStmt(s.Body, true) })
 	case *ast.RangeStmt:
-		return firstLeak(func() *orderLeak { return r.checkExpr(s.X) }, func() *orderLeak { return r.checkRangeTargets(s) },
-			func() *orderLeak { return r.checkRangeFunc(s) }, func() *orderLeak { return r.checkStmt(s.Body, true) })
+		return firstLeak(
+			func() *orderLeak { return r.checkExpr(s.X) },
+			func() *orderLeak { return r.checkRangeTargets(s) },
+			func() *orderLeak { return r.checkRangeFunc(s) },
+			func() *orderLeak { return r.checkStmt(s.Body, true) })
 	case *ast.SwitchStmt:
-		return firstLeak(func() *orderLeak { return r.checkStmt(s.Init, true) }, func() *orderLeak { return r.checkExpr(s.Tag) },
+		return firstLeak(
+			func() *orderLeak { return r.checkStmt(s.Init, true) },
+			func() *orderLeak { return r.checkExpr(s.Tag) },
 			func() *orderLeak { return r.checkCases(s.Body) })
 	case *ast.TypeSwitchStmt:
-		return firstLeak(func() *orderLeak { return r.checkStmt(s.Init, true) },
+		return firstLeak(
+			func() *orderLeak { return r.checkStmt(s.Init, true) },
 			func() *orderLeak { return r.checkTypeAssert(s.Assign) },
 			func() *orderLeak { return r.checkCases(s.Body) })
 	case *ast.LabeledStmt:
@@ -315,7 +323,9 @@ func (r *region) checkIf(s *ast.IfStmt, breakIsLocal bool) *orderLeak {
 	if class, path := r.matchMinMax(s); class != "" {
 		return r.recordChange(s.Pos(), path, class, false)
 	}
-	return firstLeak(func() *orderLeak { return r.checkExpr(s.Cond) }, func() *orderLeak { return r.checkStmt(s.Body, breakIsLocal) },
+	return firstLeak(
+		func() *orderLeak { return r.checkExpr(s.Cond) },
+		func() *orderLeak { return r.checkStmt(s.Body, breakIsLocal) },
 		func() *orderLeak { return r.checkStmt(s.Else, breakIsLocal) })
 }
 
@@ -337,7 +347,8 @@ func (r *region) matchMinMax(s *ast.IfStmt) (class, path string) {
 	right := types.ExprString(cond.Y)
 	less := cond.Op == token.LSS || cond.Op == token.LEQ
 	if left == e && right == x {
-		left, right, less = right, left, !less
+		left, right = right, left
+		less = !less
 	}
 	path, keyed := r.outerPath(a.Lhs[0])
 	if left != x || right != e || path == "" || keyed != nil || r.checkExpr(a.Rhs[0]) != nil {

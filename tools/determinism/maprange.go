@@ -135,7 +135,9 @@ func (r *region) checkTarget(e ast.Expr, class string, rhs ast.Expr) *orderLeak 
 func (r *region) checkIndexes(e ast.Expr) *orderLeak {
 	switch e := ast.Unparen(e).(type) {
 	case *ast.IndexExpr:
-		return firstLeak(func() *orderLeak { return r.checkExpr(e.Index) }, func() *orderLeak { return r.checkIndexes(e.X) })
+		return firstLeak(
+			func() *orderLeak { return r.checkExpr(e.Index) },
+			func() *orderLeak { return r.checkIndexes(e.X) })
 	case *ast.SelectorExpr:
 		return r.checkIndexes(e.X)
 	case *ast.StarExpr:
@@ -178,7 +180,9 @@ func (r *region) checkAssign(s *ast.AssignStmt) *orderLeak {
 	if s.Tok != token.ASSIGN && s.Tok != token.DEFINE {
 		class, ok := commutingOps[s.Tok]
 		if p, _ := r.outerPath(s.Lhs[0]); p == "" {
-			return firstLeak(func() *orderLeak { return r.checkIndexes(s.Lhs[0]) }, func() *orderLeak { return r.checkExpr(s.Rhs[0]) })
+			return firstLeak(
+				func() *orderLeak { return r.checkIndexes(s.Lhs[0]) },
+				func() *orderLeak { return r.checkExpr(s.Rhs[0]) })
 		}
 		if b, basic := r.c.pass.TypesInfo.TypeOf(s.Lhs[0]).Underlying().(*types.Basic); !ok || !basic ||
 			b.Info()&types.IsInteger == 0 {
@@ -218,13 +222,16 @@ func (r *region) checkSingleAssign(lhs, rhs ast.Expr) *orderLeak {
 			}
 		}
 		if class == "append" && !r.sortedLater(path) {
-			return &orderLeak{lhs.Pos(), fmt.Sprintf("appends to %s, which this function does not sort afterwards", path)}
+			why := fmt.Sprintf("appends to %s, which this function does not sort afterwards", path)
+			return &orderLeak{lhs.Pos(), why}
 		}
 		if class != "" {
 			return r.checkTarget(lhs, class, rhs)
 		}
 	}
-	return firstLeak(func() *orderLeak { return r.checkExpr(rhs) }, func() *orderLeak { return r.checkTarget(lhs, "set", rhs) })
+	return firstLeak(
+		func() *orderLeak { return r.checkExpr(rhs) },
+		func() *orderLeak { return r.checkTarget(lhs, "set", rhs) })
 }
 
 // matchAccumulation recognises the right side of x = append(x, …), x = max(x, …), x = min(x, …), x = x && … and x = x

@@ -42,7 +42,9 @@ func (r *release) add(w *tar.Writer, entries ...entry) (err error) {
 	for _, e := range entries {
 		h, data := &tar.Header{Name: e.name, Mode: cmp.Or(e.mode, 0o644), ModTime: r.time}, []byte(e.text)
 		if e.link != "" {
-			h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, e.link, 0o777
+			h.Typeflag = tar.TypeSymlink
+			h.Linkname = e.link
+			h.Mode = 0o777
 		} else if e.from != "" {
 			if data, err = os.ReadFile(e.from); err != nil {
 				return err

@@ -106,7 +106,8 @@ func (r *release) slim(to *tar.Writer, from *tar.Reader) error {
 	for {
 		h, err := from.Next()
 		if err == io.EOF {
-			return r.add(to, slices.DeleteFunc(slices.Clone(postInstallFiles), func(e entry) bool { return !has[e.link] })...)
+			lacksTarget := func(e entry) bool { return !has[e.link] }
+			return r.add(to, slices.DeleteFunc(slices.Clone(postInstallFiles), lacksTarget)...)
 		} else if err != nil {
 			return err
 		}
@@ -116,7 +117,9 @@ func (r *release) slim(to *tar.Writer, from *tar.Reader) error {
 		case unusedFiles.MatchString(name):
 		case strings.HasPrefix(name, "usr/share/doc/") && h.Typeflag == tar.TypeReg && file != "copyright":
 		default:
-			has["/"+name], h.Uid, h.Gid, h.Uname, h.Gname = true, 0, 0, "", ""
+			has["/"+name] = true
+			h.Uid, h.Gid = 0, 0
+			h.Uname, h.Gname = "", ""
 			if err := to.WriteHeader(h); err != nil {
 				return err
 			}

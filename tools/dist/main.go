@@ -117,7 +117,9 @@ func (r *release) prepare() error {
 		return errors.New("deploy/chart/Chart.yaml: version: is required")
 	}
 	r.version, r.time = string(m[1]), time.Now()
-	r.tag, r.source, r.cache = cmp.Or(r.tag, r.version), cmp.Or(r.source, r.root), cmp.Or(r.cache, r.work)
+	r.tag = cmp.Or(r.tag, r.version)
+	r.source = cmp.Or(r.source, r.root)
+	r.cache = cmp.Or(r.cache, r.work)
 	committed, _ := exec.Command("git", "-C", r.root, "log", "-1", "--format=%ct").Output() // git may be unavailable
 	if seconds, err := strconv.ParseInt(strings.TrimSpace(string(committed)), 10, 64); err == nil {
 		r.time = time.Unix(seconds, 0)

@@ -86,7 +86,8 @@ func summarize(w io.Writer, results []result, took time.Duration, stalls []press
 	for _, s := range stalls {
 		stalled += s.To.Sub(s.From)
 	}
-	fmt.Fprintf(w, "The tests took %s, and the machine stalled for %.1fs.\n", took.Round(time.Second), stalled.Seconds())
+	took = took.Round(time.Second)
+	fmt.Fprintf(w, "The tests took %s, and the machine stalled for %.1fs.\n", took, stalled.Seconds())
 	fmt.Fprintf(w, "e2e: %d passed, %d failed, %d skipped\n", all.verdicts[passed], all.verdicts[failed],
 		all.verdicts[skipped])
 	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(skippedParts) == 0

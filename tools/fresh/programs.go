@@ -33,7 +33,8 @@ func linkPrograms(dir string) error {
 		return err
 	}
 	for _, path := range programs {
-		if err := os.Symlink(path, filepath.Join(dir, filepath.Base(path))); err != nil && !errors.Is(err, fs.ErrExist) {
+		link := filepath.Join(dir, filepath.Base(path))
+		if err := os.Symlink(path, link); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 	}

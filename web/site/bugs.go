@@ -16,7 +16,8 @@ import (
 // recordBugs runs each of the gallery's bug scenarios with an agent that has that bug, and writes the records to
 // dir/bugs. It returns the gallery section that refers to them.
 func recordBugs(dir string) (web.Group, error) {
-	group := web.Group{Title: "Bugs that others had. With the bug it is a recording; mended it is the agent of this page."}
+	const title = "Bugs that others had. With the bug it is a recording; mended it is the agent of this page."
+	group := web.Group{Title: title}
 	bugs, err := gallery.Bugs()
 	if err != nil {
 		return group, err

@@ -107,7 +107,8 @@ func write(dir string, bugs bool) error {
 		return err
 	}
 	licence, code, _ := bytes.Cut(glue, []byte("\n\n"))
-	if err := put("js/wasm_exec.js", fmt.Appendf(nil, "%s\n%s", licence, removableLines.ReplaceAll(code, nil))); err != nil {
+	code = removableLines.ReplaceAll(code, nil)
+	if err := put("js/wasm_exec.js", fmt.Appendf(nil, "%s\n%s", licence, code)); err != nil {
 		return err
 	}
 	program, err := buildWasm()

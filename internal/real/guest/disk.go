@@ -71,7 +71,8 @@ func packDiskLinux(p packageSet, unpacked, to string) error {
 // Unpacked returns a cached directory with the extracted files of Debian packages from DiskSuite, and of their
 // dependencies. name names the cache entry, and packages is a comma-separated list. A download is reported to log.
 func Unpacked(name, packages string, log io.Writer) (string, error) {
-	dir, err := packageSet{suite: DiskSuite, packages: packages}.cached(name, log, func(_ packageSet, unpacked, to string) error {
+	set := packageSet{suite: DiskSuite, packages: packages}
+	dir, err := set.cached(name, log, func(_ packageSet, unpacked, to string) error {
 		return os.Rename(unpacked, filepath.Join(to, "root"))
 	})
 	return filepath.Join(dir, "root"), err

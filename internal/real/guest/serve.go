@@ -111,7 +111,12 @@ func newWireError(err error) *wireError {
 	if err == nil {
 		return nil
 	}
-	return &wireError{err.Error(), errors.Is(err, scenarios.ErrCall), errors.Is(err, scenarios.ErrTank), failedLines(err)}
+	return &wireError{
+		Text:  err.Error(),
+		Call:  errors.Is(err, scenarios.ErrCall),
+		Tank:  errors.Is(err, scenarios.ErrTank),
+		Lines: failedLines(err),
+	}
 }
 
 // failedLines returns the LineErrors that err is or wraps.

@@ -53,7 +53,8 @@ const (
 	kernelModules = `/kernel/(arch/x86/crypto|lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|` +
 		`openvswitch|psample|sched|sctp|xfrm)|` +
 		`drivers/(virtio|char/virtio_console|net/(dummy|geneve|ifb|macvlan|tun|veth|vxlan|wireguard)))[/.]`
-	rootPackages = "base-files,bash,dash,coreutils,diffutils,findutils,grep,sed,mawk,util-linux,mount,kmod,procps,netbase," +
+	rootPackages = "base-files,bash,dash,coreutils,diffutils,findutils,grep,sed,mawk," +
+		"util-linux,mount,kmod,procps,netbase," +
 		"openvswitch-switch,iproute2,iptables,ipset,nftables,conntrack,ethtool,containernetworking-plugins"
 	unusedFiles = `python|perl|/gconv/|/systemd/|^/usr/share/(doc|man|locale|info|zoneinfo)/|^/var/|` +
 		`^/usr/lib/cni/(dhcp|dummy|firewall|ipvlan|sbr|tap|vrf)`
@@ -107,9 +108,12 @@ func cacheDir() (string, error) {
 	return filepath.Join(dir, "kernel"), nil
 }
 
+// packFunc fills the cache directory to from the files of p, which have been extracted into the directory unpacked.
+type packFunc func(p packageSet, unpacked, to string) error
+
 // cached returns the cache directory for p. On a cache miss it extracts the packages with mmdebstrap, and calls pack to
 // fill the directory from the extracted files.
-func (p packageSet) cached(name string, log io.Writer, pack func(p packageSet, unpacked, to string) error) (string, error) {
+func (p packageSet) cached(name string, log io.Writer, pack packFunc) (string, error) {
 	return Cached(name, fmt.Sprint(p, alternatives), func(work, dest string) error {
 		for _, tool := range [][2]string{{"mmdebstrap", "mmdebstrap"}, {"depmod", "kmod"}, {"xz", "xz-utils"}} {
 			if _, err := findProgram(tool[0], tool[1]); err != nil {

@@ -18,7 +18,9 @@ func TestNicedProgramsLeaveTimeToSpare(t *testing.T) {
 }
 
 func TestOnlyStallsAreRecorded(t *testing.T) {
-	g, c, start := NewWithT(t), &Control{processors: 2}, time.Unix(1000, 0)
+	g := NewWithT(t)
+	c := &Control{processors: 2}
+	start := time.Unix(1000, 0)
 	now := start
 	beats := func(n int, every time.Duration, runnable int) {
 		for range n {
