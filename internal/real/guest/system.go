@@ -132,7 +132,7 @@ func (p packageSet) cached(name string, log io.Writer, pack packFunc) (string, e
 }
 
 // Cached returns the cache directory whose name consists of name and a hash of recipe. If the directory does not exist,
-// Cached calls fill, which must write the contents into dest and may use work for temporary files. It then renames dest
+// it calls fill, which must write the contents into dest and may use work for temporary files. It then renames dest
 // into place, so a cache directory is never incomplete.
 func Cached(name, recipe string, fill func(work, dest string) error) (string, error) {
 	cache, err := cacheDir()

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// A Control takes a sample every sampleInterval. It records a stall if a sample is at least maxTimerDelay late, or if
+// The monitor takes a sample every sampleInterval. It records a stall if a sample is at least maxTimerDelay late, or if
 // runQueueSamples consecutive samples each find more than maxRunQueue runnable threads per processor. The sampling
 // timer does not depend on the code under test.
 const (
@@ -52,7 +52,7 @@ type sample struct {
 	runnable int
 }
 
-// StartControl returns a Control that samples the load in the background until ctx is cancelled.
+// StartControl returns a monitor that samples the load in the background until ctx is cancelled.
 func StartControl(ctx context.Context) *Control {
 	c := &Control{processors: processors()}
 	go func() {

@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// niceDecrement is the amount by which Urgently lowers the nice value. ovs-ctl also starts Open vSwitch at nice -10.
+// niceDecrement is the amount subtracted from the nice value to raise the priority. ovs-ctl also uses nice -10.
 const niceDecrement = 10
 
 // Urgently calls start on a thread with a raised scheduling priority, which child processes inherit. Use it for
