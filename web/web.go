@@ -81,7 +81,8 @@ func bundle() (string, error) {
 	return b.String(), nil
 }
 
-// Report returns a self-contained HTML page that shows the recorded runs. The page lists failed runs first.
+// Report returns a self-contained HTML page that shows the recorded runs. The page lists them in the given order and
+// opens the first, so callers should put failed runs first.
 func Report(title string, runs []*record.Run) ([]byte, error) {
 	read := func(name string) string {
 		data, err := fs.ReadFile(Page(), name)
