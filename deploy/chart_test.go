@@ -52,7 +52,8 @@ func TestChartMakesTheManifests(t *testing.T) {
 		made[file] = strings.TrimSpace(strings.TrimPrefix(source.ReplaceAllString(text, ""), "---\n")) + "\n"
 	}
 	for file, text := range made {
-		if text = "# Made of deploy/chart by make manifests.\n" + text; *update {
+		text = "# Made of deploy/chart by make manifests.\n" + text
+		if *update {
 			NewWithT(t).Expect(os.WriteFile(file, []byte(text), 0o644)).To(Succeed())
 		} else if read(t, file) != text {
 			t.Errorf("%s is not what the chart makes: make manifests", file)
@@ -131,7 +132,7 @@ func TestChartAlerts(t *testing.T) {
 	}
 }
 
-// It needs no helm.
+// TestOneVersion does not need helm.
 func TestOneVersion(t *testing.T) {
 	g := NewWithT(t)
 	g.Expect(read(t, "chart/Chart.yaml")).To(ContainSubstring("\nversion: %s\nappVersion: %[1]q\n", version.Release))
@@ -154,7 +155,7 @@ func TestChartKnowsEachSetting(t *testing.T) {
 	g.Expect(slices.Collect(maps.Keys(schema.Properties["settings"].Properties))).To(ConsistOf(want))
 }
 
-func TestChartAsksForMetricsThatExist(t *testing.T) {
+func TestChartQueriesMetricsThatExist(t *testing.T) {
 	source := read(t, "../agent/shell/metrics.go") + read(t, "../agent/shell/drops.go") +
 		read(t, "../agent/shell/encryption.go") + read(t, "../agent/shell/egressmetrics.go")
 	metric := regexp.MustCompile(`towtank_(?:agent|controller)_(\w+)`)

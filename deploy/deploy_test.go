@@ -24,9 +24,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// applied returns a cluster to which all manifests were applied: unknown fields, wrong types and selectors that
-// do not match their templates are errors of that.
-func applied(t *testing.T) *kube.Cluster {
+// clusterWithManifests applies all manifests to a simulated cluster. It fails the test on unknown fields, wrong types,
+// and selectors that do not match their templates.
+func clusterWithManifests(t *testing.T) *kube.Cluster {
 	t.Helper()
 	c, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
 	if err != nil {
@@ -55,18 +55,20 @@ func get[T runtime.Object](t *testing.T, c *kube.Cluster, kind kube.Kind, name s
 	return o.(T)
 }
 
-// The manifests are objects, and what they name is there: volumes, ServiceAccounts, keys of the ConfigMap.
+// The manifests are valid, and the volumes, ServiceAccounts and ConfigMaps that they refer to exist.
 func TestManifests(t *testing.T) {
-	c := applied(t)
+	c := clusterWithManifests(t)
 	agent := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-agent").Spec.Template.Spec
 	controller := get[*appsv1.Deployment](t, c, kube.KindDeployment, "towtank-controller").Spec.Template.Spec
 	ovs := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-ovs").Spec.Template.Spec
 	uninstall := get[*appsv1.DaemonSet](t, c, kube.KindDaemonSet, "towtank-uninstall").Spec.Template.Spec
-	for name, spec := range map[string]corev1.PodSpec{"agent": agent, "controller": controller, "ovs": ovs, "uninstall": uninstall} {
-		if spec.AutomountServiceAccountToken == nil { // else it asks Kubernetes nothing
+	specs := map[string]corev1.PodSpec{"agent": agent, "controller": controller, "ovs": ovs, "uninstall": uninstall}
+	for name, spec := range specs {
+		if spec.AutomountServiceAccountToken == nil { // otherwise the Pod does not use the Kubernetes API
 			get[*corev1.ServiceAccount](t, c, "ServiceAccount", spec.ServiceAccountName)
 		}
-		volumes, used := map[string]bool{}, map[string]bool{}
+		volumes := map[string]bool{}
+		used := map[string]bool{}
 		for _, v := range spec.Volumes {
 			volumes[v.Name] = true
 			if v.ConfigMap != nil {
@@ -77,11 +79,14 @@ func TestManifests(t *testing.T) {
 			if strings.ContainsAny(container.Image, "/") {
 				t.Errorf("%s: image %s names a registry", name, container.Image)
 			}
-			if _, tag, ok := strings.Cut(container.Image, ":"); !ok || tag == "latest" || container.ImagePullPolicy != corev1.PullIfNotPresent {
-				t.Errorf("%s: image %s with pull policy %q: what is loaded into a node by hand would not be used", name, container.Image, container.ImagePullPolicy)
+			_, tag, hasTag := strings.Cut(container.Image, ":")
+			if !hasTag || tag == "latest" || container.ImagePullPolicy != corev1.PullIfNotPresent {
+				t.Errorf("%s: image %s with pull policy %q: what is loaded into a node by hand would not be used",
+					name, container.Image, container.ImagePullPolicy)
 			}
 			for _, m := range container.VolumeMounts {
-				if used[m.Name] = true; !volumes[m.Name] {
+				used[m.Name] = true
+				if !volumes[m.Name] {
 					t.Errorf("%s: container %s mounts %s, which is no volume", name, container.Name, m.Name)
 				}
 			}
@@ -92,36 +97,37 @@ func TestManifests(t *testing.T) {
 	}
 }
 
-// The settings of the ConfigMap are settings, and the CNI configuration names our plugin.
+// The ConfigMap's settings are valid, and its CNI configuration names towtank-cni.
 func TestConfigMap(t *testing.T) {
-	files := get[*corev1.ConfigMap](t, applied(t), "ConfigMap", "towtank-agent").Data
+	files := get[*corev1.ConfigMap](t, clusterWithManifests(t), "ConfigMap", "towtank-agent").Data
 	path := filepath.Join(t.TempDir(), "settings.yaml")
 	if err := os.WriteFile(path, []byte(files["settings.yaml"]), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s, err := daemon.ReadSettings(path)
-	if err != nil || s.ServiceCIDRs == nil || len(s.ServiceCIDRs) > 0 { // the agents find the CIDRs
+	if err != nil || s.ServiceCIDRs == nil || len(s.ServiceCIDRs) > 0 { // the agents discover the CIDRs
 		t.Errorf("settings: %+v, %v", s, err)
 	}
 	var cni struct {
 		Plugins []struct{ Type string }
 	}
-	if err := yaml.Unmarshal([]byte(files["10-towtank.conflist"]), &cni); err != nil || len(cni.Plugins) == 0 || cni.Plugins[0].Type != "towtank-cni" {
+	err = yaml.Unmarshal([]byte(files["10-towtank.conflist"]), &cni)
+	if err != nil || len(cni.Plugins) == 0 || cni.Plugins[0].Type != "towtank-cni" {
 		t.Errorf("CNI configuration: %+v, %v", cni, err)
 	}
 }
 
-// schemaOf is the part of a schema that is compared with the Go types.
-type schemaOf struct {
-	Type                 string              `json:"type"`
-	Properties           map[string]schemaOf `json:"properties"`
-	Items                *schemaOf           `json:"items"`
-	AdditionalProperties *schemaOf           `json:"additionalProperties"`
-	Required             []string            `json:"required"`
+// crdSchema is the part of a schema that is compared with the Go types.
+type crdSchema struct {
+	Type                 string               `json:"type"`
+	Properties           map[string]crdSchema `json:"properties"`
+	Items                *crdSchema           `json:"items"`
+	AdditionalProperties *crdSchema           `json:"additionalProperties"`
+	Required             []string             `json:"required"`
 }
 
-// Every field of the types is in the schemas with its type, and the other way round: the API server drops what a
-// schema does not know. Whether values are valid is compared by the module crdtest.
+// The Go types and the CRD schemas must have the same fields with the same types, because the API server drops fields
+// that a schema lacks. The crdtest module checks the validation of values.
 func TestSchemas(t *testing.T) {
 	types := map[string]any{
 		"Egress": v1beta1.Egress{}, "ExternalIPPool": v1beta1.ExternalIPPool{}, "EgressGroup": v1beta1.EgressGroup{},
@@ -135,7 +141,7 @@ func TestSchemas(t *testing.T) {
 				Names    struct{ Kind, Plural string }
 				Versions []struct {
 					Name   string
-					Schema struct{ OpenAPIV3Schema schemaOf }
+					Schema struct{ OpenAPIV3Schema crdSchema }
 				}
 			}
 		}
@@ -144,8 +150,10 @@ func TestSchemas(t *testing.T) {
 		}
 		kind := crd.Spec.Names.Kind
 		k, ok := kube.KindOfResource(kube.Kind(kind).Resource())
-		if !ok || k.Resource().Resource != crd.Spec.Names.Plural || crd.Spec.Group+"/"+crd.Spec.Versions[0].Name != k.APIVersion() {
-			t.Errorf("%s: %s of %s is not the resource that the clients use", crd.Metadata.Name, crd.Spec.Names.Plural, crd.Spec.Group)
+		plural := crd.Spec.Names.Plural
+		apiVersion := crd.Spec.Group + "/" + crd.Spec.Versions[0].Name
+		if !ok || k.Resource().Resource != plural || apiVersion != k.APIVersion() {
+			t.Errorf("%s: %s of %s is not the resource that the clients use", crd.Metadata.Name, plural, crd.Spec.Group)
 		}
 		for _, v := range crd.Spec.Versions {
 			compare(t, kind+" "+v.Name, reflect.TypeOf(types[kind]), v.Schema.OpenAPIV3Schema)
@@ -158,15 +166,19 @@ func TestSchemas(t *testing.T) {
 }
 
 // compare compares a type with a schema, field by field.
-func compare(t *testing.T, path string, typ reflect.Type, s schemaOf) {
+func compare(t *testing.T, path string, typ reflect.Type, s crdSchema) {
 	t.Helper()
 	for typ.Kind() == reflect.Pointer {
 		typ = typ.Elem()
 	}
 	if typ == reflect.TypeFor[metav1.ObjectMeta]() {
-		return // the API server's own
+		return // the API server defines this schema
 	}
-	want := map[reflect.Kind]string{reflect.String: "string", reflect.Int: "integer", reflect.Int32: "integer", reflect.Slice: "array", reflect.Struct: "object", reflect.Map: "object"}[typ.Kind()]
+	schemaTypes := map[reflect.Kind]string{
+		reflect.String: "string", reflect.Int: "integer", reflect.Int32: "integer",
+		reflect.Slice: "array", reflect.Struct: "object", reflect.Map: "object",
+	}
+	want := schemaTypes[typ.Kind()]
 	if typ == reflect.TypeFor[metav1.Time]() {
 		want = "string"
 	}

@@ -13,7 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// The init container installs the plugins where containerd looks for them, and writes below /usr only for that.
+// The init container installs the plugins where containerd looks for them, and writes below /usr only if that requires
+// it.
 func TestInstallCNI(t *testing.T) {
 	const (
 		image = `mkdir -p image settings node/etc/containerd host/opt/cni/bin host/etc/cni/net.d host/usr/lib
@@ -26,7 +27,7 @@ func TestInstallCNI(t *testing.T) {
 		opt     = "opt/cni/bin/loopback opt/cni/bin/portmap opt/cni/bin/towtank-cni"
 		both    = opt + " usr/lib/cni/loopback usr/lib/cni/portmap usr/lib/cni/towtank-cni"
 	)
-	objects := applied(t)
+	objects := clusterWithManifests(t)
 	pod := get[*appsv1.DaemonSet](t, objects, "DaemonSet", "towtank-agent").Spec.Template.Spec
 	script := pod.InitContainers[0].Args[0]
 	script = strings.NewReplacer("/host/", "./host/", "/node/", "./node/", "/etc/towtank/", "settings/",

@@ -45,28 +45,30 @@ import (
 	"towtank/sim/kube"
 )
 
-// server is an API server at which the agent n1 and the controller may do what the manifests give them.
+// server is an API server that enforces the manifests' RBAC rules for the agent n1 and the controller.
 type server struct {
 	*apiserver.Server
 	url   string
 	roles apiserver.Roles
 }
 
-func restricted(t *testing.T) *server {
+func newRestrictedServer(t *testing.T) *server {
 	t.Helper()
-	// Without streamed lists clients list, too: the manifests have to be enough for both.
+	// Without streamed lists, clients use list as well as watch, so the manifests must allow both.
 	s, url := apitest.Serve(t, apiserver.Config{NoStreamedLists: true})
 	roles, err := apiserver.ReadRoles(deploy.Agent, deploy.Controller)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(s.Restrict("n1", deploy.AgentAccount, roles), s.Restrict(sim.ControllerName, deploy.ControllerAccount, roles)); err != nil {
+	agentErr := s.Restrict("n1", deploy.AgentAccount, roles)
+	controllerErr := s.Restrict(sim.ControllerName, deploy.ControllerAccount, roles)
+	if err := errors.Join(agentErr, controllerErr); err != nil {
 		t.Fatal(err)
 	}
 	return &server{s, url, roles}
 }
 
-// clients of the agent or the controller, with a recorder.
+// clients returns the API clients and an event recorder for name, which is the agent or the controller.
 func (s *server) clients(t *testing.T, name string) (kubernetes.Interface, clientset.Interface, record.EventRecorder) {
 	t.Helper()
 	c := s.RESTConfig(name, s.url)
@@ -93,20 +95,22 @@ func (s *server) apply(t *testing.T, yaml string) {
 	})
 }
 
-// did waits until a client has done something.
-func (s *server) did(t *testing.T, client, verb, resource string) {
+// waitForAccess waits until client has sent a request with verb for resource.
+func (s *server) waitForAccess(t *testing.T, client, verb, resource string) {
 	t.Helper()
 	within20s(t, client+" did "+verb+" "+resource, func() bool {
-		return slices.ContainsFunc(s.Accesses(client), func(a apiserver.Access) bool { return a.Verb == verb && a.Resource == resource })
+		return slices.ContainsFunc(s.Accesses(client), func(a apiserver.Access) bool {
+			return a.Verb == verb && a.Resource == resource
+		})
 	})
 }
 
-// conflictAlways refuses every status write until it is cleared. A fixed number of conflicts would not do: the fastest
-// writer can use them all up.
+// conflictAlways makes every status write fail with a conflict until it is cleared. A fixed number of conflicts would
+// not work, because the fastest writer could use them all up.
 var conflictAlways = effects.Fault{Effect: effects.APIStatus, Mode: effects.Conflict, Count: math.MaxInt}
 
-// usesAll waits until a client has used every right of its account.
-func (s *server) usesAll(t *testing.T, client, account string) {
+// waitForAllRightsUsed waits until client has used every permission of its account.
+func (s *server) waitForAllRightsUsed(t *testing.T, client, account string) {
 	t.Helper()
 	for _, g := range s.roles[account] {
 		resource, _, _ := strings.Cut(g.Resource, "/")
@@ -119,8 +123,8 @@ func (s *server) usesAll(t *testing.T, client, account string) {
 	}
 }
 
-// needsNoMore checks that a client has tried nothing that its account may not do.
-func (s *server) needsNoMore(t *testing.T, client, account string) {
+// checkNoForbiddenAccess checks that client has sent no request that its account does not permit.
+func (s *server) checkNoForbiddenAccess(t *testing.T, client, account string) {
 	t.Helper()
 	for _, a := range s.Accesses(client) {
 		if !slices.ContainsFunc(s.roles[account], func(g apiserver.Grant) bool { return g.Gives(a, g.Name) }) {
@@ -163,42 +167,42 @@ status:
   - {type: IPAllocated, status: "True", reason: Allocated, message: "", lastTransitionTime: "2026-01-01T00:00:00Z"}
 `
 
-// The agent may do what it does, and nothing else. It runs as in production, but for the node, which takes and
-// keeps everything.
+// The agent's RBAC rules must permit exactly the requests that it sends. The agent runs as in production, except that
+// its node is a fakeNode.
 func TestAgentRights(t *testing.T) {
-	s := restricted(t)
-	defer s.needsNoMore(t, "n1", deploy.AgentAccount)
+	s := newRestrictedServer(t)
+	defer s.checkNoForbiddenAccess(t, "n1", deploy.AgentAccount)
 	k, crd, recorder := s.clients(t, "n1")
 	s.apply(t, cluster)
 
-	// Its start, as far as that comes without Open vSwitch.
+	// Run the agent's startup, as far as it gets without Open vSwitch.
 	ctx, cancel := context.WithCancel(t.Context())
 	started := make(chan error, 1)
 	go func() {
 		started <- daemon.Run(ctx, daemon.Options{Node: "n1", Kube: k, CRD: crd, Recorder: recorder,
 			Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{}}, Log: klog.Background(), Database: "/nowhere"})
 	}()
-	s.did(t, "n1", "get", "nodes")
-	s.did(t, "n1", "list", "servicecidrs")
+	s.waitForAccess(t, "n1", "get", "nodes")
+	s.waitForAccess(t, "n1", "list", "servicecidrs")
 	cancel()
 	if err := <-started; err != nil {
 		t.Error(err)
 	}
 
-	// On a node that Antrea left, it looks for what a takeover would drop.
+	// On a node that Antrea has left, the agent looks for the protections that a takeover would remove.
 	if found, err := antrea.Protections(t.Context(), k, antrea.Options{Namespace: "kube-system"}); err != nil {
 		t.Error(found, err)
 	}
 
-	// After a conflict it reads the object again.
+	// After a conflict, the agent gets the object again.
 	s.AddFault("n1", conflictAlways)
 	a := startAgent(t, k, crd, dynamic.NewForConfigOrDie(s.RESTConfig("n1", s.url)), recorder)
-	a.ready(t)
-	s.did(t, "n1", "get", "egresses")
-	s.did(t, "n1", "get", "services")
+	a.waitReady(t)
+	s.waitForAccess(t, "n1", "get", "egresses")
+	s.waitForAccess(t, "n1", "get", "services")
 	s.ClearFaults("n1")
 
-	// It asks for Pods, Namespaces and IPPools that it was not told of.
+	// The agent gets the Pods, Namespaces and IPPools that its watches have not delivered.
 	if err := s.Watch("n1", "hold", []kube.Kind{kube.KindPod, kube.KindNamespace, kube.KindIPPool}, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +223,8 @@ spec: {nodeName: n1, containers: [{name: c, image: c}]}
 `)
 	a.q.Post(func() {
 		a.loop.Handle(&boundary.CNIRequest{
-			Verb: boundary.CNIAdd, Attachment: boundary.Attachment{ContainerID: "c1", Ifname: "eth0"}, Netns: "/run/netns/c1", PodNamespace: "new", PodName: "web",
+			Verb: boundary.CNIAdd, Attachment: boundary.Attachment{ContainerID: "c1", Ifname: "eth0"},
+			Netns: "/run/netns/c1", PodNamespace: "new", PodName: "web",
 			Reply: func(boundary.CNIReply) {},
 		})
 	})
@@ -228,18 +233,18 @@ spec: {nodeName: n1, containers: [{name: c, image: c}]}
 			a.cluster.Record(boundary.Ref{Kind: "Egress", Name: "static"}, "Warning", "Reason", "said twice")
 		})
 	}
-	s.usesAll(t, "n1", deploy.AgentAccount)
+	s.waitForAllRightsUsed(t, "n1", deploy.AgentAccount)
 }
 
-// running is an agent without a node.
-type running struct {
+// testAgent is an agent that runs against a fakeNode.
+type testAgent struct {
 	q       *shell.Queue
 	loop    *agent.Loop
 	cluster *shell.Cluster
 }
 
-// ready waits until the agent was told of everything.
-func (a *running) ready(t *testing.T) {
+// waitReady waits until the agent reports that it is ready.
+func (a *testAgent) waitReady(t *testing.T) {
 	t.Helper()
 	var s agent.Status
 	gomega.NewWithT(t).Eventually(func() bool {
@@ -248,19 +253,20 @@ func (a *running) ready(t *testing.T) {
 }
 
 func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, policies dynamic.Interface,
-	recorder record.EventRecorder) *running {
+	recorder record.EventRecorder) *testAgent {
 	t.Helper()
 	q := shell.NewQueue()
-	a := &running{q: q}
+	a := &testAgent{q: q}
 	a.cluster = shell.NewCluster(q, k, crd, recorder, func(ev any) { a.loop.Handle(ev) }, klog.Background())
-	node := &memory{q: q, handle: func(ev any) { a.loop.Handle(ev) }, objects: map[datapath.Key]datapath.Object{}}
+	node := &fakeNode{q: q, handle: func(ev any) { a.loop.Handle(ev) }, objects: map[datapath.Key]datapath.Object{}}
 	var err error
 	a.loop, err = agent.New(&config.Config{
-		NodeName: "n1", Uplink: "eth0", TransportV4: netip.MustParsePrefix("192.0.2.11/24"), PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
+		NodeName: "n1", Uplink: "eth0", TransportV4: netip.MustParsePrefix("192.0.2.11/24"),
+		PodCIDRs:     []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}, MaxEgressIPsPerNode: 255,
 		NetworkPolicy: config.PolicyEnforce,
 	}, agent.Seams{WatchPeers: a.cluster.WatchPolicies(t.Context(), policies),
-		Switch: node, Host: hostOf{node}, Cluster: a.cluster, IPAM: node, Members: node, Clock: shell.NewClock(q),
+		Switch: node, Host: fakeHost{node}, Cluster: a.cluster, IPAM: node, Members: node, Clock: shell.NewClock(q),
 		Post: q.Post, Log: klog.Background()})
 	if err != nil {
 		t.Fatal(err)
@@ -291,16 +297,16 @@ func startAgent(t *testing.T, k kubernetes.Interface, crd clientset.Interface, p
 	return a
 }
 
-// memory is a node that takes and keeps everything, and gives every port a number.
-type memory struct {
+// fakeNode is an in-memory node that accepts and stores every object, and assigns a number to every port.
+type fakeNode struct {
 	q       *shell.Queue
 	handle  func(any)
 	objects map[datapath.Key]datapath.Object
 }
 
-func (m *memory) Features() datapath.Features { return datapath.Features{Datapath: "netdev"} }
+func (m *fakeNode) Features() datapath.Features { return datapath.Features{Datapath: "netdev"} }
 
-func (m *memory) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
+func (m *fakeNode) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	for _, op := range ops {
 		if op.Delete() {
 			delete(m.objects, op.Key())
@@ -318,57 +324,62 @@ func (m *memory) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath
 	m.q.Post(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
 }
 
-func (m *memory) dump(onSwitch bool, done func([]datapath.Object, error)) {
+func (m *fakeNode) dump(onSwitch bool, done func([]datapath.Object, error)) {
 	var out []datapath.Object
+	switchKinds := []datapath.Kind{datapath.KindFlow, datapath.KindGroup, datapath.KindMeter, datapath.KindPort}
 	for k, o := range m.objects {
-		if slices.Contains([]datapath.Kind{datapath.KindFlow, datapath.KindGroup, datapath.KindMeter, datapath.KindPort}, k.Kind) == onSwitch {
+		if slices.Contains(switchKinds, k.Kind) == onSwitch {
 			out = append(out, o)
 		}
 	}
 	m.q.Post(func() { done(out, nil) })
 }
 
-func (m *memory) Dump(done func([]datapath.Object, error)) { m.dump(true, done) }
+func (m *fakeNode) Dump(done func([]datapath.Object, error)) { m.dump(true, done) }
 
-func (m *memory) FlushConntrack(_ []datapath.Tuple, done func(error)) { m.q.Post(func() { done(nil) }) }
-
-func (m *memory) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
-	m.q.Post(func() { done(nil, nil) })
-}
-
-func (m *memory) ResolveTunnel(_ []netip.Addr, done func(error)) { m.q.Post(func() { done(nil) }) }
-
-func (m *memory) Add(_ boundary.Attachment, done func([]netip.Prefix, error)) {
-	m.q.Post(func() { done([]netip.Prefix{netip.MustParsePrefix("10.10.1.2/24")}, nil) })
-}
-
-func (m *memory) Del(_ boundary.Attachment, done func(error)) { m.q.Post(func() { done(nil) }) }
-
-func (m *memory) GC(_ []boundary.Attachment, _ []netip.Addr, done func(error)) {
+func (m *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) {
 	m.q.Post(func() { done(nil) })
 }
 
-func (m *memory) SetPeers(map[string]netip.Addr) {}
+func (m *fakeNode) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
+	m.q.Post(func() { done(nil, nil) })
+}
 
-func (m *memory) Leave() {}
+func (m *fakeNode) ResolveTunnel(_ []netip.Addr, done func(error)) { m.q.Post(func() { done(nil) }) }
 
-// hostOf is the same node as a host.
-type hostOf struct{ *memory }
+func (m *fakeNode) Add(_ boundary.Attachment, done func([]netip.Prefix, error)) {
+	m.q.Post(func() { done([]netip.Prefix{netip.MustParsePrefix("10.10.1.2/24")}, nil) })
+}
 
-func (h hostOf) Dump(done func([]datapath.Object, error)) { h.dump(false, done) }
+func (m *fakeNode) Del(_ boundary.Attachment, done func(error)) { m.q.Post(func() { done(nil) }) }
 
-func (h hostOf) Announce(_ []datapath.Announcement, done func(error)) { h.q.Post(func() { done(nil) }) }
+func (m *fakeNode) GC(_ []boundary.Attachment, _ []netip.Addr, done func(error)) {
+	m.q.Post(func() { done(nil) })
+}
 
-func (h hostOf) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
+func (m *fakeNode) SetPeers(map[string]netip.Addr) {}
+
+func (m *fakeNode) Leave() {}
+
+// fakeHost adapts a fakeNode to the agent's Host interface.
+type fakeHost struct{ *fakeNode }
+
+func (h fakeHost) Dump(done func([]datapath.Object, error)) { h.dump(false, done) }
+
+func (h fakeHost) Announce(_ []datapath.Announcement, done func(error)) {
+	h.q.Post(func() { done(nil) })
+}
+
+func (h fakeHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 	h.q.Post(func() { done(nil, nil) })
 }
 
-func (h hostOf) Check(_ datapath.Object, done func(error)) { h.q.Post(func() { done(nil) }) }
+func (h fakeHost) Check(_ datapath.Object, done func(error)) { h.q.Post(func() { done(nil) }) }
 
-// The controller may do what it does, and nothing else.
+// The controller's RBAC rules must permit exactly the requests that it sends.
 func TestControllerRights(t *testing.T) {
-	s := restricted(t)
-	defer s.needsNoMore(t, sim.ControllerName, deploy.ControllerAccount)
+	s := newRestrictedServer(t)
+	defer s.checkNoForbiddenAccess(t, sim.ControllerName, deploy.ControllerAccount)
 	k, crd, recorder := s.clients(t, sim.ControllerName)
 	s.apply(t, cluster)
 	s.apply(t, `
@@ -397,7 +408,7 @@ metadata: {name: late}
 spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 `)
 	s.apply(t, "{apiVersion: v1, kind: Secret, metadata: {name: "+controller.GossipSecret+", namespace: kube-system}}")
-	// Each write meets a conflict, so that everything that can be read again is.
+	// Make every write conflict, so that the controller also uses its permissions to get objects again.
 	s.AddFault(sim.ControllerName, conflictAlways)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -409,7 +420,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 		})
 	}()
 	for _, resource := range []string{"egresses", "externalippools", "services"} {
-		s.did(t, sim.ControllerName, "get", resource)
+		s.waitForAccess(t, sim.ControllerName, "get", resource)
 	}
 	s.ClearFaults(sim.ControllerName)
 	within20s(t, "the group is there", func() (ok bool) {
@@ -427,7 +438,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 	for range 2 {
 		recorder.Event(&corev1.ObjectReference{Kind: "Egress", Name: "late"}, "Warning", "Reason", "said twice")
 	}
-	s.usesAll(t, sim.ControllerName, deploy.ControllerAccount)
+	s.waitForAllRightsUsed(t, sim.ControllerName, deploy.ControllerAccount)
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)

@@ -1,4 +1,5 @@
-// Package docs_test keeps docs/development/behaviours.md as the scenarios and tests are.
+// Package docs_test checks that the Markdown pages match the code: their links, commands, import layers and test lists.
+// It also generates docs/development/behaviours.md.
 package docs_test
 
 import (
@@ -20,37 +21,42 @@ import (
 
 var update = flag.Bool("update", false, "write behaviours.md anew")
 
-// shown are the backends whose results are recorded. What a real cluster has differs from one to the next.
-var shown = []string{"sim", "ovsdummy", "netns"}
+// recordedBackends are the backends whose results are recorded. Real clusters are omitted, because their features vary.
+var recordedBackends = []string{"sim", "ovsdummy", "netns"}
 
-// scenario is a file that shows a behaviour.
+// scenario is a scenario file that tests a behaviour.
 type scenario struct {
 	name string   // below scenarios/, without .scenario
 	on   []string // backends on which it passed
 }
 
-// TestBehaviours holds behaviours.md to the list of behaviours, and to what shows them.
+// TestBehaviours checks that behaviours.md matches the list of behaviours, and their scenarios and tests. With -update,
+// it regenerates the page.
 func TestBehaviours(t *testing.T) {
 	files := scenarioFiles(t)
 	passed := readPassed(t)
-	inTable, due := map[string]bool{}, map[string]bool{}
+	inTable := map[string]bool{}
+	due := map[string]bool{}
 	var entries bytes.Buffer
-	whole, partly, missing := 0, 0, 0
+	whole := 0
+	partly := 0
+	missing := 0
 	for _, b := range behaviours {
 		if prefix, first := strings.CutSuffix(b.id, "-01"); first {
 			fmt.Fprintf(&entries, "\n## %s\n\n", subjects[prefix])
 		}
 		var examples []string
 		onRealNodes := false
-		for _, s := range showing(t, b, files, passed) {
+		for _, s := range scenariosOf(t, b, files, passed) {
 			inTable[s.name] = true
-			if want := ableOn(t, s.name); !slices.Equal(s.on, want) {
+			if want := supportedBackends(t, s.name); !slices.Equal(s.on, want) {
 				t.Errorf("%s can run on %v and has passed on %v", s.name, want, s.on)
 				due["scenarios/"+s.name+".scenario"] = true
 			}
 			link := fmt.Sprintf("[scenario](../../scenarios/%s.scenario)", s.name)
 			if !onRealNodes && slices.Contains(s.on, "netns") {
-				examples, onRealNodes = slices.Insert(examples, 0, link), true
+				examples = slices.Insert(examples, 0, link)
+				onRealNodes = true
 			} else {
 				examples = append(examples, link)
 			}
@@ -109,10 +115,12 @@ var subjects = map[string]string{"EG": "Egress", "PD": "Pod interfaces", "SV": "
 
 // listItem returns words as an item of a Markdown list, wrapped at 120 columns.
 func listItem(words []string) string {
-	text, line := "", "-"
+	text := ""
+	line := "-"
 	for _, word := range words {
 		if len(line)+1+len(word) > 120 {
-			text, line = text+line+"\n", " "
+			text = text + line + "\n"
+			line = " "
 		}
 		line += " " + word
 	}
@@ -132,7 +140,7 @@ each has passed. ` + "`sudo make behaviours`" + ` runs them and generates this p
 
 var idOfFile = regexp.MustCompile(`^(EG|PD|SV)-\d+`)
 
-// scenarioFiles returns all scenarios by name. One that has an id in its name must have one of the list.
+// scenarioFiles returns the set of all scenario names. It fails the test if a name starts with an unknown behaviour id.
 func scenarioFiles(t *testing.T) map[string]bool {
 	t.Helper()
 	const root = "../scenarios"
@@ -159,8 +167,8 @@ func scenarioFiles(t *testing.T) map[string]bool {
 	return files
 }
 
-// showing returns the scenarios of a behaviour: those with its id in their names first.
-func showing(t *testing.T, b behaviour, files map[string]bool, passed map[string][]string) []scenario {
+// scenariosOf returns the scenarios that test b. The scenarios with b's id in their names come first.
+func scenariosOf(t *testing.T, b behaviour, files map[string]bool, passed map[string][]string) []scenario {
 	t.Helper()
 	var names []string
 	for name := range files {
@@ -183,8 +191,8 @@ func showing(t *testing.T, b behaviour, files map[string]bool, passed map[string
 	return list
 }
 
-// ableOn returns the backends on which a scenario is not skipped.
-func ableOn(t *testing.T, name string) []string {
+// supportedBackends returns the recorded backends on which the named scenario is not skipped.
+func supportedBackends(t *testing.T, name string) []string {
 	t.Helper()
 	path := "../scenarios/" + name + ".scenario"
 	data, err := os.ReadFile(path)
@@ -200,7 +208,7 @@ func ableOn(t *testing.T, name string) []string {
 		t.Fatal(err)
 	}
 	var on []string
-	for _, backend := range shown {
+	for _, backend := range recordedBackends {
 		limited := len(f.Backends()) > 0 && !slices.Contains(f.Backends(), backend)
 		if !limited && (backend != "netns" || why == "") {
 			on = append(on, backend)
@@ -209,7 +217,7 @@ func ableOn(t *testing.T, name string) []string {
 	return on
 }
 
-// testFile returns the file that has a test, which is named as DIRECTORY.TestNAME.
+// testFile returns the path of the file that defines the test name, which has the form DIRECTORY.TestNAME.
 func testFile(name string) (string, error) {
 	dir, test, _ := strings.Cut(name, ".")
 	files, err := filepath.Glob("../" + dir + "/*_test.go")

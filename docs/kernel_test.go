@@ -10,8 +10,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// TestKernelList holds e2e/kernel.txt to what it is for: each behaviour that a scenario shows, and each scenario that
-// kernel-datapath.md names, as far as those are for the backend kernel.
+// TestKernelList checks that e2e/kernel.txt lists a scenario for each behaviour, and every scenario that
+// kernel-datapath.md names. Only scenarios that run on the kernel backend count.
 func TestKernelList(t *testing.T) {
 	read := func(name string) string {
 		text, err := os.ReadFile(name)
@@ -27,13 +27,15 @@ func TestKernelList(t *testing.T) {
 	listed := map[string]bool{}
 	line := regexp.MustCompile(`(?m)^scenarios/(.*)\.scenario$`)
 	for _, m := range line.FindAllStringSubmatch(read("../e2e/kernel.txt"), -1) {
-		if listed[m[1]] = true; !forKernel(m[1]) {
+		listed[m[1]] = true
+		if !forKernel(m[1]) {
 			t.Errorf("e2e/kernel.txt: %s is not for the backend kernel", m[1])
 		}
 	}
-	files, passed := scenarioFiles(t), readPassed(t)
+	files := scenarioFiles(t)
+	passed := readPassed(t)
 	for _, b := range behaviours {
-		able := slices.DeleteFunc(showing(t, b, files, passed), func(s scenario) bool { return !forKernel(s.name) })
+		able := slices.DeleteFunc(scenariosOf(t, b, files, passed), func(s scenario) bool { return !forKernel(s.name) })
 		if len(able) > 0 && !slices.ContainsFunc(able, func(s scenario) bool { return listed[s.name] }) {
 			t.Errorf("e2e/kernel.txt has no file that shows %s, such as %s", b.id, able[0].name)
 		}

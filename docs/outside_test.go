@@ -29,12 +29,16 @@ func TestKustomization(t *testing.T) {
 }
 `
 
-// The commands of go.md work outside the checkout. Git takes the host that they name from the local disk.
+// The commands in go.md must work outside the checkout. Git is configured to fetch their repository from the local
+// disk.
 func TestReadmeInstallsFromGit(t *testing.T) {
 	if os.Getenv("TOWTANK_README") == "" {
 		t.Skip("part of make readme: it compiles Towtank again")
 	}
-	g, host, module, bin := gomega.NewWithT(t), t.TempDir(), t.TempDir(), t.TempDir()
+	g := gomega.NewWithT(t)
+	host := t.TempDir()
+	module := t.TempDir()
+	bin := t.TempDir()
 	page := readPage(t, "simulator/go.md")
 	shell := func(dir, script string) string {
 		t.Helper()

@@ -18,10 +18,10 @@ import (
 var results = flag.String("results", "",
 	"a `directory` with BACKEND.xml of towtank run --junit: what passed and what did not is taken in")
 
-// passedFile has a line for each scenario that shows a behaviour: its name, and the backends on which it passed.
+// passedFile has a line for each scenario that tests a behaviour: its name, and the backends on which it passed.
 const passedFile = "testdata/passed.txt"
 
-// readPassed returns on which backends each scenario passed.
+// readPassed returns the backends on which each scenario passed, by scenario name.
 func readPassed(t *testing.T) map[string][]string {
 	t.Helper()
 	data, err := os.ReadFile(passedFile)
@@ -34,15 +34,15 @@ func readPassed(t *testing.T) map[string][]string {
 		passed[words[0]] = words[1:]
 	}
 	if *results != "" {
-		for _, backend := range shown {
-			takeResults(t, backend, passed)
+		for _, backend := range recordedBackends {
+			mergeResults(t, backend, passed)
 		}
 	}
 	return passed
 }
 
-// takeResults puts the results of a run in the place of earlier ones.
-func takeResults(t *testing.T, backend string, passed map[string][]string) {
+// mergeResults updates passed with the results in the JUnit file of backend, in the -results directory.
+func mergeResults(t *testing.T, backend string, passed map[string][]string) {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(*results, backend+".xml"))
 	if err != nil {
@@ -54,10 +54,10 @@ func takeResults(t *testing.T, backend string, passed map[string][]string) {
 	}
 	for _, c := range run.Cases {
 		name := strings.TrimSuffix(strings.TrimPrefix(c.Name, "scenarios/"), ".scenario")
-		now := c.Failure == nil && c.Error == nil && c.Skipped == nil
+		hasPassed := c.Failure == nil && c.Error == nil && c.Skipped == nil
 		var on []string
-		for _, b := range shown {
-			if b == backend && now || b != backend && slices.Contains(passed[name], b) {
+		for _, b := range recordedBackends {
+			if (b == backend && hasPassed) || (b != backend && slices.Contains(passed[name], b)) {
 				on = append(on, b)
 			}
 		}
@@ -65,7 +65,7 @@ func takeResults(t *testing.T, backend string, passed map[string][]string) {
 	}
 }
 
-// writePassed writes what is known of the scenarios in the table.
+// writePassed writes passedFile, with one line for each scenario in inTable.
 func writePassed(t *testing.T, passed map[string][]string, inTable map[string]bool) {
 	t.Helper()
 	var b bytes.Buffer

@@ -25,8 +25,8 @@ var (
 // runElsewhere are the README's commands that make test-fresh runs.
 var runElsewhere = []string{"make run", "make test"}
 
-// serves is the command that runs until it is stopped.
-const serves = "towtank view"
+// serverCommand is the documented command that runs until it is stopped.
+const serverCommand = "towtank view"
 
 // TestReadmeAndTutorial runs the commands of both pages as they are written, and compares the output that they show.
 func TestReadmeAndTutorial(t *testing.T) {
@@ -54,8 +54,8 @@ func TestReadmeAndTutorial(t *testing.T) {
 		t.Run(line, func(t *testing.T) {
 			c := exec.Command("sh", "-c", "exec "+line)
 			c.Dir = ".."
-			if line == serves {
-				c.Env = []string{"PATH=" + bin} // where it finds no browser to open
+			if line == serverCommand {
+				c.Env = []string{"PATH=" + bin} // so that it finds no browser to open
 				visit(t, c)
 			} else if out, err := c.CombinedOutput(); err != nil {
 				t.Errorf("%v\n%s", err, out)
@@ -93,11 +93,14 @@ func readPage(t *testing.T, name string) string {
 	return string(text)
 }
 
-// follow does what a reader does in an empty directory: it saves the page's files and runs its console blocks.
+// follow acts like a reader of page: it saves the page's files in the empty directory dir, and runs its console blocks.
 func follow(t *testing.T, dir, page string) {
 	ran := 0
 	for _, m := range tutorialBlock.FindAllStringSubmatch(page, -1) {
-		name, content, command, shown := m[1], m[2], m[3], m[4]
+		name := m[1]
+		content := m[2]
+		command := m[3]
+		shown := m[4]
 		if name != "" {
 			file := filepath.Join(dir, name)
 			if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {

@@ -31,13 +31,13 @@ import (
 	"towtank/web/chromium"
 )
 
-// The picture of the README is one of the real page: go test ./web -run Page -picture docs/page.png
+// The README's picture is a screenshot of the real page: go test ./web -run Page -picture docs/page.png
 var picture = flag.String("picture", "", "write a picture of the page to this `file`")
 
-// patience is how long a page may take on a machine that does other things, too.
-const patience = 90 * time.Second
+// pageTimeout is how long a test waits for the page. It allows for a busy machine.
+const pageTimeout = 90 * time.Second
 
-// page is a browser in which a test clicks.
+// page is a browser with helper methods that fail the test on an error.
 type page struct {
 	*chromium.Browser
 	t testing.TB
@@ -77,7 +77,7 @@ func (p page) ok(err error) {
 
 func (p page) wait(expression string) {
 	p.t.Helper()
-	p.ok(p.Wait(expression, patience))
+	p.ok(p.Wait(expression, pageTimeout))
 }
 
 func (p page) do(expression string) {
@@ -92,7 +92,7 @@ func (p page) text(expression string) string {
 	return s
 }
 
-// click clicks what stands for a thing on the whiteboard.
+// click clicks the element with the given data-id on the whiteboard.
 func (p page) click(id string) {
 	p.t.Helper()
 	p.do(fmt.Sprintf("document.querySelector('#board [data-id=%q]').click()", id))
@@ -104,7 +104,7 @@ func (p page) press(text string) {
 	p.do(fmt.Sprintf("[...document.querySelectorAll('button')].find((b) => b.textContent.trim() === %q).click()", text))
 }
 
-// site builds the static site and serves it as any file server does.
+// site builds the static site, serves it with a plain file server, and returns its URL.
 func site(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -112,17 +112,17 @@ func site(t testing.TB) string {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	t.Logf("%s", out) // the size of the download, and the room that is left
+	t.Logf("%s", out) // the download size, and the margin to the limit
 	s := httptest.NewServer(http.FileServer(http.Dir(dir)))
 	t.Cleanup(s.Close)
 	return s.URL
 }
 
-type silent struct{}
+type nopObserver struct{}
 
-func (silent) Step(scenarios.Step)           {}
-func (silent) Invariant(scenarios.Invariant) {}
-func (silent) End(scenarios.End)             {}
+func (nopObserver) Step(scenarios.Step)           {}
+func (nopObserver) Invariant(scenarios.Invariant) {}
+func (nopObserver) End(scenarios.End)             {}
 
 func run(t testing.TB, source string, obs scenarios.Observer, o scenarios.Options) scenarios.End {
 	t.Helper()
@@ -137,8 +137,8 @@ func run(t testing.TB, source string, obs scenarios.Observer, o scenarios.Option
 	return end
 }
 
-// What a newcomer does: look, paste manifests, follow a packet, kill a node, send the link. Whoever opens it has the
-// same run, which is that of towtank run, and nothing is asked of another host.
+// TestPage follows a new user: paste manifests, trace a packet, kill a node, and share the link. The link must
+// reproduce the same run as towtank run, and the page must not contact any other host.
 func TestPage(t *testing.T) {
 	p := open(t)
 	url := site(t)
@@ -147,7 +147,7 @@ func TestPage(t *testing.T) {
 	axe := newAxe(t)
 	axe.check(p, "the first example")
 	if *picture != "" {
-		p.photograph(*picture)
+		p.writeReadmePicture(*picture)
 	}
 	p.press("Examples")
 	axe.check(p, "the gallery")
@@ -187,8 +187,9 @@ func TestPage(t *testing.T) {
 	p.ok(p.Size(1440, 900, false))
 
 	p.wait("towtankPage.hash && document.getElementById('verdict').textContent !== 'checking …'")
-	source, hash := p.text("towtankPage.source"), p.text("towtankPage.hash")
-	if end := run(t, source, silent{}, scenarios.Options{Seed: 1}); end.LogHash != hash {
+	source := p.text("towtankPage.source")
+	hash := p.text("towtankPage.hash")
+	if end := run(t, source, nopObserver{}, scenarios.Options{Seed: 1}); end.LogHash != hash {
 		t.Errorf("the browser's run has hash %s, that of towtank run %s", hash, end.LogHash)
 	}
 	p.press("Copy link")
@@ -200,7 +201,7 @@ func TestPage(t *testing.T) {
 	if got := p.text("towtankPage.hash"); got != hash || p.text("towtankPage.source") != source {
 		t.Errorf("the link leads to a run with hash %s, want %s", got, hash)
 	}
-	// A run that takes minutes does not keep the next one waiting.
+	// A run that takes minutes must not delay the next run.
 	p.do("towtankPage.load({name: 'endless', source: 'nodes n1 n2 n3\\nfor K in 1..90000 {\\n  advance 60s\\n}\\n'})")
 	p.do("towtankPage.load({name: 'next', source: 'nodes n7\\n'})")
 	p.wait("towtankPage.things.has('node/n7')")
@@ -211,7 +212,7 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// A packet that should not arrive, and does not, is nothing red.
+// An expected drop is not shown as a failure.
 func TestPageShowsAnExpectedDropAsExpected(t *testing.T) {
 	p := open(t)
 	h, err := web.Handler(&gallery.Example{Name: "drop.scenario",
@@ -221,14 +222,14 @@ func TestPageShowsAnExpectedDropAsExpected(t *testing.T) {
 	defer s.Close()
 	p.ok(p.Open(s.URL + "/"))
 	p.wait("towtankPage.packet")
-	if got := p.text(
-		"document.getElementById('answer').className + ' ' + document.getElementById('answer').textContent"); !strings.HasPrefix(got, "ok ") ||
+	got := p.text("document.getElementById('answer').className + ' ' + document.getElementById('answer').textContent")
+	if !strings.HasPrefix(got, "ok ") ||
 		!strings.HasSuffix(got, "No Service has the address 10.96.0.99. As expected.") {
 		t.Errorf("found %q", got)
 	}
 }
 
-// A line that is wrong is marked where it stands, and the picture stays.
+// An invalid line is marked in the editor, and the cluster stays visible.
 func TestPageShowsErrorsInPlace(t *testing.T) {
 	p := open(t)
 	h, err := web.Handler(nil)
@@ -237,7 +238,8 @@ func TestPageShowsErrorsInPlace(t *testing.T) {
 	defer s.Close()
 	p.ok(p.Open(s.URL + "/"))
 	p.wait("towtankPage.packet")
-	p.do("(() => { const s = document.getElementById('source'); s.value += 'probee a -> b\\n'; s.dispatchEvent(new Event('input')); })()")
+	p.do("(() => { const s = document.getElementById('source'); s.value += 'probee a -> b\\n'; " +
+		"s.dispatchEvent(new Event('input')); })()")
 	p.wait("document.querySelector('#problems button')")
 	if got := p.text("document.querySelector('#problems').textContent"); !strings.Contains(got, "probee") ||
 		!strings.Contains(got, "line ") {
@@ -250,24 +252,24 @@ func TestPageShowsErrorsInPlace(t *testing.T) {
 	newAxe(t).check(p, "an error")
 }
 
-// served opens the page with the simulator of this process behind it.
-func served(t testing.TB, name, source string) page {
+// openScenario opens the page on a scenario, backed by the simulator in this process.
+func openScenario(t testing.TB, name, source string) page {
 	t.Helper()
 	p := open(t)
 	h, err := web.Handler(&gallery.Example{Name: name, Source: source})
 	p.ok(err)
 	s := httptest.NewServer(web.RequireKey("sesame", h)) // as towtank view does
 	t.Cleanup(s.Close)
-	t.Cleanup(func() { p.ok(p.Open("about:blank")) }) // which ends the runs that the server would wait for
+	t.Cleanup(func() { p.ok(p.Open("about:blank")) }) // cancels the runs that the server would wait for
 	p.ok(p.Open(s.URL + "/?key=sesame"))
 	p.wait("globalThis.towtankPage?.run")
 	return p
 }
 
-// Each button does what it says, as lines of the scenario that run at once. Undo takes them back, and the timeline
-// shows the cluster as it was before.
+// Each button appends lines to the scenario, which run at once. Undo removes them, and the timeline shows earlier
+// states of the cluster.
 func TestButtonsWriteLines(t *testing.T) {
-	p := served(t, "x.scenario", "# Two nodes\n# It is not much.\nnodes n1 n2\npod default/a node=n1\nsettle\n")
+	p := openScenario(t, "x.scenario", "# Two nodes\n# It is not much.\nnodes n1 n2\npod default/a node=n1\nsettle\n")
 	if got := p.text("document.getElementById('story').textContent"); got != "Two nodes It is not much." {
 		t.Errorf("what it is about: found %q", got)
 	}
@@ -298,18 +300,20 @@ func TestButtonsWriteLines(t *testing.T) {
 		t.Errorf("two minutes passed, found %q", got)
 	}
 	p.do("(() => { const c = document.getElementById('clock'); c.value = 0; c.dispatchEvent(new Event('input')); })()")
-	if got := p.text("[...towtankPage.things.keys()]"); strings.Contains(got, "pod/") || !strings.Contains(got, "node/n2") {
-		t.Errorf("at the beginning there was %s", got)
+	things := p.text("[...towtankPage.things.keys()]")
+	if strings.Contains(things, "pod/") || !strings.Contains(things, "node/n2") {
+		t.Errorf("at the beginning there was %s", things)
 	}
 	p.press("Undo")
 	p.wait("towtankPage.things.get('node/n2') && !towtankPage.run.source.includes('node-down')")
 }
 
-// What is shown of a scenario is gone as soon as another one is opened, also if its run ends after that.
+// Opening another scenario clears the previous scenario's display, even if the previous run finishes later.
 func TestPageForgetsTheScenarioBefore(t *testing.T) {
-	p := served(t, "failing.scenario", failing)
+	p := openScenario(t, "failing.scenario", failingScenario)
 	p.wait("document.querySelector('#problems button')")
-	p.do("towtankPage.load({name: 'slow', source: 'nodes n1\\n'}), towtankPage.load({name: 'wrong', source: 'nods n1\\n'})")
+	p.do("towtankPage.load({name: 'slow', source: 'nodes n1\\n'}), " +
+		"towtankPage.load({name: 'wrong', source: 'nods n1\\n'})")
 	p.wait("document.querySelector('#problems').textContent.includes('nods')")
 	if got := p.text("document.getElementById('board').textContent"); !strings.HasPrefix(got, "It does not run yet") {
 		t.Errorf("the whiteboard: found %q", got)
@@ -319,9 +323,9 @@ func TestPageForgetsTheScenarioBefore(t *testing.T) {
 	}
 }
 
-// The gallery of towtank view has the bugs of others, too, as they are without them.
-func TestGalleryHasMendedBugs(t *testing.T) {
-	p := served(t, "x.scenario", "nodes n1\n")
+// The gallery of towtank view also lists the scenarios of other plugins' bugs, and runs them with the correct agent.
+func TestGalleryHasFixedBugs(t *testing.T) {
+	p := openScenario(t, "x.scenario", "nodes n1\n")
 	p.wait("document.querySelectorAll('#examples .card').length === 15")
 	p.press("Examples")
 	p.press("Mended")
@@ -331,26 +335,27 @@ func TestGalleryHasMendedBugs(t *testing.T) {
 	}
 }
 
-// Of thirty nodes one sees a part, on a desk and on a phone, and always the time.
+// The timeline stays visible on a desktop and on a phone, even if thirty nodes do not fit in the window.
 func TestTimeStaysInSight(t *testing.T) {
 	nodes := "nodes"
 	for i := range 30 {
 		nodes += fmt.Sprintf(" n%d", i+1)
 	}
 	pods := "\nfor K in 1..30 {\n  pod default/a$K node=n$K\n  pod default/b$K node=n$K\n}\n"
-	p := served(t, "x.scenario", nodes+pods)
+	p := openScenario(t, "x.scenario", nodes+pods)
 	p.wait("towtankPage.things.has('node/n30')")
 	for _, width := range []int{1440, 390} {
 		p.ok(p.Size(width, 700, false))
 		p.wait("document.querySelector('#board [data-id=\"node/n30\"]').getBoundingClientRect().top > innerHeight")
-		p.wait("(({top, bottom}) => top > 0 && bottom <= innerHeight + 1)(document.getElementById('clock').getBoundingClientRect())")
+		p.wait("(({top, bottom}) => top > 0 && bottom <= innerHeight + 1)" +
+			"(document.getElementById('clock').getBoundingClientRect())")
 	}
 	newAxe(t).check(p, "thirty nodes")
 }
 
-// The editor says how the command at the cursor is written, and Tab completes it.
+// The editor shows the syntax of the command at the cursor, and Tab completes the command.
 func TestEditorKnowsTheLanguage(t *testing.T) {
-	p := served(t, "x.scenario", "")
+	p := openScenario(t, "x.scenario", "")
 	write := func(text string) {
 		p.ok(p.Call("Input.insertText", map[string]any{"text": text}, nil))
 	}
@@ -370,7 +375,7 @@ func TestEditorKnowsTheLanguage(t *testing.T) {
 	newAxe(t).check(p, "a hint")
 }
 
-const moving = `option failback=false
+const movingIPScenario = `option failback=false
 nodes n1 n2
 settle
 label node/n1 egress=yes
@@ -404,7 +409,8 @@ spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.51, ports: [{port: 80}]}
 
 // The timeline lists the moves of an Egress IP and a load-balancer IP, and the editor shows the whole of a long line.
 func TestPageShowsMovesAndLongLines(t *testing.T) {
-	g, p := gomega.NewWithT(t), served(t, "x.scenario", moving)
+	g := gomega.NewWithT(t)
+	p := openScenario(t, "x.scenario", movingIPScenario)
 	var moves []string
 	p.ok(p.Eval("[...document.querySelectorAll('#moves button')].map((b) => b.textContent)", &moves))
 	const failover = ` moved from n1 to n2, (\d{3} ms|1\.\d+ s) after line 8 \(node-down\)$`
@@ -425,7 +431,7 @@ func TestPageShowsMovesAndLongLines(t *testing.T) {
 	g.Expect(p.text(difference + " < 5")).To(gomega.Equal("true"))
 }
 
-const failing = `nodes n1 n2
+const failingScenario = `nodes n1 n2
 pod default/client node=n1
 pod default/web node=n2 app=web
 apply web.yaml
@@ -452,14 +458,14 @@ func report(t *testing.T, title string, runs []*record.Run) string {
 	return file
 }
 
-// A report opens from disk, without a network, at what failed.
+// A report opens from disk without a network, and shows the failed step.
 func TestReport(t *testing.T) {
-	f, err := lang.Parse("</script>.scenario", []byte(failing))
+	f, err := lang.Parse("</script>.scenario", []byte(failingScenario))
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := record.New(f, failing)
-	run(t, failing, r, r.Watch(scenarios.Options{Seed: 1}))
+	r := record.New(f, failingScenario)
+	run(t, failingScenario, r, r.Watch(scenarios.Options{Seed: 1}))
 	file := report(t, "A report", []*record.Run{r.Run, {File: "other.scenario", Result: scenarios.Pass}})
 	p := open(t)
 	p.ok(p.Call("Network.emulateNetworkConditions",
@@ -478,8 +484,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// Of what held a report has only the results. It says so at once, and still does when the window changes.
-func TestReportOfWhatHeld(t *testing.T) {
+// A report has only the results of passed runs. The page explains that at once, and still does after a resize.
+func TestReportOfPassedRuns(t *testing.T) {
 	held := &record.Run{File: "a.scenario", Source: "nodes n1\n", Result: scenarios.Pass,
 		Steps: []record.Step{{Line: 1, Text: "nodes n1", Result: scenarios.Pass}}}
 	file := report(t, "All is well", []*record.Run{held, {File: "b.scenario", Result: scenarios.Pass}})
@@ -495,7 +501,7 @@ func TestReportOfWhatHeld(t *testing.T) {
 	}
 }
 
-// A report without a failed step begins where an invariant was broken, as that of a finding of towtank fuzz.
+// A report without a failed step opens at the violated invariant. Findings of towtank fuzz produce such reports.
 func TestReportBeginsAtABrokenInvariant(t *testing.T) {
 	const text = "nodes n1\nsettle\npod default/a node=n1\nsettle\nadvance 5s\n"
 	f, err := lang.Parse("x.scenario", []byte(text))
@@ -516,8 +522,8 @@ func TestReportBeginsAtABrokenInvariant(t *testing.T) {
 	}
 }
 
-// photograph takes the picture of the README: a packet that has arrived.
-func (p page) photograph(file string) {
+// writeReadmePicture writes the README's screenshot, which shows a delivered packet.
+func (p page) writeReadmePicture(file string) {
 	p.t.Helper()
 	p.ok(p.Call("Emulation.setDeviceMetricsOverride",
 		map[string]any{"width": 1500, "height": 640, "deviceScaleFactor": 1.3, "mobile": false}, nil))
@@ -531,13 +537,13 @@ func (p page) photograph(file string) {
 	p.ok(p.Size(1440, 900, false))
 }
 
-// axe finds what people with a screen reader, a keyboard or weak eyes cannot use.
+// axe runs axe-core, which finds accessibility problems for users of screen readers or keyboards, or with low vision.
 type axe struct {
 	t      testing.TB
 	script string
 }
 
-// The release of axe-core (MPL-2.0) that npm gives to the test. It is no part of Towtank.
+// The release of axe-core (MPL-2.0) that the test downloads with npm. It is not part of Towtank.
 const (
 	axeVersion   = "4.11.1"
 	axeIntegrity = "BASOg+YwO2C+346x3LZOeoovTIoTrRqEsqMa6fmfAV0P+U9mFr9NsyOEpiYvFjbc64NMrSswhV50WdXzdb/Z5A=="
@@ -590,13 +596,14 @@ func (a *axe) check(p page, what string) {
 	}
 	p.ok(p.Eval("axe.run().then((r) => r.violations)", &found))
 	for _, v := range found {
-		text, _ := json.MarshalIndent(v.Nodes[:min(3, len(v.Nodes))], "", "  ") // it came as JSON
+		// cannot fail: it was decoded from JSON
+		text, _ := json.MarshalIndent(v.Nodes[:min(3, len(v.Nodes))], "", "  ")
 		a.t.Errorf("%s: %s: %s, %d times\n%s", what, v.ID, v.Help, len(v.Nodes), text)
 	}
 }
 
-// BenchmarkPage measures what people wait for: the first packet after opening, and the answer to an edit of the first
-// scenario.
+// BenchmarkPage measures two delays that users notice: from opening the page to the first packet, and from an edit of
+// the first scenario to its result.
 func BenchmarkPage(b *testing.B) {
 	p := open(b)
 	url := site(b)
@@ -632,7 +639,7 @@ func BenchmarkPage(b *testing.B) {
 	b.ReportMetric(float64(edited.Milliseconds())/float64(edits), "ms/edit")
 }
 
-// BenchmarkScrub measures how long a picture of 500 Pods on 30 nodes takes while somebody drags the timeline.
+// BenchmarkScrub measures the time to draw a frame of 500 Pods on 30 nodes while the user drags the timeline.
 func BenchmarkScrub(b *testing.B) {
 	p := open(b)
 	url := site(b)
@@ -642,7 +649,8 @@ func BenchmarkScrub(b *testing.B) {
 		fmt.Fprintf(&source, " n%d", n+1)
 	}
 	source.WriteString(
-		"\nexternal ext\napply web.yaml\nsettle\nnode-down n3\nadvance 60s\nsettle\n-- web.yaml --\napiVersion: apps/v1\nkind: Deployment\n" +
+		"\nexternal ext\napply web.yaml\nsettle\nnode-down n3\nadvance 60s\nsettle\n-- web.yaml --\n" +
+			"apiVersion: apps/v1\nkind: Deployment\n" +
 			"metadata: {name: web}\nspec:\n  replicas: 500\n  selector: {matchLabels: {app: web}}\n" +
 			"  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: nginx}]}}\n")
 	p.ok(p.Open(url + "/"))

@@ -14,16 +14,16 @@ import (
 	"towtank/scenarios/session"
 )
 
-// maxRequest is how long a request may be, in bytes: a scenario with the manifests of a large cluster.
-const maxRequest = 64 << 20
+// maxRequestBytes limits the body of POST /tank. It leaves room for a scenario with the manifests of a large cluster.
+const maxRequestBytes = 64 << 20
 
-// Handler serves the page with the simulator of this process behind it. start is the scenario that it opens with; nil:
-// the first of the gallery.
+// Handler returns a handler that serves the web page, and runs the page's scenarios in this process. start is the
+// scenario that the page opens with. If start is nil, the page opens the first example in the gallery.
 func Handler(start *gallery.Example) (http.Handler, error) { return handler(start, nil) }
 
-// Following is Handler for a cluster that changes. The page asks cluster for /cluster.json?after=TAG again and again:
-// a gallery.Example with a tag. cluster also gets /manifests.json, /connections/, and POST /fault with the steps of
-// the page's buttons.
+// Following is like Handler, but the page follows a cluster that changes. The page polls /cluster.json?after=TAG, which
+// the cluster handler must answer with a gallery.Example and a tag. That handler also receives /manifests.json,
+// /connections/, and POST /fault, which carries the scenario steps of the page's buttons.
 func Following(cluster http.Handler) (http.Handler, error) { return handler(nil, cluster) }
 
 func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error) {
@@ -55,7 +55,7 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 	mux.Handle("GET /", http.FileServerFS(Page()))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
-		_, _ = io.WriteString(w, index) // who went away needs no answer
+		_, _ = io.WriteString(w, index) // fails only if the client has disconnected
 	})
 	mux.HandleFunc("GET /examples.json", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -65,30 +65,32 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(Commands())
 	})
-	// The end of a run and its table are in a session of their own, so that a click does not wait for them.
-	var clicks, ends struct {
+	// The "end" and "reach" requests (a run's final checks and its connectivity table) use a separate session, so that
+	// the user's clicks do not wait for them.
+	var interactive, background struct {
 		sync.Mutex
 		session.Session
 	}
 	mux.HandleFunc("POST /tank", func(w http.ResponseWriter, r *http.Request) {
 		var data []byte
 		var err error
-		if r.ContentLength <= maxRequest {
-			data, err = io.ReadAll(io.LimitReader(r.Body, maxRequest+1))
+		if r.ContentLength <= maxRequestBytes {
+			data, err = io.ReadAll(io.LimitReader(r.Body, maxRequestBytes+1))
 		}
-		if r.ContentLength > maxRequest || len(data) > maxRequest {
-			_, _ = io.CopyN(io.Discard, r.Body, 16*maxRequest) // a browser reads no answer until it has sent everything
+		if r.ContentLength > maxRequestBytes || len(data) > maxRequestBytes {
+			// Drain the body, because a browser does not read the response until it has sent the whole request.
+			_, _ = io.CopyN(io.Discard, r.Body, 16*maxRequestBytes)
 			http.Error(w, fmt.Sprintf("found a request of more than %d MiB, allowed: %[1]d MiB; towtank try and "+
-				"towtank run read larger files", maxRequest>>20), http.StatusRequestEntityTooLarge)
+				"towtank run read larger files", maxRequestBytes>>20), http.StatusRequestEntityTooLarge)
 			return
 		} else if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		s := &clicks
+		s := &interactive
 		var q session.Request
 		if json.Unmarshal(data, &q) == nil && (q.Do == "end" || q.Do == "reach") {
-			s = &ends
+			s = &background
 		}
 		s.Lock()
 		answer := s.JSONContext(r.Context(), data)
@@ -96,15 +98,17 @@ func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error)
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(answer)
 	})
-	return onlyHere(mux), nil
+	return requireLocalOrigin(mux), nil
 }
 
-// onlyHere refuses what another page, or another name for this machine, asks for.
-func onlyHere(next http.Handler) http.Handler {
+// requireLocalOrigin rejects a request if its Host is not localhost or a loopback address, or if its Origin is another
+// site. This guards against DNS rebinding and cross-site requests.
+func requireLocalOrigin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host, _, err := net.SplitHostPort(r.Host)
 		ip := net.ParseIP(host)
-		if err != nil || host != "localhost" && (ip == nil || !ip.IsLoopback()) {
+		isLocal := host == "localhost" || (ip != nil && ip.IsLoopback())
+		if err != nil || !isLocal {
 			http.Error(w, fmt.Sprintf("found host %q, allowed: localhost", r.Host), http.StatusForbidden)
 			return
 		}

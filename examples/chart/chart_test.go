@@ -10,7 +10,7 @@ import (
 	"towtank/tank"
 )
 
-// install starts a tank with the chart in it, and a Pod that is not the chart's.
+// install starts a tank, applies the chart, and creates a Pod that does not belong to the chart.
 func install(t *testing.T, values ...string) *tank.Tank {
 	manifests, err := exec.Command("helm", append([]string{"template", "shop"}, values...)...).Output()
 	if err != nil {
@@ -20,14 +20,16 @@ func install(t *testing.T, values ...string) *tank.Tank {
 }
 
 func TestOnlyWebReachesTheDatabase(t *testing.T) {
-	g, k := NewWithT(t), install(t)
+	g := NewWithT(t)
+	k := install(t)
 	g.Expect(k.Connection("default/stranger", "svc/default/web")).To(tank.BeAnswered())
 	g.Expect(k.Connection("default/web-0", "svc/default/db")).To(tank.BeAnsweredBy("default/db-0:5432"))
 	g.Expect(k.Connection("default/stranger", "svc/default/db")).To(tank.BeDenied())
 }
 
 func TestValues(t *testing.T) {
-	g, k := NewWithT(t), install(t, "--set", "replicas=3,networkPolicy=false")
+	g := NewWithT(t)
+	k := install(t, "--set", "replicas=3,networkPolicy=false")
 	g.Expect(k.Connection("default/stranger", "svc/default/web", "count=50").Try().Backends).To(HaveLen(3))
 	g.Expect(k.Connection("default/stranger", "svc/default/db")).To(tank.BeAnswered())
 }

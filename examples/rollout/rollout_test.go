@@ -26,9 +26,10 @@ func TestGracefulChartLosesNothing(t *testing.T) {
 	NewWithT(t).Expect(restart(t, "graceful")).To(tank.LoseNothing())
 }
 
-// This is the failure that the test above reports for the other chart.
+// This test shows the failure that the test above would report for the chart without a preStop hook.
 func TestAbruptChartFailsWithTheReason(t *testing.T) {
-	stream, matcher := restart(t, "abrupt"), tank.LoseNothing()
+	stream := restart(t, "abrupt")
+	matcher := tank.LoseNothing()
 	g := NewWithT(t)
 	g.Expect(matcher.Match(stream)).To(BeFalse())
 	g.Expect(matcher.FailureMessage(stream)).To(ContainSubstring("containers[0].lifecycle.preStop"))

@@ -14,35 +14,37 @@ import (
 	"slices"
 )
 
-// module is the type-checked source of a tree, without its tests.
+// module is the type-checked source of a release or of the working tree, without tests.
 type module struct {
 	packages []*types.Package
 	files    map[*types.Package][]*ast.File
 	info     *types.Info
 }
 
-// listed is a package as go list prints it.
-type listed struct {
+// listedPackage is one package in the output of go list -json.
+type listedPackage struct {
 	ImportPath, Dir, Export string
 	GoFiles                 []string
 	Module                  struct{ Main bool }
 }
 
-func list(tree string, args ...string) (packages []listed, err error) {
+// goList runs go list with args in the directory tree.
+func goList(tree string, args ...string) (packages []listedPackage, err error) {
 	args = append([]string{"list", "-json=ImportPath,Dir,Export,GoFiles,Module"}, args...)
 	out, err := run(tree, "go", args...)
 	for d := json.NewDecoder(bytes.NewReader(out)); err == nil && d.More(); {
-		var p listed
+		var p listedPackage
 		err = d.Decode(&p)
 		packages = append(packages, p)
 	}
 	return packages, err
 }
 
-// load reads a tree. go/packages would compile all of it first, which takes minutes for a release. Here only the
-// dependencies come from the compiler, and those are in its cache.
+// load parses and type-checks the module in the directory tree. It avoids go/packages, which would compile the whole
+// module first and take minutes for a release. Only the dependencies are loaded from compiler export data, which is in
+// the build cache.
 func load(tree string) (*module, error) {
-	all, err := list(tree, "-deps", "./...") // each after those that it imports
+	all, err := goList(tree, "-deps", "./...") // in dependency order
 	if err != nil {
 		return nil, err
 	}
@@ -52,14 +54,15 @@ func load(tree string) (*module, error) {
 			args = append(args, p.ImportPath)
 		}
 	}
-	compiled, err := list(tree, args...)
+	compiled, err := goList(tree, args...)
 	if err != nil {
 		return nil, err
 	}
 	fset := token.NewFileSet()
-	from := imports{own: map[string]*types.Package{}}
-	from.others = importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
-		return os.Open(compiled[slices.IndexFunc(compiled, func(p listed) bool { return p.ImportPath == path })].Export)
+	imports := sourceImporter{fromSource: map[string]*types.Package{}}
+	imports.compiled = importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
+		i := slices.IndexFunc(compiled, func(p listedPackage) bool { return p.ImportPath == path })
+		return os.Open(compiled[i].Export)
 	})
 	m := &module{files: map[*types.Package][]*ast.File{}, info: &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}}
 	for _, p := range all {
@@ -74,26 +77,29 @@ func load(tree string) (*module, error) {
 			}
 			files = append(files, f)
 		}
-		pkg, err := (&types.Config{Importer: from}).Check(p.ImportPath, fset, files, m.info)
+		pkg, err := (&types.Config{Importer: imports}).Check(p.ImportPath, fset, files, m.info)
 		if err != nil {
 			return nil, err
 		}
-		from.own[p.ImportPath], m.files[pkg], m.packages = pkg, files, append(m.packages, pkg)
+		imports.fromSource[p.ImportPath] = pkg
+		m.files[pkg] = files
+		m.packages = append(m.packages, pkg)
 	}
 	return m, nil
 }
 
-// imports is a types.Importer.
-type imports struct {
-	own    map[string]*types.Package
-	others types.Importer
+// sourceImporter is a types.Importer. It returns the module's own packages as load has type-checked them, and loads all
+// other packages from compiler export data.
+type sourceImporter struct {
+	fromSource map[string]*types.Package
+	compiled   types.Importer
 }
 
-func (i imports) Import(path string) (*types.Package, error) {
-	if p := i.own[path]; p != nil {
+func (i sourceImporter) Import(path string) (*types.Package, error) {
+	if p := i.fromSource[path]; p != nil {
 		return p, nil
 	}
-	return i.others.Import(path)
+	return i.compiled.Import(path)
 }
 
 // inspect calls f for every node of every file.

@@ -1,5 +1,5 @@
-// Command compat checks the two promises of docs/compatibility.md against the released commits. It runs in the root of
-// a clone that has them. Each part is quicker than the next:
+// Command compat checks the working tree against the released commits, for the two compatibility promises in
+// docs/compatibility.md. Run it in the root of a clone that contains those commits. The subcommands, fastest first:
 //
 //	compat source     reads the sources: Go API, JSON keys and settings, routes, metrics
 //	compat programs   runs the programs: commands and flags; the releases' scenario files, records and page links
@@ -17,7 +17,7 @@ import (
 
 // releases are the released commits, the oldest first.
 var releases = []release{
-	{commit: "4fbce76", goAPILost: true, upgrade: gnostic},
+	{commit: "4fbce76", skipGoAPI: true, upgrade: gnostic},
 	{commit: "3c1e34c", upgrade: gnostic},
 	{commit: "72f57327"},
 	{commit: "efb23363"},
@@ -25,15 +25,17 @@ var releases = []release{
 	{commit: "013b43f8"},
 }
 
-// gnostic is imported by most of client-go. The first releases have version 0.7.0.
+// gnostic is the version of gnostic-models to which the first releases are upgraded from 0.7.0; see release.upgrade.
+// Most of client-go imports this module.
 const gnostic = "github.com/google/gnostic-models@v0.7.1"
 
-// accepted has the differences that are no break, each below a comment that says why.
+// accepted lists the reported differences that do not break compatibility, each below a comment with the reason.
 //
 //go:embed accepted.txt
 var accepted string
 
-// parts return what a release has and the working tree lacks, one line for each.
+// parts maps each subcommand to its check. A check returns one message for each way in which the working tree is
+// incompatible with the release r.
 var parts = map[string]func(r release) (breaks []string, err error){
 	"source": compareSource, "programs": comparePrograms, "try": compareTry, "nodes": updateNodes,
 }
@@ -52,7 +54,8 @@ func main() {
 				fmt.Fprintf(os.Stderr, "compat %s, release %s: %v\n", name, r.commit, err)
 				os.Exit(2)
 			}
-			if breaks = without(breaks, strings.Split(accepted, "\n")); len(breaks) == 0 {
+			breaks = subtract(breaks, strings.Split(accepted, "\n"))
+			if len(breaks) == 0 {
 				fmt.Printf("ok    %s of %s\n", name, r.commit)
 				continue
 			}
@@ -64,14 +67,16 @@ func main() {
 	os.Exit(status)
 }
 
-// without returns some lines, sorted, less others. A line that is there twice has to be among the others twice.
-func without(lines, others []string) (rest []string) {
+// subtract returns the multiset difference of lines and others, sorted. Each entry in others cancels only one
+// occurrence in lines.
+func subtract(lines, others []string) (rest []string) {
 	count := map[string]int{}
 	for _, line := range others {
 		count[line]++
 	}
 	for _, line := range lines {
-		if count[line]--; count[line] < 0 {
+		count[line]--
+		if count[line] < 0 {
 			rest = append(rest, line)
 		}
 	}
@@ -79,9 +84,9 @@ func without(lines, others []string) (rest []string) {
 	return rest
 }
 
-// gone says of each line of a release that the working tree lacks that it is gone.
-func gone(released, current []string) (breaks []string) {
-	for _, line := range without(released, current) {
+// removedLines returns a "removed or changed" message for each line that is in released but not in current.
+func removedLines(released, current []string) (breaks []string) {
+	for _, line := range subtract(released, current) {
 		breaks = append(breaks, line+": removed or changed")
 	}
 	return breaks

@@ -15,15 +15,16 @@ import (
 
 var reportRuns = regexp.MustCompile(`(?s)<script type="application/json" id="runs">(.*?)</script>`)
 
-// lacks reports whether the release was made before there was such a file.
-func (p pair) lacks(name string) bool {
-	_, err := os.Stat(filepath.Join(p.tree, name))
+// releaseLacks reports whether the file or directory name is absent from the release's source tree.
+func (p builtTrees) releaseLacks(name string) bool {
+	_, err := os.Stat(filepath.Join(p.releasedTree, name))
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// records has the release record its tour, and reads that: written again, it has all that it had.
-func (p pair) records() ([]string, error) {
-	if p.lacks("scenarios/record") {
+// compareRecords checks that the current code can read the run records that the release writes. It records two tour
+// scenarios with the released binary, decodes and re-encodes each record, and reports any loss of data.
+func (p builtTrees) compareRecords() ([]string, error) {
+	if p.releaseLacks("scenarios/record") {
 		return nil, nil
 	}
 	dir, err := os.MkdirTemp("", "towtank-compat-")
@@ -33,8 +34,10 @@ func (p pair) records() ([]string, error) {
 	defer os.RemoveAll(dir)
 	var breaks []string
 	for _, name := range []string{"first", "faults"} {
-		report, file := filepath.Join(dir, name+".html"), "scenarios/tour/"+name+".scenario"
-		if _, err := run(p.tree, filepath.Join(p.releasedBin, "towtank"), "run", "--report", report, file); err != nil {
+		report := filepath.Join(dir, name+".html")
+		file := "scenarios/tour/" + name + ".scenario"
+		towtank := filepath.Join(p.releasedBin, "towtank")
+		if _, err := run(p.releasedTree, towtank, "run", "--report", report, file); err != nil {
 			return nil, err
 		}
 		page, err := os.ReadFile(report)
@@ -53,7 +56,8 @@ func (p pair) records() ([]string, error) {
 	return breaks, nil
 }
 
-// includes reports whether a JSON value has all that another has; objects may have more keys.
+// includes reports whether the decoded JSON value whole contains all data in part. Objects in whole may have extra
+// keys.
 func includes(whole, part any) bool {
 	switch part := part.(type) {
 	case map[string]any:
@@ -76,10 +80,11 @@ func includes(whole, part any) bool {
 	return reflect.DeepEqual(whole, part)
 }
 
-// linkModule makes and opens the page's links.
+// linkModule is the JavaScript module that encodes and decodes the web page's shareable links.
 const linkModule = "web/page/js/link.js"
 
-// openLink is a program for Node.js: the module in its first argument makes a link, and that in the second opens it.
+// openLink is a Node.js script. It encodes a link with the module in its first argument, decodes the link with the
+// module in its second argument, and prints "lost" if the run has changed.
 const openLink = `
 import { readFileSync } from "node:fs";
 const load = (file) => import("data:text/javascript;base64," + readFileSync(file, "base64"));
@@ -89,11 +94,13 @@ const opened = await current.fromLink(await released.toLink(run)).catch(() => nu
 if (Object.keys(run).some((key) => opened?.[key] !== run[key])) console.log("lost");
 `
 
-func (p pair) pageLinks() ([]string, error) {
-	if p.lacks(linkModule) {
+// comparePageLinks checks that the current web page can decode a link that the release's page encodes.
+func (p builtTrees) comparePageLinks() ([]string, error) {
+	if p.releaseLacks(linkModule) {
 		return nil, nil
 	}
-	out, err := run(".", "node", "--input-type=module", "-e", openLink, filepath.Join(p.tree, linkModule), linkModule)
+	releasedModule := filepath.Join(p.releasedTree, linkModule)
+	out, err := run(".", "node", "--input-type=module", "-e", openLink, releasedModule, linkModule)
 	if len(out) > 0 {
 		return []string{"page link: does not open whole"}, nil
 	}

@@ -11,7 +11,8 @@ import (
 
 var workingTree = sync.OnceValues(func() (*module, error) { return load(".") })
 
-// compareSource compares what can be read from the sources.
+// compareSource compares the source of the release r with the working tree: HTTP routes, metrics, JSON keys and the Go
+// API.
 func compareSource(r release) ([]string, error) {
 	dir, err := r.source()
 	if err != nil {
@@ -26,49 +27,53 @@ func compareSource(r release) ([]string, error) {
 		return nil, err
 	}
 	breaks := compareModules(released, current)
-	if !r.goAPILost {
+	if !r.skipGoAPI {
 		breaks = append(breaks, compareGoAPI(released, current)...)
 	}
 	return breaks, nil
 }
 
 func compareModules(released, current *module) []string {
-	return append(gone(released.served(), current.served()), compareJSON(released.shapes(), current.shapes())...)
+	breaks := removedLines(released.routesAndMetrics(), current.routesAndMetrics())
+	return append(breaks, compareJSON(released.jsonStructs(), current.jsonStructs())...)
 }
 
-// served returns the HTTP routes, and the metrics with their types and labels. They are found by the calls that make
-// them: a scrape shows only those metrics for which something has happened.
-func (m *module) served() []string {
+// routesAndMetrics returns one line for each HTTP route, metric and metric label in the module. It finds them by the
+// names of the functions that declare them, because a scrape shows only the metrics that already have a value.
+func (m *module) routesAndMetrics() []string {
 	var routes, metrics []string
 	m.inspect(func(_ *types.Package, n ast.Node) {
 		call, ok := n.(*ast.CallExpr)
 		if !ok || len(call.Args) < 2 {
 			return
 		}
-		called, name := types.ExprString(call.Fun), m.text(call.Args[0])
+		called := types.ExprString(call.Fun)
+		name := m.constantString(call.Args[0])
 		if name == "" {
 			return
 		}
-		switch called = called[strings.LastIndex(called, ".")+1:]; called {
-		case "byKind": // makes a gauge of that name
+		called = called[strings.LastIndex(called, ".")+1:]
+		switch called {
+		case "byKind": // declares a gauge with the label "kind"
 			metrics = append(metrics, "gauge "+name, "label kind of gauge "+name)
 		case "Handle", "HandleFunc":
 			routes = append(routes, "route "+name)
-		case "gauge", "counter", "histogram": // name, help, value, then names and values of labels
+		case "gauge", "counter", "histogram": // arguments: name, help, value, then pairs of label name and value
 			metric := called + " " + name
 			metrics = append(metrics, metric)
 			for i := 3; i < len(call.Args); i += 2 {
-				metrics = append(metrics, "label "+m.text(call.Args[i])+" of "+metric)
+				metrics = append(metrics, "label "+m.constantString(call.Args[i])+" of "+metric)
 			}
 		}
 	})
-	// Routes count each time, since several servers may have one; a metric is one wherever it is set.
+	// Keep duplicate routes, because several servers may have the same route. A metric counts once, however many places
+	// set it.
 	slices.Sort(metrics)
 	return append(routes, slices.Compact(metrics)...)
 }
 
-// text returns the value of a constant string, "" of anything else.
-func (m *module) text(e ast.Expr) string {
+// constantString returns the value of e if it is a constant string expression, and "" otherwise.
+func (m *module) constantString(e ast.Expr) string {
 	if v := m.info.Types[e].Value; v != nil && v.Kind() == constant.String {
 		return constant.StringVal(v)
 	}

@@ -17,7 +17,7 @@ import (
 	"towtank/internal/real/pressure"
 )
 
-// scripted returns a test whose runs have these verdicts, in turn.
+// scripted returns a fake test whose successive runs have the given verdicts.
 func scripted(name string, estimate time.Duration, verdicts ...verdict) test {
 	return test{part: "files", name: name, estimate: estimate, run: func(context.Context) outcome {
 		v := verdicts[0]
@@ -62,7 +62,7 @@ func TestFailureDuringAStallIsRepeatedOnce(t *testing.T) {
 	}
 }
 
-func TestTestThatRunsAloneCannotExcuseItself(t *testing.T) {
+func TestOwnLoadDoesNotRepeatATestThatRunsAlone(t *testing.T) {
 	flood := scripted("flood", 1, failed, passed)
 	flood.alone = true
 	_, _, summary, ok := runAll(t, []pressure.Stall{{Queue: 50}}, scripted("a", 1, passed), flood)
@@ -79,9 +79,10 @@ func TestRunThatSkipsAWholePartFails(t *testing.T) {
 func TestProgramWithoutAReportFails(t *testing.T) {
 	reasons := map[string]string{"exit 0": "no result", "kill -9 $$": "killed", "echo why; false": "why"}
 	for script, want := range reasons {
-		g, bin := NewWithT(t), t.TempDir()
+		g := NewWithT(t)
+		bin := t.TempDir()
 		g.Expect(os.WriteFile(filepath.Join(bin, "towtank"), []byte("#!/bin/sh\n"+script), 0o755)).To(Succeed())
-		got := (&finder{bin: bin, dir: bin}).file("a.scenario").run(t.Context())
+		got := (&finder{bin: bin, dir: bin}).scenarioTest("a.scenario").run(t.Context())
 		g.Expect(got.verdict).To(Equal(failed))
 		g.Expect(got.reason).To(ContainSubstring(want))
 	}
@@ -97,7 +98,8 @@ system:any.scenario) result='<failure/>' ;;
 esac
 echo "<testsuite><testcase>$result</testcase></testsuite>" >"$7"
 `
-	g, bin := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	bin := t.TempDir()
 	t.Setenv("TOWTANK_DATAPATH", "")
 	g.Expect(os.WriteFile(filepath.Join(bin, "towtank"), []byte(towtank), 0o755)).To(Succeed())
 	for _, c := range []struct {
@@ -112,7 +114,7 @@ echo "<testsuite><testcase>$result</testcase></testsuite>" >"$7"
 		{false, "kernel.scenario", skipped, false},
 	} {
 		f := &finder{bin: bin, dir: bin, hasKernelDatapath: c.hasKernelDatapath}
-		got := f.file(c.file).run(t.Context())
+		got := f.scenarioTest(c.file).run(t.Context())
 		g.Expect(got.verdict).To(Equal(c.want), "%+v: %s", c, got.reason)
 		g.Expect(got.onKernel).To(Equal(c.onKernel), "%+v", c)
 	}

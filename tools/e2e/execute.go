@@ -14,40 +14,42 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// execution is the run of a program.
+// execution is the result of running a program.
 type execution struct {
 	output string
 	err    error
-	cpu    time.Duration // including that of the programs that it has waited for
+	cpu    time.Duration // includes the child processes that the program waited for
 }
 
-// stopLimit is how long a program may take to remove its namespaces after a signal.
-const stopLimit = 30 * time.Second
+// stopTimeout is how long a program has to remove its namespaces after SIGTERM, before it is killed.
+const stopTimeout = 30 * time.Second
 
-// Dozens of idle agents and switches would spend a fifth of the processors on waking threads. With one thread for Go
-// code, and timers that may be a little late, they wake less often.
+// Dozens of idle agents and switches would spend a fifth of the CPU time on waking threads. GOMAXPROCS=1 and a larger
+// timer slack make them wake less often.
 const (
-	oneThread  = "GOMAXPROCS=1"
-	timerSlack = 2 * time.Millisecond
+	singleThreadEnv = "GOMAXPROCS=1"
+	timerSlack      = 2 * time.Millisecond
 )
 
-// executeShared is execute for a test that runs beside many others.
+// executeShared is like execute, but for a test that runs in parallel with many others. It sets GOMAXPROCS=1 and a
+// timer slack to reduce idle CPU use.
 func executeShared(ctx context.Context, dir string, env []string, args ...string) execution {
 	runtime.LockOSThread() // a program inherits the slack of the thread that starts it
 	defer runtime.UnlockOSThread()
 	if unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack.Nanoseconds()), 0, 0, 0) == nil {
 		defer func() { _ = unix.Prctl(unix.PR_SET_TIMERSLACK, 0, 0, 0, 0) }() // 0 restores the default
 	}
-	return execute(ctx, dir, append(env, oneThread), args...)
+	return execute(ctx, dir, append(env, singleThreadEnv), args...)
 }
 
-// execute runs a program in its own process group, which gets a signal when ctx ends.
+// execute runs args in dir with the extra environment variables in env, and waits for the program to exit. The program
+// has its own process group, which receives SIGTERM when ctx is cancelled.
 func execute(ctx context.Context, dir string, env []string, args ...string) execution {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
 	c.Dir, c.Env = dir, append(os.Environ(), env...)
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGTERM) }
-	c.WaitDelay = stopLimit
+	c.WaitDelay = stopTimeout
 	out, err := c.CombinedOutput()
 	e := execution{output: string(out), err: err}
 	if c.ProcessState != nil {
@@ -56,7 +58,8 @@ func execute(ctx context.Context, dir string, env []string, args ...string) exec
 	return e
 }
 
-// failure is the outcome of a test that did not report a pass.
+// failure returns a failed outcome whose reason is the program's output, with an explanation if the output may lack
+// one.
 func (e execution) failure() outcome {
 	reason := e.output
 	switch {
@@ -68,7 +71,8 @@ func (e execution) failure() outcome {
 	return outcome{verdict: failed, reason: reason, cpu: e.cpu}
 }
 
-// isExitStatus reports whether a program exited by itself, so that its output has the reason.
+// isExitStatus reports whether err means that the program exited with a non-zero status, as opposed to being killed or
+// failing to start.
 func isExitStatus(err error) bool {
 	exit, is := err.(*exec.ExitError)
 	return is && exit.Exited()

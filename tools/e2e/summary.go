@@ -20,7 +20,7 @@ import (
 	"towtank/internal/real/pressure"
 )
 
-// tally counts the results of a part.
+// tally has the number of results for each verdict, and their total CPU time.
 type tally struct {
 	verdicts map[verdict]int
 	cpu      time.Duration
@@ -35,7 +35,7 @@ func tallyOf(results []result) tally {
 	return t
 }
 
-// byPart groups the results, and sorts each group by name.
+// byPart groups results by test.part, and sorts each group by name.
 func byPart(results []result) map[string][]result {
 	parts := map[string][]result{}
 	for _, r := range results {
@@ -47,12 +47,13 @@ func byPart(results []result) map[string][]result {
 	return parts
 }
 
-// summarize prints the results, and reports whether no test failed and each part has a test that passed.
+// summarize prints the failures and a table of results. It reports whether the run succeeded: no test failed, at least
+// one passed, and no part was skipped entirely.
 func summarize(w io.Writer, results []result, took time.Duration, stalls []pressure.Stall) bool {
 	for _, r := range results {
-		if r.first != nil {
+		if r.firstRun != nil {
 			fmt.Fprintf(w, "\nREPEATED %s: %s when run alone. Its first run failed:\n", r.name, r.verdict)
-			printReason(w, *r.first)
+			printReason(w, *r.firstRun)
 		}
 		if r.verdict == failed {
 			fmt.Fprintf(w, "\nFAIL %s\n", r.name)
@@ -65,40 +66,42 @@ func summarize(w io.Writer, results []result, took time.Duration, stalls []press
 		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%s\n", name, v[passed], v[failed], v[skipped], t.cpu.Round(time.Second))
 	}
 	fmt.Fprint(table, "\nPART\tPASSED\tFAILED\tSKIPPED\tCPU\n")
-	var idle []string
+	var skippedParts []string
 	parts := byPart(results)
 	for _, name := range slices.Sorted(maps.Keys(parts)) {
 		t := tallyOf(parts[name])
 		row(name, t)
 		if t.verdicts[skipped] == len(parts[name]) {
-			idle = append(idle, name)
+			skippedParts = append(skippedParts, name)
 		}
 	}
 	all := tallyOf(results)
 	row("all", all)
 	table.Flush()
 	printSkipped(w, results)
-	for _, name := range idle {
+	for _, name := range skippedParts {
 		fmt.Fprintf(w, "FAIL all %s were skipped\n", name)
 	}
 	var stalled time.Duration
 	for _, s := range stalls {
 		stalled += s.To.Sub(s.From)
 	}
-	fmt.Fprintf(w, "The tests took %s, and the machine stalled for %.1fs.\n", took.Round(time.Second), stalled.Seconds())
+	took = took.Round(time.Second)
+	fmt.Fprintf(w, "The tests took %s, and the machine stalled for %.1fs.\n", took, stalled.Seconds())
 	fmt.Fprintf(w, "e2e: %d passed, %d failed, %d skipped\n", all.verdicts[passed], all.verdicts[failed],
 		all.verdicts[skipped])
-	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(idle) == 0
+	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(skippedParts) == 0
 }
 
-// lineOfReason is left out where the reasons of several files are counted.
-var lineOfReason = regexp.MustCompile(`^line \d+: `)
+// lineNumberPrefix matches the line number in a skip reason. It is removed so that equal reasons from different files
+// are counted together.
+var lineNumberPrefix = regexp.MustCompile(`^line \d+: `)
 
 func printSkipped(w io.Writer, results []result) {
 	counts := map[string]int{}
 	for _, r := range results {
 		if r.verdict == skipped {
-			counts[lineOfReason.ReplaceAllString(r.reason, "")]++
+			counts[lineNumberPrefix.ReplaceAllString(r.reason, "")]++
 		}
 	}
 	for _, reason := range slices.Sorted(maps.Keys(counts)) {
@@ -120,7 +123,7 @@ func printReason(w io.Writer, r result) {
 	fmt.Fprintf(w, "    The machine stalled during this test: %s.\n", longest)
 }
 
-// writeJUnit does nothing if path is empty.
+// writeJUnit writes results to path as JUnit XML. It does nothing if path is empty.
 func writeJUnit(path string, results []result) error {
 	if path == "" {
 		return nil
@@ -158,9 +161,9 @@ func junitCase(r result) reporters.JUnitTestCase {
 	case skipped:
 		c.Skipped = &reporters.JUnitSkipped{Message: r.reason}
 	}
-	if r.first != nil {
+	if r.firstRun != nil {
 		var text strings.Builder
-		printReason(&text, *r.first)
+		printReason(&text, *r.firstRun)
 		c.SystemOut = "The test was repeated alone. Its first run failed:\n" + text.String()
 	}
 	return c

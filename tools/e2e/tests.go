@@ -30,13 +30,13 @@ const (
 	nodePackage   = "e2e/netns"
 )
 
-// Estimates of how long tests take.
+// Estimated durations of one scenario step and of one Ginkgo spec.
 const (
 	perStep = 200 * time.Millisecond
 	perSpec = 20 * time.Second
 )
 
-// finder lists the tests. They write their reports into dir.
+// finder discovers the tests to run. bin has the compiled programs, and the tests write their reports into dir.
 type finder struct {
 	options
 	bin, dir string
@@ -51,7 +51,7 @@ func findTests(ctx context.Context, o options, dir string) ([]test, error) {
 		return nil, err
 	}
 	f := &finder{options: o, bin: bin, dir: dir, hasKernelDatapath: prereq.KernelDatapath.Probe() == nil}
-	tests, err := f.files()
+	tests, err := f.scenarioTests()
 	if err != nil || o.onlyFiles {
 		return tests, err
 	}
@@ -67,7 +67,7 @@ func findTests(ctx context.Context, o options, dir string) ([]test, error) {
 		return nil, fmt.Errorf("building the tests: %w\n%s", built.err, built.output)
 	}
 	for _, p := range packages {
-		list := f.specs
+		list := f.specTests
 		if p == nodePackage {
 			list = f.nodeTests
 		}
@@ -93,13 +93,13 @@ func suiteDirs() (dirs []string) {
 	return dirs
 }
 
-// report returns the name for another report.
-func (f *finder) report() string {
+// nextReportPath returns a new, unique path for a report file in f.dir.
+func (f *finder) nextReportPath() string {
 	f.reports++
 	return filepath.Join(f.dir, fmt.Sprint(f.reports))
 }
 
-// goTest runs the compiled test of a package.
+// goTest runs the compiled test binary of pkg with args, on the datapath d.
 func (f *finder) goTest(ctx context.Context, d datapath, pkg string, args ...string) execution {
 	program := filepath.Join(f.bin, "tests", filepath.Base(pkg)+".test")
 	env := append([]string{"TOWTANK_BACKEND=" + d.backend, "TOWTANK_E2E=1", "TOWTANK_PROGRAMS=" + f.bin}, d.env...)
@@ -110,8 +110,9 @@ func (f *finder) goTest(ctx context.Context, d datapath, pkg string, args ...str
 	return executeShared(ctx, pkg, env, args...)
 }
 
-// files returns the scenario files that the arguments name or contain.
-func (f *finder) files() (tests []test, err error) {
+// scenarioTests returns a test for each scenario file that the command-line arguments name, or that is below a
+// directory they name. It skips testdata subdirectories.
+func (f *finder) scenarioTests() (tests []test, err error) {
 	for _, root := range f.scenarios {
 		err = errors.Join(err, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 			switch {
@@ -120,7 +121,7 @@ func (f *finder) files() (tests []test, err error) {
 			case e.IsDir() && e.Name() == "testdata" && path != root:
 				return fs.SkipDir
 			case !e.IsDir() && (path == root || filepath.Ext(path) == ".scenario"):
-				tests = append(tests, f.file(path))
+				tests = append(tests, f.scenarioTest(path))
 			}
 			return nil
 		}))
@@ -131,8 +132,9 @@ func (f *finder) files() (tests []test, err error) {
 	return tests, err
 }
 
-func (f *finder) file(path string) test {
-	maxAdvance, report := time.Minute, f.report()
+func (f *finder) scenarioTest(path string) test {
+	maxAdvance := time.Minute
+	report := f.nextReportPath()
 	if f.long {
 		maxAdvance = time.Hour
 	}
@@ -151,10 +153,11 @@ func (f *finder) file(path string) test {
 		}
 		return outcome{verdict: passed, cpu: e.cpu}
 	}
-	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: f.onFirstDatapath(run)}
+	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: f.withKernelFallback(run)}
 }
 
-// estimate returns how long a file takes, or 0 if it sleeps for too long to be run.
+// estimate returns the expected duration of the scenario at path. It returns 0 if the scenario's advance steps add up
+// to more than maxAdvance, because the scenario is then skipped.
 func estimate(path string, maxAdvance time.Duration) time.Duration {
 	data, _ := reader.ReadFile(path) // towtank run reports all errors
 	file, err := lang.Parse(path, data)
@@ -178,8 +181,10 @@ func estimate(path string, maxAdvance time.Duration) time.Duration {
 	return work + sleep
 }
 
-func (f *finder) specs(ctx context.Context, pkg string) (tests []test, err error) {
-	labels, list := "", f.report()
+// specTests returns a test for each Ginkgo spec in pkg, which it finds with a dry run.
+func (f *finder) specTests(ctx context.Context, pkg string) (tests []test, err error) {
+	labels := ""
+	list := f.nextReportPath()
 	if f.core {
 		labels = "core"
 	}
@@ -191,14 +196,14 @@ func (f *finder) specs(ctx context.Context, pkg string) (tests []test, err error
 	}
 	for _, suite := range suites {
 		for _, spec := range suite.SpecReports.WithLeafNodeType(types.NodeTypeIt).WithState(types.SpecStatePassed) {
-			tests = append(tests, f.spec(pkg, suite.SuiteDescription, spec.FullText()))
+			tests = append(tests, f.specTest(pkg, suite.SuiteDescription, spec.FullText()))
 		}
 	}
 	return tests, nil
 }
 
-func (f *finder) spec(pkg, suite, text string) test {
-	report := f.report()
+func (f *finder) specTest(pkg, suite, text string) test {
+	report := f.nextReportPath()
 	run := func(ctx context.Context, d datapath) outcome {
 		focus := "-ginkgo.focus=^" + regexp.QuoteMeta(suite+" "+text) + "$"
 		e := f.goTest(ctx, d, pkg, focus, "-ginkgo.no-color", "-ginkgo.silence-skips", "-ginkgo.json-report="+report)
@@ -211,17 +216,18 @@ func (f *finder) spec(pkg, suite, text string) test {
 			case spec.FullText() != text:
 			case spec.State == types.SpecStatePassed:
 				return outcome{verdict: passed, cpu: e.cpu}
-			case spec.State == types.SpecStateSkipped && spec.Failure.Message != "": // and not left out by the focus
+			// no message means filtered out by the focus
+			case spec.State == types.SpecStateSkipped && spec.Failure.Message != "":
 				return outcome{verdict: skipped, reason: spec.Failure.Message, cpu: e.cpu}
 			}
 		}
 		return e.failure()
 	}
-	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: f.onFirstDatapath(run)}
+	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: f.withKernelFallback(run)}
 }
 
-// nodeTests returns the Go tests of what only real nodes can show, such as large transfers. They flood the
-// machine or measure time, so they run alone.
+// nodeTests returns the TestShow tests in pkg, which cover behaviour that needs real nodes, such as large transfers.
+// They saturate the machine or measure time, so they run alone.
 func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err error) {
 	list := f.goTest(ctx, userspaceDatapath, pkg, "-test.list=^TestShow")
 	if list.err != nil {
@@ -230,7 +236,7 @@ func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err e
 	for _, name := range strings.Fields(list.output) {
 		run := func(ctx context.Context) outcome {
 			e := f.goTest(ctx, userspaceDatapath, pkg, "-test.v", "-test.run=^"+name+"$")
-			if e.err != nil || !strings.Contains(e.output, "--- PASS: "+name+" ") { // none of them may skip
+			if e.err != nil || !strings.Contains(e.output, "--- PASS: "+name+" ") { // a skip counts as a failure
 				return e.failure()
 			}
 			return outcome{verdict: passed, cpu: e.cpu}
@@ -240,7 +246,8 @@ func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err e
 	return tests, nil
 }
 
-// readReport removes the file, so that a repeated test cannot pass with an earlier report.
+// readReport decodes the report at path and then removes the file, so that a retried test cannot pass with an earlier
+// report.
 func readReport(path string, unmarshal func([]byte, any) error, into any) error {
 	data, err := os.ReadFile(path)
 	if err != nil {

@@ -12,17 +12,17 @@ import (
 	"strings"
 )
 
-// named are the programs that the README names, the parts of the C compiler, and awk, which Debian's packages provide
-// under other names.
-var named = []string{"go", "make", "git", "gcc", "cc", "as", "ld", "awk"}
+// requiredPrograms are the programs to put in the PATH besides Debian's essential ones: the README's prerequisites, the
+// C toolchain, and awk, which Debian's packages provide under other names.
+var requiredPrograms = []string{"go", "make", "git", "gcc", "cc", "as", "ld", "awk"}
 
-// linkPrograms creates a directory with the named programs and those of Debian's base system.
+// linkPrograms creates dir and fills it with symlinks to requiredPrograms and to the programs of Debian's base system.
 func linkPrograms(dir string) error {
 	programs, err := basePrograms()
 	if err != nil {
 		return err
 	}
-	for _, name := range named {
+	for _, name := range requiredPrograms {
 		path, err := exec.LookPath(name)
 		if err != nil {
 			return err
@@ -33,7 +33,8 @@ func linkPrograms(dir string) error {
 		return err
 	}
 	for _, path := range programs {
-		if err := os.Symlink(path, filepath.Join(dir, filepath.Base(path))); err != nil && !errors.Is(err, fs.ErrExist) {
+		link := filepath.Join(dir, filepath.Base(path))
+		if err := os.Symlink(path, link); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-// Package chromium drives a headless Chromium for tests, by the DevTools protocol over a pipe.
+// Package chromium drives a headless Chromium for tests, using the DevTools protocol over a pipe. Begin with Start.
 package chromium
 
 import (
@@ -15,28 +15,29 @@ import (
 	"time"
 )
 
-// Browser is one Chromium with one page.
+// Browser is a running Chromium process with one page.
 type Browser struct {
 	cmd     *exec.Cmd
 	dir     string
 	in      io.WriteCloser
 	session string
 
-	mu      sync.Mutex
-	next    int
-	waiting map[int]chan reply
-	gone    error
-	// Errors are what the console said as errors, and exceptions; Requests are the addresses that were asked for.
+	mu          sync.Mutex
+	lastID      int
+	repliesByID map[int]chan reply
+	readErr     error
+	// errors has the page's console errors and exceptions, and requests has the URLs that the page requested.
 	errors   []string
 	requests []string
 }
 
+// reply is the response to a DevTools call.
 type reply struct {
 	Result json.RawMessage
 	Error  *struct{ Message string }
 }
 
-// Path returns where Chromium is, "" if it is not installed.
+// Path returns the path of the Chromium or Chrome executable, or "" if neither is installed.
 func Path() string {
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if p, err := exec.LookPath(name); err == nil {
@@ -46,7 +47,7 @@ func Path() string {
 	return ""
 }
 
-// Start starts a browser with an empty page.
+// Start starts a headless browser with an empty page. args are extra command-line arguments.
 func Start(args ...string) (*Browser, error) {
 	dir, err := os.MkdirTemp("", "towtank-chromium-")
 	if err != nil {
@@ -60,7 +61,7 @@ func Start(args ...string) (*Browser, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Browser{dir: dir, in: in, waiting: map[int]chan reply{}}
+	b := &Browser{dir: dir, in: in, repliesByID: map[int]chan reply{}}
 	b.cmd = exec.Command(Path(), append([]string{
 		"--headless=new", "--remote-debugging-pipe", "--user-data-dir=" + dir, "--no-sandbox", "--disable-gpu",
 		"--disable-quic", "--no-first-run",
@@ -72,7 +73,7 @@ func Start(args ...string) (*Browser, error) {
 	if err := b.cmd.Start(); err != nil {
 		return nil, err
 	}
-	_ = errors.Join(toBrowser.Close(), fromBrowser.Close()) // the browser has them
+	_ = errors.Join(toBrowser.Close(), fromBrowser.Close()) // the browser has its own copies
 	go b.read(out)
 	var targets struct {
 		TargetInfos []struct{ TargetID, Type string }
@@ -103,12 +104,12 @@ func Start(args ...string) (*Browser, error) {
 	return nil, errors.Join(errors.New("chromium opened no page"), b.Close())
 }
 
-// Close ends the browser and removes what it wrote.
+// Close stops the browser and removes its profile directory.
 func (b *Browser) Close() error {
-	_ = b.call("", "Browser.close", nil, nil) // it may be gone already
+	_ = b.call("", "Browser.close", nil, nil) // the browser may have exited already
 	_ = b.in.Close()
 	_ = b.cmd.Wait()
-	// Its other processes end after it, and write to the last.
+	// Retry, because Chromium's helper processes outlive the main process and keep writing to the directory.
 	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(50 * time.Millisecond) {
 		if err := os.RemoveAll(b.dir); err == nil || time.Now().After(deadline) {
 			return err
@@ -116,17 +117,19 @@ func (b *Browser) Close() error {
 	}
 }
 
+// read dispatches the browser's NUL-terminated messages until the pipe closes: replies to their callers, and events to
+// recordEvent.
 func (b *Browser) read(r io.Reader) {
 	in := bufio.NewReaderSize(r, 1<<20)
 	for {
 		data, err := in.ReadBytes(0)
 		if err != nil {
 			b.mu.Lock()
-			b.gone = fmt.Errorf("chromium is gone: %w", err)
-			for _, c := range b.waiting {
+			b.readErr = fmt.Errorf("chromium is gone: %w", err)
+			for _, c := range b.repliesByID {
 				close(c)
 			}
-			clear(b.waiting)
+			clear(b.repliesByID)
 			b.mu.Unlock()
 			return
 		}
@@ -140,17 +143,18 @@ func (b *Browser) read(r io.Reader) {
 			continue
 		}
 		b.mu.Lock()
-		if c := b.waiting[m.ID]; c != nil {
-			delete(b.waiting, m.ID)
+		if c := b.repliesByID[m.ID]; c != nil {
+			delete(b.repliesByID, m.ID)
 			c <- m.reply
 		} else {
-			b.event(m.Method, m.Params)
+			b.recordEvent(m.Method, m.Params)
 		}
 		b.mu.Unlock()
 	}
 }
 
-func (b *Browser) event(method string, params json.RawMessage) {
+// recordEvent stores the DevTools events that report an error or a request. The caller must hold b.mu.
+func (b *Browser) recordEvent(method string, params json.RawMessage) {
 	var p struct {
 		Type             string
 		Args             []struct{ Value, Description any }
@@ -176,32 +180,32 @@ func (b *Browser) event(method string, params json.RawMessage) {
 	}
 }
 
-// Errors returns what went wrong in the page: errors in its console, and exceptions.
+// Errors returns the page's console errors and uncaught exceptions so far.
 func (b *Browser) Errors() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return append([]string(nil), b.errors...)
 }
 
-// Requests returns the addresses that the page asked for.
+// Requests returns the URLs that the page has requested so far.
 func (b *Browser) Requests() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return append([]string(nil), b.requests...)
 }
 
-const answerWithin = 2 * time.Minute
+const callTimeout = 2 * time.Minute
 
 func (b *Browser) call(session, method string, params, result any) error {
 	b.mu.Lock()
-	if b.gone != nil {
+	if b.readErr != nil {
 		b.mu.Unlock()
-		return b.gone
+		return b.readErr
 	}
-	b.next++
+	b.lastID++
 	c := make(chan reply, 1)
-	b.waiting[b.next] = c
-	m := map[string]any{"id": b.next, "method": method}
+	b.repliesByID[b.lastID] = c
+	m := map[string]any{"id": b.lastID, "method": method}
 	b.mu.Unlock()
 	if params != nil {
 		m["params"] = params
@@ -227,22 +231,23 @@ func (b *Browser) call(session, method string, params, result any) error {
 			return json.Unmarshal(r.Result, result)
 		}
 		return nil
-	case <-time.After(answerWithin):
-		return fmt.Errorf("%s: no answer within %s", method, answerWithin)
+	case <-time.After(callTimeout):
+		return fmt.Errorf("%s: no answer within %s", method, callTimeout)
 	}
 }
 
-// Call calls a method of the protocol for the page.
+// Call invokes a DevTools protocol method on the page, and decodes the reply into result unless result is nil.
 func (b *Browser) Call(method string, params, result any) error {
 	return b.call(b.session, method, params, result)
 }
 
-// Open opens an address.
+// Open navigates the page to url. It does not wait for the page to finish loading.
 func (b *Browser) Open(url string) error {
 	return b.Call("Page.navigate", map[string]any{"url": url}, nil)
 }
 
-// Size sets the size of the window, in pixels of CSS, and the colours that the page is asked for.
+// Size sets the viewport size in CSS pixels, and the preferred colour scheme. A width below 600 emulates a mobile
+// device.
 func (b *Browser) Size(width, height int, dark bool) error {
 	scheme := "light"
 	if dark {
@@ -255,7 +260,8 @@ func (b *Browser) Size(width, height int, dark bool) error {
 			map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}}, nil))
 }
 
-// Eval runs an expression in the page, awaits it, and returns its value.
+// Eval evaluates a JavaScript expression in the page, awaits it if it is a promise, and decodes its value into result
+// unless result is nil.
 func (b *Browser) Eval(expression string, result any) error {
 	var r struct {
 		Result           struct{ Value json.RawMessage }
@@ -277,7 +283,7 @@ func (b *Browser) Eval(expression string, result any) error {
 	return json.Unmarshal(r.Result.Value, result)
 }
 
-// Wait waits until an expression is true.
+// Wait polls a JavaScript expression until it is truthy. It returns an error if that takes longer than within.
 func (b *Browser) Wait(expression string, within time.Duration) error {
 	for deadline := time.Now().Add(within); ; time.Sleep(20 * time.Millisecond) {
 		var ok bool
@@ -292,7 +298,7 @@ func (b *Browser) Wait(expression string, within time.Duration) error {
 	}
 }
 
-// Screenshot returns what one sees, as PNG.
+// Screenshot returns a PNG image of the viewport. If whole is set, it also captures content beyond the viewport.
 func (b *Browser) Screenshot(whole bool) ([]byte, error) {
 	var r struct{ Data string }
 	if err := b.Call("Page.captureScreenshot", map[string]any{"format": "png", "captureBeyondViewport": whole},

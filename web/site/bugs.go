@@ -13,9 +13,11 @@ import (
 	"towtank/web"
 )
 
-// withBugs records the scenarios of the gallery's bugs, each with an agent that has the bug, below dir.
-func withBugs(dir string) (web.Group, error) {
-	group := web.Group{Title: "Bugs that others had. With the bug it is a recording; mended it is the agent of this page."}
+// recordBugs runs each of the gallery's bug scenarios with an agent that has that bug, and writes the records to
+// dir/bugs. It returns the gallery section that refers to them.
+func recordBugs(dir string) (web.Group, error) {
+	const title = "Bugs that others had. With the bug it is a recording; mended it is the agent of this page."
+	group := web.Group{Title: title}
 	bugs, err := gallery.Bugs()
 	if err != nil {
 		return group, err
@@ -33,7 +35,7 @@ func withBugs(dir string) (web.Group, error) {
 		return group, err
 	}
 	for _, x := range bugs {
-		data, err := withBug(recorder, x)
+		data, err := recordBug(recorder, x)
 		if err != nil {
 			return group, fmt.Errorf("bug %d: %w", x.Bug, err)
 		}
@@ -46,8 +48,9 @@ func withBugs(dir string) (web.Group, error) {
 	return group, nil
 }
 
-// withBug returns the packed record of a scenario, run with its bug of the museum, which must break it.
-func withBug(recorder string, x gallery.Example) ([]byte, error) {
+// recordBug runs the scenario x with its planted bug enabled, and returns the gzipped record. It returns an error if
+// the scenario does not fail.
+func recordBug(recorder string, x gallery.Example) ([]byte, error) {
 	run := exec.Command(recorder, x.Name)
 	run.Env = append(os.Environ(), fmt.Sprintf("%s=%d", bugVariable, x.Bug))
 	run.Stdin = strings.NewReader(x.Source)
@@ -64,5 +67,5 @@ func withBug(recorder string, x gallery.Example) ([]byte, error) {
 	if r.Result != "fail" {
 		return nil, fmt.Errorf("%s holds with the bug, too (%q)", x.Name, r.Result)
 	}
-	return pack(data)
+	return gzipRecord(data)
 }

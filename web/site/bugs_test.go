@@ -7,7 +7,7 @@ import (
 	"towtank/scenarios/gallery"
 )
 
-// Each bug that the page shows breaks its scenario, and it is the bug that does.
+// Each bug scenario on the page must fail with its planted bug, and must not fail without it.
 func TestBugsBreakTheirScenarios(t *testing.T) {
 	if testing.Short() {
 		t.Skip("part of make test-page: it compiles the product once for each bug")
@@ -21,11 +21,11 @@ func TestBugsBreakTheirScenarios(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, x := range bugs {
-		if _, err := withBug(recorder, x); err != nil {
+		if _, err := recordBug(recorder, x); err != nil {
 			t.Errorf("bug %d: %v", x.Bug, err)
 		}
 		x.Bug = 0
-		if _, err := withBug(recorder, x); err == nil || !strings.Contains(err.Error(), "holds with the bug") {
+		if _, err := recordBug(recorder, x); err == nil || !strings.Contains(err.Error(), "holds with the bug") {
 			t.Errorf("%s without a bug: %v, want that it holds", x.Name, err)
 		}
 	}

@@ -1,4 +1,5 @@
-// Command site writes the page as a directory that any file server can have: the simulator is in it, as WebAssembly.
+// Command site writes the web page as a static site that any file server can host. The site includes the simulator,
+// compiled to WebAssembly.
 //
 //	go run ./web/site [-o site] [-bugs]
 package main
@@ -24,7 +25,7 @@ import (
 	"towtank/web"
 )
 
-// maxBytes is what a browser has to load at most.
+// maxBytes limits the total size of the site's files, not counting the records of bugs.
 const maxBytes = 9_000_000
 
 func main() {
@@ -37,6 +38,7 @@ func main() {
 	}
 }
 
+// write writes the site into dir. If bugs is set, it adds recorded runs of agents with planted bugs.
 func write(dir string, bugs bool) error {
 	total := 0
 	put := func(name string, data []byte) error {
@@ -57,10 +59,10 @@ func write(dir string, bugs bool) error {
 			return err
 		}
 		if strings.HasPrefix(path, "js/") || strings.HasSuffix(path, ".css") {
-			data = unneeded.ReplaceAll(data, nil)
+			data = removableLines.ReplaceAll(data, nil)
 		}
 		if filepath.Ext(path) == ".css" {
-			data = unneededInStyles.ReplaceAll(data, []byte("$1$2"))
+			data = removableInStyles.ReplaceAll(data, []byte("$1$2"))
 		}
 		return put(path, data)
 	}); err != nil {
@@ -68,7 +70,7 @@ func write(dir string, bugs bool) error {
 	}
 	var museum []web.Group
 	if bugs {
-		group, err := withBugs(dir)
+		group, err := recordBugs(dir)
 		if err != nil {
 			return err
 		}
@@ -79,7 +81,7 @@ func write(dir string, bugs bool) error {
 		return err
 	}
 	list[0].Record = "first.json.gz"
-	first, err := firstRun(list[0])
+	first, err := recordFirstRun(list[0])
 	if err != nil {
 		return err
 	}
@@ -105,10 +107,11 @@ func write(dir string, bugs bool) error {
 		return err
 	}
 	licence, code, _ := bytes.Cut(glue, []byte("\n\n"))
-	if err := put("js/wasm_exec.js", fmt.Appendf(nil, "%s\n%s", licence, unneeded.ReplaceAll(code, nil))); err != nil {
+	code = removableLines.ReplaceAll(code, nil)
+	if err := put("js/wasm_exec.js", fmt.Appendf(nil, "%s\n%s", licence, code)); err != nil {
 		return err
 	}
-	program, err := program()
+	program, err := buildWasm()
 	if err != nil {
 		return err
 	}
@@ -124,15 +127,16 @@ func write(dir string, bugs bool) error {
 	return nil
 }
 
-// unneeded matches the indentation, empty lines and comment lines of the page's own scripts and styles. A template
-// literal must therefore not depend on those.
-var unneeded = regexp.MustCompile(`(?m)^[ \t]*(//.*|/\*([^*]|\*+[^*/])*\*+/)?\n|^[ \t]+`)
+// removableLines matches the indentation, empty lines and comment lines in scripts and styles, which the site omits. A
+// JavaScript template literal must therefore not depend on them.
+var removableLines = regexp.MustCompile(`(?m)^[ \t]*(//.*|/\*([^*]|\*+[^*/])*\*+/)?\n|^[ \t]+`)
 
-// unneededInStyles matches comments, and the space around braces and after semicolons and colons.
-var unneededInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
+// removableInStyles matches CSS comments, and the space around braces and after semicolons and colons.
+var removableInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
 
-// program builds the simulator for a browser, and packs it: not every server does.
-func program() ([]byte, error) {
+// buildWasm compiles the simulator to WebAssembly, and returns it compressed with Zstandard, because not every file
+// server compresses responses.
+func buildWasm() ([]byte, error) {
 	tmp, err := os.MkdirTemp("", "towtank-site-")
 	if err != nil {
 		return nil, err
@@ -159,8 +163,8 @@ func program() ([]byte, error) {
 	return z.EncodeAll(data, nil), nil
 }
 
-// pack compresses a record, which the browser itself unpacks.
-func pack(data []byte) ([]byte, error) {
+// gzipRecord compresses the record of a run with gzip, which browsers can decompress natively.
+func gzipRecord(data []byte) ([]byte, error) {
 	var b bytes.Buffer
 	z, err := gzip.NewWriterLevel(&b, gzip.BestCompression)
 	if err != nil {
@@ -175,8 +179,9 @@ func pack(data []byte) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// firstRun returns the packed record of the scenario that the page opens with: it is there before the simulator is.
-func firstRun(x gallery.Example) ([]byte, error) {
+// recordFirstRun runs x, the scenario that the page opens with, and returns its gzipped record. The page shows this
+// record while the simulator is still loading.
+func recordFirstRun(x gallery.Example) ([]byte, error) {
 	answer := (&session.Session{}).Do(session.Request{Do: "run", File: x.Name, Source: x.Source, Seed: 1})
 	if answer.Run == nil || answer.Run.Result != scenarios.Pass {
 		return nil, fmt.Errorf("%s: %+v", x.Name, answer.Errors)
@@ -185,5 +190,5 @@ func firstRun(x gallery.Example) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pack(data)
+	return gzipRecord(data)
 }

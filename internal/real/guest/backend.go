@@ -15,20 +15,23 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Command is that of towtank which calls Serve.
+// Command is the towtank subcommand that runs inside a guest and calls Serve.
 const Command = "guest"
 
-// name is that of the backend.
-const name = "kernel"
+// backendName is the name of this backend in scenarios and reports.
+const backendName = "kernel"
 
-// silenceLimit is how long a guest may say nothing, on this machine's clock. Steps have time-outs of their own, so this
-// is for a kernel that hangs.
-const silenceLimit = time.Hour
+// replyTimeout is how long the host waits for the next message from a guest. Scenario steps have their own timeouts, so
+// this one is for a guest kernel that hangs.
+const replyTimeout = time.Hour
 
-// Backend runs scenarios in guests. It boots as many as there are files at a time, and uses each for file after file.
+// Backend runs scenario files in guests. It boots one guest for each file that runs concurrently, and reuses idle
+// guests for later files.
 type Backend struct {
+	// System selects the versions of Linux and Open vSwitch.
 	System System
-	Log    io.Writer
+	// Log receives progress messages about downloads.
+	Log io.Writer
 
 	prepare sync.Once
 	image   *Image
@@ -38,25 +41,27 @@ type Backend struct {
 	idle []*server
 }
 
-// server is a guest that runs Serve.
+// server is the host's connection to a guest that runs Serve.
 type server struct {
 	*Guest
-	in  *gob.Encoder
-	out *gob.Decoder
+	requests *gob.Encoder
+	results  *gob.Decoder
 }
 
-// Prepare fetches what guests need, and says why there can be none on this machine.
+// Prepare builds the boot image on its first call, downloading packages that are not cached. The error explains why
+// this machine cannot run guests.
 func (b *Backend) Prepare() error {
 	b.prepare.Do(func() {
 		var self string
-		if self, b.err = os.Executable(); b.err == nil {
+		self, b.err = os.Executable()
+		if b.err == nil {
 			b.image, b.err = NewImage(b.System, Job{Program: self, Args: []string{Command}}, b.Log)
 		}
 	})
 	return b.err
 }
 
-// Close ends the guests. No file may be running.
+// Close stops all guests and frees the boot image. It must not be called while Run is in progress.
 func (b *Backend) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -69,7 +74,8 @@ func (b *Backend) Close() {
 	}
 }
 
-func (b *Backend) take() (*server, error) {
+// acquire resumes an idle guest, or boots a new one if none is idle.
+func (b *Backend) acquire() (*server, error) {
 	if err := b.Prepare(); err != nil {
 		return nil, err
 	}
@@ -88,28 +94,28 @@ func (b *Backend) take() (*server, error) {
 	return &server{g, gob.NewEncoder(g.Port), gob.NewDecoder(g.Port)}, nil
 }
 
-// put keeps a guest for the next file. It is stopped meanwhile: one that skips idle time takes a whole processor for
-// it.
-func (b *Backend) put(s *server) {
+// release adds s to the idle guests. It pauses qemu with SIGSTOP, because an emulated guest skips idle time and would
+// use a whole CPU to do so.
+func (b *Backend) release(s *server) {
 	s.qemu.signal(syscall.SIGSTOP)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.idle = append(b.idle, s)
 }
 
-// Run runs a file as scenarios.Run does.
+// Run runs the scenario f in a guest. Its parameters and results are the same as for scenarios.Run.
 func (b *Backend) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-	if !f.RunsOn(name) { // it is skipped, for which no guest is needed
-		opts.Backend = name
+	if !f.RunsOn(backendName) { // scenarios.Run reports the file as skipped, which needs no guest
+		opts.Backend = backendName
 		return scenarios.Run(f, opts, obs)
 	}
 	began := time.Now()
 	complete := func(e scenarios.End) scenarios.End {
-		e.Wall, e.Replay = time.Since(began), strings.Replace(e.Replay, "--seed", b.flags()+"--seed", 1)
+		e.Wall, e.Replay = time.Since(began), strings.Replace(e.Replay, "--seed", b.replayFlags()+"--seed", 1)
 		return e
 	}
-	failed := scenarios.End{File: f.Name, Backend: name, Seed: opts.Seed, Outcome: scenarios.Fail}
-	s, err := b.take()
+	failed := scenarios.End{File: f.Name, Backend: backendName, Seed: opts.Seed, Outcome: scenarios.Fail}
+	s, err := b.acquire()
 	if err != nil {
 		return failed, fmt.Errorf("%s: %w: %w", f.Name, scenarios.ErrTank, err)
 	}
@@ -121,12 +127,13 @@ func (b *Backend) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 		}
 		return failed, fmt.Errorf("%s: %w: the guest: %w\n%s", f.Name, scenarios.ErrTank, err, s.Console())
 	}
-	b.put(s)
-	return complete(last.end()), last.Err.error()
+	b.release(s)
+	return complete(last.end()), last.Err.asError()
 }
 
-// flags are those that choose this system.
-func (b *Backend) flags() (out string) {
+// replayFlags returns the --linux and --openvswitch flags that select b.System in a replay command. It omits default
+// values. Each flag ends with a space.
+func (b *Backend) replayFlags() (out string) {
 	if b.System.Linux != Default.Linux {
 		out += "--linux " + b.System.Linux + " "
 	}
@@ -136,30 +143,31 @@ func (b *Backend) flags() (out string) {
 	return out
 }
 
-// run sends a request, passes its results on, and returns the last one.
-func (s *server) run(r request, obs scenarios.Observer, complete func(scenarios.End) scenarios.End) (result, error) {
-	_ = s.Port.SetDeadline(time.Now().Add(silenceLimit))
-	if err := s.in.Encode(r); err != nil {
-		return result{}, err
+// run sends r to the guest and forwards the guest's messages to obs, passing the End through complete first. It returns
+// the final message, which has the return values of the run.
+func (s *server) run(r request, obs scenarios.Observer, complete func(scenarios.End) scenarios.End) (message, error) {
+	_ = s.Port.SetDeadline(time.Now().Add(replyTimeout))
+	if err := s.requests.Encode(r); err != nil {
+		return message{}, err
 	}
 	for {
-		var x result
-		if err := s.out.Decode(&x); err != nil {
+		var x message
+		if err := s.results.Decode(&x); err != nil {
 			return x, err
 		}
-		_ = s.Port.SetDeadline(time.Now().Add(silenceLimit))
+		_ = s.Port.SetDeadline(time.Now().Add(replyTimeout))
 		switch x.Kind {
-		case isStep:
+		case kindStep:
 			obs.Step(x.Step)
-		case isStopped:
+		case kindStopped:
 			if o, ok := obs.(scenarios.Stopped); ok {
 				o.Stopped(x.Step)
 			}
-		case isInvariant:
+		case kindInvariant:
 			obs.Invariant(x.Invariant)
-		case isEnd:
+		case kindEnd:
 			obs.End(complete(x.end()))
-		case isReturn:
+		case kindReturn:
 			return x, nil
 		}
 	}

@@ -1,9 +1,10 @@
-// Package guest boots virtual machines whose Linux has the datapath of Open vSwitch, and runs scenarios in them.
+// Package guest boots virtual machines (guests) whose kernel has the Open vSwitch datapath, and runs scenarios in them.
+// Start with Backend, which runs scenarios, or with NewImage and Image.Boot, which run any program.
 //
 //	towtank run ──▶ Backend ──virtio port: files in, results out──▶ qemu: init.sh ──▶ towtank guest: Serve ──▶ netns
 //
-// A guest has no disk and no network. Its files are three archives that Linux unpacks into memory: Debian's programs
-// and the kernel's modules, both cached (system.go), and ours.
+// A guest has no disk and no network. Its files come from three archives that Linux unpacks into memory: Debian's
+// programs, the kernel modules, and Towtank's programs. The first two are cached (system.go).
 package guest
 
 import (
@@ -29,24 +30,26 @@ import (
 //go:embed init.sh
 var initScript string
 
-// Job is what a guest does.
+// Job describes the program that a guest runs after it boots.
 type Job struct {
-	// Program is a file of this machine. It runs as root, in Dir if that is set.
+	// Program is the host path of the executable. It runs as root, in Dir if Dir is set.
 	Program string
 	Args    []string
 	Dir     string
 	Env     []string
-	// Files are files and directories of this machine. The guest has copies at the same absolute paths.
+	// Files are host files and directories to copy into the guest, at the same absolute paths.
 	Files []string
 }
 
-// Image is what guests boot from. It is in memory, so that nothing is left of it however this process ends.
+// Image is the kernel and initrd from which guests boot. The initrd is a memfd, so no file is left behind even if this
+// process is killed.
 type Image struct {
 	qemu, kernel string
 	initrd       *os.File
 }
 
-// NewImage makes an image. What it has to fetch for that, it tells to log.
+// NewImage builds an image that boots the system s and runs job. It downloads packages that are not cached, and reports
+// each download to log.
 func NewImage(s System, job Job, log io.Writer) (*Image, error) {
 	if runtime.GOARCH != "amd64" {
 		return nil, fmt.Errorf("guests are amd64, and run the programs of this machine, which is %s", runtime.GOARCH)
@@ -54,15 +57,15 @@ func NewImage(s System, job Job, log io.Writer) (*Image, error) {
 	if err := s.Check(); err != nil {
 		return nil, err
 	}
-	qemu, err := program("qemu-system-x86_64", "qemu-system-x86")
+	qemu, err := findProgram("qemu-system-x86_64", "qemu-system-x86")
 	if err != nil {
 		return nil, err
 	}
-	root, err := roots[s.OpenVSwitch].cached("openvswitch-"+s.OpenVSwitch, log, packRoot)
+	root, err := rootsByOVSVersion[s.OpenVSwitch].cached("openvswitch-"+s.OpenVSwitch, log, packRoot)
 	if err != nil {
 		return nil, err
 	}
-	linux, err := linuxes[s.Linux].cached("kernel-"+s.Linux, log, packLinux)
+	linux, err := kernelsByVersion[s.Linux].cached("kernel-"+s.Linux, log, packLinux)
 	if err != nil {
 		return nil, err
 	}
@@ -71,17 +74,18 @@ func NewImage(s System, job Job, log io.Writer) (*Image, error) {
 		return nil, fmt.Errorf("the guest's files: %w", err)
 	}
 	im := &Image{qemu: qemu, kernel: filepath.Join(linux, kernelFile), initrd: os.NewFile(uintptr(fd), "initrd")}
-	if err := errors.Join(im.append(root), im.append(linux), job.pack(im.initrd)); err != nil {
+	if err := errors.Join(im.appendArchive(root), im.appendArchive(linux), job.pack(im.initrd)); err != nil {
 		im.Close()
 		return nil, err
 	}
 	return im, nil
 }
 
-func (im *Image) append(part string) error {
-	f, err := os.Open(filepath.Join(part, archiveFile))
+// appendArchive appends the cpio archive in the cache directory dir to the initrd.
+func (im *Image) appendArchive(dir string) error {
+	f, err := os.Open(filepath.Join(dir, archiveFile))
 	if err != nil {
-		return fmt.Errorf("%w: remove %s", err, part)
+		return fmt.Errorf("%w: remove %s", err, dir)
 	}
 	defer f.Close()
 	_, err = io.Copy(im.initrd, f)
@@ -91,39 +95,42 @@ func (im *Image) append(part string) error {
 // Close frees the image.
 func (im *Image) Close() { _ = im.initrd.Close() }
 
-// home is the directory of our programs in a guest; see init.sh.
-const home = "/towtank/"
+// programDir is the directory of Towtank's programs in a guest; see init.sh.
+const programDir = "/towtank/"
 
+// pack writes the job's cpio archive to w: the job's program and files, Towtank's programs, /init, and the script that
+// starts the job.
 func (j Job) pack(w io.Writer) error {
 	dir, err := programs.Dir()
 	if err != nil {
 		return err
 	}
-	a, inside := newArchive(w), home+filepath.Base(j.Program)
-	errs := []error{a.file(inside, j.Program)}
+	a := newArchive(w)
+	inside := programDir + filepath.Base(j.Program)
+	errs := []error{a.addFile(inside, j.Program)}
 	for _, name := range programs.Names {
-		errs = append(errs, a.file(home+name, filepath.Join(dir, name)))
+		errs = append(errs, a.addFile(programDir+name, filepath.Join(dir, name)))
 	}
-	const copies = "/host" // below /tmp or /run they would be hidden by the mounts there
+	const copies = "/host" // staging directory: the guest's mounts would hide files below /tmp or /run
 	script := "set -e\n"
 	for _, name := range j.Files {
-		a.tree(copies+name, name, func(string) bool { return true })
+		a.addTree(copies+name, name, func(string) bool { return true })
 	}
 	if len(j.Files) > 0 {
 		script += "cp -r " + copies + "/* /\n"
 	}
 	if j.Dir != "" {
-		script += fmt.Sprintf("mkdir -p %[1]s\ncd %[1]s\n", quoted(j.Dir))
+		script += fmt.Sprintf("mkdir -p %[1]s\ncd %[1]s\n", shellQuote(j.Dir))
 	}
-	script += "exec env " + quoted(j.Env...) + " " + quoted(inside) + " " + quoted(j.Args...) + "\n"
-	a.text(home+"job", unix.S_IFREG|0o644, script)
-	a.text("/etc/hosts", unix.S_IFREG|0o644, "127.0.0.1 localhost towtank\n")
-	a.text("/init", unix.S_IFREG|0o755, initScript)
+	script += "exec env " + shellQuote(j.Env...) + " " + shellQuote(inside) + " " + shellQuote(j.Args...) + "\n"
+	a.addText(programDir+"job", unix.S_IFREG|0o644, script)
+	a.addText("/etc/hosts", unix.S_IFREG|0o644, "127.0.0.1 localhost towtank\n")
+	a.addText("/init", unix.S_IFREG|0o755, initScript)
 	return errors.Join(append(errs, a.close())...)
 }
 
-// quoted writes words for a shell.
-func quoted(words ...string) string {
+// shellQuote quotes each word for a POSIX shell, and joins the words with spaces.
+func shellQuote(words ...string) string {
 	var out []string
 	for _, w := range words {
 		out = append(out, "'"+strings.ReplaceAll(w, "'", `'\''`)+"'")
@@ -133,41 +140,43 @@ func quoted(words ...string) string {
 
 // Guest is a virtual machine that runs a job.
 type Guest struct {
-	// Port is the standard input and output of the job.
+	// Port is connected to the job's standard input and output.
 	Port    net.Conn
 	qemu    *process
-	console *space.Tail // with the job's standard error
+	console *space.Tail // also receives the job's standard error
 }
 
-// Without KVM the guest's clock counts instructions, 1 ns each, and skips the time in which it is idle. So no time-out
-// depends on how slow the emulation is, or how busy this machine.
+// The qemu arguments without and with KVM. Without KVM, the guest's clock advances 1 ns for each instruction and skips
+// idle time. Timeouts in the guest therefore do not depend on the speed of the emulation or on the host's load.
 var (
-	emulated = []string{"-accel", "tcg", "-icount", "shift=0,sleep=off", "-cpu", "qemu64,+rdrand", "-smp", "1"}
-	native   = []string{"-accel", "kvm", "-cpu", "host", "-smp", "2"}
+	emulatedQEMUArgs = []string{"-accel", "tcg", "-icount", "shift=0,sleep=off", "-cpu", "qemu64,+rdrand", "-smp", "1"}
+	kvmQEMUArgs      = []string{"-accel", "kvm", "-cpu", "host", "-smp", "2"}
 )
 
-// bootArgs turn off what costs instructions and protects nothing here. With the same addresses in each process, qemu
-// need not translate a program again.
+// bootArgs is the kernel command line. It disables hardening and self-tests, which are slow and protect nothing here.
+// Without address randomization, qemu can reuse its translated code when a program runs again.
 const bootArgs = "console=ttyS0 panic=-1 quiet loglevel=3 mitigations=off nokaslr norandmaps " +
 	"transparent_hugepage=never cryptomgr.notests init_on_alloc=0 random.trust_cpu=on rodata=off"
 
-// emulatedBootArgs leave out the calibration of timers: it spins on PAUSE, the slowest instruction of the emulation.
+// emulatedBootArgs is added to the kernel command line without KVM. It skips timer calibration, which spins on PAUSE,
+// the slowest instruction to emulate.
 const emulatedBootArgs = " nolapic_timer no_timer_check tsc=reliable"
 
-// hasKVM reports whether the processor can run guests and this user may have it do so.
+// hasKVM reports whether the CPU supports hardware virtualization and the current user can access /dev/kvm.
 func hasKVM() bool {
 	cpu, _ := os.ReadFile("/proc/cpuinfo")
 	return regexp.MustCompile(`(?m)^flags.* (vmx|svm)\b`).Match(cpu) &&
 		unix.Access("/dev/kvm", unix.R_OK|unix.W_OK) == nil
 }
 
-// Boot starts a guest. It ends with its job, or with Close.
+// Boot starts a guest, which runs until its job exits or Guest.Close is called.
 func (im *Image) Boot() (*Guest, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
-	ours, theirs := os.NewFile(uintptr(pair[0]), "port"), os.NewFile(uintptr(pair[1]), "port")
+	ours := os.NewFile(uintptr(pair[0]), "port")
+	theirs := os.NewFile(uintptr(pair[1]), "port")
 	defer ours.Close()
 	defer theirs.Close()
 	g := &Guest{console: &space.Tail{}}
@@ -179,33 +188,36 @@ func (im *Image) Boot() (*Guest, error) {
 		"-chardev", "socket,id=port,fd=4", "-device", "virtio-serial-pci,max_ports=2",
 		"-device", "virtserialport,chardev=port,nr=1")
 	if hasKVM() {
-		c.Args = append(append(c.Args, native...), "-append", bootArgs)
+		c.Args = append(append(c.Args, kvmQEMUArgs...), "-append", bootArgs)
 	} else {
-		c.Args = append(append(c.Args, emulated...), "-append", bootArgs+emulatedBootArgs)
+		c.Args = append(append(c.Args, emulatedQEMUArgs...), "-append", bootArgs+emulatedBootArgs)
 	}
-	c.Stdout, c.Stderr, c.ExtraFiles = g.console, g.console, []*os.File{im.initrd, theirs}
-	if g.qemu, err = start(c); err != nil {
+	c.Stdout = g.console
+	c.Stderr = g.console
+	c.ExtraFiles = []*os.File{im.initrd, theirs}
+	if g.qemu, err = startProcess(c); err != nil {
 		return nil, errors.Join(err, g.Port.Close())
 	}
 	return g, nil
 }
 
-// Close ends the guest at once.
+// Close kills the guest and closes Port.
 func (g *Guest) Close() {
 	g.qemu.kill()
 	_ = g.Port.Close()
 }
 
-// Console returns the end of what the kernel, qemu and the job's standard error have said.
+// Console returns the last part of the combined output of the guest kernel, qemu and the job's standard error.
 func (g *Guest) Console() string {
 	return strings.TrimSpace(strings.ReplaceAll(g.console.String(), "\r", ""))
 }
 
 var exitStatus = regexp.MustCompile(`guest: exit status (\d+)`)
 
-// Wait returns the exit status of the job.
+// Wait waits for the guest to stop, and returns the job's exit status. It returns an error if the guest stopped before
+// the job finished.
 func (g *Guest) Wait() (int, error) {
-	<-g.qemu.ended
+	<-g.qemu.exited
 	m := exitStatus.FindStringSubmatch(g.Console())
 	if m == nil {
 		return 0, errors.Join(errors.New("the guest ended before its job"), g.qemu.err)

@@ -15,8 +15,8 @@ import (
 	"towtank/scenarios/report"
 )
 
-// A file gives the same report through the port as without it. The simulator stands in for the guest's nodes. The file
-// is not in canonical form, fails at one line and cannot go on at another.
+// A scenario must produce the same report through Serve as when it is run directly. The simulator replaces the guest's
+// nodes. The file is not in canonical form, has one failing step, and has one step that aborts the run.
 func TestResultsCrossThePort(t *testing.T) {
 	f, err := lang.Parse("x.scenario", []byte("\n\nnodes n1\n\n\n\n"+
 		"for I in 1..2 {\n\n\npod default/p$I node=n1\n}\nsettle\n"+
@@ -45,12 +45,12 @@ func TestResultsCrossThePort(t *testing.T) {
 	if d := cmp.Diff(want.String(), got.String()); d != "" || !strings.Contains(got.String(), `"line":14`) {
 		t.Errorf("the report:\n%s\n%s", got.String(), d)
 	}
-	if err := last.Err.error(); !errors.Is(err, scenarios.ErrCall) || err.Error() != wantErr.Error() {
+	if err := last.Err.asError(); !errors.Is(err, scenarios.ErrCall) || err.Error() != wantErr.Error() {
 		t.Errorf("the error is %v, want %v", err, wantErr)
 	}
 }
 
-func TestVersionsThatAreNotOffered(t *testing.T) {
+func TestUnsupportedVersionsAreRejected(t *testing.T) {
 	for s, want := range map[System]string{
 		{"4.19", "3.1"}: `--linux: found "4.19", allowed: 5.10, 6.1, 6.12`,
 		{"6.1", "2.17"}: `--openvswitch: found "2.17", allowed: 3.1, 3.5`,

@@ -12,11 +12,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// request asks a guest to run a file. Both ends are the same program, so that none of these types is a promise.
+// request is the message that makes a guest run one scenario file. The host and the guest run the same binary, so the
+// types in this file need not stay compatible between releases.
 type request struct {
 	Name    string
 	Text    []byte
-	Numbers []int // of the lines, which the canonical text does not keep; see eachLine
+	Numbers []int // the original line numbers in eachLine order, which the canonical Text loses
 
 	Seed                                    uint64
 	StopAfter                               int
@@ -30,7 +31,7 @@ func newRequest(f *lang.File, o scenarios.Options) request {
 	return r
 }
 
-// eachLine visits the commands and loops.
+// eachLine calls visit for each command and loop in source order, including the lines inside loops.
 func eachLine(lines []lang.Line, visit func(*lang.Line)) {
 	for i := range lines {
 		if l := &lines[i]; l.Step != nil {
@@ -42,105 +43,123 @@ func eachLine(lines []lang.Line, visit func(*lang.Line)) {
 	}
 }
 
-// RunFunc runs a file as scenarios.Run does.
+// RunFunc is a function that runs a scenario file, such as scenarios.Run.
 type RunFunc func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
+// run parses the request's scenario, restores its line numbers, and passes it to run.
 func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error) {
 	f, err := lang.Parse(r.Name, r.Text)
 	if err != nil {
-		return scenarios.End{File: r.Name, Backend: name, Outcome: scenarios.Fail}, err
+		return scenarios.End{File: r.Name, Backend: backendName, Outcome: scenarios.Fail}, err
 	}
-	eachLine(f.Lines, func(l *lang.Line) { l.Number, r.Numbers = r.Numbers[0], r.Numbers[1:] })
+	eachLine(f.Lines, func(l *lang.Line) {
+		l.Number = r.Numbers[0]
+		r.Numbers = r.Numbers[1:]
+	})
 	return run(f, scenarios.Options{Seed: r.Seed, StopAfter: r.StopAfter, Dirty: r.Dirty, NoEnd: r.NoEnd,
 		NoInvariants: r.NoInvariants, CheckProbes: r.CheckProbes}, obs)
 }
 
-// result is one call of an observer, or at last what the run returns.
-type result struct {
+// message is sent from the guest to the host. It carries one call of a scenarios.Observer method or, as the last
+// message of a run, the run's return values.
+type message struct {
 	Kind        int
 	Step        scenarios.Step
 	Invariant   scenarios.Invariant
 	End         scenarios.End
-	EndErr, Err *failure
+	EndErr, Err *wireError
 }
 
-// The kinds of result.
+// The values of message.Kind. kindReturn marks the last message of a run, and the others name an observer method.
 const (
-	isStep = iota
-	isStopped
-	isInvariant
-	isEnd
-	isReturn
+	kindStep = iota
+	kindStopped
+	kindInvariant
+	kindEnd
+	kindReturn
 )
 
-func ended(kind int, e scenarios.End, err error) result {
-	r := result{Kind: kind, End: e, EndErr: newFailure(e.Err), Err: newFailure(err)}
+// newEndMessage returns a message that carries e and err. It moves e.Err to EndErr, because gob cannot encode arbitrary
+// errors.
+func newEndMessage(kind int, e scenarios.End, err error) message {
+	r := message{Kind: kind, End: e, EndErr: newWireError(e.Err), Err: newWireError(err)}
 	r.End.Err = nil
 	return r
 }
 
-func (r result) end() scenarios.End {
-	r.End.Err = r.EndErr.error()
+// end returns the message's End with its Err field restored.
+func (r message) end() scenarios.End {
+	r.End.Err = r.EndErr.asError()
 	return r.End
 }
 
-// failure is an error with what reports and exit statuses ask of it: whose fault it is, and its lines.
-type failure struct {
+// wireError is an error that gob can encode. It keeps the information that reports and exit statuses need: the text,
+// whether the error is a scenarios.ErrCall or ErrTank, and the scenario lines that failed.
+type wireError struct {
 	Text       string
 	Call, Tank bool
 	Lines      []failedLine
 }
 
+// failedLine is a scenarios.LineError that gob can encode.
 type failedLine struct {
 	File, Step, Text string
 	Line             int
 }
 
-func newFailure(err error) *failure {
+func newWireError(err error) *wireError {
 	if err == nil {
 		return nil
 	}
-	return &failure{err.Error(), errors.Is(err, scenarios.ErrCall), errors.Is(err, scenarios.ErrTank), linesOf(err)}
+	return &wireError{
+		Text:  err.Error(),
+		Call:  errors.Is(err, scenarios.ErrCall),
+		Tank:  errors.Is(err, scenarios.ErrTank),
+		Lines: failedLines(err),
+	}
 }
 
-func linesOf(err error) (out []failedLine) {
+// failedLines returns the LineErrors that err is or wraps.
+func failedLines(err error) (out []failedLine) {
 	switch e := err.(type) {
 	case *scenarios.LineError:
 		return []failedLine{{e.File, e.Step, e.Err.Error(), e.Line}}
 	case interface{ Unwrap() error }:
-		return linesOf(e.Unwrap())
+		return failedLines(e.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, x := range e.Unwrap() {
-			out = append(out, linesOf(x)...)
+			out = append(out, failedLines(x)...)
 		}
 	}
 	return out
 }
 
-// error returns nil for no failure.
-func (f *failure) error() error {
+// asError returns f as an error. For a nil f it returns a nil interface value.
+func (f *wireError) asError() error {
 	if f == nil {
 		return nil
 	}
 	return f
 }
 
-func (f *failure) Error() string { return f.Text }
+func (f *wireError) Error() string { return f.Text }
 
-func (f *failure) Is(target error) bool {
-	return f.Call && target == scenarios.ErrCall || f.Tank && target == scenarios.ErrTank
+func (f *wireError) Is(target error) bool {
+	return (f.Call && target == scenarios.ErrCall) || (f.Tank && target == scenarios.ErrTank)
 }
 
-func (f *failure) Unwrap() (out []error) {
+func (f *wireError) Unwrap() (out []error) {
 	for _, l := range f.Lines {
 		out = append(out, &scenarios.LineError{File: l.File, Line: l.Line, Step: l.Step, Err: errors.New(l.Text)})
 	}
 	return out
 }
 
-// Serve is the guest's end of a Backend: it runs the files that come in, one by one, until the input ends.
+// Serve runs inside a guest. It reads a Backend's requests from in, runs each scenario with run, and writes the results
+// to out. It returns nil when in reaches EOF.
 func Serve(in io.Reader, out io.Writer, run RunFunc) error {
-	requests, to := gob.NewDecoder(in), &sender{out: gob.NewEncoder(out)}
+	requests := gob.NewDecoder(in)
+	to := &sender{out: gob.NewEncoder(out)}
 	for to.err == nil {
 		var r request
 		if err := requests.Decode(&r); errors.Is(err, io.EOF) {
@@ -149,19 +168,19 @@ func Serve(in io.Reader, out io.Writer, run RunFunc) error {
 			return err
 		}
 		end, err := r.run(run, to)
-		to.send(ended(isReturn, end, err))
+		to.send(newEndMessage(kindReturn, end, err))
 	}
 	return to.err
 }
 
-// sender is an observer in the guest.
+// sender is a scenarios.Observer that encodes each call as a message to the host.
 type sender struct {
 	mu  sync.Mutex
 	out *gob.Encoder
 	err error
 }
 
-func (s *sender) send(r result) {
+func (s *sender) send(r message) {
 	r.Step.Trace, r.Invariant.Trace = withoutEvents(r.Step.Trace), withoutEvents(r.Invariant.Trace)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,12 +189,12 @@ func (s *sender) send(r result) {
 	}
 }
 
-func (s *sender) Step(x scenarios.Step)           { s.send(result{Kind: isStep, Step: x}) }
-func (s *sender) Stopped(x scenarios.Step)        { s.send(result{Kind: isStopped, Step: x}) }
-func (s *sender) Invariant(x scenarios.Invariant) { s.send(result{Kind: isInvariant, Invariant: x}) }
-func (s *sender) End(e scenarios.End)             { s.send(ended(isEnd, e, nil)) }
+func (s *sender) Step(x scenarios.Step)           { s.send(message{Kind: kindStep, Step: x}) }
+func (s *sender) Stopped(x scenarios.Step)        { s.send(message{Kind: kindStopped, Step: x}) }
+func (s *sender) Invariant(x scenarios.Invariant) { s.send(message{Kind: kindInvariant, Invariant: x}) }
+func (s *sender) End(e scenarios.End)             { s.send(newEndMessage(kindEnd, e, nil)) }
 
-// Reports divide a trace into request and reply at this event.
+// Reports need the Delivered event to split a trace into request and reply.
 func init() { gob.Register(packet.Delivered{}) }
 
 // withoutEvents removes the typed events that reports do not need, because gob cannot encode all of them.

@@ -20,43 +20,48 @@ import (
 	"towtank/e2e/space"
 )
 
-// System is what a guest runs.
+// System selects a guest's versions of Linux and Open vSwitch.
 type System struct{ Linux, OpenVSwitch string }
 
-// Default is the system of Debian 12.
+// Default has the versions that Debian 12 ships.
 var Default = System{Linux: "6.1", OpenVSwitch: "3.1"}
 
-// part is some of a guest's files: those of Debian packages, unpacked but not installed, so that no root is needed.
-type part struct {
+// packageSet names Debian packages that provide some of a guest's files. The packages are extracted but not installed,
+// so root is not needed.
+type packageSet struct {
 	suite, packages string
-	// keep and drop match the names of files. What a guest has is in its memory, and is copied at each boot.
+	// keep and drop are regular expressions for the file paths to include or exclude. Fewer files are better, because
+	// each boot copies all of them into the guest's memory.
 	keep, drop string
 }
 
-// linuxes are the kernels with their modules, by version.
-var linuxes = map[string]part{
-	"5.10": {suite: "bullseye", packages: "linux-image-amd64", keep: modules},
-	"6.1":  {suite: "bookworm", packages: "linux-image-amd64", keep: modules},
-	"6.12": {suite: "bookworm", packages: "linux-image-6.12-amd64", keep: modules},
+// kernelsByVersion has the kernel package and its modules for each supported Linux version.
+var kernelsByVersion = map[string]packageSet{
+	"5.10": {suite: "bullseye", packages: "linux-image-amd64", keep: kernelModules},
+	"6.1":  {suite: "bookworm", packages: "linux-image-amd64", keep: kernelModules},
+	"6.12": {suite: "bookworm", packages: "linux-image-6.12-amd64", keep: kernelModules},
 }
 
-// roots are all other files, by their version of Open vSwitch. Debian 13 is what deploy/Dockerfile builds on.
-var roots = map[string]part{
-	"3.1": {suite: "bookworm", packages: tools, drop: unused},
-	"3.5": {suite: "trixie", packages: tools, drop: unused},
+// rootsByOVSVersion has the root file system's packages for each supported Open vSwitch version. Debian 13 (trixie) is
+// also the base image of deploy/Dockerfile.
+var rootsByOVSVersion = map[string]packageSet{
+	"3.1": {suite: "bookworm", packages: rootPackages, drop: unusedFiles},
+	"3.5": {suite: "trixie", packages: rootPackages, drop: unusedFiles},
 }
 
 const (
-	modules = `/kernel/(arch/x86/crypto|lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|` +
+	kernelModules = `/kernel/(arch/x86/crypto|lib|crypto|net/(802|8021q|bridge|core|ipv[46]|llc|netfilter|nsh|` +
 		`openvswitch|psample|sched|sctp|xfrm)|` +
 		`drivers/(virtio|char/virtio_console|net/(dummy|geneve|ifb|macvlan|tun|veth|vxlan|wireguard)))[/.]`
-	tools = "base-files,bash,dash,coreutils,diffutils,findutils,grep,sed,mawk,util-linux,mount,kmod,procps,netbase," +
+	rootPackages = "base-files,bash,dash,coreutils,diffutils,findutils,grep,sed,mawk," +
+		"util-linux,mount,kmod,procps,netbase," +
 		"openvswitch-switch,iproute2,iptables,ipset,nftables,conntrack,ethtool,containernetworking-plugins"
-	unused = `python|perl|/gconv/|/systemd/|^/usr/share/(doc|man|locale|info|zoneinfo)/|^/var/|` +
+	unusedFiles = `python|perl|/gconv/|/systemd/|^/usr/share/(doc|man|locale|info|zoneinfo)/|^/var/|` +
 		`^/usr/lib/cni/(dhcp|dummy|firewall|ipvlan|sbr|tap|vrf)`
 )
 
-// alternatives are the links that installing the packages would make.
+// alternatives are the symlinks in /usr/sbin, as name and target, that stand in for the links that installing the
+// packages would create.
 var alternatives = [][2]string{
 	{"awk", "/usr/bin/mawk"}, {"ovs-vswitchd", "/usr/lib/openvswitch-switch/ovs-vswitchd"},
 	{"iptables", nft}, {"iptables-save", nft}, {"iptables-restore", nft},
@@ -65,49 +70,53 @@ var alternatives = [][2]string{
 
 const nft = "/usr/sbin/xtables-nft-multi"
 
-// Linuxes returns the versions of Linux that a guest can have.
-func Linuxes() []string { return slices.Sorted(maps.Keys(linuxes)) }
+// Linuxes returns the supported Linux versions of guests.
+func Linuxes() []string { return slices.Sorted(maps.Keys(kernelsByVersion)) }
 
-// OpenVSwitches returns the versions of Open vSwitch that a guest can have.
-func OpenVSwitches() []string { return slices.Sorted(maps.Keys(roots)) }
+// OpenVSwitches returns the supported Open vSwitch versions of guests.
+func OpenVSwitches() []string { return slices.Sorted(maps.Keys(rootsByOVSVersion)) }
 
-// Check refuses versions that are not offered, by the names of their flags.
+// Check returns an error if either version is not supported. The error names the command-line flag.
 func (s System) Check() error {
-	if _, ok := linuxes[s.Linux]; !ok {
+	if _, ok := kernelsByVersion[s.Linux]; !ok {
 		return fmt.Errorf("--linux: found %q, allowed: %s", s.Linux, strings.Join(Linuxes(), ", "))
 	}
-	if _, ok := roots[s.OpenVSwitch]; !ok {
+	if _, ok := rootsByOVSVersion[s.OpenVSwitch]; !ok {
 		return fmt.Errorf("--openvswitch: found %q, allowed: %s", s.OpenVSwitch, strings.Join(OpenVSwitches(), ", "))
 	}
 	return nil
 }
 
-// Files of a part in the cache.
+// The file names in a packageSet's cache directory.
 const (
 	archiveFile = "files.cpio"
 	kernelFile  = "kernel"
 )
 
-// cacheDir returns where parts are kept.
+// cacheDir returns the directory in which the files of guests are cached.
 func cacheDir() (string, error) {
 	dir := os.Getenv("TOWTANK_CACHE")
 	if dir == "" && os.Geteuid() == 0 {
 		dir = "/var/cache/towtank"
 	} else if dir == "" {
-		own, err := os.UserCacheDir()
+		userCache, err := os.UserCacheDir()
 		if err != nil {
 			return "", fmt.Errorf("%w: set TOWTANK_CACHE", err)
 		}
-		dir = filepath.Join(own, "towtank")
+		dir = filepath.Join(userCache, "towtank")
 	}
 	return filepath.Join(dir, "kernel"), nil
 }
 
-// cached returns the directory of a part, and makes it if it is not there.
-func (p part) cached(name string, log io.Writer, pack func(p part, unpacked, to string) error) (string, error) {
-	return Cached(name, fmt.Sprint(p, alternatives), func(work, made string) error {
+// packFunc fills the cache directory to from the files of p, which have been extracted into the directory unpacked.
+type packFunc func(p packageSet, unpacked, to string) error
+
+// cached returns the cache directory for p. On a cache miss it extracts the packages with mmdebstrap, and calls pack to
+// fill the directory from the extracted files.
+func (p packageSet) cached(name string, log io.Writer, pack packFunc) (string, error) {
+	return Cached(name, fmt.Sprint(p, alternatives), func(work, dest string) error {
 		for _, tool := range [][2]string{{"mmdebstrap", "mmdebstrap"}, {"depmod", "kmod"}, {"xz", "xz-utils"}} {
-			if _, err := program(tool[0], tool[1]); err != nil {
+			if _, err := findProgram(tool[0], tool[1]); err != nil {
 				return err
 			}
 		}
@@ -118,13 +127,14 @@ func (p part) cached(name string, log io.Writer, pack func(p part, unpacked, to 
 		if err != nil {
 			return err
 		}
-		return pack(p, unpacked, made)
+		return pack(p, unpacked, dest)
 	})
 }
 
-// Cached returns a directory of the cache, whose name has a hash of the recipe. If it is not there, fill writes its
-// files into made, and may use work for temporary files. A directory is either complete or absent.
-func Cached(name, recipe string, fill func(work, made string) error) (string, error) {
+// Cached returns the cache directory whose name consists of name and a hash of recipe. If the directory does not exist,
+// it calls fill, which must write the contents into dest and may use work for temporary files. It then renames dest
+// into place, so a cache directory is never incomplete.
+func Cached(name, recipe string, fill func(work, dest string) error) (string, error) {
 	cache, err := cacheDir()
 	if err != nil {
 		return "", err
@@ -138,21 +148,23 @@ func Cached(name, recipe string, fill func(work, made string) error) (string, er
 		return "", fmt.Errorf("the cache of guests (TOWTANK_CACHE): %w", err)
 	}
 	defer remove()
-	made := filepath.Join(work, "made")
-	err = os.Mkdir(made, 0o755)
+	dest := filepath.Join(work, "made")
+	err = os.Mkdir(dest, 0o755)
 	if err == nil {
-		err = fill(work, made)
+		err = fill(work, dest)
 	}
 	if err != nil {
 		return "", fmt.Errorf("fetching %s: %w", name, err)
 	}
-	if err := os.Rename(made, dir); err != nil && !errors.Is(err, fs.ErrExist) { // another run was faster
+	// another process may have created dir first
+	if err := os.Rename(dest, dir); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
 	return dir, nil
 }
 
-// workDir makes a directory in the cache that goes when remove is called, or with a signal.
+// workDir creates a temporary directory in cache. The directory is deleted when remove is called, or when a signal
+// terminates this process.
 func workDir(cache string) (dir string, remove func(), err error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", nil, err
@@ -164,63 +176,71 @@ func workDir(cache string) (dir string, remove func(), err error) {
 	if err != nil {
 		return "", nil, errors.Join(err, os.Remove(dir))
 	}
-	return dir, func() { os.RemoveAll(dir); forget() }, os.Chmod(dir, 0o755) // apt fetches as a user of its own
+	return dir, func() { os.RemoveAll(dir); forget() }, os.Chmod(dir, 0o755) // apt downloads as a different user
 }
 
-// Run runs a program to its end. A signal ends it with all that it has started.
+// Run runs a program and waits for it to exit. If the program fails, the error includes the end of its output. If a
+// signal terminates this process, the program's whole process group is killed.
 func Run(name string, args ...string) error {
-	path, err := program(name, name)
+	path, err := findProgram(name, name)
 	if err != nil {
 		return err
 	}
-	c, out := exec.Command(path, args...), &space.Tail{}
-	c.Stdout, c.Stderr = out, out
-	p, err := start(c)
+	c := exec.Command(path, args...)
+	out := &space.Tail{}
+	c.Stdout = out
+	c.Stderr = out
+	p, err := startProcess(c)
 	if err != nil {
 		return err
 	}
-	if <-p.ended; p.err != nil {
+	<-p.exited
+	if p.err != nil {
 		return fmt.Errorf("%s: %w: %s", name, p.err, strings.TrimSpace(out.String()))
 	}
 	return nil
 }
 
-// program finds a program, in sbin too.
-func program(name, debian string) (string, error) {
+// findProgram looks for name in PATH, /usr/sbin and /sbin. If it is missing, the error suggests debianPackage.
+func findProgram(name, debianPackage string) (string, error) {
 	for _, p := range []string{name, "/usr/sbin/" + name, "/sbin/" + name} {
 		if path, err := exec.LookPath(p); err == nil {
 			return path, nil
 		}
 	}
-	return "", fmt.Errorf("%s is not installed (Debian: %s)", name, debian)
+	return "", fmt.Errorf("%s is not installed (Debian: %s)", name, debianPackage)
 }
 
-// moduleDir is where the modules of all kernels are. Debian 12 has no link from /lib to /usr/lib until it is installed,
-// so that packRoot adds one for this directory.
+// moduleDir is the directory of kernel modules in a guest. Extracted Debian 12 packages have no symlink from /lib to
+// /usr/lib, so packRoot adds one for /lib/modules.
 const moduleDir = "/usr/lib/modules"
 
-func packRoot(p part, unpacked, to string) error {
+// packRoot writes the archive of a guest's root file system into the directory to. It takes the files in unpacked that
+// do not match p.drop.
+func packRoot(p packageSet, unpacked, to string) error {
 	drop := regexp.MustCompile(p.drop)
 	return writeArchive(to, func(a *archive) {
-		a.tree("/", unpacked, func(name string) bool { return !drop.MatchString(name) })
+		a.addTree("/", unpacked, func(name string) bool { return !drop.MatchString(name) })
 		for _, l := range alternatives {
-			a.link("/usr/sbin/"+l[0], l[1])
+			a.addSymlink("/usr/sbin/"+l[0], l[1])
 		}
 		if info, err := os.Lstat(filepath.Join(unpacked, "lib")); err == nil && info.IsDir() {
-			a.link("/lib/modules", moduleDir)
+			a.addSymlink("/lib/modules", moduleDir)
 		}
-		a.text("/etc/passwd", unix.S_IFREG|0o644, "root:x:0:0::/root:/bin/sh\n")
+		a.addText("/etc/passwd", unix.S_IFREG|0o644, "root:x:0:0::/root:/bin/sh\n")
 	})
 }
 
-// packLinux takes the kernel and the modules uncompressed: that is cheaper here than in each guest.
-func packLinux(p part, unpacked, to string) error {
+// packLinux writes the kernel, and an archive of the modules that match p.keep, into the directory to. It decompresses
+// both, which is cheaper to do once on the host than in each guest.
+func packLinux(p packageSet, unpacked, to string) error {
 	kernels, _ := filepath.Glob(filepath.Join(unpacked, "boot", "vmlinuz-*"))
 	if len(kernels) != 1 {
 		return fmt.Errorf("%s has %d kernels, want one", p.packages, len(kernels))
 	}
 	version := strings.TrimPrefix(filepath.Base(kernels[0]), "vmlinuz-")
-	dir, keep := filepath.Join(unpacked, "lib", "modules", version), regexp.MustCompile(p.keep)
+	dir := filepath.Join(unpacked, "lib", "modules", version)
+	keep := regexp.MustCompile(p.keep)
 	var kept, compressed []string
 	err := filepath.WalkDir(filepath.Join(dir, "kernel"), func(path string, d fs.DirEntry, err error) error {
 		switch {
@@ -228,7 +248,8 @@ func packLinux(p part, unpacked, to string) error {
 		case !keep.MatchString(strings.TrimPrefix(path, dir)):
 			return os.Remove(path)
 		case strings.HasSuffix(path, ".xz"):
-			kept, compressed = append(kept, strings.TrimSuffix(path, ".xz")), append(compressed, path)
+			kept = append(kept, strings.TrimSuffix(path, ".xz"))
+			compressed = append(compressed, path)
 		default:
 			kept = append(kept, path)
 		}
@@ -249,10 +270,11 @@ func packLinux(p part, unpacked, to string) error {
 		return err
 	}
 	return errors.Join(unpackKernel(kernels[0], filepath.Join(to, kernelFile)), writeArchive(to, func(a *archive) {
-		a.tree(moduleDir+"/"+version, dir, func(string) bool { return true })
+		a.addTree(moduleDir+"/"+version, dir, func(string) bool { return true })
 	}))
 }
 
+// writeArchive creates archiveFile in dir, with the entries that fill adds.
 func writeArchive(dir string, fill func(*archive)) error {
 	f, err := os.Create(filepath.Join(dir, archiveFile))
 	if err != nil {

@@ -10,66 +10,71 @@ import (
 	"time"
 )
 
-// The machine stalls if a timer that depends on nothing of Towtank fires maxLate late, or if more than maxQueue threads
-// want each processor throughout queueBeats beats.
+// The monitor takes a sample every sampleInterval. It records a stall if a sample is at least maxTimerDelay late, or if
+// runQueueSamples consecutive samples each find more than maxRunQueue runnable threads per processor. The sampling
+// timer does not depend on the code under test.
 const (
-	beatEvery  = 50 * time.Millisecond
-	maxLate    = 200 * time.Millisecond
-	maxQueue   = 10
-	queueBeats = 10
+	sampleInterval  = 50 * time.Millisecond
+	maxTimerDelay   = 200 * time.Millisecond
+	maxRunQueue     = 10
+	runQueueSamples = 10
 )
 
-// Stall is a time in which the machine did not run programs promptly.
+// Stall is a period in which the machine was too overloaded to run programs promptly.
 type Stall struct {
 	From, To time.Time
-	// Queue is the least number of threads that wanted a processor, or 0 if the control itself was held up.
+	// Queue is the lowest number of runnable threads sampled during the stall. It is 0 if the stall was detected by a
+	// late timer instead.
 	Queue int
 }
 
 func (s Stall) String() string {
-	at, length := s.From.Format("15:04:05.0"), s.To.Sub(s.From).Round(10*time.Millisecond)
+	at := s.From.Format("15:04:05.0")
+	length := s.To.Sub(s.From).Round(10 * time.Millisecond)
 	if s.Queue == 0 {
 		return fmt.Sprintf("at %s, a control timer fired %s late", at, length)
 	}
 	return fmt.Sprintf("at %s, %d or more threads wanted a processor for %s", at, s.Queue, length)
 }
 
-// Control records the stalls of the machine.
+// Control monitors the machine's load and records stalls, so that a test failure can be attributed to overload.
 type Control struct {
 	processors int
-	recent     []beat
+	recent     []sample
 
 	mu     sync.Mutex
 	stalls []Stall
 }
 
-type beat struct {
+// sample is the number of runnable threads at one moment.
+type sample struct {
 	at       time.Time
 	runnable int
 }
 
-// StartControl returns a Control that measures until ctx ends.
+// StartControl returns a monitor that samples the load in the background until ctx is cancelled.
 func StartControl(ctx context.Context) *Control {
 	c := &Control{processors: processors()}
 	go func() {
-		for ; ctx.Err() == nil; time.Sleep(beatEvery) { // the sleep is what is measured
-			c.note(beat{time.Now(), runnable()})
+		for ; ctx.Err() == nil; time.Sleep(sampleInterval) { // observe measures how late this sleep returns
+			c.observe(sample{time.Now(), runnable()})
 		}
 	}()
 	return c
 }
 
-func (c *Control) note(b beat) {
+// observe adds the sample b, and records a stall if b is late or the run queue has stayed too long.
+func (c *Control) observe(b sample) {
 	if n := len(c.recent); n > 0 {
-		if due := c.recent[n-1].at.Add(beatEvery); b.at.Sub(due) >= maxLate {
+		if due := c.recent[n-1].at.Add(sampleInterval); b.at.Sub(due) >= maxTimerDelay {
 			c.add(Stall{From: due, To: b.at})
 		}
 	}
-	c.recent = append(c.recent[max(0, len(c.recent)+1-queueBeats):], b)
-	least := slices.MinFunc(c.recent, func(a, b beat) int { return a.runnable - b.runnable }).runnable
-	if len(c.recent) == queueBeats && least > maxQueue*c.processors {
+	c.recent = append(c.recent[max(0, len(c.recent)+1-runQueueSamples):], b)
+	least := slices.MinFunc(c.recent, func(a, b sample) int { return a.runnable - b.runnable }).runnable
+	if len(c.recent) == runQueueSamples && least > maxRunQueue*c.processors {
 		c.add(Stall{From: c.recent[0].at, To: b.at, Queue: least})
-		c.recent = []beat{b}
+		c.recent = []sample{b}
 	}
 }
 
@@ -79,7 +84,7 @@ func (c *Control) add(s Stall) {
 	c.stalls = append(c.stalls, s)
 }
 
-// During returns the stalls that overlap a time.
+// During returns the recorded stalls that overlap the period between from and to.
 func (c *Control) During(from, to time.Time) (stalls []Stall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
