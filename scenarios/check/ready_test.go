@@ -41,7 +41,8 @@ func TestWrongStatus(t *testing.T) {
 		t.Fatal(err)
 	}
 	settle(t, w)
-	full, failure := w.Node("n1"), &boundary.CNIError{Code: 51, Msg: "planted"}
+	full := w.Node("n1")
+	failure := &boundary.CNIError{Code: 51, Msg: "planted"}
 	// The true answer has to pass, and the opposite one has to be found.
 	only := func(n *sim.Node, planted *boundary.CNIError, want string) {
 		t.Helper()
@@ -109,8 +110,10 @@ func TestOtherNamespaceTakesAddress(t *testing.T) {
 	}
 	none(t, "with a harmless tenant", look())
 	services := w.Node("n1").Told().Services
-	own, thief := &services["default/plain"].Spec, &services["tenant/thief"].Spec
+	own := &services["default/plain"].Spec
+	thief := &services["tenant/thief"].Spec
 	own.ClusterIP, own.ClusterIPs, thief.ExternalIPs = thief.ClusterIP, thief.ClusterIPs, thief.ClusterIPs
-	thief.ClusterIP, thief.ClusterIPs = "10.96.9.9", []string{"10.96.9.9"}
+	thief.ClusterIP = "10.96.9.9"
+	thief.ClusterIPs = []string{"10.96.9.9"}
 	fails(t, look(), 12, "n1", "judged by the objects of default alone")
 }

@@ -29,7 +29,8 @@ func readHints(root string) (hints, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, n := hints{}, 0
+	out := hints{}
+	n := 0
 	for line := range strings.Lines(string(data)) {
 		n++
 		if strings.HasPrefix(line, "#") {

@@ -155,7 +155,8 @@ type row struct {
 func (r *row) caught() bool { return r.scenario != "" || r.seed != 0 }
 
 func (r *row) String() string {
-	scenario, seed := strings.TrimSuffix(filepath.Base(r.scenario), ".scenario"), ""
+	scenario := strings.TrimSuffix(filepath.Base(r.scenario), ".scenario")
+	seed := ""
 	if r.scenario == "" {
 		scenario = ""
 	}
@@ -175,7 +176,9 @@ func (r *row) String() string {
 
 // summary prints what was caught, and reports whether every mutant was caught that has to be.
 func (o *options) summary(rows []*row) bool {
-	caught, byScenario, bySeed := 0, 0, 0
+	caught := 0
+	byScenario := 0
+	bySeed := 0
 	var missed []int
 	for _, r := range rows {
 		if r.caught() {
@@ -187,7 +190,7 @@ func (o *options) summary(rows []*row) bool {
 		if r.seed != 0 {
 			bySeed++
 		}
-		if !r.caught() && r.m.Survives == "" || r.m.BySeeds && r.seed == 0 && !o.noSeeds {
+		if (!r.caught() && r.m.Survives == "") || (r.m.BySeeds && r.seed == 0 && !o.noSeeds) {
 			missed = append(missed, r.m.Bug)
 		}
 	}

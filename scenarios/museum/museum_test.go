@@ -20,7 +20,7 @@ func TestMutantsApply(t *testing.T) {
 		if _, err := mutant.Plant("../..", []*mutant.Mutant{m}); err != nil {
 			t.Error(err)
 		}
-		if !slices.Contains(fuzz.Profiles(), m.Profile) || m.BySeeds && m.Profile != "all" {
+		if !slices.Contains(fuzz.Profiles(), m.Profile) || (m.BySeeds && m.Profile != "all") {
 			t.Errorf("%s: found the profile %q, allowed: %v, and only all if seeds are required", m.Path, m.Profile,
 				fuzz.Profiles())
 		}
@@ -61,7 +61,8 @@ func TestEachSuiteHasThreeBugs(t *testing.T) {
 
 // A stall or a panic is no catch for a mutant that seeds have to catch.
 func TestCatches(t *testing.T) {
-	required, seed := &mutant.Mutant{BySeeds: true, Found: "invariant 8"}, trial{Seed: 1}
+	required := &mutant.Mutant{BySeeds: true, Found: "invariant 8"}
+	seed := trial{Seed: 1}
 	for f, want := range map[failure]bool{
 		{found: "invariant 8 on n1"}:                          true,
 		{found: "panic: nil map"}:                             false,

@@ -63,9 +63,9 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*row, error) {
 		wanted func() bool
 	}{
 		{nearFiles, nil}, {firstSeeds, nil}, {otherFiles, open},
-		{otherSeeds, func() bool { return open() || m.BySeeds && r.seed == 0 }},
+		{otherSeeds, func() bool { return open() || (m.BySeeds && r.seed == 0) }},
 	} {
-		if len(stage.trials) == 0 || stage.wanted != nil && !stage.wanted() {
+		if len(stage.trials) == 0 || (stage.wanted != nil && !stage.wanted()) {
 			continue
 		}
 		t, found, err := s.firstCatch(ctx, r, stage.trials)
@@ -225,7 +225,8 @@ func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, peri
 		stop()
 		_ = worker.Wait() // its answers, or their absence, have told the result
 	}
-	answers, began := json.NewDecoder(out), time.Now()
+	answers := json.NewDecoder(out)
+	began := time.Now()
 	for i, t := range trials {
 		var found string
 		limit := time.AfterFunc(trialLimit+t.Within, stop)

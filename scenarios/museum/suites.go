@@ -57,7 +57,8 @@ func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (
 		return false, err
 	}
 	fmt.Println("| suite | bug | cause | spec | failed assertion |\n|---|---|---|---|---|")
-	tried, caught := 0, 0
+	tried := 0
+	caught := 0
 	for _, c := range catches {
 		i := slices.IndexFunc(chosen, func(m *mutant.Mutant) bool { return m.Bug == c.bug })
 		if i < 0 {

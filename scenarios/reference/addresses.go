@@ -14,7 +14,8 @@ type wish struct{ ip, pool string }
 // wishesOf returns the addresses in the spec of an Egress. The lists take the place of the single fields, and pair up
 // by position.
 func wishesOf(e *v1beta1.Egress) []wish {
-	ips, pools := e.Spec.EgressIPs, e.Spec.ExternalIPPools
+	ips := e.Spec.EgressIPs
+	pools := e.Spec.ExternalIPPools
 	if len(ips)+len(pools) == 0 {
 		return []wish{{e.Spec.EgressIP, e.Spec.ExternalIPPool}}
 	}
@@ -45,7 +46,7 @@ func (v *View) SaysHeld(a netip.Addr, node string) bool {
 		return string(c.Type) == "Address/"+a.String() && c.Node == node
 	}
 	for _, e := range v.Egresses { //determinism:ignore it is an or
-		if Names(e, a) && e.Status.EgressNode == node || slices.ContainsFunc(e.Status.Conditions, ofAddress) {
+		if (Names(e, a) && e.Status.EgressNode == node) || slices.ContainsFunc(e.Status.Conditions, ofAddress) {
 			return true
 		}
 	}

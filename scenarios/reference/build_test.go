@@ -74,7 +74,8 @@ type ep struct {
 }
 
 func (w *world) endpoints(service string, eps ...ep) {
-	port, proto := int32(8080), corev1.ProtocolTCP
+	port := int32(8080)
+	proto := corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
 		AddressType: discoveryv1.AddressTypeIPv4,
 		Ports:       []discoveryv1.EndpointPort{{Port: &port, Protocol: &proto}},

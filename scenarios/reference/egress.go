@@ -63,13 +63,15 @@ func matchLength(e *v1beta1.Egress, to netip.Addr) int {
 // the oldest Egress that selects it and has one, or with the node's own if there is none. The addresses of Egresses for
 // some destinations are possible as well.
 func (v *View) Leaves(pod string, v6 bool) Leaving {
-	all, limited := v.byAge(), func(e *v1beta1.Egress) bool { return len(e.Spec.To) > 0 }
+	all := v.byAge()
+	limited := func(e *v1beta1.Egress) bool { return len(e.Spec.To) > 0 }
 	out := v.leavesByFirst(slices.DeleteFunc(slices.Clone(all), limited), pod, v6)
 	for i, e := range all {
 		if limited(e) {
 			some := v.leavesByFirst(all[i:i+1], pod, v6)
 			out.IPs, out.Egress = append(out.IPs, some.IPs...), cmp.Or(out.Egress, some.Egress)
-			out.Awaited, out.Undecided = out.Awaited || some.Awaited, out.Undecided || len(some.IPs) > 0
+			out.Awaited = out.Awaited || some.Awaited
+			out.Undecided = out.Undecided || len(some.IPs) > 0
 		}
 	}
 	return out
@@ -233,7 +235,8 @@ func (v *View) claims() []claim {
 		c := claim{created: e.CreationTimestamp, name: e.Name}
 		for _, a := range wishesOf(e) {
 			if ip, err := netip.ParseAddr(a.ip); err == nil && a.pool != "" && v.podsHave(ip.Is6()) {
-				c.ips, c.pools = append(c.ips, ip), append(c.pools, a.pool)
+				c.ips = append(c.ips, ip)
+				c.pools = append(c.pools, a.pool)
 			}
 		}
 		if v.shareNode(c.pools) {
@@ -335,7 +338,8 @@ func (v *View) withAll(c claim, all []claim, nodes []string) []string {
 			continue
 		}
 		if fewer := v.with(o, nodes); len(fewer) > 0 {
-			nodes, served = fewer, true
+			nodes = fewer
+			served = true
 		}
 	}
 	if !served {
@@ -354,7 +358,8 @@ func (v *View) Schedule() map[netip.Addr]Place {
 		sure  bool
 	}
 	var older []taken
-	all, total := v.claims(), 0
+	all := v.claims()
+	total := 0
 	for _, c := range all {
 		total += len(c.ips)
 	}
@@ -367,7 +372,10 @@ func (v *View) Schedule() map[netip.Addr]Place {
 			return slices.ContainsFunc(ips, func(ip netip.Addr) bool { return v.Belongs(ip, node) })
 		})
 		// filled is how many addresses of others it takes at least until no node has room for all of these.
-		room, filled, sureInside, maybeInside := 0, 0, 0, 0
+		room := 0
+		filled := 0
+		sureInside := 0
+		maybeInside := 0
 		for _, n := range nodes {
 			room += v.Capacity(n)
 			filled += max(v.Capacity(n)-len(ips)+1, 0)
@@ -381,7 +389,8 @@ func (v *View) Schedule() map[netip.Addr]Place {
 			}
 		}
 		if v.Options.NoFailback || v.Unready { // younger addresses may have been there first
-			sureInside, maybeInside = 0, total-len(c.ips)
+			sureInside = 0
+			maybeInside = total - len(c.ips)
 		}
 		p := Place{Fate: Open, Nodes: nodes}
 		switch {

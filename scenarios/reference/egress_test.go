@@ -94,7 +94,8 @@ func TestLeaves(t *testing.T) {
 			w.pool("one", "n1")
 			w.pool("two", "n2")
 			w.egress("e", "", "", 1, func(e *v1beta1.Egress) {
-				e.Spec.EgressIPs, e.Spec.ExternalIPPools = []string{"172.18.0.60", "fd00:18::60"}, []string{"one", "two"}
+				e.Spec.EgressIPs = []string{"172.18.0.60", "fd00:18::60"}
+				e.Spec.ExternalIPPools = []string{"one", "two"}
 			})
 		}, want: "172.18.0.60"},
 		{name: "who gets no place is open", set: func(w *world) {
@@ -151,7 +152,8 @@ func TestSchedule(t *testing.T) {
 			w.Options.MaxEgressIPsPerNode = 1
 			w.pool("pool", "n1", "n2")
 			w.egress("both", "", "", -1, func(e *v1beta1.Egress) {
-				e.Spec.EgressIPs, e.Spec.ExternalIPPools = []string{ip(0), ip(1)}, []string{"pool", "pool"}
+				e.Spec.EgressIPs = []string{ip(0), ip(1)}
+				e.Spec.ExternalIPPools = []string{"pool", "pool"}
 			})
 		}, want: "uup"},
 		{name: "another node's own address", set: func(w *world) {

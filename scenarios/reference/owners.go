@@ -18,8 +18,8 @@ var agentsOwn = []netip.Prefix{
 // isGivenTo reports whether an address is a ClusterIP of a Service, or its load balancer's.
 func isGivenTo(svc *corev1.Service, a netip.Addr) bool {
 	return contains(svc.Spec.ClusterIPs, a) || contains([]string{svc.Spec.ClusterIP}, a) ||
-		svc.Spec.Type == corev1.ServiceTypeLoadBalancer && slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
-			func(in corev1.LoadBalancerIngress) bool { return contains([]string{in.IP}, a) })
+		(svc.Spec.Type == corev1.ServiceTypeLoadBalancer && slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
+			func(in corev1.LoadBalancerIngress) bool { return contains([]string{in.IP}, a) }))
 }
 
 // egressesWith returns the Egresses that name an address, in their spec or their status.
@@ -45,7 +45,8 @@ func (v *View) isOpenTo(namespace string, a netip.Addr) bool {
 	if len(owners) > 0 || inPrefixes(v.Options.ServiceCIDRs, a) {
 		return slices.Contains(owners, namespace)
 	}
-	egresses, ns := v.egressesWith(a), v.Namespaces[namespace]
+	egresses := v.egressesWith(a)
+	ns := v.Namespaces[namespace]
 	if len(egresses) == 0 {
 		return !inPrefixes(agentsOwn, a)
 	}

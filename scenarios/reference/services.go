@@ -105,7 +105,8 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 			return Answer{Why: "the host does not lead to " + to.Addr().String()}
 		}
 		all := v.hasAllPorts(svc, role, to.Addr())
-		known, machine = known || all, machine || !all
+		known = known || all
+		machine = machine || !all
 		for i := range svc.Spec.Ports {
 			p := &svc.Spec.Ports[i]
 			if protocolNumber(p.Protocol) != proto {
@@ -213,13 +214,16 @@ func oldest(found []candidate) Answer {
 		if f.created != first {
 			continue
 		}
-		if n++; n == 1 {
+		n++
+		if n == 1 {
 			out = f.answer
 			continue
 		}
-		out.Local, out.Nested = out.Local && f.answer.Local, out.Nested || f.answer.Nested
+		out.Local = out.Local && f.answer.Local
+		out.Nested = out.Nested || f.answer.Nested
 		out.Sticky, out.Via = out.Sticky && f.answer.Sticky, slices.Concat(out.Via, f.answer.Via)
-		out.HidesClient, out.Outside = out.HidesClient || f.answer.HidesClient, out.Outside || f.answer.Outside
+		out.HidesClient = out.HidesClient || f.answer.HidesClient
+		out.Outside = out.Outside || f.answer.Outside
 		out.Masquerades = out.Masquerades || f.answer.Masquerades
 		out.Why += "; or " + f.answer.Why
 		for _, verdict := range f.answer.Verdicts {
@@ -315,7 +319,7 @@ func (v *View) addressRole(svc *corev1.Service, a netip.Addr) role {
 // balances reports whether nodes serve an address as that of a Service's load balancer.
 func (v *View) balances(svc *corev1.Service, a netip.Addr) bool {
 	pooled, _ := BalancerOf(svc)
-	if !v.Options.ProxyLoadBalancerIPs && !pooled.IsValid() || svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
+	if (!v.Options.ProxyLoadBalancerIPs && !pooled.IsValid()) || svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return false
 	}
 	return slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(in corev1.LoadBalancerIngress) bool {
@@ -385,7 +389,8 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 		model = "reference.View.hinted"
 	}
 	if v.IsDirect(svc) && c.Kind == Outside && r != roleCluster && !local {
-		use, model = onNodesOf(use, all), "reference.onNodesOf"
+		use = onNodesOf(use, all)
+		model = "reference.onNodesOf"
 	}
 	switch {
 	case len(use) == 0 && exists:
@@ -409,13 +414,15 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 			if !next.Known {
 				return Answer{Why: what + " leads on, and " + next.Why}
 			}
-			out.Nested, out.Via = true, append(out.Via, next.Via...)
+			out.Nested = true
+			out.Via = append(out.Via, next.Via...)
 			hides := next.Sticky || next.elsewhere
 			out.HidesClient = out.HidesClient || next.HidesClient || hides
-			out.Masquerades = out.Masquerades && (next.Masquerades || hides && next.Outside)
+			out.Masquerades = out.Masquerades && (next.Masquerades || (hides && next.Outside))
 			out.Outside = out.Outside || next.Outside
 			out.Backends = append(out.Backends, next.Backends...)
-			out.Why, out.Model = out.Why+", which leads on to "+next.Why, "reference.View.leadsOn"
+			out.Why = out.Why + ", which leads on to " + next.Why
+			out.Model = "reference.View.leadsOn"
 			for _, verdict := range next.Verdicts {
 				may(verdict)
 			}
@@ -445,7 +452,7 @@ func (v *View) leadsOn(c Client, kept bool, to netip.AddrPort, proto uint8) (Ans
 	if inPrefixes(v.Options.ServiceCIDRs, a) || v.Serves(a) {
 		return v.next(c, kept, to, proto), true
 	}
-	if v.IsPooled(a) || v.isPodAddress(a) && gateway(v.Nodes[v.nodeOfPodAddress(a)], a.Is6()) != a ||
+	if v.IsPooled(a) || (v.isPodAddress(a) && gateway(v.Nodes[v.nodeOfPodAddress(a)], a.Is6()) != a) ||
 		!v.takesOnNodes(to, proto) {
 		return Answer{}, false
 	}
@@ -458,7 +465,8 @@ func (v *View) leadsOn(c Client, kept bool, to netip.AddrPort, proto uint8) (Ans
 			there := *v
 			there.Node = name
 			next := there.next(Client{Addr: transport(v.Nodes[v.Node], a.Is6()), Kind: Outside}, true, to, proto)
-			next.Via, next.elsewhere = append(next.Via, name), true
+			next.Via = append(next.Via, name)
+			next.elsewhere = true
 			return next, true
 		}
 	}
@@ -471,7 +479,7 @@ func (v *View) takesOnNodes(to netip.AddrPort, proto uint8) bool {
 	for _, svc := range v.Services { // is it of any: the order does not matter
 		for _, p := range svc.Spec.Ports {
 			if protocolNumber(p.Protocol) == proto &&
-				(uint16(p.NodePort) == to.Port() || uint16(p.Port) == to.Port() && HasExternal(svc, to.Addr())) {
+				(uint16(p.NodePort) == to.Port() || (uint16(p.Port) == to.Port() && HasExternal(svc, to.Addr()))) {
 				return true
 			}
 		}
@@ -552,7 +560,7 @@ func (v *View) SourceAt(c Client, endpoint netip.AddrPort, seen netip.Addr, loca
 	case home == "":
 		// The endpoint is outside the Pod networks: the connection leaves with whatever address such
 		// connections leave with.
-		return seen == c.Addr && c.Kind == Outside || !v.isPodAddress(seen)
+		return (seen == c.Addr && c.Kind == Outside) || !v.isPodAddress(seen)
 	case local || home == v.Node:
 		return seen == c.Addr
 	}

@@ -53,8 +53,8 @@ func TestDial(t *testing.T) {
 		{name: "nobody's address", eps: everywhere, who: podClient, to: "172.18.0.101:80", want: "?"},
 		{name: "S-007 no endpoint", who: podClient, to: "10.96.0.2:80", want: "reject"},
 		{name: "S-013 headless", svc: func(s *corev1.Service) {
-			s.Spec.ClusterIP, s.Spec.ClusterIPs = "None",
-				[]string{"None"}
+			s.Spec.ClusterIP = "None"
+			s.Spec.ClusterIPs = []string{"None"}
 		}, eps: everywhere, who: podClient, to: "10.96.0.2:80", want: "drop"},
 		{name: "S-014 another proxy's",
 			svc: func(
@@ -205,7 +205,8 @@ func TestSharedAddress(t *testing.T) {
 	w.service("old", func(s *corev1.Service) { balanced(s) })
 	w.service("new", func(s *corev1.Service) {
 		balanced(s)
-		s.Spec.ClusterIP, s.Spec.ClusterIPs = "10.96.0.3", []string{"10.96.0.3"}
+		s.Spec.ClusterIP = "10.96.0.3"
+		s.Spec.ClusterIPs = []string{"10.96.0.3"}
 		s.CreationTimestamp = metav1.NewTime(time.Unix(2000, 0))
 		s.Spec.Ports = append(s.Spec.Ports, corev1.ServicePort{Name: "x", Port: 81})
 	})

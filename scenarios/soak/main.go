@@ -45,7 +45,9 @@ func run(counters string, args []string) error {
 	}
 	command := func(name string, args ...string) error {
 		c := exec.Command(name, args...)
-		c.Env, c.Stdout, c.Stderr = append(os.Environ(), "GOCOVERDIR="+counters), os.Stdout, os.Stderr
+		c.Env = append(os.Environ(), "GOCOVERDIR="+counters)
+		c.Stdout = os.Stdout
+		c.Stderr = os.Stderr
 		if err := c.Run(); err != nil {
 			return fmt.Errorf("%s %s: %w", name, args[0], err)
 		}

@@ -22,7 +22,7 @@ type reason struct {
 func (r *reason) isDirectory() bool { return strings.HasSuffix(r.path, "/") }
 
 func (r *reason) explains(f function) bool {
-	return r.isDirectory() && strings.HasPrefix(f.file, r.path) || r.path == f.file && slices.Contains(r.names, f.name)
+	return (r.isDirectory() && strings.HasPrefix(f.file, r.path)) || (r.path == f.file && slices.Contains(r.names, f.name))
 }
 
 // readReasons reads paragraphs. Each begins with its reason as a comment, and has lines of a path and functions.
@@ -55,14 +55,16 @@ func readReasons(name string) ([]reason, error) {
 // report prints the functions that were not reached, and the share of the statements that were. Only whole directories
 // are left out of that share. It returns an error if a function has no reason.
 func report(w io.Writer, all []function, reasons []reason) error {
-	statements, reached := 0, 0
+	statements := 0
+	reached := 0
 	var unexplained []string
 	for _, f := range all {
 		i := slices.IndexFunc(reasons, func(r reason) bool { return r.explains(f) })
 		if i >= 0 && reasons[i].isDirectory() {
 			continue
 		}
-		statements, reached = statements+f.statements, reached+f.reached
+		statements = statements + f.statements
+		reached = reached + f.reached
 		switch {
 		case f.reached > 0:
 		case i >= 0:

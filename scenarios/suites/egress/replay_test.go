@@ -53,7 +53,8 @@ func (m *moving) takeOut(o outage) func() {
 			node = suite.Pick(m.replay, m.healthy...)
 		}
 		By(o.name + " " + node)
-		m.healthy, m.out[node] = slices.DeleteFunc(m.healthy, func(n string) bool { return n == node }), o
+		m.healthy = slices.DeleteFunc(m.healthy, func(n string) bool { return n == node })
+		m.out[node] = o
 		o.begin(m.k, node)
 	}
 }
@@ -73,7 +74,8 @@ func (m *moving) extraPod() string { return fmt.Sprint("default/extra", m.extra)
 // replacePod replaces a Pod with one that has its address, and that the Egress selects only if it did not before.
 func (m *moving) replacePod() {
 	m.k.DeletePod(m.extraPod())
-	m.extra, m.picked = m.extra+1, !m.picked
+	m.extra = m.extra + 1
+	m.picked = !m.picked
 	m.k.CreatePod(m.extraPod(), "n1", tank.Labels{"app": map[bool]string{true: "web", false: "other"}[m.picked]},
 		tank.PodIP("10.10.1.200"))
 }

@@ -85,7 +85,9 @@ func (c *churn) move() {
 func (c *churn) relabel() {
 	name := suite.Pick(c.replay, c.names()...)
 	p := c.pods[name]
-	p.role, p.checked, p.open = c.otherRole(p.role), false, nil
+	p.role = c.otherRole(p.role)
+	p.checked = false
+	p.open = nil
 	By("relabelling " + name + " as a " + p.role)
 	c.k.LabelPod(name, tank.Labels{"role": p.role})
 }
@@ -118,7 +120,8 @@ func (c *churn) check() {
 	for _, name := range c.names() {
 		p := c.pods[name]
 		Expect(c.k.Connection("default/client", name)).To(tank.BeAnsweredBy(name))
-		toDB, fromStranger := c.k.Connection(name, "default/db"), c.k.Connection("default/stranger", name)
+		toDB := c.k.Connection(name, "default/db")
+		fromStranger := c.k.Connection("default/stranger", name)
 		if p.role == "client" {
 			Expect(toDB).To(tank.ArriveFrom(name))
 		} else if !p.checked {

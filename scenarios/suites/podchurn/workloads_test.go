@@ -97,7 +97,8 @@ var _ = suite.Describe("The Pod of a Job", func() {
 			name := fmt.Sprint("job", i)
 			pod := "default/" + name + "-0"
 			k.Apply(fmt.Sprintf(job, name, role))
-			toDB, toJob := tank.BeDenied(), tank.BeAnsweredBy(pod)
+			toDB := tank.BeDenied()
+			toJob := tank.BeAnsweredBy(pod)
 			if role == "client" {
 				toDB = tank.ArriveFrom(pod)
 			} else if role == "db" {

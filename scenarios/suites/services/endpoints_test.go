@@ -55,7 +55,8 @@ var _ = suite.Describe("In a rolling update, a Service", func() {
 
 	It("keeps the connections of a terminating endpoint, and gives it new ones only if it has no other", func() {
 		k := cluster().Apply(service(selector+", ports: "+tcpAndUDP)).SetPodReady("default/b", false)
-		tcp, udp := k.Connection("default/c3", vip+":80").Open(), k.Connection("default/c3", vip+":53/udp").Open()
+		tcp := k.Connection("default/c3", vip+":80").Open()
+		udp := k.Connection("default/c3", vip+":53/udp").Open()
 
 		k.TerminatePod("default/a")
 		expectInside(k, vip+":80", tank.BeAnsweredBy("default/a"))
@@ -73,7 +74,8 @@ var _ = suite.Describe("In a rolling update, a Service", func() {
 
 	It("with the policy Local serves from a terminating endpoint, and asks the load balancer to stop", func() {
 		k := cluster(proxyAll).Apply(service(fmt.Sprintf(localBalancer, 32000)))
-		web, health := k.Connection("ext", "node/n1:30080", "count=5"), k.Connection("ext", "node/n1:32000/http")
+		web := k.Connection("ext", "node/n1:30080", "count=5")
+		health := k.Connection("ext", "node/n1:32000/http")
 		stream := k.Connection("ext", "node/n1:30080").Stream("every=100ms")
 		Expect(health).To(healthy())
 
@@ -132,7 +134,8 @@ var _ = suite.Describe("The endpoints of a Service", func() {
 	}
 
 	It("stay while they move from one EndpointSlice to another", func() {
-		x, y := fmt.Sprintf(x, ""), fmt.Sprintf(y, "")
+		x := fmt.Sprintf(x, "")
+		y := fmt.Sprintf(y, "")
 		k := withoutSelector().Apply(fmt.Sprintf(slice, 1, x+", "+y))
 		stream := k.Connection("default/c3", vip+":80").Stream("every=100ms")
 

@@ -32,7 +32,8 @@ const nodePort = "node/n3:30080"
 
 func (s *changing) apply() {
 	By(fmt.Sprintf("applying a %s Service with the ports 80 and %d, to port %d", s.kind, s.port, s.target))
-	exposed, status := "", ""
+	exposed := ""
+	status := ""
 	if s.kind != "ClusterIP" {
 		exposed = ", nodePort: 30080"
 	}
@@ -63,7 +64,8 @@ func (s *changing) changeTarget() {
 
 func (s *changing) addEndpoint() {
 	s.createdServers++
-	pod, node := fmt.Sprint("default/server", s.createdServers), suite.Pick(s.replay, suite.Nodes()...)
+	pod := fmt.Sprint("default/server", s.createdServers)
+	node := suite.Pick(s.replay, suite.Nodes()...)
 	By("creating " + pod + " on " + node)
 	s.k.CreatePod(pod, node, server...)
 	s.endpoints = append(s.endpoints, pod)
@@ -81,7 +83,8 @@ func (s *changing) removeEndpoint(remove func(pod string)) func() {
 		i := s.replay.IntN(s.ready)
 		By("removing " + s.endpoints[i] + " from the endpoints")
 		remove(s.endpoints[i])
-		s.endpoints, s.ready = slices.Delete(s.endpoints, i, i+1), s.ready-1
+		s.endpoints = slices.Delete(s.endpoints, i, i+1)
+		s.ready = s.ready - 1
 	}
 }
 

@@ -169,7 +169,8 @@ var _ = suite.Describe("A Service", func() {
 		k := cluster(proxyAll).Do("external far ip=172.18.5.5")
 		k.Apply(service("type: LoadBalancer, "+selector+", "+port80) +
 			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}]}}\n")
-		near, far := k.Connection("ext", "lb/default/web"), k.Connection("far", "lb/default/web")
+		near := k.Connection("ext", "lb/default/web")
+		far := k.Connection("far", "lb/default/web")
 		Expect(far).To(tank.BeAnswered())
 		patch(k, `{"spec":{"loadBalancerSourceRanges":["172.18.0.0/24"]}}`)
 		Expect(far).To(tank.BeDropped())
@@ -207,7 +208,8 @@ var _ = suite.Describe("A Service", func() {
 	It("goes through all types without losing a connection to its ClusterIP", func() {
 		k := cluster(proxyAll).Apply(service(selector + ", " + port80))
 		web := k.Connection("default/c3", vip+":80")
-		stream, open := web.Stream("every=100ms"), web.Open()
+		stream := web.Stream("every=100ms")
+		open := web.Open()
 		for _, t := range []string{"NodePort", "LoadBalancer", "NodePort", "ClusterIP", "LoadBalancer", "ClusterIP"} {
 			patch(k, `{"spec":{"type":"`+t+`"}}`)
 			Expect(open).To(tank.BeAnswered())
