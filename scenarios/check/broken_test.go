@@ -29,17 +29,17 @@ func advance(t *testing.T, w *sim.World, d time.Duration) {
 	settle(t, w)
 }
 
-// quiet returns the world after gossip has settled, with nothing wrong.
-func quiet(t *testing.T) (*sim.World, *Checker) {
+// quietWorld returns the world after gossip has settled, with nothing wrong.
+func quietWorld(t *testing.T) (*sim.World, *Checker) {
 	t.Helper()
-	w, c := world(t, 1)
+	w, c := newWorld(t, 1)
 	advance(t, w, 80*time.Second)
-	none(t, "settled", c.AfterSettle())
+	expectNoFailures(t, "settled", c.AfterSettle())
 	return w, c
 }
 
-// rogue has an agent want, and its node have, a flow that nothing in Kubernetes asks for.
-func rogue(t *testing.T, n *sim.Node, unit string) {
+// installRogueFlow has an agent want, and its node have, a flow that nothing in Kubernetes asks for.
+func installRogueFlow(t *testing.T, n *sim.Node, unit string) {
 	t.Helper()
 	f := openflow.NewFlow(70, 7, 0x0100000000000007).Match(openflow.IPFamily(false)).Must()
 	st := n.Store()
@@ -54,100 +54,100 @@ func rogue(t *testing.T, n *sim.Node, unit string) {
 }
 
 func TestFlowDeletedBehindTheAgentsBack(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	n := w.Node("n1")
-	n.Switch().ApplyBundle([]datapath.Op{anyOp(t, n, datapath.KindFlow, "table=41")})
+	n.Switch().ApplyBundle([]datapath.Op{deleteOp(t, n, datapath.KindFlow, "table=41")})
 	n.ByHand()
-	fails(t, c.AfterSettle(), 1, "n1", "missing: flow")
+	expectFailure(t, c.AfterSettle(), 1, "n1", "missing: flow")
 	// The audit repairs it.
 	advance(t, w, 61*time.Second)
-	none(t, "after the audit", c.AfterSettle())
+	expectNoFailures(t, "after the audit", c.AfterSettle())
 }
 
 func TestRestartWouldWrite(t *testing.T) {
-	w, c := quiet(t)
-	rogue(t, w.Node("n1"), "host/rogue")
+	w, c := quietWorld(t)
+	installRogueFlow(t, w.Node("n1"), "host/rogue")
 	var got []Result
 	for range w.Nodes() { // one agent is restarted dry each time
 		w.Node("n1").ByHand()
 		got = append(got, c.AfterSettle()...)
 	}
-	fails(t, got, 1, "n1", "a restart would write:\n  - flow")
+	expectFailure(t, got, 1, "n1", "a restart would write:\n  - flow")
 }
 
 func TestFlowNamesAPortThatIsGone(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	n := w.Node("n1")
-	n.Switch().ApplyPorts([]datapath.Op{anyOp(t, n, datapath.KindPort, "default")})
+	n.Switch().ApplyPorts([]datapath.Op{deleteOp(t, n, datapath.KindPort, "default")})
 	n.ByHand()
-	fails(t, c.AfterSettle(), 2, "n1", "port ")
+	expectFailure(t, c.AfterSettle(), 2, "n1", "port ")
 }
 
 func TestObjectWithoutOwner(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	n := w.Node("n1")
 	f := openflow.NewFlow(70, 7, 0x0100000000000007).Match(openflow.IPFamily(false)).Must()
 	n.Switch().ApplyBundle([]datapath.Op{{New: f}})
 	n.ByHand()
-	fails(t, c.AfterSettle(), 2, "n1", "objects of ours without an owner")
+	expectFailure(t, c.AfterSettle(), 2, "n1", "objects of ours without an owner")
 }
 
 func TestForeignObjectChanged(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	exec(t, w, "n1", "ip route add 203.0.113.0/24 via 172.18.0.12")
 	exec(t, w, "n1", "iptables -t nat -A POSTROUTING -s 203.0.113.0/24 -j MASQUERADE")
-	none(t, "by hand", c.AfterSettle())
+	expectNoFailures(t, "by hand", c.AfterSettle())
 	// Not by hand: it could only have been the agent.
 	if _, err := w.Node("n1").Netns().Exec("ip route del 203.0.113.0/24"); err != nil {
 		t.Fatal(err)
 	}
 	pod(t, w, "p", "n1", nil) // something for the agent to do
 	settle(t, w)
-	fails(t, c.AfterSettle(), 2, "n1", "gone: route 203.0.113.0/24")
+	expectFailure(t, c.AfterSettle(), 2, "n1", "gone: route 203.0.113.0/24")
 }
 
 func TestEgressIPOnTwoNodes(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	holder := w.Holders(addr("172.18.0.50"))
 	if len(holder) != 1 {
 		t.Fatalf("holders %v", holder)
 	}
 	exec(t, w, "n1", "ip addr add 172.18.0.50/32 dev eth0")
 	settle(t, w)
-	fails(t, c.AfterSettle(), 3, "", "is on n1 and "+holder[0])
+	expectFailure(t, c.AfterSettle(), 3, "", "is on n1 and "+holder[0])
 }
 
 func TestEgressIPOnNoNode(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	holder := w.Holders(addr("172.18.0.50"))[0]
 	if err := w.Node(holder).Netns().DelAddress(sim.Uplink, prefix("172.18.0.50/32")); err != nil {
 		t.Fatal(err)
 	}
 	w.Node(holder).ByHand()
-	fails(t, c.AfterSettle(), 3, "", "is on no node")
+	expectFailure(t, c.AfterSettle(), 3, "", "is on no node")
 }
 
 func TestStatusNamesAnotherNode(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	if _, err := w.Kube.Patch(kube.KindEgress, "", "web", []byte(`{"status":{"egressNode":"n1"}}`)); err != nil {
 		t.Fatal(err)
 	}
 	w.Step(1)
-	fails(t, c.AfterSettle(), 3, "", "names node \"n1\"")
+	expectFailure(t, c.AfterSettle(), 3, "", "names node \"n1\"")
 }
 
 func TestSourceOfAnotherEgress(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	w.AfterEffect = func() {}
 	holder := w.Holders(addr("172.18.0.50"))[0]
 	exec(t, w, holder, "ip addr add 172.18.0.77/32 dev eth0")
 	exec(t, w, holder, "iptables -t nat -I POSTROUTING -o eth0 -j SNAT --to-source 172.18.0.77")
-	fails(t, c.AfterSettle(), 4, "n1", "has source 172.18.0.77; Egress web applies: want [172.18.0.50]")
+	expectFailure(t, c.AfterSettle(), 4, "n1", "has source 172.18.0.77; Egress web applies: want [172.18.0.50]")
 }
 
 // The same is seen at once, after the next effect that could matter.
 func TestSourceIsWatchedAtEveryStep(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	exec(t, w, "n1", "ip addr add 172.18.0.77/32 dev eth0")
 	settle(t, w)
 	var got []Result
@@ -160,17 +160,17 @@ func TestSourceIsWatchedAtEveryStep(t *testing.T) {
 		pod(t, w, name, "n1", nil)
 	}
 	settle(t, w)
-	fails(t, got, 4, "n1", "has source 172.18.0.77; no Egress applies: want 172.18.0.11")
+	expectFailure(t, got, 4, "n1", "has source 172.18.0.77; no Egress applies: want 172.18.0.11")
 }
 
 func TestPodAddressLeavesTheNode(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	n := w.Node("n3")
 	for _, rule := range []string{"-s 10.10.3.0/24 -o eth0 -m set", "-s 10.10.3.0/24 ! -o gw0"} {
-		n.Netns().Apply([]datapath.Op{anyOp(t, n, datapath.KindIPTables, rule)})
+		n.Netns().Apply([]datapath.Op{deleteOp(t, n, datapath.KindIPTables, rule)})
 	}
 	n.ByHand()
-	fails(t, c.AfterSettle(), 4, "n3", "an address of a Pod network leaves the node outside the tunnel")
+	expectFailure(t, c.AfterSettle(), 4, "n3", "an address of a Pod network leaves the node outside the tunnel")
 }
 
 func TestServiceAnswersWrongly(t *testing.T) {
@@ -179,9 +179,9 @@ func TestServiceAnswersWrongly(t *testing.T) {
 			"10.96.0.2:80/tcp: refused; Service default/plain port 80/TCP: want [ok]"},
 		{"silence instead", "table=35, priority=210", ": silence"},
 	} {
-		w, c := quiet(t)
+		w, c := quietWorld(t)
 		for _, n := range w.Nodes() {
-			n.Switch().ApplyBundle([]datapath.Op{anyOp(t, n, datapath.KindFlow, tc.flow)})
+			n.Switch().ApplyBundle([]datapath.Op{deleteOp(t, n, datapath.KindFlow, tc.flow)})
 		}
 		var got []Result
 		for range 20 { // a settle tries some of all connections
@@ -200,15 +200,15 @@ func TestServiceAnswersWrongly(t *testing.T) {
 }
 
 func TestSomethingIsLeftOver(t *testing.T) {
-	w, c := quiet(t)
-	rogue(t, w.Node("n2"), "host/rogue")
-	fails(t, c.End(false), 6, "n2", "left over: flow")
+	w, c := quietWorld(t)
+	installRogueFlow(t, w.Node("n2"), "host/rogue")
+	expectFailure(t, c.End(false), 6, "n2", "left over: flow")
 }
 
 func TestNotClean(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	n := w.Node("n1")
-	rogue(t, n, "svcport/default/gone:tcp/v4")
+	installRogueFlow(t, n, "svcport/default/gone:tcp/v4")
 	got := strings.Join(c.Clean(n), "\n")
 	if !strings.Contains(got, "Service default/gone does not exist: flow") {
 		t.Errorf("%q", got)
@@ -223,8 +223,8 @@ func TestNotClean(t *testing.T) {
 }
 
 // What a node was told late is what counts: nobody is blamed for what the watch held back.
-func TestToldLate(t *testing.T) {
-	w, c := quiet(t)
+func TestHeldWatchCausesNoFailure(t *testing.T) {
+	w, c := quietWorld(t)
 	var got []Result
 	w.AfterEffect = func() { got = append(got, c.AtStep()...) }
 	if err := w.Watch(w.Node("n1"), "hold", []kube.Kind{kube.KindEgress}, 0); err != nil {
@@ -240,13 +240,13 @@ func TestToldLate(t *testing.T) {
 	}
 	settle(t, w)
 	got = append(got, c.AfterSettle()...)
-	none(t, "told late", got)
+	expectNoFailures(t, "told late", got)
 }
 
 // A connection that was translated with an address which its Pod may not have goes on so: the kernel asks no rule
 // again.
 func TestKeptConnectionOfAnotherAddress(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	exec(t, w, "n1", "ip addr add 172.18.0.77/32 dev eth0")
 	exec(t, w, "n1", "iptables -t nat -I POSTROUTING -p udp -o eth0 -j SNAT --to-source 172.18.0.77")
 	src, err := w.PodSource("default/x")
@@ -260,13 +260,13 @@ func TestKeptConnectionOfAnotherAddress(t *testing.T) {
 	exec(t, w, "n1", "iptables -t nat -D POSTROUTING -p udp -o eth0 -j SNAT --to-source 172.18.0.77")
 	exec(t, w, "n1", "ip addr del 172.18.0.77/32 dev eth0")
 	settle(t, w)
-	fails(t, c.AfterSettle(), 4, "n1",
+	expectFailure(t, c.AfterSettle(), 4, "n1",
 		"a kept connection of Pod default/x to 172.18.0.101:8080 (protocol 17) leaves with 172.18.0.77")
 }
 
 // A switch that was started has nothing of what it had: nobody is blamed for what a probe meets before a settle.
 func TestSwitchThatWasStartedIsNotQuiet(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	if err := w.OVSOp(w.Node("n2"), "kill"); err != nil {
 		t.Fatal(err)
 	}
@@ -291,5 +291,5 @@ func TestSwitchThatWasStartedIsNotQuiet(t *testing.T) {
 	if r.Verdict == sim.OK {
 		t.Error("the switch forwards: the test shows nothing")
 	}
-	none(t, "right after the start", c.Probed(f, r))
+	expectNoFailures(t, "right after the start", c.Probed(f, r))
 }

@@ -55,8 +55,8 @@ metadata: {name: empty, namespace: default}
 spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 `
 
-// world returns a settled world of three nodes, six Pods, and the objects.
-func world(t testing.TB, seed uint64) (*sim.World, *Checker) {
+// newWorld returns a settled world of three nodes, six Pods, and the objects.
+func newWorld(t testing.TB, seed uint64) (*sim.World, *Checker) {
 	t.Helper()
 	o := sim.Options{Seed: seed}
 	if os.Getenv("SIMLOG") != "" {
@@ -121,15 +121,15 @@ func replace(s string, pairs ...string) string { return strings.NewReplacer(pair
 func addr(s string) netip.Addr     { return netip.MustParseAddr(s) }
 func prefix(s string) netip.Prefix { return netip.MustParsePrefix(s) }
 
-func none(t testing.TB, when string, got []Result) {
+func expectNoFailures(t testing.TB, when string, got []Result) {
 	t.Helper()
 	for _, r := range got {
 		t.Errorf("%s: %s", when, r)
 	}
 }
 
-// fails asserts that an invariant failed on a node, and that its detail has a text.
-func fails(t testing.TB, got []Result, id int, node, has string) {
+// expectFailure asserts that an invariant failed on a node, and that its detail has a text.
+func expectFailure(t testing.TB, got []Result, id int, node, has string) {
 	t.Helper()
 	for _, r := range got {
 		if r.ID == id && r.Node == node && strings.Contains(r.Detail, has) {
@@ -139,16 +139,16 @@ func fails(t testing.TB, got []Result, id int, node, has string) {
 	t.Errorf("invariant %d did not fail on %q with %q: %v", id, node, has, got)
 }
 
-func TestHoldsThroughLifeAndEnd(t *testing.T) {
+func TestHealthyWorldPassesAllChecks(t *testing.T) {
 	for seed := uint64(1); seed <= 5; seed++ {
-		w, c := world(t, seed)
-		none(t, "settled", c.AfterSettle())
+		w, c := newWorld(t, seed)
+		expectNoFailures(t, "settled", c.AfterSettle())
 		for _, n := range w.Nodes() {
 			for _, why := range c.Clean(n) {
 				t.Errorf("node %s is not clean: %s", n.Name(), why)
 			}
 		}
-		none(t, "end", c.End(false))
+		expectNoFailures(t, "end", c.End(false))
 		if c.Count() == 0 {
 			t.Error("nothing was checked")
 		}
@@ -158,8 +158,8 @@ func TestHoldsThroughLifeAndEnd(t *testing.T) {
 	}
 }
 
-// anyOp returns an op that deletes the first object of a kind whose text has the given part.
-func anyOp(t *testing.T, n *sim.Node, kind datapath.Kind, has string) datapath.Op {
+// deleteOp returns an op that deletes the first object of a kind whose text has the given part.
+func deleteOp(t *testing.T, n *sim.Node, kind datapath.Kind, has string) datapath.Op {
 	t.Helper()
 	for _, o := range n.Dump() {
 		if o.Kind() == kind && strings.Contains(o.String(), has) {
@@ -171,7 +171,7 @@ func anyOp(t *testing.T, n *sim.Node, kind datapath.Kind, has string) datapath.O
 }
 
 func BenchmarkAfterSettle(b *testing.B) {
-	w, c := world(b, 1)
+	w, c := newWorld(b, 1)
 	for range b.N {
 		for _, n := range w.Nodes() {
 			n.ByHand()

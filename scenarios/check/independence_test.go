@@ -17,21 +17,21 @@ import (
 	"testing"
 )
 
-// judges are the packages that decide what is right, each with the files that do so; none stands for all.
-var judges = map[string][]string{
+// oracleFilesByPackage are the packages that decide what is right, each with the files that do so; none stands for all.
+var oracleFilesByPackage = map[string][]string{
 	"internal/belief": nil, "internal/netpol": nil, "scenarios/check": nil, "scenarios/reference": nil,
 	"internal/invariant": nil, "internal/journey": nil,
 	"sim": {"belief.go", "heard.go"},
 }
 
-// vocabulary are the packages of the agent from which a judge may take types and constants: the API's objects, the
+// allowedAgentPackages are the packages of the agent from which a judge may take types and constants: the API's objects, the
 // events that the agent receives, and the values of its settings.
-var vocabulary = []string{"towtank/agent/apis/crd/v1beta1", "towtank/agent/boundary", "towtank/agent/config"}
+var allowedAgentPackages = []string{"towtank/agent/apis/crd/v1beta1", "towtank/agent/boundary", "towtank/agent/config"}
 
-func ofAgent(path string) bool { return strings.HasPrefix(path+"/", "towtank/agent/") }
+func isAgentPackage(path string) bool { return strings.HasPrefix(path+"/", "towtank/agent/") }
 
-// borrowed type-checks a package, and returns where the files that are wanted import the agent or use its functions.
-func borrowed(fset *token.FileSet, imports types.Importer, files []*ast.File, wanted func(string) bool) ([]string,
+// findAgentUses type-checks a package, and returns where the files that are wanted import the agent or use its functions.
+func findAgentUses(fset *token.FileSet, imports types.Importer, files []*ast.File, wanted func(string) bool) ([]string,
 	error,
 ) {
 	info := &types.Info{Uses: map[*ast.Ident]types.Object{}}
@@ -46,13 +46,13 @@ func borrowed(fset *token.FileSet, imports types.Importer, files []*ast.File, wa
 	}
 	for _, f := range files {
 		for _, spec := range f.Imports {
-			if path, _ := strconv.Unquote(spec.Path.Value); ofAgent(path) && !slices.Contains(vocabulary, path) {
+			if path, _ := strconv.Unquote(spec.Path.Value); isAgentPackage(path) && !slices.Contains(allowedAgentPackages, path) {
 				note(spec.Pos(), "imports "+path)
 			}
 		}
 	}
 	for name, o := range info.Uses {
-		if f, ok := o.(*types.Func); ok && f.Pkg() != nil && ofAgent(f.Pkg().Path()) {
+		if f, ok := o.(*types.Func); ok && f.Pkg() != nil && isAgentPackage(f.Pkg().Path()) {
 			note(name.Pos(), "uses "+f.FullName())
 		}
 	}
@@ -74,7 +74,7 @@ func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
 	}
 	for path := range listed {
 		if strings.HasPrefix(path, "towtank/internal/invariant/") {
-			judges[strings.TrimPrefix(path, "towtank/")] = nil
+			oracleFilesByPackage[strings.TrimPrefix(path, "towtank/")] = nil
 		}
 	}
 	fset := token.NewFileSet()
@@ -88,7 +88,7 @@ func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
 		}
 		return f
 	}
-	for dir, only := range judges {
+	for dir, only := range oracleFilesByPackage {
 		var files []*ast.File
 		names := listed["towtank/"+dir][1:]
 		for _, name := range names {
@@ -98,7 +98,7 @@ func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
 			t.Errorf("%s lacks one of %v", dir, only)
 		}
 		wanted := func(name string) bool { return only == nil || slices.Contains(only, name) }
-		found, err := borrowed(fset, imports, files, wanted)
+		found, err := findAgentUses(fset, imports, files, wanted)
 		if err != nil || len(found) > 0 {
 			t.Errorf("%s: %v\n%s", dir, err, strings.Join(found, "\n"))
 		}
@@ -108,7 +108,7 @@ func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
 import ("towtank/agent/tables"; "towtank/sim")
 var _ tables.Tables
 func _(t sim.Told) bool { return t.Egresses["e"].Spec.FromPool("") }`)
-	found, err := borrowed(fset, imports, []*ast.File{planted}, func(string) bool { return true })
+	found, err := findAgentUses(fset, imports, []*ast.File{planted}, func(string) bool { return true })
 	if err != nil || len(found) != 2 {
 		t.Errorf("of a planted import and a planted call, found %q: %v", found, err)
 	}

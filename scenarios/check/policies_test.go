@@ -20,20 +20,20 @@ metadata: {name: web}
 spec: {podSelector: {matchLabels: {app: web}}, ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]}
 `
 
-// policed returns a world with that policy, and what is found at its effects.
-func policed(t *testing.T) (*sim.World, *Checker, *[]Result) {
+// worldWithPolicy returns a world with that policy, and what is found at its effects.
+func worldWithPolicy(t *testing.T) (*sim.World, *Checker, *[]Result) {
 	t.Helper()
-	w, c := world(t, 1)
+	w, c := newWorld(t, 1)
 	got := &[]Result{}
 	w.AfterEffect = func() { *got = append(*got, c.AtStep()...) }
 	apply(t, w, isolation)
 	settle(t, w)
-	none(t, "with a policy", append(*got, c.AfterSettle()...))
+	expectNoFailures(t, "with a policy", append(*got, c.AfterSettle()...))
 	return w, c, got
 }
 
-// without deletes the flows of a table behind the agent's back.
-func without(n *sim.Node, table uint8, keep func(*openflow.Flow) bool) {
+// deleteFlows deletes the flows of a table behind the agent's back.
+func deleteFlows(n *sim.Node, table uint8, keep func(*openflow.Flow) bool) {
 	for _, o := range n.Switch().Dump() {
 		if f, ok := o.(*openflow.Flow); ok && f.Table() == table && !keep(f) {
 			n.Switch().ApplyBundle([]datapath.Op{{Old: f}})
@@ -43,27 +43,27 @@ func without(n *sim.Node, table uint8, keep func(*openflow.Flow) bool) {
 
 const ingressNetworkPolicy = 95
 
-func tryAll(c *Checker) []Result {
+func samplePolicies(c *Checker) []Result {
 	c.rules.Policies.Try(200, nil)
 	return c.rules.Judge.Take()
 }
 
 func TestLeak(t *testing.T) {
-	w, c, _ := policed(t)
-	without(w.Node("n2"), ingressNetworkPolicy, func(f *openflow.Flow) bool { return f.Priority() == 0 })
-	fails(t, tryAll(c), 8, "n2",
+	w, c, _ := worldWithPolicy(t)
+	deleteFlows(w.Node("n2"), ingressNetworkPolicy, func(f *openflow.Flow) bool { return f.Priority() == 0 })
+	expectFailure(t, samplePolicies(c), 8, "n2",
 		"passes, though no state that the node was told of allows it: NetworkPolicy default/web")
 }
 
 func TestAllowedIsDropped(t *testing.T) {
-	w, c, _ := policed(t)
-	without(w.Node("n2"), ingressNetworkPolicy, func(f *openflow.Flow) bool { return f.Priority() <= 100 })
-	fails(t, tryAll(c), 8, "n2", "is dropped, though every state that the node was told of allows it")
+	w, c, _ := worldWithPolicy(t)
+	deleteFlows(w.Node("n2"), ingressNetworkPolicy, func(f *openflow.Flow) bool { return f.Priority() <= 100 })
+	expectFailure(t, samplePolicies(c), 8, "n2", "is dropped, though every state that the node was told of allows it")
 }
 
 // An agent that has not listed the policies yet knows none. That is no licence.
 func TestNoStateBeforeSync(t *testing.T) {
-	w, c, got := policed(t)
+	w, c, got := worldWithPolicy(t)
 	n := w.Node("n2")
 	if err := w.Watch(n, "hold", []kube.Kind{kube.KindNetworkPolicy}, 0); err != nil {
 		t.Fatal(err)
@@ -72,22 +72,22 @@ func TestNoStateBeforeSync(t *testing.T) {
 		t.Fatal(err)
 	}
 	settle(t, w)
-	none(t, "restarted", append(*got, tryAll(c)...))
-	without(n, ingressNetworkPolicy, func(f *openflow.Flow) bool { return f.Priority() == 0 })
-	fails(t, tryAll(c), 8, "n2", "passes")
+	expectNoFailures(t, "restarted", append(*got, samplePolicies(c)...))
+	deleteFlows(n, ingressNetworkPolicy, func(f *openflow.Flow) bool { return f.Priority() == 0 })
+	expectFailure(t, samplePolicies(c), 8, "n2", "passes")
 }
 
 // Until the agent is done with a change, both verdicts are right; after that, one.
 func TestStatesSinceIdle(t *testing.T) {
-	w, c, got := policed(t)
+	w, c, got := worldWithPolicy(t)
 	n := w.Node("n2")
 	flows := n.Switch().Dump()
 	if err := w.Kube.Delete(kube.KindNetworkPolicy, "default", "web"); err != nil {
 		t.Fatal(err)
 	}
-	w.AfterEffect = func() { *got = append(*got, tryAll(c)...) }
+	w.AfterEffect = func() { *got = append(*got, samplePolicies(c)...) }
 	settle(t, w)
-	none(t, "while the policy goes", *got)
+	expectNoFailures(t, "while the policy goes", *got)
 	var ops []datapath.Op
 	for _, o := range flows {
 		if o.Kind() == datapath.KindFlow {
@@ -95,14 +95,14 @@ func TestStatesSinceIdle(t *testing.T) {
 		}
 	}
 	n.Switch().ApplyBundle(ops)
-	fails(t, tryAll(c), 8, "n2", "is dropped")
+	expectFailure(t, samplePolicies(c), 8, "n2", "is dropped")
 }
 
 // Many policies select one Pod and arrive at once, so a connection has as many states to be judged in as there are
 // policies. Each look at a rule allocates, which makes allocations a count of the judge's work.
 func TestCostIsLinearInPolicies(t *testing.T) {
 	cost := func(policies int) float64 {
-		w, c, _ := policed(t)
+		w, c, _ := worldWithPolicy(t)
 		var manifests strings.Builder
 		for i := range policies {
 			fmt.Fprintf(&manifests, `---
@@ -134,8 +134,8 @@ func TestCostIsLinearInPolicies(t *testing.T) {
 	}
 }
 
-// restarted returns what a dry restart of every agent finds.
-func restarted(w *sim.World, c *Checker) []Result {
+// dryRestartAll returns what a dry restart of every agent finds.
+func dryRestartAll(w *sim.World, c *Checker) []Result {
 	w.Node("n1").ByHand()
 	c.rules.Nodes.AfterSettle(len(w.Nodes()))
 	return c.rules.Judge.Take()
@@ -143,17 +143,17 @@ func restarted(w *sim.World, c *Checker) []Result {
 
 // The running agent has lost an event. Its tables agree with its flows, so only a restart with what it was sent
 // differs.
-func TestRestartIsFedWhatWasSent(t *testing.T) {
-	w, c := quiet(t)
-	told := w.Node("n1").Told()
-	lost := told.Services["default/plain"].DeepCopy()
+func TestDryRestartUsesReceivedObjects(t *testing.T) {
+	w, c := quietWorld(t)
+	received := w.Node("n1").Told()
+	lost := received.Services["default/plain"].DeepCopy()
 	lost.Spec.Ports[0].Port = 81
-	told.Services["default/plain"] = lost
-	fails(t, restarted(w, c), 1, "n1", "a restart would write")
+	received.Services["default/plain"] = lost
+	expectFailure(t, dryRestartAll(w, c), 1, "n1", "a restart would write")
 }
 
-func TestBeliefIsComparedWithAPI(t *testing.T) {
-	w, c := quiet(t)
+func TestReceivedObjectsAreComparedWithAPI(t *testing.T) {
+	w, c := quietWorld(t)
 	delete(w.Node("n1").Told().Pods, "default/x")
-	fails(t, restarted(w, c), 1, "n1", "is not what the API server has")
+	expectFailure(t, dryRestartAll(w, c), 1, "n1", "is not what the API server has")
 }

@@ -17,25 +17,25 @@ func isTableMiss(f *openflow.Flow) bool { return f.Priority() == 0 }
 func TestReadyWithoutForwarding(t *testing.T) {
 	const root, serviceLB = 0, 33
 	for table, want := range map[uint8]string{root: "does not reach its Pod", serviceLB: "silence"} {
-		w, c := quiet(t)
+		w, c := quietWorld(t)
 		n := w.Node("n2")
 		if err := w.Watch(n, "hold", []kube.Kind{kube.KindEgress}, 0); err != nil {
 			t.Fatal(err)
 		}
-		look := func() []Result {
+		check := func() []Result {
 			for range 20 {
 				c.rules.Nodes.Healthy(n, true)
 			}
 			return c.rules.Judge.Take()
 		}
-		none(t, "with a held watch", look())
-		without(n, table, isTableMiss)
-		fails(t, look(), 9, "n2", want)
+		expectNoFailures(t, "with a held watch", check())
+		deleteFlows(n, table, isTableMiss)
+		expectFailure(t, check(), 9, "n2", want)
 	}
 }
 
 func TestWrongStatus(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	empty, err := w.AddNode("n4")
 	if err != nil {
 		t.Fatal(err)
@@ -44,10 +44,10 @@ func TestWrongStatus(t *testing.T) {
 	full := w.Node("n1")
 	failure := &boundary.CNIError{Code: 51, Msg: "planted"}
 	// The true answer has to pass, and the opposite one has to be found.
-	only := func(n *sim.Node, planted *boundary.CNIError, want string) {
+	expectWrongStatus := func(n *sim.Node, planted *boundary.CNIError, want string) {
 		t.Helper()
 		c.rules.Nodes.Healthy(n, true)
-		none(t, want, c.rules.Judge.Take())
+		expectNoFailures(t, want, c.rules.Judge.Take())
 		if got := c.rules.Nodes.WrongStatus(n, planted); !strings.Contains(got, want) {
 			t.Errorf("%s: found %q, want %q", n.Name(), got, want)
 		}
@@ -61,8 +61,8 @@ func TestWrongStatus(t *testing.T) {
 		}
 		w.Step(100)
 	}
-	only(empty, failure, "says that it is ready")
-	only(full, failure, "says that it is ready")
+	expectWrongStatus(empty, failure, "says that it is ready")
+	expectWrongStatus(full, failure, "says that it is ready")
 	for _, n := range []*sim.Node{full, empty} {
 		if err := w.OVSOp(n, "kill"); err != nil {
 			t.Fatal(err)
@@ -72,48 +72,48 @@ func TestWrongStatus(t *testing.T) {
 		if err := w.Advance(d); err != nil {
 			t.Fatal(err)
 		}
-		only(empty, nil, "Open vSwitch is down")
+		expectWrongStatus(empty, nil, "Open vSwitch is down")
 		if d > 2*time.Second {
-			only(full, failure, "would be evicted")
+			expectWrongStatus(full, failure, "would be evicted")
 		}
 	}
-	only(full, nil, "has been down for 10s")
+	expectWrongStatus(full, nil, "has been down for 10s")
 	both(w.AgentOp, "kill")
-	only(full, failure, "would be evicted")
-	only(empty, nil, "the agent is down")
+	expectWrongStatus(full, failure, "would be evicted")
+	expectWrongStatus(empty, nil, "the agent is down")
 }
 
 // The record has the policy under another name than the agent, so the verdicts agree and the reasons do not.
 func TestWrongReason(t *testing.T) {
-	w, c, _ := policed(t)
-	none(t, "with the true name", tryAll(c))
+	w, c, _ := worldWithPolicy(t)
+	expectNoFailures(t, "with the true name", samplePolicies(c))
 	policies := w.Node("n2").Told().Policies
 	policies["default/other"] = policies["default/web"]
 	delete(policies, "default/web")
-	fails(t, tryAll(c), 11, "n2", `["NetworkPolicy default/web"]`)
+	expectFailure(t, samplePolicies(c), 11, "n2", `["NetworkPolicy default/web"]`)
 }
 
 // The API's copy of a tenant's Service is changed in place, after the agent has programmed it and without an event.
 // The node then behaves as if the tenant had been allowed to take the ClusterIP of another namespace.
 func TestOtherNamespaceTakesAddress(t *testing.T) {
-	w, c := quiet(t)
+	w, c := quietWorld(t)
 	apply(t, w, `
 {apiVersion: v1, kind: Namespace, metadata: {name: tenant}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: thief, namespace: tenant}, spec: {ports: [{port: 80}]}}`)
 	settle(t, w)
-	look := func() []Result {
+	check := func() []Result {
 		for range 20 {
 			c.rules.Connections.Tenants()
 		}
 		return c.rules.Judge.Take()
 	}
-	none(t, "with a harmless tenant", look())
+	expectNoFailures(t, "with a harmless tenant", check())
 	services := w.Node("n1").Told().Services
 	own := &services["default/plain"].Spec
 	thief := &services["tenant/thief"].Spec
 	own.ClusterIP, own.ClusterIPs, thief.ExternalIPs = thief.ClusterIP, thief.ClusterIPs, thief.ClusterIPs
 	thief.ClusterIP = "10.96.9.9"
 	thief.ClusterIPs = []string{"10.96.9.9"}
-	fails(t, look(), 12, "n1", "judged by the objects of default alone")
+	expectFailure(t, check(), 12, "n1", "judged by the objects of default alone")
 }

@@ -21,8 +21,8 @@ var (
 	soakFirst = flag.Uint64("soak-first", 1, "the first of them")
 )
 
-// worlds are the sorts of clusters that the invariants must hold in.
-var worlds = map[string]sim.Options{
+// soakOptionsByName are the sorts of clusters that the invariants must hold in.
+var soakOptionsByName = map[string]sim.Options{
 	"plain":   {},
 	"dual":    {V4: true, V6: true},
 	"v6":      {V6: true},
@@ -115,19 +115,19 @@ func newSoak(t *testing.T, o sim.Options, seed, variety uint64) *soak {
 
 func (s *soak) report(when string, got []Result) {
 	for _, r := range got {
-		s.t.Errorf("%s: %s\n  after: %v", when, r, s.lately())
+		s.t.Errorf("%s: %s\n  after: %v", when, r, s.recentActions())
 	}
 }
 
-// lately is what happened last.
-func (s *soak) lately() []string { return s.log[max(0, len(s.log)-12):] }
+// recentActions is what happened last.
+func (s *soak) recentActions() []string { return s.log[max(0, len(s.log)-12):] }
 
 func (s *soak) settle() {
 	if err := s.w.Settle(30 * time.Second); err != nil {
-		s.t.Errorf("settle: %v\n  after: %v", err, s.lately())
+		s.t.Errorf("settle: %v\n  after: %v", err, s.recentActions())
 	}
 	for _, p := range s.w.Problems() {
-		s.t.Errorf("problem: %s\n  after: %v", p, s.lately())
+		s.t.Errorf("problem: %s\n  after: %v", p, s.recentActions())
 	}
 	s.report("settled", s.c.AfterSettle())
 }
@@ -254,9 +254,9 @@ func (s *soak) open() {
 
 // The invariants hold whatever happens: before, during, after, and at the end.
 func TestSoak(t *testing.T) {
-	names := slices.Sorted(maps.Keys(worlds))
+	names := slices.Sorted(maps.Keys(soakOptionsByName))
 	for _, name := range names {
-		o := worlds[name]
+		o := soakOptionsByName[name]
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for seed := *soakFirst; seed < *soakFirst+*soakSeeds; seed++ {

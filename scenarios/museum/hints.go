@@ -13,7 +13,7 @@ import (
 // hintsFile lists what caught each mutant last time. It only decides the order of the trials.
 const hintsFile = "scenarios/museum/caught.txt"
 
-const hintsHead = "# The seed and the scenario that the museum tries first for each bug. make museum MUSEUM=-update " +
+const hintsHeader = "# The seed and the scenario that the museum tries first for each bug. make museum MUSEUM=-update " +
 	"writes them.\n"
 
 // hint is a seed and a scenario that catch a mutant; 0 and "" for none.
@@ -47,8 +47,8 @@ func readHints(root string) (hints, error) {
 	return out, nil
 }
 
-// with returns the hints with what a run has found.
-func (h hints) with(rows []*row) hints {
+// updatedWith returns the hints with what a run has found.
+func (h hints) updatedWith(rows []*result) hints {
 	out := maps.Clone(h)
 	for _, r := range rows {
 		was := h[r.m.Bug]
@@ -58,7 +58,7 @@ func (h hints) with(rows []*row) hints {
 }
 
 func (h hints) write(root string) error {
-	text := []byte(hintsHead)
+	text := []byte(hintsHeader)
 	for _, bug := range slices.Sorted(maps.Keys(h)) {
 		text = fmt.Appendln(text, bug, h[bug].seed, cmp.Or(h[bug].scenario, "-"))
 	}

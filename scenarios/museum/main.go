@@ -28,11 +28,11 @@ import (
 
 // options are those of the command line.
 type options struct {
-	root, only, out  string
-	seeds, few, jobs int
-	period, within   time.Duration
-	noSeeds, noFiles bool
-	update, suites   bool
+	root, only, out         string
+	seeds, fewSeeds, jobs   int
+	seedPeriod, shrinkLimit time.Duration
+	noSeeds, noScenarios    bool
+	update, suites          bool
 }
 
 func main() {
@@ -40,12 +40,12 @@ func main() {
 	flag.StringVar(&o.root, "root", ".", "the module's `directory`")
 	flag.StringVar(&o.only, "only", "", "only these `bugs`: numbers and ranges A..B, with commas")
 	flag.IntVar(&o.seeds, "seeds", 300, "how many seeds are tried for a mutant that seeds have to catch")
-	flag.IntVar(&o.few, "few", 10, "how many seeds are tried for the other mutants")
-	flag.DurationVar(&o.period, "for", 10*time.Minute, "how long seeds are tried for a mutant, unless required")
-	flag.DurationVar(&o.within, "within", time.Minute, "how long a seed is shrunk at the most")
+	flag.IntVar(&o.fewSeeds, "few", 10, "how many seeds are tried for the other mutants")
+	flag.DurationVar(&o.seedPeriod, "for", 10*time.Minute, "how long seeds are tried for a mutant, unless required")
+	flag.DurationVar(&o.shrinkLimit, "within", time.Minute, "how long a seed is shrunk at the most")
 	flag.IntVar(&o.jobs, "jobs", runtime.GOMAXPROCS(0), "how many mutants are tried at once")
 	flag.BoolVar(&o.noSeeds, "no-seeds", false, "try the scenarios only")
-	flag.BoolVar(&o.noFiles, "no-scenarios", false, "try the seeds only")
+	flag.BoolVar(&o.noScenarios, "no-scenarios", false, "try the seeds only")
 	flag.StringVar(&o.out, "out", "", "shrink the seeds that catch mutants, into this `directory`")
 	flag.BoolVar(&o.update, "update", false, "write what has caught each mutant to "+hintsFile)
 	flag.BoolVar(&o.suites, "suites", false, "try the specs of the Ginkgo suites, in place of scenarios and seeds")
@@ -56,7 +56,7 @@ func main() {
 	ok := true
 	if *isWorker {
 		stop()
-		err = work(os.Stdin, os.Stdout)
+		err = runWorker(os.Stdin, os.Stdout)
 	} else {
 		ok, err = o.run(ctx)
 		stop()
@@ -70,8 +70,8 @@ func main() {
 	}
 }
 
-// chosen returns the mutants that -only names.
-func chosen(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) {
+// selectMutants returns the mutants that -only names.
+func selectMutants(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) {
 	if only == "" {
 		return all, nil
 	}
@@ -98,7 +98,7 @@ func (o *options) run(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	some, err := chosen(all, o.only)
+	some, err := selectMutants(all, o.only)
 	if err != nil {
 		return false, err
 	}
@@ -116,7 +116,7 @@ func (o *options) run(ctx context.Context) (bool, error) {
 	fmt.Println("| bug | area | cause | scenario | seed | found |\n|---|---|---|---|---|---|")
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var rows []*row
+	var rows []*result
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, max(o.jobs, 1))
@@ -137,24 +137,24 @@ func (o *options) run(ctx context.Context) (bool, error) {
 	}
 	wg.Wait()
 	if o.update {
-		if err := s.hints.with(rows).write(o.root); err != nil {
+		if err := s.hints.updatedWith(rows).write(o.root); err != nil {
 			return false, err
 		}
 	}
-	return o.summary(rows), context.Cause(ctx)
+	return o.printSummary(rows), context.Cause(ctx)
 }
 
-// row is what has caught a mutant.
-type row struct {
+// result is what has caught a mutant.
+type result struct {
 	m *mutant.Mutant
 	hint
-	found      string // what the seed, or else the scenario, has found
+	finding    string // what the seed, or else the scenario, has found
 	seedsTried int
 }
 
-func (r *row) caught() bool { return r.scenario != "" || r.seed != 0 }
+func (r *result) caught() bool { return r.scenario != "" || r.seed != 0 }
 
-func (r *row) String() string {
+func (r *result) String() string {
 	scenario := strings.TrimSuffix(filepath.Base(r.scenario), ".scenario")
 	seed := ""
 	if r.scenario == "" {
@@ -168,14 +168,14 @@ func (r *row) String() string {
 	if !r.caught() {
 		scenario = "**survives** " + r.m.Survives
 	}
-	const most = 110
-	found := []rune(strings.ReplaceAll(r.found, "|", "¦"))
+	const maxFindingRunes = 110
+	found := []rune(strings.ReplaceAll(r.finding, "|", "¦"))
 	return fmt.Sprintf("| %d | %s | %s | %s | %s | %s |", r.m.Bug, r.m.Area, r.m.Cause, scenario, seed,
-		string(found[:min(len(found), most)]))
+		string(found[:min(len(found), maxFindingRunes)]))
 }
 
-// summary prints what was caught, and reports whether every mutant was caught that has to be.
-func (o *options) summary(rows []*row) bool {
+// printSummary prints what was caught, and reports whether every mutant was caught that has to be.
+func (o *options) printSummary(rows []*result) bool {
 	caught := 0
 	byScenario := 0
 	bySeed := 0

@@ -31,7 +31,7 @@ func TestMutantsApply(t *testing.T) {
 	if len(all) < 30 {
 		t.Errorf("%d mutants, want 30 and more", len(all))
 	}
-	for area := range directories {
+	for area := range scenarioDirByArea {
 		if areas[area] == 0 {
 			t.Errorf("no mutant of area %s", area)
 		}
@@ -47,7 +47,7 @@ func TestEachSuiteHasThreeBugs(t *testing.T) {
 		t.Fatal(err)
 	}
 	bugs := map[string]int{}
-	for _, c := range catches {
+	for _, c := range suiteCases {
 		if slices.ContainsFunc(all, func(m *mutant.Mutant) bool { return m.Bug == c.bug }) {
 			bugs[c.suite]++
 		}
@@ -63,10 +63,10 @@ func TestEachSuiteHasThreeBugs(t *testing.T) {
 func TestCatches(t *testing.T) {
 	required := &mutant.Mutant{BySeeds: true, Found: "invariant 8"}
 	seed := trial{Seed: 1}
-	for f, want := range map[failure]bool{
-		{found: "invariant 8 on n1"}:                          true,
-		{found: "panic: nil map"}:                             false,
-		{found: "the worker ended: invariant 8", ended: true}: false,
+	for f, want := range map[workerResult]bool{
+		{finding: "invariant 8 on n1"}:                            true,
+		{finding: "panic: nil map"}:                               false,
+		{finding: "the worker ended: invariant 8", aborted: true}: false,
 		{}: false,
 	} {
 		if got := f.catches(required, seed); got != want {
@@ -78,16 +78,16 @@ func TestCatches(t *testing.T) {
 // A run fails if a mutant survives without a reason, or if only a scenario catches one that seeds have to catch.
 func TestSummary(t *testing.T) {
 	for _, c := range []struct {
-		row  row
+		row  result
 		want bool
 	}{
-		{row{m: &mutant.Mutant{}}, false},
-		{row{m: &mutant.Mutant{Survives: "no packet meets it"}}, true},
-		{row{m: &mutant.Mutant{}, hint: hint{scenario: "a"}}, true},
-		{row{m: &mutant.Mutant{BySeeds: true}, hint: hint{scenario: "a"}}, false},
-		{row{m: &mutant.Mutant{BySeeds: true}, hint: hint{seed: 7}}, true},
+		{result{m: &mutant.Mutant{}}, false},
+		{result{m: &mutant.Mutant{Survives: "no packet meets it"}}, true},
+		{result{m: &mutant.Mutant{}, hint: hint{scenario: "a"}}, true},
+		{result{m: &mutant.Mutant{BySeeds: true}, hint: hint{scenario: "a"}}, false},
+		{result{m: &mutant.Mutant{BySeeds: true}, hint: hint{seed: 7}}, true},
 	} {
-		if got := new(options).summary([]*row{&c.row}); got != c.want {
+		if got := new(options).printSummary([]*result{&c.row}); got != c.want {
 			t.Errorf("%+v %+v: got %t", c.row.m, c.row.hint, got)
 		}
 	}

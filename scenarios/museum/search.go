@@ -19,8 +19,8 @@ import (
 	"towtank/internal/ground/mutant"
 )
 
-// directories of scenarios, by area: where a bug is most likely to be noticed.
-var directories = map[string]string{"Egress": "egress", "Services": "services", "Pods": "pods", "OVS": "restart",
+// scenarioDirByArea of scenarios, by area: where a bug is most likely to be noticed.
+var scenarioDirByArea = map[string]string{"Egress": "egress", "Services": "services", "Pods": "pods", "OVS": "restart",
 	"Restart": "restart", "Policies": "policies", "Encryption": "encryption", "Domains": "domains"}
 
 // trialLimit bounds one scenario or seed, because a bug can make it hang.
@@ -29,10 +29,10 @@ const trialLimit = 90 * time.Second
 // search looks for what catches mutants.
 type search struct {
 	*options
-	program string   // the worker
-	files   []string // all scenarios, below the root
-	hints   hints
-	clean   sync.Map // the trials that have passed without a mutant
+	program       string   // the worker
+	files         []string // all scenarios, below the root
+	hints         hints
+	passedControl sync.Map // the trials that have passed without a mutant
 }
 
 func newSearch(o *options) (s *search, err error) {
@@ -53,17 +53,17 @@ func newSearch(o *options) (s *search, err error) {
 
 // try looks for a scenario and a seed that catch a mutant. It tries the likely ones first, and the others only as long
 // as the mutant has to be caught and is not.
-func (s *search) try(ctx context.Context, m *mutant.Mutant) (*row, error) {
-	r := &row{m: m}
-	nearFiles, otherFiles := s.scenarios(m)
+func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
+	r := &result{m: m}
+	nearFiles, otherFiles := s.scenariosFor(m)
 	firstSeeds, otherSeeds := s.seedsFor(m)
-	open := func() bool { return !r.caught() && m.Survives == "" }
+	stillUncaught := func() bool { return !r.caught() && m.Survives == "" }
 	for _, stage := range []struct {
 		trials []trial
 		wanted func() bool
 	}{
-		{nearFiles, nil}, {firstSeeds, nil}, {otherFiles, open},
-		{otherSeeds, func() bool { return open() || (m.BySeeds && r.seed == 0) }},
+		{nearFiles, nil}, {firstSeeds, nil}, {otherFiles, stillUncaught},
+		{otherSeeds, func() bool { return stillUncaught() || (m.BySeeds && r.seed == 0) }},
 	} {
 		if len(stage.trials) == 0 || (stage.wanted != nil && !stage.wanted()) {
 			continue
@@ -75,18 +75,18 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*row, error) {
 		if found == "" {
 			continue
 		}
-		if err := s.control(ctx, t); err != nil {
+		if err := s.runControl(ctx, t); err != nil {
 			return nil, err
 		}
-		r.scenario, r.seed, r.found = cmp.Or(t.Scenario, r.scenario), cmp.Or(t.Seed, r.seed), found
+		r.scenario, r.seed, r.finding = cmp.Or(t.Scenario, r.scenario), cmp.Or(t.Seed, r.seed), found
 	}
 	return r, s.shrink(ctx, r)
 }
 
 // firstCatch returns the first trial that catches a mutant, and what it has found; "" if none does. A busy machine can
 // also stall or kill a worker, so that counts only if it happens twice.
-func (s *search) firstCatch(ctx context.Context, r *row, trials []trial) (trial, string, error) {
-	period := s.period
+func (s *search) firstCatch(ctx context.Context, r *result, trials []trial) (trial, string, error) {
+	period := s.seedPeriod
 	if r.m.BySeeds {
 		period = math.MaxInt64 // the result must not depend on the speed of the machine
 	}
@@ -99,52 +99,52 @@ func (s *search) firstCatch(ctx context.Context, r *row, trials []trial) (trial,
 		if t.Seed != 0 {
 			r.seedsTried += f.tried
 		}
-		if f.found == "" {
+		if f.finding == "" {
 			break
 		}
 		trials = trials[f.tried:]
-		if f.ended {
+		if f.aborted {
 			if f, err = s.firstFailure(ctx, r.m.Bug, []trial{t}, period); err != nil {
 				return trial{}, "", err
 			}
 		}
 		if f.catches(r.m, t) {
-			return t, f.found, nil
+			return t, f.finding, nil
 		}
 	}
 	return trial{}, "", nil
 }
 
-// failure is the result of a worker.
-type failure struct {
-	tried int    // how many trials it has begun
-	found string // what the last of them has found; "" if all have passed
-	ended bool   // the worker has hung or died
+// workerResult is the result of a worker.
+type workerResult struct {
+	tried   int    // how many trials it has begun
+	finding string // what the last of them has found; "" if all have passed
+	aborted bool   // the worker has hung or died
 }
 
 // catches reports whether the failure of a trial counts. A seed that is required must show the mutant's own symptom.
-func (f failure) catches(m *mutant.Mutant, t trial) bool {
+func (f workerResult) catches(m *mutant.Mutant, t trial) bool {
 	if t.Seed != 0 && m.BySeeds {
-		return f.found != "" && !f.ended && strings.Contains(f.found, m.Found)
+		return f.finding != "" && !f.aborted && strings.Contains(f.finding, m.Found)
 	}
-	return f.found != ""
+	return f.finding != ""
 }
 
-// control makes sure that a trial passes without a mutant. Otherwise it would seem to catch them all.
-func (s *search) control(ctx context.Context, t trial) error {
-	if _, known := s.clean.Load(t); known {
+// runControl makes sure that a trial passes without a mutant. Otherwise it would seem to catch them all.
+func (s *search) runControl(ctx context.Context, t trial) error {
+	if _, known := s.passedControl.Load(t); known {
 		return nil
 	}
-	f, err := s.firstFailure(ctx, 0, []trial{t}, s.period)
-	if f.found != "" {
+	f, err := s.firstFailure(ctx, 0, []trial{t}, s.seedPeriod)
+	if f.finding != "" {
 		return fmt.Errorf("%s also fails without a mutant: %s",
-			cmp.Or(t.Scenario, fmt.Sprintf("seed %d of the profile %s", t.Seed, t.Profile)), f.found)
+			cmp.Or(t.Scenario, fmt.Sprintf("seed %d of the profile %s", t.Seed, t.Profile)), f.finding)
 	}
-	s.clean.Store(t, true)
+	s.passedControl.Store(t, true)
 	return err
 }
 
-func (s *search) shrink(ctx context.Context, r *row) error {
+func (s *search) shrink(ctx context.Context, r *result) error {
 	if s.out == "" || r.seed == 0 {
 		return nil
 	}
@@ -155,14 +155,14 @@ func (s *search) shrink(ctx context.Context, r *row) error {
 	if err := os.MkdirAll(s.out, 0o755); err != nil {
 		return err
 	}
-	t := trial{Seed: r.seed, Profile: r.m.Profile, ShrinkTo: to, Within: s.within}
-	_, err = s.firstFailure(ctx, r.m.Bug, []trial{t}, s.period)
+	t := trial{Seed: r.seed, Profile: r.m.Profile, ShrinkTo: to, Within: s.shrinkLimit}
+	_, err = s.firstFailure(ctx, r.m.Bug, []trial{t}, s.seedPeriod)
 	return err
 }
 
-// scenarios returns those that are likely to catch a mutant, the likeliest first, and the others.
-func (s *search) scenarios(m *mutant.Mutant) (near, others []trial) {
-	if s.noFiles {
+// scenariosFor returns those that are likely to catch a mutant, the likeliest first, and the others.
+func (s *search) scenariosFor(m *mutant.Mutant) (near, others []trial) {
+	if s.noScenarios {
 		return nil, nil
 	}
 	var last, own, area []trial
@@ -173,7 +173,7 @@ func (s *search) scenarios(m *mutant.Mutant) (near, others []trial) {
 			last = append(last, t)
 		case strings.Contains(path, fmt.Sprintf("bug-%03d", m.Bug)):
 			own = append(own, t)
-		case strings.Contains(path, "/"+directories[m.Area]+"/"):
+		case strings.Contains(path, "/"+scenarioDirByArea[m.Area]+"/"):
 			area = append(area, t)
 		default:
 			others = append(others, t)
@@ -192,7 +192,7 @@ func (s *search) seedsFor(m *mutant.Mutant) (first, others []trial) {
 		switch {
 		case seed == s.hints[m.Bug].seed:
 			first = slices.Insert(first, 0, t)
-		case seed <= uint64(s.few):
+		case seed <= uint64(s.fewSeeds):
 			first = append(first, t)
 		default:
 			others = append(others, t)
@@ -203,34 +203,34 @@ func (s *search) seedsFor(m *mutant.Mutant) (first, others []trial) {
 
 // firstFailure runs trials in a worker that has one bug, or none for 0, until one fails. It begins no further seed
 // after the period.
-func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, period time.Duration) (failure, error) {
+func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, period time.Duration) (workerResult, error) {
 	list, err := json.Marshal(trials)
 	if err != nil {
-		return failure{}, err
+		return workerResult{}, err
 	}
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	var complaints bytes.Buffer
+	var stderr bytes.Buffer
 	worker := exec.CommandContext(running, s.program, "-worker")
-	worker.Dir, worker.Stdin, worker.Stderr = s.root, bytes.NewReader(list), &complaints
+	worker.Dir, worker.Stdin, worker.Stderr = s.root, bytes.NewReader(list), &stderr
 	worker.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400", fmt.Sprintf("%s=%d", mutant.Variable, bug))
 	out, err := worker.StdoutPipe()
 	if err != nil {
-		return failure{}, err
+		return workerResult{}, err
 	}
 	if err := worker.Start(); err != nil {
-		return failure{}, err
+		return workerResult{}, err
 	}
 	end := func() {
 		stop()
 		_ = worker.Wait() // its answers, or their absence, have told the result
 	}
-	answers := json.NewDecoder(out)
+	findings := json.NewDecoder(out)
 	began := time.Now()
 	for i, t := range trials {
 		var found string
 		limit := time.AfterFunc(trialLimit+t.Within, stop)
-		err := answers.Decode(&found)
+		err := findings.Decode(&found)
 		inTime := limit.Stop()
 		if err == nil && found == "" && (t.Seed == 0 || time.Since(began) < period) {
 			continue
@@ -240,11 +240,11 @@ func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, peri
 		case !inTime:
 			found = "it hangs"
 		case err != nil:
-			reason, _, _ := strings.Cut(complaints.String(), "\n")
+			reason, _, _ := strings.Cut(stderr.String(), "\n")
 			found = "the worker ended: " + reason
 		}
-		return failure{i + 1, found, !inTime || err != nil}, ctx.Err()
+		return workerResult{i + 1, found, !inTime || err != nil}, ctx.Err()
 	}
 	end()
-	return failure{tried: len(trials)}, ctx.Err()
+	return workerResult{tried: len(trials)}, ctx.Err()
 }

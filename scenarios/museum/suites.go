@@ -16,14 +16,14 @@ import (
 	"towtank/internal/ground/mutant"
 )
 
-// catch is a bug that a spec of a Ginkgo suite must catch with one of its own assertions.
-type catch struct {
+// suiteCase is a bug that a spec of a Ginkgo suite must catch with one of its own assertions.
+type suiteCase struct {
 	suite string
 	bug   int
 	spec  string // a part of its title
 }
 
-var catches = []catch{
+var suiteCases = []suiteCase{
 	{"podchurn", 99, "keeps its network when the old sandbox of the same name is deleted"},
 	{"podchurn", 904, "Replay: a policy holds"},
 	{"podchurn", 110, "after Open vSwitch has restarted"},
@@ -59,7 +59,7 @@ func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (
 	fmt.Println("| suite | bug | cause | spec | failed assertion |\n|---|---|---|---|---|")
 	tried := 0
 	caught := 0
-	for _, c := range catches {
+	for _, c := range suiteCases {
 		i := slices.IndexFunc(chosen, func(m *mutant.Mutant) bool { return m.Bug == c.bug })
 		if i < 0 {
 			continue
@@ -78,7 +78,7 @@ func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (
 		tried++
 		at := report.Failure.Location
 		result := fmt.Sprint(filepath.Base(at.FileName), ":", at.LineNumber)
-		if byAssertion(report) {
+		if failedByAssertion(report) {
 			caught++
 		} else {
 			result = fmt.Sprintf("**none**: the spec %s %.200q", report.State, report.Failure.Message)
@@ -89,13 +89,13 @@ func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (
 	return tried > 0 && caught == tried, nil
 }
 
-func byAssertion(r types.SpecReport) bool {
+func failedByAssertion(r types.SpecReport) bool {
 	return r.State == types.SpecStateFailed && r.Failure.FailureNodeType == types.NodeTypeIt &&
 		slices.ContainsFunc(r.ReportEntries, func(e types.ReportEntry) bool { return e.Name == mutant.Assertion })
 }
 
 // run runs the spec in the documented installation with a bug, or with none for 0.
-func (c catch) run(ctx context.Context, dir string, bug int) (types.SpecReport, error) {
+func (c suiteCase) run(ctx context.Context, dir string, bug int) (types.SpecReport, error) {
 	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bug))
 	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),
 		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.label-filter", "!released-defaults",

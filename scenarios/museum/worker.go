@@ -23,8 +23,8 @@ type trial struct {
 	Within   time.Duration
 }
 
-// work reads a list of trials, and writes for each what it has found, "" for nothing. It ends at the first finding.
-func work(in io.Reader, out io.Writer) error {
+// runWorker reads a list of trials, and writes for each what it has found, "" for nothing. It ends at the first finding.
+func runWorker(in io.Reader, out io.Writer) error {
 	var trials []trial
 	if err := json.NewDecoder(in).Decode(&trials); err != nil {
 		return err
@@ -49,7 +49,7 @@ func (t *trial) run() (found string, err error) {
 	if t.Scenario == "" {
 		f, err = fuzz.Generate(t.Seed, cfg)
 	} else {
-		f, err = read(t.Scenario)
+		f, err = readScenario(t.Scenario)
 		o.Seed = 1
 		o.With = func(o scenarios.Options) scenarios.Options {
 			o.CheckProbes = false // as towtank run does it
@@ -75,7 +75,7 @@ func (t *trial) run() (found string, err error) {
 	return first.String(), os.WriteFile(t.ShrinkTo, text, 0o644)
 }
 
-func read(name string) (*lang.File, error) {
+func readScenario(name string) (*lang.File, error) {
 	data, err := os.ReadFile(name)
 	if err != nil {
 		return nil, err

@@ -8,18 +8,18 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// wish is an address in the spec of an Egress. The pool is empty if the address is static.
-type wish struct{ ip, pool string }
+// requestedIP is an address in the spec of an Egress. The pool is empty if the address is static.
+type requestedIP struct{ ip, pool string }
 
-// wishesOf returns the addresses in the spec of an Egress. The lists take the place of the single fields, and pair up
+// requestedIPs returns the addresses in the spec of an Egress. The lists take the place of the single fields, and pair up
 // by position.
-func wishesOf(e *v1beta1.Egress) []wish {
+func requestedIPs(e *v1beta1.Egress) []requestedIP {
 	ips := e.Spec.EgressIPs
 	pools := e.Spec.ExternalIPPools
 	if len(ips)+len(pools) == 0 {
-		return []wish{{e.Spec.EgressIP, e.Spec.ExternalIPPool}}
+		return []requestedIP{{e.Spec.EgressIP, e.Spec.ExternalIPPool}}
 	}
-	out := make([]wish, max(len(ips), len(pools)))
+	out := make([]requestedIP, max(len(ips), len(pools)))
 	for i, ip := range ips {
 		out[i].ip = ip
 	}
@@ -31,13 +31,13 @@ func wishesOf(e *v1beta1.Egress) []wish {
 
 // HasFromPool reports whether an Egress has an address from one of its pools.
 func HasFromPool(e *v1beta1.Egress, a netip.Addr) bool {
-	return slices.ContainsFunc(wishesOf(e), func(w wish) bool { return w.pool != "" && contains([]string{w.ip}, a) })
+	return slices.ContainsFunc(requestedIPs(e), func(w requestedIP) bool { return w.pool != "" && containsIP([]string{w.ip}, a) })
 }
 
 // Names reports whether an Egress names an address, in its spec or its status.
 func Names(e *v1beta1.Egress, a netip.Addr) bool {
-	return contains([]string{e.Status.EgressIP}, a) || contains(e.Status.EgressIPs, a) ||
-		slices.ContainsFunc(wishesOf(e), func(w wish) bool { return contains([]string{w.ip}, a) })
+	return containsIP([]string{e.Status.EgressIP}, a) || containsIP(e.Status.EgressIPs, a) ||
+		slices.ContainsFunc(requestedIPs(e), func(w requestedIP) bool { return containsIP([]string{w.ip}, a) })
 }
 
 // SaysHeld reports whether the status of an Egress or a Service names a node as the holder of an address.
@@ -71,8 +71,8 @@ func (v *View) HasOwnSubnet(a netip.Addr) bool {
 // PoolOf returns the pool from which an Egress or a Service has an address, or nil.
 func (v *View) PoolOf(a netip.Addr) *v1beta1.ExternalIPPool {
 	for _, name := range slices.Sorted(maps.Keys(v.Egresses)) {
-		for _, w := range wishesOf(v.Egresses[name]) {
-			if w.pool != "" && contains([]string{w.ip}, a) {
+		for _, w := range requestedIPs(v.Egresses[name]) {
+			if w.pool != "" && containsIP([]string{w.ip}, a) {
 				return v.Pools[w.pool]
 			}
 		}
@@ -87,8 +87,8 @@ func (v *View) PoolOf(a netip.Addr) *v1beta1.ExternalIPPool {
 
 // Wishes returns the addresses in the spec of an Egress, each with its pool. Either may be empty.
 func Wishes(e *v1beta1.Egress) (out []v1beta1.EgressAddress) {
-	for _, w := range wishesOf(e) {
-		if w != (wish{}) {
+	for _, w := range requestedIPs(e) {
+		if w != (requestedIP{}) {
 			out = append(out, v1beta1.EgressAddress{IP: w.ip, Pool: w.pool})
 		}
 	}

@@ -58,22 +58,22 @@ func (w *world) service(name string, f func(*corev1.Service)) {
 	w.Services["default/"+name] = s
 }
 
-// balanced makes a Service one of a load balancer at 192.0.2.1 with node port 30000.
-func balanced(s *corev1.Service) {
+// makeLoadBalancer makes a Service one of a load balancer at 192.0.2.1 with node port 30000.
+func makeLoadBalancer(s *corev1.Service) {
 	s.Spec.Type = corev1.ServiceTypeLoadBalancer
 	s.Spec.Ports[0].NodePort = 30000
 	s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
 }
 
-// ep is one endpoint at port 8080.
-type ep struct {
+// fakeEndpoint is one endpoint at port 8080.
+type fakeEndpoint struct {
 	ip, node string
 	// state is ready, unready, draining (terminating and serving) or gone (terminating, not serving).
 	state        string
 	zones, nodes []string
 }
 
-func (w *world) endpoints(service string, eps ...ep) {
+func (w *world) endpoints(service string, eps ...fakeEndpoint) {
 	port := int32(8080)
 	proto := corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{

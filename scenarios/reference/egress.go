@@ -36,9 +36,9 @@ func (v *View) LeavesFor(pod string, to netip.Addr) Leaving {
 	if inPrefixes(v.Options.ExceptCIDRs, to) || to.IsLinkLocalUnicast() {
 		return Leaving{Plain: true}
 	}
-	matching := slices.DeleteFunc(v.byAge(), func(e *v1beta1.Egress) bool { return matchLength(e, to) < 0 })
+	matching := slices.DeleteFunc(v.egressesByAge(), func(e *v1beta1.Egress) bool { return matchLength(e, to) < 0 })
 	slices.SortStableFunc(matching, func(a, b *v1beta1.Egress) int { return matchLength(b, to) - matchLength(a, to) })
-	return v.leavesByFirst(matching, pod, to.Is6())
+	return v.leavingByFirstMatch(matching, pod, to.Is6())
 }
 
 // matchLength returns the length of the longest network of an Egress that has an address, or -1 if none has it.
@@ -63,12 +63,12 @@ func matchLength(e *v1beta1.Egress, to netip.Addr) int {
 // the oldest Egress that selects it and has one, or with the node's own if there is none. The addresses of Egresses for
 // some destinations are possible as well.
 func (v *View) Leaves(pod string, v6 bool) Leaving {
-	all := v.byAge()
+	all := v.egressesByAge()
 	limited := func(e *v1beta1.Egress) bool { return len(e.Spec.To) > 0 }
-	out := v.leavesByFirst(slices.DeleteFunc(slices.Clone(all), limited), pod, v6)
+	out := v.leavingByFirstMatch(slices.DeleteFunc(slices.Clone(all), limited), pod, v6)
 	for i, e := range all {
 		if limited(e) {
-			some := v.leavesByFirst(all[i:i+1], pod, v6)
+			some := v.leavingByFirstMatch(all[i:i+1], pod, v6)
 			out.IPs, out.Egress = append(out.IPs, some.IPs...), cmp.Or(out.Egress, some.Egress)
 			out.Awaited = out.Awaited || some.Awaited
 			out.Undecided = out.Undecided || len(some.IPs) > 0
@@ -77,8 +77,8 @@ func (v *View) Leaves(pod string, v6 bool) Leaving {
 	return out
 }
 
-// leavesByFirst has the first of some Egresses decide that selects a Pod and has an address.
-func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Leaving {
+// leavingByFirstMatch has the first of some Egresses decide that selects a Pod and has an address.
+func (v *View) leavingByFirstMatch(egresses []*v1beta1.Egress, pod string, v6 bool) Leaving {
 	var out Leaving
 	var fates map[netip.Addr]Place // of addresses from pools, once one is in question
 	for _, e := range egresses {
@@ -87,7 +87,7 @@ func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Le
 			continue
 		}
 		ips := slices.DeleteFunc(v.AddressesOf(e), func(ip netip.Addr) bool { return ip.Is6() != v6 })
-		unallocated := slices.ContainsFunc(wishesOf(e), func(w wish) bool { return w.ip == "" && w.pool != "" })
+		unallocated := slices.ContainsFunc(requestedIPs(e), func(w requestedIP) bool { return w.ip == "" && w.pool != "" })
 		if v.Options.StrictEgress && unallocated && len(ips) == 0 {
 			return Leaving{Egress: e.Name, Awaited: true}
 		}
@@ -95,7 +95,7 @@ func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Le
 			out.Awaited = out.Awaited || len(ips) > 0
 			continue
 		}
-		sure := false
+		anyPlaced := false
 		for _, ip := range ips {
 			fate := Placed
 			if HasFromPool(e, ip) && !v.Options.StrictEgress {
@@ -104,7 +104,7 @@ func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Le
 				}
 				fate = fates[ip].Fate
 			}
-			if fate == Unplaced && !v.awaitsNode(e) {
+			if fate == Unplaced && !v.waitsForUnableNode(e) {
 				continue
 			}
 			if out.Egress == "" {
@@ -112,9 +112,9 @@ func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Le
 			}
 			out.Undecided = out.Undecided || out.Egress != e.Name
 			out.IPs = append(out.IPs, ip)
-			sure = sure || fate == Placed
+			anyPlaced = anyPlaced || fate == Placed
 		}
-		if sure {
+		if anyPlaced {
 			return out
 		}
 	}
@@ -122,17 +122,17 @@ func (v *View) leavesByFirst(egresses []*v1beta1.Egress, pod string, v6 bool) Le
 	return out
 }
 
-// awaitsNode reports whether a pool of an Egress selects a node that cannot forward. Pods wait for such a node, even if
+// waitsForUnableNode reports whether a pool of an Egress selects a node that cannot forward. Pods wait for such a node, even if
 // the node has no room for the address.
-func (v *View) awaitsNode(e *v1beta1.Egress) bool {
+func (v *View) waitsForUnableNode(e *v1beta1.Egress) bool {
 	return slices.ContainsFunc(v.Unable, func(name string) bool {
 		n := v.Nodes[name]
-		selects := func(w wish) bool { return v.allSelect([]string{w.pool}, n) }
-		return n != nil && slices.ContainsFunc(wishesOf(e), selects)
+		selects := func(w requestedIP) bool { return v.allPoolsSelect([]string{w.pool}, n) }
+		return n != nil && slices.ContainsFunc(requestedIPs(e), selects)
 	})
 }
 
-func (v *View) byAge() []*v1beta1.Egress {
+func (v *View) egressesByAge() []*v1beta1.Egress {
 	return slices.SortedFunc(maps.Values(v.Egresses), func(a, b *v1beta1.Egress) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
 	})
@@ -142,8 +142,8 @@ func (v *View) byAge() []*v1beta1.Egress {
 // that Pods do not have is for nobody.
 func (v *View) AddressesOf(e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
-	for _, a := range wishesOf(e) {
-		if ip, err := netip.ParseAddr(a.ip); err == nil && v.podsHave(ip.Is6()) {
+	for _, a := range requestedIPs(e) {
+		if ip, err := netip.ParseAddr(a.ip); err == nil && v.podsHaveFamily(ip.Is6()) {
 			out = append(out, ip)
 		}
 	}
@@ -219,8 +219,8 @@ type Place struct {
 // maxIPsAnnotation sets how many Egress IPs one node takes (Antrea's name).
 const maxIPsAnnotation = "node.antrea.io/max-egress-ips"
 
-// claim is the addresses from pools that an Egress or a Service has.
-type claim struct {
+// placementRequest is the addresses from pools that an Egress or a Service has.
+type placementRequest struct {
 	ips     []netip.Addr
 	pools   []string // where each is from
 	created metav1.Time
@@ -228,47 +228,47 @@ type claim struct {
 	service *corev1.Service // nil: an Egress
 }
 
-// claims returns the addresses from pools, those of the oldest objects first.
-func (v *View) claims() []claim {
-	var out []claim
+// placementRequests returns the addresses from pools, those of the oldest objects first.
+func (v *View) placementRequests() []placementRequest {
+	var out []placementRequest
 	for _, e := range v.Egresses { //determinism:ignore the claims are sorted below
-		c := claim{created: e.CreationTimestamp, name: e.Name}
-		for _, a := range wishesOf(e) {
-			if ip, err := netip.ParseAddr(a.ip); err == nil && a.pool != "" && v.podsHave(ip.Is6()) {
+		c := placementRequest{created: e.CreationTimestamp, name: e.Name}
+		for _, a := range requestedIPs(e) {
+			if ip, err := netip.ParseAddr(a.ip); err == nil && a.pool != "" && v.podsHaveFamily(ip.Is6()) {
 				c.ips = append(c.ips, ip)
 				c.pools = append(c.pools, a.pool)
 			}
 		}
-		if v.shareNode(c.pools) {
+		if v.poolsShareNode(c.pools) {
 			out = append(out, c)
 			continue
 		}
 		for i := range c.ips {
-			out = append(out, claim{ips: c.ips[i : i+1], pools: c.pools[i : i+1], created: c.created, name: c.name})
+			out = append(out, placementRequest{ips: c.ips[i : i+1], pools: c.pools[i : i+1], created: c.created, name: c.name})
 		}
 	}
 	for key, s := range v.Services {
-		if ip, pool := BalancerOf(s); ip.IsValid() && v.podsHave(ip.Is6()) {
-			out = append(out, claim{[]netip.Addr{ip}, []string{pool}, s.CreationTimestamp, key, s})
+		if ip, pool := BalancerOf(s); ip.IsValid() && v.podsHaveFamily(ip.Is6()) {
+			out = append(out, placementRequest{[]netip.Addr{ip}, []string{pool}, s.CreationTimestamp, key, s})
 		}
 	}
-	slices.SortStableFunc(out, func(a, b claim) int {
+	slices.SortStableFunc(out, func(a, b placementRequest) int {
 		return cmp.Or(a.created.Compare(b.created.Time), strings.Compare(a.name, b.name))
 	})
 	return out
 }
 
-// shareNode reports whether some pools all select one Node, be it alive or not.
-func (v *View) shareNode(pools []string) bool {
+// poolsShareNode reports whether some pools all select one Node, be it alive or not.
+func (v *View) poolsShareNode(pools []string) bool {
 	for _, n := range v.Nodes { //determinism:ignore it is an or
-		if len(pools) < 2 || v.allSelect(pools, n) {
+		if len(pools) < 2 || v.allPoolsSelect(pools, n) {
 			return true
 		}
 	}
 	return false
 }
 
-func (v *View) allSelect(pools []string, n *corev1.Node) bool {
+func (v *View) allPoolsSelect(pools []string, n *corev1.Node) bool {
 	return !slices.ContainsFunc(pools, func(pool string) bool {
 		p := v.Pools[pool]
 		return p == nil || !matches(&p.Spec.NodeSelector, n.Labels)
@@ -278,12 +278,12 @@ func (v *View) allSelect(pools []string, n *corev1.Node) bool {
 // IsSplit reports whether each address of an Egress has a holder of its own.
 func (v *View) IsSplit(e *v1beta1.Egress) bool {
 	var pools []string
-	for _, w := range wishesOf(e) {
-		if ip, err := netip.ParseAddr(w.ip); err == nil && w.pool != "" && v.podsHave(ip.Is6()) {
+	for _, w := range requestedIPs(e) {
+		if ip, err := netip.ParseAddr(w.ip); err == nil && w.pool != "" && v.podsHaveFamily(ip.Is6()) {
 			pools = append(pools, w.pool)
 		}
 	}
-	return !v.shareNode(slices.Compact(pools))
+	return !v.poolsShareNode(slices.Compact(pools))
 }
 
 // BalancerOf returns the address that the nodes are to hold for a Service, and its pool; an invalid one if there is none.
@@ -300,13 +300,13 @@ func BalancerOf(s *corev1.Service) (ip netip.Addr, pool string) {
 	return ip, pool
 }
 
-// with returns those of some nodes that may hold the address of a claim: for a Service with externalTrafficPolicy Local
+// nodesWithEndpoints returns those of some nodes that may hold the address of a claim: for a Service with externalTrafficPolicy Local
 // those with an endpoint that is used.
-func (v *View) with(c claim, nodes []string) []string {
+func (v *View) nodesWithEndpoints(c placementRequest, nodes []string) []string {
 	if c.service == nil || c.service.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
 		return nodes
 	}
-	var ready, ending []string
+	var ready, terminating []string
 	for _, slice := range v.Slices[c.name] {
 		for _, e := range slice.Endpoints {
 			switch {
@@ -314,21 +314,21 @@ func (v *View) with(c claim, nodes []string) []string {
 			case ptr.Deref(e.Conditions.Ready, true):
 				ready = append(ready, *e.NodeName)
 			case ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false):
-				ending = append(ending, *e.NodeName)
+				terminating = append(terminating, *e.NodeName)
 			}
 		}
 	}
 	slices.Sort(ready)
-	slices.Sort(ending)
+	slices.Sort(terminating)
 	if len(ready) == 0 {
-		ready = ending
+		ready = terminating
 	}
 	return slices.Compact(ready)
 }
 
-// withAll is with for an address that Services may share: it is where the oldest that can be served is served, and the
+// nodesForSharedIP is with for an address that Services may share: it is where the oldest that can be served is served, and the
 // younger ones as far as that allows.
-func (v *View) withAll(c claim, all []claim, nodes []string) []string {
+func (v *View) nodesForSharedIP(c placementRequest, all []placementRequest, nodes []string) []string {
 	if c.service == nil {
 		return nodes
 	}
@@ -337,7 +337,7 @@ func (v *View) withAll(c claim, all []claim, nodes []string) []string {
 		if o.service == nil || o.ips[0] != c.ips[0] {
 			continue
 		}
-		if fewer := v.with(o, nodes); len(fewer) > 0 {
+		if fewer := v.nodesWithEndpoints(o, nodes); len(fewer) > 0 {
 			nodes = fewer
 			served = true
 		}
@@ -353,12 +353,12 @@ func (v *View) withAll(c claim, all []claim, nodes []string) []string {
 func (v *View) Schedule() map[netip.Addr]Place {
 	out := map[netip.Addr]Place{}
 	// older are the node sets of the addresses that were placed, or may have been, in order.
-	type taken struct {
-		nodes []string
-		sure  bool
+	type placement struct {
+		nodes   []string
+		certain bool
 	}
-	var older []taken
-	all := v.claims()
+	var older []placement
+	all := v.placementRequests()
 	total := 0
 	for _, c := range all {
 		total += len(c.ips)
@@ -368,42 +368,42 @@ func (v *View) Schedule() map[netip.Addr]Place {
 		if len(ips) == 0 {
 			continue
 		}
-		nodes := slices.DeleteFunc(v.withAll(c, all, v.eligible(c.pools)), func(node string) bool {
+		nodes := slices.DeleteFunc(v.nodesForSharedIP(c, all, v.eligibleNodes(c.pools)), func(node string) bool {
 			return slices.ContainsFunc(ips, func(ip netip.Addr) bool { return v.Belongs(ip, node) })
 		})
 		// filled is how many addresses of others it takes at least until no node has room for all of these.
 		room := 0
-		filled := 0
-		sureInside := 0
-		maybeInside := 0
+		neededToFill := 0
+		minUsed := 0
+		maxUsed := 0
 		for _, n := range nodes {
 			room += v.Capacity(n)
-			filled += max(v.Capacity(n)-len(ips)+1, 0)
+			neededToFill += max(v.Capacity(n)-len(ips)+1, 0)
 		}
 		for _, t := range older {
 			if slices.ContainsFunc(t.nodes, func(n string) bool { return slices.Contains(nodes, n) }) {
-				maybeInside++
+				maxUsed++
 			}
-			if t.sure && !slices.ContainsFunc(t.nodes, func(n string) bool { return !slices.Contains(nodes, n) }) {
-				sureInside++
+			if t.certain && !slices.ContainsFunc(t.nodes, func(n string) bool { return !slices.Contains(nodes, n) }) {
+				minUsed++
 			}
 		}
 		if v.Options.NoFailback || v.Unready { // younger addresses may have been there first
-			sureInside = 0
-			maybeInside = total - len(c.ips)
+			minUsed = 0
+			maxUsed = total - len(c.ips)
 		}
 		p := Place{Fate: Open, Nodes: nodes}
 		switch {
-		case filled > maybeInside:
+		case neededToFill > maxUsed:
 			p.Fate = Placed
-		case filled == 0 || room-sureInside < len(ips):
+		case neededToFill == 0 || room-minUsed < len(ips):
 			p.Fate = Unplaced
 			p.Nodes = nil
 		}
 		for _, ip := range ips {
 			out[ip] = p
 			if p.Fate != Unplaced {
-				older = append(older, taken{nodes, p.Fate == Placed})
+				older = append(older, placement{nodes, p.Fate == Placed})
 			}
 		}
 	}
@@ -425,15 +425,15 @@ func (v *View) Belongs(ip netip.Addr, node string) bool {
 	return other || v.nodeOfPodAddress(ip) != "" || inPrefixes(v.Options.ServiceCIDRs, ip)
 }
 
-// eligible returns the alive nodes that all of some pools select and that take any address, sorted.
-func (v *View) eligible(pools []string) []string {
+// eligibleNodes returns the alive nodes that all of some pools select and that take any address, sorted.
+func (v *View) eligibleNodes(pools []string) []string {
 	var out []string
 	for _, name := range v.Alive {
 		n := v.Nodes[name]
 		if n == nil || n.Labels[corev1.LabelOSStable] == "windows" || v.Capacity(name) == 0 {
 			continue
 		}
-		if v.allSelect(pools, n) {
+		if v.allPoolsSelect(pools, n) {
 			out = append(out, name)
 		}
 	}

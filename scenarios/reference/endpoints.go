@@ -11,13 +11,13 @@ import (
 
 // endpoint is one address and port behind a Service port, with what decides whether it is used.
 type endpoint struct {
-	at       netip.AddrPort
-	node     string
-	pod      bool // it is a Pod
-	ready    bool
-	draining bool // terminating, and still serving
-	zones    []string
-	nodes    []string
+	addr      netip.AddrPort
+	node      string
+	isPod     bool // it is a Pod
+	ready     bool
+	draining  bool // terminating, and still serving
+	zoneHints []string
+	nodeHints []string
 }
 
 // endpoints returns the endpoints of a Service port of one family, each address once. Of two entries for
@@ -34,16 +34,16 @@ func (v *View) endpoints(service string, port *corev1.ServicePort, v6 bool) []en
 			continue
 		}
 		for _, p := range s.Ports {
-			if p.Port == nil || value(p.Name) != port.Name || protocol(value(p.Protocol)) != protocol(port.Protocol) {
+			if p.Port == nil || valueOrZero(p.Name) != port.Name || protocolOrTCP(valueOrZero(p.Protocol)) != protocolOrTCP(port.Protocol) {
 				continue
 			}
 			for i := range s.Endpoints {
-				e, ok := read(&s.Endpoints[i], uint16(*p.Port))
+				e, ok := parseEndpoint(&s.Endpoints[i], uint16(*p.Port))
 				if !ok {
 					continue
 				}
-				if old, twice := found[e.at]; !twice || preference(e) > preference(old) {
-					found[e.at] = e
+				if old, twice := found[e.addr]; !twice || preference(e) > preference(old) {
+					found[e.addr] = e
 				}
 			}
 		}
@@ -52,7 +52,7 @@ func (v *View) endpoints(service string, port *corev1.ServicePort, v6 bool) []en
 	for _, e := range found {
 		out = append(out, e)
 	}
-	slices.SortFunc(out, func(a, b endpoint) int { return a.at.Compare(b.at) })
+	slices.SortFunc(out, func(a, b endpoint) int { return a.addr.Compare(b.addr) })
 	return out
 }
 
@@ -66,9 +66,9 @@ func preference(e endpoint) int {
 	return 0
 }
 
-// read reads an endpoint: only its first address counts; ready unset means ready, serving unset means the
+// parseEndpoint reads an endpoint: only its first address counts; ready unset means ready, serving unset means the
 // same as ready (Kubernetes, EndpointConditions).
-func read(in *discoveryv1.Endpoint, port uint16) (endpoint, bool) {
+func parseEndpoint(in *discoveryv1.Endpoint, port uint16) (endpoint, bool) {
 	if len(in.Addresses) == 0 {
 		return endpoint{}, false
 	}
@@ -78,36 +78,36 @@ func read(in *discoveryv1.Endpoint, port uint16) (endpoint, bool) {
 	}
 	c := in.Conditions
 	pod := in.TargetRef != nil && in.TargetRef.Kind == "Pod"
-	e := endpoint{at: netip.AddrPortFrom(ip, port), node: value(in.NodeName), pod: pod, ready: c.Ready == nil ||
+	e := endpoint{addr: netip.AddrPortFrom(ip, port), node: valueOrZero(in.NodeName), isPod: pod, ready: c.Ready == nil ||
 		*c.Ready}
 	serving := c.Serving == nil || *c.Serving
-	e.draining = !e.ready && serving && value(c.Terminating)
+	e.draining = !e.ready && serving && valueOrZero(c.Terminating)
 	if in.Hints != nil {
 		for _, z := range in.Hints.ForZones {
-			e.zones = append(e.zones, z.Name)
+			e.zoneHints = append(e.zoneHints, z.Name)
 		}
 		for _, n := range in.Hints.ForNodes {
-			e.nodes = append(e.nodes, n.Name)
+			e.nodeHints = append(e.nodeHints, n.Name)
 		}
 	}
 	return e, true
 }
 
-func value[T any](p *T) (v T) {
+func valueOrZero[T any](p *T) (v T) {
 	if p != nil {
 		v = *p
 	}
 	return v
 }
 
-func protocol(p corev1.Protocol) corev1.Protocol {
+func protocolOrTCP(p corev1.Protocol) corev1.Protocol {
 	if p == "" {
 		return corev1.ProtocolTCP
 	}
 	return p
 }
 
-func only(in []endpoint, keep func(endpoint) bool) []endpoint {
+func filterEndpoints(in []endpoint, keep func(endpoint) bool) []endpoint {
 	var out []endpoint
 	for _, e := range in {
 		if keep(e) {
@@ -122,10 +122,10 @@ func isDraining(e endpoint) bool { return e.draining }
 
 // readyElseDraining is the rule of Kubernetes for terminating endpoints (KEP-1669).
 func readyElseDraining(in []endpoint) []endpoint {
-	if r := only(in, isReady); len(r) > 0 {
+	if r := filterEndpoints(in, isReady); len(r) > 0 {
 		return r
 	}
-	return only(in, isDraining)
+	return filterEndpoints(in, isDraining)
 }
 
 // usable returns which of the endpoints of a Service port this node may use: anywhere under the policy
@@ -134,7 +134,7 @@ func readyElseDraining(in []endpoint) []endpoint {
 func (v *View) usable(all []endpoint, local bool) (use []endpoint, exists bool) {
 	anywhere := readyElseDraining(all)
 	if local {
-		here := only(all, func(e endpoint) bool { return e.node == v.Node })
+		here := filterEndpoints(all, func(e endpoint) bool { return e.node == v.Node })
 		return readyElseDraining(here), len(anywhere) > 0
 	}
 	if len(anywhere) > 0 && anywhere[0].ready {
@@ -146,7 +146,7 @@ func (v *View) usable(all []endpoint, local bool) (use []endpoint, exists bool) 
 // onNodesOf returns which endpoints may have a connection with direct server return, if the node that was dialled may
 // use some: the node of the endpoint picks again, among all that it has.
 func onNodesOf(use, all []endpoint) []endpoint {
-	return only(readyElseDraining(all), func(e endpoint) bool {
+	return filterEndpoints(readyElseDraining(all), func(e endpoint) bool {
 		return slices.ContainsFunc(use, func(u endpoint) bool { return u.node == e.node })
 	})
 }
@@ -154,20 +154,20 @@ func onNodesOf(use, all []endpoint) []endpoint {
 // hinted applies topology hints: they count if every ready endpoint has one and any is meant for us. A
 // hint for a node goes before one for its zone.
 func (v *View) hinted(ready []endpoint) []endpoint {
-	apply := func(hints func(endpoint) []string, us string) []endpoint {
-		if us == "" || slices.ContainsFunc(ready, func(e endpoint) bool { return len(hints(e)) == 0 }) {
+	apply := func(hints func(endpoint) []string, target string) []endpoint {
+		if target == "" || slices.ContainsFunc(ready, func(e endpoint) bool { return len(hints(e)) == 0 }) {
 			return nil
 		}
-		return only(ready, func(e endpoint) bool { return slices.Contains(hints(e), us) })
+		return filterEndpoints(ready, func(e endpoint) bool { return slices.Contains(hints(e), target) })
 	}
-	if mine := apply(func(e endpoint) []string { return e.nodes }, v.Node); len(mine) > 0 {
+	if mine := apply(func(e endpoint) []string { return e.nodeHints }, v.Node); len(mine) > 0 {
 		return mine
 	}
 	zone := ""
 	if n := v.Nodes[v.Node]; n != nil {
 		zone = n.Labels[corev1.LabelTopologyZone]
 	}
-	if mine := apply(func(e endpoint) []string { return e.zones }, zone); len(mine) > 0 {
+	if mine := apply(func(e endpoint) []string { return e.zoneHints }, zone); len(mine) > 0 {
 		return mine
 	}
 	return ready

@@ -10,8 +10,8 @@ import (
 
 // Obstacle says why Schedule does not let a node hold an address from a pool, as a clause that begins with "which".
 func (v *View) Obstacle(ip netip.Addr, node string) string {
-	all := v.claims()
-	i := slices.IndexFunc(all, func(c claim) bool { return slices.Contains(c.ips, ip) })
+	all := v.placementRequests()
+	i := slices.IndexFunc(all, func(c placementRequest) bool { return slices.Contains(c.ips, ip) })
 	n := v.Nodes[node]
 	switch {
 	case i < 0:
@@ -22,13 +22,13 @@ func (v *View) Obstacle(ip netip.Addr, node string) string {
 		return "which is no member of the gossip"
 	case n.Labels[corev1.LabelOSStable] == "windows":
 		return "which runs Windows"
-	case !v.allSelect(all[i].pools, n):
+	case !v.allPoolsSelect(all[i].pools, n):
 		return fmt.Sprintf("which is not selected by its pools %v", slices.Compact(slices.Clone(all[i].pools)))
 	case v.Capacity(node) < len(all[i].ips):
 		return fmt.Sprintf("which has a capacity of %d addresses", v.Capacity(node))
 	case slices.ContainsFunc(all[i].ips, func(ip netip.Addr) bool { return v.Belongs(ip, node) }):
 		return "which may not hold an address that the cluster uses itself"
-	case !slices.Contains(v.withAll(all[i], all, v.eligible(all[i].pools)), node):
+	case !slices.Contains(v.nodesForSharedIP(all[i], all, v.eligibleNodes(all[i].pools)), node):
 		return "which has no endpoint of a Service with externalTrafficPolicy Local"
 	}
 	return fmt.Sprintf("which needs its capacity of %d for older addresses", v.Capacity(node))

@@ -9,17 +9,17 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// agentsOwn are the IPv6 addresses that exist only between a node's switch and its host. The API server refuses those
+// agentInternalPrefixes are the IPv6 addresses that exist only between a node's switch and its host. The API server refuses those
 // of IPv4, which are link-local.
-var agentsOwn = []netip.Prefix{
+var agentInternalPrefixes = []netip.Prefix{
 	netip.MustParsePrefix("fc01:0:0:1::/64"), netip.MustParsePrefix("fc01::aabb:ccdd:eefe/127"),
 }
 
-// isGivenTo reports whether an address is a ClusterIP of a Service, or its load balancer's.
-func isGivenTo(svc *corev1.Service, a netip.Addr) bool {
-	return contains(svc.Spec.ClusterIPs, a) || contains([]string{svc.Spec.ClusterIP}, a) ||
+// isAssignedTo reports whether an address is a ClusterIP of a Service, or its load balancer's.
+func isAssignedTo(svc *corev1.Service, a netip.Addr) bool {
+	return containsIP(svc.Spec.ClusterIPs, a) || containsIP([]string{svc.Spec.ClusterIP}, a) ||
 		(svc.Spec.Type == corev1.ServiceTypeLoadBalancer && slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
-			func(in corev1.LoadBalancerIngress) bool { return contains([]string{in.IP}, a) }))
+			func(in corev1.LoadBalancerIngress) bool { return containsIP([]string{in.IP}, a) }))
 }
 
 // egressesWith returns the Egresses that name an address, in their spec or their status.
@@ -32,13 +32,13 @@ func (v *View) egressesWith(a netip.Addr) (list []*v1beta1.Egress) {
 	return list
 }
 
-// isOpenTo reports whether Services of a namespace may use an address as an external IP. An address that was given to
+// mayUseExternalIP reports whether Services of a namespace may use an address as an external IP. An address that was given to
 // Services is for their namespaces. Otherwise one of the Service network is for none, and an Egress IP for the
 // namespaces whose Pods can leave with it.
-func (v *View) isOpenTo(namespace string, a netip.Addr) bool {
+func (v *View) mayUseExternalIP(namespace string, a netip.Addr) bool {
 	var owners []string
 	for _, svc := range v.Services { //determinism:ignore only membership is asked
-		if isGivenTo(svc, a) {
+		if isAssignedTo(svc, a) {
 			owners = append(owners, svc.Namespace)
 		}
 	}
@@ -48,7 +48,7 @@ func (v *View) isOpenTo(namespace string, a netip.Addr) bool {
 	egresses := v.egressesWith(a)
 	ns := v.Namespaces[namespace]
 	if len(egresses) == 0 {
-		return !inPrefixes(agentsOwn, a)
+		return !inPrefixes(agentInternalPrefixes, a)
 	}
 	return slices.ContainsFunc(egresses, func(e *v1beta1.Egress) bool {
 		if to := e.Spec.AppliedTo; to.NamespaceSelector != nil {
@@ -58,8 +58,8 @@ func (v *View) isOpenTo(namespace string, a netip.Addr) bool {
 	})
 }
 
-// isHostPortOfOthers reports whether a Pod of this node in another namespace has a host port with this number.
-func (v *View) isHostPortOfOthers(namespace string, port uint16) bool {
+// isHostPortOfOtherNamespace reports whether a Pod of this node in another namespace has a host port with this number.
+func (v *View) isHostPortOfOtherNamespace(namespace string, port uint16) bool {
 	has := func(c corev1.Container) bool {
 		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort == int32(port) })
 	}
@@ -71,21 +71,21 @@ func (v *View) isHostPortOfOthers(namespace string, port uint16) bool {
 	return false
 }
 
-// mayBeOfNodes reports whether nodes may need a port on the addresses that they hold: that of Geneve, VXLAN, the
+// isNodeComponentPort reports whether nodes may need a port on the addresses that they hold: that of Geneve, VXLAN, the
 // kubelet or the agents' gossip.
-func mayBeOfNodes(port uint16) bool {
+func isNodeComponentPort(port uint16) bool {
 	return slices.Contains([]uint16{genevePort, vxlanPort, 10250, 10351}, port)
 }
 
 const genevePort, vxlanPort = 6081, 4789
 
-// strength says which of the Services that have an address and port gets it: the highest, and among those the oldest.
+// claimPriority says which of the Services that have an address and port gets it: the highest, and among those the oldest.
 // A ClusterIP comes before the address of a load balancer, and that before an external IP.
-func (v *View) strength(svc *corev1.Service, r role, a netip.Addr) int {
+func (v *View) claimPriority(svc *corev1.Service, r role, a netip.Addr) int {
 	switch {
 	case r == roleCluster, r == roleNode:
 		return 2
-	case v.balances(svc, a):
+	case v.servesLoadBalancerIP(svc, a):
 		return 1
 	}
 	return 0

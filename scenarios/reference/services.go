@@ -66,7 +66,7 @@ type Answer struct {
 	// Model names the function that has decided, for the report of a failure.
 	Model string
 
-	elsewhere bool // another node has decided
+	decidedByOtherNode bool // another node has decided
 }
 
 // Allows reports whether a verdict may be.
@@ -74,7 +74,7 @@ func (a *Answer) Allows(v Verdict) bool { return slices.Contains(a.Verdicts, v) 
 
 // candidate is one Service port that has the address and port that is dialled.
 type candidate struct {
-	strength int
+	priority int
 	created  int64
 	answer   Answer
 }
@@ -82,13 +82,13 @@ type candidate struct {
 // Dial says what happens to a new connection of the client to an address, if this node decides it. The
 // port of a NodePort is dialled on an address of this node.
 func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
-	if who := v.needs(to, proto); who != "" {
-		return Answer{Why: to.String() + " is the port of " + who}
+	if component := v.clusterComponentAt(to, proto); component != "" {
+		return Answer{Why: to.String() + " is the port of " + component}
 	}
 	v = v.withParsedNodes()
 	var found []candidate
-	known := false   // some Service has the address with all ports
-	machine := false // some Service leaves its other ports to a machine
+	ownsAllPorts := false      // some Service has the address with all ports
+	sharesWithMachine := false // some Service leaves its other ports to a machine
 	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
 		svc := v.Services[key]
 		role := v.roleOf(svc, key, to.Addr())
@@ -105,8 +105,8 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 			return Answer{Why: "the host does not lead to " + to.Addr().String()}
 		}
 		all := v.hasAllPorts(svc, role, to.Addr())
-		known = known || all
-		machine = machine || !all
+		ownsAllPorts = ownsAllPorts || all
+		sharesWithMachine = sharesWithMachine || !all
 		for i := range svc.Spec.Ports {
 			p := &svc.Spec.Ports[i]
 			if protocolNumber(p.Protocol) != proto {
@@ -122,22 +122,22 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 			if role == roleExternal && proto == protoUDP && (number == genevePort || number == vxlanPort) {
 				return Answer{Why: "an external IP does not get the port that the cluster's tunnels have"}
 			}
-			if role == roleExternal && v.isHostPortOfOthers(svc.Namespace, number) {
+			if role == roleExternal && v.isHostPortOfOtherNamespace(svc.Namespace, number) {
 				return Answer{Why: "a Pod of another namespace has the port if this node has the address"}
 			}
-			if role == roleNode && v.needsNodePort(number, proto) {
+			if role == roleNode && v.isNodePortReserved(number, proto) {
 				return Answer{Why: "the cluster needs the node port of " + key + " on an address of this node"}
 			}
-			answer := v.decide(svc, key, p, role, c, to.Addr())
-			found = append(found, candidate{v.strength(svc, role, to.Addr()), svc.CreationTimestamp.Unix(), answer})
+			answer := v.dialServicePort(svc, key, p, role, c, to.Addr())
+			found = append(found, candidate{v.claimPriority(svc, role, to.Addr()), svc.CreationTimestamp.Unix(), answer})
 		}
 	}
 	switch {
 	case len(found) > 0:
 		return oldest(found)
-	case known && machine: // it depends on whether the older Service has left the other one any port
+	case ownsAllPorts && sharesWithMachine: // it depends on whether the older Service has left the other one any port
 		return Answer{Why: "Services differ on the other ports of " + to.Addr().String()}
-	case known:
+	case ownsAllPorts:
 		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: "no Service port is " + to.String(),
 			Model: "reference.View.hasAllPorts"}
 	case inPrefixes(v.Options.ServiceCIDRs, to.Addr()):
@@ -158,24 +158,24 @@ func (v *View) hasAllPorts(svc *corev1.Service, r role, a netip.Addr) bool {
 	return r == roleCluster || pooled == a || !inPrefixes(v.Options.Machines, a)
 }
 
-// needs returns who of the cluster itself listens at an address and port, "" if nobody does. No Service gets it.
-func (v *View) needs(to netip.AddrPort, proto uint8) string {
+// clusterComponentAt returns who of the cluster itself listens at an address and port, "" if nobody does. No Service gets it.
+func (v *View) clusterComponentAt(to netip.AddrPort, proto uint8) string {
 	mayBeHeld := func(a netip.Addr) bool { return len(v.egressesWith(a)) > 0 || inPrefixes(v.Options.Machines, a) }
-	if mayBeOfNodes(to.Port()) && mayBeHeld(to.Addr()) {
+	if isNodeComponentPort(to.Port()) && mayBeHeld(to.Addr()) {
 		return "a node that may have the address"
 	}
 	if proto != protocolNumber(corev1.ProtocolTCP) {
 		return ""
 	}
 	for _, slice := range v.Slices["default/kubernetes"] { //determinism:ignore it is an or
-		at := func(e discoveryv1.Endpoint) bool { return contains(e.Addresses, to.Addr()) }
+		at := func(e discoveryv1.Endpoint) bool { return containsIP(e.Addresses, to.Addr()) }
 		on := func(p discoveryv1.EndpointPort) bool { return p.Port != nil && *p.Port == int32(to.Port()) }
 		if slices.ContainsFunc(slice.Endpoints, at) && slices.ContainsFunc(slice.Ports, on) {
 			return "the API server"
 		}
 	}
 	for _, n := range v.Nodes { //determinism:ignore it is an or
-		has := func(a corev1.NodeAddress) bool { return contains([]string{a.Address}, to.Addr()) }
+		has := func(a corev1.NodeAddress) bool { return containsIP([]string{a.Address}, to.Addr()) }
 		port := n.Status.DaemonEndpoints.KubeletEndpoint.Port
 		if port == int32(to.Port()) && slices.ContainsFunc(n.Status.Addresses, has) {
 			return "a kubelet"
@@ -184,18 +184,18 @@ func (v *View) needs(to netip.AddrPort, proto uint8) string {
 	return ""
 }
 
-// needsNodePort reports whether the cluster needs a port on one address of this node: it is then a node port on none.
-func (v *View) needsNodePort(port uint16, proto uint8) bool {
+// isNodePortReserved reports whether the cluster needs a port on one address of this node: it is then a node port on none.
+func (v *View) isNodePortReserved(port uint16, proto uint8) bool {
 	n := v.Nodes[v.Node]
 	return n != nil && slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
 		ip, err := netip.ParseAddr(a.Address)
-		return err == nil && v.needs(netip.AddrPortFrom(ip, port), proto) != ""
+		return err == nil && v.clusterComponentAt(netip.AddrPortFrom(ip, port), proto) != ""
 	})
 }
 
 func (v *View) isAPIServer(a netip.Addr) bool {
 	for _, slice := range v.Slices["default/kubernetes"] { // is it in any: the order does not matter
-		if slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool { return contains(e.Addresses, a) }) {
+		if slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool { return containsIP(e.Addresses, a) }) {
 			return true
 		}
 	}
@@ -205,8 +205,8 @@ func (v *View) isAPIServer(a netip.Addr) bool {
 // oldest merges the answers of the oldest of the Services with the strongest claim to one address and port: which of
 // several of one second wins is not said here.
 func oldest(found []candidate) Answer {
-	strongest := slices.MaxFunc(found, func(a, b candidate) int { return a.strength - b.strength }).strength
-	found = slices.DeleteFunc(found, func(f candidate) bool { return f.strength < strongest })
+	highest := slices.MaxFunc(found, func(a, b candidate) int { return a.priority - b.priority }).priority
+	found = slices.DeleteFunc(found, func(f candidate) bool { return f.priority < highest })
 	first := slices.MinFunc(found, func(a, b candidate) int { return int(a.created - b.created) }).created
 	var out Answer
 	n := 0
@@ -289,7 +289,7 @@ func (v *View) addressRole(svc *corev1.Service, a netip.Addr) role {
 	if len(ips) == 0 {
 		ips = []string{svc.Spec.ClusterIP}
 	}
-	if contains(ips, a) {
+	if containsIP(ips, a) {
 		return roleCluster
 	}
 	// A family that the Service does not have is not served on any address.
@@ -301,29 +301,29 @@ func (v *View) addressRole(svc *corev1.Service, a netip.Addr) role {
 	}
 	// An external address that is a node's is served by that node, and what else it serves there is not
 	// said here. One in a Pod network is a Pod's, as one of an IPPool that a Pod has.
-	ofNode := v.isNodeAddress(a) || v.isPodAddress(a) || v.IsPooled(a)
-	if !ofNode && v.Options.ProxyAll && contains(svc.Spec.ExternalIPs, a) && v.isOpenTo(svc.Namespace, a) {
+	ofNodeOrPod := v.isNodeAddress(a) || v.isPodAddress(a) || v.IsPooled(a)
+	if !ofNodeOrPod && v.Options.ProxyAll && containsIP(svc.Spec.ExternalIPs, a) && v.mayUseExternalIP(svc.Namespace, a) {
 		return roleExternal
 	}
-	if !ofNode && v.balances(svc, a) {
+	if !ofNodeOrPod && v.servesLoadBalancerIP(svc, a) {
 		return roleBalancer
 	}
 	if v.Options.ProxyAll && svc.Spec.Type != corev1.ServiceTypeClusterIP &&
-		(a.IsLoopback() || slices.Contains(addresses(v.Nodes[v.Node]), a)) &&
+		(a.IsLoopback() || slices.Contains(nodeAddresses(v.Nodes[v.Node]), a)) &&
 		(len(v.Options.NodePortAddresses) == 0 || inPrefixes(v.Options.NodePortAddresses, a)) {
 		return roleNode
 	}
 	return roleNone
 }
 
-// balances reports whether nodes serve an address as that of a Service's load balancer.
-func (v *View) balances(svc *corev1.Service, a netip.Addr) bool {
+// servesLoadBalancerIP reports whether nodes serve an address as that of a Service's load balancer.
+func (v *View) servesLoadBalancerIP(svc *corev1.Service, a netip.Addr) bool {
 	pooled, _ := BalancerOf(svc)
 	if (!v.Options.ProxyLoadBalancerIPs && !pooled.IsValid()) || svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return false
 	}
 	return slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, func(in corev1.LoadBalancerIngress) bool {
-		return value(in.IPMode) != corev1.LoadBalancerIPModeProxy && contains([]string{in.IP}, a)
+		return valueOrZero(in.IPMode) != corev1.LoadBalancerIPModeProxy && containsIP([]string{in.IP}, a)
 	})
 }
 
@@ -331,7 +331,7 @@ func (v *View) isNodeAddress(a netip.Addr) bool {
 	return slices.ContainsFunc(v.parsedNodes(), func(n parsedNode) bool { return slices.Contains(n.addresses, a) })
 }
 
-func contains(texts []string, a netip.Addr) bool {
+func containsIP(texts []string, a netip.Addr) bool {
 	return slices.ContainsFunc(texts, func(t string) bool {
 		ip, err := netip.ParseAddr(t)
 		return err == nil && ip == a
@@ -339,7 +339,7 @@ func contains(texts []string, a netip.Addr) bool {
 }
 
 func protocolNumber(p corev1.Protocol) uint8 {
-	switch protocol(p) {
+	switch protocolOrTCP(p) {
 	case corev1.ProtocolUDP:
 		return protoUDP
 	case corev1.ProtocolSCTP:
@@ -357,14 +357,14 @@ func (v *View) IsDirect(svc *corev1.Service) bool {
 	return strings.EqualFold(mode, "dsr") && len(svc.Spec.ExternalIPs) == 0
 }
 
-// decide says what happens to a connection to a Service port.
-func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, a netip.Addr) Answer {
-	what := fmt.Sprintf("Service %s port %d/%s", key, p.Port, protocol(p.Protocol))
+// dialServicePort says what happens to a connection to a Service port.
+func (v *View) dialServicePort(svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, a netip.Addr) Answer {
+	what := fmt.Sprintf("Service %s port %d/%s", key, p.Port, protocolOrTCP(p.Protocol))
 	if r == roleBalancer && len(svc.Spec.LoadBalancerSourceRanges) > 0 {
 		switch {
-		case c.Kind == ThisNode && v.through > 0:
+		case c.Kind == ThisNode && v.nestingDepth > 0:
 			return Answer{Why: what + " has source ranges, and another Service leads there"}
-		case c.Kind == ThisNode && slices.ContainsFunc(addresses(v.Nodes[v.Node]), func(a netip.Addr) bool {
+		case c.Kind == ThisNode && slices.ContainsFunc(nodeAddresses(v.Nodes[v.Node]), func(a netip.Addr) bool {
 			return a.Is6() == c.Addr.Is6() && inRanges(svc.Spec.LoadBalancerSourceRanges, a)
 		}):
 		case c.Kind == ThisNode:
@@ -377,7 +377,7 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 	}
 	local := false
 	if r == roleCluster {
-		local = value(svc.Spec.InternalTrafficPolicy) == corev1.ServiceInternalTrafficPolicyLocal
+		local = valueOrZero(svc.Spec.InternalTrafficPolicy) == corev1.ServiceInternalTrafficPolicyLocal
 	} else if c.Kind == Outside {
 		// Clients inside the cluster are not subject to the external policy.
 		local = svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
@@ -401,22 +401,22 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 	}
 	out := Answer{Known: true, Local: local && r != roleCluster, Why: what, Direct: v.IsDirect(svc),
 		Sticky: svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP, Model: model, Masquerades: true}
-	for _, e := range only(all, func(e endpoint) bool { return isReady(e) || isDraining(e) }) {
-		out.Serving = append(out.Serving, e.at)
+	for _, e := range filterEndpoints(all, func(e endpoint) bool { return isReady(e) || isDraining(e) }) {
+		out.Serving = append(out.Serving, e.addr)
 	}
-	may := func(verdict Verdict) {
+	allow := func(verdict Verdict) {
 		if !out.Allows(verdict) {
 			out.Verdicts = append(out.Verdicts, verdict)
 		}
 	}
 	for _, e := range use {
-		if next, on := v.leadsOn(c, out.Local, e.at, protocolNumber(p.Protocol)); on {
+		if next, nested := v.leadsOn(c, out.Local, e.addr, protocolNumber(p.Protocol)); nested {
 			if !next.Known {
 				return Answer{Why: what + " leads on, and " + next.Why}
 			}
 			out.Nested = true
 			out.Via = append(out.Via, next.Via...)
-			hides := next.Sticky || next.elsewhere
+			hides := next.Sticky || next.decidedByOtherNode
 			out.HidesClient = out.HidesClient || next.HidesClient || hides
 			out.Masquerades = out.Masquerades && (next.Masquerades || (hides && next.Outside))
 			out.Outside = out.Outside || next.Outside
@@ -424,58 +424,58 @@ func (v *View) decide(svc *corev1.Service, key string, p *corev1.ServicePort, r 
 			out.Why = out.Why + ", which leads on to " + next.Why
 			out.Model = "reference.View.leadsOn"
 			for _, verdict := range next.Verdicts {
-				may(verdict)
+				allow(verdict)
 			}
 			continue
 		}
-		may(OK)
+		allow(OK)
 		out.Masquerades = false
-		if v.standsAlone(e) {
+		if v.isUnroutablePod(e) {
 			return Answer{Why: what + " leads to a Pod with an address of no node's Pod network"}
 		}
-		out.Backends = append(out.Backends, e.at)
+		out.Backends = append(out.Backends, e.addr)
 	}
 	// Another node may use endpoints that this one does not.
-	outside := func(e endpoint) bool { return (e.ready || e.draining) && v.isOutside(e.at.Addr()) }
+	outside := func(e endpoint) bool { return (e.ready || e.draining) && v.isOutsideCluster(e.addr.Addr()) }
 	out.Outside = out.Outside || slices.ContainsFunc(all, outside)
 	return out
 }
 
-func (v *View) isOutside(a netip.Addr) bool {
+func (v *View) isOutsideCluster(a netip.Addr) bool {
 	inside := v.isPodAddress(a) || v.IsPooled(a) || v.isNodeAddress(a) || inPrefixes(v.Options.ServiceCIDRs, a)
 	return !inside && !inPrefixes(v.Options.ExceptCIDRs, a) && !a.IsLinkLocalUnicast()
 }
 
 // leadsOn reports whether an endpoint is an address and port of a Service, and what happens to a connection there.
-func (v *View) leadsOn(c Client, kept bool, to netip.AddrPort, proto uint8) (Answer, bool) {
+func (v *View) leadsOn(c Client, keepsSource bool, to netip.AddrPort, proto uint8) (Answer, bool) {
 	a := to.Addr()
 	if inPrefixes(v.Options.ServiceCIDRs, a) || v.Serves(a) {
-		return v.next(c, kept, to, proto), true
+		return v.dialNested(c, keepsSource, to, proto), true
 	}
 	if v.IsPooled(a) || (v.isPodAddress(a) && gateway(v.Nodes[v.nodeOfPodAddress(a)], a.Is6()) != a) ||
-		!v.takesOnNodes(to, proto) {
+		!v.mayServeOnNodeAddress(to, proto) {
 		return Answer{}, false
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.Nodes)) {
 		switch {
-		case !slices.Contains(addresses(v.Nodes[name]), a):
+		case !slices.Contains(nodeAddresses(v.Nodes[name]), a):
 		case name == v.Node:
-			return v.next(c, kept, to, proto), true
+			return v.dialNested(c, keepsSource, to, proto), true
 		default:
 			there := *v
 			there.Node = name
-			next := there.next(Client{Addr: transport(v.Nodes[v.Node], a.Is6()), Kind: Outside}, true, to, proto)
+			next := there.dialNested(Client{Addr: transport(v.Nodes[v.Node], a.Is6()), Kind: Outside}, true, to, proto)
 			next.Via = append(next.Via, name)
-			next.elsewhere = true
+			next.decidedByOtherNode = true
 			return next, true
 		}
 	}
 	return Answer{Why: "a node may have " + a.String()}, true
 }
 
-// takesOnNodes reports whether a Service has a port at an address, should that be a node's: as its node port, or as the
+// mayServeOnNodeAddress reports whether a Service has a port at an address, should that be a node's: as its node port, or as the
 // port of an external address.
-func (v *View) takesOnNodes(to netip.AddrPort, proto uint8) bool {
+func (v *View) mayServeOnNodeAddress(to netip.AddrPort, proto uint8) bool {
 	for _, svc := range v.Services { // is it of any: the order does not matter
 		for _, p := range svc.Spec.Ports {
 			if protocolNumber(p.Protocol) == proto &&
@@ -489,36 +489,36 @@ func (v *View) takesOnNodes(to netip.AddrPort, proto uint8) bool {
 
 // HasExternal reports whether a Service names an address as an external IP or as that of its load balancer.
 func HasExternal(svc *corev1.Service, a netip.Addr) bool {
-	return contains(svc.Spec.ExternalIPs, a) || slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
-		func(in corev1.LoadBalancerIngress) bool { return contains([]string{in.IP}, a) })
+	return containsIP(svc.Spec.ExternalIPs, a) || slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
+		func(in corev1.LoadBalancerIngress) bool { return containsIP([]string{in.IP}, a) })
 }
 
-// mostNested is how many Services may lead on to another one before nothing is said.
-const mostNested = 4
+// maxNestingDepth is how many Services may lead on to another one before nothing is said.
+const maxNestingDepth = 4
 
-// next says what happens to a connection that one Service leads on to another: this node handles it as one of its own,
+// dialNested says what happens to a connection that one Service leads on to another: this node handles it as one of its own,
 // unless the client outside keeps its address.
-func (v *View) next(c Client, kept bool, to netip.AddrPort, proto uint8) Answer {
-	if v.through == mostNested {
+func (v *View) dialNested(c Client, keepsSource bool, to netip.AddrPort, proto uint8) Answer {
+	if v.nestingDepth == maxNestingDepth {
 		return Answer{Why: "Services lead to each other"}
 	}
-	if c.Kind != Outside || !kept {
+	if c.Kind != Outside || !keepsSource {
 		c.Kind = ThisNode
 	}
 	deeper := *v
-	deeper.through++
+	deeper.nestingDepth++
 	return deeper.Dial(c, to, proto)
 }
 
-// standsAlone reports whether an endpoint is a Pod with an address outside of all Pod networks and IPPools. Only its
+// isUnroutablePod reports whether an endpoint is a Pod with an address outside of all Pod networks and IPPools. Only its
 // node knows the way. So it is if another Pod has the address now, which the EndpointSlice does not know.
-func (v *View) standsAlone(e endpoint) bool {
-	return e.pod && v.nodeOfPodAddress(e.at.Addr()) == "" && v.nodeOfPooled(e.at.Addr()) != e.node &&
-		!slices.Contains(addresses(v.Nodes[e.node]), e.at.Addr())
+func (v *View) isUnroutablePod(e endpoint) bool {
+	return e.isPod && v.nodeOfPodAddress(e.addr.Addr()) == "" && v.nodeOfIPPoolAddress(e.addr.Addr()) != e.node &&
+		!slices.Contains(nodeAddresses(v.Nodes[e.node]), e.addr.Addr())
 }
 
 func inRanges(texts []string, a netip.Addr) bool {
-	family, all := false, false // there are ranges of the address' family, and one for all of the other family
+	hasSameFamily, allowsAllOfOther := false, false // there are ranges of the address' family, and one for all of the other family
 	for _, t := range texts {
 		p, err := netip.ParsePrefix(strings.TrimSpace(t))
 		if err != nil {
@@ -528,12 +528,12 @@ func inRanges(texts []string, a netip.Addr) bool {
 			return true
 		}
 		if p.Addr().Is6() == a.Is6() {
-			family = true
+			hasSameFamily = true
 		} else if p.Bits() == 0 {
-			all = true
+			allowsAllOfOther = true
 		}
 	}
-	return all && !family
+	return allowsAllOfOther && !hasSameFamily
 }
 
 // SourceAt reports whether the endpoint may see a connection of the client come from an address. local
@@ -543,25 +543,25 @@ func (v *View) SourceAt(c Client, endpoint netip.AddrPort, seen netip.Addr, loca
 	v6 := e.Is6()
 	gw := gateway(v.Nodes[v.Node], v6)
 	own := []netip.Addr{gw, transport(v.Nodes[v.Node], v6)}
-	home := cmp.Or(v.nodeOfPodAddress(e), v.nodeOfPooled(e))
-	onNode := slices.Contains(addresses(v.Nodes[v.Node]), e)
+	endpointNode := cmp.Or(v.nodeOfPodAddress(e), v.nodeOfIPPoolAddress(e))
+	onNode := slices.Contains(nodeAddresses(v.Nodes[v.Node]), e)
 	switch {
 	case onNode:
 		// A process of this node: between the bridge and its host the client may have a link-local name.
 		return true
 	case c.Kind == LocalPod && c.Addr == e:
 		return seen != c.Addr // a Pod must not see its own address as the client's
-	case c.Kind == LocalPod && home != "" && home != v.Node && !v.isPodAddress(c.Addr):
+	case c.Kind == LocalPod && endpointNode != "" && endpointNode != v.Node && !v.isPodAddress(c.Addr):
 		return seen == c.Addr || seen == gw // other nodes know the way if it is of an IPPool
-	case c.Kind == LocalPod && home != "":
+	case c.Kind == LocalPod && endpointNode != "":
 		return seen == c.Addr
-	case c.Kind == ThisNode && home != "":
+	case c.Kind == ThisNode && endpointNode != "":
 		return slices.Contains(own, seen)
-	case home == "":
+	case endpointNode == "":
 		// The endpoint is outside the Pod networks: the connection leaves with whatever address such
 		// connections leave with.
 		return (seen == c.Addr && c.Kind == Outside) || !v.isPodAddress(seen)
-	case local || home == v.Node:
+	case local || endpointNode == v.Node:
 		return seen == c.Addr
 	}
 	return seen == c.Addr || slices.Contains(own, seen)

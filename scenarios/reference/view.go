@@ -65,11 +65,11 @@ type View struct {
 	Unable []string
 
 	parsed  []parsedNode // nil, or the Nodes while one connection is decided
-	through int          // how many Services have led the present connection on to another one
+	nestingDepth int          // how many Services have led the present connection on to another one
 }
 
-// addresses returns the InternalIP and ExternalIP addresses of a node.
-func addresses(n *corev1.Node) []netip.Addr {
+// nodeAddresses returns the InternalIP and ExternalIP addresses of a node.
+func nodeAddresses(n *corev1.Node) []netip.Addr {
 	var out []netip.Addr
 	if n == nil {
 		return nil
@@ -131,7 +131,7 @@ func (v *View) parsedNodes() []parsedNode {
 	}
 	out := make([]parsedNode, 0, len(v.Nodes))
 	for name, n := range v.Nodes { //determinism:ignore the caller is told that the order is any
-		out = append(out, parsedNode{name, addresses(n), podNetworks(n)})
+		out = append(out, parsedNode{name, nodeAddresses(n), podNetworks(n)})
 	}
 	return out
 }
@@ -154,13 +154,13 @@ func (v *View) nodeOfPodAddress(a netip.Addr) string {
 }
 
 // IsPooled reports whether a Pod has an address from an IPPool.
-func (v *View) IsPooled(a netip.Addr) bool { return v.nodeOfPooled(a) != "" }
+func (v *View) IsPooled(a netip.Addr) bool { return v.nodeOfIPPoolAddress(a) != "" }
 
 // NodeOf returns the node to which a Pod's address is sent, "" if the view does not say.
-func (v *View) NodeOf(a netip.Addr) string { return cmp.Or(v.nodeOfPodAddress(a), v.nodeOfPooled(a)) }
+func (v *View) NodeOf(a netip.Addr) string { return cmp.Or(v.nodeOfPodAddress(a), v.nodeOfIPPoolAddress(a)) }
 
-// nodeOfPooled returns the node with the Pod that has an address from an IPPool, "" if none has it.
-func (v *View) nodeOfPooled(a netip.Addr) string {
+// nodeOfIPPoolAddress returns the node with the Pod that has an address from an IPPool, "" if none has it.
+func (v *View) nodeOfIPPoolAddress(a netip.Addr) string {
 	for _, p := range v.IPPools { //determinism:ignore no two pools have an address in common
 		for _, s := range p.Status.IPAddresses {
 			if s.Owner.Pod != nil && s.IPAddress == a.String() {
@@ -187,8 +187,8 @@ func (v *View) HasItself(node string, ip netip.Addr) bool {
 	return transport(n, ip.Is6()) == ip || gateway(n, ip.Is6()) == ip
 }
 
-// podsHave reports whether Pods have addresses of a family: there is a Pod network of it, or none is known.
-func (v *View) podsHave(v6 bool) bool {
+// podsHaveFamily reports whether Pods have addresses of a family: there is a Pod network of it, or none is known.
+func (v *View) podsHaveFamily(v6 bool) bool {
 	known := false
 	for _, n := range v.Nodes { //determinism:ignore it is an or
 		for _, p := range podNetworks(n) {

@@ -14,7 +14,7 @@ import (
 // function is the coverage of one function.
 type function struct {
 	file, name          string // the name of a method is Type.Method
-	from, to            int    // lines
+	firstLine, lastLine int    // lines
 	statements, reached int
 }
 
@@ -36,14 +36,14 @@ func functionsIn(root, file string) ([]function, error) {
 			receiver, _, _ := strings.Cut(types.ExprString(f.Recv.List[0].Type), "[")
 			name = strings.TrimPrefix(receiver, "*") + "." + name
 		}
-		out = append(out, function{file: file, name: name, from: set.Position(f.Pos()).Line,
-			to: set.Position(f.End()).Line})
+		out = append(out, function{file: file, name: name, firstLine: set.Position(f.Pos()).Line,
+			lastLine: set.Position(f.End()).Line})
 	}
 	return out, nil
 }
 
-// functionsOf returns the functions that have statements, with their coverage.
-func functionsOf(root string, profiles []*cover.Profile) ([]function, error) {
+// coverageByFunction returns the functions that have statements, with their coverage.
+func coverageByFunction(root string, profiles []*cover.Profile) ([]function, error) {
 	var out []function
 	for _, p := range profiles {
 		some, err := functionsIn(root, strings.TrimPrefix(p.FileName, "towtank/"))
@@ -52,7 +52,7 @@ func functionsOf(root string, profiles []*cover.Profile) ([]function, error) {
 		}
 		for _, f := range some {
 			for _, b := range p.Blocks {
-				if b.StartLine < f.from || b.EndLine > f.to {
+				if b.StartLine < f.firstLine || b.EndLine > f.lastLine {
 					continue
 				}
 				f.statements += b.NumStmt

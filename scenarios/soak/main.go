@@ -59,7 +59,7 @@ func run(counters string, args []string) error {
 		"./cmd/towtank"); err != nil {
 		return err
 	}
-	args, results := withResults(args, tmp)
+	args, results := ensureJSONFlag(args, tmp)
 	failed := command(program, append([]string{"fuzz"}, args...)...)
 	failed = errors.Join(failed, checkTally(results, counters))
 	text := filepath.Join(tmp, "profile.txt")
@@ -71,7 +71,7 @@ func run(counters string, args []string) error {
 	if err != nil {
 		return errors.Join(failed, err)
 	}
-	all, err := functionsOf(".", profiles)
+	all, err := coverageByFunction(".", profiles)
 	if err != nil {
 		return errors.Join(failed, err)
 	}

@@ -41,7 +41,7 @@ func TestReport(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "a.go"), []byte(source), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	all, err := functionsOf(dir, []*cover.Profile{{FileName: "towtank/a.go", Blocks: []cover.ProfileBlock{
+	all, err := coverageByFunction(dir, []*cover.Profile{{FileName: "towtank/a.go", Blocks: []cover.ProfileBlock{
 		{StartLine: 2, EndLine: 2, NumStmt: 1, Count: 1}, {StartLine: 3, EndLine: 3, NumStmt: 3},
 	}}})
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"towtank/scenarios/fuzz"
 )
 
-// withResults returns arguments of towtank fuzz that have --json, and the file that it names.
-func withResults(args []string, tmp string) (all []string, file string) {
+// ensureJSONFlag returns arguments of towtank fuzz that have --json, and the file that it names.
+func ensureJSONFlag(args []string, tmp string) (all []string, file string) {
 	for i, arg := range args {
 		if name, is := strings.CutPrefix(arg, "--json="); is {
 			return args, name

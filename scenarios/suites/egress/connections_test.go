@@ -27,7 +27,7 @@ var _ = suite.Describe("Open connections of an Egress", func() {
 
 			cause(k, holder)
 			awaitFailover(k, ip, standby(holder))
-			suite.ExpectEach(open, leave(k, ip, standby(holder)))
+			suite.ExpectEach(open, leaveVia(k, ip, standby(holder)))
 		},
 		Entry("is drained", (*tank.Tank).DrainNode),
 		Entry("gets the drain annotation", annotate),
@@ -80,7 +80,7 @@ var _ = Describe("On the kernel datapath", func() {
 		}
 
 		k.DeletePod("default/web-n1").Cordon(holder)
-		suite.ExpectEach([]tank.Socket{open[2], open[1]}, leave(k, ip, standby(holder))) // these found the port taken
+		suite.ExpectEach([]tank.Socket{open[2], open[1]}, leaveVia(k, ip, standby(holder))) // these found the port taken
 	})
 
 	DescribeTable("the server can send first after the holder",

@@ -62,17 +62,17 @@ const wholeCluster = `
 `
 
 var (
-	mayHold  = tank.Labels{"egress": "yes"}
-	selected = tank.Labels{"app": "web"}
-	nodes    = []string{"n1", "n2", "n3"}
+	egressNodeLabels = tank.Labels{"egress": "yes"}
+	selected         = tank.Labels{"app": "web"}
+	nodes            = []string{"n1", "n2", "n3"}
 )
 
-// failover is the longest that a spec waits for an address to move.
-const failover = 30 * time.Second
+// failoverTimeout is the longest that a spec waits for an address to move.
+const failoverTimeout = 30 * time.Second
 
-// contested is how long other machines may still send to the node of a dead agent, which keeps answering ARP requests.
+// arpContention is how long other machines may still send to the node of a dead agent, which keeps answering ARP requests.
 // The new holder repeats its announcement every 5 s.
-const contested = 6 * time.Second
+const arpContention = 6 * time.Second
 
 // quickTimers shorten the waits for a dead agent and for a node's return, which real nodes spend asleep.
 var quickTimers = []string{"memberTimeout=4s", "memberRejoin=1s"}
@@ -90,7 +90,7 @@ func cluster(settings ...string) *tank.Tank {
 	for _, node := range nodes {
 		k.CreatePod("default/web-"+node, node, selected)
 	}
-	return k.CreatePod("default/other", "n1").LabelNode("n2", mayHold).LabelNode("n3", mayHold).Settle()
+	return k.CreatePod("default/other", "n1").LabelNode("n2", egressNodeLabels).LabelNode("n3", egressNodeLabels).Settle()
 }
 
 // standby returns the one of n2 and n3 that is not the holder.
@@ -111,18 +111,18 @@ func unlabel(k *tank.Tank, node string) *tank.Tank    { return k.UnlabelNode(nod
 // awaitFailover lets time pass until a node has taken an address over.
 func awaitFailover(k *tank.Tank, address, node string) {
 	GinkgoHelper()
-	Expect(func() string { return statusNode(k) }).To(k.Within(failover, Equal(node)))
+	Expect(func() string { return statusNode(k) }).To(k.Within(failoverTimeout, Equal(node)))
 	Expect(k.Holders(address)).To(ContainElement(node))
 }
 
-// leave matches a connection that leaves the cluster through a node and with an address.
-func leave(k *tank.Tank, address, holder string) types.GomegaMatcher {
+// leaveVia matches a connection that leaves the cluster through a node and with an address.
+func leaveVia(k *tank.Tank, address, holder string) types.GomegaMatcher {
 	m := tank.Experience("source=" + address + " via=" + holder)
 	if suite.Simulated() {
 		return m
 	}
 	// A real old holder may answer an ARP request after the new one's first announcement. The next one corrects it.
-	return k.Within(contested, m)
+	return k.Within(arpContention, m)
 }
 
 // expectLeaving expects the selected Pods to leave through a node and with an address, and the other Pod with the
@@ -132,7 +132,7 @@ func expectLeaving(k *tank.Tank, address, holder string, down ...string) {
 	Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom("node/n1"))
 	for _, node := range nodes {
 		if !slices.Contains(down, node) {
-			Expect(k.Connection("default/web-"+node, "ext")).To(leave(k, address, holder))
+			Expect(k.Connection("default/web-"+node, "ext")).To(leaveVia(k, address, holder))
 		}
 	}
 	Expect(statusNode(k)).To(Equal(holder))
@@ -175,7 +175,7 @@ var _ = suite.Describe("An Egress IP from a pool", func() {
 		expectLeaving(k, ip, holder)
 		k.KillAgent(holder)
 		awaitFailover(k, ip, standby(holder))
-		k.Advance(contested)
+		k.Advance(arpContention)
 		expectLeaving(k, ip, standby(holder), holder)
 	})
 
@@ -207,7 +207,7 @@ var _ = suite.Describe("An Egress IP from a pool", func() {
 		for _, node := range nodes {
 			Expect(k.Connection("default/web-"+node, "ext")).To(tank.ArriveFrom("node/" + node))
 		}
-		k.Do("expect-status egress web condition.IPAssigned=False").LabelNode("n1", mayHold)
+		k.Do("expect-status egress web condition.IPAssigned=False").LabelNode("n1", egressNodeLabels)
 		expectLeaving(k, ip, "n1")
 	})
 
@@ -218,8 +218,8 @@ var _ = suite.Describe("An Egress IP from a pool", func() {
 		awaitFailover(k, ip, standby(holder))
 		expectLeaving(k, ip, standby(holder), holder)
 		k.Heal()
-		Expect(k.Address(ip)).To(k.Within(2*failover, tank.BeHeldBy("n2", "n3")))
-		k.Advance(contested)
+		Expect(k.Address(ip)).To(k.Within(2*failoverTimeout, tank.BeHeldBy("n2", "n3")))
+		k.Advance(arpContention)
 		expectLeaving(k, ip, k.Holder(ip))
 	})
 
@@ -246,7 +246,7 @@ var _ = suite.Describe("An Egress IP from a pool", func() {
 	})
 
 	It("moves to a node that joins the pool later", func() {
-		k := cluster().Apply(pool, web).Settle().AddNode("n4", mayHold).Settle().Cordon("n2").Cordon("n3")
+		k := cluster().Apply(pool, web).Settle().AddNode("n4", egressNodeLabels).Settle().Cordon("n2").Cordon("n3")
 		awaitFailover(k, ip, "n4")
 		expectLeaving(k, ip, "n4")
 	})

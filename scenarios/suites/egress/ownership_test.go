@@ -27,7 +27,7 @@ var _ = suite.Describe("The owner of an Egress IP", func() {
 		Expect(k.Address(ip)).To(tank.BeHeldBy(holder))
 		k.Heal().Advance(3 * time.Second)
 		Expect(k.Address(ip)).To(tank.BeHeldBy(holder))
-		suite.ExpectEach(open, leave(k, ip, holder))
+		suite.ExpectEach(open, leaveVia(k, ip, holder))
 	})
 
 	It("hands it over with its connections when the cluster autoscaler announces a removal", func() {
@@ -37,7 +37,7 @@ var _ = suite.Describe("The owner of an Egress IP", func() {
 
 		k.Patch("node", holder, `{"spec":{"taints":[{"key":"ToBeDeletedByClusterAutoscaler","effect":"NoSchedule"}]}}`)
 		Expect(k.Address(ip)).To(tank.BeHeldBy(standby(holder)))
-		suite.ExpectEach(open, leave(k, ip, standby(holder)))
+		suite.ExpectEach(open, leaveVia(k, ip, standby(holder)))
 	})
 
 	It("gets the same address back when the pool is deleted and applied again", func() {

@@ -15,34 +15,34 @@ import (
 
 // outage is a way to take a node out of the pool, with its repair.
 type outage struct {
-	name        string
-	begin, end  func(k *tank.Tank, node string) *tank.Tank
-	endsTheNode bool // its Pods cannot use the Egress meanwhile
+	name         string
+	begin, end   func(k *tank.Tank, node string) *tank.Tank
+	disablesPods bool // its Pods cannot use the Egress meanwhile
 }
 
 var outages = []outage{
 	{"cordoning", (*tank.Tank).Cordon, (*tank.Tank).Uncordon, false},
 	{"annotating", annotate, unannotate, false},
-	{"unlabelling", unlabel, func(k *tank.Tank, node string) *tank.Tank { return k.LabelNode(node, mayHold) }, false},
+	{"unlabelling", unlabel, func(k *tank.Tank, node string) *tank.Tank { return k.LabelNode(node, egressNodeLabels) }, false},
 	{"killing the agent of", (*tank.Tank).KillAgent, (*tank.Tank).StartAgent, true},
 	{"powering off", (*tank.Tank).PowerOff, (*tank.Tank).PowerOn, true},
 }
 
-// moving is an Egress whose pool has all nodes but n1. One of them always stays healthy.
-type moving struct {
+// migration is an Egress whose pool has all nodes but n1. One of them always stays healthy.
+type migration struct {
 	k      *tank.Tank
 	replay *suite.Replay
 
-	holder  string            // at the last check
-	healthy []string          // since the last check
-	out     map[string]outage // by node
-	extra   int               // the number of the Pod that is replaced again and again
-	picked  bool              // whether the Egress selects that Pod
-	open    []tank.Socket
+	holder        string            // at the last check
+	healthy       []string          // since the last check
+	outageByNode  map[string]outage // by node
+	extra         int               // the number of the Pod that is replaced again and again
+	extraSelected bool              // whether the Egress selects that Pod
+	open          []tank.Socket
 }
 
 // takeOut returns a change that hits the holder, or else another healthy node.
-func (m *moving) takeOut(o outage) func() {
+func (m *migration) takeOut(o outage) func() {
 	return func() {
 		if len(m.healthy) == 1 {
 			m.repair()
@@ -54,53 +54,53 @@ func (m *moving) takeOut(o outage) func() {
 		}
 		By(o.name + " " + node)
 		m.healthy = slices.DeleteFunc(m.healthy, func(n string) bool { return n == node })
-		m.out[node] = o
+		m.outageByNode[node] = o
 		o.begin(m.k, node)
 	}
 }
 
-func (m *moving) repair() {
+func (m *migration) repair() {
 	for _, node := range suite.Nodes() {
-		if o, is := m.out[node]; is {
+		if o, is := m.outageByNode[node]; is {
 			By("repairing " + node)
-			delete(m.out, node)
+			delete(m.outageByNode, node)
 			o.end(m.k, node)
 		}
 	}
 }
 
-func (m *moving) extraPod() string { return fmt.Sprint("default/extra", m.extra) }
+func (m *migration) extraPod() string { return fmt.Sprint("default/extra", m.extra) }
 
 // replacePod replaces a Pod with one that has its address, and that the Egress selects only if it did not before.
-func (m *moving) replacePod() {
+func (m *migration) replacePod() {
 	m.k.DeletePod(m.extraPod())
 	m.extra = m.extra + 1
-	m.picked = !m.picked
-	m.k.CreatePod(m.extraPod(), "n1", tank.Labels{"app": map[bool]string{true: "web", false: "other"}[m.picked]},
+	m.extraSelected = !m.extraSelected
+	m.k.CreatePod(m.extraPod(), "n1", tank.Labels{"app": map[bool]string{true: "web", false: "other"}[m.extraSelected]},
 		tank.PodIP("10.10.1.200"))
 }
 
-func (m *moving) check() {
+func (m *migration) check() {
 	k := m.k
-	m.healthy = slices.DeleteFunc(suite.Nodes()[1:], func(node string) bool { return m.out[node].name != "" })
+	m.healthy = slices.DeleteFunc(suite.Nodes()[1:], func(node string) bool { return m.outageByNode[node].name != "" })
 	k.Advance(time.Second).SettleWithin(2 * time.Minute)
 	inStatus := func() string { return statusNode(k) }
-	Expect(inStatus).To(k.Within(failover, BeElementOf(m.healthy)))
-	k.Advance(contested).Settle()
+	Expect(inStatus).To(k.Within(failoverTimeout, BeElementOf(m.healthy)))
+	k.Advance(arpContention).Settle()
 	m.holder = inStatus()
 	Expect(m.holder).To(BeElementOf(m.healthy))
 
-	throughHolder := leave(k, ip, m.holder)
+	throughHolder := leaveVia(k, ip, m.holder)
 	if len(k.Holders(ip)) > 1 { // the node of a dead agent answers ARP requests too, until the next announcement
-		throughHolder = k.Within(contested, tank.Experience("source="+ip+" via="+m.holder))
+		throughHolder = k.Within(arpContention, tank.Experience("source="+ip+" via="+m.holder))
 	}
 	for _, node := range suite.Nodes() {
-		if !m.out[node].endsTheNode {
+		if !m.outageByNode[node].disablesPods {
 			Expect(k.Connection("default/web-"+node, "ext")).To(throughHolder)
 		}
 	}
 	suite.ExpectEach(m.open, throughHolder)
-	source := map[bool]string{true: ip, false: "node/n1"}[m.picked]
+	source := map[bool]string{true: ip, false: "node/n1"}[m.extraSelected]
 	Expect(k.Connection(m.extraPod(), "ext:8080/udp", "sport=3100")).To(tank.ArriveFrom(source))
 }
 
@@ -109,9 +109,9 @@ func (m *moving) check() {
 var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
 	It("Pods keep their Egress IP while it moves", func() {
 		k := suite.Start(tank.Nodes(suite.Nodes()...), tank.With(quickTimers...)).Do(external)
-		m := &moving{k: k, replay: suite.NewReplay(k), out: map[string]outage{}}
+		m := &migration{k: k, replay: suite.NewReplay(k), outageByNode: map[string]outage{}}
 		for _, node := range suite.Nodes() {
-			k.CreatePod("default/web-"+node, node, selected).LabelNode(node, mayHold)
+			k.CreatePod("default/web-"+node, node, selected).LabelNode(node, egressNodeLabels)
 		}
 		k.UnlabelNode("n1", "egress").CreatePod("default/other", "n1").CreatePod(m.extraPod(), "n1").Apply(pool, web)
 		m.open = openBoth(k, "default/web-n1", 3000)

@@ -112,7 +112,7 @@ var _ = suite.Describe("An Egress", func() {
 		for _, node := range nodes {
 			k.Settle().RestartOVS(node)
 		}
-		k.Advance(contested)
+		k.Advance(arpContention)
 		expectLeaving(k, ip, k.Holder(ip))
 	})
 })

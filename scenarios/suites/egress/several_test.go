@@ -26,7 +26,7 @@ spec: {appliedTo: {podSelector: {matchLabels: {team: %[1]s}}}, externalIPPool: p
 // teams is a cluster in which only n2 holds addresses. Each team has a Pod on n2, and one on n1.
 func teams() *tank.Tank {
 	GinkgoHelper()
-	k := suite.Start().Do(external).LabelNode("n2", mayHold).Apply(pool)
+	k := suite.Start().Do(external).LabelNode("n2", egressNodeLabels).Apply(pool)
 	for _, name := range []string{"red", "blue"} {
 		k.CreatePod("default/"+name+"-n1", "n1", tank.Labels{"team": name})
 		k.CreatePod("default/"+name+"-n2", "n2", tank.Labels{"team": name})
@@ -40,7 +40,7 @@ func expectTeam(k *tank.Tank, name, address string) {
 	for _, node := range []string{"n1", "n2"} {
 		want := tank.ArriveFrom("node/" + node)
 		if address != "" {
-			want = leave(k, address, "n2")
+			want = leaveVia(k, address, "n2")
 		}
 		Expect(k.Connection("default/"+name+"-"+node, "ext")).To(want)
 	}
@@ -107,10 +107,10 @@ var _ = suite.Describe("Two Egresses", func() {
 	})
 
 	It("spread over two nodes if each may hold only one address", func() {
-		k := teams().Apply(team("red", redIP), team("blue", blueIP)).Settle().LabelNode("n1", mayHold)
+		k := teams().Apply(team("red", redIP), team("blue", blueIP)).Settle().LabelNode("n1", egressNodeLabels)
 		k.AnnotateNode("n1", maxEgressIPs, "1").AnnotateNode("n2", maxEgressIPs, "1")
 		Expect([]string{k.Holder(redIP), k.Holder(blueIP)}).To(ConsistOf("n1", "n2"))
-		Expect(k.Connection("default/red-n1", "ext")).To(leave(k, redIP, k.Holder(redIP)))
-		Expect(k.Connection("default/blue-n2", "ext")).To(leave(k, blueIP, k.Holder(blueIP)))
+		Expect(k.Connection("default/red-n1", "ext")).To(leaveVia(k, redIP, k.Holder(redIP)))
+		Expect(k.Connection("default/blue-n2", "ext")).To(leaveVia(k, blueIP, k.Holder(blueIP)))
 	})
 })

@@ -21,8 +21,8 @@ func cluster(settings ...string) *tank.Tank {
 	return k.CreatePod("default/s1", "n1").CreatePod("default/s2", "n2").Settle()
 }
 
-// expectWired expects a Pod to reach both nodes' Pods and the outside, and Pods and nodes to reach it.
-func expectWired(k *tank.Tank, pod string, options ...string) {
+// expectConnected expects a Pod to reach both nodes' Pods and the outside, and Pods and nodes to reach it.
+func expectConnected(k *tank.Tank, pod string, options ...string) {
 	GinkgoHelper()
 	for _, peer := range []string{"default/s1", "default/s2"} {
 		Expect(k.Connection(pod, peer, options...)).To(tank.ArriveFrom(pod))
@@ -39,8 +39,8 @@ var _ = suite.Describe("A new Pod", func() {
 		func(setting string, families ...string) {
 			k := cluster(setting).CreatePod("default/a", "n1").CreatePod("default/b", "n2")
 			for _, family := range families {
-				expectWired(k, "default/a", "family="+family)
-				expectWired(k, "default/b", "family="+family)
+				expectConnected(k, "default/a", "family="+family)
+				expectConnected(k, "default/b", "family="+family)
 			}
 		},
 		Entry("in both IP families", harness.Core, "ip=dual", "v4", "v6"),
@@ -66,7 +66,7 @@ var _ = suite.Describe("A new Pod", func() {
 			pod := fmt.Sprint("default/p", i)
 			k.CreatePod(pod, "n1", tank.PodIP("10.10.1.200"))
 			Expect(k.Connection("default/s1", "10.10.1.200")).To(tank.BeAnsweredBy(pod))
-			expectWired(k, pod)
+			expectConnected(k, pod)
 			k.DeletePod(pod).Settle()
 		}
 		Expect(k.Connection("default/s2", "10.10.1.200")).To(tank.BeDropped())
@@ -92,7 +92,7 @@ var _ = suite.Describe("A new Pod", func() {
 				k.InjectFault("n1", tank.Fault{Operation: operation, Mode: mode})
 				k.CreatePod("default/"+operation, "n1").SettleWithin(2 * time.Minute)
 				Expect(k.PendingFaults()).To(BeEmpty())
-				expectWired(k, "default/"+operation)
+				expectConnected(k, "default/"+operation)
 			}
 		},
 		Entry("is refused", "refuse"),
@@ -104,13 +104,13 @@ var _ = suite.Describe("A new Pod", func() {
 		k.CreatePod("default/a", "n1")
 		Expect(k.AdvanceUntil(20*time.Second, func() bool { return len(k.PendingFaults()) == 0 })).To(BeTrue())
 		k.RestartAgent("n1").SettleWithin(2 * time.Minute)
-		expectWired(k, "default/a")
+		expectConnected(k, "default/a")
 	})
 
 	It("keeps its network when the old sandbox of the same name is deleted", func() {
 		k := cluster().Do("cni add old default/db-0 node=n1 expect ok", "cni add new default/db-0 node=n1").Settle()
 		k.Do("cni del old default/db-0 node=n1 expect ok")
-		expectWired(k, "default/db-0")
+		expectConnected(k, "default/db-0")
 	})
 
 	It("cannot send from another Pod's address", func() {
@@ -118,7 +118,7 @@ var _ = suite.Describe("A new Pod", func() {
 		k.Do("inject default/a nw_src=10.10.1.200 nw_dst=10.10.2.2 expect ok",
 			"inject default/a nw_src=10.10.1.2 nw_dst=10.10.2.2 expect drop",
 			"inject default/a arp_spa=10.10.1.2 arp_op=2 expect drop")
-		expectWired(k, "default/a")
+		expectConnected(k, "default/a")
 	})
 })
 
@@ -129,7 +129,7 @@ var _ = suite.Describe("A deleted Pod", func() {
 		k.StopAgent("n1").DeletePod("default/a").SettleWithin(time.Second)
 		k.StartAgent("n1").SettleWithin(2 * time.Minute)
 		Expect(k.Read("dump n1 switch")).NotTo(ContainSubstring("10.10.1.200"))
-		expectWired(k, "default/b")
+		expectConnected(k, "default/b")
 	})
 })
 
@@ -137,9 +137,9 @@ var _ = suite.Describe("A running Pod", func() {
 	DescribeTable("has its network again",
 		func(fault func(*tank.Tank)) {
 			k := cluster().CreatePod("default/a", "n1")
-			expectWired(k, "default/a")
+			expectConnected(k, "default/a")
 			fault(k)
-			expectWired(k, "default/a")
+			expectConnected(k, "default/a")
 		},
 		Entry("after Open vSwitch has restarted", func(k *tank.Tank) { k.RestartOVS("n1") }),
 		Entry("after its node has rebooted", func(k *tank.Tank) {

@@ -21,7 +21,7 @@ var _ = suite.Describe("An autoscaler", func() {
 	withThirdNode := func(settings ...string) *tank.Tank {
 		GinkgoHelper()
 		k := cluster(settings...).AddNode("n3").CreatePod("default/old", "n3")
-		expectWired(k, "default/old")
+		expectConnected(k, "default/old")
 		return k
 	}
 
@@ -31,7 +31,7 @@ var _ = suite.Describe("An autoscaler", func() {
 			others := k.Connection("default/s1", "default/s2").Stream("every=100ms")
 
 			k.RemoveNode("n3").AddNode(name, inherited...).CreatePod("default/new", name)
-			expectWired(k, "default/new")
+			expectConnected(k, "default/new")
 			Expect(others).To(tank.LoseNothing())
 		},
 		Entry("its name", "traffic=encap", "n3"),
@@ -43,16 +43,16 @@ var _ = suite.Describe("An autoscaler", func() {
 
 	It("gives a new node the address of one whose Node is deleted only later", func() {
 		k := withThirdNode().LoseNode("n3", 5*time.Second).AddNode("n4", thirdAddress).CreatePod("default/new", "n4")
-		expectWired(k, "default/new")
+		expectConnected(k, "default/new")
 		k.Advance(6 * time.Second)
-		expectWired(k, "default/new")
+		expectConnected(k, "default/new")
 	})
 
 	DescribeTable("replaces a node while the agent of another",
 		func(begin, end string) {
 			k := withThirdNode().Do(begin).DrainNode("n3").RemoveNode("n3")
 			k.AddNode("n3", thirdPodCIDR).CreatePod("default/new", "n3").Advance(time.Second).Do(end)
-			expectWired(k, "default/new")
+			expectConnected(k, "default/new")
 		},
 		Entry("is down", "agent n1 kill", "agent n1 start"),
 		Entry("has lost its watch", "watch n1 close", "watch n1 release"),
@@ -63,9 +63,9 @@ var _ = suite.Describe("The Pods of a running node", func() {
 	DescribeTable("follow its new address",
 		func(traffic string) {
 			k := cluster(traffic)
-			expectWired(k, "default/s2")
+			expectConnected(k, "default/s2")
 			k.SetNodeIP("n2", "172.18.0.42")
-			expectWired(k, "default/s2")
+			expectConnected(k, "default/s2")
 			Expect(k.Connection("default/s2", "ext")).To(tank.ArriveFrom("172.18.0.42"))
 		},
 		Entry("with tunnels", "traffic=encap"),
@@ -102,6 +102,6 @@ var _ = suite.Describe("The Pods of a running node", func() {
 		Expect(k.Connection("default/s2", "default/db")).To(tank.BeDenied())
 		Expect(k.Connection("default/s2", "10.10.1.200")).To(tank.BeDropped())
 		k.CreatePod("default/new", "n1")
-		expectWired(k, "default/new")
+		expectConnected(k, "default/new")
 	})
 })

@@ -83,7 +83,7 @@ var _ = suite.Describe("The Pod of a StatefulSet", func() {
 		k.KillAgent("n1").DeletePod("default/db-0").Advance(time.Second).CreatePod("default/db-0", "n2")
 		k.StartAgent("n1")
 		Expect(oldAddress).To(tank.BeDropped())
-		expectWired(k, "default/db-0")
+		expectConnected(k, "default/db-0")
 	})
 })
 
@@ -187,6 +187,6 @@ var _ = suite.Describe("A Namespace that is deleted", func() {
 		k.TerminateNamespace("shop").Advance(3 * time.Second)
 		Expect(denied).To(tank.NeverArrive())
 		k.Do("namespace shop").CreatePod("shop/web", "n1")
-		expectWired(k, "shop/web")
+		expectConnected(k, "shop/web")
 	})
 })

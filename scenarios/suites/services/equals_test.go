@@ -65,15 +65,15 @@ func manifest(i int) string {
 	return service(s) + variants[i].status + "\n"
 }
 
-// state is the desired state of both nodes. Each settle checks that a node has exactly that.
-func state(k *tank.Tank) []string {
+// desiredState is the desired state of both nodes. Each settle checks that a node has exactly that.
+func desiredState(k *tank.Tank) []string {
 	GinkgoHelper()
 	return slices.Sorted(strings.Lines(k.Read("dump n1 store") + k.Read("dump n2 store")))
 }
 
-// leadsTo reports whether this run updates one variant to another. It tries the next variant, and in the simulator a
+// testsUpdate reports whether this run updates one variant to another. It tries the next variant, and in the simulator a
 // third of the others, so three consecutive seeds try all pairs.
-func leadsTo(from, to int) bool {
+func testsUpdate(from, to int) bool {
 	inThisRun := suite.Simulated() && !testing.Short() && (from+to+int(GinkgoRandomSeed()))%3 == 0
 	return from != to && (from == (to+1)%len(variants) || inThisRun)
 }
@@ -84,11 +84,11 @@ var _ = DescribeTable("Updating a Service gives what creating it gives", SpecPri
 		k := suite.Start(tank.With(proxyAll, "ip=dual", "loadBalancerMode=dsr")).AddExternal("ext")
 		k.CreatePod("default/a", "n1", server...).CreatePod("default/b", "n2", server...)
 		for to := first; to <= last; to++ {
-			created := state(k.Apply(manifest(to)))
+			created := desiredState(k.Apply(manifest(to)))
 			Expect(created).To(ContainElement(ContainSubstring(vip)))
 			k.Delete(manifest(to)).Settle()
 			for from := range variants {
-				if !leadsTo(from, to) {
+				if !testsUpdate(from, to) {
 					continue
 				}
 				By("updating from " + variants[from].name + " to " + variants[to].name)
@@ -100,7 +100,7 @@ var _ = DescribeTable("Updating a Service gives what creating it gives", SpecPri
 				if variants[from].status != "" {
 					Expect(k.Connection("ext", "lb/default/web")).To(tank.BeAnswered())
 				}
-				Expect(cmp.Diff(created, state(k.Apply(manifest(to))))).To(BeEmpty(), "-created +updated")
+				Expect(cmp.Diff(created, desiredState(k.Apply(manifest(to))))).To(BeEmpty(), "-created +updated")
 				k.Do("mark").Apply(manifest(to)).Settle().Do("expect-writes * switch=0 host=0 api=0")
 				k.Delete(manifest(to)).Settle()
 			}

@@ -13,8 +13,8 @@ import (
 	"towtank/tank/suite"
 )
 
-// changing is a Service with the ports 80 and port. Port 80 is always there, and always has an endpoint.
-type changing struct {
+// changingService is a Service with the ports 80 and port. Port 80 is always there, and always has an endpoint.
+type changingService struct {
 	k      *tank.Tank
 	replay *suite.Replay
 
@@ -30,7 +30,7 @@ type changing struct {
 
 const nodePort = "node/n3:30080"
 
-func (s *changing) apply() {
+func (s *changingService) apply() {
 	By(fmt.Sprintf("applying a %s Service with the ports 80 and %d, to port %d", s.kind, s.port, s.target))
 	exposed := ""
 	status := ""
@@ -45,24 +45,24 @@ func (s *changing) apply() {
 	s.k.Apply(service("type: "+s.kind+", "+selector+", ports: "+ports) + status)
 }
 
-func (s *changing) changeType() {
+func (s *changingService) changeType() {
 	others := slices.DeleteFunc([]string{"ClusterIP", "NodePort", "LoadBalancer"},
 		func(kind string) bool { return kind == s.kind })
 	s.kind = suite.Pick(s.replay, others...)
 	s.apply()
 }
 
-func (s *changing) changePort() {
+func (s *changingService) changePort() {
 	s.oldPort, s.port = s.port, s.port+1+s.replay.IntN(100)
 	s.apply()
 }
 
-func (s *changing) changeTarget() {
+func (s *changingService) changeTarget() {
 	s.target = map[int]int{8080: 9090, 9090: 8080}[s.target]
 	s.apply()
 }
 
-func (s *changing) addEndpoint() {
+func (s *changingService) addEndpoint() {
 	s.createdServers++
 	pod := fmt.Sprint("default/server", s.createdServers)
 	node := suite.Pick(s.replay, suite.Nodes()...)
@@ -72,7 +72,7 @@ func (s *changing) addEndpoint() {
 }
 
 // removeEndpoint returns a change that leaves the Pod running, as in a graceful shutdown.
-func (s *changing) removeEndpoint(remove func(pod string)) func() {
+func (s *changingService) removeEndpoint(remove func(pod string)) func() {
 	return func() {
 		if s.ready == 1 { // the others may still be starting
 			if len(s.endpoints) == 1 {
@@ -88,13 +88,13 @@ func (s *changing) removeEndpoint(remove func(pod string)) func() {
 	}
 }
 
-func (s *changing) restartAgent() {
+func (s *changingService) restartAgent() {
 	node := suite.Pick(s.replay, suite.Nodes()...)
 	By("restarting the agent of " + node)
 	s.k.RestartAgent(node)
 }
 
-func (s *changing) check() {
+func (s *changingService) check() {
 	s.k.SettleWithin(2 * time.Minute) // kubelet backs off if an ADD meets a restarting agent
 	s.ready = len(s.endpoints)
 	var backends []string
@@ -119,7 +119,7 @@ func (s *changing) check() {
 var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
 	It("a Service loses no connection while its ports, type and endpoints change", func() {
 		k := populate(suite.Start(tank.Nodes(suite.Nodes()...), tank.With(proxyAll)))
-		s := &changing{k: k, replay: suite.NewReplay(k), kind: "ClusterIP", oldPort: 81, port: 82, target: 8080,
+		s := &changingService{k: k, replay: suite.NewReplay(k), kind: "ClusterIP", oldPort: 81, port: 82, target: 8080,
 			endpoints: []string{"default/a", "default/b"}}
 		s.addEndpoint()
 		s.apply()

@@ -23,7 +23,7 @@ var Core = ginkgo.Label("core")
 // Run runs the specs of a package on the backend that TOWTANK_BACKEND names.
 func Run(t *testing.T, name string) {
 	if os.Getenv(mutant.Variable) != "" {
-		leaveToAssertions(t)
+		prepareMutantRun(t)
 	}
 	if os.Getenv("GOGC") == "" { // this saves a third of the time
 		defer debug.SetGCPercent(debug.SetGCPercent(400))
@@ -41,9 +41,9 @@ func skipReleasedDefaults() {
 	}
 }
 
-// leaveToAssertions prepares a run with a planted bug. It turns the invariants off, because they would find the bug
+// prepareMutantRun prepares a run with a planted bug. It turns the invariants off, because they would find the bug
 // first, and marks each failure of a Gomega assertion in the report.
-func leaveToAssertions(t *testing.T) {
+func prepareMutantRun(t *testing.T) {
 	if !suite.Simulated() {
 		t.Fatalf("%s works only in the simulator", mutant.Variable)
 	}
