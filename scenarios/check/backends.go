@@ -19,70 +19,75 @@ import (
 	"towtank/sim/packet"
 )
 
-// This file has what a backend other than the simulator needs to check invariants.
+// This file is the API with which backends other than the simulator check invariants.
 
 type (
-	// Cluster is what the invariants that hold on every backend need to know of a cluster.
+	// Cluster is the interface through which the backend-independent invariants read the state of a cluster.
 	Cluster = invariant.Cluster
-	// NodeState says whether a node had the time to do what it was told.
+	// NodeState reports whether a node must be up to date with the API objects, or has a reason to lag behind.
 	NodeState = invariant.NodeState
-	// Ender is what a backend does at the end of a file.
+	// Ender is the interface of the steps that a backend performs for [Common.End], at the end of a scenario file.
 	Ender = node.Ender
-	// Target is an address and port of a Service, or one that no Service has.
+	// Target is an address and port to probe: either a Service's, or one that deliberately matches no Service.
 	Target = trials.Target
-	// Host is a node and the addresses by which the others reach it.
+	// Host is a node's name, with the addresses at which other nodes reach it.
 	Host = trials.Host
-	// Caller is who dials an address of a Service.
+	// Caller is the client of a connection to a Service: a Pod, a node or an external host.
 	Caller = connection.Caller
 )
 
-// Common checks what holds on every backend.
+// Common checks the invariants that apply on every backend, simulated or real.
 type Common struct {
 	Cluster
 }
 
-// AfterSettle checks the holders of addresses, and the statuses that name them.
+// AfterSettle checks that the right nodes hold the addresses of Egresses and Services, and that the statuses of these
+// objects name the holders.
 func (c *Common) AfterSettle() []Result {
 	j := &invariant.Judge{}
 	addresses.Check(c.Cluster, j)
 	return j.Take()
 }
 
-// Quiet reports whether every node is quiet, and knows who is alive.
+// Quiet reports whether every node must be up to date with the API objects, and gossip membership has converged.
 func (c *Common) Quiet() bool { return invariant.Quiet(c.Cluster) }
 
-// Orphaned says why a unit of an agent belongs to nothing that exists in Kubernetes, "" if it does. pod is that of a
-// sandbox, "" if the agent knows none.
+// Orphaned checks that the agent's unit u belongs to an existing Kubernetes object. It returns "" if so, and otherwise
+// the reason. If u is a sandbox, pod is the sandbox's Pod, or "" if the agent does not know it.
 func (c *Common) Orphaned(u, pod string) string {
 	return node.Owners{Cluster: c.Cluster}.Orphaned(u, pod)
 }
 
-// Targets lists what can be dialled: every port of every Service on each of its addresses, on each address also a port
-// that no Service has, and in each Service network an address that no Service has.
+// Targets lists the destinations to probe: every port of every Service on each of its addresses, one unused port on
+// each of these addresses, and one unused address in each Service network in cidrs.
 func (c *Common) Targets(nodes []Host, cidrs []netip.Prefix) []Target {
 	return trials.Targets(c.Cluster, nodes, cidrs)
 }
 
-// End ends a file (invariant 6): faults end, everything is deleted, and nothing may be left, unless keep is set.
+// End checks invariant 6 at the end of a scenario file. It ends all faults, deletes all objects, and checks that
+// nothing is left on the nodes. If keep is set, it does nothing.
 func (c *Common) End(e Ender, keep bool) []Result { return node.End(c.Cluster, e, keep) }
 
-// Dial is a new connection to an address of a Service (invariant 5), and what is known of who may answer.
+// Dial describes a new connection to a Service address, with the reference model's prediction for it. [Dial.Judge]
+// checks the result against that prediction (invariant 5).
 type Dial struct {
 	From   string
 	At     netip.AddrPort
 	Proto  uint8
 	Client reference.Client
-	View   *reference.View // of the node that decides
+	View   *reference.View // of the node that load-balances the connection
 	Answer *reference.Answer
-	// Lossy is set if packets may be lost on the way: silence says nothing then.
+	// Lossy is set if the network may lose packets. A missing reply is then not a failure.
 	Lossy bool
-	// Itself is set if who answers may have the address that was dialled.
+	// Itself is set if the endpoint may see the dialled address as the destination, as with direct server return.
 	Itself bool
-	// Refuses and Silent report whether an endpoint need not answer: nobody listens there, or its machine is away.
+	// Refuses reports whether nothing listens at endpoint, so that a rejection is acceptable. Silent reports whether
+	// the endpoint's machine is down, so that a missing reply is acceptable.
 	Refuses, Silent func(endpoint netip.AddrPort) bool
 }
 
-// Judge compares what the connection experienced with the reference model, nil if it is as it should be.
+// Judge compares the connection's result r with the reference model. It returns the failure, or nil if r is correct or
+// is explained by Lossy, Refuses or Silent.
 func (d *Dial) Judge(r sim.Result) *Result {
 	strict := connection.Dial{From: d.From, At: d.At, Proto: d.Proto, Client: d.Client, View: d.View, Answer: d.Answer,
 		Itself: d.Itself}
@@ -97,17 +102,20 @@ func (d *Dial) Judge(r sim.Result) *Result {
 	return nil
 }
 
-// Unroutable reports whether an address exists only between a bridge and its host.
+// Unroutable reports whether a is an internal address that may appear only between a node's bridge and its host.
 func Unroutable(a netip.Addr) bool { return invariant.Unroutable(a) }
 
-// BadSource says what is wrong with the source address of a frame that a node sends to the others (invariant 4), "" if
-// nothing is. It knows the frame alone. has reports whether the node sends tunnel packets from an address; isTransport
-// whether any node does, as a node passes on what was sent to an address that it had.
+// BadSource checks the source addresses of a frame that a node sends onto the network (invariant 4), using only the
+// frame's contents. It returns the problem, or "" if there is none.
+//
+// has reports whether the sending node may use an address as the source of tunnel packets. isTransport reports whether
+// any node may. The latter is needed because a node forwards tunnel packets that were sent to an address it no longer
+// has.
 func BadSource(p *packet.Packet, has, isTransport func(netip.Addr) bool) string {
 	return frames.BadSource(p, has, isTransport)
 }
 
-// BadFrames are the sorts of frames that were seen and must not be.
+// BadFrames is the set of frame violations that were already reported, so that each is reported only once.
 type BadFrames map[badFrame]bool
 
 type badFrame struct {
@@ -115,12 +123,13 @@ type badFrame struct {
 	node, cause string
 }
 
-// Note returns the failure, once for each sort; nothing if why is "".
+// Note returns a failure of invariant 4 for frame p, which node sent with a wrong source for the reason why. It returns
+// nil if why is "", or if this node and reason were already reported.
 func (b BadFrames) Note(node, why string, p *packet.Packet) []Result {
 	return b.once(frames.SourceRule, frames.SourceFailure(node, why, p))
 }
 
-// Unencrypted returns a failure of invariant 14, once for each node and reason.
+// Unencrypted is like Note, but for a frame that should have been encrypted (invariant 14).
 func (b BadFrames) Unencrypted(node, why string, p *packet.Packet) []Result {
 	return b.once(frames.EncryptionRule, frames.ClearTextFailure(node, why, p))
 }
@@ -133,17 +142,20 @@ func (b BadFrames) once(r *invariant.Rule, f *invariant.Failure) []Result {
 	return []Result{f.Result(r)}
 }
 
-// Dangling returns the flows and groups of a switch that name a group, meter or port which it does not have.
+// Dangling returns the flows and groups in objs that refer to a group or meter that is not in objs, or to a port that
+// is not in ports.
 func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 	return node.Dangling(objs, ports)
 }
 
-// Changes says what is in one of two lists only.
+// Changes returns the difference between two lists of lines. Removed lines have the prefix "gone:", and added lines
+// "new:".
 func Changes(before, now []string) (out []string) { return node.Changes(before, now) }
 
-// AgainstConntrack compares a node's records with the entries of the zones in which its switch translates Services.
-// Each entry needs exactly one record, and each record of a delivered connection that is newer than a time needs an
-// entry. The dialled addresses are not compared where the host has replaced them before the switch.
+// AgainstConntrack compares a node's connection records with the conntrack entries of the zones in which its switch
+// translates Services, and returns the mismatches. Each entry needs exactly one record. Each record of a delivered
+// connection that is more recent than newer needs an entry. A dialled address is not compared if the host has
+// translated it before the switch.
 func AgainstConntrack(list []record.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
 	return records.AgainstConntrack(list, entries, newer)
 }

@@ -12,7 +12,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Every invariant is seen to fail here: something is broken on purpose, and the checker must say so.
+// These tests show that each invariant can fail. They break something on purpose, and expect the Checker to report it.
 
 func exec(t *testing.T, w *sim.World, node, command string) {
 	t.Helper()
@@ -29,7 +29,7 @@ func advance(t *testing.T, w *sim.World, d time.Duration) {
 	settle(t, w)
 }
 
-// quietWorld returns the world after gossip has settled, with nothing wrong.
+// quietWorld returns a world in which gossip has converged and all invariants hold.
 func quietWorld(t *testing.T) (*sim.World, *Checker) {
 	t.Helper()
 	w, c := newWorld(t, 1)
@@ -38,7 +38,8 @@ func quietWorld(t *testing.T) (*sim.World, *Checker) {
 	return w, c
 }
 
-// installRogueFlow has an agent want, and its node have, a flow that nothing in Kubernetes asks for.
+// installRogueFlow adds a flow to unit in the agent's Store, and installs it in the node's switch. No Kubernetes object
+// requires this flow.
 func installRogueFlow(t *testing.T, n *sim.Node, unit string) {
 	t.Helper()
 	f := openflow.NewFlow(70, 7, 0x0100000000000007).Match(openflow.IPFamily(false)).Must()
@@ -68,7 +69,7 @@ func TestRestartWouldWrite(t *testing.T) {
 	w, c := quietWorld(t)
 	installRogueFlow(t, w.Node("n1"), "host/rogue")
 	var got []Result
-	for range w.Nodes() { // one agent is restarted dry each time
+	for range w.Nodes() { // each call checks a dry restart of one agent
 		w.Node("n1").ByHand()
 		got = append(got, c.AfterSettle()...)
 	}
@@ -97,7 +98,7 @@ func TestForeignObjectChanged(t *testing.T) {
 	exec(t, w, "n1", "ip route add 203.0.113.0/24 via 172.18.0.12")
 	exec(t, w, "n1", "iptables -t nat -A POSTROUTING -s 203.0.113.0/24 -j MASQUERADE")
 	expectNoFailures(t, "by hand", c.AfterSettle())
-	// Not by hand: it could only have been the agent.
+	// This bypasses World.Exec, so the Checker must attribute the change to the agent.
 	if _, err := w.Node("n1").Netns().Exec("ip route del 203.0.113.0/24"); err != nil {
 		t.Fatal(err)
 	}
@@ -145,14 +146,14 @@ func TestSourceOfAnotherEgress(t *testing.T) {
 	expectFailure(t, c.AfterSettle(), 4, "n1", "has source 172.18.0.77; Egress web applies: want [172.18.0.50]")
 }
 
-// The same is seen at once, after the next effect that could matter.
+// A wrong source is also detected without a settle, right after the next relevant write of an agent.
 func TestSourceIsWatchedAtEveryStep(t *testing.T) {
 	w, c := quietWorld(t)
 	exec(t, w, "n1", "ip addr add 172.18.0.77/32 dev eth0")
 	settle(t, w)
 	var got []Result
 	w.AfterEffect = func() {
-		// Each time anew: the agent puts its own rules first again.
+		// Insert the rule after every write, because the agent moves its own rules back to the top.
 		exec(t, w, "n1", "iptables -t nat -I POSTROUTING -s 10.10.1.0/24 -o eth0 -j SNAT --to-source 172.18.0.77")
 		got = append(got, c.AtStep()...)
 	}
@@ -184,7 +185,7 @@ func TestServiceAnswersWrongly(t *testing.T) {
 			n.Switch().ApplyBundle([]datapath.Op{deleteOp(t, n, datapath.KindFlow, tc.flow)})
 		}
 		var got []Result
-		for range 20 { // a settle tries some of all connections
+		for range 20 { // each call probes only a sample of the connections
 			w.Node("n1").ByHand()
 			got = append(got, c.AfterSettle()...)
 		}
@@ -222,7 +223,7 @@ func TestNotClean(t *testing.T) {
 	}
 }
 
-// What a node was told late is what counts: nobody is blamed for what the watch held back.
+// A node is judged by the objects that it has received, so events that a held watch delays cause no failure.
 func TestHeldWatchCausesNoFailure(t *testing.T) {
 	w, c := quietWorld(t)
 	var got []Result
@@ -243,8 +244,8 @@ func TestHeldWatchCausesNoFailure(t *testing.T) {
 	expectNoFailures(t, "told late", got)
 }
 
-// A connection that was translated with an address which its Pod may not have goes on so: the kernel asks no rule
-// again.
+// A connection that was translated to a wrong address keeps that address after the rule is deleted, because the kernel
+// applies NAT rules only to the first packet. The Checker must report it.
 func TestKeptConnectionOfAnotherAddress(t *testing.T) {
 	w, c := quietWorld(t)
 	exec(t, w, "n1", "ip addr add 172.18.0.77/32 dev eth0")
@@ -264,7 +265,7 @@ func TestKeptConnectionOfAnotherAddress(t *testing.T) {
 		"a kept connection of Pod default/x to 172.18.0.101:8080 (protocol 17) leaves with 172.18.0.77")
 }
 
-// A switch that was started has nothing of what it had: nobody is blamed for what a probe meets before a settle.
+// A switch that has just started has no flows. A probe that fails there before the next settle is not a violation.
 func TestSwitchThatWasStartedIsNotQuiet(t *testing.T) {
 	w, c := quietWorld(t)
 	if err := w.OVSOp(w.Node("n2"), "kill"); err != nil {

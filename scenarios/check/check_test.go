@@ -12,7 +12,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// objects are what the world of these tests has: a pool Egress, and Services of several sorts.
+// objects is the manifest of the test world: an Egress with a pool, and Services of several types.
 const objects = `
 apiVersion: crd.antrea.io/v1beta1
 kind: ExternalIPPool
@@ -55,7 +55,7 @@ metadata: {name: empty, namespace: default}
 spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 `
 
-// newWorld returns a settled world of three nodes, six Pods, and the objects.
+// newWorld returns a settled world with three nodes, six Pods and the manifest objects, and a Checker for it.
 func newWorld(t testing.TB, seed uint64) (*sim.World, *Checker) {
 	t.Helper()
 	o := sim.Options{Seed: seed}
@@ -128,7 +128,7 @@ func expectNoFailures(t testing.TB, when string, got []Result) {
 	}
 }
 
-// expectFailure asserts that an invariant failed on a node, and that its detail has a text.
+// expectFailure asserts that got includes a failure of invariant id on node, whose detail contains has.
 func expectFailure(t testing.TB, got []Result, id int, node, has string) {
 	t.Helper()
 	for _, r := range got {
@@ -158,7 +158,7 @@ func TestHealthyWorldPassesAllChecks(t *testing.T) {
 	}
 }
 
-// deleteOp returns an op that deletes the first object of a kind whose text has the given part.
+// deleteOp returns an op that deletes the node's first object of the given kind whose text contains has.
 func deleteOp(t *testing.T, n *sim.Node, kind datapath.Kind, has string) datapath.Op {
 	t.Helper()
 	for _, o := range n.Dump() {

@@ -17,20 +17,22 @@ import (
 	"testing"
 )
 
-// oracleFilesByPackage are the packages that decide what is right, each with the files that do so; none stands for all.
+// oracleFilesByPackage lists the code that decides whether the agent is correct. A nil list means all files of the
+// package.
 var oracleFilesByPackage = map[string][]string{
 	"internal/belief": nil, "internal/netpol": nil, "scenarios/check": nil, "scenarios/reference": nil,
 	"internal/invariant": nil, "internal/journey": nil,
 	"sim": {"belief.go", "heard.go"},
 }
 
-// allowedAgentPackages are the packages of the agent from which a judge may take types and constants: the API's objects, the
-// events that the agent receives, and the values of its settings.
+// allowedAgentPackages are the packages of the agent whose types and constants the oracles may use: the API objects,
+// the events that the agent receives, and the values of its settings.
 var allowedAgentPackages = []string{"towtank/agent/apis/crd/v1beta1", "towtank/agent/boundary", "towtank/agent/config"}
 
 func isAgentPackage(path string) bool { return strings.HasPrefix(path+"/", "towtank/agent/") }
 
-// findAgentUses type-checks a package, and returns where the files that are wanted import the agent or use its functions.
+// findAgentUses type-checks files, and returns each forbidden import of the agent and each use of one of its functions.
+// It reports only on the files whose base name satisfies wanted.
 func findAgentUses(fset *token.FileSet, imports types.Importer, files []*ast.File, wanted func(string) bool) ([]string,
 	error,
 ) {
@@ -60,7 +62,7 @@ func findAgentUses(fset *token.FileSet, imports types.Importer, files []*ast.Fil
 	return found, nil
 }
 
-// A judge that calls the agent's code makes the agent's mistakes, and passes them.
+// A checker that called the agent's code would repeat the agent's mistakes, and so would not detect them.
 func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
 	const format = "{{.ImportPath}}\t{{.Export}}{{range .GoFiles}}\t{{.}}{{end}}"
 	listing, err := osexec.Command("go", "list", "-export", "-deps", "-f", format, ".").Output()

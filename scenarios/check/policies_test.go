@@ -20,7 +20,8 @@ metadata: {name: web}
 spec: {podSelector: {matchLabels: {app: web}}, ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]}
 `
 
-// worldWithPolicy returns a world with that policy, and what is found at its effects.
+// worldWithPolicy returns a world with the NetworkPolicy isolation, its Checker, and a list that collects the failures
+// found after each write of an agent.
 func worldWithPolicy(t *testing.T) (*sim.World, *Checker, *[]Result) {
 	t.Helper()
 	w, c := newWorld(t, 1)
@@ -32,7 +33,7 @@ func worldWithPolicy(t *testing.T) (*sim.World, *Checker, *[]Result) {
 	return w, c, got
 }
 
-// deleteFlows deletes the flows of a table behind the agent's back.
+// deleteFlows deletes the flows of table for which keep returns false, without the agent's knowledge.
 func deleteFlows(n *sim.Node, table uint8, keep func(*openflow.Flow) bool) {
 	for _, o := range n.Switch().Dump() {
 		if f, ok := o.(*openflow.Flow); ok && f.Table() == table && !keep(f) {
@@ -61,7 +62,7 @@ func TestAllowedIsDropped(t *testing.T) {
 	expectFailure(t, samplePolicies(c), 8, "n2", "is dropped, though every state that the node was told of allows it")
 }
 
-// An agent that has not listed the policies yet knows none. That is no licence.
+// A restarted agent that has not listed the policies yet knows of none. Its node must still enforce them.
 func TestNoStateBeforeSync(t *testing.T) {
 	w, c, got := worldWithPolicy(t)
 	n := w.Node("n2")
@@ -77,7 +78,8 @@ func TestNoStateBeforeSync(t *testing.T) {
 	expectFailure(t, samplePolicies(c), 8, "n2", "passes")
 }
 
-// Until the agent is done with a change, both verdicts are right; after that, one.
+// While the agent processes a policy change, both the old and the new verdict are correct. Afterwards, only the new one
+// is.
 func TestStatesSinceIdle(t *testing.T) {
 	w, c, got := worldWithPolicy(t)
 	n := w.Node("n2")
@@ -98,8 +100,8 @@ func TestStatesSinceIdle(t *testing.T) {
 	expectFailure(t, samplePolicies(c), 8, "n2", "is dropped")
 }
 
-// Many policies select one Pod and arrive at once, so a connection has as many states to be judged in as there are
-// policies. Each look at a rule allocates, which makes allocations a count of the judge's work.
+// Many policies select one Pod and arrive at once, so a connection must be checked against as many states as there are
+// policies. Each evaluation of a rule allocates, so allocations measure the checker's work.
 func TestCostIsLinearInPolicies(t *testing.T) {
 	cost := func(policies int) float64 {
 		w, c, _ := worldWithPolicy(t)
@@ -134,15 +136,15 @@ func TestCostIsLinearInPolicies(t *testing.T) {
 	}
 }
 
-// dryRestartAll returns what a dry restart of every agent finds.
+// dryRestartAll simulates a restart of every agent without writing anything, and returns the failures.
 func dryRestartAll(w *sim.World, c *Checker) []Result {
 	w.Node("n1").ByHand()
 	c.rules.Nodes.AfterSettle(len(w.Nodes()))
 	return c.rules.Judge.Take()
 }
 
-// The running agent has lost an event. Its tables agree with its flows, so only a restart with what it was sent
-// differs.
+// The test simulates an agent that has lost an event. Its tables agree with its flows, so only a dry restart from the
+// objects that were delivered to it shows the difference.
 func TestDryRestartUsesReceivedObjects(t *testing.T) {
 	w, c := quietWorld(t)
 	received := w.Node("n1").Told()

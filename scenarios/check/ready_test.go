@@ -13,7 +13,7 @@ import (
 
 func isTableMiss(f *openflow.Flow) bool { return f.Priority() == 0 }
 
-// The node is not quiet, so no other invariant looks at it.
+// A held watch keeps the node from being quiet, so only the readiness invariant checks it.
 func TestReadyWithoutForwarding(t *testing.T) {
 	const root, serviceLB = 0, 33
 	for table, want := range map[uint8]string{root: "does not reach its Pod", serviceLB: "silence"} {
@@ -43,7 +43,7 @@ func TestWrongStatus(t *testing.T) {
 	settle(t, w)
 	full := w.Node("n1")
 	failure := &boundary.CNIError{Code: 51, Msg: "planted"}
-	// The true answer has to pass, and the opposite one has to be found.
+	// The agent's real CNI STATUS must pass the check, and the opposite status, planted, must fail it.
 	expectWrongStatus := func(n *sim.Node, planted *boundary.CNIError, want string) {
 		t.Helper()
 		c.rules.Nodes.Healthy(n, true)
@@ -83,7 +83,7 @@ func TestWrongStatus(t *testing.T) {
 	expectWrongStatus(empty, nil, "the agent is down")
 }
 
-// The record has the policy under another name than the agent, so the verdicts agree and the reasons do not.
+// The test renames the policy in the checker's copy only, so the verdicts agree and the reasons for a denial do not.
 func TestWrongReason(t *testing.T) {
 	w, c, _ := worldWithPolicy(t)
 	expectNoFailures(t, "with the true name", samplePolicies(c))

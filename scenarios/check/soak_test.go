@@ -21,7 +21,7 @@ var (
 	soakFirst = flag.Uint64("soak-first", 1, "the first of them")
 )
 
-// soakOptionsByName are the sorts of clusters that the invariants must hold in.
+// soakOptionsByName lists the cluster configurations in which TestSoak checks the invariants.
 var soakOptionsByName = map[string]sim.Options{
 	"plain":   {},
 	"dual":    {V4: true, V6: true},
@@ -68,7 +68,7 @@ metadata: {name: sticky, namespace: default}
 spec: {type: NodePort, sessionAffinity: ClientIP, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
 `
 
-// soak is a world to which things happen.
+// soak applies random changes and faults to a world, and checks its invariants.
 type soak struct {
 	t    *testing.T
 	w    *sim.World
@@ -119,7 +119,7 @@ func (s *soak) report(when string, got []Result) {
 	}
 }
 
-// recentActions is what happened last.
+// recentActions returns the last twelve entries of the log.
 func (s *soak) recentActions() []string { return s.log[max(0, len(s.log)-12):] }
 
 func (s *soak) settle() {
@@ -160,7 +160,7 @@ func (s *soak) patch(kind kube.Kind, ns, name, json string) string {
 	return fmt.Sprintf("patch %s %s", name, json)
 }
 
-// act does one thing, and says what.
+// act performs one random action, and returns its description.
 func (s *soak) act() string {
 	n := s.node()
 	must := func(err error) {
@@ -213,7 +213,7 @@ func (s *soak) act() string {
 		return "pod"
 	case 12:
 		if p := s.anyPod(); p != "" {
-			// it may be gone, and the kubelet not know yet
+			// The Pod may already be deleted from the API while the kubelet still runs it.
 			_ = s.w.Kube.Delete(kube.KindPod, "default", p[len("default/"):])
 			return "delete " + p
 		}
@@ -239,7 +239,7 @@ func (s *soak) act() string {
 	return fmt.Sprint("label ", n.Name(), set)
 }
 
-// open makes a connection to the outside that is kept; beat uses it.
+// open tries to open a TCP connection from a random Pod to the external host, and keeps it in s.conn.
 func (s *soak) open() {
 	v6 := !s.w.Nodes()[0].Transport(false).IsValid()
 	if p := s.anyPod(); p != "" {
@@ -252,7 +252,7 @@ func (s *soak) open() {
 	}
 }
 
-// The invariants hold whatever happens: before, during, after, and at the end.
+// The invariants hold before, during and after random changes and faults, and at the end.
 func TestSoak(t *testing.T) {
 	names := slices.Sorted(maps.Keys(soakOptionsByName))
 	for _, name := range names {

@@ -10,18 +10,19 @@ import (
 	"strings"
 )
 
-// hintsFile lists what caught each mutant last time. It only decides the order of the trials.
+// hintsFile records the seed and the scenario that last caught each mutant. It affects only the order of the trials.
 const hintsFile = "scenarios/museum/caught.txt"
 
 const hintsHeader = "# The seed and the scenario that the museum tries first for each bug. make museum MUSEUM=-update " +
 	"writes them.\n"
 
-// hint is a seed and a scenario that catch a mutant; 0 and "" for none.
+// hint names a seed and a scenario that caught a mutant. A seed of 0, or an empty scenario, means that there is none.
 type hint struct {
 	seed     uint64
 	scenario string
 }
 
+// hints maps a mutant's bug number to its hint.
 type hints map[int]hint
 
 func readHints(root string) (hints, error) {
@@ -47,7 +48,8 @@ func readHints(root string) (hints, error) {
 	return out, nil
 }
 
-// updatedWith returns the hints with what a run has found.
+// updatedWith returns a copy of h with the seeds and scenarios that caught mutants in rows. Where a row has no seed or
+// no scenario, the old one is kept.
 func (h hints) updatedWith(rows []*result) hints {
 	out := maps.Clone(h)
 	for _, r := range rows {

@@ -1,11 +1,12 @@
-// Command museum plants known bugs in the agent, one at a time, and shows which scenario or seed catches each. A bug
-// that nothing catches is a gap in the tests.
+// Command museum plants known bugs (mutants) in the agent, one at a time, and shows which scenario or fuzzing seed
+// catches each. A bug that nothing catches is a gap in the tests.
 //
-//	go run ./scenarios/museum                  all of them
-//	go run ./scenarios/museum -only 45,61..99  some
-//	go run ./scenarios/museum -suites          those that the Ginkgo suites must catch
+//	go run ./scenarios/museum                  all mutants
+//	go run ./scenarios/museum -only 45,61..99  some mutants
+//	go run ./scenarios/museum -suites          the mutants that the Ginkgo suites must catch
 //
-// It builds itself once more with all mutants in it, and runs that program as a worker for each bug.
+// It builds a copy of itself that contains all mutants, and runs that copy as a worker process with one bug switched
+// on. Start reading at options.run, and then at search.try.
 package main
 
 import (
@@ -26,7 +27,7 @@ import (
 	"towtank/internal/ground/mutant"
 )
 
-// options are those of the command line.
+// options holds the command-line flags.
 type options struct {
 	root, only, out         string
 	seeds, fewSeeds, jobs   int
@@ -70,7 +71,7 @@ func main() {
 	}
 }
 
-// selectMutants returns the mutants that -only names.
+// selectMutants returns the mutants that the value of the -only flag selects, or all of them if only is empty.
 func selectMutants(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) {
 	if only == "" {
 		return all, nil
@@ -93,6 +94,8 @@ func selectMutants(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) 
 	return out, nil
 }
 
+// run tries the selected mutants, and prints a table of the results. It reports whether every mutant that must be
+// caught was caught.
 func (o *options) run(ctx context.Context) (bool, error) {
 	all, err := mutant.Load(filepath.Join(o.root, "scenarios", "museum", "mutants"))
 	if err != nil {
@@ -109,7 +112,7 @@ func (o *options) run(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// The program always has all mutants, so that Go's cache serves every choice of them.
+	// The worker always contains all mutants, so that Go's build cache is hit for any value of -only.
 	if err := mutant.Build(o.root, all, "./scenarios/museum", s.program); err != nil {
 		return false, err
 	}
@@ -144,11 +147,11 @@ func (o *options) run(ctx context.Context) (bool, error) {
 	return o.printSummary(rows), context.Cause(ctx)
 }
 
-// result is what has caught a mutant.
+// result records the seed and the scenario that caught a mutant, if any. It prints as a row of a Markdown table.
 type result struct {
 	m *mutant.Mutant
 	hint
-	finding    string // what the seed, or else the scenario, has found
+	finding    string // the failure message of the trial that most recently caught the mutant
 	seedsTried int
 }
 
@@ -174,7 +177,8 @@ func (r *result) String() string {
 		string(found[:min(len(found), maxFindingRunes)]))
 }
 
-// printSummary prints what was caught, and reports whether every mutant was caught that has to be.
+// printSummary prints how many mutants were caught. It reports whether the run passes: each mutant was caught or is
+// marked as a survivor, and a seed caught each mutant that requires one.
 func (o *options) printSummary(rows []*result) bool {
 	caught := 0
 	byScenario := 0

@@ -8,7 +8,7 @@ import (
 	"towtank/scenarios/fuzz"
 )
 
-// Every mutant applies to the code as it is, and there are enough of them, of all areas.
+// Every mutant applies to the current code, and there are enough mutants to cover all areas.
 func TestMutantsApply(t *testing.T) {
 	all, err := mutant.Load("mutants")
 	if err != nil {
@@ -59,7 +59,7 @@ func TestEachSuiteHasThreeBugs(t *testing.T) {
 	}
 }
 
-// A stall or a panic is no catch for a mutant that seeds have to catch.
+// If a mutant must be caught by a seed, a hang or a panic does not count as catching it.
 func TestCatches(t *testing.T) {
 	required := &mutant.Mutant{BySeeds: true, Found: "invariant 8"}
 	seed := trial{Seed: 1}

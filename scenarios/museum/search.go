@@ -19,20 +19,20 @@ import (
 	"towtank/internal/ground/mutant"
 )
 
-// scenarioDirByArea of scenarios, by area: where a bug is most likely to be noticed.
+// scenarioDirByArea maps a mutant's area to the directory of the scenarios that are most likely to catch it.
 var scenarioDirByArea = map[string]string{"Egress": "egress", "Services": "services", "Pods": "pods", "OVS": "restart",
 	"Restart": "restart", "Policies": "policies", "Encryption": "encryption", "Domains": "domains"}
 
-// trialLimit bounds one scenario or seed, because a bug can make it hang.
+// trialLimit is the timeout of one scenario or seed. A planted bug can make it hang.
 const trialLimit = 90 * time.Second
 
-// search looks for what catches mutants.
+// search looks for scenarios and seeds that catch mutants.
 type search struct {
 	*options
-	program       string   // the worker
-	files         []string // all scenarios, below the root
+	program       string   // the path of the worker binary
+	files         []string // all scenario files, relative to the root
 	hints         hints
-	passedControl sync.Map // the trials that have passed without a mutant
+	passedControl sync.Map // the set of trials that have passed without a mutant
 }
 
 func newSearch(o *options) (s *search, err error) {
@@ -51,8 +51,8 @@ func newSearch(o *options) (s *search, err error) {
 	})
 }
 
-// try looks for a scenario and a seed that catch a mutant. It tries the likely ones first, and the others only as long
-// as the mutant has to be caught and is not.
+// try looks for a scenario and a seed that catch m. It always tries the likely scenarios and seeds. It tries the others
+// only while m must be caught and has not been.
 func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
 	r := &result{m: m}
 	nearFiles, otherFiles := s.scenariosFor(m)
@@ -83,8 +83,9 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
 	return r, s.shrink(ctx, r)
 }
 
-// firstCatch returns the first trial that catches a mutant, and what it has found; "" if none does. A busy machine can
-// also stall or kill a worker, so that counts only if it happens twice.
+// firstCatch returns the first of trials that catches the mutant of r, with its failure message. The message is "" if
+// no trial does. A busy machine can also stall or kill a worker, so a trial that ends this way is run again, and the
+// second result counts.
 func (s *search) firstCatch(ctx context.Context, r *result, trials []trial) (trial, string, error) {
 	period := s.seedPeriod
 	if r.m.BySeeds {
@@ -115,14 +116,15 @@ func (s *search) firstCatch(ctx context.Context, r *result, trials []trial) (tri
 	return trial{}, "", nil
 }
 
-// workerResult is the result of a worker.
+// workerResult is the outcome of running a list of trials in one worker process.
 type workerResult struct {
-	tried   int    // how many trials it has begun
-	finding string // what the last of them has found; "" if all have passed
-	aborted bool   // the worker has hung or died
+	tried   int    // how many trials the worker started
+	finding string // the failure message of the last of them, or "" if all passed
+	aborted bool   // the worker hung or died
 }
 
-// catches reports whether the failure of a trial counts. A seed that is required must show the mutant's own symptom.
+// catches reports whether the result of trial t counts as catching m. Normally any failure counts. If t is a seed and m
+// must be caught by seeds, the worker must not have hung or died, and the message must contain m.Found.
 func (f workerResult) catches(m *mutant.Mutant, t trial) bool {
 	if t.Seed != 0 && m.BySeeds {
 		return f.finding != "" && !f.aborted && strings.Contains(f.finding, m.Found)
@@ -130,7 +132,8 @@ func (f workerResult) catches(m *mutant.Mutant, t trial) bool {
 	return f.finding != ""
 }
 
-// runControl makes sure that a trial passes without a mutant. Otherwise it would seem to catch them all.
+// runControl returns an error if t also fails without a mutant. Such a trial would appear to catch every mutant. Each
+// trial is checked only once.
 func (s *search) runControl(ctx context.Context, t trial) error {
 	if _, known := s.passedControl.Load(t); known {
 		return nil
@@ -144,6 +147,8 @@ func (s *search) runControl(ctx context.Context, t trial) error {
 	return err
 }
 
+// shrink reduces the seed that caught the mutant of r to a small scenario file, in the directory of the -out flag. It
+// does nothing without that flag, or if no seed caught the mutant.
 func (s *search) shrink(ctx context.Context, r *result) error {
 	if s.out == "" || r.seed == 0 {
 		return nil
@@ -160,7 +165,8 @@ func (s *search) shrink(ctx context.Context, r *result) error {
 	return err
 }
 
-// scenariosFor returns those that are likely to catch a mutant, the likeliest first, and the others.
+// scenariosFor splits the scenarios into those that are likely to catch m, and the others. The likely ones are, in
+// order, the scenario that caught m last time, the scenarios named after its bug, and the scenarios of its area.
 func (s *search) scenariosFor(m *mutant.Mutant) (near, others []trial) {
 	if s.noScenarios {
 		return nil, nil
@@ -182,7 +188,8 @@ func (s *search) scenariosFor(m *mutant.Mutant) (near, others []trial) {
 	return slices.Concat(last, own, area), others
 }
 
-// seedsFor returns the seed that caught a mutant last time with the first few, and the others.
+// seedsFor splits the seeds for m into two lists. first has the seed that caught m last time, followed by the seeds up
+// to the -few flag. others has the remaining seeds up to the -seeds flag.
 func (s *search) seedsFor(m *mutant.Mutant) (first, others []trial) {
 	if s.noSeeds {
 		return nil, nil
@@ -201,8 +208,8 @@ func (s *search) seedsFor(m *mutant.Mutant) (first, others []trial) {
 	return first, others
 }
 
-// firstFailure runs trials in a worker that has one bug, or none for 0, until one fails. It begins no further seed
-// after the period.
+// firstFailure runs trials in a worker process until one fails. The worker has the mutant with the number bug switched
+// on, or none if bug is 0. It also stops after the first seed that ends later than period.
 func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, period time.Duration) (workerResult, error) {
 	list, err := json.Marshal(trials)
 	if err != nil {
@@ -223,7 +230,7 @@ func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, peri
 	}
 	end := func() {
 		stop()
-		_ = worker.Wait() // its answers, or their absence, have told the result
+		_ = worker.Wait() // the result comes from the worker's output, not from its exit status
 	}
 	findings := json.NewDecoder(out)
 	began := time.Now()

@@ -16,11 +16,11 @@ import (
 	"towtank/internal/ground/mutant"
 )
 
-// suiteCase is a bug that a spec of a Ginkgo suite must catch with one of its own assertions.
+// suiteCase pairs a planted bug with the spec of a Ginkgo suite whose own assertions must catch it.
 type suiteCase struct {
 	suite string
 	bug   int
-	spec  string // a part of its title
+	spec  string // a substring of the spec's title
 }
 
 var suiteCases = []suiteCase{
@@ -45,8 +45,8 @@ var suiteCases = []suiteCase{
 	{"services", 61, "moves a UDP flow off an endpoint"},
 }
 
-// runSuites runs the spec of each catch without its bug, when it must pass, and with it. It reports whether an
-// assertion has caught every bug.
+// runSuites runs the spec of each suiteCase whose bug is in chosen twice: without the bug, when it must pass, and with
+// the bug. It reports whether an assertion caught every bug.
 func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (bool, error) {
 	dir, err := os.MkdirTemp("", "towtank-suites-")
 	if err != nil {
@@ -94,14 +94,15 @@ func failedByAssertion(r types.SpecReport) bool {
 		slices.ContainsFunc(r.ReportEntries, func(e types.ReportEntry) bool { return e.Name == mutant.Assertion })
 }
 
-// run runs the spec in the documented installation with a bug, or with none for 0.
+// run runs the spec of c, and returns its report. The mutant with the number bug is switched on, or none if bug is 0.
+// dir contains the compiled suites. The variant of the spec with the label released-defaults is skipped.
 func (c suiteCase) run(ctx context.Context, dir string, bug int) (types.SpecReport, error) {
 	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bug))
 	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),
 		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.label-filter", "!released-defaults",
 		"-ginkgo.seed", "1", "-ginkgo.json-report", file)
 	test.Env = append(os.Environ(), fmt.Sprint(mutant.Variable, "=", bug))
-	output, failed := test.CombinedOutput() // the report says whether the spec has failed
+	output, failed := test.CombinedOutput() // the JSON report shows whether the spec failed
 	var reports []types.Report
 	data, err := os.ReadFile(file)
 	if err == nil {

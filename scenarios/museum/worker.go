@@ -13,17 +13,18 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// trial is a scenario file, or a seed of a profile.
+// trial is one test run against a mutant: either a scenario file, or a fuzzing seed with its profile.
 type trial struct {
 	Scenario string
 	Seed     uint64
 	Profile  string
-	// ShrinkTo is the file for the shrunk seed, and Within how long shrinking may take.
+	// If ShrinkTo is set, a failing seed is shrunk and written to that file. Within is the time limit for shrinking.
 	ShrinkTo string
 	Within   time.Duration
 }
 
-// runWorker reads a list of trials, and writes for each what it has found, "" for nothing. It ends at the first finding.
+// runWorker reads a JSON list of trials from in, and runs them in order. For each, it writes a JSON string to out: the
+// failure message, or "" if the trial passed. It stops after the first failure.
 func runWorker(in io.Reader, out io.Writer) error {
 	var trials []trial
 	if err := json.NewDecoder(in).Decode(&trials); err != nil {
@@ -52,7 +53,7 @@ func (t *trial) run() (found string, err error) {
 		f, err = readScenario(t.Scenario)
 		o.Seed = 1
 		o.With = func(o scenarios.Options) scenarios.Options {
-			o.CheckProbes = false // as towtank run does it
+			o.CheckProbes = false // as in towtank run
 			return o
 		}
 	}

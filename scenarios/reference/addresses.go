@@ -8,11 +8,12 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// requestedIP is an address in the spec of an Egress. The pool is empty if the address is static.
+// requestedIP is an address in the spec of an Egress, with its ExternalIPPool. The pool is empty if the address is
+// static, and the ip is empty if it has not been allocated yet.
 type requestedIP struct{ ip, pool string }
 
-// requestedIPs returns the addresses in the spec of an Egress. The lists take the place of the single fields, and pair up
-// by position.
+// requestedIPs returns the addresses in the spec of an Egress. If the lists EgressIPs or ExternalIPPools are set, they
+// are paired by index, and the fields EgressIP and ExternalIPPool are ignored.
 func requestedIPs(e *v1beta1.Egress) []requestedIP {
 	ips := e.Spec.EgressIPs
 	pools := e.Spec.ExternalIPPools
@@ -29,18 +30,18 @@ func requestedIPs(e *v1beta1.Egress) []requestedIP {
 	return out
 }
 
-// HasFromPool reports whether an Egress has an address from one of its pools.
+// HasFromPool reports whether the spec of e pairs address a with an ExternalIPPool.
 func HasFromPool(e *v1beta1.Egress, a netip.Addr) bool {
 	return slices.ContainsFunc(requestedIPs(e), func(w requestedIP) bool { return w.pool != "" && containsIP([]string{w.ip}, a) })
 }
 
-// Names reports whether an Egress names an address, in its spec or its status.
+// Names reports whether address a appears as an Egress IP in the spec or the status of e.
 func Names(e *v1beta1.Egress, a netip.Addr) bool {
 	return containsIP([]string{e.Status.EgressIP}, a) || containsIP(e.Status.EgressIPs, a) ||
 		slices.ContainsFunc(requestedIPs(e), func(w requestedIP) bool { return containsIP([]string{w.ip}, a) })
 }
 
-// SaysHeld reports whether the status of an Egress or a Service names a node as the holder of an address.
+// SaysHeld reports whether the status of any Egress or Service names node as the holder of address a.
 func (v *View) SaysHeld(a netip.Addr, node string) bool {
 	ofAddress := func(c v1beta1.EgressCondition) bool {
 		return string(c.Type) == "Address/"+a.String() && c.Node == node
@@ -58,7 +59,8 @@ func (v *View) SaysHeld(a netip.Addr, node string) bool {
 	return false
 }
 
-// HasOwnSubnet reports whether a Service has an address from a pool with subnetInfo.
+// HasOwnSubnet reports whether a is the load balancer IP of a Service, and comes from an ExternalIPPool that sets
+// subnetInfo.
 func (v *View) HasOwnSubnet(a netip.Addr) bool {
 	for _, s := range v.Services {
 		if ip, pool := BalancerOf(s); ip == a && v.Pools[pool] != nil && v.Pools[pool].Spec.SubnetInfo != nil {
@@ -68,7 +70,7 @@ func (v *View) HasOwnSubnet(a netip.Addr) bool {
 	return false
 }
 
-// PoolOf returns the pool from which an Egress or a Service has an address, or nil.
+// PoolOf returns the ExternalIPPool from which an Egress or a Service got address a, or nil if there is none.
 func (v *View) PoolOf(a netip.Addr) *v1beta1.ExternalIPPool {
 	for _, name := range slices.Sorted(maps.Keys(v.Egresses)) {
 		for _, w := range requestedIPs(v.Egresses[name]) {
@@ -85,7 +87,8 @@ func (v *View) PoolOf(a netip.Addr) *v1beta1.ExternalIPPool {
 	return nil
 }
 
-// Wishes returns the addresses in the spec of an Egress, each with its pool. Either may be empty.
+// Wishes returns the addresses that the spec of e requests, each with its ExternalIPPool. The pool is empty for a
+// static address, and the IP is empty if it has not been allocated yet.
 func Wishes(e *v1beta1.Egress) (out []v1beta1.EgressAddress) {
 	for _, w := range requestedIPs(e) {
 		if w != (requestedIP{}) {

@@ -12,7 +12,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// world is the View of node n1 of three, with what a test puts into it.
+// world is the View of node n1 in a cluster of three nodes, with methods that add objects to it.
 type world struct{ View }
 
 func newWorld() *world {
@@ -42,7 +42,7 @@ func newWorld() *world {
 	return w
 }
 
-// service adds a Service with one TCP port 80 at 10.96.0.2; f changes it.
+// service adds a Service with TCP port 80 at 10.96.0.2. If f is not nil, it modifies the Service first.
 func (w *world) service(name string, f func(*corev1.Service)) {
 	s := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name,
@@ -58,14 +58,14 @@ func (w *world) service(name string, f func(*corev1.Service)) {
 	w.Services["default/"+name] = s
 }
 
-// makeLoadBalancer makes a Service one of a load balancer at 192.0.2.1 with node port 30000.
+// makeLoadBalancer turns s into a LoadBalancer Service at 192.0.2.1, with node port 30000.
 func makeLoadBalancer(s *corev1.Service) {
 	s.Spec.Type = corev1.ServiceTypeLoadBalancer
 	s.Spec.Ports[0].NodePort = 30000
 	s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
 }
 
-// fakeEndpoint is one endpoint at port 8080.
+// fakeEndpoint describes one endpoint at port 8080.
 type fakeEndpoint struct {
 	ip, node string
 	// state is ready, unready, draining (terminating and serving) or gone (terminating, not serving).
@@ -115,7 +115,7 @@ func (w *world) pod(name string, labels map[string]string, f func(*corev1.Pod)) 
 	w.Pods["default/"+name] = p
 }
 
-// egress adds an Egress for Pods app=web, created at second age.
+// egress adds an Egress that selects the Pods with app=web. age is its creation time in Unix seconds.
 func (w *world) egress(name, ip, pool string, age int64, f func(*v1beta1.Egress)) {
 	e := &v1beta1.Egress{
 		ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.NewTime(time.Unix(age, 0))},
@@ -130,7 +130,7 @@ func (w *world) egress(name, ip, pool string, age int64, f func(*v1beta1.Egress)
 	w.Egresses[name] = e
 }
 
-// pool adds a pool on the nodes with a label of the pool's name.
+// pool adds an ExternalIPPool, and labels the given nodes so that the pool selects them.
 func (w *world) pool(name string, nodes ...string) {
 	w.Pools[name] = &v1beta1.ExternalIPPool{
 		ObjectMeta: metav1.ObjectMeta{Name: name},

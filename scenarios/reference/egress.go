@@ -16,22 +16,25 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// Leaving says how new connections of a Pod may leave the cluster.
+// Leaving describes the source addresses with which new connections of a Pod may leave the cluster.
 type Leaving struct {
-	// IPs are the Egress IPs that they may carry; more than one if the Egress has several of the family, or if it is
-	// Undecided which Egress is effective.
-	IPs       []netip.Addr
+	// IPs are the Egress IPs that the connections may have as their source. There are several if the Egress has several
+	// addresses of the IP family, or if Undecided is set.
+	IPs []netip.Addr
+	// Undecided is set if the model cannot tell which Egress is effective for a connection.
 	Undecided bool
-	// Plain is set if they may carry the address of the Pod's node.
+	// Plain is set if the connections may leave without an Egress, with the address of the Pod's node.
 	Plain bool
-	// Egress names what decides, "" if nothing does.
+	// Egress is the name of the first Egress that may be effective, or "" if there is none.
 	Egress string
-	// Awaited is set if an Egress picks the Pod and its group does not have it yet, or if a strict Egress lacks an
-	// address: connections may wait.
+	// Awaited is set if the connections may be held back for now. That happens if the selectors of an Egress match the
+	// Pod but its EgressGroup does not list the Pod yet, or with strictEgress if the Egress has no address yet.
 	Awaited bool
 }
 
-// LeavesFor is Leaves for a destination, to which no Egress may apply.
+// LeavesFor is like [View.Leaves], but for one destination. Of the Egresses that select the Pod, the one with the
+// longest prefix that matches the destination wins, and then the oldest. No Egress applies to ExceptCIDRs or to
+// link-local destinations.
 func (v *View) LeavesFor(pod string, to netip.Addr) Leaving {
 	if inPrefixes(v.Options.ExceptCIDRs, to) || to.IsLinkLocalUnicast() {
 		return Leaving{Plain: true}
@@ -41,7 +44,8 @@ func (v *View) LeavesFor(pod string, to netip.Addr) Leaving {
 	return v.leavingByFirstMatch(matching, pod, to.Is6())
 }
 
-// matchLength returns the length of the longest network of an Egress that has an address, or -1 if none has it.
+// matchLength returns the length of the longest CIDR in the spec.to of e that matches the destination, or -1 if none
+// matches. It returns 0 if e has no spec.to, and so applies to all destinations.
 func matchLength(e *v1beta1.Egress, to netip.Addr) int {
 	if len(e.Spec.To) == 0 {
 		return 0
@@ -59,9 +63,10 @@ func matchLength(e *v1beta1.Egress, to netip.Addr) int {
 	return longest
 }
 
-// Leaves says how new connections of a Pod of this node may leave the cluster, to any destination: with the address of
-// the oldest Egress that selects it and has one, or with the node's own if there is none. The addresses of Egresses for
-// some destinations are possible as well.
+// Leaves returns the source addresses with which new connections of a Pod on this node may leave the cluster, for an
+// unknown destination. They use the address of the oldest Egress that selects the Pod and has an address, or else the
+// node's address. The result also includes the addresses of Egresses that apply only to some destinations. pod is a
+// namespace/name.
 func (v *View) Leaves(pod string, v6 bool) Leaving {
 	all := v.egressesByAge()
 	limited := func(e *v1beta1.Egress) bool { return len(e.Spec.To) > 0 }
@@ -77,10 +82,11 @@ func (v *View) Leaves(pod string, v6 bool) Leaving {
 	return out
 }
 
-// leavingByFirstMatch has the first of some Egresses decide that selects a Pod and has an address.
+// leavingByFirstMatch returns how pod leaves the cluster under the first of egresses that selects it and has a usable
+// address. If it is uncertain whether a node holds that address, the result also includes the later alternatives.
 func (v *View) leavingByFirstMatch(egresses []*v1beta1.Egress, pod string, v6 bool) Leaving {
 	var out Leaving
-	var fates map[netip.Addr]Place // of addresses from pools, once one is in question
+	var fates map[netip.Addr]Place // the result of Schedule, computed on first use
 	for _, e := range egresses {
 		selected := v.selects(e, pod)
 		if !selected && (v.Groups == nil || !v.Picks(e, pod)) {
@@ -122,8 +128,8 @@ func (v *View) leavingByFirstMatch(egresses []*v1beta1.Egress, pod string, v6 bo
 	return out
 }
 
-// waitsForUnableNode reports whether a pool of an Egress selects a node that cannot forward. Pods wait for such a node, even if
-// the node has no room for the address.
+// waitsForUnableNode reports whether a pool of e selects a node that is listed in v.Unable. The Pods of the Egress wait
+// for such a node, even if it has no capacity for the address.
 func (v *View) waitsForUnableNode(e *v1beta1.Egress) bool {
 	return slices.ContainsFunc(v.Unable, func(name string) bool {
 		n := v.Nodes[name]
@@ -132,14 +138,15 @@ func (v *View) waitsForUnableNode(e *v1beta1.Egress) bool {
 	})
 }
 
+// egressesByAge returns all Egresses, oldest first. Ties are ordered by name.
 func (v *View) egressesByAge() []*v1beta1.Egress {
 	return slices.SortedFunc(maps.Values(v.Egresses), func(a, b *v1beta1.Egress) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
 	})
 }
 
-// AddressesOf returns the addresses that an Egress has: given by the user, or filled in from its pools. One of a family
-// that Pods do not have is for nobody.
+// AddressesOf returns the Egress IPs in the spec of e, whether static or allocated from a pool. It omits addresses of
+// an IP family that Pods do not have, because no Pod can use them.
 func (v *View) AddressesOf(e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range requestedIPs(e) {
@@ -150,15 +157,16 @@ func (v *View) AddressesOf(e *v1beta1.Egress) []netip.Addr {
 	return out
 }
 
-// Picks reports whether the selectors of an Egress pick a Pod of the View, whatever groups there are.
+// Picks reports whether the selectors of e match the Pod whose namespace/name is key. It ignores EgressGroups.
 func (v *View) Picks(e *v1beta1.Egress, key string) bool {
 	plain := *v
 	plain.Groups = nil
 	return plain.selects(e, key)
 }
 
-// selects reports whether an Egress applies to a Pod of this node. Pods that ended, and those that use
-// their node's network, are not selected; neither is anything by an Egress without selectors.
+// selects reports whether e applies to the Pod of this node whose namespace/name is key. It uses the EgressGroup if
+// v.Groups is set, and otherwise the selectors. Finished Pods and hostNetwork Pods are never selected, and an Egress
+// without selectors selects no Pod.
 func (v *View) selects(e *v1beta1.Egress, key string) bool {
 	pod := v.Pods[key]
 	to := e.Spec.AppliedTo
@@ -187,7 +195,7 @@ func (v *View) selects(e *v1beta1.Egress, key string) bool {
 }
 
 func matches(s *metav1.LabelSelector, l map[string]string) bool {
-	if len(s.MatchExpressions) == 0 { // most have none, and this is asked for each event that a node is told
+	if len(s.MatchExpressions) == 0 { // fast path: this runs for each event that a node receives
 		for k, v := range s.MatchLabels {
 			if have, ok := l[k]; !ok || have != v {
 				return false
@@ -199,36 +207,40 @@ func matches(s *metav1.LabelSelector, l map[string]string) bool {
 	return err == nil && sel.Matches(labels.Set(l))
 }
 
-// Fate says whether an address from a pool is on a node.
+// Fate is the model's prediction of whether some node holds an address from an ExternalIPPool.
 type Fate int
 
-// The fates. Which node takes which address is not decided here, so that of several pools that share
-// nodes without room for all it may be open who gets none.
+// The values of Fate. The model does not predict which node takes which address. If several pools share nodes that lack
+// capacity for all addresses, it may therefore be unable to tell which address is left without a node.
 const (
+	// Unplaced means that no node may hold the address.
 	Unplaced Fate = iota
+	// Placed means that some node must hold the address.
 	Placed
+	// Open means that either outcome is correct.
 	Open
 )
 
-// Place is what is known of where an address from a pool is.
+// Place is the model's prediction of where an address from an ExternalIPPool is held.
 type Place struct {
 	Fate  Fate
-	Nodes []string // that may hold it, sorted
+	Nodes []string // the nodes that may hold the address, sorted
 }
 
-// maxIPsAnnotation sets how many Egress IPs one node takes (Antrea's name).
+// maxIPsAnnotation is the Node annotation that limits how many Egress IPs the node holds. The name is Antrea's.
 const maxIPsAnnotation = "node.antrea.io/max-egress-ips"
 
-// placementRequest is the addresses from pools that an Egress or a Service has.
+// placementRequest is a set of pool addresses of one Egress or Service that must be placed on the same node.
 type placementRequest struct {
 	ips     []netip.Addr
-	pools   []string // where each is from
+	pools   []string // pools[i] is the ExternalIPPool of ips[i]
 	created metav1.Time
 	name    string
-	service *corev1.Service // nil: an Egress
+	service *corev1.Service // nil for an Egress
 }
 
-// placementRequests returns the addresses from pools, those of the oldest objects first.
+// placementRequests returns the requests of all Egresses and Services, oldest first. The addresses of an Egress form
+// one request if their pools select a common node, and one request each otherwise.
 func (v *View) placementRequests() []placementRequest {
 	var out []placementRequest
 	for _, e := range v.Egresses { //determinism:ignore the claims are sorted below
@@ -258,7 +270,8 @@ func (v *View) placementRequests() []placementRequest {
 	return out
 }
 
-// poolsShareNode reports whether some pools all select one Node, be it alive or not.
+// poolsShareNode reports whether some Node, alive or not, is selected by all of pools. With fewer than two pools, any
+// Node counts.
 func (v *View) poolsShareNode(pools []string) bool {
 	for _, n := range v.Nodes { //determinism:ignore it is an or
 		if len(pools) < 2 || v.allPoolsSelect(pools, n) {
@@ -268,6 +281,7 @@ func (v *View) poolsShareNode(pools []string) bool {
 	return false
 }
 
+// allPoolsSelect reports whether each of pools exists and has a node selector that matches n.
 func (v *View) allPoolsSelect(pools []string, n *corev1.Node) bool {
 	return !slices.ContainsFunc(pools, func(pool string) bool {
 		p := v.Pools[pool]
@@ -275,7 +289,7 @@ func (v *View) allPoolsSelect(pools []string, n *corev1.Node) bool {
 	})
 }
 
-// IsSplit reports whether each address of an Egress has a holder of its own.
+// IsSplit reports whether the pools of e select no common node, so that each of its addresses is placed separately.
 func (v *View) IsSplit(e *v1beta1.Egress) bool {
 	var pools []string
 	for _, w := range requestedIPs(e) {
@@ -286,8 +300,9 @@ func (v *View) IsSplit(e *v1beta1.Egress) bool {
 	return !v.poolsShareNode(slices.Compact(pools))
 }
 
-// BalancerOf returns the address that the nodes are to hold for a Service, and its pool; an invalid one if there is none.
-// Without the condition, the address is another balancer's.
+// BalancerOf returns the load balancer IP that a node should hold for Service s, and the name of its ExternalIPPool. It
+// returns the zero Addr if there is none. The Service must have the condition IPAllocated; without it, the address
+// belongs to another load balancer implementation.
 func BalancerOf(s *corev1.Service) (ip netip.Addr, pool string) {
 	pool = s.Annotations["service.antrea.io/external-ip-pool"]
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer || pool == "" || len(s.Status.LoadBalancer.Ingress) == 0 ||
@@ -300,8 +315,9 @@ func BalancerOf(s *corev1.Service) (ip netip.Addr, pool string) {
 	return ip, pool
 }
 
-// nodesWithEndpoints returns those of some nodes that may hold the address of a claim: for a Service with externalTrafficPolicy Local
-// those with an endpoint that is used.
+// nodesWithEndpoints returns the subset of nodes that may hold the address of c. For a Service with
+// externalTrafficPolicy Local, these are the nodes with a ready endpoint, or else the nodes with a terminating endpoint
+// that still serves. For any other request, it returns all of nodes.
 func (v *View) nodesWithEndpoints(c placementRequest, nodes []string) []string {
 	if c.service == nil || c.service.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
 		return nodes
@@ -326,8 +342,9 @@ func (v *View) nodesWithEndpoints(c placementRequest, nodes []string) []string {
 	return slices.Compact(ready)
 }
 
-// nodesForSharedIP is with for an address that Services may share: it is where the oldest that can be served is served, and the
-// younger ones as far as that allows.
+// nodesForSharedIP is like nodesWithEndpoints, but considers all Services that share the address of c. Each Service,
+// oldest first, narrows nodes to the nodes that can serve it, unless none would remain. It returns nil if none of the
+// Services can be served.
 func (v *View) nodesForSharedIP(c placementRequest, all []placementRequest, nodes []string) []string {
 	if c.service == nil {
 		return nodes
@@ -348,11 +365,12 @@ func (v *View) nodesForSharedIP(c placementRequest, all []placementRequest, node
 	return nodes
 }
 
-// Schedule says for every address from a pool whether a node holds it: the oldest objects get a place
-// first, on any alive node that their pools select and that has room for all of theirs. An address counts once.
+// Schedule predicts, for every address from an ExternalIPPool, whether a node holds it and which nodes may. The oldest
+// Egresses and Services are placed first. Each may go to any live node that its pools select and that has capacity for
+// all of its addresses. An address that several objects share is counted once.
 func (v *View) Schedule() map[netip.Addr]Place {
 	out := map[netip.Addr]Place{}
-	// older are the node sets of the addresses that were placed, or may have been, in order.
+	// A placement records the candidate nodes of an older address that was placed (certain), or may have been.
 	type placement struct {
 		nodes   []string
 		certain bool
@@ -371,7 +389,8 @@ func (v *View) Schedule() map[netip.Addr]Place {
 		nodes := slices.DeleteFunc(v.nodesForSharedIP(c, all, v.eligibleNodes(c.pools)), func(node string) bool {
 			return slices.ContainsFunc(ips, func(ip netip.Addr) bool { return v.Belongs(ip, node) })
 		})
-		// filled is how many addresses of others it takes at least until no node has room for all of these.
+		// neededToFill is the least number of other addresses that could leave no node with room for all of ips.
+		// minUsed and maxUsed bound how many other addresses the nodes hold.
 		room := 0
 		neededToFill := 0
 		minUsed := 0
@@ -388,7 +407,7 @@ func (v *View) Schedule() map[netip.Addr]Place {
 				minUsed++
 			}
 		}
-		if v.Options.NoFailback || v.Unready { // younger addresses may have been there first
+		if v.Options.NoFailback || v.Unready { // younger addresses may have been placed first
 			minUsed = 0
 			maxUsed = total - len(c.ips)
 		}
@@ -410,8 +429,9 @@ func (v *View) Schedule() map[netip.Addr]Place {
 	return out
 }
 
-// Belongs reports whether an address is the cluster's own, so that a node may not hold it for anybody: another node
-// is reached by it, or it is in a Pod network or in that of the Services.
+// Belongs reports whether the cluster itself uses ip, so that node must not hold it for an Egress or a Service. That is
+// so if ip is the transport address of another node, or lies in a Pod CIDR or a Service CIDR. It returns false for the
+// transport address of node itself.
 func (v *View) Belongs(ip netip.Addr, node string) bool {
 	other := false
 	for name, n := range v.Nodes { //determinism:ignore it is an or
@@ -425,7 +445,8 @@ func (v *View) Belongs(ip netip.Addr, node string) bool {
 	return other || v.nodeOfPodAddress(ip) != "" || inPrefixes(v.Options.ServiceCIDRs, ip)
 }
 
-// eligibleNodes returns the alive nodes that all of some pools select and that take any address, sorted.
+// eligibleNodes returns the sorted names of the live nodes that all of pools select. It omits Windows nodes and nodes
+// with a capacity of zero.
 func (v *View) eligibleNodes(pools []string) []string {
 	var out []string
 	for _, name := range v.Alive {
@@ -441,8 +462,8 @@ func (v *View) eligibleNodes(pools []string) []string {
 	return out
 }
 
-// Capacity is how many Egress IPs from pools a node takes; an annotation that is no number from 0 to 8191
-// does not count.
+// Capacity returns how many addresses from pools node may hold. That is the value of its max-egress-ips annotation if
+// it is a number from 0 to 8191, and otherwise Options.MaxEgressIPsPerNode.
 func (v *View) Capacity(node string) int {
 	if n := v.Nodes[node]; n != nil {
 		if i, err := strconv.Atoi(n.Annotations[maxIPsAnnotation]); err == nil && i >= 0 && i <= 8191 {

@@ -14,7 +14,7 @@ import (
 
 var web = map[string]string{"app": "web"}
 
-// Each case says with which addresses Pod default/a may leave; "node" is the address of its node.
+// Each case lists the addresses with which Pod default/a may leave. "node" stands for the address of its node.
 func TestLeaves(t *testing.T) {
 	namespaced := func(e *v1beta1.Egress) {
 		e.Spec.AppliedTo.NamespaceSelector = &metav1.LabelSelector{MatchLabels: map[string]string{"team": "x"}}
@@ -125,13 +125,13 @@ func TestLeaves(t *testing.T) {
 	}
 }
 
-// E-046, E-047: the oldest get a place first; what a node takes is bounded, by default and by annotation.
+// The oldest Egresses are placed first. A node's capacity comes from the setting, or from its annotation.
 func TestSchedule(t *testing.T) {
 	ip := func(i int) string { return fmt.Sprintf("172.18.0.%d", 60+i) }
 	for _, tc := range []struct {
 		name string
 		set  func(w *world)
-		want string // of the addresses in order: p placed, u unplaced, o open
+		want string // one letter for each address: p placed, u unplaced, o open
 	}{
 		{name: "room for all", set: func(w *world) { w.pool("pool", "n1", "n2") }, want: "ppp"},
 		{name: "E-046 one node, one address",
@@ -171,7 +171,7 @@ func TestSchedule(t *testing.T) {
 		for i := range 3 {
 			w.egress(fmt.Sprint("e", i), ip(i), "pool", int64(i), nil)
 		}
-		w.egress("twin", ip(0), "pool", 9, nil) // an address counts once
+		w.egress("twin", ip(0), "pool", 9, nil) // a shared address is counted once
 		places := w.Schedule()
 		got := ""
 		for i := range 3 {

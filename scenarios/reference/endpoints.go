@@ -9,26 +9,27 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 )
 
-// endpoint is one address and port behind a Service port, with what decides whether it is used.
+// endpoint is one address and port behind a Service port, with the conditions and hints that decide whether it gets
+// traffic.
 type endpoint struct {
 	addr      netip.AddrPort
 	node      string
-	isPod     bool // it is a Pod
+	isPod     bool // the targetRef is a Pod
 	ready     bool
 	draining  bool // terminating, and still serving
 	zoneHints []string
 	nodeHints []string
 }
 
-// endpoints returns the endpoints of a Service port of one family, each address once. Of two entries for
-// one address (a Pod that is being replaced) the ready one counts, then the draining one.
+// endpoints returns the endpoints of a Service port in one IP family, sorted and without duplicates. If an address has
+// several entries, as while a Pod is replaced, a ready entry is preferred, and then a draining one.
 func (v *View) endpoints(service string, port *corev1.ServicePort, v6 bool) []endpoint {
 	family := discoveryv1.AddressTypeIPv4
 	if v6 {
 		family = discoveryv1.AddressTypeIPv6
 	}
 	found := map[netip.AddrPort]endpoint{}
-	for _, name := range slices.Sorted(maps.Keys(v.Slices[service])) { // of two equal ones the first is kept
+	for _, name := range slices.Sorted(maps.Keys(v.Slices[service])) { // sorted, because the first of two ties wins
 		s := v.Slices[service][name]
 		if _, headless := s.Labels[corev1.IsHeadlessService]; headless || s.AddressType != family {
 			continue
@@ -66,8 +67,8 @@ func preference(e endpoint) int {
 	return 0
 }
 
-// parseEndpoint reads an endpoint: only its first address counts; ready unset means ready, serving unset means the
-// same as ready (Kubernetes, EndpointConditions).
+// parseEndpoint converts an endpoint of an EndpointSlice, and reports whether it has a valid address. Only its first
+// address is used. An unset ready or serving condition counts as true (Kubernetes, EndpointConditions).
 func parseEndpoint(in *discoveryv1.Endpoint, port uint16) (endpoint, bool) {
 	if len(in.Addresses) == 0 {
 		return endpoint{}, false
@@ -120,7 +121,8 @@ func filterEndpoints(in []endpoint, keep func(endpoint) bool) []endpoint {
 func isReady(e endpoint) bool    { return e.ready }
 func isDraining(e endpoint) bool { return e.draining }
 
-// readyElseDraining is the rule of Kubernetes for terminating endpoints (KEP-1669).
+// readyElseDraining returns the ready endpoints, or the draining endpoints if none is ready. This is the rule of
+// Kubernetes for terminating endpoints (KEP-1669).
 func readyElseDraining(in []endpoint) []endpoint {
 	if r := filterEndpoints(in, isReady); len(r) > 0 {
 		return r
@@ -128,9 +130,9 @@ func readyElseDraining(in []endpoint) []endpoint {
 	return filterEndpoints(in, isDraining)
 }
 
-// usable returns which of the endpoints of a Service port this node may use: anywhere under the policy
-// Cluster, with hints; here under the policy Local, where hints don't count. exists reports whether there
-// is any at all.
+// usable returns the endpoints in all to which this node may send a new connection. If local is set (the traffic policy
+// Local), these are on this node, and topology hints are ignored. Otherwise they may be on any node, and hints apply.
+// exists reports whether any node has a ready or draining endpoint.
 func (v *View) usable(all []endpoint, local bool) (use []endpoint, exists bool) {
 	anywhere := readyElseDraining(all)
 	if local {
@@ -143,16 +145,17 @@ func (v *View) usable(all []endpoint, local bool) (use []endpoint, exists bool) 
 	return anywhere, len(anywhere) > 0
 }
 
-// onNodesOf returns which endpoints may have a connection with direct server return, if the node that was dialled may
-// use some: the node of the endpoint picks again, among all that it has.
+// onNodesOf returns the endpoints that may receive a connection under direct server return: the ready (or else
+// draining) endpoints in all that share a node with an endpoint in use. The ingress node picks from use, but the node
+// of that endpoint then picks again among all of its own endpoints.
 func onNodesOf(use, all []endpoint) []endpoint {
 	return filterEndpoints(readyElseDraining(all), func(e endpoint) bool {
 		return slices.ContainsFunc(use, func(u endpoint) bool { return u.node == e.node })
 	})
 }
 
-// hinted applies topology hints: they count if every ready endpoint has one and any is meant for us. A
-// hint for a node goes before one for its zone.
+// hinted filters the ready endpoints by their topology hints. Hints apply only if every endpoint has one, and at least
+// one names this node or its zone. Node hints take precedence over zone hints.
 func (v *View) hinted(ready []endpoint) []endpoint {
 	apply := func(hints func(endpoint) []string, target string) []endpoint {
 		if target == "" || slices.ContainsFunc(ready, func(e endpoint) bool { return len(hints(e)) == 0 }) {

@@ -8,7 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Obstacle says why Schedule does not let a node hold an address from a pool, as a clause that begins with "which".
+// Obstacle explains why [View.Schedule] does not allow node to hold the pool address ip. The result is a clause for a
+// failure message, such as "which runs Windows".
 func (v *View) Obstacle(ip netip.Addr, node string) string {
 	all := v.placementRequests()
 	i := slices.IndexFunc(all, func(c placementRequest) bool { return slices.Contains(c.ips, ip) })

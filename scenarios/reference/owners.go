@@ -9,20 +9,20 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// agentInternalPrefixes are the IPv6 addresses that exist only between a node's switch and its host. The API server refuses those
-// of IPv4, which are link-local.
+// agentInternalPrefixes are the IPv6 addresses that the agent uses only between a node's switch and its host. Their
+// IPv4 counterparts need no entry: they are link-local, so the API server refuses them as external IPs.
 var agentInternalPrefixes = []netip.Prefix{
 	netip.MustParsePrefix("fc01:0:0:1::/64"), netip.MustParsePrefix("fc01::aabb:ccdd:eefe/127"),
 }
 
-// isAssignedTo reports whether an address is a ClusterIP of a Service, or its load balancer's.
+// isAssignedTo reports whether a is a ClusterIP or a load balancer IP of svc.
 func isAssignedTo(svc *corev1.Service, a netip.Addr) bool {
 	return containsIP(svc.Spec.ClusterIPs, a) || containsIP([]string{svc.Spec.ClusterIP}, a) ||
 		(svc.Spec.Type == corev1.ServiceTypeLoadBalancer && slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
 			func(in corev1.LoadBalancerIngress) bool { return containsIP([]string{in.IP}, a) }))
 }
 
-// egressesWith returns the Egresses that name an address, in their spec or their status.
+// egressesWith returns the Egresses that have address a in their spec or their status, in no particular order.
 func (v *View) egressesWith(a netip.Addr) (list []*v1beta1.Egress) {
 	for _, e := range v.Egresses { //determinism:ignore callers ask whether any is so
 		if Names(e, a) {
@@ -32,9 +32,12 @@ func (v *View) egressesWith(a netip.Addr) (list []*v1beta1.Egress) {
 	return list
 }
 
-// mayUseExternalIP reports whether Services of a namespace may use an address as an external IP. An address that was given to
-// Services is for their namespaces. Otherwise one of the Service network is for none, and an Egress IP for the
-// namespaces whose Pods can leave with it.
+// mayUseExternalIP reports whether the Services of namespace may use a as an external IP. The first of these rules that
+// applies decides:
+//   - A ClusterIP or load balancer IP is available only to the namespaces of the Services that it is assigned to.
+//   - Any other address in a Service CIDR is available to no namespace.
+//   - An Egress IP is available to the namespaces whose Pods its Egresses can select.
+//   - Any other address is available, except for the agent's internal addresses.
 func (v *View) mayUseExternalIP(namespace string, a netip.Addr) bool {
 	var owners []string
 	for _, svc := range v.Services { //determinism:ignore only membership is asked
@@ -58,7 +61,7 @@ func (v *View) mayUseExternalIP(namespace string, a netip.Addr) bool {
 	})
 }
 
-// isHostPortOfOtherNamespace reports whether a Pod of this node in another namespace has a host port with this number.
+// isHostPortOfOtherNamespace reports whether a Pod on this node, outside namespace, uses port as a hostPort.
 func (v *View) isHostPortOfOtherNamespace(namespace string, port uint16) bool {
 	has := func(c corev1.Container) bool {
 		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort == int32(port) })
@@ -71,16 +74,17 @@ func (v *View) isHostPortOfOtherNamespace(namespace string, port uint16) bool {
 	return false
 }
 
-// isNodeComponentPort reports whether nodes may need a port on the addresses that they hold: that of Geneve, VXLAN, the
-// kubelet or the agents' gossip.
+// isNodeComponentPort reports whether port is the port of Geneve, VXLAN, the kubelet or the agents' gossip. A node may
+// need these ports on any address that it holds.
 func isNodeComponentPort(port uint16) bool {
 	return slices.Contains([]uint16{genevePort, vxlanPort, 10250, 10351}, port)
 }
 
 const genevePort, vxlanPort = 6081, 4789
 
-// claimPriority says which of the Services that have an address and port gets it: the highest, and among those the oldest.
-// A ClusterIP comes before the address of a load balancer, and that before an external IP.
+// claimPriority ranks the claim of svc to address a, for the case that several Services use the same address and port.
+// The highest priority wins, and then the oldest Service. A ClusterIP or node port ranks above a load balancer IP,
+// which ranks above an external IP.
 func (v *View) claimPriority(svc *corev1.Service, r role, a netip.Addr) int {
 	switch {
 	case r == roleCluster, r == roleNode:
@@ -91,8 +95,9 @@ func (v *View) claimPriority(svc *corev1.Service, r role, a netip.Addr) int {
 	return 0
 }
 
-// exceedsShare reports whether a namespace names more external addresses than it is sure to be served: an equal part of
-// the limit for each namespace that names any.
+// exceedsShare reports whether the Services of namespace have more external IPs and load balancer IPs than nodes are
+// guaranteed to serve. The guarantee is an equal share of Options.MostAddresses for each namespace that has any such
+// address.
 func (v *View) exceedsShare(namespace string) bool {
 	if v.Options.MostAddresses == 0 {
 		return false

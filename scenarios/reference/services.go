@@ -19,76 +19,82 @@ const (
 	protoSCTP = 132
 )
 
-// Client is who dials, as the node sees it that handles the connection.
+// Client is the source of a connection, as seen by the node that handles the connection.
 type Client struct {
 	Addr netip.Addr
 	Kind ClientKind
 }
 
-// ClientKind says where a client is.
+// ClientKind is the location of a client, relative to the node that handles its connection.
 type ClientKind int
 
 // The kinds of clients.
 const (
-	LocalPod ClientKind = iota // a Pod of the node, with its own network
-	ThisNode                   // a process of the node itself
-	Outside                    // anybody whose packets come in by the node's network
+	LocalPod ClientKind = iota // a Pod on this node that does not use the host network
+	ThisNode                   // a process in this node's host network
+	Outside                    // any client whose packets arrive from the node's network
 )
 
-// Answer is what may happen to a new connection.
+// Answer lists the correct outcomes of a new connection, as predicted by [View.Dial].
 type Answer struct {
-	// Known is false if the reference has nothing to say: the address is nobody's here.
-	Known    bool
+	// Known is false if the model makes no prediction, for example because no Service has the address.
+	Known bool
+	// Verdicts are the allowed outcomes.
 	Verdicts []Verdict
-	// Backends are the endpoints that may answer, sorted.
+	// Backends are the endpoints that may receive the connection, sorted.
 	Backends []netip.AddrPort
 	// Serving are the endpoints of the Service port that are ready or draining. An open flow may stay with any of them.
 	Serving []netip.AddrPort
-	// Local is set if the policy Local decided: the client's address is kept.
+	// Local is set if externalTrafficPolicy Local applies to the connection, so that the client's address is preserved.
 	Local bool
-	// Nested is set if an endpoint is the address of another Service: with which source address the last endpoint sees
-	// the client is not said.
+	// Nested is set if an endpoint is itself the address of another Service. The model then does not predict which
+	// source address the final endpoint sees.
 	Nested bool
-	// HidesClient is set if such a Service does more than pick an endpoint on this node, so that a Pod's connection
-	// cannot keep its source: it has affinity, or it is the node port of another node.
+	// HidesClient is set if such a nested Service has session affinity, or is reached at a node port of another node. A
+	// Pod's connection may then lose its source address.
 	HidesClient bool
-	// Outside is set if Egresses apply to an endpoint.
+	// Outside is set if an endpoint is outside the cluster, so that Egresses apply to connections to it.
 	Outside bool
-	// Masquerades is set if every way hides the client, and may then lead outside.
+	// Masquerades is set if every possible path goes through a nested Service that hides the client's address and that
+	// may have an endpoint outside the cluster.
 	Masquerades bool
-	// Via are the other nodes that have a say, as an endpoint is one of their node ports.
+	// Via lists the other nodes that also load-balance the connection, because an endpoint is one of their node ports.
 	Via []string
-	// Sticky is set if the client has the same endpoint the next time.
+	// Sticky is set if the Service has session affinity, so that the client's next connection reaches the same
+	// endpoint.
 	Sticky bool
-	// Direct is set if the Service's external addresses are to use direct server return.
+	// Direct is set if the Service's external addresses should use direct server return.
 	Direct bool
-	Why    string
-	// Model names the function that has decided, for the report of a failure.
+	// Why explains the prediction, or its absence, for failure messages.
+	Why string
+	// Model names the function of this package that made the prediction, for failure messages. The names are string
+	// literals, which must be updated when such a function is renamed.
 	Model string
 
-	decidedByOtherNode bool // another node has decided
+	decidedByOtherNode bool // the answer comes from the view of another node
 }
 
-// Allows reports whether a verdict may be.
+// Allows reports whether v is one of the allowed verdicts.
 func (a *Answer) Allows(v Verdict) bool { return slices.Contains(a.Verdicts, v) }
 
-// candidate is one Service port that has the address and port that is dialled.
+// candidate is the answer for one Service port that matches the dialled address and port. If several match, priority
+// and creation time decide between them.
 type candidate struct {
 	priority int
 	created  int64
 	answer   Answer
 }
 
-// Dial says what happens to a new connection of the client to an address, if this node decides it. The
-// port of a NodePort is dialled on an address of this node.
+// Dial predicts the outcome of a new connection from client c to the address to, when this node load-balances it. proto
+// is an IP protocol number. A node port matches only on an address of this node.
 func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	if component := v.clusterComponentAt(to, proto); component != "" {
 		return Answer{Why: to.String() + " is the port of " + component}
 	}
 	v = v.withParsedNodes()
 	var found []candidate
-	ownsAllPorts := false      // some Service has the address with all ports
-	sharesWithMachine := false // some Service leaves its other ports to a machine
+	ownsAllPorts := false      // some Service owns all ports of the address
+	sharesWithMachine := false // some Service leaves the other ports of the address to a host
 	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
 		svc := v.Services[key]
 		role := v.roleOf(svc, key, to.Addr())
@@ -135,7 +141,7 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	switch {
 	case len(found) > 0:
 		return oldest(found)
-	case ownsAllPorts && sharesWithMachine: // it depends on whether the older Service has left the other one any port
+	case ownsAllPorts && sharesWithMachine: // it depends on whether the younger Service got any port
 		return Answer{Why: "Services differ on the other ports of " + to.Addr().String()}
 	case ownsAllPorts:
 		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: "no Service port is " + to.String(),
@@ -147,9 +153,10 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	return Answer{Why: "no Service has " + to.String()}
 }
 
-// hasAllPorts reports whether an address is a Service's alone. Otherwise its other ports are those of the machine that
-// has it: so it is with an external IP, and with a load balancer's address that is not from a pool, if a machine may
-// have it.
+// hasAllPorts reports whether address a belongs to svc on all ports, so that connections to ports that no Service
+// defines are rejected. Otherwise those ports belong to the host that has the address. That is the case for a node
+// address, an external IP, an address of the API server, and a load balancer IP that is in Options.Machines and not
+// from a pool.
 func (v *View) hasAllPorts(svc *corev1.Service, r role, a netip.Addr) bool {
 	if r == roleNode || r == roleExternal || v.isAPIServer(a) {
 		return false
@@ -158,7 +165,9 @@ func (v *View) hasAllPorts(svc *corev1.Service, r role, a netip.Addr) bool {
 	return r == roleCluster || pooled == a || !inPrefixes(v.Options.Machines, a)
 }
 
-// clusterComponentAt returns who of the cluster itself listens at an address and port, "" if nobody does. No Service gets it.
+// clusterComponentAt describes the cluster component that listens, or may listen, at the address and port to: a node's
+// tunnels or gossip, a kubelet, or the API server. It returns "" if there is none. No Service may take over such a
+// port.
 func (v *View) clusterComponentAt(to netip.AddrPort, proto uint8) string {
 	mayBeHeld := func(a netip.Addr) bool { return len(v.egressesWith(a)) > 0 || inPrefixes(v.Options.Machines, a) }
 	if isNodeComponentPort(to.Port()) && mayBeHeld(to.Addr()) {
@@ -184,7 +193,8 @@ func (v *View) clusterComponentAt(to netip.AddrPort, proto uint8) string {
 	return ""
 }
 
-// isNodePortReserved reports whether the cluster needs a port on one address of this node: it is then a node port on none.
+// isNodePortReserved reports whether a cluster component uses port on any address of this node. The port is then not
+// served as a node port on any of the node's addresses.
 func (v *View) isNodePortReserved(port uint16, proto uint8) bool {
 	n := v.Nodes[v.Node]
 	return n != nil && slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
@@ -193,8 +203,9 @@ func (v *View) isNodePortReserved(port uint16, proto uint8) bool {
 	})
 }
 
+// isAPIServer reports whether a is an endpoint of the Service default/kubernetes.
 func (v *View) isAPIServer(a netip.Addr) bool {
-	for _, slice := range v.Slices["default/kubernetes"] { // is it in any: the order does not matter
+	for _, slice := range v.Slices["default/kubernetes"] { // the order does not affect the result
 		if slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool { return containsIP(e.Addresses, a) }) {
 			return true
 		}
@@ -202,8 +213,9 @@ func (v *View) isAPIServer(a netip.Addr) bool {
 	return false
 }
 
-// oldest merges the answers of the oldest of the Services with the strongest claim to one address and port: which of
-// several of one second wins is not said here.
+// oldest returns the answer of the winner among Services that share an address and port: the candidate with the highest
+// priority, and then the earliest creation time. Candidates that were created in the same second may each win, so their
+// answers are merged.
 func oldest(found []candidate) Answer {
 	highest := slices.MaxFunc(found, func(a, b candidate) int { return a.priority - b.priority }).priority
 	found = slices.DeleteFunc(found, func(f candidate) bool { return f.priority < highest })
@@ -241,19 +253,19 @@ func oldest(found []candidate) Answer {
 	return out
 }
 
-// role says what an address is to a Service.
+// role is the way in which a Service uses an address.
 type role int
 
 const (
 	roleNone     role = iota
-	roleCluster       // its ClusterIP
+	roleCluster       // a ClusterIP of the Service
 	roleNode          // an address of this node, for a NodePort
 	roleExternal      // an external IP
-	roleBalancer      // the address of a load balancer
-	roleForeign       // its address, but not ours to serve
+	roleBalancer      // a load balancer IP
+	roleForeign       // an address of a Service that nodes skip or leave to another proxy
 )
 
-// Serves reports whether this node serves an address as a load balancer's or external IP of a Service.
+// Serves reports whether this node serves a as a load balancer IP or an external IP of any Service.
 func (v *View) Serves(a netip.Addr) bool {
 	for key, svc := range v.Services { //determinism:ignore it is an or
 		if r := v.roleOf(svc, key, a); r == roleBalancer || r == roleExternal {
@@ -263,6 +275,8 @@ func (v *View) Serves(a netip.Addr) bool {
 	return false
 }
 
+// roleOf returns the role of address a for svc, whose namespace/name is key. Unlike addressRole, it takes into account
+// that nodes do not proxy some Services, such as headless or skipped Services.
 func (v *View) roleOf(svc *corev1.Service, key string, a netip.Addr) role {
 	if svc.Spec.Type == corev1.ServiceTypeExternalName || svc.Spec.ClusterIP == corev1.ClusterIPNone ||
 		svc.Spec.ClusterIP == "" {
@@ -284,6 +298,7 @@ func (v *View) roleOf(svc *corev1.Service, key string, a netip.Addr) role {
 	return r
 }
 
+// addressRole returns the role of address a for svc, assuming that nodes proxy svc.
 func (v *View) addressRole(svc *corev1.Service, a netip.Addr) role {
 	ips := svc.Spec.ClusterIPs
 	if len(ips) == 0 {
@@ -299,8 +314,8 @@ func (v *View) addressRole(svc *corev1.Service, a netip.Addr) role {
 	}) {
 		return roleNone
 	}
-	// An external address that is a node's is served by that node, and what else it serves there is not
-	// said here. One in a Pod network is a Pod's, as one of an IPPool that a Pod has.
+	// The model makes no prediction for an external address that is also a node's address: that node serves it. An
+	// address in a Pod CIDR, or allocated from an IPPool, belongs to its Pod.
 	ofNodeOrPod := v.isNodeAddress(a) || v.isPodAddress(a) || v.IsPooled(a)
 	if !ofNodeOrPod && v.Options.ProxyAll && containsIP(svc.Spec.ExternalIPs, a) && v.mayUseExternalIP(svc.Namespace, a) {
 		return roleExternal
@@ -316,7 +331,7 @@ func (v *View) addressRole(svc *corev1.Service, a netip.Addr) role {
 	return roleNone
 }
 
-// servesLoadBalancerIP reports whether nodes serve an address as that of a Service's load balancer.
+// servesLoadBalancerIP reports whether nodes serve a as a load balancer IP of svc.
 func (v *View) servesLoadBalancerIP(svc *corev1.Service, a netip.Addr) bool {
 	pooled, _ := BalancerOf(svc)
 	if (!v.Options.ProxyLoadBalancerIPs && !pooled.IsValid()) || svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
@@ -348,7 +363,8 @@ func protocolNumber(p corev1.Protocol) uint8 {
 	return protoTCP
 }
 
-// IsDirect reports whether a Service is to use direct server return, by its annotation or else by the setting.
+// IsDirect reports whether svc should use direct server return. Its load-balancer-mode annotation overrides the
+// cluster's default, except that a Service with external IPs cannot opt in.
 func (v *View) IsDirect(svc *corev1.Service) bool {
 	mode := svc.Annotations["service.antrea.io/load-balancer-mode"]
 	if v.Options.DSR {
@@ -357,7 +373,8 @@ func (v *View) IsDirect(svc *corev1.Service) bool {
 	return strings.EqualFold(mode, "dsr") && len(svc.Spec.ExternalIPs) == 0
 }
 
-// dialServicePort says what happens to a connection to a Service port.
+// dialServicePort predicts the outcome of a connection from client c to port p of svc. key is the namespace/name of
+// svc, a is the dialled address, and r is the role of that address.
 func (v *View) dialServicePort(svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, a netip.Addr) Answer {
 	what := fmt.Sprintf("Service %s port %d/%s", key, p.Port, protocolOrTCP(p.Protocol))
 	if r == roleBalancer && len(svc.Spec.LoadBalancerSourceRanges) > 0 {
@@ -368,7 +385,7 @@ func (v *View) dialServicePort(svc *corev1.Service, key string, p *corev1.Servic
 			return a.Is6() == c.Addr.Is6() && inRanges(svc.Spec.LoadBalancerSourceRanges, a)
 		}):
 		case c.Kind == ThisNode:
-			// With which of its addresses the node asks is not said: the gateway's may be in the ranges.
+			// The model does not know which source address the node uses, and its gateway address may be in the ranges.
 			return Answer{Why: what + " has source ranges"}
 		case !inRanges(svc.Spec.LoadBalancerSourceRanges, c.Addr):
 			return Answer{Known: true, Verdicts: []Verdict{Drop},
@@ -441,12 +458,16 @@ func (v *View) dialServicePort(svc *corev1.Service, key string, p *corev1.Servic
 	return out
 }
 
+// isOutsideCluster reports whether a is a destination to which Egresses apply. It must not be an address of a Pod, a
+// node or a Service CIDR, nor link-local, nor in ExceptCIDRs.
 func (v *View) isOutsideCluster(a netip.Addr) bool {
 	inside := v.isPodAddress(a) || v.IsPooled(a) || v.isNodeAddress(a) || inPrefixes(v.Options.ServiceCIDRs, a)
 	return !inside && !inPrefixes(v.Options.ExceptCIDRs, a) && !a.IsLinkLocalUnicast()
 }
 
-// leadsOn reports whether an endpoint is an address and port of a Service, and what happens to a connection there.
+// leadsOn handles an endpoint that is itself the address and port of a Service. The boolean reports whether the
+// endpoint to is, or may be, such a nested Service. If so, the Answer predicts the outcome of the connection there.
+// keepsSource is set if the outer Service preserves the client's address.
 func (v *View) leadsOn(c Client, keepsSource bool, to netip.AddrPort, proto uint8) (Answer, bool) {
 	a := to.Addr()
 	if inPrefixes(v.Options.ServiceCIDRs, a) || v.Serves(a) {
@@ -473,10 +494,10 @@ func (v *View) leadsOn(c Client, keepsSource bool, to netip.AddrPort, proto uint
 	return Answer{Why: "a node may have " + a.String()}, true
 }
 
-// mayServeOnNodeAddress reports whether a Service has a port at an address, should that be a node's: as its node port, or as the
-// port of an external address.
+// mayServeOnNodeAddress reports whether any Service would match the address and port to, if a node had that address. It
+// matches if the port is its node port, or if it has the port and lists the address as an external address.
 func (v *View) mayServeOnNodeAddress(to netip.AddrPort, proto uint8) bool {
-	for _, svc := range v.Services { // is it of any: the order does not matter
+	for _, svc := range v.Services { // the order does not affect the result
 		for _, p := range svc.Spec.Ports {
 			if protocolNumber(p.Protocol) == proto &&
 				(uint16(p.NodePort) == to.Port() || (uint16(p.Port) == to.Port() && HasExternal(svc, to.Addr()))) {
@@ -487,17 +508,18 @@ func (v *View) mayServeOnNodeAddress(to netip.AddrPort, proto uint8) bool {
 	return false
 }
 
-// HasExternal reports whether a Service names an address as an external IP or as that of its load balancer.
+// HasExternal reports whether a is an external IP or a load balancer IP of svc.
 func HasExternal(svc *corev1.Service, a netip.Addr) bool {
 	return containsIP(svc.Spec.ExternalIPs, a) || slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
 		func(in corev1.LoadBalancerIngress) bool { return containsIP([]string{in.IP}, a) })
 }
 
-// maxNestingDepth is how many Services may lead on to another one before nothing is said.
+// maxNestingDepth is how many times a connection may be forwarded from one Service to another. Beyond it, the model
+// makes no prediction.
 const maxNestingDepth = 4
 
-// dialNested says what happens to a connection that one Service leads on to another: this node handles it as one of its own,
-// unless the client outside keeps its address.
+// dialNested is Dial for a connection that one Service has forwarded to another Service. The node handles it like a
+// connection from its own host, unless the client is outside and keepsSource is set.
 func (v *View) dialNested(c Client, keepsSource bool, to netip.AddrPort, proto uint8) Answer {
 	if v.nestingDepth == maxNestingDepth {
 		return Answer{Why: "Services lead to each other"}
@@ -510,15 +532,18 @@ func (v *View) dialNested(c Client, keepsSource bool, to netip.AddrPort, proto u
 	return deeper.Dial(c, to, proto)
 }
 
-// isUnroutablePod reports whether an endpoint is a Pod with an address outside of all Pod networks and IPPools. Only its
-// node knows the way. So it is if another Pod has the address now, which the EndpointSlice does not know.
+// isUnroutablePod reports whether e is a Pod whose address only its own node can route. The address is in no Pod CIDR,
+// is not an address of e's node, and no IPPool has allocated it on that node. This includes a stale endpoint whose
+// IPPool address has moved to a Pod on another node.
 func (v *View) isUnroutablePod(e endpoint) bool {
 	return e.isPod && v.nodeOfPodAddress(e.addr.Addr()) == "" && v.nodeOfIPPoolAddress(e.addr.Addr()) != e.node &&
 		!slices.Contains(nodeAddresses(v.Nodes[e.node]), e.addr.Addr())
 }
 
+// inRanges reports whether the loadBalancerSourceRanges in texts admit address a. If no range has the IP family of a, a
+// /0 range of the other family admits it.
 func inRanges(texts []string, a netip.Addr) bool {
-	hasSameFamily, allowsAllOfOther := false, false // there are ranges of the address' family, and one for all of the other family
+	hasSameFamily, allowsAllOfOther := false, false
 	for _, t := range texts {
 		p, err := netip.ParsePrefix(strings.TrimSpace(t))
 		if err != nil {
@@ -536,8 +561,8 @@ func inRanges(texts []string, a netip.Addr) bool {
 	return allowsAllOfOther && !hasSameFamily
 }
 
-// SourceAt reports whether the endpoint may see a connection of the client come from an address. local
-// is that of the Answer.
+// SourceAt reports whether seen is a correct source address for endpoint to observe on a connection from client c.
+// local is the field Local of the connection's [Answer].
 func (v *View) SourceAt(c Client, endpoint netip.AddrPort, seen netip.Addr, local bool) bool {
 	e := endpoint.Addr()
 	v6 := e.Is6()
@@ -547,19 +572,20 @@ func (v *View) SourceAt(c Client, endpoint netip.AddrPort, seen netip.Addr, loca
 	onNode := slices.Contains(nodeAddresses(v.Nodes[v.Node]), e)
 	switch {
 	case onNode:
-		// A process of this node: between the bridge and its host the client may have a link-local name.
+		// The endpoint is on this node's host network. Between the bridge and the host, the client may be translated to
+		// a link-local address.
 		return true
 	case c.Kind == LocalPod && c.Addr == e:
 		return seen != c.Addr // a Pod must not see its own address as the client's
 	case c.Kind == LocalPod && endpointNode != "" && endpointNode != v.Node && !v.isPodAddress(c.Addr):
-		return seen == c.Addr || seen == gw // other nodes know the way if it is of an IPPool
+		return seen == c.Addr || seen == gw // other nodes can route it if it is from an IPPool
 	case c.Kind == LocalPod && endpointNode != "":
 		return seen == c.Addr
 	case c.Kind == ThisNode && endpointNode != "":
 		return slices.Contains(own, seen)
 	case endpointNode == "":
-		// The endpoint is outside the Pod networks: the connection leaves with whatever address such
-		// connections leave with.
+		// The endpoint is outside the Pod networks. The source may be translated to any address that is not a Pod's,
+		// and an outside client may keep its own.
 		return (seen == c.Addr && c.Kind == Outside) || !v.isPodAddress(seen)
 	case local || endpointNode == v.Node:
 		return seen == c.Addr

@@ -23,7 +23,8 @@ const (
 	d = "10.10.3.3" // on n3
 )
 
-// Each case dials and says what may come of it: "ok b c", "drop", "reject", or "?" if nothing is said.
+// Each case dials an address and lists the allowed outcomes: "ok" with the endpoints, "drop", "reject", or "?" if the
+// model makes no prediction.
 func TestDial(t *testing.T) {
 	local := corev1.ServiceInternalTrafficPolicyLocal
 	proxyMode := corev1.LoadBalancerIPModeProxy
@@ -106,16 +107,28 @@ func TestDial(t *testing.T) {
 		{name: "unserved port of a load balancer", svc: makeLoadBalancer, eps: everywhere, who: outside, to: "192.0.2.1:81",
 			want: "reject"},
 		{name: "source ranges: inside",
-			svc: func(s *corev1.Service) { makeLoadBalancer(s); s.Spec.LoadBalancerSourceRanges = []string{"172.18.0.0/16"} },
+			svc: func(s *corev1.Service) {
+				makeLoadBalancer(s)
+				s.Spec.LoadBalancerSourceRanges = []string{"172.18.0.0/16"}
+			},
 			eps: everywhere, who: outside, to: "192.0.2.1:80", want: "ok b c"},
 		{name: "source ranges: outside",
-			svc: func(s *corev1.Service) { makeLoadBalancer(s); s.Spec.LoadBalancerSourceRanges = []string{"203.0.113.0/24"} },
+			svc: func(s *corev1.Service) {
+				makeLoadBalancer(s)
+				s.Spec.LoadBalancerSourceRanges = []string{"203.0.113.0/24"}
+			},
 			eps: everywhere, who: outside, to: "192.0.2.1:80", want: "drop"},
 		{name: "source ranges: the node is inside",
-			svc: func(s *corev1.Service) { makeLoadBalancer(s); s.Spec.LoadBalancerSourceRanges = []string{"172.18.0.0/16"} },
+			svc: func(s *corev1.Service) {
+				makeLoadBalancer(s)
+				s.Spec.LoadBalancerSourceRanges = []string{"172.18.0.0/16"}
+			},
 			eps: everywhere, who: nodeClient, to: "192.0.2.1:80", want: "ok b c"},
 		{name: "source ranges are of the load balancer only",
-			svc: func(s *corev1.Service) { makeLoadBalancer(s); s.Spec.LoadBalancerSourceRanges = []string{"203.0.113.0/24"} },
+			svc: func(s *corev1.Service) {
+				makeLoadBalancer(s)
+				s.Spec.LoadBalancerSourceRanges = []string{"203.0.113.0/24"}
+			},
 			eps: everywhere, who: outside, to: "172.18.0.11:30000", want: "ok b c"},
 		{name: "S-048 ready ones only",
 			eps: []fakeEndpoint{{ip: b, node: "n1", state: "unready"}, {ip: c, node: "n2", state: "ready"}}, who: podClient,
@@ -198,8 +211,8 @@ func answerText(a Answer, names map[string]string) string {
 	return strings.Join(words, " ")
 }
 
-// Two Services with one load-balancer address: ports of one are not unserved because of the other; for
-// one port the older Service counts.
+// If two Services share a load balancer IP, the ports of both are served. The older Service wins a port that both
+// define.
 func TestSharedAddress(t *testing.T) {
 	w := newWorld()
 	w.service("old", func(s *corev1.Service) { makeLoadBalancer(s) })
@@ -214,7 +227,7 @@ func TestSharedAddress(t *testing.T) {
 	w.endpoints("new", fakeEndpoint{ip: c, node: "n2", state: "ready"})
 	names := map[string]string{b: "b", c: "c"}
 	for to, want := range map[string]string{
-		// 81: the port's name is another one
+		// Port 81 is rejected because the EndpointSlice has no port with its name.
 		"192.0.2.1:80": "ok b", "10.96.0.3:80": "ok c", "192.0.2.1:81": "reject", "192.0.2.1:82": "reject",
 	} {
 		if got := answerText(w.Dial(outside, netip.MustParseAddrPort(to), protoTCP), names); got != want {

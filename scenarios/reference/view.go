@@ -1,6 +1,9 @@
-// Package reference says what packets may experience, from Kubernetes objects alone: to which endpoints a Service may
-// lead, with which address a Pod may leave, which node holds an Egress IP. It shares no code with the agent and knows
-// no flows, so that the agent can be compared with it. If several endpoints or nodes are right, it allows them all.
+// Package reference is the reference model for Services and Egresses. From Kubernetes objects alone, it computes which
+// endpoints a connection to a Service may reach, with which source address a Pod may leave the cluster, and which nodes
+// may hold an Egress IP. It shares no code with the agent and knows nothing of flows, so that the agent can be checked
+// against it. If several endpoints or nodes are correct, it allows them all.
+//
+// Start reading at [View], and then at [View.Dial] for Services, and [View.Leaves] and [View.Schedule] for Egresses.
 package reference
 
 import (
@@ -14,7 +17,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// Verdict is what a new connection or packet experiences.
+// Verdict is the outcome of a new connection or packet: it is delivered, silently dropped, or rejected.
 type Verdict string
 
 // The verdicts.
@@ -24,48 +27,54 @@ const (
 	Reject Verdict = "reject"
 )
 
-// Options are those of the cluster.
+// Options holds the cluster-wide settings that the model depends on. Most fields mirror settings of the agent.
 type Options struct {
 	ProxyAll                 bool
 	ProxyLoadBalancerIPs     bool
-	SkipServices             []string       // namespace/name or ClusterIP
-	NodePortAddresses        []netip.Prefix // empty: all
+	SkipServices             []string       // Services that nodes do not proxy, as namespace/name or ClusterIP
+	NodePortAddresses        []netip.Prefix // networks in which node ports are served; empty means all
 	ExceptCIDRs              []netip.Prefix // destinations to which no Egress applies
 	ServiceCIDRs             []netip.Prefix
 	MaxEgressIPsPerNode      int
 	NoFailback, StrictEgress bool
-	// Tunnelled is set if Pods of all nodes are reached by tunnel: a Pod address is never seen between
-	// nodes then.
+	// Tunnelled is set if all Pod traffic between nodes is tunnelled. A Pod address then never appears on the nodes'
+	// network outside a tunnel.
 	Tunnelled bool
-	DSR       bool
-	// Machines are where machines have addresses: the nodes' subnets, and what else the nodes have.
+	// DSR is set if direct server return is the default load balancer mode.
+	DSR bool
+	// Machines are the networks in which nodes and other hosts may have addresses: the nodes' subnets, and any other
+	// addresses of the nodes.
 	Machines []netip.Prefix
-	// MostAddresses is how many external IPv4 addresses nodes serve, if a test has lowered that limit; 0: enough.
+	// MostAddresses is the maximum number of external IPv4 addresses that nodes serve, if a test has lowered that
+	// limit. Zero means that the limit is never reached.
 	MostAddresses int
 }
 
-// View is what one node was told. The maps are by namespace/name, or name.
+// View holds the Kubernetes objects and the gossip membership that one node has received. Its methods compute how that
+// node should handle traffic. The maps are keyed by namespace/name, or by name for cluster-scoped objects.
 type View struct {
 	Node       string
 	Options    *Options
 	Services   map[string]*corev1.Service
 	Slices     map[string]map[string]*discoveryv1.EndpointSlice // by Service, then by slice
 	Nodes      map[string]*corev1.Node
-	Pods       map[string]*corev1.Pod // those of the node
+	Pods       map[string]*corev1.Pod // only the Pods of this node
 	Namespaces map[string]*corev1.Namespace
 	Egresses   map[string]*v1beta1.Egress
 	Pools      map[string]*v1beta1.ExternalIPPool
 	IPPools    map[string]*v1beta1.IPPool
-	// Groups, by Egress, say which Pods an Egress applies to; nil: its selectors do.
+	// Groups holds the EgressGroups by the name of their Egress. They list the Pods to which each Egress applies. If
+	// Groups is nil, the selectors of the Egresses decide instead.
 	Groups map[string]*v1beta1.EgressGroup
-	Alive  []string // members, this node included
-	// Unready is set while a member is not ready, which can change the order in which addresses get their places.
+	Alive  []string // the names of the live gossip members, including this node
+	// Unready is set while any member is not ready. Addresses may then be assigned to nodes in another order than
+	// oldest first.
 	Unready bool
-	// Unable are the members whose agents run but cannot forward.
+	// Unable lists the members whose agents run but cannot forward traffic.
 	Unable []string
 
-	parsed  []parsedNode // nil, or the Nodes while one connection is decided
-	nestingDepth int          // how many Services have led the present connection on to another one
+	parsed       []parsedNode // caches the parsed Nodes during one call of Dial; otherwise nil
+	nestingDepth int          // how many Services have forwarded the current connection to another Service
 }
 
 // nodeAddresses returns the InternalIP and ExternalIP addresses of a node.
@@ -84,10 +93,11 @@ func nodeAddresses(n *corev1.Node) []netip.Addr {
 	return out
 }
 
-// Transport returns the address of a family that the node's own Node names, which is invalid if there is none.
+// Transport returns the first InternalIP of this node in the IPv6 family if v6 is set, or else in IPv4. It returns the
+// zero Addr if there is none.
 func (v *View) Transport(v6 bool) netip.Addr { return transport(v.Nodes[v.Node], v6) }
 
-// transport returns the first InternalIP of a family.
+// transport returns the first InternalIP of n in the given IP family, or the zero Addr if there is none.
 func transport(n *corev1.Node, v6 bool) netip.Addr {
 	if n != nil {
 		for _, a := range n.Status.Addresses {
@@ -117,14 +127,14 @@ func podNetworks(n *corev1.Node) []netip.Prefix {
 	return out
 }
 
-// parsedNode has the addresses of a Node, which are texts there.
+// parsedNode holds the addresses and Pod CIDRs of a Node, parsed from their string form.
 type parsedNode struct {
 	name        string
 	addresses   []netip.Addr
 	podNetworks []netip.Prefix
 }
 
-// parsedNodes returns the Nodes in any order.
+// parsedNodes returns the parsed form of all Nodes, in no particular order. It uses the cache if there is one.
 func (v *View) parsedNodes() []parsedNode {
 	if v.parsed != nil {
 		return v.parsed
@@ -136,14 +146,16 @@ func (v *View) parsedNodes() []parsedNode {
 	return out
 }
 
-// withParsedNodes returns a view for many questions about addresses, while the Nodes do not change.
+// withParsedNodes returns a copy of v that caches the parsed Nodes, to speed up repeated address lookups. The Nodes
+// must not change while the copy is in use.
 func (v *View) withParsedNodes() *View {
 	fixed := *v
 	fixed.parsed = v.parsedNodes()
 	return &fixed
 }
 
-// nodeOfPodAddress returns the node whose Pod network an address is in, "" if none. These networks do not overlap.
+// nodeOfPodAddress returns the name of the node whose Pod CIDR contains a, or "" if there is none. Pod CIDRs do not
+// overlap.
 func (v *View) nodeOfPodAddress(a netip.Addr) string {
 	for _, n := range v.parsedNodes() {
 		if inPrefixes(n.podNetworks, a) {
@@ -153,13 +165,16 @@ func (v *View) nodeOfPodAddress(a netip.Addr) string {
 	return ""
 }
 
-// IsPooled reports whether a Pod has an address from an IPPool.
+// IsPooled reports whether an IPPool has allocated address a to a Pod on some node.
 func (v *View) IsPooled(a netip.Addr) bool { return v.nodeOfIPPoolAddress(a) != "" }
 
-// NodeOf returns the node to which a Pod's address is sent, "" if the view does not say.
-func (v *View) NodeOf(a netip.Addr) string { return cmp.Or(v.nodeOfPodAddress(a), v.nodeOfIPPoolAddress(a)) }
+// NodeOf returns the name of the node that hosts the Pod address a, according to the Pod CIDRs or else the IPPools. It
+// returns "" if neither contains a.
+func (v *View) NodeOf(a netip.Addr) string {
+	return cmp.Or(v.nodeOfPodAddress(a), v.nodeOfIPPoolAddress(a))
+}
 
-// nodeOfIPPoolAddress returns the node with the Pod that has an address from an IPPool, "" if none has it.
+// nodeOfIPPoolAddress returns the node of the Pod to which an IPPool has allocated a, or "" if there is no such Pod.
 func (v *View) nodeOfIPPoolAddress(a netip.Addr) string {
 	for _, p := range v.IPPools { //determinism:ignore no two pools have an address in common
 		for _, s := range p.Status.IPAddresses {
@@ -171,7 +186,8 @@ func (v *View) nodeOfIPPoolAddress(a netip.Addr) string {
 	return ""
 }
 
-// gateway returns the address of the family that a node has in its own Pod network.
+// gateway returns the gateway address of n in the given IP family, which is the first host address of its Pod CIDR. It
+// returns the zero Addr if n has no such Pod CIDR.
 func gateway(n *corev1.Node, v6 bool) netip.Addr {
 	for _, p := range podNetworks(n) {
 		if p.Addr().Is6() == v6 {
@@ -181,13 +197,15 @@ func gateway(n *corev1.Node, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// HasItself reports whether a node has an address in any case: it is reached by it, or it is that of its gateway.
+// HasItself reports whether ip is the transport address or the gateway address of node. A node has these addresses
+// regardless of any Egress or Service.
 func (v *View) HasItself(node string, ip netip.Addr) bool {
 	n := v.Nodes[node]
 	return transport(n, ip.Is6()) == ip || gateway(n, ip.Is6()) == ip
 }
 
-// podsHaveFamily reports whether Pods have addresses of a family: there is a Pod network of it, or none is known.
+// podsHaveFamily reports whether some node has a Pod CIDR of the given IP family. It also returns true if no node has
+// any Pod CIDR yet.
 func (v *View) podsHaveFamily(v6 bool) bool {
 	known := false
 	for _, n := range v.Nodes { //determinism:ignore it is an or
@@ -201,7 +219,7 @@ func (v *View) podsHaveFamily(v6 bool) bool {
 	return !known
 }
 
-// inPrefixes reports whether one of the prefixes has an address.
+// inPrefixes reports whether any prefix in list contains a.
 func inPrefixes(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }

@@ -11,14 +11,15 @@ import (
 	"golang.org/x/tools/cover"
 )
 
-// function is the coverage of one function.
+// function is a function declaration with its statement coverage.
 type function struct {
 	file, name          string // the name of a method is Type.Method
 	firstLine, lastLine int    // lines
 	statements, reached int
 }
 
-// functionsIn lists the functions of a file below the module's directory.
+// functionsIn lists the functions that file declares, without their coverage. file is relative to the module's
+// directory root.
 func functionsIn(root, file string) ([]function, error) {
 	set := token.NewFileSet()
 	parsed, err := parser.ParseFile(set, filepath.Join(root, file), nil, parser.SkipObjectResolution)
@@ -42,7 +43,7 @@ func functionsIn(root, file string) ([]function, error) {
 	return out, nil
 }
 
-// coverageByFunction returns the functions that have statements, with their coverage.
+// coverageByFunction adds up the coverage profiles for each function. It omits functions without statements.
 func coverageByFunction(root string, profiles []*cover.Profile) ([]function, error) {
 	var out []function
 	for _, p := range profiles {

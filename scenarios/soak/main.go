@@ -1,10 +1,10 @@
 // Command soak runs towtank fuzz with Go's coverage of the agent, and then lists the functions that no seed has
-// reached. Each of them needs a reason in scenarios/soak/unreached.txt, or the run fails. It also fails if a rule of
-// the invariants has judged too little, or if no seed has needed an exemption.
+// reached. Each of them needs a reason in scenarios/soak/unreached.txt, or the run fails. It also fails if an invariant
+// rule was checked too rarely, or if one of the exemptions was never used.
 //
 //	go run ./scenarios/soak -- --seeds 1..1000
 //
-// Run it in the module's directory. The arguments after -- are those of towtank fuzz.
+// Run it in the module's directory. The arguments after -- are passed to towtank fuzz.
 package main
 
 import (

@@ -11,11 +11,12 @@ import (
 
 const reasonsFile = "scenarios/soak/unreached.txt"
 
-// reason says why seeds need not reach some functions of a file, or a directory that the simulator does not run.
+// reason is an entry of unreached.txt. It explains why fuzzing need not reach some functions of a file, or a whole
+// directory that the simulator does not run.
 type reason struct {
 	line  int
 	path  string   // a directory ends with a slash
-	names []string // none for a directory
+	names []string // the functions; empty for a directory
 	why   string
 }
 
@@ -25,7 +26,8 @@ func (r *reason) explains(f function) bool {
 	return (r.isDirectory() && strings.HasPrefix(f.file, r.path)) || (r.path == f.file && slices.Contains(r.names, f.name))
 }
 
-// readReasons reads paragraphs. Each begins with its reason as a comment, and has lines of a path and functions.
+// readReasons parses a file in the format of unreached.txt. Each paragraph starts with a # comment that gives the
+// reason. Its other lines are either a file followed by function names, or a directory.
 func readReasons(name string) ([]reason, error) {
 	data, err := os.ReadFile(name)
 	if err != nil {
@@ -52,8 +54,9 @@ func readReasons(name string) ([]reason, error) {
 	return out, nil
 }
 
-// report prints the functions that were not reached, and the share of the statements that were. Only whole directories
-// are left out of that share. It returns an error if a function has no reason.
+// report prints the unreached functions with their reasons, and the percentage of statements that were reached. That
+// percentage omits only the directories that are listed in reasons. report returns an error if an unreached function
+// has no reason, or if nothing was reached.
 func report(w io.Writer, all []function, reasons []reason) error {
 	statements := 0
 	reached := 0

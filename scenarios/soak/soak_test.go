@@ -10,7 +10,7 @@ import (
 	"golang.org/x/tools/cover"
 )
 
-// Every reason is about something that exists.
+// Every file, function and directory in unreached.txt exists.
 func TestReasonsAreCurrent(t *testing.T) {
 	reasons, err := readReasons(filepath.Base(reasonsFile))
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"towtank/scenarios/fuzz"
 )
 
-// ensureJSONFlag returns arguments of towtank fuzz that have --json, and the file that it names.
+// ensureJSONFlag returns the arguments for towtank fuzz, and the results file that their --json flag names. If args
+// lacks the flag, it adds one with a file in the directory tmp.
 func ensureJSONFlag(args []string, tmp string) (all []string, file string) {
 	for i, arg := range args {
 		if name, is := strings.CutPrefix(arg, "--json="); is {
@@ -23,8 +24,8 @@ func ensureJSONFlag(args []string, tmp string) (all []string, file string) {
 	return append(args, "--json", file), file
 }
 
-// checkTally adds the results of a run to those of earlier parts in a directory. It returns an error if together they
-// have tested too little.
+// checkTally appends the file results to the results of earlier runs, which are kept in the directory counters. It
+// returns an error if the runs together have exercised an invariant rule or an exemption too rarely.
 func checkTally(results, counters string) error {
 	part, err := os.ReadFile(results)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"towtank/tank/suite"
 )
 
-// openBoth opens a TCP connection and a UDP flow to the outside.
+// openBoth opens a TCP connection and a UDP flow from pod to the external host.
 func openBoth(k *tank.Tank, pod string, sourcePort int) []tank.Socket {
 	GinkgoHelper()
 	from := fmt.Sprint("sport=", sourcePort)
@@ -69,7 +69,7 @@ var _ = suite.Describe("Open connections of an Egress", func() {
 	})
 })
 
-// These moves need the old holder's conntrack entries, which only the kernel datapath can take over.
+// These specs need the old holder's conntrack entries, which only the kernel datapath can take over.
 var _ = Describe("On the kernel datapath", func() {
 	It("a drain keeps connections whose source port is translated", func() {
 		k := cluster("datapath=kernel").Apply(pool, web)
@@ -80,7 +80,8 @@ var _ = Describe("On the kernel datapath", func() {
 		}
 
 		k.DeletePod("default/web-n1").Cordon(holder)
-		suite.ExpectEach([]tank.Socket{open[2], open[1]}, leaveVia(k, ip, standby(holder))) // these found the port taken
+		// their source ports were translated
+		suite.ExpectEach([]tank.Socket{open[2], open[1]}, leaveVia(k, ip, standby(holder)))
 	})
 
 	DescribeTable("the server can send first after the holder",

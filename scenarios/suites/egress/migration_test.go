@@ -16,7 +16,8 @@ import (
 
 const ip, staticIP = "172.18.0.50", "172.18.0.60"
 
-// external is a host that finds an Egress IP only by ARP, so replies depend on the holder's announcements.
+// external is the scenario step that adds the host ext. That host finds an Egress IP only by ARP, so its replies depend
+// on the holder's announcements.
 const external = "external ext next=none"
 
 // maxEgressIPs is the annotation that limits the addresses of a node. With 0, it drains the node.
@@ -70,15 +71,16 @@ var (
 // failoverTimeout is the longest that a spec waits for an address to move.
 const failoverTimeout = 30 * time.Second
 
-// arpContention is how long other machines may still send to the node of a dead agent, which keeps answering ARP requests.
-// The new holder repeats its announcement every 5 s.
+// arpContention is how long other machines may still send to the node of a dead agent, whose kernel keeps answering ARP
+// requests. The new holder repeats its announcement every 5 s.
 const arpContention = 6 * time.Second
 
-// quickTimers shorten the waits for a dead agent and for a node's return, which real nodes spend asleep.
+// quickTimers are settings that detect a dead agent, and a node's return, sooner. On real nodes these waits take real
+// time.
 var quickTimers = []string{"memberTimeout=4s", "memberRejoin=1s"}
 
-// cluster is three nodes, of which n2 and n3 may hold Egress IPs, an external host, a selected Pod on each node, and
-// one that is not selected.
+// cluster starts three nodes, of which n2 and n3 may hold Egress IPs, and an external host. Each node has a Pod that
+// the Egress selects, and n1 also has a Pod that it does not select.
 //
 //	              ext
 //	┌──────────────┼──────────────┐
@@ -93,10 +95,10 @@ func cluster(settings ...string) *tank.Tank {
 	return k.CreatePod("default/other", "n1").LabelNode("n2", egressNodeLabels).LabelNode("n3", egressNodeLabels).Settle()
 }
 
-// standby returns the one of n2 and n3 that is not the holder.
+// standby returns whichever of n2 and n3 is not holder.
 func standby(holder string) string { return map[string]string{"n2": "n3", "n3": "n2"}[holder] }
 
-// statusNode returns the node that the status of the Egress names.
+// statusNode returns status.egressNode of the Egress web.
 func statusNode(k *tank.Tank) string {
 	GinkgoHelper()
 	e, err := k.CRDClient().Egresses().Get(GinkgoT().Context(), "web", metav1.GetOptions{})
@@ -108,25 +110,26 @@ func annotate(k *tank.Tank, node string) *tank.Tank   { return k.AnnotateNode(no
 func unannotate(k *tank.Tank, node string) *tank.Tank { return k.UnannotateNode(node, maxEgressIPs) }
 func unlabel(k *tank.Tank, node string) *tank.Tank    { return k.UnlabelNode(node, "egress") }
 
-// awaitFailover lets time pass until a node has taken an address over.
+// awaitFailover advances time until the status of the Egress names node, and asserts that node holds address.
 func awaitFailover(k *tank.Tank, address, node string) {
 	GinkgoHelper()
 	Expect(func() string { return statusNode(k) }).To(k.Within(failoverTimeout, Equal(node)))
 	Expect(k.Holders(address)).To(ContainElement(node))
 }
 
-// leaveVia matches a connection that leaves the cluster through a node and with an address.
+// leaveVia matches a connection that leaves the cluster through the node holder, with address as its source.
 func leaveVia(k *tank.Tank, address, holder string) types.GomegaMatcher {
 	m := tank.Experience("source=" + address + " via=" + holder)
 	if suite.Simulated() {
 		return m
 	}
-	// A real old holder may answer an ARP request after the new one's first announcement. The next one corrects it.
+	// On real nodes, the old holder may answer an ARP request after the new holder's first announcement. The next
+	// announcement corrects that.
 	return k.Within(arpContention, m)
 }
 
-// expectLeaving expects the selected Pods to leave through a node and with an address, and the other Pod with the
-// address of its own node. It leaves out the Pods of the nodes that are down.
+// expectLeaving asserts that the selected Pods leave through holder with address, that the unselected Pod leaves with
+// its node's address, and that the status names holder. It skips the Pods on the nodes in down.
 func expectLeaving(k *tank.Tank, address, holder string, down ...string) {
 	GinkgoHelper()
 	Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom("node/n1"))

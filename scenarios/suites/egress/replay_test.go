@@ -13,11 +13,11 @@ import (
 	"towtank/tank/suite"
 )
 
-// outage is a way to take a node out of the pool, with its repair.
+// outage is a way to make a node ineligible for Egress IPs (begin), and to undo that (end).
 type outage struct {
 	name         string
 	begin, end   func(k *tank.Tank, node string) *tank.Tank
-	disablesPods bool // its Pods cannot use the Egress meanwhile
+	disablesPods bool // the node's Pods cannot use the Egress during the outage
 }
 
 var outages = []outage{
@@ -28,20 +28,22 @@ var outages = []outage{
 	{"powering off", (*tank.Tank).PowerOff, (*tank.Tank).PowerOn, true},
 }
 
-// migration is an Egress whose pool has all nodes but n1. One of them always stays healthy.
+// migration is the state of the replay. Its Egress has a pool that selects all nodes except n1, and at least one of
+// these nodes always stays healthy.
 type migration struct {
 	k      *tank.Tank
 	replay *suite.Replay
 
-	holder        string            // at the last check
-	healthy       []string          // since the last check
-	outageByNode  map[string]outage // by node
-	extra         int               // the number of the Pod that is replaced again and again
-	extraSelected bool              // whether the Egress selects that Pod
+	holder        string   // the holder at the last check
+	healthy       []string // the pool's nodes that have had no outage since the last check
+	outageByNode  map[string]outage
+	extra         int  // the numeric suffix of the extra Pod, which replacePod replaces
+	extraSelected bool // whether the Egress selects the extra Pod
 	open          []tank.Socket
 }
 
-// takeOut returns a change that hits the holder, or else another healthy node.
+// takeOut returns a replay change that begins outage o on the holder, or on another healthy node if the holder already
+// has an outage.
 func (m *migration) takeOut(o outage) func() {
 	return func() {
 		if len(m.healthy) == 1 {
@@ -71,7 +73,8 @@ func (m *migration) repair() {
 
 func (m *migration) extraPod() string { return fmt.Sprint("default/extra", m.extra) }
 
-// replacePod replaces a Pod with one that has its address, and that the Egress selects only if it did not before.
+// replacePod replaces the extra Pod with a new Pod at the same address. The Egress selects the new Pod only if it did
+// not select the old Pod.
 func (m *migration) replacePod() {
 	m.k.DeletePod(m.extraPod())
 	m.extra = m.extra + 1
@@ -104,8 +107,8 @@ func (m *migration) check() {
 	Expect(k.Connection(m.extraPod(), "ext:8080/udp", "sport=3100")).To(tank.ArriveFrom(source))
 }
 
-// A move breaks the connections that are being opened at that moment, so the selected Pod may lose some. But none may
-// leave with another address, and those that are open continue.
+// A move breaks the connections that are being opened at that moment, so the selected Pod may lose some. But no
+// connection may leave with another address, and established connections must continue.
 var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
 	It("Pods keep their Egress IP while it moves", func() {
 		k := suite.Start(tank.Nodes(suite.Nodes()...), tank.With(quickTimers...)).Do(external)

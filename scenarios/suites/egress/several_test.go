@@ -23,7 +23,8 @@ spec: {appliedTo: {podSelector: {matchLabels: {team: %[1]s}}}, externalIPPool: p
 `, name, address)
 }
 
-// teams is a cluster in which only n2 holds addresses. Each team has a Pod on n2, and one on n1.
+// teams starts a cluster in which only n2 may hold Egress IPs. The teams red and blue each have a Pod on n1 and a Pod
+// on n2.
 func teams() *tank.Tank {
 	GinkgoHelper()
 	k := suite.Start().Do(external).LabelNode("n2", egressNodeLabels).Apply(pool)
@@ -34,7 +35,8 @@ func teams() *tank.Tank {
 	return k
 }
 
-// expectTeam expects both Pods of a team to leave with an address, or with those of their nodes if it is "".
+// expectTeam asserts that both Pods of the team name leave with address, or with their nodes' addresses if address is
+// "".
 func expectTeam(k *tank.Tank, name, address string) {
 	GinkgoHelper()
 	for _, node := range []string{"n1", "n2"} {

@@ -1,5 +1,6 @@
-// Package egress is the Ginkgo suite "Egress migration": wherever an Egress IP goes, and whyever, the
-// selected Pods leave with it, and nobody else's traffic notices.
+// Package egress is the Ginkgo suite "Egress migration". It checks that the selected Pods keep leaving the cluster with
+// their Egress IP when it moves between nodes for any reason, and that other traffic is unaffected. Start reading at
+// migration_test.go.
 package egress
 
 import (

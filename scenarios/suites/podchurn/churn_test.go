@@ -14,14 +14,14 @@ import (
 	"towtank/tank/suite"
 )
 
-// cluster is two nodes, an external host, and a Pod that stays on each node.
+// cluster starts two nodes, an external host, and one permanent Pod on each node: s1 and s2.
 func cluster(settings ...string) *tank.Tank {
 	GinkgoHelper()
 	k := suite.Start(tank.With(settings...)).AddExternal("ext")
 	return k.CreatePod("default/s1", "n1").CreatePod("default/s2", "n2").Settle()
 }
 
-// expectConnected expects a Pod to reach both nodes' Pods and the outside, and Pods and nodes to reach it.
+// expectConnected asserts that pod reaches s1, s2 and the external host, and that s1, s2 and both nodes reach pod.
 func expectConnected(k *tank.Tank, pod string, options ...string) {
 	GinkgoHelper()
 	for _, peer := range []string{"default/s1", "default/s2"} {

@@ -10,14 +10,14 @@ import (
 	"towtank/tank/suite"
 )
 
-// The address plan gives these to the third node.
+// The address and the Pod CIDR that the third node gets by default.
 const (
 	thirdAddress = tank.NodeIP("172.18.0.13")
 	thirdPodCIDR = tank.PodCIDR("10.10.3.0/24")
 )
 
 var _ = suite.Describe("An autoscaler", func() {
-	// withThirdNode returns a cluster whose nodes have all talked to n3 and its Pod.
+	// withThirdNode adds node n3 with a Pod, and lets the other nodes exchange traffic with that Pod.
 	withThirdNode := func(settings ...string) *tank.Tank {
 		GinkgoHelper()
 		k := cluster(settings...).AddNode("n3").CreatePod("default/old", "n3")

@@ -14,21 +14,21 @@ import (
 	"towtank/tank/suite"
 )
 
-// churn has the Pods that come and go, by name.
+// churn is the state of the replay: the current nodes, and the Pods that it creates and deletes.
 type churn struct {
 	k       *tank.Tank
 	replay  *suite.Replay
-	nodes   []string // the k-th has the Pod CIDR 10.10.k.0/24
+	nodes   []string // nodes[i] has the Pod CIDR 10.10.(i+1).0/24
 	pods    map[string]*pod
 	created int
 }
 
 type pod struct {
 	role    string
-	node    int // an index of nodes
+	node    int // an index into churn.nodes
 	ip      string
-	checked bool          // since it has last changed
-	open    []tank.Socket // to the db, if it is a client
+	checked bool          // whether check has run since the Pod last changed
+	open    []tank.Socket // a client's open connections to the db
 }
 
 var roles = []string{"client", "stranger", "db"}
@@ -44,7 +44,7 @@ func (c *churn) newName() string {
 	return fmt.Sprint("default/p", c.created)
 }
 
-// newPod returns a Pod with an address that none has had.
+// newPod returns a Pod with an address that no earlier Pod has had.
 func (c *churn) newPod(role string, node int) pod {
 	c.created++
 	return pod{role: role, node: node, ip: fmt.Sprintf("10.10.%d.%d", node+1, 100+c.created)}
@@ -98,7 +98,8 @@ func (c *churn) restartAgent() {
 	c.k.RestartAgent(node)
 }
 
-// replaceNode does what an autoscaler does. The new machine has the Pod CIDR of the last node, and takes over its Pods.
+// replaceNode replaces the last node, as an autoscaler would. The new node has the same Pod CIDR, and the old node's
+// Pods are created again on it.
 func (c *churn) replaceNode() {
 	last := len(c.nodes) - 1
 	old := c.nodes[last]
@@ -113,8 +114,8 @@ func (c *churn) replaceNode() {
 	}
 }
 
-// check tests what must be allowed for all Pods, and what must be denied for those that have changed: on real nodes,
-// each denied connection takes a second.
+// check tests the allowed connections of all Pods, but the denied connections only of Pods that have changed. On real
+// nodes, each denied connection takes a second.
 func (c *churn) check() {
 	c.k.SettleWithin(2 * time.Minute) // kubelet backs off if an ADD meets a restarting agent
 	for _, name := range c.names() {

@@ -1,5 +1,5 @@
-// Package podchurn is the Ginkgo suite "Pod churn": Pods come and go, fail and come back; each one that
-// runs is wired, and nothing is left of the others.
+// Package podchurn is the Ginkgo suite "Pod churn". It creates, deletes and restarts Pods, and checks that each running
+// Pod has a working network and that deleted Pods leave nothing behind. Start reading at churn_test.go.
 package podchurn
 
 import (

@@ -40,7 +40,7 @@ spec:
     spec: {nodeSelector: {disk: ssd}, containers: [{name: db, image: db}]}
 `
 
-// job takes a name and a role.
+// job is the format of a Job manifest. Its arguments are the name and the role label.
 const job = `
 apiVersion: batch/v1
 kind: Job
@@ -74,7 +74,7 @@ var _ = suite.Describe("The Pod of a StatefulSet", func() {
 		Expect(denied).To(tank.NeverArrive())
 	})
 
-	// The runtime makes no DEL for the old sandbox, so the agent has to find out by itself that it is stale.
+	// The runtime sends no CNI DEL for the old sandbox, so the agent must detect by itself that the sandbox is stale.
 	It("leaves no sandbox behind if it moves while the agent is down", func() {
 		k := cluster().Do("cni add old default/db-0 node=n1 expect ok")
 		oldAddress := k.Connection("default/s2", k.Connection("default/db-0", "default/s2").Try().Source)
@@ -88,7 +88,7 @@ var _ = suite.Describe("The Pod of a StatefulSet", func() {
 })
 
 var _ = suite.Describe("The Pod of a Job", func() {
-	// Node n1 has five addresses. Finished Pods keep theirs in the status, although other Pods get them.
+	// Node n1 has five Pod addresses. A finished Pod keeps its address in its status, even after another Pod gets it.
 	It("gets the address of a finished one, and not its permissions", SpecPriority(1), func() {
 		k := cluster("podCIDRSize=29").Apply(onlyClients).CreatePod("default/db", "n2", dbRole)
 		k.CreatePod("default/filler1", "n1").CreatePod("default/filler2", "n1").CreatePod("default/filler3",

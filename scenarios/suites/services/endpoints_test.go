@@ -25,11 +25,13 @@ spec:
       containers: [{name: main, image: main, lifecycle: {preStop: {sleep: {seconds: 2}}}}]
 `
 
-// localBalancer takes the health check port.
+// localBalancer is the format of a Service spec with externalTrafficPolicy Local. Its argument is the health check node
+// port.
 const localBalancer = "type: LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: %d, " + selector +
 	", ports: [{port: 80, targetPort: 8080, nodePort: 30080}]"
 
-// slice takes the number of an EndpointSlice of the Service web, and its endpoints.
+// slice is the format of an EndpointSlice of the Service web. Its arguments are a number for the name, and the
+// endpoints.
 const slice = `
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice

@@ -13,7 +13,7 @@ import (
 	"towtank/tank/suite"
 )
 
-// variants are specs of one Service.
+// variants are different specs and statuses for the same Service.
 var variants = []struct{ name, spec, status string }{
 	{name: "plain", spec: selector + ", " + port80},
 	{name: "another port", spec: selector + ", ports: [{port: 81, targetPort: 8080}]"},
@@ -65,14 +65,16 @@ func manifest(i int) string {
 	return service(s) + variants[i].status + "\n"
 }
 
-// desiredState is the desired state of both nodes. Each settle checks that a node has exactly that.
+// desiredState returns the sorted contents of the Stores of both nodes. Each settle checks that the nodes match their
+// Stores.
 func desiredState(k *tank.Tank) []string {
 	GinkgoHelper()
 	return slices.Sorted(strings.Lines(k.Read("dump n1 store") + k.Read("dump n2 store")))
 }
 
-// testsUpdate reports whether this run updates one variant to another. It tries the next variant, and in the simulator a
-// third of the others, so three consecutive seeds try all pairs.
+// testsUpdate reports whether this run tests the update from variant from to variant to. It always tests the update
+// from the following variant. In the simulator, without -short, it also tests a third of the other pairs, so that three
+// consecutive seeds cover them all.
 func testsUpdate(from, to int) bool {
 	inThisRun := suite.Simulated() && !testing.Short() && (from+to+int(GinkgoRandomSeed()))%3 == 0
 	return from != to && (from == (to+1)%len(variants) || inThisRun)

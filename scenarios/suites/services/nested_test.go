@@ -43,12 +43,12 @@ ports: [{name: "", port: 80}]
 endpoints: [{addresses: [%s], nodeName: n1}]
 `
 
-// The endpoint of a Service is the address of another one, whose only endpoint is on n1:
+// The endpoint of the Service outer is an address of the Service inner, whose only endpoint is on n1:
 //
 //	p1, p2, n1, n2, ext ──► outer ──► inner (ClusterIP 10.96.0.50, load balancer 192.0.2.50) ──► a on n1
 //
-// Every policy of both holds at the node that handles the connection: for outer as for any client; for inner as for a
-// client inside the cluster, whoever began. SV-13.
+// The node that handles the connection applies the traffic policies of both Services. It applies those of outer as
+// usual. For inner, it treats every client as a client inside the cluster.
 var _ = DescribeTable("A Service whose endpoint is another Service follows the policies of both", SpecPriority(1),
 	func(internal, external string) {
 		k := suite.Start(tank.With(proxyAll)).AddExternal("ext").CreatePod("default/a", "n1", tank.Labels{"app": "web"})

@@ -13,18 +13,19 @@ import (
 	"towtank/tank/suite"
 )
 
-// changingService is a Service with the ports 80 and port. Port 80 is always there, and always has an endpoint.
+// changingService is the state of the replay: a Service with the fixed port 80 and a second TCP port that changes. Port
+// 80 always exists, and always has an endpoint.
 type changingService struct {
 	k      *tank.Tank
 	replay *suite.Replay
 
 	kind           string
 	port, oldPort  int
-	target         int // of both ports
+	target         int // the targetPort of both TCP ports
 	endpoints      []string
 	ready          int         // how many of the first endpoints were ready at the last check
 	flow           tank.Socket // to the UDP port
-	terminating    []string    // these still serve their flows
+	terminating    []string    // terminating endpoints, which still serve their open flows
 	createdServers int
 }
 
@@ -71,7 +72,8 @@ func (s *changingService) addEndpoint() {
 	s.endpoints = append(s.endpoints, pod)
 }
 
-// removeEndpoint returns a change that leaves the Pod running, as in a graceful shutdown.
+// removeEndpoint returns a replay change that calls remove to take a random ready Pod out of the endpoints. The Pod
+// keeps running, as in a graceful shutdown.
 func (s *changingService) removeEndpoint(remove func(pod string)) func() {
 	return func() {
 		if s.ready == 1 { // the others may still be starting

@@ -1,5 +1,5 @@
-// Package services is the Ginkgo suite "Service updates": whatever changes of a Service, its traffic is
-// as if the Service had been created that way.
+// Package services is the Ginkgo suite "Service updates". It checks that after any update, a Service handles traffic as
+// if it had been created in its new form. Start reading at updates_test.go.
 package services
 
 import (

@@ -11,13 +11,13 @@ import (
 	"towtank/tank/suite"
 )
 
-// dns is a UDP Service with every kind of address. It takes the external traffic policy.
+// dns is the format of a UDP Service with every kind of address. Its argument is the externalTrafficPolicy.
 var dns = service("type: LoadBalancer, externalTrafficPolicy: %s, externalIPs: [192.0.2.20], "+selector+
 	", ports: [{port: 53, protocol: UDP, targetPort: 8080, nodePort: 30053}]") +
 	"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}]}}\n"
 
-// senders returns a UDP sender for each of those addresses. Each keeps its source port, so conntrack takes all its
-// datagrams for one flow.
+// senders returns UDP senders that cover all addresses of the Service dns. Each has a fixed source port, so conntrack
+// treats all of its datagrams as one flow.
 func senders(k *tank.Tank) []tank.Connection {
 	return []tank.Connection{
 		k.Connection("default/c3", vip+":53/udp", "sport=3000"),

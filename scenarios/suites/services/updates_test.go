@@ -19,16 +19,17 @@ const (
 	port80    = "ports: [{port: 80, targetPort: 8080}]"
 	udp80     = "ports: [{port: 80, protocol: UDP, targetPort: 8080}]"
 	tcpAndUDP = "[{name: tcp, port: 80, targetPort: 8080}, {name: udp, port: 53, protocol: UDP, targetPort: 8080}]"
-	// proxyAll is for the specs whose clients are nodes or external hosts. The installation leaves those to kube-proxy.
+	// proxyAll is the setting for specs whose clients are nodes or external hosts. By default, the documented
+	// installation leaves such clients to kube-proxy.
 	proxyAll = "proxyAll=true"
 	vip      = "10.96.0.100"
-	// many connections miss one of two endpoints once in 500 million runs.
+	// many is the option for enough connections to reach both of two endpoints. They miss one once in 500 million runs.
 	many = "count=30"
 )
 
 var server = []tank.PodOption{tank.Labels{"app": "web"}, tank.TCP(8080), tank.UDP(8080), tank.TCP(9090)}
 
-// cluster is three nodes, an external host, a server on each of two nodes, and a client on each node.
+// cluster starts three nodes and an external host, with the server Pods a and b, and a client Pod on each node.
 //
 //	      ext
 //	┌──────┼──────┐
@@ -45,7 +46,7 @@ func populate(k *tank.Tank) *tank.Tank {
 	return k.CreatePod("default/c1", "n1").CreatePod("default/c2", "n2").CreatePod("default/c3", "n3")
 }
 
-// service is a Service web with a fixed address and the given rest of its spec.
+// service returns the manifest of the Service web with the ClusterIP vip. rest holds the other fields of its spec.
 func service(rest string) string {
 	return "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: default}\nspec: {clusterIP: 10.96.0.100, " +
 		rest + "}\n"
@@ -58,7 +59,8 @@ func patch(k *tank.Tank, json string) {
 
 func reachBoth() types.GomegaMatcher { return tank.BeSpreadOver("default/a", "default/b") }
 
-// expectInside expects the same of the connections of all kinds of Pods, and with the released defaults of nodes too.
+// expectInside asserts that matcher matches the connections to the target to, from Pods on every node. With the
+// released defaults, it also checks connections from nodes.
 func expectInside(k *tank.Tank, to string, matcher types.GomegaMatcher, options ...string) {
 	GinkgoHelper()
 	clients := []string{"default/b", "default/c1", "default/c2", "default/c3"}

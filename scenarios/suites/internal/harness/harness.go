@@ -1,5 +1,5 @@
-// Package harness has what Towtank's own Ginkgo suites need besides package [towtank/tank/suite]: the real backends,
-// and runs with planted bugs.
+// Package harness adds to package [towtank/tank/suite] what Towtank's own Ginkgo suites need: the real backends, and a
+// mode for runs with planted bugs. Each suite's test function calls [Run].
 package harness
 
 import (
@@ -25,7 +25,7 @@ func Run(t *testing.T, name string) {
 	if os.Getenv(mutant.Variable) != "" {
 		prepareMutantRun(t)
 	}
-	if os.Getenv("GOGC") == "" { // this saves a third of the time
+	if os.Getenv("GOGC") == "" { // less garbage collection saves a third of the run time
 		defer debug.SetGCPercent(debug.SetGCPercent(400))
 	}
 	if testing.Short() {
@@ -34,7 +34,8 @@ func Run(t *testing.T, name string) {
 	suite.Run(t, name)
 }
 
-// skipReleasedDefaults skips the second run of each spec, which has the settings of the first releases.
+// skipReleasedDefaults skips the current spec if it is the second variant, which uses the default settings of the first
+// releases.
 func skipReleasedDefaults() {
 	if suite.HasReleasedDefaults() {
 		ginkgo.Skip("specs with the released defaults run only without -short")

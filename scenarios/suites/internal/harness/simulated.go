@@ -16,8 +16,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// The real backends take long to compile and link, so only a test with the tag towtank_real has them. If another
-// backend than the simulator is requested, this test replaces itself with such a one.
+// The real backends take long to compile and link, so they are included only with the build tag towtank_real. If a
+// backend other than the simulator is requested, init rebuilds this test binary with the tag, and executes it.
 func init() {
 	if backend.Requested() == "" {
 		return
@@ -34,21 +34,24 @@ func init() {
 	os.Exit(2)
 }
 
-// execWithRealBackends returns only if it fails.
+// execWithRealBackends rebuilds this test binary with the real backends, and replaces the current process with it. It
+// returns only on failure.
 func execWithRealBackends() error {
 	test, err := buildWithRealBackends()
 	if err != nil {
 		return err
 	}
 	defer test.Close()
-	// Without this log, go test does not cache the result. It would not notice a change in the real backends.
+	// Drop the test log flag, so that go test does not cache the result. The cache would miss changes to the real
+	// backends.
 	args := slices.DeleteFunc(slices.Clone(os.Args), func(arg string) bool {
 		return strings.HasPrefix(arg, "-test.testlogfile=")
 	})
 	return syscall.Exec(fmt.Sprintf("/proc/self/fd/%d", test.Fd()), args, os.Environ())
 }
 
-// buildWithRealBackends returns the test of the current directory as an open file that is already deleted.
+// buildWithRealBackends compiles the tests of the current directory with the tag towtank_real. It returns the binary as
+// an open file that is already unlinked.
 func buildWithRealBackends() (*os.File, error) {
 	dir, err := os.MkdirTemp("", "towtank-suite-")
 	if err != nil {
@@ -64,7 +67,7 @@ func buildWithRealBackends() (*os.File, error) {
 	return os.Open(path)
 }
 
-// buildFlags returns the flags that this test was built with, such as -race, and the tag.
+// buildFlags returns the flags that this test was built with, such as -race, plus the tag towtank_real.
 func buildFlags() (flags []string) {
 	tags := "towtank_real"
 	if info, ok := debug.ReadBuildInfo(); ok {
