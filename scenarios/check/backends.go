@@ -124,12 +124,13 @@ type badFrame struct {
 }
 
 // Note returns a failure of invariant 4 for frame p, which node sent with a wrong source for the reason why. It returns
-// nil if why is "", or if this node and reason were already reported.
+// nil if why is "", or if the same node, reason and source address were already reported.
 func (b BadFrames) Note(node, why string, p *packet.Packet) []Result {
 	return b.once(frames.SourceRule, frames.SourceFailure(node, why, p))
 }
 
-// Unencrypted is like Note, but for a frame that should have been encrypted (invariant 14).
+// Unencrypted returns a failure of invariant 14 for frame p, which should have been encrypted for the reason why. It
+// returns nil if the same node and reason were already reported.
 func (b BadFrames) Unencrypted(node, why string, p *packet.Packet) []Result {
 	return b.once(frames.EncryptionRule, frames.ClearTextFailure(node, why, p))
 }

@@ -48,7 +48,8 @@ func findAgentUses(fset *token.FileSet, imports types.Importer, files []*ast.Fil
 	}
 	for _, f := range files {
 		for _, spec := range f.Imports {
-			if path, _ := strconv.Unquote(spec.Path.Value); isAgentPackage(path) && !slices.Contains(allowedAgentPackages, path) {
+			path, _ := strconv.Unquote(spec.Path.Value)
+			if isAgentPackage(path) && !slices.Contains(allowedAgentPackages, path) {
 				note(spec.Pos(), "imports "+path)
 			}
 		}

@@ -112,7 +112,9 @@ func TestOtherNamespaceTakesAddress(t *testing.T) {
 	services := w.Node("n1").Told().Services
 	own := &services["default/plain"].Spec
 	thief := &services["tenant/thief"].Spec
-	own.ClusterIP, own.ClusterIPs, thief.ExternalIPs = thief.ClusterIP, thief.ClusterIPs, thief.ClusterIPs
+	own.ClusterIP = thief.ClusterIP
+	own.ClusterIPs = thief.ClusterIPs
+	thief.ExternalIPs = thief.ClusterIPs
 	thief.ClusterIP = "10.96.9.9"
 	thief.ClusterIPs = []string{"10.96.9.9"}
 	expectFailure(t, check(), 12, "n1", "judged by the objects of default alone")

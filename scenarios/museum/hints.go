@@ -13,8 +13,8 @@ import (
 // hintsFile records the seed and the scenario that last caught each mutant. It affects only the order of the trials.
 const hintsFile = "scenarios/museum/caught.txt"
 
-const hintsHeader = "# The seed and the scenario that the museum tries first for each bug. make museum MUSEUM=-update " +
-	"writes them.\n"
+const hintsHeader = "# The seed and the scenario that the museum tries first for each bug. " +
+	"make museum MUSEUM=-update writes them.\n"
 
 // hint names a seed and a scenario that caught a mutant. A seed of 0, or an empty scenario, means that there is none.
 type hint struct {

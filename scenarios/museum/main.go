@@ -194,7 +194,9 @@ func (o *options) printSummary(rows []*result) bool {
 		if r.seed != 0 {
 			bySeed++
 		}
-		if (!r.caught() && r.m.Survives == "") || (r.m.BySeeds && r.seed == 0 && !o.noSeeds) {
+		unexpectedSurvivor := !r.caught() && r.m.Survives == ""
+		lacksRequiredSeed := r.m.BySeeds && r.seed == 0 && !o.noSeeds
+		if unexpectedSurvivor || lacksRequiredSeed {
 			missed = append(missed, r.m.Bug)
 		}
 	}

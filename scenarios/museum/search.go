@@ -78,7 +78,9 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
 		if err := s.runControl(ctx, t); err != nil {
 			return nil, err
 		}
-		r.scenario, r.seed, r.finding = cmp.Or(t.Scenario, r.scenario), cmp.Or(t.Seed, r.seed), found
+		r.scenario = cmp.Or(t.Scenario, r.scenario)
+		r.seed = cmp.Or(t.Seed, r.seed)
+		r.finding = found
 	}
 	return r, s.shrink(ctx, r)
 }
@@ -210,7 +212,9 @@ func (s *search) seedsFor(m *mutant.Mutant) (first, others []trial) {
 
 // firstFailure runs trials in a worker process until one fails. The worker has the mutant with the number bug switched
 // on, or none if bug is 0. It also stops after the first seed that ends later than period.
-func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, period time.Duration) (workerResult, error) {
+func (s *search) firstFailure(
+	ctx context.Context, bug int, trials []trial, period time.Duration,
+) (workerResult, error) {
 	list, err := json.Marshal(trials)
 	if err != nil {
 		return workerResult{}, err
@@ -219,7 +223,9 @@ func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, peri
 	defer stop()
 	var stderr bytes.Buffer
 	worker := exec.CommandContext(running, s.program, "-worker")
-	worker.Dir, worker.Stdin, worker.Stderr = s.root, bytes.NewReader(list), &stderr
+	worker.Dir = s.root
+	worker.Stdin = bytes.NewReader(list)
+	worker.Stderr = &stderr
 	worker.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400", fmt.Sprintf("%s=%d", mutant.Variable, bug))
 	out, err := worker.StdoutPipe()
 	if err != nil {
@@ -239,7 +245,8 @@ func (s *search) firstFailure(ctx context.Context, bug int, trials []trial, peri
 		limit := time.AfterFunc(trialLimit+t.Within, stop)
 		err := findings.Decode(&found)
 		inTime := limit.Stop()
-		if err == nil && found == "" && (t.Seed == 0 || time.Since(began) < period) {
+		passed := err == nil && found == ""
+		if passed && (t.Seed == 0 || time.Since(began) < period) {
 			continue
 		}
 		end()

@@ -32,7 +32,8 @@ func requestedIPs(e *v1beta1.Egress) []requestedIP {
 
 // HasFromPool reports whether the spec of e pairs address a with an ExternalIPPool.
 func HasFromPool(e *v1beta1.Egress, a netip.Addr) bool {
-	return slices.ContainsFunc(requestedIPs(e), func(w requestedIP) bool { return w.pool != "" && containsIP([]string{w.ip}, a) })
+	fromPool := func(w requestedIP) bool { return w.pool != "" && containsIP([]string{w.ip}, a) }
+	return slices.ContainsFunc(requestedIPs(e), fromPool)
 }
 
 // Names reports whether address a appears as an Egress IP in the spec or the status of e.

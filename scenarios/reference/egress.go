@@ -74,7 +74,8 @@ func (v *View) Leaves(pod string, v6 bool) Leaving {
 	for i, e := range all {
 		if limited(e) {
 			some := v.leavingByFirstMatch(all[i:i+1], pod, v6)
-			out.IPs, out.Egress = append(out.IPs, some.IPs...), cmp.Or(out.Egress, some.Egress)
+			out.IPs = append(out.IPs, some.IPs...)
+			out.Egress = cmp.Or(out.Egress, some.Egress)
 			out.Awaited = out.Awaited || some.Awaited
 			out.Undecided = out.Undecided || len(some.IPs) > 0
 		}
@@ -93,7 +94,8 @@ func (v *View) leavingByFirstMatch(egresses []*v1beta1.Egress, pod string, v6 bo
 			continue
 		}
 		ips := slices.DeleteFunc(v.AddressesOf(e), func(ip netip.Addr) bool { return ip.Is6() != v6 })
-		unallocated := slices.ContainsFunc(requestedIPs(e), func(w requestedIP) bool { return w.ip == "" && w.pool != "" })
+		awaitsAllocation := func(w requestedIP) bool { return w.ip == "" && w.pool != "" }
+		unallocated := slices.ContainsFunc(requestedIPs(e), awaitsAllocation)
 		if v.Options.StrictEgress && unallocated && len(ips) == 0 {
 			return Leaving{Egress: e.Name, Awaited: true}
 		}
@@ -256,7 +258,8 @@ func (v *View) placementRequests() []placementRequest {
 			continue
 		}
 		for i := range c.ips {
-			out = append(out, placementRequest{ips: c.ips[i : i+1], pools: c.pools[i : i+1], created: c.created, name: c.name})
+			single := placementRequest{ips: c.ips[i : i+1], pools: c.pools[i : i+1], created: c.created, name: c.name}
+			out = append(out, single)
 		}
 	}
 	for key, s := range v.Services {

@@ -29,13 +29,14 @@ func (v *View) endpoints(service string, port *corev1.ServicePort, v6 bool) []en
 		family = discoveryv1.AddressTypeIPv6
 	}
 	found := map[netip.AddrPort]endpoint{}
-	for _, name := range slices.Sorted(maps.Keys(v.Slices[service])) { // sorted, because the first of two ties wins
+	for _, name := range slices.Sorted(maps.Keys(v.Slices[service])) { // sorted, because the first entry wins a tie
 		s := v.Slices[service][name]
 		if _, headless := s.Labels[corev1.IsHeadlessService]; headless || s.AddressType != family {
 			continue
 		}
 		for _, p := range s.Ports {
-			if p.Port == nil || valueOrZero(p.Name) != port.Name || protocolOrTCP(valueOrZero(p.Protocol)) != protocolOrTCP(port.Protocol) {
+			sameProtocol := protocolOrTCP(valueOrZero(p.Protocol)) == protocolOrTCP(port.Protocol)
+			if p.Port == nil || valueOrZero(p.Name) != port.Name || !sameProtocol {
 				continue
 			}
 			for i := range s.Endpoints {
@@ -78,9 +79,12 @@ func parseEndpoint(in *discoveryv1.Endpoint, port uint16) (endpoint, bool) {
 		return endpoint{}, false
 	}
 	c := in.Conditions
-	pod := in.TargetRef != nil && in.TargetRef.Kind == "Pod"
-	e := endpoint{addr: netip.AddrPortFrom(ip, port), node: valueOrZero(in.NodeName), isPod: pod, ready: c.Ready == nil ||
-		*c.Ready}
+	e := endpoint{
+		addr:  netip.AddrPortFrom(ip, port),
+		node:  valueOrZero(in.NodeName),
+		isPod: in.TargetRef != nil && in.TargetRef.Kind == "Pod",
+		ready: c.Ready == nil || *c.Ready,
+	}
 	serving := c.Serving == nil || *c.Serving
 	e.draining = !e.ready && serving && valueOrZero(c.Terminating)
 	if in.Hints != nil {

@@ -17,9 +17,12 @@ var agentInternalPrefixes = []netip.Prefix{
 
 // isAssignedTo reports whether a is a ClusterIP or a load balancer IP of svc.
 func isAssignedTo(svc *corev1.Service, a netip.Addr) bool {
-	return containsIP(svc.Spec.ClusterIPs, a) || containsIP([]string{svc.Spec.ClusterIP}, a) ||
-		(svc.Spec.Type == corev1.ServiceTypeLoadBalancer && slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
-			func(in corev1.LoadBalancerIngress) bool { return containsIP([]string{in.IP}, a) }))
+	if containsIP(svc.Spec.ClusterIPs, a) || containsIP([]string{svc.Spec.ClusterIP}, a) {
+		return true
+	}
+	hasAddress := func(in corev1.LoadBalancerIngress) bool { return containsIP([]string{in.IP}, a) }
+	return svc.Spec.Type == corev1.ServiceTypeLoadBalancer &&
+		slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, hasAddress)
 }
 
 // egressesWith returns the Egresses that have address a in their spec or their status, in no particular order.

@@ -125,17 +125,12 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 			if number != to.Port() || number == 0 {
 				continue
 			}
-			if role == roleExternal && proto == protoUDP && (number == genevePort || number == vxlanPort) {
-				return Answer{Why: "an external IP does not get the port that the cluster's tunnels have"}
-			}
-			if role == roleExternal && v.isHostPortOfOtherNamespace(svc.Namespace, number) {
-				return Answer{Why: "a Pod of another namespace has the port if this node has the address"}
-			}
-			if role == roleNode && v.isNodePortReserved(number, proto) {
-				return Answer{Why: "the cluster needs the node port of " + key + " on an address of this node"}
+			if why := v.portConflict(svc, key, role, number, proto); why != "" {
+				return Answer{Why: why}
 			}
 			answer := v.dialServicePort(svc, key, p, role, c, to.Addr())
-			found = append(found, candidate{v.claimPriority(svc, role, to.Addr()), svc.CreationTimestamp.Unix(), answer})
+			priority := v.claimPriority(svc, role, to.Addr())
+			found = append(found, candidate{priority, svc.CreationTimestamp.Unix(), answer})
 		}
 	}
 	switch {
@@ -151,6 +146,21 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 			Model: "reference.View.roleOf"}
 	}
 	return Answer{Why: "no Service has " + to.String()}
+}
+
+// portConflict explains why svc may not get port on an address with role r, because a tunnel, a hostPort or a cluster
+// component uses that port. It returns "" if there is no conflict. key is the namespace/name of svc.
+func (v *View) portConflict(svc *corev1.Service, key string, r role, port uint16, proto uint8) string {
+	isTunnelPort := proto == protoUDP && (port == genevePort || port == vxlanPort)
+	switch {
+	case r == roleExternal && isTunnelPort:
+		return "an external IP does not get the port that the cluster's tunnels have"
+	case r == roleExternal && v.isHostPortOfOtherNamespace(svc.Namespace, port):
+		return "a Pod of another namespace has the port if this node has the address"
+	case r == roleNode && v.isNodePortReserved(port, proto):
+		return "the cluster needs the node port of " + key + " on an address of this node"
+	}
+	return ""
 }
 
 // hasAllPorts reports whether address a belongs to svc on all ports, so that connections to ports that no Service
@@ -206,7 +216,9 @@ func (v *View) isNodePortReserved(port uint16, proto uint8) bool {
 // isAPIServer reports whether a is an endpoint of the Service default/kubernetes.
 func (v *View) isAPIServer(a netip.Addr) bool {
 	for _, slice := range v.Slices["default/kubernetes"] { // the order does not affect the result
-		if slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool { return containsIP(e.Addresses, a) }) {
+		if slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
+			return containsIP(e.Addresses, a)
+		}) {
 			return true
 		}
 	}
@@ -233,7 +245,8 @@ func oldest(found []candidate) Answer {
 		}
 		out.Local = out.Local && f.answer.Local
 		out.Nested = out.Nested || f.answer.Nested
-		out.Sticky, out.Via = out.Sticky && f.answer.Sticky, slices.Concat(out.Via, f.answer.Via)
+		out.Sticky = out.Sticky && f.answer.Sticky
+		out.Via = slices.Concat(out.Via, f.answer.Via)
 		out.HidesClient = out.HidesClient || f.answer.HidesClient
 		out.Outside = out.Outside || f.answer.Outside
 		out.Masquerades = out.Masquerades || f.answer.Masquerades
@@ -317,18 +330,26 @@ func (v *View) addressRole(svc *corev1.Service, a netip.Addr) role {
 	// The model makes no prediction for an external address that is also a node's address: that node serves it. An
 	// address in a Pod CIDR, or allocated from an IPPool, belongs to its Pod.
 	ofNodeOrPod := v.isNodeAddress(a) || v.isPodAddress(a) || v.IsPooled(a)
-	if !ofNodeOrPod && v.Options.ProxyAll && containsIP(svc.Spec.ExternalIPs, a) && v.mayUseExternalIP(svc.Namespace, a) {
+	isExternalIP := !ofNodeOrPod && v.Options.ProxyAll && containsIP(svc.Spec.ExternalIPs, a)
+	if isExternalIP && v.mayUseExternalIP(svc.Namespace, a) {
 		return roleExternal
 	}
 	if !ofNodeOrPod && v.servesLoadBalancerIP(svc, a) {
 		return roleBalancer
 	}
-	if v.Options.ProxyAll && svc.Spec.Type != corev1.ServiceTypeClusterIP &&
-		(a.IsLoopback() || slices.Contains(nodeAddresses(v.Nodes[v.Node]), a)) &&
-		(len(v.Options.NodePortAddresses) == 0 || inPrefixes(v.Options.NodePortAddresses, a)) {
+	if v.Options.ProxyAll && svc.Spec.Type != corev1.ServiceTypeClusterIP && v.servesNodePortsAt(a) {
 		return roleNode
 	}
 	return roleNone
+}
+
+// servesNodePortsAt reports whether a is a loopback address or an address of this node, and is allowed by
+// Options.NodePortAddresses.
+func (v *View) servesNodePortsAt(a netip.Addr) bool {
+	if !a.IsLoopback() && !slices.Contains(nodeAddresses(v.Nodes[v.Node]), a) {
+		return false
+	}
+	return len(v.Options.NodePortAddresses) == 0 || inPrefixes(v.Options.NodePortAddresses, a)
 }
 
 // servesLoadBalancerIP reports whether nodes serve a as a load balancer IP of svc.
@@ -373,23 +394,59 @@ func (v *View) IsDirect(svc *corev1.Service) bool {
 	return strings.EqualFold(mode, "dsr") && len(svc.Spec.ExternalIPs) == 0
 }
 
+// checkSourceRanges reports whether the loadBalancerSourceRanges of svc are certain to admit client c. If not, it also
+// returns the connection's Answer: a drop, or no prediction. what describes the Service port for Answer.Why.
+func (v *View) checkSourceRanges(svc *corev1.Service, c Client, what string) (answer Answer, admitted bool) {
+	ranges := svc.Spec.LoadBalancerSourceRanges
+	admitsNodeAddress := func(a netip.Addr) bool { return a.Is6() == c.Addr.Is6() && inRanges(ranges, a) }
+	switch {
+	case c.Kind == ThisNode && v.nestingDepth > 0:
+		return Answer{Why: what + " has source ranges, and another Service leads there"}, false
+	case c.Kind == ThisNode && slices.ContainsFunc(nodeAddresses(v.Nodes[v.Node]), admitsNodeAddress):
+		return Answer{}, true
+	case c.Kind == ThisNode:
+		// The model does not know which source address the node uses, and its gateway address may be in the ranges.
+		return Answer{Why: what + " has source ranges"}, false
+	case !inRanges(ranges, c.Addr):
+		return Answer{Known: true, Verdicts: []Verdict{Drop},
+			Why: what + ": the client is outside the source ranges", Model: "reference.inRanges"}, false
+	}
+	return Answer{}, true
+}
+
+// addVerdict adds verdict to the allowed verdicts, unless it is already among them.
+func (a *Answer) addVerdict(verdict Verdict) {
+	if !a.Allows(verdict) {
+		a.Verdicts = append(a.Verdicts, verdict)
+	}
+}
+
+// addNested merges next into a. next is the answer for an endpoint that is itself the address of a Service.
+func (a *Answer) addNested(next Answer) {
+	a.Nested = true
+	a.Via = append(a.Via, next.Via...)
+	hides := next.Sticky || next.decidedByOtherNode
+	masquerades := next.Masquerades || (hides && next.Outside)
+	a.HidesClient = a.HidesClient || next.HidesClient || hides
+	a.Masquerades = a.Masquerades && masquerades
+	a.Outside = a.Outside || next.Outside
+	a.Backends = append(a.Backends, next.Backends...)
+	a.Why = a.Why + ", which leads on to " + next.Why
+	a.Model = "reference.View.leadsOn"
+	for _, verdict := range next.Verdicts {
+		a.addVerdict(verdict)
+	}
+}
+
 // dialServicePort predicts the outcome of a connection from client c to port p of svc. key is the namespace/name of
 // svc, a is the dialled address, and r is the role of that address.
-func (v *View) dialServicePort(svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, a netip.Addr) Answer {
+func (v *View) dialServicePort(
+	svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, a netip.Addr,
+) Answer {
 	what := fmt.Sprintf("Service %s port %d/%s", key, p.Port, protocolOrTCP(p.Protocol))
 	if r == roleBalancer && len(svc.Spec.LoadBalancerSourceRanges) > 0 {
-		switch {
-		case c.Kind == ThisNode && v.nestingDepth > 0:
-			return Answer{Why: what + " has source ranges, and another Service leads there"}
-		case c.Kind == ThisNode && slices.ContainsFunc(nodeAddresses(v.Nodes[v.Node]), func(a netip.Addr) bool {
-			return a.Is6() == c.Addr.Is6() && inRanges(svc.Spec.LoadBalancerSourceRanges, a)
-		}):
-		case c.Kind == ThisNode:
-			// The model does not know which source address the node uses, and its gateway address may be in the ranges.
-			return Answer{Why: what + " has source ranges"}
-		case !inRanges(svc.Spec.LoadBalancerSourceRanges, c.Addr):
-			return Answer{Known: true, Verdicts: []Verdict{Drop},
-				Why: what + ": the client is outside the source ranges", Model: "reference.inRanges"}
+		if answer, admitted := v.checkSourceRanges(svc, c, what); !admitted {
+			return answer
 		}
 	}
 	local := false
@@ -421,31 +478,15 @@ func (v *View) dialServicePort(svc *corev1.Service, key string, p *corev1.Servic
 	for _, e := range filterEndpoints(all, func(e endpoint) bool { return isReady(e) || isDraining(e) }) {
 		out.Serving = append(out.Serving, e.addr)
 	}
-	allow := func(verdict Verdict) {
-		if !out.Allows(verdict) {
-			out.Verdicts = append(out.Verdicts, verdict)
-		}
-	}
 	for _, e := range use {
 		if next, nested := v.leadsOn(c, out.Local, e.addr, protocolNumber(p.Protocol)); nested {
 			if !next.Known {
 				return Answer{Why: what + " leads on, and " + next.Why}
 			}
-			out.Nested = true
-			out.Via = append(out.Via, next.Via...)
-			hides := next.Sticky || next.decidedByOtherNode
-			out.HidesClient = out.HidesClient || next.HidesClient || hides
-			out.Masquerades = out.Masquerades && (next.Masquerades || (hides && next.Outside))
-			out.Outside = out.Outside || next.Outside
-			out.Backends = append(out.Backends, next.Backends...)
-			out.Why = out.Why + ", which leads on to " + next.Why
-			out.Model = "reference.View.leadsOn"
-			for _, verdict := range next.Verdicts {
-				allow(verdict)
-			}
+			out.addNested(next)
 			continue
 		}
-		allow(OK)
+		out.addVerdict(OK)
 		out.Masquerades = false
 		if v.isUnroutablePod(e) {
 			return Answer{Why: what + " leads to a Pod with an address of no node's Pod network"}
@@ -473,8 +514,9 @@ func (v *View) leadsOn(c Client, keepsSource bool, to netip.AddrPort, proto uint
 	if inPrefixes(v.Options.ServiceCIDRs, a) || v.Serves(a) {
 		return v.dialNested(c, keepsSource, to, proto), true
 	}
-	if v.IsPooled(a) || (v.isPodAddress(a) && gateway(v.Nodes[v.nodeOfPodAddress(a)], a.Is6()) != a) ||
-		!v.mayServeOnNodeAddress(to, proto) {
+	// The gateway's address is in the Pod CIDR, but belongs to the node.
+	ofPod := v.IsPooled(a) || (v.isPodAddress(a) && gateway(v.Nodes[v.nodeOfPodAddress(a)], a.Is6()) != a)
+	if ofPod || !v.mayServeOnNodeAddress(to, proto) {
 		return Answer{}, false
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.Nodes)) {

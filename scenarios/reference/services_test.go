@@ -28,8 +28,8 @@ const (
 func TestDial(t *testing.T) {
 	local := corev1.ServiceInternalTrafficPolicyLocal
 	proxyMode := corev1.LoadBalancerIPModeProxy
-	everywhere := []fakeEndpoint{{ip: b, node: "n1", state: "ready"}, {ip: c, node: "n2", state: "ready"}}
-	elsewhere := []fakeEndpoint{{ip: c, node: "n2", state: "ready"}}
+	everywhere := []testEP{{ip: b, node: "n1", state: "ready"}, {ip: c, node: "n2", state: "ready"}}
+	elsewhere := []testEP{{ip: c, node: "n2", state: "ready"}}
 	externalLocal := func(s *corev1.Service) {
 		makeLoadBalancer(s)
 		s.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
@@ -38,7 +38,7 @@ func TestDial(t *testing.T) {
 	cases := []struct {
 		name string
 		svc  func(*corev1.Service)
-		eps  []fakeEndpoint
+		eps  []testEP
 		set  func(*world)
 		who  Client
 		to   string
@@ -58,18 +58,17 @@ func TestDial(t *testing.T) {
 			s.Spec.ClusterIPs = []string{"None"}
 		}, eps: everywhere, who: podClient, to: "10.96.0.2:80", want: "drop"},
 		{name: "S-014 another proxy's",
-			svc: func(
-				s *corev1.Service) {
+			svc: func(s *corev1.Service) {
 				s.Labels = map[string]string{"service.kubernetes.io/service-proxy-name": "x"}
 			}, eps: everywhere, who: podClient, to: "10.96.0.2:80", want: "?"},
 		{name: "S-015 skipped", eps: everywhere,
 			set: func(w *world) { w.Options.SkipServices = []string{"default/web"} }, who: podClient,
 			to: "10.96.0.2:80", want: "?"},
 		{name: "S-018 one address twice, the ready entry counts",
-			eps: []fakeEndpoint{{ip: b, node: "n1", state: "gone"}, {ip: b, node: "n1", state: "ready"}}, who: podClient,
+			eps: []testEP{{ip: b, node: "n1", state: "gone"}, {ip: b, node: "n1", state: "ready"}}, who: podClient,
 			to: "10.96.0.2:80", want: "ok b"},
-		{name: "S-020 node port, policy Cluster", svc: makeLoadBalancer, eps: everywhere, who: outside, to: "172.18.0.11:30000",
-			want: "ok b c"},
+		{name: "S-020 node port, policy Cluster", svc: makeLoadBalancer, eps: everywhere, who: outside,
+			to: "172.18.0.11:30000", want: "ok b c"},
 		{name: "S-022 node port, policy Local", svc: externalLocal, eps: everywhere, who: outside,
 			to: "172.18.0.11:30000", want: "ok b"},
 		{name: "S-025 policy Local, endpoints elsewhere", svc: externalLocal, eps: elsewhere, who: outside,
@@ -89,9 +88,10 @@ func TestDial(t *testing.T) {
 			want: "reject"},
 		{name: "S-031 external IP", svc: func(s *corev1.Service) { s.Spec.ExternalIPs = []string{"198.51.100.1"} },
 			eps: everywhere, who: outside, to: "198.51.100.1:80", want: "ok b c"},
-		{name: "S-032 node port on an address that is left out", svc: makeLoadBalancer, eps: everywhere, set: func(w *world) {
-			w.Options.NodePortAddresses = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
-		}, who: outside, to: "172.18.0.11:30000", want: "?"},
+		{name: "S-032 node port on an address that is left out", svc: makeLoadBalancer, eps: everywhere,
+			set: func(w *world) {
+				w.Options.NodePortAddresses = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+			}, who: outside, to: "172.18.0.11:30000", want: "?"},
 		{name: "S-032 an unserved port of the node is the node's", svc: makeLoadBalancer, eps: everywhere, who: outside,
 			to: "172.18.0.11:30001", want: "?"},
 		{name: "S-036 ipMode Proxy",
@@ -104,8 +104,8 @@ func TestDial(t *testing.T) {
 			set: func(w *world) { w.Options.ProxyAll = false }, who: outside, to: "172.18.0.11:30000", want: "?"},
 		{name: "no proxyAll: a Pod reaches the load balancer", svc: makeLoadBalancer, eps: everywhere,
 			set: func(w *world) { w.Options.ProxyAll = false }, who: podClient, to: "192.0.2.1:80", want: "ok b c"},
-		{name: "unserved port of a load balancer", svc: makeLoadBalancer, eps: everywhere, who: outside, to: "192.0.2.1:81",
-			want: "reject"},
+		{name: "unserved port of a load balancer", svc: makeLoadBalancer, eps: everywhere, who: outside,
+			to: "192.0.2.1:81", want: "reject"},
 		{name: "source ranges: inside",
 			svc: func(s *corev1.Service) {
 				makeLoadBalancer(s)
@@ -131,41 +131,41 @@ func TestDial(t *testing.T) {
 			},
 			eps: everywhere, who: outside, to: "172.18.0.11:30000", want: "ok b c"},
 		{name: "S-048 ready ones only",
-			eps: []fakeEndpoint{{ip: b, node: "n1", state: "unready"}, {ip: c, node: "n2", state: "ready"}}, who: podClient,
+			eps: []testEP{{ip: b, node: "n1", state: "unready"}, {ip: c, node: "n2", state: "ready"}}, who: podClient,
 			to: "10.96.0.2:80", want: "ok c"},
-		{name: "S-048 none is ready", eps: []fakeEndpoint{{ip: b, node: "n1", state: "unready"}}, who: podClient,
+		{name: "S-048 none is ready", eps: []testEP{{ip: b, node: "n1", state: "unready"}}, who: podClient,
 			to: "10.96.0.2:80", want: "reject"},
 		{name: "S-049 draining ones as a last resort",
-			eps: []fakeEndpoint{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "gone"}}, who: podClient,
+			eps: []testEP{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "gone"}}, who: podClient,
 			to: "10.96.0.2:80", want: "ok b"},
 		{name: "S-049 not beside ready ones",
-			eps: []fakeEndpoint{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "ready"}}, who: podClient,
+			eps: []testEP{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "ready"}}, who: podClient,
 			to: "10.96.0.2:80", want: "ok c"},
 		{name: "Local falls back to draining here", svc: externalLocal,
-			eps: []fakeEndpoint{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "ready"}}, who: outside,
+			eps: []testEP{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "ready"}}, who: outside,
 			to: "192.0.2.1:80", want: "ok b"},
 		{name: "S-052 the only one of the zone is not ready",
-			eps: []fakeEndpoint{{ip: b, node: "n1", state: "unready", zones: []string{"a"}},
+			eps: []testEP{{ip: b, node: "n1", state: "unready", zones: []string{"a"}},
 				{ip: c, node: "n2", state: "ready", zones: []string{"z"}}}, set: zone("a"), who: podClient,
 			to: "10.96.0.2:80", want: "ok c"},
-		{name: "S-054 hints", eps: []fakeEndpoint{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
+		{name: "S-054 hints", eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
 			{ip: c, node: "n2", state: "ready", zones: []string{"z"}}}, set: zone("a"), who: podClient,
 			to: "10.96.0.2:80", want: "ok b"},
 		{name: "S-054 a hint for the node goes first",
-			eps: []fakeEndpoint{{ip: b, node: "n1", state: "ready", zones: []string{"a"}, nodes: []string{"n2"}},
+			eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}, nodes: []string{"n2"}},
 				{ip: c, node: "n2", state: "ready", zones: []string{"a"}, nodes: []string{"n1"}}}, set: zone("a"),
 			who: podClient, to: "10.96.0.2:80", want: "ok c"},
-		{name: "S-055 one has no hint", eps: []fakeEndpoint{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
+		{name: "S-055 one has no hint", eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
 			{ip: c, node: "n2", state: "ready"}}, set: zone("a"), who: podClient, to: "10.96.0.2:80", want: "ok b c"},
-		{name: "S-055 the node has no zone", eps: []fakeEndpoint{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
+		{name: "S-055 the node has no zone", eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
 			{ip: c, node: "n2", state: "ready", zones: []string{"z"}}}, who: podClient, to: "10.96.0.2:80",
 			want: "ok b c"},
 		{name: "S-056 an unready one without a hint does not count",
-			eps: []fakeEndpoint{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
+			eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
 				{ip: c, node: "n2", state: "ready", zones: []string{"a", "z"}}, {ip: d, node: "n3", state: "unready"}},
 			set: zone("a"), who: podClient, to: "10.96.0.2:80", want: "ok b c"},
 		{name: "S-057 hints don't restrict Local", svc: externalLocal,
-			eps: []fakeEndpoint{{ip: b, node: "n1", state: "ready", zones: []string{"z"}},
+			eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"z"}},
 				{ip: c, node: "n2", state: "ready", zones: []string{"a"}}}, set: zone("a"), who: outside,
 			to: "192.0.2.1:80", want: "ok b"},
 		{name: "S-060 affinity only narrows",
@@ -223,8 +223,8 @@ func TestSharedAddress(t *testing.T) {
 		s.CreationTimestamp = metav1.NewTime(time.Unix(2000, 0))
 		s.Spec.Ports = append(s.Spec.Ports, corev1.ServicePort{Name: "x", Port: 81})
 	})
-	w.endpoints("old", fakeEndpoint{ip: b, node: "n1", state: "ready"})
-	w.endpoints("new", fakeEndpoint{ip: c, node: "n2", state: "ready"})
+	w.endpoints("old", testEP{ip: b, node: "n1", state: "ready"})
+	w.endpoints("new", testEP{ip: c, node: "n2", state: "ready"})
 	names := map[string]string{b: "b", c: "c"}
 	for to, want := range map[string]string{
 		// Port 81 is rejected because the EndpointSlice has no port with its name.
@@ -280,8 +280,8 @@ func TestSourceAt(t *testing.T) {
 func TestAnswersAreSorted(t *testing.T) {
 	w := newWorld()
 	w.service("web", nil)
-	w.endpoints("web", fakeEndpoint{ip: d, node: "n3", state: "ready"}, fakeEndpoint{ip: b, node: "n1", state: "ready"},
-		fakeEndpoint{ip: c, node: "n2", state: "ready"})
+	w.endpoints("web", testEP{ip: d, node: "n3", state: "ready"}, testEP{ip: b, node: "n1", state: "ready"},
+		testEP{ip: c, node: "n2", state: "ready"})
 	a := w.Dial(podClient, netip.MustParseAddrPort("10.96.0.2:80"), protoTCP)
 	if !slices.IsSortedFunc(a.Backends, netip.AddrPort.Compare) || len(a.Backends) != 3 {
 		t.Errorf("backends %v", a.Backends)

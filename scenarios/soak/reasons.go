@@ -23,7 +23,9 @@ type reason struct {
 func (r *reason) isDirectory() bool { return strings.HasSuffix(r.path, "/") }
 
 func (r *reason) explains(f function) bool {
-	return (r.isDirectory() && strings.HasPrefix(f.file, r.path)) || (r.path == f.file && slices.Contains(r.names, f.name))
+	inDirectory := r.isDirectory() && strings.HasPrefix(f.file, r.path)
+	listedByName := r.path == f.file && slices.Contains(r.names, f.name)
+	return inDirectory || listedByName
 }
 
 // readReasons parses a file in the format of unreached.txt. Each paragraph starts with a # comment that gives the
@@ -66,8 +68,8 @@ func report(w io.Writer, all []function, reasons []reason) error {
 		if i >= 0 && reasons[i].isDirectory() {
 			continue
 		}
-		statements = statements + f.statements
-		reached = reached + f.reached
+		statements += f.statements
+		reached += f.reached
 		switch {
 		case f.reached > 0:
 		case i >= 0:

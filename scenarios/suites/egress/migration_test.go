@@ -92,7 +92,8 @@ func cluster(settings ...string) *tank.Tank {
 	for _, node := range nodes {
 		k.CreatePod("default/web-"+node, node, selected)
 	}
-	return k.CreatePod("default/other", "n1").LabelNode("n2", egressNodeLabels).LabelNode("n3", egressNodeLabels).Settle()
+	k.CreatePod("default/other", "n1")
+	return k.LabelNode("n2", egressNodeLabels).LabelNode("n3", egressNodeLabels).Settle()
 }
 
 // standby returns whichever of n2 and n3 is not holder.
@@ -109,6 +110,7 @@ func statusNode(k *tank.Tank) string {
 func annotate(k *tank.Tank, node string) *tank.Tank   { return k.AnnotateNode(node, maxEgressIPs, "0") }
 func unannotate(k *tank.Tank, node string) *tank.Tank { return k.UnannotateNode(node, maxEgressIPs) }
 func unlabel(k *tank.Tank, node string) *tank.Tank    { return k.UnlabelNode(node, "egress") }
+func relabel(k *tank.Tank, node string) *tank.Tank    { return k.LabelNode(node, egressNodeLabels) }
 
 // awaitFailover advances time until the status of the Egress names node, and asserts that node holds address.
 func awaitFailover(k *tank.Tank, address, node string) {

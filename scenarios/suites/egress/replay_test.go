@@ -23,7 +23,7 @@ type outage struct {
 var outages = []outage{
 	{"cordoning", (*tank.Tank).Cordon, (*tank.Tank).Uncordon, false},
 	{"annotating", annotate, unannotate, false},
-	{"unlabelling", unlabel, func(k *tank.Tank, node string) *tank.Tank { return k.LabelNode(node, egressNodeLabels) }, false},
+	{"unlabelling", unlabel, relabel, false},
 	{"killing the agent of", (*tank.Tank).KillAgent, (*tank.Tank).StartAgent, true},
 	{"powering off", (*tank.Tank).PowerOff, (*tank.Tank).PowerOn, true},
 }
@@ -77,7 +77,7 @@ func (m *migration) extraPod() string { return fmt.Sprint("default/extra", m.ext
 // not select the old Pod.
 func (m *migration) replacePod() {
 	m.k.DeletePod(m.extraPod())
-	m.extra = m.extra + 1
+	m.extra++
 	m.extraSelected = !m.extraSelected
 	m.k.CreatePod(m.extraPod(), "n1", tank.Labels{"app": map[bool]string{true: "web", false: "other"}[m.extraSelected]},
 		tank.PodIP("10.10.1.200"))

@@ -86,7 +86,7 @@ func (s *changingService) removeEndpoint(remove func(pod string)) func() {
 		By("removing " + s.endpoints[i] + " from the endpoints")
 		remove(s.endpoints[i])
 		s.endpoints = slices.Delete(s.endpoints, i, i+1)
-		s.ready = s.ready - 1
+		s.ready--
 	}
 }
 

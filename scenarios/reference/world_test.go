@@ -65,15 +65,15 @@ func makeLoadBalancer(s *corev1.Service) {
 	s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
 }
 
-// fakeEndpoint describes one endpoint at port 8080.
-type fakeEndpoint struct {
+// testEP describes one endpoint at port 8080.
+type testEP struct {
 	ip, node string
 	// state is ready, unready, draining (terminating and serving) or gone (terminating, not serving).
 	state        string
 	zones, nodes []string
 }
 
-func (w *world) endpoints(service string, eps ...fakeEndpoint) {
+func (w *world) endpoints(service string, eps ...testEP) {
 	port := int32(8080)
 	proto := corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
@@ -117,10 +117,11 @@ func (w *world) pod(name string, labels map[string]string, f func(*corev1.Pod)) 
 
 // egress adds an Egress that selects the Pods with app=web. age is its creation time in Unix seconds.
 func (w *world) egress(name, ip, pool string, age int64, f func(*v1beta1.Egress)) {
+	selector := &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}
 	e := &v1beta1.Egress{
 		ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.NewTime(time.Unix(age, 0))},
 		Spec: v1beta1.EgressSpec{
-			AppliedTo: v1beta1.AppliedTo{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}},
+			AppliedTo: v1beta1.AppliedTo{PodSelector: selector},
 			EgressIP:  ip, ExternalIPPool: pool,
 		},
 	}
@@ -132,9 +133,10 @@ func (w *world) egress(name, ip, pool string, age int64, f func(*v1beta1.Egress)
 
 // pool adds an ExternalIPPool, and labels the given nodes so that the pool selects them.
 func (w *world) pool(name string, nodes ...string) {
+	selector := metav1.LabelSelector{MatchLabels: map[string]string{name: "yes"}}
 	w.Pools[name] = &v1beta1.ExternalIPPool{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec:       v1beta1.ExternalIPPoolSpec{NodeSelector: metav1.LabelSelector{MatchLabels: map[string]string{name: "yes"}}},
+		Spec:       v1beta1.ExternalIPPoolSpec{NodeSelector: selector},
 	}
 	for _, n := range nodes {
 		w.Nodes[n].Labels[name] = "yes"
