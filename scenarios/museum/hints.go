@@ -10,18 +10,19 @@ import (
 	"strings"
 )
 
-// hintsFile lists what caught each mutant last time. It only decides the order of the trials.
+// hintsFile records the seed and the scenario that last caught each mutant. It affects only the order of the trials.
 const hintsFile = "scenarios/museum/caught.txt"
 
-const hintsHead = "# The seed and the scenario that the museum tries first for each bug. make museum MUSEUM=-update " +
-	"writes them.\n"
+const hintsHeader = "# The seed and the scenario that the museum tries first for each bug. " +
+	"make museum MUSEUM=-update writes them.\n"
 
-// hint is a seed and a scenario that catch a mutant; 0 and "" for none.
+// hint names a seed and a scenario that caught a mutant. A seed of 0, or an empty scenario, means that there is none.
 type hint struct {
 	seed     uint64
 	scenario string
 }
 
+// hints maps a mutant's bug number to its hint.
 type hints map[int]hint
 
 func readHints(root string) (hints, error) {
@@ -29,7 +30,8 @@ func readHints(root string) (hints, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, n := hints{}, 0
+	out := hints{}
+	n := 0
 	for line := range strings.Lines(string(data)) {
 		n++
 		if strings.HasPrefix(line, "#") {
@@ -46,8 +48,9 @@ func readHints(root string) (hints, error) {
 	return out, nil
 }
 
-// with returns the hints with what a run has found.
-func (h hints) with(rows []*row) hints {
+// updatedWith returns a copy of h with the seeds and scenarios that caught mutants in rows. Where a row has no seed or
+// no scenario, the old one is kept.
+func (h hints) updatedWith(rows []*result) hints {
 	out := maps.Clone(h)
 	for _, r := range rows {
 		was := h[r.m.Bug]
@@ -57,7 +60,7 @@ func (h hints) with(rows []*row) hints {
 }
 
 func (h hints) write(root string) error {
-	text := []byte(hintsHead)
+	text := []byte(hintsHeader)
 	for _, bug := range slices.Sorted(maps.Keys(h)) {
 		text = fmt.Appendln(text, bug, h[bug].seed, cmp.Or(h[bug].scenario, "-"))
 	}

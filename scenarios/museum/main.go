@@ -1,11 +1,12 @@
-// Command museum plants known bugs in the agent, one at a time, and shows which scenario or seed catches each. A bug
-// that nothing catches is a gap in the tests.
+// Command museum plants known bugs (mutants) in the agent, one at a time, and shows which scenario or fuzzing seed
+// catches each. A bug that nothing catches is a gap in the tests.
 //
-//	go run ./scenarios/museum                  all of them
-//	go run ./scenarios/museum -only 45,61..99  some
-//	go run ./scenarios/museum -suites          those that the Ginkgo suites must catch
+//	go run ./scenarios/museum                  all mutants
+//	go run ./scenarios/museum -only 45,61..99  some mutants
+//	go run ./scenarios/museum -suites          the mutants that the Ginkgo suites must catch
 //
-// It builds itself once more with all mutants in it, and runs that program as a worker for each bug.
+// It builds a copy of itself that contains all mutants, and runs that copy as a worker process with one bug switched
+// on. Start reading at options.run, and then at search.try.
 package main
 
 import (
@@ -26,13 +27,13 @@ import (
 	"towtank/internal/ground/mutant"
 )
 
-// options are those of the command line.
+// options holds the command-line flags.
 type options struct {
-	root, only, out  string
-	seeds, few, jobs int
-	period, within   time.Duration
-	noSeeds, noFiles bool
-	update, suites   bool
+	root, only, out         string
+	seeds, fewSeeds, jobs   int
+	seedPeriod, shrinkLimit time.Duration
+	noSeeds, noScenarios    bool
+	update, suites          bool
 }
 
 func main() {
@@ -40,12 +41,12 @@ func main() {
 	flag.StringVar(&o.root, "root", ".", "the module's `directory`")
 	flag.StringVar(&o.only, "only", "", "only these `bugs`: numbers and ranges A..B, with commas")
 	flag.IntVar(&o.seeds, "seeds", 300, "how many seeds are tried for a mutant that seeds have to catch")
-	flag.IntVar(&o.few, "few", 10, "how many seeds are tried for the other mutants")
-	flag.DurationVar(&o.period, "for", 10*time.Minute, "how long seeds are tried for a mutant, unless required")
-	flag.DurationVar(&o.within, "within", time.Minute, "how long a seed is shrunk at the most")
+	flag.IntVar(&o.fewSeeds, "few", 10, "how many seeds are tried for the other mutants")
+	flag.DurationVar(&o.seedPeriod, "for", 10*time.Minute, "how long seeds are tried for a mutant, unless required")
+	flag.DurationVar(&o.shrinkLimit, "within", time.Minute, "how long a seed is shrunk at the most")
 	flag.IntVar(&o.jobs, "jobs", runtime.GOMAXPROCS(0), "how many mutants are tried at once")
 	flag.BoolVar(&o.noSeeds, "no-seeds", false, "try the scenarios only")
-	flag.BoolVar(&o.noFiles, "no-scenarios", false, "try the seeds only")
+	flag.BoolVar(&o.noScenarios, "no-scenarios", false, "try the seeds only")
 	flag.StringVar(&o.out, "out", "", "shrink the seeds that catch mutants, into this `directory`")
 	flag.BoolVar(&o.update, "update", false, "write what has caught each mutant to "+hintsFile)
 	flag.BoolVar(&o.suites, "suites", false, "try the specs of the Ginkgo suites, in place of scenarios and seeds")
@@ -56,7 +57,7 @@ func main() {
 	ok := true
 	if *isWorker {
 		stop()
-		err = work(os.Stdin, os.Stdout)
+		err = runWorker(os.Stdin, os.Stdout)
 	} else {
 		ok, err = o.run(ctx)
 		stop()
@@ -70,8 +71,8 @@ func main() {
 	}
 }
 
-// chosen returns the mutants that -only names.
-func chosen(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) {
+// selectMutants returns the mutants that the value of the -only flag selects, or all of them if only is empty.
+func selectMutants(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) {
 	if only == "" {
 		return all, nil
 	}
@@ -93,12 +94,14 @@ func chosen(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) {
 	return out, nil
 }
 
+// run tries the selected mutants, and prints a table of the results. It reports whether every mutant that must be
+// caught was caught.
 func (o *options) run(ctx context.Context) (bool, error) {
 	all, err := mutant.Load(filepath.Join(o.root, "scenarios", "museum", "mutants"))
 	if err != nil {
 		return false, err
 	}
-	some, err := chosen(all, o.only)
+	some, err := selectMutants(all, o.only)
 	if err != nil {
 		return false, err
 	}
@@ -109,14 +112,14 @@ func (o *options) run(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// The program always has all mutants, so that Go's cache serves every choice of them.
+	// The worker always contains all mutants, so that Go's build cache is hit for any value of -only.
 	if err := mutant.Build(o.root, all, "./scenarios/museum", s.program); err != nil {
 		return false, err
 	}
 	fmt.Println("| bug | area | cause | scenario | seed | found |\n|---|---|---|---|---|---|")
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var rows []*row
+	var rows []*result
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, max(o.jobs, 1))
@@ -137,25 +140,26 @@ func (o *options) run(ctx context.Context) (bool, error) {
 	}
 	wg.Wait()
 	if o.update {
-		if err := s.hints.with(rows).write(o.root); err != nil {
+		if err := s.hints.updatedWith(rows).write(o.root); err != nil {
 			return false, err
 		}
 	}
-	return o.summary(rows), context.Cause(ctx)
+	return o.printSummary(rows), context.Cause(ctx)
 }
 
-// row is what has caught a mutant.
-type row struct {
+// result records the seed and the scenario that caught a mutant, if any. It prints as a row of a Markdown table.
+type result struct {
 	m *mutant.Mutant
 	hint
-	found      string // what the seed, or else the scenario, has found
+	finding    string // the failure message of the trial that most recently caught the mutant
 	seedsTried int
 }
 
-func (r *row) caught() bool { return r.scenario != "" || r.seed != 0 }
+func (r *result) caught() bool { return r.scenario != "" || r.seed != 0 }
 
-func (r *row) String() string {
-	scenario, seed := strings.TrimSuffix(filepath.Base(r.scenario), ".scenario"), ""
+func (r *result) String() string {
+	scenario := strings.TrimSuffix(filepath.Base(r.scenario), ".scenario")
+	seed := ""
 	if r.scenario == "" {
 		scenario = ""
 	}
@@ -167,15 +171,18 @@ func (r *row) String() string {
 	if !r.caught() {
 		scenario = "**survives** " + r.m.Survives
 	}
-	const most = 110
-	found := []rune(strings.ReplaceAll(r.found, "|", "¦"))
+	const maxFindingRunes = 110
+	found := []rune(strings.ReplaceAll(r.finding, "|", "¦"))
 	return fmt.Sprintf("| %d | %s | %s | %s | %s | %s |", r.m.Bug, r.m.Area, r.m.Cause, scenario, seed,
-		string(found[:min(len(found), most)]))
+		string(found[:min(len(found), maxFindingRunes)]))
 }
 
-// summary prints what was caught, and reports whether every mutant was caught that has to be.
-func (o *options) summary(rows []*row) bool {
-	caught, byScenario, bySeed := 0, 0, 0
+// printSummary prints how many mutants were caught. It reports whether the run passes: each mutant was caught or is
+// marked as a survivor, and a seed caught each mutant that requires one.
+func (o *options) printSummary(rows []*result) bool {
+	caught := 0
+	byScenario := 0
+	bySeed := 0
 	var missed []int
 	for _, r := range rows {
 		if r.caught() {
@@ -187,7 +194,9 @@ func (o *options) summary(rows []*row) bool {
 		if r.seed != 0 {
 			bySeed++
 		}
-		if !r.caught() && r.m.Survives == "" || r.m.BySeeds && r.seed == 0 && !o.noSeeds {
+		unexpectedSurvivor := !r.caught() && r.m.Survives == ""
+		lacksRequiredSeed := r.m.BySeeds && r.seed == 0 && !o.noSeeds
+		if unexpectedSurvivor || lacksRequiredSeed {
 			missed = append(missed, r.m.Bug)
 		}
 	}

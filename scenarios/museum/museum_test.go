@@ -8,7 +8,7 @@ import (
 	"towtank/scenarios/fuzz"
 )
 
-// Every mutant applies to the code as it is, and there are enough of them, of all areas.
+// Every mutant applies to the current code, and there are enough mutants to cover all areas.
 func TestMutantsApply(t *testing.T) {
 	all, err := mutant.Load("mutants")
 	if err != nil {
@@ -20,7 +20,7 @@ func TestMutantsApply(t *testing.T) {
 		if _, err := mutant.Plant("../..", []*mutant.Mutant{m}); err != nil {
 			t.Error(err)
 		}
-		if !slices.Contains(fuzz.Profiles(), m.Profile) || m.BySeeds && m.Profile != "all" {
+		if !slices.Contains(fuzz.Profiles(), m.Profile) || (m.BySeeds && m.Profile != "all") {
 			t.Errorf("%s: found the profile %q, allowed: %v, and only all if seeds are required", m.Path, m.Profile,
 				fuzz.Profiles())
 		}
@@ -31,7 +31,7 @@ func TestMutantsApply(t *testing.T) {
 	if len(all) < 30 {
 		t.Errorf("%d mutants, want 30 and more", len(all))
 	}
-	for area := range directories {
+	for area := range scenarioDirByArea {
 		if areas[area] == 0 {
 			t.Errorf("no mutant of area %s", area)
 		}
@@ -47,7 +47,7 @@ func TestEachSuiteHasThreeBugs(t *testing.T) {
 		t.Fatal(err)
 	}
 	bugs := map[string]int{}
-	for _, c := range catches {
+	for _, c := range suiteCases {
 		if slices.ContainsFunc(all, func(m *mutant.Mutant) bool { return m.Bug == c.bug }) {
 			bugs[c.suite]++
 		}
@@ -59,13 +59,14 @@ func TestEachSuiteHasThreeBugs(t *testing.T) {
 	}
 }
 
-// A stall or a panic is no catch for a mutant that seeds have to catch.
+// If a mutant must be caught by a seed, a hang or a panic does not count as catching it.
 func TestCatches(t *testing.T) {
-	required, seed := &mutant.Mutant{BySeeds: true, Found: "invariant 8"}, trial{Seed: 1}
-	for f, want := range map[failure]bool{
-		{found: "invariant 8 on n1"}:                          true,
-		{found: "panic: nil map"}:                             false,
-		{found: "the worker ended: invariant 8", ended: true}: false,
+	required := &mutant.Mutant{BySeeds: true, Found: "invariant 8"}
+	seed := trial{Seed: 1}
+	for f, want := range map[workerResult]bool{
+		{finding: "invariant 8 on n1"}:                            true,
+		{finding: "panic: nil map"}:                               false,
+		{finding: "the worker ended: invariant 8", aborted: true}: false,
 		{}: false,
 	} {
 		if got := f.catches(required, seed); got != want {
@@ -77,16 +78,16 @@ func TestCatches(t *testing.T) {
 // A run fails if a mutant survives without a reason, or if only a scenario catches one that seeds have to catch.
 func TestSummary(t *testing.T) {
 	for _, c := range []struct {
-		row  row
+		row  result
 		want bool
 	}{
-		{row{m: &mutant.Mutant{}}, false},
-		{row{m: &mutant.Mutant{Survives: "no packet meets it"}}, true},
-		{row{m: &mutant.Mutant{}, hint: hint{scenario: "a"}}, true},
-		{row{m: &mutant.Mutant{BySeeds: true}, hint: hint{scenario: "a"}}, false},
-		{row{m: &mutant.Mutant{BySeeds: true}, hint: hint{seed: 7}}, true},
+		{result{m: &mutant.Mutant{}}, false},
+		{result{m: &mutant.Mutant{Survives: "no packet meets it"}}, true},
+		{result{m: &mutant.Mutant{}, hint: hint{scenario: "a"}}, true},
+		{result{m: &mutant.Mutant{BySeeds: true}, hint: hint{scenario: "a"}}, false},
+		{result{m: &mutant.Mutant{BySeeds: true}, hint: hint{seed: 7}}, true},
 	} {
-		if got := new(options).summary([]*row{&c.row}); got != c.want {
+		if got := new(options).printSummary([]*result{&c.row}); got != c.want {
 			t.Errorf("%+v %+v: got %t", c.row.m, c.row.hint, got)
 		}
 	}

@@ -16,14 +16,14 @@ import (
 	"towtank/internal/ground/mutant"
 )
 
-// catch is a bug that a spec of a Ginkgo suite must catch with one of its own assertions.
-type catch struct {
+// suiteCase pairs a planted bug with the spec of a Ginkgo suite whose own assertions must catch it.
+type suiteCase struct {
 	suite string
 	bug   int
-	spec  string // a part of its title
+	spec  string // a substring of the spec's title
 }
 
-var catches = []catch{
+var suiteCases = []suiteCase{
 	{"podchurn", 99, "keeps its network when the old sandbox of the same name is deleted"},
 	{"podchurn", 904, "Replay: a policy holds"},
 	{"podchurn", 110, "after Open vSwitch has restarted"},
@@ -45,8 +45,8 @@ var catches = []catch{
 	{"services", 61, "moves a UDP flow off an endpoint"},
 }
 
-// runSuites runs the spec of each catch without its bug, when it must pass, and with it. It reports whether an
-// assertion has caught every bug.
+// runSuites runs the spec of each suiteCase whose bug is in chosen twice: without the bug, when it must pass, and with
+// the bug. It reports whether an assertion caught every bug.
 func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (bool, error) {
 	dir, err := os.MkdirTemp("", "towtank-suites-")
 	if err != nil {
@@ -57,8 +57,9 @@ func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (
 		return false, err
 	}
 	fmt.Println("| suite | bug | cause | spec | failed assertion |\n|---|---|---|---|---|")
-	tried, caught := 0, 0
-	for _, c := range catches {
+	tried := 0
+	caught := 0
+	for _, c := range suiteCases {
 		i := slices.IndexFunc(chosen, func(m *mutant.Mutant) bool { return m.Bug == c.bug })
 		if i < 0 {
 			continue
@@ -77,7 +78,7 @@ func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (
 		tried++
 		at := report.Failure.Location
 		result := fmt.Sprint(filepath.Base(at.FileName), ":", at.LineNumber)
-		if byAssertion(report) {
+		if failedByAssertion(report) {
 			caught++
 		} else {
 			result = fmt.Sprintf("**none**: the spec %s %.200q", report.State, report.Failure.Message)
@@ -88,19 +89,20 @@ func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (
 	return tried > 0 && caught == tried, nil
 }
 
-func byAssertion(r types.SpecReport) bool {
+func failedByAssertion(r types.SpecReport) bool {
 	return r.State == types.SpecStateFailed && r.Failure.FailureNodeType == types.NodeTypeIt &&
 		slices.ContainsFunc(r.ReportEntries, func(e types.ReportEntry) bool { return e.Name == mutant.Assertion })
 }
 
-// run runs the spec in the documented installation with a bug, or with none for 0.
-func (c catch) run(ctx context.Context, dir string, bug int) (types.SpecReport, error) {
+// run runs the spec of c, and returns its report. The mutant with the number bug is switched on, or none if bug is 0.
+// dir contains the compiled suites. The variant of the spec with the label released-defaults is skipped.
+func (c suiteCase) run(ctx context.Context, dir string, bug int) (types.SpecReport, error) {
 	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bug))
 	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),
 		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.label-filter", "!released-defaults",
 		"-ginkgo.seed", "1", "-ginkgo.json-report", file)
 	test.Env = append(os.Environ(), fmt.Sprint(mutant.Variable, "=", bug))
-	output, failed := test.CombinedOutput() // the report says whether the spec has failed
+	output, failed := test.CombinedOutput() // the JSON report shows whether the spec failed
 	var reports []types.Report
 	data, err := os.ReadFile(file)
 	if err == nil {

@@ -13,18 +13,19 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// trial is a scenario file, or a seed of a profile.
+// trial is one test run against a mutant: either a scenario file, or a fuzzing seed with its profile.
 type trial struct {
 	Scenario string
 	Seed     uint64
 	Profile  string
-	// ShrinkTo is the file for the shrunk seed, and Within how long shrinking may take.
+	// If ShrinkTo is set, a failing seed is shrunk and written to that file. Within is the time limit for shrinking.
 	ShrinkTo string
 	Within   time.Duration
 }
 
-// work reads a list of trials, and writes for each what it has found, "" for nothing. It ends at the first finding.
-func work(in io.Reader, out io.Writer) error {
+// runWorker reads a JSON list of trials from in, and runs them in order. For each, it writes a JSON string to out: the
+// failure message, or "" if the trial passed. It stops after the first failure.
+func runWorker(in io.Reader, out io.Writer) error {
 	var trials []trial
 	if err := json.NewDecoder(in).Decode(&trials); err != nil {
 		return err
@@ -49,10 +50,10 @@ func (t *trial) run() (found string, err error) {
 	if t.Scenario == "" {
 		f, err = fuzz.Generate(t.Seed, cfg)
 	} else {
-		f, err = read(t.Scenario)
+		f, err = readScenario(t.Scenario)
 		o.Seed = 1
 		o.With = func(o scenarios.Options) scenarios.Options {
-			o.CheckProbes = false // as towtank run does it
+			o.CheckProbes = false // as in towtank run
 			return o
 		}
 	}
@@ -75,7 +76,7 @@ func (t *trial) run() (found string, err error) {
 	return first.String(), os.WriteFile(t.ShrinkTo, text, 0o644)
 }
 
-func read(name string) (*lang.File, error) {
+func readScenario(name string) (*lang.File, error) {
 	data, err := os.ReadFile(name)
 	if err != nil {
 		return nil, err

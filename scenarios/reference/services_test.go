@@ -23,21 +23,22 @@ const (
 	d = "10.10.3.3" // on n3
 )
 
-// Each case dials and says what may come of it: "ok b c", "drop", "reject", or "?" if nothing is said.
+// Each case dials an address and lists the allowed outcomes: "ok" with the endpoints, "drop", "reject", or "?" if the
+// model makes no prediction.
 func TestDial(t *testing.T) {
 	local := corev1.ServiceInternalTrafficPolicyLocal
 	proxyMode := corev1.LoadBalancerIPModeProxy
-	everywhere := []ep{{ip: b, node: "n1", state: "ready"}, {ip: c, node: "n2", state: "ready"}}
-	elsewhere := []ep{{ip: c, node: "n2", state: "ready"}}
+	everywhere := []testEP{{ip: b, node: "n1", state: "ready"}, {ip: c, node: "n2", state: "ready"}}
+	elsewhere := []testEP{{ip: c, node: "n2", state: "ready"}}
 	externalLocal := func(s *corev1.Service) {
-		balanced(s)
+		makeLoadBalancer(s)
 		s.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	}
-	internalLocal := func(s *corev1.Service) { balanced(s); s.Spec.InternalTrafficPolicy = &local }
+	internalLocal := func(s *corev1.Service) { makeLoadBalancer(s); s.Spec.InternalTrafficPolicy = &local }
 	cases := []struct {
 		name string
 		svc  func(*corev1.Service)
-		eps  []ep
+		eps  []testEP
 		set  func(*world)
 		who  Client
 		to   string
@@ -53,22 +54,21 @@ func TestDial(t *testing.T) {
 		{name: "nobody's address", eps: everywhere, who: podClient, to: "172.18.0.101:80", want: "?"},
 		{name: "S-007 no endpoint", who: podClient, to: "10.96.0.2:80", want: "reject"},
 		{name: "S-013 headless", svc: func(s *corev1.Service) {
-			s.Spec.ClusterIP, s.Spec.ClusterIPs = "None",
-				[]string{"None"}
+			s.Spec.ClusterIP = "None"
+			s.Spec.ClusterIPs = []string{"None"}
 		}, eps: everywhere, who: podClient, to: "10.96.0.2:80", want: "drop"},
 		{name: "S-014 another proxy's",
-			svc: func(
-				s *corev1.Service) {
+			svc: func(s *corev1.Service) {
 				s.Labels = map[string]string{"service.kubernetes.io/service-proxy-name": "x"}
 			}, eps: everywhere, who: podClient, to: "10.96.0.2:80", want: "?"},
 		{name: "S-015 skipped", eps: everywhere,
 			set: func(w *world) { w.Options.SkipServices = []string{"default/web"} }, who: podClient,
 			to: "10.96.0.2:80", want: "?"},
 		{name: "S-018 one address twice, the ready entry counts",
-			eps: []ep{{ip: b, node: "n1", state: "gone"}, {ip: b, node: "n1", state: "ready"}}, who: podClient,
+			eps: []testEP{{ip: b, node: "n1", state: "gone"}, {ip: b, node: "n1", state: "ready"}}, who: podClient,
 			to: "10.96.0.2:80", want: "ok b"},
-		{name: "S-020 node port, policy Cluster", svc: balanced, eps: everywhere, who: outside, to: "172.18.0.11:30000",
-			want: "ok b c"},
+		{name: "S-020 node port, policy Cluster", svc: makeLoadBalancer, eps: everywhere, who: outside,
+			to: "172.18.0.11:30000", want: "ok b c"},
 		{name: "S-022 node port, policy Local", svc: externalLocal, eps: everywhere, who: outside,
 			to: "172.18.0.11:30000", want: "ok b"},
 		{name: "S-025 policy Local, endpoints elsewhere", svc: externalLocal, eps: elsewhere, who: outside,
@@ -88,71 +88,84 @@ func TestDial(t *testing.T) {
 			want: "reject"},
 		{name: "S-031 external IP", svc: func(s *corev1.Service) { s.Spec.ExternalIPs = []string{"198.51.100.1"} },
 			eps: everywhere, who: outside, to: "198.51.100.1:80", want: "ok b c"},
-		{name: "S-032 node port on an address that is left out", svc: balanced, eps: everywhere, set: func(w *world) {
-			w.Options.NodePortAddresses = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
-		}, who: outside, to: "172.18.0.11:30000", want: "?"},
-		{name: "S-032 an unserved port of the node is the node's", svc: balanced, eps: everywhere, who: outside,
+		{name: "S-032 node port on an address that is left out", svc: makeLoadBalancer, eps: everywhere,
+			set: func(w *world) {
+				w.Options.NodePortAddresses = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+			}, who: outside, to: "172.18.0.11:30000", want: "?"},
+		{name: "S-032 an unserved port of the node is the node's", svc: makeLoadBalancer, eps: everywhere, who: outside,
 			to: "172.18.0.11:30001", want: "?"},
 		{name: "S-036 ipMode Proxy",
-			svc: func(s *corev1.Service) { balanced(s); s.Status.LoadBalancer.Ingress[0].IPMode = &proxyMode },
+			svc: func(s *corev1.Service) { makeLoadBalancer(s); s.Status.LoadBalancer.Ingress[0].IPMode = &proxyMode },
 			eps: everywhere, who: podClient, to: "192.0.2.1:80", want: "?"},
-		{name: "S-037 no load-balancer addresses", svc: balanced, eps: everywhere,
+		{name: "S-037 no load-balancer addresses", svc: makeLoadBalancer, eps: everywhere,
 			set: func(w *world) { w.Options.ProxyLoadBalancerIPs = false }, who: podClient, to: "192.0.2.1:80",
 			want: "?"},
-		{name: "no proxyAll: node port", svc: balanced, eps: everywhere,
+		{name: "no proxyAll: node port", svc: makeLoadBalancer, eps: everywhere,
 			set: func(w *world) { w.Options.ProxyAll = false }, who: outside, to: "172.18.0.11:30000", want: "?"},
-		{name: "no proxyAll: a Pod reaches the load balancer", svc: balanced, eps: everywhere,
+		{name: "no proxyAll: a Pod reaches the load balancer", svc: makeLoadBalancer, eps: everywhere,
 			set: func(w *world) { w.Options.ProxyAll = false }, who: podClient, to: "192.0.2.1:80", want: "ok b c"},
-		{name: "unserved port of a load balancer", svc: balanced, eps: everywhere, who: outside, to: "192.0.2.1:81",
-			want: "reject"},
+		{name: "unserved port of a load balancer", svc: makeLoadBalancer, eps: everywhere, who: outside,
+			to: "192.0.2.1:81", want: "reject"},
 		{name: "source ranges: inside",
-			svc: func(s *corev1.Service) { balanced(s); s.Spec.LoadBalancerSourceRanges = []string{"172.18.0.0/16"} },
+			svc: func(s *corev1.Service) {
+				makeLoadBalancer(s)
+				s.Spec.LoadBalancerSourceRanges = []string{"172.18.0.0/16"}
+			},
 			eps: everywhere, who: outside, to: "192.0.2.1:80", want: "ok b c"},
 		{name: "source ranges: outside",
-			svc: func(s *corev1.Service) { balanced(s); s.Spec.LoadBalancerSourceRanges = []string{"203.0.113.0/24"} },
+			svc: func(s *corev1.Service) {
+				makeLoadBalancer(s)
+				s.Spec.LoadBalancerSourceRanges = []string{"203.0.113.0/24"}
+			},
 			eps: everywhere, who: outside, to: "192.0.2.1:80", want: "drop"},
 		{name: "source ranges: the node is inside",
-			svc: func(s *corev1.Service) { balanced(s); s.Spec.LoadBalancerSourceRanges = []string{"172.18.0.0/16"} },
+			svc: func(s *corev1.Service) {
+				makeLoadBalancer(s)
+				s.Spec.LoadBalancerSourceRanges = []string{"172.18.0.0/16"}
+			},
 			eps: everywhere, who: nodeClient, to: "192.0.2.1:80", want: "ok b c"},
 		{name: "source ranges are of the load balancer only",
-			svc: func(s *corev1.Service) { balanced(s); s.Spec.LoadBalancerSourceRanges = []string{"203.0.113.0/24"} },
+			svc: func(s *corev1.Service) {
+				makeLoadBalancer(s)
+				s.Spec.LoadBalancerSourceRanges = []string{"203.0.113.0/24"}
+			},
 			eps: everywhere, who: outside, to: "172.18.0.11:30000", want: "ok b c"},
 		{name: "S-048 ready ones only",
-			eps: []ep{{ip: b, node: "n1", state: "unready"}, {ip: c, node: "n2", state: "ready"}}, who: podClient,
+			eps: []testEP{{ip: b, node: "n1", state: "unready"}, {ip: c, node: "n2", state: "ready"}}, who: podClient,
 			to: "10.96.0.2:80", want: "ok c"},
-		{name: "S-048 none is ready", eps: []ep{{ip: b, node: "n1", state: "unready"}}, who: podClient,
+		{name: "S-048 none is ready", eps: []testEP{{ip: b, node: "n1", state: "unready"}}, who: podClient,
 			to: "10.96.0.2:80", want: "reject"},
 		{name: "S-049 draining ones as a last resort",
-			eps: []ep{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "gone"}}, who: podClient,
+			eps: []testEP{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "gone"}}, who: podClient,
 			to: "10.96.0.2:80", want: "ok b"},
 		{name: "S-049 not beside ready ones",
-			eps: []ep{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "ready"}}, who: podClient,
+			eps: []testEP{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "ready"}}, who: podClient,
 			to: "10.96.0.2:80", want: "ok c"},
 		{name: "Local falls back to draining here", svc: externalLocal,
-			eps: []ep{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "ready"}}, who: outside,
+			eps: []testEP{{ip: b, node: "n1", state: "draining"}, {ip: c, node: "n2", state: "ready"}}, who: outside,
 			to: "192.0.2.1:80", want: "ok b"},
 		{name: "S-052 the only one of the zone is not ready",
-			eps: []ep{{ip: b, node: "n1", state: "unready", zones: []string{"a"}},
+			eps: []testEP{{ip: b, node: "n1", state: "unready", zones: []string{"a"}},
 				{ip: c, node: "n2", state: "ready", zones: []string{"z"}}}, set: zone("a"), who: podClient,
 			to: "10.96.0.2:80", want: "ok c"},
-		{name: "S-054 hints", eps: []ep{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
+		{name: "S-054 hints", eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
 			{ip: c, node: "n2", state: "ready", zones: []string{"z"}}}, set: zone("a"), who: podClient,
 			to: "10.96.0.2:80", want: "ok b"},
 		{name: "S-054 a hint for the node goes first",
-			eps: []ep{{ip: b, node: "n1", state: "ready", zones: []string{"a"}, nodes: []string{"n2"}},
+			eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}, nodes: []string{"n2"}},
 				{ip: c, node: "n2", state: "ready", zones: []string{"a"}, nodes: []string{"n1"}}}, set: zone("a"),
 			who: podClient, to: "10.96.0.2:80", want: "ok c"},
-		{name: "S-055 one has no hint", eps: []ep{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
+		{name: "S-055 one has no hint", eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
 			{ip: c, node: "n2", state: "ready"}}, set: zone("a"), who: podClient, to: "10.96.0.2:80", want: "ok b c"},
-		{name: "S-055 the node has no zone", eps: []ep{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
+		{name: "S-055 the node has no zone", eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
 			{ip: c, node: "n2", state: "ready", zones: []string{"z"}}}, who: podClient, to: "10.96.0.2:80",
 			want: "ok b c"},
 		{name: "S-056 an unready one without a hint does not count",
-			eps: []ep{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
+			eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"a"}},
 				{ip: c, node: "n2", state: "ready", zones: []string{"a", "z"}}, {ip: d, node: "n3", state: "unready"}},
 			set: zone("a"), who: podClient, to: "10.96.0.2:80", want: "ok b c"},
 		{name: "S-057 hints don't restrict Local", svc: externalLocal,
-			eps: []ep{{ip: b, node: "n1", state: "ready", zones: []string{"z"}},
+			eps: []testEP{{ip: b, node: "n1", state: "ready", zones: []string{"z"}},
 				{ip: c, node: "n2", state: "ready", zones: []string{"a"}}}, set: zone("a"), who: outside,
 			to: "192.0.2.1:80", want: "ok b"},
 		{name: "S-060 affinity only narrows",
@@ -198,22 +211,23 @@ func answerText(a Answer, names map[string]string) string {
 	return strings.Join(words, " ")
 }
 
-// Two Services with one load-balancer address: ports of one are not unserved because of the other; for
-// one port the older Service counts.
+// If two Services share a load balancer IP, the ports of both are served. The older Service wins a port that both
+// define.
 func TestSharedAddress(t *testing.T) {
 	w := newWorld()
-	w.service("old", func(s *corev1.Service) { balanced(s) })
+	w.service("old", func(s *corev1.Service) { makeLoadBalancer(s) })
 	w.service("new", func(s *corev1.Service) {
-		balanced(s)
-		s.Spec.ClusterIP, s.Spec.ClusterIPs = "10.96.0.3", []string{"10.96.0.3"}
+		makeLoadBalancer(s)
+		s.Spec.ClusterIP = "10.96.0.3"
+		s.Spec.ClusterIPs = []string{"10.96.0.3"}
 		s.CreationTimestamp = metav1.NewTime(time.Unix(2000, 0))
 		s.Spec.Ports = append(s.Spec.Ports, corev1.ServicePort{Name: "x", Port: 81})
 	})
-	w.endpoints("old", ep{ip: b, node: "n1", state: "ready"})
-	w.endpoints("new", ep{ip: c, node: "n2", state: "ready"})
+	w.endpoints("old", testEP{ip: b, node: "n1", state: "ready"})
+	w.endpoints("new", testEP{ip: c, node: "n2", state: "ready"})
 	names := map[string]string{b: "b", c: "c"}
 	for to, want := range map[string]string{
-		// 81: the port's name is another one
+		// Port 81 is rejected because the EndpointSlice has no port with its name.
 		"192.0.2.1:80": "ok b", "10.96.0.3:80": "ok c", "192.0.2.1:81": "reject", "192.0.2.1:82": "reject",
 	} {
 		if got := answerText(w.Dial(outside, netip.MustParseAddrPort(to), protoTCP), names); got != want {
@@ -266,8 +280,8 @@ func TestSourceAt(t *testing.T) {
 func TestAnswersAreSorted(t *testing.T) {
 	w := newWorld()
 	w.service("web", nil)
-	w.endpoints("web", ep{ip: d, node: "n3", state: "ready"}, ep{ip: b, node: "n1", state: "ready"},
-		ep{ip: c, node: "n2", state: "ready"})
+	w.endpoints("web", testEP{ip: d, node: "n3", state: "ready"}, testEP{ip: b, node: "n1", state: "ready"},
+		testEP{ip: c, node: "n2", state: "ready"})
 	a := w.Dial(podClient, netip.MustParseAddrPort("10.96.0.2:80"), protoTCP)
 	if !slices.IsSortedFunc(a.Backends, netip.AddrPort.Compare) || len(a.Backends) != 3 {
 		t.Errorf("backends %v", a.Backends)

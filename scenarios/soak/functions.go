@@ -11,14 +11,15 @@ import (
 	"golang.org/x/tools/cover"
 )
 
-// function is the coverage of one function.
+// function is a function declaration with its statement coverage.
 type function struct {
 	file, name          string // the name of a method is Type.Method
-	from, to            int    // lines
+	firstLine, lastLine int    // lines
 	statements, reached int
 }
 
-// functionsIn lists the functions of a file below the module's directory.
+// functionsIn lists the functions that file declares, without their coverage. file is relative to the module's
+// directory root.
 func functionsIn(root, file string) ([]function, error) {
 	set := token.NewFileSet()
 	parsed, err := parser.ParseFile(set, filepath.Join(root, file), nil, parser.SkipObjectResolution)
@@ -36,14 +37,14 @@ func functionsIn(root, file string) ([]function, error) {
 			receiver, _, _ := strings.Cut(types.ExprString(f.Recv.List[0].Type), "[")
 			name = strings.TrimPrefix(receiver, "*") + "." + name
 		}
-		out = append(out, function{file: file, name: name, from: set.Position(f.Pos()).Line,
-			to: set.Position(f.End()).Line})
+		out = append(out, function{file: file, name: name, firstLine: set.Position(f.Pos()).Line,
+			lastLine: set.Position(f.End()).Line})
 	}
 	return out, nil
 }
 
-// functionsOf returns the functions that have statements, with their coverage.
-func functionsOf(root string, profiles []*cover.Profile) ([]function, error) {
+// coverageByFunction adds up the coverage profiles for each function. It omits functions without statements.
+func coverageByFunction(root string, profiles []*cover.Profile) ([]function, error) {
 	var out []function
 	for _, p := range profiles {
 		some, err := functionsIn(root, strings.TrimPrefix(p.FileName, "towtank/"))
@@ -52,7 +53,7 @@ func functionsOf(root string, profiles []*cover.Profile) ([]function, error) {
 		}
 		for _, f := range some {
 			for _, b := range p.Blocks {
-				if b.StartLine < f.from || b.EndLine > f.to {
+				if b.StartLine < f.firstLine || b.EndLine > f.lastLine {
 					continue
 				}
 				f.statements += b.NumStmt

@@ -1,10 +1,10 @@
 // Command soak runs towtank fuzz with Go's coverage of the agent, and then lists the functions that no seed has
-// reached. Each of them needs a reason in scenarios/soak/unreached.txt, or the run fails. It also fails if a rule of
-// the invariants has judged too little, or if no seed has needed an exemption.
+// reached. Each of them needs a reason in scenarios/soak/unreached.txt, or the run fails. It also fails if an invariant
+// rule was checked too rarely, or if one of the exemptions was never used.
 //
 //	go run ./scenarios/soak -- --seeds 1..1000
 //
-// Run it in the module's directory. The arguments after -- are those of towtank fuzz.
+// Run it in the module's directory. The arguments after -- are passed to towtank fuzz.
 package main
 
 import (
@@ -45,7 +45,9 @@ func run(counters string, args []string) error {
 	}
 	command := func(name string, args ...string) error {
 		c := exec.Command(name, args...)
-		c.Env, c.Stdout, c.Stderr = append(os.Environ(), "GOCOVERDIR="+counters), os.Stdout, os.Stderr
+		c.Env = append(os.Environ(), "GOCOVERDIR="+counters)
+		c.Stdout = os.Stdout
+		c.Stderr = os.Stderr
 		if err := c.Run(); err != nil {
 			return fmt.Errorf("%s %s: %w", name, args[0], err)
 		}
@@ -57,7 +59,7 @@ func run(counters string, args []string) error {
 		"./cmd/towtank"); err != nil {
 		return err
 	}
-	args, results := withResults(args, tmp)
+	args, results := ensureJSONFlag(args, tmp)
 	failed := command(program, append([]string{"fuzz"}, args...)...)
 	failed = errors.Join(failed, checkTally(results, counters))
 	text := filepath.Join(tmp, "profile.txt")
@@ -69,7 +71,7 @@ func run(counters string, args []string) error {
 	if err != nil {
 		return errors.Join(failed, err)
 	}
-	all, err := functionsOf(".", profiles)
+	all, err := coverageByFunction(".", profiles)
 	if err != nil {
 		return errors.Join(failed, err)
 	}

@@ -11,21 +11,25 @@ import (
 
 const reasonsFile = "scenarios/soak/unreached.txt"
 
-// reason says why seeds need not reach some functions of a file, or a directory that the simulator does not run.
+// reason is an entry of unreached.txt. It explains why fuzzing need not reach some functions of a file, or a whole
+// directory that the simulator does not run.
 type reason struct {
 	line  int
 	path  string   // a directory ends with a slash
-	names []string // none for a directory
+	names []string // the functions; empty for a directory
 	why   string
 }
 
 func (r *reason) isDirectory() bool { return strings.HasSuffix(r.path, "/") }
 
 func (r *reason) explains(f function) bool {
-	return r.isDirectory() && strings.HasPrefix(f.file, r.path) || r.path == f.file && slices.Contains(r.names, f.name)
+	inDirectory := r.isDirectory() && strings.HasPrefix(f.file, r.path)
+	listedByName := r.path == f.file && slices.Contains(r.names, f.name)
+	return inDirectory || listedByName
 }
 
-// readReasons reads paragraphs. Each begins with its reason as a comment, and has lines of a path and functions.
+// readReasons parses a file in the format of unreached.txt. Each paragraph starts with a # comment that gives the
+// reason. Its other lines are either a file followed by function names, or a directory.
 func readReasons(name string) ([]reason, error) {
 	data, err := os.ReadFile(name)
 	if err != nil {
@@ -52,17 +56,20 @@ func readReasons(name string) ([]reason, error) {
 	return out, nil
 }
 
-// report prints the functions that were not reached, and the share of the statements that were. Only whole directories
-// are left out of that share. It returns an error if a function has no reason.
+// report prints the unreached functions with their reasons, and the percentage of statements that were reached. That
+// percentage omits only the directories that are listed in reasons. report returns an error if an unreached function
+// has no reason, or if nothing was reached.
 func report(w io.Writer, all []function, reasons []reason) error {
-	statements, reached := 0, 0
+	statements := 0
+	reached := 0
 	var unexplained []string
 	for _, f := range all {
 		i := slices.IndexFunc(reasons, func(r reason) bool { return r.explains(f) })
 		if i >= 0 && reasons[i].isDirectory() {
 			continue
 		}
-		statements, reached = statements+f.statements, reached+f.reached
+		statements += f.statements
+		reached += f.reached
 		switch {
 		case f.reached > 0:
 		case i >= 0:

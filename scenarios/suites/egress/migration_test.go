@@ -16,7 +16,8 @@ import (
 
 const ip, staticIP = "172.18.0.50", "172.18.0.60"
 
-// external is a host that finds an Egress IP only by ARP, so replies depend on the holder's announcements.
+// external is the scenario step that adds the host ext. That host finds an Egress IP only by ARP, so its replies depend
+// on the holder's announcements.
 const external = "external ext next=none"
 
 // maxEgressIPs is the annotation that limits the addresses of a node. With 0, it drains the node.
@@ -62,23 +63,24 @@ const wholeCluster = `
 `
 
 var (
-	mayHold  = tank.Labels{"egress": "yes"}
-	selected = tank.Labels{"app": "web"}
-	nodes    = []string{"n1", "n2", "n3"}
+	egressNodeLabels = tank.Labels{"egress": "yes"}
+	selected         = tank.Labels{"app": "web"}
+	nodes            = []string{"n1", "n2", "n3"}
 )
 
-// failover is the longest that a spec waits for an address to move.
-const failover = 30 * time.Second
+// failoverTimeout is the longest that a spec waits for an address to move.
+const failoverTimeout = 30 * time.Second
 
-// contested is how long other machines may still send to the node of a dead agent, which keeps answering ARP requests.
-// The new holder repeats its announcement every 5 s.
-const contested = 6 * time.Second
+// arpContention is how long other machines may still send to the node of a dead agent, whose kernel keeps answering ARP
+// requests. The new holder repeats its announcement every 5 s.
+const arpContention = 6 * time.Second
 
-// quickTimers shorten the waits for a dead agent and for a node's return, which real nodes spend asleep.
+// quickTimers are settings that detect a dead agent, and a node's return, sooner. On real nodes these waits take real
+// time.
 var quickTimers = []string{"memberTimeout=4s", "memberRejoin=1s"}
 
-// cluster is three nodes, of which n2 and n3 may hold Egress IPs, an external host, a selected Pod on each node, and
-// one that is not selected.
+// cluster starts three nodes, of which n2 and n3 may hold Egress IPs, and an external host. Each node has a Pod that
+// the Egress selects, and n1 also has a Pod that it does not select.
 //
 //	              ext
 //	┌──────────────┼──────────────┐
@@ -90,13 +92,14 @@ func cluster(settings ...string) *tank.Tank {
 	for _, node := range nodes {
 		k.CreatePod("default/web-"+node, node, selected)
 	}
-	return k.CreatePod("default/other", "n1").LabelNode("n2", mayHold).LabelNode("n3", mayHold).Settle()
+	k.CreatePod("default/other", "n1")
+	return k.LabelNode("n2", egressNodeLabels).LabelNode("n3", egressNodeLabels).Settle()
 }
 
-// standby returns the one of n2 and n3 that is not the holder.
+// standby returns whichever of n2 and n3 is not holder.
 func standby(holder string) string { return map[string]string{"n2": "n3", "n3": "n2"}[holder] }
 
-// statusNode returns the node that the status of the Egress names.
+// statusNode returns status.egressNode of the Egress web.
 func statusNode(k *tank.Tank) string {
 	GinkgoHelper()
 	e, err := k.CRDClient().Egresses().Get(GinkgoT().Context(), "web", metav1.GetOptions{})
@@ -107,32 +110,34 @@ func statusNode(k *tank.Tank) string {
 func annotate(k *tank.Tank, node string) *tank.Tank   { return k.AnnotateNode(node, maxEgressIPs, "0") }
 func unannotate(k *tank.Tank, node string) *tank.Tank { return k.UnannotateNode(node, maxEgressIPs) }
 func unlabel(k *tank.Tank, node string) *tank.Tank    { return k.UnlabelNode(node, "egress") }
+func relabel(k *tank.Tank, node string) *tank.Tank    { return k.LabelNode(node, egressNodeLabels) }
 
-// awaitFailover lets time pass until a node has taken an address over.
+// awaitFailover advances time until the status of the Egress names node, and asserts that node holds address.
 func awaitFailover(k *tank.Tank, address, node string) {
 	GinkgoHelper()
-	Expect(func() string { return statusNode(k) }).To(k.Within(failover, Equal(node)))
+	Expect(func() string { return statusNode(k) }).To(k.Within(failoverTimeout, Equal(node)))
 	Expect(k.Holders(address)).To(ContainElement(node))
 }
 
-// leave matches a connection that leaves the cluster through a node and with an address.
-func leave(k *tank.Tank, address, holder string) types.GomegaMatcher {
+// leaveVia matches a connection that leaves the cluster through the node holder, with address as its source.
+func leaveVia(k *tank.Tank, address, holder string) types.GomegaMatcher {
 	m := tank.Experience("source=" + address + " via=" + holder)
 	if suite.Simulated() {
 		return m
 	}
-	// A real old holder may answer an ARP request after the new one's first announcement. The next one corrects it.
-	return k.Within(contested, m)
+	// On real nodes, the old holder may answer an ARP request after the new holder's first announcement. The next
+	// announcement corrects that.
+	return k.Within(arpContention, m)
 }
 
-// expectLeaving expects the selected Pods to leave through a node and with an address, and the other Pod with the
-// address of its own node. It leaves out the Pods of the nodes that are down.
+// expectLeaving asserts that the selected Pods leave through holder with address, that the unselected Pod leaves with
+// its node's address, and that the status names holder. It skips the Pods on the nodes in down.
 func expectLeaving(k *tank.Tank, address, holder string, down ...string) {
 	GinkgoHelper()
 	Expect(k.Connection("default/other", "ext")).To(tank.ArriveFrom("node/n1"))
 	for _, node := range nodes {
 		if !slices.Contains(down, node) {
-			Expect(k.Connection("default/web-"+node, "ext")).To(leave(k, address, holder))
+			Expect(k.Connection("default/web-"+node, "ext")).To(leaveVia(k, address, holder))
 		}
 	}
 	Expect(statusNode(k)).To(Equal(holder))
@@ -175,7 +180,7 @@ var _ = suite.Describe("An Egress IP from a pool", func() {
 		expectLeaving(k, ip, holder)
 		k.KillAgent(holder)
 		awaitFailover(k, ip, standby(holder))
-		k.Advance(contested)
+		k.Advance(arpContention)
 		expectLeaving(k, ip, standby(holder), holder)
 	})
 
@@ -207,7 +212,7 @@ var _ = suite.Describe("An Egress IP from a pool", func() {
 		for _, node := range nodes {
 			Expect(k.Connection("default/web-"+node, "ext")).To(tank.ArriveFrom("node/" + node))
 		}
-		k.Do("expect-status egress web condition.IPAssigned=False").LabelNode("n1", mayHold)
+		k.Do("expect-status egress web condition.IPAssigned=False").LabelNode("n1", egressNodeLabels)
 		expectLeaving(k, ip, "n1")
 	})
 
@@ -218,8 +223,8 @@ var _ = suite.Describe("An Egress IP from a pool", func() {
 		awaitFailover(k, ip, standby(holder))
 		expectLeaving(k, ip, standby(holder), holder)
 		k.Heal()
-		Expect(k.Address(ip)).To(k.Within(2*failover, tank.BeHeldBy("n2", "n3")))
-		k.Advance(contested)
+		Expect(k.Address(ip)).To(k.Within(2*failoverTimeout, tank.BeHeldBy("n2", "n3")))
+		k.Advance(arpContention)
 		expectLeaving(k, ip, k.Holder(ip))
 	})
 
@@ -246,7 +251,7 @@ var _ = suite.Describe("An Egress IP from a pool", func() {
 	})
 
 	It("moves to a node that joins the pool later", func() {
-		k := cluster().Apply(pool, web).Settle().AddNode("n4", mayHold).Settle().Cordon("n2").Cordon("n3")
+		k := cluster().Apply(pool, web).Settle().AddNode("n4", egressNodeLabels).Settle().Cordon("n2").Cordon("n3")
 		awaitFailover(k, ip, "n4")
 		expectLeaving(k, ip, "n4")
 	})

@@ -13,7 +13,7 @@ import (
 	"towtank/tank/suite"
 )
 
-// variants are specs of one Service.
+// variants are different specs and statuses for the same Service.
 var variants = []struct{ name, spec, status string }{
 	{name: "plain", spec: selector + ", " + port80},
 	{name: "another port", spec: selector + ", ports: [{port: 81, targetPort: 8080}]"},
@@ -65,15 +65,17 @@ func manifest(i int) string {
 	return service(s) + variants[i].status + "\n"
 }
 
-// state is the desired state of both nodes. Each settle checks that a node has exactly that.
-func state(k *tank.Tank) []string {
+// desiredState returns the sorted contents of the Stores of both nodes. Each settle checks that the nodes match their
+// Stores.
+func desiredState(k *tank.Tank) []string {
 	GinkgoHelper()
 	return slices.Sorted(strings.Lines(k.Read("dump n1 store") + k.Read("dump n2 store")))
 }
 
-// leadsTo reports whether this run updates one variant to another. It tries the next variant, and in the simulator a
-// third of the others, so three consecutive seeds try all pairs.
-func leadsTo(from, to int) bool {
+// testsUpdate reports whether this run tests the update from variant from to variant to. It always tests the update
+// from the following variant. In the simulator, without -short, it also tests a third of the other pairs, so that three
+// consecutive seeds cover them all.
+func testsUpdate(from, to int) bool {
 	inThisRun := suite.Simulated() && !testing.Short() && (from+to+int(GinkgoRandomSeed()))%3 == 0
 	return from != to && (from == (to+1)%len(variants) || inThisRun)
 }
@@ -84,11 +86,11 @@ var _ = DescribeTable("Updating a Service gives what creating it gives", SpecPri
 		k := suite.Start(tank.With(proxyAll, "ip=dual", "loadBalancerMode=dsr")).AddExternal("ext")
 		k.CreatePod("default/a", "n1", server...).CreatePod("default/b", "n2", server...)
 		for to := first; to <= last; to++ {
-			created := state(k.Apply(manifest(to)))
+			created := desiredState(k.Apply(manifest(to)))
 			Expect(created).To(ContainElement(ContainSubstring(vip)))
 			k.Delete(manifest(to)).Settle()
 			for from := range variants {
-				if !leadsTo(from, to) {
+				if !testsUpdate(from, to) {
 					continue
 				}
 				By("updating from " + variants[from].name + " to " + variants[to].name)
@@ -100,7 +102,7 @@ var _ = DescribeTable("Updating a Service gives what creating it gives", SpecPri
 				if variants[from].status != "" {
 					Expect(k.Connection("ext", "lb/default/web")).To(tank.BeAnswered())
 				}
-				Expect(cmp.Diff(created, state(k.Apply(manifest(to))))).To(BeEmpty(), "-created +updated")
+				Expect(cmp.Diff(created, desiredState(k.Apply(manifest(to))))).To(BeEmpty(), "-created +updated")
 				k.Do("mark").Apply(manifest(to)).Settle().Do("expect-writes * switch=0 host=0 api=0")
 				k.Delete(manifest(to)).Settle()
 			}
