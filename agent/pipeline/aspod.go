@@ -76,7 +76,8 @@ func (n *Node) QueryAsPod(r Route, port uint16, query []byte) (actions []of.Acti
 func frameOf(from, to of.MAC, p dns.Packet) []byte {
 	const hops, dontFragment = 64, 0x40
 	be, addresses := binary.BigEndian, slices.Concat(p.From.AsSlice(), p.To.AsSlice())
-	kind, ip := uint16(of.EthTypeIPv6), append([]byte{0x60, 0, 0, 0, 0, 0, p.Proto, hops}, addresses...)
+	kind := uint16(of.EthTypeIPv6)
+	ip := append([]byte{0x60, 0, 0, 0, 0, 0, p.Proto, hops}, addresses...)
 	be.PutUint16(ip[4:], uint16(len(p.Data)))
 	if p.From.Is4() {
 		kind = of.EthTypeIPv4

@@ -83,7 +83,9 @@ func (n *Node) strictSource(l *List, cookie uint64, priority uint16, mac of.MAC,
 
 // NotForStrictSources drops what those Pods send to a port that another proxy leads outside.
 func (n *Node) NotForStrictSources(l *List, unit string, proto uint8, to netip.AddrPort) {
-	c, v6, match := Cookie(CookieService, unit), to.Addr().Is6(), terms(regStrict.Is(1), of.DstAddr(to.Addr()))
+	c := Cookie(CookieService, unit)
+	v6 := to.Addr().Is6()
+	match := terms(regStrict.Is(1), of.DstAddr(to.Addr()))
 	flow(l, c, TableServiceLB, 221, append(terms(of.L4(v6, proto), of.DstPort(proto, to.Port())), match...))
 	n.reachesServices(l, c, proto, to)
 }

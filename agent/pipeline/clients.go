@@ -79,7 +79,8 @@ func (n *Node) clientFlows(l *List, c uint64, v6 bool) {
 		return
 	}
 	n.toLocalPodAsGateway(l, c, v6)
-	ip, source := of.IPFamily(v6), of.SrcAddr(NodePortVIP(v6))
+	ip := of.IPFamily(v6)
+	source := of.SrcAddr(NodePortVIP(v6))
 	if n.ownMark() != 0 {
 		return
 	}
@@ -94,7 +95,8 @@ func (n *Node) clientFlows(l *List, c uint64, v6 bool) {
 func (n *Node) toLocalPodAsGateway(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)
-	nat.Port, nat.MaxPort = 1024, 32767
+	nat.Port = 1024
+	nat.MaxPort = 32767
 	flow(l, c, TableSNAT, 192,
 		terms(of.IPFamily(v6), of.CTStateText("+new+trk"), regSource.Is(fromGateway), regDest.Is(0), ctSNAT.Is(1)),
 		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: nat,

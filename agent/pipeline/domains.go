@@ -111,7 +111,8 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer, replies, replies)
 	for _, ip := range ips {
 		reserveAgentPorts(l, c, ip.Addr())
-		v6, toPod := ip.Addr().Is6(), of.DstAddr(ip.Addr())
+		v6 := ip.Addr().Is6()
+		toPod := of.DstAddr(ip.Addr())
 		n.exclude(l, c, of.IPFamily(v6), toPod)
 		flow(l, c, TableZone, 210, terms(of.IPFamily(v6), toPod, anyFragment), noteSender(v6, 0)...)
 		for _, r := range resolvers {
@@ -166,7 +167,8 @@ type Answer struct {
 
 // AnswerIn returns the packet in such a packet-in, with a copy of its data. It returns false if that is not IP.
 func AnswerIn(in *of.PacketIn) (a Answer, ok bool) {
-	if a.Packet, ok = ReadIP(slices.Clone(in.Packet)); !ok {
+	a.Packet, ok = ReadIP(slices.Clone(in.Packet))
+	if !ok {
 		return a, false
 	}
 	a.Sender = destinationIn(in, a.To.Is6())

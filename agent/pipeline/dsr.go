@@ -35,15 +35,19 @@ const dsrIdleSeconds = 300
 // HasDSR reports whether the node needs the flows for direct server return, because of the setting or of a Service's
 // annotation. It needs tunnels.
 func (n *Node) HasDSR() bool {
-	return n.Cfg.HasTunnel() && (n.Cfg.LoadBalancerMode == "dsr" || n.view != nil && n.view.AnyDirect())
+	return n.Cfg.HasTunnel() && (n.Cfg.LoadBalancerMode == "dsr" || (n.view != nil && n.view.AnyDirect()))
 }
 
 // dsrFrontend adds what remembers where a connection to an address goes. It is forgotten as affinity is, of TCP
 // only with the address.
 func (s *Service) dsrFrontend(l *List, c uint64, base []of.Term, f *Frontend) {
-	eth, src, dst := uint64(of.EthTypeIPv4), of.IPSrc, of.IPDst
+	eth := uint64(of.EthTypeIPv4)
+	src := of.IPSrc
+	dst := of.IPDst
 	if s.V6 {
-		eth, src, dst = uint64(of.EthTypeIPv6), of.IPv6Src, of.IPv6Dst
+		eth = uint64(of.EthTypeIPv6)
+		src = of.IPv6Src
+		dst = of.IPv6Dst
 	}
 	specs := []of.LearnSpec{
 		of.LearnMatchValue(of.EthType.All(), eth),

@@ -25,7 +25,8 @@ var ctHasNode = of.CTMark.Range(0, 0)
 
 // dsrConnections adds the flows that read and write the entries.
 func (n *Node) dsrConnections(l *List, c uint64, v6 bool) {
-	tcp, endpoint := of.L4(v6, of.ProtoTCP), regDestination(v6).All()
+	tcp := of.L4(v6, of.ProtoTCP)
+	endpoint := regDestination(v6).All()
 	label := of.CTLabel.Range(0, uint8(endpoint.Bits()-1))
 	write := func(exec ...of.Action) of.Action { return of.CT{Commit: true, Zone: zoneDSR(v6), Exec: exec} }
 	unknown := of.Resubmit(TableZone)

@@ -96,7 +96,8 @@ type Leaving struct {
 }
 
 func (v Leaving) flow(l *List, actions ...of.Action) {
-	priority, match := uint16(200), ofPod(v.MAC, v.Pod)
+	priority := uint16(200)
+	match := ofPod(v.MAC, v.Pod)
 	if v.To.IsValid() {
 		priority, match = 204, append(match, of.Dst(v.To))
 	}

@@ -35,7 +35,8 @@ const (
 // EgressRules adds the host's part of an Egress IP that is local: the rule that reads the mark and
 // the one that sets the source.
 func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
-	v6, gateway := ip.Is6(), n.Cfg.ToHost.Name
+	v6 := ip.Is6()
+	gateway := n.Cfg.ToHost.Name
 	value := fmt.Sprintf("%#x/%#x", mark, MarkMask)
 	if n.MarkInMAC {
 		markRule(l, v6, bandMarkMAC,
@@ -70,12 +71,12 @@ func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 func DropsUnknownMarks(o datapath.Object) bool {
 	t, ok := o.(host.IPTables)
 	needed := t.Rule == "" || slices.Contains([]int{bandSave, marksNotNew, marksUnknown}, t.Priority)
-	return ok && t.Table == "mangle" && (t.Chain == chainMark && needed || t.Chain == "PREROUTING")
+	return ok && t.Table == "mangle" && ((t.Chain == chainMark && needed) || t.Chain == "PREROUTING")
 }
 
 // EgressMarkOf reads IP and mark from a rule that EgressRules made, of this agent or an earlier one.
 func EgressMarkOf(t host.IPTables) (netip.Addr, Mark, bool) {
-	if t.Table != "nat" || t.Chain != chainEgress || t.Priority != bandEgress && t.Priority != egressSource {
+	if t.Table != "nat" || t.Chain != chainEgress || (t.Priority != bandEgress && t.Priority != egressSource) {
 		return netip.Addr{}, Mark{}, false
 	}
 	spec := t.Spec()

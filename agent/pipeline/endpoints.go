@@ -43,11 +43,14 @@ func (e *endpoint) compare(o endpoint) int {
 // begin starts a rendering. What does not depend on the endpoint alone makes the old ones useless.
 // n is how many there are now, in all groups.
 func (e *Endpoints) begin(cookie uint64, proto, next uint8, n int) {
-	e.old, e.made = e.made, nil
+	e.old = e.made
+	e.made = nil
 	if e.proto != proto || e.next != next {
 		e.old = nil
 	}
-	e.cookie, e.proto, e.next = cookie, proto, next
+	e.cookie = cookie
+	e.proto = proto
+	e.next = next
 	e.made = make([]endpoint, 0, n)
 }
 
@@ -64,7 +67,8 @@ func (e *Endpoints) before(group uint32, b Backend) endpoint {
 		return e.old[i]
 	}
 	shared := e.Shared.Get(e.key(&want))
-	want.flow, want.actions = shared.Flow, shared.Actions
+	want.flow = shared.Flow
+	want.actions = shared.Actions
 	return want
 }
 

@@ -37,7 +37,8 @@ func TestEndpointsAreMadeOnce(t *testing.T) {
 		affinity uint16
 		last     byte
 	}{{6, 0, 4}, {6, 60, 4}, {6, 60, 3}, {17, 60, 3}, {17, 0, 9}} {
-		got, want := rendering(made, c.proto, c.affinity, c.last), rendering(nil, c.proto, c.affinity, c.last)
+		got := rendering(made, c.proto, c.affinity, c.last)
+		want := rendering(nil, c.proto, c.affinity, c.last)
 		if len(got) != len(want) {
 			t.Fatalf("%+v: %d objects, want %d", c, len(got), len(want))
 		}

@@ -12,10 +12,12 @@ const chainAccept = "TOWTANK-ACCEPT" // filter
 //	hostRulesFirst    TOWTANK-FORWARD (drop) ──▶ the host's rules ──▶ TOWTANK-ACCEPT ──▶ its final REJECT or policy
 func (n *Node) forward(l *List, v6 bool) {
 	gateway, pods := n.Cfg.ToHost.Name, setName(setPods, v6)
-	accepting, early := chainForward, "ACCEPT"
+	accepting := chainForward
+	early := "ACCEPT"
 	hook(l, family(v6), "filter", "FORWARD", chainForward)
 	if n.Cfg.HostRulesFirst {
-		accepting, early = chainAccept, "RETURN"
+		accepting = chainAccept
+		early = "RETURN"
 		hookAt(l, family(v6), "filter", "FORWARD", chainAccept, host.Last)
 	}
 	// A packet pays for every rule that it passes, so the most frequent ones leave the chain at its top. A rule that

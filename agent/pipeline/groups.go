@@ -90,7 +90,8 @@ func noEndpoint() []of.Bucket { return only(regNoEndpoint.Set(1), of.Resubmit(Ta
 // spread deals the slots out to the endpoints.
 func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucket) {
 	n := len(endpoints)
-	all, each := slots(n), s.limits.slots()
+	all := slots(n)
+	each := s.limits.slots()
 	parts := make([][]of.Bucket, max(all/each, 1))
 	at := 0
 	for i, e := range endpoints {
@@ -98,7 +99,8 @@ func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucke
 			weight := min(end-at, each-at%each)
 			part := &parts[at/each]
 			if len(*part) == 0 {
-				*part, weight = make([]of.Bucket, 0, n/len(parts)+3), 1
+				*part = make([]of.Bucket, 0, n/len(parts)+3)
+				weight = 1
 			}
 			*part = append(*part, of.Bucket{ID: uint32(len(*part)), Weight: uint16(weight), Actions: e.Actions})
 			at += weight
@@ -153,7 +155,8 @@ func (s *Service) clientField() of.Field {
 func (s *Service) addGroup(l *List, id uint32, buckets []of.Bucket, fields ...of.Field) {
 	spec := of.GroupSpec{ID: id, Type: of.GroupSelect, SelectionMethod: "dp_hash", Buckets: buckets}
 	if len(fields) > 0 {
-		spec.SelectionMethod, spec.HashFields = "hash", fields
+		spec.SelectionMethod = "hash"
+		spec.HashFields = fields
 	}
 	g, err := of.NewGroup(spec)
 	if err == nil && s.Made != nil {

@@ -25,11 +25,12 @@ func TestSlotsAreDealtEvenly(t *testing.T) {
 		for i := range n {
 			endpoints = append(endpoints, of.Bucket{Actions: []of.Action{of.Output(uint32(i + 1))}})
 		}
-		l, shares := &List{}, make([]int, n)
+		l := &List{}
+		shares := make([]int, n)
 		s.spread(l, 1, 1, endpoints)
 		for _, o := range l.Objects() {
 			g, ok := o.(*of.Group)
-			if !ok || g.ID() == 1 && Parts(n) > 0 {
+			if !ok || (g.ID() == 1 && Parts(n) > 0) {
 				continue
 			}
 			sum := 0

@@ -39,7 +39,9 @@ func HolderEntries(c boundary.EgressConnection, mark uint16) (ofHost, ofSwitch d
 		Proto: c.Proto, OrigSrc: c.Pod, OrigDst: c.Server, ReplySrc: c.Server, ReplyDst: c.As, Mark: uint32(mark),
 	}
 	ofSwitch = ofHost
-	ofSwitch.Zone, ofSwitch.ReplyDst, ofSwitch.Mark = zoneMain(c.Pod.Addr().Is6()), c.Pod, fromTunnel
+	ofSwitch.Zone = zoneMain(c.Pod.Addr().Is6())
+	ofSwitch.ReplyDst = c.Pod
+	ofSwitch.Mark = fromTunnel
 	return ofHost, ofSwitch
 }
 

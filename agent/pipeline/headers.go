@@ -28,7 +28,9 @@ func ReadIP(frame []byte) (p dns.Packet, ok bool) {
 	if len(frame) < ethernet+20 {
 		return p, false
 	}
-	ip, size, length := frame[ethernet:], 40, 0
+	ip := frame[ethernet:]
+	size := 40
+	length := 0
 	switch kind := be.Uint16(frame[12:]); {
 	case kind == of.EthTypeIPv4:
 		p.From, p.To = netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
@@ -40,9 +42,11 @@ func ReadIP(frame []byte) (p dns.Packet, ok bool) {
 		for len(ip) >= size+8 && p.Offset == 0 {
 			if next := ip[size]; p.Proto == fragmentHeader {
 				p.ID, p.More, p.Offset = be.Uint32(ip[size+4:]), ip[size+3]&1 != 0, int(be.Uint16(ip[size+2:])&^7)
-				p.Proto, size = next, size+8
+				p.Proto = next
+				size = size + 8
 			} else if p.Proto == hopByHop || p.Proto == routing || p.Proto == option {
-				p.Proto, size = next, size+8+8*int(ip[size+1])
+				p.Proto = next
+				size = size + 8 + 8*int(ip[size+1])
 			} else {
 				break
 			}
@@ -65,22 +69,25 @@ func readHeaders(frame []byte) (h headers, ok bool) {
 	)
 	be := binary.BigEndian
 	p, ok := ReadIP(frame)
-	h.proto, h.fragment = p.Proto, p.More || p.Offset != 0
+	h.proto = p.Proto
+	h.fragment = p.More || p.Offset != 0
 	if !ok || p.Offset != 0 {
 		return h, false
 	}
 	var srcPort, dstPort uint16
 	switch l4 := p.Data; h.proto {
 	case of.ProtoTCP, of.ProtoUDP, of.ProtoSCTP:
-		if len(l4) < 4 || h.proto == of.ProtoTCP && len(l4) < 14 {
+		if len(l4) < 4 || (h.proto == of.ProtoTCP && len(l4) < 14) {
 			return h, false
 		}
 		srcPort, dstPort, h.opens = be.Uint16(l4), be.Uint16(l4[2:]), true
 		if h.proto == of.ProtoTCP {
-			h.sequence, h.opens = be.Uint32(l4[4:]), l4[13]&(syn|ack|rst) == syn
+			h.sequence = be.Uint32(l4[4:])
+			h.opens = l4[13]&(syn|ack|rst) == syn
 		}
 	case of.ProtoICMP, of.ProtoICMPv6:
-		if h.opens = len(l4) >= 6 && (l4[0] == echo && p.From.Is4() || l4[0] == echo6 && p.From.Is6()); h.opens {
+		h.opens = len(l4) >= 6 && ((l4[0] == echo && p.From.Is4()) || (l4[0] == echo6 && p.From.Is6()))
+		if h.opens {
 			srcPort = be.Uint16(l4[4:])
 		}
 	default:

@@ -148,7 +148,8 @@ func Reported(in *of.PacketIn) (r Report, ok bool) {
 // readCopy reads what only the copy of a forwarded packet has.
 func (r *Report) readCopy(in *of.PacketIn, h headers) {
 	v6 := h.src.Addr().Is6()
-	client, dialled := in.Get(of.CTNwSrc).Addr4(), in.Get(of.CTNwDst).Addr4()
+	client := in.Get(of.CTNwSrc).Addr4()
+	dialled := in.Get(of.CTNwDst).Addr4()
 	if v6 {
 		client, dialled = in.Get(of.CTIPv6Src).Addr6(), in.Get(of.CTIPv6Dst).Addr6()
 	}
@@ -169,7 +170,8 @@ func (r *Report) readCopy(in *of.PacketIn, h headers) {
 	if bitsIn(in, regDest) != toTunnel {
 		return
 	}
-	if r.Tunnel = in.Get(of.TunDst).Addr4(); r.Tunnel.IsUnspecified() {
+	r.Tunnel = in.Get(of.TunDst).Addr4()
+	if r.Tunnel.IsUnspecified() {
 		r.Tunnel = in.Get(of.TunIPv6Dst).Addr6()
 	}
 	if h.src != r.Client {

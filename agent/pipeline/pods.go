@@ -109,7 +109,8 @@ func (n *Node) sandboxND(l *List, c uint64, in of.Term, mac of.MAC, a netip.Addr
 // node then forwards by its own ones. IPv4 is answered here. For IPv6 the host answers, for the next hops that it is
 // told.
 func (n *Node) StandIn(l *List, unit string, ofport uint32, mac of.MAC, ips []netip.Prefix, hops []netip.Addr) {
-	c, in := Cookie(CookieSandbox, unit), of.InPortIs(ofport)
+	c := Cookie(CookieSandbox, unit)
+	in := of.InPortIs(ofport)
 	for _, p := range ips {
 		if a := p.Addr(); a.Is4() {
 			flow(l, c, TableNeighbours, 180, terms(of.ARP, in, of.ARPOp.Is(1)),

@@ -114,7 +114,8 @@ func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 
 // policyStart adds the flows that put protocol and port into registers, and an endpoint into the header.
 func policyStart(l *List, c uint64, v6 bool) {
-	ip, next := of.IPFamily(v6), of.Goto(tableEgressAdmin)
+	ip := of.IPFamily(v6)
+	next := of.Goto(tableEgressAdmin)
 	for _, proto := range []uint8{of.ProtoTCP, of.ProtoUDP, of.ProtoSCTP} {
 		protocol := regProto.Set(uint64(proto))
 		flow(l, c, tablePolicyStart, 230, toEndpoint(of.L4(v6, proto)), showEndpoint(v6), protocol, next)
@@ -147,7 +148,8 @@ func showEndpoint(v6 bool) of.Action { return of.Move(regDestination(v6).All(), 
 // to the header, and replaced by the dialled address afterwards, which the datapath does not notice. Only a report has
 // its destination in a register.
 func policyDestination(l *List, c uint64, v6 bool) {
-	ip, dialled := of.IPFamily(v6), of.CTNwDst
+	ip := of.IPFamily(v6)
+	dialled := of.CTNwDst
 	if v6 {
 		dialled = of.CTIPv6Dst
 	}
@@ -250,7 +252,7 @@ func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
 	const ethType, ip = 12, 14 // offsets in a frame
 	frame := in.Packet
 	isDenied := len(in.Userdata) > 0 && in.Userdata[0] == userdataDenied
-	if !isDenied && !IsHeld(in.Userdata) || len(frame) < ip+20 {
+	if (!isDenied && !IsHeld(in.Userdata)) || len(frame) < ip+20 {
 		return d, false
 	}
 	if kind := binary.BigEndian.Uint16(frame[ethType:]); kind != of.EthTypeIPv4 && kind != of.EthTypeIPv6 {

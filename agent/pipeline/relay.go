@@ -63,7 +63,8 @@ func relayStatic(l *List, c uint64, v6 bool) {
 
 // RelayErrors adds the flows that copy ICMP errors for a load-balancer or external address to the tunnels of peers.
 func (n *Node) RelayErrors(l *List, unit string, a netip.Addr, peers []netip.Addr) {
-	part, perFlow := uint64(0), cmp.Or(n.Cfg.Thresholds.RelayPeers, peersPerFlow)
+	part := uint64(0)
+	perFlow := cmp.Or(n.Cfg.Thresholds.RelayPeers, peersPerFlow)
 	for some := range slices.Chunk(peers, perFlow) {
 		actions := withMark(n.Cfg, 1, of.EthSrc.SetMAC(n.GWMAC), of.EthDst.SetMAC(VirtualMAC))
 		for _, peer := range some {

@@ -32,7 +32,8 @@ var groupBit = of.MAC{0x01}
 // Interface adds the flows of a secondary interface of a Pod. Those that all interfaces of a segment need, each of them
 // adds.
 func (n *Node) Interface(l *List, unit string, ofport uint32, mac of.MAC, s *Segment) {
-	own, shared := Cookie(CookieSandbox, unit), Cookie(CookieHost, "host")
+	own := Cookie(CookieSandbox, unit)
+	shared := Cookie(CookieHost, "host")
 	here := regSegment.Is(s.number())
 	flow(l, own, TableRoot, 220, terms(of.InPortIs(ofport), of.EthSrc.IsMAC(mac), of.NoVLAN()),
 		regSegment.Set(s.number()), of.Goto(TableSegment))
@@ -48,7 +49,8 @@ func (n *Node) Interface(l *List, unit string, ofport uint32, mac of.MAC, s *Seg
 		return
 	}
 	flow(l, shared, TableSegment, 180, terms(here), s.toUplink()...)
-	from, untag := of.NoVLAN(), []of.Action(nil)
+	from := of.NoVLAN()
+	untag := []of.Action(nil)
 	if s.VLAN != 0 {
 		from, untag = of.VLANIs(s.VLAN), []of.Action{of.PopVLAN()}
 	}

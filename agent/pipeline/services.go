@@ -73,7 +73,8 @@ type Service struct {
 // ServiceFlows adds the groups and flows of a Service port.
 func (n *Node) ServiceFlows(l *List, s *Service) {
 	c := Cookie(CookieService, s.Unit)
-	s.limits, s.tracksDSR = limitsOf(n.Cfg), !n.MarkInMAC && s.Proto == of.ProtoTCP
+	s.limits = limitsOf(n.Cfg)
+	s.tracksDSR = !n.MarkInMAC && s.Proto == of.ProtoTCP
 	if s.Made == nil {
 		s.Made = &Endpoints{}
 	}
@@ -209,7 +210,7 @@ func (s *Service) frontend(l *List, c uint64, f *Frontend) {
 				to(s.ClusterGroup)...)
 		}
 	}
-	learnsNode := f.picksNode() || f.DSR && s.Proto == of.ProtoTCP
+	learnsNode := f.picksNode() || (f.DSR && s.Proto == of.ProtoTCP)
 	if learnsNode {
 		s.dsrFrontend(l, c, base, f)
 	}
@@ -242,9 +243,12 @@ func EntryKey(proto uint8, at netip.AddrPort) datapath.Key {
 // clients that may come change.
 func (s *Service) learn(f *Frontend) of.Action {
 	eth := uint64(of.EthTypeIPv4)
-	src, dst := of.IPSrc, of.IPDst
+	src := of.IPSrc
+	dst := of.IPDst
 	if s.V6 {
-		eth, src, dst = uint64(of.EthTypeIPv6), of.IPv6Src, of.IPv6Dst
+		eth = uint64(of.EthTypeIPv6)
+		src = of.IPv6Src
+		dst = of.IPv6Dst
 	}
 	specs := []of.LearnSpec{
 		of.LearnMatchValue(of.EthType.All(), eth),

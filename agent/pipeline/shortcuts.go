@@ -75,7 +75,8 @@ func whole(v6 bool, proto uint8, more ...of.Term) []of.Term {
 // same can happen to a client behind a tunnel, so what local Pods send takes a shortcut only with fastPath (viaHost).
 func (n *Node) betweenPods(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
-	ip, route := of.IPFamily(v6), []of.Action{regTrackLater.Set(laterCommit), of.Goto(TableL3Forwarding)}
+	ip := of.IPFamily(v6)
+	route := []of.Action{regTrackLater.Set(laterCommit), of.Goto(TableL3Forwarding)}
 	n.exclude(l, c, of.L4(v6, of.ProtoTCP), tcpRST.Is(1))
 	n.exclude(l, c, ip, regSource.Is(fromPod), of.Dst(pods))
 	for _, proto := range []uint8{of.ProtoTCP, of.ProtoUDP} {
@@ -122,7 +123,8 @@ func (n *Node) viaHost(l *List, c uint64, pods netip.Prefix) {
 // throughSNAT adds the shortcuts for open connections from the host into the tunnel, such as those to a node port.
 func (n *Node) throughSNAT(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
-	ip, toHost := of.IPFamily(v6), of.DstAddr(gw)
+	ip := of.IPFamily(v6)
+	toHost := of.DstAddr(gw)
 	snat := of.CT{Zone: zoneSNAT(v6), NAT: of.StoredNAT()}
 	flow(l, c, TableSNAT, 201, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1), regDest.Is(toTunnel)),
 		regTrackLater.Set(laterSNAT), of.Goto(TableL2Forwarding))

@@ -138,7 +138,8 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 			podCIDR = p
 		}
 	}
-	main, snat := zoneMain(v6), zoneSNAT(v6)
+	main := zoneMain(v6)
+	snat := zoneSNAT(v6)
 	newConn := of.CTStateText("+new+trk")
 
 	flow(l, c, TableRoot, 200, terms(ip), of.Goto(TableClassifier))
@@ -251,7 +252,8 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 // translateLate adds the flows for what the kernel's ct(nat) leaves as it is, though its connection has a NAT: packets
 // before the first reply, whose endpoint is picked, and ICMP errors about replies. In userspace they are translated.
 func (n *Node) translateLate(l *List, c uint64, v6 bool) {
-	ip, forward := of.IPFamily(v6), of.ToTable(TableL3Forwarding)
+	ip := of.IPFamily(v6)
+	forward := of.ToTable(TableL3Forwarding)
 	unanswered := terms(ip, of.CTStateText("+new+trk"), ctService.Is(1))
 	if n.MarkInMAC {
 		flow(l, c, TableState, 190, unanswered, regRouted.Set(1), of.Goto(TableL3Forwarding))

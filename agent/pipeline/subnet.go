@@ -52,7 +52,7 @@ func VLANLink(vlan uint16) string { return fmt.Sprintf("ext.%d", vlan) }
 func (n *Node) SubnetAddress(l *List, ip netip.Addr, s *Subnet) {
 	n.SubnetDevice(l, ip.Is6(), s)
 	prefix := single(ip)
-	if ip.Is6() || s.VLAN != 0 && s.Link == "" {
+	if ip.Is6() || (s.VLAN != 0 && s.Link == "") {
 		prefix = netip.PrefixFrom(ip, s.Bits)
 	}
 	a, err := host.NewAddress(host.Address{
@@ -110,7 +110,9 @@ func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 // the source address is not enough, because the host has translated that address when it looks for a route. Requests
 // have the mark only while they are routed, for a strict rp_filter; later it would select a source address.
 func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
-	v6, dev, value := ip.Is6(), n.subnetLink(s), fmt.Sprintf("%#x/%#x", mark, MarkMask)
+	v6 := ip.Is6()
+	dev := n.subnetLink(s)
+	value := fmt.Sprintf("%#x/%#x", mark, MarkMask)
 	request := fmt.Sprintf("-d %s -i %s", single(ip), dev)
 	markRule(l, v6, bandSave+20, "%s -j MARK --set-xmark %s", request, value)
 	markRule(l, v6, bandSave+21,

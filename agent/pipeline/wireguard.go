@@ -144,17 +144,20 @@ func (n *Node) wireGuardRouting(l *List, v6 bool) {
 	policy(host.Rule{Priority: priorityBlackhole, IIF: WireGuardLink, Table: host.BlackholeTable})
 	marked := host.Rule{IIF: "lo", FwMark: 1 << encryptedBit, FwMask: 1 << encryptedBit}
 	if n.Cfg.Encrypts() {
-		marked.Priority, marked.Table = priorityEncrypted, host.WireGuardTable
+		marked.Priority = priorityEncrypted
+		marked.Table = host.WireGuardTable
 		policy(marked)
 	}
 	if n.requiresEncryption() {
-		marked.Priority, marked.Table = priorityBlackhole, host.BlackholeTable
+		marked.Priority = priorityBlackhole
+		marked.Table = host.BlackholeTable
 		policy(marked)
 	}
 }
 
 func (n *Node) wireGuardFilter(l *List, v6 bool) {
-	f, tunnel := family(v6), toPort("udp", n.Cfg.TunnelPort())
+	f := family(v6)
+	tunnel := toPort("udp", n.Cfg.TunnelPort())
 	// WireGuard's packets are not tracked, so nothing translates them. A client's reply never has that port at both
 	// ends.
 	port := toPort("udp", config.WireGuardPort)
