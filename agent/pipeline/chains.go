@@ -21,31 +21,31 @@ type PodGroup struct {
 	Strict bool
 }
 
-// clients returns the match of the Pods that use the group, and the priority that puts the narrower match first.
-func (g *PodGroup) clients() (match of.Term, rank uint16) {
+// clientMatch returns the match of the Pods that use the group, and the priority that puts the narrower match first.
+func (g *PodGroup) clientMatch() (match of.Term, rank uint16) {
 	if g.Strict {
 		return regStrict.Is(1), 1
 	}
 	return regSource.Is(fromPod), 0
 }
 
-// podGroups adds the groups for Pods. A Pod may have an affinity from before its group existed. If that names an
+// addPodGroups adds the groups for Pods. A Pod may have an affinity from before its group existed. If that names an
 // endpoint which the group does not have, another one is picked.
-func (s *Service) podGroups(l *List, c uint64) {
+func (s *Service) addPodGroups(l *List, c uint64) {
 	for i, g := range s.PodGroups {
-		s.groupWithEndpoints(l, c, g.ID, g.Backends)
-		usual := PodGroup{ID: s.ClusterGroup, Backends: s.Cluster}
+		s.addGroupAndDNAT(l, c, g.ID, g.Backends)
+		defaultGroup := PodGroup{ID: s.ClusterGroup, Backends: s.Cluster}
 		if g.Local {
-			usual = PodGroup{ID: s.LocalGroup, Backends: s.Local, Local: true}
+			defaultGroup = PodGroup{ID: s.LocalGroup, Backends: s.Local, Local: true}
 		}
-		has := map[netip.AddrPort]bool{}
+		inGroup := map[netip.AddrPort]bool{}
 		for _, b := range g.Backends {
-			has[b.AddrPort] = true
+			inGroup[b.AddrPort] = true
 		}
-		clients, _ := g.clients()
-		for _, wider := range append(s.PodGroups[:i:i], usual) {
+		clients, _ := g.clientMatch()
+		for _, wider := range append(s.PodGroups[:i:i], defaultGroup) {
 			for _, b := range wider.Backends {
-				if picked := s.picked(uint64(wider.ID), b); wider.Local == g.Local && !has[b.AddrPort] {
+				if picked := s.matchPicked(uint64(wider.ID), b); wider.Local == g.Local && !inGroup[b.AddrPort] {
 					flow(l, c, TableEndpointDNAT, 204, append(picked[:], clients), regLB.Set(lbSelect),
 						of.Resubmit(TableServiceLB))
 				}
@@ -54,8 +54,8 @@ func (s *Service) podGroups(l *List, c uint64) {
 	}
 }
 
-// podEntries adds the flows by which Pods reach their groups from a frontend.
-func (s *Service) podEntries(l *List, c uint64, f *Frontend, match []of.Term, to func(group uint32) []of.Action) {
+// addPodEntryFlows adds the flows by which Pods reach their groups from a frontend.
+func (s *Service) addPodEntryFlows(l *List, c uint64, f *Frontend, match []of.Term, to func(group uint32) []of.Action) {
 	for _, g := range s.PodGroups {
 		if g.Local != (f.Local && !f.External) {
 			continue
@@ -64,19 +64,19 @@ func (s *Service) podEntries(l *List, c uint64, f *Frontend, match []of.Term, to
 		if g.Strict && len(g.Backends) == 0 {
 			actions = nil
 		}
-		clients, rank := g.clients()
+		clients, rank := g.clientMatch()
 		flow(l, c, TableServiceLB, 211+rank, append(slices.Clip(match), clients), actions...)
 	}
 }
 
 // StrictSource marks the new connections of a Pod that must not leave the cluster with the address of a node.
 func (n *Node) StrictSource(l *List, cookie uint64, mac of.MAC, pod netip.Addr) {
-	n.strictSource(l, cookie, 201, mac, pod)
+	n.addStrictSourceFlow(l, cookie, 201, mac, pod)
 }
 
-func (n *Node) strictSource(l *List, cookie uint64, priority uint16, mac of.MAC, pod netip.Addr) {
+func (n *Node) addStrictSourceFlow(l *List, cookie uint64, priority uint16, mac of.MAC, pod netip.Addr) {
 	if n.Cfg.StrictEgress {
-		flow(l, cookie, TablePreRouting, priority, ofPod(mac, pod), regStrict.Set(1), regLB.Set(lbSelect),
+		flow(l, cookie, TablePreRouting, priority, matchPod(mac, pod), regStrict.Set(1), regLB.Set(lbSelect),
 			of.Resubmit(TableNodePortMark), of.Resubmit(TableServiceLB))
 	}
 }
@@ -87,12 +87,12 @@ func (n *Node) NotForStrictSources(l *List, unit string, proto uint8, to netip.A
 	v6 := to.Addr().Is6()
 	match := terms(regStrict.Is(1), of.DstAddr(to.Addr()))
 	flow(l, c, TableServiceLB, 221, append(terms(of.L4(v6, proto), of.DstPort(proto, to.Port())), match...))
-	n.reachesServices(l, c, proto, to)
+	n.excludeGatewayPort(l, c, proto, to)
 }
 
-// reachesServices keeps a port of a gateway from the shortcuts, which would lead past the flows of Services.
-func (n *Node) reachesServices(l *List, c uint64, proto uint8, to netip.AddrPort) {
+// excludeGatewayPort keeps a port of a gateway from the shortcuts, which would lead past the flows of Services.
+func (n *Node) excludeGatewayPort(l *List, c uint64, proto uint8, to netip.AddrPort) {
 	if n.view != nil && n.view.NodeOfPods(to.Addr()) != "" {
-		n.exclude(l, c, of.L4(to.Addr().Is6(), proto), of.DstPort(proto, to.Port()), of.DstAddr(to.Addr()))
+		n.noShortcutFor(l, c, of.L4(to.Addr().Is6(), proto), of.DstPort(proto, to.Port()), of.DstAddr(to.Addr()))
 	}
 }

@@ -15,17 +15,17 @@ import (
 //	outside, by kube-proxy                        gateway, without mark   its own address
 //	from the host, by a Service that leads back   gateway, without mark   NodePortVIP
 
-// ownMark is the bit of the packet mark that the node's own packets have on their way to the bridge. It is 0 where no
+// nodeMark is the bit of the packet mark that the node's own packets have on their way to the bridge. It is 0 where no
 // mark gets there.
-func (n *Node) ownMark() uint32 {
+func (n *Node) nodeMark() uint32 {
 	if n.MarkInMAC || !n.Cfg.HasPolicies() {
 		return 0
 	}
 	return 1 << 31
 }
 
-// clientRules adds the host's rules for the table above that every node has.
-func (n *Node) clientRules(l *List, v6 bool) {
+// addClientRules adds the host's rules for the table above that every node has.
+func (n *Node) addClientRules(l *List, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return
 	}
@@ -36,52 +36,52 @@ func (n *Node) clientRules(l *List, v6 bool) {
 			rule(l, v6, "filter", chainForward, bandForged, "-s %s -d %[1]s ! -i %[2]s -j DROP", cidr.Masked(), gateway)
 		}
 	}
-	if n.ownMark() == 0 {
+	if n.nodeMark() == 0 {
 		rule(l, v6, "nat", chainPostrouting, bandMasquerade+15, "-s %s -o %s -j SNAT --to-source %s", ServiceVIP(v6),
 			gateway, NodePortVIP(v6))
-		n.keepClients(l, v6, "")
+		n.preserveClientIPs(l, v6, "")
 	} else if !n.Cfg.FastPath {
-		n.clientMarks(l, v6)
+		n.addClientMarkRules(l, v6)
 	}
 }
 
 // ClientMarks adds the other rules of the kernel's datapath. Every packet through the host pays for them, so with
 // fastPath a node has them only while policies select one of its Pods, or while it is observed.
 func (n *Node) ClientMarks(l *List) {
-	if n.ownMark() == 0 || !n.Cfg.FastPath {
+	if n.nodeMark() == 0 || !n.Cfg.FastPath {
 		return
 	}
 	for _, v6 := range n.Cfg.Families() {
-		n.clientMarks(l, v6)
+		n.addClientMarkRules(l, v6)
 	}
 }
 
-func (n *Node) clientMarks(l *List, v6 bool) {
+func (n *Node) addClientMarkRules(l *List, v6 bool) {
 	rule(l, v6, "mangle", chainPostrouting, bandOurs,
-		"-o %s -m addrtype --src-type LOCAL -j MARK --set-xmark %#x/%#[2]x", n.Cfg.ToHost.Name, n.ownMark())
-	n.keepClients(l, v6, fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6)))
+		"-o %s -m addrtype --src-type LOCAL -j MARK --set-xmark %#x/%#[2]x", n.Cfg.ToHost.Name, n.nodeMark())
+	n.preserveClientIPs(l, v6, fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6)))
 }
 
-// keepClients keeps others from masquerading some clients. portmap and kube-proxy do that to the packets that they have
+// preserveClientIPs keeps others from masquerading some clients. portmap and kube-proxy do that to the packets that they have
 // marked, and may insert their chains before ours. The mangle table always comes first. The bridge returns replies to
 // the host, so they need no masquerading.
-func (n *Node) keepClients(l *List, v6 bool, match string) {
+func (n *Node) preserveClientIPs(l *List, v6 bool, match string) {
 	hook(l, family(v6), "mangle", "POSTROUTING", chainPostrouting)
 	rule(l, v6, "mangle", chainPostrouting, bandOurs+10,
 		"-o %s -m conntrack --ctstate NEW %s-m addrtype ! --src-type LOCAL -j MARK --set-xmark 0x0/%#x",
 		n.Cfg.ToHost.Name, match, ^uint32(MarkMask))
 }
 
-// clientFlows gives the gateway's address, after the verdict of the policies, to the clients that a Pod of this node
+// addClientSNATFlows gives the gateway's address, after the verdict of the policies, to the clients that a Pod of this node
 // cannot answer: the Pod itself, and NodePortVIP.
-func (n *Node) clientFlows(l *List, c uint64, v6 bool) {
+func (n *Node) addClientSNATFlows(l *List, c uint64, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return
 	}
-	n.toLocalPodAsGateway(l, c, v6)
+	n.snatToLocalPod(l, c, v6)
 	ip := of.IPFamily(v6)
 	source := of.SrcAddr(NodePortVIP(v6))
-	if n.ownMark() != 0 {
+	if n.nodeMark() != 0 {
 		return
 	}
 	flow(l, c, TableClassifier, 210, terms(ip, of.InPortIs(n.GW), source),
@@ -90,9 +90,9 @@ func (n *Node) clientFlows(l *List, c uint64, v6 bool) {
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
 }
 
-// toLocalPodAsGateway adds the flow that translates such a client. The node's own connections to its Pods are not in
+// snatToLocalPod adds the flow that translates such a client. The node's own connections to its Pods are not in
 // the SNAT zone, so their source ports have to be avoided.
-func (n *Node) toLocalPodAsGateway(l *List, c uint64, v6 bool) {
+func (n *Node) snatToLocalPod(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)
 	nat.Port = 1024
@@ -103,11 +103,11 @@ func (n *Node) toLocalPodAsGateway(l *List, c uint64, v6 bool) {
 			Exec: []of.Action{ctService.Set(1), ctSNAT.Set(1)}})
 }
 
-// ownConnections matches what the processes of the node send.
-func (n *Node) ownConnections(v6 bool) []of.Term {
+// matchNodeTraffic matches what the processes of the node send.
+func (n *Node) matchNodeTraffic(v6 bool) []of.Term {
 	gw, _ := n.Cfg.Gateway(v6)
 	own := terms(of.IPFamily(v6), regSource.Is(fromGateway), of.SrcAddr(gw))
-	if mark := of.Num(uint64(n.ownMark())); !mark.IsZero() {
+	if mark := of.Num(uint64(n.nodeMark())); !mark.IsZero() {
 		own = append(own, of.PktMark.IsMasked(mark, mark))
 	}
 	return own

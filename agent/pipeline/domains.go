@@ -54,15 +54,15 @@ func IsHoldMeter(id uint32) bool { return id >= meterSubjects && id%2 == 1 }
 // packet-ins share. Those of the answers for Pods without rules are the same, because such answers are only shown.
 const heldPerSecond, heldBurst = 1000, 400
 
-// toAgentBy adds a meter.
-func toAgentBy(l *List, meter uint32, userdata byte, perSecond, burst uint32) of.Controller {
+// meteredPacketIn adds a meter.
+func meteredPacketIn(l *List, meter uint32, userdata byte, perSecond, burst uint32) of.Controller {
 	m, err := of.NewMeter(of.Meter{ID: meter, PktPS: true, Burst: true, Rate: perSecond, BurstSize: burst})
 	Add(l, m, err)
 	return of.Controller{Userdata: []byte{userdata}, MeterID: meter}
 }
 
-// from matches the replies of a resolver, on connections that a Pod of this node has opened.
-func (r Resolver) from(more ...of.Term) []of.Term {
+// matchReplies matches the replies of a resolver, on connections that a Pod of this node has opened.
+func (r Resolver) matchReplies(more ...of.Term) []of.Term {
 	match := terms(of.IPFamily(r.Address.Is6()), of.CTStateText("-rel+rpl+trk"), ctSource.Is(fromPod),
 		of.SrcAddr(r.Address))
 	if r.Service == "" {
@@ -71,23 +71,23 @@ func (r Resolver) from(more ...of.Term) []of.Term {
 	return append(match, more...)
 }
 
-func (r Resolver) fromItsPort(more ...of.Term) []of.Term {
-	return append(r.from(of.L4(r.Address.Is6(), r.Proto), of.SrcPort(r.Proto, dns.Port)), more...)
+func (r Resolver) matchDNSReplies(more ...of.Term) []of.Term {
+	return append(r.matchReplies(of.L4(r.Address.Is6(), r.Proto), of.SrcPort(r.Proto, dns.Port)), more...)
 }
 
 var anyFragment = of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
 
 // copyAnswers adds the flows that copy those replies to the agent.
 func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr) {
-	flow(l, c, TableCommit, 241, r.fromItsPort(of.DstAddr(to)), toAgent, of.Goto(TableOutput))
+	flow(l, c, TableCommit, 241, r.matchDNSReplies(of.DstAddr(to)), toAgent, of.Goto(TableOutput))
 	if r.Proto == of.ProtoUDP { // no match sees the ports of a fragment, so the agent checks them
-		flow(l, c, TableCommit, 241, r.from(of.DstAddr(to), anyFragment), toAgent, of.Goto(TableOutput))
+		flow(l, c, TableCommit, 241, r.matchReplies(of.DstAddr(to), anyFragment), toAgent, of.Goto(TableOutput))
 	}
 }
 
-// noteSender returns the actions of table 21 that also save the source of a packet, before conntrack translates it.
+// saveSender returns the actions of table 21 that also save the source of a packet, before conntrack translates it.
 // They use the registers of the endpoint, which a reply does not need.
-func noteSender(v6 bool, port uint16) []of.Action {
+func saveSender(v6 bool, port uint16) []of.Action {
 	source := of.IPSrc
 	if v6 {
 		source = of.IPv6Src
@@ -96,30 +96,30 @@ func noteSender(v6 bool, port uint16) []of.Action {
 		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT(), Table: of.ToTable(TableState)}}
 }
 
-// noteEndpoints adds the flows by which the agent learns which endpoint of a resolver has sent a packet.
-func noteEndpoints(l *List, c uint64, r Resolver, priority uint16, more ...of.Term) {
+// saveResolverEndpoints adds the flows by which the agent learns which endpoint of a resolver has sent a packet.
+func saveResolverEndpoints(l *List, c uint64, r Resolver, priority uint16, more ...of.Term) {
 	v6 := r.Address.Is6()
 	for _, port := range r.Ports {
 		match := append(terms(of.L4(v6, r.Proto), of.SrcPort(r.Proto, port)), more...)
-		flow(l, c, TableZone, priority, match, noteSender(v6, port)...)
+		flow(l, c, TableZone, priority, match, saveSender(v6, port)...)
 	}
 }
 
 // DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies.
 func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefix, resolvers []Resolver) {
 	replies := uint32(n.Cfg.DomainReplies()) // no match can tell the empty ones, of which a search path causes many
-	answer := toAgentBy(l, meterSubjects+2*ofport, userdataAnswer, replies, replies)
+	answer := meteredPacketIn(l, meterSubjects+2*ofport, userdataAnswer, replies, replies)
 	for _, ip := range ips {
 		reserveAgentPorts(l, c, ip.Addr())
 		v6 := ip.Addr().Is6()
 		toPod := of.DstAddr(ip.Addr())
-		n.exclude(l, c, of.IPFamily(v6), toPod)
-		flow(l, c, TableZone, 210, terms(of.IPFamily(v6), toPod, anyFragment), noteSender(v6, 0)...)
+		n.noShortcutFor(l, c, of.IPFamily(v6), toPod)
+		flow(l, c, TableZone, 210, terms(of.IPFamily(v6), toPod, anyFragment), saveSender(v6, 0)...)
 		for _, r := range resolvers {
 			if r.Address.Is6() != v6 {
 				continue
 			}
-			noteEndpoints(l, c, r, 210, toPod)
+			saveResolverEndpoints(l, c, r, 210, toPod)
 			copyAnswers(l, c, r, answer, ip.Addr())
 			if r.Proto == of.ProtoTCP || n.Cfg.ResolveNames {
 				divertReplies(l, c, r, answer, ip.Addr())
@@ -129,7 +129,7 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 	if n.Cfg.NetworkPolicy != config.PolicyEnforce {
 		return
 	}
-	hold := toAgentBy(l, meterSubjects+2*ofport+1, userdataHeld, heldPerSecond, heldBurst)
+	hold := meteredPacketIn(l, meterSubjects+2*ofport+1, userdataHeld, heldPerSecond, heldBurst)
 	for _, ip := range ips {
 		flow(l, c, tablePolicyDenied, 100, terms(of.IPFamily(ip.Addr().Is6()), of.SrcAddr(ip.Addr()),
 			of.IPFrag.IsMasked(of.Num(0), of.Num(of.FragAny)), regSource.Is(fromPod),
@@ -141,11 +141,11 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 // Such an answer counts if a rule applies later. So segments and fragments are left out: only the flows of
 // DomainSubject keep a Pod from forging an answer with them.
 func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
-	answer := toAgentBy(l, meterAnswers, userdataAnswer, heldPerSecond, heldBurst)
+	answer := meteredPacketIn(l, meterAnswers, userdataAnswer, heldPerSecond, heldBurst)
 	for _, r := range resolvers {
 		if r.Proto == of.ProtoUDP {
-			noteEndpoints(l, c, r, 205)
-			flow(l, c, TableCommit, 240, r.fromItsPort(), answer, of.Goto(TableOutput))
+			saveResolverEndpoints(l, c, r, 205)
+			flow(l, c, TableCommit, 240, r.matchDNSReplies(), answer, of.Goto(TableOutput))
 		}
 	}
 }
@@ -171,10 +171,10 @@ func AnswerIn(in *of.PacketIn) (a Answer, ok bool) {
 	if !ok {
 		return a, false
 	}
-	a.Sender = destinationIn(in, a.To.Is6())
-	a.Route = Route{Port: uint32(bitsIn(in, regOut)), MAC: of.MAC(in.Packet), Pod: a.To, Resolver: a.From}
+	a.Sender = readDestination(in, a.To.Is6())
+	a.Route = Route{Port: uint32(readBits(in, regOut)), MAC: of.MAC(in.Packet), Pod: a.To, Resolver: a.From}
 	if !a.Sender.IsUnspecified() {
-		a.Route.Endpoint = netip.AddrPortFrom(a.Sender, uint16(bitsIn(in, regPort)))
+		a.Route.Endpoint = netip.AddrPortFrom(a.Sender, uint16(readBits(in, regPort)))
 	}
 	return a, true
 }
@@ -196,7 +196,7 @@ func IsHeld(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == u
 
 // DomainClause adds the flow by which a connection from a Pod to an address is a peer of rules.
 func (n *Node) DomainClause(l *List, c uint64, p policy.Place, way unit.Way, rules []of.Action) {
-	n.clause(l, c, p, append(between(single(way.Server), true), of.SrcAddr(way.Client)), rules)
+	n.addClauseFlows(l, c, p, append(matchNetwork(hostPrefix(way.Server), true), of.SrcAddr(way.Client)), rules)
 }
 
 // Remembered says that a Pod has received an address for a name, and may use it for so long.

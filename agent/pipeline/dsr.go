@@ -38,9 +38,9 @@ func (n *Node) HasDSR() bool {
 	return n.Cfg.HasTunnel() && (n.Cfg.LoadBalancerMode == "dsr" || (n.view != nil && n.view.AnyDirect()))
 }
 
-// dsrFrontend adds what remembers where a connection to an address goes. It is forgotten as affinity is, of TCP
+// addDSRLearning adds what remembers where a connection to an address goes. It is forgotten as affinity is, of TCP
 // only with the address.
-func (s *Service) dsrFrontend(l *List, c uint64, base []of.Term, f *Frontend) {
+func (s *Service) addDSRLearning(l *List, c uint64, base []of.Term, f *Frontend) {
 	eth := uint64(of.EthTypeIPv4)
 	src := of.IPSrc
 	dst := of.IPDst
@@ -66,33 +66,33 @@ func (s *Service) dsrFrontend(l *List, c uint64, base []of.Term, f *Frontend) {
 		of.LearnLoad(regDSR, 1),
 		of.LearnLoad(regDSRKnown, 1),
 	}
-	lasting := *f
+	cookieKey := *f
 	if s.Proto == of.ProtoTCP {
 		specs = append(specs, of.LearnMatchValue(tcpSYN, 0))
-		lasting.Local, lasting.Sources = false, nil // these are for new connections
-		flow(l, c, TableState, 205, append(terms(invalid, regSource.Is(fromGateway), regFromLocal.Is(0)), base...),
+		cookieKey.Local, cookieKey.Sources = false, nil // these are for new connections
+		flow(l, c, TableState, 205, append(terms(ctInvalid, regSource.Is(fromGateway), regFromLocal.Is(0)), base...),
 			of.Goto(TablePreRouting))
 	}
 	if s.tracksDSR {
-		s.dsrLookUp(l, c, base)
+		s.addDSRLookupFlows(l, c, base)
 	}
 	// Any change to this flow, also by an update of the agent, makes the switch forget the open connections.
 	flow(l, c, TableDSR, 200, append(terms(regDSRKnown.Is(0)), base...),
 		of.Learn{
-			Table: TableAffinity, Priority: 210, IdleTimeout: dsrIdleSeconds, Cookie: s.learnCookie("dsr", &lasting),
+			Table: TableAffinity, Priority: 210, IdleTimeout: dsrIdleSeconds, Cookie: s.learnCookie("dsr", &cookieKey),
 			DeleteLearned: true, Specs: specs,
 		},
 		regDSRKnown.Set(1), of.Resubmit(TableDSR))
 }
 
 var (
-	tcpSYN  = of.TCPFlags.Range(1, 1)
-	invalid = of.CTStateText("+inv+trk")
+	tcpSYN    = of.TCPFlags.Range(1, 1)
+	ctInvalid = of.CTStateText("+inv+trk")
 )
 
-// dsrEntry adds the ways into an address for clients outside: from the gateway, the endpoint's node is
+// addDSREntryFlows adds the ways into an address for clients outside: from the gateway, the endpoint's node is
 // picked; from the tunnel, another node did that already, and one of our own endpoints is picked.
-func (s *Service) dsrEntry(l *List, c uint64, match []of.Term, to func(group uint32) []of.Action) {
+func (s *Service) addDSREntryFlows(l *List, c uint64, match []of.Term, to func(group uint32) []of.Action) {
 	with := func(t ...of.Term) []of.Term { return append(match[:len(match):len(match)], t...) }
 	outside := with(regSource.Is(fromGateway), regFromLocal.Is(0))
 	pick := append([]of.Action{regDSR.Set(1), regDSRKnown.Set(0)}, to(s.ClusterGroup)...)
@@ -115,31 +115,31 @@ func (s *Service) dsrEntry(l *List, c uint64, match []of.Term, to func(group uin
 	flow(l, c, TableServiceLB, 210, with(regSource.Is(fromTunnel)), to(s.NodeGroup)...)
 }
 
-// dsrBucketIDs is the first bucket id of a DSRGroup. OVS hashes the ids with the packet, and the choice of the node
+// firstDSRBucketID is the first bucket id of a DSRGroup. OVS hashes the ids with the packet, and the choice of the node
 // must be independent of the choice that is made there.
-const dsrBucketIDs = 1 << 20
+const firstDSRBucketID = 1 << 20
 
-// dsrGroup adds the group that picks a node for clients outside, given the buckets of ClusterGroup.
+// addDSRGroup adds the group that picks a node for clients outside, given the buckets of ClusterGroup.
 //
 // It hashes header fields, so OVS looks for a learned flow, picks and learns in one pass. With dp_hash the pick would
 // be a cached flow of its own, which OVS runs again when the group changes: it would overwrite what it has learned.
-func (s *Service) dsrGroup(l *List, cluster []endpoint) {
+func (s *Service) addDSRGroup(l *List, cluster []endpoint) {
 	buckets := make([]of.Bucket, len(cluster))
 	for i := range cluster {
-		buckets[i] = of.Bucket{ID: dsrBucketIDs + uint32(i), Weight: 100, Actions: s.toNodeOf(i, cluster)}
+		buckets[i] = of.Bucket{ID: firstDSRBucketID + uint32(i), Weight: 100, Actions: s.pickNodeActions(i, cluster)}
 	}
 	if len(buckets) == 0 {
-		buckets = noEndpoint()
+		buckets = refuseBucket()
 	}
 	fields := []of.Field{s.clientField()}
 	if !s.ByClient {
 		fields = append(fields, of.SrcPortField(s.Proto))
 	}
-	s.hashed(l, s.DSRGroup, buckets, fields)
+	s.addHashGroup(l, s.DSRGroup, buckets, fields)
 }
 
-// toNodeOf returns the actions that pick the i-th endpoint of ClusterGroup, or its node.
-func (s *Service) toNodeOf(i int, cluster []endpoint) []of.Action {
+// pickNodeActions returns the actions that pick the i-th endpoint of ClusterGroup, or its node.
+func (s *Service) pickNodeActions(i int, cluster []endpoint) []of.Action {
 	actions := cluster[i].actions
 	if b := s.Cluster[i]; b.Via.IsValid() && !b.Via.Contains(b.Addr()) { // an IPPool's address may change its node
 		return append([]of.Action{s.regEndpoint().SetAddr(b.Via.Addr())}, actions[1:]...)
@@ -147,15 +147,15 @@ func (s *Service) toNodeOf(i int, cluster []endpoint) []of.Action {
 	return actions
 }
 
-// dsrNodes adds the ways to other nodes. New connections go to those of ClusterGroup. Open ones stay with a node that
+// addDSRNodeFlows adds the ways to other nodes. New connections go to those of ClusterGroup. Open ones stay with a node that
 // has a serving endpoint; for TCP, dsrStatic keeps them anyway.
-func (s *Service) dsrNodes(l *List, c uint64) {
-	done := map[netip.Prefix]bool{}
+func (s *Service) addDSRNodeFlows(l *List, c uint64) {
+	added := map[netip.Prefix]bool{}
 	add := func(to netip.Prefix, more ...of.Term) {
-		if done[to] {
+		if added[to] {
 			return
 		}
-		done[to] = true
+		added[to] = true
 		// The protocol is left out: in OpenFlow that of an IPv6 fragment is another one.
 		match := terms(of.IPFamily(s.V6), regService.Is(uint64(s.ClusterGroup)), regLB.Is(lbSelected), regDSR.Is(1),
 			s.regEndpoint().IsPrefix(to))
@@ -166,12 +166,12 @@ func (s *Service) dsrNodes(l *List, c uint64) {
 			switch {
 			case b.Local:
 			case !b.Via.IsValid(): // TableDSR decides whether a tunnel leads there
-				add(single(b.Addr()), append(terms(regOpener.Is(0)), more...)...)
+				add(hostPrefix(b.Addr()), append(terms(regStandIn.Is(0)), more...)...)
 			case b.Via.Contains(b.Addr()):
 				add(b.Via, more...)
 			default: // earlier releases have learned the IPPool's address itself
 				add(b.Via, more...)
-				add(single(b.Addr()), more...)
+				add(hostPrefix(b.Addr()), more...)
 			}
 		}
 	}
@@ -179,25 +179,25 @@ func (s *Service) dsrNodes(l *List, c uint64) {
 	addAll(s.Serving, regDSRKnown.Is(1))
 }
 
-// dsrStatic adds the way of open connections to their endpoints, and the way back for endpoints that no tunnel leads
+// addDSRStaticFlows adds the way of open connections to their endpoints, and the way back for endpoints that no tunnel leads
 // to.
-func (n *Node) dsrStatic(l *List, c uint64, v6 bool) {
+func (n *Node) addDSRStaticFlows(l *List, c uint64, v6 bool) {
 	if n.HasDSR() {
 		flow(l, c, TableEndpointDNAT, 206,
-			terms(of.L4(v6, of.ProtoTCP), regDSR.Is(1), regDSRKnown.Is(1), regOpener.Is(0)), of.Goto(TableDSR))
-		flow(l, c, TableEndpointDNAT, 202, terms(of.IPFamily(v6), invalid))
+			terms(of.L4(v6, of.ProtoTCP), regDSR.Is(1), regDSRKnown.Is(1), regStandIn.Is(0)), of.Goto(TableDSR))
+		flow(l, c, TableEndpointDNAT, 202, terms(of.IPFamily(v6), ctInvalid))
 		flow(l, c, TableDSR, 0, terms(of.IPFamily(v6)), regDSR.Set(0), of.Resubmit(TableEndpointDNAT))
-		relayStatic(l, c, v6)
-		n.dsrFragments(l, c, v6)
-		n.dsrSearchStatic(l, c, v6)
+		addRelayStaticFlows(l, c, v6)
+		n.addDSRFragmentFlows(l, c, v6)
+		n.addSearchStaticFlows(l, c, v6)
 		if !n.MarkInMAC {
-			n.dsrConnections(l, c, v6)
+			n.addDSRConntrackFlows(l, c, v6)
 		}
 	}
 }
 
-// dsrPeer adds the way to endpoints of a peer. The host took one from the TTL already.
-func (n *Node) dsrPeer(l *List, c uint64, cidr netip.Prefix, peer netip.Addr) {
+// addDSRPeerFlow adds the way to endpoints of a peer. The host took one from the TTL already.
+func (n *Node) addDSRPeerFlow(l *List, c uint64, cidr netip.Prefix, peer netip.Addr) {
 	if !n.HasDSR() {
 		return
 	}
@@ -209,5 +209,5 @@ func (n *Node) dsrPeer(l *List, c uint64, cidr netip.Prefix, peer netip.Addr) {
 	// A ct action clears the state of the main zone, so it has to wait until the packet is sure to take the tunnel.
 	actions := append(n.toTunnel(peer), of.Resubmit(tableDSRCommit))
 	flow(l, c, TableDSR, 210, terms(of.IPFamily(v6), regDSRKnown.Is(1), endpoint.IsPrefix(cidr)),
-		append(actions, withMark(n.Cfg, 1, of.Output(n.TUN))...)...)
+		append(actions, withEncryptionMark(n.Cfg, 1, of.Output(n.TUN))...)...)
 }

@@ -9,15 +9,15 @@ import (
 // setDirect has the addresses whose connections pass the host in one direction only, see dsr.go.
 const setDirect = "TOWTANK-DIRECT"
 
-// dsrHost keeps those connections out of the host's conntrack. It would call all packets after the SYN invalid, and
+// addDSRHostRules keeps those connections out of the host's conntrack. It would call all packets after the SYN invalid, and
 // many firewalls drop invalid packets. UDP has no such problem. Clients on other links than the uplink stay tracked,
 // because the node may masquerade them. So do the node's own connections, and those that a Service sends to such an
 // address: they come from a Pod or a virtual address.
-func (n *Node) dsrHost(l *List, v6 bool) {
+func (n *Node) addDSRHostRules(l *List, v6 bool) {
 	if !n.Cfg.ProxyAll || !n.HasDSR() {
 		return
 	}
-	set := n.directSet(l, v6)
+	set := n.addDirectSet(l, v6)
 	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
 	rule(l, v6, "raw", chainRawIn, bandDirect, "-i %s ! -p udp -m set --match-set %s dst -j CT --notrack",
 		n.Cfg.Uplink, set)
@@ -27,7 +27,7 @@ func (n *Node) dsrHost(l *List, v6 bool) {
 		virtualNet(v6), n.Cfg.ToHost.Name, set, setName(setPods, v6))
 }
 
-func (n *Node) directSet(l *List, v6 bool) string {
+func (n *Node) addDirectSet(l *List, v6 bool) string {
 	s, err := host.NewIPSet(host.IPSet{Name: setName(setDirect, v6), Type: host.SetNet, Family: family(v6)})
 	Add(l, s, err)
 	return s.Name
@@ -35,7 +35,7 @@ func (n *Node) directSet(l *List, v6 bool) string {
 
 // DirectAddress applies dsrHost to an address that the host routes to the bridge without translating it.
 func (n *Node) DirectAddress(l *List, ip netip.Addr) {
-	e, err := host.NetEntry(n.directSet(l, ip.Is6()), single(ip))
+	e, err := host.NetEntry(n.addDirectSet(l, ip.Is6()), hostPrefix(ip))
 	Add(l, e, err)
 }
 

@@ -26,36 +26,36 @@ type Search struct {
 	Down []netip.Prefix
 }
 
-// A source MAC address of a search is searchMAC, the regSource with which the search began, and a hash of the node.
-const searchMAC = 0x0e_02
+// A source MAC address of a search is searchMACPrefix, the regSource with which the search began, and a hash of the node.
+const searchMACPrefix = 0x0e_02
 
-func (n *Node) searchFrom(source byte) of.MAC {
-	mac := localMAC(searchMAC>>8, "search/"+n.Cfg.NodeName)
-	mac[1] = searchMAC & 0xff
+func (n *Node) searchOriginMAC(source byte) of.MAC {
+	mac := localMAC(searchMACPrefix>>8, "search/"+n.Cfg.NodeName)
+	mac[1] = searchMACPrefix & 0xff
 	mac[2] = mac[2]&^3 | source
 	return mac
 }
 
-var isSearch = of.EthSrc.IsMasked(of.Num(searchMAC<<32), of.Num(0xffff<<32))
+var matchSearchMAC = of.EthSrc.IsMasked(of.Num(searchMACPrefix<<32), of.Num(0xffff<<32))
 
-// dsrSearchStatic adds the flows that send a packet to the next node, and those that end a search.
-func (n *Node) dsrSearchStatic(l *List, c uint64, v6 bool) {
+// addSearchStaticFlows adds the flows that send a packet to the next node, and those that end a search.
+func (n *Node) addSearchStaticFlows(l *List, c uint64, v6 bool) {
 	tcp := of.L4(v6, of.ProtoTCP)
 	for source, output := range []of.Action{fromTunnel: of.OutputInPort(), fromGateway: of.Output(n.TUN)} {
 		if output == nil {
 			continue
 		}
 		flow(l, c, tableDSRSearch, 200, terms(tcp, regSource.Is(uint64(source))),
-			withMark(n.Cfg, 1, of.DecTTL(), of.EthDst.SetMAC(VirtualMAC), output)...)
-		own := of.EthSrc.IsMAC(n.searchFrom(byte(source)))
+			withEncryptionMark(n.Cfg, 1, of.DecTTL(), of.EthDst.SetMAC(VirtualMAC), output)...)
+		own := of.EthSrc.IsMAC(n.searchOriginMAC(byte(source)))
 		flow(l, c, TableServiceLB, 218, terms(tcp, regSource.Is(fromTunnel), regSearched.Is(0), own),
 			regSearched.Set(1), regSource.Set(uint64(source)), of.Resubmit(TableServiceLB))
 	}
 }
 
-// dsrSearch adds the flows that pass on the unknown packets for a frontend: those from a tunnel, and those from outside
+// addSearchFlows adds the flows that pass on the unknown packets for a frontend: those from a tunnel, and those from outside
 // for which this node has picked itself.
-func (n *Node) dsrSearch(l *List, c uint64, s Search, base []of.Term) {
+func (n *Node) addSearchFlows(l *List, c uint64, s Search, base []of.Term) {
 	// A packet may have been sent to a node before its death was known. Retransmissions would keep that choice alive.
 	for _, pods := range s.Down {
 		chosen := append(terms(regDSRKnown.Is(1), regDestination(pods.Addr().Is6()).IsPrefix(pods)), base...)
@@ -75,13 +75,13 @@ func (n *Node) dsrSearch(l *List, c uint64, s Search, base []of.Term) {
 	begin := func(source byte) []of.Action {
 		from := n.GWMAC // the next node is then the first of the ring
 		if s.Member {
-			from = n.searchFrom(source)
+			from = n.searchOriginMAC(source)
 		}
 		return append([]of.Action{of.EthSrc.SetMAC(from)}, pass...)
 	}
 	tunnelled := terms(regSource.Is(fromTunnel), regLB.Is(lbSelect))
-	flow(l, c, TableState, 205, append(terms(invalid, regSource.Is(fromTunnel)), base...), of.Goto(TablePreRouting))
-	flow(l, c, TableServiceLB, 217, unknown(append(tunnelled, isSearch)...), pass...)
+	flow(l, c, TableState, 205, append(terms(ctInvalid, regSource.Is(fromTunnel)), base...), of.Goto(TablePreRouting))
+	flow(l, c, TableServiceLB, 217, unknown(append(tunnelled, matchSearchMAC)...), pass...)
 	flow(l, c, TableServiceLB, 216, unknown(tunnelled...), begin(fromTunnel)...)
 	flow(l, c, TableEndpointDNAT, 203, unknown(regSource.Is(fromGateway), regFromLocal.Is(0), regLB.Is(lbSelected)),
 		begin(fromGateway)...)

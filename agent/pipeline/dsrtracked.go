@@ -17,14 +17,14 @@ import (
 // Both packets must get the same node, which dp_hash does not promise, and a group that hashes fields needs a megaflow
 // for each connection. So some bits of the client's port are a slot, and each slot has a flow.
 
-// mostSlotted is the number of endpoints above which a hashing group picks the node. They would need 4,096 flows.
-const mostSlotted = 400
+// maxSlottedEndpoints is the number of endpoints above which a hashing group picks the node. They would need 4,096 flows.
+const maxSlottedEndpoints = 400
 
 // ctHasNode is set in an entry of zoneDSR whose label names a node.
 var ctHasNode = of.CTMark.Range(0, 0)
 
-// dsrConnections adds the flows that read and write the entries.
-func (n *Node) dsrConnections(l *List, c uint64, v6 bool) {
+// addDSRConntrackFlows adds the flows that read and write the entries.
+func (n *Node) addDSRConntrackFlows(l *List, c uint64, v6 bool) {
 	tcp := of.L4(v6, of.ProtoTCP)
 	endpoint := regDestination(v6).All()
 	label := of.CTLabel.Range(0, uint8(endpoint.Bits()-1))
@@ -45,9 +45,9 @@ func (n *Node) dsrConnections(l *List, c uint64, v6 bool) {
 		write(ctHasNode.Set(1), of.Move(endpoint, label)))
 }
 
-// dsrLookUp adds the flows that look for the entry of a connection to a frontend. Fragments show their ports only
+// addDSRLookupFlows adds the flows that look for the entry of a connection to a frontend. Fragments show their ports only
 // after the main zone has put them together.
-func (s *Service) dsrLookUp(l *List, c uint64, base []of.Term) {
+func (s *Service) addDSRLookupFlows(l *List, c uint64, base []of.Term) {
 	match := append(terms(regSource.Is(fromGateway), regFromLocal.Is(0), regDSRZone.Is(0)), base...)
 	for _, table := range []uint8{TableUnSNAT, TableState} {
 		flow(l, c, table, 206, match, regDSRZone.Set(1),
@@ -57,39 +57,39 @@ func (s *Service) dsrLookUp(l *List, c uint64, base []of.Term) {
 
 // hasSlots reports whether dsrSlots picks the node, and not dsrGroup.
 func (s *Service) hasSlots() bool {
-	return s.tracksDSR && !s.ByClient && len(s.Cluster) > 0 && len(s.Cluster) <= mostSlotted
+	return s.tracksDSR && !s.ByClient && len(s.Cluster) > 0 && len(s.Cluster) <= maxSlottedEndpoints
 }
 
-// dsrSlots adds the flows that pick a node, given the buckets of ClusterGroup. They skip the lowest bit of the port,
+// addDSRSlotFlows adds the flows that pick a node, given the buckets of ClusterGroup. They skip the lowest bit of the port,
 // because Linux gives even ports to clients.
-func (s *Service) dsrSlots(l *List, c uint64, cluster []endpoint) {
-	const fewest = 64
-	count := max(slots(len(cluster)), fewest)
+func (s *Service) addDSRSlotFlows(l *List, c uint64, cluster []endpoint) {
+	const minSlots = 64
+	count := max(slotCount(len(cluster)), minSlots)
 	if len(cluster) == 1 {
 		count = 1
 	}
 	match := terms(of.L4(s.V6, s.Proto), regService.Is(uint64(s.ClusterGroup)), regDSR.Is(1))
-	for slot, i := range dealSlots(s.Cluster, count) {
+	for slot, i := range assignSlots(s.Cluster, count) {
 		port := of.TCPSrc.IsMasked(of.Num(uint64(slot)<<1), of.Num(uint64(count-1)<<1))
-		flow(l, c, tableServicePart, 210, append(slices.Clip(match), port), s.toNodeOf(i, cluster)...)
+		flow(l, c, tableServicePart, 210, append(slices.Clip(match), port), s.pickNodeActions(i, cluster)...)
 	}
 }
 
-// dealSlots returns the index of a backend for each of count slots, a power of two. The backends take turns, each with
+// assignSlots returns the index of a backend for each of count slots, a power of two. The backends take turns, each with
 // its own order of preference, so their shares are equal and most slots stay when one is added (Maglev hashing).
-func dealSlots(backends []Backend, count int) []int {
+func assignSlots(backends []Backend, count int) []int {
 	type preference struct{ next, step int }
-	wants := make([]preference, len(backends))
+	preferences := make([]preference, len(backends))
 	for i, b := range backends {
 		h := fnv.New64a()
 		_, _ = h.Write([]byte(b.String()))
 		sum := h.Sum64() * 0x9e3779b97f4a7c15 // spreads the last bytes, in which addresses differ, to the high bits
-		wants[i] = preference{int(sum>>48) % count, int(sum>>32&0xffff) | 1}
+		preferences[i] = preference{int(sum>>48) % count, int(sum>>32&0xffff) | 1}
 	}
 	owners := slices.Repeat([]int{-1}, count)
 	for turn := range count {
 		i := turn % len(backends)
-		w := &wants[i]
+		w := &preferences[i]
 		for owners[w.next] >= 0 {
 			w.next = (w.next + w.step) % count
 		}

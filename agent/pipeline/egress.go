@@ -17,13 +17,13 @@ func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 		return
 	}
 	c := Cookie(CookieEgressIP, unit)
-	here := terms(of.IPFamily(ip.Is6()), tunDst(ip).IsAddr(ip), regSource.Is(fromTunnel))
-	flow(l, c, TableEgressMark, 200, here, n.marked(mark)...)
+	tunnelled := terms(of.IPFamily(ip.Is6()), tunDst(ip).IsAddr(ip), regSource.Is(fromTunnel))
+	flow(l, c, TableEgressMark, 200, tunnelled, n.markActions(mark)...)
 	if n.Cfg.Traffic == config.Hybrid {
 		n.repliesByTunnel(l, ip)
 		// Agents up to 0.4.0 route the replies past the bridge, so it may have seen only one side of an open
 		// connection.
-		flow(l, c, TableState, 210, append(here, of.CTStateText("+inv+trk")), of.Goto(TableL3Forwarding))
+		flow(l, c, TableState, 210, append(tunnelled, of.CTStateText("+inv+trk")), of.Goto(TableL3Forwarding))
 	}
 }
 
@@ -68,8 +68,8 @@ func (n *Node) EgressMeter(l *List, unit string, mark uint16, rate, burst uint32
 		of.ToMeter(meterOf(mark)), of.Goto(TableL2Forwarding))
 }
 
-// marked returns the actions that send a packet to the host with a mark.
-func (n *Node) marked(mark uint16) []of.Action {
+// markActions returns the actions that send a packet to the host with a mark.
+func (n *Node) markActions(mark uint16) []of.Action {
 	a := []of.Action{regMark.Set(uint64(mark)), regDest.Set(toGateway)}
 	if n.MarkInMAC {
 		a = append(a, of.EthSrc.SetMAC(MarkMAC(mark)), regMarkInMAC.Set(1))
@@ -79,10 +79,10 @@ func (n *Node) marked(mark uint16) []of.Action {
 	return append(a, of.Goto(TableEgressQoS))
 }
 
-// ofPod matches what a Pod sends, by its MAC and IP addresses, which the Classifier has checked. The number
+// matchPod matches what a Pod sends, by its MAC and IP addresses, which the Classifier has checked. The number
 // of its port is no good for that: if Open vSwitch refuses to delete a Pod's flow, the next Pod may have the number.
 // With SR-IOV it may have the same MAC address, too, which is the device's.
-func ofPod(mac of.MAC, pod netip.Addr) []of.Term {
+func matchPod(mac of.MAC, pod netip.Addr) []of.Term {
 	return terms(of.IPFamily(pod.Is6()), of.EthSrc.IsMAC(mac), of.SrcAddr(pod))
 }
 
@@ -95,9 +95,9 @@ type Leaving struct {
 	To netip.Prefix
 }
 
-func (v Leaving) flow(l *List, actions ...of.Action) {
+func (v Leaving) addFlow(l *List, actions ...of.Action) {
 	priority := uint16(200)
-	match := ofPod(v.MAC, v.Pod)
+	match := matchPod(v.MAC, v.Pod)
 	if v.To.IsValid() {
 		priority, match = 204, append(match, of.Dst(v.To))
 	}
@@ -109,23 +109,23 @@ func (n *Node) LeaveHere(l *List, v Leaving, mark uint16) {
 	if !n.MarkInMAC {
 		n.dropUnknownMarks(l, v.Pod.Is6())
 	}
-	v.flow(l, n.marked(mark)...)
+	v.addFlow(l, n.markActions(mark)...)
 }
 
 // LeaveByHolder has the traffic leave from the node that holds its Egress IP. The outer destination is the Egress IP
 // itself, so that it need not be known which node that is. If the other nodes do not know the Pod's address, it leaves
 // with the gateway's, as towards their Pods: see fromAlone.
 func (n *Node) LeaveByHolder(l *List, v Leaving, ip netip.Addr) {
-	v.flow(l, append(n.toTunnel(ip), of.Goto(TableSNATMark))...)
+	v.addFlow(l, append(n.toTunnel(ip), of.Goto(TableSNATMark))...)
 }
 
 // LeaveAsNode has the traffic leave as that of a Pod without an Egress.
 func (n *Node) LeaveAsNode(l *List, v Leaving) {
-	v.flow(l, regDest.Set(toGateway), of.Goto(TableL2Forwarding))
+	v.addFlow(l, regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 }
 
 // LeaveNowhere drops the traffic: its Egress IP cannot be used now, and it must not leave with another address.
-func (n *Node) LeaveNowhere(l *List, v Leaving) { v.flow(l) }
+func (n *Node) LeaveNowhere(l *List, v Leaving) { v.addFlow(l) }
 
 var linkLocal = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
 
@@ -133,7 +133,7 @@ var linkLocal = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.Mu
 func (n *Node) StayOnNode(l *List, unit string, own []netip.Addr) {
 	networks := slices.Clone(linkLocal)
 	for _, a := range own {
-		networks = append(networks, single(a))
+		networks = append(networks, hostPrefix(a))
 	}
 	for _, p := range networks {
 		if v6 := p.Addr().Is6(); slices.Contains(n.Cfg.Families(), v6) {
@@ -171,8 +171,8 @@ func (n *Node) PodEgressRemote(l *List, unit string, mac of.MAC, pod, ip netip.A
 // PodEgressUnknown drops what leaves the cluster until the Pod's Egress is known. It gives way to what the
 // Egress then says.
 func (n *Node) PodEgressUnknown(l *List, unit string, mac of.MAC, pod netip.Addr) {
-	flow(l, Cookie(CookieSandbox, unit), TableEgressMark, 195, ofPod(mac, pod))
-	n.strictSource(l, Cookie(CookieSandbox, unit), 200, mac, pod)
+	flow(l, Cookie(CookieSandbox, unit), TableEgressMark, 195, matchPod(mac, pod))
+	n.addStrictSourceFlow(l, Cookie(CookieSandbox, unit), 200, mac, pod)
 }
 
 // PodEgressNone is LeaveNowhere for all destinations.

@@ -27,9 +27,9 @@ const (
 
 // The places of the rules that drop new connections with a mark that no Egress IP has.
 const (
-	marksNotNew  = bandClosed + 20
-	marksKnown   = bandClosed + 30
-	marksUnknown = bandClosed + 40
+	prioritySkipNotNew  = bandFailClosed + 20
+	priorityKnownMark   = bandFailClosed + 30
+	priorityUnknownMark = bandFailClosed + 40
 )
 
 // EgressRules adds the host's part of an Egress IP that is local: the rule that reads the mark and
@@ -44,12 +44,12 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 			gateway, MarkMAC(mark), value)
 	} else {
 		n.dropUnknownMarks(l, v6)
-		markRule(l, v6, marksKnown, "-m connmark --mark %s -j RETURN", value)
+		markRule(l, v6, priorityKnownMark, "-m connmark --mark %s -j RETURN", value)
 	}
 	both := "-m mark --mark " + value + " -m connmark --mark " + value
 	if from := n.fromTunnelPort(); from != "" {
 		rule(l, v6, "nat", chainEgress, egressPorts, "! -o %s %s %s -j SNAT --to-source %s", gateway, from, both,
-			withOtherPorts(ip))
+			withEphemeralPorts(ip))
 	}
 	rule(l, v6, "nat", chainEgress, egressSource, "! -o %s %s -j SNAT --to-source %s", gateway, both, ip)
 	rule(l, v6, "nat", chainEgress, egressUnmarked, "-m mark --mark 0x0/%#x -j RETURN", MarkMask)
@@ -61,8 +61,8 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 // a mark. Among the node's own rules it would come before the Egresses are known, and cut them off in an update.
 func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 	n.saveMark(l, v6)
-	markRule(l, v6, marksNotNew, "-m conntrack ! --ctstate NEW -j RETURN")
-	markRule(l, v6, marksUnknown,
+	markRule(l, v6, prioritySkipNotNew, "-m conntrack ! --ctstate NEW -j RETURN")
+	markRule(l, v6, priorityUnknownMark,
 		"-i %s -m mark ! --mark 0x0/%#x -m connmark ! --mark 0x0/%#[2]x -j DROP", n.Cfg.ToHost.Name, MarkMask)
 }
 
@@ -70,7 +70,7 @@ func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 // leaving with the node's address, or their chain. They must outlive every flow that sets a mark.
 func DropsUnknownMarks(o datapath.Object) bool {
 	t, ok := o.(host.IPTables)
-	needed := t.Rule == "" || slices.Contains([]int{bandSave, marksNotNew, marksUnknown}, t.Priority)
+	needed := t.Rule == "" || slices.Contains([]int{bandSave, prioritySkipNotNew, priorityUnknownMark}, t.Priority)
 	return ok && t.Table == "mangle" && ((t.Chain == chainMark && needed) || t.Chain == "PREROUTING")
 }
 

@@ -16,13 +16,13 @@ type Endpoints struct {
 	// Shared, if set, has what other agents of this process have made.
 	Shared *flowcache.Cache
 
-	cookie    uint64
-	proto     uint8
-	next      uint8 // the table of nextTable
-	old, made []endpoint
-	// port is the last one that a bucket was made for, and setPort the action: most often all have one.
-	port    uint16
-	setPort of.Action
+	cookie            uint64
+	proto             uint8
+	nextTable         uint8 // the table of nextTable
+	previous, current []endpoint
+	// lastPort is the last one that a bucket was made for, and setPort the action: most often all have one.
+	lastPort uint16
+	setPort  of.Action
 }
 
 // endpoint is one endpoint in one group.
@@ -43,28 +43,28 @@ func (e *endpoint) compare(o endpoint) int {
 // begin starts a rendering. What does not depend on the endpoint alone makes the old ones useless.
 // n is how many there are now, in all groups.
 func (e *Endpoints) begin(cookie uint64, proto, next uint8, n int) {
-	e.old = e.made
-	e.made = nil
-	if e.proto != proto || e.next != next {
-		e.old = nil
+	e.previous = e.current
+	e.current = nil
+	if e.proto != proto || e.nextTable != next {
+		e.previous = nil
 	}
 	e.cookie = cookie
 	e.proto = proto
-	e.next = next
-	e.made = make([]endpoint, 0, n)
+	e.nextTable = next
+	e.current = make([]endpoint, 0, n)
 }
 
 // end ends a rendering.
 func (e *Endpoints) end() {
-	e.old = nil
-	slices.SortFunc(e.made, func(a, b endpoint) int { return a.compare(b) })
+	e.previous = nil
+	slices.SortFunc(e.current, func(a, b endpoint) int { return a.compare(b) })
 }
 
-// before returns what was made of an endpoint before; nothing, if it is new.
-func (e *Endpoints) before(group uint32, b Backend) endpoint {
+// lookup returns what was made of an endpoint before; nothing, if it is new.
+func (e *Endpoints) lookup(group uint32, b Backend) endpoint {
 	want := endpoint{group: group, backend: b.AddrPort}
-	if i, ok := slices.BinarySearchFunc(e.old, want, func(x, y endpoint) int { return x.compare(y) }); ok {
-		return e.old[i]
+	if i, ok := slices.BinarySearchFunc(e.previous, want, func(x, y endpoint) int { return x.compare(y) }); ok {
+		return e.previous[i]
 	}
 	shared := e.Shared.Get(e.key(&want))
 	want.flow = shared.Flow
@@ -73,30 +73,30 @@ func (e *Endpoints) before(group uint32, b Backend) endpoint {
 }
 
 func (e *Endpoints) key(x *endpoint) flowcache.Key {
-	return flowcache.Key{Cookie: e.cookie, Group: x.group, Proto: e.proto, NextTable: e.next, Backend: x.backend}
+	return flowcache.Key{Cookie: e.cookie, Group: x.group, Proto: e.proto, NextTable: e.nextTable, Backend: x.backend}
 }
 
-// bucket returns the actions of an endpoint's bucket.
-func (e *Endpoints) bucket(s *Service, group uint32, b Backend) []of.Action {
-	x := e.before(group, b)
+// bucketActions returns the actions of an endpoint's bucket.
+func (e *Endpoints) bucketActions(s *Service, group uint32, b Backend) []of.Action {
+	x := e.lookup(group, b)
 	if x.actions == nil {
-		if e.setPort == nil || e.port != b.Port() {
-			e.port, e.setPort = b.Port(), regPort.Set(uint64(b.Port()))
+		if e.setPort == nil || e.lastPort != b.Port() {
+			e.lastPort, e.setPort = b.Port(), regPort.Set(uint64(b.Port()))
 		}
-		x.actions = []of.Action{s.regEndpoint().SetAddr(b.Addr()), e.setPort, of.Resubmit(e.next)}
+		x.actions = []of.Action{s.regEndpoint().SetAddr(b.Addr()), e.setPort, of.Resubmit(e.nextTable)}
 	}
-	e.made = append(e.made, x)
+	e.current = append(e.current, x)
 	return x.actions
 }
 
-// add adds the translation of the i-th endpoint whose bucket was made in this rendering.
-func (e *Endpoints) add(l *List, s *Service, cookie uint64, i int, b Backend) {
-	x := &e.made[i]
+// addDNATFlow adds the translation of the i-th endpoint whose bucket was made in this rendering.
+func (e *Endpoints) addDNATFlow(l *List, s *Service, cookie uint64, i int, b Backend) {
+	x := &e.current[i]
 	if x.flow != nil {
-		l.objs = append(l.objs, x.flow)
+		l.objects = append(l.objects, x.flow)
 		return
 	}
-	f, err := s.endpoint(cookie, uint64(x.group), b)
+	f, err := s.dnatFlow(cookie, uint64(x.group), b)
 	x.flow = f
 	e.Shared.Put(e.key(x), flowcache.Endpoint{Flow: f, Actions: x.actions})
 	Add(l, f, err)

@@ -8,10 +8,10 @@ import (
 	"towtank/datapath"
 )
 
-// rendering is a Service port with two endpoints, of which the second is 10.10.1.last.
-func rendering(made *Endpoints, proto uint8, affinity uint16, last byte) []datapath.Object {
+// renderService is a Service port with two endpoints, of which the second is 10.10.1.last.
+func renderService(cache *Endpoints, proto uint8, affinity uint16, last byte) []datapath.Object {
 	s := &Service{
-		Unit: "svcport/default/web:tcp/v4", Proto: proto, AffinitySeconds: affinity, ClusterGroup: 7, Made: made,
+		Unit: "svcport/default/web:tcp/v4", Proto: proto, AffinitySeconds: affinity, ClusterGroup: 7, Made: cache,
 		Cluster: []Backend{
 			{AddrPort: netip.MustParseAddrPort("10.10.1.2:8080")},
 			{AddrPort: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 10, 1, last}), 8080)},
@@ -25,10 +25,10 @@ func rendering(made *Endpoints, proto uint8, affinity uint16, last byte) []datap
 
 // An endpoint that stays is the same object in the next rendering, so that a change costs what it is about; and
 // whatever was made before, the texts are those of a rendering that starts from nothing.
-func TestEndpointsAreMadeOnce(t *testing.T) {
-	made := &Endpoints{}
-	first := rendering(made, 6, 0, 3)
-	next := rendering(made, 6, 0, 4)
+func TestEndpointFlowsAreReused(t *testing.T) {
+	cache := &Endpoints{}
+	first := renderService(cache, 6, 0, 3)
+	next := renderService(cache, 6, 0, 4)
 	if !slices.Contains(next, first[1]) {
 		t.Errorf("the flow of 10.10.1.2 was made again: %s", first[1])
 	}
@@ -37,8 +37,8 @@ func TestEndpointsAreMadeOnce(t *testing.T) {
 		affinity uint16
 		last     byte
 	}{{6, 0, 4}, {6, 60, 4}, {6, 60, 3}, {17, 60, 3}, {17, 0, 9}} {
-		got := rendering(made, c.proto, c.affinity, c.last)
-		want := rendering(nil, c.proto, c.affinity, c.last)
+		got := renderService(cache, c.proto, c.affinity, c.last)
+		want := renderService(nil, c.proto, c.affinity, c.last)
 		if len(got) != len(want) {
 			t.Fatalf("%+v: %d objects, want %d", c, len(got), len(want))
 		}

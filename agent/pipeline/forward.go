@@ -5,12 +5,12 @@ import "towtank/datapath/host"
 // chainAccept has the rules that accept Pod traffic, if the host's own rules come before them.
 const chainAccept = "TOWTANK-ACCEPT" // filter
 
-// forward lets the host forward Pod traffic, whatever the policy of its chain FORWARD is. Our rules that drop always
+// addForwardRules lets the host forward Pod traffic, whatever the policy of its chain FORWARD is. Our rules that drop always
 // come first, because a rule of the host might accept their packets.
 //
 //	default           TOWTANK-FORWARD (drop, accept) ──▶ the host's rules ──▶ its final REJECT or policy
 //	hostRulesFirst    TOWTANK-FORWARD (drop) ──▶ the host's rules ──▶ TOWTANK-ACCEPT ──▶ its final REJECT or policy
-func (n *Node) forward(l *List, v6 bool) {
+func (n *Node) addForwardRules(l *List, v6 bool) {
 	gateway, pods := n.Cfg.ToHost.Name, setName(setPods, v6)
 	accepting := chainForward
 	early := "ACCEPT"
@@ -26,8 +26,8 @@ func (n *Node) forward(l *List, v6 bool) {
 	rule(l, v6, "filter", chainForward, bandFrequent, "! -i %s -o %[1]s -j %s", gateway, early)
 	// What the kernel does not know as a connection is not translated: it would leave with the address of a Pod, or
 	// with one that exists only between bridge and host.
-	for _, src := range fromPods(v6) {
-		rule(l, v6, "filter", chainForward, bandClosed-bandMasquerade,
+	for _, src := range podSourceMatches(v6) {
+		rule(l, v6, "filter", chainForward, bandFailClosed-bandMasquerade,
 			"-i %s -m conntrack --ctstate INVALID %s -m set ! --match-set %s dst -j DROP", gateway, src, pods)
 	}
 	rule(l, v6, "filter", accepting, bandMasquerade, "-i %s -j ACCEPT", gateway)

@@ -18,7 +18,7 @@ import (
 // BeginConnection is how the agent sends a datagram that stands in for a fragmented one: a connection begins, and
 // nobody gets it.
 func BeginConnection() []of.Action {
-	return []of.Action{regHandled.Set(1), regOpener.Set(1), of.Resubmit(TableRoot)}
+	return []of.Action{regHandled.Set(1), regStandIn.Set(1), of.Resubmit(TableRoot)}
 }
 
 // SendAgain is how the agent sends a fragment for which the connection has begun.
@@ -48,8 +48,8 @@ func (n *Node) FragmentsTo(l *List, a netip.Addr) {
 	}
 }
 
-// fragments adds the flows for fragments of connections that begin.
-func (n *Node) fragments(l *List, c uint64) {
+// addFragmentFlows adds the flows for fragments of connections that begin.
+func (n *Node) addFragmentFlows(l *List, c uint64) {
 	for _, v6 := range n.Cfg.Families() {
 		// A node port has no address of its own that would send to the agent what finds no port. The protocol is left
 		// out: in OpenFlow that of an IPv6 fragment is another one.
@@ -58,17 +58,17 @@ func (n *Node) fragments(l *List, c uint64) {
 			regNodePort.Is(1), regHandled.Is(0), regLB.Is(lbSelect)), regNoEndpoint.Set(1), of.Goto(TableEndpointDNAT))
 	}
 	flow(l, c, TableEndpointDNAT, 220, terms(regNoEndpoint.Is(1), regHandled.Is(1)))
-	flow(l, c, TableOutput, 220, terms(regOpener.Is(1)))
+	flow(l, c, TableOutput, 220, terms(regStandIn.Is(1)))
 }
 
-// dsrFragments adds the flows that send fragments to the node of their exchange, by direct server return. A learned
+// addDSRFragmentFlows adds the flows that send fragments to the node of their exchange, by direct server return. A learned
 // flow cannot, as it matches ports: even conntrack's copy of them is 0 in all fragments but the first. So the node that
 // is picked for a UDP exchange is also written to an entry in a zone of its own, which only fragments read:
 //
 //	datagram  ──▶ learned flow, or pick ──▶ write the entry if it was picked ──▶ tunnel
 //	fragments ──▶ read the entry ──▶ EndpointDNAT: is that node still one? ──▶ tunnel
 //	                   └──none, or no──▶ agent ──▶ stand-in: as a datagram, always writes the entry, dropped
-func (n *Node) dsrFragments(l *List, c uint64, v6 bool) {
+func (n *Node) addDSRFragmentFlows(l *List, c uint64, v6 bool) {
 	if !n.MarkInMAC { // the kernel's datapath has put them together
 		return
 	}
@@ -80,7 +80,7 @@ func (n *Node) dsrFragments(l *List, c uint64, v6 bool) {
 	flow(l, c, TableDSR, 205, terms(udp, regDSRKnown.Is(0), regDSRZone.Is(0)), regDSRPicked.Set(1), regDSRZone.Set(1),
 		of.Resubmit(TableDSR))
 	flow(l, c, tableDSRCommit, 200, terms(udp, regDSRPicked.Is(1)), write)
-	flow(l, c, TableDSR, 215, terms(udp, regDSRKnown.Is(1), regOpener.Is(1)), write)
+	flow(l, c, TableDSR, 215, terms(udp, regDSRKnown.Is(1), regStandIn.Is(1)), write)
 
 	fragment := func(more ...of.Term) []of.Term {
 		return append(terms(of.IPFamily(v6), of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))), more...)
@@ -91,16 +91,16 @@ func (n *Node) dsrFragments(l *List, c uint64, v6 bool) {
 	flow(l, c, TableDSR, 230, fragment(regNoEndpoint.Is(1)), of.Resubmit(TableEndpointDNAT))
 }
 
-// dsrFragmentsTo adds the flows that accept such an entry for one address. Nothing flushes the entries, so one counts
+// acceptDSRFragments adds the flows that accept such an entry for one address. Nothing flushes the entries, so one counts
 // only while its Service still has the address and still admits the client.
-func (s *Service) dsrFragmentsTo(l *List, c uint64, f *Frontend) {
+func (s *Service) acceptDSRFragments(l *List, c uint64, f *Frontend) {
 	endpoint := regDestination(s.V6).All()
 	label := of.CTLabel.Range(0, uint8(endpoint.Bits()-1))
 	accept := func(source ...of.Term) {
 		match := terms(of.IPFamily(s.V6), of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)),
 			regNoEndpoint.Is(1), of.CTMark.Is(uint64(s.ClusterGroup)), of.DstAddr(f.Addr))
 		flow(l, c, TableDSR, 235, append(match, source...), regService.Set(uint64(s.ClusterGroup)),
-			of.Move(label, endpoint), regNoEndpoint.Set(0), selected, regDSR.Set(1), regDSRKnown.Set(1),
+			of.Move(label, endpoint), regNoEndpoint.Set(0), setSelected, regDSR.Set(1), regDSRKnown.Set(1),
 			of.Resubmit(TableEndpointDNAT))
 	}
 	if len(f.Sources) == 0 {

@@ -23,7 +23,7 @@ import (
 //	group: next bits to reg2 ──▶ 34 ServicePart ──reg2=0──▶ part 0:  a:1  a:18  b:20 … m:20
 //	                                           └──reg2=1──▶ part 1:  n:1  n:18  o:20 … z:20
 const (
-	leastSlots = 10 // of an endpoint, if others have one more: their share is then at most a tenth larger
+	minSlotsPerEndpoint = 10 // of an endpoint, if others have one more: their share is then at most a tenth larger
 	groupBits  = 8
 )
 
@@ -31,8 +31,8 @@ const (
 // most 65,535 bytes.
 const maxBuckets = 600
 
-// slots returns the power of two that gives each of n endpoints leastSlots.
-func slots(n int) int { return 1 << bits.Len(uint(n*leastSlots-1)) }
+// slotCount returns the power of two that gives each of n endpoints minSlotsPerEndpoint.
+func slotCount(n int) int { return 1 << bits.Len(uint(n*minSlotsPerEndpoint-1)) }
 
 // Parts returns how many groups a group over up to n endpoints may be split into, 0 if it stays whole.
 func Parts(n int) int { return limitsOf(nil).parts(n) }
@@ -54,56 +54,56 @@ func limitsOf(cfg *config.Config) groupLimits {
 	return groupLimits{uint8(cmp.Or(t.GroupBits, groupBits)), cmp.Or(t.Buckets, maxBuckets)}
 }
 
-func (g groupLimits) slots() int { return 1 << g.bits }
+func (g groupLimits) maxSlots() int { return 1 << g.bits }
 
 func (g groupLimits) parts(n int) int {
-	if n*leastSlots <= g.slots() && n <= g.buckets {
+	if n*minSlotsPerEndpoint <= g.maxSlots() && n <= g.buckets {
 		return 0
 	}
-	return max(slots(n)/g.slots(), (n+g.buckets-1)/g.buckets)
+	return max(slotCount(n)/g.maxSlots(), (n+g.buckets-1)/g.buckets)
 }
 
-// group adds what picks one of the endpoints.
-func (s *Service) group(l *List, cookie uint64, id uint32, backends []Backend) {
+// addEndpointGroup adds what picks one of the endpoints.
+func (s *Service) addEndpointGroup(l *List, cookie uint64, id uint32, backends []Backend) {
 	buckets := make([]of.Bucket, len(backends))
 	for i, b := range backends {
-		buckets[i] = of.Bucket{ID: uint32(i), Weight: 100, Actions: s.Made.bucket(s, id, b)}
+		buckets[i] = of.Bucket{ID: uint32(i), Weight: 100, Actions: s.Made.bucketActions(s, id, b)}
 	}
 	switch n := len(buckets); {
 	case n == 0:
-		s.addGroup(l, id, noEndpoint())
+		s.addGroup(l, id, refuseBucket())
 	case s.ByClient:
-		s.hashed(l, id, buckets, []of.Field{s.clientField()})
-	case n <= s.limits.slots() && n&(n-1) == 0: // a power of two divides the slots that OVS takes
+		s.addHashGroup(l, id, buckets, []of.Field{s.clientField()})
+	case n <= s.limits.maxSlots() && n&(n-1) == 0: // a power of two divides the slots that OVS takes
 		s.addGroup(l, id, buckets)
 	default:
-		s.spread(l, cookie, id, buckets)
+		s.addWeightedGroup(l, cookie, id, buckets)
 	}
 }
 
-// only returns the one bucket of a group that has no choice.
-func only(actions ...of.Action) []of.Bucket { return []of.Bucket{{Weight: 100, Actions: actions}} }
+// singleBucket returns the one bucket of a group that has no choice.
+func singleBucket(actions ...of.Action) []of.Bucket { return []of.Bucket{{Weight: 100, Actions: actions}} }
 
-// noEndpoint returns the bucket of a group that refuses every connection.
-func noEndpoint() []of.Bucket { return only(regNoEndpoint.Set(1), of.Resubmit(TableEndpointDNAT)) }
+// refuseBucket returns the bucket of a group that refuses every connection.
+func refuseBucket() []of.Bucket { return singleBucket(regNoEndpoint.Set(1), of.Resubmit(TableEndpointDNAT)) }
 
-// spread deals the slots out to the endpoints.
-func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucket) {
+// addWeightedGroup deals the slots out to the endpoints.
+func (s *Service) addWeightedGroup(l *List, cookie uint64, id uint32, endpoints []of.Bucket) {
 	n := len(endpoints)
-	all := slots(n)
-	each := s.limits.slots()
-	parts := make([][]of.Bucket, max(all/each, 1))
-	at := 0
+	total := slotCount(n)
+	perPart := s.limits.maxSlots()
+	parts := make([][]of.Bucket, max(total/perPart, 1))
+	slot := 0
 	for i, e := range endpoints {
-		for end := (i + 1) * all / n; at < end; {
-			weight := min(end-at, each-at%each)
-			part := &parts[at/each]
+		for end := (i + 1) * total / n; slot < end; {
+			weight := min(end-slot, perPart-slot%perPart)
+			part := &parts[slot/perPart]
 			if len(*part) == 0 {
 				*part = make([]of.Bucket, 0, n/len(parts)+3)
 				weight = 1
 			}
 			*part = append(*part, of.Bucket{ID: uint32(len(*part)), Weight: uint16(weight), Actions: e.Actions})
-			at += weight
+			slot += weight
 		}
 	}
 	if len(parts) == 1 {
@@ -112,7 +112,7 @@ func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucke
 	}
 	width := uint8(bits.Len(uint(len(parts) - 1)))
 	next := of.Move(of.DPHash.Range(s.limits.bits, s.limits.bits+width-1), regPart.Field.Range(0, width-1))
-	s.addGroup(l, id, only(regPart.Set(0), next, of.Resubmit(tableServicePart))) // the group has the hash computed
+	s.addGroup(l, id, singleBucket(regPart.Set(0), next, of.Resubmit(tableServicePart))) // the group has the hash computed
 	for i, part := range parts {
 		partID := s.SubGroups(id, i)
 		s.addGroup(l, partID, part)
@@ -121,8 +121,8 @@ func (s *Service) spread(l *List, cookie uint64, id uint32, endpoints []of.Bucke
 	}
 }
 
-// hashed adds a group that picks by a hash of header fields. It has two levels if one message cannot hold its buckets.
-func (s *Service) hashed(l *List, id uint32, endpoints []of.Bucket, fields []of.Field) {
+// addHashGroup adds a group that picks by a hash of header fields. It has two levels if one message cannot hold its buckets.
+func (s *Service) addHashGroup(l *List, id uint32, endpoints []of.Bucket, fields []of.Field) {
 	if len(endpoints) <= s.limits.buckets {
 		s.addGroup(l, id, endpoints, fields...)
 		return
@@ -132,13 +132,13 @@ func (s *Service) hashed(l *List, id uint32, endpoints []of.Bucket, fields []of.
 	// The parts have equal sizes, because with this method a bucket's share is not proportional to its weight.
 	count := (len(endpoints) + s.limits.buckets - 1) / s.limits.buckets
 	for part := range count {
-		some := endpoints[part*len(endpoints)/count : (part+1)*len(endpoints)/count]
-		for i := range some {
-			some[i].ID += 10000 // OVS hashes the ids with the packet, and the two choices must be independent
+		buckets := endpoints[part*len(endpoints)/count : (part+1)*len(endpoints)/count]
+		for i := range buckets {
+			buckets[i].ID += 10000 // OVS hashes the ids with the packet, and the two choices must be independent
 		}
 		partID := s.SubGroups(id, part)
-		s.addGroup(l, partID, some, fields...)
-		parts = append(parts, of.Bucket{ID: firstID + uint32(part), Weight: uint16(len(some)),
+		s.addGroup(l, partID, buckets, fields...)
+		parts = append(parts, of.Bucket{ID: firstID + uint32(part), Weight: uint16(len(buckets)),
 			Actions: []of.Action{of.ToGroup(partID)}})
 	}
 	s.addGroup(l, id, parts, fields...)

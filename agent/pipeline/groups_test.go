@@ -9,7 +9,7 @@ import (
 
 // For any number of endpoints the weights count the slots that Open vSwitch takes, and the shares are within a tenth.
 // TestSharesOfEndpoints of datapath/ovs asks Open vSwitch itself.
-func TestSlotsAreDealtEvenly(t *testing.T) {
+func TestSlotsAreDistributedEvenly(t *testing.T) {
 	counts := []int{409, 410, 1000, 5000}
 	for n := 3; n <= 260; n++ {
 		counts = append(counts, n)
@@ -27,7 +27,7 @@ func TestSlotsAreDealtEvenly(t *testing.T) {
 		}
 		l := &List{}
 		shares := make([]int, n)
-		s.spread(l, 1, 1, endpoints)
+		s.addWeightedGroup(l, 1, 1, endpoints)
 		for _, o := range l.Objects() {
 			g, ok := o.(*of.Group)
 			if !ok || (g.ID() == 1 && Parts(n) > 0) {
@@ -42,8 +42,8 @@ func TestSlotsAreDealtEvenly(t *testing.T) {
 				t.Fatalf("%d endpoints: the weights are no slots: %s", n, g)
 			}
 		}
-		if least, most := slices.Min(shares), slices.Max(shares); l.Err() != nil || 10*most > 11*least {
-			t.Errorf("%d endpoints get %d to %d slots (%v)", n, least, most, l.Err())
+		if minShare, maxShare := slices.Min(shares), slices.Max(shares); l.Err() != nil || 10*maxShare > 11*minShare {
+			t.Errorf("%d endpoints get %d to %d slots (%v)", n, minShare, maxShare, l.Err())
 		}
 	}
 }

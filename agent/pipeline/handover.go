@@ -17,7 +17,7 @@ import (
 func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 	for _, proto := range []string{"tcp", "udp"} {
 		rule(l, ip.Is6(), "filter", chainInput, bandOurs+10, "-d %s -p %s -m conntrack --ctstate INVALID,NEW -j DROP",
-			single(ip), proto)
+			hostPrefix(ip), proto)
 	}
 	if mark == 0 {
 		return
@@ -55,5 +55,5 @@ func IsFromPod(e datapath.ConntrackEntry) bool {
 func (n *Node) StrayAck(mac of.MAC, pod, server netip.AddrPort, seq uint32) []byte {
 	const ack = 0x10
 	s := dns.Segment{From: server.Port(), To: pod.Port(), Seq: seq, Flags: ack}
-	return frameOf(n.GWMAC, mac, s.Packet(server.Addr(), pod.Addr()))
+	return buildFrame(n.GWMAC, mac, s.Packet(server.Addr(), pod.Addr()))
 }

@@ -19,7 +19,7 @@ const (
 	chainEgress      = "TOWTANK-POSTROUTING" // nat
 	chainPostrouting = "TOWTANK-SOURCE"      // nat, mangle; its name sorts its jump behind that to chainEgress
 	chainInput       = "TOWTANK-INPUT"       // filter
-	chainLeaving     = "TOWTANK-OUTPUT"      // filter
+	chainFilterOut   = "TOWTANK-OUTPUT"      // filter
 	chainForward     = "TOWTANK-FORWARD"     // filter, mangle
 	setPods          = "TOWTANK-POD-IP"
 	setNodes         = "TOWTANK-NODE-IP" // transport addresses of the other nodes
@@ -38,7 +38,7 @@ const (
 	bandNodes      = 50  // filter, nat: what only nodes may reach
 	bandMarkMAC    = 100 // mangle: source MAC to mark
 	bandSave       = 200 // mangle: mark to and from the connection
-	bandClosed     = 300 // mangle: what should have a mark and has none
+	bandFailClosed = 300 // mangle: what should have a mark and has none
 	bandEgress     = 100 // nat: Egress SNAT
 	bandExternal   = 100 // nat: external addresses that the node itself has
 	bandMasquerade = 200 // nat: everything else that leaves
@@ -143,11 +143,11 @@ func (n *Node) Gateway(l *List) {
 		Add(l, nb, err)
 		rule, err := host.NewRule(host.Rule{Family: family(v6), Priority: priorityHost, Table: hostTable})
 		Add(l, rule, err)
-		n.route(l, host.Route{Dst: single(ServiceVIP(v6)), Dev: gateway})
-		n.viaBridge(l, single(NodePortVIP(v6)))
+		n.route(l, host.Route{Dst: hostPrefix(ServiceVIP(v6)), Dev: gateway})
+		n.routeViaBridge(l, hostPrefix(NodePortVIP(v6)))
 		for _, c := range n.Cfg.ServiceCIDRs {
 			if c.Addr().Is6() == v6 {
-				n.viaBridge(l, c)
+				n.routeViaBridge(l, c)
 			}
 		}
 	}
@@ -160,10 +160,10 @@ const (
 	priorityHost = 116
 )
 
-// elsewhereTable is asked when the node knows no other way, not even a default route.
+// fallbackTable is asked when the node knows no other way, not even a default route.
 const (
-	elsewhereTable    = host.LastTable
-	priorityElsewhere = 32768 // the last rule of the kernel itself has 32767
+	fallbackTable    = host.LastTable
+	priorityFallback = 32768 // the last rule of the kernel itself has 32767
 )
 
 // route adds a route to the table of the agent.
@@ -173,12 +173,12 @@ func (n *Node) route(l *List, r host.Route) {
 	Add(l, o, err)
 }
 
-// viaBridge adds the route that takes a destination from the host to the bridge.
-func (n *Node) viaBridge(l *List, dst netip.Prefix) {
+// routeViaBridge adds the route that takes a destination from the host to the bridge.
+func (n *Node) routeViaBridge(l *List, dst netip.Prefix) {
 	n.route(l, host.Route{Dst: dst, Via: ServiceVIP(dst.Addr().Is6()), Dev: n.Cfg.ToHost.Name, Onlink: true})
 }
 
-func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 // Netfilter adds the chains, the jumps to them, the sets, and the rules that do not depend on any
 // object of the API.
@@ -195,12 +195,12 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	hook(l, f, "nat", "POSTROUTING", chainEgress)
 	hook(l, f, "nat", "POSTROUTING", chainPostrouting)
 	hook(l, f, "filter", "INPUT", chainInput)
-	for _, of := range []struct {
+	for _, set := range []struct {
 		name string
 		typ  host.SetType
 	}{{setPods, host.SetNet}, {setNodePorts, host.SetIPPort}, {setExternals, host.SetIPPort},
 		{setServices, host.SetNet}, {setNodes, host.SetNet}} {
-		s, err := host.NewIPSet(host.IPSet{Name: setName(of.name, v6), Type: of.typ, Family: f})
+		s, err := host.NewIPSet(host.IPSet{Name: setName(set.name, v6), Type: set.typ, Family: f})
 		Add(l, s, err)
 	}
 	var podCIDR netip.Prefix
@@ -220,7 +220,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 			"-i %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir ORIGINAL -j CONNMARK --restore-mark --nfmask "+
 				"%#x --ctmask %#x",
 			n.Cfg.ToHost.Name, MarkMask, MarkMask)
-		markRule(l, v6, bandClosed,
+		markRule(l, v6, bandFailClosed,
 			"-i %s -m mac ! --mac-source %s -m conntrack --ctstate NEW -m connmark --mark 0x0/%#x -j DROP",
 			n.Cfg.ToHost.Name, VirtualMAC, MarkMask)
 	}
@@ -232,7 +232,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	if n.Cfg.ProxyAll {
 		for _, c := range n.Cfg.ServiceCIDRs {
 			if c.Addr().Is6() == v6 {
-				n.served(l, c)
+				n.addToServiceSet(l, c)
 			}
 		}
 		for _, chain := range []string{chainPrerouting, chainOutput} {
@@ -244,25 +244,25 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	// If an old iptables drops this match, others translate less, which hides no client behind the gateway.
 	// What others marked they want to translate: kube-proxy serves NodePorts without proxyAll, and portmap host ports.
 	// The node's own packets are left to others too: a service mesh gives the kubelet's probes a source address.
-	unmarked := fmt.Sprintf("-m addrtype ! --src-type LOCAL -m mark --mark 0x0/%#x", ^(MarkMask | n.ownMark()))
-	n.clientRules(l, v6)
+	unmarked := fmt.Sprintf("-m addrtype ! --src-type LOCAL -m mark --mark 0x0/%#x", ^(MarkMask | n.nodeMark()))
+	n.addClientRules(l, v6)
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "-o %s %s -j ACCEPT", n.Cfg.ToHost.Name, unmarked)
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "%s -m set --match-set %s dst -j ACCEPT", unmarked,
 		setName(setPods, v6))
-	n.forward(l, v6)
+	n.addForwardRules(l, v6)
 	if n.Cfg.HasTunnel() {
 		rule(l, v6, "filter", chainInput, bandFrequent, "! -i %s %s -j ACCEPT", n.Cfg.ToHost.Name,
 			toPort("udp", n.Cfg.TunnelPort()))
 	}
-	n.betweenNodes(l, v6)
-	n.untrackedTunnels(l, v6)
+	n.protectNodeOnlyPorts(l, v6)
+	n.untrackTunnels(l, v6)
 	if n.Cfg.UntrackedGossip {
-		n.untrackedGossip(l, v6)
+		n.untrackGossip(l, v6)
 	} else {
 		n.dropTranslatedGossip(l, v6)
 	}
-	n.dsrHost(l, v6)
-	n.relayedTunnels(l, v6)
+	n.addDSRHostRules(l, v6)
+	n.snatRelayedTunnels(l, v6)
 	if n.Cfg.GossipPort != 0 {
 		ping := "-p icmp -m icmp --icmp-type 8 -j ACCEPT"
 		if v6 {
@@ -280,17 +280,17 @@ func (n *Node) saveMark(l *List, v6 bool) {
 		n.Cfg.ToHost.Name, MarkMask, MarkMask, MarkMask)
 }
 
-// fromPods matches the sources of what Pods send, as the host sees it. Answers by direct server return have others.
-func fromPods(v6 bool) []string {
+// podSourceMatches matches the sources of what Pods send, as the host sees it. Answers by direct server return have others.
+func podSourceMatches(v6 bool) []string {
 	return []string{"-m set --match-set " + setName(setPods, v6) + " src", "-s " + virtualNet(v6).String()}
 }
 
-// betweenNodes keeps the ports of tunnels and gossip to the nodes. The switch drops what Pods send there
+// protectNodeOnlyPorts keeps the ports of tunnels and gossip to the nodes. The switch drops what Pods send there
 // (forNodesOnly). Here come fragments, whose ports it does not see, and what the host has translated since. And
 // whatever translates ports of the node, such as a host port of a Pod, gets none of these. Neither does kube-proxy
 // for a Service's external IP: not on the sending node, and not on a node that no longer has the Egress IP to which
 // another node still tunnels.
-func (n *Node) betweenNodes(l *List, v6 bool) {
+func (n *Node) protectNodeOnlyPorts(l *List, v6 bool) {
 	var ports []string
 	if n.Cfg.HasTunnel() {
 		ports = append(ports, toPort("udp", n.Cfg.TunnelPort()))
@@ -305,7 +305,7 @@ func (n *Node) betweenNodes(l *List, v6 bool) {
 	nodes := setName(setNodes, v6)
 	for _, port := range ports {
 		rule(l, v6, "filter", chainInput, bandNodes, "%s %s -j DROP", fromBridge, port)
-		for _, src := range fromPods(v6) {
+		for _, src := range podSourceMatches(v6) {
 			rule(l, v6, "filter", chainForward, bandNodes, "%s %s %s -m set ! --match-set %s dst -j DROP", fromBridge,
 				port, src, setName(setPods, v6))
 		}
@@ -316,9 +316,9 @@ func (n *Node) betweenNodes(l *List, v6 bool) {
 	}
 }
 
-// untrackedTunnels keeps the kernel's tunnel packets out of conntrack: each connection of a Pod has another source
+// untrackTunnels keeps the kernel's tunnel packets out of conntrack: each connection of a Pod has another source
 // port, and would take two more entries. What passes the gateway port is no tunnel's, and is tracked.
-func (n *Node) untrackedTunnels(l *List, v6 bool) {
+func (n *Node) untrackTunnels(l *List, v6 bool) {
 	if !n.Cfg.HasTunnel() || n.MarkInMAC {
 		return
 	}
@@ -329,8 +329,8 @@ func (n *Node) untrackedTunnels(l *List, v6 bool) {
 	hook(l, family(v6), "raw", "OUTPUT", chainRawOut)
 	rule(l, v6, "raw", chainRawOut, bandUntracked, "! -o %s %s -j CT --notrack", gateway, port)
 	// A firewall that lets out new and established connections would drop them.
-	hook(l, family(v6), "filter", "OUTPUT", chainLeaving)
-	rule(l, v6, "filter", chainLeaving, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
+	hook(l, family(v6), "filter", "OUTPUT", chainFilterOut)
+	rule(l, v6, "filter", chainFilterOut, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
 }
 
 // dropTranslatedGossip drops the gossip for this node that another table of nftables, such as kube-proxy's, has
@@ -347,30 +347,30 @@ func (n *Node) dropTranslatedGossip(l *List, v6 bool) {
 	}
 }
 
-// untrackedGossip keeps the gossip port from every translation. The rules of betweenNodes do not apply to other tables
+// untrackGossip keeps the gossip port from every translation. The rules of betweenNodes do not apply to other tables
 // of nftables, such as kube-proxy's. The TCP connections that the agent opens stay tracked, because a firewall would
 // not let their replies in.
-func (n *Node) untrackedGossip(l *List, v6 bool) {
+func (n *Node) untrackGossip(l *List, v6 bool) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok || n.Cfg.GossipPort == 0 {
 		return
 	}
 	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
 	hook(l, family(v6), "raw", "OUTPUT", chainRawOut)
-	hook(l, family(v6), "filter", "OUTPUT", chainLeaving)
+	hook(l, family(v6), "filter", "OUTPUT", chainFilterOut)
 	for _, proto := range []string{"tcp", "udp"} {
-		from := fmt.Sprintf("-s %s ! -o lo %s", single(own), fromPort(proto, n.Cfg.GossipPort))
-		rule(l, v6, "raw", chainRawIn, bandUntracked+10, "-d %s ! -i %s %s -j CT --notrack", single(own),
+		from := fmt.Sprintf("-s %s ! -o lo %s", hostPrefix(own), fromPort(proto, n.Cfg.GossipPort))
+		rule(l, v6, "raw", chainRawIn, bandUntracked+10, "-d %s ! -i %s %s -j CT --notrack", hostPrefix(own),
 			n.Cfg.ToHost.Name, toPort(proto, n.Cfg.GossipPort))
 		rule(l, v6, "raw", chainRawOut, bandUntracked+10, "%s -j CT --notrack", from)
-		rule(l, v6, "filter", chainLeaving, bandOurs+10, "%s -j ACCEPT", from)
+		rule(l, v6, "filter", chainFilterOut, bandOurs+10, "%s -j ACCEPT", from)
 	}
 }
 
-// relayedTunnels gives this node's address to the tunnel packets that it forwards because an Egress IP has just left
+// snatRelayedTunnels gives this node's address to the tunnel packets that it forwards because an Egress IP has just left
 // it. The userspace datapath learns the MAC of a tunnel's far end from its packets. The new holder would otherwise
 // reach their sender through this node, even after this node is switched off.
-func (n *Node) relayedTunnels(l *List, v6 bool) {
+func (n *Node) snatRelayedTunnels(l *List, v6 bool) {
 	if own, ok := n.Cfg.Transport(v6); ok && n.Cfg.HasTunnel() && n.MarkInMAC {
 		rule(l, v6, "nat", chainPostrouting, bandNodes, "-o %s %s -m set --match-set %s src -j SNAT --to-source %s",
 			n.Cfg.Uplink, toPort("udp", n.Cfg.TunnelPort()), setName(setNodes, v6), own)
@@ -382,7 +382,7 @@ func (n *Node) relayedTunnels(l *List, v6 bool) {
 // the destination, also one that is there for an Egress.
 func (n *Node) masquerade(l *List, v6 bool, podCIDR netip.Prefix) {
 	n.masqueradePods(l, podCIDR)
-	n.byUplink(l, v6, 1, ServiceVIP(v6), "")
+	n.snatOnUplink(l, v6, 1, ServiceVIP(v6), "")
 	// The node's own connections enter the bridge with the gateway's address, whatever address they had.
 	gw, _ := n.Cfg.Gateway(v6)
 	rule(l, v6, "nat", chainPostrouting, bandMasquerade+10,
@@ -394,14 +394,14 @@ func (n *Node) masquerade(l *List, v6 bool, podCIDR netip.Prefix) {
 // masqueradePods gives what Pods with these addresses send to others than Pods an address of the node.
 func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 	v6 := from.Addr().Is6()
-	others := fmt.Sprintf("-m set ! --match-set %s dst ", setName(setPods, v6))
-	n.byUplink(l, v6, 0, from, others)
+	notToPods := fmt.Sprintf("-m set ! --match-set %s dst ", setName(setPods, v6))
+	n.snatOnUplink(l, v6, 0, from, notToPods)
 	rule(l, v6, "nat", chainPostrouting, bandMasquerade, "-s %s ! -o %s %s-j MASQUERADE", from, n.Cfg.ToHost.Name,
-		others)
+		notToPods)
 }
 
-// byUplink gives what leaves by the uplink the address that the node is known by.
-func (n *Node) byUplink(l *List, v6 bool, order int, from any, match string) {
+// snatOnUplink gives what leaves by the uplink the address that the node is known by.
+func (n *Node) snatOnUplink(l *List, v6 bool, order int, from any, match string) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok {
 		return
@@ -415,7 +415,7 @@ func (n *Node) byUplink(l *List, v6 bool, order int, from any, match string) {
 	}
 	for _, port := range ports {
 		rule(l, v6, "nat", chainPostrouting, bandMasquerade-40+order, "-s %s -o %s %s %s-j SNAT --to-source %s", from,
-			n.Cfg.Uplink, port, match, withOtherPorts(own))
+			n.Cfg.Uplink, port, match, withEphemeralPorts(own))
 	}
 	rule(l, v6, "nat", chainPostrouting, bandMasquerade-20+order, "-s %s -o %s %s-j SNAT --to-source %s", from,
 		n.Cfg.Uplink, match, own)
@@ -423,10 +423,10 @@ func (n *Node) byUplink(l *List, v6 bool, order int, from any, match string) {
 
 // PodAddress adds what the host has for the whole Pod network of the node, for a Pod's address outside of it.
 func (n *Node) PodAddress(l *List, ip netip.Addr) {
-	n.route(l, host.Route{Dst: single(ip), Dev: n.Cfg.ToHost.Name})
-	e, err := host.NetEntry(setName(setPods, ip.Is6()), single(ip))
+	n.route(l, host.Route{Dst: hostPrefix(ip), Dev: n.Cfg.ToHost.Name})
+	e, err := host.NetEntry(setName(setPods, ip.Is6()), hostPrefix(ip))
 	Add(l, e, err)
-	n.masqueradePods(l, single(ip))
+	n.masqueradePods(l, hostPrefix(ip))
 }
 
 // fromTunnelPort matches what must not leave with the port that it has, "" if all may: Open vSwitch takes every answer
@@ -438,9 +438,9 @@ func (n *Node) fromTunnelPort() string {
 	return fromPort("udp", n.Cfg.TunnelPort())
 }
 
-// withOtherPorts is an address with the ports that it leaves with instead: those that Linux gives to clients
+// withEphemeralPorts is an address with the ports that it leaves with instead: those that Linux gives to clients
 // (net.ipv4.ip_local_port_range).
-func withOtherPorts(a netip.Addr) string { return netip.AddrPortFrom(a, 32768).String() + "-60999" }
+func withEphemeralPorts(a netip.Addr) string { return netip.AddrPortFrom(a, 32768).String() + "-60999" }
 
 // Peer adds the host's way to the Pods of another node.
 func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
@@ -448,11 +448,11 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 	pods, err := host.NetEntry(setName(setPods, v6), cidr)
 	Add(l, pods, err)
 	if _, ok := n.Cfg.Gateway(peer.Is6()); ok {
-		node, err := host.NetEntry(setName(setNodes, peer.Is6()), single(peer))
+		node, err := host.NetEntry(setName(setNodes, peer.Is6()), hostPrefix(peer))
 		Add(l, node, err)
 	}
 	if n.Cfg.NeedsTunnel(peer) {
-		n.viaBridge(l, cidr)
+		n.routeViaBridge(l, cidr)
 		return
 	}
 	if n.Cfg.Traffic == config.Hybrid { // see repliesByTunnel
@@ -469,12 +469,12 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 
 // ExternalAddress adds the host's way to a load-balancer or external address of a Service.
 func (n *Node) ExternalAddress(l *List, ip netip.Addr) {
-	n.viaBridge(l, single(ip))
-	n.served(l, single(ip))
+	n.routeViaBridge(l, hostPrefix(ip))
+	n.addToServiceSet(l, hostPrefix(ip))
 }
 
-// served keeps others from translating what goes to addresses that the bridge serves.
-func (n *Node) served(l *List, addrs netip.Prefix) {
+// addToServiceSet keeps others from translating what goes to addresses that the bridge serves.
+func (n *Node) addToServiceSet(l *List, addrs netip.Prefix) {
 	e, err := host.NetEntry(setName(setServices, addrs.Addr().Is6()), addrs)
 	Add(l, e, err)
 }
@@ -489,11 +489,11 @@ func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 		if own, ok := n.Cfg.Transport(ip.Is6()); ok {
 			for _, chain := range []string{chainPrerouting, chainOutput} {
 				rule(l, ip.Is6(), "nat", chain, bandExternal,
-					"-d %s %s -j DNAT --to-destination %s", single(ip), toPort("tcp", port), own)
+					"-d %s %s -j DNAT --to-destination %s", hostPrefix(ip), toPort("tcp", port), own)
 			}
 			if n.Cfg.ProxyAll && n.HasDSR() { // another Service may share the address, see dsrHost
 				hook(l, family(ip.Is6()), "raw", "PREROUTING", chainRawIn)
-				rule(l, ip.Is6(), "raw", chainRawIn, bandTracked, "-d %s %s -j RETURN", single(ip), toPort("tcp", port))
+				rule(l, ip.Is6(), "raw", chainRawIn, bandTracked, "-d %s %s -j RETURN", hostPrefix(ip), toPort("tcp", port))
 			}
 		}
 	}
@@ -515,19 +515,19 @@ func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port ui
 	Add(l, e, err)
 	for _, chain := range []string{chainPrerouting, chainOutput} {
 		rule(l, v6, "nat", chain, bandExternal, "-d %s -m set --match-set %s dst,dst -j DNAT --to-destination %s",
-			single(ip), setName(setExternals, v6), virtual)
+			hostPrefix(ip), setName(setExternals, v6), virtual)
 	}
 	n.StandInRoute(l, virtual)
 	// A process of the node can only dial what the node has a route to.
-	r, err := host.NewRoute(host.Route{Dst: single(ip), Via: ServiceVIP(v6), Dev: n.Cfg.ToHost.Name, Onlink: true,
-		Table: elsewhereTable})
+	r, err := host.NewRoute(host.Route{Dst: hostPrefix(ip), Via: ServiceVIP(v6), Dev: n.Cfg.ToHost.Name, Onlink: true,
+		Table: fallbackTable})
 	Add(l, r, err)
-	last, err := host.NewRule(host.Rule{Family: family(v6), Priority: priorityElsewhere, Table: elsewhereTable})
+	last, err := host.NewRule(host.Rule{Family: family(v6), Priority: priorityFallback, Table: fallbackTable})
 	Add(l, last, err)
 }
 
 // StandInRoute adds the host's route to an address that stands in for an external one, see OwnExternal.
-func (n *Node) StandInRoute(l *List, virtual netip.Addr) { n.viaBridge(l, single(virtual)) }
+func (n *Node) StandInRoute(l *List, virtual netip.Addr) { n.routeViaBridge(l, hostPrefix(virtual)) }
 
 // VirtualIPOf reads address and stand-in from a rule that OwnExternal made.
 func VirtualIPOf(t host.IPTables) (ip, virtual netip.Addr, ok bool) {
@@ -548,6 +548,6 @@ func VirtualIPOf(t host.IPTables) (ip, virtual netip.Addr, ok bool) {
 func (n *Node) EgressAddress(l *List, ip netip.Addr) {
 	// A deprecated IPv6 address is never chosen as a source by itself: of two addresses on the link the
 	// node's own must stay the one (RFC 6724, rule 3 before rule 8).
-	a, err := host.NewAddress(host.Address{Prefix: single(ip), Link: n.Cfg.Uplink, Deprecated: ip.Is6()})
+	a, err := host.NewAddress(host.Address{Prefix: hostPrefix(ip), Link: n.Cfg.Uplink, Deprecated: ip.Is6()})
 	Add(l, a, err)
 }

@@ -33,7 +33,7 @@ func (n *Node) Observe(l *List, c uint64, audit bool) {
 	rate := uint32(cmp.Or(n.Cfg.RecordsPerSecond, observedPerSecond))
 	m, err := of.NewMeter(of.Meter{ID: MeterObserved, PktPS: true, Burst: true, Rate: rate, BurstSize: observedBurst})
 	Add(l, m, err)
-	n.exclude(l, c)
+	n.noShortcutFor(l, c)
 	n.ClientMarks(l)
 	report := []of.Action{
 		of.Controller{MaxLen: headerBytes, Userdata: []byte{userdataObserved}, MeterID: MeterObserved},
@@ -67,7 +67,7 @@ func (n *Node) ObservedRule(l *List, c uint64, p policy.Place, id uint32) {
 		return
 	}
 	flow(l, c, tableOf(p.Direction, p.Tier), priorityOf(p), terms(of.ConjID.Is(uint64(id))),
-		regAllowedBy.Set(uint64(id)), allowed(p.Direction))
+		regAllowedBy.Set(uint64(id)), allowAction(p.Direction))
 }
 
 // Report is a packet-in about a new connection.
@@ -109,7 +109,7 @@ func (r *Report) Drop() policy.Drop {
 // ownConnections matches.
 func (n *Node) IsOwn(r *Report) bool {
 	gw, _ := n.Cfg.Gateway(r.Client.Addr().Is6())
-	return r.fromGateway && r.Client.Addr() == gw && r.packetMark&n.ownMark() == n.ownMark()
+	return r.fromGateway && r.Client.Addr() == gw && r.packetMark&n.nodeMark() == n.nodeMark()
 }
 
 // IsCopy reports whether a packet-in with this userdata is the copy of an allowed connection.
@@ -123,8 +123,8 @@ func Reported(in *of.PacketIn) (r Report, ok bool) {
 	h, ok := readHeaders(in.Packet)
 	r = Report{
 		Opens: h.opens, Proto: h.proto, Sequence: h.sequence, Client: h.src, Dialled: h.dst,
-		Group: uint32(bitsIn(in, regService)), Direction: policy.Direction(bitsIn(in, regDirection)),
-		DeniedBy: uint32(bitsIn(in, regDeniedBy)), fromGateway: bitsIn(in, regSource) == fromGateway,
+		Group: uint32(readBits(in, regService)), Direction: policy.Direction(readBits(in, regDirection)),
+		DeniedBy: uint32(readBits(in, regDeniedBy)), fromGateway: readBits(in, regSource) == fromGateway,
 		packetMark: uint32(in.Get(of.PktMark).Lo),
 	}
 	switch in.Userdata[0] {
@@ -137,7 +137,7 @@ func Reported(in *of.PacketIn) (r Report, ok bool) {
 	case userdataDenied:
 		drop, _ := Denied(in)
 		r.Denied, r.Server = true, netip.AddrPortFrom(drop.To, drop.Port)
-		return r, ok && bitsIn(in, regAudited) == 0 // otherwise a copy follows
+		return r, ok && readBits(in, regAudited) == 0 // otherwise a copy follows
 	case UserdataRefuse:
 		r.Refused = true
 		return r, ok && !h.fragment // the agent sends a fragment again
@@ -154,8 +154,8 @@ func (r *Report) readCopy(in *of.PacketIn, h headers) {
 		client, dialled = in.Get(of.CTIPv6Src).Addr6(), in.Get(of.CTIPv6Dst).Addr6()
 	}
 	clientPort, port := uint16(in.Get(of.CTTpSrc).Lo), uint16(in.Get(of.CTTpDst).Lo)
-	if r.Group != 0 && bitsIn(in, regFirst) == 1 {
-		dialled, port = destinationIn(in, v6), uint16(bitsIn(in, regPort))
+	if r.Group != 0 && readBits(in, regFirst) == 1 {
+		dialled, port = readDestination(in, v6), uint16(readBits(in, regPort))
 	}
 	// Conntrack has the type and code of ICMP in place of ports. In userspace it may ignore the ports of SCTP.
 	if policy.ProtocolName(h.proto) == "" || port == 0 {
@@ -165,9 +165,9 @@ func (r *Report) readCopy(in *of.PacketIn, h headers) {
 		client, dialled = h.src.Addr(), h.dst.Addr()
 	}
 	r.Client, r.Dialled, r.Server = netip.AddrPortFrom(client, clientPort), netip.AddrPortFrom(dialled, port), h.dst
-	r.Denied, r.AllowedBy = bitsIn(in, regAudited) == 1, uint32(bitsIn(in, regAllowedBy))
-	r.Mark = uint16(bitsIn(in, regMark))
-	if bitsIn(in, regDest) != toTunnel {
+	r.Denied, r.AllowedBy = readBits(in, regAudited) == 1, uint32(readBits(in, regAllowedBy))
+	r.Mark = uint16(readBits(in, regMark))
+	if readBits(in, regDest) != toTunnel {
 		return
 	}
 	r.Tunnel = in.Get(of.TunDst).Addr4()
@@ -179,12 +179,12 @@ func (r *Report) readCopy(in *of.PacketIn, h headers) {
 	}
 }
 
-func bitsIn(in *of.PacketIn, r of.Range) uint64 {
+func readBits(in *of.PacketIn, r of.Range) uint64 {
 	return in.Get(r.Field).Shr(uint(r.Lo)).And(of.Ones(uint(r.Hi - r.Lo + 1))).Lo
 }
 
-// destinationIn returns the address in regDestination.
-func destinationIn(in *of.PacketIn, v6 bool) netip.Addr {
+// readDestination returns the address in regDestination.
+func readDestination(in *of.PacketIn, v6 bool) netip.Addr {
 	if !v6 {
 		return in.Get(regEndpoint4.Field).Addr4()
 	}

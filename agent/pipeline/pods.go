@@ -23,12 +23,12 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 		ip := of.IPFamily(v6)
 		in := of.InPortIs(ofport)
 		if v6 {
-			n.sandboxND(l, c, in, mac, a)
+			n.addNDGuardFlows(l, c, in, mac, a)
 		} else {
 			flow(l, c, TableARPGuard, 200, terms(of.ARP, in, of.EthSrc.IsMAC(mac), of.ARPSPA.IsAddr(a),
 				of.ARPSHA.IsMAC(mac)), of.Goto(TableNeighbours))
 		}
-		n.neighbour(l, c, ofport, mac, a)
+		n.addNeighbourFlows(l, c, ofport, mac, a)
 		enter := []of.Action{regSource.Set(fromPod), regFromLocal.Set(1)}
 		if routed {
 			enter = append(enter, of.EthDst.SetMAC(n.GWMAC))
@@ -40,9 +40,9 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 		if !n.Cfg.IsPodAddress(a) {
 			reached = terms(ip, of.DstAddr(a)) // and so has what others send it
 			n.PodAddress(l, a)
-			n.exclude(l, c, ip, of.DstAddr(a))
+			n.noShortcutFor(l, c, ip, of.DstAddr(a))
 			if !known {
-				n.fromAlone(l, c, a)
+				n.snatUnroutablePod(l, c, a)
 			}
 		} else {
 			// Others of the node may still know the MAC address of the Pod that had the address before.
@@ -73,34 +73,34 @@ const (
 	advertisement = 136
 )
 
-// discovery matches a message of neighbour discovery. Its code is a prerequisite of nd_target. Open vSwitch accepts a
+// matchND matches a message of neighbour discovery. Its code is a prerequisite of nd_target. Open vSwitch accepts a
 // flow without it, but 3.1 then leaves the target out of the kernel's megaflow, which takes every other target's
 // packets, too.
-func discovery(icmpType uint64, more ...of.Term) []of.Term {
+func matchND(icmpType uint64, more ...of.Term) []of.Term {
 	return append(terms(of.ICMP6, of.ICMPv6Type.Is(icmpType), of.ICMPv6Code.Is(0)), more...)
 }
 
-// neighbour has questions for an address go to whom it belongs to, and nobody else. On a node with 100 Pods, a question
+// addNeighbourFlows has questions for an address go to whom it belongs to, and nobody else. On a node with 100 Pods, a question
 // to everybody keeps Open vSwitch from forwarding for some 20 ms, and every Pod that starts has some.
-func (n *Node) neighbour(l *List, c uint64, ofport uint32, mac of.MAC, a netip.Addr) {
+func (n *Node) addNeighbourFlows(l *List, c uint64, ofport uint32, mac of.MAC, a netip.Addr) {
 	if a.Is4() {
 		flow(l, c, TableNeighbours, 200, terms(of.ARP, of.ARPTPA.IsAddr(a)), of.Output(ofport))
 		return
 	}
-	flow(l, c, TableNeighbours, 200, discovery(solicitation, of.NDTarget.IsAddr(a)), of.Output(ofport))
+	flow(l, c, TableNeighbours, 200, matchND(solicitation, of.NDTarget.IsAddr(a)), of.Output(ofport))
 	// Answers, and questions whether a link-local address is still there.
 	flow(l, c, TableNeighbours, 190, terms(of.ICMP6, of.EthDst.IsMAC(mac)), of.Output(ofport))
 }
 
-// sandboxND lets neighbour discovery pass in the Pod's own name: from its address, from a link-local
+// addNDGuardFlows lets neighbour discovery pass in the Pod's own name: from its address, from a link-local
 // one, and from none while it checks for duplicates.
-func (n *Node) sandboxND(l *List, c uint64, in of.Term, mac of.MAC, a netip.Addr) {
+func (n *Node) addNDGuardFlows(l *List, c uint64, in of.Term, mac of.MAC, a netip.Addr) {
 	src := of.EthSrc.IsMAC(mac)
-	for _, p := range []netip.Prefix{single(a), linkLocal6, netip.PrefixFrom(netip.IPv6Unspecified(), 128)} {
-		flow(l, c, TableNDGuard, 210, discovery(solicitation, in, src, of.Src(p)), of.Goto(TableNeighbours))
+	for _, p := range []netip.Prefix{hostPrefix(a), linkLocal6, netip.PrefixFrom(netip.IPv6Unspecified(), 128)} {
+		flow(l, c, TableNDGuard, 210, matchND(solicitation, in, src, of.Src(p)), of.Goto(TableNeighbours))
 	}
-	for _, p := range []netip.Prefix{single(a), linkLocal6} {
-		flow(l, c, TableNDGuard, 210, discovery(advertisement, in, src, of.NDTarget.IsPrefix(p)),
+	for _, p := range []netip.Prefix{hostPrefix(a), linkLocal6} {
+		flow(l, c, TableNDGuard, 210, matchND(advertisement, in, src, of.NDTarget.IsPrefix(p)),
 			of.Goto(TableNeighbours))
 	}
 }
@@ -123,7 +123,7 @@ func (n *Node) StandIn(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 		if hop.Is4() {
 			continue
 		}
-		flow(l, c, TableNeighbours, 180, discovery(solicitation, in, of.NDTarget.IsAddr(hop)),
+		flow(l, c, TableNeighbours, 180, matchND(solicitation, in, of.NDTarget.IsAddr(hop)),
 			of.EthDst.SetMAC(n.GWMAC), of.Output(n.GW)) // it answers its own MAC address at once
 		proxy, err := host.NewNeighbour(host.Neighbour{IP: hop, Link: n.Cfg.ToHost.Name, Proxy: true})
 		Add(l, proxy, err)
@@ -138,8 +138,8 @@ func (n *Node) PeerFlows(l *List, unit string, cidr netip.Prefix, peer netip.Add
 	ip := of.IPFamily(cidr.Addr().Is6())
 	if n.Cfg.NeedsTunnel(peer) {
 		flow(l, c, TableL3Forwarding, 200, terms(ip, of.Dst(cidr)), append(n.toTunnel(peer), of.Goto(TableDecTTL))...)
-		n.dsrPeer(l, c, cidr, peer)
-		n.viaHost(l, c, cidr)
+		n.addDSRPeerFlow(l, c, cidr, peer)
+		n.addViaHostFlow(l, c, cidr)
 		return
 	}
 	if n.Cfg.Traffic == config.Hybrid { // see repliesByTunnel
@@ -172,17 +172,17 @@ func tunDst(peer netip.Addr) of.Field {
 	return of.TunDst
 }
 
-// fromAlone has a Pod with an address that other nodes do not know reach their Pods, and leave with their Egress IPs,
+// snatUnroutablePod has a Pod with an address that other nodes do not know reach their Pods, and leave with their Egress IPs,
 // by the gateway's address. That includes connections that began before the Pod had such an Egress.
-func (n *Node) fromAlone(l *List, c uint64, a netip.Addr) {
+func (n *Node) snatUnroutablePod(l *List, c uint64, a netip.Addr) {
 	v6 := a.Is6()
-	here := func(state string) []of.Term {
+	toTunnelIn := func(state string) []of.Term {
 		return terms(of.IPFamily(v6), of.CTStateText(state), of.SrcAddr(a), regDest.Is(toTunnel))
 	}
 	gw, _ := n.Cfg.Gateway(v6)
-	n.exclude(l, c, of.IPFamily(v6), of.DstAddr(gw)) // only conntrack knows whether a reply is for the Pod or the host
-	flow(l, c, TableSNATMark, 185, here("+new+trk"), n.track(v6, TableSNAT, ctSNAT.Set(1)))
-	flow(l, c, TableSNAT, 195, here("-rpl+trk"), of.CT{
+	n.noShortcutFor(l, c, of.IPFamily(v6), of.DstAddr(gw)) // only conntrack knows whether a reply is for the Pod or the host
+	flow(l, c, TableSNATMark, 185, toTunnelIn("+new+trk"), n.track(v6, TableSNAT, ctSNAT.Set(1)))
+	flow(l, c, TableSNAT, 195, toTunnelIn("-rpl+trk"), of.CT{
 		Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: n.asGateway(v6),
 		Exec: []of.Action{ctService.Set(1), ctSNAT.Set(1)},
 	})

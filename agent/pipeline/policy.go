@@ -13,7 +13,7 @@ import (
 
 // Policies judge a connection until it is answered, and before conntrack knows it: a denied one leaves no entry that a
 // second SYN, or a packet from the other end, could use. Rules see the endpoint of a Service, see
-// policyDestination. A node on which no policy has a subject has none of these flows.
+// addPolicyEndFlows. A node on which no policy has a subject has none of these flows.
 //
 //	35 EndpointDNAT ─┐                      egress            ingress
 //	                 ├─▶ 90 PolicyStart ──▶ 91 Admin      ┌─▶ 94 Admin      ┌─▶ 97 PolicyAllowed ──▶ 35 or 40 again
@@ -25,15 +25,15 @@ import (
 
 // Priorities in the tables of the tiers. Below the last come the ranks of rules.
 const (
-	priorityToItself  = 65500
-	priorityNotJudged = 65400
+	prioritySelf  = 65500
+	priorityExempt = 65400
 	priorityClosed    = 65300
 	priorityIsolated  = 100
 	priorityLastRank  = 200
 )
 
-// mostConjunctions is how many actions a flow gets: Open vSwitch cannot dump one with more than 4,085.
-const mostConjunctions = 4000
+// maxConjunctions is how many actions a flow gets: Open vSwitch cannot dump one with more than 4,085.
+const maxConjunctions = 4000
 
 func tableOf(d policy.Direction, t policy.Tier) uint8 {
 	return tableEgressAdmin + 3*uint8(d) + uint8(t)
@@ -41,10 +41,10 @@ func tableOf(d policy.Direction, t policy.Tier) uint8 {
 
 func priorityOf(p policy.Place) uint16 { return priorityLastRank + policy.LastRank - p.Rank }
 
-// allowed is where a connection goes that a direction allows.
-func allowed(d policy.Direction) of.Action { return of.Goto(tableOf(d+1, policy.Admin)) }
+// allowAction is where a connection goes that a direction allows.
+func allowAction(d policy.Direction) of.Action { return of.Goto(tableOf(d+1, policy.Admin)) }
 
-func denied(d policy.Direction, by uint32) []of.Action {
+func denyActions(d policy.Direction, by uint32) []of.Action {
 	return []of.Action{regDeniedBy.Set(uint64(by)), regDirection.Set(uint64(d)), of.Goto(tablePolicyDenied)}
 }
 
@@ -55,16 +55,16 @@ func regDestination(v6 bool) of.Field {
 	return regEndpoint4.Field
 }
 
-// between matches the source of a connection, or its destination.
-func between(p netip.Prefix, destination bool) []of.Term {
+// matchNetwork matches the source of a connection, or its destination.
+func matchNetwork(p netip.Prefix, destination bool) []of.Term {
 	if destination {
 		return terms(of.IPFamily(p.Addr().Is6()), of.Dst(p))
 	}
 	return terms(of.IPFamily(p.Addr().Is6()), of.Src(p))
 }
 
-// reportMeter adds the meter of what policies report to the agent, 1,000 packets a second.
-func (n *Node) reportMeter(l *List) {
+// addDeniedMeter adds the meter of what policies report to the agent, 1,000 packets a second.
+func (n *Node) addDeniedMeter(l *List) {
 	if n.Cfg.HasPolicies() {
 		m, err := of.NewMeter(of.Meter{ID: meterDenied, PktPS: true, Burst: true, Rate: 1000, BurstSize: 2000})
 		Add(l, m, err)
@@ -73,24 +73,24 @@ func (n *Node) reportMeter(l *List) {
 
 // PolicyTables adds the flows that a node has if policies judge any of its Pods. With audit nothing is dropped.
 func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
-	again := []of.Action{regJudged.Set(0), regRemembered.Set(0), regReportable.Set(0), regLB.Set(lbSelect),
+	pickAgain := []of.Action{regPolicyChecked.Set(0), regLearned.Set(0), regReportable.Set(0), regLB.Set(lbSelect),
 		of.Resubmit(TableServiceLB)}
-	flow(l, c, TableServiceLB, 2, terms(regLB.Is(lbSelected)), regRemembered.Set(1), of.Goto(TableEndpointDNAT))
-	flow(l, c, TableEndpointDNAT, 201, terms(regLB.Is(lbSelected), regJudged.Is(0)), regJudged.Set(1),
+	flow(l, c, TableServiceLB, 2, terms(regLB.Is(lbSelected)), regLearned.Set(1), of.Goto(TableEndpointDNAT))
+	flow(l, c, TableEndpointDNAT, 201, terms(regLB.Is(lbSelected), regPolicyChecked.Is(0)), regPolicyChecked.Set(1),
 		of.Goto(tablePolicyStart))
-	flow(l, c, TableEndpointDNAT, 191, terms(regLB.Is(lbSelected)), again...)
-	flow(l, c, tablePolicyStart, 220, terms(regLB.Is(lbSelected)), again...) // a fragment whose node has left, by DSR
+	flow(l, c, TableEndpointDNAT, 191, terms(regLB.Is(lbSelected)), pickAgain...)
+	flow(l, c, tablePolicyStart, 220, terms(regLB.Is(lbSelected)), pickAgain...) // a fragment whose node has left, by DSR
 	for _, v6 := range n.Cfg.Families() {
-		policyStart(l, c, v6)
-		policyDestination(l, c, v6)
-		flow(l, c, tableOf(policy.Ingress, policy.Admin), priorityNotJudged, n.ownConnections(v6),
-			allowed(policy.Ingress))
+		addPolicyStartFlows(l, c, v6)
+		addPolicyEndFlows(l, c, v6)
+		flow(l, c, tableOf(policy.Ingress, policy.Admin), priorityExempt, n.matchNodeTraffic(v6),
+			allowAction(policy.Ingress))
 	}
 	// Egress is of what Pods send. The host brings that a second time if an endpoint is another Service.
-	flow(l, c, tableEgressAdmin, priorityNotJudged, terms(regSource.Is(fromTunnel)), allowed(policy.Egress))
+	flow(l, c, tableEgressAdmin, priorityExempt, terms(regSource.Is(fromTunnel)), allowAction(policy.Egress))
 	for _, noEndpoint := range []uint64{0, lbSelect} {
-		flow(l, c, tableEgressAdmin, priorityNotJudged, terms(regSource.Is(fromGateway), regLB.Is(noEndpoint)),
-			allowed(policy.Egress))
+		flow(l, c, tableEgressAdmin, priorityExempt, terms(regSource.Is(fromGateway), regLB.Is(noEndpoint)),
+			allowAction(policy.Egress))
 	}
 	for table := uint8(tableEgressAdmin); table < tablePolicyAllowed; table++ {
 		flow(l, c, table, 0, nil, of.Goto(table+1))
@@ -102,23 +102,23 @@ func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 		for _, v6 := range n.Cfg.Families() {
 			for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
 				flow(l, c, tablePolicyDenied, 200, terms(of.IPFamily(v6), regDirection.Is(uint64(d))), report,
-					showEndpoint(v6), regReportable.Set(0), of.Resubmit(tableOf(d+1, policy.Admin)))
+					endpointToHeader(v6), regReportable.Set(0), of.Resubmit(tableOf(d+1, policy.Admin)))
 			}
 		}
 		return
 	}
 	// The endpoint that a client had may be gone, and so no peer any more. It would be denied for hours.
-	flow(l, c, tablePolicyDenied, 200, terms(regRemembered.Is(1), regLB.Is(lbSelected)), again...)
+	flow(l, c, tablePolicyDenied, 200, terms(regLearned.Is(1), regLB.Is(lbSelected)), pickAgain...)
 	flow(l, c, tablePolicyDenied, 0, nil, report)
 }
 
-// policyStart adds the flows that put protocol and port into registers, and an endpoint into the header.
-func policyStart(l *List, c uint64, v6 bool) {
+// addPolicyStartFlows adds the flows that put protocol and port into registers, and an endpoint into the header.
+func addPolicyStartFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	next := of.Goto(tableEgressAdmin)
 	for _, proto := range []uint8{of.ProtoTCP, of.ProtoUDP, of.ProtoSCTP} {
 		protocol := regProto.Set(uint64(proto))
-		flow(l, c, tablePolicyStart, 230, toEndpoint(of.L4(v6, proto)), showEndpoint(v6), protocol, next)
+		flow(l, c, tablePolicyStart, 230, matchNewToEndpoint(of.L4(v6, proto)), endpointToHeader(v6), protocol, next)
 		flow(l, c, tablePolicyStart, 200, terms(of.L4(v6, proto)), protocol,
 			of.Move(of.DstPortField(proto).All(), regPort), next)
 	}
@@ -129,8 +129,8 @@ func policyStart(l *List, c uint64, v6 bool) {
 	flow(l, c, tablePolicyStart, 210, terms(ip, of.IPFrag.IsMasked(later, later)), of.Goto(tablePolicyAllowed))
 }
 
-// toEndpoint matches the new connections for which an endpoint has been picked.
-func toEndpoint(more ...of.Term) []of.Term {
+// matchNewToEndpoint matches the new connections for which an endpoint has been picked.
+func matchNewToEndpoint(more ...of.Term) []of.Term {
 	return append(more, of.CTStateText("+new+trk"), regLB.Is(lbSelected))
 }
 
@@ -141,21 +141,21 @@ func headerDestination(v6 bool) of.Range {
 	return of.IPDst.All()
 }
 
-func showEndpoint(v6 bool) of.Action { return of.Move(regDestination(v6).All(), headerDestination(v6)) }
+func endpointToHeader(v6 bool) of.Action { return of.Move(regDestination(v6).All(), headerDestination(v6)) }
 
-// policyDestination adds the flows that end the verdict. Rules match the destination in the header, so that one
+// addPolicyEndFlows adds the flows that end the verdict. Rules match the destination in the header, so that one
 // megaflow serves a whole network: a copy in a register would make it exact. A Service's endpoint is therefore written
 // to the header, and replaced by the dialled address afterwards, which the datapath does not notice. Only a report has
 // its destination in a register.
-func policyDestination(l *List, c uint64, v6 bool) {
+func addPolicyEndFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	dialled := of.CTNwDst
 	if v6 {
 		dialled = of.CTIPv6Dst
 	}
 	restore := of.Move(dialled.All(), headerDestination(v6))
-	flow(l, c, tablePolicyAllowed, 200, toEndpoint(ip), restore, of.Resubmit(TableEndpointDNAT))
-	flow(l, c, tablePolicyDenied, 261, toEndpoint(ip, regReportable.Is(0)), restore, regReportable.Set(1),
+	flow(l, c, tablePolicyAllowed, 200, matchNewToEndpoint(ip), restore, of.Resubmit(TableEndpointDNAT))
+	flow(l, c, tablePolicyDenied, 261, matchNewToEndpoint(ip, regReportable.Is(0)), restore, regReportable.Set(1),
 		of.Resubmit(tablePolicyDenied))
 	flow(l, c, tablePolicyDenied, 260, terms(ip, regReportable.Is(0)),
 		of.Move(headerDestination(v6), regDestination(v6).All()), regReportable.Set(1), of.Resubmit(tablePolicyDenied))
@@ -164,21 +164,21 @@ func policyDestination(l *List, c uint64, v6 bool) {
 // PolicySubject adds the flows that have the connections of a Pod's address judged in a direction. What no rule decides
 // is dropped if it is isolated; if it is closed, no rule counts.
 func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction, isolated, closed bool) {
-	unjudged := terms(of.IPFamily(a.Is6()), of.CTStateText("+new+trk"), regJudged.Is(0), of.DstAddr(a))
+	unchecked := terms(of.IPFamily(a.Is6()), of.CTStateText("+new+trk"), regPolicyChecked.Is(0), of.DstAddr(a))
 	if d == policy.Egress {
-		unjudged = append(unjudged[:3], regSource.Is(fromPod), of.SrcAddr(a))
+		unchecked = append(unchecked[:3], regSource.Is(fromPod), of.SrcAddr(a))
 	}
-	flow(l, c, TableL3Forwarding, 230+uint16(d), unjudged, regJudged.Set(1), of.Goto(tablePolicyStart))
-	n.exclude(l, c, between(single(a), d == policy.Ingress)...)
+	flow(l, c, TableL3Forwarding, 230+uint16(d), unchecked, regPolicyChecked.Set(1), of.Goto(tablePolicyStart))
+	n.noShortcutFor(l, c, matchNetwork(hostPrefix(a), d == policy.Ingress)...)
 	for _, source := range []uint64{fromPod, fromGateway} { // by the gateway: through one of its host ports
-		flow(l, c, tableOf(d, policy.Admin), priorityToItself,
-			append(between(single(a), true), regSource.Is(source), of.SrcAddr(a)), allowed(d))
+		flow(l, c, tableOf(d, policy.Admin), prioritySelf,
+			append(matchNetwork(hostPrefix(a), true), regSource.Is(source), of.SrcAddr(a)), allowAction(d))
 	}
-	switch subject := between(single(a), d == policy.Ingress); {
+	switch subject := matchNetwork(hostPrefix(a), d == policy.Ingress); {
 	case closed:
-		flow(l, c, tableOf(d, policy.Admin), priorityClosed, subject, denied(d, policy.Closed)...)
+		flow(l, c, tableOf(d, policy.Admin), priorityClosed, subject, denyActions(d, policy.Closed)...)
 	case isolated:
-		flow(l, c, tableOf(d, policy.Namespaced), priorityIsolated, subject, denied(d, policy.Isolated)...)
+		flow(l, c, tableOf(d, policy.Namespaced), priorityIsolated, subject, denyActions(d, policy.Isolated)...)
 	}
 }
 
@@ -187,7 +187,7 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 func PolicyMatches(a netip.Addr) func(datapath.Object) bool {
 	var wanted [][]of.FieldMatch
 	inRegister := terms(of.IPFamily(a.Is6()), regDestination(a.Is6()).IsAddr(a)) // as agents up to 0.3.0 match it
-	for _, match := range [][]of.Term{between(single(a), false), between(single(a), true), inRegister} {
+	for _, match := range [][]of.Term{matchNetwork(hostPrefix(a), false), matchNetwork(hostPrefix(a), true), inRegister} {
 		if f, err := of.NewFlow(0, 0, 0).Match(match...).Build(); err == nil {
 			wanted = append(wanted, f.Match().Fields())
 		}
@@ -210,7 +210,7 @@ func (n *Node) OnlyItsAddresses(l *List, c uint64, mac of.MAC) {
 func (n *Node) PolicyRule(l *List, c uint64, p policy.Place, id uint32) {
 	table := tableOf(p.Direction, p.Tier)
 	actions := [...][]of.Action{
-		policy.Deny: denied(p.Direction, id), policy.Pass: {of.Goto(table + 1)}, policy.Allow: {allowed(p.Direction)},
+		policy.Deny: denyActions(p.Direction, id), policy.Pass: {of.Goto(table + 1)}, policy.Allow: {allowAction(p.Direction)},
 	}[p.Verdict]
 	flow(l, c, table, priorityOf(p), terms(of.ConjID.Is(uint64(id))), actions...)
 }
@@ -223,7 +223,7 @@ func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Pre
 ) {
 	var match []of.Term
 	if network.IsValid() {
-		match = between(network, destination)
+		match = matchNetwork(network, destination)
 	}
 	if ports.Proto != 0 {
 		match = append(match, regProto.Is(uint64(ports.Proto)))
@@ -231,18 +231,18 @@ func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Pre
 			match = append(match, regPort.Field.IsMasked(of.Num(uint64(ports.First)), of.Num(uint64(mask))))
 		}
 	}
-	n.clause(l, c, p, match, rules)
+	n.addClauseFlows(l, c, p, match, rules)
 }
 
-func (n *Node) clause(l *List, c uint64, p policy.Place, match []of.Term, rules []of.Action) {
+func (n *Node) addClauseFlows(l *List, c uint64, p policy.Place, match []of.Term, rules []of.Action) {
 	// Open vSwitch takes the clauses of all flows of a priority that match. Further ones differ in a way that is none.
 	part := uint64(0)
-	for some := range slices.Chunk(rules, cmp.Or(n.Cfg.Thresholds.Conjunctions, mostConjunctions)) {
-		differs := slices.Clip(match)
+	for chunk := range slices.Chunk(rules, cmp.Or(n.Cfg.Thresholds.Conjunctions, maxConjunctions)) {
+		chunkMatch := slices.Clip(match)
 		if part > 0 {
-			differs = append(differs, regZero.IsMasked(of.Num(0), of.Num(part)))
+			chunkMatch = append(chunkMatch, regZero.IsMasked(of.Num(0), of.Num(part)))
 		}
-		flow(l, c, tableOf(p.Direction, p.Tier), priorityOf(p), differs, some...)
+		flow(l, c, tableOf(p.Direction, p.Tier), priorityOf(p), chunkMatch, chunk...)
 		part++
 	}
 }
@@ -258,7 +258,7 @@ func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
 	if kind := binary.BigEndian.Uint16(frame[ethType:]); kind != of.EthTypeIPv4 && kind != of.EthTypeIPv6 {
 		return d, false // behind a VLAN tag, the sender could choose the bytes that are read as its address
 	}
-	bitsOf := func(r of.Range) uint64 { return bitsIn(in, r) }
+	bitsOf := func(r of.Range) uint64 { return readBits(in, r) }
 	d = policy.Drop{
 		Direction: policy.Direction(bitsOf(regDirection)), By: uint32(bitsOf(regDeniedBy)),
 		Proto: uint8(bitsOf(regProto)),
@@ -266,7 +266,7 @@ func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
 	}
 	if v6 := uint16(frame[ethType])<<8|uint16(frame[ethType+1]) == of.EthTypeIPv6; v6 && len(frame) >= ip+40 {
 		d.From = netip.AddrFrom16([16]byte(frame[ip+8:]))
-		d.To = destinationIn(in, true)
+		d.To = readDestination(in, true)
 	}
 	if policy.ProtocolName(d.Proto) == "" {
 		d.Proto = 0

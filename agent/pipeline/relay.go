@@ -47,15 +47,15 @@ func icmp(v6 bool) of.Term {
 	return of.ICMP
 }
 
-// relayStatic adds the flows that bring errors from outside, of connections that this node does not track, to the
+// addRelayStaticFlows adds the flows that bring errors from outside, of connections that this node does not track, to the
 // flows of RelayErrors. Errors from a tunnel are never copied again.
-func relayStatic(l *List, c uint64, v6 bool) {
+func addRelayStaticFlows(l *List, c uint64, v6 bool) {
 	m, err := of.NewMeter(of.Meter{
 		ID: meterRelay, PktPS: true, Burst: true, Rate: relayedPerSecond, BurstSize: 2 * relayedPerSecond,
 	})
 	Add(l, m, err)
 	for _, match := range icmpErrors(v6) {
-		flow(l, c, TableState, 205, append(match, invalid, regSource.Is(fromGateway), regFromLocal.Is(0)),
+		flow(l, c, TableState, 205, append(match, ctInvalid, regSource.Is(fromGateway), regFromLocal.Is(0)),
 			of.ToMeter(meterRelay), of.Goto(TableDSR))
 	}
 	flow(l, c, TableDSR, 220, terms(icmp(v6)))
@@ -65,9 +65,9 @@ func relayStatic(l *List, c uint64, v6 bool) {
 func (n *Node) RelayErrors(l *List, unit string, a netip.Addr, peers []netip.Addr) {
 	part := uint64(0)
 	perFlow := cmp.Or(n.Cfg.Thresholds.RelayPeers, peersPerFlow)
-	for some := range slices.Chunk(peers, perFlow) {
-		actions := withMark(n.Cfg, 1, of.EthSrc.SetMAC(n.GWMAC), of.EthDst.SetMAC(VirtualMAC))
-		for _, peer := range some {
+	for chunk := range slices.Chunk(peers, perFlow) {
+		actions := withEncryptionMark(n.Cfg, 1, of.EthSrc.SetMAC(n.GWMAC), of.EthDst.SetMAC(VirtualMAC))
+		for _, peer := range chunk {
 			if peer.Is6() { // OVS would prefer the IPv4 address of an earlier peer
 				actions = append(actions, of.TunDst.SetAddr(netip.IPv4Unspecified()))
 			}

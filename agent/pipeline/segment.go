@@ -12,8 +12,8 @@ type Segment struct {
 	Ports  []uint32 // of the interfaces on this node, sorted
 }
 
-// number tells segments apart in a register.
-func (s *Segment) number() uint64 { return uint64(s.Uplink)<<16 | uint64(s.VLAN) }
+// id tells segments apart in a register.
+func (s *Segment) id() uint64 { return uint64(s.Uplink)<<16 | uint64(s.VLAN) }
 
 // toUplink returns the actions that send a frame to the rest of the segment, none if there is no uplink.
 func (s *Segment) toUplink() []of.Action {
@@ -26,34 +26,34 @@ func (s *Segment) toUplink() []of.Action {
 	return []of.Action{of.PushVLAN(), of.VLANVID.Set(uint64(s.VLAN)), of.Output(s.Uplink)}
 }
 
-// groupBit is set in the addresses of more than one receiver.
-var groupBit = of.MAC{0x01}
+// multicastBit is set in the addresses of more than one receiver.
+var multicastBit = of.MAC{0x01}
 
 // Interface adds the flows of a secondary interface of a Pod. Those that all interfaces of a segment need, each of them
 // adds.
 func (n *Node) Interface(l *List, unit string, ofport uint32, mac of.MAC, s *Segment) {
 	own := Cookie(CookieSandbox, unit)
 	shared := Cookie(CookieHost, "host")
-	here := regSegment.Is(s.number())
+	onSegment := regSegment.Is(s.id())
 	flow(l, own, TableRoot, 220, terms(of.InPortIs(ofport), of.EthSrc.IsMAC(mac), of.NoVLAN()),
-		regSegment.Set(s.number()), of.Goto(TableSegment))
-	flow(l, own, TableSegment, 200, terms(here, of.EthDst.IsMAC(mac)), of.Output(ofport))
+		regSegment.Set(s.id()), of.Goto(TableSegment))
+	flow(l, own, TableSegment, 200, terms(onSegment, of.EthDst.IsMAC(mac)), of.Output(ofport))
 
 	var all []of.Action
 	for _, p := range s.Ports {
 		all = append(all, of.Output(p))
 	}
-	group := of.MACValue(groupBit)
-	flow(l, shared, TableSegment, 190, terms(here, of.EthDst.IsMasked(group, group)), append(all, s.toUplink()...)...)
+	group := of.MACValue(multicastBit)
+	flow(l, shared, TableSegment, 190, terms(onSegment, of.EthDst.IsMasked(group, group)), append(all, s.toUplink()...)...)
 	if s.Uplink == 0 {
 		return
 	}
-	flow(l, shared, TableSegment, 180, terms(here), s.toUplink()...)
+	flow(l, shared, TableSegment, 180, terms(onSegment), s.toUplink()...)
 	from := of.NoVLAN()
 	untag := []of.Action(nil)
 	if s.VLAN != 0 {
 		from, untag = of.VLANIs(s.VLAN), []of.Action{of.PopVLAN()}
 	}
 	flow(l, shared, TableRoot, 220, terms(of.InPortIs(s.Uplink), from),
-		append(untag, regSegment.Set(s.number()), of.Goto(TableSegment))...)
+		append(untag, regSegment.Set(s.id()), of.Goto(TableSegment))...)
 }

@@ -79,43 +79,43 @@ func (n *Node) ServiceFlows(l *List, s *Service) {
 		s.Made = &Endpoints{}
 	}
 	s.Made.begin(c, s.Proto, s.nextTable(), len(s.Cluster)+len(s.Local)+len(s.Node))
-	s.groupWithEndpoints(l, c, s.ClusterGroup, s.Cluster)
-	s.groupWithEndpoints(l, c, s.LocalGroup, s.Local)
-	s.groupWithEndpoints(l, c, s.NodeGroup, s.Node)
-	s.podGroups(l, c)
+	s.addGroupAndDNAT(l, c, s.ClusterGroup, s.Cluster)
+	s.addGroupAndDNAT(l, c, s.LocalGroup, s.Local)
+	s.addGroupAndDNAT(l, c, s.NodeGroup, s.Node)
+	s.addPodGroups(l, c)
 	if slices.ContainsFunc(s.Frontends, func(f Frontend) bool { return f.picksNode() }) {
 		if s.hasSlots() {
-			s.dsrSlots(l, c, s.Made.made[:len(s.Cluster)])
+			s.addDSRSlotFlows(l, c, s.Made.current[:len(s.Cluster)])
 		} else if s.DSRGroup != 0 {
-			s.dsrGroup(l, s.Made.made[:len(s.Cluster)])
+			s.addDSRGroup(l, s.Made.current[:len(s.Cluster)])
 		}
-		s.dsrNodes(l, c)
+		s.addDSRNodeFlows(l, c)
 	}
 	s.Made.end()
 	for i := range s.Frontends {
 		f := &s.Frontends[i]
-		s.frontend(l, c, f)
+		s.addFrontendFlows(l, c, f)
 		if f.OnlyStrict {
-			n.reachesServices(l, c, s.Proto, netip.AddrPortFrom(f.Addr, f.Port))
+			n.excludeGatewayPort(l, c, s.Proto, netip.AddrPortFrom(f.Addr, f.Port))
 		}
 		if n.MarkInMAC && s.Proto == of.ProtoUDP && f.picksNode() {
-			s.dsrFragmentsTo(l, c, f)
+			s.acceptDSRFragments(l, c, f)
 		}
 		if s.Proto == of.ProtoTCP && f.picksNode() {
-			n.dsrSearch(l, c, s.Search, s.matchOf(f))
+			n.addSearchFlows(l, c, s.Search, s.matchFrontend(f))
 		}
 	}
 }
 
-// groupWithEndpoints adds a group and the translations of its endpoints, unless the id is 0.
-func (s *Service) groupWithEndpoints(l *List, c uint64, id uint32, backends []Backend) {
+// addGroupAndDNAT adds a group and the translations of its endpoints, unless the id is 0.
+func (s *Service) addGroupAndDNAT(l *List, c uint64, id uint32, backends []Backend) {
 	if id == 0 {
 		return
 	}
-	first := len(s.Made.made)
-	s.group(l, c, id, backends)
+	first := len(s.Made.current)
+	s.addEndpointGroup(l, c, id, backends)
 	for i, b := range backends {
-		s.Made.add(l, s, c, first+i, b)
+		s.Made.addDNATFlow(l, s, c, first+i, b)
 	}
 }
 
@@ -127,10 +127,10 @@ func (s *Service) nextTable() uint8 {
 	return TableEndpointDNAT
 }
 
-// endpoint returns the translation of one endpoint. It is the group's own: an endpoint that another
+// dnatFlow returns the translation of one endpoint. It is the group's own: an endpoint that another
 // Service still has, or the other policy, cannot be reached through a learned flow of this one.
-func (s *Service) endpoint(c, id uint64, b Backend) (*of.Flow, error) {
-	match := s.picked(id, b)
+func (s *Service) dnatFlow(c, id uint64, b Backend) (*of.Flow, error) {
+	match := s.matchPicked(id, b)
 	return of.NewFlow(TableEndpointDNAT, 200, c).Match(match[:]...).Actions(
 		of.CT{Commit: true, Zone: zoneMain(s.V6), Table: of.ToTable(TableL3Forwarding),
 			NAT: of.DNAT(b.Addr(), b.Port()), Exec: markService}).Build()
@@ -139,12 +139,12 @@ func (s *Service) endpoint(c, id uint64, b Backend) (*of.Flow, error) {
 // What all Services have is made once. Nobody changes it.
 var (
 	markService = []of.Action{ctService.Set(1)}
-	routed      = regRouted.Set(1)
-	selected    = regLB.Set(lbSelected)
+	setRouted   = regRouted.Set(1)
+	setSelected = regLB.Set(lbSelected)
 )
 
-// picked matches packets for which the endpoint was picked from the group.
-func (s *Service) picked(group uint64, b Backend) [4]of.Term {
+// matchPicked matches packets for which the endpoint was picked from the group.
+func (s *Service) matchPicked(group uint64, b Backend) [4]of.Term {
 	return [...]of.Term{of.L4(s.V6, s.Proto), regService.Is(group), regPortLB.Is(lbSelected<<16 | uint64(b.Port())),
 		s.regEndpoint().IsAddr(b.Addr())}
 }
@@ -156,8 +156,8 @@ func (s *Service) regEndpoint() of.Field {
 	return regEndpoint4.Field
 }
 
-// matchOf matches the packets to a frontend.
-func (s *Service) matchOf(f *Frontend) []of.Term {
+// matchFrontend matches the packets to a frontend.
+func (s *Service) matchFrontend(f *Frontend) []of.Term {
 	match := terms(of.L4(s.V6, s.Proto), of.DstPort(s.Proto, f.Port))
 	if f.OnlyStrict {
 		match = append(match, regStrict.Is(1))
@@ -168,10 +168,10 @@ func (s *Service) matchOf(f *Frontend) []of.Term {
 	return append(match, of.DstAddr(f.Addr))
 }
 
-// frontend adds the flows of one address: who may come in, to which group, and what is remembered.
-func (s *Service) frontend(l *List, c uint64, f *Frontend) {
-	base := s.matchOf(f)
-	load := []of.Action{routed, selected}
+// addFrontendFlows adds the flows of one address: who may come in, to which group, and what is remembered.
+func (s *Service) addFrontendFlows(l *List, c uint64, f *Frontend) {
+	base := s.matchFrontend(f)
+	load := []of.Action{setRouted, setSelected}
 	if s.AffinitySeconds > 0 {
 		load[1] = regLB.Set(lbLearn)
 	}
@@ -201,9 +201,9 @@ func (s *Service) frontend(l *List, c uint64, f *Frontend) {
 			flow(l, c, TableServiceLB, 200, match, to(s.LocalGroup)...)
 		}
 		if f.picksNode() {
-			s.dsrEntry(l, c, match, to)
+			s.addDSREntryFlows(l, c, match, to)
 		}
-		s.podEntries(l, c, f, match, to)
+		s.addPodEntryFlows(l, c, f, match, to)
 		if f.Local && f.External {
 			// Clients inside the cluster are not subject to the external policy.
 			flow(l, c, TableServiceLB, 210, append(match[:len(match):len(match)], regFromLocal.Is(1)),
@@ -212,7 +212,7 @@ func (s *Service) frontend(l *List, c uint64, f *Frontend) {
 	}
 	learnsNode := f.picksNode() || (f.DSR && s.Proto == of.ProtoTCP)
 	if learnsNode {
-		s.dsrFrontend(l, c, base, f)
+		s.addDSRLearning(l, c, base, f)
 	}
 	if learnsNode || s.AffinitySeconds > 0 {
 		// Other frontends avoid the table, because a search makes their megaflows as narrow as the learned flows.
@@ -220,7 +220,7 @@ func (s *Service) frontend(l *List, c uint64, f *Frontend) {
 			regLookedUp.Set(1), of.Resubmit(TableAffinity), of.Resubmit(TableServiceLB))
 	}
 	if s.AffinitySeconds > 0 {
-		flow(l, c, TableServiceLB, 190, append(terms(regLB.Is(lbLearn)), base...), s.learn(f), selected,
+		flow(l, c, TableServiceLB, 190, append(terms(regLB.Is(lbLearn)), base...), s.learnAffinity(f), setSelected,
 			of.Goto(TableEndpointDNAT))
 	}
 }
@@ -235,13 +235,13 @@ func EntryKey(proto uint8, at netip.AddrPort) datapath.Key {
 	return f.Key()
 }
 
-// learn remembers the endpoint of a client for one frontend. The time is hard: it does not start
+// learnAffinity remembers the endpoint of a client for one frontend. The time is hard: it does not start
 // again with every connection.
 //
 // What was learned has a cookie of its own for each frontend and policy: the switch forgets it when the
 // last flow goes that learns with this cookie, so it goes with the address, and when the policy or the
 // clients that may come change.
-func (s *Service) learn(f *Frontend) of.Action {
+func (s *Service) learnAffinity(f *Frontend) of.Action {
 	eth := uint64(of.EthTypeIPv4)
 	src := of.IPSrc
 	dst := of.IPDst
@@ -302,7 +302,7 @@ func (n *Node) SkippedAddress(l *List, unit string, a netip.Addr) {
 		terms(of.IPFamily(a.Is6()), of.DstAddr(a), regLB.Is(lbSelect)), of.Goto(TableL3Forwarding))
 	if n.Cfg.ProxyAll {
 		for _, chain := range []string{chainPrerouting, chainOutput} {
-			rule(l, a.Is6(), "nat", chain, bandSkipped, "-d %s -j RETURN", single(a))
+			rule(l, a.Is6(), "nat", chain, bandSkipped, "-d %s -j RETURN", hostPrefix(a))
 		}
 	}
 }

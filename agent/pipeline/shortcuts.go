@@ -42,8 +42,8 @@ var (
 
 func (n *Node) hasShortcuts() bool { return !n.MarkInMAC && !n.recirculates }
 
-// exclude adds the flow that keeps packets from all shortcuts.
-func (n *Node) exclude(l *List, c uint64, match ...of.Term) {
+// noShortcutFor adds the flow that keeps packets from all shortcuts.
+func (n *Node) noShortcutFor(l *List, c uint64, match ...of.Term) {
 	if n.hasShortcuts() {
 		flow(l, c, tableShortcut, priorityExcluded, match, noShortcut)
 	}
@@ -56,72 +56,72 @@ func (n *Node) Shortcuts(l *List, c uint64) {
 	if !n.hasShortcuts() {
 		return
 	}
-	flow(l, c, TableUnSNAT, 202, terms(regTried.Is(0)), regTried.Set(1), of.Resubmit(tableShortcut))
+	flow(l, c, TableUnSNAT, 202, terms(regShortcutTried.Is(0)), regShortcutTried.Set(1), of.Resubmit(tableShortcut))
 	flow(l, c, tableShortcut, 0, nil, noShortcut)
 	for _, cidr := range n.Cfg.PodCIDRs {
-		n.betweenPods(l, c, cidr.Masked())
-		n.fromTheHost(l, c, cidr.Masked())
-		n.throughSNAT(l, c, cidr.Addr().Is6())
+		n.addPodShortcuts(l, c, cidr.Masked())
+		n.addHostShortcut(l, c, cidr.Masked())
+		n.addSNATShortcuts(l, c, cidr.Addr().Is6())
 	}
 }
 
-// whole matches the packets of a protocol that are no fragments.
-func whole(v6 bool, proto uint8, more ...of.Term) []of.Term {
+// unfragmented matches the packets of a protocol that are no fragments.
+func unfragmented(v6 bool, proto uint8, more ...of.Term) []of.Term {
 	return append(terms(of.L4(v6, proto), of.IPFrag.IsMasked(of.Num(0), of.Num(of.FragAny))), more...)
 }
 
-// betweenPods adds the shortcuts between the Pods of this node and those of others. Two local Pods have none, because
+// addPodShortcuts adds the shortcuts between the Pods of this node and those of others. Two local Pods have none, because
 // the host may have translated their connection, for example for a host port, and must then see its replies. The
 // same can happen to a client behind a tunnel, so what local Pods send takes a shortcut only with fastPath (viaHost).
-func (n *Node) betweenPods(l *List, c uint64, pods netip.Prefix) {
+func (n *Node) addPodShortcuts(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
 	ip := of.IPFamily(v6)
 	route := []of.Action{regTrackLater.Set(laterCommit), of.Goto(TableL3Forwarding)}
-	n.exclude(l, c, of.L4(v6, of.ProtoTCP), tcpRST.Is(1))
-	n.exclude(l, c, ip, regSource.Is(fromPod), of.Dst(pods))
+	n.noShortcutFor(l, c, of.L4(v6, of.ProtoTCP), tcpRST.Is(1))
+	n.noShortcutFor(l, c, ip, regSource.Is(fromPod), of.Dst(pods))
 	for _, proto := range []uint8{of.ProtoTCP, of.ProtoUDP} {
 		if n.Cfg.FastPath {
-			flow(l, c, tableShortcut, 100, whole(v6, proto, regSource.Is(fromPod), of.Src(pods)), route...)
+			flow(l, c, tableShortcut, 100, unfragmented(v6, proto, regSource.Is(fromPod), of.Src(pods)), route...)
 		}
-		flow(l, c, tableShortcut, 100, whole(v6, proto, regSource.Is(fromTunnel), of.Dst(pods)), route...)
+		flow(l, c, tableShortcut, 100, unfragmented(v6, proto, regSource.Is(fromTunnel), of.Dst(pods)), route...)
 	}
 	flow(l, c, TableL3Forwarding, 196, terms(ip, regTrackLater.Is(laterCommit)), regTrackLater.Set(0), noShortcut)
 	flow(l, c, TableCommit, 205, terms(ip, regTrackLater.Is(laterCommit)),
 		of.CT{Commit: true, Zone: zoneMain(v6), NAT: of.FreePort()}, of.Goto(TableOutput))
 }
 
-// fromTheHost adds the shortcut for open TCP connections from the host to a Pod. It tracks them at once, because that
+// addHostShortcut adds the shortcut for open TCP connections from the host to a Pod. It tracks them at once, because that
 // also clears the state that they bring from the host's conntrack.
-func (n *Node) fromTheHost(l *List, c uint64, pods netip.Prefix) {
+func (n *Node) addHostShortcut(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
 	ip := of.IPFamily(v6)
-	flow(l, c, tableShortcut, 100, whole(v6, of.ProtoTCP, tcpACK.Is(1), regSource.Is(fromGateway), of.Dst(pods)),
+	flow(l, c, tableShortcut, 100, unfragmented(v6, of.ProtoTCP, tcpACK.Is(1), regSource.Is(fromGateway), of.Dst(pods)),
 		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT()}, of.Goto(TableL3Forwarding))
-	n.exclude(l, c, ip, regSource.Is(fromGateway), regFromLocal.Is(1)) // these may need the SNAT zone
+	n.noShortcutFor(l, c, ip, regSource.Is(fromGateway), regFromLocal.Is(1)) // these may need the SNAT zone
 
 	flow(l, c, TableSNATMark, 181, terms(ip, of.CTStateText("+new+trk"), regViaHost.Is(1), regDest.Is(0)),
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
-	n.toLocalPodAsGateway(l, c, v6)
+	n.snatToLocalPod(l, c, v6)
 }
 
-// viaHost adds the flow for the Pods behind a tunnel whose connections the host has translated to a Pod of this node.
+// addViaHostFlow adds the flow for the Pods behind a tunnel whose connections the host has translated to a Pod of this node.
 // That happens if they dial a port of the gateway's address, or leave by an Egress. With fastPath, their replies would
 // take the shortcut past the host, so they get the gateway's address after the verdict of the policies. Without it they
 // keep their own, but a connection that was opened with fastPath still needs the SNAT zone.
-func (n *Node) viaHost(l *List, c uint64, pods netip.Prefix) {
+func (n *Node) addViaHostFlow(l *List, c uint64, pods netip.Prefix) {
 	if !n.hasShortcuts() {
 		return
 	}
 	match := terms(of.IPFamily(pods.Addr().Is6()), regSource.Is(fromGateway), of.Src(pods))
 	if n.Cfg.FastPath {
-		flow(l, c, tableShortcut, priorityViaHost, match, regViaHost.Set(1), routed, noShortcut)
+		flow(l, c, tableShortcut, priorityViaHost, match, regViaHost.Set(1), setRouted, noShortcut)
 	} else {
-		flow(l, c, tableShortcut, priorityViaHost, match, routed, noShortcut)
+		flow(l, c, tableShortcut, priorityViaHost, match, setRouted, noShortcut)
 	}
 }
 
-// throughSNAT adds the shortcuts for open connections from the host into the tunnel, such as those to a node port.
-func (n *Node) throughSNAT(l *List, c uint64, v6 bool) {
+// addSNATShortcuts adds the shortcuts for open connections from the host into the tunnel, such as those to a node port.
+func (n *Node) addSNATShortcuts(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	ip := of.IPFamily(v6)
 	toHost := of.DstAddr(gw)
@@ -131,11 +131,11 @@ func (n *Node) throughSNAT(l *List, c uint64, v6 bool) {
 	flow(l, c, TableCommit, 205, terms(ip, regTrackLater.Is(laterSNAT)), snat, of.Goto(TableOutput))
 
 	flow(l, c, tableShortcut, 150, terms(ip, toHost), noShortcut)
-	flow(l, c, tableShortcut, 160, whole(v6, of.ProtoTCP, tcpACK.Is(1), regSource.Is(fromTunnel), toHost),
+	flow(l, c, tableShortcut, 160, unfragmented(v6, of.ProtoTCP, tcpACK.Is(1), regSource.Is(fromTunnel), toHost),
 		regTrackLater.Set(laterReply), of.Goto(TableL3Forwarding))
 	flow(l, c, TableCommit, 205, terms(ip, regTrackLater.Is(laterReply)), snat,
 		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT()}, of.Goto(TableOutput))
-	for _, port := range n.forNodesOnly(v6) {
-		n.exclude(l, c, append(port, toHost)...)
+	for _, port := range n.nodeOnlyPorts(v6) {
+		n.noShortcutFor(l, c, append(port, toHost)...)
 	}
 }

@@ -47,18 +47,18 @@ func (n *Node) fromHost(then ...of.Action) []of.Action {
 	return append(a, then...)
 }
 
-// toAgent has the agent refuse packets without an endpoint, 1,000 a second by each meter. Pods share meters by the last
+// addRefuseFlows has the agent refuse packets without an endpoint, 1,000 a second by each meter. Pods share meters by the last
 // bits of their addresses, which are given in turn: one that sends more takes the answers from few others. A meter for
 // each Pod would be one more write before it starts.
-func (n *Node) toAgent(l *List, c uint64) {
-	through := func(id uint32) of.Action {
+func (n *Node) addRefuseFlows(l *List, c uint64) {
+	packetIn := func(id uint32) of.Action {
 		m, err := of.NewMeter(of.Meter{ID: id, PktPS: true, Burst: true, Rate: 1000, BurstSize: 2000})
 		Add(l, m, err)
 		return of.Controller{Userdata: []byte{UserdataRefuse}, MeterID: id}
 	}
-	flow(l, c, TableEndpointDNAT, 210, terms(regNoEndpoint.Is(1)), through(MeterRefuse))
+	flow(l, c, TableEndpointDNAT, 210, terms(regNoEndpoint.Is(1)), packetIn(MeterRefuse))
 	for i := range uint32(metersForPods) {
-		send := through(meterPods + i)
+		send := packetIn(meterPods + i)
 		for _, v6 := range n.Cfg.Families() {
 			src := of.IPSrc
 			if v6 {
@@ -70,10 +70,10 @@ func (n *Node) toAgent(l *List, c uint64) {
 	}
 }
 
-// forNodesOnly returns matches of what Pods may not send to any node, at any of its addresses. Tunnels end there: what
+// nodeOnlyPorts returns matches of what Pods may not send to any node, at any of its addresses. Tunnels end there: what
 // came out of one would be in anybody's name. And a flood would keep the agents from hearing each other, so that two
 // nodes hold one Egress IP.
-func (n *Node) forNodesOnly(v6 bool) (list [][]of.Term) {
+func (n *Node) nodeOnlyPorts(v6 bool) (list [][]of.Term) {
 	if n.Cfg.HasTunnel() {
 		list = append(list, terms(of.L4(v6, of.ProtoUDP), of.UDPDst.Is(uint64(n.Cfg.TunnelPort()))))
 	}
@@ -94,14 +94,14 @@ func (n *Node) Static(l *List) {
 		return
 	}
 	c := Cookie(CookieHost, "host")
-	n.toAgent(l, c)
-	n.reportMeter(l)
+	n.addRefuseFlows(l, c)
+	n.addDeniedMeter(l)
 	if n.TUN != 0 {
 		flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.TUN)),
-			withMark(n.Cfg, 0, regSource.Set(fromTunnel), regRouted.Set(1), of.Goto(TableUnSNAT))...)
+			withEncryptionMark(n.Cfg, 0, regSource.Set(fromTunnel), regRouted.Set(1), of.Goto(TableUnSNAT))...)
 		n.dropUnencrypted(l, c)
 		flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(VirtualMAC)),
-			withMark(n.Cfg, 1, regOut.Set(uint64(n.TUN)), regToPort.Set(1), of.Goto(TableCommit))...)
+			withEncryptionMark(n.Cfg, 1, regOut.Set(uint64(n.TUN)), regToPort.Set(1), of.Goto(TableCommit))...)
 	}
 	flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.GW)), n.fromHost(of.Goto(TableUnSNAT))...)
 	// Every packet to the gateway has the virtual MAC as source, unless a mark rides in it already.
@@ -120,16 +120,16 @@ func (n *Node) Static(l *List) {
 	flow(l, c, TableSNAT, 0, nil, of.Goto(TableL2Forwarding))
 	flow(l, c, TableCommit, 0, nil, of.Goto(TableOutput))
 	flow(l, c, TableOutput, 200, terms(regToPort.Is(1)), of.OutputReg(regOut))
-	n.fragments(l, c)
+	n.addFragmentFlows(l, c)
 	if !n.Cfg.HasPolicies() {
 		n.Shortcuts(l, c)
 	}
 	for _, v6 := range n.Cfg.Families() {
-		n.staticFamily(l, c, v6)
+		n.addFamilyFlows(l, c, v6)
 	}
 }
 
-func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
+func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	gw, _ := n.Cfg.Gateway(v6)
 	var podCIDR netip.Prefix
@@ -152,7 +152,7 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 		flow(l, c, TableRoot, 200, terms(of.ARP), of.Goto(TableARPGuard))
 		flow(l, c, TableARPGuard, 200, terms(of.ARP, of.InPortIs(n.GW), of.ARPSPA.IsAddr(gw), of.ARPSHA.IsMAC(n.GWMAC)), of.Goto(TableNeighbours))
 	}
-	n.neighbour(l, c, n.GW, n.GWMAC, gw)
+	n.addNeighbourFlows(l, c, n.GW, n.GWMAC, gw)
 	// The node itself; and a Pod of it that dials a Service whose endpoint is another one, for the second time.
 	flow(l, c, TableClassifier, 210, terms(ip, of.InPortIs(n.GW), of.Src(podCIDR)),
 		n.fromHost(regFromLocal.Set(1), of.Goto(TableUnSNAT))...)
@@ -162,7 +162,7 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 		flow(l, c, TableUnSNAT, 200, terms(ip, of.DstAddr(a)), of.CT{Zone: snat, NAT: of.StoredNAT(), Table: of.ToTable(TableZone)})
 	}
 	flow(l, c, TableZone, 200, terms(ip), of.CT{Zone: main, NAT: of.StoredNAT(), Table: of.ToTable(TableState)})
-	flow(l, c, TableState, 200, terms(ip, invalid))
+	flow(l, c, TableState, 200, terms(ip, ctInvalid))
 	flow(l, c, TableState, 190, terms(ip, of.CTStateText("-new+trk"), ctService.Is(1)), regRouted.Set(1), of.Goto(TableL3Forwarding))
 	n.translateLate(l, c, v6)
 	flow(l, c, TableState, 180, terms(ip, of.CTStateText("-new+trk")), of.Goto(TableL3Forwarding))
@@ -184,10 +184,10 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 		}
 	}
 
-	n.dsrStatic(l, c, v6)
-	n.clientFlows(l, c, v6)
+	n.addDSRStaticFlows(l, c, v6)
+	n.addClientSNATFlows(l, c, v6)
 
-	for _, port := range n.forNodesOnly(v6) {
+	for _, port := range n.nodeOnlyPorts(v6) {
 		// Answers pass: connections that were masqueraded may have such a port, too.
 		flow(l, c, TableL3Forwarding, 220, append(port, of.DstAddr(gw), of.CTStateText("-rpl+trk")))
 		flow(l, c, TableEgressMark, 220, port)
@@ -204,7 +204,7 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 
 	bypass := append([]netip.Prefix(nil), n.Cfg.ExceptCIDRs...)
 	if own, ok := n.Cfg.Transport(v6); ok {
-		bypass = append(bypass, single(own))
+		bypass = append(bypass, hostPrefix(own))
 	}
 	for _, p := range bypass {
 		if p.Addr().Is6() == v6 {
@@ -261,10 +261,10 @@ func (n *Node) translateLate(l *List, c uint64, v6 bool) {
 	}
 	flow(l, c, TableState, 190, unanswered, regRouted.Set(1),
 		of.CT{Commit: true, Zone: zoneMain(v6), Table: forward, NAT: &of.NAT{Kind: of.NATDst}})
-	report := of.CTStateText("-new+rel-rpl+trk")
-	flow(l, c, TableState, 195, terms(ip, report, ctService.Is(1)), regRouted.Set(1),
+	icmpError := of.CTStateText("-new+rel-rpl+trk")
+	flow(l, c, TableState, 195, terms(ip, icmpError, ctService.Is(1)), regRouted.Set(1),
 		of.CT{Commit: true, Zone: zoneMain(v6), Table: forward, NAT: of.StoredNAT()})
-	flow(l, c, TableSNAT, 205, terms(ip, report, ctSNAT.Is(1)),
+	flow(l, c, TableSNAT, 205, terms(ip, icmpError, ctSNAT.Is(1)),
 		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: of.StoredNAT()})
 }
 

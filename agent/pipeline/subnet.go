@@ -16,7 +16,7 @@ type Subnet struct {
 	Link    string // where somebody else put the address, "" if it is on the device of the subnet or on the uplink
 }
 
-// Route tables of Egress subnets: as many as a node may have Egress IPs. They are between hostTable and elsewhereTable.
+// Route tables of Egress subnets: as many as a node may have Egress IPs. They are between hostTable and fallbackTable.
 const (
 	FirstSubnetTable = hostTable + 1
 	LastSubnetTable  = host.LastTable - 1
@@ -51,7 +51,7 @@ func VLANLink(vlan uint16) string { return fmt.Sprintf("ext.%d", vlan) }
 // unless told not to.
 func (n *Node) SubnetAddress(l *List, ip netip.Addr, s *Subnet) {
 	n.SubnetDevice(l, ip.Is6(), s)
-	prefix := single(ip)
+	prefix := hostPrefix(ip)
 	if ip.Is6() || (s.VLAN != 0 && s.Link == "") {
 		prefix = netip.PrefixFrom(ip, s.Bits)
 	}
@@ -102,7 +102,7 @@ func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	Add(l, rule, err)
 	// What the node itself answers in the name of the address. A strict rp_filter looks here, too, before it answers
 	// ARP.
-	rule, err = host.NewRule(host.Rule{Family: family(v6), Priority: prioritySubnet, From: single(ip), Table: s.Table})
+	rule, err = host.NewRule(host.Rule{Family: family(v6), Priority: prioritySubnet, From: hostPrefix(ip), Table: s.Table})
 	Add(l, rule, err)
 }
 
@@ -113,7 +113,7 @@ func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	v6 := ip.Is6()
 	dev := n.subnetLink(s)
 	value := fmt.Sprintf("%#x/%#x", mark, MarkMask)
-	request := fmt.Sprintf("-d %s -i %s", single(ip), dev)
+	request := fmt.Sprintf("-d %s -i %s", hostPrefix(ip), dev)
 	markRule(l, v6, bandSave+20, "%s -j MARK --set-xmark %s", request, value)
 	markRule(l, v6, bandSave+21,
 		"%s -m conntrack --ctstate NEW -j CONNMARK --save-mark --nfmask %#x --ctmask %#[2]x", request, MarkMask)

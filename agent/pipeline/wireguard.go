@@ -50,8 +50,8 @@ var wireGuardAddress = netip.MustParsePrefix("169.254.0.251/32")
 
 var encryptedMark = of.PktMark.Range(encryptedBit, encryptedBit)
 
-// withMark returns actions that first set the mark of encryption to a value, if the node encrypts.
-func withMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
+// withEncryptionMark returns actions that first set the mark of encryption to a value, if the node encrypts.
+func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
 	if !cfg.Encrypts() {
 		return then
 	}
@@ -63,7 +63,7 @@ func RefuseOn(cfg *config.Config, peer netip.Addr) []of.Action {
 	if !peer.IsValid() {
 		return Refuse(peer)
 	}
-	return withMark(cfg, 1, Refuse(peer)...)
+	return withEncryptionMark(cfg, 1, Refuse(peer)...)
 }
 
 func (n *Node) requiresEncryption() bool { return n.Cfg.Encryption == config.EncryptionRequired }
@@ -168,15 +168,15 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 	rule(l, v6, "raw", chainRawOut, bandUntracked, "! -o %s %s -j CT --notrack", n.Cfg.ToHost.Name, both)
 	hook(l, f, "filter", "INPUT", chainInput)
 	rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", port)
-	hook(l, f, "filter", "OUTPUT", chainLeaving)
-	rule(l, v6, "filter", chainLeaving, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
+	hook(l, f, "filter", "OUTPUT", chainFilterOut)
+	rule(l, v6, "filter", chainFilterOut, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
 	// While the tunnel port is closed, the kernel answers a decrypted packet with an error that quotes it. Tunnel
 	// packets are not tracked, so these errors belong to no connection.
 	unreachable := "-p icmp -m icmp --icmp-type 3"
 	if v6 {
 		unreachable = "-p ipv6-icmp -m icmp6 --icmpv6-type 1"
 	}
-	rule(l, v6, "filter", chainLeaving, bandEncrypted, "! -o %s %s -m conntrack --ctstate INVALID,UNTRACKED -j DROP",
+	rule(l, v6, "filter", chainFilterOut, bandEncrypted, "! -o %s %s -m conntrack --ctstate INVALID,UNTRACKED -j DROP",
 		n.Cfg.ToHost.Name, unreachable)
 	if !n.Cfg.Encrypts() {
 		return
@@ -209,11 +209,11 @@ func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 		Endpoint: netip.AddrPortFrom(peer.Endpoint, config.WireGuardPort),
 	})
 	Add(l, p, err)
-	allowed, err := host.NewAllowedIP(host.AllowedIP{Prefix: single(a), Link: WireGuardLink, PublicKey: peer.PublicKey})
+	allowed, err := host.NewAllowedIP(host.AllowedIP{Prefix: hostPrefix(a), Link: WireGuardLink, PublicKey: peer.PublicKey})
 	Add(l, allowed, err)
 	// A session shows that the peer has this node's key, too. Until then, preferred does not risk the packets.
 	if n.requiresEncryption() || n.Cfg.Encrypts() && peer.Live {
-		r, err := host.NewRoute(host.Route{Dst: single(a), Dev: WireGuardLink, Src: own, Table: host.WireGuardTable})
+		r, err := host.NewRoute(host.Route{Dst: hostPrefix(a), Dev: WireGuardLink, Src: own, Table: host.WireGuardTable})
 		Add(l, r, err)
 	}
 }
