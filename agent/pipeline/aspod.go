@@ -10,24 +10,26 @@ import (
 	"towtank/internal/ground/checksum"
 )
 
-// To confirm an answer over TCP, the agent connects to the resolver from the Pod's address, so that policies and the
-// resolver treat it like the Pod. The Pod can neither read that connection nor write to it:
+// To confirm a DNS answer that came over TCP, the agent connects to the resolver from the Pod's address, so that
+// policies and the resolver treat it like the Pod. The Pod can neither read that connection nor write to it:
 //
 //	agent ──▶ ct: to the endpoint that has answered ──▶ 40 ──▶ resolver ──▶ 61 Commit ──▶ only to the agent
 //	Pod ──from the same ports──▶ 20 UnSNAT: dropped
 
-// The source ports of those connections. Linux gives them to no client, and IANA has reserved all but the first.
+// FirstAgentPort and AgentPorts are the start and the size of the range of source ports that the agent uses for DNS
+// queries from a Pod's address. Linux never assigns them to clients, and IANA has reserved all but the first.
 const FirstAgentPort, AgentPorts = 224, 16
 
-// IsAgentPort reports whether a port is one of them.
+// IsAgentPort reports whether port is in the range that is reserved for the agent's DNS queries from a Pod's address.
 func IsAgentPort(port uint16) bool { return port-FirstAgentPort < AgentPorts }
 
 func matchAgentPort(f of.Field) of.Term {
 	return f.IsMasked(of.Num(FirstAgentPort), of.Num(0xffff&^(AgentPorts-1)))
 }
 
-// reserveAgentPorts adds the flows that keep a Pod from sending from those ports. They match every destination, because
-// the Pod can reach a resolver's endpoint directly or through any Service, and every fragment, which shows no ports.
+// reserveAgentPorts adds the flows that drop a Pod's TCP packets from the agent's ports. They match every destination,
+// because the Pod can reach a resolver's endpoint directly or through any Service. They also drop all TCP fragments,
+// because flows cannot match the ports of a fragment.
 func reserveAgentPorts(l *List, c uint64, pod netip.Addr) {
 	for _, reserved := range []of.Term{matchAgentPort(of.TCPSrc), anyFragment} {
 		flow(l, c, TableUnSNAT, 210,
@@ -35,7 +37,7 @@ func reserveAgentPorts(l *List, c uint64, pod netip.Addr) {
 	}
 }
 
-// divertReplies adds the flow by which only the agent gets a resolver's packets for those ports.
+// divertReplies adds the flow that sends the replies of r for the agent's ports to the agent instead of to the Pod.
 func divertReplies(l *List, c uint64, r Resolver, toAgent of.Action, pod netip.Addr) {
 	port := of.TCPDst
 	if r.Proto == of.ProtoUDP {
@@ -44,19 +46,20 @@ func divertReplies(l *List, c uint64, r Resolver, toAgent of.Action, pod netip.A
 	flow(l, c, TableCommit, 242, r.matchDNSReplies(of.DstAddr(pod), matchAgentPort(port)), toAgent)
 }
 
-// Route is the way from a Pod to the endpoint of a resolver that has answered it.
+// Route describes the path from a Pod to the resolver endpoint that has answered the Pod's DNS query.
 type Route struct {
-	// Port and MAC are those of the Pod.
+	// Port and MAC are the Pod's OpenFlow port number and MAC address.
 	Port          uint32
 	MAC           of.MAC
 	Pod, Resolver netip.Addr
-	// Endpoint is the resolver itself, unless that is a Service. It is invalid if the switch has not noted it, and has
-	// no port for a fragment.
+	// Endpoint is the actual sender of the answer. It differs from Resolver if Resolver is a Service address. It is
+	// invalid if the switch has not recorded the sender, and its port is 0 if the answer was a fragment.
 	Endpoint netip.AddrPort
 }
 
-// AsPod returns the packet-out that sends a segment along a route. Policies judge the connection as if it were the
-// Pod's. One that they deny may leave an entry in conntrack, which is of no use to the Pod.
+// AsPod returns the actions and the frame of a packet-out that sends the TCP segment s from the Pod's address to the
+// resolver endpoint in r. Policies check the connection as if it were the Pod's. A denied connection may leave a
+// conntrack entry, but the Pod cannot use that entry.
 func (n *Node) AsPod(r Route, s dns.Segment) (actions []of.Action, frame []byte) {
 	ct := of.CT{Zone: zoneMain(r.Pod.Is6()), Table: of.ToTable(TableL3Forwarding), NAT: of.StoredNAT()}
 	if r.Endpoint.Addr() != r.Resolver {
@@ -66,13 +69,14 @@ func (n *Node) AsPod(r Route, s dns.Segment) (actions []of.Action, frame []byte)
 	return actions, buildFrame(r.MAC, n.GWMAC, s.Packet(r.Pod, r.Resolver))
 }
 
-// QueryAsPod returns the packet-out that sends a query over UDP. It takes the same way as one of the Pod's own.
+// QueryAsPod returns the actions and the frame of a packet-out that sends a DNS query over UDP from the Pod's address
+// and the given source port. The packet passes through the whole pipeline, like a query from the Pod itself.
 func (n *Node) QueryAsPod(r Route, port uint16, query []byte) (actions []of.Action, frame []byte) {
 	p := dns.Datagram(netip.AddrPortFrom(r.Pod, port), r.Resolver, query)
 	return []of.Action{of.Resubmit(TableRoot)}, buildFrame(r.MAC, n.GWMAC, p)
 }
 
-// buildFrame returns the Ethernet frame of a packet that is no fragment.
+// buildFrame returns an Ethernet frame that carries p as an unfragmented IPv4 or IPv6 packet.
 func buildFrame(from, to of.MAC, p dns.Packet) []byte {
 	const hops, dontFragment = 64, 0x40
 	be, addresses := binary.BigEndian, slices.Concat(p.From.AsSlice(), p.To.AsSlice())

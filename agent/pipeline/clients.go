@@ -7,16 +7,17 @@ import (
 )
 
 // A Pod always accepts connections from its own node, which reach the bridge with the gateway's address. A client that
-// the host masquerades on its way to the bridge has that address too. This file keeps the two apart for policies.
+// the host masquerades on its way to the bridge has that address too. This file lets policies tell the two apart. The
+// table shows the source address that the bridge sees:
 //
 //	client                                        kernel datapath         userspace datapath
-//	a process of the node                         gateway, with ownMark   gateway
+//	a process of the node                         gateway, with nodeMark  gateway
 //	a Pod, by a host port or kube-proxy           its own address         its own address
 //	outside, by kube-proxy                        gateway, without mark   its own address
 //	from the host, by a Service that leads back   gateway, without mark   NodePortVIP
 
-// nodeMark is the bit of the packet mark that the node's own packets have on their way to the bridge. It is 0 where no
-// mark gets there.
+// nodeMark returns the bit of the packet mark that identifies packets from the node's own processes on their way to the
+// bridge. It returns 0 if policies are off, and on the userspace datapath, where no mark reaches the bridge.
 func (n *Node) nodeMark() uint32 {
 	if n.MarkInMAC || !n.Cfg.HasPolicies() {
 		return 0
@@ -24,13 +25,14 @@ func (n *Node) nodeMark() uint32 {
 	return 1 << 31
 }
 
-// addClientRules adds the host's rules for the table above that every node has.
+// addClientRules adds the static host rules that let policies tell the node's own connections from those of masqueraded
+// clients. It adds nothing if policies are off.
 func (n *Node) addClientRules(l *List, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return
 	}
 	gateway := n.Cfg.ToHost.Name
-	// A Pod always reaches itself, also by way of the host. Another machine must not forge such a packet.
+	// Policies always let a Pod reach itself, even through the host. Another machine must not forge such a packet.
 	for _, cidr := range n.Cfg.PodCIDRs {
 		if cidr.Addr().Is6() == v6 {
 			rule(l, v6, "filter", chainForward, bandForged, "-s %s -d %[1]s ! -i %[2]s -j DROP", cidr.Masked(), gateway)
@@ -45,8 +47,9 @@ func (n *Node) addClientRules(l *List, v6 bool) {
 	}
 }
 
-// ClientMarks adds the other rules of the kernel's datapath. Every packet through the host pays for them, so with
-// fastPath a node has them only while policies select one of its Pods, or while it is observed.
+// ClientMarks adds the mangle rules that mark the node's own packets and preserve the source addresses of Pods, on the
+// kernel datapath with policies and fastPath. These rules slow every packet through the host, so such a node has them
+// only while policies select one of its Pods, or while it is observed. Without fastPath, Netfilter adds them.
 func (n *Node) ClientMarks(l *List) {
 	if n.nodeMark() == 0 || !n.Cfg.FastPath {
 		return
@@ -62,9 +65,10 @@ func (n *Node) addClientMarkRules(l *List, v6 bool) {
 	n.preserveClientIPs(l, v6, fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6)))
 }
 
-// preserveClientIPs keeps others from masquerading some clients. portmap and kube-proxy do that to the packets that they have
-// marked, and may insert their chains before ours. The mangle table always comes first. The bridge returns replies to
-// the host, so they need no masquerading.
+// preserveClientIPs adds the rule that stops other programs from masquerading the non-local clients that match selects,
+// on their way to the bridge. portmap and kube-proxy masquerade the packets that they have marked, and may insert their
+// nat chains before ours. So the rule clears their marks in the mangle table, which always comes first. Masquerading is
+// unnecessary because the bridge returns the replies to the host.
 func (n *Node) preserveClientIPs(l *List, v6 bool, match string) {
 	hook(l, family(v6), "mangle", "POSTROUTING", chainPostrouting)
 	rule(l, v6, "mangle", chainPostrouting, bandOurs+10,
@@ -72,8 +76,8 @@ func (n *Node) preserveClientIPs(l *List, v6 bool, match string) {
 		n.Cfg.ToHost.Name, match, ^uint32(MarkMask))
 }
 
-// addClientSNATFlows gives the gateway's address, after the verdict of the policies, to the clients that a Pod of this node
-// cannot answer: the Pod itself, and NodePortVIP.
+// addClientSNATFlows adds the flows that SNAT a client to the gateway's address after policies have checked it. This is
+// needed for the source addresses to which a local Pod cannot reply: its own address, and NodePortVIP.
 func (n *Node) addClientSNATFlows(l *List, c uint64, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return
@@ -90,8 +94,9 @@ func (n *Node) addClientSNATFlows(l *List, c uint64, v6 bool) {
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
 }
 
-// snatToLocalPod adds the flow that translates such a client. The node's own connections to its Pods are not in
-// the SNAT zone, so their source ports have to be avoided.
+// snatToLocalPod adds the flow that SNATs a connection from the host to a local Pod to the gateway's address, if it is
+// marked with ctSNAT. The node's own connections to its Pods are not in the SNAT zone, so the flow avoids their
+// ephemeral source ports.
 func (n *Node) snatToLocalPod(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)
@@ -103,7 +108,7 @@ func (n *Node) snatToLocalPod(l *List, c uint64, v6 bool) {
 			Exec: []of.Action{ctService.Set(1), ctSNAT.Set(1)}})
 }
 
-// matchNodeTraffic matches what the processes of the node send.
+// matchNodeTraffic matches the packets that the node's own processes send.
 func (n *Node) matchNodeTraffic(v6 bool) []of.Term {
 	gw, _ := n.Cfg.Gateway(v6)
 	own := terms(of.IPFamily(v6), regSource.Is(fromGateway), of.SrcAddr(gw))

@@ -14,54 +14,60 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Rules with domain names allow the addresses that a Pod has received from a trusted resolver. The answer itself never
-// waits for the agent, so the Pod's first packet may be faster than the flow that allows it:
+// Policy rules with domain names allow the addresses that a Pod has received from a trusted resolver. The DNS answer
+// never waits for the agent, so the Pod's first packet may arrive before the flow that allows it:
 //
 //	answer ──▶ 61 Commit ──▶ Pod ──▶ first packet ──▶ 91 to 93 ──denied──▶ 98 PolicyDenied
 //	               │ copy                                  ▲                    │
 //	               ▼                                       │                    ▼
 //	             agent ──▶ clause for the Pod and address ─┘        agent holds it, and sends it again
 //
-// The agent sends every held packet again. If policies still deny it, the switch reports it like any other.
+// The agent re-injects every held packet. If policies still deny it, the switch reports it like any other denied
+// packet.
 
-// Resolver is an address whose answers are trusted.
+// Resolver is a DNS server address whose answers are trusted for rules with domain names.
 type Resolver struct {
 	Address netip.Addr
 	// Proto is TCP or UDP.
 	Proto uint8
-	// Service is the namespace/name for a ClusterIP. Any other address is not trusted if a Service has taken the
-	// connection, because a tenant can give a Service any external IP.
+	// Service is the namespace/name of the Service if Address is a ClusterIP, and "" otherwise. In the second case,
+	// replies are not trusted if a Service has translated the connection, because a tenant can give a Service any
+	// external IP.
 	Service string
 	// PortName is the name of the Service's port.
 	PortName string
-	// Ports are the ports of its endpoints.
+	// Ports are the ports on which the resolver's endpoints listen.
 	Ports []uint16
 }
 
-// tableAnswers is visited by no packet. Its flows store what the agent has learned from DNS, for the next agent.
+// tableAnswers is an OpenFlow table that no packet visits. Its flows store DNS answers, so that the agent can read them
+// back after a restart.
 const tableAnswers = 99
 
-// Each subject has a meter for its answers and one for its denied packets, by the number of its port.
+// Each Pod to which a rule with domain names applies has two meters. DNS answers use meterSubjects + 2*ofport, and
+// denied packets use the next ID.
 const (
-	meterAnswers  = MeterObserved + 1 // of all other Pods, while the node is observed
+	meterAnswers  = MeterObserved + 1 // DNS answers for all other Pods, while the node is observed
 	meterSubjects = meterPods + 256
 )
 
-// IsHoldMeter reports whether a meter limits the denied packets that one Pod sends to the agent.
+// IsHoldMeter reports whether id is a meter that limits the denied packets of one Pod that are sent to the agent.
 func IsHoldMeter(id uint32) bool { return id >= meterSubjects && id%2 == 1 }
 
-// The limits of a Pod's denied packets, which it can send all at once, leave room in the queue of 1,024 that all
-// packet-ins share. Those of the answers for Pods without rules are the same, because such answers are only shown.
+// heldPerSecond and heldBurst limit the denied packets of one Pod that are sent to the agent. A Pod can send many at
+// once, so the burst leaves room in the queue of 1,024 that all packet-ins share. The same limits apply to the DNS
+// answers for Pods without domain rules, because these answers are only displayed.
 const heldPerSecond, heldBurst = 1000, 400
 
-// meteredPacketIn adds a meter.
+// meteredPacketIn adds a meter with the given limits in packets, and returns the action that sends a packet to the
+// agent through that meter.
 func meteredPacketIn(l *List, meter uint32, userdata byte, perSecond, burst uint32) of.Controller {
 	m, err := of.NewMeter(of.Meter{ID: meter, PktPS: true, Burst: true, Rate: perSecond, BurstSize: burst})
 	Add(l, m, err)
 	return of.Controller{Userdata: []byte{userdata}, MeterID: meter}
 }
 
-// matchReplies matches the replies of a resolver, on connections that a Pod of this node has opened.
+// matchReplies matches the replies of r on connections that a local Pod has opened, plus the terms in more.
 func (r Resolver) matchReplies(more ...of.Term) []of.Term {
 	match := terms(of.IPFamily(r.Address.Is6()), of.CTStateText("-rel+rpl+trk"), ctSource.Is(fromPod),
 		of.SrcAddr(r.Address))
@@ -71,22 +77,24 @@ func (r Resolver) matchReplies(more ...of.Term) []of.Term {
 	return append(match, more...)
 }
 
+// matchDNSReplies is matchReplies restricted to the resolver's protocol and the DNS source port.
 func (r Resolver) matchDNSReplies(more ...of.Term) []of.Term {
 	return append(r.matchReplies(of.L4(r.Address.Is6(), r.Proto), of.SrcPort(r.Proto, dns.Port)), more...)
 }
 
 var anyFragment = of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
 
-// copyAnswers adds the flows that copy those replies to the agent.
+// copyAnswers adds the flows that copy to the agent the replies that r sends to the Pod address to. The Pod still
+// receives them.
 func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr) {
 	flow(l, c, TableCommit, 241, r.matchDNSReplies(of.DstAddr(to)), toAgent, of.Goto(TableOutput))
-	if r.Proto == of.ProtoUDP { // no match sees the ports of a fragment, so the agent checks them
+	if r.Proto == of.ProtoUDP { // flows cannot match the ports of a fragment, so the agent checks them
 		flow(l, c, TableCommit, 241, r.matchReplies(of.DstAddr(to), anyFragment), toAgent, of.Goto(TableOutput))
 	}
 }
 
-// saveSender returns the actions of table 21 that also save the source of a packet, before conntrack translates it.
-// They use the registers of the endpoint, which a reply does not need.
+// saveSender returns actions for TableZone that save the packet's source address, and port, before conntrack translates
+// the packet. They use the endpoint registers, which a reply does not need.
 func saveSender(v6 bool, port uint16) []of.Action {
 	source := of.IPSrc
 	if v6 {
@@ -96,7 +104,8 @@ func saveSender(v6 bool, port uint16) []of.Action {
 		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT(), Table: of.ToTable(TableState)}}
 }
 
-// saveResolverEndpoints adds the flows by which the agent learns which endpoint of a resolver has sent a packet.
+// saveResolverEndpoints adds the flows that save the source of packets from the endpoint ports of r, so that the agent
+// learns which endpoint has answered.
 func saveResolverEndpoints(l *List, c uint64, r Resolver, priority uint16, more ...of.Term) {
 	v6 := r.Address.Is6()
 	for _, port := range r.Ports {
@@ -105,9 +114,12 @@ func saveResolverEndpoints(l *List, c uint64, r Resolver, priority uint16, more 
 	}
 }
 
-// DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies.
+// DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies. They copy the
+// sandbox's DNS answers to the agent and reserve the agent's source ports. If policies are enforced, they also send the
+// sandbox's denied egress packets to the agent, which holds them.
 func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefix, resolvers []Resolver) {
-	replies := uint32(n.Cfg.DomainReplies()) // no match can tell the empty ones, of which a search path causes many
+	// The limit includes empty answers. A DNS search path causes many, and flows cannot tell them from the others.
+	replies := uint32(n.Cfg.DomainReplies())
 	answer := meteredPacketIn(l, meterSubjects+2*ofport, userdataAnswer, replies, replies)
 	for _, ip := range ips {
 		reserveAgentPorts(l, c, ip.Addr())
@@ -137,9 +149,9 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 	}
 }
 
-// AllAnswers adds the flows that copy the answers for all Pods, so that records of their connections can show names.
-// Such an answer counts if a rule applies later. So segments and fragments are left out: only the flows of
-// DomainSubject keep a Pod from forging an answer with them.
+// AllAnswers adds the flows that copy the DNS answers for all Pods to the agent, so that connection records can show
+// names. Such an answer also counts if a rule applies to the Pod later. So TCP segments and fragments are not copied:
+// only the flows of DomainSubject keep a Pod from forging an answer with them.
 func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 	answer := meteredPacketIn(l, meterAnswers, userdataAnswer, heldPerSecond, heldBurst)
 	for _, r := range resolvers {
@@ -150,8 +162,9 @@ func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 	}
 }
 
-// Release is how the agent sends a held packet again. The generation has to change whenever an address has been
-// allowed: the datapath may still have cached the denial of an earlier packet with the same registers.
+// Release returns the packet-out actions that re-inject a held packet into the pipeline. The caller must change
+// generation whenever an address has been allowed, because the datapath may still have cached the denial of an earlier
+// packet with the same registers.
 func Release(generation uint64) []of.Action {
 	return []of.Action{regReleased.Set(1 + generation%255), of.Resubmit(TableRoot)}
 }
@@ -159,13 +172,14 @@ func Release(generation uint64) []of.Action {
 // IsAnswer reports whether a packet-in with this userdata is the copy of a packet from a resolver.
 func IsAnswer(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataAnswer }
 
-// Answer is such a packet.
+// Answer is a packet from a resolver that the switch has copied to the agent, with the route between Pod and resolver.
 type Answer struct {
 	dns.Packet
 	Route Route
 }
 
-// AnswerIn returns the packet in such a packet-in, with a copy of its data. It returns false if that is not IP.
+// AnswerIn parses a packet-in for which IsAnswer is true. The result has its own copy of the data. AnswerIn returns
+// false if the packet is not IP.
 func AnswerIn(in *of.PacketIn) (a Answer, ok bool) {
 	a.Packet, ok = ReadIP(slices.Clone(in.Packet))
 	if !ok {
@@ -179,7 +193,8 @@ func AnswerIn(in *of.PacketIn) (a Answer, ok bool) {
 	return a, true
 }
 
-// EndpointIn returns the endpoint to which a flow of a Service translates. It is invalid for any other object.
+// EndpointIn returns the endpoint address to which o translates, if o is the DNAT flow of a Service endpoint. For any
+// other object it returns the invalid address.
 func EndpointIn(o datapath.Object) (endpoint netip.Addr) {
 	if f, isFlow := o.(*of.Flow); isFlow && f.Table() == TableEndpointDNAT {
 		for _, action := range f.Actions() {
@@ -191,40 +206,43 @@ func EndpointIn(o datapath.Object) (endpoint netip.Addr) {
 	return endpoint
 }
 
-// IsHeld reports whether a packet-in with this userdata is a denied packet that the agent has to send again.
+// IsHeld reports whether a packet-in with this userdata is a denied packet that the agent must hold and re-inject.
 func IsHeld(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataHeld }
 
-// DomainClause adds the flow by which a connection from a Pod to an address is a peer of rules.
+// DomainClause adds the conjunctive flow that matches packets from way.Client to way.Server as a peer of policy rules.
+// The actions in rules are the conjunctions of these rules, which are all at place p.
 func (n *Node) DomainClause(l *List, c uint64, p policy.Place, way unit.Way, rules []of.Action) {
 	n.addClauseFlows(l, c, p, append(matchNetwork(hostPrefix(way.Server), true), of.SrcAddr(way.Client)), rules)
 }
 
-// Remembered says that a Pod has received an address for a name, and may use it for so long.
+// Remembered records that a Pod (Client) has received an address (Server) for Name, and may use it for Seconds.
 type Remembered struct {
 	unit.Way
 	Name    string
 	Seconds uint32
-	// Tag is TagOf the sandbox and the name.
+	// Tag is the result of TagOf for the sandbox and Name.
 	Tag uint64
 }
 
-// TagOf returns a hash that ties a name to a sandbox, so that a later Pod with the same address inherits nothing.
+// TagOf returns a hash that ties a domain name to a sandbox, so that a later Pod with the same address does not inherit
+// the stored answers.
 func TagOf(sandbox, name string) uint64 {
 	sum := sha256.Sum256([]byte(sandbox + " " + name))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// Remember adds the flow that stores an answer. The data is in a controller action, and not in a note, because released
-// agents have to decode the flow in order to delete it after a rollback.
+// Remember adds the flow that stores the DNS answer r in the switch, from where RememberedIn reads it after a restart.
+// The data is in a controller action rather than a note, because released agents must be able to decode the flow in
+// order to delete it after a rollback.
 func (n *Node) Remember(l *List, c uint64, r Remembered) {
 	data := append(binary.BigEndian.AppendUint32([]byte{userdataRemembered}, r.Seconds), r.Name...)
 	match := terms(of.IPFamily(r.Client.Is6()), of.SrcAddr(r.Client), of.DstAddr(r.Server), of.Metadata.Is(r.Tag))
 	flow(l, c, tableAnswers, 100, match, of.Controller{Userdata: data})
 }
 
-// RememberedIn returns what a flow of Remember has stored. It returns false for any other object.
+// RememberedIn returns the answer that is stored in a flow built by Remember. It returns false for any other object.
 func RememberedIn(o datapath.Object) (r Remembered, ok bool) {
-	const name = 5 // its offset in the data
+	const name = 5 // the offset of the name in the data
 	f, isFlow := o.(*of.Flow)
 	if !isFlow || f.Table() != tableAnswers || len(f.Actions()) != 1 {
 		return r, false

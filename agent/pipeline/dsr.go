@@ -7,39 +7,41 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// Direct server return: a client outside the cluster dials a load-balancer or external address at one
-// node, and the endpoint is on another. The first node translates nothing: it sends the packet, as it
-// is, to the endpoint's node, which picks one of its own endpoints and answers the client itself.
+// In direct server return (DSR), a client outside the cluster connects to a load-balancer or external address at one
+// node, and the endpoint is on another. The first node translates nothing: it tunnels the packet unchanged to the
+// endpoint's node, which picks one of its own endpoints and replies to the client directly.
 //
 //	client ──▶ n1 (picks a node) ──tunnel, to the address dialled──▶ n2 (picks an endpoint) ──▶ Pod
 //	   ▲                                                              │
 //	   └──────────────── answer, from the address dialled ────────────┘
 //
-// The first node sees one direction only, so the main zone tracks nothing: every packet of the connection is new to it,
-// and a learned flow for the five-tuple keeps it on its way. The flow ends when nothing came for dsrIdleSeconds.
-// dsrtracked.go says what replaces it for TCP in the kernel, and dsrsearch.go what happens to TCP when it is lost.
+// The first node sees only one direction, so the main zone does not track the connection and treats every packet as
+// new. A learned flow for the five-tuple keeps the packets going to the same node. It expires after dsrIdleSeconds
+// without traffic. For TCP in the kernel, a conntrack entry replaces it (dsrtracked.go). dsrsearch.go describes how a
+// TCP connection recovers if that record is lost.
 //
-// The first node does not know which endpoint has the connection. The address in its learned flows only names a node,
-// by that node's Pod CIDR, so the flows stay valid when the Pod with that address leaves.
+// The first node does not know which endpoint has the connection. The address in its learned flows only identifies a
+// node, by that node's Pod CIDR, so the flows stay valid when the Pod with that address is deleted.
 //
-// As with translation, an open connection of TCP keeps its node as long as that flow is there, whatever becomes of
-// the Service's endpoints and policy. UDP goes on to another node when its own has no serving endpoint any more.
+// As with NAT, an open TCP connection keeps its node as long as the learned flow exists, even if the Service's
+// endpoints or traffic policy change. UDP moves to another node when its node no longer has a serving endpoint.
 //
-// Linux calls a FIN or RST invalid if it has no entry for the connection. Such packets go the way of the others, as far
-// as the tunnel: they are never translated.
+// Linux treats a FIN or RST as invalid if it has no entry for the connection. Such packets follow the same path as the
+// others as far as the tunnel, but are never translated.
 //
-// Endpoints that no tunnel leads to (on a node's own network, outside the cluster, without encapsulation) are
-// translated as ever.
+// Endpoints that are not behind a tunnel (on a node's host network, outside the cluster, or without encapsulation) get
+// the usual NAT.
 const dsrIdleSeconds = 300
 
-// HasDSR reports whether the node needs the flows for direct server return, because of the setting or of a Service's
-// annotation. It needs tunnels.
+// HasDSR reports whether the node needs the flows for direct server return. That is the case if it has a tunnel, and
+// either the setting loadBalancerMode or a Service's annotation selects direct server return.
 func (n *Node) HasDSR() bool {
 	return n.Cfg.HasTunnel() && (n.Cfg.LoadBalancerMode == "dsr" || (n.view != nil && n.view.AnyDirect()))
 }
 
-// addDSRLearning adds what remembers where a connection to an address goes. It is forgotten as affinity is, of TCP
-// only with the address.
+// addDSRLearning adds the flows that record which node serves each connection to the frontend f, whose match is base.
+// Like session affinity, the learned flows are deleted when the frontend's address, policy or source ranges change. For
+// TCP, they are deleted only with the address.
 func (s *Service) addDSRLearning(l *List, c uint64, base []of.Term, f *Frontend) {
 	eth := uint64(of.EthTypeIPv4)
 	src := of.IPSrc
@@ -69,14 +71,14 @@ func (s *Service) addDSRLearning(l *List, c uint64, base []of.Term, f *Frontend)
 	cookieKey := *f
 	if s.Proto == of.ProtoTCP {
 		specs = append(specs, of.LearnMatchValue(tcpSYN, 0))
-		cookieKey.Local, cookieKey.Sources = false, nil // these are for new connections
+		cookieKey.Local, cookieKey.Sources = false, nil // these apply only to new connections
 		flow(l, c, TableState, 205, append(terms(ctInvalid, regSource.Is(fromGateway), regFromLocal.Is(0)), base...),
 			of.Goto(TablePreRouting))
 	}
 	if s.tracksDSR {
 		s.addDSRLookupFlows(l, c, base)
 	}
-	// Any change to this flow, also by an update of the agent, makes the switch forget the open connections.
+	// Any change to this flow, even by an upgrade of the agent, deletes the learned flows of open connections.
 	flow(l, c, TableDSR, 200, append(terms(regDSRKnown.Is(0)), base...),
 		of.Learn{
 			Table: TableAffinity, Priority: 210, IdleTimeout: dsrIdleSeconds, Cookie: s.learnCookie("dsr", &cookieKey),
@@ -90,8 +92,9 @@ var (
 	ctInvalid = of.CTStateText("+inv+trk")
 )
 
-// addDSREntryFlows adds the ways into an address for clients outside: from the gateway, the endpoint's node is
-// picked; from the tunnel, another node did that already, and one of our own endpoints is picked.
+// addDSREntryFlows adds the flows by which clients outside the cluster enter a frontend. For a packet from the gateway,
+// they pick the endpoint's node. For a packet from the tunnel, another node has done that already, so they pick a local
+// endpoint.
 func (s *Service) addDSREntryFlows(l *List, c uint64, match []of.Term, to func(group uint32) []of.Action) {
 	with := func(t ...of.Term) []of.Term { return append(match[:len(match):len(match)], t...) }
 	outside := with(regSource.Is(fromGateway), regFromLocal.Is(0))
@@ -103,26 +106,29 @@ func (s *Service) addDSREntryFlows(l *List, c uint64, match []of.Term, to func(g
 	}
 	flow(l, c, TableServiceLB, 205, outside, pick...)
 	if s.Proto == of.ProtoTCP {
-		// The same for a SYN, so that the datapath caches this way for SYNs alone. If the next packets took it, too,
-		// Open vSwitch would run the learn action again when it counts them, with the endpoint that is picked by then.
+		// A separate flow for SYNs makes the datapath cache this path for SYNs alone. If later packets shared the
+		// cached flow, Open vSwitch would run the learn action again when it counts them, with whichever endpoint the
+		// group picks by then.
 		flow(l, c, TableServiceLB, 206, append(slices.Clip(outside), tcpSYN.Is(1)), pick...)
 	}
 	if s.NodeGroup == 0 {
-		// The other node was not told yet that the last endpoint here is gone.
+		// Drop: the sending node does not know yet that the last endpoint here is gone.
 		flow(l, c, TableServiceLB, 210, with(regSource.Is(fromTunnel)))
 		return
 	}
 	flow(l, c, TableServiceLB, 210, with(regSource.Is(fromTunnel)), to(s.NodeGroup)...)
 }
 
-// firstDSRBucketID is the first bucket id of a DSRGroup. OVS hashes the ids with the packet, and the choice of the node
-// must be independent of the choice that is made there.
+// firstDSRBucketID is the first bucket ID of a DSRGroup. OVS hashes bucket IDs with the packet, so distinct IDs make
+// the choice of the node independent of the choice of the endpoint on that node.
 const firstDSRBucketID = 1 << 20
 
-// addDSRGroup adds the group that picks a node for clients outside, given the buckets of ClusterGroup.
+// addDSRGroup adds the group that picks a node for clients outside the cluster. cluster has the endpoints of
+// ClusterGroup.
 //
-// It hashes header fields, so OVS looks for a learned flow, picks and learns in one pass. With dp_hash the pick would
-// be a cached flow of its own, which OVS runs again when the group changes: it would overwrite what it has learned.
+// The group hashes header fields, so OVS looks for a learned flow, picks and learns in one pass. With dp_hash, the pick
+// would be a separate cached flow. OVS would run that flow again when the group changes, and overwrite the learned
+// choice.
 func (s *Service) addDSRGroup(l *List, cluster []endpoint) {
 	buckets := make([]of.Bucket, len(cluster))
 	for i := range cluster {
@@ -138,17 +144,19 @@ func (s *Service) addDSRGroup(l *List, cluster []endpoint) {
 	s.addHashGroup(l, s.DSRGroup, buckets, fields)
 }
 
-// pickNodeActions returns the actions that pick the i-th endpoint of ClusterGroup, or its node.
+// pickNodeActions returns the actions that select the node of the i-th endpoint of ClusterGroup. They load the
+// endpoint's address or, if that is outside the node's Pod CIDR, the first address of the CIDR.
 func (s *Service) pickNodeActions(i int, cluster []endpoint) []of.Action {
 	actions := cluster[i].actions
-	if b := s.Cluster[i]; b.Via.IsValid() && !b.Via.Contains(b.Addr()) { // an IPPool's address may change its node
+	if b := s.Cluster[i]; b.Via.IsValid() && !b.Via.Contains(b.Addr()) { // an IPPool address may move to another node
 		return append([]of.Action{s.regEndpoint().SetAddr(b.Via.Addr())}, actions[1:]...)
 	}
 	return actions
 }
 
-// addDSRNodeFlows adds the ways to other nodes. New connections go to those of ClusterGroup. Open ones stay with a node that
-// has a serving endpoint; for TCP, dsrStatic keeps them anyway.
+// addDSRNodeFlows adds the flows that send a packet to TableDSR if its endpoint is on another node. New connections go
+// to the nodes of ClusterGroup. Open connections stay with any node that has a serving endpoint; for TCP,
+// addDSRStaticFlows keeps them on their node in any case.
 func (s *Service) addDSRNodeFlows(l *List, c uint64) {
 	added := map[netip.Prefix]bool{}
 	add := func(to netip.Prefix, more ...of.Term) {
@@ -156,7 +164,7 @@ func (s *Service) addDSRNodeFlows(l *List, c uint64) {
 			return
 		}
 		added[to] = true
-		// The protocol is left out: in OpenFlow that of an IPv6 fragment is another one.
+		// The match omits the protocol, because OpenFlow may see another protocol number in an IPv6 fragment.
 		match := terms(of.IPFamily(s.V6), regService.Is(uint64(s.ClusterGroup)), regLB.Is(lbSelected), regDSR.Is(1),
 			s.regEndpoint().IsPrefix(to))
 		flow(l, c, TableEndpointDNAT, 205, append(match, more...), of.Goto(TableDSR))
@@ -165,11 +173,11 @@ func (s *Service) addDSRNodeFlows(l *List, c uint64) {
 		for _, b := range backends {
 			switch {
 			case b.Local:
-			case !b.Via.IsValid(): // TableDSR decides whether a tunnel leads there
+			case !b.Via.IsValid(): // TableDSR decides whether the endpoint is behind a tunnel
 				add(hostPrefix(b.Addr()), append(terms(regStandIn.Is(0)), more...)...)
 			case b.Via.Contains(b.Addr()):
 				add(b.Via, more...)
-			default: // earlier releases have learned the IPPool's address itself
+			default: // flows learned by earlier releases have the IPPool address itself
 				add(b.Via, more...)
 				add(hostPrefix(b.Addr()), more...)
 			}
@@ -179,8 +187,9 @@ func (s *Service) addDSRNodeFlows(l *List, c uint64) {
 	addAll(s.Serving, regDSRKnown.Is(1))
 }
 
-// addDSRStaticFlows adds the way of open connections to their endpoints, and the way back for endpoints that no tunnel leads
-// to.
+// addDSRStaticFlows adds the flows for direct server return that do not depend on a Service, if the node needs them.
+// Among other things, they keep open TCP connections on their node, and fall back to DNAT for endpoints that are not
+// behind a tunnel.
 func (n *Node) addDSRStaticFlows(l *List, c uint64, v6 bool) {
 	if n.HasDSR() {
 		flow(l, c, TableEndpointDNAT, 206,
@@ -196,7 +205,8 @@ func (n *Node) addDSRStaticFlows(l *List, c uint64, v6 bool) {
 	}
 }
 
-// addDSRPeerFlow adds the way to endpoints of a peer. The host took one from the TTL already.
+// addDSRPeerFlow adds the flow that tunnels direct server return packets to peer if their endpoint is in cidr. It does
+// not decrement the TTL, because the host has done so already.
 func (n *Node) addDSRPeerFlow(l *List, c uint64, cidr netip.Prefix, peer netip.Addr) {
 	if !n.HasDSR() {
 		return
@@ -206,7 +216,7 @@ func (n *Node) addDSRPeerFlow(l *List, c uint64, cidr netip.Prefix, peer netip.A
 	if v6 {
 		endpoint = regEndpoint6.Field
 	}
-	// A ct action clears the state of the main zone, so it has to wait until the packet is sure to take the tunnel.
+	// A ct action clears the state of the main zone, so the commit waits until the packet is certain to be tunnelled.
 	actions := append(n.toTunnel(peer), of.Resubmit(tableDSRCommit))
 	flow(l, c, TableDSR, 210, terms(of.IPFamily(v6), regDSRKnown.Is(1), endpoint.IsPrefix(cidr)),
 		append(actions, withEncryptionMark(n.Cfg, 1, of.Output(n.TUN))...)...)

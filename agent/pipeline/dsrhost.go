@@ -6,13 +6,16 @@ import (
 	"towtank/datapath/host"
 )
 
-// setDirect has the addresses whose connections pass the host in one direction only, see dsr.go.
+// setDirect is the ipset of direct server return addresses, whose connections pass through the host in one direction
+// only. See dsr.go.
 const setDirect = "TOWTANK-DIRECT"
 
-// addDSRHostRules keeps those connections out of the host's conntrack. It would call all packets after the SYN invalid, and
-// many firewalls drop invalid packets. UDP has no such problem. Clients on other links than the uplink stay tracked,
-// because the node may masquerade them. So do the node's own connections, and those that a Service sends to such an
-// address: they come from a Pod or a virtual address.
+// addDSRHostRules adds the rules that exempt direct server return connections from the host's conntrack. It would treat
+// all packets after the SYN as invalid, and many firewalls drop invalid packets.
+//
+// UDP has no such problem, and stays tracked. So do clients on links other than the uplink, because the node may
+// masquerade them. The node's own connections also stay tracked, as do those that a Service sends to such an address,
+// which come from a Pod or a virtual address.
 func (n *Node) addDSRHostRules(l *List, v6 bool) {
 	if !n.Cfg.ProxyAll || !n.HasDSR() {
 		return
@@ -33,19 +36,22 @@ func (n *Node) addDirectSet(l *List, v6 bool) string {
 	return s.Name
 }
 
-// DirectAddress applies dsrHost to an address that the host routes to the bridge without translating it.
+// DirectAddress adds ip to the ipset of direct server return addresses, which are exempt from the host's conntrack. It
+// is for an address that the host routes to the bridge without translating it.
 func (n *Node) DirectAddress(l *List, ip netip.Addr) {
 	e, err := host.NetEntry(n.addDirectSet(l, ip.Is6()), hostPrefix(ip))
 	Add(l, e, err)
 }
 
-// ProxyNeighbour is the entry by which the node answers ARP or neighbour solicitations for an address from a pool.
+// ProxyNeighbour returns the proxy neighbour entry with which the node answers ARP requests or neighbour solicitations
+// for the pool address ip on the uplink.
 func (n *Node) ProxyNeighbour(ip netip.Addr) host.Neighbour {
 	return host.Neighbour{IP: ip, Link: n.Cfg.Uplink, Proxy: true, Proto: host.ProtoTowtank}
 }
 
-// ProxyAddress attracts the traffic for an address from a pool without putting it on a link. The host would deliver
-// packets for its own address to itself unless it translated them, and translation needs to see the replies.
+// ProxyAddress adds the proxy neighbour entry and the sysctls that attract the traffic for the pool address ip, without
+// assigning ip to a link. If ip were assigned, the host would deliver its packets locally unless it translated them,
+// and translation needs to see the replies.
 func (n *Node) ProxyAddress(l *List, ip netip.Addr) {
 	proxy, err := host.NewNeighbour(n.ProxyNeighbour(ip))
 	Add(l, proxy, err)

@@ -7,26 +7,29 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// When a load-balancer address moves, or Open vSwitch restarts, the first node no longer knows the node of an open TCP
-// connection. If the endpoints have changed, it picks a wrong one. So the nodes with endpoints form a ring, and a node
-// passes on every packet without SYN that its conntrack does not know:
+// When a load-balancer address moves, or Open vSwitch restarts, the first node no longer knows which node has an open
+// TCP connection. If the endpoints have changed, it picks a wrong node. So the nodes with endpoints form a ring, and a
+// node forwards to the next one every packet without SYN that its conntrack does not know:
 //
 //	client ──▶ n1 ──▶ n2 (no entry) ──▶ n3 (no entry) ──▶ n4 (has the connection) ──▶ Pod
 //
-// The first node of the ring writes its name into the source MAC address. If the packet comes back there, no node has
-// the connection, and it goes to an endpoint like a new one. While nodes disagree about the ring, the TTL ends a loop.
+// The first node of the ring writes a hash of its name into the source MAC address. If the packet returns there, no
+// node has the connection, and the packet goes to an endpoint like a new connection. While nodes disagree about the
+// ring, the TTL ends a loop.
 
-// Search is the place of a node in the ring of a Service port.
+// Search is this node's position in the ring of nodes that have endpoints of a Service port. With direct server return,
+// a TCP packet of an unknown connection travels along the ring to find the node that has the connection.
 type Search struct {
 	// Next is the tunnel address of the next node. It is invalid if there is no ring.
 	Next netip.Addr
-	// Member is set if the ring leads back to this node.
+	// Member is set if this node is itself in the ring, so that a packet can return to it.
 	Member bool
-	// Down has the Pod CIDRs of the nodes that have died with their endpoints.
+	// Down has the Pod CIDRs of the nodes that are down, but still have endpoints that are not serving.
 	Down []netip.Prefix
 }
 
-// A source MAC address of a search is searchMACPrefix, the regSource with which the search began, and a hash of the node.
+// searchMACPrefix is the first two bytes of the source MAC address of a packet that travels along the ring. The rest
+// encodes the regSource with which the search began, and a hash of the name of the node that began it.
 const searchMACPrefix = 0x0e_02
 
 func (n *Node) searchOriginMAC(source byte) of.MAC {
@@ -38,7 +41,8 @@ func (n *Node) searchOriginMAC(source byte) of.MAC {
 
 var matchSearchMAC = of.EthSrc.IsMasked(of.Num(searchMACPrefix<<32), of.Num(0xffff<<32))
 
-// addSearchStaticFlows adds the flows that send a packet to the next node, and those that end a search.
+// addSearchStaticFlows adds the flows that send a packet to the next node of the ring, and the flows that end a search
+// when the packet returns to this node.
 func (n *Node) addSearchStaticFlows(l *List, c uint64, v6 bool) {
 	tcp := of.L4(v6, of.ProtoTCP)
 	for source, output := range []of.Action{fromTunnel: of.OutputInPort(), fromGateway: of.Output(n.TUN)} {
@@ -53,10 +57,12 @@ func (n *Node) addSearchStaticFlows(l *List, c uint64, v6 bool) {
 	}
 }
 
-// addSearchFlows adds the flows that pass on the unknown packets for a frontend: those from a tunnel, and those from outside
-// for which this node has picked itself.
+// addSearchFlows adds the flows that pass TCP packets of unknown connections to the next node of the ring, for the
+// frontend whose match is base. They apply to packets from a tunnel, and to packets from outside for which this node
+// has picked itself. Connections that were sent to a node in s.Down pick again.
 func (n *Node) addSearchFlows(l *List, c uint64, s Search, base []of.Term) {
-	// A packet may have been sent to a node before its death was known. Retransmissions would keep that choice alive.
+	// A connection may have been sent to a node before it was known to be down. Retransmissions would keep that choice
+	// from expiring.
 	for _, pods := range s.Down {
 		chosen := append(terms(regDSRKnown.Is(1), regDestination(pods.Addr().Is6()).IsPrefix(pods)), base...)
 		flow(l, c, TableDSR, 213, append(slices.Clip(chosen), regLB.Is(0)), regDSRKnown.Set(0), of.Resubmit(TableZone))
@@ -69,7 +75,7 @@ func (n *Node) addSearchFlows(l *List, c uint64, s Search, base []of.Term) {
 		return slices.Concat(base, terms(tcpSYN.Is(0), regSearched.Is(0)), more)
 	}
 	pass := []of.Action{tunDst(s.Next).SetAddr(s.Next), of.Goto(tableDSRSearch)}
-	if s.Next.Is6() { // OVS would prefer the IPv4 address to which the packet has come
+	if s.Next.Is6() { // OVS would prefer the IPv4 tunnel destination with which the packet arrived
 		pass = slices.Insert(pass, 0, of.TunDst.SetAddr(netip.IPv4Unspecified()))
 	}
 	begin := func(source byte) []of.Action {

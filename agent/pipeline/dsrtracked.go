@@ -7,23 +7,25 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// On the kernel's datapath, a learned flow would cost every TCP connection by direct server return three upcalls. So
-// conntrack remembers the node instead, in a zone of its own. Linux treats a one-way connection as invalid only if it
-// has committed the SYN. The entry is therefore created by the second packet, as for a connection in mid-stream.
+// On the kernel datapath, a learned flow would cost three upcalls for every TCP connection with direct server return.
+// So conntrack records the chosen node instead, in a separate zone. Linux treats a one-way connection as invalid only
+// if it has committed the SYN. The second packet therefore creates the entry, as for a connection in mid-stream.
 //
 //	20 ──ct(zoneDSR)──▶ 24 DSRConnection ──it names a node──▶ 36 DSR ──▶ tunnel
 //	                        └──▶ 21 … 33 ──▶ 34: pick by slot ──▶ 35 ──▶ 36 DSR ──▶ 38 DSRCommit, unless it is a SYN
 //
-// Both packets must get the same node, which dp_hash does not promise, and a group that hashes fields needs a megaflow
-// for each connection. So some bits of the client's port are a slot, and each slot has a flow.
+// Both packets must pick the same node, which dp_hash does not guarantee, and a group that hashes fields needs a
+// megaflow for each connection. So some bits of the client's port select a slot, and each slot has a flow.
 
-// maxSlottedEndpoints is the number of endpoints above which a hashing group picks the node. They would need 4,096 flows.
+// maxSlottedEndpoints is the largest number of endpoints for which slot flows pick the node. Above it, a hashing group
+// picks, because the slots already need 4,096 flows.
 const maxSlottedEndpoints = 400
 
-// ctHasNode is set in an entry of zoneDSR whose label names a node.
+// ctHasNode is the ct_mark bit that is set in an entry of zoneDSR if its label identifies a node.
 var ctHasNode = of.CTMark.Range(0, 0)
 
-// addDSRConntrackFlows adds the flows that read and write the entries.
+// addDSRConntrackFlows adds the flows that read and write the entries of zoneDSR, which record the node of each TCP
+// connection.
 func (n *Node) addDSRConntrackFlows(l *List, c uint64, v6 bool) {
 	tcp := of.L4(v6, of.ProtoTCP)
 	endpoint := regDestination(v6).All()
@@ -31,22 +33,24 @@ func (n *Node) addDSRConntrackFlows(l *List, c uint64, v6 bool) {
 	write := func(exec ...of.Action) of.Action { return of.CT{Commit: true, Zone: zoneDSR(v6), Exec: exec} }
 	unknown := of.Resubmit(TableZone)
 
-	// A SYN with an entry reuses the port of an earlier connection.
+	// A SYN that has an entry reuses the port of an earlier connection, so the entry is stale.
 	flow(l, c, tableDSRConnection, 210, terms(tcp, ctHasNode.Is(1), tcpSYN.Is(1)), write(ctHasNode.Set(0)), unknown)
 	flow(l, c, tableDSRConnection, 200, terms(tcp, ctHasNode.Is(1)), of.Move(label, endpoint), regDSRKnown.Set(1),
 		of.Resubmit(TableDSR))
 	flow(l, c, tableDSRConnection, 0, terms(tcp), unknown)
-	flow(l, c, TableDSR, 1, terms(tcp, regLB.Is(0)), regDSRKnown.Set(0), unknown) // its node has left the cluster
+	// The recorded node has left the cluster.
+	flow(l, c, TableDSR, 1, terms(tcp, regLB.Is(0)), regDSRKnown.Set(0), unknown)
 
-	// This flow hides those that learn. They stay, because the flows that an earlier release has learned go with them.
+	// This flow shadows the flows with learn actions. They stay installed, because removing them would delete the flows
+	// that were learned under an earlier release.
 	flow(l, c, TableDSR, 201, terms(tcp, regDSRKnown.Is(0)), regDSRKnown.Set(1), regDSRPicked.Set(1),
 		of.Resubmit(TableDSR))
 	flow(l, c, tableDSRCommit, 200, terms(tcp, regDSRPicked.Is(1), tcpSYN.Is(0)),
 		write(ctHasNode.Set(1), of.Move(endpoint, label)))
 }
 
-// addDSRLookupFlows adds the flows that look for the entry of a connection to a frontend. Fragments show their ports only
-// after the main zone has put them together.
+// addDSRLookupFlows adds the flows that look up a connection to a frontend in zoneDSR. They are in two tables, because
+// the ports of fragments are visible only after the main zone has reassembled them.
 func (s *Service) addDSRLookupFlows(l *List, c uint64, base []of.Term) {
 	match := append(terms(regSource.Is(fromGateway), regFromLocal.Is(0), regDSRZone.Is(0)), base...)
 	for _, table := range []uint8{TableUnSNAT, TableState} {
@@ -55,13 +59,14 @@ func (s *Service) addDSRLookupFlows(l *List, c uint64, base []of.Term) {
 	}
 }
 
-// hasSlots reports whether dsrSlots picks the node, and not dsrGroup.
+// hasSlots reports whether the node for direct server return is picked by slot flows (addDSRSlotFlows) instead of by a
+// group.
 func (s *Service) hasSlots() bool {
 	return s.tracksDSR && !s.ByClient && len(s.Cluster) > 0 && len(s.Cluster) <= maxSlottedEndpoints
 }
 
-// addDSRSlotFlows adds the flows that pick a node, given the buckets of ClusterGroup. They skip the lowest bit of the port,
-// because Linux gives even ports to clients.
+// addDSRSlotFlows adds the flows that pick a node by bits of the client's source port. cluster has the endpoints of
+// ClusterGroup. The flows ignore the lowest bit of the port, because Linux gives even ports to clients.
 func (s *Service) addDSRSlotFlows(l *List, c uint64, cluster []endpoint) {
 	const minSlots = 64
 	count := max(slotCount(len(cluster)), minSlots)
@@ -75,8 +80,9 @@ func (s *Service) addDSRSlotFlows(l *List, c uint64, cluster []endpoint) {
 	}
 }
 
-// assignSlots returns the index of a backend for each of count slots, a power of two. The backends take turns, each with
-// its own order of preference, so their shares are equal and most slots stay when one is added (Maglev hashing).
+// assignSlots returns the index of a backend for each of count slots, by Maglev hashing. count must be a power of two.
+// The backends take turns, each with its own order of preference, so their shares are equal and most slots keep their
+// backend when another one is added.
 func assignSlots(backends []Backend, count int) []int {
 	type preference struct{ next, step int }
 	preferences := make([]preference, len(backends))

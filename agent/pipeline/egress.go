@@ -10,8 +10,8 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// EgressIP adds the flows of an Egress IP that this node holds: what arrives by tunnel for it gets
-// its mark.
+// EgressIP adds the flows for an Egress IP that this node holds. They set its mark on the packets that other nodes
+// tunnel to ip. In hybrid mode, it also adds the rules that return the replies through the tunnel.
 func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	if !n.Cfg.HasTunnel() {
 		return
@@ -21,16 +21,16 @@ func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	flow(l, c, TableEgressMark, 200, tunnelled, n.markActions(mark)...)
 	if n.Cfg.Traffic == config.Hybrid {
 		n.repliesByTunnel(l, ip)
-		// Agents up to 0.4.0 route the replies past the bridge, so it may have seen only one side of an open
-		// connection.
+		// Agents up to 0.4.0 route the replies past the bridge, so the bridge may have seen only one direction of an
+		// open connection.
 		flow(l, c, TableState, 210, append(tunnelled, of.CTStateText("+inv+trk")), of.Goto(TableL3Forwarding))
 	}
 }
 
-// In hybrid mode, the replies to an Egress IP go back to the Pod by the tunnel, although the host has a direct route.
-// The host of the Pod's node would otherwise see only one side of the connection. It would take that for a new
-// connection, which clashes with its own entry if it holds the address before or afterwards. The mark and the table are
-// those of encryption, which hybrid mode does not have.
+// replyMark and replyTable route the replies to an Egress IP back through the tunnel in hybrid mode, although the host
+// has a direct route to the Pod. Otherwise the host of the Pod's node would see only one direction, and treat it as a
+// new connection. That entry would clash with the host's own if the node holds the Egress IP before or afterwards. The
+// mark and the table are borrowed from encryption, which hybrid mode does not support.
 const (
 	replyMark  = 1 << encryptedBit
 	replyTable = host.WireGuardTable
@@ -45,7 +45,7 @@ func (n *Node) repliesByTunnel(l *List, ip netip.Addr) {
 	Add(l, r, err)
 }
 
-// ByHolder reads the addresses of the Pod and the Egress from a flow of LeaveByHolder.
+// ByHolder returns the Pod's address and the Egress IP if o is a flow that LeaveByHolder has built.
 func ByHolder(o datapath.Object) (pod, as netip.Addr, ok bool) {
 	if f, isFlow := o.(*of.Flow); isFlow && f.Table() == TableEgressMark {
 		for _, a := range f.Actions() {
@@ -68,7 +68,7 @@ func (n *Node) EgressMeter(l *List, unit string, mark uint16, rate, burst uint32
 		of.ToMeter(meterOf(mark)), of.Goto(TableL2Forwarding))
 }
 
-// markActions returns the actions that send a packet to the host with a mark.
+// markActions returns the actions that send a packet to the host with an Egress mark, by way of TableEgressQoS.
 func (n *Node) markActions(mark uint16) []of.Action {
 	a := []of.Action{regMark.Set(uint64(mark)), regDest.Set(toGateway)}
 	if n.MarkInMAC {
@@ -79,19 +79,20 @@ func (n *Node) markActions(mark uint16) []of.Action {
 	return append(a, of.Goto(TableEgressQoS))
 }
 
-// matchPod matches what a Pod sends, by its MAC and IP addresses, which the Classifier has checked. The number
-// of its port is no good for that: if Open vSwitch refuses to delete a Pod's flow, the next Pod may have the number.
-// With SR-IOV it may have the same MAC address, too, which is the device's.
+// matchPod matches the packets of a Pod by their source MAC and IP addresses, which TableClassifier has checked. The
+// port number is not suitable: if Open vSwitch refuses to delete a Pod's flow, the next Pod may get the same number.
+// Nor is the MAC address alone, because with SR-IOV it belongs to the device, which the next Pod may reuse.
 func matchPod(mac of.MAC, pod netip.Addr) []of.Term {
 	return terms(of.IPFamily(pod.Is6()), of.EthSrc.IsMAC(mac), of.SrcAddr(pod))
 }
 
-// Leaving is the traffic from one address of a Pod to the outside.
+// Leaving selects the traffic from one address of a Pod to destinations outside the cluster.
 type Leaving struct {
 	Unit string
 	MAC  of.MAC
 	Pod  netip.Addr
-	// To limits it to a network. The networks of a Pod must be disjoint. The zero Prefix stands for all other traffic.
+	// To restricts the traffic to one destination network. The networks of a Pod must be disjoint. The zero Prefix
+	// selects all traffic that is in none of them.
 	To netip.Prefix
 }
 
@@ -104,7 +105,8 @@ func (v Leaving) addFlow(l *List, actions ...of.Action) {
 	flow(l, Cookie(CookiePodEgress, v.Unit), TableEgressMark, priority, match, actions...)
 }
 
-// LeaveHere has the traffic leave from this node with the mark of its Egress IP.
+// LeaveHere adds the flow that sends the traffic v to this node's host with mark, which selects its Egress IP. On the
+// kernel datapath, it also adds the rules that drop connections with an unknown mark.
 func (n *Node) LeaveHere(l *List, v Leaving, mark uint16) {
 	if !n.MarkInMAC {
 		n.dropUnknownMarks(l, v.Pod.Is6())
@@ -112,24 +114,26 @@ func (n *Node) LeaveHere(l *List, v Leaving, mark uint16) {
 	v.addFlow(l, n.markActions(mark)...)
 }
 
-// LeaveByHolder has the traffic leave from the node that holds its Egress IP. The outer destination is the Egress IP
-// itself, so that it need not be known which node that is. If the other nodes do not know the Pod's address, it leaves
-// with the gateway's, as towards their Pods: see fromAlone.
+// LeaveByHolder adds the flow that tunnels the traffic v to the node that holds the Egress IP ip. The tunnel
+// destination is ip itself, so the agent need not know which node that is. If other nodes have no route to the Pod's
+// address, the traffic gets the gateway's address first (see snatUnroutablePod).
 func (n *Node) LeaveByHolder(l *List, v Leaving, ip netip.Addr) {
 	v.addFlow(l, append(n.toTunnel(ip), of.Goto(TableSNATMark))...)
 }
 
-// LeaveAsNode has the traffic leave as that of a Pod without an Egress.
+// LeaveAsNode adds the flow that sends the traffic v to the host without a mark, as for a Pod without an Egress.
 func (n *Node) LeaveAsNode(l *List, v Leaving) {
 	v.addFlow(l, regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 }
 
-// LeaveNowhere drops the traffic: its Egress IP cannot be used now, and it must not leave with another address.
+// LeaveNowhere adds the flow that drops the traffic v. It is for traffic whose Egress IP is unavailable, and which must
+// not leave with another address.
 func (n *Node) LeaveNowhere(l *List, v Leaving) { v.addFlow(l) }
 
 var linkLocal = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
 
-// StayOnNode exempts link-local addresses, and some addresses of this node, from all Egresses.
+// StayOnNode adds the flows that exempt Pod traffic from all Egresses if it goes to a link-local address, or to one of
+// the node's addresses in own.
 func (n *Node) StayOnNode(l *List, unit string, own []netip.Addr) {
 	networks := slices.Clone(linkLocal)
 	for _, a := range own {
@@ -143,12 +147,13 @@ func (n *Node) StayOnNode(l *List, unit string, own []netip.Addr) {
 	}
 }
 
-// RepliesByEgress applies Egresses to a connection that this node has forgotten and the holder has not. The server's
-// next packet looks like a new connection from the tunnel, and the Pod's packets like replies to it.
+// RepliesByEgress adds the flows that apply Egresses to a connection whose conntrack entry this node has lost, while
+// the holder of the Egress IP still has it. The server's next packet then looks like a new connection from the tunnel,
+// and the Pod's packets look like replies to it.
 func (n *Node) RepliesByEgress(l *List, unit string) {
 	for _, v6 := range n.Cfg.Families() {
 		sources := []uint64{fromTunnel}
-		if n.hasShortcuts() { // they do not write the source
+		if n.hasShortcuts() { // shortcuts do not write ctSource
 			sources = append(sources, 0)
 		}
 		for _, source := range sources {
@@ -158,43 +163,44 @@ func (n *Node) RepliesByEgress(l *List, unit string) {
 	}
 }
 
-// PodEgressLocal is LeaveHere for all destinations.
+// PodEgressLocal calls LeaveHere for all destinations of the Pod.
 func (n *Node) PodEgressLocal(l *List, unit string, mac of.MAC, pod netip.Addr, mark uint16) {
 	n.LeaveHere(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, mark)
 }
 
-// PodEgressRemote is LeaveByHolder for all destinations.
+// PodEgressRemote calls LeaveByHolder for all destinations of the Pod.
 func (n *Node) PodEgressRemote(l *List, unit string, mac of.MAC, pod, ip netip.Addr) {
 	n.LeaveByHolder(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, ip)
 }
 
-// PodEgressUnknown drops what leaves the cluster until the Pod's Egress is known. It gives way to what the
-// Egress then says.
+// PodEgressUnknown adds the flows that drop a Pod's traffic to the outside until its Egress is known. They have a lower
+// priority than the flows of the Egress, which therefore override them.
 func (n *Node) PodEgressUnknown(l *List, unit string, mac of.MAC, pod netip.Addr) {
 	flow(l, Cookie(CookieSandbox, unit), TableEgressMark, 195, matchPod(mac, pod))
 	n.addStrictSourceFlow(l, Cookie(CookieSandbox, unit), 200, mac, pod)
 }
 
-// PodEgressNone is LeaveNowhere for all destinations.
+// PodEgressNone calls LeaveNowhere for all destinations of the Pod.
 func (n *Node) PodEgressNone(l *List, unit string, mac of.MAC, pod netip.Addr) {
 	n.LeaveNowhere(l, Leaving{Unit: unit, MAC: mac, Pod: pod})
 }
 
-// MarkMask is the part of the packet mark that names an Egress IP.
+// MarkMask is the part of the packet mark that identifies an Egress IP.
 const (
 	MarkMask = config.MaxMarks
 	markBits = 13
-	// oldMarkMask is what it was: an updated agent meets it in what the one before it made.
+	// oldMarkMask is the mask of earlier releases. After an upgrade, the agent finds it in their objects.
 	oldMarkMask = 0xff
 )
 
-// Mark is a mark as an object matches or sets it.
+// Mark is a packet mark with the mask under which an object matches or sets it.
 type Mark struct{ Value, Mask uint16 }
 
-// Matches reports whether an object with the mark takes another one for its own.
+// Matches reports whether mark equals m.Value under m.Mask, so that an object with m would apply to it.
 func (m Mark) Matches(mark uint16) bool { return mark&m.Mask == m.Value }
 
-// MarkOf returns the mark of an Egress IP that an object sets or acts on.
+// MarkOf returns the Egress mark that o sets or matches. It recognises SNAT rules, routing policy rules, meters and
+// flows, and returns false if o has no such mark.
 func MarkOf(o datapath.Object) (m Mark, ok bool) {
 	switch t := o.(type) {
 	case host.IPTables:
@@ -214,7 +220,8 @@ func MarkOf(o datapath.Object) (m Mark, ok bool) {
 	return m, ok
 }
 
-// meterOf returns the id of the meter of an Egress IP: its mark, but for the one id that another meter has.
+// meterOf returns the meter ID for the Egress IP with the given mark. The ID equals the mark, except that marks from
+// MeterRefuse upwards are shifted by one to skip that ID.
 func meterOf(mark uint16) uint32 {
 	if mark >= MeterRefuse {
 		return uint32(mark) + 1
@@ -222,7 +229,7 @@ func meterOf(mark uint16) uint32 {
 	return uint32(mark)
 }
 
-// markOfMeter is the inverse of meterOf; 0 if the meter is not one of an Egress IP.
+// markOfMeter is the inverse of meterOf. It returns 0 if the meter does not belong to an Egress IP.
 func markOfMeter(id uint32) uint16 {
 	switch {
 	case id == MeterRefuse || id > MarkMask+1:

@@ -9,8 +9,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// The rules of chainEgress, in their order. The packet's mark selects the Egress IP, and an old iptables may drop that
-// match (see rule), so the connection's mark selects it too.
+// The priorities of the rules in chainEgress, in order. The packet mark selects the Egress IP. An old iptables may drop
+// that match (see rule), so the rules match the connection mark too.
 //
 //	priority        matches                                  without -m mark
 //	egressPorts     both marks, the tunnel's source port     the same connections
@@ -25,15 +25,15 @@ const (
 	egressUnmarked = bandEgress - 1
 )
 
-// The places of the rules that drop new connections with a mark that no Egress IP has.
+// The priorities of the mangle rules that drop new connections whose mark belongs to no Egress IP.
 const (
 	prioritySkipNotNew  = bandFailClosed + 20
 	priorityKnownMark   = bandFailClosed + 30
 	priorityUnknownMark = bandFailClosed + 40
 )
 
-// EgressRules adds the host's part of an Egress IP that is local: the rule that reads the mark and
-// the one that sets the source.
+// EgressRules adds the iptables rules for an Egress IP that this node holds: the mangle rules that recognise mark, and
+// the nat rules that SNAT the marked connections to ip.
 func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 	v6 := ip.Is6()
 	gateway := n.Cfg.ToHost.Name
@@ -56,9 +56,12 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 	rule(l, v6, "nat", chainEgress, bandEgress, "! -o %s -m mark --mark %s -j SNAT --to-source %s", gateway, value, ip)
 }
 
-// dropUnknownMarks keeps a new connection from leaving with the node's address if the rules of its mark are missing:
-// they were refused, or the mark is Antrea's. It is for the kernel's datapath, and comes with each unit whose flows set
-// a mark. Among the node's own rules it would come before the Egresses are known, and cut them off in an update.
+// dropUnknownMarks adds the rules that drop a new connection if the SNAT rules for its mark are missing, so that it
+// does not leave with the node's address. That happens if the host has rejected these rules, or if the mark is
+// Antrea's.
+//
+// It is for the kernel datapath. Each unit whose flows set a mark adds these rules. As static rules of the node, they
+// would be installed before the Egresses are known, and would cut off their traffic during an upgrade.
 func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 	n.saveMark(l, v6)
 	markRule(l, v6, prioritySkipNotNew, "-m conntrack ! --ctstate NEW -j RETURN")
@@ -66,15 +69,16 @@ func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 		"-i %s -m mark ! --mark 0x0/%#x -m connmark ! --mark 0x0/%#[2]x -j DROP", n.Cfg.ToHost.Name, MarkMask)
 }
 
-// DropsUnknownMarks reports whether an object is one of the rules that keep a connection with an unknown mark from
-// leaving with the node's address, or their chain. They must outlive every flow that sets a mark.
+// DropsUnknownMarks reports whether o is one of the rules that drop connections with an unknown Egress mark, or their
+// chain, or the jump to it. These objects must outlive every flow that sets a mark.
 func DropsUnknownMarks(o datapath.Object) bool {
 	t, ok := o.(host.IPTables)
 	needed := t.Rule == "" || slices.Contains([]int{bandSave, prioritySkipNotNew, priorityUnknownMark}, t.Priority)
 	return ok && t.Table == "mangle" && ((t.Chain == chainMark && needed) || t.Chain == "PREROUTING")
 }
 
-// EgressMarkOf reads IP and mark from a rule that EgressRules made, of this agent or an earlier one.
+// EgressMarkOf returns the Egress IP and the mark in a SNAT rule that EgressRules has built, in this or an earlier
+// release. It returns false for any other rule.
 func EgressMarkOf(t host.IPTables) (netip.Addr, Mark, bool) {
 	if t.Table != "nat" || t.Chain != chainEgress || (t.Priority != bandEgress && t.Priority != egressSource) {
 		return netip.Addr{}, Mark{}, false

@@ -9,28 +9,29 @@ import (
 	"towtank/internal/plugin/flowcache"
 )
 
-// Endpoints are what was made of the endpoints of a Service port when it was rendered last. One that is still there
-// is not made anew: an EndpointSlice that changes by one endpoint costs one endpoint, and what the Store holds of
-// the others stays the same objects.
+// Endpoints caches the DNAT flows and bucket actions of a Service port's endpoints from one rendering to the next. When
+// one endpoint of an EndpointSlice changes, only that endpoint's flow is built. The flows of the other endpoints stay
+// the same objects that the Store already holds.
 type Endpoints struct {
-	// Shared, if set, has what other agents of this process have made.
+	// Shared, if set, caches the flows and groups that other agents in this process have built.
 	Shared *flowcache.Cache
 
 	cookie            uint64
 	proto             uint8
-	nextTable         uint8 // the table of nextTable
+	nextTable         uint8 // the result of Service.nextTable
 	previous, current []endpoint
-	// lastPort is the last one that a bucket was made for, and setPort the action: most often all have one.
+	// setPort is the action that loads lastPort, the port of the last bucket built. It is reused because all endpoints
+	// usually have the same port.
 	lastPort uint16
 	setPort  of.Action
 }
 
-// endpoint is one endpoint in one group.
+// endpoint is the cache entry for one endpoint in one group.
 type endpoint struct {
 	group   uint32
 	backend netip.AddrPort
-	flow    *of.Flow    // its translation; nil until it is made
-	actions []of.Action // of its bucket
+	flow    *of.Flow    // the DNAT flow; nil until it is built
+	actions []of.Action // the actions of the endpoint's bucket
 }
 
 func (e *endpoint) compare(o endpoint) int {
@@ -40,8 +41,8 @@ func (e *endpoint) compare(o endpoint) int {
 	return e.backend.Compare(o.backend)
 }
 
-// begin starts a rendering. What does not depend on the endpoint alone makes the old ones useless.
-// n is how many there are now, in all groups.
+// begin starts a rendering of about n endpoints, counted over all groups. It discards the cached entries if the
+// protocol or the next table has changed.
 func (e *Endpoints) begin(cookie uint64, proto, next uint8, n int) {
 	e.previous = e.current
 	e.current = nil
@@ -54,13 +55,14 @@ func (e *Endpoints) begin(cookie uint64, proto, next uint8, n int) {
 	e.current = make([]endpoint, 0, n)
 }
 
-// end ends a rendering.
+// end finishes a rendering, and sorts its entries so that the next rendering can search them.
 func (e *Endpoints) end() {
 	e.previous = nil
 	slices.SortFunc(e.current, func(a, b endpoint) int { return a.compare(b) })
 }
 
-// lookup returns what was made of an endpoint before; nothing, if it is new.
+// lookup returns the entry for b in group from the previous rendering, or else from the shared cache. If neither has
+// it, the entry has no flow and no actions.
 func (e *Endpoints) lookup(group uint32, b Backend) endpoint {
 	want := endpoint{group: group, backend: b.AddrPort}
 	if i, ok := slices.BinarySearchFunc(e.previous, want, func(x, y endpoint) int { return x.compare(y) }); ok {
@@ -76,7 +78,7 @@ func (e *Endpoints) key(x *endpoint) flowcache.Key {
 	return flowcache.Key{Cookie: e.cookie, Group: x.group, Proto: e.proto, NextTable: e.nextTable, Backend: x.backend}
 }
 
-// bucketActions returns the actions of an endpoint's bucket.
+// bucketActions returns the actions of the bucket for b in group, and appends the endpoint to the current rendering.
 func (e *Endpoints) bucketActions(s *Service, group uint32, b Backend) []of.Action {
 	x := e.lookup(group, b)
 	if x.actions == nil {
@@ -89,7 +91,8 @@ func (e *Endpoints) bucketActions(s *Service, group uint32, b Backend) []of.Acti
 	return x.actions
 }
 
-// addDNATFlow adds the translation of the i-th endpoint whose bucket was made in this rendering.
+// addDNATFlow adds the DNAT flow of b to l, and builds it only if it is not cached. i is the index at which
+// bucketActions has appended b in this rendering.
 func (e *Endpoints) addDNATFlow(l *List, s *Service, cookie uint64, i int, b Backend) {
 	x := &e.current[i]
 	if x.flow != nil {

@@ -8,7 +8,7 @@ import (
 	"towtank/datapath"
 )
 
-// renderService is a Service port with two endpoints, of which the second is 10.10.1.last.
+// renderService renders a Service port with two endpoints, of which the second is 10.10.1.<last>.
 func renderService(cache *Endpoints, proto uint8, affinity uint16, last byte) []datapath.Object {
 	s := &Service{
 		Unit: "svcport/default/web:tcp/v4", Proto: proto, AffinitySeconds: affinity, ClusterGroup: 7, Made: cache,
@@ -23,8 +23,8 @@ func renderService(cache *Endpoints, proto uint8, affinity uint16, last byte) []
 	return l.Objects()
 }
 
-// An endpoint that stays is the same object in the next rendering, so that a change costs what it is about; and
-// whatever was made before, the texts are those of a rendering that starts from nothing.
+// The flow of an unchanged endpoint is the same object in the next rendering, so the cost of an update depends only on
+// the endpoints that changed. Whatever is cached, the result has the same text as a rendering without a cache.
 func TestEndpointFlowsAreReused(t *testing.T) {
 	cache := &Endpoints{}
 	first := renderService(cache, 6, 0, 3)

@@ -2,11 +2,11 @@ package pipeline
 
 import "towtank/datapath/host"
 
-// chainAccept has the rules that accept Pod traffic, if the host's own rules come before them.
+// chainAccept has the rules that accept Pod traffic if the setting hostRulesFirst puts the host's rules before them.
 const chainAccept = "TOWTANK-ACCEPT" // filter
 
-// addForwardRules lets the host forward Pod traffic, whatever the policy of its chain FORWARD is. Our rules that drop always
-// come first, because a rule of the host might accept their packets.
+// addForwardRules adds the rules that let the host forward Pod traffic, whatever the policy of its FORWARD chain. Our
+// DROP rules always come first, because a rule of the host might accept their packets.
 //
 //	default           TOWTANK-FORWARD (drop, accept) ──▶ the host's rules ──▶ its final REJECT or policy
 //	hostRulesFirst    TOWTANK-FORWARD (drop) ──▶ the host's rules ──▶ TOWTANK-ACCEPT ──▶ its final REJECT or policy
@@ -20,19 +20,19 @@ func (n *Node) addForwardRules(l *List, v6 bool) {
 		early = "RETURN"
 		hookAt(l, family(v6), "filter", "FORWARD", chainAccept, host.Last)
 	}
-	// A packet pays for every rule that it passes, so the most frequent ones leave the chain at its top. A rule that
-	// may drop one of them needs a band before bandFrequent.
+	// Every rule that a packet passes costs time, so the most frequent packets leave the chain at its top. A rule that
+	// may drop one of these packets needs a priority before bandFrequent.
 	rule(l, v6, "filter", chainForward, bandFrequent, "-i %s -m conntrack --ctstate ESTABLISHED -j %s", gateway, early)
 	rule(l, v6, "filter", chainForward, bandFrequent, "! -i %s -o %[1]s -j %s", gateway, early)
-	// What the kernel does not know as a connection is not translated: it would leave with the address of a Pod, or
-	// with one that exists only between bridge and host.
+	// The kernel does not translate packets that conntrack finds invalid. They would leave with a Pod's address, or
+	// with a virtual address that exists only between the bridge and the host.
 	for _, src := range podSourceMatches(v6) {
 		rule(l, v6, "filter", chainForward, bandFailClosed-bandMasquerade,
 			"-i %s -m conntrack --ctstate INVALID %s -m set ! --match-set %s dst -j DROP", gateway, src, pods)
 	}
 	rule(l, v6, "filter", accepting, bandMasquerade, "-i %s -j ACCEPT", gateway)
 	rule(l, v6, "filter", accepting, bandMasquerade, "-o %s -j ACCEPT", gateway)
-	// Without a tunnel, replies to the Pods of other nodes pass by, from link to link.
+	// Without a tunnel, the host forwards replies to the Pods of other nodes without passing them through the bridge.
 	rule(l, v6, "filter", accepting, bandMasquerade, "-m set --match-set %s src -j ACCEPT", pods)
 	rule(l, v6, "filter", accepting, bandMasquerade, "-m set --match-set %s dst -j ACCEPT", pods)
 }

@@ -6,26 +6,27 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// In OpenFlow no fragment has ports, and a Service is found by its port. Conntrack puts fragments together, so all of a
-// connection is known by what was committed for it. Only how it begins needs help, on the userspace datapath; the
-// kernel's goes on with whole packets:
+// OpenFlow cannot match the ports of a fragment, but a Service is matched by its port. Conntrack reassembles fragments,
+// so the fragments of a committed connection are translated correctly. Only the first datagram of a connection needs
+// the agent's help, and only on the userspace datapath, because the kernel continues with the reassembled packet:
 //
-//	fragments ──▶ ServiceLB ──▶ agent ──1──▶ stand-in: the datagram without data ──▶ ServiceLB ──▶ DNAT, commit, dropped
+//	fragments ──▶ ServiceLB ──▶ agent ──1──▶ stand-in: the datagram without data ──▶ ServiceLB ──▶ DNAT, commit, drop
 //	                              └────2──▶ the fragments again ──▶ Zone: a known connection ──▶ endpoint
 //
-// What the agent sends has regHandled set: if it finds no Service either, it ends there.
+// Packets from the agent have regHandled set. If such a packet finds no endpoint either, it is dropped.
 
-// BeginConnection is how the agent sends a datagram that stands in for a fragmented one: a connection begins, and
-// nobody gets it.
+// BeginConnection returns the packet-out actions for an empty datagram that stands in for a fragmented one. The
+// datagram creates the conntrack entry of the connection, and is dropped instead of being output.
 func BeginConnection() []of.Action {
 	return []of.Action{regHandled.Set(1), regStandIn.Set(1), of.Resubmit(TableRoot)}
 }
 
-// SendAgain is how the agent sends a fragment for which the connection has begun.
+// SendAgain returns the packet-out actions that re-inject a fragment after BeginConnection has created its conntrack
+// entry.
 func SendAgain() []of.Action { return []of.Action{regHandled.Set(1), of.Resubmit(TableRoot)} }
 
-// Refuse is how the agent sends a refusal: to where the packet came from, which is the other end of a tunnel if peer is
-// valid. A node that encrypts needs RefuseOn.
+// Refuse returns the packet-out actions that send a refusal back through the port on which the refused packet arrived.
+// If peer is valid, it is the tunnel destination. A node that encrypts must use RefuseOn.
 func Refuse(peer netip.Addr) []of.Action {
 	if !peer.IsValid() {
 		return []of.Action{of.OutputInPort()}
@@ -33,9 +34,9 @@ func Refuse(peer netip.Addr) []of.Action {
 	return []of.Action{tunDst(peer).SetAddr(peer), of.OutputInPort()}
 }
 
-// FragmentsTo adds the flow that has the agent look at fragments from Pods to an address of which Services have some
-// ports only. The host would put them together and translate them, but not those of a Pod with an Egress elsewhere,
-// nor those that another node sends here for direct server return.
+// FragmentsTo adds the flows that send fragments for a to the agent. It is for an address at which Services use only
+// some ports. The host could reassemble and translate such fragments, but does not see them if they come from a Pod
+// whose Egress IP is on another node, or from another node by direct server return.
 func (n *Node) FragmentsTo(l *List, a netip.Addr) {
 	sources := []uint64{fromPod}
 	if n.HasDSR() {
@@ -48,11 +49,11 @@ func (n *Node) FragmentsTo(l *List, a netip.Addr) {
 	}
 }
 
-// addFragmentFlows adds the flows for fragments of connections that begin.
+// addFragmentFlows adds the static flows for connections that begin with a fragment.
 func (n *Node) addFragmentFlows(l *List, c uint64) {
 	for _, v6 := range n.Cfg.Families() {
-		// A node port has no address of its own that would send to the agent what finds no port. The protocol is left
-		// out: in OpenFlow that of an IPv6 fragment is another one.
+		// NodePorts have no address flow that would send a packet with an unknown port to the agent. The match omits
+		// the protocol, because OpenFlow may see another protocol number in an IPv6 fragment.
 		flow(l, c, TableServiceLB, 160, terms(of.IPFamily(v6),
 			of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)),
 			regNodePort.Is(1), regHandled.Is(0), regLB.Is(lbSelect)), regNoEndpoint.Set(1), of.Goto(TableEndpointDNAT))
@@ -61,15 +62,16 @@ func (n *Node) addFragmentFlows(l *List, c uint64) {
 	flow(l, c, TableOutput, 220, terms(regStandIn.Is(1)))
 }
 
-// addDSRFragmentFlows adds the flows that send fragments to the node of their exchange, by direct server return. A learned
-// flow cannot, as it matches ports: even conntrack's copy of them is 0 in all fragments but the first. So the node that
-// is picked for a UDP exchange is also written to an entry in a zone of its own, which only fragments read:
+// addDSRFragmentFlows adds the flows that send UDP fragments to the same node as the rest of their connection, for
+// direct server return on the userspace datapath. A learned flow cannot do that, because it matches ports, and even
+// conntrack's copy of the ports is 0 in all fragments but the first. So the chosen node is also written to an entry of
+// zoneDSR, which only fragments read:
 //
 //	datagram  ──▶ learned flow, or pick ──▶ write the entry if it was picked ──▶ tunnel
-//	fragments ──▶ read the entry ──▶ EndpointDNAT: is that node still one? ──▶ tunnel
+//	fragments ──▶ read the entry ──▶ EndpointDNAT: does the node still serve? ──▶ tunnel
 //	                   └──none, or no──▶ agent ──▶ stand-in: as a datagram, always writes the entry, dropped
 func (n *Node) addDSRFragmentFlows(l *List, c uint64, v6 bool) {
-	if !n.MarkInMAC { // the kernel's datapath has put them together
+	if !n.MarkInMAC { // the kernel's datapath has put the fragments together
 		return
 	}
 	endpoint := regDestination(v6).All()
@@ -91,8 +93,9 @@ func (n *Node) addDSRFragmentFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TableDSR, 230, fragment(regNoEndpoint.Is(1)), of.Resubmit(TableEndpointDNAT))
 }
 
-// acceptDSRFragments adds the flows that accept such an entry for one address. Nothing flushes the entries, so one counts
-// only while its Service still has the address and still admits the client.
+// acceptDSRFragments adds the flows that send fragments for the frontend f to the node that zoneDSR has recorded. These
+// entries are never flushed, so an entry counts only while its Service still has the address and still admits the
+// client.
 func (s *Service) acceptDSRFragments(l *List, c uint64, f *Frontend) {
 	endpoint := regDestination(s.V6).All()
 	label := of.CTLabel.Range(0, uint8(endpoint.Bits()-1))

@@ -8,39 +8,43 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// An endpoint is picked by the lowest bits of the datapath's hash of the connection, dp_hash. Each value of them is a
-// slot, and one megaflow: none has a source port. Every endpoint gets as many slots as the others, or one more.
+// The lowest bits of dp_hash, the datapath's hash of the connection, pick an endpoint. Each value of these bits is a
+// slot. A slot needs one megaflow, which does not match the source port. The slot counts of any two endpoints differ by
+// at most one.
 //
-// Left alone, OVS takes the fewest slots with which each bucket gets one, so that one endpoint may get twice the share
-// of another. It takes n slots if the weights sum up to n and one of them is 1. So the weights count slots, and the
-// first slot of a group is a bucket of its own:
+// By default, OVS uses the fewest slots that give each bucket one, so an endpoint may get twice the share of another.
+// It uses n slots if the weights add up to n and one of them is 1. So the weights count slots, and the first slot of a
+// group is a separate bucket:
 //
 //	3 endpoints, 32 slots:    a:1  a:10  b:11  c:10
 //
-// A group has at most 256 slots, and one behind another sees the same bits. More slots are split into parts, among
-// which flows choose by the next bits of the hash:
+// A group has at most 256 slots, and a nested group sees the same bits of the hash. More slots are therefore split into
+// parts, among which flows choose by the next bits of the hash:
 //
 //	group: next bits to reg2 ──▶ 34 ServicePart ──reg2=0──▶ part 0:  a:1  a:18  b:20 … m:20
 //	                                           └──reg2=1──▶ part 1:  n:1  n:18  o:20 … z:20
 const (
-	minSlotsPerEndpoint = 10 // of an endpoint, if others have one more: their share is then at most a tenth larger
-	groupBits  = 8
+	minSlotsPerEndpoint = 10 // so that one more slot makes a share at most a tenth larger
+	groupBits           = 8
 )
 
-// maxBuckets is how many buckets go in one group: a bucket takes 88 bytes on the wire at the most, and a message has at
-// most 65,535 bytes.
+// maxBuckets is the maximum number of buckets in a group. A bucket takes at most 88 bytes on the wire, and an OpenFlow
+// message has at most 65,535 bytes.
 const maxBuckets = 600
 
-// slotCount returns the power of two that gives each of n endpoints minSlotsPerEndpoint.
+// slotCount returns the smallest power of two that gives each of n endpoints minSlotsPerEndpoint slots.
 func slotCount(n int) int { return 1 << bits.Len(uint(n*minSlotsPerEndpoint-1)) }
 
-// Parts returns how many groups a group over up to n endpoints may be split into, 0 if it stays whole.
+// Parts returns the maximum number of subgroups into which a group of up to n endpoints is split, or 0 if it is not
+// split. It uses the default thresholds.
 func Parts(n int) int { return limitsOf(nil).parts(n) }
 
-// Parts is the function Parts with the thresholds of this node.
+// Parts returns the maximum number of subgroups into which a group of that many endpoints is split, or 0 if it is not
+// split. It uses the thresholds in the node's configuration.
 func (n *Node) Parts(endpoints int) int { return limitsOf(n.Cfg).parts(endpoints) }
 
-// groupLimits are groupBits and maxBuckets, or what a test has lowered them to.
+// groupLimits limits the size of a group. The values are groupBits and maxBuckets, unless config.Thresholds lowers them
+// for a test.
 type groupLimits struct {
 	bits    uint8
 	buckets int
@@ -63,7 +67,8 @@ func (g groupLimits) parts(n int) int {
 	return max(slotCount(n)/g.maxSlots(), (n+g.buckets-1)/g.buckets)
 }
 
-// addEndpointGroup adds what picks one of the endpoints.
+// addEndpointGroup adds the select group id, which picks one of backends, and any subgroups that it needs. A group
+// without backends refuses connections.
 func (s *Service) addEndpointGroup(l *List, cookie uint64, id uint32, backends []Backend) {
 	buckets := make([]of.Bucket, len(backends))
 	for i, b := range backends {
@@ -74,20 +79,25 @@ func (s *Service) addEndpointGroup(l *List, cookie uint64, id uint32, backends [
 		s.addGroup(l, id, refuseBucket())
 	case s.ByClient:
 		s.addHashGroup(l, id, buckets, []of.Field{s.clientField()})
-	case n <= s.limits.maxSlots() && n&(n-1) == 0: // a power of two divides the slots that OVS takes
+	case n <= s.limits.maxSlots() && n&(n-1) == 0: // a power of two divides OVS's default slots evenly
 		s.addGroup(l, id, buckets)
 	default:
 		s.addWeightedGroup(l, cookie, id, buckets)
 	}
 }
 
-// singleBucket returns the one bucket of a group that has no choice.
-func singleBucket(actions ...of.Action) []of.Bucket { return []of.Bucket{{Weight: 100, Actions: actions}} }
+// singleBucket returns the buckets of a group that always runs actions.
+func singleBucket(actions ...of.Action) []of.Bucket {
+	return []of.Bucket{{Weight: 100, Actions: actions}}
+}
 
-// refuseBucket returns the bucket of a group that refuses every connection.
-func refuseBucket() []of.Bucket { return singleBucket(regNoEndpoint.Set(1), of.Resubmit(TableEndpointDNAT)) }
+// refuseBucket returns the only bucket of a group that refuses every connection.
+func refuseBucket() []of.Bucket {
+	return singleBucket(regNoEndpoint.Set(1), of.Resubmit(TableEndpointDNAT))
+}
 
-// addWeightedGroup deals the slots out to the endpoints.
+// addWeightedGroup adds the group id, and distributes its dp_hash slots evenly among endpoints by bucket weights. If
+// the slots do not fit in one group, it also adds subgroups and the flows that choose among them.
 func (s *Service) addWeightedGroup(l *List, cookie uint64, id uint32, endpoints []of.Bucket) {
 	n := len(endpoints)
 	total := slotCount(n)
@@ -112,7 +122,8 @@ func (s *Service) addWeightedGroup(l *List, cookie uint64, id uint32, endpoints 
 	}
 	width := uint8(bits.Len(uint(len(parts) - 1)))
 	next := of.Move(of.DPHash.Range(s.limits.bits, s.limits.bits+width-1), regPart.Field.Range(0, width-1))
-	s.addGroup(l, id, singleBucket(regPart.Set(0), next, of.Resubmit(tableServicePart))) // the group has the hash computed
+	// The outer group has only one bucket, but it makes the datapath compute the hash.
+	s.addGroup(l, id, singleBucket(regPart.Set(0), next, of.Resubmit(tableServicePart)))
 	for i, part := range parts {
 		partID := s.SubGroups(id, i)
 		s.addGroup(l, partID, part)
@@ -121,7 +132,8 @@ func (s *Service) addWeightedGroup(l *List, cookie uint64, id uint32, endpoints 
 	}
 }
 
-// addHashGroup adds a group that picks by a hash of header fields. It has two levels if one message cannot hold its buckets.
+// addHashGroup adds a group that picks by a hash of the given header fields. It has two levels if one OpenFlow message
+// cannot hold all its buckets.
 func (s *Service) addHashGroup(l *List, id uint32, endpoints []of.Bucket, fields []of.Field) {
 	if len(endpoints) <= s.limits.buckets {
 		s.addGroup(l, id, endpoints, fields...)

@@ -7,8 +7,8 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// For any number of endpoints the weights count the slots that Open vSwitch takes, and the shares are within a tenth.
-// TestSharesOfEndpoints of datapath/ovs asks Open vSwitch itself.
+// For any number of endpoints, the weights of a group add up to the number of slots that Open vSwitch uses, and the
+// shares differ by at most a tenth. TestSharesOfEndpoints in datapath/ovs checks this against real Open vSwitch.
 func TestSlotsAreDistributedEvenly(t *testing.T) {
 	counts := []int{409, 410, 1000, 5000}
 	for n := 3; n <= 260; n++ {

@@ -11,9 +11,9 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// EgressMoving adds the rules for an Egress IP whose connections are on their way between two nodes. They drop the
-// packets of a connection that conntrack does not know yet, so that its ends send them again. Otherwise the node would
-// reset the server, or give the Pod's packet another source port.
+// EgressMoving adds the rules for an Egress IP whose conntrack entries are being copied between two nodes. They drop
+// the packets of connections that conntrack does not know yet, so that both ends retransmit. Otherwise the node would
+// send a reset to the server, or give the Pod's packet another source port.
 func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 	for _, proto := range []string{"tcp", "udp"} {
 		rule(l, ip.Is6(), "filter", chainInput, bandOurs+10, "-d %s -p %s -m conntrack --ctstate INVALID,NEW -j DROP",
@@ -22,7 +22,7 @@ func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 	if mark == 0 {
 		return
 	}
-	// If an old iptables drops the match tcp, as described at rule, new connections wait for the end of the move too.
+	// If an old iptables drops the tcp match (see rule), new connections also wait until the move has ended.
 	midStream, err := host.NewIPTables(host.IPTables{
 		Family: family(ip.Is6()), Table: "filter", Chain: chainForward, Priority: bandNodes + 10,
 		Rule: fmt.Sprintf("-p tcp ! --syn -m conntrack --ctstate NEW -m connmark --mark %#x/%#x -j DROP",
@@ -31,8 +31,8 @@ func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 	Add(l, midStream, err)
 }
 
-// HolderEntries returns the conntrack entries that the holder of an Egress IP has for a connection: that of the host,
-// and that of the switch if the Pod is on another node.
+// HolderEntries returns the two conntrack entries that the holder of an Egress IP needs for the connection c. ofHost is
+// the host's SNAT entry. ofSwitch is the switch's entry, which is needed only if the Pod is on another node.
 func HolderEntries(c boundary.EgressConnection, mark uint16) (ofHost, ofSwitch datapath.OpenConnection) {
 	ofHost = datapath.OpenConnection{Replied: c.Replied, Closing: c.Closing, Seconds: max(c.Seconds, 1)}
 	ofHost.ConntrackEntry = datapath.ConntrackEntry{
@@ -45,13 +45,13 @@ func HolderEntries(c boundary.EgressConnection, mark uint16) (ofHost, ofSwitch d
 	return ofHost, ofSwitch
 }
 
-// IsFromPod reports whether an entry is the switch's for a connection that a Pod of this node has opened.
+// IsFromPod reports whether e is the switch's main-zone entry for a connection that a local Pod has opened.
 func IsFromPod(e datapath.ConntrackEntry) bool {
 	return e.Zone == zoneMain(e.OrigSrc.Addr().Is6()) && uint64(e.Mark)&ctSource.Mask().Lo == fromPod
 }
 
-// StrayAck returns the frame of a TCP acknowledgement for a Pod. If its sequence number is outside the window, the
-// Pod's kernel replies with a valid one (RFC 9293, section 3.10.7.4).
+// StrayAck returns a frame with a TCP ACK from server to pod. If seq is outside the Pod's receive window, the Pod's
+// kernel replies with a valid ACK (RFC 9293, section 3.10.7.4).
 func (n *Node) StrayAck(mac of.MAC, pod, server netip.AddrPort, seq uint32) []byte {
 	const ack = 0x10
 	s := dns.Segment{From: server.Port(), To: pod.Port(), Seq: seq, Flags: ack}

@@ -8,7 +8,7 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// headers is what a report needs of a frame.
+// headers holds the header fields of a frame that a Report needs.
 type headers struct {
 	src, dst        netip.AddrPort
 	proto           uint8
@@ -16,8 +16,8 @@ type headers struct {
 	fragment, opens bool
 }
 
-// ReadIP reads the IP packet in an Ethernet frame. Its data ends early if the frame is cut off. It returns false if the
-// frame is not IP, or ends within the headers.
+// ReadIP parses the IP packet in an Ethernet frame. If the frame is truncated, so is the packet's data. ReadIP returns
+// false if the frame is not IP, or ends within the IP headers.
 func ReadIP(frame []byte) (p dns.Packet, ok bool) {
 	const (
 		ethernet                  = 14
@@ -61,7 +61,8 @@ func ReadIP(frame []byte) (p dns.Packet, ok bool) {
 	return p, true
 }
 
-// readHeaders reads an Ethernet frame. It returns false if that is not IP, is cut off, or is a later fragment.
+// readHeaders parses the IP and transport headers of an Ethernet frame. It returns false if the frame is not IP, ends
+// within these headers, or is a fragment other than the first.
 func readHeaders(frame []byte) (h headers, ok bool) {
 	const (
 		syn, ack, rst = 0x02, 0x10, 0x04

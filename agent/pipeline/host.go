@@ -9,7 +9,7 @@ import (
 	"towtank/datapath/host"
 )
 
-// Chains and sets of ours on the host.
+// Towtank's iptables chains and ipsets. The comment on a chain names its tables.
 const (
 	chainRawIn       = "TOWTANK-PREROUTING"  // raw
 	chainRawOut      = "TOWTANK-OUTPUT"      // raw
@@ -17,33 +17,33 @@ const (
 	chainPrerouting  = "TOWTANK-PREROUTING"  // nat
 	chainOutput      = "TOWTANK-OUTPUT"      // nat
 	chainEgress      = "TOWTANK-POSTROUTING" // nat
-	chainPostrouting = "TOWTANK-SOURCE"      // nat, mangle; its name sorts its jump behind that to chainEgress
+	chainPostrouting = "TOWTANK-SOURCE"      // nat, mangle; the name sorts its jump after the jump to chainEgress
 	chainInput       = "TOWTANK-INPUT"       // filter
 	chainFilterOut   = "TOWTANK-OUTPUT"      // filter
 	chainForward     = "TOWTANK-FORWARD"     // filter, mangle
 	setPods          = "TOWTANK-POD-IP"
 	setNodes         = "TOWTANK-NODE-IP" // transport addresses of the other nodes
 	setNodePorts     = "TOWTANK-NODEPORT"
-	setExternals     = "TOWTANK-EXTERNAL" // ports of external addresses that the node itself has
+	setExternals     = "TOWTANK-EXTERNAL" // ports of external addresses that are assigned to the node
 	setServices      = "TOWTANK-SERVICE"  // addresses that the bridge serves
 )
 
-// Bands of priority in the chains.
+// The base priorities of the rules in a chain. Lower numbers come first.
 const (
 	bandUntracked  = 100 // raw: tunnels
-	bandTracked    = 150 // raw: exceptions to the next
+	bandTracked    = 150 // raw: exceptions to bandDirect
 	bandDirect     = 200 // raw: direct server return
-	bandForged     = 30  // raw, filter: what other machines send in the name of this node or its Pods
-	bandFrequent   = 40  // filter: what most packets match, and later rules would accept too
-	bandNodes      = 50  // filter, nat: what only nodes may reach
+	bandForged     = 30  // raw, filter: packets that forge an address of this node or its Pods
+	bandFrequent   = 40  // filter: the most frequent packets, which later rules would accept too
+	bandNodes      = 50  // filter, nat: ports that only nodes may reach
 	bandMarkMAC    = 100 // mangle: source MAC to mark
-	bandSave       = 200 // mangle: mark to and from the connection
-	bandFailClosed = 300 // mangle: what should have a mark and has none
+	bandSave       = 200 // mangle: save and restore the connection mark
+	bandFailClosed = 300 // mangle: drop Egress packets that lack a valid mark
 	bandEgress     = 100 // nat: Egress SNAT
-	bandExternal   = 100 // nat: external addresses that the node itself has
-	bandMasquerade = 200 // nat: everything else that leaves
-	bandSkipped    = 250 // nat: Services that others serve
-	bandOurs       = 300 // nat: what nobody else is to translate, such as a kube-proxy or flannel that left its rules
+	bandExternal   = 100 // nat: external addresses that are assigned to the node
+	bandMasquerade = 200 // nat: all other traffic that leaves the node
+	bandSkipped    = 250 // nat: Services that another proxy serves
+	bandOurs       = 300 // nat: stops translation by others, such as rules left by kube-proxy or flannel
 )
 
 func family(v6 bool) host.Family {
@@ -60,9 +60,11 @@ func setName(base string, v6 bool) string {
 	return base
 }
 
-// rule adds an iptables rule. It has to survive a save and restore by the host's own iptables. Version 1.8.7 and older
-// silently drop the matches tcp, udp and mark that later versions wrote, and keep the rest of the rule. So ports are
-// matched with toPort, and a rule with -m mark must open nothing without that match (TestRulesSurviveOldIPTables).
+// rule adds an iptables rule whose text is given by format and args.
+//
+// The rule must survive a save and restore by the host's own iptables. Version 1.8.7 and older silently drop the
+// matches tcp, udp and mark that later versions wrote, and keep the rest of the rule. So match ports with toPort, and
+// make sure that a rule with -m mark allows nothing more without that match (TestRulesSurviveOldIPTables).
 func rule(l *List, v6 bool, table, chain string, priority int, format string, args ...any) {
 	r, err := host.NewIPTables(host.IPTables{
 		Family: family(v6), Table: table, Chain: chain, Priority: priority, Rule: fmt.Sprintf(format, args...),
@@ -73,13 +75,14 @@ func rule(l *List, v6 bool, table, chain string, priority int, format string, ar
 	Add(l, r, err)
 }
 
-// markRule adds a rule to chainMark. Every packet pays for that chain, so it exists only while it has rules.
+// markRule adds a rule to chainMark in the mangle table, together with the chain and the jump to it. The chain slows
+// every packet, so it exists only while it has rules.
 func markRule(l *List, v6 bool, priority int, format string, args ...any) {
 	hook(l, family(v6), "mangle", "PREROUTING", chainMark)
 	rule(l, v6, "mangle", chainMark, priority, format, args...)
 }
 
-// toPort matches a protocol and a destination port.
+// toPort returns the iptables match for a protocol and a destination port.
 func toPort(proto string, port uint16) string {
 	return fmt.Sprintf("-p %s -m multiport --dports %d", proto, port)
 }
@@ -88,7 +91,7 @@ func fromPort(proto string, port uint16) string {
 	return fmt.Sprintf("-p %s -m multiport --sports %d", proto, port)
 }
 
-// hook adds a chain of ours, and the jump to it from a built-in one.
+// hook adds the chain name to an iptables table, and the jump to it from the chain builtin.
 func hook(l *List, f host.Family, table, builtin, name string) { hookAt(l, f, table, builtin, name, 0) }
 
 func hookAt(l *List, f host.Family, table, builtin, name string, priority int) {
@@ -103,26 +106,26 @@ func sysctl(l *List, name, value string) {
 	Add(l, s, err)
 }
 
-// Gateway adds what can be on the host once the gateway port is a device there: its addresses, the
-// way to the Service network, and the settings that the pipeline relies on.
+// Gateway adds the host objects that need the gateway port to exist as a device: its link settings and addresses, the
+// routes to the local Pods and the Service network, and the sysctls that the pipeline relies on.
 func (n *Node) Gateway(l *List) {
 	gateway := n.Cfg.ToHost.Name
 	link, err := host.NewLink(host.Link{Name: gateway, Type: host.LinkDevice, MTU: n.Cfg.MTU, MAC: hostMAC(n.GWMAC),
 		Alias: host.AliasPrefix + "gateway", TxOff: n.MarkInMAC})
 	Add(l, link, err)
 	sysctl(l, "net.ipv4.ip_forward", "1")
-	// The bridge accepts ARP from the gateway only in the name of the gateway's address.
+	// The bridge accepts ARP from the gateway only if the sender address is the gateway's address.
 	sysctl(l, "net.ipv4.conf."+gateway+".arp_announce", "1")
-	// Pods of other nodes may come by the tunnel, and be reached by the uplink (2 wants any way back, and wins over a 1
-	// that the node has for all devices).
+	// Packets from other nodes' Pods may arrive through the tunnel while the route back uses the uplink. Loose mode (2)
+	// accepts any route back, and overrides a strict mode (1) that is set for all devices.
 	sysctl(l, "net.ipv4.conf."+gateway+".rp_filter", "2")
 	if n.Cfg.LoopbackNodePorts() {
-		// What the node sends to 127.0.0.1 and the answers may pass the gateway port, and no other device.
+		// Let the node's packets to 127.0.0.1, and their replies, pass through the gateway port but no other device.
 		sysctl(l, "net.ipv4.conf."+gateway+".route_localnet", "1")
 	}
 	if n.HasDSR() {
-		// The answer of an endpoint comes from the bridge in the name of the address dialled, which may be
-		// one that this node holds.
+		// An endpoint's reply comes from the bridge with the load-balancer address as its source, and this node may
+		// hold that address.
 		sysctl(l, "net.ipv4.conf."+gateway+".accept_local", "1")
 	}
 	for _, v6 := range n.Cfg.Families() {
@@ -134,8 +137,8 @@ func (n *Node) Gateway(l *List) {
 			if cidr.Addr().Is6() == v6 {
 				a, err := host.NewAddress(host.Address{Prefix: netip.PrefixFrom(gw, cidr.Bits()), Link: gateway})
 				Add(l, a, err)
-				// The kernel makes this route of the address, too, behind that of any device which had such an address
-				// before.
+				// The kernel also creates this route for the address, but ranks it behind the route of any device that
+				// had such an address before.
 				n.route(l, host.Route{Dst: cidr, Dev: gateway})
 			}
 		}
@@ -153,35 +156,36 @@ func (n *Node) Gateway(l *List) {
 	}
 }
 
-// hostTable has the host's routes to Pods, Services and external addresses. The rule of priorityHost has it asked
-// before the main table and those of VPNs: what others have there is never in the way, and stays.
+// hostTable is the route table with the routes to Pods, Services and external addresses. A policy rule at priorityHost
+// consults it before the main table and the tables of VPNs, so routes in those tables never interfere, and need not be
+// removed.
 const (
 	hostTable    = host.FirstTable
 	priorityHost = 116
 )
 
-// fallbackTable is asked when the node knows no other way, not even a default route.
+// fallbackTable is the route table that is consulted last, when no other table has a route, not even a default route.
 const (
 	fallbackTable    = host.LastTable
-	priorityFallback = 32768 // the last rule of the kernel itself has 32767
+	priorityFallback = 32768 // the kernel's own last rule has 32767
 )
 
-// route adds a route to the table of the agent.
+// route adds r to hostTable.
 func (n *Node) route(l *List, r host.Route) {
 	r.Table = hostTable
 	o, err := host.NewRoute(r)
 	Add(l, o, err)
 }
 
-// routeViaBridge adds the route that takes a destination from the host to the bridge.
+// routeViaBridge adds the host route that sends packets for dst to the bridge.
 func (n *Node) routeViaBridge(l *List, dst netip.Prefix) {
 	n.route(l, host.Route{Dst: dst, Via: ServiceVIP(dst.Addr().Is6()), Dev: n.Cfg.ToHost.Name, Onlink: true})
 }
 
 func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-// Netfilter adds the chains, the jumps to them, the sets, and the rules that do not depend on any
-// object of the API.
+// Netfilter adds the iptables chains, the jumps to them, the ipsets, and the rules that do not depend on any Kubernetes
+// object.
 func (n *Node) Netfilter(l *List) {
 	for _, v6 := range n.Cfg.Families() {
 		n.netfilter(l, v6)
@@ -214,8 +218,8 @@ func (n *Node) netfilter(l *List, v6 bool) {
 
 	if n.MarkInMAC {
 		n.saveMark(l, v6)
-		// Only the first packet brings its mark as a source MAC. What comes with a carrier that is not known has no
-		// mark, and must not leave (it would leave with the node's address).
+		// Only the first packet of a connection gets its mark from the source MAC address. A packet with an unknown
+		// source MAC address gets no mark, and must be dropped, because it would leave with the node's address.
 		markRule(l, v6, bandSave+10,
 			"-i %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir ORIGINAL -j CONNMARK --restore-mark --nfmask "+
 				"%#x --ctmask %#x",
@@ -225,7 +229,8 @@ func (n *Node) netfilter(l *List, v6 bool) {
 			n.Cfg.ToHost.Name, VirtualMAC, MarkMask)
 	}
 	if !v6 && n.Cfg.LoopbackNodePorts() {
-		// Nobody else reaches what the node serves on 127.0.0.1. Answers have another destination here.
+		// Keep other machines from reaching the node's servers on 127.0.0.1. At this hook, replies still have another
+		// destination.
 		hook(l, f, "raw", "PREROUTING", chainRawIn)
 		rule(l, v6, "raw", chainRawIn, bandForged, "-d 127.0.0.0/8 ! -i lo -j DROP")
 	}
@@ -241,9 +246,10 @@ func (n *Node) netfilter(l *List, v6 bool) {
 			rule(l, v6, "nat", chain, bandOurs, "-m set --match-set %s dst -j ACCEPT", setName(setServices, v6))
 		}
 	}
-	// If an old iptables drops this match, others translate less, which hides no client behind the gateway.
-	// What others marked they want to translate: kube-proxy serves NodePorts without proxyAll, and portmap host ports.
-	// The node's own packets are left to others too: a service mesh gives the kubelet's probes a source address.
+	// Other programs mark the packets that they want to translate: kube-proxy serves NodePorts without proxyAll, and
+	// portmap serves host ports. So only unmarked packets are exempt from their rules. The node's own packets are not
+	// exempt either, because a service mesh gives the kubelet's probes a source address. If an old iptables drops the
+	// mark match, other programs translate less, which hides no client behind the gateway's address.
 	unmarked := fmt.Sprintf("-m addrtype ! --src-type LOCAL -m mark --mark 0x0/%#x", ^(MarkMask | n.nodeMark()))
 	n.addClientRules(l, v6)
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "-o %s %s -j ACCEPT", n.Cfg.ToHost.Name, unmarked)
@@ -268,28 +274,32 @@ func (n *Node) netfilter(l *List, v6 bool) {
 		if v6 {
 			ping = "-p ipv6-icmp -m icmp6 --icmpv6-type 128 -j ACCEPT"
 		}
-		rule(l, v6, "filter", chainInput, bandOurs, "%s", ping) // by which others tell a dead node from a silent agent
+		rule(l, v6, "filter", chainInput, bandOurs, "%s", ping) // peers ping to tell a dead node from a dead agent
 	}
 	n.masquerade(l, v6, podCIDR)
 }
 
-// saveMark has conntrack keep the mark of a connection's first packet: it says which connections an Egress began.
+// saveMark adds the rule that copies the Egress mark of a connection's first packet to the connection mark. That mark
+// identifies the connections that were opened through an Egress.
 func (n *Node) saveMark(l *List, v6 bool) {
 	markRule(l, v6, bandSave,
 		"-i %s -m conntrack --ctstate NEW -m mark ! --mark 0x0/%#x -j CONNMARK --save-mark --nfmask %#x --ctmask %#x",
 		n.Cfg.ToHost.Name, MarkMask, MarkMask, MarkMask)
 }
 
-// podSourceMatches matches the sources of what Pods send, as the host sees it. Answers by direct server return have others.
+// podSourceMatches returns the iptables matches for the source addresses that Pod traffic has on the host: Pod
+// addresses and virtual addresses. Replies by direct server return have other sources.
 func podSourceMatches(v6 bool) []string {
 	return []string{"-m set --match-set " + setName(setPods, v6) + " src", "-s " + virtualNet(v6).String()}
 }
 
-// protectNodeOnlyPorts keeps the ports of tunnels and gossip to the nodes. The switch drops what Pods send there
-// (forNodesOnly). Here come fragments, whose ports it does not see, and what the host has translated since. And
-// whatever translates ports of the node, such as a host port of a Pod, gets none of these. Neither does kube-proxy
-// for a Service's external IP: not on the sending node, and not on a node that no longer has the Egress IP to which
-// another node still tunnels.
+// protectNodeOnlyPorts adds the rules that restrict the tunnel, gossip and WireGuard ports to nodes. The switch already
+// drops the packets that Pods send to these ports (see nodeOnlyPorts). These rules catch fragments, whose ports the
+// switch cannot match, and packets that the host has translated afterwards.
+//
+// The rules also exempt these ports from DNAT by other programs, such as for a Pod's host port, or by kube-proxy for a
+// Service's external IP. The exemption applies on the sending node, and on a node that no longer has an Egress IP to
+// which another node still tunnels.
 func (n *Node) protectNodeOnlyPorts(l *List, v6 bool) {
 	var ports []string
 	if n.Cfg.HasTunnel() {
@@ -316,8 +326,9 @@ func (n *Node) protectNodeOnlyPorts(l *List, v6 bool) {
 	}
 }
 
-// untrackTunnels keeps the kernel's tunnel packets out of conntrack: each connection of a Pod has another source
-// port, and would take two more entries. What passes the gateway port is no tunnel's, and is tracked.
+// untrackTunnels adds the rules that exempt the kernel's tunnel packets from conntrack. Each Pod connection has its own
+// outer source port, and would take two more entries. Packets that pass through the gateway port are not tunnel
+// packets, and stay tracked.
 func (n *Node) untrackTunnels(l *List, v6 bool) {
 	if !n.Cfg.HasTunnel() || n.MarkInMAC {
 		return
@@ -328,13 +339,13 @@ func (n *Node) untrackTunnels(l *List, v6 bool) {
 		"! -i %s %s -m addrtype --dst-type LOCAL -j CT --notrack", gateway, port)
 	hook(l, family(v6), "raw", "OUTPUT", chainRawOut)
 	rule(l, v6, "raw", chainRawOut, bandUntracked, "! -o %s %s -j CT --notrack", gateway, port)
-	// A firewall that lets out new and established connections would drop them.
+	// A firewall that allows only new and established outgoing connections would drop untracked packets.
 	hook(l, family(v6), "filter", "OUTPUT", chainFilterOut)
 	rule(l, v6, "filter", chainFilterOut, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
 }
 
-// dropTranslatedGossip drops the gossip for this node that another table of nftables, such as kube-proxy's, has
-// redirected. Gossip stays tracked, because the host's firewall may accept it by its connection state.
+// dropTranslatedGossip adds the rules that drop gossip for this node if another nftables table, such as kube-proxy's,
+// has redirected it. Gossip stays tracked, because the host's firewall may accept it by its connection state.
 func (n *Node) dropTranslatedGossip(l *List, v6 bool) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok || n.Cfg.GossipPort == 0 {
@@ -347,9 +358,9 @@ func (n *Node) dropTranslatedGossip(l *List, v6 bool) {
 	}
 }
 
-// untrackGossip keeps the gossip port from every translation. The rules of betweenNodes do not apply to other tables
-// of nftables, such as kube-proxy's. The TCP connections that the agent opens stay tracked, because a firewall would
-// not let their replies in.
+// untrackGossip adds the rules that exempt this node's gossip port from conntrack, and thereby from all NAT. The rules
+// of protectNodeOnlyPorts cannot do that for other nftables tables, such as kube-proxy's. The TCP connections that the
+// agent opens stay tracked, because a firewall would otherwise drop their replies.
 func (n *Node) untrackGossip(l *List, v6 bool) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok || n.Cfg.GossipPort == 0 {
@@ -367,9 +378,9 @@ func (n *Node) untrackGossip(l *List, v6 bool) {
 	}
 }
 
-// snatRelayedTunnels gives this node's address to the tunnel packets that it forwards because an Egress IP has just left
-// it. The userspace datapath learns the MAC of a tunnel's far end from its packets. The new holder would otherwise
-// reach their sender through this node, even after this node is switched off.
+// snatRelayedTunnels adds the rule that SNATs to this node's address the tunnel packets that it forwards because an
+// Egress IP has just moved away. The userspace datapath learns the MAC address of a tunnel peer from its packets.
+// Without the rule, the new holder would reach their sender through this node, even after this node is switched off.
 func (n *Node) snatRelayedTunnels(l *List, v6 bool) {
 	if own, ok := n.Cfg.Transport(v6); ok && n.Cfg.HasTunnel() && n.MarkInMAC {
 		rule(l, v6, "nat", chainPostrouting, bandNodes, "-o %s %s -m set --match-set %s src -j SNAT --to-source %s",
@@ -377,9 +388,9 @@ func (n *Node) snatRelayedTunnels(l *List, v6 bool) {
 	}
 }
 
-// masquerade adds the rules that give an address of the node to what has none that is known where it goes. By the
-// uplink and to the bridge it is the one that the node is known by: the kernel would take any that it finds closer to
-// the destination, also one that is there for an Egress.
+// masquerade adds the rules that SNAT packets to an address of the node if their source is not routable at the
+// destination. On the uplink, they use the node's transport address, and towards the bridge the gateway's address.
+// Plain MASQUERADE would let the kernel choose any address that is closer to the destination, even an Egress IP.
 func (n *Node) masquerade(l *List, v6 bool, podCIDR netip.Prefix) {
 	n.masqueradePods(l, podCIDR)
 	n.snatOnUplink(l, v6, 1, ServiceVIP(v6), "")
@@ -391,7 +402,8 @@ func (n *Node) masquerade(l *List, v6 bool, podCIDR netip.Prefix) {
 	rule(l, v6, "nat", chainPostrouting, bandMasquerade+20, "-s %s -j MASQUERADE", ServiceVIP(v6))
 }
 
-// masqueradePods gives what Pods with these addresses send to others than Pods an address of the node.
+// masqueradePods adds the rules that SNAT packets from the Pod addresses in from to an address of the node, unless
+// their destination is a Pod.
 func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 	v6 := from.Addr().Is6()
 	notToPods := fmt.Sprintf("-m set ! --match-set %s dst ", setName(setPods, v6))
@@ -400,13 +412,15 @@ func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 		notToPods)
 }
 
-// snatOnUplink gives what leaves by the uplink the address that the node is known by.
+// snatOnUplink adds the rules that SNAT packets to the node's transport address if they leave by the uplink, have the
+// source from, and satisfy the iptables text in match. Packets from the tunnel or gossip port also get another port.
+// order is added to the rules' priorities.
 func (n *Node) snatOnUplink(l *List, v6 bool, order int, from any, match string) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok {
 		return
 	}
-	var ports []string // replies to these would not be translated back
+	var ports []string // replies to these source ports would not be translated back
 	if port := n.fromTunnelPort(); port != "" {
 		ports = append(ports, port)
 	}
@@ -421,7 +435,8 @@ func (n *Node) snatOnUplink(l *List, v6 bool, order int, from any, match string)
 		n.Cfg.Uplink, match, own)
 }
 
-// PodAddress adds what the host has for the whole Pod network of the node, for a Pod's address outside of it.
+// PodAddress adds the route, the ipset entry and the masquerade rules for a local Pod whose address ip is outside the
+// node's Pod CIDR.
 func (n *Node) PodAddress(l *List, ip netip.Addr) {
 	n.route(l, host.Route{Dst: hostPrefix(ip), Dev: n.Cfg.ToHost.Name})
 	e, err := host.NetEntry(setName(setPods, ip.Is6()), hostPrefix(ip))
@@ -429,8 +444,9 @@ func (n *Node) PodAddress(l *List, ip netip.Addr) {
 	n.masqueradePods(l, hostPrefix(ip))
 }
 
-// fromTunnelPort matches what must not leave with the port that it has, "" if all may: Open vSwitch takes every answer
-// to the tunnels' port on an address of the node for a packet of a tunnel.
+// fromTunnelPort returns the iptables match for UDP packets whose source port is the tunnel port, or "" if the node has
+// no tunnel. Such packets must get another port when they are SNATed, because Open vSwitch would treat the replies as
+// tunnel packets.
 func (n *Node) fromTunnelPort() string {
 	if !n.Cfg.HasTunnel() {
 		return ""
@@ -438,11 +454,12 @@ func (n *Node) fromTunnelPort() string {
 	return fromPort("udp", n.Cfg.TunnelPort())
 }
 
-// withEphemeralPorts is an address with the ports that it leaves with instead: those that Linux gives to clients
+// withEphemeralPorts returns a SNAT target for the address a with the ports that Linux gives to clients by default
 // (net.ipv4.ip_local_port_range).
 func withEphemeralPorts(a netip.Addr) string { return netip.AddrPortFrom(a, 32768).String() + "-60999" }
 
-// Peer adds the host's way to the Pods of another node.
+// PeerRoutes adds the host's routes and ipset entries for the Pod CIDR of another node, whose transport address is
+// peer.
 func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 	v6 := cidr.Addr().Is6()
 	pods, err := host.NetEntry(setName(setPods, v6), cidr)
@@ -461,26 +478,27 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 		Add(l, r, err)
 	}
 	if peer.Is6() != v6 || !n.Cfg.TransportSubnet(v6).Contains(peer) {
-		return // the network between the nodes knows the way, or nobody does
+		return // only the network between the nodes can have a route
 	}
 	own, _ := n.Cfg.Transport(v6)
 	n.route(l, host.Route{Dst: cidr, Via: peer, Dev: n.Cfg.Uplink, Src: own})
 }
 
-// ExternalAddress adds the host's way to a load-balancer or external address of a Service.
+// ExternalAddress adds the host's route to the bridge for a load-balancer or external address of a Service, and exempts
+// the address from DNAT by other programs.
 func (n *Node) ExternalAddress(l *List, ip netip.Addr) {
 	n.routeViaBridge(l, hostPrefix(ip))
 	n.addToServiceSet(l, hostPrefix(ip))
 }
 
-// addToServiceSet keeps others from translating what goes to addresses that the bridge serves.
+// addToServiceSet adds addrs to the ipset of addresses that the bridge serves, which other programs must not translate.
 func (n *Node) addToServiceSet(l *List, addrs netip.Prefix) {
 	e, err := host.NetEntry(setName(setServices, addrs.Addr().Is6()), addrs)
 	Add(l, e, err)
 }
 
-// HealthPort has the host let health checks of a Service in: to the node's own addresses, and to those of the
-// balancers, which the node need not have.
+// HealthPort adds the rules that accept a Service's health checks on the TCP port. Checks that are sent to one of the
+// load-balancer addresses in balancers, which the node need not have, are DNATed to the node's transport address.
 func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 	for _, v6 := range n.Cfg.Families() {
 		rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", toPort("tcp", port))
@@ -499,16 +517,16 @@ func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 	}
 }
 
-// NodePort adds what has the host send a NodePort on one of its addresses to the bridge.
+// NodePort adds the ipset entry that makes the host send a NodePort on the address node to the bridge.
 func (n *Node) NodePort(l *List, node netip.Addr, proto uint8, port uint16) {
 	e, err := host.PortEntry(setName(setNodePorts, node.Is6()), node, proto, port)
 	Add(l, e, err)
 }
 
-// OwnExternal has the host send a port of an external address to the bridge, under the address that stands in for it:
-// the kernel would deliver its own address to itself, and other ports may be those of a machine. Unlike
-// NodePorts, which the bridge knows by their number, such ports are told apart by their addresses, so
-// each has its own stand-in.
+// OwnExternal adds the rules and routes that make the host DNAT one port of the external address ip to the stand-in
+// address virtual, which is routed to the bridge. A plain route is not enough: the kernel would deliver its own address
+// locally, and the other ports may belong to a real machine. The bridge tells NodePorts apart by port number, but these
+// ports by address, so each external address has its own stand-in.
 func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port uint16) {
 	v6 := ip.Is6()
 	e, err := host.PortEntry(setName(setExternals, v6), ip, proto, port)
@@ -518,7 +536,7 @@ func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port ui
 			hostPrefix(ip), setName(setExternals, v6), virtual)
 	}
 	n.StandInRoute(l, virtual)
-	// A process of the node can only dial what the node has a route to.
+	// A process on the node can connect only to an address for which the node has a route.
 	r, err := host.NewRoute(host.Route{Dst: hostPrefix(ip), Via: ServiceVIP(v6), Dev: n.Cfg.ToHost.Name, Onlink: true,
 		Table: fallbackTable})
 	Add(l, r, err)
@@ -526,10 +544,10 @@ func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port ui
 	Add(l, last, err)
 }
 
-// StandInRoute adds the host's route to an address that stands in for an external one, see OwnExternal.
+// StandInRoute adds the host's route to the bridge for the stand-in of an external address. See OwnExternal.
 func (n *Node) StandInRoute(l *List, virtual netip.Addr) { n.routeViaBridge(l, hostPrefix(virtual)) }
 
-// VirtualIPOf reads address and stand-in from a rule that OwnExternal made.
+// VirtualIPOf returns the external address and its stand-in if t is a DNAT rule that OwnExternal has built.
 func VirtualIPOf(t host.IPTables) (ip, virtual netip.Addr, ok bool) {
 	if t.Table != "nat" || t.Chain != chainPrerouting || t.Priority != bandExternal {
 		return netip.Addr{}, netip.Addr{}, false
@@ -544,10 +562,10 @@ func VirtualIPOf(t host.IPTables) (ip, virtual netip.Addr, ok bool) {
 	return p.Addr(), a, err1 == nil && err2 == nil
 }
 
-// EgressAddress adds the address itself, on the link that it is served on.
+// EgressAddress adds ip as an address of the uplink.
 func (n *Node) EgressAddress(l *List, ip netip.Addr) {
-	// A deprecated IPv6 address is never chosen as a source by itself: of two addresses on the link the
-	// node's own must stay the one (RFC 6724, rule 3 before rule 8).
+	// The kernel does not choose a deprecated IPv6 address as a source, so the node's own address remains the default
+	// source on the link (RFC 6724, rule 3 before rule 8).
 	a, err := host.NewAddress(host.Address{Prefix: hostPrefix(ip), Link: n.Cfg.Uplink, Deprecated: ip.Is6()})
 	Add(l, a, err)
 }

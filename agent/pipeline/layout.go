@@ -5,18 +5,19 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// The tables, in the order in which a packet meets them.
+// The OpenFlow tables, in the order in which a packet passes through them.
 //
 //	 0 Root ──arp──▶ 1 ARPGuard ──▶ 3 Neighbours ◀── 2 NDGuard ◀──nd── 0
 //	   │ip
-//	10 Classifier: who sent it, and may it ──▶ 20 UnSNAT ──▶ 21 Zone (ct) ──▶ 22 State
+//	10 Classifier: source and spoof check ──▶ 20 UnSNAT ──▶ 21 Zone (ct) ──▶ 22 State
 //	   20 ──▶ 23 Shortcut ──▶ 40, or back to 20: see shortcuts.go
 //	   22 new ──▶ 30 PreRouting: resubmit to 31 NodePortMark, 33 ServiceLB
 //	              33 ──▶ 32 Affinity (learned only) ──▶ 33   (affinity and DSR)
 //	              33 ──group──▶ 35 EndpointDNAT ──▶ 40      (DSR: 35 ──▶ 36 DSR ──▶ tunnel)
 //	              33 ──group──▶ 34 ServicePart ──group──▶ 35   (over 25 endpoints)
 //	   22 known ─▶ 40 L3Forwarding ──▶ 41 EgressMark ──▶ 42 EgressQoS ─┐
-//	                        └──▶ 43 DecTTL ──▶ 50 SNATMark ──▶ 51 SNAT ─┴─▶ 60 L2Forwarding ──▶ 61 Commit ──▶ 70 Output
+//	                        └──▶ 43 DecTTL ──▶ 50 SNATMark ──▶ 51 SNAT ─┴─▶ 60 L2Forwarding
+//	   60 ──▶ 61 Commit ──▶ 70 Output
 //	 0 Root ──from a secondary interface of a Pod──▶ 80 Segment
 //	35, 40 ──new, if policies apply──▶ 90 to 98: see policy.go
 const (
@@ -51,7 +52,7 @@ const (
 	TableSegment       = 80 // secondary interfaces of Pods
 
 	tablePolicyStart   = 90
-	tableEgressAdmin   = 91 // the first of six, see tableOf
+	tableEgressAdmin   = 91 // the first of six tier tables, see tableOf
 	tablePolicyAllowed = 97
 	tablePolicyDenied  = 98
 )
@@ -75,54 +76,56 @@ var tableNames = map[uint8]string{
 	tableEgressAdmin + 5: "IngressBaseline",
 }
 
-// TableName returns the name of a table, "" if it is not ours.
+// TableName returns the name of OpenFlow table t, or "" if the pipeline has no such table.
 func TableName(t uint8) string { return tableNames[t] }
 
-// Registers. Every range is used for one thing only.
+// The registers in which flows keep the state of a packet.
 var (
-	regSource        = openflow.Reg(0).Range(0, 3)
+	// regSource is where the packet entered the bridge: fromTunnel, fromGateway or fromPod.
+	regSource = openflow.Reg(0).Range(0, 3)
+	// regDest is where the packet is going: toTunnel, toGateway, or 0 for a local Pod.
 	regDest          = openflow.Reg(0).Range(4, 7)
-	regRouted        = openflow.Reg(0).Range(9, 9)   // MAC addresses are to be rewritten
-	regTrackLater    = openflow.Reg(0).Range(10, 11) // see Shortcuts
+	regRouted        = openflow.Reg(0).Range(9, 9)   // the MAC addresses must be rewritten
+	regTrackLater    = openflow.Reg(0).Range(10, 11) // conntrack work left for TableCommit, see Shortcuts
 	regShortcutTried = openflow.Reg(0).Range(12, 12) // tableShortcut has been searched
-	regViaHost       = openflow.Reg(0).Range(13, 13) // see viaHost
-	regNoEndpoint    = openflow.Reg(0).Range(14, 14) // refuse
-	regStrict        = openflow.Reg(0).Range(15, 15) // see StrictSource
-	regMarkInMAC     = openflow.Reg(0).Range(18, 18) // the source MAC carries a mark already
-	regToPort        = openflow.Reg(0).Range(21, 21) // reg1 is where it goes
-	regHandled       = openflow.Reg(0).Range(22, 22) // from the agent, which did what it can: see fragments
-	regStandIn       = openflow.Reg(0).Range(23, 23) // begins a connection for fragments, and goes nowhere
-	regPolicyChecked = openflow.Reg(0).Range(24, 24) // by the policies
-	regLearned       = openflow.Reg(0).Range(25, 25) // the endpoint is that of a learned flow
-	regDirection     = openflow.Reg(0).Range(26, 26) // in which policies have denied it
+	regViaHost       = openflow.Reg(0).Range(13, 13) // the client needs the gateway's address, see addViaHostFlow
+	regNoEndpoint    = openflow.Reg(0).Range(14, 14) // no endpoint was found; the packet goes to the agent
+	regStrict        = openflow.Reg(0).Range(15, 15) // from a Pod marked by StrictSource
+	regMarkInMAC     = openflow.Reg(0).Range(18, 18) // the source MAC address already carries an Egress mark
+	regToPort        = openflow.Reg(0).Range(21, 21) // regOut has the output port
+	regHandled       = openflow.Reg(0).Range(22, 22) // the agent has re-injected the packet, see fragments.go
+	regStandIn       = openflow.Reg(0).Range(23, 23) // only creates a conntrack entry for fragments; is never output
+	regPolicyChecked = openflow.Reg(0).Range(24, 24) // the packet has been sent through the policy tables
+	regLearned       = openflow.Reg(0).Range(25, 25) // the endpoint comes from a learned flow
+	regDirection     = openflow.Reg(0).Range(26, 26) // the direction in which policies denied the packet
 	regFirst         = openflow.Reg(0).Range(27, 27) // the first packet of its connection, see Observe
-	regReported      = openflow.Reg(0).Range(28, 28) // the agent has got a copy
-	regAudited       = openflow.Reg(0).Range(29, 29) // policies would have dropped it
-	regReportable    = openflow.Reg(0).Range(30, 30) // see addPolicyEndFlows
+	regReported      = openflow.Reg(0).Range(28, 28) // a copy has been sent to the agent
+	regAudited       = openflow.Reg(0).Range(29, 29) // audit mode: policies would have dropped the packet
+	regReportable    = openflow.Reg(0).Range(30, 30) // prepared for a report of the denial, see addPolicyEndFlows
 	regOut           = openflow.Reg(1).All()
-	regPart          = openflow.Reg(2).All() // see spread
+	regPart          = openflow.Reg(2).All() // index of a subgroup (addWeightedGroup), or of a flow of RelayErrors
 	regEndpoint4     = openflow.Reg(3).All()
 	regEndpoint6     = openflow.XXReg(3).All()
 	regPort          = openflow.Reg(4).Range(0, 15)
 	regLB            = openflow.Reg(4).Range(16, 18) // state of the load balancer
-	regPortLB        = openflow.Reg(4).Range(0, 18)  // port and state in one match
+	regPortLB        = openflow.Reg(4).Range(0, 18)  // regPort and regLB in one match
 	regNodePort      = openflow.Reg(4).Range(19, 19) // to a NodePort address
 	regExternal      = openflow.Reg(4).Range(21, 21) // to a NodePort, load-balancer or external address
-	regDSR           = openflow.Reg(4).Range(22, 22) // the endpoint's node is to answer the client itself
-	regDSRKnown      = openflow.Reg(4).Range(23, 23) // and was picked for this connection before
-	regDSRZone       = openflow.Reg(4).Range(24, 24) // the packet has passed zoneDSR
+	regDSR           = openflow.Reg(4).Range(22, 22) // the endpoint's node replies to the client, see dsr.go
+	regDSRKnown      = openflow.Reg(4).Range(23, 23) // that node has already been chosen for this connection
+	regDSRZone       = openflow.Reg(4).Range(24, 24) // the packet has passed through zoneDSR
 	regLookedUp      = openflow.Reg(4).Range(25, 25) // TableAffinity has been searched
-	regDSRPicked     = openflow.Reg(4).Range(26, 26) // the node was picked for this packet, and is to be committed
-	regSearched      = openflow.Reg(4).Range(27, 27) // no node has the connection, see Search
-	regFromLocal     = openflow.Reg(4).Range(28, 28) // from a Pod of this node, or from the node
+	regDSRPicked     = openflow.Reg(4).Range(26, 26) // the node was chosen for this packet, and must be committed
+	regSearched      = openflow.Reg(4).Range(27, 27) // the search has found no node with the connection, see Search
+	regFromLocal     = openflow.Reg(4).Range(28, 28) // from a Pod of this node, or from the node itself
 	regMark          = openflow.Reg(5).All()         // Egress mark
-	regSegment       = openflow.Reg(6).All()         // see Segment
+	regSegment       = openflow.Reg(6).All()         // the segment of a secondary interface, see Segment.id
 	regService       = openflow.Reg(7).All()         // the group that the endpoint was picked from
-	regDeniedBy      = openflow.Reg(8).All()         // see rule.Drop
-	regZero          = openflow.Reg(9)               // is never written, see PolicyClause
-	regProto         = openflow.Reg(10).Range(0, 7)  // for policies
-	regReleased      = openflow.Reg(10).Range(8, 15) // not 0 if the agent has held it, see Release
-	regAllowedBy     = openflow.Reg(11).All()        // see ObservedRule
+	regDeniedBy      = openflow.Reg(8).All()         // the reason for a denial, as in rule.Drop.By
+	regZero          = openflow.Reg(9)               // is never written, see addClauseFlows
+	regProto         = openflow.Reg(10).Range(0, 7)  // the IP protocol, for policies
+	regReleased      = openflow.Reg(10).Range(8, 15) // not 0 if the agent has held the packet, see Release
+	regAllowedBy     = openflow.Reg(11).All()        // the rule that allowed the packet, see ObservedRule
 )
 
 // Values of regSource and of the same bits of ct_mark.
@@ -138,31 +141,31 @@ const (
 	toGateway = 2
 )
 
-// MostLearned is how many flows TableAffinity may have: one for each client of a Service with session affinity, and one
-// for each connection by direct server return that conntrack cannot remember. That is a new client every 0.2 s for the
-// three hours of Kubernetes' default, and some 200 MB of memory at the most. For a client whose flow had to go, an
-// endpoint is picked anew.
+// MostLearned is the maximum number of flows in TableAffinity. The table has a flow for each client of a Service with
+// session affinity, and for each direct server return connection that is not recorded in conntrack. The limit allows a
+// new client every 0.2 s for Kubernetes' default affinity of three hours, and needs at most about 200 MB of memory. If
+// a client's flow is evicted, its endpoint is picked again.
 const MostLearned = 50_000
 
 // Values of regLB.
 const (
-	lbSelect   = 1 // no endpoint yet
-	lbSelected = 2 // the registers name the endpoint
-	lbLearn    = 3 // picked, to be remembered
+	lbSelect   = 1 // no endpoint has been picked yet
+	lbSelected = 2 // the registers hold the endpoint
+	lbLearn    = 3 // an endpoint has been picked, and must be stored in a learned flow
 )
 
 // Bits of ct_mark.
 var (
 	ctSource  = openflow.CTMark.Range(0, 3)
 	ctService = openflow.CTMark.Range(4, 4) // destination was translated
-	ctSNAT    = openflow.CTMark.Range(5, 5) // source is to be translated
-	ctHairpin = openflow.CTMark.Range(6, 6) // leaves by the port it came from
+	ctSNAT    = openflow.CTMark.Range(5, 5) // the source needs translation in the SNAT zone
+	ctHairpin = openflow.CTMark.Range(6, 6) // the connection leaves by the port on which it arrived
 )
 
 // ServiceMark is the bit of ct_mark that connections to Services carry.
 const ServiceMark = 0x10
 
-// Cookie kinds: the uppermost 8 bits of a cookie say which kind of unit made the flow.
+// Cookie kinds. The top 8 bits of a flow's cookie identify the kind of unit that rendered the flow.
 const (
 	CookieHost      = unit.CookieHost
 	CookieSandbox   = unit.CookieSandbox
@@ -173,37 +176,39 @@ const (
 	CookiePodEgress = unit.CookiePodEgress
 )
 
-// Cookie returns the cookie of flows of a unit: its kind, and the hash of its name.
+// Cookie returns the cookie for the flows of a unit. It combines the cookie kind with a hash of the unit's name.
 func Cookie(kind uint64, name string) uint64 { return unit.Cookie(kind, name) }
 
-// CookieOf returns the cookie that the flows of a unit have, 0 if a unit of its kind has none.
+// CookieOf returns the cookie for the flows of the named unit, or 0 if units of that kind have no cookie.
 func CookieOf(name string) uint64 { return unit.CookieOf(name) }
 
-// Meters that are not an Egress mark: of packets that go to the agent, see toAgent.
+// The IDs of the meters that limit packet-ins and relayed ICMP errors. The meters of Egress IPs have IDs that derive
+// from their marks (see meterOf).
 const (
-	MeterRefuse   = 256     // from the host and other nodes
-	meterPods     = 1 << 16 // the first of those from Pods
-	metersForPods = 16      // a power of two
+	MeterRefuse   = 256     // packets to refuse, from the host and other nodes
+	meterPods     = 1 << 16 // the first meter for packets to refuse from Pods
+	metersForPods = 16      // the number of these meters, a power of two
 	meterDenied   = meterPods + metersForPods
 	MeterObserved = meterDenied + 1 // copies of allowed connections, see Observe
 	meterRelay    = meterPods - 1   // ICMP errors for other nodes, see RelayErrors
 )
 
-// UserdataRefuse marks packet-ins of connections that are to be refused, or to begin if they are fragments.
+// UserdataRefuse is the userdata of a packet-in for which no Service endpoint was found. The agent refuses the
+// connection or, if the packet is a fragment, helps to open it (see BeginConnection).
 const UserdataRefuse = 1
 
 // userdataDenied marks packet-ins of connections that policies deny.
 const userdataDenied = 2
 
-// userdataObserved marks the copies of allowed connections.
+// userdataObserved marks the packet-ins that copy the first packet of a forwarded connection.
 const userdataObserved = 3
 
-// These mark the copies of DNS answers, the denied packets that the agent holds, and the flows that store answers.
+// The userdata of copies of DNS answers, of denied packets that the agent holds, and of flows that store answers.
 const (
 	userdataAnswer = 4 + iota
 	userdataHeld
 	userdataRemembered
 )
 
-// TablePolicyDenied is the table that reports and drops what policies deny.
+// TablePolicyDenied is the table that reports and drops the packets that policies deny.
 const TablePolicyDenied = tablePolicyDenied

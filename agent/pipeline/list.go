@@ -9,16 +9,17 @@ import (
 	"towtank/datapath"
 )
 
-// List collects what rendering a unit comes to: objects, Events, and the errors of objects that could not be made.
-// Those do not stop the others: the loop logs them and applies the rest, so that one bad field does not cut a whole
-// unit off.
+// List collects the result of rendering a unit: objects, Events, and the errors for objects that could not be built. An
+// error does not stop the rendering. The loop logs it and applies the other objects, so that one bad field does not
+// disable a whole unit.
 type List struct {
 	objects []datapath.Object
 	events  []boundary.Event
 	errs    []error
 }
 
-// Add takes what a constructor such as openflow.NewFlow returned: an object, or the reason why there is none.
+// Add appends the object o to l or, if err is not nil, records err instead. Pass it the results of a constructor such
+// as host.NewRoute.
 func Add[T datapath.Object](l *List, o T, err error) {
 	if err != nil {
 		l.errs = append(l.errs, err)
@@ -27,19 +28,21 @@ func Add[T datapath.Object](l *List, o T, err error) {
 	l.objects = append(l.objects, o)
 }
 
-// Say adds a Warning Event about a Kubernetes object. The loop writes it once, as long as the unit is rendered with it.
+// Say adds a Warning Event about the Kubernetes object ref. The loop writes the Event only once, as long as every
+// rendering of the unit includes it.
 func (l *List) Say(ref boundary.Ref, reason, format string, args ...any) {
 	l.events = append(l.events,
 		boundary.Event{Ref: ref, Type: "Warning", Reason: reason, Message: fmt.Sprintf(format, args...)})
 }
 
-// Rendering returns all of it, as Concern.Render has to.
+// Rendering returns the collected objects, Events and errors in the form that Concern.Render returns.
 func (l *List) Rendering(prec datapath.Precedence) tables.Rendering {
 	return tables.Rendering{Objects: l.objects, Precedence: prec, Events: l.events, Err: l.Err()}
 }
 
-// Objects returns the objects alone.
+// Objects returns the objects that have been added so far.
 func (l *List) Objects() []datapath.Object { return l.objects }
 
-// Err returns why objects could not be made: a fault of the renderer or of its input.
+// Err returns the joined errors of the objects that could not be built, or nil. An error means a bug in the renderer or
+// invalid input.
 func (l *List) Err() error { return errors.Join(l.errs...) }

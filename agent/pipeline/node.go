@@ -1,6 +1,8 @@
-// Package pipeline says how the datapath looks: the OpenFlow tables, registers and marks, and the
-// host's chains, sets and routes around them. It has no state; concerns call it with facts and get
-// objects.
+// Package pipeline defines the layout of a node's datapath: the OpenFlow tables, registers and marks, and the host's
+// iptables chains, ipsets and routes. The concerns call the methods of Node, which add flows, groups and host objects
+// to a List. The package keeps no state of its own.
+//
+// Start with the tables in layout.go and the flows of Node.Static in static.go. README.md explains each feature.
 package pipeline
 
 import (
@@ -14,12 +16,12 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// VirtualMAC is the address of everything that is reached through the gateway or the tunnel, and the
-// source of every packet to the gateway that carries no mark.
+// VirtualMAC is the MAC address of every next hop that is reached through the gateway port or the tunnel. It is also
+// the source address of every packet to the gateway that carries no Egress mark.
 var VirtualMAC = openflow.MAC{0x0e, 0x01, 0x00, 0x00, 0x00, 0x01}
 
-// MarkMAC returns the source address that carries a packet mark to a host on which pkt_mark does
-// not survive the gateway port.
+// MarkMAC returns the source MAC address that encodes an Egress mark. It is used on the userspace datapath, which does
+// not pass pkt_mark through the gateway port to the host.
 func MarkMAC(mark uint16) openflow.MAC {
 	return openflow.MAC{0x0e, 0, 0, 0, byte(mark >> 8), byte(mark)}
 }
@@ -32,8 +34,8 @@ var (
 	nodePortVIP6 = netip.MustParseAddr("fc01::aabb:ccdd:eefe")
 )
 
-// ServiceVIP is the next hop of Service addresses on the host, and the source of connections that
-// enter by the gateway and leave by it again.
+// ServiceVIP returns the virtual address that the host uses as the next hop for Service addresses. It is also the SNAT
+// address of hairpin connections, which leave the bridge by the port on which they entered.
 func ServiceVIP(v6 bool) netip.Addr {
 	if v6 {
 		return serviceVIP6
@@ -41,7 +43,8 @@ func ServiceVIP(v6 bool) netip.Addr {
 	return serviceVIP4
 }
 
-// NodePortVIP is what the host translates NodePort destinations to, so that the bridge sees them.
+// NodePortVIP returns the virtual address to which the host DNATs NodePort traffic, so that the traffic is routed to
+// the bridge.
 func NodePortVIP(v6 bool) netip.Addr {
 	if v6 {
 		return nodePortVIP6
@@ -49,7 +52,7 @@ func NodePortVIP(v6 bool) netip.Addr {
 	return nodePortVIP4
 }
 
-// virtualNet is where all of them are, also those that stand in for external addresses of the node.
+// virtualNet returns the network that contains ServiceVIP, NodePortVIP and the stand-in addresses of OwnExternal.
 func virtualNet(v6 bool) netip.Prefix {
 	if v6 {
 		return netip.MustParsePrefix("fc01::/16")
@@ -57,27 +60,28 @@ func virtualNet(v6 bool) netip.Prefix {
 	return netip.MustParsePrefix("169.254.0.0/16")
 }
 
-// Node is what the pipeline needs to know about its node.
+// Node holds the configuration and the facts of the local node from which flows and host rules are built.
 type Node struct {
 	Cfg *config.Config
-	// GW and TUN are the numbers of gateway and tunnel port, 0 if not known.
+	// GW and TUN are the OpenFlow port numbers of the gateway port and the tunnel port, or 0 if not known.
 	GW, TUN uint32
 	GWMAC   openflow.MAC
-	// MarkInMAC is set where the source MAC carries the packet mark (netdev datapath).
+	// MarkInMAC is set on the userspace (netdev) datapath, where the source MAC address carries the packet mark. The
+	// package also uses it to tell the two datapaths apart.
 	MarkInMAC bool
-	// KeepsPorts is datapath.Features.KeepsPorts.
+	// KeepsPorts is set if the datapath cannot safely pick a free source port on a collision. See datapath.Features.
 	KeepsPorts bool
 
-	recirculates bool        // datapath.Features.Recirculates
-	view         *state.View // nil if the Node was not made by Of
+	recirculates bool        // see datapath.Features.Recirculates
+	view         *state.View // nil if the Node was not created by Of
 }
 
-// Of returns the node that the tables describe.
+// Of returns a Node with the current configuration, port numbers and datapath features from t.
 func Of(t *tables.Tables) *Node {
 	features := t.Features
 	var view *state.View
 	if s := state.Of(t); s != nil {
-		view, features = s.View, s.View.Features() // the same, but the read is recorded
+		view, features = s.View, s.View.Features() // the same features, but this read is recorded
 	}
 	n := &Node{
 		Cfg: t.Cfg, GW: t.OFPort(t.Cfg.ToHost.Name), TUN: t.OFPort(t.Cfg.ToNodes.Name),
@@ -85,20 +89,21 @@ func Of(t *tables.Tables) *Node {
 		KeepsPorts: features.KeepsPorts, recirculates: features.Recirculates, view: view,
 	}
 	if n.requiresEncryption() && n.MarkInMAC {
-		n.TUN = 0 // Open vSwitch came back with the userspace datapath, whose tunnels would bypass WireGuard
+		n.TUN = 0 // Open vSwitch restarted with the userspace datapath, whose tunnels would bypass WireGuard
 	}
 	return n
 }
 
-// Ready reports whether the ports that every flow needs have their numbers.
+// Ready reports whether the port numbers that flows need are known: the gateway's and, if the node has a tunnel, the
+// tunnel's.
 func Ready(t *tables.Tables) bool {
 	return ready(t.Cfg, t.OFPort(t.Cfg.ToHost.Name), t.OFPort(t.Cfg.ToNodes.Name))
 }
 
 func ready(cfg *config.Config, gw, tun uint32) bool { return gw != 0 && (tun != 0 || !cfg.HasTunnel()) }
 
-// GatewayMAC returns the address of a node's gateway port: the one that it has, else one that is made from the node's
-// name.
+// GatewayMAC returns the MAC address of the node's gateway port: cfg.ToHost.MAC if that is valid, or else an address
+// derived from the node's name.
 func GatewayMAC(cfg *config.Config) openflow.MAC {
 	if cfg.ToHost.MAC != "" {
 		if mac, err := openflow.ParseMAC(cfg.ToHost.MAC); err == nil {
@@ -108,12 +113,13 @@ func GatewayMAC(cfg *config.Config) openflow.MAC {
 	return localMAC(0x0a, "gateway/"+cfg.NodeName)
 }
 
-// PodMAC returns the address of a Pod's interface, made from its container.
+// PodMAC returns the MAC address of a Pod's interface, derived from the container ID and the interface name.
 func PodMAC(containerID, ifname string) openflow.MAC {
 	return localMAC(0x0a, "pod/"+containerID+"/"+ifname)
 }
 
-// localMAC returns a locally administered unicast address.
+// localMAC returns a MAC address that consists of the byte first and a hash of seed. The caller chooses first so that
+// the address is a locally administered unicast address.
 func localMAC(first byte, seed string) openflow.MAC {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(seed))
@@ -121,12 +127,12 @@ func localMAC(first byte, seed string) openflow.MAC {
 	return openflow.MAC{first, byte(x >> 32), byte(x >> 24), byte(x >> 16), byte(x >> 8), byte(x)}
 }
 
-// Ready is Ready for the tables that the node is of.
+// Ready reports whether the port numbers of the gateway and, if the node needs one, of the tunnel are known.
 func (n *Node) Ready() bool { return ready(n.Cfg, n.GW, n.TUN) }
 
 func hostMAC(m openflow.MAC) host.MAC { return host.MAC(m) }
 
-// Zones of conntrack: one where Services are translated, one where sources are.
+// zoneMain returns the conntrack zone in which connections are tracked and Service addresses are translated.
 func zoneMain(v6 bool) uint16 {
 	if v6 {
 		return 65510
@@ -134,13 +140,15 @@ func zoneMain(v6 bool) uint16 {
 	return 65520
 }
 
+// zoneSNAT returns the conntrack zone in which source addresses are translated.
 func zoneSNAT(v6 bool) uint16 { return zoneMain(v6) + 1 }
 
-// zoneDSR has the nodes of connections by direct server return, see dsrConnections and dsrFragments. Its entries
-// translate nothing, and are never flushed.
+// zoneDSR returns the conntrack zone that records the node chosen for each direct server return connection (see
+// addDSRConntrackFlows and addDSRFragmentFlows). Its entries translate nothing, and are never flushed.
 func zoneDSR(v6 bool) uint16 { return zoneMain(v6) + 2 }
 
-// Zones returns every conntrack zone in which the pipeline tracks connections of the families.
+// Zones returns the main conntrack zone and the SNAT zone of each IP family in families, where true means IPv6. It
+// omits the zone for direct server return.
 func Zones(families []bool) []uint16 {
 	var z []uint16
 	for _, v6 := range families {
@@ -149,5 +157,5 @@ func Zones(families []bool) []uint16 {
 	return z
 }
 
-// ServiceZone returns the zone in which connections to Services are translated.
+// ServiceZone returns the conntrack zone in which connections to Services are translated.
 func ServiceZone(v6 bool) uint16 { return zoneMain(v6) }

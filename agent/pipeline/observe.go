@@ -8,18 +8,20 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// While a node is observed, the first packet of each connection is copied to the agent. The copy has a meter, and the
-// packet itself goes on. These flows only add to the others: each marks the packet and resubmits it to its own table.
+// While a node is observed, the first packet of each connection is copied to the agent. A meter limits the copies, and
+// does not affect the packet itself. These flows do not replace any others: each marks the packet and resubmits it to
+// the same table.
 //
 //	50 SNATMark: note what was dialled ──▶ 51 SNAT ──▶ 60 ──▶ 61 Commit: copy to the agent ──▶ 70 Output
 //	                                    40, 41 ──────────┘
 //
-// A packet is the first of its connection if ct_mark does not name a source yet. So a repeated SYN is not copied, and
-// neither is a stream of datagrams that get no reply. With direct server return, the endpoint's node makes the copy.
+// A packet is the first of its connection if ctSource is not set yet. So a repeated SYN is not copied, and neither is a
+// stream of datagrams that get no reply. With direct server return, the endpoint's node makes the copy.
 
-// The limits of the copies. A copy costs nearly as much CPU as its connection (docs/reference/benchmarks.md), and the
-// default rate keeps that below a tenth of a slow core. All packet-ins share a queue of 1,024 in ovs-vswitchd, so a
-// burst has to leave room there for the packets that the agent must answer.
+// The default rate and the burst size of the meter for copies of new connections. A copy costs nearly as much CPU as
+// its connection (docs/reference/benchmarks.md), and the default rate keeps that below a tenth of a slow core. All
+// packet-ins share a queue of 1,024 in ovs-vswitchd, so a burst has to leave room there for the packets that the agent
+// must answer.
 const (
 	observedPerSecond = 200
 	observedBurst     = 750
@@ -28,7 +30,8 @@ const (
 // headerBytes is enough of a frame for Ethernet, IP with options, and the beginning of TCP.
 const headerBytes = 128
 
-// Observe adds the flows and the meter that copy new connections to the agent.
+// Observe adds the flows and the meter that copy the first packet of each connection to the agent. It disables the
+// shortcuts. If audit is set, the copies also show whether policies would have dropped the connection.
 func (n *Node) Observe(l *List, c uint64, audit bool) {
 	rate := uint32(cmp.Or(n.Cfg.RecordsPerSecond, observedPerSecond))
 	m, err := of.NewMeter(of.Meter{ID: MeterObserved, PktPS: true, Burst: true, Rate: rate, BurstSize: observedBurst})
@@ -43,7 +46,8 @@ func (n *Node) Observe(l *List, c uint64, audit bool) {
 		first := func(more ...of.Term) []of.Term {
 			return append(terms(of.IPFamily(v6), of.CTStateText("+new+trk"), ctSource.Is(0)), more...)
 		}
-		// After the SNAT zone, the fields of conntrack show neither what was dialled nor that the packet is the first.
+		// After the SNAT zone, the conntrack fields show neither the original destination nor that the packet is the
+		// first.
 		dialled := of.CTNwDst
 		if v6 {
 			dialled = of.CTIPv6Dst
@@ -60,7 +64,8 @@ func (n *Node) Observe(l *List, c uint64, audit bool) {
 	}
 }
 
-// ObservedRule is PolicyRule on a node that is observed: a rule that allows leaves its identifier for the report.
+// ObservedRule replaces PolicyRule on an observed node. If the rule allows a connection, its flow also saves id in a
+// register, for Report.AllowedBy.
 func (n *Node) ObservedRule(l *List, c uint64, p policy.Place, id uint32) {
 	if p.Verdict != policy.Allow {
 		n.PolicyRule(l, c, p, id)
@@ -70,28 +75,30 @@ func (n *Node) ObservedRule(l *List, c uint64, p policy.Place, id uint32) {
 		regAllowedBy.Set(uint64(id)), allowAction(p.Direction))
 }
 
-// Report is a packet-in about a new connection.
+// Report describes a new connection, as parsed from a packet-in.
 type Report struct {
 	// Copied is set for a packet that is forwarded, Denied if policies deny it, and Refused if its Service has no
 	// endpoint. With audit, both Copied and Denied are set.
 	Copied, Denied, Refused bool
-	// Opens is unset for a packet that no client begins a connection with, such as a late FIN or an ICMP error.
+	// Opens is false for a packet that cannot open a connection, such as a late FIN or an ICMP error.
 	Opens bool
 	Proto uint8
 	// Sequence is the sequence number of a SYN.
 	Sequence uint32
-	// Client is the source before this node translated it. Of an echo request, the port is the identifier.
+	// Client is the source before this node translated it. For an ICMP echo request, the port is the identifier.
 	Client netip.AddrPort
 	// Masqueraded is the source that the next node sees, if this node has replaced the client's.
 	Masqueraded netip.AddrPort
-	// Dialled is the destination with which the packet entered the bridge. Server is invalid if it was refused.
+	// Dialled is the destination with which the packet entered the bridge. Server is the destination after DNAT, and is
+	// invalid if the connection was refused.
 	Dialled, Server netip.AddrPort
-	// Group is the group of the Service port that was dialled, or 0.
+	// Group is the OpenFlow group from which a Service endpoint was picked, or 0.
 	Group uint32
 	// Direction and DeniedBy are as in a policy.Drop. AllowedBy is the last rule that allowed the connection, or 0.
 	Direction           policy.Direction
 	DeniedBy, AllowedBy uint32
-	// Mark is the mark of an Egress IP of this node, or 0. Tunnel is where the packet is tunnelled to, if it is.
+	// Mark is the mark of an Egress IP of this node, or 0. Tunnel is the tunnel destination, if the packet is
+	// tunnelled.
 	Mark   uint16
 	Tunnel netip.Addr
 
@@ -99,23 +106,25 @@ type Report struct {
 	packetMark  uint32
 }
 
-// Drop returns the connection as policies have seen it.
+// Drop returns the connection as the policies saw it, that is, with the destination after DNAT.
 func (r *Report) Drop() policy.Drop {
 	return policy.Drop{Direction: r.Direction, By: r.DeniedBy, From: r.Client.Addr(), To: r.Server.Addr(),
 		Proto: r.Proto, Port: r.Server.Port()}
 }
 
-// IsOwn reports whether a process of the node has sent the packet, which policies always allow. It is what
-// ownConnections matches.
+// IsOwn reports whether a process of the node has sent the packet in r. Policies always allow such packets. The test
+// corresponds to matchNodeTraffic.
 func (n *Node) IsOwn(r *Report) bool {
 	gw, _ := n.Cfg.Gateway(r.Client.Addr().Is6())
 	return r.fromGateway && r.Client.Addr() == gw && r.packetMark&n.nodeMark() == n.nodeMark()
 }
 
-// IsCopy reports whether a packet-in with this userdata is the copy of an allowed connection.
+// IsCopy reports whether a packet-in with this userdata is the copy of a forwarded packet, sent by the flows of
+// Observe.
 func IsCopy(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataObserved }
 
-// Reported returns the connection that a packet-in is about, or false if it is about none.
+// Reported parses a packet-in about an observed, denied or refused connection. It returns false if the packet-in should
+// not be recorded.
 func Reported(in *of.PacketIn) (r Report, ok bool) {
 	if len(in.Userdata) == 0 {
 		return r, false
@@ -133,19 +142,19 @@ func Reported(in *of.PacketIn) (r Report, ok bool) {
 		if ok {
 			r.readCopy(in, h)
 		}
-		return r, true // it counts as received even if it cannot be read
+		return r, true // a copy counts as received even if it cannot be parsed
 	case userdataDenied:
 		drop, _ := Denied(in)
 		r.Denied, r.Server = true, netip.AddrPortFrom(drop.To, drop.Port)
-		return r, ok && readBits(in, regAudited) == 0 // otherwise a copy follows
+		return r, ok && readBits(in, regAudited) == 0 // in audit mode, a copy follows
 	case UserdataRefuse:
 		r.Refused = true
-		return r, ok && !h.fragment // the agent sends a fragment again
+		return r, ok && !h.fragment // the agent re-injects a fragment
 	}
 	return r, false
 }
 
-// readCopy reads what only the copy of a forwarded packet has.
+// readCopy fills in the fields of r that are available only in the copy of a forwarded packet.
 func (r *Report) readCopy(in *of.PacketIn, h headers) {
 	v6 := h.src.Addr().Is6()
 	client := in.Get(of.CTNwSrc).Addr4()
@@ -183,7 +192,7 @@ func readBits(in *of.PacketIn, r of.Range) uint64 {
 	return in.Get(r.Field).Shr(uint(r.Lo)).And(of.Ones(uint(r.Hi - r.Lo + 1))).Lo
 }
 
-// readDestination returns the address in regDestination.
+// readDestination returns the address that the packet-in has in the endpoint register (see regDestination).
 func readDestination(in *of.PacketIn, v6 bool) netip.Addr {
 	if !v6 {
 		return in.Get(regEndpoint4.Field).Addr4()
@@ -192,10 +201,11 @@ func readDestination(in *of.PacketIn, v6 bool) netip.Addr {
 	return of.Value{Hi: reg(12)<<32 | reg(13), Lo: reg(14)<<32 | reg(15)}.Addr6()
 }
 
-// IsVirtual reports whether an address stands for another one between the host and the bridge.
+// IsVirtual reports whether a is in the network of virtual addresses that are used between the host and the bridge,
+// such as ServiceVIP.
 func IsVirtual(a netip.Addr) bool { return virtualNet(a.Is6()).Contains(a) }
 
-// ReportMeters returns the meters of the reports of denied and of refused connections.
+// ReportMeters returns the IDs of the meters that limit the packet-ins for denied and for refused connections.
 func ReportMeters() []uint32 {
 	ids := []uint32{meterDenied, MeterRefuse}
 	for i := range uint32(metersForPods) {

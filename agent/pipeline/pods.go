@@ -10,9 +10,11 @@ import (
 
 var linkLocal6 = netip.MustParsePrefix("fe80::/10")
 
-// Sandbox adds the flows of one interface of a container: what it may send, and how it is reached. Routed: it sends
-// everything to a next hop that is not the gateway, and may still know that one's MAC address, see StandIn. Known:
-// all nodes have a way to it, whatever its address.
+// Sandbox adds the spoof guard and forwarding flows for one interface of a Pod, and the host objects for any of its
+// addresses that are outside the node's Pod CIDRs.
+//
+// routed means that the Pod sends everything to a next hop other than the gateway, whose MAC address it may still have
+// cached (see StandIn). known means that all nodes have a route to the Pod, even outside the Pod CIDRs.
 func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []netip.Prefix, routed, known bool) {
 	c := Cookie(CookieSandbox, unit)
 	flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(mac)), regOut.Set(uint64(ofport)), regToPort.Set(1),
@@ -34,18 +36,18 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 			enter = append(enter, of.EthDst.SetMAC(n.GWMAC))
 		}
 		if routed || n.Cfg.StandsAlone(p) {
-			enter = append(enter, regRouted.Set(1)) // what the Pod sends has the gateway's MAC address
+			enter = append(enter, regRouted.Set(1)) // the Pod's packets are addressed to the gateway's MAC address
 		}
 		reached := terms(ip, regRouted.Is(1), of.DstAddr(a))
 		if !n.Cfg.IsPodAddress(a) {
-			reached = terms(ip, of.DstAddr(a)) // and so has what others send it
+			reached = terms(ip, of.DstAddr(a)) // packets for the Pod also have the gateway's MAC address
 			n.PodAddress(l, a)
 			n.noShortcutFor(l, c, ip, of.DstAddr(a))
 			if !known {
 				n.snatUnroutablePod(l, c, a)
 			}
 		} else {
-			// Others of the node may still know the MAC address of the Pod that had the address before.
+			// Local senders may still have cached the MAC address of the previous Pod with this address.
 			flow(l, c, TableL3Forwarding, 200, terms(ip, regRouted.Is(0), of.DstAddr(a)), of.EthDst.SetMAC(mac),
 				of.Goto(TableL2Forwarding))
 		}
@@ -53,14 +55,15 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 			append(enter, of.Goto(TableUnSNAT))...)
 		flow(l, c, TableL3Forwarding, 200, reached, of.EthSrc.SetMAC(n.GWMAC), of.EthDst.SetMAC(mac),
 			of.Goto(TableDecTTL))
-		// A Pod that reaches itself through a Service must see another source than itself.
+		// A Pod that reaches itself through a Service must see a source other than its own address.
 		flow(l, c, TableSNATMark, 190, terms(ip, of.CTStateText("+new+trk"), of.SrcAddr(a), of.DstAddr(a)),
 			n.track(v6, TableSNAT, ctSNAT.Set(1), ctHairpin.Set(1)))
-		if n.Cfg.HasPolicies() { // so must a Pod that dials its own host port, which clientRules leaves unmasqueraded
+		// So must a Pod that connects to its own host port, because with policies the host does not masquerade it.
+		if n.Cfg.HasPolicies() {
 			flow(l, c, TableL3Forwarding, 205, terms(ip, regSource.Is(fromGateway), of.SrcAddr(a), of.DstAddr(a)),
 				of.EthDst.SetMAC(mac), of.Goto(TableDecTTL))
 		}
-		// If an endpoint of that Service was another Service, it comes from the host, and does not go back there.
+		// If that Service's endpoint was another Service, the packet comes from the host, so it is not a hairpin.
 		flow(l, c, TableSNATMark, 195, terms(ip, of.CTStateText("+new+trk"), regSource.Is(fromGateway), of.SrcAddr(a),
 			of.DstAddr(a)),
 			n.track(v6, TableSNAT, ctSNAT.Set(1)))
@@ -73,27 +76,27 @@ const (
 	advertisement = 136
 )
 
-// matchND matches a message of neighbour discovery. Its code is a prerequisite of nd_target. Open vSwitch accepts a
-// flow without it, but 3.1 then leaves the target out of the kernel's megaflow, which takes every other target's
-// packets, too.
+// matchND matches a neighbour discovery message of the given type. It includes the ICMP code, which is a prerequisite
+// of nd_target. Open vSwitch accepts a flow without it, but version 3.1 then omits the target from the kernel's
+// megaflow, which would match the packets for every other target too.
 func matchND(icmpType uint64, more ...of.Term) []of.Term {
 	return append(terms(of.ICMP6, of.ICMPv6Type.Is(icmpType), of.ICMPv6Code.Is(0)), more...)
 }
 
-// addNeighbourFlows has questions for an address go to whom it belongs to, and nobody else. On a node with 100 Pods, a question
-// to everybody keeps Open vSwitch from forwarding for some 20 ms, and every Pod that starts has some.
+// addNeighbourFlows adds the flows that send ARP packets or neighbour solicitations for a only to ofport. On a node
+// with 100 Pods, flooding one request stalls Open vSwitch for about 20 ms, and every starting Pod sends several.
 func (n *Node) addNeighbourFlows(l *List, c uint64, ofport uint32, mac of.MAC, a netip.Addr) {
 	if a.Is4() {
 		flow(l, c, TableNeighbours, 200, terms(of.ARP, of.ARPTPA.IsAddr(a)), of.Output(ofport))
 		return
 	}
 	flow(l, c, TableNeighbours, 200, matchND(solicitation, of.NDTarget.IsAddr(a)), of.Output(ofport))
-	// Answers, and questions whether a link-local address is still there.
+	// Advertisements, and unicast solicitations that probe a link-local address.
 	flow(l, c, TableNeighbours, 190, terms(of.ICMP6, of.EthDst.IsMAC(mac)), of.Output(ofport))
 }
 
-// addNDGuardFlows lets neighbour discovery pass in the Pod's own name: from its address, from a link-local
-// one, and from none while it checks for duplicates.
+// addNDGuardFlows adds the flows that let a Pod send neighbour discovery only for its own address a and for link-local
+// addresses. Solicitations may also come from the unspecified address, for duplicate address detection.
 func (n *Node) addNDGuardFlows(l *List, c uint64, in of.Term, mac of.MAC, a netip.Addr) {
 	src := of.EthSrc.IsMAC(mac)
 	for _, p := range []netip.Prefix{hostPrefix(a), linkLocal6, netip.PrefixFrom(netip.IPv6Unspecified(), 128)} {
@@ -105,9 +108,10 @@ func (n *Node) addNDGuardFlows(l *List, c uint64, in of.Term, mac of.MAC, a neti
 	}
 }
 
-// StandIn has the gateway answer for whom a container asks that is not on this node: somebody else made its routes. The
-// node then forwards by its own ones. IPv4 is answered here. For IPv6 the host answers, for the next hops that it is
-// told.
+// StandIn makes the gateway answer a Pod's neighbour requests for addresses that are not on this node. It is for a Pod
+// whose routes use other next hops, for example because another CNI plugin created them. The node then forwards the
+// packets by its own routes. Flows answer ARP for any such address. For IPv6, the host answers by proxy entries for the
+// next hops in hops.
 func (n *Node) StandIn(l *List, unit string, ofport uint32, mac of.MAC, ips []netip.Prefix, hops []netip.Addr) {
 	c := Cookie(CookieSandbox, unit)
 	in := of.InPortIs(ofport)
@@ -124,15 +128,15 @@ func (n *Node) StandIn(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 			continue
 		}
 		flow(l, c, TableNeighbours, 180, matchND(solicitation, in, of.NDTarget.IsAddr(hop)),
-			of.EthDst.SetMAC(n.GWMAC), of.Output(n.GW)) // it answers its own MAC address at once
+			of.EthDst.SetMAC(n.GWMAC), of.Output(n.GW)) // the host answers at once if the frame has its MAC address
 		proxy, err := host.NewNeighbour(host.Neighbour{IP: hop, Link: n.Cfg.ToHost.Name, Proxy: true})
 		Add(l, proxy, err)
 		sysctl(l, "net.ipv6.conf."+n.Cfg.ToHost.Name+".proxy_ndp", "1")
 	}
 }
 
-// PeerFlows adds the flows towards the Pods of another node, and those that keep Egress from traffic
-// to the node itself.
+// PeerFlows adds the flows that forward packets to cidr, the Pod network of another node whose transport address is
+// peer. The packets go through the tunnel if peer needs one, and otherwise to the host.
 func (n *Node) PeerFlows(l *List, unit string, cidr netip.Prefix, peer netip.Addr) {
 	c := Cookie(CookieNode, unit)
 	ip := of.IPFamily(cidr.Addr().Is6())
@@ -151,20 +155,20 @@ func (n *Node) PeerFlows(l *List, unit string, cidr netip.Prefix, peer netip.Add
 		of.Goto(TableDecTTL))
 }
 
-// PeerAddress adds the flow that keeps Egress from traffic to an address of another node.
+// PeerAddress adds the flow that exempts Pod traffic to a, an address of another node, from Egress.
 func (n *Node) PeerAddress(l *List, unit string, a netip.Addr) {
 	flow(l, Cookie(CookieNode, unit), TableEgressMark, 210,
 		terms(of.IPFamily(a.Is6()), regSource.Is(fromPod), of.DstAddr(a)),
 		regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 }
 
-// toTunnel returns the actions that send a packet to a peer.
+// toTunnel returns the actions that prepare a packet to be tunnelled to peer. They do not output it.
 func (n *Node) toTunnel(peer netip.Addr) []of.Action {
 	return []of.Action{of.EthSrc.SetMAC(n.GWMAC), of.EthDst.SetMAC(VirtualMAC), tunDst(peer).SetAddr(peer),
 		regDest.Set(toTunnel)}
 }
 
-// tunDst is the field with the other end of a tunnel, which is of the family of its address.
+// tunDst returns the tunnel destination field for the IP family of peer.
 func tunDst(peer netip.Addr) of.Field {
 	if peer.Is6() {
 		return of.TunIPv6Dst
@@ -172,15 +176,17 @@ func tunDst(peer netip.Addr) of.Field {
 	return of.TunDst
 }
 
-// snatUnroutablePod has a Pod with an address that other nodes do not know reach their Pods, and leave with their Egress IPs,
-// by the gateway's address. That includes connections that began before the Pod had such an Egress.
+// snatUnroutablePod adds the flows that SNAT a Pod's tunnelled traffic to the gateway's address, because other nodes
+// have no route to its address a. This lets the Pod reach their Pods and use their Egress IPs. It also applies to
+// connections that began before the Pod had such an Egress.
 func (n *Node) snatUnroutablePod(l *List, c uint64, a netip.Addr) {
 	v6 := a.Is6()
 	toTunnelIn := func(state string) []of.Term {
 		return terms(of.IPFamily(v6), of.CTStateText(state), of.SrcAddr(a), regDest.Is(toTunnel))
 	}
 	gw, _ := n.Cfg.Gateway(v6)
-	n.noShortcutFor(l, c, of.IPFamily(v6), of.DstAddr(gw)) // only conntrack knows whether a reply is for the Pod or the host
+	// Only conntrack knows whether a reply is for the Pod or for the host.
+	n.noShortcutFor(l, c, of.IPFamily(v6), of.DstAddr(gw))
 	flow(l, c, TableSNATMark, 185, toTunnelIn("+new+trk"), n.track(v6, TableSNAT, ctSNAT.Set(1)))
 	flow(l, c, TableSNAT, 195, toTunnelIn("-rpl+trk"), of.CT{
 		Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: n.asGateway(v6),

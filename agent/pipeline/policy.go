@@ -11,28 +11,30 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// Policies judge a connection until it is answered, and before conntrack knows it: a denied one leaves no entry that a
-// second SYN, or a packet from the other end, could use. Rules see the endpoint of a Service, see
-// addPolicyEndFlows. A node on which no policy has a subject has none of these flows.
+// Policies check the packets of a connection until it gets a reply, and do so before conntrack commits it. A denied
+// connection therefore leaves no entry that a second SYN, or a packet from the other end, could use. Rules match the
+// endpoint of a Service, not its address (see addPolicyEndFlows). A node on which no policy selects a Pod has none of
+// these flows.
 //
 //	35 EndpointDNAT ─┐                      egress            ingress
 //	                 ├─▶ 90 PolicyStart ──▶ 91 Admin      ┌─▶ 94 Admin      ┌─▶ 97 PolicyAllowed ──▶ 35 or 40 again
 //	40 L3Forwarding ─┘                      92 Namespaced │   95 Namespaced │
 //	                                        93 Baseline ──┘   96 Baseline ──┘   98 PolicyDenied: reported and dropped
 //
-// A rule is a conjunction of subjects, peers and ports. A match has one flow in a table and priority, which lists all
-// rules that use it.
+// A rule is a conjunction of subjects, peers and ports. Each match has one flow in a table and priority, which lists
+// all rules that use the match.
 
-// Priorities in the tables of the tiers. Below the last come the ranks of rules.
+// Priorities in the tables of the policy tiers. Rules have priorities from priorityLastRank upwards (see priorityOf).
 const (
-	prioritySelf  = 65500
-	priorityExempt = 65400
-	priorityClosed    = 65300
-	priorityIsolated  = 100
-	priorityLastRank  = 200
+	prioritySelf     = 65500
+	priorityExempt   = 65400
+	priorityClosed   = 65300
+	priorityIsolated = 100
+	priorityLastRank = 200
 )
 
-// maxConjunctions is how many actions a flow gets: Open vSwitch cannot dump one with more than 4,085.
+// maxConjunctions is the maximum number of conjunction actions in a flow. Open vSwitch cannot dump a flow with more
+// than 4,085.
 const maxConjunctions = 4000
 
 func tableOf(d policy.Direction, t policy.Tier) uint8 {
@@ -41,7 +43,8 @@ func tableOf(d policy.Direction, t policy.Tier) uint8 {
 
 func priorityOf(p policy.Place) uint16 { return priorityLastRank + policy.LastRank - p.Rank }
 
-// allowAction is where a connection goes that a direction allows.
+// allowAction returns the action for a connection that is allowed in direction d. After egress it continues with the
+// ingress tables, and after ingress with tablePolicyAllowed.
 func allowAction(d policy.Direction) of.Action { return of.Goto(tableOf(d+1, policy.Admin)) }
 
 func denyActions(d policy.Direction, by uint32) []of.Action {
@@ -55,7 +58,7 @@ func regDestination(v6 bool) of.Field {
 	return regEndpoint4.Field
 }
 
-// matchNetwork matches the source of a connection, or its destination.
+// matchNetwork matches packets whose source is in p or, if destination is set, whose destination is in p.
 func matchNetwork(p netip.Prefix, destination bool) []of.Term {
 	if destination {
 		return terms(of.IPFamily(p.Addr().Is6()), of.Dst(p))
@@ -63,7 +66,7 @@ func matchNetwork(p netip.Prefix, destination bool) []of.Term {
 	return terms(of.IPFamily(p.Addr().Is6()), of.Src(p))
 }
 
-// addDeniedMeter adds the meter of what policies report to the agent, 1,000 packets a second.
+// addDeniedMeter adds the meter that limits the reports of denied packets to 1,000 a second, if policies are on.
 func (n *Node) addDeniedMeter(l *List) {
 	if n.Cfg.HasPolicies() {
 		m, err := of.NewMeter(of.Meter{ID: meterDenied, PktPS: true, Burst: true, Rate: 1000, BurstSize: 2000})
@@ -71,7 +74,8 @@ func (n *Node) addDeniedMeter(l *List) {
 	}
 }
 
-// PolicyTables adds the flows that a node has if policies judge any of its Pods. With audit nothing is dropped.
+// PolicyTables adds the flows that a node needs if policies select any of its Pods. If audit is set, denied packets are
+// reported but not dropped.
 func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 	pickAgain := []of.Action{regPolicyChecked.Set(0), regLearned.Set(0), regReportable.Set(0), regLB.Set(lbSelect),
 		of.Resubmit(TableServiceLB)}
@@ -79,14 +83,15 @@ func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 	flow(l, c, TableEndpointDNAT, 201, terms(regLB.Is(lbSelected), regPolicyChecked.Is(0)), regPolicyChecked.Set(1),
 		of.Goto(tablePolicyStart))
 	flow(l, c, TableEndpointDNAT, 191, terms(regLB.Is(lbSelected)), pickAgain...)
-	flow(l, c, tablePolicyStart, 220, terms(regLB.Is(lbSelected)), pickAgain...) // a fragment whose node has left, by DSR
+	flow(l, c, tablePolicyStart, 220, terms(regLB.Is(lbSelected)), pickAgain...) // a DSR fragment whose node has left
 	for _, v6 := range n.Cfg.Families() {
 		addPolicyStartFlows(l, c, v6)
 		addPolicyEndFlows(l, c, v6)
 		flow(l, c, tableOf(policy.Ingress, policy.Admin), priorityExempt, n.matchNodeTraffic(v6),
 			allowAction(policy.Ingress))
 	}
-	// Egress is of what Pods send. The host brings that a second time if an endpoint is another Service.
+	// Egress rules apply only to packets from local Pods. The host passes such a packet to the bridge a second time if
+	// its endpoint is another Service.
 	flow(l, c, tableEgressAdmin, priorityExempt, terms(regSource.Is(fromTunnel)), allowAction(policy.Egress))
 	for _, noEndpoint := range []uint64{0, lbSelect} {
 		flow(l, c, tableEgressAdmin, priorityExempt, terms(regSource.Is(fromGateway), regLB.Is(noEndpoint)),
@@ -107,12 +112,14 @@ func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 		}
 		return
 	}
-	// The endpoint that a client had may be gone, and so no peer any more. It would be denied for hours.
+	// A client's learned endpoint may be gone, and so no longer match any peer. Without a new pick, the client would be
+	// denied for hours.
 	flow(l, c, tablePolicyDenied, 200, terms(regLearned.Is(1), regLB.Is(lbSelected)), pickAgain...)
 	flow(l, c, tablePolicyDenied, 0, nil, report)
 }
 
-// addPolicyStartFlows adds the flows that put protocol and port into registers, and an endpoint into the header.
+// addPolicyStartFlows adds the flows that prepare a packet for the rules. They load its protocol and destination port
+// into registers, and write the address of a picked endpoint into the header.
 func addPolicyStartFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	next := of.Goto(tableEgressAdmin)
@@ -123,8 +130,8 @@ func addPolicyStartFlows(l *List, c uint64, v6 bool) {
 			of.Move(of.DstPortField(proto).All(), regPort), next)
 	}
 	flow(l, c, tablePolicyStart, 190, terms(ip), next)
-	// No match sees the ports of a fragment, but a move reads those of the first. The others wait for it in the ct that
-	// commits them.
+	// Flows cannot match the ports of a fragment, but a move action can read them from the first fragment. Later
+	// fragments skip the rules, and wait for the first one in the ct action that commits them.
 	later := of.Num(of.FragAny | of.FragLater)
 	flow(l, c, tablePolicyStart, 210, terms(ip, of.IPFrag.IsMasked(later, later)), of.Goto(tablePolicyAllowed))
 }
@@ -141,12 +148,17 @@ func headerDestination(v6 bool) of.Range {
 	return of.IPDst.All()
 }
 
-func endpointToHeader(v6 bool) of.Action { return of.Move(regDestination(v6).All(), headerDestination(v6)) }
+func endpointToHeader(v6 bool) of.Action {
+	return of.Move(regDestination(v6).All(), headerDestination(v6))
+}
 
-// addPolicyEndFlows adds the flows that end the verdict. Rules match the destination in the header, so that one
-// megaflow serves a whole network: a copy in a register would make it exact. A Service's endpoint is therefore written
-// to the header, and replaced by the dialled address afterwards, which the datapath does not notice. Only a report has
-// its destination in a register.
+// addPolicyEndFlows adds the flows that restore a packet's destination after the verdict, and prepare the report of a
+// denied packet.
+//
+// Rules match the destination in the header, so that one megaflow serves a whole network; a copy in a register would
+// make the megaflow match one address. A Service's endpoint is therefore written to the header, and replaced by the
+// original address afterwards, which the datapath does not notice. The destination is copied to a register only for a
+// report.
 func addPolicyEndFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	dialled := of.CTNwDst
@@ -161,8 +173,9 @@ func addPolicyEndFlows(l *List, c uint64, v6 bool) {
 		of.Move(headerDestination(v6), regDestination(v6).All()), regReportable.Set(1), of.Resubmit(tablePolicyDenied))
 }
 
-// PolicySubject adds the flows that have the connections of a Pod's address judged in a direction. What no rule decides
-// is dropped if it is isolated; if it is closed, no rule counts.
+// PolicySubject adds the flows that send the new connections of the Pod address a through the policy tables, for
+// direction d. If isolated is set, connections that no rule decides are denied. If closed is set, they are denied
+// whatever the rules say. The Pod can always reach itself.
 func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction, isolated, closed bool) {
 	unchecked := terms(of.IPFamily(a.Is6()), of.CTStateText("+new+trk"), regPolicyChecked.Is(0), of.DstAddr(a))
 	if d == policy.Egress {
@@ -170,7 +183,8 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 	}
 	flow(l, c, TableL3Forwarding, 230+uint16(d), unchecked, regPolicyChecked.Set(1), of.Goto(tablePolicyStart))
 	n.noShortcutFor(l, c, matchNetwork(hostPrefix(a), d == policy.Ingress)...)
-	for _, source := range []uint64{fromPod, fromGateway} { // by the gateway: through one of its host ports
+	// A Pod's packets to itself come from the gateway if it connects to one of its own host ports.
+	for _, source := range []uint64{fromPod, fromGateway} {
 		flow(l, c, tableOf(d, policy.Admin), prioritySelf,
 			append(matchNetwork(hostPrefix(a), true), regSource.Is(source), of.SrcAddr(a)), allowAction(d))
 	}
@@ -182,8 +196,8 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 	}
 }
 
-// PolicyMatches returns a function that reports whether an object is a flow of policies which matches exactly one
-// address, as its source or as its destination.
+// PolicyMatches returns a function that reports whether an object is a flow that matches exactly the address a, as its
+// source or as its destination. The function does not check that the flow belongs to policies.
 func PolicyMatches(a netip.Addr) func(datapath.Object) bool {
 	var wanted [][]of.FieldMatch
 	inRegister := terms(of.IPFamily(a.Is6()), regDestination(a.Is6()).IsAddr(a)) // as agents up to 0.3.0 match it
@@ -200,13 +214,14 @@ func PolicyMatches(a netip.Addr) func(datapath.Object) bool {
 	}
 }
 
-// OnlyItsAddresses adds the flow that drops what has a Pod's MAC address and another destination. Policies know the Pod
-// by its IP addresses, and Linux takes broadcasts and multicasts, too.
+// OnlyItsAddresses adds the flow that drops packets which have a Pod's MAC address, but none of its IP addresses, as
+// their destination. Policies identify the Pod by its IP addresses, but Linux would also accept broadcast and multicast
+// destinations.
 func (n *Node) OnlyItsAddresses(l *List, c uint64, mac of.MAC) {
 	flow(l, c, TableL2Forwarding, 205, terms(regDest.Is(toGateway), of.EthDst.IsMAC(mac)))
 }
 
-// PolicyRule adds the flow with the verdict of a rule.
+// PolicyRule adds the flow that applies the verdict in p when all clauses of the conjunction id match.
 func (n *Node) PolicyRule(l *List, c uint64, p policy.Place, id uint32) {
 	table := tableOf(p.Direction, p.Tier)
 	actions := [...][]of.Action{
@@ -215,8 +230,9 @@ func (n *Node) PolicyRule(l *List, c uint64, p policy.Place, id uint32) {
 	flow(l, c, table, priorityOf(p), terms(of.ConjID.Is(uint64(id))), actions...)
 }
 
-// PolicyClause adds the flow by which a match is a clause of rules. It has a source or a destination unless network is
-// invalid, and ports unless their protocol is 0: they are a value and a mask.
+// PolicyClause adds the flows that make one match a clause of the conjunctions in rules. If network is valid, the match
+// includes it as the source or, if destination is set, as the destination. If ports.Proto is not 0, the match includes
+// ports, which must be a range that a value and a mask can express.
 func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Prefix, destination bool,
 	ports policy.Ports,
 	rules []of.Action,
@@ -235,7 +251,8 @@ func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Pre
 }
 
 func (n *Node) addClauseFlows(l *List, c uint64, p policy.Place, match []of.Term, rules []of.Action) {
-	// Open vSwitch takes the clauses of all flows of a priority that match. Further ones differ in a way that is none.
+	// A flow holds a limited number of conjunctions, but Open vSwitch combines the clauses of all matching flows of one
+	// priority. Further flows get a distinct match from a term on regZero that is always true.
 	part := uint64(0)
 	for chunk := range slices.Chunk(rules, cmp.Or(n.Cfg.Thresholds.Conjunctions, maxConjunctions)) {
 		chunkMatch := slices.Clip(match)
@@ -247,7 +264,8 @@ func (n *Node) addClauseFlows(l *List, c uint64, p policy.Place, match []of.Term
 	}
 }
 
-// Denied returns the connection that a packet-in reports, if it is one of policies.
+// Denied returns the denied connection that a packet-in reports. It returns false unless the packet-in is an IP packet
+// that policies have denied or that the agent should hold.
 func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
 	const ethType, ip = 12, 14 // offsets in a frame
 	frame := in.Packet

@@ -10,16 +10,17 @@ import (
 
 // With direct server return, an ICMP error about a reply is addressed to the load-balancer address. It can arrive at
 // any node, because a router may have sent it, and no flow can read the connection that it quotes. So the node copies
-// it to every node that has an endpoint behind the address. There conntrack reads it: the node with the connection
-// translates it for the Pod, and the others drop it as invalid.
+// the error to every node that has an endpoint behind the address. There conntrack parses it: the node with the
+// connection translates it for the Pod, and the others drop it as invalid.
 //
 //	router ──▶ n1 (no conntrack entry) ─┬─tunnel─▶ n2 (has the connection) ──▶ Pod
 //	                                    └─tunnel─▶ n3 (drops it)
 
-// relayedPerSecond limits the errors that a node copies, since each of them becomes a packet for many nodes.
+// relayedPerSecond limits the ICMP errors that a node relays, because each of them becomes a packet for many nodes.
 const relayedPerSecond = 1000
 
-// peersPerFlow keeps a flow far below the 65,535 bytes of a message: a peer takes 56 bytes at the most.
+// peersPerFlow is the maximum number of peers in one flow of RelayErrors. A peer takes at most 56 bytes, so the flow
+// stays far below the 65,535 bytes of an OpenFlow message.
 const peersPerFlow = 500
 
 // icmpErrors returns the matches of the ICMP errors that conntrack relates to a connection (RFC 792, RFC 4443).
@@ -47,8 +48,8 @@ func icmp(v6 bool) of.Term {
 	return of.ICMP
 }
 
-// addRelayStaticFlows adds the flows that bring errors from outside, of connections that this node does not track, to the
-// flows of RelayErrors. Errors from a tunnel are never copied again.
+// addRelayStaticFlows adds the meter and the flows that pass ICMP errors from outside to the flows of RelayErrors, if
+// this node does not track their connection. Errors from a tunnel are never relayed again.
 func addRelayStaticFlows(l *List, c uint64, v6 bool) {
 	m, err := of.NewMeter(of.Meter{
 		ID: meterRelay, PktPS: true, Burst: true, Rate: relayedPerSecond, BurstSize: 2 * relayedPerSecond,
@@ -61,7 +62,8 @@ func addRelayStaticFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TableDSR, 220, terms(icmp(v6)))
 }
 
-// RelayErrors adds the flows that copy ICMP errors for a load-balancer or external address to the tunnels of peers.
+// RelayErrors adds the flows that tunnel a copy of each ICMP error for the load-balancer or external address a to all
+// peers.
 func (n *Node) RelayErrors(l *List, unit string, a netip.Addr, peers []netip.Addr) {
 	part := uint64(0)
 	perFlow := cmp.Or(n.Cfg.Thresholds.RelayPeers, peersPerFlow)

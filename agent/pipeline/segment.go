@@ -4,18 +4,20 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// Segment is what secondary interfaces of Pods are on: they reach each other by their MAC addresses, as on a switch,
-// and nobody else. Two interfaces are on one segment if they have the same VLAN and uplink.
+// Segment is a layer 2 network of secondary Pod interfaces. Its members reach each other by MAC address, as on a
+// switch, and are isolated from the Pod network. Two interfaces are on the same segment if they have the same VLAN and
+// uplink.
 type Segment struct {
-	VLAN   uint16   // 0: none
-	Uplink uint32   // port of the device that leads to the rest of the segment, 0 if there is none
-	Ports  []uint32 // of the interfaces on this node, sorted
+	VLAN   uint16   // 0 if untagged
+	Uplink uint32   // OpenFlow port of the device that leads to the rest of the segment, or 0
+	Ports  []uint32 // OpenFlow ports of the interfaces on this node, sorted
 }
 
-// id tells segments apart in a register.
+// id returns the value that identifies the segment in regSegment.
 func (s *Segment) id() uint64 { return uint64(s.Uplink)<<16 | uint64(s.VLAN) }
 
-// toUplink returns the actions that send a frame to the rest of the segment, none if there is no uplink.
+// toUplink returns the actions that output a frame on the segment's uplink, with its VLAN tag if it has one. It returns
+// nil if there is no uplink.
 func (s *Segment) toUplink() []of.Action {
 	switch {
 	case s.Uplink == 0:
@@ -26,11 +28,11 @@ func (s *Segment) toUplink() []of.Action {
 	return []of.Action{of.PushVLAN(), of.VLANVID.Set(uint64(s.VLAN)), of.Output(s.Uplink)}
 }
 
-// multicastBit is set in the addresses of more than one receiver.
+// multicastBit is the bit that is set in multicast and broadcast MAC addresses.
 var multicastBit = of.MAC{0x01}
 
-// Interface adds the flows of a secondary interface of a Pod. Those that all interfaces of a segment need, each of them
-// adds.
+// Interface adds the flows for a Pod's secondary interface on the segment s. Every interface also adds the flows that
+// the whole segment shares, so these exist as long as any interface does.
 func (n *Node) Interface(l *List, unit string, ofport uint32, mac of.MAC, s *Segment) {
 	own := Cookie(CookieSandbox, unit)
 	shared := Cookie(CookieHost, "host")

@@ -9,65 +9,72 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// Frontend is one address and port that a Service port is reached by.
+// Frontend is one address and port at which a Service port can be reached.
 type Frontend struct {
-	Addr     netip.Addr // NodePortVIP for a NodePort: it is matched by mark, not by address
+	Addr     netip.Addr // NodePortVIP for a NodePort, which is matched by regNodePort, not by address
 	Port     uint16
 	NodePort bool
 	External bool // NodePort, load-balancer or external address
-	// Local is set if the policy for this address is Local.
+	// Local is set if the traffic policy for this address is Local.
 	Local bool
-	// DSR is set if the node of the endpoint answers clients outside the cluster itself: with the policy Local only
-	// those whose connections are open.
+	// DSR is set for direct server return, in which the endpoint's node replies directly to clients outside the
+	// cluster. If Local is set too, this applies only to connections that are already open.
 	DSR bool
-	// Sources are the only clients that may use the address; empty: everybody.
+	// Sources are the client networks that may use the address. If it is empty, all clients may.
 	Sources []netip.Prefix
-	// OnlyStrict is set if the address is served only to the Pods of StrictSource.
+	// OnlyStrict is set if the address is served only to the Pods marked by StrictSource.
 	OnlyStrict bool
 }
 
-// picksNode reports whether new connections of clients outside are sent to the node of an endpoint.
+// picksNode reports whether new connections from outside the cluster use direct server return, so that this node only
+// picks the endpoint's node.
 func (f *Frontend) picksNode() bool { return f.DSR && !f.Local }
 
-// Backend is one endpoint to be picked.
+// Backend is an endpoint that a group can pick.
 type Backend struct {
 	netip.AddrPort
-	// Local is set if it is on this node.
+	// Local is set if the endpoint is on this node.
 	Local bool
-	// Via is the Pod CIDR of the endpoint's node, if that node answers by direct server return.
+	// Via is the Pod CIDR of the endpoint's node, if that node replies by direct server return.
 	Via netip.Prefix
 }
 
-// Service is a Service port of one family as the pipeline sees it.
+// Service is the input of ServiceFlows: one Service port in one IP family.
 type Service struct {
 	Unit  string
 	Proto uint8
 	V6    bool
-	// ClusterGroup and LocalGroup are the groups of the two policies. NodeGroup has the endpoints on this node that
-	// answer clients for other nodes (direct server return), whatever ClusterGroup has. 0: not needed.
+	// ClusterGroup and LocalGroup are the IDs of the groups for the traffic policies Cluster and Local. NodeGroup has
+	// the local endpoints that serve the clients which other nodes send here by direct server return, whatever
+	// ClusterGroup has. An ID is 0 if the group is not needed.
 	ClusterGroup, LocalGroup, NodeGroup uint32
-	// DSRGroup picks among the endpoints of ClusterGroup for clients outside, see dsrGroup. 0: ClusterGroup does.
+	// DSRGroup is the ID of the group that picks among the endpoints of ClusterGroup for direct server return (see
+	// addDSRGroup). If it is 0, ClusterGroup is used.
 	DSRGroup uint32
-	// SubGroups gives the id of the i-th part of a group, see Parts.
+	// SubGroups returns the ID of the i-th subgroup of a large group. See Parts.
 	SubGroups func(group uint32, i int) uint32
 	// AffinitySeconds is how long a client keeps its endpoint, 0 to 65535; 0: no affinity.
 	AffinitySeconds uint16
-	// ByClient has an endpoint picked by the client's address alone. Connections that open before the learned flow
-	// applies, or after AffinitySeconds are over, get the same endpoint as long as the endpoints are the same.
+	// ByClient makes the groups pick an endpoint by the client's address alone. Connections that open before the
+	// learned flow applies, or after AffinitySeconds, then get the same endpoint as long as the endpoints do not
+	// change.
 	ByClient  bool
 	Frontends []Frontend
 	limits    groupLimits
-	// Cluster, Local and Node are the endpoints of the groups.
+	// Cluster, Local and Node are the endpoints of ClusterGroup, LocalGroup and NodeGroup.
 	Cluster, Local, Node []Backend
-	// Serving are the endpoints that may keep their connections, picked or not. TCP keeps them anyway.
+	// Serving are the endpoints that may keep their open direct server return connections, even if no group picks them.
+	// TCP connections keep their node in any case.
 	Serving []Backend
-	// Made has what was made of the endpoints before, and then what is made of them now. nil: nothing is kept.
+	// Made caches the endpoints' flows between renderings, and ServiceFlows updates it. If it is nil, ServiceFlows
+	// starts with an empty cache.
 	Made *Endpoints
-	// LocalOnlyElsewhere is set if there are endpoints, but none for the Local policy: drop.
+	// LocalOnlyElsewhere is set if the Service has endpoints, but none on this node. Traffic under the Local policy is
+	// then dropped instead of refused.
 	LocalOnlyElsewhere bool
-	PodGroups          []PodGroup // the strict one of a policy comes last
+	PodGroups          []PodGroup // for each traffic policy, the strict group comes last
 	Search             Search
-	tracksDSR          bool // see dsrConnections
+	tracksDSR          bool // conntrack records the DSR node, see addDSRConntrackFlows
 }
 
 // ServiceFlows adds the groups and flows of a Service port.
@@ -107,7 +114,7 @@ func (n *Node) ServiceFlows(l *List, s *Service) {
 	}
 }
 
-// addGroupAndDNAT adds a group and the translations of its endpoints, unless the id is 0.
+// addGroupAndDNAT adds the group id and the DNAT flows of its backends. It adds nothing if id is 0.
 func (s *Service) addGroupAndDNAT(l *List, c uint64, id uint32, backends []Backend) {
 	if id == 0 {
 		return
@@ -119,7 +126,8 @@ func (s *Service) addGroupAndDNAT(l *List, c uint64, id uint32, backends []Backe
 	}
 }
 
-// nextTable is where a packet goes when its endpoint is picked.
+// nextTable returns the table in which a packet continues after a group has picked its endpoint. With session affinity,
+// the packet returns to TableServiceLB, where the choice is learned.
 func (s *Service) nextTable() uint8 {
 	if s.AffinitySeconds > 0 {
 		return TableServiceLB
@@ -127,8 +135,8 @@ func (s *Service) nextTable() uint8 {
 	return TableEndpointDNAT
 }
 
-// dnatFlow returns the translation of one endpoint. It is the group's own: an endpoint that another
-// Service still has, or the other policy, cannot be reached through a learned flow of this one.
+// dnatFlow returns the flow that DNATs to the endpoint b. It matches the group id, so a stale learned flow cannot reach
+// an endpoint that has left this group, even if another Service or the other traffic policy still has it.
 func (s *Service) dnatFlow(c, id uint64, b Backend) (*of.Flow, error) {
 	match := s.matchPicked(id, b)
 	return of.NewFlow(TableEndpointDNAT, 200, c).Match(match[:]...).Actions(
@@ -136,14 +144,14 @@ func (s *Service) dnatFlow(c, id uint64, b Backend) (*of.Flow, error) {
 			NAT: of.DNAT(b.Addr(), b.Port()), Exec: markService}).Build()
 }
 
-// What all Services have is made once. Nobody changes it.
+// These actions are built once and shared by all Services. They must not be modified.
 var (
 	markService = []of.Action{ctService.Set(1)}
 	setRouted   = regRouted.Set(1)
 	setSelected = regLB.Set(lbSelected)
 )
 
-// matchPicked matches packets for which the endpoint was picked from the group.
+// matchPicked matches the packets for which the endpoint b was picked from group.
 func (s *Service) matchPicked(group uint64, b Backend) [4]of.Term {
 	return [...]of.Term{of.L4(s.V6, s.Proto), regService.Is(group), regPortLB.Is(lbSelected<<16 | uint64(b.Port())),
 		s.regEndpoint().IsAddr(b.Addr())}
@@ -156,7 +164,7 @@ func (s *Service) regEndpoint() of.Field {
 	return regEndpoint4.Field
 }
 
-// matchFrontend matches the packets to a frontend.
+// matchFrontend matches the packets that are addressed to f.
 func (s *Service) matchFrontend(f *Frontend) []of.Term {
 	match := terms(of.L4(s.V6, s.Proto), of.DstPort(s.Proto, f.Port))
 	if f.OnlyStrict {
@@ -168,7 +176,8 @@ func (s *Service) matchFrontend(f *Frontend) []of.Term {
 	return append(match, of.DstAddr(f.Addr))
 }
 
-// addFrontendFlows adds the flows of one address: who may come in, to which group, and what is remembered.
+// addFrontendFlows adds the flows for the frontend f. They filter clients by source range, select the group, and learn
+// the choice for session affinity or direct server return.
 func (s *Service) addFrontendFlows(l *List, c uint64, f *Frontend) {
 	base := s.matchFrontend(f)
 	load := []of.Action{setRouted, setSelected}
@@ -215,7 +224,7 @@ func (s *Service) addFrontendFlows(l *List, c uint64, f *Frontend) {
 		s.addDSRLearning(l, c, base, f)
 	}
 	if learnsNode || s.AffinitySeconds > 0 {
-		// Other frontends avoid the table, because a search makes their megaflows as narrow as the learned flows.
+		// Other frontends skip TableAffinity, because a lookup makes their megaflows as narrow as the learned flows.
 		flow(l, c, TableServiceLB, 215, append(terms(regLB.Is(lbSelect), regLookedUp.Is(0)), base...),
 			regLookedUp.Set(1), of.Resubmit(TableAffinity), of.Resubmit(TableServiceLB))
 	}
@@ -225,7 +234,8 @@ func (s *Service) addFrontendFlows(l *List, c uint64, f *Frontend) {
 	}
 }
 
-// EntryKey returns the key of the flow that the switch has while it serves a port of an external IP.
+// EntryKey returns the key of the flow in TableServiceLB that serves the port at of an external IP, if the Service has
+// no source ranges. The switch has this flow while it serves that port.
 func EntryKey(proto uint8, at netip.AddrPort) datapath.Key {
 	f, err := of.NewFlow(TableServiceLB, 200, 0).Match(regLB.Is(lbSelect), of.L4(at.Addr().Is6(), proto),
 		of.DstPort(proto, at.Port()), of.DstAddr(at.Addr())).Build()
@@ -235,12 +245,12 @@ func EntryKey(proto uint8, at netip.AddrPort) datapath.Key {
 	return f.Key()
 }
 
-// learnAffinity remembers the endpoint of a client for one frontend. The time is hard: it does not start
-// again with every connection.
+// learnAffinity returns the learn action that stores a client's endpoint for the frontend f. The timeout is a hard
+// timeout: new connections do not restart it.
 //
-// What was learned has a cookie of its own for each frontend and policy: the switch forgets it when the
-// last flow goes that learns with this cookie, so it goes with the address, and when the policy or the
-// clients that may come change.
+// The learned flows have a separate cookie for each frontend and traffic policy. The switch deletes them together with
+// the last flow that learns with this cookie. So they disappear when the address is removed, and when the policy or the
+// source ranges change.
 func (s *Service) learnAffinity(f *Frontend) of.Action {
 	eth := uint64(of.EthTypeIPv4)
 	src := of.IPSrc
@@ -263,8 +273,8 @@ func (s *Service) learnAffinity(f *Frontend) of.Action {
 		of.LearnLoad(regRouted, 1),
 	}
 	if f.picksNode() {
-		// What came by tunnel keeps to endpoints of this node, and must not follow what was learned from
-		// the same client elsewhere: two nodes could pass it to and fro.
+		// A packet from the tunnel must stay with local endpoints. If it followed a flow that was learned for the same
+		// client from the gateway, two nodes could pass it back and forth.
 		specs = append(specs, of.LearnMatchFrom(regSource, regSource), of.LearnLoadFrom(regDSR, regDSR))
 	}
 	if f.External {
@@ -276,27 +286,28 @@ func (s *Service) learnAffinity(f *Frontend) of.Action {
 	}
 }
 
-// learnCookie returns the cookie of what is learned for a frontend.
+// learnCookie returns the cookie of the flows that are learned for f. what is their purpose, "affinity" or "dsr".
 func (s *Service) learnCookie(what string, f *Frontend) uint64 {
 	return Cookie(CookieService, fmt.Sprintf("%s %s %s:%d %t %v", what, s.Unit, f.Addr, f.Port, f.Local, f.Sources))
 }
 
-// ServiceAddress adds the flow that refuses the ports of a Service's address that no Service port
-// has. Services that share the address share the flow.
+// ServiceAddress adds the flow that refuses connections to the unused ports of the Service address a. Services that
+// share the address share the flow.
 func (n *Node) ServiceAddress(l *List, a netip.Addr) {
 	flow(l, Cookie(CookieAddress, a.String()), TableServiceLB, 150,
 		terms(of.IPFamily(a.Is6()), of.DstAddr(a),
 			regLB.Is(lbSelect)), regNoEndpoint.Set(1), of.Goto(TableEndpointDNAT))
 }
 
-// RefuseOtherPorts adds the flow that refuses what the host sends to other ports of an external address. Such packets
-// come here only if the host has no other route to it.
+// RefuseOtherPorts adds the flow that refuses connections from the host to those ports of the external address a that
+// no Service uses. Such packets reach the bridge only if the host has no other route to a.
 func (n *Node) RefuseOtherPorts(l *List, a netip.Addr) {
 	flow(l, Cookie(CookieAddress, a.String()), TableServiceLB, 140, terms(of.IPFamily(a.Is6()), of.DstAddr(a),
 		regSource.Is(fromGateway), regLB.Is(lbSelect)), regNoEndpoint.Set(1), of.Goto(TableEndpointDNAT))
 }
 
-// SkippedAddress adds the flow that leaves a Service's address to somebody else on the host.
+// SkippedAddress adds the flow that forwards packets for the Service address a without load balancing, so that another
+// proxy on the host can serve them. With proxyAll, it also adds the rules that leave a to that proxy.
 func (n *Node) SkippedAddress(l *List, unit string, a netip.Addr) {
 	flow(l, Cookie(CookieService, unit), TableServiceLB, 220,
 		terms(of.IPFamily(a.Is6()), of.DstAddr(a), regLB.Is(lbSelect)), of.Goto(TableL3Forwarding))

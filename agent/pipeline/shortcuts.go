@@ -20,7 +20,7 @@ import (
 // switch's connections, so a late reply of an endpoint is valid. A reset takes no shortcut, so a client's reaction to
 // any other invalid packet is dropped.
 
-// Values of regTrackLater: what TableCommit has to do for a packet that has taken a shortcut.
+// Values of regTrackLater, which select the ct actions that TableCommit runs for a packet that has taken a shortcut.
 const (
 	laterCommit = 1 // track it in the main zone
 	laterReply  = 2 // undo the translations of both zones
@@ -42,16 +42,16 @@ var (
 
 func (n *Node) hasShortcuts() bool { return !n.MarkInMAC && !n.recirculates }
 
-// noShortcutFor adds the flow that keeps packets from all shortcuts.
+// noShortcutFor adds the flow that excludes the packets in match from all shortcuts, if the node has shortcuts.
 func (n *Node) noShortcutFor(l *List, c uint64, match ...of.Term) {
 	if n.hasShortcuts() {
 		flow(l, c, tableShortcut, priorityExcluded, match, noShortcut)
 	}
 }
 
-// Shortcuts adds the flows of the shortcuts. If the node enforces policies, they have to be those of a guard: they must
-// not be in the switch without the flows by which PolicySubject excludes a Pod, not even during an update or a
-// rollback.
+// Shortcuts adds the flows that let packets skip recirculation after conntrack, if the datapath allows that. On a node
+// that enforces policies, a guard must render them. They must never be in the switch without the flows by which
+// PolicySubject excludes a Pod, not even during an upgrade or a rollback.
 func (n *Node) Shortcuts(l *List, c uint64) {
 	if !n.hasShortcuts() {
 		return
@@ -65,14 +65,15 @@ func (n *Node) Shortcuts(l *List, c uint64) {
 	}
 }
 
-// unfragmented matches the packets of a protocol that are no fragments.
+// unfragmented matches the packets of a protocol that are not fragments, plus the terms in more.
 func unfragmented(v6 bool, proto uint8, more ...of.Term) []of.Term {
 	return append(terms(of.L4(v6, proto), of.IPFrag.IsMasked(of.Num(0), of.Num(of.FragAny))), more...)
 }
 
-// addPodShortcuts adds the shortcuts between the Pods of this node and those of others. Two local Pods have none, because
-// the host may have translated their connection, for example for a host port, and must then see its replies. The
-// same can happen to a client behind a tunnel, so what local Pods send takes a shortcut only with fastPath (viaHost).
+// addPodShortcuts adds the shortcuts between local Pods and the Pods of other nodes. Two local Pods have none, because
+// the host may have translated their connection, for example for a host port, and must then see its replies. The same
+// can happen to a client behind a tunnel, so packets from local Pods take a shortcut only with fastPath (see
+// addViaHostFlow).
 func (n *Node) addPodShortcuts(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
 	ip := of.IPFamily(v6)
@@ -90,8 +91,9 @@ func (n *Node) addPodShortcuts(l *List, c uint64, pods netip.Prefix) {
 		of.CT{Commit: true, Zone: zoneMain(v6), NAT: of.FreePort()}, of.Goto(TableOutput))
 }
 
-// addHostShortcut adds the shortcut for open TCP connections from the host to a Pod. It tracks them at once, because that
-// also clears the state that they bring from the host's conntrack.
+// addHostShortcut adds the shortcut for open TCP connections from the host to a Pod. It runs the ct action at once, not
+// in TableCommit, because that also clears the state that the packets bring from the host's conntrack. It also adds the
+// SNAT flows for the clients that addViaHostFlow marks.
 func (n *Node) addHostShortcut(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
 	ip := of.IPFamily(v6)
@@ -104,10 +106,13 @@ func (n *Node) addHostShortcut(l *List, c uint64, pods netip.Prefix) {
 	n.snatToLocalPod(l, c, v6)
 }
 
-// addViaHostFlow adds the flow for the Pods behind a tunnel whose connections the host has translated to a Pod of this node.
-// That happens if they dial a port of the gateway's address, or leave by an Egress. With fastPath, their replies would
-// take the shortcut past the host, so they get the gateway's address after the verdict of the policies. Without it they
-// keep their own, but a connection that was opened with fastPath still needs the SNAT zone.
+// addViaHostFlow adds the flow that disables shortcuts for packets from the remote Pod network pods that arrive from
+// the host. That happens if the host has translated their connection to a local Pod, because they connected to a port
+// of the gateway's address or used an Egress.
+//
+// With fastPath, the replies would take a shortcut past the host, so these clients get the gateway's address after
+// policies have checked them. Without fastPath they keep their own address, but a connection that was opened with
+// fastPath still needs the SNAT zone.
 func (n *Node) addViaHostFlow(l *List, c uint64, pods netip.Prefix) {
 	if !n.hasShortcuts() {
 		return
@@ -120,7 +125,8 @@ func (n *Node) addViaHostFlow(l *List, c uint64, pods netip.Prefix) {
 	}
 }
 
-// addSNATShortcuts adds the shortcuts for open connections from the host into the tunnel, such as those to a node port.
+// addSNATShortcuts adds the shortcuts for open connections that the switch SNATs from the host into the tunnel, such as
+// those to a NodePort, and for their replies.
 func (n *Node) addSNATShortcuts(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	ip := of.IPFamily(v6)

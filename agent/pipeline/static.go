@@ -15,8 +15,9 @@ func flow(l *List, cookie uint64, table uint8, priority uint16, match []of.Term,
 
 func terms(t ...of.Term) []of.Term { return t }
 
-// track commits a connection with the marks and with who began it. If its answers would be those of another connection,
-// it gets another source port: what goes to an endpoint directly is like what a Service sends there.
+// track returns the ct action that commits a connection in the main zone and continues in table next. It runs marks,
+// and records regSource in ct_mark. Unless KeepsPorts is set, the connection gets another source port if its reply
+// tuple is already in use. That can happen if a client connects to an endpoint both directly and through a Service.
 func (n *Node) track(v6 bool, next uint8, marks ...of.Action) of.CT {
 	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(next), Exec: append(marks, of.Move(regSource, ctSource))}
 	if !n.KeepsPorts {
@@ -25,20 +26,21 @@ func (n *Node) track(v6 bool, next uint8, marks ...of.Action) of.CT {
 	return ct
 }
 
-// asGateway gives the gateway's address to connections of others. Where the node's own ones, which have it already,
-// keep their ports, the others get ports that no client on the node has: if two had the same reply tuple, both would be
-// lost.
+// asGateway returns the SNAT to the gateway's address. With KeepsPorts, the node's own connections, which already have
+// that address, keep their source ports. The SNAT then uses ports below the ephemeral range, because two connections
+// with the same reply tuple would both fail.
 func (n *Node) asGateway(v6 bool) *of.NAT {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)
 	if n.KeepsPorts {
-		nat.Port, nat.MaxPort = 1024, 32767 // Linux gives clients those above (net.ipv4.ip_local_port_range)
+		nat.Port, nat.MaxPort = 1024, 32767 // Linux gives clients higher ports (net.ipv4.ip_local_port_range)
 	}
 	return nat
 }
 
-// fromHost returns the actions for what comes by the gateway port, before others. Where the kernel forwards, the mark
-// of an Egress IP comes along with answers. It would route the tunnel's packets, too: into the VLAN of the Egress IP.
+// fromHost returns the first actions for a packet from the gateway port, followed by then. On the kernel datapath they
+// clear the Egress mark, which replies still carry. Otherwise the host would route the tunnel packets by that mark too,
+// into the VLAN of the Egress IP.
 func (n *Node) fromHost(then ...of.Action) []of.Action {
 	a := []of.Action{regSource.Set(fromGateway)}
 	if !n.MarkInMAC {
@@ -47,9 +49,10 @@ func (n *Node) fromHost(then ...of.Action) []of.Action {
 	return append(a, then...)
 }
 
-// addRefuseFlows has the agent refuse packets without an endpoint, 1,000 a second by each meter. Pods share meters by the last
-// bits of their addresses, which are given in turn: one that sends more takes the answers from few others. A meter for
-// each Pod would be one more write before it starts.
+// addRefuseFlows adds the flows and meters that send packets without an endpoint to the agent, which refuses them. Each
+// meter allows 1,000 packets a second. Pods share meters by the lowest bits of their addresses, which are allocated in
+// sequence, so a Pod that exceeds the limit affects few others. A meter for each Pod would add one more write to the
+// start of a Pod.
 func (n *Node) addRefuseFlows(l *List, c uint64) {
 	packetIn := func(id uint32) of.Action {
 		m, err := of.NewMeter(of.Meter{ID: id, PktPS: true, Burst: true, Rate: 1000, BurstSize: 2000})
@@ -70,9 +73,9 @@ func (n *Node) addRefuseFlows(l *List, c uint64) {
 	}
 }
 
-// nodeOnlyPorts returns matches of what Pods may not send to any node, at any of its addresses. Tunnels end there: what
-// came out of one would be in anybody's name. And a flood would keep the agents from hearing each other, so that two
-// nodes hold one Egress IP.
+// nodeOnlyPorts returns the matches for the tunnel, WireGuard and gossip ports, which Pods must not reach at any
+// address of a node. A Pod could forge any source address inside a tunnel packet. It could also flood the gossip port
+// until the agents lose contact, so that two nodes hold one Egress IP.
 func (n *Node) nodeOnlyPorts(v6 bool) (list [][]of.Term) {
 	if n.Cfg.HasTunnel() {
 		list = append(list, terms(of.L4(v6, of.ProtoUDP), of.UDPDst.Is(uint64(n.Cfg.TunnelPort()))))
@@ -88,7 +91,7 @@ func (n *Node) nodeOnlyPorts(v6 bool) (list [][]of.Term) {
 	return list
 }
 
-// Static adds the flows that every node has, whatever objects there are.
+// Static adds the flows that every node has, whatever Kubernetes objects exist. It adds nothing until n is Ready.
 func (n *Node) Static(l *List) {
 	if !n.Ready() {
 		return
@@ -104,14 +107,14 @@ func (n *Node) Static(l *List) {
 			withEncryptionMark(n.Cfg, 1, regOut.Set(uint64(n.TUN)), regToPort.Set(1), of.Goto(TableCommit))...)
 	}
 	flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.GW)), n.fromHost(of.Goto(TableUnSNAT))...)
-	// Every packet to the gateway has the virtual MAC as source, unless a mark rides in it already.
+	// Every packet to the gateway gets VirtualMAC as its source, unless the source already carries a mark.
 	flow(l, c, TableL2Forwarding, 210, terms(regMarkInMAC.Is(1), of.EthDst.IsMAC(n.GWMAC)), regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
 	flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(n.GWMAC)), of.EthSrc.SetMAC(VirtualMAC), regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
 	flow(l, c, TableUnSNAT, 0, nil, of.Goto(TableZone))
 	flow(l, c, TableState, 0, nil, of.Goto(TablePreRouting))
 	flow(l, c, TableServiceLB, 1, terms(regLB.Is(lbSelected)), of.Goto(TableEndpointDNAT))
 	flow(l, c, TableServiceLB, 0, nil, of.Goto(TableL3Forwarding))
-	// A learned endpoint that is gone: pick another one.
+	// The learned endpoint is gone, so pick another one.
 	flow(l, c, TableEndpointDNAT, 190, terms(regLB.Is(lbSelected)), regLB.Set(lbSelect), of.Resubmit(TableServiceLB))
 	flow(l, c, TableL3Forwarding, 0, nil, regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 	flow(l, c, TableEgressMark, 0, nil, regDest.Set(toGateway), of.Goto(TableL2Forwarding))
@@ -153,11 +156,11 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 		flow(l, c, TableARPGuard, 200, terms(of.ARP, of.InPortIs(n.GW), of.ARPSPA.IsAddr(gw), of.ARPSHA.IsMAC(n.GWMAC)), of.Goto(TableNeighbours))
 	}
 	n.addNeighbourFlows(l, c, n.GW, n.GWMAC, gw)
-	// The node itself; and a Pod of it that dials a Service whose endpoint is another one, for the second time.
+	// These packets come from the node itself, or from a local Pod whose Service has another Service as its endpoint.
 	flow(l, c, TableClassifier, 210, terms(ip, of.InPortIs(n.GW), of.Src(podCIDR)),
 		n.fromHost(regFromLocal.Set(1), of.Goto(TableUnSNAT))...)
 
-	// A reply to a translated source goes through that zone first, then through the other.
+	// A reply to a SNATed connection passes through the SNAT zone first, and then through the main zone.
 	for _, a := range []netip.Addr{ServiceVIP(v6), gw} {
 		flow(l, c, TableUnSNAT, 200, terms(ip, of.DstAddr(a)), of.CT{Zone: snat, NAT: of.StoredNAT(), Table: of.ToTable(TableZone)})
 	}
@@ -167,18 +170,19 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	n.translateLate(l, c, v6)
 	flow(l, c, TableState, 180, terms(ip, of.CTStateText("-new+trk")), of.Goto(TableL3Forwarding))
 
-	// Agents up to 0.3.0 have a flow of priority 200 here, which searches TableAffinity for all Services. As an orphan
-	// it stays in force until the Services have their own flows for that.
+	// Agents up to 0.3.0 have a flow of priority 200 here, which searches TableAffinity for all Services. After an
+	// upgrade it is an orphan, and stays in force until the Services have their own lookup flows.
 	flow(l, c, TablePreRouting, 199, terms(ip), regLB.Set(lbSelect),
 		of.Resubmit(TableNodePortMark), of.Resubmit(TableServiceLB))
 	if n.Cfg.ProxyAll {
 		flow(l, c, TableNodePortMark, 200, terms(ip, of.DstAddr(NodePortVIP(v6))), regNodePort.Set(1))
-		// What came by tunnel to leave here is a client from outside: the host has it come again, by the gateway.
+		// Egress traffic from the tunnel counts as an external client. It goes to the host first, and returns by the
+		// gateway.
 		flow(l, c, TableNodePortMark, 210, terms(ip, regSource.Is(fromTunnel)))
 	}
 	for _, cidr := range n.Cfg.ServiceCIDRs {
 		if cidr.Addr().Is6() == v6 {
-			// An address of the Service network that no Service has leads nowhere.
+			// Drop packets to addresses of the Service network that no Service has.
 			flow(l, c, TableServiceLB, 10, terms(ip, of.Dst(cidr), regLB.Is(lbSelect)))
 			flow(l, c, TableEgressMark, 210, terms(ip, regSource.Is(fromPod), of.Dst(cidr)), regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 		}
@@ -188,14 +192,14 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	n.addClientSNATFlows(l, c, v6)
 
 	for _, port := range n.nodeOnlyPorts(v6) {
-		// Answers pass: connections that were masqueraded may have such a port, too.
+		// Replies pass, because a masqueraded connection may also have such a port.
 		flow(l, c, TableL3Forwarding, 220, append(port, of.DstAddr(gw), of.CTStateText("-rpl+trk")))
 		flow(l, c, TableEgressMark, 220, port)
 	}
 	flow(l, c, TableL3Forwarding, 210, terms(ip, of.DstAddr(gw)), of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
 	flow(l, c, TableL3Forwarding, 210, terms(ip, of.CTStateText("+rpl+trk"), ctSource.Is(fromGateway)),
 		of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
-	// A Pod address that no Pod of this node has is not sent anywhere.
+	// Drop packets to addresses of the local Pod CIDR that no Pod has.
 	flow(l, c, TableL3Forwarding, 195, terms(ip, of.Dst(podCIDR)))
 	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromPod)), of.Goto(TableEgressMark))
 	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromTunnel)), of.EthDst.SetMAC(n.GWMAC), of.Goto(TableEgressMark))
@@ -212,21 +216,21 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 				regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 		}
 	}
-	// What came by tunnel leaves with an Egress IP of this node, or not at all. The exceptions above are for Pods of
-	// this node: that of the Pod has applied them already, and may know other Nodes.
+	// Traffic from the tunnel leaves with an Egress IP of this node, or not at all. The exceptions above are only for
+	// local Pods: a remote Pod's node has already applied its own exceptions, and may know other Nodes.
 	flow(l, c, TableEgressMark, 190, terms(ip, regSource.Is(fromTunnel)))
 
-	flow(l, c, TableDecTTL, 210, terms(ip, regSource.Is(fromGateway)), of.Goto(TableSNATMark)) // the host took one already
+	flow(l, c, TableDecTTL, 210, terms(ip, regSource.Is(fromGateway)), of.Goto(TableSNATMark))
 	flow(l, c, TableDecTTL, 200, terms(ip), of.DecTTL(), of.Goto(TableSNATMark))
 
 	flow(l, c, TableSNATMark, 200, terms(ip, newConn, regSource.Is(fromGateway), regDest.Is(toGateway)),
 		n.track(v6, TableSNAT, ctSNAT.Set(1), ctHairpin.Set(1)))
-	// Everything from the gateway into the tunnel is tracked in the SNAT zone, also what has the
-	// gateway's address already: two connections of one source port must not share a reply.
+	// Every connection from the gateway into the tunnel is tracked in the SNAT zone, even if it already has the
+	// gateway's address, so that two connections with the same source port do not share a reply tuple.
 	flow(l, c, TableSNATMark, 200, terms(ip, newConn, regSource.Is(fromGateway), regDest.Is(toTunnel)),
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
 	toL2 := of.ToTable(TableL2Forwarding)
-	// The marks are written in this zone too: those of the other zone cannot be read after it.
+	// The marks are written in the SNAT zone too, because the main zone's marks cannot be read after it.
 	hairpin := []of.Action{ctService.Set(1), ctSNAT.Set(1), ctHairpin.Set(1)}
 	flow(l, c, TableSNAT, 200, terms(ip, newConn, regSource.Is(fromGateway), ctHairpin.Is(1)),
 		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: of.SNAT(ServiceVIP(v6)), Exec: hairpin})
@@ -234,7 +238,7 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: of.SNAT(ServiceVIP(v6)), Exec: hairpin})
 	flow(l, c, TableSNAT, 190, terms(ip, newConn, regSource.Is(fromGateway), ctSNAT.Is(1)),
 		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: n.asGateway(v6), Exec: hairpin[:2]})
-	if n.KeepsPorts { // the node's own connections have the gateway's address already: that would translate nothing
+	if n.KeepsPorts { // the node's own connections already have the gateway's address, so SNAT would do nothing
 		flow(l, c, TableSNAT, 195, terms(ip, newConn, regSource.Is(fromGateway), ctSNAT.Is(1), of.SrcAddr(gw)),
 			of.CT{Commit: true, Zone: snat, Table: toL2, Exec: hairpin[:2]})
 	}
@@ -249,8 +253,9 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TableOutput, 210, terms(ip, regToPort.Is(1), ctHairpin.Is(1)), of.OutputInPort())
 }
 
-// translateLate adds the flows for what the kernel's ct(nat) leaves as it is, though its connection has a NAT: packets
-// before the first reply, whose endpoint is picked, and ICMP errors about replies. In userspace they are translated.
+// translateLate adds the flows for packets that the kernel's ct(nat) does not translate, although their connection has
+// a NAT: further packets to an endpoint before the first reply, and ICMP errors about replies. The userspace datapath
+// translates them by itself.
 func (n *Node) translateLate(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	forward := of.ToTable(TableL3Forwarding)
@@ -268,7 +273,7 @@ func (n *Node) translateLate(l *List, c uint64, v6 bool) {
 		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: of.StoredNAT()})
 }
 
-// NodePortAddress adds the flow that knows an address of this node as one that serves NodePorts.
+// NodePortAddress adds the flow that marks packets to a, an address of this node, as possible NodePort traffic.
 func (n *Node) NodePortAddress(l *List, a netip.Addr) {
 	flow(l, Cookie(CookieHost, "host"), TableNodePortMark, 200, terms(of.IPFamily(a.Is6()), of.DstAddr(a)), regNodePort.Set(1))
 }

@@ -7,28 +7,29 @@ import (
 	"towtank/datapath/host"
 )
 
-// Subnet is a network of Egress IPs other than the nodes' own.
+// Subnet is a network of Egress IPs that is separate from the nodes' own network.
 type Subnet struct {
 	Gateway netip.Addr
 	Bits    int
 	VLAN    uint16 // 0: untagged, on the uplink
 	Table   uint32 // route table of the subnet on this node
-	Link    string // where somebody else put the address, "" if it is on the device of the subnet or on the uplink
+	Link    string // the device on which someone else has put the address; "" for the VLAN device or the uplink
 }
 
-// Route tables of Egress subnets: as many as a node may have Egress IPs. They are between hostTable and fallbackTable.
+// The range of route tables for Egress subnets. It has one table for each Egress IP that a node may hold, and lies
+// between hostTable and fallbackTable.
 const (
 	FirstSubnetTable = hostTable + 1
 	LastSubnetTable  = host.LastTable - 1
 )
 
-// IsSubnetTable reports whether a route table may be one of an Egress subnet.
+// IsSubnetTable reports whether t is in the range of route tables for Egress subnets.
 func IsSubnetTable(t uint32) bool {
 	return t >= FirstSubnetTable && t <= LastSubnetTable
 }
 
-// prioritySubnet is where the policy rules of Egress subnets are: they choose by the mark, which answers to Pods have,
-// too.
+// prioritySubnet is the priority of the routing policy rules of Egress subnets. They come after the rule for hostTable,
+// because they select by the Egress mark, which replies to Pods have too.
 const prioritySubnet = priorityHost + 1
 
 // subnetLink returns the device that leads to the subnet.
@@ -42,13 +43,14 @@ func (n *Node) subnetLink(s *Subnet) string {
 	return VLANLink(s.VLAN)
 }
 
-// VLANLink names the device of the Egress subnets with a VLAN.
+// VLANLink returns the name of the VLAN device that Egress subnets with this VLAN ID use.
 func VLANLink(vlan uint16) string { return fmt.Sprintf("ext.%d", vlan) }
 
-// SubnetAddress adds an Egress IP of a subnet, and its device. The kernel makes no route of the address: by that
-// whatever goes to the subnet would leave here, with this address, the node's own traffic too. Only on a device of its
-// own does it have the subnet's length: with the first IPv4 address of a subnet the kernel takes away the others,
-// unless told not to.
+// SubnetAddress adds ip as an address on the device of the subnet s, and adds that device if it is a VLAN. The address
+// has no prefix route, which would send all traffic for the subnet, even the node's own, from this address.
+//
+// An IPv4 address gets the subnet's prefix length only on Towtank's own VLAN device. On other devices it is a /32,
+// because without promote_secondaries the kernel removes all addresses of a subnet together with the first one.
 func (n *Node) SubnetAddress(l *List, ip netip.Addr, s *Subnet) {
 	n.SubnetDevice(l, ip.Is6(), s)
 	prefix := hostPrefix(ip)
@@ -61,8 +63,9 @@ func (n *Node) SubnetAddress(l *List, ip netip.Addr, s *Subnet) {
 	Add(l, a, err)
 }
 
-// SubnetDevice adds the device of a subnet with a VLAN, and the settings that keep the other addresses when one goes,
-// and that accept answers by this way. There is none to add where somebody else's device leads to the subnet.
+// SubnetDevice adds the VLAN device of the subnet s. For IPv4, it also adds the settings that accept replies on this
+// device, and that keep the other addresses when one is removed. It adds nothing if s has no VLAN, or uses a device
+// that someone else manages.
 func (n *Node) SubnetDevice(l *List, v6 bool, s *Subnet) {
 	if s.VLAN == 0 || s.Link != "" {
 		return
@@ -74,8 +77,8 @@ func (n *Node) SubnetDevice(l *List, v6 bool, s *Subnet) {
 	})
 	Add(l, link, err)
 	if !v6 {
-		// The node need not have a way of its own to the subnet: by any filter it would take no answers then.
-		// Where the node has one for all devices, the mark of the connection leads back to this one.
+		// The node may have no route of its own to the subnet, so any rp_filter would drop the replies. If rp_filter is
+		// set for all devices, the connection mark makes the reverse lookup find this device.
 		sysctl(l, host.SysctlName("ipv4", dev, "rp_filter"), "0")
 		sysctl(l, host.SysctlName("ipv4", dev, "src_valid_mark"), "1")
 		markRule(l, false, bandSave,
@@ -85,7 +88,8 @@ func (n *Node) SubnetDevice(l *List, v6 bool, s *Subnet) {
 	}
 }
 
-// SubnetRoutes adds the routes of a subnet's table, and the rule that sends an Egress IP's traffic there.
+// SubnetRoutes adds the routes in the route table of s, and the policy rules that select this table for packets with
+// the Egress mark or with the source address ip.
 func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	dev := n.subnetLink(s)
 	v6 := ip.Is6()
@@ -100,15 +104,15 @@ func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	rule, err := host.NewRule(host.Rule{Family: family(v6), Priority: prioritySubnet, FwMark: uint32(mark),
 		FwMask: MarkMask, Table: s.Table})
 	Add(l, rule, err)
-	// What the node itself answers in the name of the address. A strict rp_filter looks here, too, before it answers
-	// ARP.
+	// This rule is for the node's own replies from ip. A strict rp_filter also needs it before the node answers ARP.
 	rule, err = host.NewRule(host.Rule{Family: family(v6), Priority: prioritySubnet, From: hostPrefix(ip), Table: s.Table})
 	Add(l, rule, err)
 }
 
-// SubnetService has the replies of a load-balancer IP leave by its subnet, if the request came that way. The rule for
-// the source address is not enough, because the host has translated that address when it looks for a route. Requests
-// have the mark only while they are routed, for a strict rp_filter; later it would select a source address.
+// SubnetService adds the rules that make the replies of the load-balancer address ip leave by the subnet s, if the
+// request arrived that way. The policy rule for the source address is not enough, because a reply still has the
+// translated address when the host routes it. Requests carry the mark only while they are routed, for a strict
+// rp_filter; later it would select a SNAT rule.
 func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	v6 := ip.Is6()
 	dev := n.subnetLink(s)

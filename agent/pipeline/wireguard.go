@@ -19,9 +19,10 @@ import (
 //
 //	uplink ──▶ WireGuard ──▶ iptables sets the mark ──▶ tunnel port ──▶ Classifier clears the mark
 //
-// With required, each direction has two guards that do not depend on each other. Outgoing packets meet the blackhole
-// and an iptables rule. Incoming packets meet an iptables rule, and a flow that drops them unless they have the mark.
-// A packet for a Pod that the node does not know never gets to the tunnel, so it has two guards of its own.
+// If encryption is required, each direction has two independent safeguards. Outgoing packets meet the blackhole and an
+// iptables rule. Incoming packets meet an iptables rule, and a flow that drops them unless they have the mark. A packet
+// for a Pod that the node does not know never reaches the tunnel, so it has two safeguards of its own (see
+// dropUnknownPods).
 
 // WireGuardLink is the name of the node's WireGuard device.
 const WireGuardLink = "towtank-wg"
@@ -39,18 +40,20 @@ const (
 	chainEncrypted = "TOWTANK-ENCRYPTED" // mangle
 	bandEncrypted  = 10
 
-	// keepaliveSeconds keeps a session to every peer, so that a missing handshake means a fault and not a lack of
-	// traffic.
-	// If only the responder sends keepalives, the initiator renews a session only on a packet in its last 15 s.
+	// keepaliveSeconds is the WireGuard keepalive interval. Keepalives maintain a session to every peer, so that a
+	// missing handshake means a fault and not a lack of traffic. The interval is below 15 s because, if only the
+	// responder sends keepalives, the initiator renews a session only on a packet in the session's last 15 s.
 	keepaliveSeconds = 10
 )
 
-// wireGuardAddress is only there because a loose rp_filter acts like a strict one on a device without an address.
+// wireGuardAddress is the address of the WireGuard device. It is needed only because a loose rp_filter acts like a
+// strict one on a device without an address.
 var wireGuardAddress = netip.MustParsePrefix("169.254.0.251/32")
 
 var encryptedMark = of.PktMark.Range(encryptedBit, encryptedBit)
 
-// withEncryptionMark returns actions that first set the mark of encryption to a value, if the node encrypts.
+// withEncryptionMark returns the actions in then. If the node encrypts, they are preceded by an action that sets the
+// encryption bit of the packet mark to value.
 func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
 	if !cfg.Encrypts() {
 		return then
@@ -58,7 +61,8 @@ func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []o
 	return append([]of.Action{encryptedMark.Set(value)}, then...)
 }
 
-// RefuseOn is Refuse on a node with a configuration.
+// RefuseOn returns the actions of Refuse. If cfg enables encryption and peer is valid, they also mark the refusal for
+// encryption.
 func RefuseOn(cfg *config.Config, peer netip.Addr) []of.Action {
 	if !peer.IsValid() {
 		return Refuse(peer)
@@ -68,19 +72,19 @@ func RefuseOn(cfg *config.Config, peer netip.Addr) []of.Action {
 
 func (n *Node) requiresEncryption() bool { return n.Cfg.Encryption == config.EncryptionRequired }
 
-// dropUnencrypted adds the flow that drops tunnel packets which did not come out of WireGuard. A packet that the agent
-// sends again has passed this flow before.
+// dropUnencrypted adds the flow that drops tunnel packets which did not come out of WireGuard, if encryption is
+// required. Packets that the agent re-injects are exempt, because they have passed this check before.
 func (n *Node) dropUnencrypted(l *List, c uint64) {
 	if n.requiresEncryption() {
 		flow(l, c, TableClassifier, 220, terms(of.InPortIs(n.TUN), encryptedMark.Is(0), regHandled.Is(0)))
 	}
 }
 
-// WireGuard adds the WireGuard device, and the rules that lead to it and from it. If encryption is off, the device only
-// receives.
+// WireGuard adds the WireGuard device, and the routing and iptables rules for its traffic. If encryption is off, the
+// device only receives.
 func (n *Node) WireGuard(l *List) {
-	// With the uplink's MTU, the device takes the packets of Pods that are older than the setting. Linux then fragments
-	// the encrypted packet.
+	// With the uplink's MTU, the device accepts the large packets of Pods that were created before encryption was
+	// enabled. Linux then fragments the encrypted packet.
 	link, err := host.NewLink(host.Link{
 		Name: WireGuardLink, Type: host.LinkWireGuard, MTU: n.Cfg.UplinkMTU, Port: config.WireGuardPort,
 		Alias: host.AliasPrefix + "encryption",
@@ -100,8 +104,9 @@ func (n *Node) WireGuard(l *List) {
 	}
 }
 
-// dropUnknownPods keeps packets for a Pod from taking the default route while the node has not heard of the Pod's Node
-// or IPPool address. The host routes every such packet, whether a Pod, the node or kube-proxy has sent it.
+// dropUnknownPods adds a blackhole route and a DROP rule for the cluster CIDRs, if encryption is required. They keep
+// packets for a Pod from taking the default route while this node does not yet know the Pod's Node or IPPool address.
+// The host routes every such packet, whether a Pod, the node or kube-proxy has sent it.
 func (n *Node) dropUnknownPods(l *List, v6 bool) {
 	for _, cidr := range n.Cfg.ClusterCIDRs {
 		if !n.requiresEncryption() || cidr.Addr().Is6() != v6 {
@@ -116,9 +121,9 @@ func (n *Node) dropUnknownPods(l *List, v6 bool) {
 	}
 }
 
-// dropForgedPods keeps other machines from sending to a Pod in the name of a Pod, by way of the host's routes. Pods of
-// other nodes reach this node through the tunnel, or with a translated source. The mangle table comes before the rules
-// by which kube-proxy accepts packets.
+// dropForgedPods adds the rules that drop forwarded packets with a Pod's source address unless they come from the
+// bridge, if encryption is required. Real Pods of other nodes reach this node through the tunnel, or with a translated
+// source. The rules are in the mangle table, which comes before the rules by which kube-proxy accepts packets.
 func (n *Node) dropForgedPods(l *List, v6 bool) {
 	for _, cidr := range n.Cfg.ClusterCIDRs {
 		if n.requiresEncryption() && cidr.Addr().Is6() == v6 {
@@ -183,7 +188,7 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 	}
 	markRule(l, v6, bandEncrypted, "-i %s -j MARK --set-xmark %#x/%#[2]x", WireGuardLink,
 		1<<encryptedBit)
-	// The second guard against forwarding. The first one is a policy rule.
+	// The second safeguard against forwarding decrypted packets. The first is a routing policy rule.
 	markRule(l, v6, bandEncrypted, "-i %s -m addrtype ! --dst-type LOCAL -j DROP", WireGuardLink)
 	if !n.requiresEncryption() {
 		return
@@ -198,7 +203,9 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 		n.Cfg.ToHost.Name, tunnel)
 }
 
-// EncryptTo has the tunnel packets to an address encrypted for a peer, and accepts those that the peer sends from it.
+// EncryptTo adds the WireGuard peer, with a as an allowed IP, so that the node accepts the peer's packets from a. It
+// also adds the route that encrypts tunnel packets to a: always if encryption is required, and only while the peer has
+// a live session if it is preferred.
 func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 	own, ok := n.Cfg.Transport(a.Is6())
 	if !ok {
@@ -211,7 +218,8 @@ func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 	Add(l, p, err)
 	allowed, err := host.NewAllowedIP(host.AllowedIP{Prefix: hostPrefix(a), Link: WireGuardLink, PublicKey: peer.PublicKey})
 	Add(l, allowed, err)
-	// A session shows that the peer has this node's key, too. Until then, preferred does not risk the packets.
+	// A session shows that the peer has this node's key too. Until then, preferred mode sends unencrypted packets
+	// rather than lose them.
 	if n.requiresEncryption() || n.Cfg.Encrypts() && peer.Live {
 		r, err := host.NewRoute(host.Route{Dst: hostPrefix(a), Dev: WireGuardLink, Src: own, Table: host.WireGuardTable})
 		Add(l, r, err)
