@@ -63,7 +63,9 @@ type Route struct {
 func (n *Node) AsPod(r Route, s dns.Segment) (actions []of.Action, frame []byte) {
 	ct := of.CT{Zone: zoneMain(r.Pod.Is6()), Table: of.ToTable(TableL3Forwarding), NAT: of.StoredNAT()}
 	if r.Endpoint.Addr() != r.Resolver {
-		ct.Commit, ct.NAT, ct.Exec = true, of.DNAT(r.Endpoint.Addr(), r.Endpoint.Port()), markService
+		ct.Commit = true
+		ct.NAT = of.DNAT(r.Endpoint.Addr(), r.Endpoint.Port())
+		ct.Exec = markService
 	}
 	actions = []of.Action{regSource.Set(fromPod), regFromLocal.Set(1), setRouted, ct}
 	return actions, buildFrame(r.MAC, n.GWMAC, s.Packet(r.Pod, r.Resolver))

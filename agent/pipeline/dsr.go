@@ -36,7 +36,10 @@ const dsrIdleSeconds = 300
 // HasDSR reports whether the node needs the flows for direct server return. That is the case if it has a tunnel, and
 // either the setting loadBalancerMode or a Service's annotation selects direct server return.
 func (n *Node) HasDSR() bool {
-	return n.Cfg.HasTunnel() && (n.Cfg.LoadBalancerMode == "dsr" || (n.view != nil && n.view.AnyDirect()))
+	if !n.Cfg.HasTunnel() {
+		return false
+	}
+	return n.Cfg.LoadBalancerMode == "dsr" || (n.view != nil && n.view.AnyDirect())
 }
 
 // addDSRLearning adds the flows that record which node serves each connection to the frontend f, whose match is base.

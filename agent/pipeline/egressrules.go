@@ -73,14 +73,18 @@ func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 // chain, or the jump to it. These objects must outlive every flow that sets a mark.
 func DropsUnknownMarks(o datapath.Object) bool {
 	t, ok := o.(host.IPTables)
+	if !ok || t.Table != "mangle" {
+		return false
+	}
 	needed := t.Rule == "" || slices.Contains([]int{bandSave, prioritySkipNotNew, priorityUnknownMark}, t.Priority)
-	return ok && t.Table == "mangle" && ((t.Chain == chainMark && needed) || t.Chain == "PREROUTING")
+	return (t.Chain == chainMark && needed) || t.Chain == "PREROUTING"
 }
 
 // EgressMarkOf returns the Egress IP and the mark in a SNAT rule that EgressRules has built, in this or an earlier
 // release. It returns false for any other rule.
 func EgressMarkOf(t host.IPTables) (netip.Addr, Mark, bool) {
-	if t.Table != "nat" || t.Chain != chainEgress || (t.Priority != bandEgress && t.Priority != egressSource) {
+	hasSNATPriority := t.Priority == bandEgress || t.Priority == egressSource
+	if t.Table != "nat" || t.Chain != chainEgress || !hasSNATPriority {
 		return netip.Addr{}, Mark{}, false
 	}
 	spec := t.Spec()

@@ -10,10 +10,11 @@ import (
 
 // headers holds the header fields of a frame that a Report needs.
 type headers struct {
-	src, dst        netip.AddrPort
-	proto           uint8
-	sequence        uint32
-	fragment, opens bool
+	src, dst netip.AddrPort // the source port of an ICMP echo request is its identifier
+	proto    uint8
+	sequence uint32 // the TCP sequence number
+	fragment bool
+	opens    bool // the packet can open a connection
 }
 
 // ReadIP parses the IP packet in an Ethernet frame. If the frame is truncated, so is the packet's data. ReadIP returns
@@ -34,14 +35,21 @@ func ReadIP(frame []byte) (p dns.Packet, ok bool) {
 	switch kind := be.Uint16(frame[12:]); {
 	case kind == of.EthTypeIPv4:
 		p.From, p.To = netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
-		p.Proto, size, length = ip[9], int(ip[0]&15)*4, int(be.Uint16(ip[2:]))
-		p.ID, p.More, p.Offset = uint32(be.Uint16(ip[4:])), ip[6]&0x20 != 0, 8*int(be.Uint16(ip[6:])&0x1fff)
+		p.Proto = ip[9]
+		size = int(ip[0]&15) * 4
+		length = int(be.Uint16(ip[2:]))
+		p.ID = uint32(be.Uint16(ip[4:]))
+		p.More = ip[6]&0x20 != 0
+		p.Offset = 8 * int(be.Uint16(ip[6:])&0x1fff)
 	case kind == of.EthTypeIPv6 && len(ip) >= size:
-		p.From, p.To, p.Proto = netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:])), ip[6]
+		p.From, p.To = netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:]))
+		p.Proto = ip[6]
 		length = size + int(be.Uint16(ip[4:]))
 		for len(ip) >= size+8 && p.Offset == 0 {
 			if next := ip[size]; p.Proto == fragmentHeader {
-				p.ID, p.More, p.Offset = be.Uint32(ip[size+4:]), ip[size+3]&1 != 0, int(be.Uint16(ip[size+2:])&^7)
+				p.ID = be.Uint32(ip[size+4:])
+				p.More = ip[size+3]&1 != 0
+				p.Offset = int(be.Uint16(ip[size+2:]) &^ 7)
 				p.Proto = next
 				size = size + 8
 			} else if p.Proto == hopByHop || p.Proto == routing || p.Proto == option {
@@ -81,13 +89,16 @@ func readHeaders(frame []byte) (h headers, ok bool) {
 		if len(l4) < 4 || (h.proto == of.ProtoTCP && len(l4) < 14) {
 			return h, false
 		}
-		srcPort, dstPort, h.opens = be.Uint16(l4), be.Uint16(l4[2:]), true
+		srcPort, dstPort = be.Uint16(l4), be.Uint16(l4[2:])
+		h.opens = true
 		if h.proto == of.ProtoTCP {
 			h.sequence = be.Uint32(l4[4:])
 			h.opens = l4[13]&(syn|ack|rst) == syn
 		}
 	case of.ProtoICMP, of.ProtoICMPv6:
-		h.opens = len(l4) >= 6 && ((l4[0] == echo && p.From.Is4()) || (l4[0] == echo6 && p.From.Is6()))
+		if len(l4) >= 6 {
+			h.opens = (l4[0] == echo && p.From.Is4()) || (l4[0] == echo6 && p.From.Is6())
+		}
 		if h.opens {
 			srcPort = be.Uint16(l4[4:])
 		}

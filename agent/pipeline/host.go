@@ -509,9 +509,10 @@ func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 				rule(l, ip.Is6(), "nat", chain, bandExternal,
 					"-d %s %s -j DNAT --to-destination %s", hostPrefix(ip), toPort("tcp", port), own)
 			}
-			if n.Cfg.ProxyAll && n.HasDSR() { // another Service may share the address, see dsrHost
+			if n.Cfg.ProxyAll && n.HasDSR() { // another Service may share the address, see addDSRHostRules
 				hook(l, family(ip.Is6()), "raw", "PREROUTING", chainRawIn)
-				rule(l, ip.Is6(), "raw", chainRawIn, bandTracked, "-d %s %s -j RETURN", hostPrefix(ip), toPort("tcp", port))
+				rule(l, ip.Is6(), "raw", chainRawIn, bandTracked,
+					"-d %s %s -j RETURN", hostPrefix(ip), toPort("tcp", port))
 			}
 		}
 	}

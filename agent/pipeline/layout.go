@@ -30,12 +30,12 @@ const (
 	TableZone          = 21
 	TableState         = 22
 	tableShortcut      = 23 // see Shortcuts
-	tableDSRConnection = 24 // see dsrConnections
+	tableDSRConnection = 24 // see addDSRConntrackFlows
 	TablePreRouting    = 30
 	TableNodePortMark  = 31
 	TableAffinity      = 32 // learned flows only
 	TableServiceLB     = 33
-	tableServicePart   = 34 // see spread
+	tableServicePart   = 34 // see addWeightedGroup
 	TableEndpointDNAT  = 35
 	TableDSR           = 36
 	tableDSRSearch     = 37 // see Search

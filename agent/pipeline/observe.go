@@ -173,7 +173,9 @@ func (r *Report) readCopy(in *of.PacketIn, h headers) {
 	if client.IsUnspecified() { // conntrack does not show the tuple of protocol 0
 		client, dialled = h.src.Addr(), h.dst.Addr()
 	}
-	r.Client, r.Dialled, r.Server = netip.AddrPortFrom(client, clientPort), netip.AddrPortFrom(dialled, port), h.dst
+	r.Client = netip.AddrPortFrom(client, clientPort)
+	r.Dialled = netip.AddrPortFrom(dialled, port)
+	r.Server = h.dst
 	r.Denied, r.AllowedBy = readBits(in, regAudited) == 1, uint32(readBits(in, regAllowedBy))
 	r.Mark = uint16(readBits(in, regMark))
 	if readBits(in, regDest) != toTunnel {

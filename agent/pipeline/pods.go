@@ -181,14 +181,14 @@ func tunDst(peer netip.Addr) of.Field {
 // connections that began before the Pod had such an Egress.
 func (n *Node) snatUnroutablePod(l *List, c uint64, a netip.Addr) {
 	v6 := a.Is6()
-	toTunnelIn := func(state string) []of.Term {
+	tunnelled := func(state string) []of.Term {
 		return terms(of.IPFamily(v6), of.CTStateText(state), of.SrcAddr(a), regDest.Is(toTunnel))
 	}
 	gw, _ := n.Cfg.Gateway(v6)
 	// Only conntrack knows whether a reply is for the Pod or for the host.
 	n.noShortcutFor(l, c, of.IPFamily(v6), of.DstAddr(gw))
-	flow(l, c, TableSNATMark, 185, toTunnelIn("+new+trk"), n.track(v6, TableSNAT, ctSNAT.Set(1)))
-	flow(l, c, TableSNAT, 195, toTunnelIn("-rpl+trk"), of.CT{
+	flow(l, c, TableSNATMark, 185, tunnelled("+new+trk"), n.track(v6, TableSNAT, ctSNAT.Set(1)))
+	flow(l, c, TableSNAT, 195, tunnelled("-rpl+trk"), of.CT{
 		Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: n.asGateway(v6),
 		Exec: []of.Action{ctService.Set(1), ctSNAT.Set(1)},
 	})

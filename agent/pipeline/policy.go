@@ -201,7 +201,9 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 func PolicyMatches(a netip.Addr) func(datapath.Object) bool {
 	var wanted [][]of.FieldMatch
 	inRegister := terms(of.IPFamily(a.Is6()), regDestination(a.Is6()).IsAddr(a)) // as agents up to 0.3.0 match it
-	for _, match := range [][]of.Term{matchNetwork(hostPrefix(a), false), matchNetwork(hostPrefix(a), true), inRegister} {
+	asSource := matchNetwork(hostPrefix(a), false)
+	asDestination := matchNetwork(hostPrefix(a), true)
+	for _, match := range [][]of.Term{asSource, asDestination, inRegister} {
 		if f, err := of.NewFlow(0, 0, 0).Match(match...).Build(); err == nil {
 			wanted = append(wanted, f.Match().Fields())
 		}
@@ -225,7 +227,9 @@ func (n *Node) OnlyItsAddresses(l *List, c uint64, mac of.MAC) {
 func (n *Node) PolicyRule(l *List, c uint64, p policy.Place, id uint32) {
 	table := tableOf(p.Direction, p.Tier)
 	actions := [...][]of.Action{
-		policy.Deny: denyActions(p.Direction, id), policy.Pass: {of.Goto(table + 1)}, policy.Allow: {allowAction(p.Direction)},
+		policy.Deny:  denyActions(p.Direction, id),
+		policy.Pass:  {of.Goto(table + 1)},
+		policy.Allow: {allowAction(p.Direction)},
 	}[p.Verdict]
 	flow(l, c, table, priorityOf(p), terms(of.ConjID.Is(uint64(id))), actions...)
 }

@@ -45,8 +45,8 @@ func (n *Node) Interface(l *List, unit string, ofport uint32, mac of.MAC, s *Seg
 	for _, p := range s.Ports {
 		all = append(all, of.Output(p))
 	}
-	group := of.MACValue(multicastBit)
-	flow(l, shared, TableSegment, 190, terms(onSegment, of.EthDst.IsMasked(group, group)), append(all, s.toUplink()...)...)
+	multicast := of.EthDst.IsMasked(of.MACValue(multicastBit), of.MACValue(multicastBit))
+	flow(l, shared, TableSegment, 190, terms(onSegment, multicast), append(all, s.toUplink()...)...)
 	if s.Uplink == 0 {
 		return
 	}

@@ -19,7 +19,8 @@ func terms(t ...of.Term) []of.Term { return t }
 // and records regSource in ct_mark. Unless KeepsPorts is set, the connection gets another source port if its reply
 // tuple is already in use. That can happen if a client connects to an endpoint both directly and through a Service.
 func (n *Node) track(v6 bool, next uint8, marks ...of.Action) of.CT {
-	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(next), Exec: append(marks, of.Move(regSource, ctSource))}
+	exec := append(marks, of.Move(regSource, ctSource))
+	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(next), Exec: exec}
 	if !n.KeepsPorts {
 		ct.NAT = of.FreePort()
 	}
@@ -108,8 +109,10 @@ func (n *Node) Static(l *List) {
 	}
 	flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.GW)), n.fromHost(of.Goto(TableUnSNAT))...)
 	// Every packet to the gateway gets VirtualMAC as its source, unless the source already carries a mark.
-	flow(l, c, TableL2Forwarding, 210, terms(regMarkInMAC.Is(1), of.EthDst.IsMAC(n.GWMAC)), regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
-	flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(n.GWMAC)), of.EthSrc.SetMAC(VirtualMAC), regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
+	flow(l, c, TableL2Forwarding, 210, terms(regMarkInMAC.Is(1), of.EthDst.IsMAC(n.GWMAC)),
+		regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
+	flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(n.GWMAC)),
+		of.EthSrc.SetMAC(VirtualMAC), regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
 	flow(l, c, TableUnSNAT, 0, nil, of.Goto(TableZone))
 	flow(l, c, TableState, 0, nil, of.Goto(TablePreRouting))
 	flow(l, c, TableServiceLB, 1, terms(regLB.Is(lbSelected)), of.Goto(TableEndpointDNAT))
@@ -149,11 +152,13 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	if v6 {
 		flow(l, c, TableRoot, 210, terms(of.ICMP6, of.ICMPv6Type.Is(solicitation)), of.Goto(TableNDGuard))
 		flow(l, c, TableRoot, 210, terms(of.ICMP6, of.ICMPv6Type.Is(advertisement)), of.Goto(TableNDGuard))
-		flow(l, c, TableRoot, 205, terms(of.IPv6, of.IPv6Dst.IsPrefix(netip.MustParsePrefix("ff00::/8"))), of.Goto(TableNDGuard))
+		multicast := netip.MustParsePrefix("ff00::/8")
+		flow(l, c, TableRoot, 205, terms(of.IPv6, of.IPv6Dst.IsPrefix(multicast)), of.Goto(TableNDGuard))
 		flow(l, c, TableNDGuard, 200, terms(of.IPv6, of.InPortIs(n.GW)), of.Goto(TableNeighbours))
 	} else {
 		flow(l, c, TableRoot, 200, terms(of.ARP), of.Goto(TableARPGuard))
-		flow(l, c, TableARPGuard, 200, terms(of.ARP, of.InPortIs(n.GW), of.ARPSPA.IsAddr(gw), of.ARPSHA.IsMAC(n.GWMAC)), of.Goto(TableNeighbours))
+		gatewayARP := terms(of.ARP, of.InPortIs(n.GW), of.ARPSPA.IsAddr(gw), of.ARPSHA.IsMAC(n.GWMAC))
+		flow(l, c, TableARPGuard, 200, gatewayARP, of.Goto(TableNeighbours))
 	}
 	n.addNeighbourFlows(l, c, n.GW, n.GWMAC, gw)
 	// These packets come from the node itself, or from a local Pod whose Service has another Service as its endpoint.
@@ -162,11 +167,13 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 
 	// A reply to a SNATed connection passes through the SNAT zone first, and then through the main zone.
 	for _, a := range []netip.Addr{ServiceVIP(v6), gw} {
-		flow(l, c, TableUnSNAT, 200, terms(ip, of.DstAddr(a)), of.CT{Zone: snat, NAT: of.StoredNAT(), Table: of.ToTable(TableZone)})
+		flow(l, c, TableUnSNAT, 200, terms(ip, of.DstAddr(a)),
+			of.CT{Zone: snat, NAT: of.StoredNAT(), Table: of.ToTable(TableZone)})
 	}
 	flow(l, c, TableZone, 200, terms(ip), of.CT{Zone: main, NAT: of.StoredNAT(), Table: of.ToTable(TableState)})
 	flow(l, c, TableState, 200, terms(ip, ctInvalid))
-	flow(l, c, TableState, 190, terms(ip, of.CTStateText("-new+trk"), ctService.Is(1)), regRouted.Set(1), of.Goto(TableL3Forwarding))
+	flow(l, c, TableState, 190, terms(ip, of.CTStateText("-new+trk"), ctService.Is(1)),
+		regRouted.Set(1), of.Goto(TableL3Forwarding))
 	n.translateLate(l, c, v6)
 	flow(l, c, TableState, 180, terms(ip, of.CTStateText("-new+trk")), of.Goto(TableL3Forwarding))
 
@@ -184,7 +191,8 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 		if cidr.Addr().Is6() == v6 {
 			// Drop packets to addresses of the Service network that no Service has.
 			flow(l, c, TableServiceLB, 10, terms(ip, of.Dst(cidr), regLB.Is(lbSelect)))
-			flow(l, c, TableEgressMark, 210, terms(ip, regSource.Is(fromPod), of.Dst(cidr)), regDest.Set(toGateway), of.Goto(TableL2Forwarding))
+			flow(l, c, TableEgressMark, 210, terms(ip, regSource.Is(fromPod), of.Dst(cidr)),
+				regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 		}
 	}
 
@@ -196,13 +204,16 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 		flow(l, c, TableL3Forwarding, 220, append(port, of.DstAddr(gw), of.CTStateText("-rpl+trk")))
 		flow(l, c, TableEgressMark, 220, port)
 	}
-	flow(l, c, TableL3Forwarding, 210, terms(ip, of.DstAddr(gw)), of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
+	flow(l, c, TableL3Forwarding, 210, terms(ip, of.DstAddr(gw)),
+		of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
 	flow(l, c, TableL3Forwarding, 210, terms(ip, of.CTStateText("+rpl+trk"), ctSource.Is(fromGateway)),
 		of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
 	// Drop packets to addresses of the local Pod CIDR that no Pod has.
 	flow(l, c, TableL3Forwarding, 195, terms(ip, of.Dst(podCIDR)))
-	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromPod)), of.Goto(TableEgressMark))
-	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromTunnel)), of.EthDst.SetMAC(n.GWMAC), of.Goto(TableEgressMark))
+	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromPod)),
+		of.Goto(TableEgressMark))
+	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromTunnel)),
+		of.EthDst.SetMAC(n.GWMAC), of.Goto(TableEgressMark))
 	flow(l, c, TableL3Forwarding, 180, terms(ip, regSource.Is(fromGateway), regRouted.Is(1), ctService.Is(1)),
 		of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
 
@@ -242,7 +253,8 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 		flow(l, c, TableSNAT, 195, terms(ip, newConn, regSource.Is(fromGateway), ctSNAT.Is(1), of.SrcAddr(gw)),
 			of.CT{Commit: true, Zone: snat, Table: toL2, Exec: hairpin[:2]})
 	}
-	flow(l, c, TableSNAT, 200, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1)), of.CT{Zone: snat, Table: toL2, NAT: of.StoredNAT()})
+	flow(l, c, TableSNAT, 200, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1)),
+		of.CT{Zone: snat, Table: toL2, NAT: of.StoredNAT()})
 
 	commit := []of.Action{n.track(v6, TableOutput)}
 	if !n.MarkInMAC { // TableOutput does not need the result, so the packet is not recirculated
@@ -275,5 +287,6 @@ func (n *Node) translateLate(l *List, c uint64, v6 bool) {
 
 // NodePortAddress adds the flow that marks packets to a, an address of this node, as possible NodePort traffic.
 func (n *Node) NodePortAddress(l *List, a netip.Addr) {
-	flow(l, Cookie(CookieHost, "host"), TableNodePortMark, 200, terms(of.IPFamily(a.Is6()), of.DstAddr(a)), regNodePort.Set(1))
+	c := Cookie(CookieHost, "host")
+	flow(l, c, TableNodePortMark, 200, terms(of.IPFamily(a.Is6()), of.DstAddr(a)), regNodePort.Set(1))
 }

@@ -82,7 +82,8 @@ func (n *Node) SubnetDevice(l *List, v6 bool, s *Subnet) {
 		sysctl(l, host.SysctlName("ipv4", dev, "rp_filter"), "0")
 		sysctl(l, host.SysctlName("ipv4", dev, "src_valid_mark"), "1")
 		markRule(l, false, bandSave,
-			"-i %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY -j CONNMARK --restore-mark --nfmask %#x --ctmask %#x",
+			"-i %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY -j CONNMARK --restore-mark "+
+				"--nfmask %#x --ctmask %#x",
 			dev, MarkMask, MarkMask)
 		sysctl(l, host.SysctlName("ipv4", dev, "promote_secondaries"), "1")
 	}
@@ -105,7 +106,9 @@ func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 		FwMask: MarkMask, Table: s.Table})
 	Add(l, rule, err)
 	// This rule is for the node's own replies from ip. A strict rp_filter also needs it before the node answers ARP.
-	rule, err = host.NewRule(host.Rule{Family: family(v6), Priority: prioritySubnet, From: hostPrefix(ip), Table: s.Table})
+	rule, err = host.NewRule(host.Rule{
+		Family: family(v6), Priority: prioritySubnet, From: hostPrefix(ip), Table: s.Table,
+	})
 	Add(l, rule, err)
 }
 

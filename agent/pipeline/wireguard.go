@@ -128,7 +128,8 @@ func (n *Node) dropForgedPods(l *List, v6 bool) {
 	for _, cidr := range n.Cfg.ClusterCIDRs {
 		if n.requiresEncryption() && cidr.Addr().Is6() == v6 {
 			hook(l, family(v6), "mangle", "FORWARD", chainForward)
-			rule(l, v6, "mangle", chainForward, bandEncrypted, "-s %s ! -i %s -j DROP", cidr.Masked(), n.Cfg.ToHost.Name)
+			rule(l, v6, "mangle", chainForward, bandEncrypted,
+				"-s %s ! -i %s -j DROP", cidr.Masked(), n.Cfg.ToHost.Name)
 		}
 	}
 }
@@ -216,12 +217,13 @@ func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 		Endpoint: netip.AddrPortFrom(peer.Endpoint, config.WireGuardPort),
 	})
 	Add(l, p, err)
-	allowed, err := host.NewAllowedIP(host.AllowedIP{Prefix: hostPrefix(a), Link: WireGuardLink, PublicKey: peer.PublicKey})
+	prefix := hostPrefix(a)
+	allowed, err := host.NewAllowedIP(host.AllowedIP{Prefix: prefix, Link: WireGuardLink, PublicKey: peer.PublicKey})
 	Add(l, allowed, err)
 	// A session shows that the peer has this node's key too. Until then, preferred mode sends unencrypted packets
 	// rather than lose them.
-	if n.requiresEncryption() || n.Cfg.Encrypts() && peer.Live {
-		r, err := host.NewRoute(host.Route{Dst: hostPrefix(a), Dev: WireGuardLink, Src: own, Table: host.WireGuardTable})
+	if n.requiresEncryption() || (n.Cfg.Encrypts() && peer.Live) {
+		r, err := host.NewRoute(host.Route{Dst: prefix, Dev: WireGuardLink, Src: own, Table: host.WireGuardTable})
 		Add(l, r, err)
 	}
 }
