@@ -84,8 +84,8 @@ func (r Resolver) matchDNSReplies(more ...of.Term) []of.Term {
 
 var anyFragment = of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
 
-// copyAnswers adds the flows that copy to the agent the replies that r sends to the Pod address to. The Pod still
-// receives them.
+// copyAnswers adds the flows that send the agent a copy of each reply from the resolver r to the given Pod address. The
+// Pod still receives the reply.
 func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr) {
 	flow(l, c, TableCommit, 241, r.matchDNSReplies(of.DstAddr(to)), toAgent, of.Goto(TableOutput))
 	if r.Proto == of.ProtoUDP { // flows cannot match the ports of a fragment, so the agent checks them

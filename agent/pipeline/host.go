@@ -402,8 +402,8 @@ func (n *Node) masquerade(l *List, v6 bool, podCIDR netip.Prefix) {
 	rule(l, v6, "nat", chainPostrouting, bandMasquerade+20, "-s %s -j MASQUERADE", ServiceVIP(v6))
 }
 
-// masqueradePods adds the rules that SNAT packets from the Pod addresses in from to an address of the node, unless
-// their destination is a Pod.
+// masqueradePods adds the rules that SNAT packets from the given Pod network to an address of the node, unless their
+// destination is a Pod.
 func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 	v6 := from.Addr().Is6()
 	notToPods := fmt.Sprintf("-m set ! --match-set %s dst ", setName(setPods, v6))
@@ -412,9 +412,9 @@ func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 		notToPods)
 }
 
-// snatOnUplink adds the rules that SNAT packets to the node's transport address if they leave by the uplink, have the
-// source from, and satisfy the iptables text in match. Packets from the tunnel or gossip port also get another port.
-// order is added to the rules' priorities.
+// snatOnUplink adds the rules that SNAT packets which leave by the uplink to the node's transport address. The
+// parameter from is their source address or prefix, match is further iptables match text, and order is added to the
+// rules' priorities. Packets from the tunnel or gossip port also get another source port.
 func (n *Node) snatOnUplink(l *List, v6 bool, order int, from any, match string) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok {
@@ -518,7 +518,8 @@ func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 	}
 }
 
-// NodePort adds the ipset entry that makes the host send a NodePort on the address node to the bridge.
+// NodePort adds the ipset entry that makes the host send traffic for a NodePort to the bridge. node is the local
+// address at which the port is served.
 func (n *Node) NodePort(l *List, node netip.Addr, proto uint8, port uint16) {
 	e, err := host.PortEntry(setName(setNodePorts, node.Is6()), node, proto, port)
 	Add(l, e, err)

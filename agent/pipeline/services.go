@@ -234,8 +234,8 @@ func (s *Service) addFrontendFlows(l *List, c uint64, f *Frontend) {
 	}
 }
 
-// EntryKey returns the key of the flow in TableServiceLB that serves the port at of an external IP, if the Service has
-// no source ranges. The switch has this flow while it serves that port.
+// EntryKey returns the key of the flow in TableServiceLB that serves the given external IP and port, for a Service
+// without source ranges. The switch has this flow while it serves that port.
 func EntryKey(proto uint8, at netip.AddrPort) datapath.Key {
 	f, err := of.NewFlow(TableServiceLB, 200, 0).Match(regLB.Is(lbSelect), of.L4(at.Addr().Is6(), proto),
 		of.DstPort(proto, at.Port()), of.DstAddr(at.Addr())).Build()

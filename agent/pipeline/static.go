@@ -39,9 +39,9 @@ func (n *Node) asGateway(v6 bool) *of.NAT {
 	return nat
 }
 
-// fromHost returns the first actions for a packet from the gateway port, followed by then. On the kernel datapath they
-// clear the Egress mark, which replies still carry. Otherwise the host would route the tunnel packets by that mark too,
-// into the VLAN of the Egress IP.
+// fromHost returns the actions that classify a packet from the gateway port, followed by the given actions. On the
+// kernel datapath they clear the Egress mark, which replies still carry. Otherwise the host would route the tunnel
+// packets by that mark too, into the VLAN of the Egress IP.
 func (n *Node) fromHost(then ...of.Action) []of.Action {
 	a := []of.Action{regSource.Set(fromGateway)}
 	if !n.MarkInMAC {

@@ -52,8 +52,8 @@ var wireGuardAddress = netip.MustParsePrefix("169.254.0.251/32")
 
 var encryptedMark = of.PktMark.Range(encryptedBit, encryptedBit)
 
-// withEncryptionMark returns the actions in then. If the node encrypts, they are preceded by an action that sets the
-// encryption bit of the packet mark to value.
+// withEncryptionMark prepends an action that sets the encryption bit of the packet mark to value, if the node encrypts.
+// Otherwise it returns the given actions unchanged.
 func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
 	if !cfg.Encrypts() {
 		return then
@@ -204,9 +204,9 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 		n.Cfg.ToHost.Name, tunnel)
 }
 
-// EncryptTo adds the WireGuard peer, with a as an allowed IP, so that the node accepts the peer's packets from a. It
-// also adds the route that encrypts tunnel packets to a: always if encryption is required, and only while the peer has
-// a live session if it is preferred.
+// EncryptTo adds a WireGuard peer and allows the address a for it, so that the node accepts the peer's packets from
+// that address. It also adds the route that encrypts tunnel packets to the address: always if encryption is required,
+// and only while the peer has a live session if it is preferred.
 func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 	own, ok := n.Cfg.Transport(a.Is6())
 	if !ok {
