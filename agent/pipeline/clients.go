@@ -7,80 +7,85 @@ import (
 )
 
 // A Pod always accepts connections from its own node, which reach the bridge with the gateway's address. A client that
-// the host masquerades on its way to the bridge has that address too. This file keeps the two apart for policies.
+// the host masquerades on its way to the bridge has that address too. This file lets policies tell the two apart. The
+// table shows the source address that the bridge sees:
 //
 //	client                                        kernel datapath         userspace datapath
-//	a process of the node                         gateway, with ownMark   gateway
+//	a process of the node                         gateway, with nodeMark  gateway
 //	a Pod, by a host port or kube-proxy           its own address         its own address
 //	outside, by kube-proxy                        gateway, without mark   its own address
 //	from the host, by a Service that leads back   gateway, without mark   NodePortVIP
 
-// ownMark is the bit of the packet mark that the node's own packets have on their way to the bridge. It is 0 where no
-// mark gets there.
-func (n *Node) ownMark() uint32 {
+// nodeMark returns the bit of the packet mark that identifies packets from the node's own processes on their way to the
+// bridge. It returns 0 if policies are off, and on the userspace datapath, where no mark reaches the bridge.
+func (n *Node) nodeMark() uint32 {
 	if n.MarkInMAC || !n.Cfg.HasPolicies() {
 		return 0
 	}
 	return 1 << 31
 }
 
-// clientRules adds the host's rules for the table above that every node has.
-func (n *Node) clientRules(l *List, v6 bool) {
+// addClientRules adds the static host rules that let policies tell the node's own connections from those of masqueraded
+// clients. It adds nothing if policies are off.
+func (n *Node) addClientRules(l *List, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return
 	}
 	gateway := n.Cfg.ToHost.Name
-	// A Pod always reaches itself, also by way of the host. Another machine must not forge such a packet.
+	// Policies always let a Pod reach itself, even through the host. Another machine must not forge such a packet.
 	for _, cidr := range n.Cfg.PodCIDRs {
 		if cidr.Addr().Is6() == v6 {
 			rule(l, v6, "filter", chainForward, bandForged, "-s %s -d %[1]s ! -i %[2]s -j DROP", cidr.Masked(), gateway)
 		}
 	}
-	if n.ownMark() == 0 {
+	if n.nodeMark() == 0 {
 		rule(l, v6, "nat", chainPostrouting, bandMasquerade+15, "-s %s -o %s -j SNAT --to-source %s", ServiceVIP(v6),
 			gateway, NodePortVIP(v6))
-		n.keepClients(l, v6, "")
+		n.preserveClientIPs(l, v6, "")
 	} else if !n.Cfg.FastPath {
-		n.clientMarks(l, v6)
+		n.addClientMarkRules(l, v6)
 	}
 }
 
-// ClientMarks adds the other rules of the kernel's datapath. Every packet through the host pays for them, so with
-// fastPath a node has them only while policies select one of its Pods, or while it is observed.
+// ClientMarks adds the mangle rules that mark the node's own packets and preserve the source addresses of Pods, on the
+// kernel datapath with policies and fastPath. These rules slow every packet through the host, so such a node has them
+// only while policies select one of its Pods, or while it is observed. Without fastPath, Netfilter adds them.
 func (n *Node) ClientMarks(l *List) {
-	if n.ownMark() == 0 || !n.Cfg.FastPath {
+	if n.nodeMark() == 0 || !n.Cfg.FastPath {
 		return
 	}
 	for _, v6 := range n.Cfg.Families() {
-		n.clientMarks(l, v6)
+		n.addClientMarkRules(l, v6)
 	}
 }
 
-func (n *Node) clientMarks(l *List, v6 bool) {
+func (n *Node) addClientMarkRules(l *List, v6 bool) {
 	rule(l, v6, "mangle", chainPostrouting, bandOurs,
-		"-o %s -m addrtype --src-type LOCAL -j MARK --set-xmark %#x/%#[2]x", n.Cfg.ToHost.Name, n.ownMark())
-	n.keepClients(l, v6, fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6)))
+		"-o %s -m addrtype --src-type LOCAL -j MARK --set-xmark %#x/%#[2]x", n.Cfg.ToHost.Name, n.nodeMark())
+	n.preserveClientIPs(l, v6, fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6)))
 }
 
-// keepClients keeps others from masquerading some clients. portmap and kube-proxy do that to the packets that they have
-// marked, and may insert their chains before ours. The mangle table always comes first. The bridge returns replies to
-// the host, so they need no masquerading.
-func (n *Node) keepClients(l *List, v6 bool, match string) {
+// preserveClientIPs adds the rule that stops other programs from masquerading the non-local clients that match selects,
+// on their way to the bridge. portmap and kube-proxy masquerade the packets that they have marked, and may insert their
+// nat chains before ours. So the rule clears their marks in the mangle table, which always comes first. Masquerading is
+// unnecessary because the bridge returns the replies to the host.
+func (n *Node) preserveClientIPs(l *List, v6 bool, match string) {
 	hook(l, family(v6), "mangle", "POSTROUTING", chainPostrouting)
 	rule(l, v6, "mangle", chainPostrouting, bandOurs+10,
 		"-o %s -m conntrack --ctstate NEW %s-m addrtype ! --src-type LOCAL -j MARK --set-xmark 0x0/%#x",
 		n.Cfg.ToHost.Name, match, ^uint32(MarkMask))
 }
 
-// clientFlows gives the gateway's address, after the verdict of the policies, to the clients that a Pod of this node
-// cannot answer: the Pod itself, and NodePortVIP.
-func (n *Node) clientFlows(l *List, c uint64, v6 bool) {
+// addClientSNATFlows adds the flows that SNAT a client to the gateway's address after policies have checked it. This is
+// needed for the source addresses to which a local Pod cannot reply: its own address, and NodePortVIP.
+func (n *Node) addClientSNATFlows(l *List, c uint64, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return
 	}
-	n.toLocalPodAsGateway(l, c, v6)
-	ip, source := of.IPFamily(v6), of.SrcAddr(NodePortVIP(v6))
-	if n.ownMark() != 0 {
+	n.snatToLocalPod(l, c, v6)
+	ip := of.IPFamily(v6)
+	source := of.SrcAddr(NodePortVIP(v6))
+	if n.nodeMark() != 0 {
 		return
 	}
 	flow(l, c, TableClassifier, 210, terms(ip, of.InPortIs(n.GW), source),
@@ -89,23 +94,25 @@ func (n *Node) clientFlows(l *List, c uint64, v6 bool) {
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
 }
 
-// toLocalPodAsGateway adds the flow that translates such a client. The node's own connections to its Pods are not in
-// the SNAT zone, so their source ports have to be avoided.
-func (n *Node) toLocalPodAsGateway(l *List, c uint64, v6 bool) {
+// snatToLocalPod adds the flow that SNATs a connection from the host to a local Pod to the gateway's address, if it is
+// marked with ctSNAT. The node's own connections to its Pods are not in the SNAT zone, so the flow avoids their
+// ephemeral source ports.
+func (n *Node) snatToLocalPod(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)
-	nat.Port, nat.MaxPort = 1024, 32767
+	nat.Port = 1024
+	nat.MaxPort = 32767
 	flow(l, c, TableSNAT, 192,
 		terms(of.IPFamily(v6), of.CTStateText("+new+trk"), regSource.Is(fromGateway), regDest.Is(0), ctSNAT.Is(1)),
 		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: nat,
 			Exec: []of.Action{ctService.Set(1), ctSNAT.Set(1)}})
 }
 
-// ownConnections matches what the processes of the node send.
-func (n *Node) ownConnections(v6 bool) []of.Term {
+// matchNodeTraffic matches the packets that the node's own processes send.
+func (n *Node) matchNodeTraffic(v6 bool) []of.Term {
 	gw, _ := n.Cfg.Gateway(v6)
 	own := terms(of.IPFamily(v6), regSource.Is(fromGateway), of.SrcAddr(gw))
-	if mark := of.Num(uint64(n.ownMark())); !mark.IsZero() {
+	if mark := of.Num(uint64(n.nodeMark())); !mark.IsZero() {
 		own = append(own, of.PktMark.IsMasked(mark, mark))
 	}
 	return own

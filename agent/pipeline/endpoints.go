@@ -9,28 +9,29 @@ import (
 	"towtank/internal/plugin/flowcache"
 )
 
-// Endpoints are what was made of the endpoints of a Service port when it was rendered last. One that is still there
-// is not made anew: an EndpointSlice that changes by one endpoint costs one endpoint, and what the Store holds of
-// the others stays the same objects.
+// Endpoints caches the DNAT flows and bucket actions of a Service port's endpoints from one rendering to the next. When
+// one endpoint of an EndpointSlice changes, only that endpoint's flow is built. The flows of the other endpoints stay
+// the same objects that the Store already holds.
 type Endpoints struct {
-	// Shared, if set, has what other agents of this process have made.
+	// Shared, if set, caches the flows and groups that other agents in this process have built.
 	Shared *flowcache.Cache
 
-	cookie    uint64
-	proto     uint8
-	next      uint8 // the table of nextTable
-	old, made []endpoint
-	// port is the last one that a bucket was made for, and setPort the action: most often all have one.
-	port    uint16
-	setPort of.Action
+	cookie            uint64
+	proto             uint8
+	nextTable         uint8 // the result of Service.nextTable
+	previous, current []endpoint
+	// setPort is the action that loads lastPort, the port of the last bucket built. It is reused because all endpoints
+	// usually have the same port.
+	lastPort uint16
+	setPort  of.Action
 }
 
-// endpoint is one endpoint in one group.
+// endpoint is the cache entry for one endpoint in one group.
 type endpoint struct {
 	group   uint32
 	backend netip.AddrPort
-	flow    *of.Flow    // its translation; nil until it is made
-	actions []of.Action // of its bucket
+	flow    *of.Flow    // the DNAT flow; nil until it is built
+	actions []of.Action // the actions of the endpoint's bucket
 }
 
 func (e *endpoint) compare(o endpoint) int {
@@ -40,59 +41,65 @@ func (e *endpoint) compare(o endpoint) int {
 	return e.backend.Compare(o.backend)
 }
 
-// begin starts a rendering. What does not depend on the endpoint alone makes the old ones useless.
-// n is how many there are now, in all groups.
+// begin starts a rendering of about n endpoints, counted over all groups. It discards the cached entries if the
+// protocol or the next table has changed.
 func (e *Endpoints) begin(cookie uint64, proto, next uint8, n int) {
-	e.old, e.made = e.made, nil
-	if e.proto != proto || e.next != next {
-		e.old = nil
+	e.previous = e.current
+	e.current = nil
+	if e.proto != proto || e.nextTable != next {
+		e.previous = nil
 	}
-	e.cookie, e.proto, e.next = cookie, proto, next
-	e.made = make([]endpoint, 0, n)
+	e.cookie = cookie
+	e.proto = proto
+	e.nextTable = next
+	e.current = make([]endpoint, 0, n)
 }
 
-// end ends a rendering.
+// end finishes a rendering, and sorts its entries so that the next rendering can search them.
 func (e *Endpoints) end() {
-	e.old = nil
-	slices.SortFunc(e.made, func(a, b endpoint) int { return a.compare(b) })
+	e.previous = nil
+	slices.SortFunc(e.current, func(a, b endpoint) int { return a.compare(b) })
 }
 
-// before returns what was made of an endpoint before; nothing, if it is new.
-func (e *Endpoints) before(group uint32, b Backend) endpoint {
+// lookup returns the entry for b in group from the previous rendering, or else from the shared cache. If neither has
+// it, the entry has no flow and no actions.
+func (e *Endpoints) lookup(group uint32, b Backend) endpoint {
 	want := endpoint{group: group, backend: b.AddrPort}
-	if i, ok := slices.BinarySearchFunc(e.old, want, func(x, y endpoint) int { return x.compare(y) }); ok {
-		return e.old[i]
+	if i, ok := slices.BinarySearchFunc(e.previous, want, func(x, y endpoint) int { return x.compare(y) }); ok {
+		return e.previous[i]
 	}
 	shared := e.Shared.Get(e.key(&want))
-	want.flow, want.actions = shared.Flow, shared.Actions
+	want.flow = shared.Flow
+	want.actions = shared.Actions
 	return want
 }
 
 func (e *Endpoints) key(x *endpoint) flowcache.Key {
-	return flowcache.Key{Cookie: e.cookie, Group: x.group, Proto: e.proto, NextTable: e.next, Backend: x.backend}
+	return flowcache.Key{Cookie: e.cookie, Group: x.group, Proto: e.proto, NextTable: e.nextTable, Backend: x.backend}
 }
 
-// bucket returns the actions of an endpoint's bucket.
-func (e *Endpoints) bucket(s *Service, group uint32, b Backend) []of.Action {
-	x := e.before(group, b)
+// bucketActions returns the actions of the bucket for b in group, and appends the endpoint to the current rendering.
+func (e *Endpoints) bucketActions(s *Service, group uint32, b Backend) []of.Action {
+	x := e.lookup(group, b)
 	if x.actions == nil {
-		if e.setPort == nil || e.port != b.Port() {
-			e.port, e.setPort = b.Port(), regPort.Set(uint64(b.Port()))
+		if e.setPort == nil || e.lastPort != b.Port() {
+			e.lastPort, e.setPort = b.Port(), regPort.Set(uint64(b.Port()))
 		}
-		x.actions = []of.Action{s.regEndpoint().SetAddr(b.Addr()), e.setPort, of.Resubmit(e.next)}
+		x.actions = []of.Action{s.regEndpoint().SetAddr(b.Addr()), e.setPort, of.Resubmit(e.nextTable)}
 	}
-	e.made = append(e.made, x)
+	e.current = append(e.current, x)
 	return x.actions
 }
 
-// add adds the translation of the i-th endpoint whose bucket was made in this rendering.
-func (e *Endpoints) add(l *List, s *Service, cookie uint64, i int, b Backend) {
-	x := &e.made[i]
+// addDNATFlow adds the DNAT flow of b to l, and builds it only if it is not cached. i is the index at which
+// bucketActions has appended b in this rendering.
+func (e *Endpoints) addDNATFlow(l *List, s *Service, cookie uint64, i int, b Backend) {
+	x := &e.current[i]
 	if x.flow != nil {
-		l.objs = append(l.objs, x.flow)
+		l.objects = append(l.objects, x.flow)
 		return
 	}
-	f, err := s.endpoint(cookie, uint64(x.group), b)
+	f, err := s.dnatFlow(cookie, uint64(x.group), b)
 	x.flow = f
 	e.Shared.Put(e.key(x), flowcache.Endpoint{Flow: f, Actions: x.actions})
 	Add(l, f, err)

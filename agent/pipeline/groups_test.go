@@ -7,9 +7,9 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// For any number of endpoints the weights count the slots that Open vSwitch takes, and the shares are within a tenth.
-// TestSharesOfEndpoints of datapath/ovs asks Open vSwitch itself.
-func TestSlotsAreDealtEvenly(t *testing.T) {
+// For any number of endpoints, the weights of a group add up to the number of slots that Open vSwitch uses, and the
+// shares differ by at most a tenth. TestSharesOfEndpoints in datapath/ovs checks this against real Open vSwitch.
+func TestSlotsAreDistributedEvenly(t *testing.T) {
 	counts := []int{409, 410, 1000, 5000}
 	for n := 3; n <= 260; n++ {
 		counts = append(counts, n)
@@ -25,11 +25,12 @@ func TestSlotsAreDealtEvenly(t *testing.T) {
 		for i := range n {
 			endpoints = append(endpoints, of.Bucket{Actions: []of.Action{of.Output(uint32(i + 1))}})
 		}
-		l, shares := &List{}, make([]int, n)
-		s.spread(l, 1, 1, endpoints)
+		l := &List{}
+		shares := make([]int, n)
+		s.addWeightedGroup(l, 1, 1, endpoints)
 		for _, o := range l.Objects() {
 			g, ok := o.(*of.Group)
-			if !ok || g.ID() == 1 && Parts(n) > 0 {
+			if !ok || (g.ID() == 1 && Parts(n) > 0) {
 				continue
 			}
 			sum := 0
@@ -41,8 +42,8 @@ func TestSlotsAreDealtEvenly(t *testing.T) {
 				t.Fatalf("%d endpoints: the weights are no slots: %s", n, g)
 			}
 		}
-		if least, most := slices.Min(shares), slices.Max(shares); l.Err() != nil || 10*most > 11*least {
-			t.Errorf("%d endpoints get %d to %d slots (%v)", n, least, most, l.Err())
+		if minShare, maxShare := slices.Min(shares), slices.Max(shares); l.Err() != nil || 10*maxShare > 11*minShare {
+			t.Errorf("%d endpoints get %d to %d slots (%v)", n, minShare, maxShare, l.Err())
 		}
 	}
 }

@@ -15,30 +15,33 @@ func flow(l *List, cookie uint64, table uint8, priority uint16, match []of.Term,
 
 func terms(t ...of.Term) []of.Term { return t }
 
-// track commits a connection with the marks and with who began it. If its answers would be those of another connection,
-// it gets another source port: what goes to an endpoint directly is like what a Service sends there.
+// track returns the ct action that commits a connection in the main zone and continues in table next. It runs marks,
+// and records regSource in ct_mark. Unless KeepsPorts is set, the connection gets another source port if its reply
+// tuple is already in use. That can happen if a client connects to an endpoint both directly and through a Service.
 func (n *Node) track(v6 bool, next uint8, marks ...of.Action) of.CT {
-	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(next), Exec: append(marks, of.Move(regSource, ctSource))}
+	exec := append(marks, of.Move(regSource, ctSource))
+	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(next), Exec: exec}
 	if !n.KeepsPorts {
 		ct.NAT = of.FreePort()
 	}
 	return ct
 }
 
-// asGateway gives the gateway's address to connections of others. Where the node's own ones, which have it already,
-// keep their ports, the others get ports that no client on the node has: if two had the same reply tuple, both would be
-// lost.
+// asGateway returns the SNAT to the gateway's address. With KeepsPorts, the node's own connections, which already have
+// that address, keep their source ports. The SNAT then uses ports below the ephemeral range, because two connections
+// with the same reply tuple would both fail.
 func (n *Node) asGateway(v6 bool) *of.NAT {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)
 	if n.KeepsPorts {
-		nat.Port, nat.MaxPort = 1024, 32767 // Linux gives clients those above (net.ipv4.ip_local_port_range)
+		nat.Port, nat.MaxPort = 1024, 32767 // Linux gives clients higher ports (net.ipv4.ip_local_port_range)
 	}
 	return nat
 }
 
-// fromHost returns the actions for what comes by the gateway port, before others. Where the kernel forwards, the mark
-// of an Egress IP comes along with answers. It would route the tunnel's packets, too: into the VLAN of the Egress IP.
+// fromHost returns the actions that classify a packet from the gateway port, followed by the given actions. On the
+// kernel datapath they clear the Egress mark, which replies still carry. Otherwise the host would route the tunnel
+// packets by that mark too, into the VLAN of the Egress IP.
 func (n *Node) fromHost(then ...of.Action) []of.Action {
 	a := []of.Action{regSource.Set(fromGateway)}
 	if !n.MarkInMAC {
@@ -47,18 +50,19 @@ func (n *Node) fromHost(then ...of.Action) []of.Action {
 	return append(a, then...)
 }
 
-// toAgent has the agent refuse packets without an endpoint, 1,000 a second by each meter. Pods share meters by the last
-// bits of their addresses, which are given in turn: one that sends more takes the answers from few others. A meter for
-// each Pod would be one more write before it starts.
-func (n *Node) toAgent(l *List, c uint64) {
-	through := func(id uint32) of.Action {
+// addRefuseFlows adds the flows and meters that send packets without an endpoint to the agent, which refuses them. Each
+// meter allows 1,000 packets a second. Pods share meters by the lowest bits of their addresses, which are allocated in
+// sequence, so a Pod that exceeds the limit affects few others. A meter for each Pod would add one more write to the
+// start of a Pod.
+func (n *Node) addRefuseFlows(l *List, c uint64) {
+	packetIn := func(id uint32) of.Action {
 		m, err := of.NewMeter(of.Meter{ID: id, PktPS: true, Burst: true, Rate: 1000, BurstSize: 2000})
 		Add(l, m, err)
 		return of.Controller{Userdata: []byte{UserdataRefuse}, MeterID: id}
 	}
-	flow(l, c, TableEndpointDNAT, 210, terms(regNoEndpoint.Is(1)), through(MeterRefuse))
+	flow(l, c, TableEndpointDNAT, 210, terms(regNoEndpoint.Is(1)), packetIn(MeterRefuse))
 	for i := range uint32(metersForPods) {
-		send := through(meterPods + i)
+		send := packetIn(meterPods + i)
 		for _, v6 := range n.Cfg.Families() {
 			src := of.IPSrc
 			if v6 {
@@ -70,10 +74,10 @@ func (n *Node) toAgent(l *List, c uint64) {
 	}
 }
 
-// forNodesOnly returns matches of what Pods may not send to any node, at any of its addresses. Tunnels end there: what
-// came out of one would be in anybody's name. And a flood would keep the agents from hearing each other, so that two
-// nodes hold one Egress IP.
-func (n *Node) forNodesOnly(v6 bool) (list [][]of.Term) {
+// nodeOnlyPorts returns the matches for the tunnel, WireGuard and gossip ports, which Pods must not reach at any
+// address of a node. A Pod could forge any source address inside a tunnel packet. It could also flood the gossip port
+// until the agents lose contact, so that two nodes hold one Egress IP.
+func (n *Node) nodeOnlyPorts(v6 bool) (list [][]of.Term) {
 	if n.Cfg.HasTunnel() {
 		list = append(list, terms(of.L4(v6, of.ProtoUDP), of.UDPDst.Is(uint64(n.Cfg.TunnelPort()))))
 	}
@@ -88,30 +92,32 @@ func (n *Node) forNodesOnly(v6 bool) (list [][]of.Term) {
 	return list
 }
 
-// Static adds the flows that every node has, whatever objects there are.
+// Static adds the flows that every node has, whatever Kubernetes objects exist. It adds nothing until n is Ready.
 func (n *Node) Static(l *List) {
 	if !n.Ready() {
 		return
 	}
 	c := Cookie(CookieHost, "host")
-	n.toAgent(l, c)
-	n.reportMeter(l)
+	n.addRefuseFlows(l, c)
+	n.addDeniedMeter(l)
 	if n.TUN != 0 {
 		flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.TUN)),
-			withMark(n.Cfg, 0, regSource.Set(fromTunnel), regRouted.Set(1), of.Goto(TableUnSNAT))...)
+			withEncryptionMark(n.Cfg, 0, regSource.Set(fromTunnel), regRouted.Set(1), of.Goto(TableUnSNAT))...)
 		n.dropUnencrypted(l, c)
 		flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(VirtualMAC)),
-			withMark(n.Cfg, 1, regOut.Set(uint64(n.TUN)), regToPort.Set(1), of.Goto(TableCommit))...)
+			withEncryptionMark(n.Cfg, 1, regOut.Set(uint64(n.TUN)), regToPort.Set(1), of.Goto(TableCommit))...)
 	}
 	flow(l, c, TableClassifier, 200, terms(of.InPortIs(n.GW)), n.fromHost(of.Goto(TableUnSNAT))...)
-	// Every packet to the gateway has the virtual MAC as source, unless a mark rides in it already.
-	flow(l, c, TableL2Forwarding, 210, terms(regMarkInMAC.Is(1), of.EthDst.IsMAC(n.GWMAC)), regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
-	flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(n.GWMAC)), of.EthSrc.SetMAC(VirtualMAC), regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
+	// Every packet to the gateway gets VirtualMAC as its source, unless the source already carries a mark.
+	flow(l, c, TableL2Forwarding, 210, terms(regMarkInMAC.Is(1), of.EthDst.IsMAC(n.GWMAC)),
+		regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
+	flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(n.GWMAC)),
+		of.EthSrc.SetMAC(VirtualMAC), regOut.Set(uint64(n.GW)), regToPort.Set(1), of.Goto(TableCommit))
 	flow(l, c, TableUnSNAT, 0, nil, of.Goto(TableZone))
 	flow(l, c, TableState, 0, nil, of.Goto(TablePreRouting))
 	flow(l, c, TableServiceLB, 1, terms(regLB.Is(lbSelected)), of.Goto(TableEndpointDNAT))
 	flow(l, c, TableServiceLB, 0, nil, of.Goto(TableL3Forwarding))
-	// A learned endpoint that is gone: pick another one.
+	// The learned endpoint is gone, so pick another one.
 	flow(l, c, TableEndpointDNAT, 190, terms(regLB.Is(lbSelected)), regLB.Set(lbSelect), of.Resubmit(TableServiceLB))
 	flow(l, c, TableL3Forwarding, 0, nil, regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 	flow(l, c, TableEgressMark, 0, nil, regDest.Set(toGateway), of.Goto(TableL2Forwarding))
@@ -120,16 +126,16 @@ func (n *Node) Static(l *List) {
 	flow(l, c, TableSNAT, 0, nil, of.Goto(TableL2Forwarding))
 	flow(l, c, TableCommit, 0, nil, of.Goto(TableOutput))
 	flow(l, c, TableOutput, 200, terms(regToPort.Is(1)), of.OutputReg(regOut))
-	n.fragments(l, c)
+	n.addFragmentFlows(l, c)
 	if !n.Cfg.HasPolicies() {
 		n.Shortcuts(l, c)
 	}
 	for _, v6 := range n.Cfg.Families() {
-		n.staticFamily(l, c, v6)
+		n.addFamilyFlows(l, c, v6)
 	}
 }
 
-func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
+func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	gw, _ := n.Cfg.Gateway(v6)
 	var podCIDR netip.Prefix
@@ -138,72 +144,82 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 			podCIDR = p
 		}
 	}
-	main, snat := zoneMain(v6), zoneSNAT(v6)
+	main := zoneMain(v6)
+	snat := zoneSNAT(v6)
 	newConn := of.CTStateText("+new+trk")
 
 	flow(l, c, TableRoot, 200, terms(ip), of.Goto(TableClassifier))
 	if v6 {
 		flow(l, c, TableRoot, 210, terms(of.ICMP6, of.ICMPv6Type.Is(solicitation)), of.Goto(TableNDGuard))
 		flow(l, c, TableRoot, 210, terms(of.ICMP6, of.ICMPv6Type.Is(advertisement)), of.Goto(TableNDGuard))
-		flow(l, c, TableRoot, 205, terms(of.IPv6, of.IPv6Dst.IsPrefix(netip.MustParsePrefix("ff00::/8"))), of.Goto(TableNDGuard))
+		multicast := netip.MustParsePrefix("ff00::/8")
+		flow(l, c, TableRoot, 205, terms(of.IPv6, of.IPv6Dst.IsPrefix(multicast)), of.Goto(TableNDGuard))
 		flow(l, c, TableNDGuard, 200, terms(of.IPv6, of.InPortIs(n.GW)), of.Goto(TableNeighbours))
 	} else {
 		flow(l, c, TableRoot, 200, terms(of.ARP), of.Goto(TableARPGuard))
-		flow(l, c, TableARPGuard, 200, terms(of.ARP, of.InPortIs(n.GW), of.ARPSPA.IsAddr(gw), of.ARPSHA.IsMAC(n.GWMAC)), of.Goto(TableNeighbours))
+		gatewayARP := terms(of.ARP, of.InPortIs(n.GW), of.ARPSPA.IsAddr(gw), of.ARPSHA.IsMAC(n.GWMAC))
+		flow(l, c, TableARPGuard, 200, gatewayARP, of.Goto(TableNeighbours))
 	}
-	n.neighbour(l, c, n.GW, n.GWMAC, gw)
-	// The node itself; and a Pod of it that dials a Service whose endpoint is another one, for the second time.
+	n.addNeighbourFlows(l, c, n.GW, n.GWMAC, gw)
+	// These packets come from the node itself, or from a local Pod whose Service has another Service as its endpoint.
 	flow(l, c, TableClassifier, 210, terms(ip, of.InPortIs(n.GW), of.Src(podCIDR)),
 		n.fromHost(regFromLocal.Set(1), of.Goto(TableUnSNAT))...)
 
-	// A reply to a translated source goes through that zone first, then through the other.
+	// A reply to a SNATed connection passes through the SNAT zone first, and then through the main zone.
 	for _, a := range []netip.Addr{ServiceVIP(v6), gw} {
-		flow(l, c, TableUnSNAT, 200, terms(ip, of.DstAddr(a)), of.CT{Zone: snat, NAT: of.StoredNAT(), Table: of.ToTable(TableZone)})
+		flow(l, c, TableUnSNAT, 200, terms(ip, of.DstAddr(a)),
+			of.CT{Zone: snat, NAT: of.StoredNAT(), Table: of.ToTable(TableZone)})
 	}
 	flow(l, c, TableZone, 200, terms(ip), of.CT{Zone: main, NAT: of.StoredNAT(), Table: of.ToTable(TableState)})
-	flow(l, c, TableState, 200, terms(ip, invalid))
-	flow(l, c, TableState, 190, terms(ip, of.CTStateText("-new+trk"), ctService.Is(1)), regRouted.Set(1), of.Goto(TableL3Forwarding))
+	flow(l, c, TableState, 200, terms(ip, ctInvalid))
+	flow(l, c, TableState, 190, terms(ip, of.CTStateText("-new+trk"), ctService.Is(1)),
+		regRouted.Set(1), of.Goto(TableL3Forwarding))
 	n.translateLate(l, c, v6)
 	flow(l, c, TableState, 180, terms(ip, of.CTStateText("-new+trk")), of.Goto(TableL3Forwarding))
 
-	// Agents up to 0.3.0 have a flow of priority 200 here, which searches TableAffinity for all Services. As an orphan
-	// it stays in force until the Services have their own flows for that.
+	// Agents up to 0.3.0 have a flow of priority 200 here, which searches TableAffinity for all Services. After an
+	// upgrade it is an orphan, and stays in force until the Services have their own lookup flows.
 	flow(l, c, TablePreRouting, 199, terms(ip), regLB.Set(lbSelect),
 		of.Resubmit(TableNodePortMark), of.Resubmit(TableServiceLB))
 	if n.Cfg.ProxyAll {
 		flow(l, c, TableNodePortMark, 200, terms(ip, of.DstAddr(NodePortVIP(v6))), regNodePort.Set(1))
-		// What came by tunnel to leave here is a client from outside: the host has it come again, by the gateway.
+		// Egress traffic from the tunnel counts as an external client. It goes to the host first, and returns by the
+		// gateway.
 		flow(l, c, TableNodePortMark, 210, terms(ip, regSource.Is(fromTunnel)))
 	}
 	for _, cidr := range n.Cfg.ServiceCIDRs {
 		if cidr.Addr().Is6() == v6 {
-			// An address of the Service network that no Service has leads nowhere.
+			// Drop packets to addresses of the Service network that no Service has.
 			flow(l, c, TableServiceLB, 10, terms(ip, of.Dst(cidr), regLB.Is(lbSelect)))
-			flow(l, c, TableEgressMark, 210, terms(ip, regSource.Is(fromPod), of.Dst(cidr)), regDest.Set(toGateway), of.Goto(TableL2Forwarding))
+			flow(l, c, TableEgressMark, 210, terms(ip, regSource.Is(fromPod), of.Dst(cidr)),
+				regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 		}
 	}
 
-	n.dsrStatic(l, c, v6)
-	n.clientFlows(l, c, v6)
+	n.addDSRStaticFlows(l, c, v6)
+	n.addClientSNATFlows(l, c, v6)
 
-	for _, port := range n.forNodesOnly(v6) {
-		// Answers pass: connections that were masqueraded may have such a port, too.
+	for _, port := range n.nodeOnlyPorts(v6) {
+		// Replies pass, because a masqueraded connection may also have such a port.
 		flow(l, c, TableL3Forwarding, 220, append(port, of.DstAddr(gw), of.CTStateText("-rpl+trk")))
 		flow(l, c, TableEgressMark, 220, port)
 	}
-	flow(l, c, TableL3Forwarding, 210, terms(ip, of.DstAddr(gw)), of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
+	flow(l, c, TableL3Forwarding, 210, terms(ip, of.DstAddr(gw)),
+		of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
 	flow(l, c, TableL3Forwarding, 210, terms(ip, of.CTStateText("+rpl+trk"), ctSource.Is(fromGateway)),
 		of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
-	// A Pod address that no Pod of this node has is not sent anywhere.
+	// Drop packets to addresses of the local Pod CIDR that no Pod has.
 	flow(l, c, TableL3Forwarding, 195, terms(ip, of.Dst(podCIDR)))
-	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromPod)), of.Goto(TableEgressMark))
-	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromTunnel)), of.EthDst.SetMAC(n.GWMAC), of.Goto(TableEgressMark))
+	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromPod)),
+		of.Goto(TableEgressMark))
+	flow(l, c, TableL3Forwarding, 190, terms(ip, of.CTStateText("-rpl+trk"), regSource.Is(fromTunnel)),
+		of.EthDst.SetMAC(n.GWMAC), of.Goto(TableEgressMark))
 	flow(l, c, TableL3Forwarding, 180, terms(ip, regSource.Is(fromGateway), regRouted.Is(1), ctService.Is(1)),
 		of.EthDst.SetMAC(n.GWMAC), regDest.Set(toGateway), of.Goto(TableDecTTL))
 
 	bypass := append([]netip.Prefix(nil), n.Cfg.ExceptCIDRs...)
 	if own, ok := n.Cfg.Transport(v6); ok {
-		bypass = append(bypass, single(own))
+		bypass = append(bypass, hostPrefix(own))
 	}
 	for _, p := range bypass {
 		if p.Addr().Is6() == v6 {
@@ -211,21 +227,21 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 				regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 		}
 	}
-	// What came by tunnel leaves with an Egress IP of this node, or not at all. The exceptions above are for Pods of
-	// this node: that of the Pod has applied them already, and may know other Nodes.
+	// Traffic from the tunnel leaves with an Egress IP of this node, or not at all. The exceptions above are only for
+	// local Pods: a remote Pod's node has already applied its own exceptions, and may know other Nodes.
 	flow(l, c, TableEgressMark, 190, terms(ip, regSource.Is(fromTunnel)))
 
-	flow(l, c, TableDecTTL, 210, terms(ip, regSource.Is(fromGateway)), of.Goto(TableSNATMark)) // the host took one already
+	flow(l, c, TableDecTTL, 210, terms(ip, regSource.Is(fromGateway)), of.Goto(TableSNATMark))
 	flow(l, c, TableDecTTL, 200, terms(ip), of.DecTTL(), of.Goto(TableSNATMark))
 
 	flow(l, c, TableSNATMark, 200, terms(ip, newConn, regSource.Is(fromGateway), regDest.Is(toGateway)),
 		n.track(v6, TableSNAT, ctSNAT.Set(1), ctHairpin.Set(1)))
-	// Everything from the gateway into the tunnel is tracked in the SNAT zone, also what has the
-	// gateway's address already: two connections of one source port must not share a reply.
+	// Every connection from the gateway into the tunnel is tracked in the SNAT zone, even if it already has the
+	// gateway's address, so that two connections with the same source port do not share a reply tuple.
 	flow(l, c, TableSNATMark, 200, terms(ip, newConn, regSource.Is(fromGateway), regDest.Is(toTunnel)),
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
 	toL2 := of.ToTable(TableL2Forwarding)
-	// The marks are written in this zone too: those of the other zone cannot be read after it.
+	// The marks are written in the SNAT zone too, because the main zone's marks cannot be read after it.
 	hairpin := []of.Action{ctService.Set(1), ctSNAT.Set(1), ctHairpin.Set(1)}
 	flow(l, c, TableSNAT, 200, terms(ip, newConn, regSource.Is(fromGateway), ctHairpin.Is(1)),
 		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: of.SNAT(ServiceVIP(v6)), Exec: hairpin})
@@ -233,11 +249,12 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: of.SNAT(ServiceVIP(v6)), Exec: hairpin})
 	flow(l, c, TableSNAT, 190, terms(ip, newConn, regSource.Is(fromGateway), ctSNAT.Is(1)),
 		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: n.asGateway(v6), Exec: hairpin[:2]})
-	if n.KeepsPorts { // the node's own connections have the gateway's address already: that would translate nothing
+	if n.KeepsPorts { // the node's own connections already have the gateway's address, so SNAT would do nothing
 		flow(l, c, TableSNAT, 195, terms(ip, newConn, regSource.Is(fromGateway), ctSNAT.Is(1), of.SrcAddr(gw)),
 			of.CT{Commit: true, Zone: snat, Table: toL2, Exec: hairpin[:2]})
 	}
-	flow(l, c, TableSNAT, 200, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1)), of.CT{Zone: snat, Table: toL2, NAT: of.StoredNAT()})
+	flow(l, c, TableSNAT, 200, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1)),
+		of.CT{Zone: snat, Table: toL2, NAT: of.StoredNAT()})
 
 	commit := []of.Action{n.track(v6, TableOutput)}
 	if !n.MarkInMAC { // TableOutput does not need the result, so the packet is not recirculated
@@ -248,10 +265,12 @@ func (n *Node) staticFamily(l *List, c uint64, v6 bool) {
 	flow(l, c, TableOutput, 210, terms(ip, regToPort.Is(1), ctHairpin.Is(1)), of.OutputInPort())
 }
 
-// translateLate adds the flows for what the kernel's ct(nat) leaves as it is, though its connection has a NAT: packets
-// before the first reply, whose endpoint is picked, and ICMP errors about replies. In userspace they are translated.
+// translateLate adds the flows for packets that the kernel's ct(nat) does not translate, although their connection has
+// a NAT: further packets to an endpoint before the first reply, and ICMP errors about replies. The userspace datapath
+// translates them by itself.
 func (n *Node) translateLate(l *List, c uint64, v6 bool) {
-	ip, forward := of.IPFamily(v6), of.ToTable(TableL3Forwarding)
+	ip := of.IPFamily(v6)
+	forward := of.ToTable(TableL3Forwarding)
 	unanswered := terms(ip, of.CTStateText("+new+trk"), ctService.Is(1))
 	if n.MarkInMAC {
 		flow(l, c, TableState, 190, unanswered, regRouted.Set(1), of.Goto(TableL3Forwarding))
@@ -259,14 +278,15 @@ func (n *Node) translateLate(l *List, c uint64, v6 bool) {
 	}
 	flow(l, c, TableState, 190, unanswered, regRouted.Set(1),
 		of.CT{Commit: true, Zone: zoneMain(v6), Table: forward, NAT: &of.NAT{Kind: of.NATDst}})
-	report := of.CTStateText("-new+rel-rpl+trk")
-	flow(l, c, TableState, 195, terms(ip, report, ctService.Is(1)), regRouted.Set(1),
+	icmpError := of.CTStateText("-new+rel-rpl+trk")
+	flow(l, c, TableState, 195, terms(ip, icmpError, ctService.Is(1)), regRouted.Set(1),
 		of.CT{Commit: true, Zone: zoneMain(v6), Table: forward, NAT: of.StoredNAT()})
-	flow(l, c, TableSNAT, 205, terms(ip, report, ctSNAT.Is(1)),
+	flow(l, c, TableSNAT, 205, terms(ip, icmpError, ctSNAT.Is(1)),
 		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: of.StoredNAT()})
 }
 
-// NodePortAddress adds the flow that knows an address of this node as one that serves NodePorts.
+// NodePortAddress adds the flow that marks packets to a, an address of this node, as possible NodePort traffic.
 func (n *Node) NodePortAddress(l *List, a netip.Addr) {
-	flow(l, Cookie(CookieHost, "host"), TableNodePortMark, 200, terms(of.IPFamily(a.Is6()), of.DstAddr(a)), regNodePort.Set(1))
+	c := Cookie(CookieHost, "host")
+	flow(l, c, TableNodePortMark, 200, terms(of.IPFamily(a.Is6()), of.DstAddr(a)), regNodePort.Set(1))
 }

@@ -19,9 +19,10 @@ import (
 //
 //	uplink ──▶ WireGuard ──▶ iptables sets the mark ──▶ tunnel port ──▶ Classifier clears the mark
 //
-// With required, each direction has two guards that do not depend on each other. Outgoing packets meet the blackhole
-// and an iptables rule. Incoming packets meet an iptables rule, and a flow that drops them unless they have the mark.
-// A packet for a Pod that the node does not know never gets to the tunnel, so it has two guards of its own.
+// If encryption is required, each direction has two independent safeguards. Outgoing packets meet the blackhole and an
+// iptables rule. Incoming packets meet an iptables rule, and a flow that drops them unless they have the mark. A packet
+// for a Pod that the node does not know never reaches the tunnel, so it has two safeguards of its own (see
+// dropUnknownPods).
 
 // WireGuardLink is the name of the node's WireGuard device.
 const WireGuardLink = "towtank-wg"
@@ -39,48 +40,51 @@ const (
 	chainEncrypted = "TOWTANK-ENCRYPTED" // mangle
 	bandEncrypted  = 10
 
-	// keepaliveSeconds keeps a session to every peer, so that a missing handshake means a fault and not a lack of
-	// traffic.
-	// If only the responder sends keepalives, the initiator renews a session only on a packet in its last 15 s.
+	// keepaliveSeconds is the WireGuard keepalive interval. Keepalives maintain a session to every peer, so that a
+	// missing handshake means a fault and not a lack of traffic. The interval is below 15 s because, if only the
+	// responder sends keepalives, the initiator renews a session only on a packet in the session's last 15 s.
 	keepaliveSeconds = 10
 )
 
-// wireGuardAddress is only there because a loose rp_filter acts like a strict one on a device without an address.
+// wireGuardAddress is the address of the WireGuard device. It is needed only because a loose rp_filter acts like a
+// strict one on a device without an address.
 var wireGuardAddress = netip.MustParsePrefix("169.254.0.251/32")
 
 var encryptedMark = of.PktMark.Range(encryptedBit, encryptedBit)
 
-// withMark returns actions that first set the mark of encryption to a value, if the node encrypts.
-func withMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
+// withEncryptionMark prepends an action that sets the encryption bit of the packet mark to value, if the node encrypts.
+// Otherwise it returns the given actions unchanged.
+func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
 	if !cfg.Encrypts() {
 		return then
 	}
 	return append([]of.Action{encryptedMark.Set(value)}, then...)
 }
 
-// RefuseOn is Refuse on a node with a configuration.
+// RefuseOn returns the actions of Refuse. If cfg enables encryption and peer is valid, they also mark the refusal for
+// encryption.
 func RefuseOn(cfg *config.Config, peer netip.Addr) []of.Action {
 	if !peer.IsValid() {
 		return Refuse(peer)
 	}
-	return withMark(cfg, 1, Refuse(peer)...)
+	return withEncryptionMark(cfg, 1, Refuse(peer)...)
 }
 
 func (n *Node) requiresEncryption() bool { return n.Cfg.Encryption == config.EncryptionRequired }
 
-// dropUnencrypted adds the flow that drops tunnel packets which did not come out of WireGuard. A packet that the agent
-// sends again has passed this flow before.
+// dropUnencrypted adds the flow that drops tunnel packets which did not come out of WireGuard, if encryption is
+// required. Packets that the agent re-injects are exempt, because they have passed this check before.
 func (n *Node) dropUnencrypted(l *List, c uint64) {
 	if n.requiresEncryption() {
 		flow(l, c, TableClassifier, 220, terms(of.InPortIs(n.TUN), encryptedMark.Is(0), regHandled.Is(0)))
 	}
 }
 
-// WireGuard adds the WireGuard device, and the rules that lead to it and from it. If encryption is off, the device only
-// receives.
+// WireGuard adds the WireGuard device, and the routing and iptables rules for its traffic. If encryption is off, the
+// device only receives.
 func (n *Node) WireGuard(l *List) {
-	// With the uplink's MTU, the device takes the packets of Pods that are older than the setting. Linux then fragments
-	// the encrypted packet.
+	// With the uplink's MTU, the device accepts the large packets of Pods that were created before encryption was
+	// enabled. Linux then fragments the encrypted packet.
 	link, err := host.NewLink(host.Link{
 		Name: WireGuardLink, Type: host.LinkWireGuard, MTU: n.Cfg.UplinkMTU, Port: config.WireGuardPort,
 		Alias: host.AliasPrefix + "encryption",
@@ -100,8 +104,9 @@ func (n *Node) WireGuard(l *List) {
 	}
 }
 
-// dropUnknownPods keeps packets for a Pod from taking the default route while the node has not heard of the Pod's Node
-// or IPPool address. The host routes every such packet, whether a Pod, the node or kube-proxy has sent it.
+// dropUnknownPods adds a blackhole route and a DROP rule for the cluster CIDRs, if encryption is required. They keep
+// packets for a Pod from taking the default route while this node does not yet know the Pod's Node or IPPool address.
+// The host routes every such packet, whether a Pod, the node or kube-proxy has sent it.
 func (n *Node) dropUnknownPods(l *List, v6 bool) {
 	for _, cidr := range n.Cfg.ClusterCIDRs {
 		if !n.requiresEncryption() || cidr.Addr().Is6() != v6 {
@@ -116,14 +121,15 @@ func (n *Node) dropUnknownPods(l *List, v6 bool) {
 	}
 }
 
-// dropForgedPods keeps other machines from sending to a Pod in the name of a Pod, by way of the host's routes. Pods of
-// other nodes reach this node through the tunnel, or with a translated source. The mangle table comes before the rules
-// by which kube-proxy accepts packets.
+// dropForgedPods adds the rules that drop forwarded packets with a Pod's source address unless they come from the
+// bridge, if encryption is required. Real Pods of other nodes reach this node through the tunnel, or with a translated
+// source. The rules are in the mangle table, which comes before the rules by which kube-proxy accepts packets.
 func (n *Node) dropForgedPods(l *List, v6 bool) {
 	for _, cidr := range n.Cfg.ClusterCIDRs {
 		if n.requiresEncryption() && cidr.Addr().Is6() == v6 {
 			hook(l, family(v6), "mangle", "FORWARD", chainForward)
-			rule(l, v6, "mangle", chainForward, bandEncrypted, "-s %s ! -i %s -j DROP", cidr.Masked(), n.Cfg.ToHost.Name)
+			rule(l, v6, "mangle", chainForward, bandEncrypted,
+				"-s %s ! -i %s -j DROP", cidr.Masked(), n.Cfg.ToHost.Name)
 		}
 	}
 }
@@ -144,17 +150,20 @@ func (n *Node) wireGuardRouting(l *List, v6 bool) {
 	policy(host.Rule{Priority: priorityBlackhole, IIF: WireGuardLink, Table: host.BlackholeTable})
 	marked := host.Rule{IIF: "lo", FwMark: 1 << encryptedBit, FwMask: 1 << encryptedBit}
 	if n.Cfg.Encrypts() {
-		marked.Priority, marked.Table = priorityEncrypted, host.WireGuardTable
+		marked.Priority = priorityEncrypted
+		marked.Table = host.WireGuardTable
 		policy(marked)
 	}
 	if n.requiresEncryption() {
-		marked.Priority, marked.Table = priorityBlackhole, host.BlackholeTable
+		marked.Priority = priorityBlackhole
+		marked.Table = host.BlackholeTable
 		policy(marked)
 	}
 }
 
 func (n *Node) wireGuardFilter(l *List, v6 bool) {
-	f, tunnel := family(v6), toPort("udp", n.Cfg.TunnelPort())
+	f := family(v6)
+	tunnel := toPort("udp", n.Cfg.TunnelPort())
 	// WireGuard's packets are not tracked, so nothing translates them. A client's reply never has that port at both
 	// ends.
 	port := toPort("udp", config.WireGuardPort)
@@ -165,22 +174,22 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 	rule(l, v6, "raw", chainRawOut, bandUntracked, "! -o %s %s -j CT --notrack", n.Cfg.ToHost.Name, both)
 	hook(l, f, "filter", "INPUT", chainInput)
 	rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", port)
-	hook(l, f, "filter", "OUTPUT", chainLeaving)
-	rule(l, v6, "filter", chainLeaving, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
+	hook(l, f, "filter", "OUTPUT", chainFilterOut)
+	rule(l, v6, "filter", chainFilterOut, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
 	// While the tunnel port is closed, the kernel answers a decrypted packet with an error that quotes it. Tunnel
 	// packets are not tracked, so these errors belong to no connection.
 	unreachable := "-p icmp -m icmp --icmp-type 3"
 	if v6 {
 		unreachable = "-p ipv6-icmp -m icmp6 --icmpv6-type 1"
 	}
-	rule(l, v6, "filter", chainLeaving, bandEncrypted, "! -o %s %s -m conntrack --ctstate INVALID,UNTRACKED -j DROP",
+	rule(l, v6, "filter", chainFilterOut, bandEncrypted, "! -o %s %s -m conntrack --ctstate INVALID,UNTRACKED -j DROP",
 		n.Cfg.ToHost.Name, unreachable)
 	if !n.Cfg.Encrypts() {
 		return
 	}
 	markRule(l, v6, bandEncrypted, "-i %s -j MARK --set-xmark %#x/%#[2]x", WireGuardLink,
 		1<<encryptedBit)
-	// The second guard against forwarding. The first one is a policy rule.
+	// The second safeguard against forwarding decrypted packets. The first is a routing policy rule.
 	markRule(l, v6, bandEncrypted, "-i %s -m addrtype ! --dst-type LOCAL -j DROP", WireGuardLink)
 	if !n.requiresEncryption() {
 		return
@@ -195,7 +204,9 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 		n.Cfg.ToHost.Name, tunnel)
 }
 
-// EncryptTo has the tunnel packets to an address encrypted for a peer, and accepts those that the peer sends from it.
+// EncryptTo adds a WireGuard peer and allows the address a for it, so that the node accepts the peer's packets from
+// that address. It also adds the route that encrypts tunnel packets to the address: always if encryption is required,
+// and only while the peer has a live session if it is preferred.
 func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 	own, ok := n.Cfg.Transport(a.Is6())
 	if !ok {
@@ -206,11 +217,13 @@ func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 		Endpoint: netip.AddrPortFrom(peer.Endpoint, config.WireGuardPort),
 	})
 	Add(l, p, err)
-	allowed, err := host.NewAllowedIP(host.AllowedIP{Prefix: single(a), Link: WireGuardLink, PublicKey: peer.PublicKey})
+	prefix := hostPrefix(a)
+	allowed, err := host.NewAllowedIP(host.AllowedIP{Prefix: prefix, Link: WireGuardLink, PublicKey: peer.PublicKey})
 	Add(l, allowed, err)
-	// A session shows that the peer has this node's key, too. Until then, preferred does not risk the packets.
-	if n.requiresEncryption() || n.Cfg.Encrypts() && peer.Live {
-		r, err := host.NewRoute(host.Route{Dst: single(a), Dev: WireGuardLink, Src: own, Table: host.WireGuardTable})
+	// A session shows that the peer has this node's key too. Until then, preferred mode sends unencrypted packets
+	// rather than lose them.
+	if n.requiresEncryption() || (n.Cfg.Encrypts() && peer.Live) {
+		r, err := host.NewRoute(host.Route{Dst: prefix, Dev: WireGuardLink, Src: own, Table: host.WireGuardTable})
 		Add(l, r, err)
 	}
 }
