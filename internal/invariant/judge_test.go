@@ -41,7 +41,8 @@ func TestStrictFirst(t *testing.T) {
 
 func TestExemptionCanBeSwitchedOff(t *testing.T) {
 	j := &Judge{Without: Names("negative,small")}
-	if judgeAll(j, 3); len(j.Take()) != 1 {
+	judgeAll(j, 3)
+	if len(j.Take()) != 1 {
 		t.Error("the exemption has accepted the failure")
 	}
 	if err := CheckExemptions("small,smal"); err == nil || !strings.Contains(err.Error(), `"smal"`) {

@@ -64,7 +64,8 @@ func (c *Count) onSettledNodes() int {
 }
 
 func (c *Count) add(other *Count) {
-	c.Passed, c.Failed = c.Passed+other.Passed, c.Failed+other.Failed
+	c.Passed = c.Passed + other.Passed
+	c.Failed = c.Failed + other.Failed
 	c.Exempt.addAll(other.Exempt)
 	c.Unjudged.addAll(other.Unjudged)
 }

@@ -125,7 +125,8 @@ type snapshot struct {
 }
 
 func (s *snapshot) hasOneHolder(ip netip.Addr, nodes []invariant.NodeState) bool {
-	held, quiet := s.holders[ip], 0
+	held := s.holders[ip]
+	quiet := 0
 	for _, n := range nodes {
 		if n.UnquietHost == "" && slices.Contains(held, n.Name) {
 			quiet++
@@ -147,7 +148,8 @@ func placementFailure(format string, args ...any) *invariant.Failure {
 
 // misplaced compares the holder of an address, if it has one, with its place.
 func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
-	p, held := s.places[ip], s.holders[ip]
+	p := s.places[ip]
+	held := s.holders[ip]
 	switch {
 	case p.Fate == reference.Placed && len(held) == 0:
 		return placementFailure("Egress IP %s is on no node; %s could hold it", ip, strings.Join(p.Nodes, ", "))
@@ -208,8 +210,11 @@ const enoughForAll = 10
 // evenlySpread checks that addresses spread over the nodes that may hold them. One that is cordoned has none while
 // others have room.
 func (s *snapshot) evenlySpread() {
-	told, places, holders := s.told, s.places, s.holders
-	held, addresses := map[string]int{}, map[string]int{}
+	told := s.told
+	places := s.places
+	holders := s.holders
+	held := map[string]int{}
+	addresses := map[string]int{}
 	for ip, p := range places {
 		if p.Fate == reference.Placed && len(holders[ip]) == 1 {
 			held[holders[ip][0]]++

@@ -79,7 +79,8 @@ func (c *Moves) withoutSwitch() {
 
 // noteHoldings records the holders after a settle.
 func (c *Moves) noteHoldings() {
-	if c.forgetUncertain(); !c.world.GossipSettled() || c.anyFault() {
+	c.forgetUncertain()
+	if !c.world.GossipSettled() || c.anyFault() {
 		return
 	}
 	c.holdings = map[netip.Addr]*holding{}
@@ -117,7 +118,8 @@ func (c *Moves) forgetUncertain() {
 	if len(c.holdings) == 0 {
 		return
 	}
-	fault, quiet := c.anyFault(), invariant.Quiet(c.cluster)
+	fault := c.anyFault()
+	quiet := invariant.Quiet(c.cluster)
 	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 		if !quiet {
 			t.open = nil
@@ -137,7 +139,7 @@ func (c *Moves) ObjectChanged(e kube.Event) {
 			return e.Key == t.egress && (e.Type == kube.Deleted || eg.Generation != t.generation ||
 				slices.ContainsFunc(eg.Status.Conditions, isOfNode))
 		}
-		return e.Kind == kube.KindExternalIPPool || e.Kind == kube.KindService && history.FromPool(e.Object)
+		return e.Kind == kube.KindExternalIPPool || (e.Kind == kube.KindService && history.FromPool(e.Object))
 	})
 }
 
@@ -168,7 +170,8 @@ func (c *Moves) judgeMove(ip netip.Addr, t *holding) {
 	if len(next) != 1 {
 		return
 	}
-	here, there := t.holder.Netns().OpenConnections(), c.world.Node(next[0]).Netns().DumpConntrack()
+	here := t.holder.Netns().OpenConnections()
+	there := c.world.Node(next[0]).Netns().DumpConntrack()
 	for _, e := range t.open {
 		same := func(o datapath.ConntrackEntry) bool {
 			return o.OrigSrc == e.OrigSrc && o.OrigDst == e.OrigDst && o.ReplyDst == e.ReplyDst

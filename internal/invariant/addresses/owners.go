@@ -82,9 +82,10 @@ func (c *Owners) AfterSettle() {
 	}
 	busy := func(n *sim.Node) bool { return !n.Idle() }
 	if invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), busy) && c.cluster.AnnouncementsArrived() {
-		c.calm, c.pods = true, true
+		c.calm = true
+		c.pods = true
 	}
-	if !c.calm || !c.cluster.Options.NoFailback && !c.allArePreferred() {
+	if !c.calm || (!c.cluster.Options.NoFailback && !c.allArePreferred()) {
 		return
 	}
 	was := c.owners
@@ -179,7 +180,8 @@ func (c *Owners) isSplit() bool {
 func (c *Owners) AfterStep() {
 	misled := func(n *sim.Node) bool { return c.world.Kube.Faulted(n.Name()) }
 	if c.calm && (c.world.Lossy() || slices.ContainsFunc(c.world.Nodes(), misled) || c.isSplit()) {
-		c.calm, c.owners = false, nil
+		c.calm = false
+		c.owners = nil
 	}
 	c.forgetUnhealthy()
 }
@@ -218,12 +220,14 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	if now != nil && e.Type != kube.Deleted && reflect.DeepEqual(c.placed[key], now) {
 		return
 	}
-	if c.placed[key] = now; now == nil || e.Type == kube.Deleted {
+	c.placed[key] = now
+	if now == nil || e.Type == kube.Deleted {
 		delete(c.placed, key)
 	}
 	switch e.Kind {
 	case kube.KindNode, kube.KindEgress, kube.KindExternalIPPool:
-		c.calm, c.owners = false, nil
+		c.calm = false
+		c.owners = nil
 	case kube.KindService:
 		if history.FromPool(e.Object) {
 			c.servicesChanged(e, key)
@@ -242,8 +246,11 @@ func (c *Owners) servicesChanged(e kube.Event, key string) {
 	svc := e.Object.(*corev1.Service)
 	ip, pool := reference.BalancerOf(svc)
 	now := []any{ip, pool, svc.Spec}
-	if key += "/address"; !reflect.DeepEqual(c.placed[key], now) {
-		c.placed[key], c.calm, c.owners = now, false, nil
+	key += "/address"
+	if !reflect.DeepEqual(c.placed[key], now) {
+		c.placed[key] = now
+		c.calm = false
+		c.owners = nil
 	}
 }
 
@@ -291,7 +298,8 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 		return
 	}
 	c.forgetUnhealthy()
-	src, dst := netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)
+	src := netip.AddrPortFrom(p.Src, p.SrcPort)
+	dst := netip.AddrPortFrom(p.Dst, p.DstPort)
 	for _, ip := range slices.SortedFunc(maps.Keys(c.owners), netip.Addr.Compare) {
 		t := c.owners[ip]
 		for _, e := range t.open {

@@ -66,7 +66,8 @@ func (r reset) change() (addressChange, bool) {
 		a, b := view.Nodes[node], view.Nodes[pod.Node.Name()]
 		return a != nil && b != nil && a.Labels[corev1.LabelTopologyZone] == b.Labels[corev1.LabelTopologyZone]
 	}
-	old, holders := r.holder.Name(), r.cluster.World.Holders(r.to)
+	old := r.holder.Name()
+	holders := r.cluster.World.Holders(r.to)
 	changed := view.Nodes[old] != nil && r.to != r.ReplyDst.Addr() && len(holders) > 0 &&
 		slices.Contains(view.LeavesFor(pod.Pod, r.ReplySrc.Addr()).IPs, r.to)
 	return addressChange{fromOwnZone: inZone(old), toOwnZone: slices.ContainsFunc(holders, inZone)}, changed

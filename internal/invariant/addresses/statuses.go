@@ -118,7 +118,8 @@ func (s *snapshot) groups() {
 			}
 		}
 		var failure *invariant.Failure
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			failure = invariant.Failf("", "Egress %s picks %v; its EgressGroup has %v", eg.Name, want, got)
 			failure.Model = "reference.View.Picks"
 		}

@@ -64,7 +64,8 @@ func tenantOf(object any) (t tenant, ok bool) {
 		t = tenant{uid: o.UID, name: "Service " + o.Namespace + "/" + o.Name, named: []string{o.Spec.LoadBalancerIP}}
 		a := v1beta1.EgressAddress{Pool: o.Annotations["service.antrea.io/external-ip-pool"], IP: o.Spec.LoadBalancerIP}
 		if ip, _ := reference.BalancerOf(o); ip.IsValid() && (a.IP == "" || a.IP == ip.String()) {
-			a.IP, t.allocated = ip.String(), true
+			a.IP = ip.String()
+			t.allocated = true
 		}
 		if o.Spec.Type == corev1.ServiceTypeLoadBalancer {
 			t.addresses = []v1beta1.EgressAddress{a}
@@ -89,15 +90,15 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 	ends := func(ip netip.Addr, l lease) bool {
 		switch {
 		case isPool:
-			return pool.Name == l.pool && !kube.PoolContains(pool, ip) || pool.Name != l.pool &&
-				kube.PoolContains(pool, ip)
+			return (pool.Name == l.pool && !kube.PoolContains(pool, ip)) || (pool.Name != l.pool &&
+				kube.PoolContains(pool, ip))
 		case t.uid != l.uid:
 			return false
 		case e.Type == kube.Deleted || l.index >= len(t.addresses):
 			return true
 		}
 		a := t.addresses[l.index]
-		return a.Pool != l.pool || a.IP != "" && a.IP != ip.String() && slices.Contains(t.named, a.IP)
+		return a.Pool != l.pool || (a.IP != "" && a.IP != ip.String() && slices.Contains(t.named, a.IP))
 	}
 	var ended []netip.Addr
 	for ip, l := range c.leases { //determinism:ignore it is a set
@@ -115,7 +116,7 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 func (c *Tenants) end(ip netip.Addr, t tenant) {
 	ended := c.leases[ip]
 	delete(c.leases, ip)
-	if t.uid != ended.uid || ended.index < len(t.addresses) && t.addresses[ended.index].Pool == ended.pool {
+	if t.uid != ended.uid || (ended.index < len(t.addresses) && t.addresses[ended.index].Pool == ended.pool) {
 		return
 	}
 	for other, l := range c.leases {
@@ -148,7 +149,8 @@ func (c *Tenants) AfterSettle() {
 		l := c.leases[ip]
 		same := func(a v1beta1.EgressAddress) bool { return a.IP == ip.String() }
 		if i := slices.IndexFunc(tenants[l.uid].addresses, same); i >= 0 { // a pool may be listed twice
-			l.index, l.instead = i, nil
+			l.index = i
+			l.instead = nil
 			c.leases[ip] = l
 		}
 		has := tenants[l.uid].addresses[l.index].IP

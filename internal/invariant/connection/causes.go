@@ -50,7 +50,7 @@ func (a *Attempt) endedBeforeUnreachable() bool {
 	}
 	return slices.ContainsFunc(a.neighbours(), func(m string) bool {
 		n := w.Node(m)
-		return n != nil && !n.Up() || !w.Reachable(a.Journey.At(), m)
+		return (n != nil && !n.Up()) || !w.Reachable(a.Journey.At(), m)
 	}) || a.lackedRouter()
 }
 
@@ -118,7 +118,7 @@ func (a *Attempt) endedAtTypedCommand() bool {
 	w := a.cluster.World
 	last := w.Node(a.Journey.At())
 	return a.dropped() && (w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())) ||
-		!a.thorough && last != nil && last.Commands() > 0)
+		(!a.thorough && last != nil && last.Commands() > 0))
 }
 
 func (a *Attempt) endedAtBlocklist() bool {
@@ -128,13 +128,14 @@ func (a *Attempt) endedAtBlocklist() bool {
 
 func (a *Attempt) metTypedCommand() bool {
 	pod := a.cluster.SourceAt(a.destination().Addr())
-	return pod != nil && !a.cluster.Intact(pod) ||
+	return (pod != nil && !a.cluster.Intact(pod)) ||
 		slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Trusted(n) })
 }
 
 // endpointUnheard reports whether the client's node has not received what it needs to reach the endpoint's node.
 func (a *Attempt) endpointUnheard() bool {
-	to, own := a.destination().Addr(), a.Flow.From.Node
+	to := a.destination().Addr()
+	own := a.Flow.From.Node
 	n := a.cluster.NodeOfPodAt(to)
 	return a.dropped() && n != nil && n != own && (a.cluster.View(own).NodeOf(to) != n.Name() || lacksKey(own, n))
 }
@@ -170,7 +171,7 @@ func (h tunnelHop) wentToSecondHolder() bool {
 func (a *Attempt) metSecondHolder() bool {
 	return slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool {
 		return tunnelHop{a.cluster, h}.wentToSecondHolder() ||
-			len(a.cluster.World.Holders(h.Dst)) > 1 && !a.cluster.AnnouncementsArrived()
+			(len(a.cluster.World.Holders(h.Dst)) > 1 && !a.cluster.AnnouncementsArrived())
 	})
 }
 
@@ -188,14 +189,14 @@ func (h tunnelHop) missedUnannounced() bool {
 func (a *Attempt) missedUnannounced() bool {
 	missed := func(h journey.Hop) bool { return tunnelHop{a.cluster, h}.missedUnannounced() }
 	awaited := a.Journey.AwaitedNeighbour()
-	return slices.ContainsFunc(a.Journey.Hops, missed) || awaited.IsValid() && missed(journey.Hop{Dst: awaited})
+	return slices.ContainsFunc(a.Journey.Hops, missed) || (awaited.IsValid() && missed(journey.Hop{Dst: awaited}))
 }
 
 func (a *Attempt) wasNotReported() bool {
 	if _, unreported := a.Journey.End.(packet.Unreported); !unreported {
 		return false
 	}
-	return a.dial != nil && a.dial.Answer.Allows(reference.Reject) ||
+	return (a.dial != nil && a.dial.Answer.Allows(reference.Reject)) ||
 		a.policies.MayDeny(a.cluster.World.Node(a.Journey.At()), a.way, a.destination())
 }
 
@@ -244,7 +245,7 @@ func (a *Attempt) lackedPeer() bool {
 func (a *Attempt) metCapturedHost() bool {
 	captured := func(x *sim.External) bool { return x != nil && a.cluster.IsBalancer(x) }
 	return captured(a.Flow.From.Ext) || captured(a.cluster.ExternalAt(a.destination().Addr())) ||
-		(a.dial == nil || a.Flow.From.Ext != nil) && captured(a.cluster.ExternalAt(a.Flow.To)) ||
+		((a.dial == nil || a.Flow.From.Ext != nil) && captured(a.cluster.ExternalAt(a.Flow.To))) ||
 		a.repliedToCapturedNode()
 }
 
@@ -276,7 +277,7 @@ func (a *Attempt) wasChainedAtHolder() bool {
 func (a *Attempt) wasMasqueradedBehindServices() bool {
 	path := &a.Journey
 	mayNotKnow := !a.cluster.Settled(a.Flow.From.Node) || a.metUnsettledNode()
-	if len(path.Translations) == 0 || a.cluster.Options.StrictEgress && !mayNotKnow {
+	if len(path.Translations) == 0 || (a.cluster.Options.StrictEgress && !mayNotKnow) {
 		return false
 	}
 	direct := policy.ServicesOn(path) == 1 && path.Translations[len(path.Translations)-1].Node == path.Start
@@ -309,7 +310,7 @@ func (a *Attempt) wasUnrefusedFragment() bool {
 	o := a.cluster.World.Options()
 	byHost := awaited == a.Flow.To && o.NoProxyAll && o.Datapath != "system" && a.Flow.Size > podMTU(a.cluster.World)
 	wentOn := from.Pod != "" && (byHost ||
-		inTunnel && slices.Contains(a.cluster.View(from.Node).LeavesFor(from.Pod, a.Flow.To).IPs, awaited))
+		(inTunnel && slices.Contains(a.cluster.View(from.Node).LeavesFor(from.Pod, a.Flow.To).IPs, awaited)))
 	return a.Flow.Size > 0 && !a.Flow.DF && (a.Journey.EndedInSwitch() || wentOn) && a.dial != nil &&
 		a.dial.Answer.Allows(reference.Reject)
 }

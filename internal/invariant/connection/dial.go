@@ -52,7 +52,9 @@ type Dial struct {
 // Judge compares what the connection has experienced with the reference model, and returns nil if it is right. closed
 // is the endpoint that was chosen, if that is known and nothing listens there: it may then refuse, or stay silent.
 func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
-	a, why, model := d.Answer, "", d.Answer.Model
+	a := d.Answer
+	why := ""
+	model := d.Answer.Model
 	at := netip.AddrPortFrom(r.To, r.Port)
 	switch r.Verdict {
 	case sim.OK:
@@ -63,7 +65,8 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 		case !slices.Contains(a.Backends, at):
 			why = fmt.Sprintf("answered by %s (%s)", at, r.Backend)
 		case d.keepsSource() && !d.View.SourceAt(d.Client, at, r.Source, a.Local):
-			why, model = fmt.Sprintf("%s sees the source %s", at, r.Source), "reference.View.SourceAt"
+			why = fmt.Sprintf("%s sees the source %s", at, r.Source)
+			model = "reference.View.SourceAt"
 		}
 	case sim.Unclosed:
 		why = "answered, but " + r.Note
@@ -76,7 +79,7 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 			why = "silence" + note(r)
 		}
 	}
-	if why == "" || d.otherwise != nil && d.otherwise.Judge(r, closed) == nil {
+	if why == "" || (d.otherwise != nil && d.otherwise.Judge(r, closed) == nil) {
 		return nil
 	}
 	want := fmt.Sprint(a.Verdicts)
@@ -92,7 +95,7 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 
 // keepsSource reports whether the source is known that the endpoint should see. Only a Pod keeps it through a chain.
 func (d *Dial) keepsSource() bool {
-	return !d.Answer.Nested || d.Client.Kind == reference.LocalPod && !d.Answer.HidesClient
+	return !d.Answer.Nested || (d.Client.Kind == reference.LocalPod && !d.Answer.HidesClient)
 }
 
 // note returns the note of a result in parentheses, or "".

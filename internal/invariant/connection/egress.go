@@ -33,7 +33,8 @@ func (c *Checker) leavings(pods []string) (out []sim.Flow) {
 		for _, x := range c.world.Externals() {
 			port := servedPort(x)
 			for _, v6 := range []bool{false, true} {
-				to, own := x.Addr(v6), src.Addr(v6)
+				to := x.Addr(v6)
+				own := src.Addr(v6)
 				if port != 0 && to.IsValid() && own.IsValid() && src.AddrTo(to) == own { // not by a secondary interface
 					out = append(out, sim.Flow{From: src, To: to, Port: port, Proto: packet.ProtoTCP})
 				}
@@ -90,7 +91,8 @@ func servedPort(x *sim.External) uint16 {
 // as the cluster is large, so a cluster with more than spacesPerTrial nodes and Pods gets fewer trials.
 func (c *Checker) affordsTrial() bool {
 	const spacesPerTrial = 100
-	if c.credit += spacesPerTrial; c.credit < len(c.world.Nodes())+len(c.pods) {
+	c.credit += spacesPerTrial
+	if c.credit < len(c.world.Nodes())+len(c.pods) {
 		return false
 	}
 	c.credit = 0
@@ -102,8 +104,10 @@ const listedPerEffect = 64
 
 // anyPod returns a running Pod, another one each time, or none. A long list of them serves for many calls.
 func (c *Checker) anyPod() []string {
-	if c.podsAge++; c.podsAge*listedPerEffect >= len(c.pods) {
-		c.pods, c.podsAge = c.world.RunningPods(), 0
+	c.podsAge++
+	if c.podsAge*listedPerEffect >= len(c.pods) {
+		c.pods = c.world.RunningPods()
+		c.podsAge = 0
 	}
 	if len(c.pods) == 0 {
 		return nil
@@ -165,19 +169,20 @@ func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 
 // judgeSource checks the source of a Pod's connection that has arrived outside the cluster, whatever was dialled.
 func (c *Checker) judgeSource(a *Attempt) {
-	from, r := a.Flow.From, a.Result
+	from := a.Flow.From
+	r := a.Result
 	if from.Pod == "" || !r.Arrived || !r.To.IsValid() || c.cluster.PodNetwork(r.To) != nil ||
 		c.world.Node(c.cluster.MachineWith(r.To)) != nil || from.AddrTo(a.Flow.To) != from.Addr(r.To.Is6()) {
 		return
 	}
 	n := from.Node
 	// A node port of another node is a proxy: without an Egress, the connection leaves as that node's.
-	proxied := c.cluster.IsTransport(a.Flow.To) || len(a.Journey.Translations) > 0 &&
-		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name()
+	proxied := c.cluster.IsTransport(a.Flow.To) || (len(a.Journey.Translations) > 0 &&
+		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name())
 	allowed := func(v *reference.View) bool {
 		l := v.LeavesFor(from.Pod, r.To)
 		own := r.Source == n.Transport(r.To.Is6()) || r.Source == v.Transport(r.To.Is6()) // it may have just changed
-		return slices.Contains(l.IPs, r.Source) || l.Plain && (own || proxied && a.leftAsNodeOnPath())
+		return slices.Contains(l.IPs, r.Source) || (l.Plain && (own || (proxied && a.leftAsNodeOnPath())))
 	}
 	if c.cluster.Ever(n, allowed) {
 		c.judge.Pass(sourceRule)
@@ -213,7 +218,7 @@ func (c *Checker) judgeLeaving(a *Attempt) {
 // holds the address. If the Pod has several addresses and a tunnel packet shows which it has got, that one counts.
 func (c *Checker) awaitsHolder(a *Attempt) bool {
 	l := a.leaving()
-	if a.Result.Arrived || !l.Awaited && len(l.IPs) == 0 {
+	if a.Result.Arrived || (!l.Awaited && len(l.IPs) == 0) {
 		return false
 	}
 	holders := addresses.Holders(c.cluster)
@@ -247,13 +252,15 @@ func (c *Checker) leavingFailure(a *Attempt, to netip.Addr, what string) *invari
 	if l.Plain {
 		sources = append(sources, from.Node.Transport(to.Is6()).String())
 	}
-	failure.Flow, failure.Model = &a.Flow, "reference.View.LeavesFor"
+	failure.Flow = &a.Flow
+	failure.Model = "reference.View.LeavesFor"
 	failure.Want = "expect ok source=" + strings.Join(sources, "|")
 	return failure
 }
 
 func (c *Checker) wantSource(pod *sim.Source, to netip.Addr) string {
-	l, own := c.cluster.View(pod.Node).LeavesFor(pod.Pod, to), pod.Node.Transport(to.Is6())
+	l := c.cluster.View(pod.Node).LeavesFor(pod.Pod, to)
+	own := pod.Node.Transport(to.Is6())
 	switch {
 	case l.Egress == "":
 		return fmt.Sprintf("no Egress applies: want %s", own)

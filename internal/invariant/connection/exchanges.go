@@ -41,14 +41,17 @@ const exchangeIdle = 25 * time.Second
 // keepsEndpoint checks that a client stays with an endpoint that has been ready all along, whatever other endpoints
 // did.
 func (c *Checker) keepsEndpoint(p *plan, a *Attempt) {
-	f, r, answer := a.Flow, a.Result, a.dial.Answer
+	f := a.Flow
+	r := a.Result
+	answer := a.dial.Answer
 	key := exchangeKey{netip.AddrPortFrom(f.From.Addr(f.To.Is6()), r.SPort), p.At, p.Proto}
 	why := "the UDP exchange is open"
 	// Affinity ends at a fixed time after it was learned, which may have been at any time since the start.
 	sticky := answer.Sticky && c.world.Now() < c.shortestAffinity()
 	switch {
 	case sticky:
-		key.from, why = netip.AddrPortFrom(key.from.Addr(), 0), "the Service has session affinity"
+		key.from = netip.AddrPortFrom(key.from.Addr(), 0)
+		why = "the Service has session affinity"
 	case f.Proto != packet.ProtoUDP:
 		return
 	}
@@ -60,7 +63,7 @@ func (c *Checker) keepsEndpoint(p *plan, a *Attempt) {
 	if facts := c.factsOf(p, r.Backend); facts != "" && !a.metUnsettledNode() {
 		c.exchanges[key] = exchange{a, c.world.Now(), facts}
 	}
-	if !known || !sticky && c.world.Now()-was.at > exchangeIdle || was.facts != c.factsOf(p, was.Result.Backend) ||
+	if !known || (!sticky && c.world.Now()-was.at > exchangeIdle) || was.facts != c.factsOf(p, was.Result.Backend) ||
 		!slices.Contains(answer.Backends, netip.AddrPortFrom(was.Result.To, was.Result.Port)) {
 		return
 	}
@@ -177,7 +180,9 @@ func (c *Checker) errorArrives(p *plan, probe *Attempt) {
 	if f.Proto != packet.ProtoUDP {
 		return
 	}
-	f.Size, f.DF, f.Patient = 0, false, false
+	f.Size = 0
+	f.DF = false
+	f.Patient = false
 	c.trials.Peek(errorRule, func(prober trials.Prober) {
 		o, told, ok := prober.Refuse(f)
 		if !ok || o.Result.Verdict != sim.OK || c.cluster.PodAt(o.Result.To) == "" {
@@ -211,7 +216,8 @@ func (c *Checker) keepsSource(p *plan, a *Attempt) {
 // needsNAT reports whether the dialled address is an Egress IP, is from a pool with a subnet of its own, or was put on
 // the node by other software.
 func (c *Checker) needsNAT(p *plan) bool {
-	ip, copies := p.At.Addr(), 0
+	ip := p.At.Addr()
+	copies := 0
 	for _, own := range p.decider.Netns().Addresses() {
 		if own.Addr() == ip {
 			copies++

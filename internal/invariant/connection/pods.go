@@ -19,13 +19,17 @@ import (
 
 // JudgePod applies a check to a connection of a Pod or a node straight to a Pod. A failure begins with the prefix.
 func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o trials.Observation, prefix string) bool {
-	a, f, r := c.attempt(o), o.Flow, o.Result
+	a := c.attempt(o)
+	f := o.Flow
+	r := o.Result
 	c.judgeOnTheWay(a)
-	want, text := sim.OK, "expect ok backend="+pod.Pod
+	want := sim.OK
+	text := "expect ok backend=" + pod.Pod
 	if !isPing(f) && !pod.NS.Listens(a.way.Dialled, f.Proto) {
 		want, text = sim.Reject, "expect reject" // a refusal by the Pod shows that the connection came through
 	}
-	from, why := f.From.Addr(f.To.Is6()), ""
+	from := f.From.Addr(f.To.Is6())
+	why := ""
 	switch {
 	case r.Verdict != want:
 		why = fmt.Sprintf("got %s%s", r.Verdict, note(r))
@@ -56,18 +60,21 @@ func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
 
 // probedHostPort checks that a probe to a host port reaches the port's Pod, unless a policy denies the real client.
 func (c *Checker) probedHostPort(pod *sim.Source, at netip.AddrPort, o trials.Observation) {
-	a, f, r := c.attempt(o), o.Flow, o.Result
+	a := c.attempt(o)
+	f := o.Flow
+	r := o.Result
 	if c.isExternalIPOf(pod.Pod, f.To) {
 		c.judge.Skip(podRule, invariant.NoExpectation)
 		return
 	}
-	if a.way.Entry = pod.Node.Name(); f.From.Node != nil && f.From.Node != pod.Node {
+	a.way.Entry = pod.Node.Name()
+	if f.From.Node != nil && f.From.Node != pod.Node {
 		// What leaves a node for another node's address is masqueraded.
 		a.way = netpol.Way{Client: netpol.End{Addr: f.From.Node.Netns().SourceTo(f.To)}, Dialled: a.way.Dialled,
 			Proto: a.way.Proto}
 	}
 	var failure *invariant.Failure
-	reached := r.Verdict == sim.OK && r.Backend == pod.Pod || r.Verdict == sim.Reject && !c.cluster.Listens(at, f.Proto)
+	reached := (r.Verdict == sim.OK && r.Backend == pod.Pod) || (r.Verdict == sim.Reject && !c.cluster.Listens(at, f.Proto))
 	if !reached {
 		failure = invariant.Failf(pod.Node.Name(), "%s, a host port of Pod %s: got %s from %q%s", a, pod.Pod, r.Verdict,
 			r.Backend, note(r))

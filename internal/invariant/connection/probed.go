@@ -70,7 +70,7 @@ func isPing(f sim.Flow) bool { return f.Proto == packet.ProtoICMP || f.Proto == 
 // fits reports whether a packet of this length should get through as a short one does.
 func (c *Checker) fits(f sim.Flow) bool {
 	// A datagram without DF is fragmented by who sends it, and in IPv4 again by the node at which it enters.
-	return f.Size <= podMTU(c.world) || !f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4())
+	return f.Size <= podMTU(c.world) || (!f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4()))
 }
 
 // podMTU returns the longest packet that fits between the nodes with a tunnel's headers around it: Ethernet 14 bytes,
@@ -87,7 +87,8 @@ func podMTU(w *sim.World) int {
 	}
 	if slices.ContainsFunc(w.Nodes(), (*sim.Node).HasEncrypted) {
 		// WireGuard takes 60 bytes. Over IPv6 it takes 80, and pads to a multiple of 16.
-		if longest -= 60; !w.Options().V4 {
+		longest -= 60
+		if !w.Options().V4 {
 			longest -= 32
 		}
 	}
@@ -98,11 +99,12 @@ func podMTU(w *sim.World) int {
 func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
 	at := netip.AddrPortFrom(f.To, f.Port)
 	for _, x := range c.trials.Targets() {
-		if x.At.Addr() != f.To || x.Node != "" && (x.At != at || x.Proto != f.Proto) {
+		if x.At.Addr() != f.To || (x.Node != "" && (x.At != at || x.Proto != f.Proto)) {
 			continue // a node's address is a Service's for its node ports only
 		}
 		served := x.At == at && x.Proto == f.Proto
-		t, found = trials.Target{At: at, Proto: f.Proto, Node: x.Node, Inner: x.Inner, Each: x.Each && served}, true
+		t = trials.Target{At: at, Proto: f.Proto, Node: x.Node, Inner: x.Inner, Each: x.Each && served}
+		found = true
 		if served {
 			break
 		}
@@ -127,7 +129,8 @@ func (c *Checker) probedService(t trials.Target, o trials.Observation) {
 	if !c.judgeDial(services, a, "") || d.Answer.Nested {
 		return
 	}
-	if c.keepsEndpoint(&p, a); o.Result.Verdict != sim.OK || a.metCapturedHost() {
+	c.keepsEndpoint(&p, a)
+	if o.Result.Verdict != sim.OK || a.metCapturedHost() {
 		return
 	}
 	c.keepsSource(&p, a)

@@ -40,7 +40,8 @@ var (
 func (r *Remote) wrong() *invariant.Failure { return r.Dial.Judge(r.Result, netip.AddrPort{}) }
 
 func (r *Remote) hasFailingEndpoint() bool {
-	a, s := r.Dial.Answer, r.Policies
+	a := r.Dial.Answer
+	s := r.Policies
 	closed := func(b netip.AddrPort) bool { return !r.Listens(b) }
 	denied := func(b netip.AddrPort) bool { return s.Denials(s.To(r.Way, b)) != nil }
 	switch r.Result.Verdict {
@@ -48,7 +49,7 @@ func (r *Remote) hasFailingEndpoint() bool {
 		return slices.ContainsFunc(a.Backends, closed)
 	case sim.Drop:
 		return slices.ContainsFunc(a.Backends, closed) ||
-			s != nil && (a.Nested || s.Denials(r.Way) != nil || slices.ContainsFunc(a.Backends, denied))
+			(s != nil && (a.Nested || s.Denials(r.Way) != nil || slices.ContainsFunc(a.Backends, denied)))
 	}
 	return false
 }

@@ -43,7 +43,8 @@ func segmentOf(s *secondary) (seg segment) {
 // probedSecondary judges a probe from one secondary interface to another: it is answered if they are on the same
 // segment, and does not arrive if they are not.
 func (c *Checker) probedSecondary(to *secondary, o trials.Observation) {
-	f, r := o.Flow, o.Result
+	f := o.Flow
+	r := o.Result
 	from := c.secondaryAt(f.From.AddrTo(f.To))
 	if from == nil || from.Net == to.Net || !to.Net.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
 		return
@@ -52,15 +53,18 @@ func (c *Checker) probedSecondary(to *secondary, o trials.Observation) {
 		c.judge.Skip(segmentRule, invariant.Unsettled)
 		return
 	}
-	want, ok := "drop", !r.Arrived
+	want := "drop"
+	ok := !r.Arrived
 	if segmentOf(from) == segmentOf(to) {
-		want, ok = "ok backend="+to.Pod, r.Verdict == sim.OK && r.Backend == to.Pod
+		want = "ok backend=" + to.Pod
+		ok = r.Verdict == sim.OK && r.Backend == to.Pod
 	}
 	var failure *invariant.Failure
 	if !ok {
 		failure = invariant.Failf(to.Node, "%s of %s -> %s of %s, %s: got %s%s; want %s", from.Ifname, from.Pod,
 			to.Ifname, to.Pod, f.To, r.Verdict, note(r), want)
-		failure.Flow, failure.Want = &f, "expect "+want
+		failure.Flow = &f
+		failure.Want = "expect " + want
 	}
 	c.judge.Decide(segmentRule, failure)
 }

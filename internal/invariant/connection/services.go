@@ -48,7 +48,8 @@ func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
 // sends what no machine holds.
 func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan, invariant.Reason) {
 	to := t.At.Addr()
-	p, at := plan{Target: t, src: src}, t.Node
+	p := plan{Target: t, src: src}
+	at := t.Node
 	caller := Caller{Addr: src.Addr(to.Is6()), Pod: src.Pod != ""}
 	holders := c.world.Holders(to)
 	if src.Node != nil {
@@ -58,14 +59,15 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan
 	case at != "" && src.Ext != nil:
 		p.next = c.world.Node(at)
 	case src.Ext != nil && len(holders) == 0:
-		if p.next = next; next == nil || src.Ext.Net() != "" { // its router decides
+		p.next = next
+		if next == nil || src.Ext.Net() != "" { // its router decides
 			return p, unknownEntry
 		}
 		at = next.Name()
 	case src.Ext != nil:
 		// The host asks who has the address, or knows it from an announcement.
 		inVLAN := c.cluster.View(c.world.Node(holders[0])).HasOwnSubnet(to)
-		if src.Ext.Net() != "" && !inVLAN || !invariant.InPrefixes(src.NS.Addresses(), to) ||
+		if (src.Ext.Net() != "" && !inVLAN) || !invariant.InPrefixes(src.NS.Addresses(), to) ||
 			!c.world.Reachable(src.Name, holders[0]) {
 			return p, unknownEntry
 		}
@@ -87,7 +89,8 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan
 		return p, unknownEntry
 	}
 	name, client := caller.Decider(at, "")
-	p.decider, p.client = c.world.Node(name), client
+	p.decider = c.world.Node(name)
+	p.client = client
 	return p, ""
 }
 
@@ -141,7 +144,8 @@ func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Di
 	if p.src.Ext == nil || p.next != nil || len(o.Journey.Hops) == 0 {
 		return p, d, ""
 	}
-	ip, entry := p.At.Addr(), c.world.Node(o.Journey.Hops[0].To)
+	ip := p.At.Addr()
+	entry := c.world.Node(o.Journey.Hops[0].To)
 	if entry == nil || entry == p.decider {
 		return p, d, ""
 	}
@@ -158,7 +162,9 @@ func (c *Checker) services() {
 	if len(c.world.Kube.List(kube.KindService)) == 0 {
 		return
 	}
-	clients, targets, nodes := c.trials.Clients(), c.trials.Targets(), c.world.Nodes()
+	clients := c.trials.Clients()
+	targets := c.trials.Targets()
+	nodes := c.world.Nodes()
 	total := len(clients) * len(targets)
 	if total == 0 || len(nodes) == 0 {
 		return
@@ -168,7 +174,8 @@ func (c *Checker) services() {
 			c.dialled++
 			// Neighbours in the list have another client and another target.
 			i := c.dialled % total
-			src, t := clients[i%len(clients)], targets[(i/len(clients)+i%len(clients))%len(targets)]
+			src := clients[i%len(clients)]
+			t := targets[(i/len(clients)+i%len(clients))%len(targets)]
 			if !c.canDial(src, t) {
 				continue
 			}
@@ -181,7 +188,8 @@ func (c *Checker) services() {
 			if !ok {
 				continue
 			}
-			if p, d, why = c.followClient(p, d, o); why != "" {
+			p, d, why = c.followClient(p, d, o)
+			if why != "" {
 				c.judge.Skip(serviceRule, why)
 				continue
 			}
@@ -200,7 +208,9 @@ func (c *Checker) dialledBy(p *plan, d *Dial, o trials.Observation) *Attempt {
 	a := c.attempt(o)
 	a.dial, a.way.Entry, a.way.Kept = d, p.decider.Name(), d.Answer.Local || d.Itself
 	if chosen := o.Journey.Translations; d.otherwise != nil && len(chosen) > 0 && chosen[0].Node == o.Journey.Start {
-		a.dial, a.way.Entry, a.way.Kept = d.otherwise, o.Journey.Start, false
+		a.dial = d.otherwise
+		a.way.Entry = o.Journey.Start
+		a.way.Kept = false
 	}
 	if p.src.Pod == "" && p.src.Node != nil && p.src.Node != p.decider {
 		a.way.Client.Addr = p.client.Addr
@@ -228,7 +238,8 @@ func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix 
 
 // choseIneligible reports whether a settled node has sent the connection to an address that is no eligible endpoint.
 func (a *Attempt) choseIneligible() bool {
-	chosen, decider := a.Journey.Translations, a.dial.View.Node
+	chosen := a.Journey.Translations
+	decider := a.dial.View.Node
 	return len(chosen) == 1 && chosen[0].Node == decider && !invariant.Unroutable(chosen[0].To.Addr()) &&
 		!a.dial.Answer.Nested && !a.dial.Itself && !slices.Contains(a.dial.Answer.Backends, chosen[0].To) &&
 		a.cluster.Settled(a.cluster.World.Node(decider))

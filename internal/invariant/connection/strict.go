@@ -11,7 +11,7 @@ import (
 // outside, that node serves the node ports of all nodes itself, and drops if every way hides the Pod.
 func (d *Dial) ForPod(pod string, addr netip.Addr, own *reference.View) {
 	l := own.Leaves(pod, addr.Is6())
-	if !own.Options.StrictEgress || len(l.IPs) == 0 && !l.Awaited {
+	if !own.Options.StrictEgress || (len(l.IPs) == 0 && !l.Awaited) {
 		return
 	}
 	d.Answer = mayDropHidden(*d.Answer)
@@ -20,7 +20,8 @@ func (d *Dial) ForPod(pod string, addr netip.Addr, own *reference.View) {
 	}
 	client := reference.Client{Addr: addr, Kind: reference.LocalPod}
 	everywhere, options := *own, *own.Options // the dialled address has node ports, even if this node's own has none
-	everywhere.Options, options.NodePortAddresses = &options, nil
+	everywhere.Options = &options
+	options.NodePortAddresses = nil
 	a := everywhere.Dial(client, netip.AddrPortFrom(own.Transport(addr.Is6()), d.At.Port()), d.Proto)
 	if a.Known && a.Outside {
 		d.otherwise = &Dial{From: d.From, At: d.At, Proto: d.Proto, Client: client, View: own,

@@ -57,7 +57,8 @@ func isOnUplink(n *sim.Node, ip netip.Addr) bool {
 // endedOnPoolLink reports whether a holder has followed a subnetInfo that does not describe the network. It has looked
 // on the pool's VLAN for an address of another VLAN, or has sent the packet to a gateway that is no router.
 func (a *Attempt) endedOnPoolLink() bool {
-	w, path := a.cluster.World, &a.Journey
+	w := a.cluster.World
+	path := &a.Journey
 	if awaited := path.AwaitedNeighbour(); awaited.IsValid() {
 		return slices.ContainsFunc(a.subnetsHeldBy(path.At()), func(s *v1beta1.SubnetInfo) bool {
 			gateway, _ := netip.ParseAddr(s.Gateway)

@@ -79,7 +79,8 @@ func namespaceOf(key string) string {
 // assets lists the ports of some Pods and of all Services, and those among them whose address a Service of another
 // namespace has as an external IP.
 func (c *Checker) assets(pods []*sim.Source) (all, claimed []asset) {
-	givenTo, wantedBy := map[netip.Addr][]string{}, map[netip.Addr][]string{}
+	givenTo := map[netip.Addr][]string{}
+	wantedBy := map[netip.Addr][]string{}
 	for _, o := range invariant.List(c.cluster, kube.KindService) {
 		svc := o.(*corev1.Service)
 		given := slices.Clone(svc.Spec.ClusterIPs)

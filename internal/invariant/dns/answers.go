@@ -107,9 +107,9 @@ func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool)
 		return p.Port == simdns.Port && p.Protocol == netpol.Protocol(f.Proto)
 	}
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
-		must = must || slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort)
+		must = must || (slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort))
 	}
-	return must || c.everTrusted[f.To] && !c.cluster.Calm(n), must
+	return must || (c.everTrusted[f.To] && !c.cluster.Calm(n)), must
 }
 
 // Queried notes a query that an agent sends for a Pod. The reply may be lost, so its addresses need not be allowed.
@@ -169,7 +169,8 @@ func (c *Checker) noteAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrive
 	a.doubtIf(x.Cached != nil && c.world.Lossy(), policy.Unread) // over TCP, the agent has to ask again
 	all := c.received[a.sandbox]
 	if all.pairs == nil {
-		all.pairs, all.names = map[string]bool{}, map[string]bool{}
+		all.pairs = map[string]bool{}
+		all.names = map[string]bool{}
 	}
 	all.names[x.Name] = true
 	for _, address := range x.Addresses {
@@ -200,7 +201,9 @@ func (c *Checker) Follow(n *sim.Node) {
 	if len(c.answers) == 0 {
 		return
 	}
-	hasLists, now, isCalm := len(c.policies.Awaited(n)) == 0, epochsOf(n), c.cluster.Calm(n)
+	hasLists := len(c.policies.Awaited(n)) == 0
+	now := epochsOf(n)
+	isCalm := c.cluster.Calm(n)
 	for _, a := range c.answers {
 		if a.node != n {
 			continue
@@ -212,13 +215,15 @@ func (c *Checker) Follow(n *sim.Node) {
 			a.doubtIf(!slices.ContainsFunc(c.policies.Domains(n, a.client), matches), policy.BeforeRule)
 		}
 		if restarted || now.pauses != a.seen.pauses {
-			a.since, a.longest = -1, a.longest || restarted
+			a.since = -1
+			a.longest = a.longest || restarted
 		}
 		if d := a.delay; d != nil && d.void {
 			d.void = !c.serves(n, d.endpoint)
 		}
 		if isCalm && a.delay == nil {
-			a.written, a.seen = true, now
+			a.written = true
+			a.seen = now
 			c.expire(a)
 		}
 	}
@@ -250,7 +255,7 @@ func (c *Checker) isOf(a *answer, n *sim.Node, client netip.Addr) bool {
 
 // doubtOf returns why the flows of an answer may be missing now.
 func (c *Checker) doubtOf(a *answer) policy.Doubt {
-	due := a.written || c.awaited && a.delay == nil && a.node.Unquiet() == "" && a.seen == epochsOf(a.node)
+	due := a.written || (c.awaited && a.delay == nil && a.node.Unquiet() == "" && a.seen == epochsOf(a.node))
 	if a.doubt == policy.NoDoubt && !due {
 		return policy.Unread
 	}
@@ -301,7 +306,8 @@ func (c *Checker) WithoutDoubt(f func()) {
 // Awaited judges a probe that has waited until the agent sent its first packet again. An answer counts for that packet
 // from the moment at which the Pod has it.
 func (c *Checker) Awaited(o trials.Observation) {
-	f, r := o.Flow, o.Result
+	f := o.Flow
+	r := o.Result
 	if len(c.answers) == 0 || !c.policies.InUse() || f.Size > 0 || f.From.Pod == "" {
 		return
 	}

@@ -89,7 +89,8 @@ func (c *Checker) AfterSettle() {
 	hands := c.hands()
 	for _, n := range c.world.Nodes() {
 		c.Follow(n)
-		if c.calmAtSettle[n] = c.cluster.Calm(n); c.calmAtSettle[n] {
+		c.calmAtSettle[n] = c.cluster.Calm(n)
+		if c.calmAtSettle[n] {
 			c.baselines[n] = baseline{c.edits, n.Life(), n.Effects(), hands}
 		}
 	}

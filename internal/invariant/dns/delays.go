@@ -100,12 +100,13 @@ func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Res
 	d := &delay{baseline: b, query: f, endpoint: r.To, cached: x.Cached,
 		early: n.Life() != b.life, hindered: -1, lossy: -1}
 	start := c.starts[n]
-	listens := !d.early || start.life == n.Life() && start.pauses == n.Pauses() &&
-		c.world.Now()-start.at >= startsWithin
-	if !known || !listens || !c.world.CanPeek() || d.cached != nil && (c.world.Lossy() || a.server == "") {
+	listens := !d.early || (start.life == n.Life() && start.pauses == n.Pauses() &&
+		c.world.Now()-start.at >= startsWithin)
+	if !known || !listens || !c.world.CanPeek() || (d.cached != nil && (c.world.Lossy() || a.server == "")) {
 		return
 	}
-	a.doubt, a.delay = policy.NoDoubt, d
+	a.doubt = policy.NoDoubt
+	a.delay = d
 	c.followDelay(a, false)
 }
 
@@ -137,7 +138,8 @@ func (c *Checker) evictEarly(newest *answer) {
 	for _, a := range slices.Backward(c.answers) {
 		if d := a.delay; d != nil && d.early && a.sandbox == newest.sandbox {
 			q := question{a.name, d.query.To, d.endpoint, a.client.Addr.Is6(), d.cached == nil}
-			if early = append(early, a); asked[q] {
+			early = append(early, a)
+			if asked[q] {
 				repeated = append(repeated, a)
 			}
 			asked[q] = true
@@ -180,19 +182,21 @@ func (c *Checker) followDelay(a *answer, settled bool) {
 		c.followConfirmation(a)
 		blocked = blocked || c.cutOff(n, c.cluster.NodeOfPodAt(d.endpoint))
 	}
-	heldUp := blocked || d.losing || d.early && !c.cluster.Calm(n)
+	heldUp := blocked || d.losing || (d.early && !c.cluster.Calm(n))
 	if heldUp || d.heldUp {
 		d.hindered = now
 	}
-	d.heldUp, d.judgeable = heldUp, d.judgeable || !blocked
+	d.heldUp = heldUp
+	d.judgeable = d.judgeable || !blocked
 	if c.podEdits[a.server] > d.edits {
 		c.followEndpoint(a)
 	}
 	// An agent that waits for its next try is calm.
-	if !c.cluster.Calm(n) || d.cached != nil && d.hindered >= 0 && !settled && now-d.hindered < retriesSpan {
+	if !c.cluster.Calm(n) || (d.cached != nil && d.hindered >= 0 && !settled && now-d.hindered < retriesSpan) {
 		return
 	}
-	if a.delay = nil; d.void && !c.serves(n, d.endpoint) {
+	a.delay = nil
+	if d.void && !c.serves(n, d.endpoint) {
 		a.addresses = nil
 	}
 	c.Follow(n)
@@ -207,7 +211,7 @@ func (c *Checker) followConfirmation(a *answer) {
 	}
 	server := c.cluster.NodeOfPodAt(d.endpoint)
 	a.doubtIf((losing || d.losing) && now-d.lossy >= retriesSpan, policy.Unread)
-	a.doubtIf(server == nil || server != a.node && server.Unquiet() != "", policy.Unread)
+	a.doubtIf(server == nil || (server != a.node && server.Unquiet() != ""), policy.Unread)
 	d.losing = losing
 }
 
@@ -222,12 +226,13 @@ func (c *Checker) followEndpoint(a *answer) {
 	d := a.delay
 	readAtOnce := d.hindered < 0 && d.cached == nil
 	if a.owed() {
-		a.doubtIf(!readAtOnce || c.world.Now()-a.at < writtenWithin && !c.sendsTo(d.query, d.endpoint), policy.Unread)
+		a.doubtIf(!readAtOnce || (c.world.Now()-a.at < writtenWithin && !c.sendsTo(d.query, d.endpoint)), policy.Unread)
 	}
 	if d.judgeable || d.void || c.serves(a.node, d.endpoint) {
 		return
 	}
-	overUDP, overTCP := d.query, d.query
+	overUDP := d.query
+	overTCP := d.query
 	overUDP.Proto, overTCP.Proto = packet.ProtoUDP, packet.ProtoTCP
 	d.void = !c.sendsTo(overUDP, d.endpoint) && !c.sendsTo(overTCP, d.endpoint)
 }

@@ -97,7 +97,7 @@ func (c *Checker) usedUntilNow(n *sim.Node, f history.PodFamily, ip netip.Addr) 
 // leaves is how a Pod's connections may leave now, as text.
 func (c *Checker) leaves(n *sim.Node, f history.PodFamily) string {
 	l := c.cluster.Leaving(n, f)
-	if v := c.cluster.View(n); l.Undecided || len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress]) {
+	if v := c.cluster.View(n); l.Undecided || (len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress])) {
 		// Which address a connection gets depends on destinations, zones and holders too.
 		return fmt.Sprint(l, c.cluster.PlacementChanges(n))
 	}

@@ -86,7 +86,7 @@ func (f frame) goesToDeletedPod() bool {
 	return f.isFromPod() && f.isOpen() && f.cluster.EverPooled(f.Dst) &&
 		f.cluster.Ever(n, func(v *reference.View) bool {
 			home := v.NodeOf(f.Dst)
-			return home == "" || home == n.Name() && !n.HasContainerAt(f.Dst)
+			return home == "" || (home == n.Name() && !n.HasContainerAt(f.Dst))
 		})
 }
 

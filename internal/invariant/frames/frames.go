@@ -57,7 +57,7 @@ func (c *Checker) Frame(from string, p *packet.Packet) {
 		}
 		return
 	}
-	if p.EthType != packet.EthARP && (!p.IsIP() || p.Src.IsLinkLocalUnicast() && p.Src.Is6() || c.forwarded(n, p)) {
+	if p.EthType != packet.EthARP && (!p.IsIP() || (p.Src.IsLinkLocalUnicast() && p.Src.Is6()) || c.forwarded(n, p)) {
 		return
 	}
 	f := frame{cluster: c.cluster, node: n, Packet: p}
@@ -65,7 +65,8 @@ func (c *Checker) Frame(from string, p *packet.Packet) {
 		return
 	}
 	has := func(a netip.Addr) bool { return a == n.Transport(a.Is6()) }
-	why, judged := BadSource(p, has, c.cluster.IsTransport), true
+	why := BadSource(p, has, c.cluster.IsTransport)
+	judged := true
 	switch {
 	case why != "" || p.EthType == packet.EthARP:
 	case p.Inner == nil || p.IsICMPError():
@@ -121,7 +122,8 @@ func (c *Checker) forwarded(n *sim.Node, p *packet.Packet) bool {
 		return false
 	}
 	if p.Trace != c.trace {
-		c.trace, c.sent = p.Trace, c.sent[:0]
+		c.trace = p.Trace
+		c.sent = c.sent[:0]
 	}
 	for _, s := range c.sent {
 		if s.src == p.Src {
@@ -149,5 +151,5 @@ func (c *Checker) inside(n *sim.Node, p *packet.Packet) string {
 
 // refuses reports whether a packet is a refusal: an answer, by the kernel of whom it came to.
 func refuses(p *packet.Packet) bool {
-	return p.IsICMPError() || p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0
+	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
 }

@@ -24,7 +24,8 @@ type runningPods struct {
 
 // Running returns the running Pods that have a network of their own. The caller must not change the list.
 func (c *Cluster) Running() []*sim.Source {
-	w, p := c.World, &c.pods
+	w := c.World
+	p := &c.pods
 	if p.at != nil && p.listedAt == w.Events() {
 		return p.all
 	}
@@ -167,7 +168,7 @@ func (c *Cluster) ExternalAt(a netip.Addr) *sim.External {
 
 // Loss returns the largest share of frames that is lost between two machines in either direction, in percent.
 func (c *Cluster) Loss(a, b string) (percent int) {
-	between := func(l fabric.LossyLink) bool { return l.A == a && l.B == b || l.A == b && l.B == a }
+	between := func(l fabric.LossyLink) bool { return (l.A == a && l.B == b) || (l.A == b && l.B == a) }
 	for _, l := range c.World.Losses() {
 		if between(l) {
 			percent = max(percent, l.Percent)

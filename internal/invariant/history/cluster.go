@@ -50,7 +50,7 @@ func optionsOf(w *sim.World) *reference.Options {
 		MostAddresses: o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
 	}
 	for _, p := range o.ServiceCIDRs {
-		if p.Addr().Is6() && o.V6 || !p.Addr().Is6() && o.V4 {
+		if (p.Addr().Is6() && o.V6) || (!p.Addr().Is6() && o.V4) {
 			r.ServiceCIDRs = append(r.ServiceCIDRs, p)
 		}
 	}

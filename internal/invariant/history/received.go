@@ -248,7 +248,8 @@ func (c *Cluster) back(node string, t sim.Told, undo []change, holds func(*refer
 		u := undo[i]
 		switch u.kind {
 		case "":
-			t.Alive, t.Readiness = u.alive, u.readiness
+			t.Alive = u.alive
+			t.Readiness = u.readiness
 		case boundary.KindEgress:
 			restore(t.Egresses, u, func(o runtime.Object) *v1beta1.Egress { return o.(*v1beta1.Egress) })
 		case boundary.KindExternalIPPool:

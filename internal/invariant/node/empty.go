@@ -108,7 +108,9 @@ const maxFresh = 64
 // else. They don't depend on the seed.
 func (c *Checker) fresh() ([][]item, error) {
 	o := c.world.Options()
-	o.LogTo, o.AgentLog, o.Seed = nil, nil, 0
+	o.LogTo = nil
+	o.AgentLog = nil
+	o.Seed = 0
 	key := fmt.Sprintf("%+v", o)
 	for _, n := range c.world.Nodes() {
 		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true), c.served(n),
@@ -191,7 +193,8 @@ func differ(want, have []item) []string {
 		}
 		return m
 	}
-	w, h := in(want), in(have)
+	w := in(want)
+	h := in(have)
 	for _, i := range have {
 		switch t, ok := w[i.key]; {
 		case !ok:

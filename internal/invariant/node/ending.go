@@ -63,7 +63,7 @@ func deleteAll(c invariant.Cluster) error {
 	for _, kind := range deletable {
 		for _, o := range invariant.List(c, kind) {
 			m, ok := o.(metav1.Object)
-			if !ok || kind == kube.KindNamespace && slices.Contains(lasting, m.GetName()) {
+			if !ok || (kind == kube.KindNamespace && slices.Contains(lasting, m.GetName())) {
 				continue
 			}
 			var err error

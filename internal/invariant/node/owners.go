@@ -68,7 +68,8 @@ func (c Owners) Orphaned(u, pod string) string {
 func (c Owners) absent(kind kube.Kind, key string) string {
 	ns, name, namespaced := strings.Cut(key, "/")
 	if !namespaced {
-		ns, name = "", key
+		ns = ""
+		name = key
 	}
 	if invariant.Get(c, kind, ns, name) == nil {
 		return fmt.Sprintf("%s %s does not exist", kind, key)
@@ -88,15 +89,16 @@ func (c Owners) serviceAddress(a netip.Addr) string {
 
 // servicePort looks for what a unit is named after. A port without a name goes by its protocol.
 func (c Owners) servicePort(of unit.Port) string {
-	key, port := of.Service, of.Name
+	key := of.Service
+	port := of.Name
 	ns, name, _ := strings.Cut(key, "/")
 	svc, _ := invariant.Get(c, kube.KindService, ns, name).(*corev1.Service)
 	if svc == nil {
 		return "Service " + key + " does not exist"
 	}
 	has := slices.ContainsFunc(svc.Spec.Ports, func(p corev1.ServicePort) bool {
-		return p.Name == port || p.Name == "" &&
-			(strings.EqualFold(string(p.Protocol), port) || p.Protocol == "" && port == "tcp")
+		return p.Name == port || (p.Name == "" &&
+			(strings.EqualFold(string(p.Protocol), port) || (p.Protocol == "" && port == "tcp")))
 	})
 	if !has {
 		return "Service " + key + " has no port " + port

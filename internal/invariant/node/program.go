@@ -27,7 +27,8 @@ func setOf(lines []string) map[string]bool {
 
 // ProgramWrites makes a write of the program, and notes what it changes.
 func (c *Checker) ProgramWrites(n *sim.Node, write func() error) error {
-	s, before := c.of(n), setOf(n.Foreign())
+	s := c.of(n)
+	before := setOf(n.Foreign())
 	c.keptForProgram(n, before)
 	err := write()
 	after := setOf(n.Foreign())

@@ -84,9 +84,13 @@ func (c *Checker) Healthy(n *sim.Node, settled bool) {
 		return
 	}
 	h := c.healthOf(n)
-	unready, status := n.Unready(), n.Status()
-	turnedReady, statusChanged := unready == "" && !h.ready, h.status != (status == nil)
-	h.ready, h.status, h.served = unready == "", status == nil, h.served || unready == ""
+	unready := n.Unready()
+	status := n.Status()
+	turnedReady := unready == "" && !h.ready
+	statusChanged := h.status != (status == nil)
+	h.ready = unready == ""
+	h.status = status == nil
+	h.served = h.served || unready == ""
 	h.news = h.news && !n.Idle()
 	if settled || turnedReady {
 		c.judgeReadiness(n, unready, settled, turnedReady)
@@ -106,9 +110,11 @@ func (c *Checker) healthFailure(n *sim.Node, why string) *invariant.Failure {
 
 // judgeReadiness checks the answer of /readyz.
 func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedReady bool) {
-	h, quiet, why := c.healthOf(n), n.Unquiet() == "" && n.Idle(), ""
+	h := c.healthOf(n)
+	quiet := n.Unquiet() == "" && n.Idle()
+	why := ""
 	switch {
-	case unready != "" && (quiet || settled && c.hasHadAll(n)) && !c.world.Options().PlainUplinks:
+	case unready != "" && (quiet || (settled && c.hasHadAll(n))) && !c.world.Options().PlainUplinks:
 		why = "the agent has nothing left to do, and says that it is not ready: " + unready
 	case unready != "":
 	case len(h.waiting) > 0:
@@ -119,7 +125,8 @@ func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedRea
 		c.judge.Skip(readyRule, invariant.Unsettled)
 		return
 	case !c.cluster.Trusted(n):
-		if c.judge.Skip(readyRule, typedCommand); quiet && c.reachesItsPods(n) {
+		c.judge.Skip(readyRule, typedCommand)
+		if quiet && c.reachesItsPods(n) {
 			c.cluster.Trust(n)
 		}
 		return
@@ -156,7 +163,8 @@ func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bo
 
 // reachesItsPods reports whether a node reaches some of its Pods, or has none.
 func (c *Checker) reachesItsPods(n *sim.Node) bool {
-	pods, reached := c.podsOf(n), c.world.CanPeek()
+	pods := c.podsOf(n)
+	reached := c.world.CanPeek()
 	if len(pods) == 0 {
 		return reached
 	}

@@ -23,7 +23,8 @@ type item struct {
 
 // dump returns the objects of ours on a node: those of the switch, then those of the host, each sorted.
 func dump(n *sim.Node) []item {
-	sw, host := n.Switch().Dump(), n.Netns().Dump()
+	sw := n.Switch().Dump()
+	host := n.Netns().Dump()
 	out := make([]item, 0, len(sw)+len(host))
 	for _, list := range [][]datapath.Object{sw, host} {
 		for _, o := range list {
@@ -43,7 +44,8 @@ func (c *Checker) state(n *sim.Node) bool {
 		return true
 	}
 	s.state = now
-	have, name := dump(n), n.Name()
+	have := dump(n)
+	name := n.Name()
 	differences, unowned := compare(n.Store(), have)
 	c.judge.Decide(desiredRule, invariant.Listed(name, "the dump is not what is wanted", differences))
 	c.judge.Decide(ownerRule, invariant.Listed(name, "objects of ours without an owner", unowned))

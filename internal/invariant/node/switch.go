@@ -10,7 +10,8 @@ import (
 
 // Dangling returns the flows and groups of a switch that name a group, meter or port which it does not have.
 func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
-	groupsThere, metersThere := map[uint32]bool{}, map[uint32]bool{}
+	groupsThere := map[uint32]bool{}
+	metersThere := map[uint32]bool{}
 	for _, o := range objs {
 		switch t := o.(type) {
 		case *openflow.Group:

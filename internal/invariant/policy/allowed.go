@@ -21,7 +21,8 @@ func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	if !c.policed || f.Bind.IsValid() {
 		return
 	}
-	own, path := f.From.AddrTo(f.To), c.world.LastJourney()
+	own := f.From.AddrTo(f.To)
+	path := c.world.LastJourney()
 	if f.From.Pod != "" && (c.cluster.PodAt(own) != f.From.Pod || own == at.Addr()) {
 		return // it has ended, uses a secondary interface, or calls itself
 	}
@@ -32,7 +33,7 @@ func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	}
 	n := c.cluster.NodeOfPodAt(at.Addr())
 	switch {
-	case n == nil || f.From.Pod == "" && f.From.Node == n:
+	case n == nil || (f.From.Pod == "" && f.From.Node == n):
 	case c.world.CanPeek() && receiver(&path) != n.Name():
 		c.judge.Skip(allowRule, inTransit) // a container on another node has the address too
 	default:
@@ -77,9 +78,9 @@ func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort, path *
 	}
 	a := c.cluster.View(n).Dial(reference.Client{Addr: own, Kind: reference.LocalPod}, dialled, f.Proto)
 	switch {
-	case c.world.Options().NoProxyAll && (!a.Known || c.everLeft[f.To] && !c.cluster.Calm(n)):
+	case c.world.Options().NoProxyAll && (!a.Known || (c.everLeft[f.To] && !c.cluster.Calm(n))):
 		// The agent ignores the Service, and a proxy on the host picks the endpoint.
-	case invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, f.To) || a.Known && n.Idle():
+	case invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, f.To) || (a.Known && n.Idle()):
 		return []netpol.Connection{endpoint}
 	}
 	return []netpol.Connection{endpoint, asDialled} // another node may have served the address
@@ -120,7 +121,7 @@ func (c *Checker) entersAs(f sim.Flow, n *sim.Node, seen netip.Addr, at netip.Ad
 	if from := f.From.Node; from != nil && from != n {
 		out = append(out, connectionOf(from.Transport(seen.Is6()), at, f.Proto))
 	}
-	if at.Addr() != f.To && (f.From.Pod == "" || f.From.Node != n && n.Netns().HasAddress(f.To)) &&
+	if at.Addr() != f.To && (f.From.Pod == "" || (f.From.Node != n && n.Netns().HasAddress(f.To))) &&
 		c.world.Options().NoProxyAll {
 		out = append(out, connectionOf(seen, at, f.Proto)) // kube-proxy has masqueraded the client before the verdict
 	}
@@ -136,7 +137,8 @@ func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, cand
 		if i == 0 {
 			first = found
 		}
-		switch best = max(best, found.support); best {
+		best = max(best, found.support)
+		switch best {
 		case byState:
 			c.judge.Pass(allowRule)
 			return

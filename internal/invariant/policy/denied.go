@@ -28,7 +28,8 @@ func WayOf(f sim.Flow) netpol.Way {
 // Denied judges a connection that policies have dropped. One of the node's states must deny it as the node saw it. If
 // the way is known, one must also deny the client under an address that it should have had there.
 func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
-	f, d := o.Flow, o.Result.Denied
+	f := o.Flow
+	d := o.Result.Denied
 	q := question{node: c.world.Node(d.Node), direction: d.Direction, Connection: connectionOf(d.From, d.To, f.Proto)}
 	subject := q.To.Addr
 	if d.Direction == netpol.Egress {

@@ -12,7 +12,8 @@ import (
 // explained checks invariant 11: the reason that an agent states for a drop is the reference model's. While the agent
 // works on a change, the flow that dropped the packet and the explanation may belong to different states.
 func (c *Checker) explained(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
-	h, d := c.statesOf(n), r.Denied.Direction
+	h := c.statesOf(n)
+	d := r.Denied.Direction
 	l := h.lives[len(h.lives)-1]
 	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || len(h.lives) > 1 || len(l.undo) > 0 || blind(l) {
 		c.judge.Skip(reasonRule, invariant.Unsettled)
@@ -25,9 +26,11 @@ func (c *Checker) explained(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Conn
 		return
 	}
 	stated, ok := n.Explain(r)
-	subject, named := x.To.Pod, stated.ToPod
+	subject := x.To.Pod
+	named := stated.ToPod
 	if d == netpol.Egress {
-		subject, named = x.From.Pod, stated.FromPod
+		subject = x.From.Pod
+		named = stated.FromPod
 	}
 	agrees := func(cause netpol.Cause) bool {
 		if !slices.Equal(slices.Sorted(slices.Values(stated.Policies)), cause.Policies) {
@@ -48,6 +51,8 @@ func (c *Checker) explained(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Conn
 	failure := invariant.Failf(n.Name(), "%s; the agent names Pod %q and %q, and says %q; want: %s", r.Denied, named,
 		stated.Policies, stated.Why, s.Denial(d, x).Text)
 	f.SPort = 0
-	failure.Flow, failure.Cause, failure.Model = &f, "reason", "netpol.State.Causes"
+	failure.Flow = &f
+	failure.Cause = "reason"
+	failure.Model = "netpol.State.Causes"
 	c.judge.Decide(reasonRule, failure)
 }

@@ -75,7 +75,8 @@ func (c *Checker) statesOf(n *sim.Node) *states {
 		c.nodes[n] = h
 	}
 	if h.life != n.Life() {
-		if h.ended++; len(h.lives) > 0 {
+		h.ended++
+		if len(h.lives) > 0 {
 			h.lives[len(h.lives)-1].end = h.ended
 		}
 		h.life = n.Life()
@@ -89,7 +90,9 @@ func (c *Checker) statesOf(n *sim.Node) *states {
 		l.peers = nil
 	}
 	if (len(h.lives) > 1 || len(l.undo) > 0 || h.unknown) && n.Idle() && len(l.waiting) == 0 && !blind(l) {
-		h.lives, l.undo, h.unknown = append(h.lives[:0], l), nil, false
+		h.lives = append(h.lives[:0], l)
+		l.undo = nil
+		h.unknown = false
 	}
 	return h
 }
@@ -126,7 +129,8 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	case boundary.SyncedEvent:
 		if e.Kind == boundary.KindPeerPod && l.peers == nil {
 			h.note(change{})
-			l.peers, h.blindUntil = l.told().Peers, h.ended
+			l.peers = l.told().Peers
+			h.blindUntil = h.ended
 		}
 		l.waiting = slices.DeleteFunc(l.waiting, func(kind string) bool { return kind == e.Kind })
 	case *boundary.CNIRequest:
@@ -158,7 +162,8 @@ func (c *Checker) noteObject(h *states, kind, key string) {
 		return
 	}
 	l := h.lives[len(h.lives)-1]
-	t, u := l.told(), change{kind: kind, key: key}
+	t := l.told()
+	u := change{kind: kind, key: key}
 	switch kind {
 	case boundary.KindNetworkPolicy:
 		u.before = history.Lookup(t.Policies, key)

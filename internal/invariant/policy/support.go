@@ -107,7 +107,8 @@ func (c *Checker) ask(q question) finding {
 	}
 	n := q.node
 	c.Answers.Follow(n)
-	h, after := c.statesOf(n), 0
+	h := c.statesOf(n)
+	after := 0
 	for _, e := range []*netpol.End{&q.From, &q.To} {
 		*e = netpol.End{Addr: e.Addr, Holder: e.Holder}
 		pod := c.cluster.SourceAt(e.Addr)
@@ -115,11 +116,12 @@ func (c *Checker) ask(q question) finding {
 			continue
 		}
 		added := h.sandboxOf(pod)
-		e.Pod, e.UID = pod.Pod, added.uid
+		e.Pod = pod.Pod
+		e.UID = added.uid
 		// A Pod may start while the node waits for the list of all Pods. As a peer it then meets the rules that are
 		// still in force, as a Pod of another node would.
 		isSubject := (e == &q.From) == (q.direction == netpol.Egress)
-		if isSubject || !blind(h.present()) && added.after >= h.blindUntil {
+		if isSubject || (!blind(h.present()) && added.after >= h.blindUntil) {
 			after = max(after, added.after)
 		}
 	}
@@ -142,15 +144,20 @@ func (c *Checker) MayAllow(n *sim.Node, d netpol.Direction, x netpol.Connection)
 
 // inSomeState is ask for a connection whose ends are known, and for the states that ended after a number.
 func (c *Checker) inSomeState(q question, after int) finding {
-	n, d, x := q.node, q.direction, q.Connection
-	h, found := c.statesOf(n), finding{Connection: x}
-	seen, isolated := false, false
+	n := q.node
+	d := q.direction
+	x := q.Connection
+	h := c.statesOf(n)
+	found := finding{Connection: x}
+	seen := false
+	isolated := false
 	agrees := func(v netpol.Verdict) bool {
-		seen, isolated = seen || !v.Blind, isolated || !v.Blind && !v.Open
-		return !v.Blind && (q.allow && v.Allow || !q.allow && v.Deny)
+		seen = seen || !v.Blind
+		isolated = isolated || (!v.Blind && !v.Open)
+		return !v.Blind && ((q.allow && v.Allow) || (!q.allow && v.Deny))
 	}
 	for i, l := range slices.Backward(h.lives) {
-		if len(l.waiting) > 0 || l.end != 0 && l.end <= after {
+		if len(l.waiting) > 0 || (l.end != 0 && l.end <= after) {
 			continue
 		}
 		s := l.state(n.Name())
@@ -162,7 +169,7 @@ func (c *Checker) inSomeState(q question, after int) finding {
 		}
 		isolated = false
 		undo := l.since(after)
-		if agrees(s.Judge(d, x)) || len(undo) > 0 && rewind(l.state(n.Name()).Past(d, x), undo, agrees) {
+		if agrees(s.Judge(d, x)) || (len(undo) > 0 && rewind(l.state(n.Name()).Past(d, x), undo, agrees)) {
 			found.support = byState
 			return found
 		}
@@ -173,7 +180,7 @@ func (c *Checker) inSomeState(q question, after int) finding {
 	switch {
 	case !seen && !q.allow: // a node that knows no state yet must deny
 		found.support = byState
-	case h.unknown || n.TakenOver() && !n.AgentRuns():
+	case h.unknown || (n.TakenOver() && !n.AgentRuns()):
 		found.support = byOtherFlows
 	}
 	return found

@@ -55,7 +55,8 @@ func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 	var all, subjects []*sim.Source
 	for _, src := range c.cluster.Running() {
 		if c.world.PodRuns(src.Pod) {
-			if all = append(all, src); wanted == nil || wanted(src) {
+			all = append(all, src)
+			if wanted == nil || wanted(src) {
 				subjects = append(subjects, src)
 			}
 		}
@@ -85,7 +86,8 @@ func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 				continue
 			}
 			f.SPort = o.Result.SPort
-			if o, ok = p.Send(f); ok && o.Result.Verdict == sim.Drop && o.Result.Denied != nil {
+			o, ok = p.Send(f)
+			if ok && o.Result.Verdict == sim.Drop && o.Result.Denied != nil {
 				c.Denied(&o, c.DirectWay(f))
 			}
 		}
@@ -112,9 +114,11 @@ func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
 			other = c.world.ExternalSource(hosts[c.trials.Draw(len(hosts))])
 		}
 	}
-	from, to := pod, other
+	from := pod
+	to := other
 	if c.trials.Draw(2) == 0 {
-		from, to = other, pod
+		from = other
+		to = pod
 	}
 	v6 := c.trials.Draw(2) == 0
 	if !pod.Addr(v6).IsValid() {
@@ -122,7 +126,7 @@ func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
 	}
 	f := sim.Flow{From: from, To: to.Addr(v6), Proto: packet.ProtoICMP}
 	if from == to || from.NS == nil || to.NS == nil || !from.Addr(v6).IsValid() ||
-		from.Pod != "" && f.To.IsValid() && from.AddrTo(f.To) != from.Addr(v6) {
+		(from.Pod != "" && f.To.IsValid() && from.AddrTo(f.To) != from.Addr(v6)) {
 		return sim.Flow{}
 	}
 	if v6 {
@@ -162,7 +166,7 @@ func (c *Checker) matters(f sim.Flow) bool {
 // maybeByService sends some flows to a Service that may lead to their Pod, and those from outside all.
 func (c *Checker) maybeByService(f sim.Flow) sim.Flow {
 	pod := c.cluster.PodAt(f.To)
-	if pod == "" || f.From.Ext == nil && c.trials.Draw(3) != 0 {
+	if pod == "" || (f.From.Ext == nil && c.trials.Draw(3) != 0) {
 		return f
 	}
 	object := c.cluster.NodeOfPodAt(f.To).Told().Pods[pod]

@@ -57,7 +57,8 @@ type clientPort struct {
 // Recording is called before a probe is sent, and returns the function to call with its result.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	events := c.world.Events()
-	before, metered := map[string]record.Page{}, map[string]uint64{}
+	before := map[string]record.Page{}
+	metered := map[string]uint64{}
 	for _, n := range c.world.Nodes() {
 		if p, err := n.Connections(record.Query{Last: -1}); err == nil {
 			before[n.Name()], metered[n.Name()] = p, n.Switch().Counters().Metered
@@ -92,7 +93,8 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 		case why != "":
 			failure := invariant.Failf(node, "%s -> %s/%s, %s: %s%s", f.From.Name, netip.AddrPortFrom(f.To, f.Port),
 				packet.ProtoName(f.Proto), r.Verdict, why, recordLines(x.made[node]))
-			f.SPort, failure.Flow = 0, &f
+			f.SPort = 0
+			failure.Flow = &f
 			c.judge.Decide(recordRule, failure)
 		case x.counted:
 			c.judge.Pass(recordRule)
@@ -108,7 +110,7 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 // isToBeRecorded reports whether a policy has denied the probe, or a Pod takes part in it while all nodes record.
 func (x *recorded) isToBeRecorded() bool {
 	withPod := x.f.From.Pod != "" || x.c.cluster.PodAt(x.r.To) != ""
-	return x.r.Denied != nil || x.r.Arrived && withPod && x.c.world.Options().FlowLog == config.FlowLogAll
+	return x.r.Denied != nil || (x.r.Arrived && withPod && x.c.world.Options().FlowLog == config.FlowLogAll)
 }
 
 func (c *Checker) freshPort(p clientPort) bool {
@@ -233,7 +235,7 @@ func (x *recorded) one(n *sim.Node, match func(*record.Record) bool) (found *rec
 // atClient checks the node of a Pod whose connection has arrived, or was dropped by another node's policies.
 func (x *recorded) atClient(n *sim.Node) string {
 	f := x.f
-	left := x.r.Arrived || x.r.Denied != nil && x.r.Denied.Node != n.Name()
+	left := x.r.Arrived || (x.r.Denied != nil && x.r.Denied.Node != n.Name())
 	if f.From.Node != n || f.From.Pod == "" || !x.complete[n.Name()] || !x.fresh || !left ||
 		f.To == x.client || !x.isFirstAddress(f.From.Pod, x.client) {
 		return ""
@@ -261,12 +263,12 @@ func (x *recorded) atClient(n *sim.Node) string {
 	}
 	// Another node, or the host, may translate the destination again.
 	again := x.c.isMachineOrService(r.Server.Address)
-	if !again && (r.Server.Address != x.r.To || x.r.Port != 0 && r.Port != x.r.Port) {
+	if !again && (r.Server.Address != x.r.To || (x.r.Port != 0 && r.Port != x.r.Port)) {
 		return fmt.Sprintf("it arrived at %s", netip.AddrPortFrom(x.r.To, x.r.Port))
 	}
 	if x.c.cluster.ExternalAt(x.r.To) != nil && r.Server.Address == x.r.To {
-		if r.EgressIP.IsValid() && r.EgressIP != x.r.Source ||
-			!r.EgressIP.IsValid() && !n.Netns().HasAddress(x.r.Source) && x.r.Source != x.client {
+		if (r.EgressIP.IsValid() && r.EgressIP != x.r.Source) ||
+			(!r.EgressIP.IsValid() && !n.Netns().HasAddress(x.r.Source) && x.r.Source != x.client) {
 			return "it arrived from " + x.r.Source.String()
 		}
 	}
@@ -276,7 +278,7 @@ func (x *recorded) atClient(n *sim.Node) string {
 // atServer checks the node of a Pod that a connection has arrived at.
 func (x *recorded) atServer(n *sim.Node) string {
 	if !x.complete[n.Name()] || !x.fresh || !x.r.Arrived || !x.isFirstAddress(x.r.Backend, x.r.To) ||
-		x.r.Backend == x.f.From.Pod && x.f.To == x.client {
+		(x.r.Backend == x.f.From.Pod && x.f.To == x.client) {
 		return ""
 	}
 	if server, _ := x.c.world.PodSource(x.r.Backend); server.Node != n {
@@ -295,7 +297,7 @@ func (x *recorded) atServer(n *sim.Node) string {
 	switch {
 	case why != "":
 		return why
-	case r.Server.Namespace+"/"+r.Server.Pod != x.r.Backend || x.r.Port != 0 && r.Port != x.r.Port:
+	case r.Server.Namespace+"/"+r.Server.Pod != x.r.Backend || (x.r.Port != 0 && r.Port != x.r.Port):
 		return fmt.Sprintf("it arrived at %s:%d", x.r.Backend, x.r.Port)
 	case x.f.From.Node != n && r.Client.Address != x.r.Source && r.Client.Address != x.client &&
 		!n.Netns().HasAddress(x.r.Source):
@@ -367,7 +369,8 @@ func AgainstConntrack(records []record.Record, entries []datapath.ConntrackEntry
 		count := 0
 		for j := range records {
 			if matches(&records[j], &entries[i]) {
-				found[j], count = true, count+1
+				found[j] = true
+				count = count + 1
 			}
 		}
 		if e := entries[i]; count != 1 {

@@ -94,7 +94,8 @@ func tables() string {
 		"catch it, which shows that the exemption is not too wide.\n\n")
 	b.WriteString("| Exemption | Kind | Accepted cause | Invariants | Planted bug |\n|---|---|---|---|---|\n")
 	for _, e := range invariant.Exemptions() {
-		kind, bug := string(e.Kind), ""
+		kind := string(e.Kind)
+		bug := ""
 		if e.Doc != "" {
 			kind = fmt.Sprintf("[%s](../../docs/%s)", kind, e.Doc)
 		}

@@ -79,9 +79,12 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 		c.frames.Frame(from, p)
 		c.owners.Frame(from, p)
 	}
-	w.OnUnauthenticated, w.OnArrival = c.frames.Unauthenticated, c.arrived
-	w.OnAnswer, w.OnQuery = c.answers.Answered, c.answers.Queried
-	w.OnProgramWrite, w.BeforeEffect = c.Nodes.ProgramWrites, c.Nodes.BeforeEffect
+	w.OnUnauthenticated = c.frames.Unauthenticated
+	w.OnArrival = c.arrived
+	w.OnAnswer = c.answers.Answered
+	w.OnQuery = c.answers.Queried
+	w.OnProgramWrite = c.Nodes.ProgramWrites
+	w.BeforeEffect = c.Nodes.BeforeEffect
 	return c
 }
 
@@ -197,7 +200,8 @@ func (c *Checker) End(keep bool) []invariant.Result {
 
 // EndFaults implements node.Ender.
 func (c *Checker) EndFaults() error {
-	c.restarts, c.last = len(c.world.Nodes()), moment{}
+	c.restarts = len(c.world.Nodes())
+	c.last = moment{}
 	c.world.ClearLoss()
 	c.Cluster.AfterStep()
 	return c.Nodes.EndFaults()

@@ -100,7 +100,8 @@ func (p Prober) Insist(f sim.Flow) (Observation, bool) {
 	if ok && o.Result.Verdict == sim.OK && !o.Result.To.IsValid() {
 		o, ok = p.Send(f) // a packet that had waited on the way was answered, and it is not known by whom
 	}
-	o.Flow, o.Retries = f, len(asked)
+	o.Flow = f
+	o.Retries = len(asked)
 	return o, ok
 }
 
@@ -114,7 +115,8 @@ func (p Prober) Refuse(f sim.Flow) (o Observation, told, ok bool) {
 			p.fail(err)
 			return o, false, false
 		}
-		o, told = Observation{Flow: f, Result: r, Journey: p.world.LastJourney(), Retries: retries}, arrived
+		o = Observation{Flow: f, Result: r, Journey: p.world.LastJourney(), Retries: retries}
+		told = arrived
 		if _, lacks := o.Journey.End.(packet.NoTunnelNeighbour); told || !lacks {
 			break
 		}
@@ -134,10 +136,12 @@ func (s *Sender) Retry(rule *invariant.Rule, o Observation) Observation {
 		return o
 	}
 	f := o.Flow
-	f.SPort, f.Patient = 0, false
+	f.SPort = 0
+	f.Patient = false
 	s.Peek(rule, func(p Prober) {
 		if again, ok := p.Insist(f); ok {
-			again.Flow, again.Retries = o.Flow, again.Retries+1
+			again.Flow = o.Flow
+			again.Retries = again.Retries + 1
 			o = again
 		}
 	})

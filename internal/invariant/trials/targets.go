@@ -102,7 +102,8 @@ func (s *Sender) Targets() []Target {
 	out := Targets(s.cluster, nodes, s.cluster.Options.ServiceCIDRs)
 	for _, t := range out {
 		if len(nodes) > 0 && t.Node == nodes[0].Name && t.At.Addr().Is4() { // once for each node port
-			t.At, t.Node = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), t.At.Port()), ""
+			t.At = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), t.At.Port())
+			t.Node = ""
 			out = append(out, t)
 		}
 	}
