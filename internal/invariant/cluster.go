@@ -74,8 +74,8 @@ func Addresses(texts []string) (out []netip.Addr) {
 	return out
 }
 
-// hostOnly are the networks of addresses that exist only between a bridge and its host.
-var hostOnly = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fc01::/16")}
+// hostOnlyPrefixes are the networks of addresses that exist only between a bridge and its host.
+var hostOnlyPrefixes = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fc01::/16")}
 
 // Unroutable reports whether an address exists only between a bridge and its host.
-func Unroutable(a netip.Addr) bool { return InPrefixes(hostOnly, a) }
+func Unroutable(a netip.Addr) bool { return InPrefixes(hostOnlyPrefixes, a) }

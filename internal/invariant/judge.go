@@ -81,31 +81,31 @@ type reportedCause struct {
 	node, cause string
 }
 
-func (j *Judge) count(r *Rule) *Count {
+func (j *Judge) countFor(r *Rule) *Count {
 	if j.tally == nil {
 		j.tally = Tally{}
 	}
-	return j.tally.of(r.Name)
+	return j.tally.countFor(r.Name)
 }
 
 // Pass counts an observation that satisfies a rule.
 func (j *Judge) Pass(r *Rule) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.count(r).Passed++
+	j.countFor(r).Passed++
 }
 
 // Skip counts an observation that a rule cannot judge.
 func (j *Judge) Skip(r *Rule, why Reason) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.count(r).Unjudged.add(string(why), 1)
+	j.countFor(r).Unjudged.add(string(why), 1)
 }
 
-func (j *Judge) exempt(r *Rule, e *Exemption) {
+func (j *Judge) countExempt(r *Rule, e *Exemption) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.count(r).Exempt.add(e.Name, 1)
+	j.countFor(r).Exempt.add(e.Name, 1)
 }
 
 // Decide counts an observation for a rule without exemptions. It has passed if f is nil.
@@ -116,7 +116,7 @@ func (j *Judge) Decide(r *Rule, f *Failure) {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.count(r).Failed++
+	j.countFor(r).Failed++
 	if f.Cause != "" {
 		key := reportedCause{r, f.Node, f.Cause}
 		if j.reported[key] {

@@ -7,11 +7,11 @@ import (
 )
 
 var (
-	evenRule = NewRule(1, "even", "A number is even.")
-	small    = NewExemption(Exemption{Name: "small"})
-	unneeded = NewExemption(Exemption{Name: "negative"})
-	evens    = Allow(evenRule, When(small, func(n int) bool { return n > 0 && n < 10 }),
-		When(unneeded, func(n int) bool { return n < 0 }))
+	evenRule          = NewRule(1, "even", "A number is even.")
+	smallExemption    = NewExemption(Exemption{Name: "small"})
+	negativeExemption = NewExemption(Exemption{Name: "negative"})
+	evens             = Allow(evenRule, When(smallExemption, func(n int) bool { return n > 0 && n < 10 }),
+		When(negativeExemption, func(n int) bool { return n < 0 }))
 )
 
 func judgeAll(j *Judge, numbers ...int) {

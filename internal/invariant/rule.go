@@ -64,8 +64,8 @@ var (
 )
 
 // NewRule registers a rule.
-func NewRule(number int, name, says string) *Rule {
-	r := &Rule{number, name, says}
+func NewRule(number int, name, guarantee string) *Rule {
+	r := &Rule{number, name, guarantee}
 	rules = append(rules, r)
 	return r
 }
@@ -145,7 +145,7 @@ func (c Check[O]) Decide(j *Judge, observation O, f *Failure) bool {
 	}
 	for _, x := range c.excuses {
 		if !slices.Contains(j.Without, x.exemption.Name) && x.applies(observation) {
-			j.exempt(c.Rule, x.exemption)
+			j.countExempt(c.Rule, x.exemption)
 			return false
 		}
 	}

@@ -58,8 +58,8 @@ func (c Counts) String() string {
 // Judged returns how many observations were compared with the rule.
 func (c *Count) Judged() int { return c.Passed + c.Failed + c.Exempt.sum() }
 
-// onSettledNodes returns how many observations were made on nodes that could have been judged.
-func (c *Count) onSettledNodes() int {
+// observedOnSettledNodes returns how many observations were made on nodes that could have been judged.
+func (c *Count) observedOnSettledNodes() int {
 	return c.Judged() + c.Unjudged.sum() - c.Unjudged[string(Unsettled)]
 }
 
@@ -70,7 +70,7 @@ func (c *Count) add(other *Count) {
 	c.Unjudged.addAll(other.Unjudged)
 }
 
-func (t Tally) of(rule string) *Count {
+func (t Tally) countFor(rule string) *Count {
 	c := t[rule]
 	if c == nil {
 		c = &Count{}
@@ -83,7 +83,7 @@ func (t Tally) of(rule string) *Count {
 func (t Tally) Add(other Tally) {
 	for _, rule := range slices.Sorted(maps.Keys(other)) {
 		if other[rule] != nil {
-			t.of(rule).add(other[rule])
+			t.countFor(rule).add(other[rule])
 		}
 	}
 }
@@ -128,8 +128,8 @@ func (t Tally) Write(w io.Writer) {
 const (
 	// seedsPerObservation is how many seeds may pass for each observation that a rule judges.
 	seedsPerObservation = 20
-	// leastStrictPercent is the share of a rule's observations on settled nodes that must be judged without exemption.
-	leastStrictPercent = 50
+	// minStrictPercent is the share of a rule's observations on settled nodes that must be judged without exemption.
+	minStrictPercent = 50
 )
 
 // Shortfalls returns the rules that have judged too little in so many seeds, and the exemptions that were not needed.
@@ -140,9 +140,9 @@ func (t Tally) Shortfalls(seeds int) (out []string) {
 		case strict == 0 || strict < seeds/seedsPerObservation:
 			out = append(out, fmt.Sprintf("the rule %s has judged only %d observations in %d "+
 				"seeds", r.Name, strict, seeds))
-		case 100*strict < leastStrictPercent*c.onSettledNodes():
+		case 100*strict < minStrictPercent*c.observedOnSettledNodes():
 			out = append(out, fmt.Sprintf("the rule %s has strictly judged only %d of %d observations on settled nodes",
-				r.Name, strict, c.onSettledNodes()))
+				r.Name, strict, c.observedOnSettledNodes()))
 		}
 	}
 	needed := t.Total().Exempt

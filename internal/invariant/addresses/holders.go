@@ -40,22 +40,22 @@ var Removed = invariant.NewExemption(invariant.Exemption{
 	Accepts:      "The source address was removed from the node, and the agent has not finished following that.",
 })
 
-// oneHolder is applied to the number of holders that could know of each other.
-var oneHolder = invariant.Allow(holderRule, invariant.When(TwoHolders, func(quiet int) bool { return quiet <= 1 }))
+// oneHolderCheck is applied to the number of holders that could know of each other.
+var oneHolderCheck = invariant.Allow(holderRule, invariant.When(TwoHolders, func(quiet int) bool { return quiet <= 1 }))
 
 // Holders returns which nodes hold an address of an Egress, by address. One that is the cluster's own may be on a node,
 // and not for the Egress.
 func Holders(c invariant.Cluster) map[netip.Addr][]string {
 	out := map[netip.Addr][]string{}
-	told := c.Told(c.State()[0].Name)
+	view := c.Told(c.State()[0].Name)
 	for _, o := range invariant.List(c, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
-		for _, ip := range told.AddressesOf(eg) {
+		for _, ip := range view.AddressesOf(eg) {
 			h := slices.DeleteFunc(c.Holders(ip), func(node string) bool {
 				if reference.HasFromPool(eg, ip) {
-					return told.HasItself(node, ip) && !slices.Contains(told.Schedule()[ip].Nodes, node)
+					return view.HasItself(node, ip) && !slices.Contains(view.Schedule()[ip].Nodes, node)
 				}
-				return told.Belongs(ip, node)
+				return view.Belongs(ip, node)
 			})
 			if out[ip] == nil && len(h) > 0 {
 				out[ip] = h
@@ -85,13 +85,13 @@ func Check(c invariant.Cluster, j *invariant.Judge) {
 		}
 		return
 	}
-	s := snapshot{cluster: c, judge: j, told: c.Told(nodes[0].Name), holders: Holders(c)}
-	s.places = s.told.Schedule()
+	s := snapshot{cluster: c, judge: j, view: c.Told(nodes[0].Name), holders: Holders(c)}
+	s.places = s.view.Schedule()
 	allQuiet := invariant.Quiet(c)
 	survivorsQuiet := !nodes[0].Off &&
 		!slices.ContainsFunc(nodes, func(n invariant.NodeState) bool { return n.Unquiet != "" && !n.Off })
 	for _, ip := range slices.SortedFunc(maps.Keys(s.places), netip.Addr.Compare) {
-		if !s.hasOneHolder(ip, nodes) {
+		if !s.checkOneHolder(ip, nodes) {
 			continue
 		}
 		switch {
@@ -106,25 +106,25 @@ func Check(c invariant.Cluster, j *invariant.Judge) {
 	if !allQuiet {
 		return
 	}
-	s.cordoned()
-	if !s.told.Options.NoFailback {
-		s.evenlySpread()
+	s.checkCordoned()
+	if !s.view.Options.NoFailback {
+		s.checkSpread()
 	}
-	s.egressStatuses()
-	s.serviceStatuses()
-	s.groups()
+	s.checkEgressStatuses()
+	s.checkServiceStatuses()
+	s.checkGroups()
 }
 
 // snapshot is where the addresses are, and where the reference model wants them.
 type snapshot struct {
 	cluster invariant.Cluster
 	judge   *invariant.Judge
-	told    *reference.View
+	view    *reference.View
 	places  map[netip.Addr]reference.Place
 	holders map[netip.Addr][]string
 }
 
-func (s *snapshot) hasOneHolder(ip netip.Addr, nodes []invariant.NodeState) bool {
+func (s *snapshot) checkOneHolder(ip netip.Addr, nodes []invariant.NodeState) bool {
 	held := s.holders[ip]
 	quiet := 0
 	for _, n := range nodes {
@@ -136,7 +136,7 @@ func (s *snapshot) hasOneHolder(ip netip.Addr, nodes []invariant.NodeState) bool
 	if len(held) > 1 {
 		failure = invariant.Failf("", "Egress IP %s is on %s", ip, strings.Join(held, " and "))
 	}
-	return oneHolder.Decide(s.judge, quiet, failure)
+	return oneHolderCheck.Decide(s.judge, quiet, failure)
 }
 
 // placementFailure returns a failure that the reference model's schedule has decided.
@@ -154,14 +154,14 @@ func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
 	case p.Fate == reference.Placed && len(held) == 0:
 		return placementFailure("Egress IP %s is on no node; %s could hold it", ip, strings.Join(p.Nodes, ", "))
 	case len(held) == 1 && !slices.Contains(p.Nodes, held[0]):
-		return placementFailure("Egress IP %s is on %s, %s", ip, held[0], s.told.Obstacle(ip, held[0]))
+		return placementFailure("Egress IP %s is on %s, %s", ip, held[0], s.view.Obstacle(ip, held[0]))
 	}
 	return nil
 }
 
-// cordoned checks that no node that is cordoned holds the address of an Egress while another one has room for it. If
+// checkCordoned checks that no node that is cordoned holds the address of an Egress while another one has room for it. If
 // nodes have said that they cannot hold it, nothing is checked.
-func (s *snapshot) cordoned() {
+func (s *snapshot) checkCordoned() {
 	held := map[string]int{}
 	for _, names := range s.holders {
 		for _, n := range names {
@@ -170,21 +170,21 @@ func (s *snapshot) cordoned() {
 	}
 	for _, o := range invariant.List(s.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
-		ips := s.told.AddressesOf(eg)
+		ips := s.view.AddressesOf(eg)
 		if len(ips) == 0 || len(s.holders[ips[0]]) != 1 {
 			continue
 		}
 		holder := s.holders[ips[0]][0]
-		if n := s.told.Nodes[holder]; n == nil || !isCordoned(n) {
+		if n := s.view.Nodes[holder]; n == nil || !isCordoned(n) {
 			continue
 		}
-		if slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
+		if slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
 			s.judge.Skip(placeRule, invariant.NoExpectation)
 			continue
 		}
 		var failure *invariant.Failure
 		for _, n := range s.places[ips[0]].Nodes {
-			if failure == nil && !isCordoned(s.told.Nodes[n]) && held[n]+len(ips) <= s.told.Capacity(n) {
+			if failure == nil && !isCordoned(s.view.Nodes[n]) && held[n]+len(ips) <= s.view.Capacity(n) {
 				failure = placementFailure("Egress IP %s is on %s, which is cordoned; %s has room", ips[0], holder, n)
 			}
 		}
@@ -199,18 +199,18 @@ func isCordoned(n *corev1.Node) bool {
 	})
 }
 
-// isOfNode reports whether a condition is what a node says of itself as the holder of an address.
-func isOfNode(c v1beta1.EgressCondition) bool {
+// isNodeCondition reports whether a condition is what a node says of itself as the holder of an address.
+func isNodeCondition(c v1beta1.EgressCondition) bool {
 	return strings.HasPrefix(string(c.Type), v1beta1.NodeCondition)
 }
 
-// enoughForAll is how many addresses there are for each node when one without any is no accident.
-const enoughForAll = 10
+// minAddressesPerNode is how many addresses there are for each node when one without any is no accident.
+const minAddressesPerNode = 10
 
-// evenlySpread checks that addresses spread over the nodes that may hold them. One that is cordoned has none while
+// checkSpread checks that addresses spread over the nodes that may hold them. One that is cordoned has none while
 // others have room.
-func (s *snapshot) evenlySpread() {
-	told := s.told
+func (s *snapshot) checkSpread() {
+	view := s.view
 	places := s.places
 	holders := s.holders
 	held := map[string]int{}
@@ -224,12 +224,12 @@ func (s *snapshot) evenlySpread() {
 	for _, nodes := range slices.Sorted(maps.Keys(addresses)) {
 		names := strings.Split(nodes, ", ")
 		spread := slices.DeleteFunc(slices.Clone(names),
-			func(n string) bool { return isCordoned(told.Nodes[n]) })
+			func(n string) bool { return isCordoned(view.Nodes[n]) })
 		if len(spread) == 0 {
 			spread = names
 		}
 		for _, n := range spread {
-			if addresses[nodes] >= enoughForAll*len(names) && held[n] == 0 {
+			if addresses[nodes] >= minAddressesPerNode*len(names) && held[n] == 0 {
 				s.judge.Decide(placeRule,
 					placementFailure("%s has none of the %d Egress IPs that are to spread over %s", n, addresses[nodes],
 						nodes))

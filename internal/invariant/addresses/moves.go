@@ -29,40 +29,40 @@ type Moves struct {
 	world   *sim.World
 	cluster *history.Cluster
 	judge   *invariant.Judge
-	// switchLost has the time at which each running agent was told that its switch is gone.
-	switchLost map[*sim.Node]time.Duration
+	// switchLostAt has the time at which each running agent was told that its switch is gone.
+	switchLostAt map[*sim.Node]time.Duration
 	// holdings are the addresses that had one holder at the last settle, and whose Egresses are unchanged since.
 	holdings map[netip.Addr]*holding
 }
 
 // NewMoves returns a checker.
 func NewMoves(c *history.Cluster, j *invariant.Judge) *Moves {
-	return &Moves{world: c.World, cluster: c, judge: j, switchLost: map[*sim.Node]time.Duration{}}
+	return &Moves{world: c.World, cluster: c, judge: j, switchLostAt: map[*sim.Node]time.Duration{}}
 }
 
 // AfterSettle checks the nodes without a switch, and records the holders.
 func (c *Moves) AfterSettle() {
-	c.withoutSwitch()
-	c.noteHoldings()
+	c.checkSwitchDown()
+	c.recordHoldings()
 }
 
 type holding struct {
-	holder     *sim.Node
-	life, hand int
-	egress     string
-	generation int64
+	holder            *sim.Node
+	life, handVersion int
+	egress            string
+	generation        int64
 	// open has the holder's TCP connections. It is emptied by any fault, which may make a handover fail.
 	open []datapath.OpenConnection
 }
 
-// switchPatience is the documented time for which a node without its switch keeps an address, and a margin.
-const switchPatience = 15*time.Second + 5*time.Second
+// switchGracePeriod is the documented time for which a node without its switch keeps an address, and a margin.
+const switchGracePeriod = 15*time.Second + 5*time.Second
 
-// withoutSwitch checks that no node holds the address of a pool long after its switch has died (invariant 15).
-func (c *Moves) withoutSwitch() {
+// checkSwitchDown checks that no node holds the address of a pool long after its switch has died (invariant 15).
+func (c *Moves) checkSwitchDown() {
 	for _, n := range c.world.Nodes() {
-		since, lost := c.switchLost[n]
-		if !lost || !n.Told().SwitchDown || n.UnquietHost() != "" || c.world.Now()-since < switchPatience {
+		since, lost := c.switchLostAt[n]
+		if !lost || !n.Told().SwitchDown || n.UnquietHost() != "" || c.world.Now()-since < switchGracePeriod {
 			continue
 		}
 		for _, ip := range slices.SortedFunc(maps.Keys(c.cluster.View(n).Schedule()), netip.Addr.Compare) {
@@ -77,8 +77,8 @@ func (c *Moves) withoutSwitch() {
 	}
 }
 
-// noteHoldings records the holders after a settle.
-func (c *Moves) noteHoldings() {
+// recordHoldings records the holders after a settle.
+func (c *Moves) recordHoldings() {
 	c.forgetUncertain()
 	if !c.world.GossipSettled() || c.anyFault() {
 		return
@@ -90,10 +90,10 @@ func (c *Moves) noteHoldings() {
 		n := c.world.Node(eg.Status.EgressNode)
 		if err != nil || eg.Spec.ExternalIPPool == "" || n == nil || n.Unquiet() != "" || !n.Idle() ||
 			!slices.Equal(c.world.Holders(ip), []string{n.Name()}) ||
-			slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
+			slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
 			continue
 		}
-		t := &holding{holder: n, life: n.Life(), hand: n.HandVersion(), egress: eg.Name, generation: eg.Generation}
+		t := &holding{holder: n, life: n.Life(), handVersion: n.HandVersion(), egress: eg.Name, generation: eg.Generation}
 		if o := c.world.Options(); o.Datapath == "system" && o.Traffic != "noEncap" {
 			t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
 				return e.Proto != packet.ProtoTCP || !e.Replied || e.ReplyDst.Addr() != ip ||
@@ -124,7 +124,7 @@ func (c *Moves) forgetUncertain() {
 		if !quiet {
 			t.open = nil
 		}
-		return fault || t.holder.Unquiet() != "" || t.holder.Life() != t.life || t.holder.HandVersion() != t.hand
+		return fault || t.holder.Unquiet() != "" || t.holder.Life() != t.life || t.holder.HandVersion() != t.handVersion
 	})
 }
 
@@ -137,7 +137,7 @@ func (c *Moves) ObjectChanged(e kube.Event) {
 		case kube.KindEgress:
 			eg := e.Object.(*v1beta1.Egress)
 			return e.Key == t.egress && (e.Type == kube.Deleted || eg.Generation != t.generation ||
-				slices.ContainsFunc(eg.Status.Conditions, isOfNode))
+				slices.ContainsFunc(eg.Status.Conditions, isNodeCondition))
 		}
 		return e.Kind == kube.KindExternalIPPool || (e.Kind == kube.KindService && history.FromPool(e.Object))
 	})
@@ -148,7 +148,7 @@ func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	c.forgetUncertain()
 	switch e := ev.(type) {
 	case datapath.DisconnectEvent:
-		c.switchLost[n] = c.world.Now()
+		c.switchLostAt[n] = c.world.Now()
 	case boundary.MembersEvent:
 		// The holder is leaving, or another agent takes it for dead and may take the address.
 		maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {

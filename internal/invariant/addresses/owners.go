@@ -33,42 +33,42 @@ type Owners struct {
 	world   *sim.World
 	cluster *history.Cluster
 	judge   *invariant.Judge
-	// calm is set if all nodes were quiet at some settle, and since then the cluster has had only those failures after
+	// stable is set if all nodes were quiet at some settle, and since then the cluster has had only those failures after
 	// which one node is the rightful holder of each address.
-	calm bool
-	// pods is set if no Pod, Namespace or policy has changed since then either.
-	pods   bool
-	owners map[netip.Addr]*owner
-	// placed has what places addresses, by kind and name. Most writes leave that as it is.
-	placed map[string]any
-	// configured has when a node last configured each address, and active when each client's connection last worked.
-	configured map[netip.Addr]time.Duration
-	active     map[netip.AddrPort]time.Duration
+	stable bool
+	// podsUnchanged is set if no Pod, Namespace or policy has changed since then either.
+	podsUnchanged bool
+	owners        map[netip.Addr]*owner
+	// placementInputs has what places addresses, by kind and name. Most writes leave that as it is.
+	placementInputs map[string]any
+	// configuredAt has when a node last configured each address, and active when each client's connection last worked.
+	configuredAt map[netip.Addr]time.Duration
+	lastActive   map[netip.AddrPort]time.Duration
 }
 
 // owner is the holder of an address at the last settle.
 type owner struct {
-	node *sim.Node
-	hand int
-	// seen is when its agent was last seen to run, and patience for how long it may be away.
-	seen, patience time.Duration
-	// named is set if the status names it, so that it can recover its claim when all agents restart.
-	named bool
-	life  int
-	open  []datapath.OpenConnection
+	node        *sim.Node
+	handVersion int
+	// lastSeen is when its agent was last seen to run, and patience for how long it may be away.
+	lastSeen, maxDowntime time.Duration
+	// inStatus is set if the status names it, so that it can recover its claim when all agents restart.
+	inStatus bool
+	life     int
+	open     []datapath.OpenConnection
 }
 
 // The documented times for which an agent may be away, less a margin: in general, and with strictEgress if no other
 // node can take the address.
 const (
-	agentMargin  = 2 * time.Second
-	solePatience = 4 * time.Minute
+	agentMargin           = 2 * time.Second
+	soleCandidateDowntime = 4 * time.Minute
 )
 
 // NewOwners returns a checker.
 func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
-	return &Owners{world: c.World, cluster: c, judge: j, placed: map[string]any{},
-		configured: map[netip.Addr]time.Duration{}, active: map[netip.AddrPort]time.Duration{}}
+	return &Owners{world: c.World, cluster: c, judge: j, placementInputs: map[string]any{},
+		configuredAt: map[netip.Addr]time.Duration{}, lastActive: map[netip.AddrPort]time.Duration{}}
 }
 
 // AfterSettle records the holders.
@@ -82,25 +82,25 @@ func (c *Owners) AfterSettle() {
 	}
 	busy := func(n *sim.Node) bool { return !n.Idle() }
 	if invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), busy) && c.cluster.AnnouncementsArrived() {
-		c.calm = true
-		c.pods = true
+		c.stable = true
+		c.podsUnchanged = true
 	}
-	if !c.calm || (!c.cluster.Options.NoFailback && !c.allArePreferred()) {
+	if !c.stable || (!c.cluster.Options.NoFailback && !c.allArePreferred()) {
 		return
 	}
-	was := c.owners
+	previous := c.owners
 	c.owners = map[netip.Addr]*owner{}
 	for _, o := range invariant.List(c.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
 		for _, a := range reference.Wishes(eg) {
 			ip, err := netip.ParseAddr(a.IP)
-			if err != nil || a.Pool == "" || slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
+			if err != nil || a.Pool == "" || slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
 				continue
 			}
 			if t := c.ownerOf(eg, ip); t != nil {
 				c.owners[ip] = t
-			} else if was[ip] != nil {
-				c.owners[ip] = was[ip]
+			} else if previous[ip] != nil {
+				c.owners[ip] = previous[ip]
 			}
 		}
 	}
@@ -129,17 +129,17 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 		isCordoned(view.Nodes[n.Name()]) {
 		return nil
 	}
-	t := &owner{node: n, hand: n.HandVersion(), life: n.Life(), seen: c.world.Now(),
-		patience: c.world.Options().MemberTimeout - agentMargin,
-		named: eg.Status.EgressNode == n.Name() || slices.ContainsFunc(eg.Status.Conditions,
+	t := &owner{node: n, handVersion: n.HandVersion(), life: n.Life(), lastSeen: c.world.Now(),
+		maxDowntime: c.world.Options().MemberTimeout - agentMargin,
+		inStatus: eg.Status.EgressNode == n.Name() || slices.ContainsFunc(eg.Status.Conditions,
 			func(k v1beta1.EgressCondition) bool {
 				return string(k.Type) == "Address/"+ip.String() && k.Node == n.Name()
 			})}
 	if c.cluster.Options.StrictEgress && invariant.Quiet(c.cluster) &&
 		slices.Equal(view.Schedule()[ip].Nodes, holders) {
-		t.patience = solePatience
+		t.maxDowntime = soleCandidateDowntime
 	}
-	if c.pods {
+	if c.podsUnchanged {
 		t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
 			return e.Proto != packet.ProtoTCP || !e.Replied || e.Closing || e.ReplyDst.Addr() != ip ||
 				!c.wouldLeaveAs(e, ip)
@@ -178,9 +178,9 @@ func (c *Owners) isSplit() bool {
 
 // AfterStep notes the failures that a step has caused.
 func (c *Owners) AfterStep() {
-	misled := func(n *sim.Node) bool { return c.world.Kube.Faulted(n.Name()) }
-	if c.calm && (c.world.Lossy() || slices.ContainsFunc(c.world.Nodes(), misled) || c.isSplit()) {
-		c.calm = false
+	hasAPIFault := func(n *sim.Node) bool { return c.world.Kube.Faulted(n.Name()) }
+	if c.stable && (c.world.Lossy() || slices.ContainsFunc(c.world.Nodes(), hasAPIFault) || c.isSplit()) {
+		c.stable = false
 		c.owners = nil
 	}
 	c.forgetUnhealthy()
@@ -189,51 +189,51 @@ func (c *Owners) AfterStep() {
 func (c *Owners) forgetUnhealthy() {
 	maps.DeleteFunc(c.owners, func(_ netip.Addr, t *owner) bool {
 		n, now := t.node, c.world.Now()
-		if now-t.seen > t.patience && (!n.AgentRuns() || n.Life() != t.life) {
+		if now-t.lastSeen > t.maxDowntime && (!n.AgentRuns() || n.Life() != t.life) {
 			return true
 		}
 		if n.AgentRuns() && n.Heard() {
-			if n.Life() != t.life && !t.named {
+			if n.Life() != t.life && !t.inStatus {
 				return true
 			}
-			t.seen, t.life = now, n.Life()
+			t.lastSeen, t.life = now, n.Life()
 		}
-		return !n.Up() || n.HandVersion() != t.hand || n.HasFault() || c.isIsolated(n) ||
-			now-t.seen > t.patience
+		return !n.Up() || n.HandVersion() != t.handVersion || n.HasFault() || c.isIsolated(n) ||
+			now-t.lastSeen > t.maxDowntime
 	})
 }
 
 // ObjectChanged stops judging if an object has changed that decides where addresses are.
 func (c *Owners) ObjectChanged(e kube.Event) {
-	var now any
+	var inputs any
 	switch o := e.Object.(type) {
 	case *corev1.Node:
-		now = []any{o.UID, o.Labels, o.Annotations["node.antrea.io/max-egress-ips"], isCordoned(o), o.Status.Addresses}
+		inputs = []any{o.UID, o.Labels, o.Annotations["node.antrea.io/max-egress-ips"], isCordoned(o), o.Status.Addresses}
 	case *v1beta1.Egress:
-		now = []any{o.UID, o.Spec, slices.ContainsFunc(o.Status.Conditions, isOfNode)}
+		inputs = []any{o.UID, o.Spec, slices.ContainsFunc(o.Status.Conditions, isNodeCondition)}
 	case *v1beta1.ExternalIPPool:
-		now = []any{o.UID, o.Spec}
+		inputs = []any{o.UID, o.Spec}
 	case *corev1.Pod:
-		now = []any{o.UID, o.Labels, o.DeletionTimestamp != nil, o.Status.Phase, o.Status.PodIPs}
+		inputs = []any{o.UID, o.Labels, o.DeletionTimestamp != nil, o.Status.Phase, o.Status.PodIPs}
 	}
 	key := string(e.Kind) + "/" + e.Key
-	if now != nil && e.Type != kube.Deleted && reflect.DeepEqual(c.placed[key], now) {
+	if inputs != nil && e.Type != kube.Deleted && reflect.DeepEqual(c.placementInputs[key], inputs) {
 		return
 	}
-	c.placed[key] = now
-	if now == nil || e.Type == kube.Deleted {
-		delete(c.placed, key)
+	c.placementInputs[key] = inputs
+	if inputs == nil || e.Type == kube.Deleted {
+		delete(c.placementInputs, key)
 	}
 	switch e.Kind {
 	case kube.KindNode, kube.KindEgress, kube.KindExternalIPPool:
-		c.calm = false
+		c.stable = false
 		c.owners = nil
 	case kube.KindService:
 		if history.FromPool(e.Object) {
 			c.servicesChanged(e, key)
 		}
 	case kube.KindPod, kube.KindNamespace, kube.KindEgressGroup, kube.KindIPPool:
-		c.pods = false
+		c.podsUnchanged = false
 		for _, t := range c.owners {
 			t.open = nil
 		}
@@ -245,11 +245,11 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 func (c *Owners) servicesChanged(e kube.Event, key string) {
 	svc := e.Object.(*corev1.Service)
 	ip, pool := reference.BalancerOf(svc)
-	now := []any{ip, pool, svc.Spec}
+	inputs := []any{ip, pool, svc.Spec}
 	key += "/address"
-	if !reflect.DeepEqual(c.placed[key], now) {
-		c.placed[key] = now
-		c.calm = false
+	if !reflect.DeepEqual(c.placementInputs[key], inputs) {
+		c.placementInputs[key] = inputs
+		c.stable = false
 		c.owners = nil
 	}
 }
@@ -265,7 +265,7 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	case datapath.AddressEvent:
 		c.forgetUnhealthy()
 		if e.Present && n.Heard() { // a new agent is first told of the addresses that its node already has
-			c.configured[e.Addr] = c.world.Now()
+			c.configuredAt[e.Addr] = c.world.Now()
 		}
 		t := c.owners[e.Addr]
 		switch {
@@ -275,7 +275,7 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 			c.judge.Decide(failbackRule,
 				invariant.Failf(n.Name(), "it has given up %s, although it is healthy", e.Addr))
 		case t.node != n && e.Present && !history.AgentHasPut(n, e.Addr):
-			c.calm, c.owners = false, nil // somebody has added it by hand
+			c.stable, c.owners = false, nil // somebody has added it by hand
 		case t.node != n && e.Present && slices.Contains(t.node.Told().Alive, t.node.Name()):
 			delete(c.owners, e.Addr)
 			c.judge.Decide(failbackRule,
@@ -292,7 +292,7 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 	x, known := c.world.Exchange(p)
 	opens := p.TCPFlags&packet.SYN != 0
 	if opens && known && !x.Peek {
-		c.active[netip.AddrPortFrom(x.Src, x.SrcPort)] = c.world.Now()
+		c.lastActive[netip.AddrPortFrom(x.Src, x.SrcPort)] = c.world.Now()
 	}
 	if opens || len(c.owners) == 0 {
 		return
@@ -308,12 +308,12 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 			switch {
 			case !toServer && !fromServer:
 			case p.TCPFlags&packet.RST == 0:
-				c.active[e.OrigSrc] = c.world.Now()
+				c.lastActive[e.OrigSrc] = c.world.Now()
 				c.judge.Pass(resetRule)
 			case toServer && c.world.Node(from) == nil: // a router forwards what a node has sent
 			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
 				r := reset{c.cluster, e, t.node, p.Dst, c.movedSince(p.Dst, e.OrigSrc)}
-				noReset.Decide(c.judge, r, invariant.Failf(t.node.Name(),
+				noResetCheck.Decide(c.judge, r, invariant.Failf(t.node.Name(),
 					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
 					e.OrigDst, ip))
 			}

@@ -28,7 +28,7 @@ var (
 		NotGenerated: "In few seeds does a Pod have a choice between two addresses.",
 	})
 
-	noReset = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone),
+	noResetCheck = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone),
 		invariant.When(addressReturns, reset.podChangedToReturnedAddress))
 )
 
@@ -42,14 +42,14 @@ type reset struct {
 	moved bool
 }
 
-// followedWithin is how long after a node has configured an address the Pods of other nodes may change to it.
-const followedWithin = 2 * time.Second
+// maxFollowDelay is how long after a node has configured an address the Pods of other nodes may change to it.
+const maxFollowDelay = 2 * time.Second
 
 // movedSince reports whether a node has configured an address since a client's connection last worked.
 func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
-	configured, known := c.configured[ip]
-	active, seen := c.active[client]
-	return known && seen && configured+followedWithin > active
+	configured, known := c.configuredAt[ip]
+	active, seen := c.lastActive[client]
+	return known && seen && configured+maxFollowDelay > active
 }
 
 // addressChange says which of a Pod's old and new address is held in the Pod's zone.

@@ -14,16 +14,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// egressStatuses checks that the status of every Egress names its addresses, and the node that holds them.
-func (s *snapshot) egressStatuses() {
+// checkEgressStatuses checks that the status of every Egress names its addresses, and the node that holds them.
+func (s *snapshot) checkEgressStatuses() {
 	for _, o := range invariant.List(s.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
-		ips := s.told.AddressesOf(eg)
+		ips := s.view.AddressesOf(eg)
 		switch {
 		case len(ips) == 0:
 		case slices.ContainsFunc(ips, func(ip netip.Addr) bool { return len(s.holders[ip]) > 1 }):
 			s.judge.Skip(statusRule, invariant.NoExpectation)
-		case s.told.IsSplit(eg):
+		case s.view.IsSplit(eg):
 			s.judge.Decide(statusRule, s.wrongConditions(eg, ips))
 		default:
 			s.judge.Decide(statusRule, s.wrongStatus(eg, ips))
@@ -71,7 +71,7 @@ func (s *snapshot) wrongConditions(eg *v1beta1.Egress, ips []netip.Addr) *invari
 	return nil
 }
 
-func (s *snapshot) serviceStatuses() {
+func (s *snapshot) checkServiceStatuses() {
 	for _, o := range invariant.List(s.cluster, kube.KindService) {
 		svc := o.(*corev1.Service)
 		ip, _ := reference.BalancerOf(svc)
@@ -88,8 +88,8 @@ func (s *snapshot) serviceStatuses() {
 	}
 }
 
-// groups checks that every EgressGroup has the Pods that its Egress picks, and no others.
-func (s *snapshot) groups() {
+// checkGroups checks that every EgressGroup has the Pods that its Egress picks, and no others.
+func (s *snapshot) checkGroups() {
 	c := s.cluster
 	if !c.GroupsKept() {
 		return

@@ -32,8 +32,8 @@ type lease struct {
 	name, pool string
 	// index is the position among the tenant's addresses.
 	index int
-	// instead has the tenant's former addresses that may replace this one, see Tenants.end.
-	instead []string
+	// replacements has the tenant's former addresses that may replace this one, see Tenants.end.
+	replacements []string
 }
 
 // tenant is what an Egress or a Service asks for, and has.
@@ -42,8 +42,8 @@ type tenant struct {
 	name string
 	// addresses has a pool for each address that it wants, and the address if it has or names one.
 	addresses []v1beta1.EgressAddress
-	// named has those that the user wrote.
-	named     []string
+	// requested has those that the user wrote.
+	requested []string
 	allocated bool
 }
 
@@ -53,7 +53,7 @@ func tenantOf(object any) (t tenant, ok bool) {
 		t = tenant{uid: o.UID, name: "Egress " + o.Name, addresses: reference.Wishes(o)}
 		for _, a := range t.addresses {
 			if !slices.Contains(strings.Split(o.Annotations["towtank.io/allocated-addresses"], ","), a.IP) {
-				t.named = append(t.named, a.IP)
+				t.requested = append(t.requested, a.IP)
 			}
 		}
 		t.allocated = slices.ContainsFunc(o.Status.Conditions, func(c v1beta1.EgressCondition) bool {
@@ -61,7 +61,7 @@ func tenantOf(object any) (t tenant, ok bool) {
 		})
 		return t, true
 	case *corev1.Service:
-		t = tenant{uid: o.UID, name: "Service " + o.Namespace + "/" + o.Name, named: []string{o.Spec.LoadBalancerIP}}
+		t = tenant{uid: o.UID, name: "Service " + o.Namespace + "/" + o.Name, requested: []string{o.Spec.LoadBalancerIP}}
 		a := v1beta1.EgressAddress{Pool: o.Annotations["service.antrea.io/external-ip-pool"], IP: o.Spec.LoadBalancerIP}
 		if ip, _ := reference.BalancerOf(o); ip.IsValid() && (a.IP == "" || a.IP == ip.String()) {
 			a.IP = ip.String()
@@ -98,7 +98,7 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 			return true
 		}
 		a := t.addresses[l.index]
-		return a.Pool != l.pool || (a.IP != "" && a.IP != ip.String() && slices.Contains(t.named, a.IP))
+		return a.Pool != l.pool || (a.IP != "" && a.IP != ip.String() && slices.Contains(t.requested, a.IP))
 	}
 	var ended []netip.Addr
 	for ip, l := range c.leases { //determinism:ignore it is a set
@@ -107,13 +107,13 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 		}
 	}
 	for _, ip := range ended {
-		c.end(ip, t)
+		c.endLease(ip, t)
 	}
 }
 
-// end removes a lease. If its tenant now takes that position from another pool or not at all, the tenant's other
+// endLease removes a lease. If its tenant now takes that position from another pool or not at all, the tenant's other
 // positions in the pool may get the address, unless they name one.
-func (c *Tenants) end(ip netip.Addr, t tenant) {
+func (c *Tenants) endLease(ip netip.Addr, t tenant) {
 	ended := c.leases[ip]
 	delete(c.leases, ip)
 	if t.uid != ended.uid || (ended.index < len(t.addresses) && t.addresses[ended.index].Pool == ended.pool) {
@@ -121,7 +121,7 @@ func (c *Tenants) end(ip netip.Addr, t tenant) {
 	}
 	for other, l := range c.leases {
 		if l.uid == t.uid && l.pool == ended.pool && l.index < len(t.addresses) && t.addresses[l.index].IP == "" {
-			l.instead = append(l.instead, ip.String())
+			l.replacements = append(l.replacements, ip.String())
 			c.leases[other] = l
 		}
 	}
@@ -150,14 +150,14 @@ func (c *Tenants) AfterSettle() {
 		same := func(a v1beta1.EgressAddress) bool { return a.IP == ip.String() }
 		if i := slices.IndexFunc(tenants[l.uid].addresses, same); i >= 0 { // a pool may be listed twice
 			l.index = i
-			l.instead = nil
+			l.replacements = nil
 			c.leases[ip] = l
 		}
 		has := tenants[l.uid].addresses[l.index].IP
 		switch {
 		case has == ip.String():
 			c.judge.Pass(tenantRule)
-		case slices.Contains(l.instead, has):
+		case slices.Contains(l.replacements, has):
 			delete(c.leases, ip)
 			c.judge.Pass(tenantRule)
 		case has != "":
@@ -170,13 +170,13 @@ func (c *Tenants) AfterSettle() {
 	for _, t := range all {
 		for i, a := range t.addresses {
 			if ip, err := netip.ParseAddr(a.IP); err == nil && t.allocated && a.Pool != "" {
-				c.note(ip, lease{uid: t.uid, name: t.name, pool: a.Pool, index: i}, tenants)
+				c.recordLease(ip, lease{uid: t.uid, name: t.name, pool: a.Pool, index: i}, tenants)
 			}
 		}
 	}
 }
 
-func (c *Tenants) note(ip netip.Addr, l lease, tenants map[types.UID]tenant) {
+func (c *Tenants) recordLease(ip netip.Addr, l lease, tenants map[types.UID]tenant) {
 	pool, _ := invariant.Get(c.cluster, kube.KindExternalIPPool, "", l.pool).(*v1beta1.ExternalIPPool)
 	was, leased := c.leases[ip]
 	switch {

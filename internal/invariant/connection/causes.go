@@ -23,7 +23,7 @@ import (
 
 // This file has the tests for the causes that the exemptions accept. Each looks at the path of one connection.
 
-func (a *Attempt) dropped() bool { return a.Result.Verdict != sim.OK }
+func (a *Attempt) failed() bool { return a.Result.Verdict != sim.OK }
 
 // neighbours returns the machines that have the address for which the last packet has waited.
 func (a *Attempt) neighbours() []string {
@@ -84,7 +84,7 @@ func (a *Attempt) leaving() (l reference.Leaving) {
 }
 
 // stayedOnNode reports whether no packet has left the client's machine.
-func (a *Attempt) stayedOnNode() bool { return a.dropped() && len(a.Journey.Hops) == 0 }
+func (a *Attempt) stayedOnNode() bool { return a.failed() && len(a.Journey.Hops) == 0 }
 
 // nodes returns the nodes that the connection depends on: those that its packets were sent to or waited for. If it has
 // not left the client's node, they are those that it would have gone to.
@@ -93,7 +93,7 @@ func (a *Attempt) nodes() (list []*sim.Node) {
 	for _, h := range a.Journey.Hops {
 		names = append(names, h.To)
 	}
-	if !slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool { return h.Tunnel }) && a.dropped() &&
+	if !slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool { return h.Tunnel }) && a.failed() &&
 		!a.Result.Arrived {
 		names = append(names, a.cluster.MachineWith(a.destination().Addr()))
 		for _, ip := range a.leaving().IPs {
@@ -117,7 +117,7 @@ func (a *Attempt) metUnsettledNode() bool {
 func (a *Attempt) endedAtTypedCommand() bool {
 	w := a.cluster.World
 	last := w.Node(a.Journey.At())
-	return a.dropped() && (w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())) ||
+	return a.failed() && (w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())) ||
 		(!a.thorough && last != nil && last.Commands() > 0))
 }
 
@@ -132,12 +132,12 @@ func (a *Attempt) metTypedCommand() bool {
 		slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Trusted(n) })
 }
 
-// endpointUnheard reports whether the client's node has not received what it needs to reach the endpoint's node.
-func (a *Attempt) endpointUnheard() bool {
+// endpointNotReceived reports whether the client's node has not received what it needs to reach the endpoint's node.
+func (a *Attempt) endpointNotReceived() bool {
 	to := a.destination().Addr()
 	own := a.Flow.From.Node
 	n := a.cluster.NodeOfPodAt(to)
-	return a.dropped() && n != nil && n != own && (a.cluster.View(own).NodeOf(to) != n.Name() || lacksKey(own, n))
+	return a.failed() && n != nil && n != own && (a.cluster.View(own).NodeOf(to) != n.Name() || lacksKey(own, n))
 }
 
 // lacksKey reports whether a node requires encryption, and has not received the key that a peer uses.
@@ -155,9 +155,9 @@ type tunnelHop struct {
 	journey.Hop
 }
 
-// relearnedWithin is how long a userspace switch may keep the MAC address of a holder that is no member any more: the
+// maxRelearnDelay is how long a userspace switch may keep the MAC address of a holder that is no member any more: the
 // new holder's announcement and the agent's confirmation each come every 5 s.
-const relearnedWithin = 10 * time.Second
+const maxRelearnDelay = 10 * time.Second
 
 // wentToSecondHolder reports whether a frame went to one of two nodes that have its address, one of which cannot know
 // that.
@@ -165,7 +165,7 @@ func (h tunnelHop) wentToSecondHolder() bool {
 	holders := h.cluster.World.Holders(h.Dst)
 	cannotKnow := func(name string) bool { return h.cluster.World.Node(name).UnquietHost() != "" }
 	return len(holders) > 1 && slices.Contains(holders, h.To) && slices.ContainsFunc(holders, cannotKnow) &&
-		h.CachedFor <= relearnedWithin && h.cluster.World.Reachable(h.From, h.To)
+		h.CachedFor <= maxRelearnDelay && h.cluster.World.Reachable(h.From, h.To)
 }
 
 func (a *Attempt) metSecondHolder() bool {

@@ -25,7 +25,7 @@ var (
 		"A tunnel packet goes straight to the node that has its destination address.")
 	sourceRule = invariant.NewRule(4, "egress-source",
 		"A Pod's connection reaches the outside from its Egress IP, or from its node's address if it has no Egress.")
-	keptRule = invariant.NewRule(4, "flushed-flows",
+	flushRule = invariant.NewRule(4, "flushed-flows",
 		"An open UDP, SCTP or ICMP flow leaves the cluster with the address that a new one would have.")
 	serviceRule = invariant.NewRule(5, "service",
 		"A connection to a Service reaches an eligible endpoint with the right source, or is rejected or dropped.")
@@ -62,26 +62,26 @@ type Checker struct {
 	judge    *invariant.Judge
 	policies *policy.Checker
 
-	turn, dialled int      // rotate through the Pods and the dials that can be tried
-	pods          []string // that ran podsAge calls of anyPod ago
-	podsAge       int
-	credit        int // see affordsTrial
-	exchanges     map[exchangeKey]exchange
-	// answeredBy has the endpoint that last answered each UDP or SCTP flow with a fixed source port.
-	answeredBy map[exchangeKey]lastReply
+	rotation, dialCount int      // rotate through the Pods and the dials that can be tried
+	pods                []string // that ran podsAge calls of anyPod ago
+	podsAge             int
+	trialCredit         int // see affordsTrial
+	exchanges           map[exchangeKey]exchange
+	// lastReplies has the endpoint that last answered each UDP or SCTP flow with a fixed source port.
+	lastReplies map[exchangeKey]lastReply
 }
 
 // New returns a checker.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
-		exchanges: map[exchangeKey]exchange{}, answeredBy: map[exchangeKey]lastReply{}}
+		exchanges: map[exchangeKey]exchange{}, lastReplies: map[exchangeKey]lastReply{}}
 }
 
 // AfterSettle tries some of the connections that settled nodes could have.
 func (c *Checker) AfterSettle() {
-	c.keptFlows()
-	c.egress()
-	c.services()
+	c.checkFlushedFlows()
+	c.tryEgress()
+	c.tryServices()
 	c.Tenants()
 }
 
@@ -130,8 +130,8 @@ func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *i
 	return check.Decide(c.judge, a, failure)
 }
 
-// judgeOnTheWay applies the rules that hold for a connection whatever it was meant to reach.
-func (c *Checker) judgeOnTheWay(a *Attempt) {
+// judgeTunnelHops applies the rules that hold for a connection whatever it was meant to reach.
+func (c *Checker) judgeTunnelHops(a *Attempt) {
 	for _, hop := range a.Journey.Hops {
 		if hop.Tunnel {
 			c.judgeHop(a, hop)
@@ -166,5 +166,5 @@ func (c *Checker) judgeHop(a *Attempt, hop journey.Hop) {
 			hop.Dst, hop.To, owners[0])
 		failure.Flow, failure.Cause = &a.Flow, hop.Dst.String()
 	}
-	paths.Decide(c.judge, tunnelHop{c.cluster, hop}, failure)
+	pathCheck.Decide(c.judge, tunnelHop{c.cluster, hop}, failure)
 }

@@ -46,7 +46,7 @@ type Dial struct {
 	// Itself is set if who answers may have the address that was dialled.
 	Itself bool
 
-	otherwise *Dial // another expectation that the connection may meet, see ForPod
+	alternative *Dial // another expectation that the connection may meet, see ForPod
 }
 
 // Judge compares what the connection has experienced with the reference model, and returns nil if it is right. closed
@@ -64,7 +64,7 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 		case r.To == d.At.Addr() && d.Itself:
 		case !slices.Contains(a.Backends, at):
 			why = fmt.Sprintf("answered by %s (%s)", at, r.Backend)
-		case d.keepsSource() && !d.View.SourceAt(d.Client, at, r.Source, a.Local):
+		case d.isSourceKnown() && !d.View.SourceAt(d.Client, at, r.Source, a.Local):
 			why = fmt.Sprintf("%s sees the source %s", at, r.Source)
 			model = "reference.View.SourceAt"
 		}
@@ -76,10 +76,10 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 		}
 	default:
 		if !a.Allows(reference.Drop) && !slices.Contains(a.Backends, closed) {
-			why = "silence" + note(r)
+			why = "silence" + noteSuffix(r)
 		}
 	}
-	if why == "" || (d.otherwise != nil && d.otherwise.Judge(r, closed) == nil) {
+	if why == "" || (d.alternative != nil && d.alternative.Judge(r, closed) == nil) {
 		return nil
 	}
 	want := fmt.Sprint(a.Verdicts)
@@ -93,13 +93,13 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 	return failure
 }
 
-// keepsSource reports whether the source is known that the endpoint should see. Only a Pod keeps it through a chain.
-func (d *Dial) keepsSource() bool {
+// isSourceKnown reports whether the source is known that the endpoint should see. Only a Pod keeps it through a chain.
+func (d *Dial) isSourceKnown() bool {
 	return !d.Answer.Nested || (d.Client.Kind == reference.LocalPod && !d.Answer.HidesClient)
 }
 
-// note returns the note of a result in parentheses, or "".
-func note(r sim.Result) string {
+// noteSuffix returns the note of a result in parentheses, or "".
+func noteSuffix(r sim.Result) string {
 	if r.Note == "" {
 		return ""
 	}

@@ -23,8 +23,8 @@ const (
 	egressPerStep   = 2
 )
 
-// leavings lists the connections that can be tried: of some Pods, to every external host.
-func (c *Checker) leavings(pods []string) (out []sim.Flow) {
+// egressFlows lists the connections that can be tried: of some Pods, to every external host.
+func (c *Checker) egressFlows(pods []string) (out []sim.Flow) {
 	for _, key := range pods {
 		src, err := c.world.PodSource(key)
 		if err != nil || src.NS == nil || src.Node == nil {
@@ -60,10 +60,10 @@ func (c *Checker) AtEffect(e effects.Entry) {
 			pods = append(pods, pod)
 		}
 	}
-	if len(pods) == 0 && c.affordsTrial() {
-		pods = c.anyPod()
+	if len(pods) == 0 && c.takeTrialCredit() {
+		pods = c.nextPod()
 	}
-	list := c.some(c.leavings(pods), egressPerStep)
+	list := c.sample(c.egressFlows(pods), egressPerStep)
 	if len(list) == 0 {
 		return
 	}
@@ -87,23 +87,23 @@ func servedPort(x *sim.External) uint16 {
 	return 0
 }
 
-// affordsTrial reports whether an effect that concerns no Pod's Egress gets a trial connection. A trial costs as much
+// takeTrialCredit reports whether an effect that concerns no Pod's Egress gets a trial connection. A trial costs as much
 // as the cluster is large, so a cluster with more than spacesPerTrial nodes and Pods gets fewer trials.
-func (c *Checker) affordsTrial() bool {
+func (c *Checker) takeTrialCredit() bool {
 	const spacesPerTrial = 100
-	c.credit += spacesPerTrial
-	if c.credit < len(c.world.Nodes())+len(c.pods) {
+	c.trialCredit += spacesPerTrial
+	if c.trialCredit < len(c.world.Nodes())+len(c.pods) {
 		return false
 	}
-	c.credit = 0
+	c.trialCredit = 0
 	return true
 }
 
 // listedPerEffect is how many Pods anyPod lists for each call, on average.
 const listedPerEffect = 64
 
-// anyPod returns a running Pod, another one each time, or none. A long list of them serves for many calls.
-func (c *Checker) anyPod() []string {
+// nextPod returns a running Pod, another one each time, or none. A long list of them serves for many calls.
+func (c *Checker) nextPod() []string {
 	c.podsAge++
 	if c.podsAge*listedPerEffect >= len(c.pods) {
 		c.pods = c.world.RunningPods()
@@ -112,32 +112,32 @@ func (c *Checker) anyPod() []string {
 	if len(c.pods) == 0 {
 		return nil
 	}
-	c.turn++
-	if pod := c.pods[c.turn%len(c.pods)]; c.world.PodRuns(pod) {
+	c.rotation++
+	if pod := c.pods[c.rotation%len(c.pods)]; c.world.PodRuns(pod) {
 		return []string{pod}
 	}
 	return nil
 }
 
-// some returns at most k of a list, other ones each time.
-func (c *Checker) some(list []sim.Flow, k int) []sim.Flow {
+// sample returns at most k of a list, other ones each time.
+func (c *Checker) sample(list []sim.Flow, k int) []sim.Flow {
 	if len(list) <= k {
 		return list
 	}
 	out := make([]sim.Flow, k)
 	for i := range out {
-		c.turn++
-		out[i] = list[c.turn%len(list)]
+		c.rotation++
+		out[i] = list[c.rotation%len(list)]
 	}
 	return out
 }
 
-// egress tries some of the connections that Pods can open to the outside.
-func (c *Checker) egress() {
+// tryEgress tries some of the connections that Pods can open to the outside.
+func (c *Checker) tryEgress() {
 	if len(c.world.Externals()) == 0 {
 		return
 	}
-	list := c.some(c.leavings(c.world.RunningPods()), egressPerSettle)
+	list := c.sample(c.egressFlows(c.world.RunningPods()), egressPerSettle)
 	if len(list) == 0 {
 		return
 	}
@@ -146,7 +146,7 @@ func (c *Checker) egress() {
 			if o, ok := p.Insist(f); ok {
 				a := c.attempt(o)
 				c.judgeSource(a)
-				c.judgeLeaving(a)
+				c.judgeDelivery(a)
 			}
 		}
 	})
@@ -188,14 +188,14 @@ func (c *Checker) judgeSource(a *Attempt) {
 		c.judge.Pass(sourceRule)
 		return
 	}
-	failure := c.leavingFailure(a, r.To, "has source "+r.Source.String())
+	failure := c.egressFailure(a, r.To, "has source "+r.Source.String())
 	failure.Cause = from.Pod + " " + r.Source.String()
-	sources.Decide(c.judge, a, failure)
+	sourceCheck.Decide(c.judge, a, failure)
 }
 
-// judgeLeaving checks that a Pod's connection to an external host arrives, from the node that holds its source address.
-func (c *Checker) judgeLeaving(a *Attempt) {
-	c.judgeOnTheWay(a)
+// judgeDelivery checks that a Pod's connection to an external host arrives, from the node that holds its source address.
+func (c *Checker) judgeDelivery(a *Attempt) {
+	c.judgeTunnelHops(a)
 	if !c.cluster.Settled(a.Flow.From.Node) {
 		c.judge.Skip(egressRule, invariant.Unsettled)
 		return
@@ -204,14 +204,14 @@ func (c *Checker) judgeLeaving(a *Attempt) {
 	r := a.Result
 	switch holders := c.world.Holders(r.Source); {
 	case !r.Arrived && !c.awaitsHolder(a):
-		failure = c.leavingFailure(a, a.Flow.To, "does not arrive"+note(r))
+		failure = c.egressFailure(a, a.Flow.To, "does not arrive"+noteSuffix(r))
 	case r.Arrived && len(holders) > 0 && !slices.Contains(holders, r.Via):
-		failure = c.leavingFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
+		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
 			strings.Join(holders, " and ")))
 	case r.Arrived && r.Verdict != sim.OK && c.Thorough:
-		failure = c.leavingFailure(a, a.Flow.To, fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, note(r)))
+		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, noteSuffix(r)))
 	}
-	c.decide(egresses, a, failure)
+	c.decide(egressCheck, a, failure)
 }
 
 // awaitsHolder reports whether a Pod's connection has to be dropped: its Egress has no address or group yet, or no node
@@ -233,8 +233,8 @@ func (c *Checker) awaitsHolder(a *Attempt) bool {
 	return l.Awaited || slices.ContainsFunc(l.IPs, unheld)
 }
 
-// leavingFailure returns the failure of a Pod's connection to an address outside the cluster.
-func (c *Checker) leavingFailure(a *Attempt, to netip.Addr, what string) *invariant.Failure {
+// egressFailure returns the failure of a Pod's connection to an address outside the cluster.
+func (c *Checker) egressFailure(a *Attempt, to netip.Addr, what string) *invariant.Failure {
 	from, server := a.Flow.From, to.String()
 	if x := c.cluster.ExternalAt(to); x != nil {
 		server = x.Name()

@@ -31,16 +31,16 @@ type exchangeKey struct {
 // exchange is the last probe of an exchangeKey.
 type exchange struct {
 	*Attempt
-	at    time.Duration
-	facts string // see factsOf
+	at          time.Duration
+	fingerprint string // see factsOf
 }
 
-// exchangeIdle is how long a UDP exchange may pause. Conntrack forgets it after 30 s.
-const exchangeIdle = 25 * time.Second
+// maxExchangeIdle is how long a UDP exchange may pause. Conntrack forgets it after 30 s.
+const maxExchangeIdle = 25 * time.Second
 
-// keepsEndpoint checks that a client stays with an endpoint that has been ready all along, whatever other endpoints
+// checkSameEndpoint checks that a client stays with an endpoint that has been ready all along, whatever other endpoints
 // did.
-func (c *Checker) keepsEndpoint(p *plan, a *Attempt) {
+func (c *Checker) checkSameEndpoint(p *plan, a *Attempt) {
 	f := a.Flow
 	r := a.Result
 	answer := a.dial.Answer
@@ -55,26 +55,26 @@ func (c *Checker) keepsEndpoint(p *plan, a *Attempt) {
 	case f.Proto != packet.ProtoUDP:
 		return
 	}
-	was, known := c.exchanges[key]
+	previous, known := c.exchanges[key]
 	delete(c.exchanges, key)
 	if r.Verdict != sim.OK || a.Retries > 0 { // a retransmission is a trial, which the nodes forget
 		return
 	}
-	if facts := c.factsOf(p, r.Backend); facts != "" && !a.metUnsettledNode() {
-		c.exchanges[key] = exchange{a, c.world.Now(), facts}
+	if fingerprint := c.endpointFingerprint(p, r.Backend); fingerprint != "" && !a.metUnsettledNode() {
+		c.exchanges[key] = exchange{a, c.world.Now(), fingerprint}
 	}
-	if !known || (!sticky && c.world.Now()-was.at > exchangeIdle) || was.facts != c.factsOf(p, was.Result.Backend) ||
-		!slices.Contains(answer.Backends, netip.AddrPortFrom(was.Result.To, was.Result.Port)) {
+	if !known || (!sticky && c.world.Now()-previous.at > maxExchangeIdle) || previous.fingerprint != c.endpointFingerprint(p, previous.Result.Backend) ||
+		!slices.Contains(answer.Backends, netip.AddrPortFrom(previous.Result.To, previous.Result.Port)) {
 		return
 	}
 	var failure *invariant.Failure
 	switch {
-	case r.Backend != was.Result.Backend:
-		failure = a.failf("moved from %s to %s, though %s", was.Result.Backend, r.Backend, why)
-	case r.Source != was.Result.Source:
-		failure = a.failf("changed its source from %s to %s, though %s", was.Result.Source, r.Source, why)
+	case r.Backend != previous.Result.Backend:
+		failure = a.failf("moved from %s to %s, though %s", previous.Result.Backend, r.Backend, why)
+	case r.Source != previous.Result.Source:
+		failure = a.failf("changed its source from %s to %s, though %s", previous.Result.Source, r.Source, why)
 	}
-	sticks.Decide(c.judge, a, failure)
+	stickyCheck.Decide(c.judge, a, failure)
 }
 
 // lastReply says which endpoint has last replied to a flow, and when.
@@ -83,8 +83,8 @@ type lastReply struct {
 	at       time.Duration
 }
 
-// flowIdle is the longest time for which a node remembers an idle flow. It is that of direct server return.
-const flowIdle = 300 * time.Second
+// maxFlowIdle is the longest time for which a node remembers an idle flow. It is that of direct server return.
+const maxFlowIdle = 300 * time.Second
 
 // allowFormerEndpoint lets a UDP or SCTP probe that continues a flow reach that flow's endpoint while it serves, even
 // if new connections go to others. A TCP probe is always a new connection.
@@ -94,11 +94,11 @@ func (c *Checker) allowFormerEndpoint(p *plan, d *Dial, o trials.Observation) {
 		return
 	}
 	key := exchangeKey{netip.AddrPortFrom(f.From.Addr(f.To.Is6()), f.SPort), p.At, p.Proto}
-	last, now := c.answeredBy[key], c.world.Now()
-	if now-last.at <= flowIdle && slices.Contains(d.Answer.Serving, last.endpoint) {
+	last, now := c.lastReplies[key], c.world.Now()
+	if now-last.at <= maxFlowIdle && slices.Contains(d.Answer.Serving, last.endpoint) {
 		d.Answer.Backends = append(slices.Clone(d.Answer.Backends), last.endpoint)
 	}
-	c.answeredBy[key] = lastReply{netip.AddrPortFrom(o.Result.To, o.Result.Port), now}
+	c.lastReplies[key] = lastReply{netip.AddrPortFrom(o.Result.To, o.Result.Port), now}
 }
 
 // shortestAffinity returns the shortest time for which any Service remembers a client.
@@ -113,9 +113,9 @@ func (c *Checker) shortestAffinity() time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// factsOf returns a text that changes with everything that may move a client away from a Pod. It is empty if the Pod
+// endpointFingerprint returns a text that changes with everything that may move a client away from a Pod. It is empty if the Pod
 // is not ready, or if an address may be moving.
-func (c *Checker) factsOf(p *plan, backend string) string {
+func (c *Checker) endpointFingerprint(p *plan, backend string) string {
 	namespace, name, _ := strings.Cut(backend, "/")
 	pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
 	isReady := func(x corev1.PodCondition) bool { return x.Type == corev1.PodReady && x.Status == corev1.ConditionTrue }
@@ -140,13 +140,13 @@ func (c *Checker) factsOf(p *plan, backend string) string {
 	return fmt.Sprintln(facts...)
 }
 
-// burst is how many connections a browser opens at once.
-const burst = 6
+// parallelConnections is how many connections a browser opens at once.
+const parallelConnections = 6
 
-// parallel checks that the first connections of a client under session affinity reach one endpoint if they open at
+// checkParallelAffinity checks that the first connections of a client under session affinity reach one endpoint if they open at
 // the same time. Each has a peek of its own, so none of them sees what the switch has learned from another. The
 // clients are others than the probe's, which the switch knows by now.
-func (c *Checker) parallel(t trials.Target) {
+func (c *Checker) checkParallelAffinity(t trials.Target) {
 	clients := c.trials.Clients()
 	src := clients[c.trials.Draw(len(clients))]
 	if !c.canDial(src, t) {
@@ -160,12 +160,12 @@ func (c *Checker) parallel(t trials.Target) {
 		return // kube-proxy serves this client, and chooses at random until it has recorded a connection
 	}
 	var first *Attempt
-	for range burst {
+	for range parallelConnections {
 		c.trials.Peek(stickyRule, func(prober trials.Prober) {
 			switch o, ok := prober.Send(p.flow()); {
 			case !ok || o.Result.Verdict != sim.OK:
 			case first == nil:
-				first = c.dialledBy(&p, d, o)
+				first = c.serviceAttempt(&p, d, o)
 			default:
 				c.judgeSecond(first, o, "reached %s and %s, though parallel connections have session affinity")
 			}
@@ -173,9 +173,9 @@ func (c *Checker) parallel(t trials.Target) {
 	}
 }
 
-// errorArrives checks that an ICMP error from the client reaches the Pod whose reply it is about. Path MTU discovery
+// checkICMPError checks that an ICMP error from the client reaches the Pod whose reply it is about. Path MTU discovery
 // depends on that.
-func (c *Checker) errorArrives(p *plan, probe *Attempt) {
+func (c *Checker) checkICMPError(p *plan, probe *Attempt) {
 	f := probe.Flow
 	if f.Proto != packet.ProtoUDP {
 		return
@@ -184,24 +184,24 @@ func (c *Checker) errorArrives(p *plan, probe *Attempt) {
 	f.DF = false
 	f.Patient = false
 	c.trials.Peek(errorRule, func(prober trials.Prober) {
-		o, told, ok := prober.Refuse(f)
+		o, delivered, ok := prober.Refuse(f)
 		if !ok || o.Result.Verdict != sim.OK || c.cluster.PodAt(o.Result.To) == "" {
 			return
 		}
-		a := c.dialledBy(p, probe.dial, o)
+		a := c.serviceAttempt(p, probe.dial, o)
 		var failure *invariant.Failure
-		if !told {
+		if !delivered {
 			failure = a.failf("the client's ICMP error is lost, though %s has sent the reply that it quotes",
 				o.Result.Backend)
 		}
-		c.decide(icmpErrors, a, failure)
+		c.decide(icmpErrorCheck, a, failure)
 	})
 }
 
-// keepsSource checks that with direct server return a Pod sees the address of a client outside. The reference model
+// checkDSRSource checks that with direct server return a Pod sees the address of a client outside. The reference model
 // also allows NAT, which some addresses need; a load balancer's address that no machine can have does not, and neither
 // does one from a pool in the nodes' subnet.
-func (c *Checker) keepsSource(p *plan, a *Attempt) {
+func (c *Checker) checkDSRSource(p *plan, a *Attempt) {
 	direct := a.dial.Answer.Direct && c.cluster.Options.Tunnelled && p.src.Ext != nil && p.Node == "" && !p.Each
 	if !direct || c.cluster.PodAt(a.Result.To) == "" || c.needsNAT(p) {
 		return
@@ -210,7 +210,7 @@ func (c *Checker) keepsSource(p *plan, a *Attempt) {
 	if a.Result.Source != p.client.Addr {
 		failure = a.failf("%s sees the source %s, in spite of direct server return", a.Result.Backend, a.Result.Source)
 	}
-	directSources.Decide(c.judge, a, failure)
+	dsrSourceCheck.Decide(c.judge, a, failure)
 }
 
 // needsNAT reports whether the dialled address is an Egress IP, is from a pool with a subnet of its own, or was put on

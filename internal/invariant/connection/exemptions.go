@@ -126,8 +126,8 @@ func Allow(r *invariant.Rule, others ...invariant.Excuse[*Attempt]) invariant.Ch
 }
 
 var (
-	// toTheOutside are for connections that may leave the cluster.
-	toTheOutside = []invariant.Excuse[*Attempt]{
+	// externalExcuses are for connections that may leave the cluster.
+	externalExcuses = []invariant.Excuse[*Attempt]{
 		excuse(overBandwidth, (*Attempt).wasOverBandwidth),
 		excuse(withoutTunnel, (*Attempt).lackedTunnel),
 		excuse(addressesApart, (*Attempt).lackedPeer),
@@ -137,25 +137,25 @@ var (
 		excuse(hostFirewall, (*Attempt).endedAtBlocklist),
 		excuse(policy.TypedCommand, (*Attempt).endedAtTypedCommand),
 	}
-	toServices = append(slices.Clone(toTheOutside),
+	serviceExcuses = append(slices.Clone(externalExcuses),
 		excuse(behindServices, (*Attempt).wasChainedAtHolder),
 		excuse(unrefusedFragment, (*Attempt).wasUnrefusedFragment))
 
 	// OnUnsettledNodes are the excuses for a connection to a Service whose client's node is not settled.
-	OnUnsettledNodes = append(slices.Clone(toServices),
-		excuse(laggingClient, (*Attempt).endpointUnheard), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
+	OnUnsettledNodes = append(slices.Clone(serviceExcuses),
+		excuse(laggingClient, (*Attempt).endpointNotReceived), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
 		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress))
 
-	egresses   = Allow(egressRule, toTheOutside...)
-	services   = Allow(serviceRule, toServices...)
-	tenants    = Allow(tenantRule, toServices...)
-	pods       = Allow(podRule, excuse(pathMTU, (*Attempt).wasTooBigForPod))
-	icmpErrors = Allow(errorRule)
-	sticks     = invariant.Allow(stickyRule, excuse(unsettledNode, (*Attempt).metUnsettledNode),
+	egressCheck    = Allow(egressRule, externalExcuses...)
+	serviceCheck   = Allow(serviceRule, serviceExcuses...)
+	tenantCheck    = Allow(tenantRule, serviceExcuses...)
+	podCheck       = Allow(podRule, excuse(pathMTU, (*Attempt).wasTooBigForPod))
+	icmpErrorCheck = Allow(errorRule)
+	stickyCheck    = invariant.Allow(stickyRule, excuse(unsettledNode, (*Attempt).metUnsettledNode),
 		excuse(capturedHost, (*Attempt).metCapturedHost))
-	directSources = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
-	sources       = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
+	dsrSourceCheck = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
+	sourceCheck    = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
 		excuse(capturedHost, (*Attempt).metCapturedHost))
-	paths = invariant.Allow(pathRule, invariant.When(addresses.TwoHolders, tunnelHop.wentToSecondHolder),
+	pathCheck = invariant.Allow(pathRule, invariant.When(addresses.TwoHolders, tunnelHop.wentToSecondHolder),
 		invariant.When(unannounced, tunnelHop.missedUnannounced))
 )

@@ -9,12 +9,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// keptFlows checks that old connections leave the cluster with the address that new ones would have.
+// checkFlushedFlows checks that old connections leave the cluster with the address that new ones would have.
 //
 // The kernel translates a connection for its whole life as it began. So when another Egress applies to a Pod, the agent
 // has to flush its UDP, SCTP and ICMP connections; TCP keeps its address. The holder of an Egress IP does so for the
 // Pods of other nodes when their agents tell it to, which is checked while all nodes are quiet.
-func (c *Checker) keptFlows() {
+func (c *Checker) checkFlushedFlows() {
 	quiet := invariant.Quiet(c.cluster) && c.world.GossipSettled()
 	for _, n := range c.world.Nodes() {
 		if n.Unquiet() != "" {
@@ -25,13 +25,13 @@ func (c *Checker) keptFlows() {
 				continue
 			}
 			if pod := c.cluster.SourceAt(e.OrigSrc.Addr()); pod != nil && (pod.Node == n || quiet) {
-				c.judgeKept(n, pod, e)
+				c.judgeOpenFlow(n, pod, e)
 			}
 		}
 	}
 }
 
-func (c *Checker) judgeKept(at *sim.Node, pod *sim.Source, e datapath.ConntrackEntry) {
+func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.ConntrackEntry) {
 	n, to := pod.Node, e.OrigDst.Addr()
 	l := c.cluster.View(n).LeavesFor(pod.Pod, to)
 	want := l.IPs
@@ -51,5 +51,5 @@ func (c *Checker) judgeKept(at *sim.Node, pod *sim.Source, e datapath.ConntrackE
 			e.OrigDst, e.Proto, got, c.wantSource(pod, to))
 		failure.Model = "reference.View.LeavesFor"
 	}
-	c.judge.Decide(keptRule, failure)
+	c.judge.Decide(flushRule, failure)
 }

@@ -22,7 +22,7 @@ func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o t
 	a := c.attempt(o)
 	f := o.Flow
 	r := o.Result
-	c.judgeOnTheWay(a)
+	c.judgeTunnelHops(a)
 	want := sim.OK
 	text := "expect ok backend=" + pod.Pod
 	if !isPing(f) && !pod.NS.Listens(a.way.Dialled, f.Proto) {
@@ -32,7 +32,7 @@ func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o t
 	why := ""
 	switch {
 	case r.Verdict != want:
-		why = fmt.Sprintf("got %s%s", r.Verdict, note(r))
+		why = fmt.Sprintf("got %s%s", r.Verdict, noteSuffix(r))
 	case want == sim.OK && r.Backend != pod.Pod:
 		why = "answered by " + r.Backend
 	case f.From.Pod != "" && want == sim.OK && r.Source.IsValid() && r.Source != from &&
@@ -58,8 +58,8 @@ func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
 	return nil, netip.AddrPort{}
 }
 
-// probedHostPort checks that a probe to a host port reaches the port's Pod, unless a policy denies the real client.
-func (c *Checker) probedHostPort(pod *sim.Source, at netip.AddrPort, o trials.Observation) {
+// judgeHostPortProbe checks that a probe to a host port reaches the port's Pod, unless a policy denies the real client.
+func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trials.Observation) {
 	a := c.attempt(o)
 	f := o.Flow
 	r := o.Result
@@ -77,10 +77,10 @@ func (c *Checker) probedHostPort(pod *sim.Source, at netip.AddrPort, o trials.Ob
 	reached := (r.Verdict == sim.OK && r.Backend == pod.Pod) || (r.Verdict == sim.Reject && !c.cluster.Listens(at, f.Proto))
 	if !reached {
 		failure = invariant.Failf(pod.Node.Name(), "%s, a host port of Pod %s: got %s from %q%s", a, pod.Pod, r.Verdict,
-			r.Backend, note(r))
+			r.Backend, noteSuffix(r))
 		failure.Want = "expect ok backend=" + pod.Pod
 	}
-	c.decide(pods, a, failure)
+	c.decide(podCheck, a, failure)
 }
 
 // isExternalIPOf reports whether a Service of a Pod's own namespace names an address. It may then take the Pod's host

@@ -17,11 +17,11 @@ func (c *Checker) Probed(o trials.Observation) {
 	rule, judge := c.ruleFor(o)
 	switch {
 	case rule == nil:
-	case !c.fits(f):
+	case !c.fitsMTU(f):
 		c.judge.Skip(rule, tooLarge)
 	case f.From.Node != nil && !c.cluster.Settled(f.From.Node):
 		c.judge.Skip(rule, invariant.Unsettled)
-		c.judgeOnTheWay(c.attempt(o))
+		c.judgeTunnelHops(c.attempt(o))
 	default:
 		judge(c.trials.Retry(rule, o))
 	}
@@ -39,7 +39,7 @@ func (c *Checker) ProbedTooEarly(o trials.Observation) {
 func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Observation)) {
 	f := o.Flow
 	if t, ok := c.targetOf(f); ok && !isPing(f) && c.canDial(f.From, t) {
-		return serviceRule, func(o trials.Observation) { c.probedService(t, o) }
+		return serviceRule, func(o trials.Observation) { c.judgeServiceProbe(t, o) }
 	}
 	if x := c.cluster.ExternalAt(f.To); x != nil && f.From.Pod != "" {
 		if !x.Netns().Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
@@ -50,25 +50,25 @@ func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Ob
 			if f.SPort != 0 { // Arrived has seen the others
 				c.judgeSource(a)
 			}
-			c.judgeLeaving(a)
+			c.judgeDelivery(a)
 		}
 	}
 	if to := c.secondaryAt(f.To); to != nil {
-		return segmentRule, func(o trials.Observation) { c.probedSecondary(to, o) }
+		return segmentRule, func(o trials.Observation) { c.judgeSecondaryProbe(to, o) }
 	}
 	if pod, at := c.hostPortOf(f); pod != nil {
-		return podRule, func(o trials.Observation) { c.probedHostPort(pod, at, o) }
+		return podRule, func(o trials.Observation) { c.judgeHostPortProbe(pod, at, o) }
 	}
 	if pod := c.cluster.SourceAt(f.To); pod != nil && f.From.Node != nil {
-		return podRule, func(o trials.Observation) { c.JudgePod(pods, pod, o, "") }
+		return podRule, func(o trials.Observation) { c.JudgePod(podCheck, pod, o, "") }
 	}
 	return nil, nil
 }
 
 func isPing(f sim.Flow) bool { return f.Proto == packet.ProtoICMP || f.Proto == packet.ProtoICMPv6 }
 
-// fits reports whether a packet of this length should get through as a short one does.
-func (c *Checker) fits(f sim.Flow) bool {
+// fitsMTU reports whether a packet of this length should get through as a short one does.
+func (c *Checker) fitsMTU(f sim.Flow) bool {
 	// A datagram without DF is fragmented by who sends it, and in IPv4 again by the node at which it enters.
 	return f.Size <= podMTU(c.world) || (!f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4()))
 }
@@ -115,7 +115,7 @@ func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
 	return t, found
 }
 
-func (c *Checker) probedService(t trials.Target, o trials.Observation) {
+func (c *Checker) judgeServiceProbe(t trials.Target, o trials.Observation) {
 	p, d, why := c.expect(o.Flow.From, t, o.Flow.Next)
 	if why == "" {
 		p, d, why = c.followClient(p, d, o)
@@ -125,17 +125,17 @@ func (c *Checker) probedService(t trials.Target, o trials.Observation) {
 		return
 	}
 	c.allowFormerEndpoint(&p, d, o)
-	a := c.dialledBy(&p, d, o)
-	if !c.judgeDial(services, a, "") || d.Answer.Nested {
+	a := c.serviceAttempt(&p, d, o)
+	if !c.judgeDial(serviceCheck, a, "") || d.Answer.Nested {
 		return
 	}
-	c.keepsEndpoint(&p, a)
+	c.checkSameEndpoint(&p, a)
 	if o.Result.Verdict != sim.OK || a.metCapturedHost() {
 		return
 	}
-	c.keepsSource(&p, a)
-	c.errorArrives(&p, a)
+	c.checkDSRSource(&p, a)
+	c.checkICMPError(&p, a)
 	if d.Answer.Sticky {
-		c.parallel(t)
+		c.checkParallelAffinity(t)
 	}
 }

@@ -32,12 +32,12 @@ var (
 		Accepts: "On real nodes, a probe has failed, and one of the eligible endpoints is closed or denied by a " +
 			"policy.",
 	})
-	remoteServices = invariant.Allow(serviceRule,
-		invariant.When(FirstPacket, func(r *Remote) bool { return r.Retried && r.wrong() == nil }),
+	remoteServiceCheck = invariant.Allow(serviceRule,
+		invariant.When(FirstPacket, func(r *Remote) bool { return r.Retried && r.failure() == nil }),
 		invariant.When(unseenEndpoint, (*Remote).hasFailingEndpoint))
 )
 
-func (r *Remote) wrong() *invariant.Failure { return r.Dial.Judge(r.Result, netip.AddrPort{}) }
+func (r *Remote) failure() *invariant.Failure { return r.Dial.Judge(r.Result, netip.AddrPort{}) }
 
 func (r *Remote) hasFailingEndpoint() bool {
 	a := r.Dial.Answer
@@ -56,7 +56,7 @@ func (r *Remote) hasFailingEndpoint() bool {
 
 // Unexplained reports whether a probe to a Service has a wrong result for which no cause is known.
 func (r *Remote) Unexplained() bool {
-	return r.Dial != nil && r.wrong() != nil && !r.hasFailingEndpoint()
+	return r.Dial != nil && r.failure() != nil && !r.hasFailingEndpoint()
 }
 
 // Judge applies the rules for policies and Services to the probe.
@@ -67,9 +67,9 @@ func (r *Remote) Judge(j *invariant.Judge, client string) {
 	if r.Dial == nil {
 		return
 	}
-	failure := r.wrong()
+	failure := r.failure()
 	if failure == nil && r.Retried {
 		failure = invariant.Failf(r.Dial.View.Node, "%s -> %s: its first packet is lost", client, r.Dial.At)
 	}
-	remoteServices.Decide(j, r, failure)
+	remoteServiceCheck.Decide(j, r, failure)
 }

@@ -12,11 +12,11 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// secondary is a secondary interface of a Pod.
-type secondary = kubelet.Sandbox[*host.Netns]
+// secondaryInterface is a secondary interface of a Pod.
+type secondaryInterface = kubelet.Sandbox[*host.Netns]
 
 // secondaryAt returns the secondary interface that has an address, or nil.
-func (c *Checker) secondaryAt(a netip.Addr) *secondary {
+func (c *Checker) secondaryAt(a netip.Addr) *secondaryInterface {
 	for _, s := range c.world.SecondaryInterfaces() {
 		if slices.Contains(s.Addresses(), a) {
 			return s
@@ -32,7 +32,7 @@ type segment struct {
 	node   string // without an uplink, a segment ends at its node
 }
 
-func segmentOf(s *secondary) (seg segment) {
+func segmentOf(s *secondaryInterface) (seg segment) {
 	_ = json.Unmarshal([]byte(s.Conf), &seg) // the plugin has accepted it
 	if seg.Uplink == "" {
 		seg.node = s.Node
@@ -40,9 +40,9 @@ func segmentOf(s *secondary) (seg segment) {
 	return seg
 }
 
-// probedSecondary judges a probe from one secondary interface to another: it is answered if they are on the same
+// judgeSecondaryProbe judges a probe from one secondary interface to another: it is answered if they are on the same
 // segment, and does not arrive if they are not.
-func (c *Checker) probedSecondary(to *secondary, o trials.Observation) {
+func (c *Checker) judgeSecondaryProbe(to *secondaryInterface, o trials.Observation) {
 	f := o.Flow
 	r := o.Result
 	from := c.secondaryAt(f.From.AddrTo(f.To))
@@ -62,7 +62,7 @@ func (c *Checker) probedSecondary(to *secondary, o trials.Observation) {
 	var failure *invariant.Failure
 	if !ok {
 		failure = invariant.Failf(to.Node, "%s of %s -> %s of %s, %s: got %s%s; want %s", from.Ifname, from.Pod,
-			to.Ifname, to.Pod, f.To, r.Verdict, note(r), want)
+			to.Ifname, to.Pod, f.To, r.Verdict, noteSuffix(r), want)
 		failure.Flow = &f
 		failure.Want = "expect " + want
 	}

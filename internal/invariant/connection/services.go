@@ -81,7 +81,7 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan
 		case at != "" || len(holders) == 0 || !c.cluster.IsEgressIP(to):
 		case !t.Each:
 			at = holders[0]
-		case c.cluster.Options.DSR || c.anyDirect(src.Node):
+		case c.cluster.Options.DSR || c.anyServiceUsesDSR(src.Node):
 			return p, unknownEntry // it depends on externalTrafficPolicy
 		}
 	}
@@ -94,8 +94,8 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan
 	return p, ""
 }
 
-// anyDirect reports whether a node believes that some Service uses direct server return.
-func (c *Checker) anyDirect(n *sim.Node) bool {
+// anyServiceUsesDSR reports whether a node believes that some Service uses direct server return.
+func (c *Checker) anyServiceUsesDSR(n *sim.Node) bool {
 	v := c.cluster.View(n)
 	for _, svc := range v.Services { //determinism:ignore it is an or
 		if v.IsDirect(svc) {
@@ -157,8 +157,8 @@ func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Di
 	return c.expectAtDecider(p)
 }
 
-// services tries some of the connections to Services that could be opened.
-func (c *Checker) services() {
+// tryServices tries some of the connections to Services that could be opened.
+func (c *Checker) tryServices() {
 	if len(c.world.Kube.List(kube.KindService)) == 0 {
 		return
 	}
@@ -171,15 +171,15 @@ func (c *Checker) services() {
 	}
 	c.trials.Peek(serviceRule, func(prober trials.Prober) {
 		for range min(total, servicesPerSettle) {
-			c.dialled++
+			c.dialCount++
 			// Neighbours in the list have another client and another target.
-			i := c.dialled % total
+			i := c.dialCount % total
 			src := clients[i%len(clients)]
 			t := targets[(i/len(clients)+i%len(clients))%len(targets)]
 			if !c.canDial(src, t) {
 				continue
 			}
-			p, d, why := c.expect(src, t, nodes[c.dialled%len(nodes)])
+			p, d, why := c.expect(src, t, nodes[c.dialCount%len(nodes)])
 			if why != "" {
 				c.judge.Skip(serviceRule, why)
 				continue
@@ -193,8 +193,8 @@ func (c *Checker) services() {
 				c.judge.Skip(serviceRule, why)
 				continue
 			}
-			a := c.dialledBy(&p, d, o)
-			if c.judgeDial(services, a, "") && o.Result.Verdict == sim.OK && d.Answer.Sticky && !d.Answer.Nested {
+			a := c.serviceAttempt(&p, d, o)
+			if c.judgeDial(serviceCheck, a, "") && o.Result.Verdict == sim.OK && d.Answer.Sticky && !d.Answer.Nested {
 				if again, ok := prober.Insist(p.flow()); ok {
 					c.judgeSecond(a, again, "answered by %s, and then by %s, though the Service has session affinity")
 				}
@@ -203,12 +203,12 @@ func (c *Checker) services() {
 	})
 }
 
-// dialledBy returns the attempt of a plan.
-func (c *Checker) dialledBy(p *plan, d *Dial, o trials.Observation) *Attempt {
+// serviceAttempt returns the attempt of a plan.
+func (c *Checker) serviceAttempt(p *plan, d *Dial, o trials.Observation) *Attempt {
 	a := c.attempt(o)
 	a.dial, a.way.Entry, a.way.Kept = d, p.decider.Name(), d.Answer.Local || d.Itself
-	if chosen := o.Journey.Translations; d.otherwise != nil && len(chosen) > 0 && chosen[0].Node == o.Journey.Start {
-		a.dial = d.otherwise
+	if chosen := o.Journey.Translations; d.alternative != nil && len(chosen) > 0 && chosen[0].Node == o.Journey.Start {
+		a.dial = d.alternative
 		a.way.Entry = o.Journey.Start
 		a.way.Kept = false
 	}
@@ -221,14 +221,14 @@ func (c *Checker) dialledBy(p *plan, d *Dial, o trials.Observation) *Attempt {
 // judgeDial applies a check to a connection to a Service. A failure begins with the prefix.
 func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix string) bool {
 	var closed netip.AddrPort
-	if to := a.destination(); a.dropped() && (!c.cluster.Listens(to, a.Flow.Proto) || c.awaitsHolder(a)) {
+	if to := a.destination(); a.failed() && (!c.cluster.Listens(to, a.Flow.Proto) || c.awaitsHolder(a)) {
 		closed = to
 	}
 	failure := a.dial.Judge(a.Result, closed)
 	if failure != nil {
 		failure.Detail, failure.Want = prefix+failure.Detail, a.dial.expectation()
 	}
-	c.judgeOnTheWay(a)
+	c.judgeTunnelHops(a)
 	c.judgeSource(a)
 	if a.choseIneligible() {
 		check = invariant.Allow[*Attempt](check.Rule) // what the packet has met afterwards is not the cause
@@ -256,7 +256,7 @@ func (c *Checker) judgeSecond(first *Attempt, second trials.Observation, format 
 	if second.Result.Backend != first.Result.Backend {
 		failure = both.failf(format, first.Result.Backend, second.Result.Backend)
 	}
-	sticks.Decide(c.judge, &both, failure)
+	stickyCheck.Decide(c.judge, &both, failure)
 }
 
 // failf returns a failure of a connection to a Service.
@@ -283,7 +283,7 @@ func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Pr
 	if !ok {
 		return
 	}
-	a := c.dialledBy(&p, d, o)
+	a := c.serviceAttempt(&p, d, o)
 	if len(a.leaving().IPs) > 0 && !pod.Node.Idle() {
 		c.judge.Skip(check.Rule, moving) // the agent may be taking or giving up the Pod's Egress IP
 		return

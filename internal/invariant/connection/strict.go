@@ -14,7 +14,7 @@ func (d *Dial) ForPod(pod string, addr netip.Addr, own *reference.View) {
 	if !own.Options.StrictEgress || (len(l.IPs) == 0 && !l.Awaited) {
 		return
 	}
-	d.Answer = mayDropHidden(*d.Answer)
+	d.Answer = allowDropIfMasqueraded(*d.Answer)
 	if d.View.Node == own.Node {
 		return
 	}
@@ -24,12 +24,12 @@ func (d *Dial) ForPod(pod string, addr netip.Addr, own *reference.View) {
 	options.NodePortAddresses = nil
 	a := everywhere.Dial(client, netip.AddrPortFrom(own.Transport(addr.Is6()), d.At.Port()), d.Proto)
 	if a.Known && a.Outside {
-		d.otherwise = &Dial{From: d.From, At: d.At, Proto: d.Proto, Client: client, View: own,
-			Answer: mayDropHidden(a)}
+		d.alternative = &Dial{From: d.From, At: d.At, Proto: d.Proto, Client: client, View: own,
+			Answer: allowDropIfMasqueraded(a)}
 	}
 }
 
-func mayDropHidden(a reference.Answer) *reference.Answer {
+func allowDropIfMasqueraded(a reference.Answer) *reference.Answer {
 	if a.Masquerades {
 		a.Verdicts = append(slices.Clone(a.Verdicts), reference.Drop)
 	}

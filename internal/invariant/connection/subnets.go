@@ -14,7 +14,7 @@ import (
 // scenario's networks. They never ask what the agent has made of it, so they hide no mistake of the agent.
 
 func (a *Attempt) endedAtSubnetMismatch() bool {
-	return a.dropped() && (a.endedAtWrongVLAN() || a.endedOnPoolLink())
+	return a.failed() && (a.endedAtWrongVLAN() || a.endedOnPoolLink())
 }
 
 // endedAtWrongVLAN reports whether the last packet was for an address that the scenario has configured on a VLAN where

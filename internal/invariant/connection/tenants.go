@@ -24,8 +24,8 @@ import (
 // tenantTrials is how many connections are tried after a settle.
 const tenantTrials = 4
 
-// asset is an address and port that belongs to a namespace.
-type asset struct {
+// tenantTarget is an address and port that belongs to a namespace.
+type tenantTarget struct {
 	trials.Target
 	namespace string
 	pod       *sim.Source // nil for a Service
@@ -46,15 +46,15 @@ func (c *Checker) Tenants() {
 	pods := slices.DeleteFunc(slices.Clone(c.cluster.Running()), func(p *sim.Source) bool {
 		return !c.cluster.Intact(p) || !c.cluster.Settled(p.Node) || !c.cluster.Trusted(p.Node)
 	})
-	all, claimed := c.assets(pods)
+	all, contested := c.tenantTargets(pods)
 	if len(pods) == 0 || len(all) == 0 {
 		return
 	}
 	var chosen []func(trials.Prober)
 	for i := range tenantTrials {
 		from, to := pods[c.trials.Draw(len(pods))], all[c.trials.Draw(len(all))]
-		if i%2 == 0 && len(claimed) > 0 {
-			to = claimed[c.trials.Draw(len(claimed))]
+		if i%2 == 0 && len(contested) > 0 {
+			to = contested[c.trials.Draw(len(contested))]
 		}
 		own := slices.Compact([]string{namespaceOf(from.Pod), to.namespace})
 		if slices.ContainsFunc(active, func(ns string) bool { return !slices.Contains(own, ns) }) {
@@ -76,9 +76,9 @@ func namespaceOf(key string) string {
 	return namespace
 }
 
-// assets lists the ports of some Pods and of all Services, and those among them whose address a Service of another
+// tenantTargets lists the ports of some Pods and of all Services, and those among them whose address a Service of another
 // namespace has as an external IP.
-func (c *Checker) assets(pods []*sim.Source) (all, claimed []asset) {
+func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarget) {
 	givenTo := map[netip.Addr][]string{}
 	wantedBy := map[netip.Addr][]string{}
 	for _, o := range invariant.List(c.cluster, kube.KindService) {
@@ -91,7 +91,7 @@ func (c *Checker) assets(pods []*sim.Source) (all, claimed []asset) {
 			givenTo[a] = append(givenTo[a], svc.Namespace)
 			for _, p := range svc.Spec.Ports {
 				t := trials.Target{At: netip.AddrPortFrom(a, uint16(p.Port)), Proto: kube.ProtocolNumber(p.Protocol)}
-				all = append(all, asset{Target: t, namespace: svc.Namespace})
+				all = append(all, tenantTarget{Target: t, namespace: svc.Namespace})
 			}
 		}
 		for _, a := range invariant.Addresses(svc.Spec.ExternalIPs) {
@@ -108,19 +108,19 @@ func (c *Checker) assets(pods []*sim.Source) (all, claimed []asset) {
 			if port := listenedPort(pod); port != 0 {
 				t.At = netip.AddrPortFrom(a, port)
 			}
-			all = append(all, asset{Target: t, namespace: namespaceOf(pod.Pod), pod: pod})
+			all = append(all, tenantTarget{Target: t, namespace: namespaceOf(pod.Pod), pod: pod})
 		}
 	}
-	hasOther := func(namespaces []string, x asset) bool {
+	hasOther := func(namespaces []string, x tenantTarget) bool {
 		return slices.ContainsFunc(namespaces, func(ns string) bool { return ns != x.namespace })
 	}
-	all = slices.DeleteFunc(all, func(x asset) bool { return hasOther(givenTo[x.At.Addr()], x) })
+	all = slices.DeleteFunc(all, func(x tenantTarget) bool { return hasOther(givenTo[x.At.Addr()], x) })
 	for _, x := range all {
 		if hasOther(wantedBy[x.At.Addr()], x) {
-			claimed = append(claimed, x)
+			contested = append(contested, x)
 		}
 	}
-	return all, claimed
+	return all, contested
 }
 
 // listenedPort returns a TCP port on which a Pod listens, or 0.
@@ -136,7 +136,7 @@ func listenedPort(pod *sim.Source) uint16 {
 }
 
 // tryTenant opens a connection, and compares it with what the objects of its own namespaces call for.
-func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to asset, own []string) {
+func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, own []string) {
 	p, why := c.planOf(from, to.Target, nil)
 	if !c.canDial(from, to.Target) || why != "" || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
 		return
@@ -153,7 +153,7 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to asset, ow
 	case !d.Answer.Known:
 		c.judge.Skip(tenantRule, invariant.NoExpectation)
 		return
-	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsOutside(whole, d.Answer.Backends, own):
+	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsToOtherNamespace(whole, d.Answer.Backends, own):
 		return // the owner has chosen an endpoint that is another Service's address
 	}
 	o, ok := prober.Insist(p.flow())
@@ -161,15 +161,15 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to asset, ow
 	switch {
 	case !ok:
 	case to.pod != nil:
-		c.JudgePod(tenants, to.pod, o, prefix)
+		c.JudgePod(tenantCheck, to.pod, o, prefix)
 	default:
-		c.judgeDial(tenants, c.dialledBy(&p, d, o), prefix)
+		c.judgeDial(tenantCheck, c.serviceAttempt(&p, d, o), prefix)
 	}
 }
 
-// leadsOutside reports whether an endpoint is an external address of a Service in a namespace other than own. The
+// leadsToOtherNamespace reports whether an endpoint is an external address of a Service in a namespace other than own. The
 // reference model does not call that nested if kube-proxy serves the address.
-func leadsOutside(v *reference.View, endpoints []netip.AddrPort, own []string) bool {
+func leadsToOtherNamespace(v *reference.View, endpoints []netip.AddrPort, own []string) bool {
 	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
 		svc := v.Services[key]
 		has := func(e netip.AddrPort) bool { return reference.HasExternal(svc, e.Addr()) }

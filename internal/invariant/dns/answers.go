@@ -30,23 +30,23 @@ type answer struct {
 	name      string
 	addresses []simdns.Address // their TTLs are at least minDomainTTL
 	at, skew  time.Duration
-	// binding is set if the answer has reached the Pod from a resolver that its node must trust.
-	binding bool
+	// trusted is set if the answer has reached the Pod from a resolver that its node must trust.
+	trusted bool
 	// doubt is why the agent may lack a binding answer. written is set once it has had time for its flows.
 	doubt   policy.Doubt
 	written bool
-	// seen is the node when it was last calm, or at the answer.
-	seen epochs
-	// since is when the agent has started the lifetimes at the latest. It is negative until that is known.
-	since time.Duration
-	// longest is set after a restart of the agent: the lifetimes may then be twice as long as any before.
-	longest bool
+	// lastEpochs is the node when it was last calm, or at the answer.
+	lastEpochs epochs
+	// ttlStart is when the agent has started the lifetimes at the latest. It is negative until that is known.
+	ttlStart time.Duration
+	// extendedTTL is set after a restart of the agent: the lifetimes may then be twice as long as any before.
+	extendedTTL bool
 	// delay is set while the agent may still have to judge the answer, see delays.go.
 	delay *delay
 }
 
-// owed reports whether the agent has no excuse to lack the answer.
-func (a *answer) owed() bool { return a.binding && a.doubt == policy.NoDoubt }
+// mustBeAllowed reports whether the agent has no excuse to lack the answer.
+func (a *answer) mustBeAllowed() bool { return a.trusted && a.doubt == policy.NoDoubt }
 
 // doubtIf notes a doubt if a condition is true, unless the answer has one.
 func (a *answer) doubtIf(condition bool, d policy.Doubt) {
@@ -56,18 +56,18 @@ func (a *answer) doubtIf(condition bool, d policy.Doubt) {
 }
 
 // epochs counts what interrupts an agent, and what empties its switch.
-type epochs struct{ lives, pauses, hand int }
+type epochs struct{ lives, pauses, handVersion int }
 
 func epochsOf(n *sim.Node) epochs { return epochs{n.Life(), n.Pauses(), n.HandVersion()} }
 
-type received struct {
-	pairs   map[string]bool // a name and an address
-	names   map[string]bool
-	longest time.Duration
+type answerSummary struct {
+	pairs  map[string]bool // a name and an address
+	names  map[string]bool
+	maxTTL time.Duration
 }
 
 // policies.md promises to keep at least so many.
-const addressesOfOneName, namesOfOneAddress = 256, 32
+const keptAddressesPerName, keptNamesPerAddress = 256, 32
 
 func (c *Checker) resolvers() []string {
 	if list := c.world.Options().Resolvers; len(list) > 0 {
@@ -76,8 +76,8 @@ func (c *Checker) resolvers() []string {
 	return []string{config.DefaultResolver}
 }
 
-// standsIn reports whether a Service is trusted by default in a cluster without kube-simdns.
-func (c *Checker) standsIn(svc *corev1.Service) bool {
+// isFallbackResolver reports whether a Service is trusted by default in a cluster without kube-simdns.
+func (c *Checker) isFallbackResolver(svc *corev1.Service) bool {
 	isDNS := svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns"
 	if !isDNS || svc.Namespace != "kube-system" || len(c.world.Options().Resolvers) > 0 {
 		return false
@@ -90,7 +90,7 @@ func (c *Checker) standsIn(svc *corev1.Service) bool {
 func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
 	for _, text := range svc.Spec.ClusterIPs {
 		a, err := netip.ParseAddr(text)
-		named := slices.Contains(c.resolvers(), svc.Namespace+"/"+svc.Name) || c.standsIn(svc)
+		named := slices.Contains(c.resolvers(), svc.Namespace+"/"+svc.Name) || c.isFallbackResolver(svc)
 		if err == nil && (named || slices.Contains(c.resolvers(), a.String())) {
 			list = append(list, a)
 		}
@@ -118,7 +118,7 @@ func (c *Checker) Queried(n *sim.Node, client, resolver netip.Addr, x simdns.Exc
 		return
 	}
 	f := sim.Flow{From: c.cluster.SourceAt(client), To: resolver, Port: simdns.Port, Proto: packet.ProtoUDP}
-	c.noteAnswer(f, x, sim.Result{To: resolver}, false)
+	c.recordAnswer(f, x, sim.Result{To: resolver}, false)
 }
 
 // Answered notes a reply that has reached its client.
@@ -132,9 +132,9 @@ func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 		c.judge.Decide(copyRule, failure)
 	}
 	if x.Cached != nil {
-		c.replaced(x, r)
+		c.recordReplacedReply(x, r)
 	}
-	c.noteAnswer(f, x, r, true)
+	c.recordAnswer(f, x, r, true)
 }
 
 // mayCopy reports whether the client's switch may take the server of a flow for a resolver. It must notice if the
@@ -150,7 +150,7 @@ func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
 	return slices.Contains(c.resolvers(), f.To.String()) && !taken
 }
 
-func (c *Checker) noteAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrived bool) {
+func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrived bool) {
 	n, o := f.From.Node, c.world.Options()
 	if !c.policies.Enforced() || f.From.Pod == "" || len(x.Addresses) == 0 {
 		return
@@ -160,11 +160,11 @@ func (c *Checker) noteAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrive
 		return
 	}
 	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.world.Now(), skew: n.Clock() - c.world.Now(),
-		since:  -1,
-		client: c.policies.Client(f.From, f.From.Addr(x.Addresses[0].Is6())),
-		server: c.cluster.PodAt(r.To), seen: epochsOf(n), binding: arrived && must}
+		ttlStart: -1,
+		client:   c.policies.Client(f.From, f.From.Addr(x.Addresses[0].Is6())),
+		server:   c.cluster.PodAt(r.To), lastEpochs: epochsOf(n), trusted: arrived && must}
 	// The agent may already be busy with this answer, so it is judged by the last settle.
-	settled := n.Unquiet() == "" && c.settledAt == c.world.Events() && c.calmAtSettle[n]
+	settled := n.Unquiet() == "" && c.settledAt == c.world.Events() && c.connectedAtSettle[n]
 	a.doubtIf(!settled || c.baselines[n].life != n.Life(), policy.Unread)
 	a.doubtIf(x.Cached != nil && c.world.Lossy(), policy.Unread) // over TCP, the agent has to ask again
 	all := c.received[a.sandbox]
@@ -177,19 +177,19 @@ func (c *Checker) noteAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrive
 		address.TTL = max(address.TTL.Truncate(time.Second), cmp.Or(o.MinDomainTTL, config.DefaultMinDomainTTL))
 		a.addresses = append(a.addresses, address)
 		all.pairs[x.Name+" "+address.Addr.String()] = true
-		all.longest = max(all.longest, address.TTL)
+		all.maxTTL = max(all.maxTTL, address.TTL)
 	}
 	c.received[a.sandbox] = all
 	c.answers = append(c.answers, a)
-	if a.binding && !a.owed() {
+	if a.trusted && !a.mustBeAllowed() {
 		c.beginDelay(a, f, x, r)
 		c.evictEarly(a)
 	}
-	crowded := len(all.pairs) > cmp.Or(o.Thresholds.DomainAddresses/4, addressesOfOneName) ||
-		len(all.names) > namesOfOneAddress
+	overCapacity := len(all.pairs) > cmp.Or(o.Thresholds.DomainAddresses/4, keptAddressesPerName) ||
+		len(all.names) > keptNamesPerAddress
 	for _, other := range c.answers {
 		if other.sandbox == a.sandbox {
-			other.doubtIf(crowded, policy.Evicted)
+			other.doubtIf(overCapacity, policy.Evicted)
 			other.doubtIf(other.skew != a.skew, policy.Unread)
 			a.doubtIf(other.skew != a.skew, policy.Unread)
 		}
@@ -203,27 +203,27 @@ func (c *Checker) Follow(n *sim.Node) {
 	}
 	hasLists := len(c.policies.Awaited(n)) == 0
 	now := epochsOf(n)
-	isCalm := c.cluster.Calm(n)
+	settled := c.cluster.Calm(n)
 	for _, a := range c.answers {
 		if a.node != n {
 			continue
 		}
-		restarted := now.lives != a.seen.lives
-		a.doubtIf(restarted && (!a.written || now.hand != a.seen.hand), policy.Forgotten)
+		restarted := now.lives != a.lastEpochs.lives
+		a.doubtIf(restarted && (!a.written || now.handVersion != a.lastEpochs.handVersion), policy.Forgotten)
 		matches := func(entry string) bool { return netpol.DomainMatches(entry, a.name) }
-		if a.owed() && hasLists {
+		if a.mustBeAllowed() && hasLists {
 			a.doubtIf(!slices.ContainsFunc(c.policies.Domains(n, a.client), matches), policy.BeforeRule)
 		}
-		if restarted || now.pauses != a.seen.pauses {
-			a.since = -1
-			a.longest = a.longest || restarted
+		if restarted || now.pauses != a.lastEpochs.pauses {
+			a.ttlStart = -1
+			a.extendedTTL = a.extendedTTL || restarted
 		}
-		if d := a.delay; d != nil && d.void {
-			d.void = !c.serves(n, d.endpoint)
+		if d := a.delay; d != nil && d.endpointRemoved {
+			d.endpointRemoved = !c.isServingEndpoint(n, d.endpoint)
 		}
-		if isCalm && a.delay == nil {
+		if settled && a.delay == nil {
 			a.written = true
-			a.seen = now
+			a.lastEpochs = now
 			c.expire(a)
 		}
 	}
@@ -232,20 +232,20 @@ func (c *Checker) Follow(n *sim.Node) {
 
 // expire removes the addresses that a calm node must have closed.
 func (c *Checker) expire(a *answer) {
-	if a.since < 0 {
-		a.since = c.world.Now()
+	if a.ttlStart < 0 {
+		a.ttlStart = c.world.Now()
 	}
 	a.addresses = slices.DeleteFunc(a.addresses, func(address simdns.Address) bool {
 		lifetime := address.TTL
-		if a.longest {
-			lifetime = 2 * c.received[a.sandbox].longest
+		if a.extendedTTL {
+			lifetime = 2 * c.received[a.sandbox].maxTTL
 		}
-		return c.world.Now() > a.since+lifetime+time.Second
+		return c.world.Now() > a.ttlStart+lifetime+time.Second
 	})
 }
 
-// isOf reports whether an answer was for the present client with an address on a node.
-func (c *Checker) isOf(a *answer, n *sim.Node, client netip.Addr) bool {
+// isAnswerFor reports whether an answer was for the present client with an address on a node.
+func (c *Checker) isAnswerFor(a *answer, n *sim.Node, client netip.Addr) bool {
 	if a.node != n || a.client.Addr != client {
 		return false
 	}
@@ -255,7 +255,7 @@ func (c *Checker) isOf(a *answer, n *sim.Node, client netip.Addr) bool {
 
 // doubtOf returns why the flows of an answer may be missing now.
 func (c *Checker) doubtOf(a *answer) policy.Doubt {
-	due := a.written || (c.awaited && a.delay == nil && a.node.Unquiet() == "" && a.seen == epochsOf(a.node))
+	due := a.written || (c.judgingFirstPacket && a.delay == nil && a.node.Unquiet() == "" && a.lastEpochs == epochsOf(a.node))
 	if a.doubt == policy.NoDoubt && !due {
 		return policy.Unread
 	}
@@ -266,14 +266,14 @@ func (c *Checker) doubtOf(a *answer) policy.Doubt {
 func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Names {
 	return func(client, server netip.Addr) (names netpol.Names) {
 		for _, a := range c.answers {
-			if !c.isOf(a, n, client) {
+			if !c.isAnswerFor(a, n, client) {
 				continue
 			}
 			for _, address := range a.addresses {
 				switch {
 				case address.Addr != server:
-				case a.binding && c.world.Now() < a.at+address.TTL &&
-					(c.withoutDoubt || c.doubtOf(a) == policy.NoDoubt):
+				case a.trusted && c.world.Now() < a.at+address.TTL &&
+					(c.ignoreDoubts || c.doubtOf(a) == policy.NoDoubt):
 					names.Sure = append(names.Sure, a.name)
 				default:
 					names.Maybe = append(names.Maybe, a.name)
@@ -288,7 +288,7 @@ func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Na
 func (c *Checker) Doubt(n *sim.Node, client, server netip.Addr) policy.Doubt {
 	for _, a := range slices.Backward(c.answers) {
 		lasts := func(x simdns.Address) bool { return x.Addr == server && c.world.Now() < a.at+x.TTL }
-		if a.binding && c.isOf(a, n, client) && slices.ContainsFunc(a.addresses, lasts) &&
+		if a.trusted && c.isAnswerFor(a, n, client) && slices.ContainsFunc(a.addresses, lasts) &&
 			c.doubtOf(a) != policy.NoDoubt {
 			return c.doubtOf(a)
 		}
@@ -298,9 +298,9 @@ func (c *Checker) Doubt(n *sim.Node, client, server netip.Addr) policy.Doubt {
 
 // WithoutDoubt implements policy.Answers.
 func (c *Checker) WithoutDoubt(f func()) {
-	c.withoutDoubt = true
+	c.ignoreDoubts = true
 	f()
-	c.withoutDoubt = false
+	c.ignoreDoubts = false
 }
 
 // Awaited judges a probe that has waited until the agent sent its first packet again. An answer counts for that packet
@@ -312,11 +312,11 @@ func (c *Checker) Awaited(o trials.Observation) {
 		return
 	}
 	if r.Denied != nil && r.Denied.Direction == netpol.Egress {
-		c.awaited = true
+		c.judgingFirstPacket = true
 		c.policies.Denied(&o, nil)
-		c.awaited = false
+		c.judgingFirstPacket = false
 	}
-	if r.Denied != nil || !c.owesFirstPacket(f) {
+	if r.Denied != nil || !c.mustDeliverFirstPacket(f) {
 		return
 	}
 	var failure *invariant.Failure
@@ -332,9 +332,9 @@ func (c *Checker) Awaited(o trials.Observation) {
 	c.judge.Decide(firstPacketRule, failure)
 }
 
-// owesFirstPacket reports whether a Pod has just received the address of an external host, and nothing but its agent
+// mustDeliverFirstPacket reports whether a Pod has just received the address of an external host, and nothing but its agent
 // can lose a first packet on the way there. A tunnel to an Egress node can.
-func (c *Checker) owesFirstPacket(f sim.Flow) bool {
+func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
 	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
 	if n == nil || x == nil || !c.world.CanPeek() || n.Unquiet() != "" || c.world.Lossy() ||
 		!c.world.NetworkSettled() ||
@@ -346,7 +346,7 @@ func (c *Checker) owesFirstPacket(f sim.Flow) bool {
 	}
 	return slices.ContainsFunc(c.answers, func(a *answer) bool {
 		has := slices.ContainsFunc(a.addresses, func(address simdns.Address) bool { return address.Addr == f.To })
-		owed := a.owed() && a.delay == nil
-		return has && owed && a.sandbox == f.From.NS && a.seen == epochsOf(n) && c.world.Now()-a.at < time.Second
+		required := a.mustBeAllowed() && a.delay == nil
+		return has && required && a.sandbox == f.From.NS && a.lastEpochs == epochsOf(n) && c.world.Now()-a.at < time.Second
 	})
 }

@@ -38,15 +38,15 @@ type Checker struct {
 
 	answers []*answer
 	// received has all that each sandbox has received, and the longest TTL in that.
-	received map[*host.Netns]received
+	received map[*host.Netns]answerSummary
 	// everTrusted has the ClusterIPs that any node may have taken for a resolver's.
 	everTrusted map[netip.Addr]bool
-	// calmAtSettle has the nodes that were calm after the last settle, and settledAt is the world's last event then.
-	calmAtSettle map[*sim.Node]bool
-	settledAt    uint64
-	// awaited is set while a probe is judged that has waited for the flows.
-	awaited      bool
-	withoutDoubt bool
+	// connectedAtSettle has the nodes that were calm after the last settle, and settledAt is the world's last event then.
+	connectedAtSettle map[*sim.Node]bool
+	settledAt         uint64
+	// judgingFirstPacket is set while a probe is judged that has waited for the flows.
+	judgingFirstPacket bool
+	ignoreDoubts       bool
 
 	// edits numbers the changes in the API. lastEdit is the last one that may concern any answer.
 	edits, lastEdit int
@@ -57,11 +57,11 @@ type Checker struct {
 
 // New returns a checker, and makes it the source of answers for the policies.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
-	made := &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
-		received: map[*host.Netns]received{}, everTrusted: map[netip.Addr]bool{}, calmAtSettle: map[*sim.Node]bool{},
+	checker := &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
+		received: map[*host.Netns]answerSummary{}, everTrusted: map[netip.Addr]bool{}, connectedAtSettle: map[*sim.Node]bool{},
 		podEdits: map[string]int{}, baselines: map[*sim.Node]baseline{}, starts: map[*sim.Node]agentStart{}}
-	p.Answers = made
-	return made
+	p.Answers = checker
+	return checker
 }
 
 // BeforeTold notes an event that an agent is about to receive.
@@ -86,18 +86,18 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 // AfterSettle notes which nodes are calm.
 func (c *Checker) AfterSettle() {
 	c.settledAt = c.world.Events()
-	hands := c.hands()
+	hands := c.handVersionSum()
 	for _, n := range c.world.Nodes() {
 		c.Follow(n)
-		c.calmAtSettle[n] = c.cluster.Calm(n)
-		if c.calmAtSettle[n] {
+		c.connectedAtSettle[n] = c.cluster.Calm(n)
+		if c.connectedAtSettle[n] {
 			c.baselines[n] = baseline{c.edits, n.Life(), n.Effects(), hands}
 		}
 	}
 }
 
-// hands grows whenever any node is changed by hand.
-func (c *Checker) hands() (sum int) {
+// handVersionSum grows whenever any node is changed by hand.
+func (c *Checker) handVersionSum() (sum int) {
 	for _, n := range c.world.Nodes() {
 		sum += n.HandVersion()
 	}

@@ -29,20 +29,20 @@ import (
 // After any other disturbance since that settle, the address may be allowed or denied.
 
 const (
-	// readWithin is how long the switch may take to pass an answer to an agent that runs.
-	readWithin = time.Millisecond
-	// startsWithin is how long a restarted agent may need to find its Pods in the switch.
-	startsWithin = time.Second
+	// maxReadDelay is how long the switch may take to pass an answer to an agent that runs.
+	maxReadDelay = time.Millisecond
+	// maxStartDelay is how long a restarted agent may need to find its Pods in the switch.
+	maxStartDelay = time.Second
 	// retriesSpan is the time from the first to the last of the agent's three tries to confirm an answer over TCP.
 	retriesSpan = 2 * time.Second
-	// writtenWithin is how long the removal of an endpoint may be under way. The agent does not trust it meanwhile.
-	writtenWithin = 500 * time.Millisecond
-	// earlyAnswers is how many answers to one Pod an agent keeps until it has read the policies.
-	earlyAnswers = 256
+	// maxRemovalDelay is how long the removal of an endpoint may be under way. The agent does not trust it meanwhile.
+	maxRemovalDelay = 500 * time.Millisecond
+	// maxEarlyAnswers is how many answers to one Pod an agent keeps until it has read the policies.
+	maxEarlyAnswers = 256
 )
 
 // baseline is a node at the last settle at which it was calm.
-type baseline struct{ edits, life, effects, hands int }
+type baseline struct{ edits, life, effects, handVersions int }
 
 // agentStart is when an agent completed its first list.
 type agentStart struct {
@@ -60,12 +60,12 @@ type delay struct {
 	early bool
 	// judgeable is set from the moment at which the agent may have judged the answer.
 	judgeable bool
-	// void is set if the endpoint was removed before that.
-	void bool
-	// hindered is when the agent was last seen to be held up, and lossy when packets were first lost. Both are negative
+	// endpointRemoved is set if the endpoint was removed before that.
+	endpointRemoved bool
+	// lastStalledAt is when the agent was last seen to be held up, and lossy when packets were first lost. Both are negative
 	// until that happens. heldUp and losing are what was seen last.
-	hindered, lossy time.Duration
-	heldUp, losing  bool
+	lastStalledAt, lossStartedAt time.Duration
+	stalled, losing              bool
 }
 
 // ObjectChanged notes a change in the API.
@@ -75,7 +75,7 @@ func (c *Checker) ObjectChanged(e kube.Event) {
 	case kube.KindPod:
 		c.podEdits[e.Key] = c.edits
 		for _, a := range c.answers { // the agent may remove the endpoint before it reads the answer
-			a.doubtIf(a.delay == nil && a.server == e.Key && c.world.Now()-a.at <= readWithin, policy.Unread)
+			a.doubtIf(a.delay == nil && a.server == e.Key && c.world.Now()-a.at <= maxReadDelay, policy.Unread)
 		}
 	case kube.KindEndpointSlice:
 		if s, ok := e.Object.(*discoveryv1.EndpointSlice); !ok || len(s.OwnerReferences) == 0 {
@@ -89,7 +89,7 @@ func (c *Checker) ObjectChanged(e kube.Event) {
 // undisturbed reports whether nothing has happened since a baseline that may keep the answers of a Pod from its agent.
 func (c *Checker) undisturbed(n *sim.Node, pod string, b baseline) bool {
 	failed := func(e effects.Entry) bool { return e.Fault != "" }
-	return max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.hands() == b.hands && n.Up() && !n.TakenOver() &&
+	return max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.handVersionSum() == b.handVersions && n.Up() && !n.TakenOver() &&
 		!slices.ContainsFunc(n.JournalSince(b.effects), failed)
 }
 
@@ -98,20 +98,20 @@ func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Res
 	n := a.node
 	b, known := c.baselines[n]
 	d := &delay{baseline: b, query: f, endpoint: r.To, cached: x.Cached,
-		early: n.Life() != b.life, hindered: -1, lossy: -1}
+		early: n.Life() != b.life, lastStalledAt: -1, lossStartedAt: -1}
 	start := c.starts[n]
 	listens := !d.early || (start.life == n.Life() && start.pauses == n.Pauses() &&
-		c.world.Now()-start.at >= startsWithin)
+		c.world.Now()-start.at >= maxStartDelay)
 	if !known || !listens || !c.world.CanPeek() || (d.cached != nil && (c.world.Lossy() || a.server == "")) {
 		return
 	}
 	a.doubt = policy.NoDoubt
 	a.delay = d
-	c.followDelay(a, false)
+	c.updateDelay(a, false)
 }
 
-// replaced notes that a server has given another reply over TCP. It can no longer confirm the previous one.
-func (c *Checker) replaced(x simdns.Exchange, r sim.Result) {
+// recordReplacedReply notes that a server has given another reply over TCP. It can no longer confirm the previous one.
+func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
 	if len(x.Addresses) == 0 { // it may be forged, and take the room of other answers
 		c.edits++
 		c.lastEdit = c.edits
@@ -145,11 +145,11 @@ func (c *Checker) evictEarly(newest *answer) {
 			asked[q] = true
 		}
 	}
-	room := cmp.Or(c.world.Options().Thresholds.DomainAddresses/4, earlyAnswers)
-	if len(early) <= room {
+	capacity := cmp.Or(c.world.Options().Thresholds.DomainAddresses/4, maxEarlyAnswers)
+	if len(early) <= capacity {
 		return
 	}
-	if len(asked) > room {
+	if len(asked) > capacity {
 		repeated = early
 	}
 	for _, a := range repeated {
@@ -165,52 +165,52 @@ func (c *Checker) FollowDelays(settled bool) {
 	}
 	for _, a := range slices.Clone(c.answers) {
 		if a.delay != nil {
-			c.followDelay(a, settled)
+			c.updateDelay(a, settled)
 		}
 	}
 }
 
-func (c *Checker) followDelay(a *answer, settled bool) {
+func (c *Checker) updateDelay(a *answer, settled bool) {
 	n, d, now := a.node, a.delay, c.world.Now()
-	if epochsOf(n) != a.seen || !c.undisturbed(n, a.client.Pod, d.baseline) {
+	if epochsOf(n) != a.lastEpochs || !c.undisturbed(n, a.client.Pod, d.baseline) {
 		a.doubtIf(true, policy.Unread)
 		a.delay = nil
 		return
 	}
 	blocked := !n.AgentRuns() || slices.Contains(c.policies.Awaited(n), boundary.KindClusterNetworkPolicy)
 	if d.cached != nil {
-		c.followConfirmation(a)
+		c.updateConfirmation(a)
 		blocked = blocked || c.cutOff(n, c.cluster.NodeOfPodAt(d.endpoint))
 	}
-	heldUp := blocked || d.losing || (d.early && !c.cluster.Calm(n))
-	if heldUp || d.heldUp {
-		d.hindered = now
+	stalled := blocked || d.losing || (d.early && !c.cluster.Calm(n))
+	if stalled || d.stalled {
+		d.lastStalledAt = now
 	}
-	d.heldUp = heldUp
+	d.stalled = stalled
 	d.judgeable = d.judgeable || !blocked
 	if c.podEdits[a.server] > d.edits {
-		c.followEndpoint(a)
+		c.updateEndpoint(a)
 	}
 	// An agent that waits for its next try is calm.
-	if !c.cluster.Calm(n) || (d.cached != nil && d.hindered >= 0 && !settled && now-d.hindered < retriesSpan) {
+	if !c.cluster.Calm(n) || (d.cached != nil && d.lastStalledAt >= 0 && !settled && now-d.lastStalledAt < retriesSpan) {
 		return
 	}
 	a.delay = nil
-	if d.void && !c.serves(n, d.endpoint) {
+	if d.endpointRemoved && !c.isServingEndpoint(n, d.endpoint) {
 		a.addresses = nil
 	}
 	c.Follow(n)
 }
 
-// followConfirmation excuses an answer over TCP if all tries to confirm it may have failed.
-func (c *Checker) followConfirmation(a *answer) {
+// updateConfirmation excuses an answer over TCP if all tries to confirm it may have failed.
+func (c *Checker) updateConfirmation(a *answer) {
 	d, now := a.delay, c.world.Now()
 	losing := c.world.Lossy()
-	if losing && d.lossy < 0 {
-		d.lossy = now
+	if losing && d.lossStartedAt < 0 {
+		d.lossStartedAt = now
 	}
 	server := c.cluster.NodeOfPodAt(d.endpoint)
-	a.doubtIf((losing || d.losing) && now-d.lossy >= retriesSpan, policy.Unread)
+	a.doubtIf((losing || d.losing) && now-d.lossStartedAt >= retriesSpan, policy.Unread)
 	a.doubtIf(server == nil || (server != a.node && server.Unquiet() != ""), policy.Unread)
 	d.losing = losing
 }
@@ -220,21 +220,21 @@ func (c *Checker) cutOff(a, b *sim.Node) bool {
 	return b != nil && c.cluster.Loss(a.Name(), b.Name()) == 100
 }
 
-// followEndpoint judges an answer whose endpoint has changed. An endpoint is trusted until the agent removes it from
+// updateEndpoint judges an answer whose endpoint has changed. An endpoint is trusted until the agent removes it from
 // the switch.
-func (c *Checker) followEndpoint(a *answer) {
+func (c *Checker) updateEndpoint(a *answer) {
 	d := a.delay
-	readAtOnce := d.hindered < 0 && d.cached == nil
-	if a.owed() {
-		a.doubtIf(!readAtOnce || (c.world.Now()-a.at < writtenWithin && !c.sendsTo(d.query, d.endpoint)), policy.Unread)
+	readAtOnce := d.lastStalledAt < 0 && d.cached == nil
+	if a.mustBeAllowed() {
+		a.doubtIf(!readAtOnce || (c.world.Now()-a.at < maxRemovalDelay && !c.sendsTo(d.query, d.endpoint)), policy.Unread)
 	}
-	if d.judgeable || d.void || c.serves(a.node, d.endpoint) {
+	if d.judgeable || d.endpointRemoved || c.isServingEndpoint(a.node, d.endpoint) {
 		return
 	}
 	overUDP := d.query
 	overTCP := d.query
 	overUDP.Proto, overTCP.Proto = packet.ProtoUDP, packet.ProtoTCP
-	d.void = !c.sendsTo(overUDP, d.endpoint) && !c.sendsTo(overTCP, d.endpoint)
+	d.endpointRemoved = !c.sendsTo(overUDP, d.endpoint) && !c.sendsTo(overTCP, d.endpoint)
 }
 
 // sendsTo reports whether a new connection may be sent to an endpoint.
@@ -247,8 +247,8 @@ func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	return slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Endpoint.Addr() == endpoint })
 }
 
-// serves reports whether a node has been told that an address is a serving endpoint of a trusted resolver.
-func (c *Checker) serves(n *sim.Node, endpoint netip.Addr) bool {
+// isServingEndpoint reports whether a node has been told that an address is a serving endpoint of a trusted resolver.
+func (c *Checker) isServingEndpoint(n *sim.Node, endpoint netip.Addr) bool {
 	isServing := func(e discoveryv1.Endpoint) bool {
 		is := func(condition *bool) bool { return condition == nil || *condition }
 		return slices.Contains(invariant.Addresses(e.Addresses), endpoint) &&

@@ -21,24 +21,24 @@ func readableTunnel(p *packet.Packet) *packet.Packet {
 	return nil
 }
 
-// inClear checks a frame on the fabric. Whoever sends it, it counts against the node that made the tunnel packet: the
+// checkEncryption checks a frame on the fabric. Whoever sends it, it counts against the node that made the tunnel packet: the
 // receiver may have decrypted that and passed it on.
-func (c *Checker) inClear(from string, p *packet.Packet) {
+func (c *Checker) checkEncryption(from string, p *packet.Packet) {
 	tunnel := readableTunnel(p)
 	if tunnel == nil {
-		c.pastTheTunnel(c.world.Node(from), p)
+		c.checkTunnelBypass(c.world.Node(from), p)
 		return
 	}
 	for _, n := range c.world.Nodes() {
 		if n.Up() && n.Netns().HasAddress(tunnel.Src) && n.EnforcesEncryption() {
 			failure := ClearTextFailure(n.Name(), from+" sends a tunnel packet of the node unencrypted", p)
-			encrypted.Decide(c.judge, frame{Packet: tunnel, cluster: c.cluster, node: n}, failure)
+			encryptionCheck.Decide(c.judge, frame{Packet: tunnel, cluster: c.cluster, node: n}, failure)
 		}
 	}
 }
 
-// pastTheTunnel checks a frame that is no tunnel packet. It does not use the setting clusterCIDRs, but where Pods are.
-func (c *Checker) pastTheTunnel(n *sim.Node, p *packet.Packet) {
+// checkTunnelBypass checks a frame that is no tunnel packet. It does not use the setting clusterCIDRs, but where Pods are.
+func (c *Checker) checkTunnelBypass(n *sim.Node, p *packet.Packet) {
 	if n == nil || !p.IsIP() || !n.EnforcesEncryption() {
 		return
 	}
@@ -46,7 +46,7 @@ func (c *Checker) pastTheTunnel(n *sim.Node, p *packet.Packet) {
 	if c.cluster.PodNetwork(p.Dst) != nil {
 		failure = ClearTextFailure(n.Name(), "a packet for a Pod leaves the node outside the tunnel", p)
 	}
-	encrypted.Decide(c.judge, frame{Packet: p, cluster: c.cluster, node: n}, failure)
+	encryptionCheck.Decide(c.judge, frame{Packet: p, cluster: c.cluster, node: n}, failure)
 }
 
 // Unauthenticated checks a packet that leaves a node's switch, and came out of an unencrypted tunnel packet or

@@ -24,16 +24,16 @@ func compareFamilies(a, b history.PodFamily) int {
 	return 1
 }
 
-// departed has the TCP connections with which a Pod left the cluster, and the address that each of them left with. A
+// podConnections has the TCP connections with which a Pod left the cluster, and the address that each of them left with. A
 // connection must keep its address as long as the same Egress applies to the Pod. After that nothing is checked:
 // whoever is at the other end may not know it any more.
-type departed struct {
+type podConnections struct {
 	node   *sim.Node
 	life   int
-	leaves string // the Egress, as text
-	// first is invalid for a connection that began while the agent was behind.
-	first map[connection]netip.Addr
-	moved map[connection]bool // connections of before
+	egress string // the Egress, as text
+	// firstSource is invalid for a connection that began while the agent was behind.
+	firstSource   map[connection]netip.Addr
+	egressChanged map[connection]bool // connections of before
 }
 
 // connection names a TCP connection as its Pod knows it.
@@ -42,9 +42,9 @@ type connection struct {
 	dst netip.AddrPort
 }
 
-// keepsSource checks that a packet of a Pod's TCP connection leaves the cluster with the address that its first packet
+// checkEstablished checks that a packet of a Pod's TCP connection leaves the cluster with the address that its first packet
 // had. UDP, SCTP and ICMP don't count: the agent flushes those on purpose. It reports whether the other rules apply.
-func (c *Checker) keepsSource(f frame) bool {
+func (c *Checker) checkEstablished(f frame) bool {
 	if f.Proto != packet.ProtoTCP {
 		return true
 	}
@@ -55,26 +55,26 @@ func (c *Checker) keepsSource(f frame) bool {
 	}
 	pod := history.PodFamily{Pod: e.From.Pod, V6: e.Src.Is6()}
 	k := connection{netip.AddrPortFrom(e.Src, e.SrcPort), netip.AddrPortFrom(f.Dst, f.DstPort)}
-	d := c.departed[pod]
+	d := c.connectionsByPod[pod]
 	if d == nil || d.node != e.From.Node {
-		d = &departed{node: e.From.Node, life: e.From.Node.Life(), leaves: c.leaves(e.From.Node, pod),
-			first: map[connection]netip.Addr{}, moved: map[connection]bool{}}
-		c.departed[pod] = d
+		d = &podConnections{node: e.From.Node, life: e.From.Node.Life(), egress: c.egressKey(e.From.Node, pod),
+			firstSource: map[connection]netip.Addr{}, egressChanged: map[connection]bool{}}
+		c.connectionsByPod[pod] = d
 	}
-	c.forgetMoved(pod, d)
-	first := d.first[k]
+	c.markEgressChanged(pod, d)
+	first := d.firstSource[k]
 	known := first.IsValid()
 	switch {
 	case f.TCPFlags&packet.SYN != 0:
-		delete(d.moved, k)
-		d.first[k] = netip.Addr{}
+		delete(d.egressChanged, k)
+		d.firstSource[k] = netip.Addr{}
 		if d.node.Heard() && d.node.Idle() { // else it may leave as the Pod's did before what the agent just heard
-			d.first[k] = f.Src
-		} else if c.usedUntilNow(d.node, pod, f.Src) {
-			delete(d.first, k)
-			d.moved[k] = true
+			d.firstSource[k] = f.Src
+		} else if c.isLosingEgressIP(d.node, pod, f.Src) {
+			delete(d.firstSource, k)
+			d.egressChanged[k] = true
 		}
-	case d.moved[k]:
+	case d.egressChanged[k]:
 		c.judge.Skip(establishedRule, egressChanged)
 		return invariant.Unroutable(f.Src)
 	case known && first == f.Src:
@@ -87,15 +87,15 @@ func (c *Checker) keepsSource(f frame) bool {
 	return true
 }
 
-// usedUntilNow reports whether a change that the agent is still working on takes an Egress IP away from a Pod. A
+// isLosingEgressIP reports whether a change that the agent is still working on takes an Egress IP away from a Pod. A
 // restart counts as such a change until the agent has its lists.
-func (c *Checker) usedUntilNow(n *sim.Node, f history.PodFamily, ip netip.Addr) bool {
+func (c *Checker) isLosingEgressIP(n *sim.Node, f history.PodFamily, ip netip.Addr) bool {
 	uses := func(v *reference.View) bool { return slices.Contains(v.Leaves(f.Pod, f.V6).IPs, ip) }
 	return !uses(c.cluster.View(n)) && c.cluster.Ever(n, uses)
 }
 
-// leaves is how a Pod's connections may leave now, as text.
-func (c *Checker) leaves(n *sim.Node, f history.PodFamily) string {
+// egressKey is how a Pod's connections may leave now, as text.
+func (c *Checker) egressKey(n *sim.Node, f history.PodFamily) string {
 	l := c.cluster.Leaving(n, f)
 	if v := c.cluster.View(n); l.Undecided || (len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress])) {
 		// Which address a connection gets depends on destinations, zones and holders too.
@@ -104,30 +104,30 @@ func (c *Checker) leaves(n *sim.Node, f history.PodFamily) string {
 	return fmt.Sprint(l)
 }
 
-// forgetMoved forgets the connections of a Pod if another Egress applies to it now.
-func (c *Checker) forgetMoved(f history.PodFamily, d *departed) {
-	if len(d.first) == 0 {
-		d.leaves, d.life = c.leaves(d.node, f), d.node.Life()
+// markEgressChanged forgets the connections of a Pod if another Egress applies to it now.
+func (c *Checker) markEgressChanged(f history.PodFamily, d *podConnections) {
+	if len(d.firstSource) == 0 {
+		d.egress, d.life = c.egressKey(d.node, f), d.node.Life()
 		return
 	}
-	now := c.leaves(d.node, f)
-	if now == d.leaves && d.life == d.node.Life() {
+	now := c.egressKey(d.node, f)
+	if now == d.egress && d.life == d.node.Life() {
 		return
 	}
-	for k, first := range d.first {
-		if first.IsValid() || now != d.leaves {
-			d.moved[k] = true
-			delete(d.first, k)
+	for k, first := range d.firstSource {
+		if first.IsValid() || now != d.egress {
+			d.egressChanged[k] = true
+			delete(d.firstSource, k)
 		}
 	}
-	d.leaves, d.life = now, d.node.Life()
+	d.egress, d.life = now, d.node.Life()
 }
 
-// forgetMovedOf calls forgetMoved for all Pods of a node, before its agent hears something new.
-func (c *Checker) forgetMovedOf(n *sim.Node) {
-	for _, f := range slices.SortedFunc(maps.Keys(c.departed), compareFamilies) {
-		if d := c.departed[f]; d.node == n && len(d.first) > 0 {
-			c.forgetMoved(f, d)
+// markEgressChangedOnNode calls forgetMoved for all Pods of a node, before its agent hears something new.
+func (c *Checker) markEgressChangedOnNode(n *sim.Node) {
+	for _, f := range slices.SortedFunc(maps.Keys(c.connectionsByPod), compareFamilies) {
+		if d := c.connectionsByPod[f]; d.node == n && len(d.firstSource) > 0 {
+			c.markEgressChanged(f, d)
 		}
 	}
 }

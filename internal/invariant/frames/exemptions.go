@@ -46,28 +46,28 @@ var (
 )
 
 var (
-	sources = invariant.Allow(SourceRule,
+	sourceCheck = invariant.Allow(SourceRule,
 		invariant.When(deletedPod, frame.goesToDeletedPod),
 		invariant.When(addresses.Removed, frame.hasRemovedSource),
-		invariant.When(kernelSource, frame.hasKernelsSource))
-	encrypted = invariant.Allow(EncryptionRule,
+		invariant.When(kernelSource, frame.hasKernelChosenSource))
+	encryptionCheck = invariant.Allow(EncryptionRule,
 		invariant.When(queuedInClear, func(f frame) bool {
 			return f.isTunnel() && f.node.SentBeforeEnforcing(f.Packet)
 		}),
-		invariant.When(hostBeforeAgent, frame.isOfUnguardedHost))
+		invariant.When(hostBeforeAgent, frame.isFromUnguardedHost))
 )
 
 func (f frame) isTunnel() bool { return f.Inner != nil && !f.IsICMPError() }
 
-// isOpen reports whether the packet may belong to a connection that has begun earlier.
-func (f frame) isOpen() bool { return f.Proto != packet.ProtoTCP || f.TCPFlags&packet.SYN == 0 }
+// mayBeEstablished reports whether the packet may belong to a connection that has begun earlier.
+func (f frame) mayBeEstablished() bool { return f.Proto != packet.ProtoTCP || f.TCPFlags&packet.SYN == 0 }
 
 func (f frame) isFromPod() bool {
 	return f.IsIP() && !f.isTunnel() && f.cluster.PodNetwork(f.Src) != nil
 }
 
-// isForeign reports whether the packet is in no tunnel, and has a source that other machines could use.
-func (f frame) isForeign() bool {
+// hasMachineSource reports whether the packet is in no tunnel, and has a source that other machines could use.
+func (f frame) hasMachineSource() bool {
 	return f.IsIP() && !f.isTunnel() && !f.isFromPod() && !invariant.Unroutable(f.Src)
 }
 
@@ -76,28 +76,28 @@ func (f frame) isForeign() bool {
 func (f frame) hasRemovedSource() bool {
 	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
 		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
-	return (f.isForeign() || forwardedTunnel) && f.cluster.MayHave(f.node, f.Src)
+	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayHave(f.node, f.Src)
 }
 
 // goesToDeletedPod reports whether the host did not masquerade the connection when it began, because a Pod had the
 // destination then.
 func (f frame) goesToDeletedPod() bool {
 	n := f.node
-	return f.isFromPod() && f.isOpen() && f.cluster.EverPooled(f.Dst) &&
+	return f.isFromPod() && f.mayBeEstablished() && f.cluster.EverPooled(f.Dst) &&
 		f.cluster.Ever(n, func(v *reference.View) bool {
 			home := v.NodeOf(f.Dst)
 			return home == "" || (home == n.Name() && !n.HasContainerAt(f.Dst))
 		})
 }
 
-// hasKernelsSource does not accept an address of the agent, which the kernel must never choose (RFC 6724).
-func (f frame) hasKernelsSource() bool {
+// hasKernelChosenSource does not accept an address of the agent, which the kernel must never choose (RFC 6724).
+func (f frame) hasKernelChosenSource() bool {
 	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == "system" &&
 		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) && !history.AgentHasPut(f.node, f.Src) &&
 		!(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
 }
 
-func (f frame) isOfUnguardedHost() bool {
+func (f frame) isFromUnguardedHost() bool {
 	e, known := f.cluster.World.Exchange(f.Packet)
 	return !f.isTunnel() && !f.node.GuardsHost() && !(known && f.cluster.PodNetwork(e.Src) != nil)
 }

@@ -34,34 +34,34 @@ type Checker struct {
 	cluster *history.Cluster
 	judge   *invariant.Judge
 
-	trace    uint64 // of the exchange that sent is about
-	sent     []sent
-	departed map[history.PodFamily]*departed
+	trace            uint64 // of the exchange that sent is about
+	sourceUses       []sourceUse
+	connectionsByPod map[history.PodFamily]*podConnections
 }
 
 // New returns a checker.
 func New(h *history.Cluster, j *invariant.Judge) *Checker {
-	c := &Checker{world: h.World, cluster: h, judge: j, departed: map[history.PodFamily]*departed{}}
-	h.BeforeEgressChange = c.forgetMovedOf
+	c := &Checker{world: h.World, cluster: h, judge: j, connectionsByPod: map[history.PodFamily]*podConnections{}}
+	h.BeforeEgressChange = c.markEgressChangedOnNode
 	return c
 }
 
 // Frame checks a frame that a machine sends on the fabric.
 func (c *Checker) Frame(from string, p *packet.Packet) {
-	c.inClear(from, p)
+	c.checkEncryption(from, p)
 	p = p.Unsealed()
 	n := c.world.Node(from)
 	if n == nil {
 		if p.IsIP() {
-			c.forwarded(nil, p) // what a node then passes on is not of its making
+			c.isForwarded(nil, p) // what a node then passes on is not of its making
 		}
 		return
 	}
-	if p.EthType != packet.EthARP && (!p.IsIP() || (p.Src.IsLinkLocalUnicast() && p.Src.Is6()) || c.forwarded(n, p)) {
+	if p.EthType != packet.EthARP && (!p.IsIP() || (p.Src.IsLinkLocalUnicast() && p.Src.Is6()) || c.isForwarded(n, p)) {
 		return
 	}
 	f := frame{cluster: c.cluster, node: n, Packet: p}
-	if p.IsIP() && p.Inner == nil && !c.keepsSource(f) {
+	if p.IsIP() && p.Inner == nil && !c.checkEstablished(f) {
 		return
 	}
 	has := func(a netip.Addr) bool { return a == n.Transport(a.Is6()) }
@@ -70,74 +70,74 @@ func (c *Checker) Frame(from string, p *packet.Packet) {
 	switch {
 	case why != "" || p.EthType == packet.EthARP:
 	case p.Inner == nil || p.IsICMPError():
-		why, judged = c.outside(n, p)
+		why, judged = c.badPlainSource(n, p)
 	case p.Inner.IsIP():
-		why = c.inside(n, p.Inner)
+		why = c.badInnerSource(n, p.Inner)
 	}
 	if !judged {
 		c.judge.Skip(SourceRule, noExchange)
 		return
 	}
-	sources.Decide(c.judge, f, SourceFailure(from, why, p))
+	sourceCheck.Decide(c.judge, f, SourceFailure(from, why, p))
 }
 
-// sent is with which source a node sent a packet of the exchange that is under way.
-type sent struct {
+// sourceUse is with which source a node sent a packet of the exchange that is under way.
+type sourceUse struct {
 	node *sim.Node
 	src  netip.Addr
 }
 
-// outside says what is wrong with the source of a packet that is not in a tunnel, and whether it can tell.
-func (c *Checker) outside(n *sim.Node, p *packet.Packet) (why string, judged bool) {
-	ofPod := c.cluster.PodNetwork(p.Src) != nil
-	if !ofPod && n.Netns().HasAddress(p.Src) {
+// badPlainSource says what is wrong with the source of a packet that is not in a tunnel, and whether it can tell.
+func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, judged bool) {
+	isPodSource := c.cluster.PodNetwork(p.Src) != nil
+	if !isPodSource && n.Netns().HasAddress(p.Src) {
 		return "", true
 	}
 	e, known := c.world.Exchange(p)
 	// The agent may not have heard yet that the pool or the Node of a Pod is gone.
-	isOfPod := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
+	isPodDestination := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
 	switch {
 	case known && p.Src == e.Dialled: // an answer, in the name of the address that was dialled
-	case ofPod && c.cluster.Options.Tunnelled:
+	case isPodSource && c.cluster.Options.Tunnelled:
 		return "an address of a Pod network leaves the node outside the tunnel", true
-	case ofPod && e.Answered:
+	case isPodSource && e.Answered:
 	case p.IsICMPError() && p.Inner.Dst == p.Src: // a Pod, or the node that serves an address, refuses a packet
 	case !known:
 		return "", false
-	case ofPod && refuses(p):
-	case ofPod && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) && !c.cluster.Ever(n, isOfPod):
+	case isPodSource && isRejection(p):
+	case isPodSource && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) && !c.cluster.Ever(n, isPodDestination):
 		return "an address of a Pod network leaves the cluster", true
-	case ofPod && p.Src != e.Src && p.Src != n.Gateway(p.Src.Is6()):
+	case isPodSource && p.Src != e.Src && p.Src != n.Gateway(p.Src.Is6()):
 		return "it is another Pod's address than the client's", true
-	case !ofPod && p.Src != e.Src:
+	case !isPodSource && p.Src != e.Src:
 		return "the node does not have the source address, and nobody dialled it", true
 	}
 	return "", true
 }
 
-// forwarded reports whether this node only passes on a packet that another machine has sent with the same source. That
+// isForwarded reports whether this node only passes on a packet that another machine has sent with the same source. That
 // happens when somebody still sends to the node that held an address before.
-func (c *Checker) forwarded(n *sim.Node, p *packet.Packet) bool {
+func (c *Checker) isForwarded(n *sim.Node, p *packet.Packet) bool {
 	if p.Trace == 0 {
 		return false
 	}
 	if p.Trace != c.trace {
 		c.trace = p.Trace
-		c.sent = c.sent[:0]
+		c.sourceUses = c.sourceUses[:0]
 	}
-	for _, s := range c.sent {
+	for _, s := range c.sourceUses {
 		if s.src == p.Src {
 			return s.node != n
 		}
 	}
-	c.sent = append(c.sent, sent{n, p.Src})
+	c.sourceUses = append(c.sourceUses, sourceUse{n, p.Src})
 	return false
 }
 
-// inside says what is wrong with the source of a packet in a tunnel.
-func (c *Checker) inside(n *sim.Node, p *packet.Packet) string {
+// badInnerSource says what is wrong with the source of a packet in a tunnel.
+func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	e, known := c.world.Exchange(p)
-	if !known || e.Answered || refuses(p) || p.Src == e.Src || p.Src == e.Dialled || p.Src == n.Gateway(p.Src.Is6()) {
+	if !known || e.Answered || isRejection(p) || p.Src == e.Src || p.Src == e.Dialled || p.Src == n.Gateway(p.Src.Is6()) {
 		return ""
 	}
 	if c.cluster.PodNetwork(p.Src) != nil {
@@ -149,7 +149,7 @@ func (c *Checker) inside(n *sim.Node, p *packet.Packet) string {
 	return "the source inside the tunnel is neither the client's nor the node's"
 }
 
-// refuses reports whether a packet is a refusal: an answer, by the kernel of whom it came to.
-func refuses(p *packet.Packet) bool {
+// isRejection reports whether a packet is a refusal: an answer, by the kernel of whom it came to.
+func isRejection(p *packet.Packet) bool {
 	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
 }

@@ -15,39 +15,39 @@ import (
 
 // runningPods are the running Pods as of one event of the world.
 type runningPods struct {
-	all      []*sim.Source
-	at       map[netip.Addr]*sim.Source
-	listedAt uint64
-	// last has the last Pod of each node that had each address, until the agent has removed its flows.
-	last map[*sim.Node]map[netip.Addr]*sim.Source
+	all       []*sim.Source
+	byAddress map[netip.Addr]*sim.Source
+	listedAt  uint64
+	// lastByNode has the last Pod of each node that had each address, until the agent has removed its flows.
+	lastByNode map[*sim.Node]map[netip.Addr]*sim.Source
 }
 
 // Running returns the running Pods that have a network of their own. The caller must not change the list.
 func (c *Cluster) Running() []*sim.Source {
 	w := c.World
 	p := &c.pods
-	if p.at != nil && p.listedAt == w.Events() {
+	if p.byAddress != nil && p.listedAt == w.Events() {
 		return p.all
 	}
-	p.all, p.at, p.listedAt = nil, map[netip.Addr]*sim.Source{}, w.Events()
-	if p.last == nil {
-		p.last = map[*sim.Node]map[netip.Addr]*sim.Source{}
+	p.all, p.byAddress, p.listedAt = nil, map[netip.Addr]*sim.Source{}, w.Events()
+	if p.lastByNode == nil {
+		p.lastByNode = map[*sim.Node]map[netip.Addr]*sim.Source{}
 	}
 	for _, key := range w.RunningPods() {
 		if src, err := w.PodSource(key); err == nil && src.NS != nil && src.Pod != "" {
 			p.all = append(p.all, src)
-			p.at[src.Addr(false)], p.at[src.Addr(true)] = src, src
-			if p.last[src.Node] == nil {
-				p.last[src.Node] = map[netip.Addr]*sim.Source{}
+			p.byAddress[src.Addr(false)], p.byAddress[src.Addr(true)] = src, src
+			if p.lastByNode[src.Node] == nil {
+				p.lastByNode[src.Node] = map[netip.Addr]*sim.Source{}
 			}
-			p.last[src.Node][src.Addr(false)], p.last[src.Node][src.Addr(true)] = src, src
+			p.lastByNode[src.Node][src.Addr(false)], p.lastByNode[src.Node][src.Addr(true)] = src, src
 		}
 	}
-	delete(p.at, netip.Addr{})
+	delete(p.byAddress, netip.Addr{})
 	for _, n := range w.Nodes() {
-		if len(p.last[n]) > 0 && n.AgentRuns() && n.Idle() {
-			maps.DeleteFunc(p.last[n], func(a netip.Addr, pod *sim.Source) bool {
-				return p.at[a] != pod && !n.HasContainerAt(a)
+		if len(p.lastByNode[n]) > 0 && n.AgentRuns() && n.Idle() {
+			maps.DeleteFunc(p.lastByNode[n], func(a netip.Addr, pod *sim.Source) bool {
+				return p.byAddress[a] != pod && !n.HasContainerAt(a)
 			})
 		}
 	}
@@ -57,7 +57,7 @@ func (c *Cluster) Running() []*sim.Source {
 // SourceAt returns the running Pod that has an address on its first interface, or nil.
 func (c *Cluster) SourceAt(a netip.Addr) *sim.Source {
 	c.Running()
-	if pod := c.pods.at[a]; pod != nil && c.World.PodRuns(pod.Pod) {
+	if pod := c.pods.byAddress[a]; pod != nil && c.World.PodRuns(pod.Pod) {
 		return pod
 	}
 	return nil
@@ -80,7 +80,7 @@ func (c *Cluster) NodeOfPodAt(a netip.Addr) *sim.Node {
 }
 
 // LastPodAt returns the Pod that a node's flows may still connect with an address, or nil.
-func (c *Cluster) LastPodAt(n *sim.Node, a netip.Addr) *sim.Source { return c.pods.last[n][a] }
+func (c *Cluster) LastPodAt(n *sim.Node, a netip.Addr) *sim.Source { return c.pods.lastByNode[n][a] }
 
 // Intact reports whether a Pod runs with the network that it was given, and its node knows it.
 func (c *Cluster) Intact(pod *sim.Source) bool {
@@ -168,9 +168,9 @@ func (c *Cluster) ExternalAt(a netip.Addr) *sim.External {
 
 // Loss returns the largest share of frames that is lost between two machines in either direction, in percent.
 func (c *Cluster) Loss(a, b string) (percent int) {
-	between := func(l fabric.LossyLink) bool { return (l.A == a && l.B == b) || (l.A == b && l.B == a) }
+	connects := func(l fabric.LossyLink) bool { return (l.A == a && l.B == b) || (l.A == b && l.B == a) }
 	for _, l := range c.World.Losses() {
-		if between(l) {
+		if connects(l) {
 			percent = max(percent, l.Percent)
 		}
 	}

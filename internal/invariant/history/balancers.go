@@ -17,9 +17,9 @@ import (
 
 // IsBalancer reports whether an external host has an address that some node serves for a Service. It counts also if the
 // address has been a Service's since all nodes were last quiet, as switches may not have followed the change yet.
-func (c *Cluster) IsBalancer(x *sim.External) bool { return c.balancers[x.Name()] || c.balancesNow(x) }
+func (c *Cluster) IsBalancer(x *sim.External) bool { return c.balancers[x.Name()] || c.isBalancerNow(x) }
 
-func (c *Cluster) balancesNow(x *sim.External) bool {
+func (c *Cluster) isBalancerNow(x *sim.External) bool {
 	for _, n := range c.World.Nodes() {
 		v := c.View(n)
 		for _, v6 := range []bool{false, true} {
@@ -33,19 +33,19 @@ func (c *Cluster) balancesNow(x *sim.External) bool {
 
 // AfterSettle notes which addresses load balancers and machines have now.
 func (c *Cluster) AfterSettle() {
-	c.noteBalancers()
-	c.noteMachines()
+	c.recordBalancers()
+	c.recordMachineNetworks()
 }
 
 // ObjectChanged notes a change in the API.
 func (c *Cluster) ObjectChanged(e kube.Event) {
 	if svc, is := e.Object.(*corev1.Service); is {
-		c.noteBalancer(svc)
+		c.recordBalancer(svc)
 	}
 }
 
-// noteBalancers notes which external hosts are load balancers by what the API says.
-func (c *Cluster) noteBalancers() {
+// recordBalancers notes which external hosts are load balancers by what the API says.
+func (c *Cluster) recordBalancers() {
 	if !slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
 		clear(c.balancers)
 	}
@@ -53,11 +53,11 @@ func (c *Cluster) noteBalancers() {
 		return
 	}
 	for _, o := range c.World.Kube.List(kube.KindService) {
-		c.noteBalancer(o.(*corev1.Service))
+		c.recordBalancer(o.(*corev1.Service))
 	}
 }
 
-func (c *Cluster) noteBalancer(svc *corev1.Service) {
+func (c *Cluster) recordBalancer(svc *corev1.Service) {
 	note := func(text string) {
 		if ip, err := netip.ParseAddr(text); err == nil {
 			if x := c.ExternalAt(ip); x != nil {
@@ -75,8 +75,8 @@ func (c *Cluster) noteBalancer(svc *corev1.Service) {
 	}
 }
 
-// noteMachines tells the reference model where machines have addresses.
-func (c *Cluster) noteMachines() {
+// recordMachineNetworks tells the reference model where machines have addresses.
+func (c *Cluster) recordMachineNetworks() {
 	c.Options.Machines = nil
 	for _, n := range c.World.Nodes() {
 		for _, p := range n.Netns().Link(sim.Uplink).Addresses() {

@@ -23,12 +23,12 @@ type Cluster struct {
 	// BeforeEgressChange, if set, is called before a node receives something that can change how its Pods leave.
 	BeforeEgressChange func(*sim.Node)
 
-	logs       map[string]*log // by node
+	logs       map[string]*eventLog // by node
 	pods       runningPods
 	balancers  map[string]bool // external hosts that have been load balancers since all nodes were quiet
 	everPooled map[string]bool // addresses that an IPPool has ever given to a Pod
-	// commands has how many had been typed on each node when it was last seen to forward.
-	commands map[*sim.Node]int
+	// trustedCommandCount has how many had been typed on each node when it was last seen to forward.
+	trustedCommandCount map[*sim.Node]int
 	// lossyUntil is when neighbour tables have recovered from the last lossy link.
 	lossyUntil time.Duration
 	lossy      bool
@@ -36,8 +36,8 @@ type Cluster struct {
 
 // New returns the history of a world. The caller passes the world's events to it.
 func New(w *sim.World) *Cluster {
-	return &Cluster{World: w, Options: optionsOf(w), logs: map[string]*log{}, balancers: map[string]bool{},
-		everPooled: map[string]bool{}, commands: map[*sim.Node]int{}}
+	return &Cluster{World: w, Options: optionsOf(w), logs: map[string]*eventLog{}, balancers: map[string]bool{},
+		everPooled: map[string]bool{}, trustedCommandCount: map[*sim.Node]int{}}
 }
 
 func optionsOf(w *sim.World) *reference.Options {
@@ -71,14 +71,14 @@ func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
 			v.Unable = append(v.Unable, name)
 		}
 	}
-	if c.byGroup() {
+	if c.usesEgressGroups() {
 		v.Groups = t.Groups
 	}
 	return v
 }
 
-// byGroup reports whether agents read EgressGroups in place of selectors.
-func (c *Cluster) byGroup() bool { return c.World.Options().Membership == "egressgroup" }
+// usesEgressGroups reports whether agents read EgressGroups in place of selectors.
+func (c *Cluster) usesEgressGroups() bool { return c.World.Options().Membership == "egressgroup" }
 
 // State says how far a node can be expected to follow what it has received.
 type State int
@@ -111,18 +111,18 @@ func (c *Cluster) Settled(n *sim.Node) bool { return c.StateOf(n) == Settled }
 func (c *Cluster) Calm(n *sim.Node) bool { return c.Settled(n) && n.Unquiet() == "" }
 
 // Trusted reports whether a node has been seen to forward since the last command was typed on it.
-func (c *Cluster) Trusted(n *sim.Node) bool { return c.commands[n] == n.Commands() }
+func (c *Cluster) Trusted(n *sim.Node) bool { return c.trustedCommandCount[n] == n.Commands() }
 
 // Trust notes that a node has been seen to forward.
-func (c *Cluster) Trust(n *sim.Node) { c.commands[n] = n.Commands() }
+func (c *Cluster) Trust(n *sim.Node) { c.trustedCommandCount[n] = n.Commands() }
 
-// announcedEvery is how often a holder repeats its announcement, with a margin.
-const announcedEvery = 65 * time.Second
+// announcementInterval is how often a holder repeats its announcement, with a margin.
+const announcementInterval = 65 * time.Second
 
 // AfterStep notes what a step of the scenario has done to the network.
 func (c *Cluster) AfterStep() {
 	if c.lossy || c.World.Lossy() {
-		c.lossy, c.lossyUntil = c.World.Lossy(), c.World.Now()+announcedEvery
+		c.lossy, c.lossyUntil = c.World.Lossy(), c.World.Now()+announcementInterval
 	}
 }
 
@@ -154,7 +154,7 @@ func (c *Cluster) State() []invariant.NodeState {
 func (c *Cluster) MembersSettled() bool { return c.World.GossipSettled() }
 
 // GroupsKept implements invariant.Cluster.
-func (c *Cluster) GroupsKept() bool { return c.byGroup() && c.World.Controller().Unquiet() == "" }
+func (c *Cluster) GroupsKept() bool { return c.usesEgressGroups() && c.World.Controller().Unquiet() == "" }
 
 // AgentHasPut reports whether a node has an address that its agent has configured.
 func AgentHasPut(n *sim.Node, a netip.Addr) bool {

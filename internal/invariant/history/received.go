@@ -17,28 +17,28 @@ import (
 	"towtank/sim/kube"
 )
 
-// log has what a node has received since its agent was last done with everything. Until the agent is done again, a
+// eventLog has what a node has received since its agent was last done with everything. Until the agent is done again, a
 // packet may be handled as any state in between asks for.
-type log struct {
-	life int
-	told sim.Told // of the present life, as of the last event: live maps
-	now  func() sim.Told
+type eventLog struct {
+	life         int
+	received     sim.Told // of the present life, as of the last event: live maps
+	readReceived func() sim.Told
 	// undo leads from the present state back, the newest last.
-	undo []change
-	// lives are earlier lives of the agent, which the present one has not replaced yet.
-	lives []log
-	// lost are addresses that went from the node meanwhile; hand is its HandVersion as of when the agent
+	undo []undoRecord
+	// earlierLives are earlier lives of the agent, which the present one has not replaced yet.
+	earlierLives []eventLog
+	// lostAddresses are addresses that went from the node meanwhile; hand is its HandVersion as of when the agent
 	// was last done.
-	lost []netip.Addr
-	hand int
-	// changes counts the events that can change the placement or the destinations of an Egress.
-	changes int
-	// leaving has the results of Cluster.Leaving for the present state.
-	leaving map[PodFamily]reference.Leaving
+	lostAddresses []netip.Addr
+	handVersion   int
+	// placementChanges counts the events that can change the placement or the destinations of an Egress.
+	placementChanges int
+	// leavingCache has the results of Cluster.Leaving for the present state.
+	leavingCache map[PodFamily]reference.Leaving
 }
 
-// change is an event of the past: how things were before it.
-type change struct {
+// undoRecord is an event of the past: how things were before it.
+type undoRecord struct {
 	kind, key string
 	service   string         // that a slice is of
 	before    runtime.Object // nil: there was none
@@ -54,38 +54,38 @@ func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	}
 	h := c.logOf(n)
 	if n.Idle() {
-		h.undo, h.lives, h.lost, h.hand = nil, nil, nil, n.HandVersion()
+		h.undo, h.earlierLives, h.lostAddresses, h.handVersion = nil, nil, nil, n.HandVersion()
 	}
 	switch e := ev.(type) {
 	case datapath.AddressEvent:
 		if !e.Present {
-			h.lost = append(h.lost, e.Addr)
+			h.lostAddresses = append(h.lostAddresses, e.Addr)
 		}
 	case boundary.MembersEvent:
-		c.egressChanges(n, h)
-		h.changes++
-		h.undo = append(h.undo, change{alive: h.told.Alive, readiness: h.told.Readiness})
+		c.invalidateEgress(n, h)
+		h.placementChanges++
+		h.undo = append(h.undo, undoRecord{alive: h.received.Alive, readiness: h.received.Readiness})
 	case boundary.ObjectEvent:
 		if pool, ok := e.Object.(*v1beta1.IPPool); ok && pool != nil {
 			for _, s := range pool.Status.IPAddresses {
 				c.everPooled[s.IPAddress] = true
 			}
 		}
-		if before, relevant := Current(h.told, e); relevant {
-			c.egressChanges(n, h)
+		if before, relevant := Current(h.received, e); relevant {
+			c.invalidateEgress(n, h)
 			if e.Kind != boundary.KindPod {
-				h.changes++
+				h.placementChanges++
 			}
-			h.undo = append(h.undo, change{kind: e.Kind, key: e.Key, before: before, service: serviceOf(h.told, e)})
+			h.undo = append(h.undo, undoRecord{kind: e.Kind, key: e.Key, before: before, service: serviceOf(h.received, e)})
 		}
 	}
 }
 
-func (c *Cluster) egressChanges(n *sim.Node, h *log) {
+func (c *Cluster) invalidateEgress(n *sim.Node, h *eventLog) {
 	if c.BeforeEgressChange != nil {
 		c.BeforeEgressChange(n)
 	}
-	clear(h.leaving)
+	clear(h.leavingCache)
 }
 
 // PodFamily is one IP family of one Pod.
@@ -98,41 +98,41 @@ type PodFamily struct {
 // every frame, so the result is kept until the node receives something that can change it.
 func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
 	h := c.logOf(n)
-	l, ok := h.leaving[f]
+	l, ok := h.leavingCache[f]
 	if !ok {
-		if h.leaving == nil {
-			h.leaving = map[PodFamily]reference.Leaving{}
+		if h.leavingCache == nil {
+			h.leavingCache = map[PodFamily]reference.Leaving{}
 		}
 		l = c.View(n).Leaves(f.Pod, f.V6)
-		h.leaving[f] = l
+		h.leavingCache[f] = l
 	}
 	return l
 }
 
 // PlacementChanges returns how many events the node's agent has received that can move an address or change the
 // destinations of an Egress.
-func (c *Cluster) PlacementChanges(n *sim.Node) int { return c.logOf(n).changes }
+func (c *Cluster) PlacementChanges(n *sim.Node) int { return c.logOf(n).placementChanges }
 
 // logOf returns a node's log, brought in line with the life of its agent.
-func (c *Cluster) logOf(n *sim.Node) *log {
+func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	h := c.logs[n.Name()]
 	switch {
 	case h == nil:
-		h = &log{life: n.Life()}
+		h = &eventLog{life: n.Life()}
 		c.logs[n.Name()] = h
 	case h.life != n.Life():
 		// What the earlier lives left stays until this one is done. The last one has heard more than when it was looked
 		// at.
-		h.told = h.now()
-		past := append(h.lives, log{told: h.told, undo: h.undo})
+		h.received = h.readReceived()
+		past := append(h.earlierLives, eventLog{received: h.received, undo: h.undo})
 		// It may have been killed before it heard that an address went.
-		lost := append(h.lost, slices.SortedFunc(maps.Keys(h.told.Addresses), netip.Addr.Compare)...)
-		*h = log{life: n.Life(), lives: past, lost: lost, hand: h.hand}
+		lost := append(h.lostAddresses, slices.SortedFunc(maps.Keys(h.received.Addresses), netip.Addr.Compare)...)
+		*h = eventLog{life: n.Life(), earlierLives: past, lostAddresses: lost, handVersion: h.handVersion}
 	}
-	if h.now == nil {
-		h.now = n.Hearing()
+	if h.readReceived == nil {
+		h.readReceived = n.Hearing()
 	}
-	h.told = h.now()
+	h.received = h.readReceived()
 	return h
 }
 
@@ -140,7 +140,7 @@ func (c *Cluster) logOf(n *sim.Node) *log {
 // it yet, or has not finished. Addresses from pools don't count, as the agent takes those away itself.
 func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
 	h := c.logOf(n)
-	if h.hand == n.HandVersion() {
+	if h.handVersion == n.HandVersion() {
 		for _, o := range c.World.Kube.List(kube.KindEgress) {
 			if reference.HasFromPool(o.(*v1beta1.Egress), a) {
 				return false
@@ -148,7 +148,7 @@ func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
 		}
 	}
 	wasOwn := func(v *reference.View) bool { return v.Transport(a.Is6()) == a }
-	return len(h.told.Addresses[a]) > 0 || slices.Contains(h.lost, a) || c.Ever(n, wasOwn)
+	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a) || c.Ever(n, wasOwn)
 }
 
 // Current returns the object that a node was told of, if objects of the kind matter to Egress.
@@ -219,25 +219,25 @@ func Lookup[T any, P interface {
 }
 
 // Ever reports whether a condition held in the present state or in any since the agent was last done.
-func (c *Cluster) Ever(n *sim.Node, holds func(*reference.View) bool) bool {
-	if holds(c.View(n)) {
+func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
+	if condition(c.View(n)) {
 		return true
 	}
 	h := c.logOf(n)
-	if c.back(n.Name(), h.told, h.undo, holds) {
+	if c.anyEarlierState(n.Name(), h.received, h.undo, condition) {
 		return true
 	}
-	for i := len(h.lives) - 1; i >= 0; i-- {
-		l := h.lives[i]
-		if holds(c.viewOf(n.Name(), l.told)) || c.back(n.Name(), l.told, l.undo, holds) {
+	for i := len(h.earlierLives) - 1; i >= 0; i-- {
+		l := h.earlierLives[i]
+		if condition(c.viewOf(n.Name(), l.received)) || c.anyEarlierState(n.Name(), l.received, l.undo, condition) {
 			return true
 		}
 	}
 	return false
 }
 
-// back goes back from a state, event by event.
-func (c *Cluster) back(node string, t sim.Told, undo []change, holds func(*reference.View) bool) bool {
+// anyEarlierState goes back from a state, event by event.
+func (c *Cluster) anyEarlierState(node string, t sim.Told, undo []undoRecord, condition func(*reference.View) bool) bool {
 	if len(undo) == 0 {
 		return false
 	}
@@ -263,23 +263,23 @@ func (c *Cluster) back(node string, t sim.Told, undo []change, holds func(*refer
 		case boundary.KindPod:
 			restore(t.Pods, u, func(o runtime.Object) *corev1.Pod { return o.(*corev1.Pod) })
 		case boundary.KindEndpointSlice:
-			of := map[string]*discoveryv1.EndpointSlice{}
-			maps.Copy(of, t.Slices[u.service])
-			restore(of, u, func(o runtime.Object) *discoveryv1.EndpointSlice { return o.(*discoveryv1.EndpointSlice) })
-			t.Slices[u.service] = of
+			serviceSlices := map[string]*discoveryv1.EndpointSlice{}
+			maps.Copy(serviceSlices, t.Slices[u.service])
+			restore(serviceSlices, u, func(o runtime.Object) *discoveryv1.EndpointSlice { return o.(*discoveryv1.EndpointSlice) })
+			t.Slices[u.service] = serviceSlices
 		case boundary.KindService:
 			restore(t.Services, u, func(o runtime.Object) *corev1.Service { return o.(*corev1.Service) })
 		case boundary.KindNamespace:
 			restore(t.Namespaces, u, func(o runtime.Object) *corev1.Namespace { return o.(*corev1.Namespace) })
 		}
-		if holds(c.viewOf(node, t)) {
+		if condition(c.viewOf(node, t)) {
 			return true
 		}
 	}
 	return false
 }
 
-func restore[T any](m map[string]T, u change, as func(runtime.Object) T) {
+func restore[T any](m map[string]T, u undoRecord, as func(runtime.Object) T) {
 	if u.before == nil {
 		delete(m, u.key)
 		return

@@ -25,7 +25,7 @@ var (
 			"ready.")
 	statusRule = invariant.NewRule(10, "cni-status", "CNI STATUS succeeds and fails as the documented table says.")
 
-	forwards = connection.Allow(readyRule, connection.OnUnsettledNodes...)
+	forwardingCheck = connection.Allow(readyRule, connection.OnUnsettledNodes...)
 )
 
 // typedCommand is why a node is not judged after a command, which may be meant to break it, until it has forwarded.
@@ -39,42 +39,42 @@ type Checker struct {
 	judge       *invariant.Judge
 	connections *connection.Checker
 
-	nodes map[string]*seen
-	turn  int
+	nodes    map[string]*nodeRecord
+	rotation int
 }
 
-// seen is what the checker remembers of a node.
-type seen struct {
-	state   nodeVersion // as of the last comparison
-	dry     cause       // as of the last dry restart
-	foreign []string
-	hand    int
-	known   bool // state, foreign and hand are set
-	facts   int  // events of links, addresses and ports that the agent heard of, and writes of a sim.Program
-	health  health
-	program programs
+// nodeRecord is what the checker remembers of a node.
+type nodeRecord struct {
+	comparedAt     nodeVersion    // as of the last comparison
+	dryRestartedAt restartVersion // as of the last dry restart
+	foreign        []string
+	handVersion    int
+	known          bool // state, foreign and hand are set
+	factEvents     int  // events of links, addresses and ports that the agent heard of, and writes of a sim.Program
+	health         health
+	program        programState
 }
 
 // nodeVersion changes whenever something happens that could change what is on a node, or what its agent knows of that.
 type nodeVersion struct{ life, effects, hand, facts, pending int }
 
-// cause has the versions of everything that could make a restart of the agent write something.
-type cause struct {
+// restartVersion has the versions of everything that could make a restart of the agent write something.
+type restartVersion struct {
 	nodeVersion
-	version uint64
-	alive   string
+	apiVersion uint64
+	alive      string
 }
 
 // New returns a checker.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, connections *connection.Checker) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j, connections: connections,
-		nodes: map[string]*seen{}}
+		nodes: map[string]*nodeRecord{}}
 }
 
-func (c *Checker) of(n *sim.Node) *seen {
+func (c *Checker) recordOf(n *sim.Node) *nodeRecord {
 	s := c.nodes[n.Name()]
 	if s == nil {
-		s = &seen{}
+		s = &nodeRecord{}
 		c.nodes[n.Name()] = s
 	}
 	return s
@@ -82,25 +82,25 @@ func (c *Checker) of(n *sim.Node) *seen {
 
 // BeforeTold notes an event that an agent is about to receive.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
-	c.noteHealth(n, ev)
+	c.recordHealthEvent(n, ev)
 	switch ev.(type) {
 	case datapath.PortEvent, datapath.LinkEvent, datapath.AddressEvent:
-		c.of(n).facts++
+		c.recordOf(n).factEvents++
 	}
 }
 
 // AfterSettle checks the health of all nodes, and the state of the quiet ones. A dry restart costs most, so it is tried
 // on at most so many nodes, and on another one first each time.
-func (c *Checker) AfterSettle(restarts int) {
+func (c *Checker) AfterSettle(maxRestarts int) {
 	nodes := c.world.Nodes()
-	c.turn++
+	c.rotation++
 	for i := range nodes {
-		n := nodes[(i+c.turn)%len(nodes)]
+		n := nodes[(i+c.rotation)%len(nodes)]
 		c.Healthy(n, true)
 		if c.cluster.StateOf(n) < history.Working {
 			c.judge.Skip(desiredRule, invariant.Unsettled)
-		} else if c.state(n) && restarts > 0 && c.restart(n) {
-			restarts--
+		} else if c.checkState(n) && maxRestarts > 0 && c.checkRestart(n) {
+			maxRestarts--
 		}
 	}
 }

@@ -19,9 +19,9 @@ func Clean(c invariant.Cluster, n *sim.Node) []string {
 	for _, u := range unowned {
 		out = append(out, "without an owner: "+u)
 	}
-	there := make(map[datapath.Key]bool, len(have))
+	installed := make(map[datapath.Key]bool, len(have))
 	for _, h := range have {
-		there[h.key] = true
+		installed[h.key] = true
 	}
 	owned := map[datapath.Key]bool{} // by a unit whose object exists
 	stale := map[datapath.Key]string{}
@@ -30,14 +30,14 @@ func Clean(c invariant.Cluster, n *sim.Node) []string {
 		for _, o := range s.Objects(u) {
 			if why == "" {
 				owned[o.Key()] = true
-			} else if there[o.Key()] {
+			} else if installed[o.Key()] {
 				stale[o.Key()] = why
 			}
 		}
 	}
 	for _, h := range have {
 		if why := stale[h.key]; why != "" && !owned[h.key] {
-			out = append(out, why+": "+text(h.obj))
+			out = append(out, why+": "+describe(h.obj))
 		}
 	}
 	return out

@@ -18,8 +18,8 @@ import (
 // Times of the end of a file: what gossip takes to settle with the defaults, and what a settle takes at
 // the most.
 const (
-	endAdvance = 90 * time.Second
-	endSettle  = 30 * time.Second
+	endAdvance       = 90 * time.Second
+	endSettleTimeout = 30 * time.Second
 )
 
 // EndFaults ends what a scenario did to the machinery, and lets the nodes find one another.
@@ -46,17 +46,17 @@ func (c *Checker) EndFaults() error {
 }
 
 // Settle lets the world settle at the end of a file.
-func (c *Checker) Settle() error { return c.world.Settle(endSettle) }
+func (c *Checker) Settle() error { return c.world.Settle(endSettleTimeout) }
 
 // Empty compares every node with one of a world in which nothing ever was.
 func (c *Checker) Empty() {
-	fresh, err := c.fresh()
+	fresh, err := c.freshWorldDumps()
 	if err != nil {
 		c.judge.Decide(emptyRule, invariant.Failf("", "a fresh world could not be made: %v", err))
 		return
 	}
 	for i, n := range c.world.Nodes() {
-		wrong := differ(fresh[i], withoutKeys(n, c.world.Nodes()))
+		wrong := diffDumps(fresh[i], dumpWithoutKeys(n, c.world.Nodes()))
 		if groups, marks := n.Identifiers(); groups > 0 || len(marks) > 0 {
 			wrong = append(wrong, fmt.Sprintf("%d group ids are given out, marks of %v", groups, marks))
 		}
@@ -67,8 +67,8 @@ func (c *Checker) Empty() {
 	}
 }
 
-// withoutKeys is dump with the names of nodes in place of their current public keys, which change with every boot.
-func withoutKeys(n *sim.Node, nodes []*sim.Node) []item {
+// dumpWithoutKeys is dump with the names of nodes in place of their current public keys, which change with every boot.
+func dumpWithoutKeys(n *sim.Node, nodes []*sim.Node) []keyedObject {
 	owner := func(key string) string {
 		i := slices.IndexFunc(nodes, func(o *sim.Node) bool { return o.Netns().WireGuard().PublicKey == key })
 		if i < 0 {
@@ -89,7 +89,7 @@ func withoutKeys(n *sim.Node, nodes []*sim.Node) []item {
 		default:
 			continue
 		}
-		items[i] = item{renamed.Key(), renamed}
+		items[i] = keyedObject{renamed.Key(), renamed}
 	}
 	return items
 }
@@ -98,27 +98,27 @@ func withoutKeys(n *sim.Node, nodes []*sim.Node) []item {
 // immutable, so that runs at one time may share them.
 var freshDumps = struct {
 	sync.Mutex
-	of map[string][][]item
-}{of: map[string][][]item{}}
+	byConfig map[string][][]keyedObject
+}{byConfig: map[string][][]keyedObject{}}
 
-// maxFresh bounds freshDumps.
-const maxFresh = 64
+// maxFreshDumps bounds freshDumps.
+const maxFreshDumps = 64
 
-// fresh returns the dumps of the nodes of a settled world with the same options and nodes, and nothing
+// freshWorldDumps returns the dumps of the nodes of a settled world with the same options and nodes, and nothing
 // else. They don't depend on the seed.
-func (c *Checker) fresh() ([][]item, error) {
+func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	o := c.world.Options()
 	o.LogTo = nil
 	o.AgentLog = nil
 	o.Seed = 0
 	key := fmt.Sprintf("%+v", o)
 	for _, n := range c.world.Nodes() {
-		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true), c.served(n),
+		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true), c.extraNodePortAddresses(n),
 			n.TakenOver(), n.PodCIDRs(), n.UplinkMTU())
 	}
 	freshDumps.Lock()
 	defer freshDumps.Unlock()
-	if d, ok := freshDumps.of[key]; ok {
+	if d, ok := freshDumps.byConfig[key]; ok {
 		return d, nil
 	}
 	w, err := sim.New(o)
@@ -130,22 +130,22 @@ func (c *Checker) fresh() ([][]item, error) {
 		if err := w.Kube.CreateNode(kube.NodeConfig{Name: n.Name(), PodCIDRs: n.PodCIDRs()}); err != nil {
 			return nil, err
 		}
-		made, err := w.AddNodeAt(n.Name(), n.Transport(false), n.Transport(true))
+		added, err := w.AddNodeAt(n.Name(), n.Transport(false), n.Transport(true))
 		if err != nil {
 			return nil, err
 		}
-		if mtu := n.UplinkMTU(); mtu != made.UplinkMTU() {
-			if err := errors.Join(w.ChangeNode(made, nil, mtu), w.AgentOp(made, "restart")); err != nil {
+		if mtu := n.UplinkMTU(); mtu != added.UplinkMTU() {
+			if err := errors.Join(w.ChangeNode(added, nil, mtu), w.AgentOp(added, "restart")); err != nil {
 				return nil, err
 			}
 		}
-		for _, p := range c.served(n) {
-			if err := made.Netns().AddAddress(sim.Uplink, p); err != nil {
+		for _, p := range c.extraNodePortAddresses(n) {
+			if err := added.Netns().AddAddress(sim.Uplink, p); err != nil {
 				return nil, err
 			}
 		}
 	}
-	if err := w.Settle(endSettle); err != nil {
+	if err := w.Settle(endSettleTimeout); err != nil {
 		return nil, err
 	}
 	for i, n := range c.world.Nodes() {
@@ -158,23 +158,23 @@ func (c *Checker) fresh() ([][]item, error) {
 			}
 		}
 	}
-	if err := w.Settle(endSettle); err != nil {
+	if err := w.Settle(endSettleTimeout); err != nil {
 		return nil, err
 	}
-	var dumps [][]item
+	var dumps [][]keyedObject
 	for _, n := range w.Nodes() {
-		dumps = append(dumps, withoutKeys(n, w.Nodes()))
+		dumps = append(dumps, dumpWithoutKeys(n, w.Nodes()))
 	}
-	if len(freshDumps.of) >= maxFresh {
-		clear(freshDumps.of)
+	if len(freshDumps.byConfig) >= maxFreshDumps {
+		clear(freshDumps.byConfig)
 	}
-	freshDumps.of[key] = dumps
+	freshDumps.byConfig[key] = dumps
 	return dumps, nil
 }
 
-// served returns the addresses that somebody put on a node and that NodePorts are served on: something of each is there
+// extraNodePortAddresses returns the addresses that somebody put on a node and that NodePorts are served on: something of each is there
 // also without a Service.
-func (c *Checker) served(n *sim.Node) []netip.Prefix {
+func (c *Checker) extraNodePortAddresses(n *sim.Node) []netip.Prefix {
 	if len(c.world.Options().NodePortAddresses) == 0 {
 		return nil
 	}
@@ -183,10 +183,10 @@ func (c *Checker) served(n *sim.Node) []netip.Prefix {
 	})
 }
 
-// differ compares two dumps.
-func differ(want, have []item) []string {
+// diffDumps compares two dumps.
+func diffDumps(want, have []keyedObject) []string {
 	var out []string
-	in := func(list []item) map[datapath.Key]string {
+	in := func(list []keyedObject) map[datapath.Key]string {
 		m := make(map[datapath.Key]string, len(list))
 		for _, i := range list {
 			m[i.key] = i.obj.String()
@@ -198,14 +198,14 @@ func differ(want, have []item) []string {
 	for _, i := range have {
 		switch t, ok := w[i.key]; {
 		case !ok:
-			out = append(out, "left over: "+text(i.obj))
+			out = append(out, "left over: "+describe(i.obj))
 		case t != i.obj.String():
-			out = append(out, "changed: "+text(i.obj)+"\n  was: "+t)
+			out = append(out, "changed: "+describe(i.obj)+"\n  was: "+t)
 		}
 	}
 	for _, i := range want {
 		if _, ok := h[i.key]; !ok {
-			out = append(out, "missing: "+text(i.obj))
+			out = append(out, "missing: "+describe(i.obj))
 		}
 	}
 	return out

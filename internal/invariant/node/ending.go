@@ -49,21 +49,21 @@ func End(c invariant.Cluster, e Ender, keep bool) []invariant.Result {
 	return append(out, e.Empty()...)
 }
 
-// deletable are the kinds that End deletes, owners before what they own.
-var deletable = []kube.Kind{
+// deletedKinds are the kinds that End deletes, owners before what they own.
+var deletedKinds = []kube.Kind{
 	kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet, kube.KindJob, kube.KindPod,
 	kube.KindService, kube.KindEndpoints, kube.KindEndpointSlice, kube.KindEgress, kube.KindExternalIPPool,
 	kube.KindIPPool, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindServiceCIDR, kube.KindNamespace,
 }
 
-// lasting are the Namespaces that every cluster has.
-var lasting = []string{"default", "kube-system", "kube-public"}
+// builtinNamespaces are the Namespaces that every cluster has.
+var builtinNamespaces = []string{"default", "kube-system", "kube-public"}
 
 func deleteAll(c invariant.Cluster) error {
-	for _, kind := range deletable {
+	for _, kind := range deletedKinds {
 		for _, o := range invariant.List(c, kind) {
 			m, ok := o.(metav1.Object)
-			if !ok || (kind == kube.KindNamespace && slices.Contains(lasting, m.GetName())) {
+			if !ok || (kind == kube.KindNamespace && slices.Contains(builtinNamespaces, m.GetName())) {
 				continue
 			}
 			var err error

@@ -30,22 +30,22 @@ func (c Owners) Orphaned(u, pod string) string {
 		if pod == "" {
 			return "sandbox " + rest + " is known no more"
 		}
-		return c.absent(kube.KindPod, pod)
+		return c.missingObject(kube.KindPod, pod)
 	case unit.PodEgress.Kind:
-		return c.absent(kube.KindPod, rest)
+		return c.missingObject(kube.KindPod, rest)
 	case unit.Node.Kind:
-		return c.absent(kube.KindNode, rest)
+		return c.missingObject(kube.KindNode, rest)
 	case unit.ServiceSkip.Kind, unit.ServiceHealth.Kind:
-		return c.absent(kube.KindService, rest)
+		return c.missingObject(kube.KindService, rest)
 	case unit.ServicePort.Kind:
-		return c.servicePort(unit.ServicePort.Key(u))
+		return c.missingServicePort(unit.ServicePort.Key(u))
 	case unit.ServiceRelay.Kind:
-		return c.serviceAddress(unit.ServiceRelay.Key(u))
+		return c.missingServiceAddress(unit.ServiceRelay.Key(u))
 	case unit.PodIP.Kind:
 		for _, o := range invariant.List(c, kube.KindIPPool) {
 			for _, a := range o.(*v1beta1.IPPool).Status.IPAddresses {
 				if a.IPAddress == rest && a.Owner.Pod != nil {
-					return c.absent(kube.KindPod, a.Owner.Pod.Namespace+"/"+a.Owner.Pod.Name)
+					return c.missingObject(kube.KindPod, a.Owner.Pod.Namespace+"/"+a.Owner.Pod.Name)
 				}
 			}
 		}
@@ -65,7 +65,7 @@ func (c Owners) Orphaned(u, pod string) string {
 	return "unit " + u + " is of no known kind"
 }
 
-func (c Owners) absent(kind kube.Kind, key string) string {
+func (c Owners) missingObject(kind kube.Kind, key string) string {
 	ns, name, namespaced := strings.Cut(key, "/")
 	if !namespaced {
 		ns = ""
@@ -77,8 +77,8 @@ func (c Owners) absent(kind kube.Kind, key string) string {
 	return ""
 }
 
-// serviceAddress looks for a Service with an external IP or a load balancer's address.
-func (c Owners) serviceAddress(a netip.Addr) string {
+// missingServiceAddress looks for a Service with an external IP or a load balancer's address.
+func (c Owners) missingServiceAddress(a netip.Addr) string {
 	for _, o := range invariant.List(c, kube.KindService) {
 		if reference.HasExternal(o.(*corev1.Service), a) {
 			return ""
@@ -87,10 +87,10 @@ func (c Owners) serviceAddress(a netip.Addr) string {
 	return "no Service has " + a.String()
 }
 
-// servicePort looks for what a unit is named after. A port without a name goes by its protocol.
-func (c Owners) servicePort(of unit.Port) string {
-	key := of.Service
-	port := of.Name
+// missingServicePort looks for what a unit is named after. A port without a name goes by its protocol.
+func (c Owners) missingServicePort(unitKey unit.Port) string {
+	key := unitKey.Service
+	port := unitKey.Name
 	ns, name, _ := strings.Cut(key, "/")
 	svc, _ := invariant.Get(c, kube.KindService, ns, name).(*corev1.Service)
 	if svc == nil {

@@ -20,8 +20,8 @@ import (
 const (
 	// readyTrials is how many Pods, and how many addresses of Services, are tried on a node that says it is ready.
 	readyTrials = 2
-	// statusPatience is how long CNI STATUS on a node with Pods outlasts Open vSwitch (docs/reference/agent.md).
-	statusPatience = 10 * time.Second
+	// statusGracePeriod is how long CNI STATUS on a node with Pods outlasts Open vSwitch (docs/reference/agent.md).
+	statusGracePeriod = 10 * time.Second
 )
 
 // forwardingKinds are the kinds without which an agent cannot know how to forward.
@@ -29,39 +29,39 @@ var forwardingKinds = []string{boundary.KindService, boundary.KindEndpointSlice,
 
 // health is what the checker remembers about one life of a node's agent.
 type health struct {
-	life    int
-	waiting []string // the forwardingKinds that have not synced
-	// news is set if the agent may still be working on a change of Services, Nodes or IPPools since its lists.
-	news bool
+	life          int
+	unsyncedKinds []string // the forwardingKinds that have not synced
+	// changePending is set if the agent may still be working on a change of Services, Nodes or IPPools since its lists.
+	changePending bool
 	// ready and status are the agent's last answers, and served is set once it has been ready.
-	ready, status, served bool
-	downSince             time.Duration // when it heard that Open vSwitch is down, by the node's clock
-	tried                 int           // the number of the node's effects at the last trials
+	ready, statusOK, wasReady bool
+	downSince                 time.Duration // when it heard that Open vSwitch is down, by the node's clock
+	effectsAtLastTrial        int           // the number of the node's effects at the last trials
 }
 
 func (c *Checker) healthOf(n *sim.Node) *health {
-	h := &c.of(n).health
+	h := &c.recordOf(n).health
 	if h.life != n.Life() {
-		*h = health{life: n.Life(), waiting: slices.Clone(forwardingKinds)}
+		*h = health{life: n.Life(), unsyncedKinds: slices.Clone(forwardingKinds)}
 	}
 	return h
 }
 
-// noteHealth notes an event that an agent is about to receive.
-func (c *Checker) noteHealth(n *sim.Node, ev any) {
+// recordHealthEvent notes an event that an agent is about to receive.
+func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
 	if c.world.Node(n.Name()) != n {
 		return // it is the machine of the pool controller, and a node may have the same name
 	}
 	switch e := ev.(type) {
 	case boundary.SyncedEvent:
 		h := c.healthOf(n)
-		h.waiting = slices.DeleteFunc(h.waiting, func(kind string) bool { return kind == e.Kind })
+		h.unsyncedKinds = slices.DeleteFunc(h.unsyncedKinds, func(kind string) bool { return kind == e.Kind })
 	case boundary.ObjectEvent:
 		switch h := c.healthOf(n); {
 		case e.Kind == boundary.KindIPPool:
-			h.news = h.news || h.served
+			h.changePending = h.changePending || h.wasReady
 		case e.Kind != boundary.KindPod && slices.Contains(forwardingKinds, e.Kind):
-			h.news = h.news || !slices.Contains(h.waiting, e.Kind)
+			h.changePending = h.changePending || !slices.Contains(h.unsyncedKinds, e.Kind)
 		}
 	case datapath.DisconnectEvent:
 		if !n.Told().SwitchDown {
@@ -87,11 +87,11 @@ func (c *Checker) Healthy(n *sim.Node, settled bool) {
 	unready := n.Unready()
 	status := n.Status()
 	turnedReady := unready == "" && !h.ready
-	statusChanged := h.status != (status == nil)
+	statusChanged := h.statusOK != (status == nil)
 	h.ready = unready == ""
-	h.status = status == nil
-	h.served = h.served || unready == ""
-	h.news = h.news && !n.Idle()
+	h.statusOK = status == nil
+	h.wasReady = h.wasReady || unready == ""
+	h.changePending = h.changePending && !n.Idle()
 	if settled || turnedReady {
 		c.judgeReadiness(n, unready, settled, turnedReady)
 	}
@@ -114,11 +114,11 @@ func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedRea
 	quiet := n.Unquiet() == "" && n.Idle()
 	why := ""
 	switch {
-	case unready != "" && (quiet || (settled && c.hasHadAll(n))) && !c.world.Options().PlainUplinks:
+	case unready != "" && (quiet || (settled && c.hasReceivedAll(n))) && !c.world.Options().PlainUplinks:
 		why = "the agent has nothing left to do, and says that it is not ready: " + unready
 	case unready != "":
-	case len(h.waiting) > 0:
-		why = "the agent says that it is ready, and has not received its list of kind " + h.waiting[0]
+	case len(h.unsyncedKinds) > 0:
+		why = "the agent says that it is ready, and has not received its list of kind " + h.unsyncedKinds[0]
 	case n.Told().SwitchDown:
 		why = "the agent says that it is ready, and has heard that Open vSwitch is down"
 	case !n.Informed():
@@ -130,23 +130,23 @@ func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedRea
 			c.cluster.Trust(n)
 		}
 		return
-	case !quiet || turnedReady || h.tried != n.Effects():
-		h.tried = n.Effects()
+	case !quiet || turnedReady || h.effectsAtLastTrial != n.Effects():
+		h.effectsAtLastTrial = n.Effects()
 		c.tryForwarding(n)
 	}
 	c.judge.Decide(readyRule, c.healthFailure(n, why))
 }
 
-// hasHadAll reports whether a node without faults has received all that its agent needs. Unlike Idle, it does not ask
+// hasReceivedAll reports whether a node without faults has received all that its agent needs. Unlike Idle, it does not ask
 // the agent. An agent that finds Antrea's flows may wait for an operator.
-func (c *Checker) hasHadAll(n *sim.Node) bool {
+func (c *Checker) hasReceivedAll(n *sim.Node) bool {
 	ofAntrea := func(o datapath.Object) bool { return o.Kind() == datapath.KindRound }
-	return n.Unquiet() == "" && len(c.healthOf(n).waiting) == 0 && n.CaughtUp() && n.Informed() &&
+	return n.Unquiet() == "" && len(c.healthOf(n).unsyncedKinds) == 0 && n.CaughtUp() && n.Informed() &&
 		c.cluster.Trusted(n) && c.cluster.MembersSettled() && !slices.ContainsFunc(n.Switch().Dump(), ofAntrea)
 }
 
-// podsOf returns the Pods of a node that have the network which they were given.
-func (c *Checker) podsOf(n *sim.Node) []*sim.Source {
+// intactPodsOf returns the Pods of a node that have the network which they were given.
+func (c *Checker) intactPodsOf(n *sim.Node) []*sim.Source {
 	return slices.DeleteFunc(slices.Clone(c.cluster.Running()),
 		func(p *sim.Source) bool { return p.Node != n || !c.cluster.Intact(p) })
 }
@@ -163,7 +163,7 @@ func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bo
 
 // reachesItsPods reports whether a node reaches some of its Pods, or has none.
 func (c *Checker) reachesItsPods(n *sim.Node) bool {
-	pods := c.podsOf(n)
+	pods := c.intactPodsOf(n)
 	reached := c.world.CanPeek()
 	if len(pods) == 0 {
 		return reached
@@ -179,20 +179,20 @@ func (c *Checker) reachesItsPods(n *sim.Node) bool {
 
 // tryForwarding tries connections of some Pods of a node that says it is ready.
 func (c *Checker) tryForwarding(n *sim.Node) {
-	const claim = "the agent says that it is ready, but "
-	pods := c.podsOf(n)
+	const prefix = "the agent says that it is ready, but "
+	pods := c.intactPodsOf(n)
 	if len(pods) == 0 {
 		return
 	}
 	var targets []trials.Target
-	if !c.cluster.Settled(n) && !c.healthOf(n).news { // on a settled node, invariant 5 tries Services
+	if !c.cluster.Settled(n) && !c.healthOf(n).changePending { // on a settled node, invariant 5 tries Services
 		targets = slices.DeleteFunc(c.trials.Targets(), func(t trials.Target) bool { return !t.Inner })
 	}
 	c.trials.Peek(readyRule, func(p trials.Prober) {
 		for range readyTrials {
 			pod := pods[c.trials.Draw(len(pods))]
 			if o, sent := c.ping(p, pod); sent && o.Result.Verdict != sim.OK {
-				why := fmt.Sprintf("%sthe node does not reach its Pod %s (%s)", claim, pod.Pod, &o.Journey)
+				why := fmt.Sprintf("%sthe node does not reach its Pod %s (%s)", prefix, pod.Pod, &o.Journey)
 				c.judge.Decide(readyRule, c.healthFailure(n, why))
 				return
 			}
@@ -200,7 +200,7 @@ func (c *Checker) tryForwarding(n *sim.Node) {
 				continue
 			}
 			if t := targets[c.trials.Draw(len(targets))]; serves(n, t) {
-				c.connections.TryClusterIP(forwards, p, pod, t, claim)
+				c.connections.TryClusterIP(forwardingCheck, p, pod, t, prefix)
 			}
 		}
 	})
@@ -228,8 +228,8 @@ func stillSkips(n *sim.Node, service string) bool {
 func (c *Checker) WrongStatus(n *sim.Node, status *boundary.CNIError) string {
 	h := c.healthOf(n)
 	down := n.AgentRuns() && n.Told().SwitchDown
-	overdue := down && n.Clock()-h.downSince >= statusPatience
-	hasPods := len(c.podsOf(n)) > 0
+	overdue := down && n.Clock()-h.downSince >= statusGracePeriod
+	hasPods := len(c.intactPodsOf(n)) > 0
 	switch {
 	case status != nil && h.ready:
 		return "CNI STATUS fails, though the agent says that it is ready: " + status.Msg
@@ -239,15 +239,15 @@ func (c *Checker) WrongStatus(n *sim.Node, status *boundary.CNIError) string {
 		return "" // the ports of its Pods may have been removed by hand, or be Antrea's
 	case hasPods && status != nil && !overdue:
 		return "CNI STATUS fails on a node with Pods, which would be evicted: " + status.Msg
-	case hasPods && status == nil && overdue && h.served:
-		return fmt.Sprintf("CNI STATUS succeeds, though Open vSwitch has been down for %s", statusPatience)
+	case hasPods && status == nil && overdue && h.wasReady:
+		return fmt.Sprintf("CNI STATUS succeeds, though Open vSwitch has been down for %s", statusGracePeriod)
 	case hasPods || status != nil || n.HasPodPorts():
 		return "" // while the first Pod starts or the last one stops, either row of the table may apply
 	case !n.AgentRuns():
 		return "CNI STATUS succeeds on a node without Pods, though the agent is down"
 	case down:
 		return "CNI STATUS succeeds on a node without Pods, though Open vSwitch is down"
-	case slices.Contains(h.waiting, boundary.KindPod):
+	case slices.Contains(h.unsyncedKinds, boundary.KindPod):
 		return "CNI STATUS succeeds on a node without Pods, though the agent has not received its list of Pods"
 	case !n.Idle() && n.Informed() && c.cluster.Trusted(n) && !slices.ContainsFunc(n.Switch().Dump(), isFlow):
 		return "CNI STATUS succeeds on a node without Pods, though its switch has no flows"

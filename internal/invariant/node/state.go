@@ -15,68 +15,68 @@ import (
 	"towtank/sim/kube"
 )
 
-// item is an object with its key, which some kinds have to build.
-type item struct {
+// keyedObject is an object with its key, which some kinds have to build.
+type keyedObject struct {
 	key datapath.Key
 	obj datapath.Object
 }
 
 // dump returns the objects of ours on a node: those of the switch, then those of the host, each sorted.
-func dump(n *sim.Node) []item {
+func dump(n *sim.Node) []keyedObject {
 	sw := n.Switch().Dump()
 	host := n.Netns().Dump()
-	out := make([]item, 0, len(sw)+len(host))
+	out := make([]keyedObject, 0, len(sw)+len(host))
 	for _, list := range [][]datapath.Object{sw, host} {
 		for _, o := range list {
-			out = append(out, item{o.Key(), o})
+			out = append(out, keyedObject{o.Key(), o})
 		}
 	}
 	return out
 }
 
-// state checks a node if anything has happened to it since the last time. It reports whether the node has the desired
+// checkState checks a node if anything has happened to it since the last time. It reports whether the node has the desired
 // state: if not, a restart would repair it.
-func (c *Checker) state(n *sim.Node) bool {
-	s := c.of(n)
-	now := nodeVersion{life: n.Life(), effects: n.Effects(), hand: n.HandVersion(), facts: s.facts,
+func (c *Checker) checkState(n *sim.Node) bool {
+	s := c.recordOf(n)
+	now := nodeVersion{life: n.Life(), effects: n.Effects(), hand: n.HandVersion(), facts: s.factEvents,
 		pending: n.Store().PendingCount()}
-	if s.known && now == s.state {
+	if s.known && now == s.comparedAt {
 		return true
 	}
-	s.state = now
+	s.comparedAt = now
 	have := dump(n)
 	name := n.Name()
 	differences, unowned := compare(n.Store(), have)
 	c.judge.Decide(desiredRule, invariant.Listed(name, "the dump is not what is wanted", differences))
 	c.judge.Decide(ownerRule, invariant.Listed(name, "objects of ours without an owner", unowned))
 	c.judge.Decide(ownerRule, invariant.Listed(name, "flows and groups that name what is not there", dangling(n, have)))
-	c.foreign(n)
+	c.checkForeign(n)
 	return len(differences)+len(unowned) == 0
 }
 
 // compare compares what a Store wants with a dump. A dump that equals what is wanted and known is one
 // after which an audit has nothing to write.
-func compare(s *datapath.Store, have []item) (differences, unowned []string) {
+func compare(s *datapath.Store, have []keyedObject) (differences, unowned []string) {
 	for _, h := range have {
 		want := s.Wanted(h.key)
 		if want == nil {
-			unowned = append(unowned, text(h.obj))
+			unowned = append(unowned, describe(h.obj))
 			continue
 		}
-		if !same(want, h.obj) {
-			differences = append(differences, "wanted:  "+text(want)+"\n  is:      "+text(h.obj))
-		} else if known := s.Known(h.key); known == nil || !same(known, h.obj) {
-			differences = append(differences, "an audit would find: "+text(h.obj))
+		if !sameObject(want, h.obj) {
+			differences = append(differences, "wanted:  "+describe(want)+"\n  is:      "+describe(h.obj))
+		} else if known := s.Known(h.key); known == nil || !sameObject(known, h.obj) {
+			differences = append(differences, "an audit would find: "+describe(h.obj))
 		}
 	}
 	if s.Len() != len(have) || len(unowned) > 0 {
-		there := make(map[datapath.Key]bool, len(have))
+		installed := make(map[datapath.Key]bool, len(have))
 		for _, h := range have {
-			there[h.key] = true
+			installed[h.key] = true
 		}
-		lacks := func(k datapath.Key) bool { return !datapath.IsEffect(k.Kind) && !there[k] }
+		lacks := func(k datapath.Key) bool { return !datapath.IsEffect(k.Kind) && !installed[k] }
 		for _, o := range s.DesiredWhere(lacks) {
-			differences = append(differences, "missing: "+text(o))
+			differences = append(differences, "missing: "+describe(o))
 		}
 	}
 	if n := s.PendingCount(); n > 0 && len(differences) == 0 {
@@ -88,12 +88,12 @@ func compare(s *datapath.Store, have []item) (differences, unowned []string) {
 	return differences, unowned
 }
 
-// same compares the texts of objects only if it must: they take long to write.
-func same(a, b datapath.Object) bool { return a == b || a.String() == b.String() }
+// sameObject compares the texts of objects only if it must: they take long to write.
+func sameObject(a, b datapath.Object) bool { return a == b || a.String() == b.String() }
 
-func text(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }
+func describe(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }
 
-func dangling(n *sim.Node, have []item) []string {
+func dangling(n *sim.Node, have []keyedObject) []string {
 	ports := map[uint32]bool{}
 	for _, p := range n.Switch().Ports() {
 		if p.OFPort != 0 {
@@ -107,13 +107,13 @@ func dangling(n *sim.Node, have []item) []string {
 	return Dangling(objs, ports)
 }
 
-// foreign compares what is foreign on a node with what was there when somebody last changed it by hand.
-func (c *Checker) foreign(n *sim.Node) {
-	s := c.of(n)
+// checkForeign compares what is foreign on a node with what was there when somebody last changed it by hand.
+func (c *Checker) checkForeign(n *sim.Node) {
+	s := c.recordOf(n)
 	now := c.withoutProgram(n, n.Foreign())
 	switch {
 	case !s.known:
-	case s.hand != n.HandVersion():
+	case s.handVersion != n.HandVersion():
 		c.judge.Skip(foreignRule, typedCommand)
 	case slices.Equal(s.foreign, now):
 		c.judge.Pass(foreignRule)
@@ -124,24 +124,24 @@ func (c *Checker) foreign(n *sim.Node) {
 		}
 		c.judge.Decide(foreignRule, invariant.Listed(n.Name(), "foreign objects changed", changes))
 	}
-	s.foreign, s.hand, s.known = now, n.HandVersion(), true
+	s.foreign, s.handVersion, s.known = now, n.HandVersion(), true
 }
 
-// restart checks what a restart of the agent would write, if anything has happened since the last check. It reports
+// checkRestart checks what a restart of the agent would write, if anything has happened since the last check. It reports
 // whether it has.
-func (c *Checker) restart(n *sim.Node) bool {
-	s := c.of(n)
-	now := cause{nodeVersion: s.state, version: c.world.Kube.Version(), alive: strings.Join(n.Told().Alive, ",")}
-	if now == s.dry || n.Unquiet() != "" {
+func (c *Checker) checkRestart(n *sim.Node) bool {
+	s := c.recordOf(n)
+	now := restartVersion{nodeVersion: s.comparedAt, apiVersion: c.world.Kube.Version(), alive: strings.Join(n.Told().Alive, ",")}
+	if now == s.dryRestartedAt || n.Unquiet() != "" {
 		return false
 	}
-	s.dry = now
-	c.judge.Decide(restartRule, c.wouldWrite(n))
+	s.dryRestartedAt = now
+	c.judge.Decide(restartRule, c.restartFailure(n))
 	return true
 }
 
-func (c *Checker) wouldWrite(n *sim.Node) *invariant.Failure {
-	if wrong := c.misbelief(n); len(wrong) > 0 {
+func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
+	if wrong := c.diffReceivedAgainstAPI(n); len(wrong) > 0 {
 		return invariant.Listed(n.Name(), "what the node has received is not what the API server has", wrong)
 	}
 	ops, err := n.DryRestart()
@@ -155,9 +155,9 @@ func (c *Checker) wouldWrite(n *sim.Node) *invariant.Failure {
 	return invariant.Listed(n.Name(), "a restart would write", lines)
 }
 
-// misbelief compares the Pods and Namespaces that a quiet node has to believe in with those of the API. The other
+// diffReceivedAgainstAPI compares the Pods and Namespaces that a quiet node has to believe in with those of the API. The other
 // invariants judge by that belief, and would pass an agent that shares a mistake with the rule for it.
-func (c *Checker) misbelief(n *sim.Node) []string {
+func (c *Checker) diffReceivedAgainstAPI(n *sim.Node) []string {
 	if !n.CaughtUp() {
 		return nil
 	}

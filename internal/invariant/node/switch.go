@@ -10,14 +10,14 @@ import (
 
 // Dangling returns the flows and groups of a switch that name a group, meter or port which it does not have.
 func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
-	groupsThere := map[uint32]bool{}
-	metersThere := map[uint32]bool{}
+	groupExists := map[uint32]bool{}
+	meterExists := map[uint32]bool{}
 	for _, o := range objs {
 		switch t := o.(type) {
 		case *openflow.Group:
-			groupsThere[t.ID()] = true
+			groupExists[t.ID()] = true
 		case *openflow.Meter:
-			metersThere[t.ID] = true
+			meterExists[t.ID] = true
 		}
 	}
 	var out []string
@@ -28,8 +28,8 @@ func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 		switch t := o.(type) {
 		case *openflow.Flow:
 			groups, meters, actions = t.Groups(ids[:0]), t.Meters(nil), t.Actions()
-			if in := t.Match().Get(openflow.InPort); in.Exact() && !portThere(ports, uint32(in.Value.Lo)) {
-				out = append(out, fmt.Sprintf("port %d: %s", in.Value.Lo, text(o)))
+			if in := t.Match().Get(openflow.InPort); in.Exact() && !portExists(ports, uint32(in.Value.Lo)) {
+				out = append(out, fmt.Sprintf("port %d: %s", in.Value.Lo, describe(o)))
 			}
 		case *openflow.Group:
 			groups, meters = t.Groups(ids[:0]), t.Meters(nil)
@@ -40,26 +40,26 @@ func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 			continue
 		}
 		for _, id := range groups {
-			if !groupsThere[id] {
-				out = append(out, fmt.Sprintf("group %d: %s", id, text(o)))
+			if !groupExists[id] {
+				out = append(out, fmt.Sprintf("group %d: %s", id, describe(o)))
 			}
 		}
 		for _, id := range meters {
-			if !metersThere[id] {
-				out = append(out, fmt.Sprintf("meter %d: %s", id, text(o)))
+			if !meterExists[id] {
+				out = append(out, fmt.Sprintf("meter %d: %s", id, describe(o)))
 			}
 		}
 		for _, a := range actions {
-			if port, ok := portOf(a); ok && !portThere(ports, port) {
-				out = append(out, fmt.Sprintf("port %d: %s", port, text(o)))
+			if port, ok := portOf(a); ok && !portExists(ports, port) {
+				out = append(out, fmt.Sprintf("port %d: %s", port, describe(o)))
 			}
 		}
 	}
 	return out
 }
 
-// portThere reports whether a port has a number; reserved ports always have one.
-func portThere(ports map[uint32]bool, n uint32) bool { return n >= openflow.PortMax || ports[n] }
+// portExists reports whether a port has a number; reserved ports always have one.
+func portExists(ports map[uint32]bool, n uint32) bool { return n >= openflow.PortMax || ports[n] }
 
 // portOf returns the port that an action names: of output, or of a load of the register that says where
 // a packet goes.

@@ -17,8 +17,8 @@ import (
 
 // Arrived judges a new connection that came to a socket, where it had the source seen. It is called for every
 // connection, whoever has opened it.
-func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
-	if !c.policed || f.Bind.IsValid() {
+func (c *Checker) Arrived(f sim.Flow, source netip.Addr, at netip.AddrPort) {
+	if !c.inUse || f.Bind.IsValid() {
 		return
 	}
 	own := f.From.AddrTo(f.To)
@@ -29,7 +29,7 @@ func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	if f.From.Pod != "" && c.cluster.InTransit(f.From.Node, at.Addr()) {
 		c.judge.Skip(allowRule, inTransit)
 	} else if f.From.Pod != "" {
-		c.judgePassage(f, f.From.Node, netpol.Egress, c.leavesAs(f, own, at, &path))
+		c.judgePassage(f, f.From.Node, netpol.Egress, c.egressCandidates(f, own, at, &path))
 	}
 	n := c.cluster.NodeOfPodAt(at.Addr())
 	switch {
@@ -37,7 +37,7 @@ func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	case c.world.CanPeek() && receiver(&path) != n.Name():
 		c.judge.Skip(allowRule, inTransit) // a container on another node has the address too
 	default:
-		c.judgePassage(f, n, netpol.Ingress, c.entersAs(f, n, seen, at))
+		c.judgePassage(f, n, netpol.Ingress, c.ingressCandidates(f, n, source, at))
 	}
 }
 
@@ -52,8 +52,8 @@ func receiver(path *journey.Journey) string {
 	return machine
 }
 
-// leavesAs returns the connections of which the client's node must allow one.
-func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort, path *journey.Journey) []netpol.Connection {
+// egressCandidates returns the connections of which the client's node must allow one.
+func (c *Checker) egressCandidates(f sim.Flow, own netip.Addr, at netip.AddrPort, path *journey.Journey) []netpol.Connection {
 	n, dialled := f.From.Node, netip.AddrPortFrom(f.To, f.Port)
 	asDialled := connectionOf(own, dialled, f.Proto)
 	if at == dialled || asDialled.Proto == "" {
@@ -78,7 +78,7 @@ func (c *Checker) leavesAs(f sim.Flow, own netip.Addr, at netip.AddrPort, path *
 	}
 	a := c.cluster.View(n).Dial(reference.Client{Addr: own, Kind: reference.LocalPod}, dialled, f.Proto)
 	switch {
-	case c.world.Options().NoProxyAll && (!a.Known || (c.everLeft[f.To] && !c.cluster.Calm(n))):
+	case c.world.Options().NoProxyAll && (!a.Known || (c.everOtherProxy[f.To] && !c.cluster.Calm(n))):
 		// The agent ignores the Service, and a proxy on the host picks the endpoint.
 	case invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, f.To) || (a.Known && n.Idle()):
 		return []netpol.Connection{endpoint}
@@ -111,29 +111,29 @@ func externalPorts(svc *corev1.Service) (list []trials.Target) {
 	return list
 }
 
-// entersAs returns the connections of which the server's node must allow one.
-func (c *Checker) entersAs(f sim.Flow, n *sim.Node, seen netip.Addr, at netip.AddrPort) []netpol.Connection {
-	if !n.Netns().HasAddress(seen) && !invariant.Unroutable(seen) {
-		return []netpol.Connection{connectionOf(seen, at, f.Proto)}
+// ingressCandidates returns the connections of which the server's node must allow one.
+func (c *Checker) ingressCandidates(f sim.Flow, n *sim.Node, source netip.Addr, at netip.AddrPort) []netpol.Connection {
+	if !n.Netns().HasAddress(source) && !invariant.Unroutable(source) {
+		return []netpol.Connection{connectionOf(source, at, f.Proto)}
 	}
 	// The node has translated the source, after its verdict.
 	out := []netpol.Connection{connectionOf(f.From.AddrTo(f.To), at, f.Proto)}
 	if from := f.From.Node; from != nil && from != n {
-		out = append(out, connectionOf(from.Transport(seen.Is6()), at, f.Proto))
+		out = append(out, connectionOf(from.Transport(source.Is6()), at, f.Proto))
 	}
 	if at.Addr() != f.To && (f.From.Pod == "" || (f.From.Node != n && n.Netns().HasAddress(f.To))) &&
 		c.world.Options().NoProxyAll {
-		out = append(out, connectionOf(seen, at, f.Proto)) // kube-proxy has masqueraded the client before the verdict
+		out = append(out, connectionOf(source, at, f.Proto)) // kube-proxy has masqueraded the client before the verdict
 	}
 	return out
 }
 
 // judgePassage checks that a node may allow one of some connections.
 func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, candidates []netpol.Connection) {
-	var first finding
+	var first supportResult
 	best := unsupported
 	for i, x := range candidates {
-		found := c.ask(question{true, n, d, x})
+		found := c.findSupport(supportQuery{true, n, d, x})
 		if i == 0 {
 			first = found
 		}
@@ -153,7 +153,7 @@ func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, cand
 	}
 	failure := Failure(n, f, "passes, though no state that the node was told of allows it: "+why)
 	failure.Model = "netpol.State.Judge"
-	allows.Decide(c.judge, verdict{support: best}, failure)
+	allowCheck.Decide(c.judge, verdict{support: best}, failure)
 }
 
 // ArrivedRemotely judges a probe on real nodes that have settled, by the policies of the API. s is nil if none are

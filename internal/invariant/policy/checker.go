@@ -67,27 +67,27 @@ type Checker struct {
 	judge   *invariant.Judge
 
 	enforced bool // by the agents' settings
-	policed  bool // and a node has received a policy
-	nodes    map[*sim.Node]*states
+	inUse    bool // and a node has received a policy
+	nodes    map[*sim.Node]*stateHistory
 	starting []string // Pods whose ADD is not answered yet
 	// everExternal has the externalPorts of all Services that any node has received.
 	everExternal map[trials.Target]bool
-	// everLeft has the ClusterIPs of all Services that were labelled for another proxy.
-	everLeft map[netip.Addr]bool
+	// everOtherProxy has the ClusterIPs of all Services that were labelled for another proxy.
+	everOtherProxy map[netip.Addr]bool
 }
 
 // New returns a checker.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j,
-		enforced: c.World.Options().NetworkPolicy == config.PolicyEnforce, nodes: map[*sim.Node]*states{},
-		everExternal: map[trials.Target]bool{}, everLeft: map[netip.Addr]bool{}}
+		enforced: c.World.Options().NetworkPolicy == config.PolicyEnforce, nodes: map[*sim.Node]*stateHistory{},
+		everExternal: map[trials.Target]bool{}, everOtherProxy: map[netip.Addr]bool{}}
 }
 
 // Enforced reports whether the agents enforce policies.
 func (c *Checker) Enforced() bool { return c.enforced }
 
 // InUse reports whether the agents enforce policies, and a node has received one.
-func (c *Checker) InUse() bool { return c.policed }
+func (c *Checker) InUse() bool { return c.inUse }
 
 // Failure returns the failure of a connection on a node. It is reported once for each client.
 func Failure(n *sim.Node, f sim.Flow, what string) *invariant.Failure {

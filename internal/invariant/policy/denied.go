@@ -30,7 +30,7 @@ func WayOf(f sim.Flow) netpol.Way {
 func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 	f := o.Flow
 	d := o.Result.Denied
-	q := question{node: c.world.Node(d.Node), direction: d.Direction, Connection: connectionOf(d.From, d.To, f.Proto)}
+	q := supportQuery{node: c.world.Node(d.Node), direction: d.Direction, Connection: connectionOf(d.From, d.To, f.Proto)}
 	subject := q.To.Addr
 	if d.Direction == netpol.Egress {
 		subject = q.From.Addr
@@ -51,12 +51,12 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 		c.judge.Pass(denyRule)
 		return
 	}
-	found := c.ask(q)
-	c.explained(q.node, f, o.Result, found.Connection)
+	found := c.findSupport(q)
+	c.checkExplanation(q.node, f, o.Result, found.Connection)
 	v := verdict{support: found.support}
 	if found.support == byState && d.Direction == netpol.Egress {
 		if doubt := c.Answers.Doubt(q.node, d.From, d.To.Addr()); doubt != NoDoubt {
-			c.Answers.WithoutDoubt(func() { v = verdict{support: c.ask(q).support, doubt: doubt} })
+			c.Answers.WithoutDoubt(func() { v = verdict{support: c.findSupport(q).support, doubt: doubt} })
 		}
 	}
 	if v.support == byState && way != nil && d.Direction == netpol.Ingress {
@@ -76,7 +76,7 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 		if found.support == byState && v.doubt == NoDoubt {
 			failure.Model = "netpol.Way.Ingress"
 		}
-		denies.Decide(c.judge, v, failure)
+		denyCheck.Decide(c.judge, v, failure)
 	}
 }
 
@@ -109,7 +109,7 @@ func (c *Checker) deniesClient(n *sim.Node, w netpol.Way, endpoint netip.AddrPor
 		nodes[name], _ = invariant.Get(c.cluster, kube.KindNode, "", name).(*corev1.Node)
 	}
 	for _, x := range w.Ingress(nodes) {
-		best = max(best, c.ask(question{false, n, netpol.Ingress, x}).support)
+		best = max(best, c.findSupport(supportQuery{false, n, netpol.Ingress, x}).support)
 	}
 	return best
 }
@@ -119,7 +119,7 @@ func (c *Checker) MayDeny(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) bo
 	if w.Client.Pod != "" && w.ClientNode == n.Name() {
 		x := netpol.Connection{From: w.Client, To: netpol.End{Addr: endpoint.Addr()}, Port: endpoint.Port(),
 			Proto: w.Proto}
-		if c.ask(question{false, n, netpol.Egress, x}).support != unsupported {
+		if c.findSupport(supportQuery{false, n, netpol.Egress, x}).support != unsupported {
 			return true
 		}
 	}
@@ -128,13 +128,13 @@ func (c *Checker) MayDeny(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) bo
 
 // mayDenyHolder reports whether a connection goes to the address of an Egress or a load balancer, and a node may deny
 // it by a rule for the holder of that address.
-func (c *Checker) mayDenyHolder(q question) bool {
+func (c *Checker) mayDenyHolder(q supportQuery) bool {
 	to := q.To.Addr
 	return c.cluster.PodAt(to) == "" && slices.ContainsFunc(c.world.Nodes(), func(holder *sim.Node) bool {
 		if !c.cluster.Ever(q.node, func(v *reference.View) bool { return v.SaysHeld(to, holder.Name()) }) {
 			return false
 		}
 		q.To.Holder = holder.Name()
-		return c.ask(q).support == byState
+		return c.findSupport(q).support == byState
 	})
 }

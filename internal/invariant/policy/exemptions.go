@@ -68,8 +68,8 @@ func supportedBy(s support) func(verdict) bool { return func(v verdict) bool { r
 func doubted(d Doubt) func(verdict) bool { return func(v verdict) bool { return v.doubt == d } }
 
 var (
-	allows = invariant.Allow(allowRule, invariant.When(formerPod, supportedBy(byFormerPod)))
-	denies = invariant.Allow(denyRule,
+	allowCheck = invariant.Allow(allowRule, invariant.When(formerPod, supportedBy(byFormerPod)))
+	denyCheck  = invariant.Allow(denyRule,
 		invariant.When(formerPod, supportedBy(byFormerPod)),
 		invariant.When(overBudget, supportedBy(byBudget)),
 		invariant.When(chainedServices, func(v verdict) bool { return v.chained }),

@@ -9,13 +9,13 @@ import (
 	"towtank/sim"
 )
 
-// explained checks invariant 11: the reason that an agent states for a drop is the reference model's. While the agent
+// checkExplanation checks invariant 11: the reason that an agent states for a drop is the reference model's. While the agent
 // works on a change, the flow that dropped the packet and the explanation may belong to different states.
-func (c *Checker) explained(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
+func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
 	h := c.statesOf(n)
 	d := r.Denied.Direction
 	l := h.lives[len(h.lives)-1]
-	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || len(h.lives) > 1 || len(l.undo) > 0 || blind(l) {
+	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || len(h.lives) > 1 || len(l.undo) > 0 || awaitsPeers(l) {
 		c.judge.Skip(reasonRule, invariant.Unsettled)
 		return
 	}

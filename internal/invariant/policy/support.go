@@ -16,7 +16,7 @@ import (
 
 // rewind reports whether the verdict on a connection satisfies a condition in one of the states that some changes have
 // ended. It begins with the newest of those.
-func rewind(past *netpol.Past, undo []change, agrees func(netpol.Verdict) bool) bool {
+func rewind(past *netpol.Past, undo []undoRecord, agrees func(netpol.Verdict) bool) bool {
 	for _, u := range slices.Backward(undo) {
 		switch u.kind {
 		case "":
@@ -41,14 +41,14 @@ func rewind(past *netpol.Past, undo []change, agrees func(netpol.Verdict) bool) 
 	return false
 }
 
-func undoWith[T any](set func(key string, o T), u change) {
+func undoWith[T any](set func(key string, o T), u undoRecord) {
 	before, _ := u.before.(T)
 	set(u.key, before)
 }
 
-// largest returns a State that has the NetworkPolicies and Pods of a State, and those that some changes have replaced.
+// unionState returns a State that has the NetworkPolicies and Pods of a State, and those that some changes have replaced.
 // None of the states in between needs more of a budget.
-func largest(s *netpol.State, undo []change) *netpol.State {
+func unionState(s *netpol.State, undo []undoRecord) *netpol.State {
 	if len(undo) == 0 {
 		return s
 	}
@@ -82,28 +82,28 @@ const (
 	byState
 )
 
-// question asks whether a node may allow a connection in a direction, or else whether it may deny it.
-type question struct {
+// supportQuery asks whether a node may allow a connection in a direction, or else whether it may deny it.
+type supportQuery struct {
 	allow     bool
 	node      *sim.Node
 	direction netpol.Direction
 	netpol.Connection
 }
 
-// finding is the reply to a question. newest is the node's last state, and Connection has the Pods that it sees.
-type finding struct {
+// supportResult is the reply to a question. newest is the node's last state, and Connection has the Pods that it sees.
+type supportResult struct {
 	support support
 	newest  *netpol.State
 	netpol.Connection
 }
 
-// ask looks for a state of the node that has the verdict.
-func (c *Checker) ask(q question) finding {
-	if !c.policed {
+// findSupport looks for a state of the node that has the verdict.
+func (c *Checker) findSupport(q supportQuery) supportResult {
+	if !c.inUse {
 		if q.allow {
-			return finding{support: byState, Connection: q.Connection}
+			return supportResult{support: byState, Connection: q.Connection}
 		}
-		return finding{Connection: q.Connection}
+		return supportResult{Connection: q.Connection}
 	}
 	n := q.node
 	c.Answers.Follow(n)
@@ -121,34 +121,34 @@ func (c *Checker) ask(q question) finding {
 		// A Pod may start while the node waits for the list of all Pods. As a peer it then meets the rules that are
 		// still in force, as a Pod of another node would.
 		isSubject := (e == &q.From) == (q.direction == netpol.Egress)
-		if isSubject || (!blind(h.present()) && added.after >= h.blindUntil) {
+		if isSubject || (!awaitsPeers(h.currentLife()) && added.after >= h.peersSyncedAt) {
 			after = max(after, added.after)
 		}
 	}
-	found := c.inSomeState(q, after)
+	found := c.searchStates(q, after)
 	if found.support == unsupported && !n.AgentRuns() {
 		for _, e := range []*netpol.End{&q.From, &q.To} {
 			if last := c.cluster.LastPodAt(n, e.Addr); last != nil && e.Pod == "" {
 				e.Pod, e.UID = last.Pod, h.sandboxOf(last).uid
 			}
 		}
-		found.support = min(c.inSomeState(q, after).support, byFormerPod)
+		found.support = min(c.searchStates(q, after).support, byFormerPod)
 	}
 	return found
 }
 
 // MayAllow reports whether one of a node's states allows a connection.
 func (c *Checker) MayAllow(n *sim.Node, d netpol.Direction, x netpol.Connection) bool {
-	return c.ask(question{true, n, d, x}).support == byState
+	return c.findSupport(supportQuery{true, n, d, x}).support == byState
 }
 
-// inSomeState is ask for a connection whose ends are known, and for the states that ended after a number.
-func (c *Checker) inSomeState(q question, after int) finding {
+// searchStates is ask for a connection whose ends are known, and for the states that ended after a number.
+func (c *Checker) searchStates(q supportQuery, after int) supportResult {
 	n := q.node
 	d := q.direction
 	x := q.Connection
 	h := c.statesOf(n)
-	found := finding{Connection: x}
+	found := supportResult{Connection: x}
 	seen := false
 	isolated := false
 	agrees := func(v netpol.Verdict) bool {
@@ -157,30 +157,30 @@ func (c *Checker) inSomeState(q question, after int) finding {
 		return !v.Blind && ((q.allow && v.Allow) || (!q.allow && v.Deny))
 	}
 	for i, l := range slices.Backward(h.lives) {
-		if len(l.waiting) > 0 || (l.end != 0 && l.end <= after) {
+		if len(l.unsyncedKinds) > 0 || (l.end != 0 && l.end <= after) {
 			continue
 		}
 		s := l.state(n.Name())
-		if i == len(h.lives)-1 && l.told().Peers == nil && n.Idle() && s.Judge(d, x).Blind {
+		if i == len(h.lives)-1 && l.readReceived().Peers == nil && n.Idle() && s.Judge(d, x).Blind {
 			s.Peers = c.allPods() // the agent holds that they don't matter
 		}
 		if found.newest == nil {
 			found.newest = s
 		}
 		isolated = false
-		undo := l.since(after)
+		undo := l.changesSince(after)
 		if agrees(s.Judge(d, x)) || (len(undo) > 0 && rewind(l.state(n.Name()).Past(d, x), undo, agrees)) {
 			found.support = byState
 			return found
 		}
-		if !q.allow && isolated && largest(s, undo).MayExceedBudget(d, x) {
+		if !q.allow && isolated && unionState(s, undo).MayExceedBudget(d, x) {
 			found.support = byBudget
 		}
 	}
 	switch {
 	case !seen && !q.allow: // a node that knows no state yet must deny
 		found.support = byState
-	case h.unknown || (n.TakenOver() && !n.AgentRuns()):
+	case h.mayHaveOtherFlows || (n.TakenOver() && !n.AgentRuns()):
 		found.support = byOtherFlows
 	}
 	return found

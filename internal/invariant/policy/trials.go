@@ -29,7 +29,7 @@ func (c *Checker) AfterSettle() { c.Try(trialsPerSettle, nil) }
 
 // AtEffect tries connections of the Pods of a node whose switch was written to.
 func (c *Checker) AtEffect(n *sim.Node, e effects.Entry) {
-	if c.policed && (e.Class == effects.Switch || e.Class == effects.Ports) {
+	if c.inUse && (e.Class == effects.Switch || e.Class == effects.Ports) {
 		c.Try(trialsPerEffect, func(s *sim.Source) bool { return s.Node == n })
 	}
 }
@@ -49,7 +49,7 @@ func (c *Checker) AtStart() {
 // Try tries connections from and to the Pods that are wanted, all if that is nil. What is dropped is sent a
 // second time from the same port, as the first packet may have left something behind.
 func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
-	if !c.policed || !c.world.CanPeek() {
+	if !c.inUse || !c.world.CanPeek() {
 		return
 	}
 	var all, subjects []*sim.Source
@@ -67,10 +67,10 @@ func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 	var flows []sim.Flow
 	for range count {
 		for range drawsPerTrial {
-			if f := c.drawFlow(subjects[c.trials.Draw(len(subjects))], all); f.To.IsValid() && c.matters(f) {
+			if f := c.drawFlow(subjects[c.trials.Draw(len(subjects))], all); f.To.IsValid() && c.isWorthTrying(f) {
 				// The network does not lead from outside to Pods.
-				if way := c.maybeByService(f); f.From.Ext == nil || way.To != f.To {
-					flows = append(flows, way)
+				if routed := c.maybeByService(f); f.From.Ext == nil || routed.To != f.To {
+					flows = append(flows, routed)
 					break
 				}
 			}
@@ -145,8 +145,8 @@ func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
 	return f
 }
 
-// matters reports whether a policy has a say in a connection, or may have had one a moment ago.
-func (c *Checker) matters(f sim.Flow) bool {
+// isWorthTrying reports whether a policy has a say in a connection, or may have had one a moment ago.
+func (c *Checker) isWorthTrying(f sim.Flow) bool {
 	x := connectionOf(f.From.AddrTo(f.To), netip.AddrPortFrom(f.To, f.Port), f.Proto)
 	x.From.Pod, x.To.Pod = f.From.Pod, c.cluster.PodAt(f.To)
 	for i, n := range []*sim.Node{f.From.Node, c.cluster.NodeOfPodAt(f.To)} {
@@ -170,7 +170,7 @@ func (c *Checker) maybeByService(f sim.Flow) sim.Flow {
 		return f
 	}
 	object := c.cluster.NodeOfPodAt(f.To).Told().Pods[pod]
-	var ways []netip.AddrPort
+	var frontends []netip.AddrPort
 	for _, o := range c.world.Kube.List(kube.KindService) {
 		svc := o.(*corev1.Service)
 		selects := object != nil && svc.Namespace == object.Namespace && len(svc.Spec.Selector) > 0
@@ -183,17 +183,17 @@ func (c *Checker) maybeByService(f sim.Flow) sim.Flow {
 			}
 			for _, text := range svc.Spec.ClusterIPs {
 				if ip, err := netip.ParseAddr(text); err == nil && ip.Is6() == f.To.Is6() && f.From.Ext == nil {
-					ways = append(ways, netip.AddrPortFrom(ip, uint16(p.Port)))
+					frontends = append(frontends, netip.AddrPortFrom(ip, uint16(p.Port)))
 				}
 			}
 			if nodes := c.world.Nodes(); p.NodePort != 0 {
-				ways = append(ways,
+				frontends = append(frontends,
 					netip.AddrPortFrom(nodes[c.trials.Draw(len(nodes))].Transport(f.To.Is6()), uint16(p.NodePort)))
 			}
 		}
 	}
-	if len(ways) > 0 {
-		at := ways[c.trials.Draw(len(ways))]
+	if len(frontends) > 0 {
+		at := frontends[c.trials.Draw(len(frontends))]
 		f.To, f.Port = at.Addr(), at.Port()
 	}
 	return f

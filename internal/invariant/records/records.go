@@ -44,9 +44,9 @@ type Checker struct {
 	cluster *history.Cluster
 	trials  *trials.Sender
 	judge   *invariant.Judge
-	// ports has when a client port was last used with a protocol. A node may treat another connection from that port as
+	// portLastUsed has when a client port was last used with a protocol. A node may treat another connection from that port as
 	// the same one, also if a new Pod has the address.
-	ports map[clientPort]time.Duration
+	portLastUsed map[clientPort]time.Duration
 }
 
 type clientPort struct {
@@ -68,37 +68,37 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 		if r.SPort == 0 || r.Cause.Unsent() {
 			return
 		}
-		x := &recorded{c: c, f: f, r: r, made: map[string][]record.Record{}, complete: map[string]bool{},
-			reports: map[string]bool{}}
+		x := &probeRecords{checker: c, flow: f, result: r, byNode: map[string][]record.Record{}, recordsAll: map[string]bool{},
+			recordsDenials: map[string]bool{}}
 		x.client = cmp.Or(f.Bind, f.From.AddrTo(f.To))
-		x.fresh = c.freshPort(clientPort{f.Proto, netip.AddrPortFrom(x.client, r.SPort)}) && f.SPort == 0
+		x.fresh = c.usePort(clientPort{f.Proto, netip.AddrPortFrom(x.client, r.SPort)}) && f.SPort == 0
 		for _, n := range c.world.Nodes() {
 			first, known := before[n.Name()]
 			if !known {
 				continue
 			}
 			p, err := n.Connections(record.Query{}.Following(&first))
-			x.made[n.Name()] = p.Records
+			x.byNode[n.Name()] = p.Records
 			// A node that must record has to do so, whatever its agent says about that.
 			records := first.Recording || c.world.Options().FlowLog == config.FlowLogAll
-			x.reports[n.Name()] = err == nil && n.Switch().Counters().Metered == metered[n.Name()] && n.Unquiet() == ""
-			x.complete[n.Name()] = x.reports[n.Name()] && records && n.Idle()
+			x.recordsDenials[n.Name()] = err == nil && n.Switch().Counters().Metered == metered[n.Name()] && n.Unquiet() == ""
+			x.recordsAll[n.Name()] = x.recordsDenials[n.Name()] && records && n.Idle()
 			if c.world.Events() != events { // the probe has waited for an agent, and other clients have sent meanwhile
 				isOther := func(r record.Record) bool { return r.Client.Address != x.client }
-				x.made[n.Name()] = slices.DeleteFunc(p.Records, isOther)
-				x.complete[n.Name()] = x.complete[n.Name()] && n == f.From.Node
+				x.byNode[n.Name()] = slices.DeleteFunc(p.Records, isOther)
+				x.recordsAll[n.Name()] = x.recordsAll[n.Name()] && n == f.From.Node
 			}
 		}
 		switch node, why := x.judge(); {
 		case why != "":
 			failure := invariant.Failf(node, "%s -> %s/%s, %s: %s%s", f.From.Name, netip.AddrPortFrom(f.To, f.Port),
-				packet.ProtoName(f.Proto), r.Verdict, why, recordLines(x.made[node]))
+				packet.ProtoName(f.Proto), r.Verdict, why, recordLines(x.byNode[node]))
 			f.SPort = 0
 			failure.Flow = &f
 			c.judge.Decide(recordRule, failure)
 		case x.counted:
 			c.judge.Pass(recordRule)
-		case !x.isToBeRecorded():
+		case !x.shouldBeRecorded():
 		case !x.fresh:
 			c.judge.Skip(recordRule, reusedPort)
 		default:
@@ -107,19 +107,19 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	}
 }
 
-// isToBeRecorded reports whether a policy has denied the probe, or a Pod takes part in it while all nodes record.
-func (x *recorded) isToBeRecorded() bool {
-	withPod := x.f.From.Pod != "" || x.c.cluster.PodAt(x.r.To) != ""
-	return x.r.Denied != nil || (x.r.Arrived && withPod && x.c.world.Options().FlowLog == config.FlowLogAll)
+// shouldBeRecorded reports whether a policy has denied the probe, or a Pod takes part in it while all nodes record.
+func (x *probeRecords) shouldBeRecorded() bool {
+	withPod := x.flow.From.Pod != "" || x.checker.cluster.PodAt(x.result.To) != ""
+	return x.result.Denied != nil || (x.result.Arrived && withPod && x.checker.world.Options().FlowLog == config.FlowLogAll)
 }
 
-func (c *Checker) freshPort(p clientPort) bool {
+func (c *Checker) usePort(p clientPort) bool {
 	const longerThanAnyEntry = 25 * time.Hour
-	if c.ports == nil {
-		c.ports = map[clientPort]time.Duration{}
+	if c.portLastUsed == nil {
+		c.portLastUsed = map[clientPort]time.Duration{}
 	}
-	at, used := c.ports[p]
-	c.ports[p] = c.world.Now()
+	at, used := c.portLastUsed[p]
+	c.portLastUsed[p] = c.world.Now()
 	return !used || c.world.Now()-at > longerThanAnyEntry
 }
 
@@ -131,46 +131,46 @@ func recordLines(list []record.Record) (text string) {
 	return text
 }
 
-// recorded is a probe, with the records that each node has made while it was sent.
-type recorded struct {
-	c      *Checker
-	f      sim.Flow
-	r      sim.Result
-	client netip.Addr
-	fresh  bool
+// probeRecords is a probe, with the records that each node has made while it was sent.
+type probeRecords struct {
+	checker *Checker
+	flow    sim.Flow
+	result  sim.Result
+	client  netip.Addr
+	fresh   bool
 	// counted is set once a node had to have exactly one record.
 	counted bool
-	made    map[string][]record.Record
-	// reports has the quiet nodes whose meters have dropped nothing. Those in complete also record allowed connections.
-	reports, complete map[string]bool
+	byNode  map[string][]record.Record
+	// recordsDenials has the quiet nodes whose meters have dropped nothing. Those in complete also record allowed connections.
+	recordsDenials, recordsAll map[string]bool
 }
 
-func (x *recorded) judge() (node, why string) {
-	for _, n := range x.c.world.Nodes() {
-		if why := cmp.Or(x.invented(n), x.atClient(n), x.atServer(n), x.atDropper(n)); why != "" {
+func (x *probeRecords) judge() (node, why string) {
+	for _, n := range x.checker.world.Nodes() {
+		if why := cmp.Or(x.checkAnyNode(n), x.checkClientNode(n), x.checkServerNode(n), x.checkDenyingNode(n)); why != "" {
 			return n.Name(), why
 		}
 	}
 	return "", ""
 }
 
-// invented checks what holds for any node: it has no record twice, and none that contradicts the probe.
-func (x *recorded) invented(n *sim.Node) string {
-	list := x.made[n.Name()]
+// checkAnyNode checks what holds for any node: it has no record twice, and none that contradicts the probe.
+func (x *probeRecords) checkAnyNode(n *sim.Node) string {
+	list := x.byNode[n.Name()]
 	for i, r := range list {
 		switch {
 		case slices.Contains(list[:i], r):
 			return "it has the same record twice"
-		case r.ClientPort != x.r.SPort:
-		case r.Client.Address != x.client && r.Client.Address != x.r.Source:
+		case r.ClientPort != x.result.SPort:
+		case r.Client.Address != x.client && r.Client.Address != x.result.Source:
 			// The probe's ARP request can release the waiting packets of another client, which uses the same ports.
-		case !strings.HasPrefix(strings.ToLower(r.Protocol), strings.TrimSuffix(packet.ProtoName(x.f.Proto), "6")):
+		case !strings.HasPrefix(strings.ToLower(r.Protocol), strings.TrimSuffix(packet.ProtoName(x.flow.Proto), "6")):
 			return "it has a record of another protocol"
-		case x.r.Verdict == sim.OK && !r.Verdict.Delivered():
+		case x.result.Verdict == sim.OK && !r.Verdict.Delivered():
 			return "a connection that works is recorded as " + string(r.Verdict)
-		case r.Verdict == record.Audited && x.c.world.Options().NetworkPolicy != config.PolicyAudit:
+		case r.Verdict == record.Audited && x.checker.world.Options().NetworkPolicy != config.PolicyAudit:
 			return "it is recorded as audited, but policies are not audited"
-		case x.complete[n.Name()] && n.CaughtUp():
+		case x.recordsAll[n.Name()] && n.CaughtUp():
 			if why := x.wrongNames(&r); why != "" {
 				return why
 			}
@@ -181,12 +181,12 @@ func (x *recorded) invented(n *sim.Node) string {
 
 // wrongNames checks a record against the objects of the API. A NetworkPolicy that it names must select the Pod at that
 // end.
-func (x *recorded) wrongNames(r *record.Record) string {
+func (x *probeRecords) wrongNames(r *record.Record) string {
 	end := r.Server
 	if r.Direction == "egress" {
 		end = r.Client
 	}
-	o, err := x.c.world.Kube.Get(kube.KindPod, end.Namespace, end.Pod)
+	o, err := x.checker.world.Kube.Get(kube.KindPod, end.Namespace, end.Pod)
 	if err != nil || end.Workload == "" {
 		return "" // its container has outlived the Pod
 	}
@@ -203,7 +203,7 @@ func (x *recorded) wrongNames(r *record.Record) string {
 		if kind == "" {
 			continue
 		}
-		o, err := x.c.world.Kube.Get(kube.Kind(kind), namespace, name)
+		o, err := x.checker.world.Kube.Get(kube.Kind(kind), namespace, name)
 		if err != nil {
 			return "there is no " + policy
 		}
@@ -217,12 +217,12 @@ func (x *recorded) wrongNames(r *record.Record) string {
 	return ""
 }
 
-// one returns the only record of a node that matches. A probe can release the packets of earlier ones that have waited
+// onlyRecord returns the only record of a node that matches. A probe can release the packets of earlier ones that have waited
 // for a neighbour, so records with another client port count only if a translation may have changed the port.
-func (x *recorded) one(n *sim.Node, match func(*record.Record) bool) (found *record.Record, why string) {
+func (x *probeRecords) onlyRecord(n *sim.Node, match func(*record.Record) bool) (found *record.Record, why string) {
 	x.counted = true
-	list := slices.DeleteFunc(slices.Clone(x.made[n.Name()]), func(r record.Record) bool { return !match(&r) })
-	otherPort := func(r record.Record) bool { return r.ClientPort != x.r.SPort }
+	list := slices.DeleteFunc(slices.Clone(x.byNode[n.Name()]), func(r record.Record) bool { return !match(&r) })
+	otherPort := func(r record.Record) bool { return r.ClientPort != x.result.SPort }
 	if same := slices.DeleteFunc(slices.Clone(list), otherPort); len(same) > 0 {
 		list = same
 	}
@@ -232,15 +232,15 @@ func (x *recorded) one(n *sim.Node, match func(*record.Record) bool) (found *rec
 	return &list[0], ""
 }
 
-// atClient checks the node of a Pod whose connection has arrived, or was dropped by another node's policies.
-func (x *recorded) atClient(n *sim.Node) string {
-	f := x.f
-	left := x.r.Arrived || (x.r.Denied != nil && x.r.Denied.Node != n.Name())
-	if f.From.Node != n || f.From.Pod == "" || !x.complete[n.Name()] || !x.fresh || !left ||
+// checkClientNode checks the node of a Pod whose connection has arrived, or was dropped by another node's policies.
+func (x *probeRecords) checkClientNode(n *sim.Node) string {
+	f := x.flow
+	left := x.result.Arrived || (x.result.Denied != nil && x.result.Denied.Node != n.Name())
+	if f.From.Node != n || f.From.Pod == "" || !x.recordsAll[n.Name()] || !x.fresh || !left ||
 		f.To == x.client || !x.isFirstAddress(f.From.Pod, x.client) {
 		return ""
 	}
-	r, why := x.one(n, func(r *record.Record) bool {
+	r, why := x.onlyRecord(n, func(r *record.Record) bool {
 		dialled := cmp.Or(r.Dialled, netip.AddrPortFrom(r.Server.Address, r.Port))
 		return r.Client.Address == x.client && dialled.Addr() == f.To &&
 			(dialled.Port() == f.Port || dialled.Port() == 0)
@@ -251,71 +251,71 @@ func (x *recorded) atClient(n *sim.Node) string {
 	if name := r.Client.Namespace + "/" + r.Client.Pod; name != f.From.Pod {
 		return "the client is named " + name
 	}
-	if r.ClientPort != x.r.SPort && x.r.Source == x.client {
-		return fmt.Sprintf("the client's port is %d", x.r.SPort)
+	if r.ClientPort != x.result.SPort && x.result.Source == x.client {
+		return fmt.Sprintf("the client's port is %d", x.result.SPort)
 	}
-	if service := x.c.serviceWith(f.To); service != "" && r.Server.Address != f.To &&
+	if service := x.checker.serviceWith(f.To); service != "" && r.Server.Address != f.To &&
 		(service != r.Service || r.ServicePort != f.Port) {
 		return "the address belongs to the Service " + service
 	}
-	if !x.r.Arrived {
+	if !x.result.Arrived {
 		return ""
 	}
 	// Another node, or the host, may translate the destination again.
-	again := x.c.isMachineOrService(r.Server.Address)
-	if !again && (r.Server.Address != x.r.To || (x.r.Port != 0 && r.Port != x.r.Port)) {
-		return fmt.Sprintf("it arrived at %s", netip.AddrPortFrom(x.r.To, x.r.Port))
+	mayTranslateAgain := x.checker.isMachineOrService(r.Server.Address)
+	if !mayTranslateAgain && (r.Server.Address != x.result.To || (x.result.Port != 0 && r.Port != x.result.Port)) {
+		return fmt.Sprintf("it arrived at %s", netip.AddrPortFrom(x.result.To, x.result.Port))
 	}
-	if x.c.cluster.ExternalAt(x.r.To) != nil && r.Server.Address == x.r.To {
-		if (r.EgressIP.IsValid() && r.EgressIP != x.r.Source) ||
-			(!r.EgressIP.IsValid() && !n.Netns().HasAddress(x.r.Source) && x.r.Source != x.client) {
-			return "it arrived from " + x.r.Source.String()
+	if x.checker.cluster.ExternalAt(x.result.To) != nil && r.Server.Address == x.result.To {
+		if (r.EgressIP.IsValid() && r.EgressIP != x.result.Source) ||
+			(!r.EgressIP.IsValid() && !n.Netns().HasAddress(x.result.Source) && x.result.Source != x.client) {
+			return "it arrived from " + x.result.Source.String()
 		}
 	}
 	return ""
 }
 
-// atServer checks the node of a Pod that a connection has arrived at.
-func (x *recorded) atServer(n *sim.Node) string {
-	if !x.complete[n.Name()] || !x.fresh || !x.r.Arrived || !x.isFirstAddress(x.r.Backend, x.r.To) ||
-		(x.r.Backend == x.f.From.Pod && x.f.To == x.client) {
+// checkServerNode checks the node of a Pod that a connection has arrived at.
+func (x *probeRecords) checkServerNode(n *sim.Node) string {
+	if !x.recordsAll[n.Name()] || !x.fresh || !x.result.Arrived || !x.isFirstAddress(x.result.Backend, x.result.To) ||
+		(x.result.Backend == x.flow.From.Pod && x.flow.To == x.client) {
 		return ""
 	}
-	if server, _ := x.c.world.PodSource(x.r.Backend); server.Node != n {
+	if server, _ := x.checker.world.PodSource(x.result.Backend); server.Node != n {
 		return ""
 	}
 	// An address of an IPPool may also belong to a container that was left on a node which is not quiet.
 	unquiet := func(other *sim.Node) bool { return other.Unquiet() != "" }
-	if !invariant.InPrefixes(n.PodCIDRs(), x.r.To) && slices.ContainsFunc(x.c.world.Nodes(), unquiet) {
+	if !invariant.InPrefixes(n.PodCIDRs(), x.result.To) && slices.ContainsFunc(x.checker.world.Nodes(), unquiet) {
 		return ""
 	}
-	if x.f.From.Node != n && x.r.Source != x.client && !x.c.freshPort(clientPort{x.f.Proto,
-		netip.AddrPortFrom(x.r.Source, x.r.SPort)}) {
+	if x.flow.From.Node != n && x.result.Source != x.client && !x.checker.usePort(clientPort{x.flow.Proto,
+		netip.AddrPortFrom(x.result.Source, x.result.SPort)}) {
 		return "" // two clients have the same port after their translation
 	}
-	r, why := x.one(n, func(r *record.Record) bool { return r.Server.Address == x.r.To })
+	r, why := x.onlyRecord(n, func(r *record.Record) bool { return r.Server.Address == x.result.To })
 	switch {
 	case why != "":
 		return why
-	case r.Server.Namespace+"/"+r.Server.Pod != x.r.Backend || (x.r.Port != 0 && r.Port != x.r.Port):
-		return fmt.Sprintf("it arrived at %s:%d", x.r.Backend, x.r.Port)
-	case x.f.From.Node != n && r.Client.Address != x.r.Source && r.Client.Address != x.client &&
-		!n.Netns().HasAddress(x.r.Source):
-		return "it arrived from " + x.r.Source.String()
+	case r.Server.Namespace+"/"+r.Server.Pod != x.result.Backend || (x.result.Port != 0 && r.Port != x.result.Port):
+		return fmt.Sprintf("it arrived at %s:%d", x.result.Backend, x.result.Port)
+	case x.flow.From.Node != n && r.Client.Address != x.result.Source && r.Client.Address != x.client &&
+		!n.Netns().HasAddress(x.result.Source):
+		return "it arrived from " + x.result.Source.String()
 	}
 	return ""
 }
 
-// atDropper checks the node whose policies have dropped a connection. It records that even if it is not observed.
-func (x *recorded) atDropper(n *sim.Node) string {
-	d := x.r.Denied
-	if d == nil || d.Node != n.Name() || x.r.Arrived || !x.fresh || !x.reports[n.Name()] {
+// checkDenyingNode checks the node whose policies have dropped a connection. It records that even if it is not observed.
+func (x *probeRecords) checkDenyingNode(n *sim.Node) string {
+	d := x.result.Denied
+	if d == nil || d.Node != n.Name() || x.result.Arrived || !x.fresh || !x.recordsDenials[n.Name()] {
 		return ""
 	}
-	if d.From != x.client && !x.c.freshPort(clientPort{x.f.Proto, netip.AddrPortFrom(d.From, x.r.SPort)}) {
+	if d.From != x.client && !x.checker.usePort(clientPort{x.flow.Proto, netip.AddrPortFrom(d.From, x.result.SPort)}) {
 		return ""
 	}
-	r, why := x.one(n, func(r *record.Record) bool { return r.Verdict == record.Dropped })
+	r, why := x.onlyRecord(n, func(r *record.Record) bool { return r.Verdict == record.Dropped })
 	if why == "" && (r.Client.Address != d.From || netip.AddrPortFrom(r.Server.Address, r.Port) != d.To ||
 		r.Direction != string(d.Direction)) {
 		return d.String()
@@ -324,12 +324,12 @@ func (x *recorded) atDropper(n *sim.Node) string {
 }
 
 // isFirstAddress reports whether an address is that of a running Pod's first interface, and of no other Pod.
-func (x *recorded) isFirstAddress(pod string, a netip.Addr) bool {
-	if !slices.Contains(x.c.world.RunningPods(), pod) {
+func (x *probeRecords) isFirstAddress(pod string, a netip.Addr) bool {
+	if !slices.Contains(x.checker.world.RunningPods(), pod) {
 		return false
 	}
-	s, err := x.c.world.PodSource(pod)
-	return err == nil && s.Pod == pod && s.Addr(a.Is6()) == a && !x.c.world.Tampered(pod)
+	s, err := x.checker.world.PodSource(pod)
+	return err == nil && s.Pod == pod && s.Addr(a.Is6()) == a && !x.checker.world.Tampered(pod)
 }
 
 // isMachineOrService reports whether an address is a node's or a Service's.

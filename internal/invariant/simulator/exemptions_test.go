@@ -63,9 +63,9 @@ func TestExemptionsAreComplete(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const most = 50
-	if n := len(invariant.Exemptions()); n > most {
-		t.Errorf("there are %d exemptions, allowed: %d", n, most)
+	const maxExemptions = 50
+	if n := len(invariant.Exemptions()); n > maxExemptions {
+		t.Errorf("there are %d exemptions, allowed: %d", n, maxExemptions)
 	}
 	names := map[string]bool{}
 	for _, e := range invariant.Exemptions() {

@@ -36,17 +36,17 @@ type Checker struct {
 	tenants *addresses.Tenants
 	records *records.Checker
 
-	effects  map[*sim.Node]int // as of the last step
-	restarts int               // how many agents the next settle may restart dry
-	last     moment            // of the last AfterSettle
+	effectCounts   map[*sim.Node]int // as of the last step
+	maxDryRestarts int               // how many agents the next settle may restart dry
+	lastChecked    worldVersion      // of the last AfterSettle
 }
 
-// moment changes whenever anything happens in the world.
-type moment struct {
-	events  uint64
-	hand    int
-	unquiet string // why each node is not quiet: one that is again has not heard yet what it missed
-	set     bool
+// worldVersion changes whenever anything happens in the world.
+type worldVersion struct {
+	events       uint64
+	handVersions int
+	unquiet      string // why each node is not quiet: one that is again has not heard yet what it missed
+	valid        bool
 }
 
 // New returns a checker that gets the frames and events of a world from now on. The caller sets World.AfterEffect.
@@ -54,7 +54,7 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 	h := history.New(w)
 	sender := trials.NewSender(h, j)
 	c := &Checker{Cluster: h, Judge: j, Policies: policy.New(h, sender, j), world: w, frames: frames.New(h, j),
-		moves: addresses.NewMoves(h, j), records: records.New(h, sender, j), effects: map[*sim.Node]int{}}
+		moves: addresses.NewMoves(h, j), records: records.New(h, sender, j), effectCounts: map[*sim.Node]int{}}
 	c.owners, c.tenants = addresses.NewOwners(h, j), addresses.NewTenants(h, j)
 	c.answers = dns.New(h, sender, j, c.Policies)
 	c.Connections = connection.New(h, sender, j, c.Policies)
@@ -102,10 +102,10 @@ func (c *Checker) arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 func (c *Checker) AtStep() []invariant.Result {
 	c.answers.FollowDelays(false)
 	for _, n := range c.world.Nodes() {
-		if c.effects[n] == n.Effects() {
+		if c.effectCounts[n] == n.Effects() {
 			continue
 		}
-		c.effects[n] = n.Effects()
+		c.effectCounts[n] = n.Effects()
 		if e, ok := n.LastEffect(); ok {
 			c.Connections.AtEffect(e)
 			c.Policies.AtEffect(n, e)
@@ -113,11 +113,11 @@ func (c *Checker) AtStep() []invariant.Result {
 		}
 	}
 	c.Policies.AtStart()
-	return c.takeUnprobed()
+	return c.takeWithoutWant()
 }
 
-// takeUnprobed returns failures that are not about a scenario's probe, and so say nothing about what one should expect.
-func (c *Checker) takeUnprobed() []invariant.Result {
+// takeWithoutWant returns failures that are not about a scenario's probe, and so say nothing about what one should expect.
+func (c *Checker) takeWithoutWant() []invariant.Result {
 	results := c.Judge.Take()
 	for i := range results {
 		results[i].Want = ""
@@ -136,12 +136,12 @@ func (c *Checker) AfterStep() {
 // call.
 func (c *Checker) AfterSettle() []invariant.Result {
 	c.answers.FollowDelays(true)
-	if now := c.moment(); now != c.last {
-		c.last = now
+	if now := c.worldVersion(); now != c.lastChecked {
+		c.lastChecked = now
 		c.Cluster.AfterSettle()
 		c.answers.AfterSettle()
-		c.Nodes.AfterSettle(max(c.restarts, 1))
-		c.restarts = 0
+		c.Nodes.AfterSettle(max(c.maxDryRestarts, 1))
+		c.maxDryRestarts = 0
 		addresses.Check(c.Cluster, c.Judge)
 		c.moves.AfterSettle()
 		c.owners.AfterSettle()
@@ -149,13 +149,13 @@ func (c *Checker) AfterSettle() []invariant.Result {
 		c.Connections.AfterSettle()
 		c.Policies.AfterSettle()
 	}
-	return c.takeUnprobed()
+	return c.takeWithoutWant()
 }
 
-func (c *Checker) moment() moment {
-	now := moment{events: c.world.Events(), set: true}
+func (c *Checker) worldVersion() worldVersion {
+	now := worldVersion{events: c.world.Events(), valid: true}
 	for _, n := range c.world.Nodes() {
-		now.hand += n.HandVersion()
+		now.handVersions += n.HandVersion()
 		now.unquiet += n.Unquiet() + "\n"
 	}
 	return now
@@ -184,7 +184,7 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 	c.answers.Impersonates(f, r)
 	switch o := c.lastProbe(f, r); {
 	case f.HTTP || dns.MayBeAgents(f) || !c.world.CanPeek():
-	case c.moment() != c.last:
+	case c.worldVersion() != c.lastChecked:
 		c.Connections.ProbedTooEarly(o)
 	default:
 		c.Connections.Probed(o)
@@ -195,13 +195,13 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 
 // End checks invariant 6. Unless keep is set, it deletes everything in the world.
 func (c *Checker) End(keep bool) []invariant.Result {
-	return append(node.End(c.Cluster, c, keep), c.takeUnprobed()...)
+	return append(node.End(c.Cluster, c, keep), c.takeWithoutWant()...)
 }
 
 // EndFaults implements node.Ender.
 func (c *Checker) EndFaults() error {
-	c.restarts = len(c.world.Nodes())
-	c.last = moment{}
+	c.maxDryRestarts = len(c.world.Nodes())
+	c.lastChecked = worldVersion{}
 	c.world.ClearLoss()
 	c.Cluster.AfterStep()
 	return c.Nodes.EndFaults()
@@ -219,5 +219,5 @@ func (c *Checker) RemoveContainers() { c.world.RemoveContainers() }
 // Empty implements node.Ender.
 func (c *Checker) Empty() []invariant.Result {
 	c.Nodes.Empty()
-	return c.takeUnprobed()
+	return c.takeWithoutWant()
 }

@@ -25,10 +25,10 @@ type Observation struct {
 
 // Sender sends the trials of one world.
 type Sender struct {
-	cluster *history.Cluster
-	judge   *invariant.Judge
-	drawn   uint64
-	sending bool
+	cluster     *history.Cluster
+	judge       *invariant.Judge
+	randomState uint64
+	sending     bool
 }
 
 // NewSender returns a sender. If it cannot send a trial, it reports that to the judge.
@@ -37,8 +37,8 @@ func NewSender(c *history.Cluster, j *invariant.Judge) *Sender { return &Sender{
 // Draw returns a number below n, by SplitMix64. Trials do not use the world's random numbers, which would change the
 // run.
 func (s *Sender) Draw(n int) int {
-	s.drawn += 0x9e3779b97f4a7c15
-	z := (s.drawn ^ s.drawn>>30) * 0xbf58476d1ce4e5b9
+	s.randomState += 0x9e3779b97f4a7c15
+	z := (s.randomState ^ s.randomState>>30) * 0xbf58476d1ce4e5b9
 	z = (z ^ z>>27) * 0x94d049bb133111eb
 	return int((z ^ z>>31) % uint64(n))
 }
@@ -85,14 +85,14 @@ func (p Prober) Insist(f sim.Flow) (Observation, bool) {
 		node      string
 		neighbour netip.Addr
 	}
-	asked := map[request]bool{}
+	requested := map[request]bool{}
 	o, ok := p.Send(f)
 	for ok && o.LacksNeighbour() {
 		r := request{o.Journey.At(), o.Journey.AwaitedNeighbour()}
-		if asked[r] {
+		if requested[r] {
 			break
 		}
-		asked[r] = true
+		requested[r] = true
 		again := f
 		again.SPort = o.Result.SPort
 		o, ok = p.Send(again)
@@ -101,27 +101,27 @@ func (p Prober) Insist(f sim.Flow) (Observation, bool) {
 		o, ok = p.Send(f) // a packet that had waited on the way was answered, and it is not known by whom
 	}
 	o.Flow = f
-	o.Retries = len(asked)
+	o.Retries = len(requested)
 	return o, ok
 }
 
 // Refuse sends a datagram from a client that answers the reply with an ICMP error. It reports whether the error has
 // reached the server. The journey is that of the error. It insists as Insist does.
-func (p Prober) Refuse(f sim.Flow) (o Observation, told, ok bool) {
-	const mostNeighbours = 4 // the request, the reply and the error may each lack one
-	for retries := range mostNeighbours {
+func (p Prober) Refuse(f sim.Flow) (o Observation, delivered, ok bool) {
+	const maxAttempts = 4 // the request, the reply and the error may each lack one
+	for retries := range maxAttempts {
 		r, arrived, err := p.world.Refused(f)
 		if err != nil {
 			p.fail(err)
 			return o, false, false
 		}
 		o = Observation{Flow: f, Result: r, Journey: p.world.LastJourney(), Retries: retries}
-		told = arrived
-		if _, lacks := o.Journey.End.(packet.NoTunnelNeighbour); told || !lacks {
+		delivered = arrived
+		if _, lacks := o.Journey.End.(packet.NoTunnelNeighbour); delivered || !lacks {
 			break
 		}
 	}
-	return o, told, true
+	return o, delivered, true
 }
 
 // LacksNeighbour reports whether a userspace switch has dropped the packet to ask for a tunnel neighbour.
