@@ -10,46 +10,47 @@ import (
 	"towtank/sim/kube"
 )
 
-// Cluster is what the invariants that hold on every backend need to know of a cluster: what nodes were told, who holds
-// an address, which nodes are quiet. A backend that cannot know something says so here, and the invariant is not
-// checked.
+// Cluster is the view of a cluster that every backend provides to the invariants: the objects that each node has
+// received, the nodes that hold an address, and the nodes that are quiet. If a backend cannot observe something, its
+// methods report that, and the invariants that depend on it are not checked.
 type Cluster interface {
-	// API runs f alone with the objects of the API.
+	// API calls f with exclusive access to the model of the API server.
 	API(f func(k *kube.Cluster))
-	// Told returns the Kubernetes objects that a node's agent has received. A backend that cannot see that returns
-	// those of the API once the node is quiet.
+	// Told returns the Kubernetes objects that the agent of node has received. A backend that cannot observe the agent
+	// returns the API server's objects instead, once the node is quiet.
 	Told(node string) *reference.View
-	// Holders are the nodes that are up and have an address.
+	// Holders returns the names of the nodes that are up and have ip.
 	Holders(ip netip.Addr) []string
-	// State is that of all nodes, in the order of the file.
+	// State returns the state of every node, in the order in which the scenario declares them.
 	State() []NodeState
-	// MembersSettled reports whether gossip has had the time to find out which nodes are alive.
+	// MembersSettled reports whether gossip has had enough time to agree on which nodes are alive.
 	MembersSettled() bool
-	// GroupsKept reports whether EgressGroups say which Pods an Egress applies to, and their controller is quiet.
+	// GroupsKept reports whether agents read the Pods of an Egress from EgressGroups, and the controller that maintains
+	// these groups is quiet.
 	GroupsKept() bool
 }
 
-// NodeState says whether a node had the time to do what it was told.
+// NodeState describes whether a node is quiet, that is, whether it must have applied all objects that it has received.
 type NodeState struct {
 	Name string
-	// Unquiet is the reason why the node may lag behind what it was told, "" if it must not. UnquietHost is the same
-	// for what needs no switch, such as addresses.
+	// Unquiet is the reason why the node may lag behind the objects that it has received, or "" if the node is quiet.
+	// UnquietHost is the same for host state that does not depend on the switch, such as addresses.
 	Unquiet, UnquietHost string
-	Off                  bool // it has no power
+	Off                  bool // the node is powered off
 }
 
-// Quiet reports whether every node is quiet, and knows who is alive.
+// Quiet reports whether gossip has converged and every node is quiet.
 func Quiet(c Cluster) bool {
 	return c.MembersSettled() && !slices.ContainsFunc(c.State(), func(n NodeState) bool { return n.Unquiet != "" })
 }
 
-// List returns the API's objects of a kind.
+// List returns all objects of the given kind from the API server.
 func List(c Cluster, kind kube.Kind) (list []runtime.Object) {
 	c.API(func(k *kube.Cluster) { list = k.List(kind) })
 	return list
 }
 
-// Get returns an object of the API, or nil.
+// Get returns an object from the API server, or nil if it does not exist.
 func Get(c Cluster, kind kube.Kind, namespace, name string) (o runtime.Object) {
 	c.API(func(k *kube.Cluster) {
 		if found, err := k.Get(kind, namespace, name); err == nil {
@@ -59,12 +60,12 @@ func Get(c Cluster, kind kube.Kind, namespace, name string) (o runtime.Object) {
 	return o
 }
 
-// InPrefixes reports whether one of some networks has an address.
+// InPrefixes reports whether any prefix in list contains a.
 func InPrefixes(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// Addresses returns the texts that are IP addresses.
+// Addresses parses texts as IP addresses, and skips the invalid entries.
 func Addresses(texts []string) (out []netip.Addr) {
 	for _, text := range texts {
 		if a, err := netip.ParseAddr(text); err == nil {
@@ -74,8 +75,9 @@ func Addresses(texts []string) (out []netip.Addr) {
 	return out
 }
 
-// hostOnlyPrefixes are the networks of addresses that exist only between a bridge and its host.
+// hostOnlyPrefixes contain the addresses that are used only between a node's bridge and its host network stack.
 var hostOnlyPrefixes = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fc01::/16")}
 
-// Unroutable reports whether an address exists only between a bridge and its host.
+// Unroutable reports whether a is in a range that is used only between a node's bridge and its host network stack, and
+// so must not appear on the network.
 func Unroutable(a netip.Addr) bool { return InPrefixes(hostOnlyPrefixes, a) }

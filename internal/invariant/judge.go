@@ -8,15 +8,15 @@ import (
 	"towtank/sim"
 )
 
-// Result is what became of one check. Only failures are returned.
+// Result is the outcome of one check. The checkers return a Result only for a failure.
 type Result struct {
-	ID     int    // of the invariant, 1 to 18
-	Node   string // "" if it is about no single node
+	ID     int    // the number of the invariant, 1 to 18
+	Node   string // "" if the result is not specific to a node
 	OK     bool
 	Detail string
-	// Want is what the reference model expects of a probe, as a scenario writes it.
+	// Want is the result that the reference model expects of a probe, in the syntax of a scenario.
 	Want string
-	// Flow is the connection that did not fare as it should, nil if the check was not about one.
+	// Flow is the connection that had the wrong result, or nil if the check was not about a connection.
 	Flow *sim.Flow
 }
 
@@ -29,22 +29,22 @@ func (r Result) String() string {
 	return fmt.Sprintf("invariant %d%s: %s", r.ID, where, r.Detail)
 }
 
-// Failure is how an observation violates a rule.
+// Failure describes how an observation violates a rule. Its first fields have the same meaning as in Result.
 type Failure struct {
 	Node, Detail, Want string
 	Flow               *sim.Flow
-	// Model names the function of the reference model that has decided, as in "reference.View.hinted".
+	// Model names the function of the reference model that computed the expectation, such as "reference.View.hinted".
 	Model string
-	// Cause, if set, is equal for the failures of a rule and a node that are reported only once in a run.
+	// Cause, if set, suppresses duplicates: a Judge reports only the first failure with the same rule, node and Cause.
 	Cause string
 }
 
-// Failf returns a failure on a node, or on none for "".
+// Failf returns a Failure with a formatted Detail. node is "" if the failure is not specific to a node.
 func Failf(node, format string, args ...any) *Failure {
 	return &Failure{Node: node, Detail: fmt.Sprintf(format, args...)}
 }
 
-// Result returns the failure of a rule as it is reported.
+// Result converts f to a Result of the rule r. It appends the name of the rule, and f.Model if set, to the detail.
 func (f *Failure) Result(r *Rule) Result {
 	detail := f.Detail + "\n  checked by " + r.Name
 	if f.Model != "" {
@@ -53,21 +53,21 @@ func (f *Failure) Result(r *Rule) Result {
 	return Result{ID: r.Number, Node: f.Node, Detail: detail, Want: f.Want, Flow: f.Flow}
 }
 
-// Reason says why an observation could not be judged.
+// Reason explains why an observation could not be judged.
 type Reason string
 
-// The reasons that several rules have.
+// The reasons that several rules share.
 const (
-	// Unsettled means that a node which decides has a fault or unfinished work.
+	// Unsettled means that a node on which the result depends has a fault or unfinished work.
 	Unsettled Reason = "unsettled"
-	// NoExpectation means that the reference model says nothing about the connection.
+	// NoExpectation means that the reference model does not predict a result.
 	NoExpectation Reason = "no-expectation"
 )
 
 // Judge counts the observations of one run, and collects its failures. It is safe for concurrent use, and its zero
 // value is ready.
 type Judge struct {
-	// Without names exemptions that are switched off.
+	// Without lists the names of the exemptions that are disabled.
 	Without []string
 
 	mu       sync.Mutex
@@ -108,7 +108,8 @@ func (j *Judge) countExempt(r *Rule, e *Exemption) {
 	j.countFor(r).Exempt.add(e.Name, 1)
 }
 
-// Decide counts an observation for a rule without exemptions. It has passed if f is nil.
+// Decide counts an observation of the rule r without considering exemptions. The observation has passed if f is nil.
+// Otherwise Decide queues the failure for Take, unless it is a duplicate (see Failure.Cause).
 func (j *Judge) Decide(r *Rule, f *Failure) {
 	if f == nil {
 		j.Pass(r)
@@ -130,7 +131,7 @@ func (j *Judge) Decide(r *Rule, f *Failure) {
 	j.failures = append(j.failures, f.Result(r))
 }
 
-// Take returns the failures since the last call.
+// Take returns the failures collected since the last call, and clears them.
 func (j *Judge) Take() []Result {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -148,10 +149,10 @@ func (j *Judge) Tally() Tally {
 	return out
 }
 
-// maxListed is how many differences one failure names.
+// maxListed is the maximum number of differences that one failure lists.
 const maxListed = 5
 
-// Listed returns a failure with a heading and the first of some lines, or nil if there are none.
+// Listed returns a failure that consists of heading and the first maxListed lines. It returns nil if lines is empty.
 func Listed(node, heading string, lines []string) *Failure {
 	if len(lines) == 0 {
 		return nil

@@ -1,6 +1,7 @@
-// Package invariant is the frame for the rules that every scenario is checked against. A rule is applied strictly.
-// Only after it has failed may a named exemption accept the failure, and only for its cause. A Judge counts both, and
-// also what could not be judged.
+// Package invariant is the framework for the rules that every scenario is checked against. Each observation, such as a
+// connection or a frame, is first checked strictly against a Rule. If it fails, a named Exemption may accept the
+// failure, but only if the exemption's cause is present. A Judge counts the outcomes, including the observations that
+// could not be judged. Start with Check.Decide.
 //
 //	backend ─▶ history ─▶ expectation (reference, netpol) ─┐
 //	   └─────▶ observation ────────────────────────────────┴─▶ rule ─▶ pass │ fail ─▶ exemption? ─▶ tally
@@ -17,38 +18,41 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// Rule is one guarantee of the plugin.
+// Rule is one guarantee of the network plugin.
 type Rule struct {
-	// Number is that of the invariant in a failure. Several rules may have the same.
+	// Number is the number of the invariant, which failures show. Several rules may share a number.
 	Number int
 	Name   string
-	// Says is the guarantee, as a sentence for the manual.
+	// Says states the guarantee, as a sentence for scenarios/check/README.md.
 	Says string
 }
 
-// Kind says why an exemption exists.
+// Kind classifies an exemption by the reason why it exists.
 type Kind string
 
-// The kinds. Limits and Gaps are work that remains to be done.
+// The kinds of exemptions. A Limit or a Gap stands for work that remains to be done.
 const (
-	Fault Kind = "fault" // the scenario has done something to the path of this packet
+	Fault Kind = "fault" // the scenario has injected a fault on the path of this packet
 	Limit Kind = "limit" // a documented shortcoming of the plugin
 	Gap   Kind = "gap"   // something that the reference model or the backend cannot decide
 )
 
-// Exemption is a cause for which the failure of a rule is accepted.
+// Exemption is a known cause for which a violation of a rule is accepted instead of reported.
 type Exemption struct {
 	Name string
 	Kind Kind
-	// Accepts is the cause, as a sentence for the manual.
+	// Accepts describes the cause, as a sentence for scenarios/check/README.md.
 	Accepts string
-	// Doc is the page below docs/ that states a Limit, with its anchor.
+	// Doc is the page below docs/, with its anchor, that documents a Limit.
 	Doc string
-	// Scenario is a file below scenarios/ that fails without the exemption, on Backend or else in the simulator.
+	// Scenario is a file below scenarios/ that fails without the exemption. It runs on Backend, or in the simulator if
+	// Backend is empty.
 	Scenario, Backend string
-	// Mutant is a bug of the museum that looks similar, and that seeds must still catch.
+	// Mutant is the number of a planted bug in scenarios/museum with similar symptoms. Generated scenarios must still
+	// catch that bug, which shows that the exemption is not too broad.
 	Mutant int
-	// NotGenerated says why seeds may never need the exemption. If it is empty, make soak requires that they do.
+	// NotGenerated explains why generated scenarios may never need the exemption. If it is empty, make soak requires
+	// that at least one of them does.
 	NotGenerated string
 
 	rules []*Rule
@@ -92,7 +96,7 @@ func Exemptions() []*Exemption {
 	})
 }
 
-// CheckExemptions returns an error unless a list with commas has only names of exemptions.
+// CheckExemptions returns an error if a name in the comma-separated list is not the name of a registered exemption.
 func CheckExemptions(list string) error {
 	var known []string
 	for _, e := range exemptions {
@@ -107,27 +111,28 @@ func CheckExemptions(list string) error {
 	return nil
 }
 
-// Names splits a list with commas.
+// Names splits a comma-separated list, and drops empty entries.
 func Names(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 }
 
-// Excuse is an exemption with the test for its cause in observations of type O.
+// Excuse pairs an exemption with the predicate that detects its cause in an observation of type O.
 type Excuse[O any] struct {
 	exemption *Exemption
 	applies   func(O) bool
 }
 
-// When returns the excuse that an exemption gives if a function finds its cause.
+// When returns an Excuse that accepts a failure under the exemption e if applies returns true for the observation.
 func When[O any](e *Exemption, applies func(O) bool) Excuse[O] { return Excuse[O]{e, applies} }
 
-// Check is a rule with the excuses for its failures.
+// Check is a rule together with the exemptions that may accept its failures.
 type Check[O any] struct {
 	Rule    *Rule
 	excuses []Excuse[O]
 }
 
-// Allow returns the check of a rule. Its excuses are tried in order.
+// Allow returns a Check of the rule r with the given excuses, which are tried in order. It also adds r to the rules of
+// each exemption.
 func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
 	for _, x := range excuses {
 		if !slices.Contains(x.exemption.rules, r) {
@@ -137,7 +142,8 @@ func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
 	return Check[O]{r, excuses}
 }
 
-// Decide counts an observation, which has passed if f is nil. It reports whether the rule has passed strictly.
+// Decide counts an observation in j as passed if f is nil, as exempt if an enabled excuse applies, and otherwise as
+// failed. It reports whether the observation has passed strictly, that is, whether f is nil.
 func (c Check[O]) Decide(j *Judge, observation O, f *Failure) bool {
 	if f == nil {
 		j.Pass(c.Rule)

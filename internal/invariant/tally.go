@@ -10,19 +10,19 @@ import (
 	"text/tabwriter"
 )
 
-// Tally has the counts of each rule, by its name.
+// Tally maps the name of each rule to its counts.
 type Tally map[string]*Count
 
-// Count says what became of the observations of one rule.
+// Count holds the number of observations of one rule, by outcome.
 type Count struct {
 	Passed int `json:"passed"`
 	Failed int `json:"failed,omitempty"`
-	// Exempt is by the name of the exemption, and Unjudged by the Reason.
+	// Exempt is keyed by the name of the exemption, and Unjudged by the Reason.
 	Exempt   Counts `json:"exempt,omitempty"`
 	Unjudged Counts `json:"unjudged,omitempty"`
 }
 
-// Counts are numbers by name.
+// Counts maps the name of an exemption or a Reason to a number of observations.
 type Counts map[string]int
 
 func (c *Counts) add(name string, n int) {
@@ -45,7 +45,7 @@ func (c Counts) sum() (n int) {
 	return n
 }
 
-// String lists the numbers, the largest first.
+// String lists the names with their counts, the largest count first.
 func (c Counts) String() string {
 	names := slices.Sorted(maps.Keys(c))
 	slices.SortStableFunc(names, func(a, b string) int { return cmp.Compare(c[b], c[a]) })
@@ -55,10 +55,10 @@ func (c Counts) String() string {
 	return strings.Join(names, ", ")
 }
 
-// Judged returns how many observations were compared with the rule.
+// Judged returns the number of observations that have passed, failed or been exempted.
 func (c *Count) Judged() int { return c.Passed + c.Failed + c.Exempt.sum() }
 
-// observedOnSettledNodes returns how many observations were made on nodes that could have been judged.
+// observedOnSettledNodes returns the number of all observations, except the ones that were skipped as Unsettled.
 func (c *Count) observedOnSettledNodes() int {
 	return c.Judged() + c.Unjudged.sum() - c.Unjudged[string(Unsettled)]
 }
@@ -118,21 +118,23 @@ func (t Tally) Write(w io.Writer) {
 			share(c.Exempt.sum()),
 			c.Failed, unjudged)
 	}
-	_ = table.Flush() // as for the other lines, nobody could be told
+	_ = table.Flush() // write errors are ignored, as for the other lines
 	if exempt := t.Total().Exempt; len(exempt) > 0 {
 		fmt.Fprintln(w, "Exemptions:", exempt)
 	}
 }
 
-// Limits below which a long campaign has tested too little.
+// The thresholds below which a long fuzzing campaign has not exercised a rule enough.
 const (
-	// seedsPerObservation is how many seeds may pass for each observation that a rule judges.
+	// seedsPerObservation sets the minimum rate: a rule must strictly judge one observation per this many seeds.
 	seedsPerObservation = 20
-	// minStrictPercent is the share of a rule's observations on settled nodes that must be judged without exemption.
+	// minStrictPercent is the share of a rule's observations on settled nodes that must pass or fail without an
+	// exemption.
 	minStrictPercent = 50
 )
 
-// Shortfalls returns the rules that have judged too little in so many seeds, and the exemptions that were not needed.
+// Shortfalls returns a message for each rule that has judged too few observations for the given number of seeds, and
+// for each exemption that no seed has needed, unless its NotGenerated is set.
 func (t Tally) Shortfalls(seeds int) (out []string) {
 	for _, r := range Rules() {
 		c := cmp.Or(t[r.Name], &Count{})

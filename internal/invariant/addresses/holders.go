@@ -1,5 +1,8 @@
-// Package addresses checks which nodes hold the addresses of pools, what the statuses say about that (invariant 3), and
-// when the addresses change their node or their tenant (15 to 18).
+// Package addresses checks the Egress IPs and load-balancer IPs that come from ExternalIPPools. The holder of an
+// address is the node that has it configured, and its tenant is the Egress or Service to which it is allocated.
+//
+// Check verifies the holders and the statuses (invariant 3). Moves, Owners and Tenants verify when an address may
+// change its holder or its tenant (15 to 18).
 package addresses
 
 import (
@@ -24,7 +27,8 @@ var (
 	groupRule  = invariant.NewRule(3, "egress-group", "An EgressGroup has exactly the Pods that its Egress selects.")
 )
 
-// TwoHolders also applies to connections that meet such an address.
+// TwoHolders accepts that two nodes have the same address while one of them has a fault or is partitioned. Package
+// connection also uses it for the connections to such an address.
 var TwoHolders = invariant.NewExemption(invariant.Exemption{
 	Name: "two-holders", Kind: invariant.Limit, Doc: "plugin/egress.md#limits",
 	Scenario: "egress/agent-starts-without-its-switch", Mutant: 2808,
@@ -32,7 +36,8 @@ var TwoHolders = invariant.NewExemption(invariant.Exemption{
 		"userspace switch must follow within 10 s.",
 })
 
-// Removed applies to the frames that a node sends, and to the connections whose replies do not find it.
+// Removed accepts that a busy agent still uses a source address that was removed from its node. It applies to the
+// frames that the node sends, and to the connections whose replies are lost as a result.
 var Removed = invariant.NewExemption(invariant.Exemption{
 	Name: "address-removed-by-hand", Kind: invariant.Fault,
 	Scenario: "egress/bug-018-stale-status", Mutant: 2503,
@@ -40,11 +45,11 @@ var Removed = invariant.NewExemption(invariant.Exemption{
 	Accepts:      "The source address was removed from the node, and the agent has not finished following that.",
 })
 
-// oneHolderCheck is applied to the number of holders that could know of each other.
+// oneHolderCheck takes the number of quiet holders as its observation. Only quiet nodes can know of each other.
 var oneHolderCheck = invariant.Allow(holderRule, invariant.When(TwoHolders, func(quiet int) bool { return quiet <= 1 }))
 
-// Holders returns which nodes hold an address of an Egress, by address. One that is the cluster's own may be on a node,
-// and not for the Egress.
+// Holders maps each Egress IP, and each load-balancer IP from a pool, to the nodes that hold it. It omits a node that
+// has an Egress's address for another reason, for example as its own transport or gateway address.
 func Holders(c invariant.Cluster) map[netip.Addr][]string {
 	out := map[netip.Addr][]string{}
 	view := c.Told(c.State()[0].Name)
@@ -72,7 +77,8 @@ func Holders(c invariant.Cluster) map[netip.Addr][]string {
 	return out
 }
 
-// Check applies the rules that hold on every backend after a settle.
+// Check verifies invariant 3 after a settle: the holders and the placement of addresses, the statuses, and the
+// EgressGroups. It works on every backend.
 func Check(c invariant.Cluster, j *invariant.Judge) {
 	nodes := c.State()
 	if len(nodes) == 0 {
@@ -115,7 +121,7 @@ func Check(c invariant.Cluster, j *invariant.Judge) {
 	s.checkGroups()
 }
 
-// snapshot is where the addresses are, and where the reference model wants them.
+// snapshot holds the actual holders of the addresses, and the placement that the reference model allows.
 type snapshot struct {
 	cluster invariant.Cluster
 	judge   *invariant.Judge
@@ -124,6 +130,7 @@ type snapshot struct {
 	holders map[netip.Addr][]string
 }
 
+// checkOneHolder checks that at most one node holds ip, and reports whether that is so.
 func (s *snapshot) checkOneHolder(ip netip.Addr, nodes []invariant.NodeState) bool {
 	held := s.holders[ip]
 	quiet := 0
@@ -139,14 +146,15 @@ func (s *snapshot) checkOneHolder(ip netip.Addr, nodes []invariant.NodeState) bo
 	return oneHolderCheck.Decide(s.judge, quiet, failure)
 }
 
-// placementFailure returns a failure that the reference model's schedule has decided.
+// placementFailure returns a failure whose expectation comes from reference.View.Schedule.
 func placementFailure(format string, args ...any) *invariant.Failure {
 	failure := invariant.Failf("", format, args...)
 	failure.Model = "reference.View.Schedule"
 	return failure
 }
 
-// misplaced compares the holder of an address, if it has one, with its place.
+// misplaced returns a failure if ip is on a node that is not eligible, or is on no node although the reference model
+// places it. Otherwise it returns nil.
 func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
 	p := s.places[ip]
 	held := s.holders[ip]
@@ -159,8 +167,8 @@ func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
 	return nil
 }
 
-// checkCordoned checks that no node that is cordoned holds the address of an Egress while another one has room for it. If
-// nodes have said that they cannot hold it, nothing is checked.
+// checkCordoned checks that no cordoned node holds an Egress IP while another eligible node has room for it. It skips
+// an Egress for which a node has reported that it cannot hold the address.
 func (s *snapshot) checkCordoned() {
 	held := map[string]int{}
 	for _, names := range s.holders {
@@ -199,16 +207,18 @@ func isCordoned(n *corev1.Node) bool {
 	})
 }
 
-// isNodeCondition reports whether a condition is what a node says of itself as the holder of an address.
+// isNodeCondition reports whether c is a per-node condition, in which a node reports its own ability to hold the Egress
+// IP.
 func isNodeCondition(c v1beta1.EgressCondition) bool {
 	return strings.HasPrefix(string(c.Type), v1beta1.NodeCondition)
 }
 
-// minAddressesPerNode is how many addresses there are for each node when one without any is no accident.
+// minAddressesPerNode is the average number of addresses per eligible node from which an empty node can no longer be
+// explained by chance.
 const minAddressesPerNode = 10
 
-// checkSpread checks that addresses spread over the nodes that may hold them. One that is cordoned has none while
-// others have room.
+// checkSpread checks that every eligible node holds at least one address, if there are minAddressesPerNode for each. It
+// ignores cordoned nodes, which stay empty while others have room, unless all eligible nodes are cordoned.
 func (s *snapshot) checkSpread() {
 	view := s.view
 	places := s.places

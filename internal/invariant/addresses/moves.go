@@ -24,23 +24,25 @@ var (
 			"fault.")
 )
 
-// Moves checks when an Egress IP moves, and what it takes along.
+// Moves checks that a node without a switch gives up its addresses (invariant 15), and that open TCP connections move
+// to the next holder of an Egress IP (17).
 type Moves struct {
 	world   *sim.World
 	cluster *history.Cluster
 	judge   *invariant.Judge
-	// switchLostAt has the time at which each running agent was told that its switch is gone.
+	// switchLostAt holds the time at which each agent last learned that its switch had disconnected.
 	switchLostAt map[*sim.Node]time.Duration
-	// holdings are the addresses that had one holder at the last settle, and whose Egresses are unchanged since.
+	// holdings describes the addresses that had exactly one holder at the last settle, and whose Egresses have not
+	// changed since.
 	holdings map[netip.Addr]*holding
 }
 
-// NewMoves returns a checker.
+// NewMoves returns a Moves checker that reports to j.
 func NewMoves(c *history.Cluster, j *invariant.Judge) *Moves {
 	return &Moves{world: c.World, cluster: c, judge: j, switchLostAt: map[*sim.Node]time.Duration{}}
 }
 
-// AfterSettle checks the nodes without a switch, and records the holders.
+// AfterSettle checks the nodes whose switch is down, and records the current holders for later handovers.
 func (c *Moves) AfterSettle() {
 	c.checkSwitchDown()
 	c.recordHoldings()
@@ -51,14 +53,16 @@ type holding struct {
 	life, handVersion int
 	egress            string
 	generation        int64
-	// open has the holder's TCP connections. It is emptied by any fault, which may make a handover fail.
+	// open lists the holder's TCP connections. Any fault clears it, because a fault may make a handover fail.
 	open []datapath.OpenConnection
 }
 
-// switchGracePeriod is the documented time for which a node without its switch keeps an address, and a margin.
+// switchGracePeriod is the documented time for which a node keeps its addresses while its switch is down, plus a
+// margin.
 const switchGracePeriod = 15*time.Second + 5*time.Second
 
-// checkSwitchDown checks that no node holds the address of a pool long after its switch has died (invariant 15).
+// checkSwitchDown checks that no node holds an address from a pool after its switch has been down for switchGracePeriod
+// (invariant 15).
 func (c *Moves) checkSwitchDown() {
 	for _, n := range c.world.Nodes() {
 		since, lost := c.switchLostAt[n]
@@ -77,7 +81,7 @@ func (c *Moves) checkSwitchDown() {
 	}
 }
 
-// recordHoldings records the holders after a settle.
+// recordHoldings records each Egress IP from a pool that has one quiet holder and open TCP connections to hand over.
 func (c *Moves) recordHoldings() {
 	c.forgetUncertain()
 	if !c.world.GossipSettled() || c.anyFault() {
@@ -106,14 +110,15 @@ func (c *Moves) recordHoldings() {
 	}
 }
 
-// anyFault reports whether an agent that runs may have a wrong picture of the cluster, or may fail to act.
+// anyFault reports whether a running agent has a fault, so that it may have a stale view of the cluster or fail to act.
 func (c *Moves) anyFault() bool {
 	return slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool {
 		return n.AgentRuns() && n.UnquietHost() != ""
 	})
 }
 
-// forgetUncertain forgets what a fault has made uncertain.
+// forgetUncertain drops the holdings whose handover is no longer guaranteed because of a fault, a restart or a manual
+// change.
 func (c *Moves) forgetUncertain() {
 	if len(c.holdings) == 0 {
 		return
@@ -128,7 +133,7 @@ func (c *Moves) forgetUncertain() {
 	})
 }
 
-// ObjectChanged forgets what a change in the API has made uncertain.
+// ObjectChanged drops the holdings whose handover is no longer guaranteed after the API event e.
 func (c *Moves) ObjectChanged(e kube.Event) {
 	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 		switch e.Kind {
@@ -143,14 +148,15 @@ func (c *Moves) ObjectChanged(e kube.Event) {
 	})
 }
 
-// BeforeTold follows what an agent is told.
+// BeforeTold must be called before the agent of n receives the event ev. It tracks switches and members, and checks the
+// handover when a holder loses its address.
 func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	c.forgetUncertain()
 	switch e := ev.(type) {
 	case datapath.DisconnectEvent:
 		c.switchLostAt[n] = c.world.Now()
 	case boundary.MembersEvent:
-		// The holder is leaving, or another agent takes it for dead and may take the address.
+		// The holder is leaving, or another agent considers it dead and may take the address.
 		maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 			name := t.holder.Name()
 			return !slices.Contains(e.Alive, name) &&
@@ -164,7 +170,8 @@ func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// judgeMove checks that the next holder of an address has its connections when it leaves (invariant 17).
+// judgeMove is called when the holder in t has lost ip. It checks that the next holder has conntrack entries for the
+// connections that are still open (invariant 17).
 func (c *Moves) judgeMove(ip netip.Addr, t *holding) {
 	next := c.world.Holders(ip)
 	if len(next) != 1 {

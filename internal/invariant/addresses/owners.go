@@ -27,51 +27,58 @@ var (
 		"A TCP connection through a healthy holder is never reset, whatever happens to other nodes.")
 )
 
-// Owners checks that an address stays with a healthy holder. It judges only while no object has changed that could move
-// the address, because it computes no placement.
+// Owners checks that an Egress IP stays on a healthy holder, and that the holder's TCP connections are not reset
+// (invariant 16). It does not compute a placement, so it stops checking when an object changes that could move an
+// address.
 type Owners struct {
 	world   *sim.World
 	cluster *history.Cluster
 	judge   *invariant.Judge
-	// stable is set if all nodes were quiet at some settle, and since then the cluster has had only those failures after
-	// which one node is the rightful holder of each address.
+	// stable is set if all nodes were quiet at some settle, and every failure since then has left each address with one
+	// rightful holder.
 	stable bool
-	// podsUnchanged is set if no Pod, Namespace or policy has changed since then either.
+	// podsUnchanged is set if no Pod, Namespace, EgressGroup or IPPool has changed since that settle.
 	podsUnchanged bool
 	owners        map[netip.Addr]*owner
-	// placementInputs has what places addresses, by kind and name. Most writes leave that as it is.
+	// placementInputs holds the relevant fields of each object, by kind and name. It is used to ignore the many updates
+	// that do not change these fields.
 	placementInputs map[string]any
-	// configuredAt has when a node last configured each address, and active when each client's connection last worked.
+	// configuredAt holds the time at which a node last configured each address. lastActive holds the time at which the
+	// connection from each client address and port last worked.
 	configuredAt map[netip.Addr]time.Duration
 	lastActive   map[netip.AddrPort]time.Duration
 }
 
-// owner is the holder of an address at the last settle.
+// owner describes the node that held an address at the last settle.
 type owner struct {
 	node        *sim.Node
 	handVersion int
-	// lastSeen is when its agent was last seen to run, and patience for how long it may be away.
+	// lastSeen is when the agent was last seen running. maxDowntime is how long it may be down and still keep the
+	// address.
 	lastSeen, maxDowntime time.Duration
-	// inStatus is set if the status names it, so that it can recover its claim when all agents restart.
+	// inStatus is set if the status of the Egress names the node, so that it can reclaim the address after all agents
+	// restart.
 	inStatus bool
 	life     int
 	open     []datapath.OpenConnection
 }
 
-// The documented times for which an agent may be away, less a margin: in general, and with strictEgress if no other
-// node can take the address.
+// The limits for owner.maxDowntime, which are slightly shorter than the documented times. In general, the limit is the
+// member timeout minus agentMargin. soleCandidateDowntime applies with strictEgress if no other node can take the
+// address.
 const (
 	agentMargin           = 2 * time.Second
 	soleCandidateDowntime = 4 * time.Minute
 )
 
-// NewOwners returns a checker.
+// NewOwners returns an Owners checker that reports to j.
 func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
 	return &Owners{world: c.World, cluster: c, judge: j, placementInputs: map[string]any{},
 		configuredAt: map[netip.Addr]time.Duration{}, lastActive: map[netip.AddrPort]time.Duration{}}
 }
 
-// AfterSettle records the holders.
+// AfterSettle counts a pass for each address that has stayed on its holder, and records the current holders if the
+// cluster is stable.
 func (c *Owners) AfterSettle() {
 	c.forgetUnhealthy()
 	if !c.world.GossipSettled() || len(c.world.Nodes()) == 0 {
@@ -106,7 +113,8 @@ func (c *Owners) AfterSettle() {
 	}
 }
 
-// allArePreferred reports whether every address is on its preferred node, and no other address can displace it.
+// allArePreferred reports whether every address must be on its preferred node: the cluster is quiet, and each node has
+// room for all addresses, so that none can displace another.
 func (c *Owners) allArePreferred() bool {
 	view := c.cluster.View(c.world.Nodes()[0])
 	addresses := len(view.Schedule())
@@ -114,7 +122,8 @@ func (c *Owners) allArePreferred() bool {
 	return invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), small)
 }
 
-// ownerOf returns the one connected node that has an address and runs its agent, or nil.
+// ownerOf returns a record of the holder of ip, ignoring nodes that are isolated or whose agent is down. It returns nil
+// unless there is exactly one holder, and that node is healthy, idle and not cordoned.
 func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	holders := slices.DeleteFunc(c.world.Holders(ip), func(name string) bool {
 		n := c.world.Node(name)
@@ -148,7 +157,8 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	return t
 }
 
-// wouldLeaveAs reports whether a connection is from a Pod whose new connections may have the same source.
+// wouldLeaveAs reports whether e is a connection from a Pod to an external host, and a new connection between them
+// could also have the source ip.
 func (c *Owners) wouldLeaveAs(e datapath.OpenConnection, ip netip.Addr) bool {
 	pod := c.cluster.SourceAt(e.OrigSrc.Addr())
 	return pod != nil && c.cluster.ExternalAt(e.ReplySrc.Addr()) != nil &&
@@ -163,7 +173,8 @@ func (c *Owners) isIsolated(n *sim.Node) bool {
 		!slices.ContainsFunc(w.Externals(), func(x *sim.External) bool { return w.Reachable(n.Name(), x.Name()) })
 }
 
-// isSplit reports whether two nodes are cut from each other, and each of them has good reason to go on alone.
+// isSplit reports whether two nodes are partitioned from each other while neither is isolated, so that each may
+// consider itself the holder.
 func (c *Owners) isSplit() bool {
 	nodes := c.world.Nodes()
 	for i, a := range nodes {
@@ -176,7 +187,8 @@ func (c *Owners) isSplit() bool {
 	return false
 }
 
-// AfterStep notes the failures that a step has caused.
+// AfterStep must be called after each step of a scenario. It stops the checks if the step has caused packet loss, an
+// API fault or a split cluster, and forgets the holders that are no longer healthy.
 func (c *Owners) AfterStep() {
 	hasAPIFault := func(n *sim.Node) bool { return c.world.Kube.Faulted(n.Name()) }
 	if c.stable && (c.world.Lossy() || slices.ContainsFunc(c.world.Nodes(), hasAPIFault) || c.isSplit()) {
@@ -203,7 +215,8 @@ func (c *Owners) forgetUnhealthy() {
 	})
 }
 
-// ObjectChanged stops judging if an object has changed that decides where addresses are.
+// ObjectChanged stops the checks if the API event e can change the placement of addresses. If e can change which Egress
+// applies to a Pod, it stops only the check for resets.
 func (c *Owners) ObjectChanged(e kube.Event) {
 	var inputs any
 	switch o := e.Object.(type) {
@@ -240,8 +253,8 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	}
 }
 
-// servicesChanged stops judging when a Service with an address from a pool is created or edited. It may share an
-// address.
+// servicesChanged stops the checks when a Service with an address from a pool is created or edited, because the Service
+// may share an address.
 func (c *Owners) servicesChanged(e kube.Event, key string) {
 	svc := e.Object.(*corev1.Service)
 	ip, pool := reference.BalancerOf(svc)
@@ -254,7 +267,8 @@ func (c *Owners) servicesChanged(e kube.Event, key string) {
 	}
 }
 
-// BeforeTold checks the changes of a node's addresses.
+// BeforeTold must be called before the agent of n receives the event ev. It reports a failure if a healthy holder loses
+// its address, or if another node's agent takes it.
 func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	switch e := ev.(type) {
 	case boundary.MembersEvent:
@@ -264,7 +278,7 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 		})
 	case datapath.AddressEvent:
 		c.forgetUnhealthy()
-		if e.Present && n.Heard() { // a new agent is first told of the addresses that its node already has
+		if e.Present && n.Heard() { // a new agent first receives events for the addresses that its node already has
 			c.configuredAt[e.Addr] = c.world.Now()
 		}
 		t := c.owners[e.Addr]
@@ -275,7 +289,7 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 			c.judge.Decide(failbackRule,
 				invariant.Failf(n.Name(), "it has given up %s, although it is healthy", e.Addr))
 		case t.node != n && e.Present && !history.AgentHasPut(n, e.Addr):
-			c.stable, c.owners = false, nil // somebody has added it by hand
+			c.stable, c.owners = false, nil // the address was added by hand
 		case t.node != n && e.Present && slices.Contains(t.node.Told().Alive, t.node.Name()):
 			delete(c.owners, e.Addr)
 			c.judge.Decide(failbackRule,
@@ -284,7 +298,8 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// Frame checks that a packet of an open connection is no reset that the path of the connection has caused.
+// Frame inspects the packet p that the machine from sends. It reports a failure if p resets a tracked TCP connection
+// because the connection's path has changed, although its holder is healthy.
 func (c *Owners) Frame(from string, p *packet.Packet) {
 	if p.Proto != packet.ProtoTCP || p.Inner != nil {
 		return

@@ -32,30 +32,32 @@ var (
 		invariant.When(addressReturns, reset.podChangedToReturnedAddress))
 )
 
-// reset is a connection that was reset, with the holder of its address.
+// reset describes a TCP connection that was reset, and the holder of its Egress IP.
 type reset struct {
 	cluster *history.Cluster
 	datapath.OpenConnection
 	holder *sim.Node
 	to     netip.Addr // the destination of the reset, which is the source that the server has seen
-	// moved is set if that destination has got its holder since the connection last worked.
+	// moved is set if a node has configured the address to since the connection last worked.
 	moved bool
 }
 
-// maxFollowDelay is how long after a node has configured an address the Pods of other nodes may change to it.
+// maxFollowDelay is how long the Pods of other nodes may take to switch to an address after a node has configured it.
 const maxFollowDelay = 2 * time.Second
 
-// movedSince reports whether a node has configured an address since a client's connection last worked.
+// movedSince reports whether a node has configured ip since the connection from client last worked, or less than
+// maxFollowDelay before.
 func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
 	configured, known := c.configuredAt[ip]
 	active, seen := c.lastActive[client]
 	return known && seen && configured+maxFollowDelay > active
 }
 
-// addressChange says which of a Pod's old and new address is held in the Pod's zone.
+// addressChange records whether a Pod's old and new Egress IP are each held by a node in the Pod's zone.
 type addressChange struct{ fromOwnZone, toOwnZone bool }
 
-// change reports whether the connection's Pod has changed to another address of its Egress, which has a holder.
+// change reports whether the connection's Pod has switched to another address of its Egress that has a holder. If so,
+// the addressChange describes the zones of both addresses.
 func (r reset) change() (addressChange, bool) {
 	pod := r.cluster.SourceAt(r.OrigSrc.Addr())
 	if pod == nil {

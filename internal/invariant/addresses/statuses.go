@@ -54,7 +54,8 @@ func (s *snapshot) wrongStatus(eg *v1beta1.Egress, ips []netip.Addr) *invariant.
 	return nil
 }
 
-// wrongConditions checks that an Egress whose pools share no node has a condition with the holder of each address.
+// wrongConditions returns a failure unless the status of eg has a condition for each of ips that names its holder. It
+// is for an Egress whose pools have no node in common.
 func (s *snapshot) wrongConditions(eg *v1beta1.Egress, ips []netip.Addr) *invariant.Failure {
 	for _, ip := range ips {
 		named := ""
@@ -80,7 +81,7 @@ func (s *snapshot) checkServiceStatuses() {
 		}
 		var failure *invariant.Failure
 		named, on := svc.Status.LoadBalancer.Ingress[0].Hostname, strings.Join(s.holders[ip], "")
-		if named != on && named != "node-"+on { // the API server takes no IP address, which the name of a node may be
+		if named != on && named != "node-"+on { // hostname must not be an IP address, which a node name may be
 			failure = invariant.Failf("", "the status of Service %s/%s names node %q; %s is on %q", svc.Namespace,
 				svc.Name, named, ip, on)
 		}
@@ -88,7 +89,7 @@ func (s *snapshot) checkServiceStatuses() {
 	}
 }
 
-// checkGroups checks that every EgressGroup has the Pods that its Egress picks, and no others.
+// checkGroups checks that every EgressGroup has exactly the Pods that its Egress selects.
 func (s *snapshot) checkGroups() {
 	c := s.cluster
 	if !c.GroupsKept() {

@@ -19,30 +19,32 @@ import (
 var tenantRule = invariant.NewRule(18, "same-tenant",
 	"An Egress or a Service keeps its address from a pool, or gets it back, unless it has given the address up.")
 
-// Tenants checks that an address changes its tenant only after that tenant gave it up.
+// Tenants checks that an address from a pool stays allocated to its tenant, an Egress or a Service, until that tenant
+// gives it up (invariant 18).
 type Tenants struct {
 	cluster *history.Cluster
 	judge   *invariant.Judge
 	leases  map[netip.Addr]lease
 }
 
-// lease is an address that a tenant had at a settle.
+// lease records that an address was allocated to a tenant at a settle.
 type lease struct {
 	uid        types.UID
 	name, pool string
-	// index is the position among the tenant's addresses.
+	// index is the position of the address in tenant.addresses.
 	index int
-	// replacements has the tenant's former addresses that may replace this one, see Tenants.end.
+	// replacements are former addresses of the tenant that may replace this address, see Tenants.endLease.
 	replacements []string
 }
 
-// tenant is what an Egress or a Service asks for, and has.
+// tenant describes the addresses that an Egress or a Service requests and has been allocated.
 type tenant struct {
 	uid  types.UID
 	name string
-	// addresses has a pool for each address that it wants, and the address if it has or names one.
+	// addresses has an entry for each address that the tenant needs: the pool, and the IP if it is allocated or
+	// requested.
 	addresses []v1beta1.EgressAddress
-	// requested has those that the user wrote.
+	// requested lists the IPs that the user has specified, as opposed to the ones that the controller has chosen.
 	requested []string
 	allocated bool
 }
@@ -75,12 +77,13 @@ func tenantOf(object any) (t tenant, ok bool) {
 	return t, false
 }
 
-// NewTenants returns a checker.
+// NewTenants returns a Tenants checker that reports to j.
 func NewTenants(c *history.Cluster, j *invariant.Judge) *Tenants {
 	return &Tenants{cluster: c, judge: j, leases: map[netip.Addr]lease{}}
 }
 
-// ObjectChanged ends the leases that a change gives up.
+// ObjectChanged ends the leases that the API event e gives up, such as when a tenant is deleted or a pool no longer
+// contains the address.
 func (c *Tenants) ObjectChanged(e kube.Event) {
 	t, isTenant := tenantOf(e.Object)
 	pool, isPool := e.Object.(*v1beta1.ExternalIPPool)
@@ -111,8 +114,8 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 	}
 }
 
-// endLease removes a lease. If its tenant now takes that position from another pool or not at all, the tenant's other
-// positions in the pool may get the address, unless they name one.
+// endLease removes the lease of ip. If the tenant t has dropped that entry or moved it to another pool, ip may replace
+// the address of any other entry of t in the same pool that specifies no IP.
 func (c *Tenants) endLease(ip netip.Addr, t tenant) {
 	ended := c.leases[ip]
 	delete(c.leases, ip)
@@ -127,7 +130,7 @@ func (c *Tenants) endLease(ip netip.Addr, t tenant) {
 	}
 }
 
-// AfterSettle compares the addresses of the tenants with their leases, and notes new leases.
+// AfterSettle checks that each tenant still has its leased addresses, and records new leases.
 func (c *Tenants) AfterSettle() {
 	w := c.cluster.World
 	if len(w.Nodes()) == 0 || len(w.Kube.List(kube.KindExternalIPPool)) == 0 || w.Controller().Unquiet() != "" {
@@ -183,7 +186,7 @@ func (c *Tenants) recordLease(ip netip.Addr, l lease, tenants map[types.UID]tena
 	case pool == nil || !kube.PoolContains(pool, ip):
 	case !leased:
 		c.leases[ip] = l
-	case was.uid != l.uid && tenants[was.uid].addresses[was.index].IP != ip.String(): // Services may share one
+	case was.uid != l.uid && tenants[was.uid].addresses[was.index].IP != ip.String(): // Services may share an address
 		c.leases[ip] = l
 		c.judge.Decide(tenantRule, invariant.Failf("", "%s has %s, which %s has not given up", l.name, ip, was.name))
 	}

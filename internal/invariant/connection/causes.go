@@ -21,11 +21,11 @@ import (
 	"towtank/sim/packet"
 )
 
-// This file has the tests for the causes that the exemptions accept. Each looks at the path of one connection.
+// This file has the predicates that detect the causes of the exemptions. Each examines the path of one connection.
 
 func (a *Attempt) failed() bool { return a.Result.Verdict != sim.OK }
 
-// neighbours returns the machines that have the address for which the last packet has waited.
+// neighbours returns the machines that have the next-hop address which the last packet was waiting to resolve.
 func (a *Attempt) neighbours() []string {
 	if hop := a.Journey.AwaitedNeighbour(); hop.IsValid() {
 		return a.cluster.MachinesWith(hop)
@@ -40,7 +40,9 @@ func (a *Attempt) endedOnLossyLink() bool {
 	})
 }
 
-// endedBeforeUnreachable does not accept a frame for the MAC address of a machine that never had its destination.
+// endedBeforeUnreachable reports whether the last packet was sent to, or was waiting for, a machine that is off or
+// partitioned, or whether the network lacked a router. It does not accept a frame for a node's transport address that
+// was sent to the wrong machine.
 func (a *Attempt) endedBeforeUnreachable() bool {
 	w := a.cluster.World
 	switch a.Journey.End.(type) {
@@ -54,8 +56,9 @@ func (a *Attempt) endedBeforeUnreachable() bool {
 	}) || a.lackedRouter()
 }
 
-// lackedRouter reports whether the scenario's network has no way for an Egress IP: the Pod's node has no route to it,
-// or the packet has waited for a neighbour in a pool's subnet, whose gateway is missing or on another VLAN.
+// lackedRouter reports whether the scenario's network cannot route for an Egress IP. Either the Pod's node has no route
+// to the Egress IP, or the packet waited for a neighbour in the subnet of a pool whose gateway is missing or on another
+// VLAN.
 func (a *Attempt) lackedRouter() bool {
 	unrouted := func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().SourceTo(ip).IsValid() }
 	if a.stayedOnNode() && !a.Journey.EndedInSwitch() && slices.ContainsFunc(a.leaving().IPs, unrouted) {
@@ -74,7 +77,8 @@ func (a *Attempt) lackedRouter() bool {
 	})
 }
 
-// leaving returns how the client may leave the cluster for the connection's destination, if it is a Pod that does so.
+// leaving returns the source addresses with which the connection may leave the cluster. It returns the zero value if
+// the client is not a Pod, or the destination is in a Pod network.
 func (a *Attempt) leaving() (l reference.Leaving) {
 	from, to := a.Flow.From, a.destination().Addr()
 	if from.Pod == "" || a.cluster.PodNetwork(to) != nil {
@@ -83,11 +87,11 @@ func (a *Attempt) leaving() (l reference.Leaving) {
 	return a.cluster.View(from.Node).LeavesFor(from.Pod, to)
 }
 
-// stayedOnNode reports whether no packet has left the client's machine.
+// stayedOnNode reports whether the connection failed before any packet left the client's machine.
 func (a *Attempt) stayedOnNode() bool { return a.failed() && len(a.Journey.Hops) == 0 }
 
-// nodes returns the nodes that the connection depends on: those that its packets were sent to or waited for. If it has
-// not left the client's node, they are those that it would have gone to.
+// nodes returns the nodes, other than the client's, that the connection's packets were sent to or waited for. If the
+// connection failed before it entered a tunnel, the result also has the nodes of its destination and of its Egress IPs.
 func (a *Attempt) nodes() (list []*sim.Node) {
 	names := a.neighbours()
 	for _, h := range a.Journey.Hops {
@@ -112,8 +116,9 @@ func (a *Attempt) metUnsettledNode() bool {
 	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Settled(n) })
 }
 
-// endedAtTypedCommand reports whether a command was typed in one of the connection's Pods, or on the node where it
-// ended. The generator types nothing on a node that may stop a connection.
+// endedAtTypedCommand reports whether the connection failed, and the scenario has run a command in its client or server
+// Pod, or on the node where it ended. The last case counts only for handwritten scenarios, because the generator runs
+// no command on a node that could break a connection.
 func (a *Attempt) endedAtTypedCommand() bool {
 	w := a.cluster.World
 	last := w.Node(a.Journey.At())
@@ -132,7 +137,8 @@ func (a *Attempt) metTypedCommand() bool {
 		slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Trusted(n) })
 }
 
-// endpointNotReceived reports whether the client's node has not received what it needs to reach the endpoint's node.
+// endpointNotReceived reports whether the connection failed, and the client's node has not received the endpoint's
+// location or the WireGuard key of the endpoint's node.
 func (a *Attempt) endpointNotReceived() bool {
 	to := a.destination().Addr()
 	own := a.Flow.From.Node
@@ -140,7 +146,7 @@ func (a *Attempt) endpointNotReceived() bool {
 	return a.failed() && n != nil && n != own && (a.cluster.View(own).NodeOf(to) != n.Name() || lacksKey(own, n))
 }
 
-// lacksKey reports whether a node requires encryption, and has not received the key that a peer uses.
+// lacksKey reports whether n requires encryption, but has not received the current WireGuard public key of peer.
 func lacksKey(n, peer *sim.Node) bool {
 	known := ""
 	if node := n.Told().Nodes[peer.Name()]; node != nil {
@@ -149,18 +155,19 @@ func lacksKey(n, peer *sim.Node) bool {
 	return n.Encryption() == config.EncryptionRequired && known != peer.Netns().WireGuard().PublicKey
 }
 
-// tunnelHop is a frame between two machines.
+// tunnelHop is the transmission of one frame between two machines, with the cluster in which to look up addresses.
 type tunnelHop struct {
 	cluster *history.Cluster
 	journey.Hop
 }
 
-// maxRelearnDelay is how long a userspace switch may keep the MAC address of a holder that is no member any more: the
-// new holder's announcement and the agent's confirmation each come every 5 s.
+// maxRelearnDelay is how long a userspace switch may keep the MAC address of a holder that has left the gossip cluster.
+// The new holder's announcement and the agent's confirmation each come every 5 s.
 const maxRelearnDelay = 10 * time.Second
 
-// wentToSecondHolder reports whether a frame went to one of two nodes that have its address, one of which cannot know
-// that.
+// wentToSecondHolder reports whether the frame went to one of several nodes that hold its destination address, while
+// one of these nodes is not quiet and so cannot know of the conflict. The sender must reach the receiver, and must not
+// have cached its MAC address for longer than maxRelearnDelay.
 func (h tunnelHop) wentToSecondHolder() bool {
 	holders := h.cluster.World.Holders(h.Dst)
 	cannotKnow := func(name string) bool { return h.cluster.World.Node(name).UnquietHost() != "" }
@@ -175,8 +182,8 @@ func (a *Attempt) metSecondHolder() bool {
 	})
 }
 
-// missedUnannounced reports whether a frame went past a holder that has announced nothing: the agent has not put the
-// address there, and it is not on the uplink.
+// missedUnannounced reports whether the frame missed the only holder of its destination address, and that holder never
+// announced the address: other software has configured it, on a link other than the uplink.
 func (h tunnelHop) missedUnannounced() bool {
 	holders := h.cluster.World.Holders(h.Dst)
 	if len(holders) != 1 || holders[0] == h.To {
@@ -192,6 +199,8 @@ func (a *Attempt) missedUnannounced() bool {
 	return slices.ContainsFunc(a.Journey.Hops, missed) || (awaited.IsValid() && missed(journey.Hop{Dst: awaited}))
 }
 
+// wasNotReported reports whether a meter kept the packet from reaching the agent, which could have rejected it or
+// recorded a denial by a policy.
 func (a *Attempt) wasNotReported() bool {
 	if _, unreported := a.Journey.End.(packet.Unreported); !unreported {
 		return false
@@ -209,7 +218,8 @@ func (a *Attempt) wasOverBandwidth() bool {
 		})
 }
 
-// atLeast reports whether so many kilobits are a quantity of bits, rounded down, or more.
+// atLeast reports whether kilobits is at least quantity, a Kubernetes quantity in bits that is rounded down to
+// kilobits.
 func atLeast(kilobits uint32, quantity string) bool {
 	bits, err := resource.ParseQuantity(quantity)
 	return err == nil && int64(kilobits) >= bits.Value()/1000
@@ -222,7 +232,8 @@ func (a *Attempt) lackedTunnel() bool {
 	return slices.ContainsFunc(a.leaving().IPs, func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().Holds(ip) })
 }
 
-// lackedPeer reports whether the status of a static Egress can name no node for which the others could encrypt.
+// lackedPeer reports whether a connection failed because its static Egress has no WireGuard peer. Some node requires
+// encryption, but no node has all addresses of the Egress, so its status cannot name a node to encrypt for.
 func (a *Attempt) lackedPeer() bool {
 	eg, _ := invariant.Get(a.cluster, kube.KindEgress, "", a.leaving().Egress).(*v1beta1.Egress)
 	if eg == nil || len(eg.Spec.ExternalIPPools) > 0 {
@@ -242,6 +253,8 @@ func (a *Attempt) lackedPeer() bool {
 	return slices.ContainsFunc(nodes, requires) && !slices.ContainsFunc(nodes, hasAll)
 }
 
+// metCapturedHost reports whether the client or the server has a captured address: the address of a machine that the
+// nodes also serve for a Service.
 func (a *Attempt) metCapturedHost() bool {
 	captured := func(x *sim.External) bool { return x != nil && a.cluster.IsBalancer(x) }
 	return captured(a.Flow.From.Ext) || captured(a.cluster.ExternalAt(a.destination().Addr())) ||
@@ -249,8 +262,9 @@ func (a *Attempt) metCapturedHost() bool {
 		a.repliedToCapturedNode()
 }
 
-// repliedToCapturedNode reports whether a switch has dropped the reply to a node, because that node has sent its
-// request from a Service's address that other software has put there. In IPv6 the kernel may choose such a source.
+// repliedToCapturedNode reports whether another node's switch dropped the reply to a client node, because the request's
+// source was a Service address that other software had added to the client. In IPv6, the kernel may choose such a
+// source.
 func (a *Attempt) repliedToCapturedNode() bool {
 	client, last := a.Flow.From.Node, a.cluster.World.Node(a.Journey.At())
 	if client == nil || a.Flow.From.Pod != "" || last == nil || last == client || !a.Result.Arrived ||
@@ -261,8 +275,8 @@ func (a *Attempt) repliedToCapturedNode() bool {
 	return !history.AgentHasPut(client, source) && a.cluster.View(last).Serves(source)
 }
 
-// wasChainedAtHolder reports whether the first Service's endpoint is the address of another Service, and the Pod's
-// node has treated it as a destination outside the cluster.
+// wasChainedAtHolder reports whether a Pod dialled a Service whose endpoint is the address of another Service, and the
+// Pod's Egress applies to that address as if it were outside the cluster.
 func (a *Attempt) wasChainedAtHolder() bool {
 	from := a.Flow.From
 	if a.dial == nil || !a.dial.Answer.Nested || from.Pod == "" || len(a.Journey.Translations) == 0 {
@@ -272,8 +286,9 @@ func (a *Attempt) wasChainedAtHolder() bool {
 	return l.Awaited || len(l.IPs) > 0
 }
 
-// wasMasqueradedBehindServices reports whether a connection has left with an address of a node on its path, after
-// more than the Pod's own switch has translated it.
+// wasMasqueradedBehindServices reports whether a connection left the cluster with the address of a node on its path,
+// after a second Service or another node had translated its destination. With strictEgress, this is accepted only if a
+// node on the path is not settled.
 func (a *Attempt) wasMasqueradedBehindServices() bool {
 	path := &a.Journey
 	mayNotKnow := !a.cluster.Settled(a.Flow.From.Node) || a.metUnsettledNode()
@@ -290,20 +305,23 @@ func (a *Attempt) leftAsNodeOnPath() bool {
 	return n != nil && n.Transport(a.Result.Source.Is6()) == a.Result.Source
 }
 
-// wasTooBigForPod reports whether a node has made a packet for its uplink, which no router may fragment for the Pod.
+// wasTooBigForPod reports whether a client other than a Pod sent an IPv6 packet that exceeds the Pod MTU, and got a
+// "packet too big" error. IPv6 routers must not fragment.
 func (a *Attempt) wasTooBigForPod() bool {
 	f := a.Flow
 	return a.Result.Cause == sim.CauseTooBig && f.From.Pod == "" && f.To.Is6() && f.Size > podMTU(a.cluster.World)
 }
 
-// leftWithFormerAddress reports whether the reply has waited for an address that the client's node has just lost.
+// leftWithFormerAddress reports whether the reply was lost because the request's source address has just been removed
+// from the client's node.
 func (a *Attempt) leftWithFormerAddress() bool {
 	n, ip := a.Flow.From.Node, a.Journey.AwaitedNeighbour()
 	return n != nil && ip.IsValid() && ip == a.Result.Source && !n.Netns().HasAddress(ip) && a.cluster.MayHave(n, ip)
 }
 
-// wasUnrefusedFragment reports whether a datagram that should have been rejected has ended in a switch. Only its first
-// fragment has a port, so the others may go on towards the dialled address, and wait for a neighbour on the way.
+// wasUnrefusedFragment reports whether a fragmented datagram that should have been rejected was dropped instead. Only
+// the first fragment has a port, so the others may end in a switch, or travel on towards the dialled address and wait
+// for a neighbour on the way.
 func (a *Attempt) wasUnrefusedFragment() bool {
 	from, awaited := a.Flow.From, a.Journey.AwaitedNeighbour()
 	_, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour)

@@ -1,5 +1,6 @@
-// Package connection checks what new connections experience: to Services (invariant 5), to the outside (3 and 4), to
-// Pods (7), and between tenants (12). A lost connection is excused only by the place where its last packet ended.
+// Package connection checks the results of new connections: to Services (invariant 5), to the outside (3 and 4), to
+// Pods (7), and between tenants (12). An exemption accepts a lost connection only on the basis of where its last packet
+// ended. Start with Checker.AfterSettle and Checker.Probed.
 package connection
 
 import (
@@ -50,10 +51,10 @@ const (
 	moving       invariant.Reason = "addresses-may-move"
 )
 
-// Checker checks the connections of one world.
+// Checker opens trial connections in one world, and judges them and the scenario's probes.
 type Checker struct {
-	// Thorough is for generated scenarios. It has the source of all their connections checked, and requires replies
-	// from external hosts, whose routes a scenario that is written by hand may have taken away.
+	// Thorough enables stricter checks for generated scenarios. The source address of every connection is checked, and
+	// replies from external hosts must arrive. A handwritten scenario may have removed the routes for these replies.
 	Thorough bool
 
 	world    *sim.World
@@ -62,22 +63,23 @@ type Checker struct {
 	judge    *invariant.Judge
 	policies *policy.Checker
 
-	rotation, dialCount int      // rotate through the Pods and the dials that can be tried
-	pods                []string // that ran podsAge calls of anyPod ago
+	rotation, dialCount int      // counters that vary the Pods and Services that are tried
+	pods                []string // the running Pods, as listed podsAge calls of nextPod ago
 	podsAge             int
 	trialCredit         int // see affordsTrial
 	exchanges           map[exchangeKey]exchange
-	// lastReplies has the endpoint that last answered each UDP or SCTP flow with a fixed source port.
+	// lastReplies holds the endpoint that last replied to each UDP or SCTP flow with a fixed source port.
 	lastReplies map[exchangeKey]lastReply
 }
 
-// New returns a checker.
+// New returns a Checker that reports to j.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
 		exchanges: map[exchangeKey]exchange{}, lastReplies: map[exchangeKey]lastReply{}}
 }
 
-// AfterSettle tries some of the connections that settled nodes could have.
+// AfterSettle checks the source addresses of open flows, and tries a sample of new connections: to the outside, to
+// Services, and between tenants.
 func (c *Checker) AfterSettle() {
 	c.checkFlushedFlows()
 	c.tryEgress()
@@ -85,10 +87,11 @@ func (c *Checker) AfterSettle() {
 	c.Tenants()
 }
 
-// Attempt is an observed connection, with what the exemptions need to find the cause of a failure.
+// Attempt is an observed connection, together with the context that exemptions need to find the cause of a failure.
 type Attempt struct {
 	trials.Observation
-	// retried is set, and nothing else, for the first packet of a connection whose retransmission has passed.
+	// retried marks an Attempt that stands for a lost first packet whose retransmission has passed. All other fields
+	// are empty then.
 	retried bool
 	// thorough is Checker.Thorough.
 	thorough bool
@@ -104,7 +107,7 @@ func (c *Checker) attempt(o trials.Observation) *Attempt {
 		thorough: c.Thorough}
 }
 
-// destination returns the endpoint that was chosen for the connection, or else what was dialled.
+// destination returns the Service endpoint that was chosen for the connection, or the dialled address if there is none.
 func (a *Attempt) destination() netip.AddrPort { return cmp.Or(a.Journey.Endpoint(), a.way.Dialled) }
 
 // String names the connection.
@@ -112,8 +115,9 @@ func (a *Attempt) String() string {
 	return fmt.Sprintf("%s -> %s/%s", a.Flow.From.Name, a.way.Dialled, packet.ProtoName(a.Flow.Proto))
 }
 
-// decide applies a check to an attempt, which has the wrong result unless failure is nil. It reports whether the
-// attempt has passed strictly. A drop by policies is not wrong here: the rules for policies judge it.
+// decide passes the attempt a and its failure, which is nil for a correct result, to check. It reports whether the
+// result was correct without an exemption, apart from a first packet that was lost for lack of a tunnel neighbour. A
+// drop by a network policy counts as correct here, and is passed on to the rules for policies.
 func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *invariant.Failure) bool {
 	if a.Result.Verdict == sim.Drop && a.Result.Denied != nil {
 		c.policies.Denied(&a.Observation, &a.way)
@@ -130,7 +134,8 @@ func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *i
 	return check.Decide(c.judge, a, failure)
 }
 
-// judgeTunnelHops applies the rules that hold for a connection whatever it was meant to reach.
+// judgeTunnelHops applies judgeHop to each tunnel packet of a. This check applies to any connection, whatever its
+// destination.
 func (c *Checker) judgeTunnelHops(a *Attempt) {
 	for _, hop := range a.Journey.Hops {
 		if hop.Tunnel {

@@ -13,21 +13,23 @@ import (
 	"towtank/sim/packet"
 )
 
-// Caller is who dials an address of a Service.
+// Caller describes a client that connects to a Service.
 type Caller struct {
-	Addr     netip.Addr // of the family that is dialled
+	Addr     netip.Addr // the client's address in the IP family of the destination
 	Pod      bool
-	Node     string     // where it runs, "" for an external host
-	NodeAddr netip.Addr // by which the other nodes reach that
+	Node     string     // the client's node, or "" for an external host
+	NodeAddr netip.Addr // the address of that node as other nodes see it
 }
 
-// Decider returns which node decides what becomes of a connection, and as whom that sees the caller. at is the node
-// whose own address is dialled, next the one by which an external host goes; "" for none.
+// Decider returns the node that chooses the endpoint for the caller's connection, and the client as that node sees it.
+// at is the node whose own address is dialled, and next is the node through which an external host routes. Either may
+// be "".
 func (c Caller) Decider(at, next string) (node string, client reference.Client) {
 	switch {
 	case c.Node == "":
 		return cmp.Or(at, next), reference.Client{Addr: c.Addr, Kind: reference.Outside}
-	case at != "" && at != c.Node: // what is dialled on another node leaves this one with its transport address
+	// a connection to another node's address leaves with the address of the client's node
+	case at != "" && at != c.Node:
 		return at, reference.Client{Addr: c.NodeAddr, Kind: reference.Outside}
 	case c.Pod:
 		return c.Node, reference.Client{Addr: c.Addr, Kind: reference.LocalPod}
@@ -35,22 +37,24 @@ func (c Caller) Decider(at, next string) (node string, client reference.Client) 
 	return c.Node, reference.Client{Addr: c.Addr, Kind: reference.ThisNode}
 }
 
-// Dial is a new connection to an address of a Service, and what the reference model expects of it.
+// Dial is a new connection to a Service, together with the result that the reference model expects.
 type Dial struct {
 	From   string
 	At     netip.AddrPort
 	Proto  uint8
 	Client reference.Client
-	View   *reference.View // of the node that decides
+	View   *reference.View // the view of the node that chooses the endpoint
 	Answer *reference.Answer
-	// Itself is set if who answers may have the address that was dialled.
+	// Itself is set if the endpoint may receive the connection on the dialled address itself, as with direct server
+	// return.
 	Itself bool
 
-	alternative *Dial // another expectation that the connection may meet, see ForPod
+	alternative *Dial // a second expectation that is also acceptable, see ForPod
 }
 
-// Judge compares what the connection has experienced with the reference model, and returns nil if it is right. closed
-// is the endpoint that was chosen, if that is known and nothing listens there: it may then refuse, or stay silent.
+// Judge compares r, the actual result of the connection, with the expectation, and returns nil if it is correct. closed
+// is the chosen endpoint if the caller knows that nothing listens there, and otherwise invalid. A closed endpoint may
+// reject or drop the connection.
 func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 	a := d.Answer
 	why := ""
@@ -93,12 +97,13 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 	return failure
 }
 
-// isSourceKnown reports whether the source is known that the endpoint should see. Only a Pod keeps it through a chain.
+// isSourceKnown reports whether the reference model predicts the source address that the endpoint sees. Only a local
+// Pod keeps its address through a chain of Services.
 func (d *Dial) isSourceKnown() bool {
 	return !d.Answer.Nested || (d.Client.Kind == reference.LocalPod && !d.Answer.HidesClient)
 }
 
-// noteSuffix returns the note of a result in parentheses, or "".
+// noteSuffix returns r.Note in parentheses, or "" if it is empty.
 func noteSuffix(r sim.Result) string {
 	if r.Note == "" {
 		return ""
@@ -106,7 +111,7 @@ func noteSuffix(r sim.Result) string {
 	return " (" + r.Note + ")"
 }
 
-// expectation writes what the reference model expects as a scenario does.
+// expectation returns the expected result in the syntax of a scenario, or "" if several verdicts are allowed.
 func (d *Dial) expectation() string {
 	if len(d.Answer.Verdicts) != 1 {
 		return ""

@@ -16,14 +16,15 @@ import (
 	"towtank/sim/packet"
 )
 
-// egressPerSettle is how many new connections from Pods to the outside are tried after a settle, and
-// egressPerStep how many after an effect that could change their source.
+// egressPerSettle is the number of trial connections from Pods to the outside after a settle. egressPerStep is their
+// number after a write that could change their source address.
 const (
 	egressPerSettle = 12
 	egressPerStep   = 2
 )
 
-// egressFlows lists the connections that can be tried: of some Pods, to every external host.
+// egressFlows returns a TCP flow from each of pods to each external host that listens on a TCP port, in each IP family
+// that both have.
 func (c *Checker) egressFlows(pods []string) (out []sim.Flow) {
 	for _, key := range pods {
 		src, err := c.world.PodSource(key)
@@ -44,7 +45,9 @@ func (c *Checker) egressFlows(pods []string) (out []sim.Flow) {
 	return out
 }
 
-// AtEffect checks the source of connections of the Pods that an agent's write could matter to.
+// AtEffect is called after the write e of an agent. If the write can affect source addresses, AtEffect sends trial
+// connections to the outside and checks their source. They come from the Pods whose Egress the write concerns, or else
+// from an arbitrary Pod.
 func (c *Checker) AtEffect(e effects.Entry) {
 	if len(c.world.Externals()) == 0 {
 		return
@@ -87,8 +90,9 @@ func servedPort(x *sim.External) uint16 {
 	return 0
 }
 
-// takeTrialCredit reports whether an effect that concerns no Pod's Egress gets a trial connection. A trial costs as much
-// as the cluster is large, so a cluster with more than spacesPerTrial nodes and Pods gets fewer trials.
+// takeTrialCredit reports whether to send a trial after a write that concerns no Pod's Egress. The cost of a trial
+// grows with the size of the cluster, so a cluster with more than spacesPerTrial nodes and Pods gets a trial only for
+// some of these writes.
 func (c *Checker) takeTrialCredit() bool {
 	const spacesPerTrial = 100
 	c.trialCredit += spacesPerTrial
@@ -99,10 +103,11 @@ func (c *Checker) takeTrialCredit() bool {
 	return true
 }
 
-// listedPerEffect is how many Pods anyPod lists for each call, on average.
+// listedPerEffect bounds the average cost of nextPod, as the number of Pods listed per call.
 const listedPerEffect = 64
 
-// nextPod returns a running Pod, another one each time, or none. A long list of them serves for many calls.
+// nextPod returns a list with one running Pod, which varies between calls, or nil. In a large cluster, it reuses its
+// list of Pods for many calls.
 func (c *Checker) nextPod() []string {
 	c.podsAge++
 	if c.podsAge*listedPerEffect >= len(c.pods) {
@@ -119,7 +124,7 @@ func (c *Checker) nextPod() []string {
 	return nil
 }
 
-// sample returns at most k of a list, other ones each time.
+// sample returns at most k flows from list. The selection rotates between calls.
 func (c *Checker) sample(list []sim.Flow, k int) []sim.Flow {
 	if len(list) <= k {
 		return list
@@ -132,7 +137,7 @@ func (c *Checker) sample(list []sim.Flow, k int) []sim.Flow {
 	return out
 }
 
-// tryEgress tries some of the connections that Pods can open to the outside.
+// tryEgress opens a sample of connections from Pods to external hosts, and checks their source and their delivery.
 func (c *Checker) tryEgress() {
 	if len(c.world.Externals()) == 0 {
 		return
@@ -152,7 +157,8 @@ func (c *Checker) tryEgress() {
 	})
 }
 
-// Arrived checks the source of a connection of the scenario that has come to a socket.
+// Arrived checks the source address of a Pod's connection f that the scenario has opened. The connection has reached a
+// socket on at, with the source seen. Trials are ignored.
 func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	if c.trials.Sending() || f.From.Pod == "" || f.Bind.IsValid() {
 		return
@@ -176,7 +182,7 @@ func (c *Checker) judgeSource(a *Attempt) {
 		return
 	}
 	n := from.Node
-	// A node port of another node is a proxy: without an Egress, the connection leaves as that node's.
+	// Another node's NodePort acts as a proxy: without an Egress, the connection leaves with that node's address.
 	proxied := c.cluster.IsTransport(a.Flow.To) || (len(a.Journey.Translations) > 0 &&
 		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name())
 	allowed := func(v *reference.View) bool {
@@ -193,7 +199,8 @@ func (c *Checker) judgeSource(a *Attempt) {
 	sourceCheck.Decide(c.judge, a, failure)
 }
 
-// judgeDelivery checks that a Pod's connection to an external host arrives, from the node that holds its source address.
+// judgeDelivery checks that a Pod's connection arrives at an external host, and leaves the cluster from the node that
+// holds its source address.
 func (c *Checker) judgeDelivery(a *Attempt) {
 	c.judgeTunnelHops(a)
 	if !c.cluster.Settled(a.Flow.From.Node) {
@@ -214,8 +221,9 @@ func (c *Checker) judgeDelivery(a *Attempt) {
 	c.decide(egressCheck, a, failure)
 }
 
-// awaitsHolder reports whether a Pod's connection has to be dropped: its Egress has no address or group yet, or no node
-// holds the address. If the Pod has several addresses and a tunnel packet shows which it has got, that one counts.
+// awaitsHolder reports whether a Pod's connection that did not arrive had to be dropped, because its Egress has no
+// address or group yet, or no node holds the address. If the Pod has several Egress IPs and the packet's path shows
+// which was chosen, only that address counts.
 func (c *Checker) awaitsHolder(a *Attempt) bool {
 	l := a.leaving()
 	if a.Result.Arrived || (!l.Awaited && len(l.IPs) == 0) {
@@ -233,7 +241,7 @@ func (c *Checker) awaitsHolder(a *Attempt) bool {
 	return l.Awaited || slices.ContainsFunc(l.IPs, unheld)
 }
 
-// egressFailure returns the failure of a Pod's connection to an address outside the cluster.
+// egressFailure returns the failure for a Pod's connection to the external address to. what describes the wrong result.
 func (c *Checker) egressFailure(a *Attempt, to netip.Addr, what string) *invariant.Failure {
 	from, server := a.Flow.From, to.String()
 	if x := c.cluster.ExternalAt(to); x != nil {

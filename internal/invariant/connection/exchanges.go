@@ -18,28 +18,30 @@ import (
 	"towtank/sim/packet"
 )
 
-// This file has the parts of invariant 5 that need more than one connection or packet: parallel connections, ICMP
-// errors, and clients that come back. They are checked for the probes of generated scenarios.
+// This file checks the parts of invariant 5 that need more than one connection or packet: parallel connections, ICMP
+// errors, and repeated requests. They are checked for the probes of generated scenarios.
 
-// exchangeKey names what must keep its endpoint: a UDP exchange, or with port 0 a client under session affinity.
+// exchangeKey identifies traffic that must stay with one endpoint: a UDP flow or, if the source port is 0, all
+// connections of a client under session affinity.
 type exchangeKey struct {
 	from  netip.AddrPort
 	to    netip.AddrPort
 	proto uint8
 }
 
-// exchange is the last probe of an exchangeKey.
+// exchange records the last successful probe with an exchangeKey.
 type exchange struct {
 	*Attempt
 	at          time.Duration
 	fingerprint string // see factsOf
 }
 
-// maxExchangeIdle is how long a UDP exchange may pause. Conntrack forgets it after 30 s.
+// maxExchangeIdle is the longest pause after which a UDP flow must still have its endpoint. Conntrack forgets the flow
+// after 30 s.
 const maxExchangeIdle = 25 * time.Second
 
-// checkSameEndpoint checks that a client stays with an endpoint that has been ready all along, whatever other endpoints
-// did.
+// checkSameEndpoint checks that a UDP flow, or a client under session affinity, keeps its endpoint and source address
+// between probes. This applies while the endpoint stays ready, even if other endpoints change.
 func (c *Checker) checkSameEndpoint(p *plan, a *Attempt) {
 	f := a.Flow
 	r := a.Result
@@ -57,7 +59,7 @@ func (c *Checker) checkSameEndpoint(p *plan, a *Attempt) {
 	}
 	previous, known := c.exchanges[key]
 	delete(c.exchanges, key)
-	if r.Verdict != sim.OK || a.Retries > 0 { // a retransmission is a trial, which the nodes forget
+	if r.Verdict != sim.OK || a.Retries > 0 { // a retransmission is a trial, which leaves no state on the nodes
 		return
 	}
 	if fingerprint := c.endpointFingerprint(p, r.Backend); fingerprint != "" && !a.metUnsettledNode() {
@@ -77,17 +79,18 @@ func (c *Checker) checkSameEndpoint(p *plan, a *Attempt) {
 	stickyCheck.Decide(c.judge, a, failure)
 }
 
-// lastReply says which endpoint has last replied to a flow, and when.
+// lastReply records which endpoint last replied to a flow, and when.
 type lastReply struct {
 	endpoint netip.AddrPort
 	at       time.Duration
 }
 
-// maxFlowIdle is the longest time for which a node remembers an idle flow. It is that of direct server return.
+// maxFlowIdle is the longest time for which a node remembers an idle flow. Direct server return has this timeout.
 const maxFlowIdle = 300 * time.Second
 
-// allowFormerEndpoint lets a UDP or SCTP probe that continues a flow reach that flow's endpoint while it serves, even
-// if new connections go to others. A TCP probe is always a new connection.
+// allowFormerEndpoint handles a UDP or SCTP probe that continues an earlier flow. It adds that flow's endpoint to the
+// backends that d allows, if the endpoint is still serving, even though new connections may go elsewhere. A TCP probe
+// is always a new connection.
 func (c *Checker) allowFormerEndpoint(p *plan, d *Dial, o trials.Observation) {
 	f := o.Flow
 	if f.SPort == 0 || f.Proto == packet.ProtoTCP {
@@ -101,7 +104,7 @@ func (c *Checker) allowFormerEndpoint(p *plan, d *Dial, o trials.Observation) {
 	c.lastReplies[key] = lastReply{netip.AddrPortFrom(o.Result.To, o.Result.Port), now}
 }
 
-// shortestAffinity returns the shortest time for which any Service remembers a client.
+// shortestAffinity returns the shortest session affinity timeout of all Services, and at most the default timeout.
 func (c *Checker) shortestAffinity() time.Duration {
 	seconds := corev1.DefaultClientIPServiceAffinitySeconds
 	for _, o := range c.world.Kube.List(kube.KindService) {
@@ -113,8 +116,8 @@ func (c *Checker) shortestAffinity() time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// endpointFingerprint returns a text that changes with everything that may move a client away from a Pod. It is empty if the Pod
-// is not ready, or if an address may be moving.
+// endpointFingerprint returns a string that changes whenever something happens that may move a client away from the Pod
+// backend. It returns "" if the Pod is not ready, or if gossip has not converged, so that an address may be moving.
 func (c *Checker) endpointFingerprint(p *plan, backend string) string {
 	namespace, name, _ := strings.Cut(backend, "/")
 	pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
@@ -130,7 +133,7 @@ func (c *Checker) endpointFingerprint(p *plan, backend string) string {
 		}
 	}
 	for _, o := range c.world.Kube.List(kube.KindEndpointSlice) {
-		if slice := o.(metav1.Object); len(slice.GetOwnerReferences()) == 0 { // the others follow from the Pods
+		if slice := o.(metav1.Object); len(slice.GetOwnerReferences()) == 0 { // managed slices only reflect the Pods
 			facts = append(facts, slice.GetResourceVersion())
 		}
 	}
@@ -140,12 +143,12 @@ func (c *Checker) endpointFingerprint(p *plan, backend string) string {
 	return fmt.Sprintln(facts...)
 }
 
-// parallelConnections is how many connections a browser opens at once.
+// parallelConnections is the number of connections that a browser opens at once.
 const parallelConnections = 6
 
-// checkParallelAffinity checks that the first connections of a client under session affinity reach one endpoint if they open at
-// the same time. Each has a peek of its own, so none of them sees what the switch has learned from another. The
-// clients are others than the probe's, which the switch knows by now.
+// checkParallelAffinity checks that simultaneous first connections of a client to t reach the same endpoint under
+// session affinity. Each connection is sent in its own Peek, so none sees the flows that the switch has learned from
+// another. The client is chosen at random, because the switch already knows the probe's client.
 func (c *Checker) checkParallelAffinity(t trials.Target) {
 	clients := c.trials.Clients()
 	src := clients[c.trials.Draw(len(clients))]
@@ -173,7 +176,7 @@ func (c *Checker) checkParallelAffinity(t trials.Target) {
 	}
 }
 
-// checkICMPError checks that an ICMP error from the client reaches the Pod whose reply it is about. Path MTU discovery
+// checkICMPError checks that an ICMP error from a UDP client reaches the Pod whose reply it quotes. Path MTU discovery
 // depends on that.
 func (c *Checker) checkICMPError(p *plan, probe *Attempt) {
 	f := probe.Flow
@@ -198,9 +201,9 @@ func (c *Checker) checkICMPError(p *plan, probe *Attempt) {
 	})
 }
 
-// checkDSRSource checks that with direct server return a Pod sees the address of a client outside. The reference model
-// also allows NAT, which some addresses need; a load balancer's address that no machine can have does not, and neither
-// does one from a pool in the nodes' subnet.
+// checkDSRSource checks that, with direct server return, the endpoint sees the address of an external client. This is
+// stricter than the reference model, which also allows NAT because some addresses need it. It applies to a
+// load-balancer IP that no machine can have, and to an address from a pool in the nodes' subnet.
 func (c *Checker) checkDSRSource(p *plan, a *Attempt) {
 	direct := a.dial.Answer.Direct && c.cluster.Options.Tunnelled && p.src.Ext != nil && p.Node == "" && !p.Each
 	if !direct || c.cluster.PodAt(a.Result.To) == "" || c.needsNAT(p) {

@@ -9,7 +9,8 @@ import (
 )
 
 var (
-	// FirstPacket also applies on real nodes.
+	// FirstPacket accepts the loss of a first packet while a userspace switch resolves a tunnel neighbour. It also
+	// applies on real nodes.
 	FirstPacket = invariant.NewExemption(invariant.Exemption{
 		Name: "first-packet", Kind: invariant.Limit, Doc: "reference/nodes.md#the-userspace-datapath",
 		Scenario: "egress/E-001-static-address", Mutant: 2701,
@@ -108,12 +109,13 @@ var (
 	})
 )
 
-// excuse returns an excuse for the last packet of an attempt.
+// excuse is like invariant.When, but never applies to an Attempt that only stands for a lost first packet.
 func excuse(e *invariant.Exemption, applies func(*Attempt) bool) invariant.Excuse[*Attempt] {
 	return invariant.When(e, func(a *Attempt) bool { return !a.retried && applies(a) })
 }
 
-// Allow returns the check of a rule for connections. It has the excuses that any connection may need, and then others.
+// Allow returns a Check of the rule r for connections. It tries the exemptions that any connection may need, and then
+// others.
 func Allow(r *invariant.Rule, others ...invariant.Excuse[*Attempt]) invariant.Check[*Attempt] {
 	return invariant.Allow(r, append([]invariant.Excuse[*Attempt]{
 		invariant.When(FirstPacket, func(a *Attempt) bool { return a.retried }),
@@ -126,7 +128,7 @@ func Allow(r *invariant.Rule, others ...invariant.Excuse[*Attempt]) invariant.Ch
 }
 
 var (
-	// externalExcuses are for connections that may leave the cluster.
+	// externalExcuses are the excuses for connections that may leave the cluster.
 	externalExcuses = []invariant.Excuse[*Attempt]{
 		excuse(overBandwidth, (*Attempt).wasOverBandwidth),
 		excuse(withoutTunnel, (*Attempt).lackedTunnel),

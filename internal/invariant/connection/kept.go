@@ -9,11 +9,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// checkFlushedFlows checks that old connections leave the cluster with the address that new ones would have.
+// checkFlushedFlows checks that open UDP, SCTP and ICMP flows leave the cluster with the source address that new flows
+// would get.
 //
-// The kernel translates a connection for its whole life as it began. So when another Egress applies to a Pod, the agent
-// has to flush its UDP, SCTP and ICMP connections; TCP keeps its address. The holder of an Egress IP does so for the
-// Pods of other nodes when their agents tell it to, which is checked while all nodes are quiet.
+// The kernel keeps a connection's NAT for the connection's whole life. When another Egress applies to a Pod, the agent
+// must therefore flush these flows; TCP connections keep their address. The holder of an Egress IP flushes the flows of
+// other nodes' Pods at the request of their agents, which is checked only while all nodes are quiet.
 func (c *Checker) checkFlushedFlows() {
 	quiet := invariant.Quiet(c.cluster) && c.world.GossipSettled()
 	for _, n := range c.world.Nodes() {
@@ -37,12 +38,12 @@ func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.Conntr
 	want := l.IPs
 	switch {
 	case at != n && (len(want) == 0 || !at.Netns().HasAddress(want[0])):
-		return // its packets do not come to this node
+		return // the Pod's packets do not pass this node
 	case at != n:
 	case l.Plain:
 		want = append(slices.Clone(want), n.Transport(to.Is6()))
 	case len(want) == 0, !n.Netns().HasAddress(want[0]):
-		return // its packets leave by another node
+		return // the Pod's packets leave through another node
 	}
 	var failure *invariant.Failure
 	if got := e.ReplyDst.Addr(); got != e.OrigSrc.Addr() && !slices.Contains(want, got) {

@@ -17,7 +17,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// JudgePod applies a check to a connection of a Pod or a node straight to a Pod. A failure begins with the prefix.
+// JudgePod checks that o, a direct connection from a Pod or a node to pod, has reached that Pod with the right source.
+// It passes the outcome to check, and reports whether the result was correct. The message of a failure begins with
+// prefix.
 func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o trials.Observation, prefix string) bool {
 	a := c.attempt(o)
 	f := o.Flow
@@ -46,7 +48,8 @@ func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o t
 	return c.decide(check, a, failure)
 }
 
-// hostPortOf returns the Pod whose host port a flow dials, and its address and port. The Pod is nil if there is none.
+// hostPortOf returns the Pod whose hostPort f dials, and the Pod address and port to which it maps. The Pod is nil if f
+// dials no hostPort.
 func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
 	protocols := map[uint8]corev1.Protocol{packet.ProtoTCP: corev1.ProtocolTCP, packet.ProtoUDP: corev1.ProtocolUDP}
 	for _, n := range c.world.Nodes() {
@@ -58,7 +61,7 @@ func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
 	return nil, netip.AddrPort{}
 }
 
-// judgeHostPortProbe checks that a probe to a host port reaches the port's Pod, unless a policy denies the real client.
+// judgeHostPortProbe checks that a probe to a hostPort reaches pod, unless a policy denies the real client.
 func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trials.Observation) {
 	a := c.attempt(o)
 	f := o.Flow
@@ -69,7 +72,7 @@ func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trial
 	}
 	a.way.Entry = pod.Node.Name()
 	if f.From.Node != nil && f.From.Node != pod.Node {
-		// What leaves a node for another node's address is masqueraded.
+		// A connection from one node to another node's address is masqueraded.
 		a.way = netpol.Way{Client: netpol.End{Addr: f.From.Node.Netns().SourceTo(f.To)}, Dialled: a.way.Dialled,
 			Proto: a.way.Proto}
 	}
@@ -83,8 +86,8 @@ func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trial
 	c.decide(podCheck, a, failure)
 }
 
-// isExternalIPOf reports whether a Service of a Pod's own namespace names an address. It may then take the Pod's host
-// ports there.
+// isExternalIPOf reports whether a Service in the namespace of pod has a as an external address. Such a Service may
+// take over the Pod's hostPorts on that address.
 func (c *Checker) isExternalIPOf(pod string, a netip.Addr) bool {
 	return slices.ContainsFunc(c.world.Kube.List(kube.KindService), func(o runtime.Object) bool {
 		svc := o.(*corev1.Service)

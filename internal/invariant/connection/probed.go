@@ -10,8 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Probed compares what a scenario's probe has experienced with the reference model. The caller has seen that nothing
-// has happened since the last settle.
+// Probed compares the result of a scenario's probe with the reference model. The caller must ensure that nothing has
+// happened since the last settle.
 func (c *Checker) Probed(o trials.Observation) {
 	f := o.Flow
 	rule, judge := c.ruleFor(o)
@@ -34,8 +34,8 @@ func (c *Checker) ProbedTooEarly(o trials.Observation) {
 	}
 }
 
-// ruleFor returns the rule for what a probe has dialled, and the function that applies it. They are nil if the plugin
-// has no part in the connection.
+// ruleFor returns the rule that covers the destination of the probe o, and a function that applies the rule. Both are
+// nil if no rule covers the connection.
 func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Observation)) {
 	f := o.Flow
 	if t, ok := c.targetOf(f); ok && !isPing(f) && c.canDial(f.From, t) {
@@ -47,7 +47,7 @@ func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Ob
 		}
 		return egressRule, func(o trials.Observation) {
 			a := c.attempt(o)
-			if f.SPort != 0 { // Arrived has seen the others
+			if f.SPort != 0 { // Arrived has already checked the probes without a fixed source port
 				c.judgeSource(a)
 			}
 			c.judgeDelivery(a)
@@ -67,14 +67,14 @@ func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Ob
 
 func isPing(f sim.Flow) bool { return f.Proto == packet.ProtoICMP || f.Proto == packet.ProtoICMPv6 }
 
-// fitsMTU reports whether a packet of this length should get through as a short one does.
+// fitsMTU reports whether the size of f is no obstacle: the packet fits the Pod MTU, or can be fragmented.
 func (c *Checker) fitsMTU(f sim.Flow) bool {
-	// A datagram without DF is fragmented by who sends it, and in IPv4 again by the node at which it enters.
+	// A datagram without DF is fragmented by its sender, and in IPv4 again by the node at which it enters the cluster.
 	return f.Size <= podMTU(c.world) || (!f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4()))
 }
 
-// podMTU returns the longest packet that fits between the nodes with a tunnel's headers around it: Ethernet 14 bytes,
-// tunnel 8, UDP 8, and IPv4 20 or IPv6 40.
+// podMTU returns the MTU of Pods: the smallest uplink MTU, minus the overhead of the tunnel and of WireGuard where they
+// are used. The tunnel's headers are Ethernet (14 bytes), tunnel (8), UDP (8), and IPv4 (20) or IPv6 (40).
 func podMTU(w *sim.World) int {
 	longest := w.Nodes()[0].UplinkMTU()
 	for _, n := range w.Nodes() {
@@ -95,12 +95,13 @@ func podMTU(w *sim.World) int {
 	return longest
 }
 
-// targetOf returns the target of a flow to an address of a Service, or of the Service network.
+// targetOf returns the Target that f dials. found is false unless f goes to an address of a Service, a NodePort, or the
+// Service CIDR.
 func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
 	at := netip.AddrPortFrom(f.To, f.Port)
 	for _, x := range c.trials.Targets() {
 		if x.At.Addr() != f.To || (x.Node != "" && (x.At != at || x.Proto != f.Proto)) {
-			continue // a node's address is a Service's for its node ports only
+			continue // a node's address counts only for its NodePorts
 		}
 		served := x.At == at && x.Proto == f.Proto
 		t = trials.Target{At: at, Proto: f.Proto, Node: x.Node, Inner: x.Inner, Each: x.Each && served}

@@ -10,15 +10,16 @@ import (
 	"towtank/sim"
 )
 
-// Remote is a probe on real nodes, while all of them have settled. Their backend cannot see which endpoint a lost
-// connection was sent to, or where it ended.
+// Remote is the result of a probe on real nodes that have all settled. Unlike the simulator, their backend cannot see
+// which endpoint a lost connection was sent to, or where it ended.
 type Remote struct {
 	Result sim.Result
 	// Retried is set if an earlier packet of the probe was lost.
 	Retried bool
 	// Dial is nil unless the probe is to a Service.
 	Dial *Dial
-	// Way has no endpoint. Policies are those of the API, or nil if none are enforced.
+	// Way describes the connection without its endpoint. Policies holds the policies in the API server, or is nil if
+	// none are enforced.
 	Way      netpol.Way
 	Policies *netpol.State
 	// Listens reports whether an endpoint is known to serve its port.
@@ -54,7 +55,8 @@ func (r *Remote) hasFailingEndpoint() bool {
 	return false
 }
 
-// Unexplained reports whether a probe to a Service has a wrong result for which no cause is known.
+// Unexplained reports whether the probe went to a Service and has a wrong result that no closed or denied endpoint
+// explains.
 func (r *Remote) Unexplained() bool {
 	return r.Dial != nil && r.failure() != nil && !r.hasFailingEndpoint()
 }

@@ -25,7 +25,7 @@ func (c *Checker) secondaryAt(a netip.Addr) *secondaryInterface {
 	return nil
 }
 
-// segment is equal for interfaces that reach each other.
+// segment identifies a layer 2 network. Two secondary interfaces reach each other if their segments are equal.
 type segment struct {
 	VLAN   int
 	Uplink string
@@ -33,15 +33,15 @@ type segment struct {
 }
 
 func segmentOf(s *secondaryInterface) (seg segment) {
-	_ = json.Unmarshal([]byte(s.Conf), &seg) // the plugin has accepted it
+	_ = json.Unmarshal([]byte(s.Conf), &seg) // the plugin has already parsed this configuration
 	if seg.Uplink == "" {
 		seg.node = s.Node
 	}
 	return seg
 }
 
-// judgeSecondaryProbe judges a probe from one secondary interface to another: it is answered if they are on the same
-// segment, and does not arrive if they are not.
+// judgeSecondaryProbe checks a probe from one secondary interface to another. It must succeed if both are on the same
+// segment, and must not arrive otherwise.
 func (c *Checker) judgeSecondaryProbe(to *secondaryInterface, o trials.Observation) {
 	f := o.Flow
 	r := o.Result

@@ -13,24 +13,25 @@ import (
 	"towtank/sim/kube"
 )
 
-// servicesPerSettle is how many new connections to addresses of Services are tried after a settle. What
-// is not tried now is tried after another one.
+// servicesPerSettle is the maximum number of trial connections to Services after a settle. Later settles continue with
+// the remaining combinations.
 const servicesPerSettle = 32
 
-// plan is a new connection to be tried: a client, an address, and the node that decides what becomes of it.
+// plan describes a connection to a Service: its client, its target, and the decider, which is the node that chooses the
+// endpoint.
 type plan struct {
 	trials.Target
 	src     *sim.Source
 	client  reference.Client
 	decider *sim.Node
-	next    *sim.Node // of an external client
+	next    *sim.Node // the next hop of an external client
 }
 
 func (p *plan) flow() sim.Flow {
 	return sim.Flow{From: p.src, To: p.At.Addr(), Port: p.At.Port(), Proto: p.Proto, Next: p.next}
 }
 
-// canDial reports whether a connection of a client to a target exists, and is the agent's to serve.
+// canDial reports whether src can connect to t, and the rules for Services apply to that connection.
 func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
 	proxyAll := c.cluster.Options.ProxyAll
 	switch {
@@ -41,11 +42,11 @@ func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
 	case src.Pod != "":
 		return !t.At.Addr().IsLoopback()
 	}
-	return proxyAll || src.Node.Process() == nil // else e2e/kubeproxy judges it by kube-proxy's rules
+	return proxyAll || src.Node.Process() == nil // otherwise e2e/kubeproxy judges it by kube-proxy's rules
 }
 
-// planOf says which node decides a connection, or why that is not known. next is the node to which an external client
-// sends what no machine holds.
+// planOf returns the plan for a connection from src to t, or a Reason if the deciding node is unknown. next is the node
+// through which an external client routes to an address that no node holds.
 func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan, invariant.Reason) {
 	to := t.At.Addr()
 	p := plan{Target: t, src: src}
@@ -60,12 +61,12 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan
 		p.next = c.world.Node(at)
 	case src.Ext != nil && len(holders) == 0:
 		p.next = next
-		if next == nil || src.Ext.Net() != "" { // its router decides
+		if next == nil || src.Ext.Net() != "" { // the client's router chooses the node
 			return p, unknownEntry
 		}
 		at = next.Name()
 	case src.Ext != nil:
-		// The host asks who has the address, or knows it from an announcement.
+		// The host resolves the address by ARP or NDP, or has learned the holder from an announcement.
 		inVLAN := c.cluster.View(c.world.Node(holders[0])).HasOwnSubnet(to)
 		if (src.Ext.Net() != "" && !inVLAN) || !invariant.InPrefixes(src.NS.Addresses(), to) ||
 			!c.world.Reachable(src.Name, holders[0]) {
@@ -74,9 +75,9 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan
 		at = holders[0]
 	case src.Pod == "":
 		if a := src.NS.SourceTo(to); a.IsValid() {
-			caller.NodeAddr = a // in IPv6 it may be another one of the node's
+			caller.NodeAddr = a // in IPv6, the kernel may choose another address of the node
 		}
-		// An Egress IP that is a load balancer's address, too, is answered where it is.
+		// An Egress IP that is also a load-balancer IP is served by its holder.
 		switch {
 		case at != "" || len(holders) == 0 || !c.cluster.IsEgressIP(to):
 		case !t.Each:
@@ -94,7 +95,7 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan
 	return p, ""
 }
 
-// anyServiceUsesDSR reports whether a node believes that some Service uses direct server return.
+// anyServiceUsesDSR reports whether n has received a Service that uses direct server return.
 func (c *Checker) anyServiceUsesDSR(n *sim.Node) bool {
 	v := c.cluster.View(n)
 	for _, svc := range v.Services { //determinism:ignore it is an or
@@ -105,7 +106,7 @@ func (c *Checker) anyServiceUsesDSR(n *sim.Node) bool {
 	return false
 }
 
-// dialOf returns what the reference model expects of a plan, from a view of the node that decides.
+// dialOf returns the reference model's expectation for p. v is a view of the deciding node.
 func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	a := v.Dial(p.client, p.At, p.Proto)
 	d := &Dial{From: p.src.Name, At: p.At, Proto: p.Proto, Client: p.client, View: v, Answer: &a,
@@ -116,7 +117,7 @@ func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	return d
 }
 
-// expect returns the plan of a connection with its expectation, or why it cannot be judged.
+// expect returns the plan and the expectation for a connection from src to t, or the reason why it cannot be judged.
 func (c *Checker) expect(src *sim.Source, t trials.Target, next *sim.Node) (plan, *Dial, invariant.Reason) {
 	p, why := c.planOf(src, t, next)
 	if why != "" {
@@ -137,9 +138,9 @@ func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
 	return p, d, ""
 }
 
-// followClient corrects a plan and its expectation for an external client that has sent its request to the former
-// holder of an address. That is right only if other software has moved the address: the agents do not announce such an
-// address, so the client's neighbour cache decides. The node that receives the request must serve it as any other.
+// followClient corrects p and d if an external client has sent its request to the former holder of an address. This is
+// acceptable only if other software has moved the address: agents do not announce such an address, so the client's
+// neighbour cache picks the node. That node then becomes the decider, and must serve the request as usual.
 func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Dial, invariant.Reason) {
 	if p.src.Ext == nil || p.next != nil || len(o.Journey.Hops) == 0 {
 		return p, d, ""
@@ -157,7 +158,7 @@ func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Di
 	return c.expectAtDecider(p)
 }
 
-// tryServices tries some of the connections to Services that could be opened.
+// tryServices opens a sample of connections to Services, and compares their results with the reference model.
 func (c *Checker) tryServices() {
 	if len(c.world.Kube.List(kube.KindService)) == 0 {
 		return
@@ -172,7 +173,7 @@ func (c *Checker) tryServices() {
 	c.trials.Peek(serviceRule, func(prober trials.Prober) {
 		for range min(total, servicesPerSettle) {
 			c.dialCount++
-			// Neighbours in the list have another client and another target.
+			// Consecutive trials differ in both client and target.
 			i := c.dialCount % total
 			src := clients[i%len(clients)]
 			t := targets[(i/len(clients)+i%len(clients))%len(targets)]
@@ -203,7 +204,7 @@ func (c *Checker) tryServices() {
 	})
 }
 
-// serviceAttempt returns the attempt of a plan.
+// serviceAttempt returns the Attempt for o, a connection to a Service with the plan p and the expectation d.
 func (c *Checker) serviceAttempt(p *plan, d *Dial, o trials.Observation) *Attempt {
 	a := c.attempt(o)
 	a.dial, a.way.Entry, a.way.Kept = d, p.decider.Name(), d.Answer.Local || d.Itself
@@ -218,7 +219,8 @@ func (c *Checker) serviceAttempt(p *plan, d *Dial, o trials.Observation) *Attemp
 	return a
 }
 
-// judgeDial applies a check to a connection to a Service. A failure begins with the prefix.
+// judgeDial compares a, a connection to a Service, with its expectation. It passes the outcome to check, and reports
+// whether the result was correct. The message of a failure begins with prefix.
 func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix string) bool {
 	var closed netip.AddrPort
 	if to := a.destination(); a.failed() && (!c.cluster.Listens(to, a.Flow.Proto) || c.awaitsHolder(a)) {
@@ -231,12 +233,13 @@ func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix 
 	c.judgeTunnelHops(a)
 	c.judgeSource(a)
 	if a.choseIneligible() {
-		check = invariant.Allow[*Attempt](check.Rule) // what the packet has met afterwards is not the cause
+		check = invariant.Allow[*Attempt](check.Rule) // nothing later on the path excuses a wrong endpoint
 	}
 	return c.decide(check, a, failure)
 }
 
-// choseIneligible reports whether a settled node has sent the connection to an address that is no eligible endpoint.
+// choseIneligible reports whether a settled node has sent the connection to an address that is not an eligible
+// endpoint.
 func (a *Attempt) choseIneligible() bool {
 	chosen := a.Journey.Translations
 	decider := a.dial.View.Node
@@ -245,7 +248,8 @@ func (a *Attempt) choseIneligible() bool {
 		a.cluster.Settled(a.cluster.World.Node(decider))
 }
 
-// judgeSecond checks that a client's second connection has reached the endpoint of the first. The format has the two.
+// judgeSecond checks that a client's second connection, if it succeeded, reached the same endpoint as the first. format
+// is the message of the failure, with a %s for each endpoint.
 func (c *Checker) judgeSecond(first *Attempt, second trials.Observation, format string) {
 	if second.Result.Verdict != sim.OK {
 		return
@@ -259,14 +263,15 @@ func (c *Checker) judgeSecond(first *Attempt, second trials.Observation, format 
 	stickyCheck.Decide(c.judge, &both, failure)
 }
 
-// failf returns a failure of a connection to a Service.
+// failf returns a failure for a, a connection to a Service, on the node that chose its endpoint.
 func (a *Attempt) failf(format string, args ...any) *invariant.Failure {
 	failure := invariant.Failf(a.way.Entry, "%s: %s", a, fmt.Sprintf(format, args...))
 	failure.Flow = &a.Flow
 	return failure
 }
 
-// TryClusterIP opens a connection from a Pod to a ClusterIP, whatever state its node is in, and applies a check to it.
+// TryClusterIP opens a connection from pod to the ClusterIP t, even if the Pod's node is not settled, and passes the
+// outcome to check. The message of a failure begins with prefix.
 func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Prober, pod *sim.Source, t trials.Target,
 	prefix string,
 ) {
@@ -275,7 +280,7 @@ func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Pr
 		return
 	}
 	d := c.dialOf(&p, c.cluster.View(pod.Node))
-	if !d.Answer.Known || d.Answer.Nested { // the addresses behind it need not be served yet
+	if !d.Answer.Known || d.Answer.Nested { // a nested Service may not be served yet
 		c.judge.Skip(check.Rule, invariant.NoExpectation)
 		return
 	}

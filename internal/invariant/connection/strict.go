@@ -7,8 +7,9 @@ import (
 	"towtank/scenarios/reference"
 )
 
-// ForPod adds what strictEgress changes for a Pod with an Egress, given the view of the Pod's node. If a Service leads
-// outside, that node serves the node ports of all nodes itself, and drops if every way hides the Pod.
+// ForPod adjusts the expectation for strictEgress, if the client is a Pod with an Egress. addr is the Pod's address,
+// and own is the view of its node. If a Service leads outside the cluster, the Pod's node may serve another node's
+// NodePort itself. It may also drop a connection that would be masqueraded on every path.
 func (d *Dial) ForPod(pod string, addr netip.Addr, own *reference.View) {
 	l := own.Leaves(pod, addr.Is6())
 	if !own.Options.StrictEgress || (len(l.IPs) == 0 && !l.Awaited) {
@@ -19,7 +20,7 @@ func (d *Dial) ForPod(pod string, addr netip.Addr, own *reference.View) {
 		return
 	}
 	client := reference.Client{Addr: addr, Kind: reference.LocalPod}
-	everywhere, options := *own, *own.Options // the dialled address has node ports, even if this node's own has none
+	everywhere, options := *own, *own.Options // the dialled address serves NodePorts, even if this node's does not
 	everywhere.Options = &options
 	options.NodePortAddresses = nil
 	a := everywhere.Dial(client, netip.AddrPortFrom(own.Transport(addr.Is6()), d.At.Port()), d.Proto)

@@ -10,15 +10,15 @@ import (
 	"towtank/sim/packet"
 )
 
-// This file has the causes of the exemption subnet-mismatch. They compare what the scenario has configured with the
-// scenario's networks. They never ask what the agent has made of it, so they hide no mistake of the agent.
+// This file detects the causes of the exemption subnet-mismatch. The predicates compare the scenario's configuration
+// with the scenario's networks. They never rely on the agent's output, so they cannot hide a mistake of the agent.
 
 func (a *Attempt) endedAtSubnetMismatch() bool {
 	return a.failed() && (a.endedAtWrongVLAN() || a.endedOnPoolLink())
 }
 
-// endedAtWrongVLAN reports whether the last packet was for an address that the scenario has configured on a VLAN where
-// the network does not look for it. Nobody has replied for the address, or its holder has not taken the frame.
+// endedAtWrongVLAN reports whether the last packet was for an address that the scenario has configured on a different
+// VLAN than the network uses for it. Either address resolution got no reply, or the holder did not accept the frame.
 func (a *Attempt) endedAtWrongVLAN() bool {
 	path := &a.Journey
 	ip := path.AwaitedNeighbour()
@@ -35,8 +35,8 @@ func (a *Attempt) endedAtWrongVLAN() bool {
 	})
 }
 
-// configuredVLAN returns the VLAN that the scenario has chosen for an address of a node, by its pool or by putting it
-// on the uplink. It does not ask where the agent has put the address.
+// configuredVLAN returns the VLAN that the scenario has chosen for the address ip of n, through the address's pool or
+// by adding it to the uplink. It ignores where the agent has actually put the address.
 func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, known bool) {
 	pool := a.cluster.View(n).PoolOf(ip)
 	switch {
@@ -54,8 +54,9 @@ func isOnUplink(n *sim.Node, ip netip.Addr) bool {
 	})
 }
 
-// endedOnPoolLink reports whether a holder has followed a subnetInfo that does not describe the network. It has looked
-// on the pool's VLAN for an address of another VLAN, or has sent the packet to a gateway that is no router.
+// endedOnPoolLink reports whether the packet was lost because a holder followed a subnetInfo that does not match the
+// network. The holder has tried to resolve an address of another VLAN on the pool's VLAN, or has sent the packet to a
+// gateway that is not a router.
 func (a *Attempt) endedOnPoolLink() bool {
 	w := a.cluster.World
 	path := &a.Journey

@@ -17,21 +17,24 @@ import (
 	"towtank/sim/packet"
 )
 
-// Invariant 12: a connection from a Pod to a Pod, or to an address that was given to a Service, fares as the reference
-// model says if it sees nothing of the other namespaces. The API lets another namespace have a say in two cases: an
-// address was given to Services of both, or an endpoint is the address of a further Service.
+// This file checks invariant 12, the isolation of tenants. A connection from a Pod to a Pod, or to an address that was
+// allocated to a Service, must have the result that the reference model computes without the objects of other
+// namespaces. The API lets another namespace affect the result in only two cases: the address was allocated to Services
+// of both namespaces, or an endpoint is the address of another Service.
 
-// tenantTrials is how many connections are tried after a settle.
+// tenantTrials is the maximum number of trial connections for invariant 12 after a settle.
 const tenantTrials = 4
 
-// tenantTarget is an address and port that belongs to a namespace.
+// tenantTarget is the address and port of a Pod or a Service, with its namespace.
 type tenantTarget struct {
 	trials.Target
 	namespace string
 	pod       *sim.Source // nil for a Service
 }
 
-// Tenants checks invariant 12. Every other trial goes to an address that another namespace has tried to claim.
+// Tenants checks invariant 12 with a few trial connections: objects in unrelated namespaces must not affect their
+// results. Every second trial goes to an address that a Service in another namespace lists as an external IP, if there
+// is one.
 func (c *Checker) Tenants() {
 	var active []string // the namespaces with Services or policies
 	for _, o := range slices.Concat(invariant.List(c.cluster, kube.KindService),
@@ -76,8 +79,8 @@ func namespaceOf(key string) string {
 	return namespace
 }
 
-// tenantTargets lists the ports of some Pods and of all Services, and those among them whose address a Service of another
-// namespace has as an external IP.
+// tenantTargets lists a port of each of pods, and the ports of all Services, except on addresses that are allocated in
+// several namespaces. contested is the subset whose address a Service in another namespace lists as an external IP.
 func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarget) {
 	givenTo := map[netip.Addr][]string{}
 	wantedBy := map[netip.Addr][]string{}
@@ -103,7 +106,7 @@ func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarg
 			if !a.IsValid() || c.cluster.PodNetwork(a) == nil {
 				continue
 			}
-			// Nobody need listen on the port: a refusal by the Pod shows that the connection came through.
+			// The port need not be open: a rejection by the Pod shows that the connection arrived.
 			t := trials.Target{At: netip.AddrPortFrom(a, trials.Unserved), Proto: packet.ProtoTCP}
 			if port := listenedPort(pod); port != 0 {
 				t.At = netip.AddrPortFrom(a, port)
@@ -123,7 +126,7 @@ func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarg
 	return all, contested
 }
 
-// listenedPort returns a TCP port on which a Pod listens, or 0.
+// listenedPort returns the first TCP containerPort in the spec of pod, or 0.
 func listenedPort(pod *sim.Source) uint16 {
 	for _, container := range pod.Node.Told().Pods[pod.Pod].Spec.Containers {
 		for _, p := range container.Ports {
@@ -135,7 +138,8 @@ func listenedPort(pod *sim.Source) uint16 {
 	return 0
 }
 
-// tryTenant opens a connection, and compares it with what the objects of its own namespaces call for.
+// tryTenant opens a connection from one Pod to a target, and compares its result with the reference model, which sees
+// only the Services in the namespaces own.
 func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, own []string) {
 	p, why := c.planOf(from, to.Target, nil)
 	if !c.canDial(from, to.Target) || why != "" || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
@@ -148,7 +152,7 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTar
 	d := c.dialOf(&p, &v)
 	switch {
 	case to.pod != nil && d.Answer.Known:
-		return // a Service of one of the two has the Pod's address
+		return // a Service in one of the namespaces has the Pod's address
 	case to.pod != nil:
 	case !d.Answer.Known:
 		c.judge.Skip(tenantRule, invariant.NoExpectation)
@@ -167,8 +171,8 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTar
 	}
 }
 
-// leadsToOtherNamespace reports whether an endpoint is an external address of a Service in a namespace other than own. The
-// reference model does not call that nested if kube-proxy serves the address.
+// leadsToOtherNamespace reports whether one of endpoints is an external address of a Service in a namespace other than
+// own. The reference model does not set Nested for such an endpoint if kube-proxy serves the address.
 func leadsToOtherNamespace(v *reference.View, endpoints []netip.AddrPort, own []string) bool {
 	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
 		svc := v.Services[key]

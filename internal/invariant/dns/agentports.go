@@ -13,18 +13,21 @@ import (
 	"towtank/sim/packet"
 )
 
-// The agent confirms answers of DNS from these ports of a Pod's address (docs/reference/policies.md).
+// The agent repeats DNS queries from this range of source ports, on the Pod's address, to confirm their answers
+// (docs/reference/policies.md).
 const firstAgentPort, lastAgentPort = 224, 239
 
-// MayBeAgents reports whether a flow is a Pod's that could pass for one of the agent's connections to a resolver.
+// MayBeAgents reports whether f is a Pod's TCP flow that could be mistaken for a connection from the agent to a
+// resolver, because it uses one of the agent's source ports or is fragmented.
 func MayBeAgents(f sim.Flow) bool {
 	return f.From.Pod != "" && f.Proto == packet.ProtoTCP && (isReserved(f.SPort) || f.Size > trials.WireMTU)
 }
 
 func isReserved(port uint16) bool { return port >= firstAgentPort && port <= lastAgentPort }
 
-// Impersonates checks that a Pod with rules for domain names cannot write to the agent's connections (invariant 8).
-// A fragment may belong to any connection.
+// Impersonates checks that a Pod with rules for domain names cannot inject packets into the agent's connections to a
+// resolver (invariant 8). The probe f must not arrive if it uses one of the agent's ports, or is fragmented, because a
+// fragment may belong to any connection.
 func (c *Checker) Impersonates(f sim.Flow, r sim.Result) {
 	n, own := f.From.Node, f.From.AddrTo(f.To)
 	if !c.policies.InUse() || !MayBeAgents(f) ||
@@ -44,7 +47,7 @@ func (c *Checker) Impersonates(f sim.Flow, r sim.Result) {
 	c.judge.Decide(agentPortRule, failure)
 }
 
-// hasResolver reports whether a node knows the Service of a trusted resolver in a family.
+// hasResolver reports whether n has received the Service of a trusted resolver in the given IP family.
 func (c *Checker) hasResolver(n *sim.Node, v6 bool) bool {
 	isDNS := func(p corev1.ServicePort) bool { return p.Port == simdns.Port && p.Protocol != corev1.ProtocolSCTP }
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them

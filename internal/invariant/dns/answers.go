@@ -21,52 +21,55 @@ import (
 	"towtank/sim/packet"
 )
 
-// answer is one reply to one sandbox.
+// answer is one DNS reply to one Pod sandbox.
 type answer struct {
 	node      *sim.Node
 	sandbox   *host.Netns
 	client    netpol.End
-	server    string // the Pod that has sent it, or ""
+	server    string // the Pod that sent the reply, or ""
 	name      string
 	addresses []simdns.Address // their TTLs are at least minDomainTTL
 	at, skew  time.Duration
 	// trusted is set if the answer has reached the Pod from a resolver that its node must trust.
 	trusted bool
-	// doubt is why the agent may lack a binding answer. written is set once it has had time for its flows.
+	// doubt is the reason why the agent may have missed a trusted answer. written is set once the agent has had time to
+	// write the flows for it.
 	doubt   policy.Doubt
 	written bool
-	// lastEpochs is the node when it was last calm, or at the answer.
+	// lastEpochs holds the node's epochs at the answer, or when the node was last settled.
 	lastEpochs epochs
-	// ttlStart is when the agent has started the lifetimes at the latest. It is negative until that is known.
+	// ttlStart is the latest time at which the agent can have started counting the TTLs. It is negative while unknown.
 	ttlStart time.Duration
-	// extendedTTL is set after a restart of the agent: the lifetimes may then be twice as long as any before.
+	// extendedTTL is set after a restart of the agent. An address may then live twice as long as the longest TTL that
+	// the sandbox has received.
 	extendedTTL bool
-	// delay is set while the agent may still have to judge the answer, see delays.go.
+	// delay is set while the agent may not have processed the answer yet, see delays.go.
 	delay *delay
 }
 
-// mustBeAllowed reports whether the agent has no excuse to lack the answer.
+// mustBeAllowed reports whether the answer is trusted, and nothing excuses the agent for missing it.
 func (a *answer) mustBeAllowed() bool { return a.trusted && a.doubt == policy.NoDoubt }
 
-// doubtIf notes a doubt if a condition is true, unless the answer has one.
+// doubtIf sets the answer's doubt to d if condition is true. It keeps an earlier doubt.
 func (a *answer) doubtIf(condition bool, d policy.Doubt) {
 	if condition && a.doubt == policy.NoDoubt {
 		a.doubt = d
 	}
 }
 
-// epochs counts what interrupts an agent, and what empties its switch.
+// epochs counts the restarts and pauses of a node's agent, and the manual changes that may have emptied its switch.
 type epochs struct{ lives, pauses, handVersion int }
 
 func epochsOf(n *sim.Node) epochs { return epochs{n.Life(), n.Pauses(), n.HandVersion()} }
 
+// answerSummary accumulates the answers that one sandbox has received.
 type answerSummary struct {
-	pairs  map[string]bool // a name and an address
+	pairs  map[string]bool // keyed by name and address, separated by a space
 	names  map[string]bool
 	maxTTL time.Duration
 }
 
-// policies.md promises to keep at least so many.
+// The minimum numbers of addresses and names that the agent keeps, according to docs/reference/policies.md.
 const keptAddressesPerName, keptNamesPerAddress = 256, 32
 
 func (c *Checker) resolvers() []string {
@@ -76,7 +79,8 @@ func (c *Checker) resolvers() []string {
 	return []string{config.DefaultResolver}
 }
 
-// isFallbackResolver reports whether a Service is trusted by default in a cluster without kube-simdns.
+// isFallbackResolver reports whether svc is trusted by default because no resolvers are configured and the Service
+// kube-system/kube-dns does not exist.
 func (c *Checker) isFallbackResolver(svc *corev1.Service) bool {
 	isDNS := svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns"
 	if !isDNS || svc.Namespace != "kube-system" || len(c.world.Options().Resolvers) > 0 {
@@ -86,7 +90,7 @@ func (c *Checker) isFallbackResolver(svc *corev1.Service) bool {
 	return err != nil
 }
 
-// resolverIPs returns the ClusterIPs of a Service that the settings trust.
+// resolverIPs returns the ClusterIPs of svc that count as trusted resolvers under the agent's settings.
 func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
 	for _, text := range svc.Spec.ClusterIPs {
 		a, err := netip.ParseAddr(text)
@@ -98,7 +102,8 @@ func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
 	return list
 }
 
-// trusts reports whether a node may believe the server of a flow, and whether it must.
+// trusts reports whether n may trust DNS answers from the server that f dials, and whether it must. r is the result of
+// f.
 func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool) {
 	if slices.Contains(c.resolvers(), f.To.String()) && r.To == f.To {
 		return true, true
@@ -112,7 +117,8 @@ func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool)
 	return must || (c.everTrusted[f.To] && !c.cluster.Calm(n)), must
 }
 
-// Queried notes a query that an agent sends for a Pod. The reply may be lost, so its addresses need not be allowed.
+// Queried records the answer to a query that the agent of n sends on behalf of a Pod. The reply may be lost, so its
+// addresses may be allowed, but need not be.
 func (c *Checker) Queried(n *sim.Node, client, resolver netip.Addr, x simdns.Exchange) {
 	if c.cluster.PodAt(client) == "" || c.cluster.SourceAt(client).Node != n || !c.world.Options().ResolveNames {
 		return
@@ -121,7 +127,8 @@ func (c *Checker) Queried(n *sim.Node, client, resolver netip.Addr, x simdns.Exc
 	c.recordAnswer(f, x, sim.Result{To: resolver}, false)
 }
 
-// Answered notes a reply that has reached its client.
+// Answered records the DNS reply in x, which has reached the client of f. If the switch has copied the reply to its
+// agent, Answered also checks that the server is a trusted resolver.
 func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 	if r.Copied && c.policies.Enforced() && f.From.Node != nil {
 		var failure *invariant.Failure
@@ -137,8 +144,9 @@ func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 	c.recordAnswer(f, x, r, true)
 }
 
-// mayCopy reports whether the client's switch may take the server of a flow for a resolver. It must notice if the
-// switch itself has sent the query to a Service that has taken the address.
+// mayCopy reports whether the client's switch may treat the server of f as a trusted resolver, and so copy its reply to
+// the agent. A configured resolver address does not count if the switch itself has redirected the query to a Service
+// that has taken that address.
 func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
 	if c.everTrusted[f.To] {
 		return true
@@ -163,10 +171,10 @@ func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arri
 		ttlStart: -1,
 		client:   c.policies.Client(f.From, f.From.Addr(x.Addresses[0].Is6())),
 		server:   c.cluster.PodAt(r.To), lastEpochs: epochsOf(n), trusted: arrived && must}
-	// The agent may already be busy with this answer, so it is judged by the last settle.
+	// The agent may already be busy with this answer, so use the node's state at the last settle.
 	settled := n.Unquiet() == "" && c.settledAt == c.world.Events() && c.connectedAtSettle[n]
 	a.doubtIf(!settled || c.baselines[n].life != n.Life(), policy.Unread)
-	a.doubtIf(x.Cached != nil && c.world.Lossy(), policy.Unread) // over TCP, the agent has to ask again
+	a.doubtIf(x.Cached != nil && c.world.Lossy(), policy.Unread) // over TCP, the agent must repeat the query
 	all := c.received[a.sandbox]
 	if all.pairs == nil {
 		all.pairs = map[string]bool{}
@@ -196,7 +204,8 @@ func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arri
 	}
 }
 
-// Follow brings the answers of a node in line with what has happened to it.
+// Follow implements policy.Answers. It updates the answers of the Pods on n for restarts, pauses and policy changes,
+// and removes the expired ones.
 func (c *Checker) Follow(n *sim.Node) {
 	if len(c.answers) == 0 {
 		return
@@ -230,7 +239,7 @@ func (c *Checker) Follow(n *sim.Node) {
 	c.answers = slices.DeleteFunc(c.answers, func(a *answer) bool { return len(a.addresses) == 0 })
 }
 
-// expire removes the addresses that a calm node must have closed.
+// expire removes the addresses of a that a settled node must have stopped allowing.
 func (c *Checker) expire(a *answer) {
 	if a.ttlStart < 0 {
 		a.ttlStart = c.world.Now()
@@ -244,7 +253,7 @@ func (c *Checker) expire(a *answer) {
 	})
 }
 
-// isAnswerFor reports whether an answer was for the present client with an address on a node.
+// isAnswerFor reports whether a was sent to the address client on n, and no other sandbox has taken that address since.
 func (c *Checker) isAnswerFor(a *answer, n *sim.Node, client netip.Addr) bool {
 	if a.node != n || a.client.Addr != client {
 		return false
@@ -253,7 +262,7 @@ func (c *Checker) isAnswerFor(a *answer, n *sim.Node, client netip.Addr) bool {
 	return pod == nil || pod.NS == a.sandbox
 }
 
-// doubtOf returns why the flows of an answer may be missing now.
+// doubtOf returns the reason why the flows for a may be missing now, or policy.NoDoubt if they must exist.
 func (c *Checker) doubtOf(a *answer) policy.Doubt {
 	due := a.written || (c.judgingFirstPacket && a.delay == nil && a.node.Unquiet() == "" && a.lastEpochs == epochsOf(a.node))
 	if a.doubt == policy.NoDoubt && !due {
@@ -284,7 +293,8 @@ func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Na
 	}
 }
 
-// Doubt implements policy.Answers. It returns the doubt about the newest such answer that has one.
+// Doubt implements policy.Answers. It returns the doubt of the newest unexpired, trusted answer that gave server to
+// client and has a doubt.
 func (c *Checker) Doubt(n *sim.Node, client, server netip.Addr) policy.Doubt {
 	for _, a := range slices.Backward(c.answers) {
 		lasts := func(x simdns.Address) bool { return x.Addr == server && c.world.Now() < a.at+x.TTL }
@@ -303,8 +313,8 @@ func (c *Checker) WithoutDoubt(f func()) {
 	c.ignoreDoubts = false
 }
 
-// Awaited judges a probe that has waited until the agent sent its first packet again. An answer counts for that packet
-// from the moment at which the Pod has it.
+// Awaited judges the probe o, which has waited until the agent resent its first packet. An address from a DNS answer
+// must be allowed for that packet from the moment at which the Pod has the answer.
 func (c *Checker) Awaited(o trials.Observation) {
 	f := o.Flow
 	r := o.Result
@@ -332,8 +342,9 @@ func (c *Checker) Awaited(o trials.Observation) {
 	c.judge.Decide(firstPacketRule, failure)
 }
 
-// mustDeliverFirstPacket reports whether a Pod has just received the address of an external host, and nothing but its agent
-// can lose a first packet on the way there. A tunnel to an Egress node can.
+// mustDeliverFirstPacket reports whether f goes to an external host whose address the Pod has just resolved, and only
+// the agent could lose its first packet. It returns false for a Pod with an Egress, because the tunnel to the Egress
+// node can also lose the packet.
 func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
 	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
 	if n == nil || x == nil || !c.world.CanPeek() || n.Unquiet() != "" || c.world.Lossy() ||

@@ -1,8 +1,9 @@
-// Package dns follows the answers that Pods have received from trusted resolvers, for policies with domain names
-// (invariant 8). It sees them at the client, and not through the switch. For each address there are three periods:
+// Package dns tracks the DNS answers that Pods have received from trusted resolvers, for policies with domain names
+// (invariant 8). It observes the answers at the client, independently of the switch. Start with Checker.Answered and
+// Checker.NamesOn. Each address in an answer passes through three periods:
 //
 //	answer ├── must be allowed ──┤ may be allowed ──────────┤ must be denied
-//	                     TTL, or minDomainTTL      the agent has had time to notice that
+//	                     TTL, or minDomainTTL      the agent has had time to notice the expiry
 package dns
 
 import (
@@ -28,7 +29,7 @@ var (
 		"A Pod with rules for domain names cannot send TCP from the ports 224 to 239, or in fragments.")
 )
 
-// Checker follows the answers of one world. It implements policy.Answers.
+// Checker tracks the DNS answers that the Pods of one world receive. It implements policy.Answers.
 type Checker struct {
 	world    *sim.World
 	cluster  *history.Cluster
@@ -37,25 +38,27 @@ type Checker struct {
 	policies *policy.Checker
 
 	answers []*answer
-	// received has all that each sandbox has received, and the longest TTL in that.
+	// received summarises all answers that each sandbox has received.
 	received map[*host.Netns]answerSummary
-	// everTrusted has the ClusterIPs that any node may have taken for a resolver's.
+	// everTrusted holds the ClusterIPs that any node may ever have treated as a trusted resolver.
 	everTrusted map[netip.Addr]bool
-	// connectedAtSettle has the nodes that were calm after the last settle, and settledAt is the world's last event then.
+	// connectedAtSettle holds the nodes that were settled and not partitioned after the last settle. settledAt is the
+	// world's event counter at that time.
 	connectedAtSettle map[*sim.Node]bool
 	settledAt         uint64
-	// judgingFirstPacket is set while a probe is judged that has waited for the flows.
+	// judgingFirstPacket is set while Awaited judges the denial of a probe that has waited for the agent's flows.
 	judgingFirstPacket bool
 	ignoreDoubts       bool
 
-	// edits numbers the changes in the API. lastEdit is the last one that may concern any answer.
+	// edits counts the changes in the API server. lastEdit is the number of the last change that may affect any answer.
 	edits, lastEdit int
-	podEdits        map[string]int
-	baselines       map[*sim.Node]baseline
-	starts          map[*sim.Node]agentStart
+	// podEdits holds the number of the last change of each Pod.
+	podEdits  map[string]int
+	baselines map[*sim.Node]baseline
+	starts    map[*sim.Node]agentStart
 }
 
-// New returns a checker, and makes it the source of answers for the policies.
+// New returns a Checker that reports to j, and installs it as p.Answers.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
 	checker := &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
 		received: map[*host.Netns]answerSummary{}, everTrusted: map[netip.Addr]bool{}, connectedAtSettle: map[*sim.Node]bool{},
@@ -64,7 +67,8 @@ func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Che
 	return checker
 }
 
-// BeforeTold notes an event that an agent is about to receive.
+// BeforeTold must be called before the agent of n receives the event ev. It records when each agent starts, and the
+// ClusterIPs of trusted resolvers.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	if !c.policies.Enforced() || n == c.world.Controller() {
 		return
@@ -83,7 +87,8 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// AfterSettle notes which nodes are calm.
+// AfterSettle updates the answers of all nodes, and records a baseline for each node that is settled and not
+// partitioned.
 func (c *Checker) AfterSettle() {
 	c.settledAt = c.world.Events()
 	hands := c.handVersionSum()
@@ -96,7 +101,7 @@ func (c *Checker) AfterSettle() {
 	}
 }
 
-// handVersionSum grows whenever any node is changed by hand.
+// handVersionSum returns a number that grows whenever any node is changed by hand.
 func (c *Checker) handVersionSum() (sum int) {
 	for _, n := range c.world.Nodes() {
 		sum += n.HandVersion()

@@ -19,56 +19,57 @@ import (
 	"towtank/sim/packet"
 )
 
-// This file has the part of invariant 8 for answers of DNS that reach a node which has not just settled. Its agent may
+// This file checks the part of invariant 8 for DNS answers that reach a node which has not just settled. The agent may
 // be paused, wait for its watches after a restart, or lose packets to the resolver. That may delay an answer, but must
-// not lose it. Only the removal of the resolver's endpoint decides against the answer:
+// not lose it. The answer is discarded only if the resolver's endpoint is removed first:
 //
-//	calm settle ── answer ── the agent cannot judge it ──┬── the agent can ── calm: the address must be allowed
-//	                                                     └── the switch has lost the endpoint ── calm: must be denied
+//	settled ── answer ── the agent is blocked ──┬── the agent continues ── settled: the address must be allowed
+//	                                            └── the switch loses the endpoint ── settled: must be denied
 //
-// After any other disturbance since that settle, the address may be allowed or denied.
+// After any other disturbance since the first settle, the address may be allowed or denied.
 
 const (
-	// maxReadDelay is how long the switch may take to pass an answer to an agent that runs.
+	// maxReadDelay is how long the switch may take to pass an answer to a running agent.
 	maxReadDelay = time.Millisecond
 	// maxStartDelay is how long a restarted agent may need to find its Pods in the switch.
 	maxStartDelay = time.Second
 	// retriesSpan is the time from the first to the last of the agent's three tries to confirm an answer over TCP.
 	retriesSpan = 2 * time.Second
-	// maxRemovalDelay is how long the removal of an endpoint may be under way. The agent does not trust it meanwhile.
+	// maxRemovalDelay is how long the removal of an endpoint may take. The agent does not trust the endpoint meanwhile.
 	maxRemovalDelay = 500 * time.Millisecond
-	// maxEarlyAnswers is how many answers to one Pod an agent keeps until it has read the policies.
+	// maxEarlyAnswers is how many answers to one Pod a restarted agent buffers until it has read the policies.
 	maxEarlyAnswers = 256
 )
 
-// baseline is a node at the last settle at which it was calm.
+// baseline holds the counters of API changes, agent runs, effects and manual changes at the last settle after which a
+// node was settled and not partitioned.
 type baseline struct{ edits, life, effects, handVersions int }
 
-// agentStart is when an agent completed its first list.
+// agentStart records when the first watch of an agent synced, and in which run of the agent.
 type agentStart struct {
 	life, pauses int
 	at           time.Duration
 }
 
-// delay follows an answer until its node is calm.
+// delay tracks an answer that the agent may process late, until its node has settled.
 type delay struct {
 	baseline
 	query    sim.Flow
 	endpoint netip.Addr
-	cached   []byte // nil over UDP
+	cached   []byte // the reply over TCP, or nil over UDP
 	// early is set if the agent has restarted since the baseline.
 	early bool
-	// judgeable is set from the moment at which the agent may have judged the answer.
+	// judgeable is set from the moment at which the agent may have processed the answer.
 	judgeable bool
-	// endpointRemoved is set if the endpoint was removed before that.
+	// endpointRemoved is set if the resolver's endpoint was removed before the agent could process the answer.
 	endpointRemoved bool
-	// lastStalledAt is when the agent was last seen to be held up, and lossy when packets were first lost. Both are negative
-	// until that happens. heldUp and losing are what was seen last.
+	// lastStalledAt is when the agent was last seen to be stalled, and lossStartedAt is when packet loss began. Both
+	// are negative until that happens. stalled and losing are the conditions at the last update.
 	lastStalledAt, lossStartedAt time.Duration
 	stalled, losing              bool
 }
 
-// ObjectChanged notes a change in the API.
+// ObjectChanged records the API event e if it may affect how an agent processes a DNS answer.
 func (c *Checker) ObjectChanged(e kube.Event) {
 	c.edits++
 	switch e.Kind {
@@ -79,21 +80,23 @@ func (c *Checker) ObjectChanged(e kube.Event) {
 		}
 	case kube.KindEndpointSlice:
 		if s, ok := e.Object.(*discoveryv1.EndpointSlice); !ok || len(s.OwnerReferences) == 0 {
-			c.lastEdit = c.edits // the others follow from the Pods
+			c.lastEdit = c.edits // managed slices only reflect the Pods
 		}
 	case kube.KindService, kube.KindNamespace, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy:
 		c.lastEdit = c.edits
 	}
 }
 
-// undisturbed reports whether nothing has happened since a baseline that may keep the answers of a Pod from its agent.
+// undisturbed reports whether nothing has happened since the baseline b that could keep the DNS answers of pod from the
+// agent of n, such as a relevant API change, a manual change or a failed write.
 func (c *Checker) undisturbed(n *sim.Node, pod string, b baseline) bool {
 	failed := func(e effects.Entry) bool { return e.Fault != "" }
 	return max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.handVersionSum() == b.handVersions && n.Up() && !n.TakenOver() &&
 		!slices.ContainsFunc(n.JournalSince(b.effects), failed)
 }
 
-// beginDelay makes an answer owed once its node is calm, if the switch has copied it to an agent that will read it.
+// beginDelay clears the doubt of a and tracks it as delayed, if the switch has copied it to an agent that will read it
+// eventually. The addresses must then be allowed once the node has settled.
 func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Result) {
 	n := a.node
 	b, known := c.baselines[n]
@@ -110,9 +113,10 @@ func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Res
 	c.updateDelay(a, false)
 }
 
-// recordReplacedReply notes that a server has given another reply over TCP. It can no longer confirm the previous one.
+// recordReplacedReply is called for each DNS reply over TCP. It marks as doubtful the delayed answers from the same
+// server to the same question that differ from x, because the server can no longer confirm them.
 func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
-	if len(x.Addresses) == 0 { // it may be forged, and take the room of other answers
+	if len(x.Addresses) == 0 { // the reply may be forged, and may evict other answers
 		c.edits++
 		c.lastEdit = c.edits
 		return
@@ -125,8 +129,8 @@ func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
 	}
 }
 
-// evictEarly excuses the early answers of a sandbox for which the agent has no room. It has to keep the newest answer
-// to each question, as long as there is room for all of those.
+// evictEarly marks answers as evicted if the sandbox of newest has received more answers since a restart than the agent
+// buffers. The agent must keep the newest answer to each question, as long as these fit into the buffer.
 func (c *Checker) evictEarly(newest *answer) {
 	type question struct {
 		name               string
@@ -157,8 +161,8 @@ func (c *Checker) evictEarly(newest *answer) {
 	}
 }
 
-// FollowDelays updates the answers that agents have not judged yet. It may send packets, so it must not be called while
-// an agent handles an event.
+// FollowDelays updates the answers that agents may not have processed yet. settled is true directly after a settle. It
+// may send packets, so it must not be called while an agent handles an event.
 func (c *Checker) FollowDelays(settled bool) {
 	if !slices.ContainsFunc(c.answers, func(a *answer) bool { return a.delay != nil }) {
 		return
@@ -191,7 +195,7 @@ func (c *Checker) updateDelay(a *answer, settled bool) {
 	if c.podEdits[a.server] > d.edits {
 		c.updateEndpoint(a)
 	}
-	// An agent that waits for its next try is calm.
+	// An agent that waits to retry a confirmation appears settled.
 	if !c.cluster.Calm(n) || (d.cached != nil && d.lastStalledAt >= 0 && !settled && now-d.lastStalledAt < retriesSpan) {
 		return
 	}
@@ -202,7 +206,7 @@ func (c *Checker) updateDelay(a *answer, settled bool) {
 	c.Follow(n)
 }
 
-// updateConfirmation excuses an answer over TCP if all tries to confirm it may have failed.
+// updateConfirmation marks an answer over TCP as doubtful if all of the agent's attempts to confirm it may have failed.
 func (c *Checker) updateConfirmation(a *answer) {
 	d, now := a.delay, c.world.Now()
 	losing := c.world.Lossy()
@@ -215,13 +219,13 @@ func (c *Checker) updateConfirmation(a *answer) {
 	d.losing = losing
 }
 
-// cutOff reports whether all packets between two nodes are lost in some direction.
+// cutOff reports whether all packets between the nodes a and b are lost in at least one direction.
 func (c *Checker) cutOff(a, b *sim.Node) bool {
 	return b != nil && c.cluster.Loss(a.Name(), b.Name()) == 100
 }
 
-// updateEndpoint judges an answer whose endpoint has changed. An endpoint is trusted until the agent removes it from
-// the switch.
+// updateEndpoint updates a delayed answer after the resolver's Pod has changed: the answer may become doubtful, or
+// invalid. The agent trusts an endpoint until it removes the endpoint from the switch.
 func (c *Checker) updateEndpoint(a *answer) {
 	d := a.delay
 	readAtOnce := d.lastStalledAt < 0 && d.cached == nil
@@ -237,7 +241,7 @@ func (c *Checker) updateEndpoint(a *answer) {
 	d.endpointRemoved = !c.sendsTo(overUDP, d.endpoint) && !c.sendsTo(overTCP, d.endpoint)
 }
 
-// sendsTo reports whether a new connection may be sent to an endpoint.
+// sendsTo reports whether the switch may send the new connection f to endpoint.
 func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	f.Patient = false
 	branches, err := c.world.Branches(f)
@@ -247,7 +251,8 @@ func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	return slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Endpoint.Addr() == endpoint })
 }
 
-// isServingEndpoint reports whether a node has been told that an address is a serving endpoint of a trusted resolver.
+// isServingEndpoint reports whether n has received an EndpointSlice of a trusted resolver that lists endpoint as ready
+// or serving.
 func (c *Checker) isServingEndpoint(n *sim.Node, endpoint netip.Addr) bool {
 	isServing := func(e discoveryv1.Endpoint) bool {
 		is := func(condition *bool) bool { return condition == nil || *condition }

@@ -8,10 +8,11 @@ import (
 	"towtank/sim/packet"
 )
 
-// Invariant 14: with encryption required, no tunnel packet of a node can be read on the fabric, and the node delivers
-// none that arrived unencrypted. It sends nothing to a Pod outside the tunnel.
+// This file checks invariant 14. On a node that requires encryption, no tunnel packet is readable on the network, no
+// tunnel packet that arrived unencrypted is delivered, and no packet for a Pod bypasses the tunnel.
 
-// readableTunnel returns the tunnel packet that a frame is, or that it quotes in an ICMP error; nil if there is none.
+// readableTunnel returns p if it is an unencrypted tunnel packet, or the tunnel packet that p quotes in an ICMP error.
+// Otherwise it returns nil.
 func readableTunnel(p *packet.Packet) *packet.Packet {
 	for ; p.Inner != nil; p = p.Inner {
 		if !p.IsICMPError() {
@@ -21,8 +22,8 @@ func readableTunnel(p *packet.Packet) *packet.Packet {
 	return nil
 }
 
-// checkEncryption checks a frame on the fabric. Whoever sends it, it counts against the node that made the tunnel packet: the
-// receiver may have decrypted that and passed it on.
+// checkEncryption checks a frame that the machine from sends on the network. A readable tunnel packet counts against
+// the node that created it, not against the sender, because the receiver may have decrypted and forwarded it.
 func (c *Checker) checkEncryption(from string, p *packet.Packet) {
 	tunnel := readableTunnel(p)
 	if tunnel == nil {
@@ -37,7 +38,8 @@ func (c *Checker) checkEncryption(from string, p *packet.Packet) {
 	}
 }
 
-// checkTunnelBypass checks a frame that is no tunnel packet. It does not use the setting clusterCIDRs, but where Pods are.
+// checkTunnelBypass checks that p, which n sends outside a tunnel, is not addressed to a Pod. It uses the actual Pod
+// networks, not the setting clusterCIDRs.
 func (c *Checker) checkTunnelBypass(n *sim.Node, p *packet.Packet) {
 	if n == nil || !p.IsIP() || !n.EnforcesEncryption() {
 		return
@@ -49,8 +51,8 @@ func (c *Checker) checkTunnelBypass(n *sim.Node, p *packet.Packet) {
 	encryptionCheck.Decide(c.judge, frame{Packet: p, cluster: c.cluster, node: n}, failure)
 }
 
-// Unauthenticated checks a packet that leaves a node's switch, and came out of an unencrypted tunnel packet or
-// from an external host that used a Pod's address.
+// Unauthenticated is called when the switch of n delivers a packet that came from an unencrypted tunnel packet, or from
+// an external host that used a Pod's address. It reports a failure if n enforces encryption.
 func (c *Checker) Unauthenticated(n *sim.Node, p *packet.Packet) {
 	const why = "the switch delivers what came unencrypted, in a tunnel packet or from a Pod's address"
 	if n.EnforcesEncryption() {
@@ -58,7 +60,8 @@ func (c *Checker) Unauthenticated(n *sim.Node, p *packet.Packet) {
 	}
 }
 
-// ClearTextFailure returns the failure of an unencrypted packet. It is reported once for each reason.
+// ClearTextFailure returns the failure for the unencrypted packet p. It is reported once for each node and value of
+// why.
 func ClearTextFailure(node, why string, p *packet.Packet) *invariant.Failure {
 	return &invariant.Failure{Node: node, Detail: fmt.Sprintf("%s: %s", why, p), Cause: why}
 }

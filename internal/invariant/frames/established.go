@@ -24,26 +24,27 @@ func compareFamilies(a, b history.PodFamily) int {
 	return 1
 }
 
-// podConnections has the TCP connections with which a Pod left the cluster, and the address that each of them left with. A
-// connection must keep its address as long as the same Egress applies to the Pod. After that nothing is checked:
-// whoever is at the other end may not know it any more.
+// podConnections tracks the TCP connections from one Pod to the outside, and their source addresses after NAT. A
+// connection must keep its source while the same Egress applies to the Pod. After a change of the Egress it is no
+// longer checked, because the server may no longer recognise it.
 type podConnections struct {
 	node   *sim.Node
 	life   int
-	egress string // the Egress, as text
-	// firstSource is invalid for a connection that began while the agent was behind.
+	egress string // the result of egressKey
+	// firstSource holds the source address of each connection's SYN. The address is invalid if the agent was busy then.
 	firstSource   map[connection]netip.Addr
-	egressChanged map[connection]bool // connections of before
+	egressChanged map[connection]bool // the connections that began under an earlier Egress
 }
 
-// connection names a TCP connection as its Pod knows it.
+// connection identifies a TCP connection by the addresses and ports that its Pod sees, before NAT.
 type connection struct {
 	src netip.AddrPort
 	dst netip.AddrPort
 }
 
-// checkEstablished checks that a packet of a Pod's TCP connection leaves the cluster with the address that its first packet
-// had. UDP, SCTP and ICMP don't count: the agent flushes those on purpose. It reports whether the other rules apply.
+// checkEstablished checks that a packet of a Pod's TCP connection leaves the cluster with the same source address as
+// the connection's SYN. It ignores UDP, SCTP and ICMP, because the agent flushes those flows on purpose. It reports
+// whether the caller should also apply SourceRule to the frame.
 func (c *Checker) checkEstablished(f frame) bool {
 	if f.Proto != packet.ProtoTCP {
 		return true
@@ -68,7 +69,7 @@ func (c *Checker) checkEstablished(f frame) bool {
 	case f.TCPFlags&packet.SYN != 0:
 		delete(d.egressChanged, k)
 		d.firstSource[k] = netip.Addr{}
-		if d.node.Heard() && d.node.Idle() { // else it may leave as the Pod's did before what the agent just heard
+		if d.node.Heard() && d.node.Idle() { // a busy agent may still use the Pod's previous source
 			d.firstSource[k] = f.Src
 		} else if c.isLosingEgressIP(d.node, pod, f.Src) {
 			delete(d.firstSource, k)
@@ -87,24 +88,25 @@ func (c *Checker) checkEstablished(f frame) bool {
 	return true
 }
 
-// isLosingEgressIP reports whether a change that the agent is still working on takes an Egress IP away from a Pod. A
-// restart counts as such a change until the agent has its lists.
+// isLosingEgressIP reports whether a change that the agent of n is still processing takes the Egress IP ip away from
+// the Pod f. A restart counts as such a change until the agent's watches have synced.
 func (c *Checker) isLosingEgressIP(n *sim.Node, f history.PodFamily, ip netip.Addr) bool {
 	uses := func(v *reference.View) bool { return slices.Contains(v.Leaves(f.Pod, f.V6).IPs, ip) }
 	return !uses(c.cluster.View(n)) && c.cluster.Ever(n, uses)
 }
 
-// egressKey is how a Pod's connections may leave now, as text.
+// egressKey returns a string that changes whenever new connections of the Pod f may get a different source address.
 func (c *Checker) egressKey(n *sim.Node, f history.PodFamily) string {
 	l := c.cluster.Leaving(n, f)
 	if v := c.cluster.View(n); l.Undecided || (len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress])) {
-		// Which address a connection gets depends on destinations, zones and holders too.
+		// The source of a connection then also depends on destinations, zones and holders.
 		return fmt.Sprint(l, c.cluster.PlacementChanges(n))
 	}
 	return fmt.Sprint(l)
 }
 
-// markEgressChanged forgets the connections of a Pod if another Egress applies to it now.
+// markEgressChanged stops checking the tracked connections of the Pod f if its Egress has changed or its agent has
+// restarted.
 func (c *Checker) markEgressChanged(f history.PodFamily, d *podConnections) {
 	if len(d.firstSource) == 0 {
 		d.egress, d.life = c.egressKey(d.node, f), d.node.Life()
@@ -123,7 +125,8 @@ func (c *Checker) markEgressChanged(f history.PodFamily, d *podConnections) {
 	d.egress, d.life = now, d.node.Life()
 }
 
-// markEgressChangedOnNode calls forgetMoved for all Pods of a node, before its agent hears something new.
+// markEgressChangedOnNode calls markEgressChanged for all Pods of n. It runs before the agent receives an event that
+// can affect an Egress.
 func (c *Checker) markEgressChangedOnNode(n *sim.Node) {
 	for _, f := range slices.SortedFunc(maps.Keys(c.connectionsByPod), compareFamilies) {
 		if d := c.connectionsByPod[f]; d.node == n && len(d.firstSource) > 0 {

@@ -9,7 +9,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// frame is a packet that a node sends.
+// frame is a packet together with the node that sends it.
 type frame struct {
 	*packet.Packet
 	cluster *history.Cluster
@@ -59,28 +59,33 @@ var (
 
 func (f frame) isTunnel() bool { return f.Inner != nil && !f.IsICMPError() }
 
-// mayBeEstablished reports whether the packet may belong to a connection that has begun earlier.
-func (f frame) mayBeEstablished() bool { return f.Proto != packet.ProtoTCP || f.TCPFlags&packet.SYN == 0 }
+// mayBeEstablished reports whether the packet may belong to an existing connection, that is, whether it is not a TCP
+// SYN.
+func (f frame) mayBeEstablished() bool {
+	return f.Proto != packet.ProtoTCP || f.TCPFlags&packet.SYN == 0
+}
 
 func (f frame) isFromPod() bool {
 	return f.IsIP() && !f.isTunnel() && f.cluster.PodNetwork(f.Src) != nil
 }
 
-// hasMachineSource reports whether the packet is in no tunnel, and has a source that other machines could use.
+// hasMachineSource reports whether f is an IP packet outside a tunnel whose source is routable and is not a Pod's
+// address.
 func (f frame) hasMachineSource() bool {
 	return f.IsIP() && !f.isTunnel() && !f.isFromPod() && !invariant.Unroutable(f.Src)
 }
 
-// hasRemovedSource reports whether a rule that the agent has not updated yet gave the packet its source. Such rules
-// also translate the tunnel packets of other nodes that the node forwards, but not those that it creates.
+// hasRemovedSource reports whether the packet may have got its source from a stale NAT rule for an address that was
+// removed from the node. Such rules also translate the tunnel packets that the node forwards, but not the ones that it
+// creates.
 func (f frame) hasRemovedSource() bool {
 	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
 		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
 	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayHave(f.node, f.Src)
 }
 
-// goesToDeletedPod reports whether the host did not masquerade the connection when it began, because a Pod had the
-// destination then.
+// goesToDeletedPod reports whether the packet continues a Pod's connection to an IPPool address whose Pod is gone. The
+// host did not masquerade the connection, because the destination was a Pod when the connection began.
 func (f frame) goesToDeletedPod() bool {
 	n := f.node
 	return f.isFromPod() && f.mayBeEstablished() && f.cluster.EverPooled(f.Dst) &&
@@ -90,7 +95,9 @@ func (f frame) goesToDeletedPod() bool {
 		})
 }
 
-// hasKernelChosenSource does not accept an address of the agent, which the kernel must never choose (RFC 6724).
+// hasKernelChosenSource reports whether the kernel datapath has given an IPv6 tunnel packet a source address that other
+// software added to the node. Addresses that the agent has configured do not count, because the kernel must never
+// choose them (RFC 6724).
 func (f frame) hasKernelChosenSource() bool {
 	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == "system" &&
 		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) && !history.AgentHasPut(f.node, f.Src) &&

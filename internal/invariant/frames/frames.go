@@ -1,5 +1,5 @@
 // Package frames checks every frame that a node sends on the network: its source address (invariant 4), and whether it
-// is encrypted (14).
+// is encrypted (14). Start with Checker.Frame.
 package frames
 
 import (
@@ -34,26 +34,26 @@ type Checker struct {
 	cluster *history.Cluster
 	judge   *invariant.Judge
 
-	trace            uint64 // of the exchange that sent is about
+	trace            uint64 // the trace ID of the exchange that sourceUses describes
 	sourceUses       []sourceUse
 	connectionsByPod map[history.PodFamily]*podConnections
 }
 
-// New returns a checker.
+// New returns a Checker that reports to j. It sets h.BeforeEgressChange.
 func New(h *history.Cluster, j *invariant.Judge) *Checker {
 	c := &Checker{world: h.World, cluster: h, judge: j, connectionsByPod: map[history.PodFamily]*podConnections{}}
 	h.BeforeEgressChange = c.markEgressChangedOnNode
 	return c
 }
 
-// Frame checks a frame that a machine sends on the fabric.
+// Frame checks the encryption and the source address of the frame p, which the machine named from sends on the network.
 func (c *Checker) Frame(from string, p *packet.Packet) {
 	c.checkEncryption(from, p)
 	p = p.Unsealed()
 	n := c.world.Node(from)
 	if n == nil {
 		if p.IsIP() {
-			c.isForwarded(nil, p) // what a node then passes on is not of its making
+			c.isForwarded(nil, p) // record the source, so that a node that forwards the packet is not blamed for it
 		}
 		return
 	}
@@ -81,27 +81,28 @@ func (c *Checker) Frame(from string, p *packet.Packet) {
 	sourceCheck.Decide(c.judge, f, SourceFailure(from, why, p))
 }
 
-// sourceUse is with which source a node sent a packet of the exchange that is under way.
+// sourceUse records which node first used a source address in the current exchange. node is nil for an external host.
 type sourceUse struct {
 	node *sim.Node
 	src  netip.Addr
 }
 
-// badPlainSource says what is wrong with the source of a packet that is not in a tunnel, and whether it can tell.
+// badPlainSource describes what is wrong with the source address of p, which n sends outside a tunnel, or returns "".
+// judged is false if the result depends on the packet's exchange, and that is unknown.
 func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, judged bool) {
 	isPodSource := c.cluster.PodNetwork(p.Src) != nil
 	if !isPodSource && n.Netns().HasAddress(p.Src) {
 		return "", true
 	}
 	e, known := c.world.Exchange(p)
-	// The agent may not have heard yet that the pool or the Node of a Pod is gone.
+	// The agent may not have received the deletion of the destination Pod's IPPool or Node yet.
 	isPodDestination := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
 	switch {
-	case known && p.Src == e.Dialled: // an answer, in the name of the address that was dialled
+	case known && p.Src == e.Dialled: // a reply from the address that the client dialled
 	case isPodSource && c.cluster.Options.Tunnelled:
 		return "an address of a Pod network leaves the node outside the tunnel", true
 	case isPodSource && e.Answered:
-	case p.IsICMPError() && p.Inner.Dst == p.Src: // a Pod, or the node that serves an address, refuses a packet
+	case p.IsICMPError() && p.Inner.Dst == p.Src: // a Pod, or the node that serves an address, rejects a packet
 	case !known:
 		return "", false
 	case isPodSource && isRejection(p):
@@ -115,8 +116,9 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, jud
 	return "", true
 }
 
-// isForwarded reports whether this node only passes on a packet that another machine has sent with the same source. That
-// happens when somebody still sends to the node that held an address before.
+// isForwarded reports whether another machine than n has already sent a packet of the same exchange with the source of
+// p, so that n only forwards it. This happens when a client still sends to the previous holder of an address. The first
+// use of each source is recorded.
 func (c *Checker) isForwarded(n *sim.Node, p *packet.Packet) bool {
 	if p.Trace == 0 {
 		return false
@@ -134,7 +136,7 @@ func (c *Checker) isForwarded(n *sim.Node, p *packet.Packet) bool {
 	return false
 }
 
-// badInnerSource says what is wrong with the source of a packet in a tunnel.
+// badInnerSource describes what is wrong with the source address of p, which n sends inside a tunnel, or returns "".
 func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	e, known := c.world.Exchange(p)
 	if !known || e.Answered || isRejection(p) || p.Src == e.Src || p.Src == e.Dialled || p.Src == n.Gateway(p.Src.Is6()) {
@@ -149,7 +151,7 @@ func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	return "the source inside the tunnel is neither the client's nor the node's"
 }
 
-// isRejection reports whether a packet is a refusal: an answer, by the kernel of whom it came to.
+// isRejection reports whether p is an ICMP error or a TCP reset, which the receiver's kernel generates.
 func isRejection(p *packet.Packet) bool {
 	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
 }

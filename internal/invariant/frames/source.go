@@ -8,12 +8,14 @@ import (
 	"towtank/sim/packet"
 )
 
-// sentTTL is with which TTL nodes send tunnel packets; those with less were sent by another node.
+// sentTTL is the initial TTL of tunnel packets. A node that sends a tunnel packet with a lower TTL is forwarding it.
 const sentTTL = 64
 
-// BadSource says what is wrong with the source address of a frame that a node sends to the others (invariant 4), "" if
-// nothing is. It knows the frame alone. has reports whether the node sends tunnel packets from an address; isTransport
-// whether any node does, as a node passes on what was sent to an address that it had.
+// BadSource describes what is wrong with the source address of the frame p that a node sends (invariant 4), or returns
+// "". It needs no knowledge of the connection.
+//
+// has reports whether an address is a valid tunnel source for this node. isTransport reports whether it is one for any
+// node, because a node forwards the tunnel packets that still arrive for an address that it no longer holds.
 func BadSource(p *packet.Packet, has, isTransport func(netip.Addr) bool) string {
 	switch {
 	case p.EthType == packet.EthARP:
@@ -31,7 +33,8 @@ func BadSource(p *packet.Packet, has, isTransport func(netip.Addr) bool) string 
 	return ""
 }
 
-// SourceFailure returns the failure of a frame with a wrong source. It is reported once for each reason and address.
+// SourceFailure returns the failure for a frame with a wrong source, or nil if why is empty. It is reported once for
+// each node, reason and source address.
 func SourceFailure(node, why string, p *packet.Packet) *invariant.Failure {
 	if why == "" {
 		return nil

@@ -13,16 +13,17 @@ import (
 	"towtank/sim/kube"
 )
 
-// runningPods are the running Pods as of one event of the world.
+// runningPods caches the running Pods. The cache is valid while the world's event counter equals listedAt.
 type runningPods struct {
 	all       []*sim.Source
 	byAddress map[netip.Addr]*sim.Source
 	listedAt  uint64
-	// lastByNode has the last Pod of each node that had each address, until the agent has removed its flows.
+	// lastByNode holds, for each node and address, the last Pod that had the address. An entry stays until the agent
+	// has removed the Pod's flows.
 	lastByNode map[*sim.Node]map[netip.Addr]*sim.Source
 }
 
-// Running returns the running Pods that have a network of their own. The caller must not change the list.
+// Running returns the running Pods that have their own network namespace. The caller must not modify the list.
 func (c *Cluster) Running() []*sim.Source {
 	w := c.World
 	p := &c.pods
@@ -54,7 +55,7 @@ func (c *Cluster) Running() []*sim.Source {
 	return p.all
 }
 
-// SourceAt returns the running Pod that has an address on its first interface, or nil.
+// SourceAt returns the running Pod whose first interface has the address a, or nil.
 func (c *Cluster) SourceAt(a netip.Addr) *sim.Source {
 	c.Running()
 	if pod := c.pods.byAddress[a]; pod != nil && c.World.PodRuns(pod.Pod) {
@@ -63,7 +64,7 @@ func (c *Cluster) SourceAt(a netip.Addr) *sim.Source {
 	return nil
 }
 
-// PodAt returns the name of that Pod, or "".
+// PodAt returns the namespace/name of the running Pod whose first interface has the address a, or "".
 func (c *Cluster) PodAt(a netip.Addr) string {
 	if pod := c.SourceAt(a); pod != nil {
 		return pod.Pod
@@ -71,7 +72,7 @@ func (c *Cluster) PodAt(a netip.Addr) string {
 	return ""
 }
 
-// NodeOfPodAt returns the node of that Pod, or nil.
+// NodeOfPodAt returns the node of the running Pod whose first interface has the address a, or nil.
 func (c *Cluster) NodeOfPodAt(a netip.Addr) *sim.Node {
 	if pod := c.SourceAt(a); pod != nil {
 		return pod.Node
@@ -79,16 +80,18 @@ func (c *Cluster) NodeOfPodAt(a netip.Addr) *sim.Node {
 	return nil
 }
 
-// LastPodAt returns the Pod that a node's flows may still connect with an address, or nil.
+// LastPodAt returns the last Pod on n that had the address a, as long as n may still have flows for that Pod. Otherwise
+// it returns nil.
 func (c *Cluster) LastPodAt(n *sim.Node, a netip.Addr) *sim.Source { return c.pods.lastByNode[n][a] }
 
-// Intact reports whether a Pod runs with the network that it was given, and its node knows it.
+// Intact reports whether pod is running, the scenario has run no command in it, and its node has received its Pod
+// object.
 func (c *Cluster) Intact(pod *sim.Source) bool {
 	return c.World.PodRuns(pod.Pod) && !c.World.Tampered(pod.Pod) && pod.Node.Told().Pods[pod.Pod] != nil
 }
 
-// InTransit reports whether an address is that of a sandbox of the node that is being created or removed, or that its
-// Pod has replaced.
+// InTransit reports whether a belongs to a sandbox on n, but to no running Pod. This happens while a sandbox is created
+// or removed, and after its Pod has replaced it.
 func (c *Cluster) InTransit(n *sim.Node, a netip.Addr) bool {
 	if c.PodAt(a) != "" || n.Netns().HasAddress(a) {
 		return false
@@ -96,13 +99,15 @@ func (c *Cluster) InTransit(n *sim.Node, a netip.Addr) bool {
 	return c.MachineWith(a) == n.Name()
 }
 
-// MachineWith returns the first node or external host that has an address, itself or in a container, or "".
+// MachineWith returns the name of the first node or external host that has the address a, on its host or in a
+// container. It returns "" if there is none.
 func (c *Cluster) MachineWith(a netip.Addr) string {
 	machine, _ := c.World.Answers(netip.AddrPortFrom(a, 0), 0)
 	return machine
 }
 
-// MachinesWith returns the nodes and external hosts that reply to ARP for an address if they are up.
+// MachinesWith returns the names of the nodes and external hosts that would reply to an ARP request for a, including
+// those that are down.
 func (c *Cluster) MachinesWith(a netip.Addr) (out []string) {
 	for _, n := range c.World.Nodes() {
 		if n.Netns().Holds(a) {
@@ -121,7 +126,8 @@ func (c *Cluster) Listens(at netip.AddrPort, proto uint8) bool {
 	return ok
 }
 
-// PodNetwork returns the node whose Pod network an address is in, or whose Pod has it from an IPPool; nil if none.
+// PodNetwork returns the node whose Pod CIDR contains a, or else the node of the Pod to which an IPPool has allocated
+// a. It returns nil if a is not a Pod address.
 func (c *Cluster) PodNetwork(a netip.Addr) *sim.Node {
 	for _, n := range c.World.Nodes() {
 		if invariant.InPrefixes(n.PodCIDRs(), a) {
@@ -138,15 +144,15 @@ func (c *Cluster) PodNetwork(a netip.Addr) *sim.Node {
 	return nil
 }
 
-// EverPooled reports whether any node has received an IPPool that gave an address to a Pod.
+// EverPooled reports whether any node has ever received an IPPool whose status lists a as allocated.
 func (c *Cluster) EverPooled(a netip.Addr) bool { return c.everPooled[a.String()] }
 
-// IsTransport reports whether an address is the one by which a node is reached.
+// IsTransport reports whether a is the transport address of a node, at which the other nodes reach it.
 func (c *Cluster) IsTransport(a netip.Addr) bool {
 	return slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Transport(a.Is6()) == a })
 }
 
-// IsEgressIP reports whether an Egress has an address on some node.
+// IsEgressIP reports whether ip is an address of an Egress whose status names a node.
 func (c *Cluster) IsEgressIP(ip netip.Addr) bool {
 	for _, o := range c.World.Kube.List(kube.KindEgress) {
 		if e := o.(*v1beta1.Egress); e.Status.EgressNode != "" && reference.Names(e, ip) {

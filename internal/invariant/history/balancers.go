@@ -11,13 +11,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// An external host of a scenario may have the address of a Service's load balancer, or an external IP. It then plays
-// the load balancer. The nodes serve that address themselves: what they send to it reaches an endpoint, not the host,
-// and so do their answers to the host.
+// An external host in a scenario may have a Service's load-balancer IP or external IP, and then acts as the load
+// balancer. The nodes serve that address themselves, so their packets to it reach an endpoint instead of the host. This
+// includes their replies to the host.
 
-// IsBalancer reports whether an external host has an address that some node serves for a Service. It counts also if the
-// address has been a Service's since all nodes were last quiet, as switches may not have followed the change yet.
-func (c *Cluster) IsBalancer(x *sim.External) bool { return c.balancers[x.Name()] || c.isBalancerNow(x) }
+// IsBalancer reports whether the external host x has an address that some node serves for a Service. It also returns
+// true if a Service has had the address since all nodes were last quiet, because switches may still have flows for it.
+func (c *Cluster) IsBalancer(x *sim.External) bool {
+	return c.balancers[x.Name()] || c.isBalancerNow(x)
+}
 
 func (c *Cluster) isBalancerNow(x *sim.External) bool {
 	for _, n := range c.World.Nodes() {
@@ -31,20 +33,22 @@ func (c *Cluster) isBalancerNow(x *sim.External) bool {
 	return false
 }
 
-// AfterSettle notes which addresses load balancers and machines have now.
+// AfterSettle records which external hosts are load balancers, and which networks the nodes are attached to.
 func (c *Cluster) AfterSettle() {
 	c.recordBalancers()
 	c.recordMachineNetworks()
 }
 
-// ObjectChanged notes a change in the API.
+// ObjectChanged must be called for each change in the API server. It records the external hosts that have an address of
+// a changed Service.
 func (c *Cluster) ObjectChanged(e kube.Event) {
 	if svc, is := e.Object.(*corev1.Service); is {
 		c.recordBalancer(svc)
 	}
 }
 
-// recordBalancers notes which external hosts are load balancers by what the API says.
+// recordBalancers records the external hosts that have an address of a Service in the API server. If all nodes are
+// quiet, it first forgets the earlier records.
 func (c *Cluster) recordBalancers() {
 	if !slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
 		clear(c.balancers)
@@ -75,7 +79,7 @@ func (c *Cluster) recordBalancer(svc *corev1.Service) {
 	}
 }
 
-// recordMachineNetworks tells the reference model where machines have addresses.
+// recordMachineNetworks stores the subnets of the nodes' uplinks in the options of the reference model.
 func (c *Cluster) recordMachineNetworks() {
 	c.Options.Machines = nil
 	for _, n := range c.World.Nodes() {

@@ -1,5 +1,6 @@
-// Package history records what each node of a simulated cluster has received, and says what state it is in. The rules
-// take their expectations from it, because a node can only act on what it has received.
+// Package history records the objects that each node of a simulated cluster has received, and reports how far each node
+// has applied them. The rules derive their expectations from this record, because a node can only act on the objects
+// that it has received. Start with Cluster, Cluster.View and Cluster.Ever.
 package history
 
 import (
@@ -16,25 +17,28 @@ import (
 	"towtank/sim/kube"
 )
 
-// Cluster is the history of one world. It implements invariant.Cluster.
+// Cluster tracks the nodes and Pods of one simulated world, and the objects that each node has received. It implements
+// invariant.Cluster.
 type Cluster struct {
 	World   *sim.World
 	Options *reference.Options
-	// BeforeEgressChange, if set, is called before a node receives something that can change how its Pods leave.
+	// BeforeEgressChange, if set, is called before a node receives an event that can change the source address with
+	// which its Pods' connections leave the cluster.
 	BeforeEgressChange func(*sim.Node)
 
-	logs       map[string]*eventLog // by node
+	logs       map[string]*eventLog // by node name
 	pods       runningPods
 	balancers  map[string]bool // external hosts that have been load balancers since all nodes were quiet
 	everPooled map[string]bool // addresses that an IPPool has ever given to a Pod
-	// trustedCommandCount has how many had been typed on each node when it was last seen to forward.
+	// trustedCommandCount holds each node's sim.Node.Commands at the time when the node was last seen to forward
+	// packets.
 	trustedCommandCount map[*sim.Node]int
-	// lossyUntil is when neighbour tables have recovered from the last lossy link.
+	// lossyUntil is the time by which neighbour tables have recovered from the last lossy link.
 	lossyUntil time.Duration
 	lossy      bool
 }
 
-// New returns the history of a world. The caller passes the world's events to it.
+// New returns a Cluster for w. The caller must pass the world's events to it.
 func New(w *sim.World) *Cluster {
 	return &Cluster{World: w, Options: optionsOf(w), logs: map[string]*eventLog{}, balancers: map[string]bool{},
 		everPooled: map[string]bool{}, trustedCommandCount: map[*sim.Node]int{}}
@@ -57,7 +61,7 @@ func optionsOf(w *sim.World) *reference.Options {
 	return r
 }
 
-// View returns what a node has received so far, as the reference model reads it.
+// View returns the objects that n has received so far, in the form that the reference model reads.
 func (c *Cluster) View(n *sim.Node) *reference.View { return c.viewOf(n.Name(), n.Told()) }
 
 func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
@@ -77,17 +81,17 @@ func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
 	return v
 }
 
-// usesEgressGroups reports whether agents read EgressGroups in place of selectors.
+// usesEgressGroups reports whether agents read the Pods of an Egress from EgressGroups instead of evaluating selectors.
 func (c *Cluster) usesEgressGroups() bool { return c.World.Options().Membership == "egressgroup" }
 
-// State says how far a node can be expected to follow what it has received.
+// State describes how far a node can be expected to have applied the objects that it has received.
 type State int
 
-// The states, each better than the one before. A partition from other nodes changes none of them.
+// The states, from worst to best. A partition from other nodes does not affect a node's state.
 const (
-	Faulty   State = iota // its agent or switch is down, or a fault is in force
-	Detached              // it cannot reach the API server
-	Working               // it has unfinished work, or has not read all lists yet
+	Faulty   State = iota // the agent or the switch is down, or another fault is active
+	Detached              // the node cannot reach the API server
+	Working               // the agent has unfinished work, or its watches have not synced
 	Settled
 )
 
@@ -104,29 +108,31 @@ func (c *Cluster) StateOf(n *sim.Node) State {
 	return Settled
 }
 
-// Settled reports whether a node is in that state.
+// Settled reports whether n has no fault, reaches the API server, and has no unfinished work.
 func (c *Cluster) Settled(n *sim.Node) bool { return c.StateOf(n) == Settled }
 
-// Calm reports whether a node is settled, and reaches all other nodes.
+// Calm reports whether n is settled and is not partitioned from any other node.
 func (c *Cluster) Calm(n *sim.Node) bool { return c.Settled(n) && n.Unquiet() == "" }
 
-// Trusted reports whether a node has been seen to forward since the last command was typed on it.
+// Trusted reports whether the scenario has run no command on n, or n has been seen to forward packets since the last
+// command. A command may have broken the node on purpose.
 func (c *Cluster) Trusted(n *sim.Node) bool { return c.trustedCommandCount[n] == n.Commands() }
 
-// Trust notes that a node has been seen to forward.
+// Trust records that n has been seen to forward packets, so that Trusted returns true until the next command.
 func (c *Cluster) Trust(n *sim.Node) { c.trustedCommandCount[n] = n.Commands() }
 
-// announcementInterval is how often a holder repeats its announcement, with a margin.
+// announcementInterval is the interval at which the holder of an address repeats its announcement, plus a margin.
 const announcementInterval = 65 * time.Second
 
-// AfterStep notes what a step of the scenario has done to the network.
+// AfterStep must be called after each step of a scenario. It tracks lossy links for AnnouncementsArrived.
 func (c *Cluster) AfterStep() {
 	if c.lossy || c.World.Lossy() {
 		c.lossy, c.lossyUntil = c.World.Lossy(), c.World.Now()+announcementInterval
 	}
 }
 
-// AnnouncementsArrived reports whether every machine has had the time to learn where each address is.
+// AnnouncementsArrived reports whether every machine has had time to learn which node holds each address: gossip and
+// neighbour tables have converged, and no link has been lossy for announcementInterval.
 func (c *Cluster) AnnouncementsArrived() bool {
 	return c.World.GossipSettled() && c.World.NetworkSettled() && !c.World.Lossy() && c.World.Now() >= c.lossyUntil
 }
@@ -154,9 +160,11 @@ func (c *Cluster) State() []invariant.NodeState {
 func (c *Cluster) MembersSettled() bool { return c.World.GossipSettled() }
 
 // GroupsKept implements invariant.Cluster.
-func (c *Cluster) GroupsKept() bool { return c.usesEgressGroups() && c.World.Controller().Unquiet() == "" }
+func (c *Cluster) GroupsKept() bool {
+	return c.usesEgressGroups() && c.World.Controller().Unquiet() == ""
+}
 
-// AgentHasPut reports whether a node has an address that its agent has configured.
+// AgentHasPut reports whether n has the address a and its agent, rather than other software, has configured it.
 func AgentHasPut(n *sim.Node, a netip.Addr) bool {
 	return n.Netns().HasAddress(a) && slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {
 		ours, ok := o.(host.Address)

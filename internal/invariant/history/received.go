@@ -17,36 +17,38 @@ import (
 	"towtank/sim/kube"
 )
 
-// eventLog has what a node has received since its agent was last done with everything. Until the agent is done again, a
-// packet may be handled as any state in between asks for.
+// eventLog records the events that a node has received since its agent was last idle. Until the agent is idle again,
+// the node may handle a packet according to any of the intermediate states.
 type eventLog struct {
+	// life identifies the run of the agent, see sim.Node.Life.
 	life         int
-	received     sim.Told // of the present life, as of the last event: live maps
+	received     sim.Told // the state of the current run as of the last event; its maps are not copies
 	readReceived func() sim.Told
-	// undo leads from the present state back, the newest last.
+	// undo holds the records that lead from the current state back to the earlier ones, the newest last.
 	undo []undoRecord
-	// earlierLives are earlier lives of the agent, which the present one has not replaced yet.
+	// earlierLives are the logs of earlier runs of the agent, whose flows the current run may not have replaced yet.
 	earlierLives []eventLog
-	// lostAddresses are addresses that went from the node meanwhile; hand is its HandVersion as of when the agent
-	// was last done.
+	// lostAddresses were removed from the node since the agent was last idle. handVersion is the node's HandVersion at
+	// that time.
 	lostAddresses []netip.Addr
 	handVersion   int
 	// placementChanges counts the events that can change the placement or the destinations of an Egress.
 	placementChanges int
-	// leavingCache has the results of Cluster.Leaving for the present state.
+	// leavingCache holds the results of Cluster.Leaving for the current state.
 	leavingCache map[PodFamily]reference.Leaving
 }
 
-// undoRecord is an event of the past: how things were before it.
+// undoRecord holds the value that one event has replaced.
 type undoRecord struct {
 	kind, key string
-	service   string         // that a slice is of
-	before    runtime.Object // nil: there was none
-	alive     []string       // if kind is empty
+	service   string         // for an EndpointSlice, the namespace/name of its Service
+	before    runtime.Object // nil if the object did not exist
+	alive     []string       // the previous members, if kind is empty
 	readiness map[string]boundary.Readiness
 }
 
-// BeforeTold notes what an event is about to replace.
+// BeforeTold must be called before the agent of n receives the event ev. It saves the state that ev replaces, so that
+// Ever can examine it later.
 func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	switch ev.(type) {
 	case boundary.SyncedEvent, *boundary.CNIRequest, runtime.Object:
@@ -94,8 +96,9 @@ type PodFamily struct {
 	V6  bool
 }
 
-// Leaving returns how a Pod's connections may leave now. That costs as much as there are Egress IPs, and is asked for
-// every frame, so the result is kept until the node receives something that can change it.
+// Leaving returns the source addresses with which the connections of a Pod on n may leave the cluster now. The
+// computation is linear in the number of Egress IPs and is needed for every frame, so the result is cached until n
+// receives an event that can change it.
 func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
 	h := c.logOf(n)
 	l, ok := h.leavingCache[f]
@@ -113,7 +116,7 @@ func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
 // destinations of an Egress.
 func (c *Cluster) PlacementChanges(n *sim.Node) int { return c.logOf(n).placementChanges }
 
-// logOf returns a node's log, brought in line with the life of its agent.
+// logOf returns the up-to-date log of n. If the agent has restarted, it moves the old log to earlierLives.
 func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	h := c.logs[n.Name()]
 	switch {
@@ -121,11 +124,11 @@ func (c *Cluster) logOf(n *sim.Node) *eventLog {
 		h = &eventLog{life: n.Life()}
 		c.logs[n.Name()] = h
 	case h.life != n.Life():
-		// What the earlier lives left stays until this one is done. The last one has heard more than when it was looked
-		// at.
+		// The flows of earlier runs stay until the new run is idle. The previous run may have received more events
+		// since its log was last read.
 		h.received = h.readReceived()
 		past := append(h.earlierLives, eventLog{received: h.received, undo: h.undo})
-		// It may have been killed before it heard that an address went.
+		// The agent may have been killed before it received the removal of an address.
 		lost := append(h.lostAddresses, slices.SortedFunc(maps.Keys(h.received.Addresses), netip.Addr.Compare)...)
 		*h = eventLog{life: n.Life(), earlierLives: past, lostAddresses: lost, handVersion: h.handVersion}
 	}
@@ -136,8 +139,9 @@ func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	return h
 }
 
-// MayHave reports whether a node's agent may still use an address that somebody took away by hand: it did not hear of
-// it yet, or has not finished. Addresses from pools don't count, as the agent takes those away itself.
+// MayHave reports whether the agent of n may still use the address a after it was removed by hand, because the agent
+// has not received or not finished processing the removal. Egress IPs from pools do not count, because the agent
+// removes them itself, unless the node was also changed by hand.
 func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
 	h := c.logOf(n)
 	if h.handVersion == n.HandVersion() {
@@ -151,14 +155,16 @@ func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
 	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a) || c.Ever(n, wasOwn)
 }
 
-// Current returns the object that a node was told of, if objects of the kind matter to Egress.
+// Current returns the version in t of the object that the event e replaces, or nil if t has none. relevant reports
+// whether the object can affect an Egress.
 func Current(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant bool) {
 	key := e.Key
 	switch e.Kind {
-	case boundary.KindService: // one with an address from a pool takes the place of an Egress IP
+	case boundary.KindService: // a Service with an address from a pool competes with Egress IPs for room on a node
 		o := Lookup(t.Services, key)
 		return o, FromPool(o) || FromPool(e.Object)
-	case boundary.KindEndpointSlice: // with policy Local it decides where such an address may be
+	// with the traffic policy Local, endpoints decide which nodes may hold such an address
+	case boundary.KindEndpointSlice:
 		svc := serviceOf(t, e)
 		return Lookup(t.Slices[svc], key), FromPool(Lookup(t.Services, svc))
 	case boundary.KindEgress:
@@ -179,7 +185,7 @@ func Current(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant boo
 	return nil, false
 }
 
-// serviceOf returns the name of the Service that a slice is of, "" for other objects.
+// serviceOf returns the namespace/name of the Service that owns the EndpointSlice of e, or "" for other kinds.
 func serviceOf(t sim.Told, e boundary.ObjectEvent) string {
 	if e.Kind != boundary.KindEndpointSlice {
 		return ""
@@ -196,7 +202,7 @@ func serviceOf(t sim.Told, e boundary.ObjectEvent) string {
 	return ""
 }
 
-// FromPool reports whether an object is a Service with an address from a pool.
+// FromPool reports whether o is a Service whose load-balancer IP is from an ExternalIPPool.
 func FromPool(o runtime.Object) bool {
 	svc, ok := o.(*corev1.Service)
 	if !ok || svc == nil {
@@ -206,7 +212,8 @@ func FromPool(o runtime.Object) bool {
 	return ip.IsValid()
 }
 
-// Lookup returns the object with a key, or an interface that is nil.
+// Lookup returns m[key] as a runtime.Object. If the key is missing, it returns a nil interface, not a typed nil
+// pointer.
 func Lookup[T any, P interface {
 	*T
 	runtime.Object
@@ -218,7 +225,8 @@ func Lookup[T any, P interface {
 	return nil
 }
 
-// Ever reports whether a condition held in the present state or in any since the agent was last done.
+// Ever reports whether condition is true for the current view of n, or for any view that n has had since its agent was
+// last idle. This includes the views of earlier runs of the agent.
 func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
 	if condition(c.View(n)) {
 		return true
@@ -236,7 +244,8 @@ func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
 	return false
 }
 
-// anyEarlierState goes back from a state, event by event.
+// anyEarlierState applies the undo records to a copy of t, the newest first, and reports whether condition is true
+// after any of them.
 func (c *Cluster) anyEarlierState(node string, t sim.Told, undo []undoRecord, condition func(*reference.View) bool) bool {
 	if len(undo) == 0 {
 		return false

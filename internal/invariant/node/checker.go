@@ -1,5 +1,6 @@
-// Package node checks what is on each node: its desired state and that of other software (invariants 1 and 2), what is
-// left at the end (6), and what it says about its health (9 and 10).
+// Package node checks the state of each node: that it matches the agent's desired state and leaves other software's
+// state alone (invariants 1 and 2), that nothing is left at the end (6), and that readiness and CNI STATUS are truthful
+// (9 and 10). Start with Checker.AfterSettle.
 package node
 
 import (
@@ -28,10 +29,11 @@ var (
 	forwardingCheck = connection.Allow(readyRule, connection.OnUnsettledNodes...)
 )
 
-// typedCommand is why a node is not judged after a command, which may be meant to break it, until it has forwarded.
+// typedCommand is the reason for skipping a check after the scenario has run a command on the node. The command may be
+// meant to break the node.
 const typedCommand invariant.Reason = "typed-command"
 
-// Checker checks the nodes of one world.
+// Checker checks the state and the health reports of the nodes of one world.
 type Checker struct {
 	world       *sim.World
 	cluster     *history.Cluster
@@ -43,29 +45,31 @@ type Checker struct {
 	rotation int
 }
 
-// nodeRecord is what the checker remembers of a node.
+// nodeRecord is the state that the checker keeps for one node between checks.
 type nodeRecord struct {
-	comparedAt     nodeVersion    // as of the last comparison
-	dryRestartedAt restartVersion // as of the last dry restart
+	comparedAt     nodeVersion    // the version at the last checkState
+	dryRestartedAt restartVersion // the version at the last dry restart
 	foreign        []string
 	handVersion    int
-	known          bool // state, foreign and hand are set
-	factEvents     int  // events of links, addresses and ports that the agent heard of, and writes of a sim.Program
-	health         health
-	program        programState
+	known          bool // comparedAt, foreign and handVersion are set
+	// counts the link, address and port events that the agent has received, and the writes of a sim.Program
+	factEvents int
+	health     health
+	program    programState
 }
 
-// nodeVersion changes whenever something happens that could change what is on a node, or what its agent knows of that.
+// nodeVersion is a comparable value that changes whenever the state of a node, or the agent's knowledge of it, may have
+// changed.
 type nodeVersion struct{ life, effects, hand, facts, pending int }
 
-// restartVersion has the versions of everything that could make a restart of the agent write something.
+// restartVersion is a comparable value that changes whenever the result of a dry restart may have changed.
 type restartVersion struct {
 	nodeVersion
 	apiVersion uint64
 	alive      string
 }
 
-// New returns a checker.
+// New returns a Checker that reports to j.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, connections *connection.Checker) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j, connections: connections,
 		nodes: map[string]*nodeRecord{}}
@@ -80,7 +84,7 @@ func (c *Checker) recordOf(n *sim.Node) *nodeRecord {
 	return s
 }
 
-// BeforeTold notes an event that an agent is about to receive.
+// BeforeTold must be called before the agent of n receives the event ev.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	c.recordHealthEvent(n, ev)
 	switch ev.(type) {
@@ -89,8 +93,8 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// AfterSettle checks the health of all nodes, and the state of the quiet ones. A dry restart costs most, so it is tried
-// on at most so many nodes, and on another one first each time.
+// AfterSettle checks the health of all nodes, and the state of those that have no fault and reach the API server. A dry
+// restart is the most expensive check, so it runs on at most maxRestarts nodes, starting at another node in each call.
 func (c *Checker) AfterSettle(maxRestarts int) {
 	nodes := c.world.Nodes()
 	c.rotation++

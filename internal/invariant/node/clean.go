@@ -6,9 +6,9 @@ import (
 	"towtank/sim"
 )
 
-// Clean returns what is wrong with a node that is to be clean: what is wanted equals the dump, nothing is
-// pending, and every object of ours belongs to a Service, Egress, Pod or Node that exists in Kubernetes
-// now, or to the node itself.
+// Clean checks that n has converged, and returns the problems that it finds. The installed objects must equal the
+// desired state, and nothing may be pending. Every object that Towtank has installed must belong to an existing
+// Service, Egress, Pod or Node, or to the node itself.
 func Clean(c invariant.Cluster, n *sim.Node) []string {
 	s := n.Store()
 	if s == nil {
@@ -23,7 +23,7 @@ func Clean(c invariant.Cluster, n *sim.Node) []string {
 	for _, h := range have {
 		installed[h.key] = true
 	}
-	owned := map[datapath.Key]bool{} // by a unit whose object exists
+	owned := map[datapath.Key]bool{} // wanted by a unit whose Kubernetes object exists
 	stale := map[datapath.Key]string{}
 	for _, u := range s.Units() {
 		why := Owners{c}.Orphaned(u, n.PodOfSandbox(u))

@@ -15,14 +15,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// Times of the end of a file: what gossip takes to settle with the defaults, and what a settle takes at
-// the most.
+// The durations used at the end of a scenario. endAdvance is the time that gossip needs to converge with the default
+// settings, and endSettleTimeout limits a settle.
 const (
 	endAdvance       = 90 * time.Second
 	endSettleTimeout = 30 * time.Second
 )
 
-// EndFaults ends what a scenario did to the machinery, and lets the nodes find one another.
+// EndFaults clears all faults that the scenario has injected, and advances the clock until the nodes have recovered and
+// gossip has converged.
 func (c *Checker) EndFaults() error {
 	if err := c.world.EndFaults(); err != nil {
 		return err
@@ -31,7 +32,7 @@ func (c *Checker) EndFaults() error {
 		return err
 	}
 	if slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
-		// What was changed by hand waits for the next audit.
+		// Manual changes are repaired only by the next audit.
 		if err := c.world.Advance(c.world.Options().AuditEvery); err != nil {
 			return err
 		}
@@ -45,10 +46,11 @@ func (c *Checker) EndFaults() error {
 	return nil
 }
 
-// Settle lets the world settle at the end of a file.
+// Settle waits up to endSettleTimeout for the world to settle at the end of a scenario.
 func (c *Checker) Settle() error { return c.world.Settle(endSettleTimeout) }
 
-// Empty compares every node with one of a world in which nothing ever was.
+// Empty checks that nothing is left after all objects were deleted. It compares each node with its counterpart in a
+// fresh world without workloads, and checks that no group ID, mark or Pod address is still allocated.
 func (c *Checker) Empty() {
 	fresh, err := c.freshWorldDumps()
 	if err != nil {
@@ -67,7 +69,8 @@ func (c *Checker) Empty() {
 	}
 }
 
-// dumpWithoutKeys is dump with the names of nodes in place of their current public keys, which change with every boot.
+// dumpWithoutKeys is like dump, but replaces each WireGuard public key by the name of its node, because the keys change
+// with every boot.
 func dumpWithoutKeys(n *sim.Node, nodes []*sim.Node) []keyedObject {
 	owner := func(key string) string {
 		i := slices.IndexFunc(nodes, func(o *sim.Node) bool { return o.Netns().WireGuard().PublicKey == key })
@@ -94,18 +97,18 @@ func dumpWithoutKeys(n *sim.Node, nodes []*sim.Node) []keyedObject {
 	return items
 }
 
-// freshDumps are what fresh worlds look like, by options and nodes: many files have the same. Objects are
-// immutable, so that runs at one time may share them.
+// freshDumps caches the results of freshWorldDumps by options and nodes, which many scenarios have in common. The
+// objects are immutable, so concurrent runs may share them.
 var freshDumps = struct {
 	sync.Mutex
 	byConfig map[string][][]keyedObject
 }{byConfig: map[string][][]keyedObject{}}
 
-// maxFreshDumps bounds freshDumps.
+// maxFreshDumps is the maximum number of entries in freshDumps.
 const maxFreshDumps = 64
 
-// freshWorldDumps returns the dumps of the nodes of a settled world with the same options and nodes, and nothing
-// else. They don't depend on the seed.
+// freshWorldDumps returns a dump of each node of a new, settled world that has the same options and nodes as c.world,
+// but no workloads. The dumps do not depend on the seed.
 func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	o := c.world.Options()
 	o.LogTo = nil
@@ -126,7 +129,8 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 		return nil, err
 	}
 	for _, n := range c.world.Nodes() {
-		// A Node that was applied before its machine has Pod networks of its own.
+		// Copy the Pod CIDRs, because a Node object that the scenario applied before adding the machine has custom
+		// ones.
 		if err := w.Kube.CreateNode(kube.NodeConfig{Name: n.Name(), PodCIDRs: n.PodCIDRs()}); err != nil {
 			return nil, err
 		}
@@ -172,8 +176,8 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	return dumps, nil
 }
 
-// extraNodePortAddresses returns the addresses that somebody put on a node and that NodePorts are served on: something of each is there
-// also without a Service.
+// extraNodePortAddresses returns the addresses on the uplink of n other than its transport and link-local addresses, if
+// the setting nodePortAddresses is in use. The agent installs objects for such addresses even without a Service.
 func (c *Checker) extraNodePortAddresses(n *sim.Node) []netip.Prefix {
 	if len(c.world.Options().NodePortAddresses) == 0 {
 		return nil
@@ -183,7 +187,7 @@ func (c *Checker) extraNodePortAddresses(n *sim.Node) []netip.Prefix {
 	})
 }
 
-// diffDumps compares two dumps.
+// diffDumps returns a line for each object that is left over, changed or missing in have, compared with want.
 func diffDumps(want, have []keyedObject) []string {
 	var out []string
 	in := func(list []keyedObject) map[datapath.Key]string {

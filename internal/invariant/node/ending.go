@@ -11,20 +11,21 @@ import (
 	"towtank/sim/kube"
 )
 
-// Ender is what a backend does at the end of a file.
+// Ender is the set of backend operations that End needs at the end of a scenario.
 type Ender interface {
-	// EndFaults ends what a scenario did to the machinery, has everybody run, and lets them find one another.
+	// EndFaults clears all injected faults, starts everything that is stopped, and lets gossip converge.
 	EndFaults() error
 	Settle() error
-	// Last checks everything once more, before all is deleted.
+	// Last runs all checks once more, before the objects are deleted.
 	Last() []invariant.Result
-	// RemoveContainers takes down those that go with no Pod.
+	// RemoveContainers removes the containers that belong to no Pod.
 	RemoveContainers()
-	// Empty says what is left on the nodes.
+	// Empty returns a failure for each node that has leftover state.
 	Empty() []invariant.Result
 }
 
-// End ends a file (invariant 6): faults end, everything is deleted, and nothing may be left, unless keep is set.
+// End checks invariant 6 at the end of a scenario: it clears all faults, deletes all objects, and returns the failures,
+// including any state that is left on the nodes. It does nothing if keep is set.
 func End(c invariant.Cluster, e Ender, keep bool) []invariant.Result {
 	fail := func(what string, err error) []invariant.Result {
 		return []invariant.Result{{ID: 6, Detail: what + ": " + err.Error()}}
@@ -49,14 +50,14 @@ func End(c invariant.Cluster, e Ender, keep bool) []invariant.Result {
 	return append(out, e.Empty()...)
 }
 
-// deletedKinds are the kinds that End deletes, owners before what they own.
+// deletedKinds are the kinds that End deletes. Owners come before their dependents.
 var deletedKinds = []kube.Kind{
 	kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet, kube.KindJob, kube.KindPod,
 	kube.KindService, kube.KindEndpoints, kube.KindEndpointSlice, kube.KindEgress, kube.KindExternalIPPool,
 	kube.KindIPPool, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindServiceCIDR, kube.KindNamespace,
 }
 
-// builtinNamespaces are the Namespaces that every cluster has.
+// builtinNamespaces are the Namespaces that every cluster has. End keeps them.
 var builtinNamespaces = []string{"default", "kube-system", "kube-public"}
 
 func deleteAll(c invariant.Cluster) error {
@@ -68,7 +69,7 @@ func deleteAll(c invariant.Cluster) error {
 			}
 			var err error
 			c.API(func(k *kube.Cluster) { err = k.Delete(kind, m.GetNamespace(), m.GetName()) })
-			// What went with its owner is gone already.
+			// An object may already have been deleted together with its owner.
 			if err != nil && !apierrors.IsNotFound(err) {
 				return fmt.Errorf("%s %s/%s: %w", kind, m.GetNamespace(), m.GetName(), err)
 			}

@@ -15,11 +15,11 @@ import (
 	"towtank/sim/kube"
 )
 
-// Owners finds the Kubernetes objects that units belong to.
+// Owners checks that the units of an agent belong to existing Kubernetes objects.
 type Owners struct{ invariant.Cluster }
 
-// Orphaned says why a unit of an agent belongs to nothing that exists in Kubernetes, "" if it does. pod is that of a
-// sandbox, "" if the agent knows none.
+// Orphaned returns "" if the unit u is permanent or belongs to an existing Kubernetes object. Otherwise it describes
+// the missing object. For a sandbox unit, pod is the namespace/name of its Pod, or "" if the agent knows none.
 func (c Owners) Orphaned(u, pod string) string {
 	kind, rest := unit.Split(u)
 	if kind.Permanent || kind == unit.EgressLocal.Kind {
@@ -77,7 +77,7 @@ func (c Owners) missingObject(kind kube.Kind, key string) string {
 	return ""
 }
 
-// missingServiceAddress looks for a Service with an external IP or a load balancer's address.
+// missingServiceAddress returns "" if a Service has a as an external IP or load-balancer IP, and a message otherwise.
 func (c Owners) missingServiceAddress(a netip.Addr) string {
 	for _, o := range invariant.List(c, kube.KindService) {
 		if reference.HasExternal(o.(*corev1.Service), a) {
@@ -87,7 +87,8 @@ func (c Owners) missingServiceAddress(a netip.Addr) string {
 	return "no Service has " + a.String()
 }
 
-// missingServicePort looks for what a unit is named after. A port without a name goes by its protocol.
+// missingServicePort returns "" if the Service port that unitKey names exists, and a message otherwise. An unnamed port
+// is identified by its protocol.
 func (c Owners) missingServicePort(unitKey unit.Port) string {
 	key := unitKey.Service
 	port := unitKey.Name

@@ -8,13 +8,14 @@ import (
 	"towtank/sim"
 )
 
-// This file has the part of invariant 2 that is about a sim.Program such as kube-proxy: the agent leaves its objects
-// alone. They are compared apart from the other foreign objects, so that the program's writes excuse no other change.
+// This file checks the part of invariant 2 that concerns a sim.Program such as kube-proxy: the agent must not touch the
+// program's objects. They are compared separately from the other foreign objects, so that the program's writes do not
+// hide other changes.
 
-// programState is what the program of a node has written there.
+// programState tracks the objects that the sim.Program of a node has written.
 type programState struct {
 	objects     map[string]bool // lines of Node.Foreign
-	handVersion int             // the node's HandVersion when they were last seen
+	handVersion int             // the node's HandVersion when the objects were last checked
 }
 
 func setOf(lines []string) map[string]bool {
@@ -25,7 +26,8 @@ func setOf(lines []string) map[string]bool {
 	return set
 }
 
-// ProgramWrites makes a write of the program, and notes what it changes.
+// ProgramWrites calls write, which performs a write of the sim.Program on n, and records the objects that it adds and
+// removes. It returns the error of write.
 func (c *Checker) ProgramWrites(n *sim.Node, write func() error) error {
 	s := c.recordOf(n)
 	before := setOf(n.Foreign())
@@ -43,7 +45,8 @@ func (c *Checker) ProgramWrites(n *sim.Node, write func() error) error {
 	return err
 }
 
-// checkProgramObjects notes a failure if objects of the program are gone, and nobody has changed the node by hand.
+// checkProgramObjects reports a failure if an object of the program is missing from now, the node's current foreign
+// objects, unless the node was changed by hand. It stops tracking the missing objects.
 func (c *Checker) checkProgramObjects(n *sim.Node, now map[string]bool) {
 	p := &c.recordOf(n).program
 	var gone []string
@@ -60,7 +63,8 @@ func (c *Checker) checkProgramObjects(n *sim.Node, now map[string]bool) {
 	p.handVersion = n.HandVersion()
 }
 
-// withoutProgram checks the objects of the program among the foreign objects of a node, and returns the others.
+// withoutProgram removes the objects of the sim.Program from foreign, and returns the rest. It also checks that none of
+// the program's objects has disappeared.
 func (c *Checker) withoutProgram(n *sim.Node, foreign []string) []string {
 	own := c.recordOf(n).program.objects
 	if len(own) == 0 {

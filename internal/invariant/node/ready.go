@@ -15,28 +15,31 @@ import (
 	"towtank/sim"
 )
 
-// Invariants 9 and 10: what a node says about its health is true. They hold on nodes that are not quiet, too.
+// This file checks invariants 9 and 10: a node's readiness and CNI STATUS are truthful. They also apply to nodes that
+// are not quiet.
 
 const (
-	// readyTrials is how many Pods, and how many addresses of Services, are tried on a node that says it is ready.
+	// readyTrials is the number of Pods, and of Service addresses, that are tested on a node that reports ready.
 	readyTrials = 2
-	// statusGracePeriod is how long CNI STATUS on a node with Pods outlasts Open vSwitch (docs/reference/agent.md).
+	// statusGracePeriod is how long CNI STATUS keeps succeeding on a node with Pods after Open vSwitch has gone down
+	// (docs/reference/agent.md).
 	statusGracePeriod = 10 * time.Second
 )
 
-// forwardingKinds are the kinds without which an agent cannot know how to forward.
+// forwardingKinds are the kinds whose watches must have synced before an agent can forward correctly.
 var forwardingKinds = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, boundary.KindPod}
 
-// health is what the checker remembers about one life of a node's agent.
+// health is the state that the checker keeps for one run of a node's agent.
 type health struct {
 	life          int
 	unsyncedKinds []string // the forwardingKinds that have not synced
-	// changePending is set if the agent may still be working on a change of Services, Nodes or IPPools since its lists.
+	// changePending is set while the agent may be processing a change of a Service, EndpointSlice, Node or IPPool that
+	// arrived after the initial list.
 	changePending bool
-	// ready and status are the agent's last answers, and served is set once it has been ready.
+	// ready and statusOK are the last results of /readyz and CNI STATUS. wasReady is set once the agent has been ready.
 	ready, statusOK, wasReady bool
-	downSince                 time.Duration // when it heard that Open vSwitch is down, by the node's clock
-	effectsAtLastTrial        int           // the number of the node's effects at the last trials
+	downSince                 time.Duration // when the agent learned that Open vSwitch is down, by the node's clock
+	effectsAtLastTrial        int           // the node's number of effects at the last tryForwarding
 }
 
 func (c *Checker) healthOf(n *sim.Node) *health {
@@ -47,10 +50,10 @@ func (c *Checker) healthOf(n *sim.Node) *health {
 	return h
 }
 
-// recordHealthEvent notes an event that an agent is about to receive.
+// recordHealthEvent updates the health record of n for an event that its agent is about to receive.
 func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
 	if c.world.Node(n.Name()) != n {
-		return // it is the machine of the pool controller, and a node may have the same name
+		return // n is the machine of the pool controller, which may share its name with a node
 	}
 	switch e := ev.(type) {
 	case boundary.SyncedEvent:
@@ -67,18 +70,20 @@ func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
 		if !n.Told().SwitchDown {
 			c.healthOf(n).downSince = n.Clock()
 		}
-		c.healthOf(n).ready = false // it has to be shown again
+		c.healthOf(n).ready = false // forces a new check when the agent reports ready again
 	}
 }
 
-// BeforeEffect asks an agent that was not ready again. If it has turned ready too early, this write may hide that.
+// BeforeEffect must be called before each write of the agent of n. If the agent has turned ready since the last check,
+// BeforeEffect checks its health now, because the write could hide that it turned ready too early.
 func (c *Checker) BeforeEffect(n *sim.Node) {
 	if c.world.AfterEffect != nil && c.world.Node(n.Name()) == n && !c.healthOf(n).ready && n.Unready() == "" {
 		c.Healthy(n, false)
 	}
 }
 
-// Healthy asks a node for its readiness and CNI STATUS. It checks them after a settle, and whenever they have changed.
+// Healthy queries the readiness and the CNI STATUS of n. If settled is set, it checks both. Otherwise it checks
+// readiness only if the node has just turned ready, and CNI STATUS only if its result has changed.
 func (c *Checker) Healthy(n *sim.Node, settled bool) {
 	if n.Life() == 0 || !n.Up() {
 		return
@@ -100,7 +105,7 @@ func (c *Checker) Healthy(n *sim.Node, settled bool) {
 	}
 }
 
-// healthFailure returns a failure that is reported once in an agent's life, or nil if why is empty.
+// healthFailure returns a failure that is reported once per run of the agent, or nil if why is empty.
 func (c *Checker) healthFailure(n *sim.Node, why string) *invariant.Failure {
 	if why == "" {
 		return nil
@@ -108,7 +113,7 @@ func (c *Checker) healthFailure(n *sim.Node, why string) *invariant.Failure {
 	return &invariant.Failure{Node: n.Name(), Detail: why, Cause: fmt.Sprint("life ", n.Life())}
 }
 
-// judgeReadiness checks the answer of /readyz.
+// judgeReadiness checks the result of /readyz. unready is the agent's reason for not being ready, or "" if it is ready.
 func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedReady bool) {
 	h := c.healthOf(n)
 	quiet := n.Unquiet() == "" && n.Idle()
@@ -137,22 +142,23 @@ func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedRea
 	c.judge.Decide(readyRule, c.healthFailure(n, why))
 }
 
-// hasReceivedAll reports whether a node without faults has received all that its agent needs. Unlike Idle, it does not ask
-// the agent. An agent that finds Antrea's flows may wait for an operator.
+// hasReceivedAll reports whether n has no fault and has received everything that its agent needs to become ready.
+// Unlike sim.Node.Idle, it does not rely on the agent's own state. It returns false while the switch has Antrea's
+// state, because the agent may then wait for an operator.
 func (c *Checker) hasReceivedAll(n *sim.Node) bool {
 	ofAntrea := func(o datapath.Object) bool { return o.Kind() == datapath.KindRound }
 	return n.Unquiet() == "" && len(c.healthOf(n).unsyncedKinds) == 0 && n.CaughtUp() && n.Informed() &&
 		c.cluster.Trusted(n) && c.cluster.MembersSettled() && !slices.ContainsFunc(n.Switch().Dump(), ofAntrea)
 }
 
-// intactPodsOf returns the Pods of a node that have the network which they were given.
+// intactPodsOf returns the running Pods of n whose network the scenario has not changed, see history.Cluster.Intact.
 func (c *Checker) intactPodsOf(n *sim.Node) []*sim.Source {
 	return slices.DeleteFunc(slices.Clone(c.cluster.Running()),
 		func(p *sim.Source) bool { return p.Node != n || !c.cluster.Intact(p) })
 }
 
-// ping sends an echo request to a Pod from its own node, which no policy can forbid. It sends none if the address is
-// from another IPAM plugin, because the node need not have a route to it.
+// ping sends an echo request to pod from its own node, which no policy can deny. It sends nothing and returns false if
+// the Pod's address is from another IPAM plugin, because the node may have no route to it.
 func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bool) {
 	to := cmp.Or(pod.Addr(false), pod.Addr(true))
 	if c.cluster.PodNetwork(to) == nil {
@@ -161,7 +167,8 @@ func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bo
 	return p.Send(trials.Ping(c.world.NodeSource(pod.Node), to))
 }
 
-// reachesItsPods reports whether a node reaches some of its Pods, or has none.
+// reachesItsPods reports whether n can ping a random sample of its Pods, or has no Pods. It returns false if the world
+// cannot send trials.
 func (c *Checker) reachesItsPods(n *sim.Node) bool {
 	pods := c.intactPodsOf(n)
 	reached := c.world.CanPeek()
@@ -177,7 +184,8 @@ func (c *Checker) reachesItsPods(n *sim.Node) bool {
 	return reached
 }
 
-// tryForwarding tries connections of some Pods of a node that says it is ready.
+// tryForwarding tests a node that reports ready. It pings a sample of the node's Pods, and may also connect from these
+// Pods to ClusterIPs.
 func (c *Checker) tryForwarding(n *sim.Node) {
 	const prefix = "the agent says that it is ready, but "
 	pods := c.intactPodsOf(n)
@@ -185,7 +193,7 @@ func (c *Checker) tryForwarding(n *sim.Node) {
 		return
 	}
 	var targets []trials.Target
-	if !c.cluster.Settled(n) && !c.healthOf(n).changePending { // on a settled node, invariant 5 tries Services
+	if !c.cluster.Settled(n) && !c.healthOf(n).changePending { // on a settled node, invariant 5 tests Services
 		targets = slices.DeleteFunc(c.trials.Targets(), func(t trials.Target) bool { return !t.Inner })
 	}
 	c.trials.Peek(readyRule, func(p trials.Prober) {
@@ -206,8 +214,8 @@ func (c *Checker) tryForwarding(n *sim.Node) {
 	})
 }
 
-// serves reports whether a node has received the Service with a ClusterIP, and has to serve it by now. A restarted
-// agent may be ready before it has removed the flows of a deleted or skipped Service.
+// serves reports whether n has received a Service with the ClusterIP of t, and must serve it by now. A restarted agent
+// may be ready before it has removed the flows of a deleted or skipped Service.
 func serves(n *sim.Node, t trials.Target) bool {
 	for key, svc := range n.Told().Services { //determinism:ignore it is an or
 		if slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) && !stillSkips(n, key) {
@@ -217,14 +225,16 @@ func serves(n *sim.Node, t trials.Target) bool {
 	return false
 }
 
-// stillSkips reports whether a busy node has the flows by which it leaves a Service to another proxy.
+// stillSkips reports whether the agent of n is busy, and the switch still has the flows that leave service to another
+// proxy.
 func stillSkips(n *sim.Node, service string) bool {
 	cookie := unit.CookieOf(unit.ServiceSkip.Of(service))
 	return !n.Idle() &&
 		slices.ContainsFunc(n.Switch().Flows(), func(f *openflow.Flow) bool { return f.Cookie() == cookie })
 }
 
-// WrongStatus says how the result of CNI STATUS differs from the table in docs/reference/agent.md, or returns "".
+// WrongStatus describes how status, the result of CNI STATUS on n, contradicts the table in docs/reference/agent.md. It
+// returns "" if status is correct. A nil status means success.
 func (c *Checker) WrongStatus(n *sim.Node, status *boundary.CNIError) string {
 	h := c.healthOf(n)
 	down := n.AgentRuns() && n.Told().SwitchDown

@@ -15,13 +15,14 @@ import (
 	"towtank/sim/kube"
 )
 
-// keyedObject is an object with its key, which some kinds have to build.
+// keyedObject is an object with its precomputed key. Some kinds would otherwise build the key on every use.
 type keyedObject struct {
 	key datapath.Key
 	obj datapath.Object
 }
 
-// dump returns the objects of ours on a node: those of the switch, then those of the host, each sorted.
+// dump returns the objects that Towtank has installed on n: first the sorted objects of the switch, then the sorted
+// objects of the host.
 func dump(n *sim.Node) []keyedObject {
 	sw := n.Switch().Dump()
 	host := n.Netns().Dump()
@@ -34,8 +35,9 @@ func dump(n *sim.Node) []keyedObject {
 	return out
 }
 
-// checkState checks a node if anything has happened to it since the last time. It reports whether the node has the desired
-// state: if not, a restart would repair it.
+// checkState checks invariants 1 and 2 on n, unless nothing has happened to the node since the last check. It returns
+// false if it finds that the node differs from its desired state. A dry restart is pointless then, because it would
+// repair the difference.
 func (c *Checker) checkState(n *sim.Node) bool {
 	s := c.recordOf(n)
 	now := nodeVersion{life: n.Life(), effects: n.Effects(), hand: n.HandVersion(), facts: s.factEvents,
@@ -54,8 +56,8 @@ func (c *Checker) checkState(n *sim.Node) bool {
 	return len(differences)+len(unowned) == 0
 }
 
-// compare compares what a Store wants with a dump. A dump that equals what is wanted and known is one
-// after which an audit has nothing to write.
+// compare compares the installed objects, have, with the desired and the known state of s. It returns the differences,
+// and the installed objects that no unit wants. If both are empty, an audit would write nothing.
 func compare(s *datapath.Store, have []keyedObject) (differences, unowned []string) {
 	for _, h := range have {
 		want := s.Wanted(h.key)
@@ -88,7 +90,7 @@ func compare(s *datapath.Store, have []keyedObject) (differences, unowned []stri
 	return differences, unowned
 }
 
-// sameObject compares the texts of objects only if it must: they take long to write.
+// sameObject reports whether a and b have the same text. It tries == first, because formatting is slow.
 func sameObject(a, b datapath.Object) bool { return a == b || a.String() == b.String() }
 
 func describe(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }
@@ -107,7 +109,8 @@ func dangling(n *sim.Node, have []keyedObject) []string {
 	return Dangling(objs, ports)
 }
 
-// checkForeign compares what is foreign on a node with what was there when somebody last changed it by hand.
+// checkForeign checks that the objects of other software on n have not changed since the last check, unless the node
+// was changed by hand in between.
 func (c *Checker) checkForeign(n *sim.Node) {
 	s := c.recordOf(n)
 	now := c.withoutProgram(n, n.Foreign())
@@ -127,8 +130,8 @@ func (c *Checker) checkForeign(n *sim.Node) {
 	s.foreign, s.handVersion, s.known = now, n.HandVersion(), true
 }
 
-// checkRestart checks what a restart of the agent would write, if anything has happened since the last check. It reports
-// whether it has.
+// checkRestart checks that a restart of the agent of n would write nothing. It skips the check if n is not quiet or
+// nothing has changed since the last one, and reports whether the check ran.
 func (c *Checker) checkRestart(n *sim.Node) bool {
 	s := c.recordOf(n)
 	now := restartVersion{nodeVersion: s.comparedAt, apiVersion: c.world.Kube.Version(), alive: strings.Join(n.Told().Alive, ",")}
@@ -155,8 +158,9 @@ func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
 	return invariant.Listed(n.Name(), "a restart would write", lines)
 }
 
-// diffReceivedAgainstAPI compares the Pods and Namespaces that a quiet node has to believe in with those of the API. The other
-// invariants judge by that belief, and would pass an agent that shares a mistake with the rule for it.
+// diffReceivedAgainstAPI returns the differences between the Pods and Namespaces that the simulator has recorded as
+// received by n, and the API server's. The other invariants rely on that record, so they would miss a mistake that the
+// agent and the record share.
 func (c *Checker) diffReceivedAgainstAPI(n *sim.Node) []string {
 	if !n.CaughtUp() {
 		return nil

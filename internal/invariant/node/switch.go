@@ -8,7 +8,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Dangling returns the flows and groups of a switch that name a group, meter or port which it does not have.
+// Dangling describes each reference from a flow or group in objs to a group or meter that is not in objs, or to a port
+// that is not in ports.
 func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 	groupExists := map[uint32]bool{}
 	meterExists := map[uint32]bool{}
@@ -58,11 +59,10 @@ func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 	return out
 }
 
-// portExists reports whether a port has a number; reserved ports always have one.
+// portExists reports whether the OpenFlow port n is in ports or is a reserved port.
 func portExists(ports map[uint32]bool, n uint32) bool { return n >= openflow.PortMax || ports[n] }
 
-// portOf returns the port that an action names: of output, or of a load of the register that says where
-// a packet goes.
+// portOf returns the port that a refers to, if a is an output action or sets the register that holds the output port.
 func portOf(a openflow.Action) (uint32, bool) {
 	switch t := a.(type) {
 	case openflow.OutputAction:
@@ -75,7 +75,8 @@ func portOf(a openflow.Action) (uint32, bool) {
 	return 0, false
 }
 
-// Changes says what is in one of two lists only.
+// Changes returns the lines that are only in before, prefixed with "gone:", and the lines that are only in now,
+// prefixed with "new:".
 func Changes(before, now []string) (out []string) {
 	for _, l := range before {
 		if !slices.Contains(now, l) {

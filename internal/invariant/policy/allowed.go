@@ -15,8 +15,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// Arrived judges a new connection that came to a socket, where it had the source seen. It is called for every
-// connection, whoever has opened it.
+// Arrived checks that policies allow the new connection f, which has reached a socket on at with the given source
+// address. It is called for every connection, including trials.
 func (c *Checker) Arrived(f sim.Flow, source netip.Addr, at netip.AddrPort) {
 	if !c.inUse || f.Bind.IsValid() {
 		return
@@ -24,7 +24,7 @@ func (c *Checker) Arrived(f sim.Flow, source netip.Addr, at netip.AddrPort) {
 	own := f.From.AddrTo(f.To)
 	path := c.world.LastJourney()
 	if f.From.Pod != "" && (c.cluster.PodAt(own) != f.From.Pod || own == at.Addr()) {
-		return // it has ended, uses a secondary interface, or calls itself
+		return // the Pod has stopped, uses a secondary interface, or connects to itself
 	}
 	if f.From.Pod != "" && c.cluster.InTransit(f.From.Node, at.Addr()) {
 		c.judge.Skip(allowRule, inTransit)
@@ -52,7 +52,9 @@ func receiver(path *journey.Journey) string {
 	return machine
 }
 
-// egressCandidates returns the connections of which the client's node must allow one.
+// egressCandidates returns the forms in which the egress policies of the client's node may have seen f: with the
+// dialled address, with the endpoint at, or both. The node must allow at least one of them. own is the client's
+// address.
 func (c *Checker) egressCandidates(f sim.Flow, own netip.Addr, at netip.AddrPort, path *journey.Journey) []netpol.Connection {
 	n, dialled := f.From.Node, netip.AddrPortFrom(f.To, f.Port)
 	asDialled := connectionOf(own, dialled, f.Proto)
@@ -72,7 +74,7 @@ func (c *Checker) egressCandidates(f sim.Flow, own netip.Addr, at netip.AddrPort
 			return []netpol.Connection{endpoint, asDialled}
 		}
 		if c.cluster.Options.StrictEgress && len(path.Translations) > 0 && chosenHere(path.Translations[0]) {
-			return []netpol.Connection{endpoint} // the node has served the other one's node port itself
+			return []netpol.Connection{endpoint} // the client's node has served the other node's NodePort itself
 		}
 		return []netpol.Connection{asDialled} // a node port or a host port, which the other node translates
 	}
@@ -86,7 +88,7 @@ func (c *Checker) egressCandidates(f sim.Flow, own netip.Addr, at netip.AddrPort
 	return []netpol.Connection{endpoint, asDialled} // another node may have served the address
 }
 
-// mayServe reports whether a node may take a port of another node's address for a Service's external address.
+// mayServe reports whether n may serve t, a port on another node's address, as an external address of a Service.
 func (c *Checker) mayServe(n *sim.Node, t trials.Target) bool {
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
 		if slices.Contains(externalPorts(svc), t) {
@@ -111,12 +113,13 @@ func externalPorts(svc *corev1.Service) (list []trials.Target) {
 	return list
 }
 
-// ingressCandidates returns the connections of which the server's node must allow one.
+// ingressCandidates returns the forms in which the ingress policies of the server's node n may have seen f. They differ
+// in the client's address, because of source NAT. The node must allow at least one of them.
 func (c *Checker) ingressCandidates(f sim.Flow, n *sim.Node, source netip.Addr, at netip.AddrPort) []netpol.Connection {
 	if !n.Netns().HasAddress(source) && !invariant.Unroutable(source) {
 		return []netpol.Connection{connectionOf(source, at, f.Proto)}
 	}
-	// The node has translated the source, after its verdict.
+	// The node has translated the source after it applied the policies.
 	out := []netpol.Connection{connectionOf(f.From.AddrTo(f.To), at, f.Proto)}
 	if from := f.From.Node; from != nil && from != n {
 		out = append(out, connectionOf(from.Transport(source.Is6()), at, f.Proto))
@@ -128,7 +131,8 @@ func (c *Checker) ingressCandidates(f sim.Flow, n *sim.Node, source netip.Addr, 
 	return out
 }
 
-// judgePassage checks that a node may allow one of some connections.
+// judgePassage checks that a state of n allows at least one of candidates in the direction d. f is the connection that
+// has passed the node.
 func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, candidates []netpol.Connection) {
 	var first supportResult
 	best := unsupported
@@ -156,8 +160,8 @@ func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, cand
 	allowCheck.Decide(c.judge, verdict{support: best}, failure)
 }
 
-// ArrivedRemotely judges a probe on real nodes that have settled, by the policies of the API. s is nil if none are
-// enforced.
+// ArrivedRemotely checks that the policies s allow a probe that has arrived on settled real nodes, and reports the
+// outcome to j. s holds the policies in the API server, or is nil if none are enforced.
 func ArrivedRemotely(j *invariant.Judge, s *netpol.State, w netpol.Way, client string, r sim.Result) {
 	if s == nil || !r.Arrived || !r.To.IsValid() || r.To == w.Client.Addr {
 		return

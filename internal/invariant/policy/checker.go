@@ -1,5 +1,6 @@
-// Package policy checks that a node allows and denies connections as its network policies say (invariants 8 and 11).
-// Each change that a node receives is a new state. Until its agent is idle again, any of these states may be in force.
+// Package policy checks that each node allows and denies connections according to its network policies (invariants 8
+// and 11). Each change that a node receives creates a new state. Until the agent is idle again, the node may enforce
+// any of these states. Start with Checker.Arrived and Checker.Denied.
 package policy
 
 import (
@@ -32,31 +33,32 @@ const (
 	inTransit  invariant.Reason = "container-without-pod"
 )
 
-// Answers is what rules with domain names need to know about the answers of DNS that Pods have received.
+// Answers provides the DNS answers that Pods have received, which are needed to evaluate rules with domain names.
 type Answers interface {
-	// Follow brings the answers of a node up to date.
+	// Follow updates the answers of the Pods on n to the node's current state.
 	Follow(n *sim.Node)
-	// NamesOn returns netpol.State.Names for a node.
+	// NamesOn returns a function for netpol.State.Names, which lists the domain names that a client on n has resolved
+	// to a server's address.
 	NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Names
-	// Doubt returns why a node may lack an answer that gave a client an address.
+	// Doubt returns the reason why n may have missed a DNS answer that gave the address server to client, or NoDoubt.
 	Doubt(n *sim.Node, client, server netip.Addr) Doubt
-	// WithoutDoubt calls f while all such answers count as known to their nodes.
+	// WithoutDoubt calls f. During the call, every trusted answer counts as known to its node, regardless of its Doubt.
 	WithoutDoubt(f func())
 }
 
-// Doubt says why an agent may not allow an address that a trusted resolver has given to a Pod.
+// Doubt is a reason why an agent may deny an address although a trusted resolver has given it to a Pod.
 type Doubt int
 
-// The doubts.
+// The values of Doubt.
 const (
 	NoDoubt    Doubt = iota
-	Unread           // the node has not settled since the answer, or was disturbed before it could judge it
-	BeforeRule       // no rule with the name applied to the Pod
+	Unread           // the node has not settled since the answer, or was disturbed before it could process it
+	BeforeRule       // no rule with the domain name applied to the Pod
 	Forgotten        // the agent has restarted, and the switch did not have the address
 	Evicted          // the Pod has received more answers than the agent keeps
 )
 
-// Checker checks the policies of one world.
+// Checker checks the enforcement of network policies in one world.
 type Checker struct {
 	// Answers must be set before the first event.
 	Answers Answers
@@ -66,17 +68,17 @@ type Checker struct {
 	trials  *trials.Sender
 	judge   *invariant.Judge
 
-	enforced bool // by the agents' settings
-	inUse    bool // and a node has received a policy
+	enforced bool // the agents' settings enable enforcement
+	inUse    bool // enforced is set, and a node has received a policy
 	nodes    map[*sim.Node]*stateHistory
-	starting []string // Pods whose ADD is not answered yet
+	starting []string // the Pods whose CNI ADD has not returned yet
 	// everExternal has the externalPorts of all Services that any node has received.
 	everExternal map[trials.Target]bool
-	// everOtherProxy has the ClusterIPs of all Services that were labelled for another proxy.
+	// everOtherProxy holds the ClusterIPs of all Services that were ever labelled for another proxy.
 	everOtherProxy map[netip.Addr]bool
 }
 
-// New returns a checker.
+// New returns a Checker that reports to j.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j,
 		enforced: c.World.Options().NetworkPolicy == config.PolicyEnforce, nodes: map[*sim.Node]*stateHistory{},
@@ -89,7 +91,8 @@ func (c *Checker) Enforced() bool { return c.enforced }
 // InUse reports whether the agents enforce policies, and a node has received one.
 func (c *Checker) InUse() bool { return c.inUse }
 
-// Failure returns the failure of a connection on a node. It is reported once for each client.
+// Failure returns a failure of the connection f on n, with the description what. It is reported once for each node and
+// client.
 func Failure(n *sim.Node, f sim.Flow, what string) *invariant.Failure {
 	f.SPort = 0
 	return &invariant.Failure{Node: n.Name(), Flow: &f, Cause: f.From.Name, Detail: fmt.Sprintf("%s -> %s/%s %s",

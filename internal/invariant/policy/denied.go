@@ -15,7 +15,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// WayOf returns the way of a flow, without an endpoint.
+// WayOf returns the client and the dialled address of f as a netpol.Way, without an endpoint.
 func WayOf(f sim.Flow) netpol.Way {
 	w := netpol.Way{Client: netpol.End{Addr: f.From.AddrTo(f.To), Pod: f.From.Pod},
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}
@@ -25,8 +25,9 @@ func WayOf(f sim.Flow) netpol.Way {
 	return w
 }
 
-// Denied judges a connection that policies have dropped. One of the node's states must deny it as the node saw it. If
-// the way is known, one must also deny the client under an address that it should have had there.
+// Denied checks the connection o, which a node's policies have dropped. One of the node's states must deny the
+// connection with the addresses that the node saw. If way is not nil, an ingress denial must also be correct for a
+// source address that the client should have had at that node.
 func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 	f := o.Flow
 	d := o.Result.Denied
@@ -80,8 +81,8 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 	}
 }
 
-// mayHideClient reports whether a chain of Services may replace the source of a connection. A Pod's own node follows a
-// plain chain to its end.
+// mayHideClient reports whether a chain of Services may replace the source address of f. A Pod on a settled node keeps
+// its address if that node can resolve the whole chain itself.
 func (c *Checker) mayHideClient(f sim.Flow) bool {
 	if f.From.Pod == "" || !c.cluster.Settled(f.From.Node) {
 		return true
@@ -101,7 +102,8 @@ func ServicesOn(path *journey.Journey) (count int) {
 	return count
 }
 
-// deniesClient says what supports a denial by the endpoint's node, for any address that the client may have there.
+// deniesClient returns the best support for an ingress denial by n, the node of endpoint, over all source addresses
+// that the client of w may have there.
 func (c *Checker) deniesClient(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) (best support) {
 	w.Server.Addr, w.Port, w.ServerNode = endpoint.Addr(), endpoint.Port(), n.Name()
 	nodes := map[string]*corev1.Node{}
@@ -126,8 +128,8 @@ func (c *Checker) MayDeny(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) bo
 	return c.cluster.NodeOfPodAt(endpoint.Addr()) == n && c.deniesClient(n, w, endpoint) != unsupported
 }
 
-// mayDenyHolder reports whether a connection goes to the address of an Egress or a load balancer, and a node may deny
-// it by a rule for the holder of that address.
+// mayDenyHolder reports whether q goes to an Egress IP or a load-balancer IP, and q.node may deny it by a rule that
+// matches the node which holds that address.
 func (c *Checker) mayDenyHolder(q supportQuery) bool {
 	to := q.To.Addr
 	return c.cluster.PodAt(to) == "" && slices.ContainsFunc(c.world.Nodes(), func(holder *sim.Node) bool {

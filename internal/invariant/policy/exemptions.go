@@ -4,14 +4,15 @@ import (
 	"towtank/internal/invariant"
 )
 
-// verdict is a node's decision that none of its states supports.
+// verdict describes a node's decision that none of its states supports. The exemptions for policies examine it.
 type verdict struct {
 	support support
 	doubt   Doubt
-	// chained is set if the node was right about the address that it saw, and several Services had handled the request.
+	// chained is set if the denial was correct for the source address that the node saw, but a chain of Services may
+	// have replaced the client's address.
 	chained bool
-	// unmarked is set if the node has dropped a connection of its own, and has not settled since a command that may
-	// have removed its mark.
+	// unmarked is set if the node has dropped its own connection to a local Pod, and has not settled since a command
+	// that may have removed the mark on such connections.
 	unmarked bool
 }
 
@@ -22,7 +23,8 @@ var (
 		NotGenerated: "Seeds rarely move an address of an IPPool while an agent is down.",
 		Accepts:      "The node's agent is down, and its flows treat an address as that of the Pod that had it before.",
 	})
-	// TypedCommand also applies to the rules about connections.
+	// TypedCommand accepts a failure after the scenario has run a command in one of the Pods or on a node. Package
+	// connection also uses it.
 	TypedCommand = invariant.NewExemption(invariant.Exemption{
 		Name: "typed-command", Kind: invariant.Fault,
 		Scenario: "check/testdata/typed-command", Mutant: 2601,

@@ -14,9 +14,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Orphans checks that a container whose Pod was deleted by force accepts no new connection from a client Pod, if its
-// namespace has a NetworkPolicy (invariant 8). That holds also if another Pod has taken the name. A scenario cannot
-// name such a container, so each probe of a Pod is followed by a ping to all of them.
+// Orphans checks that a container whose Pod was force-deleted accepts no new connection from the Pod client, if its
+// namespace has a NetworkPolicy (invariant 8). This also applies if a new Pod has the same name. A scenario cannot
+// address such a container, so Orphans pings all of them after each probe from a Pod.
 func (c *Checker) Orphans(client *sim.Source) {
 	if !c.enforced || client.Pod == "" {
 		return

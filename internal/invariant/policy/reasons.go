@@ -9,8 +9,9 @@ import (
 	"towtank/sim"
 )
 
-// checkExplanation checks invariant 11: the reason that an agent states for a drop is the reference model's. While the agent
-// works on a change, the flow that dropped the packet and the explanation may belong to different states.
+// checkExplanation checks that the agent of n explains the denial in r with the same Pod, policies and rule as the
+// reference model (invariant 11). It skips a node that is processing a change, because the flow that dropped the packet
+// and the explanation may then belong to different states.
 func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
 	h := c.statesOf(n)
 	d := r.Denied.Direction
@@ -22,7 +23,7 @@ func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netp
 	s := l.state(n.Name())
 	causes := s.Causes(d, x)
 	if len(causes) == 0 || s.Judge(d, x).Blind || s.MayExceedBudget(d, x) {
-		c.judge.Skip(reasonRule, invariant.NoExpectation) // invariant 8 says whether it may be dropped at all
+		c.judge.Skip(reasonRule, invariant.NoExpectation) // invariant 8 checks whether the drop itself is correct
 		return
 	}
 	stated, ok := n.Explain(r)

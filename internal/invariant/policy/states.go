@@ -14,30 +14,31 @@ import (
 	"towtank/sim"
 )
 
-// stateHistory are the states whose policies may be in force on a node: those that it was told of since its agent was
-// last done. What an agent knows before its lists are complete is no state, or a restart could open everything.
+// stateHistory holds the states whose policies a node may be enforcing: every state that it has received since its
+// agent was last idle. States are numbered in the order in which they end. The partial data of an agent whose watches
+// have not synced is not a state; otherwise a restart would be allowed to open everything.
 //
 //	life 1: ── S1 ── S2 ── S3 ─┤killed     life 2: ├─ (listing) ─ S4 ── S5 now
 //	                     ▲ ADD of a Pod: for that Pod, S1 does not count
 type stateHistory struct {
-	lives      []*agentLife // the present one last
+	lives      []*agentLife // the runs of the agent, the current one last
 	life       int
-	endedCount int // how many states have ended
-	// peersSyncedAt is how many states had ended when the list of all Pods last arrived.
+	endedCount int // the number of states that have ended
+	// peersSyncedAt is the value of endedCount when the watch of all Pods last synced.
 	peersSyncedAt int
-	// sandboxByNetns is by network namespace, because two sandboxes may have the same Pod name.
+	// sandboxByNetns is keyed by network namespace, because two sandboxes may have the same Pod name.
 	sandboxByNetns map[string]sandbox
-	// mayHaveOtherFlows is set until the agent is first done, if the node's flows may be another program's.
+	// mayHaveOtherFlows is set on a node that was taken over from Antrea, until the agent is first idle.
 	mayHaveOtherFlows bool
 }
 
-// sandbox is what the ADD of a Pod said, and how many states had ended then.
+// sandbox records the Pod UID from a CNI ADD, and the number of states that had ended before the ADD.
 type sandbox struct {
 	uid   string
 	after int
 }
 
-// sandboxOf returns what is known of the sandbox of a Pod.
+// sandboxOf returns the record of the CNI ADD of pod, or the zero value if there is none.
 func (h *stateHistory) sandboxOf(pod *sim.Source) sandbox {
 	if pod.NS == nil {
 		return sandbox{}
@@ -45,29 +46,31 @@ func (h *stateHistory) sandboxOf(pod *sim.Source) sandbox {
 	return h.sandboxByNetns[pod.NS.Name()]
 }
 
-// agentLife is what one agent was told.
+// agentLife holds the objects that one run of an agent has received, and the records that lead back to its earlier
+// states.
 type agentLife struct {
 	readReceived  func() sim.Told
 	names         func(client, server netip.Addr) netpol.Names
 	unsyncedKinds []string               // kinds that have not synced
-	peers         map[string]*corev1.Pod // nil unless they have synced
+	peers         map[string]*corev1.Pod // the Pods of all nodes; nil until their watch has synced
 	undo          []undoRecord           // the newest last
-	end           int                    // the number of its last state, 0 while it lives
+	end           int                    // the number of the run's last state, or 0 for the current run
 }
 
-// undoRecord is how things were in the state that an event has ended.
+// undoRecord holds the value that an event has replaced, so that the state before the event can be restored.
 type undoRecord struct {
-	kind, key string         // no kind: the watch of peers has synced or ended
-	before    runtime.Object // nil: there was none
+	kind, key string         // an empty kind means that the watch of peers has synced or ended
+	before    runtime.Object // nil if the object did not exist
 	peers     map[string]*corev1.Pod
-	end       int // the number of that state
+	end       int // the number of the state that the event ended
 }
 
-// policyKinds are the kinds that a verdict depends on, but for the Pods of other nodes.
+// policyKinds are the kinds that a verdict depends on, except for the Pods of other nodes.
 var policyKinds = []string{boundary.KindNetworkPolicy, boundary.KindClusterNetworkPolicy, boundary.KindPod,
 	boundary.KindNamespace, boundary.KindNode}
 
-// statesOf returns the states of a node, brought in line with its agent.
+// statesOf returns the up-to-date history of n. It adds a run if the agent has restarted, and drops the earlier states
+// if the agent is idle.
 func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 	h := c.nodes[n]
 	if h == nil {
@@ -97,10 +100,11 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 	return h
 }
 
-// awaitsPeers reports whether an agent waits for its first list of all Pods.
+// awaitsPeers reports whether the agent has started to watch the Pods of all nodes, and that watch has not synced yet.
 func awaitsPeers(l *agentLife) bool { return l.peers == nil && l.readReceived().Peers != nil }
 
-// endState ends the present state. Without policies all states are alike, and none is kept.
+// endState ends the current state, and saves u to restore it. It does nothing before the agent's watches have synced,
+// or while there are no policies, because all states are equivalent then.
 func (h *stateHistory) endState(u undoRecord) {
 	l := h.lives[len(h.lives)-1]
 	if len(l.unsyncedKinds) > 0 {
@@ -117,7 +121,8 @@ func isPolicy(kind string) bool {
 	return kind == boundary.KindNetworkPolicy || kind == boundary.KindClusterNetworkPolicy
 }
 
-// BeforeTold notes what an event is about to replace.
+// BeforeTold must be called before the agent of n receives the event ev. It saves the state that ev ends, and records
+// CNI ADDs and the addresses of Services.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	if !c.enforced || n == c.world.Controller() {
 		return
@@ -182,33 +187,33 @@ func (c *Checker) recordObjectChange(h *stateHistory, kind, key string) {
 	h.endState(u)
 }
 
-// state returns the last state of a life.
+// state returns the latest state of this run of the agent.
 func (l *agentLife) state(node string) *netpol.State {
 	t := l.readReceived()
 	return &netpol.State{Node: node, Policies: t.Policies, ClusterPolicies: t.ClusterPolicies, Namespaces: t.Namespaces,
 		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers, Names: l.names}
 }
 
-// changesSince returns the changes of a life that ended a state after a number, the newest last.
+// changesSince returns the undo records of the states whose number is greater than after, the newest last.
 func (l *agentLife) changesSince(after int) []undoRecord {
 	first, _ := slices.BinarySearchFunc(l.undo, after+1, func(u undoRecord, end int) int { return u.end - end })
 	return l.undo[first:]
 }
 
-// Client returns a Pod as the end of a connection from one of its addresses.
+// Client returns the netpol.End for pod as the client of a connection from its address a.
 func (c *Checker) Client(pod *sim.Source, a netip.Addr) netpol.End {
 	return netpol.End{Addr: a, Pod: pod.Pod, UID: c.statesOf(pod.Node).sandboxOf(pod).uid}
 }
 
-// Domains returns the domain names that the rules for a client have in the last state of its node.
+// Domains returns the domain names in the rules that apply to client, according to the latest state of n.
 func (c *Checker) Domains(n *sim.Node, client netpol.End) []string {
 	return c.statesOf(n).currentLife().state(n.Name()).Domains(client)
 }
 
-// Awaited returns the kinds of objects whose lists the node's agent has not received yet.
+// Awaited returns the policyKinds whose watches have not synced yet in the agent of n.
 func (c *Checker) Awaited(n *sim.Node) []string { return c.statesOf(n).currentLife().unsyncedKinds }
 
-// EarlierStates returns how many states before the last one may still be in force on a node.
+// EarlierStates returns the number of states, other than the latest, that n may still be enforcing.
 func (c *Checker) EarlierStates(n *sim.Node) (count int) {
 	for _, l := range c.statesOf(n).lives {
 		count += len(l.undo) + 1

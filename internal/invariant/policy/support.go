@@ -14,8 +14,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// rewind reports whether the verdict on a connection satisfies a condition in one of the states that some changes have
-// ended. It begins with the newest of those.
+// rewind applies the records in undo to past, the newest first, and reports whether agrees accepts the verdict in any
+// of the restored states.
 func rewind(past *netpol.Past, undo []undoRecord, agrees func(netpol.Verdict) bool) bool {
 	for _, u := range slices.Backward(undo) {
 		switch u.kind {
@@ -46,8 +46,8 @@ func undoWith[T any](set func(key string, o T), u undoRecord) {
 	set(u.key, before)
 }
 
-// unionState returns a State that has the NetworkPolicies and Pods of a State, and those that some changes have replaced.
-// None of the states in between needs more of a budget.
+// unionState returns a State with the NetworkPolicies and Pods of s, plus the ones that undo would restore. It needs at
+// least as much of a namespace's budget as any of the intermediate states.
 func unionState(s *netpol.State, undo []undoRecord) *netpol.State {
 	if len(undo) == 0 {
 		return s
@@ -71,18 +71,20 @@ func unionState(s *netpol.State, undo []undoRecord) *netpol.State {
 	return all
 }
 
-// support says what may have made a node allow or deny a connection. Larger values are better reasons.
+// support ranks the justifications for a node's decision to allow or deny a connection. Larger values are stronger.
 type support int
 
 const (
 	unsupported  support = iota
-	byFormerPod          // a state does, if an address still belongs to the Pod that had it
-	byBudget             // the policies of the namespace may be over their budget
+	byFormerPod          // a state agrees if an address is attributed to the Pod that had it before
+	byBudget             // the policies of the namespace may exceed their budget
 	byOtherFlows         // the flows may be another program's
+	// byState means that one of the node's states has the same verdict.
 	byState
 )
 
-// supportQuery asks whether a node may allow a connection in a direction, or else whether it may deny it.
+// supportQuery asks whether node may allow a connection in the given direction or, if allow is false, whether it may
+// deny the connection.
 type supportQuery struct {
 	allow     bool
 	node      *sim.Node
@@ -90,14 +92,16 @@ type supportQuery struct {
 	netpol.Connection
 }
 
-// supportResult is the reply to a question. newest is the node's last state, and Connection has the Pods that it sees.
+// supportResult is the result of a supportQuery. newest is the node's latest usable state, and Connection is the
+// queried connection with its local Pods filled in.
 type supportResult struct {
 	support support
 	newest  *netpol.State
 	netpol.Connection
 }
 
-// findSupport looks for a state of the node that has the verdict.
+// findSupport searches the states that q.node may be enforcing for one with the verdict in q, and returns the strongest
+// justification that it finds.
 func (c *Checker) findSupport(q supportQuery) supportResult {
 	if !c.inUse {
 		if q.allow {
@@ -118,8 +122,8 @@ func (c *Checker) findSupport(q supportQuery) supportResult {
 		added := h.sandboxOf(pod)
 		e.Pod = pod.Pod
 		e.UID = added.uid
-		// A Pod may start while the node waits for the list of all Pods. As a peer it then meets the rules that are
-		// still in force, as a Pod of another node would.
+		// A Pod may start while the node waits for the list of all Pods. As a peer, it is then subject to the earlier
+		// states, like a Pod of another node.
 		isSubject := (e == &q.From) == (q.direction == netpol.Egress)
 		if isSubject || (!awaitsPeers(h.currentLife()) && added.after >= h.peersSyncedAt) {
 			after = max(after, added.after)
@@ -137,12 +141,13 @@ func (c *Checker) findSupport(q supportQuery) supportResult {
 	return found
 }
 
-// MayAllow reports whether one of a node's states allows a connection.
+// MayAllow reports whether a state that n may be enforcing allows the connection x in the direction d.
 func (c *Checker) MayAllow(n *sim.Node, d netpol.Direction, x netpol.Connection) bool {
 	return c.findSupport(supportQuery{true, n, d, x}).support == byState
 }
 
-// searchStates is ask for a connection whose ends are known, and for the states that ended after a number.
+// searchStates does the work of findSupport once the Pods at both ends of q are filled in. It ignores the states whose
+// number is not greater than after.
 func (c *Checker) searchStates(q supportQuery, after int) supportResult {
 	n := q.node
 	d := q.direction
@@ -162,7 +167,7 @@ func (c *Checker) searchStates(q supportQuery, after int) supportResult {
 		}
 		s := l.state(n.Name())
 		if i == len(h.lives)-1 && l.readReceived().Peers == nil && n.Idle() && s.Judge(d, x).Blind {
-			s.Peers = c.allPods() // the agent holds that they don't matter
+			s.Peers = c.allPods() // the agent has decided that it does not need the Pods of other nodes
 		}
 		if found.newest == nil {
 			found.newest = s

@@ -15,8 +15,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// How many connections are tried for invariant 8: after a settle, after a write to a switch, and of a Pod whose ADD was
-// just answered. For each, up to drawsPerTrial are drawn, to find one in which a policy has a say.
+// The numbers of trial connections for invariant 8: after a settle, after a write to a switch, and for a Pod whose CNI
+// ADD has just returned. For each trial, up to drawsPerTrial random connections are generated, to find one that a
+// policy affects.
 const (
 	trialsPerSettle = 24
 	trialsPerEffect = 6
@@ -24,17 +25,18 @@ const (
 	drawsPerTrial   = 4
 )
 
-// AfterSettle tries connections of all Pods.
+// AfterSettle checks the policies with a random sample of connections from and to any Pod.
 func (c *Checker) AfterSettle() { c.Try(trialsPerSettle, nil) }
 
-// AtEffect tries connections of the Pods of a node whose switch was written to.
+// AtEffect checks the policies with a sample of connections from and to the Pods of n, if the write e has changed the
+// node's switch.
 func (c *Checker) AtEffect(n *sim.Node, e effects.Entry) {
 	if c.inUse && (e.Class == effects.Switch || e.Class == effects.Ports) {
 		c.Try(trialsPerEffect, func(s *sim.Source) bool { return s.Node == n })
 	}
 }
 
-// AtStart tries connections of the Pods whose ADD was just answered.
+// AtStart checks the policies with a sample of connections from and to each Pod whose CNI ADD has just returned.
 func (c *Checker) AtStart() {
 	c.starting = slices.DeleteFunc(c.starting, func(pod string) bool {
 		if c.world.PodRuns(pod) {
@@ -46,8 +48,9 @@ func (c *Checker) AtStart() {
 	})
 }
 
-// Try tries connections from and to the Pods that are wanted, all if that is nil. What is dropped is sent a
-// second time from the same port, as the first packet may have left something behind.
+// Try sends up to count random trial connections from and to the Pods that wanted accepts, or any Pod if wanted is nil.
+// A dropped connection is sent again from the same port before it is judged, because its first packet may have left
+// state behind.
 func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 	if !c.inUse || !c.world.CanPeek() {
 		return
@@ -68,7 +71,7 @@ func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 	for range count {
 		for range drawsPerTrial {
 			if f := c.drawFlow(subjects[c.trials.Draw(len(subjects))], all); f.To.IsValid() && c.isWorthTrying(f) {
-				// The network does not lead from outside to Pods.
+				// External hosts have no route to Pods.
 				if routed := c.maybeByService(f); f.From.Ext == nil || routed.To != f.To {
 					flows = append(flows, routed)
 					break
@@ -94,7 +97,7 @@ func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 	})
 }
 
-// DirectWay returns the way of a flow from a Pod or a node straight to a Pod, and nil for any other flow.
+// DirectWay returns WayOf(f) if f goes from a Pod or a node directly to a Pod's address, and nil otherwise.
 func (c *Checker) DirectWay(f sim.Flow) *netpol.Way {
 	if f.From.Node == nil || c.cluster.PodAt(f.To) == "" {
 		return nil
@@ -103,7 +106,8 @@ func (c *Checker) DirectWay(f sim.Flow) *netpol.Way {
 	return &way
 }
 
-// drawFlow draws a connection from or to a Pod. Its address is invalid if there is none.
+// drawFlow generates a random connection between pod and a Pod in all, a node or an external host, in either direction.
+// The flow's To is invalid if the chosen pair cannot connect.
 func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
 	other, nodes, hosts := all[c.trials.Draw(len(all))], c.world.Nodes(), c.world.Externals()
 	switch c.trials.Draw(8) {
@@ -140,12 +144,13 @@ func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
 	_, _ = fmt.Sscanf(ports[c.trials.Draw(len(ports))], "%s %d", &proto, &f.Port)
 	f.Proto = map[string]uint8{"tcp": packet.ProtoTCP, "udp": packet.ProtoUDP, "sctp": packet.ProtoSCTP}[proto]
 	if c.trials.Draw(8) == 0 {
-		f.Port++ // nobody need listen: a refusal shows that it came through
+		f.Port++ // the port need not be open: a rejection shows that the connection arrived
 	}
 	return f
 }
 
-// isWorthTrying reports whether a policy has a say in a connection, or may have had one a moment ago.
+// isWorthTrying reports whether a policy may affect f, according to a current or earlier run of the agents. It also
+// accepts a small random share of the other flows.
 func (c *Checker) isWorthTrying(f sim.Flow) bool {
 	x := connectionOf(f.From.AddrTo(f.To), netip.AddrPortFrom(f.To, f.Port), f.Proto)
 	x.From.Pod, x.To.Pod = f.From.Pod, c.cluster.PodAt(f.To)
@@ -163,7 +168,8 @@ func (c *Checker) isWorthTrying(f sim.Flow) bool {
 	return c.trials.Draw(2*drawsPerTrial) == 0
 }
 
-// maybeByService sends some flows to a Service that may lead to their Pod, and those from outside all.
+// maybeByService may redirect f, a flow to a Pod, to a ClusterIP or NodePort of a Service that selects the Pod. It
+// tries this for all flows from external hosts, and for a random third of the others.
 func (c *Checker) maybeByService(f sim.Flow) sim.Flow {
 	pod := c.cluster.PodAt(f.To)
 	if pod == "" || (f.From.Ext == nil && c.trials.Draw(3) != 0) {

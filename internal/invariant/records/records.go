@@ -1,5 +1,6 @@
-// Package records checks that the nodes' records say what a probe has experienced (invariant 13). It uses only the
-// agents' answers, and what the simulated client and server saw.
+// Package records checks that the agents' connection records (the flow log) match the actual result of each probe
+// (invariant 13). It uses only the records that the agents return, and the observations of the simulated client and
+// server. Start with Checker.Recording.
 package records
 
 import (
@@ -30,22 +31,23 @@ import (
 var recordRule = invariant.NewRule(13, "records",
 	"The nodes of a probe's client and server have exactly one record of it, which says what it has experienced.")
 
-// reusedPort is why a probe may have no record: a node may treat it as an earlier connection.
+// reusedPort is the reason for skipping a probe whose source port was used before. A node may treat the probe as the
+// earlier connection, and create no record.
 const reusedPort invariant.Reason = "reused-port"
 
-// New returns a checker.
+// New returns a Checker that reports to j.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j}
 }
 
-// Checker checks the records of one world.
+// Checker checks the connection records of the agents in one world.
 type Checker struct {
 	world   *sim.World
 	cluster *history.Cluster
 	trials  *trials.Sender
 	judge   *invariant.Judge
-	// portLastUsed has when a client port was last used with a protocol. A node may treat another connection from that port as
-	// the same one, also if a new Pod has the address.
+	// portLastUsed holds the time at which each client address and port was last used. A node may treat a later
+	// connection from that port as the same connection, even if a new Pod has the address.
 	portLastUsed map[clientPort]time.Duration
 }
 
@@ -54,7 +56,8 @@ type clientPort struct {
 	at    netip.AddrPort
 }
 
-// Recording is called before a probe is sent, and returns the function to call with its result.
+// Recording must be called before the probe f is sent. The caller passes the probe's result to the returned function,
+// which checks the records that the nodes have created in between.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	events := c.world.Events()
 	before := map[string]record.Page{}
@@ -79,7 +82,7 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 			}
 			p, err := n.Connections(record.Query{}.Following(&first))
 			x.byNode[n.Name()] = p.Records
-			// A node that must record has to do so, whatever its agent says about that.
+			// If the settings require records, expect them even if the agent reports that it is not recording.
 			records := first.Recording || c.world.Options().FlowLog == config.FlowLogAll
 			x.recordsDenials[n.Name()] = err == nil && n.Switch().Counters().Metered == metered[n.Name()] && n.Unquiet() == ""
 			x.recordsAll[n.Name()] = x.recordsDenials[n.Name()] && records && n.Idle()
@@ -107,12 +110,14 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	}
 }
 
-// shouldBeRecorded reports whether a policy has denied the probe, or a Pod takes part in it while all nodes record.
+// shouldBeRecorded reports whether the probe needs a record: a policy has denied it, or it has arrived, involves a Pod,
+// and the flow log is set to record all connections.
 func (x *probeRecords) shouldBeRecorded() bool {
 	withPod := x.flow.From.Pod != "" || x.checker.cluster.PodAt(x.result.To) != ""
 	return x.result.Denied != nil || (x.result.Arrived && withPod && x.checker.world.Options().FlowLog == config.FlowLogAll)
 }
 
+// usePort records a use of p, and reports whether p is fresh: no node can still have an entry from an earlier use.
 func (c *Checker) usePort(p clientPort) bool {
 	const longerThanAnyEntry = 25 * time.Hour
 	if c.portLastUsed == nil {
@@ -131,17 +136,19 @@ func recordLines(list []record.Record) (text string) {
 	return text
 }
 
-// probeRecords is a probe, with the records that each node has made while it was sent.
+// probeRecords holds a probe, its result, and the records that each node has created while it was sent.
 type probeRecords struct {
 	checker *Checker
 	flow    sim.Flow
 	result  sim.Result
 	client  netip.Addr
-	fresh   bool
-	// counted is set once a node had to have exactly one record.
+	// fresh is set if the probe's source port was chosen automatically and has not been used recently.
+	fresh bool
+	// counted is set once the probe was checked on a node that must have exactly one record of it.
 	counted bool
 	byNode  map[string][]record.Record
-	// recordsDenials has the quiet nodes whose meters have dropped nothing. Those in complete also record allowed connections.
+	// recordsDenials holds the nodes that must have recorded a denial: they are quiet, and their meters have dropped
+	// nothing. recordsAll is the subset that must also have recorded an allowed connection.
 	recordsDenials, recordsAll map[string]bool
 }
 
@@ -154,7 +161,8 @@ func (x *probeRecords) judge() (node, why string) {
 	return "", ""
 }
 
-// checkAnyNode checks what holds for any node: it has no record twice, and none that contradicts the probe.
+// checkAnyNode checks that n has no duplicate record, and none that contradicts the probe. It describes the first
+// problem, or returns "".
 func (x *probeRecords) checkAnyNode(n *sim.Node) string {
 	list := x.byNode[n.Name()]
 	for i, r := range list {
@@ -179,8 +187,8 @@ func (x *probeRecords) checkAnyNode(n *sim.Node) string {
 	return ""
 }
 
-// wrongNames checks a record against the objects of the API. A NetworkPolicy that it names must select the Pod at that
-// end.
+// wrongNames checks the workload and the policies that r names against the API server, and describes the first problem
+// or returns "". Each NetworkPolicy must select the Pod to which the record's direction applies.
 func (x *probeRecords) wrongNames(r *record.Record) string {
 	end := r.Server
 	if r.Direction == "egress" {
@@ -217,8 +225,9 @@ func (x *probeRecords) wrongNames(r *record.Record) string {
 	return ""
 }
 
-// onlyRecord returns the only record of a node that matches. A probe can release the packets of earlier ones that have waited
-// for a neighbour, so records with another client port count only if a translation may have changed the port.
+// onlyRecord returns the single record of n for which match is true, or a message if there is not exactly one. A probe
+// can release packets of earlier probes that have waited for a neighbour. Records with another client port therefore
+// count only if none has the probe's port, as after NAT.
 func (x *probeRecords) onlyRecord(n *sim.Node, match func(*record.Record) bool) (found *record.Record, why string) {
 	x.counted = true
 	list := slices.DeleteFunc(slices.Clone(x.byNode[n.Name()]), func(r record.Record) bool { return !match(&r) })
@@ -232,7 +241,8 @@ func (x *probeRecords) onlyRecord(n *sim.Node, match func(*record.Record) bool) 
 	return &list[0], ""
 }
 
-// checkClientNode checks the node of a Pod whose connection has arrived, or was dropped by another node's policies.
+// checkClientNode checks the record on n if n is the node of the client Pod, and the connection has arrived or was
+// denied by another node. It describes the problem, or returns "".
 func (x *probeRecords) checkClientNode(n *sim.Node) string {
 	f := x.flow
 	left := x.result.Arrived || (x.result.Denied != nil && x.result.Denied.Node != n.Name())
@@ -275,7 +285,8 @@ func (x *probeRecords) checkClientNode(n *sim.Node) string {
 	return ""
 }
 
-// checkServerNode checks the node of a Pod that a connection has arrived at.
+// checkServerNode checks the record on n if the connection has arrived at a Pod on n. It describes the problem, or
+// returns "".
 func (x *probeRecords) checkServerNode(n *sim.Node) string {
 	if !x.recordsAll[n.Name()] || !x.fresh || !x.result.Arrived || !x.isFirstAddress(x.result.Backend, x.result.To) ||
 		(x.result.Backend == x.flow.From.Pod && x.flow.To == x.client) {
@@ -306,7 +317,8 @@ func (x *probeRecords) checkServerNode(n *sim.Node) string {
 	return ""
 }
 
-// checkDenyingNode checks the node whose policies have dropped a connection. It records that even if it is not observed.
+// checkDenyingNode checks the record on n if the policies of n have dropped the connection. A node records denials even
+// if it does not record allowed connections. It describes the problem, or returns "".
 func (x *probeRecords) checkDenyingNode(n *sim.Node) string {
 	d := x.result.Denied
 	if d == nil || d.Node != n.Name() || x.result.Arrived || !x.fresh || !x.recordsDenials[n.Name()] {
@@ -323,7 +335,8 @@ func (x *probeRecords) checkDenyingNode(n *sim.Node) string {
 	return why
 }
 
-// isFirstAddress reports whether an address is that of a running Pod's first interface, and of no other Pod.
+// isFirstAddress reports whether pod is running, has the address a on its first interface, and has not been changed by
+// a command.
 func (x *probeRecords) isFirstAddress(pod string, a netip.Addr) bool {
 	if !slices.Contains(x.checker.world.RunningPods(), pod) {
 		return false
@@ -332,7 +345,7 @@ func (x *probeRecords) isFirstAddress(pod string, a netip.Addr) bool {
 	return err == nil && s.Pod == pod && s.Addr(a.Is6()) == a && !x.checker.world.Tampered(pod)
 }
 
-// isMachineOrService reports whether an address is a node's or a Service's.
+// isMachineOrService reports whether a belongs to a node or a Service, or is in the Service CIDR.
 func (c *Checker) isMachineOrService(a netip.Addr) bool {
 	return len(c.world.Holders(a)) > 0 || invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, a) ||
 		slices.ContainsFunc(c.trials.Targets(), func(t trials.Target) bool { return t.At.Addr() == a })
@@ -348,9 +361,10 @@ func (c *Checker) serviceWith(a netip.Addr) string {
 	return ""
 }
 
-// AgainstConntrack compares a node's records with the entries of the zones in which its switch translates Services.
-// Each entry needs exactly one record, and each record of a delivered connection that is newer than a time needs an
-// entry. The dialled addresses are not compared where the host has replaced them before the switch.
+// AgainstConntrack compares a node's connection records with the conntrack entries of the zones in which its switch
+// translates Services, and describes each mismatch. Each entry needs exactly one record. Each record of a delivered
+// connection with a time after newer needs an entry. The dialled address is not compared if the host has replaced it
+// before the packet reached the switch.
 func AgainstConntrack(records []record.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
 	matches := func(r *record.Record, e *datapath.ConntrackEntry) bool {
 		server := netip.AddrPortFrom(r.Server.Address, r.Port)

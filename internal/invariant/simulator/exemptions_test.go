@@ -19,7 +19,7 @@ const root = "../../.."
 
 var update = flag.Bool("update", false, "write the rules and exemptions into scenarios/check/README.md")
 
-// An exemption that its scenario does not need may be too wide, or no longer true.
+// The scenario of each exemption must fail without it. Otherwise the exemption may be too broad, or obsolete.
 func TestEachExemptionIsNeeded(t *testing.T) {
 	for _, e := range invariant.Exemptions() {
 		if e.Backend != "" {
@@ -44,7 +44,8 @@ func TestEachExemptionIsNeeded(t *testing.T) {
 	}
 }
 
-// The shrinker writes a finding's Want into the last probe, which would then fail for another reason.
+// Only the finding of a probe may have a Want. The shrinker writes it into the last probe, which would otherwise fail
+// for an unrelated reason.
 func TestOnlyProbesHaveAWant(t *testing.T) {
 	f := parse(t, filepath.Join(root, "scenarios/encryption/new-key-unheard.scenario"))
 	run := fuzz.Do(f, fuzz.RunOptions{Seed: 1, Without: "endpoint-unheard"})
@@ -134,7 +135,8 @@ func TestManualIsCurrent(t *testing.T) {
 	}
 }
 
-// towtank run does not judge a probe without an expectation, but a seed does.
+// These scenarios have probes without an expectation. Only the fuzzer judges such probes, so this test runs them with
+// the fuzzer instead of towtank run.
 func TestProbesThatTheJudgeAccepts(t *testing.T) {
 	for _, name := range []string{"fragment-to-a-load-balancer", "flow-stays-with-a-draining-endpoint"} {
 		f := parse(t, filepath.Join(root, "scenarios/check/testdata", name+".scenario"))

@@ -1,5 +1,5 @@
-// Package simulator applies all rules to a simulated world. It passes the world's events to each family of rules, and
-// says when they check.
+// Package simulator applies all rules to a simulated world. It passes the world's events to the checker of each family
+// of rules, and decides when each checker runs. Start with New and Checker.AfterSettle.
 package simulator
 
 import (
@@ -20,7 +20,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Checker checks one world. It is for one goroutine, as the world is.
+// Checker applies all rules to one world. Like the world, it is not safe for concurrent use.
 type Checker struct {
 	Cluster     *history.Cluster
 	Judge       *invariant.Judge
@@ -36,20 +36,21 @@ type Checker struct {
 	tenants *addresses.Tenants
 	records *records.Checker
 
-	effectCounts   map[*sim.Node]int // as of the last step
-	maxDryRestarts int               // how many agents the next settle may restart dry
-	lastChecked    worldVersion      // of the last AfterSettle
+	effectCounts   map[*sim.Node]int // each node's number of effects at the last AtStep
+	maxDryRestarts int               // the number of dry restarts that the next AfterSettle may try, if more than one
+	lastChecked    worldVersion      // the version that the last AfterSettle has checked
 }
 
-// worldVersion changes whenever anything happens in the world.
+// worldVersion is a comparable value that changes whenever anything happens in the world.
 type worldVersion struct {
 	events       uint64
 	handVersions int
-	unquiet      string // why each node is not quiet: one that is again has not heard yet what it missed
-	valid        bool
+	// each node's reason for not being quiet; a node that has just become quiet may still miss events
+	unquiet string
+	valid   bool
 }
 
-// New returns a checker that gets the frames and events of a world from now on. The caller sets World.AfterEffect.
+// New returns a Checker, and registers it for the frames and events of w. The caller must set World.AfterEffect.
 func New(w *sim.World, j *invariant.Judge) *Checker {
 	h := history.New(w)
 	sender := trials.NewSender(h, j)
@@ -98,7 +99,7 @@ func (c *Checker) arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	}
 }
 
-// AtStep checks what must hold after every write of any agent.
+// AtStep checks the rules that must hold after every write of an agent, and returns the failures.
 func (c *Checker) AtStep() []invariant.Result {
 	c.answers.FollowDelays(false)
 	for _, n := range c.world.Nodes() {
@@ -116,7 +117,8 @@ func (c *Checker) AtStep() []invariant.Result {
 	return c.takeWithoutWant()
 }
 
-// takeWithoutWant returns failures that are not about a scenario's probe, and so say nothing about what one should expect.
+// takeWithoutWant returns the collected failures with their Want cleared. These failures are not about a probe of the
+// scenario, so they must not suggest an expectation for one.
 func (c *Checker) takeWithoutWant() []invariant.Result {
 	results := c.Judge.Take()
 	for i := range results {
@@ -125,7 +127,8 @@ func (c *Checker) takeWithoutWant() []invariant.Result {
 	return results
 }
 
-// AfterStep notes what a step of a scenario has changed, before time passes.
+// AfterStep records the faults and changes that a step of a scenario has caused. It must be called before time
+// advances.
 func (c *Checker) AfterStep() {
 	c.Cluster.AfterStep()
 	c.owners.AfterStep()
@@ -161,7 +164,8 @@ func (c *Checker) worldVersion() worldVersion {
 	return now
 }
 
-// Recording is called before a probe is sent, and returns the function to call with its result.
+// Recording must be called before the probe f is sent. The caller passes the probe's result to the returned function,
+// which checks the nodes' connection records (invariant 13).
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.records.Recording(f) }
 
 // lastProbe returns the observation of the probe that the world has sent last.
@@ -169,7 +173,8 @@ func (c *Checker) lastProbe(f sim.Flow, r sim.Result) trials.Observation {
 	return trials.Observation{Flow: f, Result: r, Journey: c.world.LastJourney()}
 }
 
-// Awaited judges the last probe, which has waited until the agent sent its first packet again.
+// Awaited checks the rules for domain names against the last probe, f, with the result r. That probe has waited until
+// the agent resent its first packet.
 func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
 	if c.world.AfterEffect != nil {
 		c.answers.Awaited(c.lastProbe(f, r))
@@ -193,7 +198,8 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 	return c.Judge.Take()
 }
 
-// End checks invariant 6. Unless keep is set, it deletes everything in the world.
+// End deletes all objects, checks that nothing is left on the nodes (invariant 6), and returns the failures. If keep is
+// set, it only returns the failures that are still pending.
 func (c *Checker) End(keep bool) []invariant.Result {
 	return append(node.End(c.Cluster, c, keep), c.takeWithoutWant()...)
 }

@@ -23,8 +23,8 @@ func parse(t *testing.T, name string) *lang.File {
 	return f
 }
 
-// The files in testdata/fails imitate bugs of the agent. Those in testdata/passes have mistakes of their author, which
-// are no business of the invariants.
+// The scenarios in testdata/fails imitate bugs of the agent, and must violate an invariant. The scenarios in
+// testdata/passes are misconfigured by their author, which the invariants must not report.
 func TestVerdicts(t *testing.T) {
 	names, err := filepath.Glob("testdata/*/*.scenario")
 	if err != nil || len(names) == 0 {

@@ -1,4 +1,5 @@
-// Package trials chooses test connections and sends them. They leave no trace in the cluster.
+// Package trials chooses and sends trials: test connections that a rule opens on its own, in addition to the probes of
+// the scenario. The world rolls back their effects, so they leave no state in the cluster. Start with Sender.Peek.
 package trials
 
 import (
@@ -11,19 +12,20 @@ import (
 	"towtank/sim/packet"
 )
 
-// WireMTU is the length of the longest packet between the nodes, in bytes.
+// WireMTU is the MTU of the network between the nodes, in bytes.
 const WireMTU = 1500
 
-// Observation is a new connection and what it has experienced.
+// Observation is a new connection together with its result and the path that its packets took.
 type Observation struct {
 	Flow    sim.Flow
 	Result  sim.Result
 	Journey journey.Journey
-	// Retries is how many packets before this one were lost because a switch had to ask for a tunnel neighbour.
+	// Retries is the number of earlier attempts that were lost because a switch first had to resolve a tunnel
+	// neighbour.
 	Retries int
 }
 
-// Sender sends the trials of one world.
+// Sender sends trial connections in one world, and provides the random numbers for choosing them.
 type Sender struct {
 	cluster     *history.Cluster
 	judge       *invariant.Judge
@@ -31,11 +33,11 @@ type Sender struct {
 	sending     bool
 }
 
-// NewSender returns a sender. If it cannot send a trial, it reports that to the judge.
+// NewSender returns a Sender that reports to j if a trial cannot be sent.
 func NewSender(c *history.Cluster, j *invariant.Judge) *Sender { return &Sender{cluster: c, judge: j} }
 
-// Draw returns a number below n, by SplitMix64. Trials do not use the world's random numbers, which would change the
-// run.
+// Draw returns a pseudo-random number in [0, n), using SplitMix64. Trials do not use the world's random numbers,
+// because that would change the run.
 func (s *Sender) Draw(n int) int {
 	s.randomState += 0x9e3779b97f4a7c15
 	z := (s.randomState ^ s.randomState>>30) * 0xbf58476d1ce4e5b9
@@ -43,18 +45,19 @@ func (s *Sender) Draw(n int) int {
 	return int((z ^ z>>31) % uint64(n))
 }
 
-// Sending reports whether trials are under way.
+// Sending reports whether a call of Peek is in progress.
 func (s *Sender) Sending() bool { return s.sending }
 
-// Prober sends the trials of one Peek. Each finds what the earlier ones have left.
+// Prober sends trial connections during one call of Sender.Peek. Each trial sees the state, such as conntrack entries,
+// that the earlier trials of that call have left.
 type Prober struct {
 	world *sim.World
 	probe func(sim.Flow) (sim.Result, error)
 	fail  func(error)
 }
 
-// Peek calls f, and then undoes what its trials have done. An error is a failure of the rule. It does nothing on a real
-// switch, which cannot undo that.
+// Peek calls f with a Prober, and then rolls back the effects of the trials that f has sent. An error in sending counts
+// as a failure of rule. With a real switch, which cannot roll back, Peek does not call f.
 func (s *Sender) Peek(rule *invariant.Rule, f func(Prober)) {
 	w := s.cluster.World
 	if !w.CanPeek() {
@@ -69,7 +72,8 @@ func (s *Sender) Peek(rule *invariant.Rule, f func(Prober)) {
 	}
 }
 
-// Send opens a connection, and reports whether that was possible.
+// Send opens the connection f and returns its observation. It returns false if f could not be sent at all; a connection
+// that is dropped or rejected still returns true.
 func (p Prober) Send(f sim.Flow) (Observation, bool) {
 	r, err := p.probe(f)
 	if err != nil {
@@ -78,8 +82,8 @@ func (p Prober) Send(f sim.Flow) (Observation, bool) {
 	return Observation{Flow: f, Result: r, Journey: p.world.LastJourney()}, err == nil
 }
 
-// Insist is Send for a client that retransmits. It does so only after a switch has asked for a tunnel neighbour, and
-// only once for each switch and neighbour. It keeps its port, because another port may lead to another endpoint.
+// Insist is like Send, but retransmits if a switch has dropped the packet to resolve a tunnel neighbour. It retries
+// once for each switch and neighbour. A retry keeps the source port, because another port may lead to another endpoint.
 func (p Prober) Insist(f sim.Flow) (Observation, bool) {
 	type request struct {
 		node      string
@@ -98,17 +102,18 @@ func (p Prober) Insist(f sim.Flow) (Observation, bool) {
 		o, ok = p.Send(again)
 	}
 	if ok && o.Result.Verdict == sim.OK && !o.Result.To.IsValid() {
-		o, ok = p.Send(f) // a packet that had waited on the way was answered, and it is not known by whom
+		o, ok = p.Send(f) // a queued earlier packet got the reply, so the server is unknown
 	}
 	o.Flow = f
 	o.Retries = len(requested)
 	return o, ok
 }
 
-// Refuse sends a datagram from a client that answers the reply with an ICMP error. It reports whether the error has
-// reached the server. The journey is that of the error. It insists as Insist does.
+// Refuse sends the datagram f from a client that responds to the reply with an ICMP error. delivered reports whether
+// the error reached the server, and o.Journey is the path of the error. ok is false if f could not be sent. Refuse
+// retries if a switch has dropped a packet to resolve a tunnel neighbour.
 func (p Prober) Refuse(f sim.Flow) (o Observation, delivered, ok bool) {
-	const maxAttempts = 4 // the request, the reply and the error may each lack one
+	const maxAttempts = 4 // the request, the reply and the error may each lack a tunnel neighbour
 	for retries := range maxAttempts {
 		r, arrived, err := p.world.Refused(f)
 		if err != nil {
@@ -124,13 +129,15 @@ func (p Prober) Refuse(f sim.Flow) (o Observation, delivered, ok bool) {
 	return o, delivered, true
 }
 
-// LacksNeighbour reports whether a userspace switch has dropped the packet to ask for a tunnel neighbour.
+// LacksNeighbour reports whether a userspace switch has dropped the packet because it first had to resolve the MAC
+// address of the tunnel's next hop.
 func (o *Observation) LacksNeighbour() bool {
 	_, lacks := o.Journey.End.(packet.NoTunnelNeighbour)
 	return lacks && o.Result.Verdict == sim.Drop
 }
 
-// Retry returns the observation of a scenario's probe, or of a retransmission if the probe lacked a tunnel neighbour.
+// Retry returns o, unless the probe that o describes was dropped for lack of a tunnel neighbour. In that case it
+// repeats the probe as a trial, and returns the new observation.
 func (s *Sender) Retry(rule *invariant.Rule, o Observation) Observation {
 	if !o.LacksNeighbour() {
 		return o
@@ -148,7 +155,7 @@ func (s *Sender) Retry(rule *invariant.Rule, o Observation) Observation {
 	return o
 }
 
-// Ping returns an echo request.
+// Ping returns the flow of an ICMP or ICMPv6 echo request, according to the family of to.
 func Ping(from *sim.Source, to netip.Addr) sim.Flow {
 	if to.Is6() {
 		return sim.Flow{From: from, To: to, Proto: packet.ProtoICMPv6}

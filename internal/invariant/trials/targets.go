@@ -12,28 +12,32 @@ import (
 	"towtank/sim/packet"
 )
 
-// Target is an address and port of a Service, or one that no Service has.
+// Target is a destination for a trial connection: an address and port of a Service, or a similar address and port that
+// no Service serves.
 type Target struct {
 	At    netip.AddrPort
 	Proto uint8
-	Node  string // of a NodePort: whose address it is
-	Inner bool   // a ClusterIP: of no use outside the cluster
-	// Each is set for a port of a Service on an address that a machine may have: each node takes it out of what it
-	// sends itself, wherever the address is.
+	Node  string // for a NodePort, the node that has the address
+	Inner bool   // the address is in the range of ClusterIPs, so external clients cannot use it
+	// Each is set for a Service port on an address that a machine may also have. Every node intercepts its own
+	// connections to such a port, regardless of which machine has the address.
 	Each bool
 }
 
-// Host is a node and the addresses by which the others reach it.
+// Host is the name of a node and the addresses at which other machines reach it.
 type Host struct {
 	Name  string
 	Addrs []netip.Addr
 }
 
-// Unserved is a port that no Service of a scenario has.
+// Unserved is a port number that no Service in a scenario uses.
 const Unserved = 9
 
-// Targets lists what can be dialled: every port of every Service on each of its addresses, on each address also a port
-// that no Service has, and in each Service network an address that no Service has.
+// Targets lists the destinations for trial connections to Services:
+//   - every port of every Service, on each address of the Service
+//   - the port Unserved on each of these addresses
+//   - every NodePort, on each address of nodes
+//   - one unused address in each of the Service CIDRs cidrs
 func Targets(c invariant.Cluster, nodes []Host, cidrs []netip.Prefix) []Target {
 	var out []Target
 	used := map[netip.Addr]bool{}
@@ -87,7 +91,7 @@ func Targets(c invariant.Cluster, nodes []Host, cidrs []netip.Prefix) []Target {
 	return out
 }
 
-// Targets lists what can be dialled now, with each node port on the loopback address too.
+// Targets returns the result of the function Targets for the current cluster, and adds each NodePort on 127.0.0.1.
 func (s *Sender) Targets() []Target {
 	var nodes []Host
 	for _, n := range s.cluster.World.Nodes() {
@@ -110,7 +114,8 @@ func (s *Sender) Targets() []Target {
 	return out
 }
 
-// Clients lists the settled nodes, their Pods, and the external hosts.
+// Clients lists the possible sources of trial connections: the settled nodes, their running Pods, and the external
+// hosts.
 func (s *Sender) Clients() (out []*sim.Source) {
 	w := s.cluster.World
 	for _, pod := range s.cluster.Running() {
