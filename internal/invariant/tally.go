@@ -64,8 +64,8 @@ func (c *Count) observedOnSettledNodes() int {
 }
 
 func (c *Count) add(other *Count) {
-	c.Passed = c.Passed + other.Passed
-	c.Failed = c.Failed + other.Failed
+	c.Passed += other.Passed
+	c.Failed += other.Failed
 	c.Exempt.addAll(other.Exempt)
 	c.Unjudged.addAll(other.Unjudged)
 }

@@ -240,9 +240,9 @@ func (s *snapshot) checkSpread() {
 		}
 		for _, n := range spread {
 			if addresses[nodes] >= minAddressesPerNode*len(names) && held[n] == 0 {
-				s.judge.Decide(placeRule,
-					placementFailure("%s has none of the %d Egress IPs that are to spread over %s", n, addresses[nodes],
-						nodes))
+				failure := placementFailure("%s has none of the %d Egress IPs that are to spread over %s",
+					n, addresses[nodes], nodes)
+				s.judge.Decide(placeRule, failure)
 			}
 		}
 	}

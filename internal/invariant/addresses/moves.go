@@ -8,6 +8,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/internal/invariant"
 	"towtank/internal/invariant/history"
@@ -48,6 +49,7 @@ func (c *Moves) AfterSettle() {
 	c.recordHoldings()
 }
 
+// holding describes the holder of an Egress IP, and the Egress, at the last settle.
 type holding struct {
 	holder            *sim.Node
 	life, handVersion int
@@ -92,13 +94,22 @@ func (c *Moves) recordHoldings() {
 		eg := o.(*v1beta1.Egress)
 		ip, err := netip.ParseAddr(eg.Spec.EgressIP)
 		n := c.world.Node(eg.Status.EgressNode)
-		if err != nil || eg.Spec.ExternalIPPool == "" || n == nil || n.Unquiet() != "" || !n.Idle() ||
-			!slices.Equal(c.world.Holders(ip), []string{n.Name()}) ||
+		if err != nil || eg.Spec.ExternalIPPool == "" || n == nil {
+			continue
+		}
+		if n.Unquiet() != "" || !n.Idle() {
+			continue
+		}
+		if !slices.Equal(c.world.Holders(ip), []string{n.Name()}) ||
 			slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
 			continue
 		}
-		t := &holding{holder: n, life: n.Life(), handVersion: n.HandVersion(), egress: eg.Name, generation: eg.Generation}
-		if o := c.world.Options(); o.Datapath == "system" && o.Traffic != "noEncap" {
+		t := &holding{
+			holder: n, life: n.Life(), handVersion: n.HandVersion(),
+			egress: eg.Name, generation: eg.Generation,
+		}
+		options := c.world.Options()
+		if options.Datapath == invariant.KernelDatapath && config.Traffic(options.Traffic) != config.NoEncap {
 			t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
 				return e.Proto != packet.ProtoTCP || !e.Replied || e.ReplyDst.Addr() != ip ||
 					c.cluster.ExternalAt(e.ReplySrc.Addr()) == nil

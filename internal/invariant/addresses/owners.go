@@ -221,7 +221,8 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	var inputs any
 	switch o := e.Object.(type) {
 	case *corev1.Node:
-		inputs = []any{o.UID, o.Labels, o.Annotations["node.antrea.io/max-egress-ips"], isCordoned(o), o.Status.Addresses}
+		maxEgressIPs := o.Annotations["node.antrea.io/max-egress-ips"]
+		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), o.Status.Addresses}
 	case *v1beta1.Egress:
 		inputs = []any{o.UID, o.Spec, slices.ContainsFunc(o.Status.Conditions, isNodeCondition)}
 	case *v1beta1.ExternalIPPool:

@@ -63,7 +63,8 @@ func tenantOf(object any) (t tenant, ok bool) {
 		})
 		return t, true
 	case *corev1.Service:
-		t = tenant{uid: o.UID, name: "Service " + o.Namespace + "/" + o.Name, requested: []string{o.Spec.LoadBalancerIP}}
+		t = tenant{uid: o.UID, name: "Service " + o.Namespace + "/" + o.Name}
+		t.requested = []string{o.Spec.LoadBalancerIP}
 		a := v1beta1.EgressAddress{Pool: o.Annotations["service.antrea.io/external-ip-pool"], IP: o.Spec.LoadBalancerIP}
 		if ip, _ := reference.BalancerOf(o); ip.IsValid() && (a.IP == "" || a.IP == ip.String()) {
 			a.IP = ip.String()
@@ -93,15 +94,19 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 	ends := func(ip netip.Addr, l lease) bool {
 		switch {
 		case isPool:
-			return (pool.Name == l.pool && !kube.PoolContains(pool, ip)) || (pool.Name != l.pool &&
-				kube.PoolContains(pool, ip))
+			// The lease's pool has lost the address, or another pool has gained it.
+			if pool.Name == l.pool {
+				return !kube.PoolContains(pool, ip)
+			}
+			return kube.PoolContains(pool, ip)
 		case t.uid != l.uid:
 			return false
 		case e.Type == kube.Deleted || l.index >= len(t.addresses):
 			return true
 		}
 		a := t.addresses[l.index]
-		return a.Pool != l.pool || (a.IP != "" && a.IP != ip.String() && slices.Contains(t.requested, a.IP))
+		requestsOther := a.IP != "" && a.IP != ip.String() && slices.Contains(t.requested, a.IP)
+		return a.Pool != l.pool || requestsOther
 	}
 	var ended []netip.Addr
 	for ip, l := range c.leases { //determinism:ignore it is a set
@@ -165,9 +170,8 @@ func (c *Tenants) AfterSettle() {
 			c.judge.Pass(tenantRule)
 		case has != "":
 			delete(c.leases, ip)
-			c.judge.Decide(tenantRule, invariant.Failf("", "%s has %s in place of %s, which it has not given "+
-				"up", l.name,
-				has, ip))
+			failure := invariant.Failf("", "%s has %s in place of %s, which it has not given up", l.name, has, ip)
+			c.judge.Decide(tenantRule, failure)
 		}
 	}
 	for _, t := range all {

@@ -226,7 +226,8 @@ func atLeast(kilobits uint32, quantity string) bool {
 }
 
 func (a *Attempt) lackedTunnel() bool {
-	if a.cluster.World.Options().Traffic != "noEncap" || !a.stayedOnNode() || !a.Journey.EndedInSwitch() {
+	traffic := config.Traffic(a.cluster.World.Options().Traffic)
+	if traffic != config.NoEncap || !a.stayedOnNode() || !a.Journey.EndedInSwitch() {
 		return false
 	}
 	return slices.ContainsFunc(a.leaving().IPs, func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().Holds(ip) })
@@ -267,8 +268,9 @@ func (a *Attempt) metCapturedHost() bool {
 // source.
 func (a *Attempt) repliedToCapturedNode() bool {
 	client, last := a.Flow.From.Node, a.cluster.World.Node(a.Journey.At())
-	if client == nil || a.Flow.From.Pod != "" || last == nil || last == client || !a.Result.Arrived ||
-		!a.Journey.EndedInSwitch() {
+	fromNode := client != nil && a.Flow.From.Pod == ""
+	endedOnOtherNode := last != nil && last != client
+	if !fromNode || !endedOnOtherNode || !a.Result.Arrived || !a.Journey.EndedInSwitch() {
 		return false
 	}
 	source := client.Netns().SourceTo(a.Flow.To)
@@ -326,9 +328,10 @@ func (a *Attempt) wasUnrefusedFragment() bool {
 	from, awaited := a.Flow.From, a.Journey.AwaitedNeighbour()
 	_, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour)
 	o := a.cluster.World.Options()
-	byHost := awaited == a.Flow.To && o.NoProxyAll && o.Datapath != "system" && a.Flow.Size > podMTU(a.cluster.World)
+	userspace := o.Datapath != invariant.KernelDatapath
+	byHost := awaited == a.Flow.To && o.NoProxyAll && userspace && a.Flow.Size > podMTU(a.cluster.World)
 	wentOn := from.Pod != "" && (byHost ||
 		(inTunnel && slices.Contains(a.cluster.View(from.Node).LeavesFor(from.Pod, a.Flow.To).IPs, awaited)))
-	return a.Flow.Size > 0 && !a.Flow.DF && (a.Journey.EndedInSwitch() || wentOn) && a.dial != nil &&
-		a.dial.Answer.Allows(reference.Reject)
+	mayFragment := a.Flow.Size > 0 && !a.Flow.DF
+	return mayFragment && (a.Journey.EndedInSwitch() || wentOn) && a.dial != nil && a.dial.Answer.Allows(reference.Reject)
 }

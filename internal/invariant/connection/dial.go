@@ -90,9 +90,8 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 	if len(a.Backends) > 0 {
 		want += fmt.Sprintf(" from one of %v", a.Backends)
 	}
-	failure := invariant.Failf(d.View.Node, "%s -> %s/%s: %s; %s: want %s", d.From, d.At, packet.ProtoName(d.Proto),
-		why,
-		a.Why, want)
+	failure := invariant.Failf(d.View.Node, "%s -> %s/%s: %s; %s: want %s",
+		d.From, d.At, packet.ProtoName(d.Proto), why, a.Why, want)
 	failure.Model = model
 	return failure
 }

@@ -177,8 +177,11 @@ func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 func (c *Checker) judgeSource(a *Attempt) {
 	from := a.Flow.From
 	r := a.Result
-	if from.Pod == "" || !r.Arrived || !r.To.IsValid() || c.cluster.PodNetwork(r.To) != nil ||
-		c.world.Node(c.cluster.MachineWith(r.To)) != nil || from.AddrTo(a.Flow.To) != from.Addr(r.To.Is6()) {
+	if from.Pod == "" || !r.Arrived || !r.To.IsValid() {
+		return
+	}
+	inCluster := c.cluster.PodNetwork(r.To) != nil || c.world.Node(c.cluster.MachineWith(r.To)) != nil
+	if inCluster || from.AddrTo(a.Flow.To) != from.Addr(r.To.Is6()) {
 		return
 	}
 	n := from.Node
@@ -216,7 +219,8 @@ func (c *Checker) judgeDelivery(a *Attempt) {
 		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
 			strings.Join(holders, " and ")))
 	case r.Arrived && r.Verdict != sim.OK && c.Thorough:
-		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, noteSuffix(r)))
+		what := fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, noteSuffix(r))
+		failure = c.egressFailure(a, a.Flow.To, what)
 	}
 	c.decide(egressCheck, a, failure)
 }

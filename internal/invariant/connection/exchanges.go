@@ -65,7 +65,10 @@ func (c *Checker) checkSameEndpoint(p *plan, a *Attempt) {
 	if fingerprint := c.endpointFingerprint(p, r.Backend); fingerprint != "" && !a.metUnsettledNode() {
 		c.exchanges[key] = exchange{a, c.world.Now(), fingerprint}
 	}
-	if !known || (!sticky && c.world.Now()-previous.at > maxExchangeIdle) || previous.fingerprint != c.endpointFingerprint(p, previous.Result.Backend) ||
+	if !known || (!sticky && c.world.Now()-previous.at > maxExchangeIdle) {
+		return
+	}
+	if previous.fingerprint != c.endpointFingerprint(p, previous.Result.Backend) ||
 		!slices.Contains(answer.Backends, netip.AddrPortFrom(previous.Result.To, previous.Result.Port)) {
 		return
 	}

@@ -48,8 +48,7 @@ func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.Conntr
 	var failure *invariant.Failure
 	if got := e.ReplyDst.Addr(); got != e.OrigSrc.Addr() && !slices.Contains(want, got) {
 		failure = invariant.Failf(n.Name(), "a kept connection of Pod %s to %s (protocol %d) leaves with %s; %s",
-			pod.Pod,
-			e.OrigDst, e.Proto, got, c.wantSource(pod, to))
+			pod.Pod, e.OrigDst, e.Proto, got, c.wantSource(pod, to))
 		failure.Model = "reference.View.LeavesFor"
 	}
 	c.judge.Decide(flushRule, failure)

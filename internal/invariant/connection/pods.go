@@ -77,7 +77,8 @@ func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trial
 			Proto: a.way.Proto}
 	}
 	var failure *invariant.Failure
-	reached := (r.Verdict == sim.OK && r.Backend == pod.Pod) || (r.Verdict == sim.Reject && !c.cluster.Listens(at, f.Proto))
+	answered := r.Verdict == sim.OK && r.Backend == pod.Pod
+	reached := answered || (r.Verdict == sim.Reject && !c.cluster.Listens(at, f.Proto))
 	if !reached {
 		failure = invariant.Failf(pod.Node.Name(), "%s, a host port of Pod %s: got %s from %q%s", a, pod.Pod, r.Verdict,
 			r.Backend, noteSuffix(r))

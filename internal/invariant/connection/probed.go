@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/agent/config"
 	"towtank/internal/invariant"
 	"towtank/internal/invariant/trials"
 	"towtank/sim"
@@ -70,7 +71,8 @@ func isPing(f sim.Flow) bool { return f.Proto == packet.ProtoICMP || f.Proto == 
 // fitsMTU reports whether the size of f is no obstacle: the packet fits the Pod MTU, or can be fragmented.
 func (c *Checker) fitsMTU(f sim.Flow) bool {
 	// A datagram without DF is fragmented by its sender, and in IPv4 again by the node at which it enters the cluster.
-	return f.Size <= podMTU(c.world) || (!f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4()))
+	mayFragment := !f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4())
+	return f.Size <= podMTU(c.world) || mayFragment
 }
 
 // podMTU returns the MTU of Pods: the smallest uplink MTU, minus the overhead of the tunnel and of WireGuard where they
@@ -80,9 +82,11 @@ func podMTU(w *sim.World) int {
 	for _, n := range w.Nodes() {
 		longest = min(longest, n.UplinkMTU())
 	}
-	if o := w.Options(); o.Traffic != "noEncap" && o.V6 {
+	options := w.Options()
+	tunnelled := config.Traffic(options.Traffic) != config.NoEncap
+	if tunnelled && options.V6 {
 		longest -= 70
-	} else if o.Traffic != "noEncap" {
+	} else if tunnelled {
 		longest -= 50
 	}
 	if slices.ContainsFunc(w.Nodes(), (*sim.Node).HasEncrypted) {

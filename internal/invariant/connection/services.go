@@ -207,7 +207,9 @@ func (c *Checker) tryServices() {
 // serviceAttempt returns the Attempt for o, a connection to a Service with the plan p and the expectation d.
 func (c *Checker) serviceAttempt(p *plan, d *Dial, o trials.Observation) *Attempt {
 	a := c.attempt(o)
-	a.dial, a.way.Entry, a.way.Kept = d, p.decider.Name(), d.Answer.Local || d.Itself
+	a.dial = d
+	a.way.Entry = p.decider.Name()
+	a.way.Kept = d.Answer.Local || d.Itself
 	if chosen := o.Journey.Translations; d.alternative != nil && len(chosen) > 0 && chosen[0].Node == o.Journey.Start {
 		a.dial = d.alternative
 		a.way.Entry = o.Journey.Start

@@ -29,7 +29,7 @@ type answer struct {
 	server    string // the Pod that sent the reply, or ""
 	name      string
 	addresses []simdns.Address // their TTLs are at least minDomainTTL
-	at, skew  time.Duration
+	at, skew  time.Duration    // the world's time at the reply, and the offset of the node's clock
 	// trusted is set if the answer has reached the Pod from a resolver that its node must trust.
 	trusted bool
 	// doubt is the reason why the agent may have missed a trusted answer. written is set once the agent has had time to
@@ -264,7 +264,8 @@ func (c *Checker) isAnswerFor(a *answer, n *sim.Node, client netip.Addr) bool {
 
 // doubtOf returns the reason why the flows for a may be missing now, or policy.NoDoubt if they must exist.
 func (c *Checker) doubtOf(a *answer) policy.Doubt {
-	due := a.written || (c.judgingFirstPacket && a.delay == nil && a.node.Unquiet() == "" && a.lastEpochs == epochsOf(a.node))
+	dueAtOnce := c.judgingFirstPacket && a.delay == nil
+	due := a.written || (dueAtOnce && a.node.Unquiet() == "" && a.lastEpochs == epochsOf(a.node))
 	if a.doubt == policy.NoDoubt && !due {
 		return policy.Unread
 	}
@@ -347,9 +348,10 @@ func (c *Checker) Awaited(o trials.Observation) {
 // node can also lose the packet.
 func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
 	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
-	if n == nil || x == nil || !c.world.CanPeek() || n.Unquiet() != "" || c.world.Lossy() ||
-		!c.world.NetworkSettled() ||
-		c.cluster.IsBalancer(x) {
+	if n == nil || x == nil || !c.world.CanPeek() {
+		return false
+	}
+	if n.Unquiet() != "" || c.world.Lossy() || !c.world.NetworkSettled() || c.cluster.IsBalancer(x) {
 		return false
 	}
 	if leaves := c.cluster.View(n).Leaves(f.From.Pod, f.To.Is6()); leaves.Awaited || len(leaves.IPs) > 0 {
@@ -358,6 +360,7 @@ func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
 	return slices.ContainsFunc(c.answers, func(a *answer) bool {
 		has := slices.ContainsFunc(a.addresses, func(address simdns.Address) bool { return address.Addr == f.To })
 		required := a.mustBeAllowed() && a.delay == nil
-		return has && required && a.sandbox == f.From.NS && a.lastEpochs == epochsOf(n) && c.world.Now()-a.at < time.Second
+		recent := c.world.Now()-a.at < time.Second
+		return has && required && a.sandbox == f.From.NS && a.lastEpochs == epochsOf(n) && recent
 	})
 }

@@ -91,8 +91,8 @@ func (c *Checker) ObjectChanged(e kube.Event) {
 // agent of n, such as a relevant API change, a manual change or a failed write.
 func (c *Checker) undisturbed(n *sim.Node, pod string, b baseline) bool {
 	failed := func(e effects.Entry) bool { return e.Fault != "" }
-	return max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.handVersionSum() == b.handVersions && n.Up() && !n.TakenOver() &&
-		!slices.ContainsFunc(n.JournalSince(b.effects), failed)
+	unchanged := max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.handVersionSum() == b.handVersions
+	return unchanged && n.Up() && !n.TakenOver() && !slices.ContainsFunc(n.JournalSince(b.effects), failed)
 }
 
 // beginDelay clears the doubt of a and tracks it as delayed, if the switch has copied it to an agent that will read it
@@ -175,7 +175,9 @@ func (c *Checker) FollowDelays(settled bool) {
 }
 
 func (c *Checker) updateDelay(a *answer, settled bool) {
-	n, d, now := a.node, a.delay, c.world.Now()
+	n := a.node
+	d := a.delay
+	now := c.world.Now()
 	if epochsOf(n) != a.lastEpochs || !c.undisturbed(n, a.client.Pod, d.baseline) {
 		a.doubtIf(true, policy.Unread)
 		a.delay = nil
@@ -196,7 +198,8 @@ func (c *Checker) updateDelay(a *answer, settled bool) {
 		c.updateEndpoint(a)
 	}
 	// An agent that waits to retry a confirmation appears settled.
-	if !c.cluster.Calm(n) || (d.cached != nil && d.lastStalledAt >= 0 && !settled && now-d.lastStalledAt < retriesSpan) {
+	mayRetry := d.cached != nil && d.lastStalledAt >= 0 && !settled && now-d.lastStalledAt < retriesSpan
+	if !c.cluster.Calm(n) || mayRetry {
 		return
 	}
 	a.delay = nil
@@ -230,7 +233,8 @@ func (c *Checker) updateEndpoint(a *answer) {
 	d := a.delay
 	readAtOnce := d.lastStalledAt < 0 && d.cached == nil
 	if a.mustBeAllowed() {
-		a.doubtIf(!readAtOnce || (c.world.Now()-a.at < maxRemovalDelay && !c.sendsTo(d.query, d.endpoint)), policy.Unread)
+		recent := c.world.Now()-a.at < maxRemovalDelay
+		a.doubtIf(!readAtOnce || (recent && !c.sendsTo(d.query, d.endpoint)), policy.Unread)
 	}
 	if d.judgeable || d.endpointRemoved || c.isServingEndpoint(a.node, d.endpoint) {
 		return

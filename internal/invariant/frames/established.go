@@ -50,8 +50,10 @@ func (c *Checker) checkEstablished(f frame) bool {
 		return true
 	}
 	e, ok := c.world.Exchange(f.Packet)
-	if !ok || e.Peek || e.From.Pod == "" || e.From.Node == nil || f.Dst != e.Dialled ||
-		c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
+	if !ok || e.Peek || e.From.Pod == "" || e.From.Node == nil {
+		return true
+	}
+	if f.Dst != e.Dialled || c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
 		return true
 	}
 	pod := history.PodFamily{Pod: e.From.Pod, V6: e.Src.Is6()}

@@ -99,7 +99,7 @@ func (f frame) goesToDeletedPod() bool {
 // software added to the node. Addresses that the agent has configured do not count, because the kernel must never
 // choose them (RFC 6724).
 func (f frame) hasKernelChosenSource() bool {
-	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == "system" &&
+	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == invariant.KernelDatapath &&
 		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) && !history.AgentHasPut(f.node, f.Src) &&
 		!(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
 }

@@ -57,7 +57,8 @@ func (c *Checker) Frame(from string, p *packet.Packet) {
 		}
 		return
 	}
-	if p.EthType != packet.EthARP && (!p.IsIP() || (p.Src.IsLinkLocalUnicast() && p.Src.Is6()) || c.isForwarded(n, p)) {
+	linkLocalV6 := p.Src.IsLinkLocalUnicast() && p.Src.Is6()
+	if p.EthType != packet.EthARP && (!p.IsIP() || linkLocalV6 || c.isForwarded(n, p)) {
 		return
 	}
 	f := frame{cluster: c.cluster, node: n, Packet: p}
@@ -106,7 +107,8 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, jud
 	case !known:
 		return "", false
 	case isPodSource && isRejection(p):
-	case isPodSource && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) && !c.cluster.Ever(n, isPodDestination):
+	case isPodSource && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) &&
+		!c.cluster.Ever(n, isPodDestination):
 		return "an address of a Pod network leaves the cluster", true
 	case isPodSource && p.Src != e.Src && p.Src != n.Gateway(p.Src.Is6()):
 		return "it is another Pod's address than the client's", true
@@ -139,7 +141,10 @@ func (c *Checker) isForwarded(n *sim.Node, p *packet.Packet) bool {
 // badInnerSource describes what is wrong with the source address of p, which n sends inside a tunnel, or returns "".
 func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	e, known := c.world.Exchange(p)
-	if !known || e.Answered || isRejection(p) || p.Src == e.Src || p.Src == e.Dialled || p.Src == n.Gateway(p.Src.Is6()) {
+	if !known || e.Answered || isRejection(p) {
+		return ""
+	}
+	if p.Src == e.Src || p.Src == e.Dialled || p.Src == n.Gateway(p.Src.Is6()) {
 		return ""
 	}
 	if c.cluster.PodNetwork(p.Src) != nil {

@@ -30,7 +30,9 @@ func (c *Cluster) Running() []*sim.Source {
 	if p.byAddress != nil && p.listedAt == w.Events() {
 		return p.all
 	}
-	p.all, p.byAddress, p.listedAt = nil, map[netip.Addr]*sim.Source{}, w.Events()
+	p.all = nil
+	p.byAddress = map[netip.Addr]*sim.Source{}
+	p.listedAt = w.Events()
 	if p.lastByNode == nil {
 		p.lastByNode = map[*sim.Node]map[netip.Addr]*sim.Source{}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/internal/invariant"
@@ -50,7 +51,7 @@ func optionsOf(w *sim.World) *reference.Options {
 		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Tunnelled:           o.Traffic == "encap", DSR: o.LoadBalancerMode == "dsr",
+		Tunnelled:           config.Traffic(o.Traffic) == config.Encap, DSR: o.LoadBalancerMode == "dsr",
 		MostAddresses: o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
 	}
 	for _, p := range o.ServiceCIDRs {
@@ -82,7 +83,9 @@ func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
 }
 
 // usesEgressGroups reports whether agents read the Pods of an Egress from EgressGroups instead of evaluating selectors.
-func (c *Cluster) usesEgressGroups() bool { return c.World.Options().Membership == "egressgroup" }
+func (c *Cluster) usesEgressGroups() bool {
+	return c.World.Options().Membership == config.MembershipGroups
+}
 
 // State describes how far a node can be expected to have applied the objects that it has received.
 type State int
@@ -167,7 +170,7 @@ func (c *Cluster) GroupsKept() bool {
 // AgentHasPut reports whether n has the address a and its agent, rather than other software, has configured it.
 func AgentHasPut(n *sim.Node, a netip.Addr) bool {
 	return n.Netns().HasAddress(a) && slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {
-		ours, ok := o.(host.Address)
-		return ok && ours.Prefix.Addr() == a
+		address, ok := o.(host.Address)
+		return ok && address.Prefix.Addr() == a
 	})
 }

@@ -56,7 +56,10 @@ func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	}
 	h := c.logOf(n)
 	if n.Idle() {
-		h.undo, h.earlierLives, h.lostAddresses, h.handVersion = nil, nil, nil, n.HandVersion()
+		h.undo = nil
+		h.earlierLives = nil
+		h.lostAddresses = nil
+		h.handVersion = n.HandVersion()
 	}
 	switch e := ev.(type) {
 	case datapath.AddressEvent:
@@ -78,7 +81,8 @@ func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 			if e.Kind != boundary.KindPod {
 				h.placementChanges++
 			}
-			h.undo = append(h.undo, undoRecord{kind: e.Kind, key: e.Key, before: before, service: serviceOf(h.received, e)})
+			record := undoRecord{kind: e.Kind, key: e.Key, before: before, service: serviceOf(h.received, e)}
+			h.undo = append(h.undo, record)
 		}
 	}
 }
@@ -246,13 +250,21 @@ func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
 
 // anyEarlierState applies the undo records to a copy of t, the newest first, and reports whether condition is true
 // after any of them.
-func (c *Cluster) anyEarlierState(node string, t sim.Told, undo []undoRecord, condition func(*reference.View) bool) bool {
+func (c *Cluster) anyEarlierState(
+	node string, t sim.Told, undo []undoRecord, condition func(*reference.View) bool,
+) bool {
 	if len(undo) == 0 {
 		return false
 	}
-	t.Egresses, t.Pools, t.Nodes = maps.Clone(t.Egresses), maps.Clone(t.Pools), maps.Clone(t.Nodes)
-	t.Pods, t.Namespaces, t.Groups = maps.Clone(t.Pods), maps.Clone(t.Namespaces), maps.Clone(t.Groups)
-	t.Services, t.Slices, t.IPPools = maps.Clone(t.Services), maps.Clone(t.Slices), maps.Clone(t.IPPools)
+	t.Egresses = maps.Clone(t.Egresses)
+	t.Pools = maps.Clone(t.Pools)
+	t.Nodes = maps.Clone(t.Nodes)
+	t.Pods = maps.Clone(t.Pods)
+	t.Namespaces = maps.Clone(t.Namespaces)
+	t.Groups = maps.Clone(t.Groups)
+	t.Services = maps.Clone(t.Services)
+	t.Slices = maps.Clone(t.Slices)
+	t.IPPools = maps.Clone(t.IPPools)
 	for i := len(undo) - 1; i >= 0; i-- {
 		u := undo[i]
 		switch u.kind {
@@ -274,7 +286,8 @@ func (c *Cluster) anyEarlierState(node string, t sim.Told, undo []undoRecord, co
 		case boundary.KindEndpointSlice:
 			serviceSlices := map[string]*discoveryv1.EndpointSlice{}
 			maps.Copy(serviceSlices, t.Slices[u.service])
-			restore(serviceSlices, u, func(o runtime.Object) *discoveryv1.EndpointSlice { return o.(*discoveryv1.EndpointSlice) })
+			asSlice := func(o runtime.Object) *discoveryv1.EndpointSlice { return o.(*discoveryv1.EndpointSlice) }
+			restore(serviceSlices, u, asSlice)
 			t.Slices[u.service] = serviceSlices
 		case boundary.KindService:
 			restore(t.Services, u, func(o runtime.Object) *corev1.Service { return o.(*corev1.Service) })

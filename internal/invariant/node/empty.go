@@ -116,8 +116,8 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	o.Seed = 0
 	key := fmt.Sprintf("%+v", o)
 	for _, n := range c.world.Nodes() {
-		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true), c.extraNodePortAddresses(n),
-			n.TakenOver(), n.PodCIDRs(), n.UplinkMTU())
+		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true),
+			c.extraNodePortAddresses(n), n.TakenOver(), n.PodCIDRs(), n.UplinkMTU())
 	}
 	freshDumps.Lock()
 	defer freshDumps.Unlock()

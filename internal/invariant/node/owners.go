@@ -98,8 +98,8 @@ func (c Owners) missingServicePort(unitKey unit.Port) string {
 		return "Service " + key + " does not exist"
 	}
 	has := slices.ContainsFunc(svc.Spec.Ports, func(p corev1.ServicePort) bool {
-		return p.Name == port || (p.Name == "" &&
-			(strings.EqualFold(string(p.Protocol), port) || (p.Protocol == "" && port == "tcp")))
+		sameProtocol := strings.EqualFold(string(p.Protocol), port) || (p.Protocol == "" && port == "tcp")
+		return p.Name == port || (p.Name == "" && sameProtocol)
 	})
 	if !has {
 		return "Service " + key + " has no port " + port

@@ -127,14 +127,20 @@ func (c *Checker) checkForeign(n *sim.Node) {
 		}
 		c.judge.Decide(foreignRule, invariant.Listed(n.Name(), "foreign objects changed", changes))
 	}
-	s.foreign, s.handVersion, s.known = now, n.HandVersion(), true
+	s.foreign = now
+	s.handVersion = n.HandVersion()
+	s.known = true
 }
 
 // checkRestart checks that a restart of the agent of n would write nothing. It skips the check if n is not quiet or
 // nothing has changed since the last one, and reports whether the check ran.
 func (c *Checker) checkRestart(n *sim.Node) bool {
 	s := c.recordOf(n)
-	now := restartVersion{nodeVersion: s.comparedAt, apiVersion: c.world.Kube.Version(), alive: strings.Join(n.Told().Alive, ",")}
+	now := restartVersion{
+		nodeVersion: s.comparedAt,
+		apiVersion:  c.world.Kube.Version(),
+		alive:       strings.Join(n.Told().Alive, ","),
+	}
 	if now == s.dryRestartedAt || n.Unquiet() != "" {
 		return false
 	}

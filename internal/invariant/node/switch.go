@@ -28,7 +28,9 @@ func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 		var actions []openflow.Action
 		switch t := o.(type) {
 		case *openflow.Flow:
-			groups, meters, actions = t.Groups(ids[:0]), t.Meters(nil), t.Actions()
+			groups = t.Groups(ids[:0])
+			meters = t.Meters(nil)
+			actions = t.Actions()
 			if in := t.Match().Get(openflow.InPort); in.Exact() && !portExists(ports, uint32(in.Value.Lo)) {
 				out = append(out, fmt.Sprintf("port %d: %s", in.Value.Lo, describe(o)))
 			}

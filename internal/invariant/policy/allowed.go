@@ -55,7 +55,9 @@ func receiver(path *journey.Journey) string {
 // egressCandidates returns the forms in which the egress policies of the client's node may have seen f: with the
 // dialled address, with the endpoint at, or both. The node must allow at least one of them. own is the client's
 // address.
-func (c *Checker) egressCandidates(f sim.Flow, own netip.Addr, at netip.AddrPort, path *journey.Journey) []netpol.Connection {
+func (c *Checker) egressCandidates(
+	f sim.Flow, own netip.Addr, at netip.AddrPort, path *journey.Journey,
+) []netpol.Connection {
 	n, dialled := f.From.Node, netip.AddrPortFrom(f.To, f.Port)
 	asDialled := connectionOf(own, dialled, f.Proto)
 	if at == dialled || asDialled.Proto == "" {

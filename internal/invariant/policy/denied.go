@@ -31,7 +31,8 @@ func WayOf(f sim.Flow) netpol.Way {
 func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 	f := o.Flow
 	d := o.Result.Denied
-	q := supportQuery{node: c.world.Node(d.Node), direction: d.Direction, Connection: connectionOf(d.From, d.To, f.Proto)}
+	denied := connectionOf(d.From, d.To, f.Proto)
+	q := supportQuery{node: c.world.Node(d.Node), direction: d.Direction, Connection: denied}
 	subject := q.To.Addr
 	if d.Direction == netpol.Egress {
 		subject = q.From.Addr
@@ -105,7 +106,9 @@ func ServicesOn(path *journey.Journey) (count int) {
 // deniesClient returns the best support for an ingress denial by n, the node of endpoint, over all source addresses
 // that the client of w may have there.
 func (c *Checker) deniesClient(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) (best support) {
-	w.Server.Addr, w.Port, w.ServerNode = endpoint.Addr(), endpoint.Port(), n.Name()
+	w.Server.Addr = endpoint.Addr()
+	w.Port = endpoint.Port()
+	w.ServerNode = n.Name()
 	nodes := map[string]*corev1.Node{}
 	for _, name := range []string{w.ClientNode, w.Entry} {
 		nodes[name], _ = invariant.Get(c.cluster, kube.KindNode, "", name).(*corev1.Node)

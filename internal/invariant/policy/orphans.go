@@ -30,8 +30,8 @@ func (c *Checker) Orphans(client *sim.Source) {
 		namespace, name, _ := strings.Cut(s.Pod, "/")
 		pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
 		inNamespace := func(o runtime.Object) bool { return o.(*networkingv1.NetworkPolicy).Namespace == namespace }
-		if (pod != nil && (pod.UID == s.UID || pod.Annotations[corev1.MirrorPodAnnotationKey] != "")) ||
-			!slices.ContainsFunc(c.world.Kube.List(kube.KindNetworkPolicy), inNamespace) {
+		hasPod := pod != nil && (pod.UID == s.UID || pod.Annotations[corev1.MirrorPodAnnotationKey] != "")
+		if hasPod || !slices.ContainsFunc(c.world.Kube.List(kube.KindNetworkPolicy), inNamespace) {
 			continue
 		}
 		c.trials.Peek(orphanRule, func(p trials.Prober) {

@@ -16,7 +16,8 @@ func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netp
 	h := c.statesOf(n)
 	d := r.Denied.Direction
 	l := h.lives[len(h.lives)-1]
-	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || len(h.lives) > 1 || len(l.undo) > 0 || awaitsPeers(l) {
+	hasEarlierStates := len(h.lives) > 1 || len(l.undo) > 0
+	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || hasEarlierStates || awaitsPeers(l) {
 		c.judge.Skip(reasonRule, invariant.Unsettled)
 		return
 	}

@@ -83,7 +83,11 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 			h.lives[len(h.lives)-1].end = h.endedCount
 		}
 		h.life = n.Life()
-		next := &agentLife{readReceived: n.Hearing(), names: c.Answers.NamesOn(n), unsyncedKinds: slices.Clone(policyKinds)}
+		next := &agentLife{
+			readReceived:  n.Hearing(),
+			names:         c.Answers.NamesOn(n),
+			unsyncedKinds: slices.Clone(policyKinds),
+		}
 		h.lives = append(h.lives, next)
 		h.mayHaveOtherFlows = h.mayHaveOtherFlows || n.TakenOver()
 	}
@@ -92,7 +96,8 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 		h.endState(undoRecord{peers: l.peers})
 		l.peers = nil
 	}
-	if (len(h.lives) > 1 || len(l.undo) > 0 || h.mayHaveOtherFlows) && n.Idle() && len(l.unsyncedKinds) == 0 && !awaitsPeers(l) {
+	hasEarlierStates := len(h.lives) > 1 || len(l.undo) > 0 || h.mayHaveOtherFlows
+	if hasEarlierStates && n.Idle() && len(l.unsyncedKinds) == 0 && !awaitsPeers(l) {
 		h.lives = append(h.lives[:0], l)
 		l.undo = nil
 		h.mayHaveOtherFlows = false

@@ -109,7 +109,9 @@ func (c *Checker) DirectWay(f sim.Flow) *netpol.Way {
 // drawFlow generates a random connection between pod and a Pod in all, a node or an external host, in either direction.
 // The flow's To is invalid if the chosen pair cannot connect.
 func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
-	other, nodes, hosts := all[c.trials.Draw(len(all))], c.world.Nodes(), c.world.Externals()
+	other := all[c.trials.Draw(len(all))]
+	nodes := c.world.Nodes()
+	hosts := c.world.Externals()
 	switch c.trials.Draw(8) {
 	case 0:
 		other = c.world.NodeSource(nodes[c.trials.Draw(len(nodes))])

@@ -71,8 +71,12 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 		if r.SPort == 0 || r.Cause.Unsent() {
 			return
 		}
-		x := &probeRecords{checker: c, flow: f, result: r, byNode: map[string][]record.Record{}, recordsAll: map[string]bool{},
-			recordsDenials: map[string]bool{}}
+		x := &probeRecords{
+			checker: c, flow: f, result: r,
+			byNode:         map[string][]record.Record{},
+			recordsAll:     map[string]bool{},
+			recordsDenials: map[string]bool{},
+		}
 		x.client = cmp.Or(f.Bind, f.From.AddrTo(f.To))
 		x.fresh = c.usePort(clientPort{f.Proto, netip.AddrPortFrom(x.client, r.SPort)}) && f.SPort == 0
 		for _, n := range c.world.Nodes() {
@@ -84,7 +88,8 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 			x.byNode[n.Name()] = p.Records
 			// If the settings require records, expect them even if the agent reports that it is not recording.
 			records := first.Recording || c.world.Options().FlowLog == config.FlowLogAll
-			x.recordsDenials[n.Name()] = err == nil && n.Switch().Counters().Metered == metered[n.Name()] && n.Unquiet() == ""
+			nothingLost := err == nil && n.Switch().Counters().Metered == metered[n.Name()]
+			x.recordsDenials[n.Name()] = nothingLost && n.Unquiet() == ""
 			x.recordsAll[n.Name()] = x.recordsDenials[n.Name()] && records && n.Idle()
 			if c.world.Events() != events { // the probe has waited for an agent, and other clients have sent meanwhile
 				isOther := func(r record.Record) bool { return r.Client.Address != x.client }
@@ -114,7 +119,8 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 // and the flow log is set to record all connections.
 func (x *probeRecords) shouldBeRecorded() bool {
 	withPod := x.flow.From.Pod != "" || x.checker.cluster.PodAt(x.result.To) != ""
-	return x.result.Denied != nil || (x.result.Arrived && withPod && x.checker.world.Options().FlowLog == config.FlowLogAll)
+	logsAll := x.checker.world.Options().FlowLog == config.FlowLogAll
+	return x.result.Denied != nil || (x.result.Arrived && withPod && logsAll)
 }
 
 // usePort records a use of p, and reports whether p is fresh: no node can still have an entry from an earlier use.
@@ -154,7 +160,8 @@ type probeRecords struct {
 
 func (x *probeRecords) judge() (node, why string) {
 	for _, n := range x.checker.world.Nodes() {
-		if why := cmp.Or(x.checkAnyNode(n), x.checkClientNode(n), x.checkServerNode(n), x.checkDenyingNode(n)); why != "" {
+		why := cmp.Or(x.checkAnyNode(n), x.checkClientNode(n), x.checkServerNode(n), x.checkDenyingNode(n))
+		if why != "" {
 			return n.Name(), why
 		}
 	}
@@ -271,6 +278,12 @@ func (x *probeRecords) checkClientNode(n *sim.Node) string {
 	if !x.result.Arrived {
 		return ""
 	}
+	return x.checkArrival(n, r)
+}
+
+// checkArrival compares r, the record on the client's node n, with the destination and source address that the server
+// has seen. It describes the problem, or returns "".
+func (x *probeRecords) checkArrival(n *sim.Node, r *record.Record) string {
 	// Another node, or the host, may translate the destination again.
 	mayTranslateAgain := x.checker.isMachineOrService(r.Server.Address)
 	if !mayTranslateAgain && (r.Server.Address != x.result.To || (x.result.Port != 0 && r.Port != x.result.Port)) {
@@ -351,7 +364,7 @@ func (c *Checker) isMachineOrService(a netip.Addr) bool {
 		slices.ContainsFunc(c.trials.Targets(), func(t trials.Target) bool { return t.At.Addr() == a })
 }
 
-// serviceWith returns the Service with a ClusterIP, or "" if there is none.
+// serviceWith returns the namespace/name of the Service that has the ClusterIP a, or "" if there is none.
 func (c *Checker) serviceWith(a netip.Addr) string {
 	for _, o := range c.world.Kube.List(kube.KindService) {
 		if s := o.(*corev1.Service); slices.Contains(s.Spec.ClusterIPs, a.String()) {
@@ -384,7 +397,7 @@ func AgainstConntrack(records []record.Record, entries []datapath.ConntrackEntry
 		for j := range records {
 			if matches(&records[j], &entries[i]) {
 				found[j] = true
-				count = count + 1
+				count++
 			}
 		}
 		if e := entries[i]; count != 1 {

@@ -148,7 +148,7 @@ func (s *Sender) Retry(rule *invariant.Rule, o Observation) Observation {
 	s.Peek(rule, func(p Prober) {
 		if again, ok := p.Insist(f); ok {
 			again.Flow = o.Flow
-			again.Retries = again.Retries + 1
+			again.Retries++
 			o = again
 		}
 	})
