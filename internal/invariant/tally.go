@@ -114,9 +114,8 @@ func (t Tally) Write(w io.Writer) {
 		if len(c.Unjudged) > 0 {
 			unjudged += " (" + c.Unjudged.String() + ")"
 		}
-		fmt.Fprintf(table, "%2d %s\t%d\t%s\t%s\t%d\t%s\n", r.Number, r.Name, all, share(c.Passed),
-			share(c.Exempt.sum()),
-			c.Failed, unjudged)
+		fmt.Fprintf(table, "%2d %s\t%d\t%s\t%s\t%d\t%s\n",
+			r.Number, r.Name, all, share(c.Passed), share(c.Exempt.sum()), c.Failed, unjudged)
 	}
 	_ = table.Flush() // write errors are ignored, as for the other lines
 	if exempt := t.Total().Exempt; len(exempt) > 0 {

@@ -333,5 +333,6 @@ func (a *Attempt) wasUnrefusedFragment() bool {
 	wentOn := from.Pod != "" && (byHost ||
 		(inTunnel && slices.Contains(a.cluster.View(from.Node).LeavesFor(from.Pod, a.Flow.To).IPs, awaited)))
 	mayFragment := a.Flow.Size > 0 && !a.Flow.DF
-	return mayFragment && (a.Journey.EndedInSwitch() || wentOn) && a.dial != nil && a.dial.Answer.Allows(reference.Reject)
+	return mayFragment && (a.Journey.EndedInSwitch() || wentOn) && a.dial != nil &&
+		a.dial.Answer.Allows(reference.Reject)
 }

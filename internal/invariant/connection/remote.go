@@ -18,9 +18,9 @@ type Remote struct {
 	Retried bool
 	// Dial is nil unless the probe is to a Service.
 	Dial *Dial
-	// Way describes the connection without its endpoint. Policies holds the policies in the API server, or is nil if
-	// none are enforced.
-	Way      netpol.Way
+	// Way describes the connection's path, without its endpoint.
+	Way netpol.Way
+	// Policies holds the policies in the API server, or is nil if none are enforced.
 	Policies *netpol.State
 	// Listens reports whether an endpoint is known to serve its port.
 	Listens func(endpoint netip.AddrPort) bool

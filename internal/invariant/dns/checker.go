@@ -60,9 +60,15 @@ type Checker struct {
 
 // New returns a Checker that reports to j, and installs it as p.Answers.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
-	checker := &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
-		received: map[*host.Netns]answerSummary{}, everTrusted: map[netip.Addr]bool{}, connectedAtSettle: map[*sim.Node]bool{},
-		podEdits: map[string]int{}, baselines: map[*sim.Node]baseline{}, starts: map[*sim.Node]agentStart{}}
+	checker := &Checker{
+		world: c.World, cluster: c, trials: s, judge: j, policies: p,
+		received:          map[*host.Netns]answerSummary{},
+		everTrusted:       map[netip.Addr]bool{},
+		connectedAtSettle: map[*sim.Node]bool{},
+		podEdits:          map[string]int{},
+		baselines:         map[*sim.Node]baseline{},
+		starts:            map[*sim.Node]agentStart{},
+	}
 	p.Answers = checker
 	return checker
 }

@@ -15,7 +15,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// WayOf returns the client and the dialled address of f as a netpol.Way, without an endpoint.
+// WayOf returns the path of f for policy evaluation: its client and the dialled address, but no endpoint.
 func WayOf(f sim.Flow) netpol.Way {
 	w := netpol.Way{Client: netpol.End{Addr: f.From.AddrTo(f.To), Pod: f.From.Pod},
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}

@@ -97,7 +97,7 @@ func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 	})
 }
 
-// DirectWay returns WayOf(f) if f goes from a Pod or a node directly to a Pod's address, and nil otherwise.
+// DirectWay returns the path of f if f goes from a Pod or a node directly to a Pod's address, and nil otherwise.
 func (c *Checker) DirectWay(f sim.Flow) *netpol.Way {
 	if f.From.Node == nil || c.cluster.PodAt(f.To) == "" {
 		return nil
