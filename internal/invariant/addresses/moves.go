@@ -8,6 +8,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/internal/invariant"
 	"towtank/internal/invariant/history"
@@ -24,45 +25,50 @@ var (
 			"fault.")
 )
 
-// Moves checks when an Egress IP moves, and what it takes along.
+// Moves checks that a node without a switch gives up its addresses (invariant 15), and that open TCP connections move
+// to the next holder of an Egress IP (17).
 type Moves struct {
 	world   *sim.World
 	cluster *history.Cluster
 	judge   *invariant.Judge
-	// switchLost has the time at which each running agent was told that its switch is gone.
-	switchLost map[*sim.Node]time.Duration
-	// holdings are the addresses that had one holder at the last settle, and whose Egresses are unchanged since.
+	// switchLostAt holds the time at which each agent last learned that its switch had disconnected.
+	switchLostAt map[*sim.Node]time.Duration
+	// holdings describes the addresses that had exactly one holder at the last settle, and whose Egresses have not
+	// changed since.
 	holdings map[netip.Addr]*holding
 }
 
-// NewMoves returns a checker.
+// NewMoves returns a Moves checker that reports to j.
 func NewMoves(c *history.Cluster, j *invariant.Judge) *Moves {
-	return &Moves{world: c.World, cluster: c, judge: j, switchLost: map[*sim.Node]time.Duration{}}
+	return &Moves{world: c.World, cluster: c, judge: j, switchLostAt: map[*sim.Node]time.Duration{}}
 }
 
-// AfterSettle checks the nodes without a switch, and records the holders.
+// AfterSettle checks the nodes whose switch is down, and records the current holders for later handovers.
 func (c *Moves) AfterSettle() {
-	c.withoutSwitch()
-	c.noteHoldings()
+	c.checkSwitchDown()
+	c.recordHoldings()
 }
 
+// holding describes the holder of an Egress IP, and the Egress, at the last settle.
 type holding struct {
-	holder     *sim.Node
-	life, hand int
-	egress     string
-	generation int64
-	// open has the holder's TCP connections. It is emptied by any fault, which may make a handover fail.
+	holder            *sim.Node
+	life, handVersion int
+	egress            string
+	generation        int64
+	// open lists the holder's TCP connections. Any fault clears it, because a fault may make a handover fail.
 	open []datapath.OpenConnection
 }
 
-// switchPatience is the documented time for which a node without its switch keeps an address, and a margin.
-const switchPatience = 15*time.Second + 5*time.Second
+// switchGracePeriod is the documented time for which a node keeps its addresses while its switch is down, plus a
+// margin.
+const switchGracePeriod = 15*time.Second + 5*time.Second
 
-// withoutSwitch checks that no node holds the address of a pool long after its switch has died (invariant 15).
-func (c *Moves) withoutSwitch() {
+// checkSwitchDown checks that no node holds an address from a pool after its switch has been down for switchGracePeriod
+// (invariant 15).
+func (c *Moves) checkSwitchDown() {
 	for _, n := range c.world.Nodes() {
-		since, lost := c.switchLost[n]
-		if !lost || !n.Told().SwitchDown || n.UnquietHost() != "" || c.world.Now()-since < switchPatience {
+		since, lost := c.switchLostAt[n]
+		if !lost || !n.Told().SwitchDown || n.UnquietHost() != "" || c.world.Now()-since < switchGracePeriod {
 			continue
 		}
 		for _, ip := range slices.SortedFunc(maps.Keys(c.cluster.View(n).Schedule()), netip.Addr.Compare) {
@@ -77,9 +83,10 @@ func (c *Moves) withoutSwitch() {
 	}
 }
 
-// noteHoldings records the holders after a settle.
-func (c *Moves) noteHoldings() {
-	if c.forgetUncertain(); !c.world.GossipSettled() || c.anyFault() {
+// recordHoldings records each Egress IP from a pool that has one quiet holder and open TCP connections to hand over.
+func (c *Moves) recordHoldings() {
+	c.forgetUncertain()
+	if !c.world.GossipSettled() || c.anyFault() {
 		return
 	}
 	c.holdings = map[netip.Addr]*holding{}
@@ -87,13 +94,22 @@ func (c *Moves) noteHoldings() {
 		eg := o.(*v1beta1.Egress)
 		ip, err := netip.ParseAddr(eg.Spec.EgressIP)
 		n := c.world.Node(eg.Status.EgressNode)
-		if err != nil || eg.Spec.ExternalIPPool == "" || n == nil || n.Unquiet() != "" || !n.Idle() ||
-			!slices.Equal(c.world.Holders(ip), []string{n.Name()}) ||
-			slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
+		if err != nil || eg.Spec.ExternalIPPool == "" || n == nil {
 			continue
 		}
-		t := &holding{holder: n, life: n.Life(), hand: n.HandVersion(), egress: eg.Name, generation: eg.Generation}
-		if o := c.world.Options(); o.Datapath == "system" && o.Traffic != "noEncap" {
+		if n.Unquiet() != "" || !n.Idle() {
+			continue
+		}
+		if !slices.Equal(c.world.Holders(ip), []string{n.Name()}) ||
+			slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
+			continue
+		}
+		t := &holding{
+			holder: n, life: n.Life(), handVersion: n.HandVersion(),
+			egress: eg.Name, generation: eg.Generation,
+		}
+		options := c.world.Options()
+		if options.Datapath == invariant.KernelDatapath && config.Traffic(options.Traffic) != config.NoEncap {
 			t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
 				return e.Proto != packet.ProtoTCP || !e.Replied || e.ReplyDst.Addr() != ip ||
 					c.cluster.ExternalAt(e.ReplySrc.Addr()) == nil
@@ -105,28 +121,30 @@ func (c *Moves) noteHoldings() {
 	}
 }
 
-// anyFault reports whether an agent that runs may have a wrong picture of the cluster, or may fail to act.
+// anyFault reports whether a running agent has a fault, so that it may have a stale view of the cluster or fail to act.
 func (c *Moves) anyFault() bool {
 	return slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool {
 		return n.AgentRuns() && n.UnquietHost() != ""
 	})
 }
 
-// forgetUncertain forgets what a fault has made uncertain.
+// forgetUncertain drops the holdings whose handover is no longer guaranteed because of a fault, a restart or a manual
+// change.
 func (c *Moves) forgetUncertain() {
 	if len(c.holdings) == 0 {
 		return
 	}
-	fault, quiet := c.anyFault(), invariant.Quiet(c.cluster)
+	fault := c.anyFault()
+	quiet := invariant.Quiet(c.cluster)
 	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 		if !quiet {
 			t.open = nil
 		}
-		return fault || t.holder.Unquiet() != "" || t.holder.Life() != t.life || t.holder.HandVersion() != t.hand
+		return fault || t.holder.Unquiet() != "" || t.holder.Life() != t.life || t.holder.HandVersion() != t.handVersion
 	})
 }
 
-// ObjectChanged forgets what a change in the API has made uncertain.
+// ObjectChanged drops the holdings whose handover is no longer guaranteed after the API event e.
 func (c *Moves) ObjectChanged(e kube.Event) {
 	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 		switch e.Kind {
@@ -135,20 +153,21 @@ func (c *Moves) ObjectChanged(e kube.Event) {
 		case kube.KindEgress:
 			eg := e.Object.(*v1beta1.Egress)
 			return e.Key == t.egress && (e.Type == kube.Deleted || eg.Generation != t.generation ||
-				slices.ContainsFunc(eg.Status.Conditions, isOfNode))
+				slices.ContainsFunc(eg.Status.Conditions, isNodeCondition))
 		}
-		return e.Kind == kube.KindExternalIPPool || e.Kind == kube.KindService && history.FromPool(e.Object)
+		return e.Kind == kube.KindExternalIPPool || (e.Kind == kube.KindService && history.FromPool(e.Object))
 	})
 }
 
-// BeforeTold follows what an agent is told.
+// BeforeTold must be called before the agent of n receives the event ev. It tracks switches and members, and checks the
+// handover when a holder loses its address.
 func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	c.forgetUncertain()
 	switch e := ev.(type) {
 	case datapath.DisconnectEvent:
-		c.switchLost[n] = c.world.Now()
+		c.switchLostAt[n] = c.world.Now()
 	case boundary.MembersEvent:
-		// The holder is leaving, or another agent takes it for dead and may take the address.
+		// The holder is leaving, or another agent considers it dead and may take the address.
 		maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 			name := t.holder.Name()
 			return !slices.Contains(e.Alive, name) &&
@@ -162,13 +181,15 @@ func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// judgeMove checks that the next holder of an address has its connections when it leaves (invariant 17).
+// judgeMove is called when the holder in t has lost ip. It checks that the next holder has conntrack entries for the
+// connections that are still open (invariant 17).
 func (c *Moves) judgeMove(ip netip.Addr, t *holding) {
 	next := c.world.Holders(ip)
 	if len(next) != 1 {
 		return
 	}
-	here, there := t.holder.Netns().OpenConnections(), c.world.Node(next[0]).Netns().DumpConntrack()
+	here := t.holder.Netns().OpenConnections()
+	there := c.world.Node(next[0]).Netns().DumpConntrack()
 	for _, e := range t.open {
 		same := func(o datapath.ConntrackEntry) bool {
 			return o.OrigSrc == e.OrigSrc && o.OrigDst == e.OrigDst && o.ReplyDst == e.ReplyDst

@@ -28,34 +28,36 @@ var (
 		NotGenerated: "In few seeds does a Pod have a choice between two addresses.",
 	})
 
-	noReset = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone),
+	noResetCheck = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone),
 		invariant.When(addressReturns, reset.podChangedToReturnedAddress))
 )
 
-// reset is a connection that was reset, with the holder of its address.
+// reset describes a TCP connection that was reset, and the holder of its Egress IP.
 type reset struct {
 	cluster *history.Cluster
 	datapath.OpenConnection
 	holder *sim.Node
 	to     netip.Addr // the destination of the reset, which is the source that the server has seen
-	// moved is set if that destination has got its holder since the connection last worked.
+	// moved is set if a node has configured the address to since the connection last worked.
 	moved bool
 }
 
-// followedWithin is how long after a node has configured an address the Pods of other nodes may change to it.
-const followedWithin = 2 * time.Second
+// maxFollowDelay is how long the Pods of other nodes may take to switch to an address after a node has configured it.
+const maxFollowDelay = 2 * time.Second
 
-// movedSince reports whether a node has configured an address since a client's connection last worked.
+// movedSince reports whether a node has configured ip since the connection from client last worked, or less than
+// maxFollowDelay before.
 func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
-	configured, known := c.configured[ip]
-	active, seen := c.active[client]
-	return known && seen && configured+followedWithin > active
+	configured, known := c.configuredAt[ip]
+	active, seen := c.lastActive[client]
+	return known && seen && configured+maxFollowDelay > active
 }
 
-// addressChange says which of a Pod's old and new address is held in the Pod's zone.
+// addressChange records whether a Pod's old and new Egress IP are each held by a node in the Pod's zone.
 type addressChange struct{ fromOwnZone, toOwnZone bool }
 
-// change reports whether the connection's Pod has changed to another address of its Egress, which has a holder.
+// change reports whether the connection's Pod has switched to another address of its Egress that has a holder. If so,
+// the addressChange describes the zones of both addresses.
 func (r reset) change() (addressChange, bool) {
 	pod := r.cluster.SourceAt(r.OrigSrc.Addr())
 	if pod == nil {
@@ -66,7 +68,8 @@ func (r reset) change() (addressChange, bool) {
 		a, b := view.Nodes[node], view.Nodes[pod.Node.Name()]
 		return a != nil && b != nil && a.Labels[corev1.LabelTopologyZone] == b.Labels[corev1.LabelTopologyZone]
 	}
-	old, holders := r.holder.Name(), r.cluster.World.Holders(r.to)
+	old := r.holder.Name()
+	holders := r.cluster.World.Holders(r.to)
 	changed := view.Nodes[old] != nil && r.to != r.ReplyDst.Addr() && len(holders) > 0 &&
 		slices.Contains(view.LeavesFor(pod.Pod, r.ReplySrc.Addr()).IPs, r.to)
 	return addressChange{fromOwnZone: inZone(old), toOwnZone: slices.ContainsFunc(holders, inZone)}, changed

@@ -14,16 +14,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// egressStatuses checks that the status of every Egress names its addresses, and the node that holds them.
-func (s *snapshot) egressStatuses() {
+// checkEgressStatuses checks that the status of every Egress names its addresses, and the node that holds them.
+func (s *snapshot) checkEgressStatuses() {
 	for _, o := range invariant.List(s.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
-		ips := s.told.AddressesOf(eg)
+		ips := s.view.AddressesOf(eg)
 		switch {
 		case len(ips) == 0:
 		case slices.ContainsFunc(ips, func(ip netip.Addr) bool { return len(s.holders[ip]) > 1 }):
 			s.judge.Skip(statusRule, invariant.NoExpectation)
-		case s.told.IsSplit(eg):
+		case s.view.IsSplit(eg):
 			s.judge.Decide(statusRule, s.wrongConditions(eg, ips))
 		default:
 			s.judge.Decide(statusRule, s.wrongStatus(eg, ips))
@@ -54,7 +54,8 @@ func (s *snapshot) wrongStatus(eg *v1beta1.Egress, ips []netip.Addr) *invariant.
 	return nil
 }
 
-// wrongConditions checks that an Egress whose pools share no node has a condition with the holder of each address.
+// wrongConditions returns a failure unless the status of eg has a condition for each of ips that names its holder. It
+// is for an Egress whose pools have no node in common.
 func (s *snapshot) wrongConditions(eg *v1beta1.Egress, ips []netip.Addr) *invariant.Failure {
 	for _, ip := range ips {
 		named := ""
@@ -71,7 +72,7 @@ func (s *snapshot) wrongConditions(eg *v1beta1.Egress, ips []netip.Addr) *invari
 	return nil
 }
 
-func (s *snapshot) serviceStatuses() {
+func (s *snapshot) checkServiceStatuses() {
 	for _, o := range invariant.List(s.cluster, kube.KindService) {
 		svc := o.(*corev1.Service)
 		ip, _ := reference.BalancerOf(svc)
@@ -80,7 +81,7 @@ func (s *snapshot) serviceStatuses() {
 		}
 		var failure *invariant.Failure
 		named, on := svc.Status.LoadBalancer.Ingress[0].Hostname, strings.Join(s.holders[ip], "")
-		if named != on && named != "node-"+on { // the API server takes no IP address, which the name of a node may be
+		if named != on && named != "node-"+on { // hostname must not be an IP address, which a node name may be
 			failure = invariant.Failf("", "the status of Service %s/%s names node %q; %s is on %q", svc.Namespace,
 				svc.Name, named, ip, on)
 		}
@@ -88,8 +89,8 @@ func (s *snapshot) serviceStatuses() {
 	}
 }
 
-// groups checks that every EgressGroup has the Pods that its Egress picks, and no others.
-func (s *snapshot) groups() {
+// checkGroups checks that every EgressGroup has exactly the Pods that its Egress selects.
+func (s *snapshot) checkGroups() {
 	c := s.cluster
 	if !c.GroupsKept() {
 		return
@@ -118,7 +119,8 @@ func (s *snapshot) groups() {
 			}
 		}
 		var failure *invariant.Failure
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			failure = invariant.Failf("", "Egress %s picks %v; its EgressGroup has %v", eg.Name, want, got)
 			failure.Model = "reference.View.Picks"
 		}

@@ -16,15 +16,16 @@ import (
 	"towtank/sim/packet"
 )
 
-// egressPerSettle is how many new connections from Pods to the outside are tried after a settle, and
-// egressPerStep how many after an effect that could change their source.
+// egressPerSettle is the number of trial connections from Pods to the outside after a settle. egressPerStep is their
+// number after a write that could change their source address.
 const (
 	egressPerSettle = 12
 	egressPerStep   = 2
 )
 
-// leavings lists the connections that can be tried: of some Pods, to every external host.
-func (c *Checker) leavings(pods []string) (out []sim.Flow) {
+// egressFlows returns a TCP flow from each of pods to each external host that listens on a TCP port, in each IP family
+// that both have.
+func (c *Checker) egressFlows(pods []string) (out []sim.Flow) {
 	for _, key := range pods {
 		src, err := c.world.PodSource(key)
 		if err != nil || src.NS == nil || src.Node == nil {
@@ -33,7 +34,8 @@ func (c *Checker) leavings(pods []string) (out []sim.Flow) {
 		for _, x := range c.world.Externals() {
 			port := servedPort(x)
 			for _, v6 := range []bool{false, true} {
-				to, own := x.Addr(v6), src.Addr(v6)
+				to := x.Addr(v6)
+				own := src.Addr(v6)
 				if port != 0 && to.IsValid() && own.IsValid() && src.AddrTo(to) == own { // not by a secondary interface
 					out = append(out, sim.Flow{From: src, To: to, Port: port, Proto: packet.ProtoTCP})
 				}
@@ -43,7 +45,9 @@ func (c *Checker) leavings(pods []string) (out []sim.Flow) {
 	return out
 }
 
-// AtEffect checks the source of connections of the Pods that an agent's write could matter to.
+// AtEffect is called after the write e of an agent. If the write can affect source addresses, AtEffect sends trial
+// connections to the outside and checks their source. They come from the Pods whose Egress the write concerns, or else
+// from an arbitrary Pod.
 func (c *Checker) AtEffect(e effects.Entry) {
 	if len(c.world.Externals()) == 0 {
 		return
@@ -59,10 +63,10 @@ func (c *Checker) AtEffect(e effects.Entry) {
 			pods = append(pods, pod)
 		}
 	}
-	if len(pods) == 0 && c.affordsTrial() {
-		pods = c.anyPod()
+	if len(pods) == 0 && c.takeTrialCredit() {
+		pods = c.nextPod()
 	}
-	list := c.some(c.leavings(pods), egressPerStep)
+	list := c.sample(c.egressFlows(pods), egressPerStep)
 	if len(list) == 0 {
 		return
 	}
@@ -86,54 +90,59 @@ func servedPort(x *sim.External) uint16 {
 	return 0
 }
 
-// affordsTrial reports whether an effect that concerns no Pod's Egress gets a trial connection. A trial costs as much
-// as the cluster is large, so a cluster with more than spacesPerTrial nodes and Pods gets fewer trials.
-func (c *Checker) affordsTrial() bool {
+// takeTrialCredit reports whether to send a trial after a write that concerns no Pod's Egress. The cost of a trial
+// grows with the size of the cluster, so a cluster with more than spacesPerTrial nodes and Pods gets a trial only for
+// some of these writes.
+func (c *Checker) takeTrialCredit() bool {
 	const spacesPerTrial = 100
-	if c.credit += spacesPerTrial; c.credit < len(c.world.Nodes())+len(c.pods) {
+	c.trialCredit += spacesPerTrial
+	if c.trialCredit < len(c.world.Nodes())+len(c.pods) {
 		return false
 	}
-	c.credit = 0
+	c.trialCredit = 0
 	return true
 }
 
-// listedPerEffect is how many Pods anyPod lists for each call, on average.
+// listedPerEffect bounds the average cost of nextPod, as the number of Pods listed per call.
 const listedPerEffect = 64
 
-// anyPod returns a running Pod, another one each time, or none. A long list of them serves for many calls.
-func (c *Checker) anyPod() []string {
-	if c.podsAge++; c.podsAge*listedPerEffect >= len(c.pods) {
-		c.pods, c.podsAge = c.world.RunningPods(), 0
+// nextPod returns a list with one running Pod, which varies between calls, or nil. In a large cluster, it reuses its
+// list of Pods for many calls.
+func (c *Checker) nextPod() []string {
+	c.podsAge++
+	if c.podsAge*listedPerEffect >= len(c.pods) {
+		c.pods = c.world.RunningPods()
+		c.podsAge = 0
 	}
 	if len(c.pods) == 0 {
 		return nil
 	}
-	c.turn++
-	if pod := c.pods[c.turn%len(c.pods)]; c.world.PodRuns(pod) {
+	c.rotation++
+	if pod := c.pods[c.rotation%len(c.pods)]; c.world.PodRuns(pod) {
 		return []string{pod}
 	}
 	return nil
 }
 
-// some returns at most k of a list, other ones each time.
-func (c *Checker) some(list []sim.Flow, k int) []sim.Flow {
+// sample returns at most k flows from list. The selection rotates between calls.
+func (c *Checker) sample(list []sim.Flow, k int) []sim.Flow {
 	if len(list) <= k {
 		return list
 	}
 	out := make([]sim.Flow, k)
 	for i := range out {
-		c.turn++
-		out[i] = list[c.turn%len(list)]
+		c.rotation++
+		out[i] = list[c.rotation%len(list)]
 	}
 	return out
 }
 
-// egress tries some of the connections that Pods can open to the outside.
-func (c *Checker) egress() {
+// tryEgress opens a sample of connections from Pods to external hosts, and checks their source and their delivery.
+func (c *Checker) tryEgress() {
 	if len(c.world.Externals()) == 0 {
 		return
 	}
-	list := c.some(c.leavings(c.world.RunningPods()), egressPerSettle)
+	list := c.sample(c.egressFlows(c.world.RunningPods()), egressPerSettle)
 	if len(list) == 0 {
 		return
 	}
@@ -142,13 +151,14 @@ func (c *Checker) egress() {
 			if o, ok := p.Insist(f); ok {
 				a := c.attempt(o)
 				c.judgeSource(a)
-				c.judgeLeaving(a)
+				c.judgeDelivery(a)
 			}
 		}
 	})
 }
 
-// Arrived checks the source of a connection of the scenario that has come to a socket.
+// Arrived checks the source address of a Pod's connection f that the scenario has opened. The connection has reached a
+// socket on at, with the source seen. Trials are ignored.
 func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	if c.trials.Sending() || f.From.Pod == "" || f.Bind.IsValid() {
 		return
@@ -165,32 +175,37 @@ func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 
 // judgeSource checks the source of a Pod's connection that has arrived outside the cluster, whatever was dialled.
 func (c *Checker) judgeSource(a *Attempt) {
-	from, r := a.Flow.From, a.Result
-	if from.Pod == "" || !r.Arrived || !r.To.IsValid() || c.cluster.PodNetwork(r.To) != nil ||
-		c.world.Node(c.cluster.MachineWith(r.To)) != nil || from.AddrTo(a.Flow.To) != from.Addr(r.To.Is6()) {
+	from := a.Flow.From
+	r := a.Result
+	if from.Pod == "" || !r.Arrived || !r.To.IsValid() {
+		return
+	}
+	inCluster := c.cluster.PodNetwork(r.To) != nil || c.world.Node(c.cluster.MachineWith(r.To)) != nil
+	if inCluster || from.AddrTo(a.Flow.To) != from.Addr(r.To.Is6()) {
 		return
 	}
 	n := from.Node
-	// A node port of another node is a proxy: without an Egress, the connection leaves as that node's.
-	proxied := c.cluster.IsTransport(a.Flow.To) || len(a.Journey.Translations) > 0 &&
-		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name()
+	// Another node's NodePort acts as a proxy: without an Egress, the connection leaves with that node's address.
+	proxied := c.cluster.IsTransport(a.Flow.To) || (len(a.Journey.Translations) > 0 &&
+		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name())
 	allowed := func(v *reference.View) bool {
 		l := v.LeavesFor(from.Pod, r.To)
 		own := r.Source == n.Transport(r.To.Is6()) || r.Source == v.Transport(r.To.Is6()) // it may have just changed
-		return slices.Contains(l.IPs, r.Source) || l.Plain && (own || proxied && a.leftAsNodeOnPath())
+		return slices.Contains(l.IPs, r.Source) || (l.Plain && (own || (proxied && a.leftAsNodeOnPath())))
 	}
 	if c.cluster.Ever(n, allowed) {
 		c.judge.Pass(sourceRule)
 		return
 	}
-	failure := c.leavingFailure(a, r.To, "has source "+r.Source.String())
+	failure := c.egressFailure(a, r.To, "has source "+r.Source.String())
 	failure.Cause = from.Pod + " " + r.Source.String()
-	sources.Decide(c.judge, a, failure)
+	sourceCheck.Decide(c.judge, a, failure)
 }
 
-// judgeLeaving checks that a Pod's connection to an external host arrives, from the node that holds its source address.
-func (c *Checker) judgeLeaving(a *Attempt) {
-	c.judgeOnTheWay(a)
+// judgeDelivery checks that a Pod's connection arrives at an external host, and leaves the cluster from the node that
+// holds its source address.
+func (c *Checker) judgeDelivery(a *Attempt) {
+	c.judgeTunnelHops(a)
 	if !c.cluster.Settled(a.Flow.From.Node) {
 		c.judge.Skip(egressRule, invariant.Unsettled)
 		return
@@ -199,21 +214,23 @@ func (c *Checker) judgeLeaving(a *Attempt) {
 	r := a.Result
 	switch holders := c.world.Holders(r.Source); {
 	case !r.Arrived && !c.awaitsHolder(a):
-		failure = c.leavingFailure(a, a.Flow.To, "does not arrive"+note(r))
+		failure = c.egressFailure(a, a.Flow.To, "does not arrive"+noteSuffix(r))
 	case r.Arrived && len(holders) > 0 && !slices.Contains(holders, r.Via):
-		failure = c.leavingFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
+		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
 			strings.Join(holders, " and ")))
 	case r.Arrived && r.Verdict != sim.OK && c.Thorough:
-		failure = c.leavingFailure(a, a.Flow.To, fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, note(r)))
+		what := fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, noteSuffix(r))
+		failure = c.egressFailure(a, a.Flow.To, what)
 	}
-	c.decide(egresses, a, failure)
+	c.decide(egressCheck, a, failure)
 }
 
-// awaitsHolder reports whether a Pod's connection has to be dropped: its Egress has no address or group yet, or no node
-// holds the address. If the Pod has several addresses and a tunnel packet shows which it has got, that one counts.
+// awaitsHolder reports whether a Pod's connection that did not arrive had to be dropped, because its Egress has no
+// address or group yet, or no node holds the address. If the Pod has several Egress IPs and the packet's path shows
+// which was chosen, only that address counts.
 func (c *Checker) awaitsHolder(a *Attempt) bool {
 	l := a.leaving()
-	if a.Result.Arrived || !l.Awaited && len(l.IPs) == 0 {
+	if a.Result.Arrived || (!l.Awaited && len(l.IPs) == 0) {
 		return false
 	}
 	holders := addresses.Holders(c.cluster)
@@ -228,8 +245,8 @@ func (c *Checker) awaitsHolder(a *Attempt) bool {
 	return l.Awaited || slices.ContainsFunc(l.IPs, unheld)
 }
 
-// leavingFailure returns the failure of a Pod's connection to an address outside the cluster.
-func (c *Checker) leavingFailure(a *Attempt, to netip.Addr, what string) *invariant.Failure {
+// egressFailure returns the failure for a Pod's connection to the external address to. what describes the wrong result.
+func (c *Checker) egressFailure(a *Attempt, to netip.Addr, what string) *invariant.Failure {
 	from, server := a.Flow.From, to.String()
 	if x := c.cluster.ExternalAt(to); x != nil {
 		server = x.Name()
@@ -247,13 +264,15 @@ func (c *Checker) leavingFailure(a *Attempt, to netip.Addr, what string) *invari
 	if l.Plain {
 		sources = append(sources, from.Node.Transport(to.Is6()).String())
 	}
-	failure.Flow, failure.Model = &a.Flow, "reference.View.LeavesFor"
+	failure.Flow = &a.Flow
+	failure.Model = "reference.View.LeavesFor"
 	failure.Want = "expect ok source=" + strings.Join(sources, "|")
 	return failure
 }
 
 func (c *Checker) wantSource(pod *sim.Source, to netip.Addr) string {
-	l, own := c.cluster.View(pod.Node).LeavesFor(pod.Pod, to), pod.Node.Transport(to.Is6())
+	l := c.cluster.View(pod.Node).LeavesFor(pod.Pod, to)
+	own := pod.Node.Transport(to.Is6())
 	switch {
 	case l.Egress == "":
 		return fmt.Sprintf("no Egress applies: want %s", own)

@@ -9,7 +9,8 @@ import (
 )
 
 var (
-	// FirstPacket also applies on real nodes.
+	// FirstPacket accepts the loss of a first packet while a userspace switch resolves a tunnel neighbour. It also
+	// applies on real nodes.
 	FirstPacket = invariant.NewExemption(invariant.Exemption{
 		Name: "first-packet", Kind: invariant.Limit, Doc: "reference/nodes.md#the-userspace-datapath",
 		Scenario: "egress/E-001-static-address", Mutant: 2701,
@@ -108,12 +109,13 @@ var (
 	})
 )
 
-// excuse returns an excuse for the last packet of an attempt.
+// excuse is like invariant.When, but never applies to an Attempt that only stands for a lost first packet.
 func excuse(e *invariant.Exemption, applies func(*Attempt) bool) invariant.Excuse[*Attempt] {
 	return invariant.When(e, func(a *Attempt) bool { return !a.retried && applies(a) })
 }
 
-// Allow returns the check of a rule for connections. It has the excuses that any connection may need, and then others.
+// Allow returns a Check of the rule r for connections. It tries the exemptions that any connection may need, and then
+// others.
 func Allow(r *invariant.Rule, others ...invariant.Excuse[*Attempt]) invariant.Check[*Attempt] {
 	return invariant.Allow(r, append([]invariant.Excuse[*Attempt]{
 		invariant.When(FirstPacket, func(a *Attempt) bool { return a.retried }),
@@ -126,8 +128,8 @@ func Allow(r *invariant.Rule, others ...invariant.Excuse[*Attempt]) invariant.Ch
 }
 
 var (
-	// toTheOutside are for connections that may leave the cluster.
-	toTheOutside = []invariant.Excuse[*Attempt]{
+	// externalExcuses are the excuses for connections that may leave the cluster.
+	externalExcuses = []invariant.Excuse[*Attempt]{
 		excuse(overBandwidth, (*Attempt).wasOverBandwidth),
 		excuse(withoutTunnel, (*Attempt).lackedTunnel),
 		excuse(addressesApart, (*Attempt).lackedPeer),
@@ -137,25 +139,25 @@ var (
 		excuse(hostFirewall, (*Attempt).endedAtBlocklist),
 		excuse(policy.TypedCommand, (*Attempt).endedAtTypedCommand),
 	}
-	toServices = append(slices.Clone(toTheOutside),
+	serviceExcuses = append(slices.Clone(externalExcuses),
 		excuse(behindServices, (*Attempt).wasChainedAtHolder),
 		excuse(unrefusedFragment, (*Attempt).wasUnrefusedFragment))
 
 	// OnUnsettledNodes are the excuses for a connection to a Service whose client's node is not settled.
-	OnUnsettledNodes = append(slices.Clone(toServices),
-		excuse(laggingClient, (*Attempt).endpointUnheard), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
+	OnUnsettledNodes = append(slices.Clone(serviceExcuses),
+		excuse(laggingClient, (*Attempt).endpointNotReceived), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
 		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress))
 
-	egresses   = Allow(egressRule, toTheOutside...)
-	services   = Allow(serviceRule, toServices...)
-	tenants    = Allow(tenantRule, toServices...)
-	pods       = Allow(podRule, excuse(pathMTU, (*Attempt).wasTooBigForPod))
-	icmpErrors = Allow(errorRule)
-	sticks     = invariant.Allow(stickyRule, excuse(unsettledNode, (*Attempt).metUnsettledNode),
+	egressCheck    = Allow(egressRule, externalExcuses...)
+	serviceCheck   = Allow(serviceRule, serviceExcuses...)
+	tenantCheck    = Allow(tenantRule, serviceExcuses...)
+	podCheck       = Allow(podRule, excuse(pathMTU, (*Attempt).wasTooBigForPod))
+	icmpErrorCheck = Allow(errorRule)
+	stickyCheck    = invariant.Allow(stickyRule, excuse(unsettledNode, (*Attempt).metUnsettledNode),
 		excuse(capturedHost, (*Attempt).metCapturedHost))
-	directSources = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
-	sources       = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
+	dsrSourceCheck = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
+	sourceCheck    = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
 		excuse(capturedHost, (*Attempt).metCapturedHost))
-	paths = invariant.Allow(pathRule, invariant.When(addresses.TwoHolders, tunnelHop.wentToSecondHolder),
+	pathCheck = invariant.Allow(pathRule, invariant.When(addresses.TwoHolders, tunnelHop.wentToSecondHolder),
 		invariant.When(unannounced, tunnelHop.missedUnannounced))
 )

@@ -10,16 +10,17 @@ import (
 	"towtank/sim"
 )
 
-// Remote is a probe on real nodes, while all of them have settled. Their backend cannot see which endpoint a lost
-// connection was sent to, or where it ended.
+// Remote is the result of a probe on real nodes that have all settled. Unlike the simulator, their backend cannot see
+// which endpoint a lost connection was sent to, or where it ended.
 type Remote struct {
 	Result sim.Result
 	// Retried is set if an earlier packet of the probe was lost.
 	Retried bool
 	// Dial is nil unless the probe is to a Service.
 	Dial *Dial
-	// Way has no endpoint. Policies are those of the API, or nil if none are enforced.
-	Way      netpol.Way
+	// Way describes the connection's path, without its endpoint.
+	Way netpol.Way
+	// Policies holds the policies in the API server, or is nil if none are enforced.
 	Policies *netpol.State
 	// Listens reports whether an endpoint is known to serve its port.
 	Listens func(endpoint netip.AddrPort) bool
@@ -32,15 +33,16 @@ var (
 		Accepts: "On real nodes, a probe has failed, and one of the eligible endpoints is closed or denied by a " +
 			"policy.",
 	})
-	remoteServices = invariant.Allow(serviceRule,
-		invariant.When(FirstPacket, func(r *Remote) bool { return r.Retried && r.wrong() == nil }),
+	remoteServiceCheck = invariant.Allow(serviceRule,
+		invariant.When(FirstPacket, func(r *Remote) bool { return r.Retried && r.failure() == nil }),
 		invariant.When(unseenEndpoint, (*Remote).hasFailingEndpoint))
 )
 
-func (r *Remote) wrong() *invariant.Failure { return r.Dial.Judge(r.Result, netip.AddrPort{}) }
+func (r *Remote) failure() *invariant.Failure { return r.Dial.Judge(r.Result, netip.AddrPort{}) }
 
 func (r *Remote) hasFailingEndpoint() bool {
-	a, s := r.Dial.Answer, r.Policies
+	a := r.Dial.Answer
+	s := r.Policies
 	closed := func(b netip.AddrPort) bool { return !r.Listens(b) }
 	denied := func(b netip.AddrPort) bool { return s.Denials(s.To(r.Way, b)) != nil }
 	switch r.Result.Verdict {
@@ -48,14 +50,15 @@ func (r *Remote) hasFailingEndpoint() bool {
 		return slices.ContainsFunc(a.Backends, closed)
 	case sim.Drop:
 		return slices.ContainsFunc(a.Backends, closed) ||
-			s != nil && (a.Nested || s.Denials(r.Way) != nil || slices.ContainsFunc(a.Backends, denied))
+			(s != nil && (a.Nested || s.Denials(r.Way) != nil || slices.ContainsFunc(a.Backends, denied)))
 	}
 	return false
 }
 
-// Unexplained reports whether a probe to a Service has a wrong result for which no cause is known.
+// Unexplained reports whether the probe went to a Service and has a wrong result that no closed or denied endpoint
+// explains.
 func (r *Remote) Unexplained() bool {
-	return r.Dial != nil && r.wrong() != nil && !r.hasFailingEndpoint()
+	return r.Dial != nil && r.failure() != nil && !r.hasFailingEndpoint()
 }
 
 // Judge applies the rules for policies and Services to the probe.
@@ -66,9 +69,9 @@ func (r *Remote) Judge(j *invariant.Judge, client string) {
 	if r.Dial == nil {
 		return
 	}
-	failure := r.wrong()
+	failure := r.failure()
 	if failure == nil && r.Retried {
 		failure = invariant.Failf(r.Dial.View.Node, "%s -> %s: its first packet is lost", client, r.Dial.At)
 	}
-	remoteServices.Decide(j, r, failure)
+	remoteServiceCheck.Decide(j, r, failure)
 }

@@ -17,21 +17,24 @@ import (
 	"towtank/sim/packet"
 )
 
-// Invariant 12: a connection from a Pod to a Pod, or to an address that was given to a Service, fares as the reference
-// model says if it sees nothing of the other namespaces. The API lets another namespace have a say in two cases: an
-// address was given to Services of both, or an endpoint is the address of a further Service.
+// This file checks invariant 12, the isolation of tenants. A connection from a Pod to a Pod, or to an address that was
+// allocated to a Service, must have the result that the reference model computes without the objects of other
+// namespaces. The API lets another namespace affect the result in only two cases: the address was allocated to Services
+// of both namespaces, or an endpoint is the address of another Service.
 
-// tenantTrials is how many connections are tried after a settle.
+// tenantTrials is the maximum number of trial connections for invariant 12 after a settle.
 const tenantTrials = 4
 
-// asset is an address and port that belongs to a namespace.
-type asset struct {
+// tenantTarget is the address and port of a Pod or a Service, with its namespace.
+type tenantTarget struct {
 	trials.Target
 	namespace string
 	pod       *sim.Source // nil for a Service
 }
 
-// Tenants checks invariant 12. Every other trial goes to an address that another namespace has tried to claim.
+// Tenants checks invariant 12 with a few trial connections: objects in unrelated namespaces must not affect their
+// results. Every second trial goes to an address that a Service in another namespace lists as an external IP, if there
+// is one.
 func (c *Checker) Tenants() {
 	var active []string // the namespaces with Services or policies
 	for _, o := range slices.Concat(invariant.List(c.cluster, kube.KindService),
@@ -46,15 +49,15 @@ func (c *Checker) Tenants() {
 	pods := slices.DeleteFunc(slices.Clone(c.cluster.Running()), func(p *sim.Source) bool {
 		return !c.cluster.Intact(p) || !c.cluster.Settled(p.Node) || !c.cluster.Trusted(p.Node)
 	})
-	all, claimed := c.assets(pods)
+	all, contested := c.tenantTargets(pods)
 	if len(pods) == 0 || len(all) == 0 {
 		return
 	}
 	var chosen []func(trials.Prober)
 	for i := range tenantTrials {
 		from, to := pods[c.trials.Draw(len(pods))], all[c.trials.Draw(len(all))]
-		if i%2 == 0 && len(claimed) > 0 {
-			to = claimed[c.trials.Draw(len(claimed))]
+		if i%2 == 0 && len(contested) > 0 {
+			to = contested[c.trials.Draw(len(contested))]
 		}
 		own := slices.Compact([]string{namespaceOf(from.Pod), to.namespace})
 		if slices.ContainsFunc(active, func(ns string) bool { return !slices.Contains(own, ns) }) {
@@ -76,10 +79,11 @@ func namespaceOf(key string) string {
 	return namespace
 }
 
-// assets lists the ports of some Pods and of all Services, and those among them whose address a Service of another
-// namespace has as an external IP.
-func (c *Checker) assets(pods []*sim.Source) (all, claimed []asset) {
-	givenTo, wantedBy := map[netip.Addr][]string{}, map[netip.Addr][]string{}
+// tenantTargets lists a port of each of pods, and the ports of all Services, except on addresses that are allocated in
+// several namespaces. contested is the subset whose address a Service in another namespace lists as an external IP.
+func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarget) {
+	givenTo := map[netip.Addr][]string{}
+	wantedBy := map[netip.Addr][]string{}
 	for _, o := range invariant.List(c.cluster, kube.KindService) {
 		svc := o.(*corev1.Service)
 		given := slices.Clone(svc.Spec.ClusterIPs)
@@ -90,7 +94,7 @@ func (c *Checker) assets(pods []*sim.Source) (all, claimed []asset) {
 			givenTo[a] = append(givenTo[a], svc.Namespace)
 			for _, p := range svc.Spec.Ports {
 				t := trials.Target{At: netip.AddrPortFrom(a, uint16(p.Port)), Proto: kube.ProtocolNumber(p.Protocol)}
-				all = append(all, asset{Target: t, namespace: svc.Namespace})
+				all = append(all, tenantTarget{Target: t, namespace: svc.Namespace})
 			}
 		}
 		for _, a := range invariant.Addresses(svc.Spec.ExternalIPs) {
@@ -102,27 +106,27 @@ func (c *Checker) assets(pods []*sim.Source) (all, claimed []asset) {
 			if !a.IsValid() || c.cluster.PodNetwork(a) == nil {
 				continue
 			}
-			// Nobody need listen on the port: a refusal by the Pod shows that the connection came through.
+			// The port need not be open: a rejection by the Pod shows that the connection arrived.
 			t := trials.Target{At: netip.AddrPortFrom(a, trials.Unserved), Proto: packet.ProtoTCP}
 			if port := listenedPort(pod); port != 0 {
 				t.At = netip.AddrPortFrom(a, port)
 			}
-			all = append(all, asset{Target: t, namespace: namespaceOf(pod.Pod), pod: pod})
+			all = append(all, tenantTarget{Target: t, namespace: namespaceOf(pod.Pod), pod: pod})
 		}
 	}
-	hasOther := func(namespaces []string, x asset) bool {
+	hasOther := func(namespaces []string, x tenantTarget) bool {
 		return slices.ContainsFunc(namespaces, func(ns string) bool { return ns != x.namespace })
 	}
-	all = slices.DeleteFunc(all, func(x asset) bool { return hasOther(givenTo[x.At.Addr()], x) })
+	all = slices.DeleteFunc(all, func(x tenantTarget) bool { return hasOther(givenTo[x.At.Addr()], x) })
 	for _, x := range all {
 		if hasOther(wantedBy[x.At.Addr()], x) {
-			claimed = append(claimed, x)
+			contested = append(contested, x)
 		}
 	}
-	return all, claimed
+	return all, contested
 }
 
-// listenedPort returns a TCP port on which a Pod listens, or 0.
+// listenedPort returns the first TCP containerPort in the spec of pod, or 0.
 func listenedPort(pod *sim.Source) uint16 {
 	for _, container := range pod.Node.Told().Pods[pod.Pod].Spec.Containers {
 		for _, p := range container.Ports {
@@ -134,8 +138,9 @@ func listenedPort(pod *sim.Source) uint16 {
 	return 0
 }
 
-// tryTenant opens a connection, and compares it with what the objects of its own namespaces call for.
-func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to asset, own []string) {
+// tryTenant opens a connection from one Pod to a target, and compares its result with the reference model, which sees
+// only the Services in the namespaces own.
+func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, own []string) {
 	p, why := c.planOf(from, to.Target, nil)
 	if !c.canDial(from, to.Target) || why != "" || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
 		return
@@ -147,12 +152,12 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to asset, ow
 	d := c.dialOf(&p, &v)
 	switch {
 	case to.pod != nil && d.Answer.Known:
-		return // a Service of one of the two has the Pod's address
+		return // a Service in one of the namespaces has the Pod's address
 	case to.pod != nil:
 	case !d.Answer.Known:
 		c.judge.Skip(tenantRule, invariant.NoExpectation)
 		return
-	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsOutside(whole, d.Answer.Backends, own):
+	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsToOtherNamespace(whole, d.Answer.Backends, own):
 		return // the owner has chosen an endpoint that is another Service's address
 	}
 	o, ok := prober.Insist(p.flow())
@@ -160,15 +165,15 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to asset, ow
 	switch {
 	case !ok:
 	case to.pod != nil:
-		c.JudgePod(tenants, to.pod, o, prefix)
+		c.JudgePod(tenantCheck, to.pod, o, prefix)
 	default:
-		c.judgeDial(tenants, c.dialledBy(&p, d, o), prefix)
+		c.judgeDial(tenantCheck, c.serviceAttempt(&p, d, o), prefix)
 	}
 }
 
-// leadsOutside reports whether an endpoint is an external address of a Service in a namespace other than own. The
-// reference model does not call that nested if kube-proxy serves the address.
-func leadsOutside(v *reference.View, endpoints []netip.AddrPort, own []string) bool {
+// leadsToOtherNamespace reports whether one of endpoints is an external address of a Service in a namespace other than
+// own. The reference model does not set Nested for such an endpoint if kube-proxy serves the address.
+func leadsToOtherNamespace(v *reference.View, endpoints []netip.AddrPort, own []string) bool {
 	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
 		svc := v.Services[key]
 		has := func(e netip.AddrPort) bool { return reference.HasExternal(svc, e.Addr()) }

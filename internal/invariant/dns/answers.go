@@ -21,53 +21,56 @@ import (
 	"towtank/sim/packet"
 )
 
-// answer is one reply to one sandbox.
+// answer is one DNS reply to one Pod sandbox.
 type answer struct {
 	node      *sim.Node
 	sandbox   *host.Netns
 	client    netpol.End
-	server    string // the Pod that has sent it, or ""
+	server    string // the Pod that sent the reply, or ""
 	name      string
 	addresses []simdns.Address // their TTLs are at least minDomainTTL
-	at, skew  time.Duration
-	// binding is set if the answer has reached the Pod from a resolver that its node must trust.
-	binding bool
-	// doubt is why the agent may lack a binding answer. written is set once it has had time for its flows.
+	at, skew  time.Duration    // the world's time at the reply, and the offset of the node's clock
+	// trusted is set if the answer has reached the Pod from a resolver that its node must trust.
+	trusted bool
+	// doubt is the reason why the agent may have missed a trusted answer. written is set once the agent has had time to
+	// write the flows for it.
 	doubt   policy.Doubt
 	written bool
-	// seen is the node when it was last calm, or at the answer.
-	seen epochs
-	// since is when the agent has started the lifetimes at the latest. It is negative until that is known.
-	since time.Duration
-	// longest is set after a restart of the agent: the lifetimes may then be twice as long as any before.
-	longest bool
-	// delay is set while the agent may still have to judge the answer, see delays.go.
+	// lastEpochs holds the node's epochs at the answer, or when the node was last settled.
+	lastEpochs epochs
+	// ttlStart is the latest time at which the agent can have started counting the TTLs. It is negative while unknown.
+	ttlStart time.Duration
+	// extendedTTL is set after a restart of the agent. An address may then live twice as long as the longest TTL that
+	// the sandbox has received.
+	extendedTTL bool
+	// delay is set while the agent may not have processed the answer yet, see delays.go.
 	delay *delay
 }
 
-// owed reports whether the agent has no excuse to lack the answer.
-func (a *answer) owed() bool { return a.binding && a.doubt == policy.NoDoubt }
+// mustBeAllowed reports whether the answer is trusted, and nothing excuses the agent for missing it.
+func (a *answer) mustBeAllowed() bool { return a.trusted && a.doubt == policy.NoDoubt }
 
-// doubtIf notes a doubt if a condition is true, unless the answer has one.
+// doubtIf sets the answer's doubt to d if condition is true. It keeps an earlier doubt.
 func (a *answer) doubtIf(condition bool, d policy.Doubt) {
 	if condition && a.doubt == policy.NoDoubt {
 		a.doubt = d
 	}
 }
 
-// epochs counts what interrupts an agent, and what empties its switch.
-type epochs struct{ lives, pauses, hand int }
+// epochs counts the restarts and pauses of a node's agent, and the manual changes that may have emptied its switch.
+type epochs struct{ lives, pauses, handVersion int }
 
 func epochsOf(n *sim.Node) epochs { return epochs{n.Life(), n.Pauses(), n.HandVersion()} }
 
-type received struct {
-	pairs   map[string]bool // a name and an address
-	names   map[string]bool
-	longest time.Duration
+// answerSummary accumulates the answers that one sandbox has received.
+type answerSummary struct {
+	pairs  map[string]bool // keyed by name and address, separated by a space
+	names  map[string]bool
+	maxTTL time.Duration
 }
 
-// policies.md promises to keep at least so many.
-const addressesOfOneName, namesOfOneAddress = 256, 32
+// The minimum numbers of addresses and names that the agent keeps, according to docs/reference/policies.md.
+const keptAddressesPerName, keptNamesPerAddress = 256, 32
 
 func (c *Checker) resolvers() []string {
 	if list := c.world.Options().Resolvers; len(list) > 0 {
@@ -76,8 +79,9 @@ func (c *Checker) resolvers() []string {
 	return []string{config.DefaultResolver}
 }
 
-// standsIn reports whether a Service is trusted by default in a cluster without kube-simdns.
-func (c *Checker) standsIn(svc *corev1.Service) bool {
+// isFallbackResolver reports whether svc is trusted by default because no resolvers are configured and the Service
+// kube-system/kube-dns does not exist.
+func (c *Checker) isFallbackResolver(svc *corev1.Service) bool {
 	isDNS := svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns"
 	if !isDNS || svc.Namespace != "kube-system" || len(c.world.Options().Resolvers) > 0 {
 		return false
@@ -86,11 +90,11 @@ func (c *Checker) standsIn(svc *corev1.Service) bool {
 	return err != nil
 }
 
-// resolverIPs returns the ClusterIPs of a Service that the settings trust.
+// resolverIPs returns the ClusterIPs of svc that count as trusted resolvers under the agent's settings.
 func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
 	for _, text := range svc.Spec.ClusterIPs {
 		a, err := netip.ParseAddr(text)
-		named := slices.Contains(c.resolvers(), svc.Namespace+"/"+svc.Name) || c.standsIn(svc)
+		named := slices.Contains(c.resolvers(), svc.Namespace+"/"+svc.Name) || c.isFallbackResolver(svc)
 		if err == nil && (named || slices.Contains(c.resolvers(), a.String())) {
 			list = append(list, a)
 		}
@@ -98,7 +102,8 @@ func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
 	return list
 }
 
-// trusts reports whether a node may believe the server of a flow, and whether it must.
+// trusts reports whether n may trust DNS answers from the server that f dials, and whether it must. r is the result of
+// f.
 func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool) {
 	if slices.Contains(c.resolvers(), f.To.String()) && r.To == f.To {
 		return true, true
@@ -107,21 +112,23 @@ func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool)
 		return p.Port == simdns.Port && p.Protocol == netpol.Protocol(f.Proto)
 	}
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
-		must = must || slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort)
+		must = must || (slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort))
 	}
-	return must || c.everTrusted[f.To] && !c.cluster.Calm(n), must
+	return must || (c.everTrusted[f.To] && !c.cluster.Calm(n)), must
 }
 
-// Queried notes a query that an agent sends for a Pod. The reply may be lost, so its addresses need not be allowed.
+// Queried records the answer to a query that the agent of n sends on behalf of a Pod. The reply may be lost, so its
+// addresses may be allowed, but need not be.
 func (c *Checker) Queried(n *sim.Node, client, resolver netip.Addr, x simdns.Exchange) {
 	if c.cluster.PodAt(client) == "" || c.cluster.SourceAt(client).Node != n || !c.world.Options().ResolveNames {
 		return
 	}
 	f := sim.Flow{From: c.cluster.SourceAt(client), To: resolver, Port: simdns.Port, Proto: packet.ProtoUDP}
-	c.noteAnswer(f, x, sim.Result{To: resolver}, false)
+	c.recordAnswer(f, x, sim.Result{To: resolver}, false)
 }
 
-// Answered notes a reply that has reached its client.
+// Answered records the DNS reply in x, which has reached the client of f. If the switch has copied the reply to its
+// agent, Answered also checks that the server is a trusted resolver.
 func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 	if r.Copied && c.policies.Enforced() && f.From.Node != nil {
 		var failure *invariant.Failure
@@ -132,13 +139,14 @@ func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 		c.judge.Decide(copyRule, failure)
 	}
 	if x.Cached != nil {
-		c.replaced(x, r)
+		c.recordReplacedReply(x, r)
 	}
-	c.noteAnswer(f, x, r, true)
+	c.recordAnswer(f, x, r, true)
 }
 
-// mayCopy reports whether the client's switch may take the server of a flow for a resolver. It must notice if the
-// switch itself has sent the query to a Service that has taken the address.
+// mayCopy reports whether the client's switch may treat the server of f as a trusted resolver, and so copy its reply to
+// the agent. A configured resolver address does not count if the switch itself has redirected the query to a Service
+// that has taken that address.
 func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
 	if c.everTrusted[f.To] {
 		return true
@@ -150,7 +158,7 @@ func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
 	return slices.Contains(c.resolvers(), f.To.String()) && !taken
 }
 
-func (c *Checker) noteAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrived bool) {
+func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrived bool) {
 	n, o := f.From.Node, c.world.Options()
 	if !c.policies.Enforced() || f.From.Pod == "" || len(x.Addresses) == 0 {
 		return
@@ -160,87 +168,93 @@ func (c *Checker) noteAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrive
 		return
 	}
 	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.world.Now(), skew: n.Clock() - c.world.Now(),
-		since:  -1,
-		client: c.policies.Client(f.From, f.From.Addr(x.Addresses[0].Is6())),
-		server: c.cluster.PodAt(r.To), seen: epochsOf(n), binding: arrived && must}
-	// The agent may already be busy with this answer, so it is judged by the last settle.
-	settled := n.Unquiet() == "" && c.settledAt == c.world.Events() && c.calmAtSettle[n]
+		ttlStart: -1,
+		client:   c.policies.Client(f.From, f.From.Addr(x.Addresses[0].Is6())),
+		server:   c.cluster.PodAt(r.To), lastEpochs: epochsOf(n), trusted: arrived && must}
+	// The agent may already be busy with this answer, so use the node's state at the last settle.
+	settled := n.Unquiet() == "" && c.settledAt == c.world.Events() && c.connectedAtSettle[n]
 	a.doubtIf(!settled || c.baselines[n].life != n.Life(), policy.Unread)
-	a.doubtIf(x.Cached != nil && c.world.Lossy(), policy.Unread) // over TCP, the agent has to ask again
+	a.doubtIf(x.Cached != nil && c.world.Lossy(), policy.Unread) // over TCP, the agent must repeat the query
 	all := c.received[a.sandbox]
 	if all.pairs == nil {
-		all.pairs, all.names = map[string]bool{}, map[string]bool{}
+		all.pairs = map[string]bool{}
+		all.names = map[string]bool{}
 	}
 	all.names[x.Name] = true
 	for _, address := range x.Addresses {
 		address.TTL = max(address.TTL.Truncate(time.Second), cmp.Or(o.MinDomainTTL, config.DefaultMinDomainTTL))
 		a.addresses = append(a.addresses, address)
 		all.pairs[x.Name+" "+address.Addr.String()] = true
-		all.longest = max(all.longest, address.TTL)
+		all.maxTTL = max(all.maxTTL, address.TTL)
 	}
 	c.received[a.sandbox] = all
 	c.answers = append(c.answers, a)
-	if a.binding && !a.owed() {
+	if a.trusted && !a.mustBeAllowed() {
 		c.beginDelay(a, f, x, r)
 		c.evictEarly(a)
 	}
-	crowded := len(all.pairs) > cmp.Or(o.Thresholds.DomainAddresses/4, addressesOfOneName) ||
-		len(all.names) > namesOfOneAddress
+	overCapacity := len(all.pairs) > cmp.Or(o.Thresholds.DomainAddresses/4, keptAddressesPerName) ||
+		len(all.names) > keptNamesPerAddress
 	for _, other := range c.answers {
 		if other.sandbox == a.sandbox {
-			other.doubtIf(crowded, policy.Evicted)
+			other.doubtIf(overCapacity, policy.Evicted)
 			other.doubtIf(other.skew != a.skew, policy.Unread)
 			a.doubtIf(other.skew != a.skew, policy.Unread)
 		}
 	}
 }
 
-// Follow brings the answers of a node in line with what has happened to it.
+// Follow implements policy.Answers. It updates the answers of the Pods on n for restarts, pauses and policy changes,
+// and removes the expired ones.
 func (c *Checker) Follow(n *sim.Node) {
 	if len(c.answers) == 0 {
 		return
 	}
-	hasLists, now, isCalm := len(c.policies.Awaited(n)) == 0, epochsOf(n), c.cluster.Calm(n)
+	hasLists := len(c.policies.Awaited(n)) == 0
+	now := epochsOf(n)
+	settled := c.cluster.Calm(n)
 	for _, a := range c.answers {
 		if a.node != n {
 			continue
 		}
-		restarted := now.lives != a.seen.lives
-		a.doubtIf(restarted && (!a.written || now.hand != a.seen.hand), policy.Forgotten)
+		restarted := now.lives != a.lastEpochs.lives
+		a.doubtIf(restarted && (!a.written || now.handVersion != a.lastEpochs.handVersion), policy.Forgotten)
 		matches := func(entry string) bool { return netpol.DomainMatches(entry, a.name) }
-		if a.owed() && hasLists {
+		if a.mustBeAllowed() && hasLists {
 			a.doubtIf(!slices.ContainsFunc(c.policies.Domains(n, a.client), matches), policy.BeforeRule)
 		}
-		if restarted || now.pauses != a.seen.pauses {
-			a.since, a.longest = -1, a.longest || restarted
+		if restarted || now.pauses != a.lastEpochs.pauses {
+			a.ttlStart = -1
+			a.extendedTTL = a.extendedTTL || restarted
 		}
-		if d := a.delay; d != nil && d.void {
-			d.void = !c.serves(n, d.endpoint)
+		if d := a.delay; d != nil && d.endpointRemoved {
+			d.endpointRemoved = !c.isServingEndpoint(n, d.endpoint)
 		}
-		if isCalm && a.delay == nil {
-			a.written, a.seen = true, now
+		if settled && a.delay == nil {
+			a.written = true
+			a.lastEpochs = now
 			c.expire(a)
 		}
 	}
 	c.answers = slices.DeleteFunc(c.answers, func(a *answer) bool { return len(a.addresses) == 0 })
 }
 
-// expire removes the addresses that a calm node must have closed.
+// expire removes the addresses of a that a settled node must have stopped allowing.
 func (c *Checker) expire(a *answer) {
-	if a.since < 0 {
-		a.since = c.world.Now()
+	if a.ttlStart < 0 {
+		a.ttlStart = c.world.Now()
 	}
 	a.addresses = slices.DeleteFunc(a.addresses, func(address simdns.Address) bool {
 		lifetime := address.TTL
-		if a.longest {
-			lifetime = 2 * c.received[a.sandbox].longest
+		if a.extendedTTL {
+			lifetime = 2 * c.received[a.sandbox].maxTTL
 		}
-		return c.world.Now() > a.since+lifetime+time.Second
+		return c.world.Now() > a.ttlStart+lifetime+time.Second
 	})
 }
 
-// isOf reports whether an answer was for the present client with an address on a node.
-func (c *Checker) isOf(a *answer, n *sim.Node, client netip.Addr) bool {
+// isAnswerFor reports whether a was sent to the address client on n, and no other sandbox has taken that address since.
+func (c *Checker) isAnswerFor(a *answer, n *sim.Node, client netip.Addr) bool {
 	if a.node != n || a.client.Addr != client {
 		return false
 	}
@@ -248,9 +262,10 @@ func (c *Checker) isOf(a *answer, n *sim.Node, client netip.Addr) bool {
 	return pod == nil || pod.NS == a.sandbox
 }
 
-// doubtOf returns why the flows of an answer may be missing now.
+// doubtOf returns the reason why the flows for a may be missing now, or policy.NoDoubt if they must exist.
 func (c *Checker) doubtOf(a *answer) policy.Doubt {
-	due := a.written || c.awaited && a.delay == nil && a.node.Unquiet() == "" && a.seen == epochsOf(a.node)
+	dueAtOnce := c.judgingFirstPacket && a.delay == nil
+	due := a.written || (dueAtOnce && a.node.Unquiet() == "" && a.lastEpochs == epochsOf(a.node))
 	if a.doubt == policy.NoDoubt && !due {
 		return policy.Unread
 	}
@@ -261,14 +276,14 @@ func (c *Checker) doubtOf(a *answer) policy.Doubt {
 func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Names {
 	return func(client, server netip.Addr) (names netpol.Names) {
 		for _, a := range c.answers {
-			if !c.isOf(a, n, client) {
+			if !c.isAnswerFor(a, n, client) {
 				continue
 			}
 			for _, address := range a.addresses {
 				switch {
 				case address.Addr != server:
-				case a.binding && c.world.Now() < a.at+address.TTL &&
-					(c.withoutDoubt || c.doubtOf(a) == policy.NoDoubt):
+				case a.trusted && c.world.Now() < a.at+address.TTL &&
+					(c.ignoreDoubts || c.doubtOf(a) == policy.NoDoubt):
 					names.Sure = append(names.Sure, a.name)
 				default:
 					names.Maybe = append(names.Maybe, a.name)
@@ -279,11 +294,12 @@ func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Na
 	}
 }
 
-// Doubt implements policy.Answers. It returns the doubt about the newest such answer that has one.
+// Doubt implements policy.Answers. It returns the doubt of the newest unexpired, trusted answer that gave server to
+// client and has a doubt.
 func (c *Checker) Doubt(n *sim.Node, client, server netip.Addr) policy.Doubt {
 	for _, a := range slices.Backward(c.answers) {
 		lasts := func(x simdns.Address) bool { return x.Addr == server && c.world.Now() < a.at+x.TTL }
-		if a.binding && c.isOf(a, n, client) && slices.ContainsFunc(a.addresses, lasts) &&
+		if a.trusted && c.isAnswerFor(a, n, client) && slices.ContainsFunc(a.addresses, lasts) &&
 			c.doubtOf(a) != policy.NoDoubt {
 			return c.doubtOf(a)
 		}
@@ -293,24 +309,25 @@ func (c *Checker) Doubt(n *sim.Node, client, server netip.Addr) policy.Doubt {
 
 // WithoutDoubt implements policy.Answers.
 func (c *Checker) WithoutDoubt(f func()) {
-	c.withoutDoubt = true
+	c.ignoreDoubts = true
 	f()
-	c.withoutDoubt = false
+	c.ignoreDoubts = false
 }
 
-// Awaited judges a probe that has waited until the agent sent its first packet again. An answer counts for that packet
-// from the moment at which the Pod has it.
+// Awaited judges the probe o, which has waited until the agent resent its first packet. An address from a DNS answer
+// must be allowed for that packet from the moment at which the Pod has the answer.
 func (c *Checker) Awaited(o trials.Observation) {
-	f, r := o.Flow, o.Result
+	f := o.Flow
+	r := o.Result
 	if len(c.answers) == 0 || !c.policies.InUse() || f.Size > 0 || f.From.Pod == "" {
 		return
 	}
 	if r.Denied != nil && r.Denied.Direction == netpol.Egress {
-		c.awaited = true
+		c.judgingFirstPacket = true
 		c.policies.Denied(&o, nil)
-		c.awaited = false
+		c.judgingFirstPacket = false
 	}
-	if r.Denied != nil || !c.owesFirstPacket(f) {
+	if r.Denied != nil || !c.mustDeliverFirstPacket(f) {
 		return
 	}
 	var failure *invariant.Failure
@@ -326,13 +343,15 @@ func (c *Checker) Awaited(o trials.Observation) {
 	c.judge.Decide(firstPacketRule, failure)
 }
 
-// owesFirstPacket reports whether a Pod has just received the address of an external host, and nothing but its agent
-// can lose a first packet on the way there. A tunnel to an Egress node can.
-func (c *Checker) owesFirstPacket(f sim.Flow) bool {
+// mustDeliverFirstPacket reports whether f goes to an external host whose address the Pod has just resolved, and only
+// the agent could lose its first packet. It returns false for a Pod with an Egress, because the tunnel to the Egress
+// node can also lose the packet.
+func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
 	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
-	if n == nil || x == nil || !c.world.CanPeek() || n.Unquiet() != "" || c.world.Lossy() ||
-		!c.world.NetworkSettled() ||
-		c.cluster.IsBalancer(x) {
+	if n == nil || x == nil || !c.world.CanPeek() {
+		return false
+	}
+	if n.Unquiet() != "" || c.world.Lossy() || !c.world.NetworkSettled() || c.cluster.IsBalancer(x) {
 		return false
 	}
 	if leaves := c.cluster.View(n).Leaves(f.From.Pod, f.To.Is6()); leaves.Awaited || len(leaves.IPs) > 0 {
@@ -340,7 +359,8 @@ func (c *Checker) owesFirstPacket(f sim.Flow) bool {
 	}
 	return slices.ContainsFunc(c.answers, func(a *answer) bool {
 		has := slices.ContainsFunc(a.addresses, func(address simdns.Address) bool { return address.Addr == f.To })
-		owed := a.owed() && a.delay == nil
-		return has && owed && a.sandbox == f.From.NS && a.seen == epochsOf(n) && c.world.Now()-a.at < time.Second
+		required := a.mustBeAllowed() && a.delay == nil
+		recent := c.world.Now()-a.at < time.Second
+		return has && required && a.sandbox == f.From.NS && a.lastEpochs == epochsOf(n) && recent
 	})
 }

@@ -19,99 +19,104 @@ import (
 	"towtank/sim/packet"
 )
 
-// This file has the part of invariant 8 for answers of DNS that reach a node which has not just settled. Its agent may
+// This file checks the part of invariant 8 for DNS answers that reach a node which has not just settled. The agent may
 // be paused, wait for its watches after a restart, or lose packets to the resolver. That may delay an answer, but must
-// not lose it. Only the removal of the resolver's endpoint decides against the answer:
+// not lose it. The answer is discarded only if the resolver's endpoint is removed first:
 //
-//	calm settle ── answer ── the agent cannot judge it ──┬── the agent can ── calm: the address must be allowed
-//	                                                     └── the switch has lost the endpoint ── calm: must be denied
+//	settled ── answer ── the agent is blocked ──┬── the agent continues ── settled: the address must be allowed
+//	                                            └── the switch loses the endpoint ── settled: must be denied
 //
-// After any other disturbance since that settle, the address may be allowed or denied.
+// After any other disturbance since the first settle, the address may be allowed or denied.
 
 const (
-	// readWithin is how long the switch may take to pass an answer to an agent that runs.
-	readWithin = time.Millisecond
-	// startsWithin is how long a restarted agent may need to find its Pods in the switch.
-	startsWithin = time.Second
+	// maxReadDelay is how long the switch may take to pass an answer to a running agent.
+	maxReadDelay = time.Millisecond
+	// maxStartDelay is how long a restarted agent may need to find its Pods in the switch.
+	maxStartDelay = time.Second
 	// retriesSpan is the time from the first to the last of the agent's three tries to confirm an answer over TCP.
 	retriesSpan = 2 * time.Second
-	// writtenWithin is how long the removal of an endpoint may be under way. The agent does not trust it meanwhile.
-	writtenWithin = 500 * time.Millisecond
-	// earlyAnswers is how many answers to one Pod an agent keeps until it has read the policies.
-	earlyAnswers = 256
+	// maxRemovalDelay is how long the removal of an endpoint may take. The agent does not trust the endpoint meanwhile.
+	maxRemovalDelay = 500 * time.Millisecond
+	// maxEarlyAnswers is how many answers to one Pod a restarted agent buffers until it has read the policies.
+	maxEarlyAnswers = 256
 )
 
-// baseline is a node at the last settle at which it was calm.
-type baseline struct{ edits, life, effects, hands int }
+// baseline holds the counters of API changes, agent runs, effects and manual changes at the last settle after which a
+// node was settled and not partitioned.
+type baseline struct{ edits, life, effects, handVersions int }
 
-// agentStart is when an agent completed its first list.
+// agentStart records when the first watch of an agent synced, and in which run of the agent.
 type agentStart struct {
 	life, pauses int
 	at           time.Duration
 }
 
-// delay follows an answer until its node is calm.
+// delay tracks an answer that the agent may process late, until its node has settled.
 type delay struct {
 	baseline
 	query    sim.Flow
 	endpoint netip.Addr
-	cached   []byte // nil over UDP
+	cached   []byte // the reply over TCP, or nil over UDP
 	// early is set if the agent has restarted since the baseline.
 	early bool
-	// judgeable is set from the moment at which the agent may have judged the answer.
+	// judgeable is set from the moment at which the agent may have processed the answer.
 	judgeable bool
-	// void is set if the endpoint was removed before that.
-	void bool
-	// hindered is when the agent was last seen to be held up, and lossy when packets were first lost. Both are negative
-	// until that happens. heldUp and losing are what was seen last.
-	hindered, lossy time.Duration
-	heldUp, losing  bool
+	// endpointRemoved is set if the resolver's endpoint was removed before the agent could process the answer.
+	endpointRemoved bool
+	// lastStalledAt is when the agent was last seen to be stalled, and lossStartedAt is when packet loss began. Both
+	// are negative until that happens. stalled and losing are the conditions at the last update.
+	lastStalledAt, lossStartedAt time.Duration
+	stalled, losing              bool
 }
 
-// ObjectChanged notes a change in the API.
+// ObjectChanged records the API event e if it may affect how an agent processes a DNS answer.
 func (c *Checker) ObjectChanged(e kube.Event) {
 	c.edits++
 	switch e.Kind {
 	case kube.KindPod:
 		c.podEdits[e.Key] = c.edits
 		for _, a := range c.answers { // the agent may remove the endpoint before it reads the answer
-			a.doubtIf(a.delay == nil && a.server == e.Key && c.world.Now()-a.at <= readWithin, policy.Unread)
+			a.doubtIf(a.delay == nil && a.server == e.Key && c.world.Now()-a.at <= maxReadDelay, policy.Unread)
 		}
 	case kube.KindEndpointSlice:
 		if s, ok := e.Object.(*discoveryv1.EndpointSlice); !ok || len(s.OwnerReferences) == 0 {
-			c.lastEdit = c.edits // the others follow from the Pods
+			c.lastEdit = c.edits // managed slices only reflect the Pods
 		}
 	case kube.KindService, kube.KindNamespace, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy:
 		c.lastEdit = c.edits
 	}
 }
 
-// undisturbed reports whether nothing has happened since a baseline that may keep the answers of a Pod from its agent.
+// undisturbed reports whether nothing has happened since the baseline b that could keep the DNS answers of pod from the
+// agent of n, such as a relevant API change, a manual change or a failed write.
 func (c *Checker) undisturbed(n *sim.Node, pod string, b baseline) bool {
 	failed := func(e effects.Entry) bool { return e.Fault != "" }
-	return max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.hands() == b.hands && n.Up() && !n.TakenOver() &&
-		!slices.ContainsFunc(n.JournalSince(b.effects), failed)
+	unchanged := max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.handVersionSum() == b.handVersions
+	return unchanged && n.Up() && !n.TakenOver() && !slices.ContainsFunc(n.JournalSince(b.effects), failed)
 }
 
-// beginDelay makes an answer owed once its node is calm, if the switch has copied it to an agent that will read it.
+// beginDelay clears the doubt of a and tracks it as delayed, if the switch has copied it to an agent that will read it
+// eventually. The addresses must then be allowed once the node has settled.
 func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Result) {
 	n := a.node
 	b, known := c.baselines[n]
 	d := &delay{baseline: b, query: f, endpoint: r.To, cached: x.Cached,
-		early: n.Life() != b.life, hindered: -1, lossy: -1}
+		early: n.Life() != b.life, lastStalledAt: -1, lossStartedAt: -1}
 	start := c.starts[n]
-	listens := !d.early || start.life == n.Life() && start.pauses == n.Pauses() &&
-		c.world.Now()-start.at >= startsWithin
-	if !known || !listens || !c.world.CanPeek() || d.cached != nil && (c.world.Lossy() || a.server == "") {
+	listens := !d.early || (start.life == n.Life() && start.pauses == n.Pauses() &&
+		c.world.Now()-start.at >= maxStartDelay)
+	if !known || !listens || !c.world.CanPeek() || (d.cached != nil && (c.world.Lossy() || a.server == "")) {
 		return
 	}
-	a.doubt, a.delay = policy.NoDoubt, d
-	c.followDelay(a, false)
+	a.doubt = policy.NoDoubt
+	a.delay = d
+	c.updateDelay(a, false)
 }
 
-// replaced notes that a server has given another reply over TCP. It can no longer confirm the previous one.
-func (c *Checker) replaced(x simdns.Exchange, r sim.Result) {
-	if len(x.Addresses) == 0 { // it may be forged, and take the room of other answers
+// recordReplacedReply is called for each DNS reply over TCP. It marks as doubtful the delayed answers from the same
+// server to the same question that differ from x, because the server can no longer confirm them.
+func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
+	if len(x.Addresses) == 0 { // the reply may be forged, and may evict other answers
 		c.edits++
 		c.lastEdit = c.edits
 		return
@@ -124,8 +129,8 @@ func (c *Checker) replaced(x simdns.Exchange, r sim.Result) {
 	}
 }
 
-// evictEarly excuses the early answers of a sandbox for which the agent has no room. It has to keep the newest answer
-// to each question, as long as there is room for all of those.
+// evictEarly marks answers as evicted if the sandbox of newest has received more answers since a restart than the agent
+// buffers. The agent must keep the newest answer to each question, as long as these fit into the buffer.
 func (c *Checker) evictEarly(newest *answer) {
 	type question struct {
 		name               string
@@ -137,17 +142,18 @@ func (c *Checker) evictEarly(newest *answer) {
 	for _, a := range slices.Backward(c.answers) {
 		if d := a.delay; d != nil && d.early && a.sandbox == newest.sandbox {
 			q := question{a.name, d.query.To, d.endpoint, a.client.Addr.Is6(), d.cached == nil}
-			if early = append(early, a); asked[q] {
+			early = append(early, a)
+			if asked[q] {
 				repeated = append(repeated, a)
 			}
 			asked[q] = true
 		}
 	}
-	room := cmp.Or(c.world.Options().Thresholds.DomainAddresses/4, earlyAnswers)
-	if len(early) <= room {
+	capacity := cmp.Or(c.world.Options().Thresholds.DomainAddresses/4, maxEarlyAnswers)
+	if len(early) <= capacity {
 		return
 	}
-	if len(asked) > room {
+	if len(asked) > capacity {
 		repeated = early
 	}
 	for _, a := range repeated {
@@ -155,84 +161,91 @@ func (c *Checker) evictEarly(newest *answer) {
 	}
 }
 
-// FollowDelays updates the answers that agents have not judged yet. It may send packets, so it must not be called while
-// an agent handles an event.
+// FollowDelays updates the answers that agents may not have processed yet. settled is true directly after a settle. It
+// may send packets, so it must not be called while an agent handles an event.
 func (c *Checker) FollowDelays(settled bool) {
 	if !slices.ContainsFunc(c.answers, func(a *answer) bool { return a.delay != nil }) {
 		return
 	}
 	for _, a := range slices.Clone(c.answers) {
 		if a.delay != nil {
-			c.followDelay(a, settled)
+			c.updateDelay(a, settled)
 		}
 	}
 }
 
-func (c *Checker) followDelay(a *answer, settled bool) {
-	n, d, now := a.node, a.delay, c.world.Now()
-	if epochsOf(n) != a.seen || !c.undisturbed(n, a.client.Pod, d.baseline) {
+func (c *Checker) updateDelay(a *answer, settled bool) {
+	n := a.node
+	d := a.delay
+	now := c.world.Now()
+	if epochsOf(n) != a.lastEpochs || !c.undisturbed(n, a.client.Pod, d.baseline) {
 		a.doubtIf(true, policy.Unread)
 		a.delay = nil
 		return
 	}
 	blocked := !n.AgentRuns() || slices.Contains(c.policies.Awaited(n), boundary.KindClusterNetworkPolicy)
 	if d.cached != nil {
-		c.followConfirmation(a)
+		c.updateConfirmation(a)
 		blocked = blocked || c.cutOff(n, c.cluster.NodeOfPodAt(d.endpoint))
 	}
-	heldUp := blocked || d.losing || d.early && !c.cluster.Calm(n)
-	if heldUp || d.heldUp {
-		d.hindered = now
+	stalled := blocked || d.losing || (d.early && !c.cluster.Calm(n))
+	if stalled || d.stalled {
+		d.lastStalledAt = now
 	}
-	d.heldUp, d.judgeable = heldUp, d.judgeable || !blocked
+	d.stalled = stalled
+	d.judgeable = d.judgeable || !blocked
 	if c.podEdits[a.server] > d.edits {
-		c.followEndpoint(a)
+		c.updateEndpoint(a)
 	}
-	// An agent that waits for its next try is calm.
-	if !c.cluster.Calm(n) || d.cached != nil && d.hindered >= 0 && !settled && now-d.hindered < retriesSpan {
+	// An agent that waits to retry a confirmation appears settled.
+	mayRetry := d.cached != nil && d.lastStalledAt >= 0 && !settled && now-d.lastStalledAt < retriesSpan
+	if !c.cluster.Calm(n) || mayRetry {
 		return
 	}
-	if a.delay = nil; d.void && !c.serves(n, d.endpoint) {
+	a.delay = nil
+	if d.endpointRemoved && !c.isServingEndpoint(n, d.endpoint) {
 		a.addresses = nil
 	}
 	c.Follow(n)
 }
 
-// followConfirmation excuses an answer over TCP if all tries to confirm it may have failed.
-func (c *Checker) followConfirmation(a *answer) {
+// updateConfirmation marks an answer over TCP as doubtful if all of the agent's attempts to confirm it may have failed.
+func (c *Checker) updateConfirmation(a *answer) {
 	d, now := a.delay, c.world.Now()
 	losing := c.world.Lossy()
-	if losing && d.lossy < 0 {
-		d.lossy = now
+	if losing && d.lossStartedAt < 0 {
+		d.lossStartedAt = now
 	}
 	server := c.cluster.NodeOfPodAt(d.endpoint)
-	a.doubtIf((losing || d.losing) && now-d.lossy >= retriesSpan, policy.Unread)
-	a.doubtIf(server == nil || server != a.node && server.Unquiet() != "", policy.Unread)
+	a.doubtIf((losing || d.losing) && now-d.lossStartedAt >= retriesSpan, policy.Unread)
+	a.doubtIf(server == nil || (server != a.node && server.Unquiet() != ""), policy.Unread)
 	d.losing = losing
 }
 
-// cutOff reports whether all packets between two nodes are lost in some direction.
+// cutOff reports whether all packets between the nodes a and b are lost in at least one direction.
 func (c *Checker) cutOff(a, b *sim.Node) bool {
 	return b != nil && c.cluster.Loss(a.Name(), b.Name()) == 100
 }
 
-// followEndpoint judges an answer whose endpoint has changed. An endpoint is trusted until the agent removes it from
-// the switch.
-func (c *Checker) followEndpoint(a *answer) {
+// updateEndpoint updates a delayed answer after the resolver's Pod has changed: the answer may become doubtful, or
+// invalid. The agent trusts an endpoint until it removes the endpoint from the switch.
+func (c *Checker) updateEndpoint(a *answer) {
 	d := a.delay
-	readAtOnce := d.hindered < 0 && d.cached == nil
-	if a.owed() {
-		a.doubtIf(!readAtOnce || c.world.Now()-a.at < writtenWithin && !c.sendsTo(d.query, d.endpoint), policy.Unread)
+	readAtOnce := d.lastStalledAt < 0 && d.cached == nil
+	if a.mustBeAllowed() {
+		recent := c.world.Now()-a.at < maxRemovalDelay
+		a.doubtIf(!readAtOnce || (recent && !c.sendsTo(d.query, d.endpoint)), policy.Unread)
 	}
-	if d.judgeable || d.void || c.serves(a.node, d.endpoint) {
+	if d.judgeable || d.endpointRemoved || c.isServingEndpoint(a.node, d.endpoint) {
 		return
 	}
-	overUDP, overTCP := d.query, d.query
+	overUDP := d.query
+	overTCP := d.query
 	overUDP.Proto, overTCP.Proto = packet.ProtoUDP, packet.ProtoTCP
-	d.void = !c.sendsTo(overUDP, d.endpoint) && !c.sendsTo(overTCP, d.endpoint)
+	d.endpointRemoved = !c.sendsTo(overUDP, d.endpoint) && !c.sendsTo(overTCP, d.endpoint)
 }
 
-// sendsTo reports whether a new connection may be sent to an endpoint.
+// sendsTo reports whether the switch may send the new connection f to endpoint.
 func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	f.Patient = false
 	branches, err := c.world.Branches(f)
@@ -242,8 +255,9 @@ func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	return slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Endpoint.Addr() == endpoint })
 }
 
-// serves reports whether a node has been told that an address is a serving endpoint of a trusted resolver.
-func (c *Checker) serves(n *sim.Node, endpoint netip.Addr) bool {
+// isServingEndpoint reports whether n has received an EndpointSlice of a trusted resolver that lists endpoint as ready
+// or serving.
+func (c *Checker) isServingEndpoint(n *sim.Node, endpoint netip.Addr) bool {
 	isServing := func(e discoveryv1.Endpoint) bool {
 		is := func(condition *bool) bool { return condition == nil || *condition }
 		return slices.Contains(invariant.Addresses(e.Addresses), endpoint) &&

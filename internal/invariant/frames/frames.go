@@ -1,5 +1,5 @@
 // Package frames checks every frame that a node sends on the network: its source address (invariant 4), and whether it
-// is encrypted (14).
+// is encrypted (14). Start with Checker.Frame.
 package frames
 
 import (
@@ -34,108 +34,117 @@ type Checker struct {
 	cluster *history.Cluster
 	judge   *invariant.Judge
 
-	trace    uint64 // of the exchange that sent is about
-	sent     []sent
-	departed map[history.PodFamily]*departed
+	trace            uint64 // the trace ID of the exchange that sourceUses describes
+	sourceUses       []sourceUse
+	connectionsByPod map[history.PodFamily]*podConnections
 }
 
-// New returns a checker.
+// New returns a Checker that reports to j. It sets h.BeforeEgressChange.
 func New(h *history.Cluster, j *invariant.Judge) *Checker {
-	c := &Checker{world: h.World, cluster: h, judge: j, departed: map[history.PodFamily]*departed{}}
-	h.BeforeEgressChange = c.forgetMovedOf
+	c := &Checker{world: h.World, cluster: h, judge: j, connectionsByPod: map[history.PodFamily]*podConnections{}}
+	h.BeforeEgressChange = c.markEgressChangedOnNode
 	return c
 }
 
-// Frame checks a frame that a machine sends on the fabric.
+// Frame checks the encryption and the source address of the frame p, which the machine named from sends on the network.
 func (c *Checker) Frame(from string, p *packet.Packet) {
-	c.inClear(from, p)
+	c.checkEncryption(from, p)
 	p = p.Unsealed()
 	n := c.world.Node(from)
 	if n == nil {
 		if p.IsIP() {
-			c.forwarded(nil, p) // what a node then passes on is not of its making
+			c.isForwarded(nil, p) // record the source, so that a node that forwards the packet is not blamed for it
 		}
 		return
 	}
-	if p.EthType != packet.EthARP && (!p.IsIP() || p.Src.IsLinkLocalUnicast() && p.Src.Is6() || c.forwarded(n, p)) {
+	linkLocalV6 := p.Src.IsLinkLocalUnicast() && p.Src.Is6()
+	if p.EthType != packet.EthARP && (!p.IsIP() || linkLocalV6 || c.isForwarded(n, p)) {
 		return
 	}
 	f := frame{cluster: c.cluster, node: n, Packet: p}
-	if p.IsIP() && p.Inner == nil && !c.keepsSource(f) {
+	if p.IsIP() && p.Inner == nil && !c.checkEstablished(f) {
 		return
 	}
 	has := func(a netip.Addr) bool { return a == n.Transport(a.Is6()) }
-	why, judged := BadSource(p, has, c.cluster.IsTransport), true
+	why := BadSource(p, has, c.cluster.IsTransport)
+	judged := true
 	switch {
 	case why != "" || p.EthType == packet.EthARP:
 	case p.Inner == nil || p.IsICMPError():
-		why, judged = c.outside(n, p)
+		why, judged = c.badPlainSource(n, p)
 	case p.Inner.IsIP():
-		why = c.inside(n, p.Inner)
+		why = c.badInnerSource(n, p.Inner)
 	}
 	if !judged {
 		c.judge.Skip(SourceRule, noExchange)
 		return
 	}
-	sources.Decide(c.judge, f, SourceFailure(from, why, p))
+	sourceCheck.Decide(c.judge, f, SourceFailure(from, why, p))
 }
 
-// sent is with which source a node sent a packet of the exchange that is under way.
-type sent struct {
+// sourceUse records which node first used a source address in the current exchange. node is nil for an external host.
+type sourceUse struct {
 	node *sim.Node
 	src  netip.Addr
 }
 
-// outside says what is wrong with the source of a packet that is not in a tunnel, and whether it can tell.
-func (c *Checker) outside(n *sim.Node, p *packet.Packet) (why string, judged bool) {
-	ofPod := c.cluster.PodNetwork(p.Src) != nil
-	if !ofPod && n.Netns().HasAddress(p.Src) {
+// badPlainSource describes what is wrong with the source address of p, which n sends outside a tunnel, or returns "".
+// judged is false if the result depends on the packet's exchange, and that is unknown.
+func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, judged bool) {
+	isPodSource := c.cluster.PodNetwork(p.Src) != nil
+	if !isPodSource && n.Netns().HasAddress(p.Src) {
 		return "", true
 	}
 	e, known := c.world.Exchange(p)
-	// The agent may not have heard yet that the pool or the Node of a Pod is gone.
-	isOfPod := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
+	// The agent may not have received the deletion of the destination Pod's IPPool or Node yet.
+	isPodDestination := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
 	switch {
-	case known && p.Src == e.Dialled: // an answer, in the name of the address that was dialled
-	case ofPod && c.cluster.Options.Tunnelled:
+	case known && p.Src == e.Dialled: // a reply from the address that the client dialled
+	case isPodSource && c.cluster.Options.Tunnelled:
 		return "an address of a Pod network leaves the node outside the tunnel", true
-	case ofPod && e.Answered:
-	case p.IsICMPError() && p.Inner.Dst == p.Src: // a Pod, or the node that serves an address, refuses a packet
+	case isPodSource && e.Answered:
+	case p.IsICMPError() && p.Inner.Dst == p.Src: // a Pod, or the node that serves an address, rejects a packet
 	case !known:
 		return "", false
-	case ofPod && refuses(p):
-	case ofPod && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) && !c.cluster.Ever(n, isOfPod):
+	case isPodSource && isRejection(p):
+	case isPodSource && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) &&
+		!c.cluster.Ever(n, isPodDestination):
 		return "an address of a Pod network leaves the cluster", true
-	case ofPod && p.Src != e.Src && p.Src != n.Gateway(p.Src.Is6()):
+	case isPodSource && p.Src != e.Src && p.Src != n.Gateway(p.Src.Is6()):
 		return "it is another Pod's address than the client's", true
-	case !ofPod && p.Src != e.Src:
+	case !isPodSource && p.Src != e.Src:
 		return "the node does not have the source address, and nobody dialled it", true
 	}
 	return "", true
 }
 
-// forwarded reports whether this node only passes on a packet that another machine has sent with the same source. That
-// happens when somebody still sends to the node that held an address before.
-func (c *Checker) forwarded(n *sim.Node, p *packet.Packet) bool {
+// isForwarded reports whether another machine than n has already sent a packet of the same exchange with the source of
+// p, so that n only forwards it. This happens when a client still sends to the previous holder of an address. The first
+// use of each source is recorded.
+func (c *Checker) isForwarded(n *sim.Node, p *packet.Packet) bool {
 	if p.Trace == 0 {
 		return false
 	}
 	if p.Trace != c.trace {
-		c.trace, c.sent = p.Trace, c.sent[:0]
+		c.trace = p.Trace
+		c.sourceUses = c.sourceUses[:0]
 	}
-	for _, s := range c.sent {
+	for _, s := range c.sourceUses {
 		if s.src == p.Src {
 			return s.node != n
 		}
 	}
-	c.sent = append(c.sent, sent{n, p.Src})
+	c.sourceUses = append(c.sourceUses, sourceUse{n, p.Src})
 	return false
 }
 
-// inside says what is wrong with the source of a packet in a tunnel.
-func (c *Checker) inside(n *sim.Node, p *packet.Packet) string {
+// badInnerSource describes what is wrong with the source address of p, which n sends inside a tunnel, or returns "".
+func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	e, known := c.world.Exchange(p)
-	if !known || e.Answered || refuses(p) || p.Src == e.Src || p.Src == e.Dialled || p.Src == n.Gateway(p.Src.Is6()) {
+	if !known || e.Answered || isRejection(p) {
+		return ""
+	}
+	if p.Src == e.Src || p.Src == e.Dialled || p.Src == n.Gateway(p.Src.Is6()) {
 		return ""
 	}
 	if c.cluster.PodNetwork(p.Src) != nil {
@@ -147,7 +156,7 @@ func (c *Checker) inside(n *sim.Node, p *packet.Packet) string {
 	return "the source inside the tunnel is neither the client's nor the node's"
 }
 
-// refuses reports whether a packet is a refusal: an answer, by the kernel of whom it came to.
-func refuses(p *packet.Packet) bool {
-	return p.IsICMPError() || p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0
+// isRejection reports whether p is an ICMP error or a TCP reset, which the receiver's kernel generates.
+func isRejection(p *packet.Packet) bool {
+	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
 }

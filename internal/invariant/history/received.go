@@ -17,36 +17,38 @@ import (
 	"towtank/sim/kube"
 )
 
-// log has what a node has received since its agent was last done with everything. Until the agent is done again, a
-// packet may be handled as any state in between asks for.
-type log struct {
-	life int
-	told sim.Told // of the present life, as of the last event: live maps
-	now  func() sim.Told
-	// undo leads from the present state back, the newest last.
-	undo []change
-	// lives are earlier lives of the agent, which the present one has not replaced yet.
-	lives []log
-	// lost are addresses that went from the node meanwhile; hand is its HandVersion as of when the agent
-	// was last done.
-	lost []netip.Addr
-	hand int
-	// changes counts the events that can change the placement or the destinations of an Egress.
-	changes int
-	// leaving has the results of Cluster.Leaving for the present state.
-	leaving map[PodFamily]reference.Leaving
+// eventLog records the events that a node has received since its agent was last idle. Until the agent is idle again,
+// the node may handle a packet according to any of the intermediate states.
+type eventLog struct {
+	// life identifies the run of the agent, see sim.Node.Life.
+	life         int
+	received     sim.Told // the state of the current run as of the last event; its maps are not copies
+	readReceived func() sim.Told
+	// undo holds the records that lead from the current state back to the earlier ones, the newest last.
+	undo []undoRecord
+	// earlierLives are the logs of earlier runs of the agent, whose flows the current run may not have replaced yet.
+	earlierLives []eventLog
+	// lostAddresses were removed from the node since the agent was last idle. handVersion is the node's HandVersion at
+	// that time.
+	lostAddresses []netip.Addr
+	handVersion   int
+	// placementChanges counts the events that can change the placement or the destinations of an Egress.
+	placementChanges int
+	// leavingCache holds the results of Cluster.Leaving for the current state.
+	leavingCache map[PodFamily]reference.Leaving
 }
 
-// change is an event of the past: how things were before it.
-type change struct {
+// undoRecord holds the value that one event has replaced.
+type undoRecord struct {
 	kind, key string
-	service   string         // that a slice is of
-	before    runtime.Object // nil: there was none
-	alive     []string       // if kind is empty
+	service   string         // for an EndpointSlice, the namespace/name of its Service
+	before    runtime.Object // nil if the object did not exist
+	alive     []string       // the previous members, if kind is empty
 	readiness map[string]boundary.Readiness
 }
 
-// BeforeTold notes what an event is about to replace.
+// BeforeTold must be called before the agent of n receives the event ev. It saves the state that ev replaces, so that
+// Ever can examine it later.
 func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	switch ev.(type) {
 	case boundary.SyncedEvent, *boundary.CNIRequest, runtime.Object:
@@ -54,38 +56,42 @@ func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	}
 	h := c.logOf(n)
 	if n.Idle() {
-		h.undo, h.lives, h.lost, h.hand = nil, nil, nil, n.HandVersion()
+		h.undo = nil
+		h.earlierLives = nil
+		h.lostAddresses = nil
+		h.handVersion = n.HandVersion()
 	}
 	switch e := ev.(type) {
 	case datapath.AddressEvent:
 		if !e.Present {
-			h.lost = append(h.lost, e.Addr)
+			h.lostAddresses = append(h.lostAddresses, e.Addr)
 		}
 	case boundary.MembersEvent:
-		c.egressChanges(n, h)
-		h.changes++
-		h.undo = append(h.undo, change{alive: h.told.Alive, readiness: h.told.Readiness})
+		c.invalidateEgress(n, h)
+		h.placementChanges++
+		h.undo = append(h.undo, undoRecord{alive: h.received.Alive, readiness: h.received.Readiness})
 	case boundary.ObjectEvent:
 		if pool, ok := e.Object.(*v1beta1.IPPool); ok && pool != nil {
 			for _, s := range pool.Status.IPAddresses {
 				c.everPooled[s.IPAddress] = true
 			}
 		}
-		if before, relevant := Current(h.told, e); relevant {
-			c.egressChanges(n, h)
+		if before, relevant := Current(h.received, e); relevant {
+			c.invalidateEgress(n, h)
 			if e.Kind != boundary.KindPod {
-				h.changes++
+				h.placementChanges++
 			}
-			h.undo = append(h.undo, change{kind: e.Kind, key: e.Key, before: before, service: serviceOf(h.told, e)})
+			record := undoRecord{kind: e.Kind, key: e.Key, before: before, service: serviceOf(h.received, e)}
+			h.undo = append(h.undo, record)
 		}
 	}
 }
 
-func (c *Cluster) egressChanges(n *sim.Node, h *log) {
+func (c *Cluster) invalidateEgress(n *sim.Node, h *eventLog) {
 	if c.BeforeEgressChange != nil {
 		c.BeforeEgressChange(n)
 	}
-	clear(h.leaving)
+	clear(h.leavingCache)
 }
 
 // PodFamily is one IP family of one Pod.
@@ -94,53 +100,55 @@ type PodFamily struct {
 	V6  bool
 }
 
-// Leaving returns how a Pod's connections may leave now. That costs as much as there are Egress IPs, and is asked for
-// every frame, so the result is kept until the node receives something that can change it.
+// Leaving returns the source addresses with which the connections of a Pod on n may leave the cluster now. The
+// computation is linear in the number of Egress IPs and is needed for every frame, so the result is cached until n
+// receives an event that can change it.
 func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
 	h := c.logOf(n)
-	l, ok := h.leaving[f]
+	l, ok := h.leavingCache[f]
 	if !ok {
-		if h.leaving == nil {
-			h.leaving = map[PodFamily]reference.Leaving{}
+		if h.leavingCache == nil {
+			h.leavingCache = map[PodFamily]reference.Leaving{}
 		}
 		l = c.View(n).Leaves(f.Pod, f.V6)
-		h.leaving[f] = l
+		h.leavingCache[f] = l
 	}
 	return l
 }
 
 // PlacementChanges returns how many events the node's agent has received that can move an address or change the
 // destinations of an Egress.
-func (c *Cluster) PlacementChanges(n *sim.Node) int { return c.logOf(n).changes }
+func (c *Cluster) PlacementChanges(n *sim.Node) int { return c.logOf(n).placementChanges }
 
-// logOf returns a node's log, brought in line with the life of its agent.
-func (c *Cluster) logOf(n *sim.Node) *log {
+// logOf returns the up-to-date log of n. If the agent has restarted, it moves the old log to earlierLives.
+func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	h := c.logs[n.Name()]
 	switch {
 	case h == nil:
-		h = &log{life: n.Life()}
+		h = &eventLog{life: n.Life()}
 		c.logs[n.Name()] = h
 	case h.life != n.Life():
-		// What the earlier lives left stays until this one is done. The last one has heard more than when it was looked
-		// at.
-		h.told = h.now()
-		past := append(h.lives, log{told: h.told, undo: h.undo})
-		// It may have been killed before it heard that an address went.
-		lost := append(h.lost, slices.SortedFunc(maps.Keys(h.told.Addresses), netip.Addr.Compare)...)
-		*h = log{life: n.Life(), lives: past, lost: lost, hand: h.hand}
+		// The flows of earlier runs stay until the new run is idle. The previous run may have received more events
+		// since its log was last read.
+		h.received = h.readReceived()
+		past := append(h.earlierLives, eventLog{received: h.received, undo: h.undo})
+		// The agent may have been killed before it received the removal of an address.
+		lost := append(h.lostAddresses, slices.SortedFunc(maps.Keys(h.received.Addresses), netip.Addr.Compare)...)
+		*h = eventLog{life: n.Life(), earlierLives: past, lostAddresses: lost, handVersion: h.handVersion}
 	}
-	if h.now == nil {
-		h.now = n.Hearing()
+	if h.readReceived == nil {
+		h.readReceived = n.Hearing()
 	}
-	h.told = h.now()
+	h.received = h.readReceived()
 	return h
 }
 
-// MayHave reports whether a node's agent may still use an address that somebody took away by hand: it did not hear of
-// it yet, or has not finished. Addresses from pools don't count, as the agent takes those away itself.
+// MayHave reports whether the agent of n may still use the address a after it was removed by hand, because the agent
+// has not received or not finished processing the removal. Egress IPs from pools do not count, because the agent
+// removes them itself, unless the node was also changed by hand.
 func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
 	h := c.logOf(n)
-	if h.hand == n.HandVersion() {
+	if h.handVersion == n.HandVersion() {
 		for _, o := range c.World.Kube.List(kube.KindEgress) {
 			if reference.HasFromPool(o.(*v1beta1.Egress), a) {
 				return false
@@ -148,17 +156,19 @@ func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
 		}
 	}
 	wasOwn := func(v *reference.View) bool { return v.Transport(a.Is6()) == a }
-	return len(h.told.Addresses[a]) > 0 || slices.Contains(h.lost, a) || c.Ever(n, wasOwn)
+	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a) || c.Ever(n, wasOwn)
 }
 
-// Current returns the object that a node was told of, if objects of the kind matter to Egress.
+// Current returns the version in t of the object that the event e replaces, or nil if t has none. relevant reports
+// whether the object can affect an Egress.
 func Current(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant bool) {
 	key := e.Key
 	switch e.Kind {
-	case boundary.KindService: // one with an address from a pool takes the place of an Egress IP
+	case boundary.KindService: // a Service with an address from a pool competes with Egress IPs for room on a node
 		o := Lookup(t.Services, key)
 		return o, FromPool(o) || FromPool(e.Object)
-	case boundary.KindEndpointSlice: // with policy Local it decides where such an address may be
+	// with the traffic policy Local, endpoints decide which nodes may hold such an address
+	case boundary.KindEndpointSlice:
 		svc := serviceOf(t, e)
 		return Lookup(t.Slices[svc], key), FromPool(Lookup(t.Services, svc))
 	case boundary.KindEgress:
@@ -179,7 +189,7 @@ func Current(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant boo
 	return nil, false
 }
 
-// serviceOf returns the name of the Service that a slice is of, "" for other objects.
+// serviceOf returns the namespace/name of the Service that owns the EndpointSlice of e, or "" for other kinds.
 func serviceOf(t sim.Told, e boundary.ObjectEvent) string {
 	if e.Kind != boundary.KindEndpointSlice {
 		return ""
@@ -196,7 +206,7 @@ func serviceOf(t sim.Told, e boundary.ObjectEvent) string {
 	return ""
 }
 
-// FromPool reports whether an object is a Service with an address from a pool.
+// FromPool reports whether o is a Service whose load-balancer IP is from an ExternalIPPool.
 func FromPool(o runtime.Object) bool {
 	svc, ok := o.(*corev1.Service)
 	if !ok || svc == nil {
@@ -206,7 +216,8 @@ func FromPool(o runtime.Object) bool {
 	return ip.IsValid()
 }
 
-// Lookup returns the object with a key, or an interface that is nil.
+// Lookup returns m[key] as a runtime.Object. If the key is missing, it returns a nil interface, not a typed nil
+// pointer.
 func Lookup[T any, P interface {
 	*T
 	runtime.Object
@@ -218,37 +229,48 @@ func Lookup[T any, P interface {
 	return nil
 }
 
-// Ever reports whether a condition held in the present state or in any since the agent was last done.
-func (c *Cluster) Ever(n *sim.Node, holds func(*reference.View) bool) bool {
-	if holds(c.View(n)) {
+// Ever reports whether condition is true for the current view of n, or for any view that n has had since its agent was
+// last idle. This includes the views of earlier runs of the agent.
+func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
+	if condition(c.View(n)) {
 		return true
 	}
 	h := c.logOf(n)
-	if c.back(n.Name(), h.told, h.undo, holds) {
+	if c.anyEarlierState(n.Name(), h.received, h.undo, condition) {
 		return true
 	}
-	for i := len(h.lives) - 1; i >= 0; i-- {
-		l := h.lives[i]
-		if holds(c.viewOf(n.Name(), l.told)) || c.back(n.Name(), l.told, l.undo, holds) {
+	for i := len(h.earlierLives) - 1; i >= 0; i-- {
+		l := h.earlierLives[i]
+		if condition(c.viewOf(n.Name(), l.received)) || c.anyEarlierState(n.Name(), l.received, l.undo, condition) {
 			return true
 		}
 	}
 	return false
 }
 
-// back goes back from a state, event by event.
-func (c *Cluster) back(node string, t sim.Told, undo []change, holds func(*reference.View) bool) bool {
+// anyEarlierState applies the undo records to a copy of t, the newest first, and reports whether condition is true
+// after any of them.
+func (c *Cluster) anyEarlierState(
+	node string, t sim.Told, undo []undoRecord, condition func(*reference.View) bool,
+) bool {
 	if len(undo) == 0 {
 		return false
 	}
-	t.Egresses, t.Pools, t.Nodes = maps.Clone(t.Egresses), maps.Clone(t.Pools), maps.Clone(t.Nodes)
-	t.Pods, t.Namespaces, t.Groups = maps.Clone(t.Pods), maps.Clone(t.Namespaces), maps.Clone(t.Groups)
-	t.Services, t.Slices, t.IPPools = maps.Clone(t.Services), maps.Clone(t.Slices), maps.Clone(t.IPPools)
+	t.Egresses = maps.Clone(t.Egresses)
+	t.Pools = maps.Clone(t.Pools)
+	t.Nodes = maps.Clone(t.Nodes)
+	t.Pods = maps.Clone(t.Pods)
+	t.Namespaces = maps.Clone(t.Namespaces)
+	t.Groups = maps.Clone(t.Groups)
+	t.Services = maps.Clone(t.Services)
+	t.Slices = maps.Clone(t.Slices)
+	t.IPPools = maps.Clone(t.IPPools)
 	for i := len(undo) - 1; i >= 0; i-- {
 		u := undo[i]
 		switch u.kind {
 		case "":
-			t.Alive, t.Readiness = u.alive, u.readiness
+			t.Alive = u.alive
+			t.Readiness = u.readiness
 		case boundary.KindEgress:
 			restore(t.Egresses, u, func(o runtime.Object) *v1beta1.Egress { return o.(*v1beta1.Egress) })
 		case boundary.KindExternalIPPool:
@@ -262,23 +284,24 @@ func (c *Cluster) back(node string, t sim.Told, undo []change, holds func(*refer
 		case boundary.KindPod:
 			restore(t.Pods, u, func(o runtime.Object) *corev1.Pod { return o.(*corev1.Pod) })
 		case boundary.KindEndpointSlice:
-			of := map[string]*discoveryv1.EndpointSlice{}
-			maps.Copy(of, t.Slices[u.service])
-			restore(of, u, func(o runtime.Object) *discoveryv1.EndpointSlice { return o.(*discoveryv1.EndpointSlice) })
-			t.Slices[u.service] = of
+			serviceSlices := map[string]*discoveryv1.EndpointSlice{}
+			maps.Copy(serviceSlices, t.Slices[u.service])
+			asSlice := func(o runtime.Object) *discoveryv1.EndpointSlice { return o.(*discoveryv1.EndpointSlice) }
+			restore(serviceSlices, u, asSlice)
+			t.Slices[u.service] = serviceSlices
 		case boundary.KindService:
 			restore(t.Services, u, func(o runtime.Object) *corev1.Service { return o.(*corev1.Service) })
 		case boundary.KindNamespace:
 			restore(t.Namespaces, u, func(o runtime.Object) *corev1.Namespace { return o.(*corev1.Namespace) })
 		}
-		if holds(c.viewOf(node, t)) {
+		if condition(c.viewOf(node, t)) {
 			return true
 		}
 	}
 	return false
 }
 
-func restore[T any](m map[string]T, u change, as func(runtime.Object) T) {
+func restore[T any](m map[string]T, u undoRecord, as func(runtime.Object) T) {
 	if u.before == nil {
 		delete(m, u.key)
 		return

@@ -1,5 +1,6 @@
-// Package node checks what is on each node: its desired state and that of other software (invariants 1 and 2), what is
-// left at the end (6), and what it says about its health (9 and 10).
+// Package node checks the state of each node: that it matches the agent's desired state and leaves other software's
+// state alone (invariants 1 and 2), that nothing is left at the end (6), and that readiness and CNI STATUS are truthful
+// (9 and 10). Start with Checker.AfterSettle.
 package node
 
 import (
@@ -25,13 +26,14 @@ var (
 			"ready.")
 	statusRule = invariant.NewRule(10, "cni-status", "CNI STATUS succeeds and fails as the documented table says.")
 
-	forwards = connection.Allow(readyRule, connection.OnUnsettledNodes...)
+	forwardingCheck = connection.Allow(readyRule, connection.OnUnsettledNodes...)
 )
 
-// typedCommand is why a node is not judged after a command, which may be meant to break it, until it has forwarded.
+// typedCommand is the reason for skipping a check after the scenario has run a command on the node. The command may be
+// meant to break the node.
 const typedCommand invariant.Reason = "typed-command"
 
-// Checker checks the nodes of one world.
+// Checker checks the state and the health reports of the nodes of one world.
 type Checker struct {
 	world       *sim.World
 	cluster     *history.Cluster
@@ -39,68 +41,70 @@ type Checker struct {
 	judge       *invariant.Judge
 	connections *connection.Checker
 
-	nodes map[string]*seen
-	turn  int
+	nodes    map[string]*nodeRecord
+	rotation int
 }
 
-// seen is what the checker remembers of a node.
-type seen struct {
-	state   nodeVersion // as of the last comparison
-	dry     cause       // as of the last dry restart
-	foreign []string
-	hand    int
-	known   bool // state, foreign and hand are set
-	facts   int  // events of links, addresses and ports that the agent heard of, and writes of a sim.Program
-	health  health
-	program programs
+// nodeRecord is the state that the checker keeps for one node between checks.
+type nodeRecord struct {
+	comparedAt     nodeVersion    // the version at the last checkState
+	dryRestartedAt restartVersion // the version at the last dry restart
+	foreign        []string
+	handVersion    int
+	known          bool // comparedAt, foreign and handVersion are set
+	// counts the link, address and port events that the agent has received, and the writes of a sim.Program
+	factEvents int
+	health     health
+	program    programState
 }
 
-// nodeVersion changes whenever something happens that could change what is on a node, or what its agent knows of that.
+// nodeVersion is a comparable value that changes whenever the state of a node, or the agent's knowledge of it, may have
+// changed.
 type nodeVersion struct{ life, effects, hand, facts, pending int }
 
-// cause has the versions of everything that could make a restart of the agent write something.
-type cause struct {
+// restartVersion is a comparable value that changes whenever the result of a dry restart may have changed.
+type restartVersion struct {
 	nodeVersion
-	version uint64
-	alive   string
+	apiVersion uint64
+	alive      string
 }
 
-// New returns a checker.
+// New returns a Checker that reports to j.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, connections *connection.Checker) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j, connections: connections,
-		nodes: map[string]*seen{}}
+		nodes: map[string]*nodeRecord{}}
 }
 
-func (c *Checker) of(n *sim.Node) *seen {
+func (c *Checker) recordOf(n *sim.Node) *nodeRecord {
 	s := c.nodes[n.Name()]
 	if s == nil {
-		s = &seen{}
+		s = &nodeRecord{}
 		c.nodes[n.Name()] = s
 	}
 	return s
 }
 
-// BeforeTold notes an event that an agent is about to receive.
+// BeforeTold must be called before the agent of n receives the event ev.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
-	c.noteHealth(n, ev)
+	c.recordHealthEvent(n, ev)
 	switch ev.(type) {
 	case datapath.PortEvent, datapath.LinkEvent, datapath.AddressEvent:
-		c.of(n).facts++
+		c.recordOf(n).factEvents++
 	}
 }
 
-// AfterSettle checks the health of all nodes, and the state of the quiet ones. A dry restart costs most, so it is tried
-// on at most so many nodes, and on another one first each time.
-func (c *Checker) AfterSettle(restarts int) {
+// AfterSettle checks the health of all nodes, and the state of those that have no fault and reach the API server. A dry
+// restart is the most expensive check, so it runs on at most maxRestarts nodes, starting at another node in each call.
+func (c *Checker) AfterSettle(maxRestarts int) {
 	nodes := c.world.Nodes()
-	c.turn++
+	c.rotation++
 	for i := range nodes {
-		n := nodes[(i+c.turn)%len(nodes)]
+		n := nodes[(i+c.rotation)%len(nodes)]
 		c.Healthy(n, true)
 		if c.cluster.StateOf(n) < history.Working {
 			c.judge.Skip(desiredRule, invariant.Unsettled)
-		} else if c.state(n) && restarts > 0 && c.restart(n) {
-			restarts--
+		} else if c.checkState(n) && maxRestarts > 0 && c.checkRestart(n) {
+			maxRestarts--
 		}
 	}
 }

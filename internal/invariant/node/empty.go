@@ -15,14 +15,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// Times of the end of a file: what gossip takes to settle with the defaults, and what a settle takes at
-// the most.
+// The durations used at the end of a scenario. endAdvance is the time that gossip needs to converge with the default
+// settings, and endSettleTimeout limits a settle.
 const (
-	endAdvance = 90 * time.Second
-	endSettle  = 30 * time.Second
+	endAdvance       = 90 * time.Second
+	endSettleTimeout = 30 * time.Second
 )
 
-// EndFaults ends what a scenario did to the machinery, and lets the nodes find one another.
+// EndFaults clears all faults that the scenario has injected, and advances the clock until the nodes have recovered and
+// gossip has converged.
 func (c *Checker) EndFaults() error {
 	if err := c.world.EndFaults(); err != nil {
 		return err
@@ -31,7 +32,7 @@ func (c *Checker) EndFaults() error {
 		return err
 	}
 	if slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
-		// What was changed by hand waits for the next audit.
+		// Manual changes are repaired only by the next audit.
 		if err := c.world.Advance(c.world.Options().AuditEvery); err != nil {
 			return err
 		}
@@ -45,18 +46,19 @@ func (c *Checker) EndFaults() error {
 	return nil
 }
 
-// Settle lets the world settle at the end of a file.
-func (c *Checker) Settle() error { return c.world.Settle(endSettle) }
+// Settle waits up to endSettleTimeout for the world to settle at the end of a scenario.
+func (c *Checker) Settle() error { return c.world.Settle(endSettleTimeout) }
 
-// Empty compares every node with one of a world in which nothing ever was.
+// Empty checks that nothing is left after all objects were deleted. It compares each node with its counterpart in a
+// fresh world without workloads, and checks that no group ID, mark or Pod address is still allocated.
 func (c *Checker) Empty() {
-	fresh, err := c.fresh()
+	fresh, err := c.freshWorldDumps()
 	if err != nil {
 		c.judge.Decide(emptyRule, invariant.Failf("", "a fresh world could not be made: %v", err))
 		return
 	}
 	for i, n := range c.world.Nodes() {
-		wrong := differ(fresh[i], withoutKeys(n, c.world.Nodes()))
+		wrong := diffDumps(fresh[i], dumpWithoutKeys(n, c.world.Nodes()))
 		if groups, marks := n.Identifiers(); groups > 0 || len(marks) > 0 {
 			wrong = append(wrong, fmt.Sprintf("%d group ids are given out, marks of %v", groups, marks))
 		}
@@ -67,8 +69,9 @@ func (c *Checker) Empty() {
 	}
 }
 
-// withoutKeys is dump with the names of nodes in place of their current public keys, which change with every boot.
-func withoutKeys(n *sim.Node, nodes []*sim.Node) []item {
+// dumpWithoutKeys is like dump, but replaces each WireGuard public key by the name of its node, because the keys change
+// with every boot.
+func dumpWithoutKeys(n *sim.Node, nodes []*sim.Node) []keyedObject {
 	owner := func(key string) string {
 		i := slices.IndexFunc(nodes, func(o *sim.Node) bool { return o.Netns().WireGuard().PublicKey == key })
 		if i < 0 {
@@ -89,34 +92,36 @@ func withoutKeys(n *sim.Node, nodes []*sim.Node) []item {
 		default:
 			continue
 		}
-		items[i] = item{renamed.Key(), renamed}
+		items[i] = keyedObject{renamed.Key(), renamed}
 	}
 	return items
 }
 
-// freshDumps are what fresh worlds look like, by options and nodes: many files have the same. Objects are
-// immutable, so that runs at one time may share them.
+// freshDumps caches the results of freshWorldDumps by options and nodes, which many scenarios have in common. The
+// objects are immutable, so concurrent runs may share them.
 var freshDumps = struct {
 	sync.Mutex
-	of map[string][][]item
-}{of: map[string][][]item{}}
+	byConfig map[string][][]keyedObject
+}{byConfig: map[string][][]keyedObject{}}
 
-// maxFresh bounds freshDumps.
-const maxFresh = 64
+// maxFreshDumps is the maximum number of entries in freshDumps.
+const maxFreshDumps = 64
 
-// fresh returns the dumps of the nodes of a settled world with the same options and nodes, and nothing
-// else. They don't depend on the seed.
-func (c *Checker) fresh() ([][]item, error) {
+// freshWorldDumps returns a dump of each node of a new, settled world that has the same options and nodes as c.world,
+// but no workloads. The dumps do not depend on the seed.
+func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	o := c.world.Options()
-	o.LogTo, o.AgentLog, o.Seed = nil, nil, 0
+	o.LogTo = nil
+	o.AgentLog = nil
+	o.Seed = 0
 	key := fmt.Sprintf("%+v", o)
 	for _, n := range c.world.Nodes() {
-		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true), c.served(n),
-			n.TakenOver(), n.PodCIDRs(), n.UplinkMTU())
+		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true),
+			c.extraNodePortAddresses(n), n.TakenOver(), n.PodCIDRs(), n.UplinkMTU())
 	}
 	freshDumps.Lock()
 	defer freshDumps.Unlock()
-	if d, ok := freshDumps.of[key]; ok {
+	if d, ok := freshDumps.byConfig[key]; ok {
 		return d, nil
 	}
 	w, err := sim.New(o)
@@ -124,26 +129,27 @@ func (c *Checker) fresh() ([][]item, error) {
 		return nil, err
 	}
 	for _, n := range c.world.Nodes() {
-		// A Node that was applied before its machine has Pod networks of its own.
+		// Copy the Pod CIDRs, because a Node object that the scenario applied before adding the machine has custom
+		// ones.
 		if err := w.Kube.CreateNode(kube.NodeConfig{Name: n.Name(), PodCIDRs: n.PodCIDRs()}); err != nil {
 			return nil, err
 		}
-		made, err := w.AddNodeAt(n.Name(), n.Transport(false), n.Transport(true))
+		added, err := w.AddNodeAt(n.Name(), n.Transport(false), n.Transport(true))
 		if err != nil {
 			return nil, err
 		}
-		if mtu := n.UplinkMTU(); mtu != made.UplinkMTU() {
-			if err := errors.Join(w.ChangeNode(made, nil, mtu), w.AgentOp(made, "restart")); err != nil {
+		if mtu := n.UplinkMTU(); mtu != added.UplinkMTU() {
+			if err := errors.Join(w.ChangeNode(added, nil, mtu), w.AgentOp(added, "restart")); err != nil {
 				return nil, err
 			}
 		}
-		for _, p := range c.served(n) {
-			if err := made.Netns().AddAddress(sim.Uplink, p); err != nil {
+		for _, p := range c.extraNodePortAddresses(n) {
+			if err := added.Netns().AddAddress(sim.Uplink, p); err != nil {
 				return nil, err
 			}
 		}
 	}
-	if err := w.Settle(endSettle); err != nil {
+	if err := w.Settle(endSettleTimeout); err != nil {
 		return nil, err
 	}
 	for i, n := range c.world.Nodes() {
@@ -156,23 +162,23 @@ func (c *Checker) fresh() ([][]item, error) {
 			}
 		}
 	}
-	if err := w.Settle(endSettle); err != nil {
+	if err := w.Settle(endSettleTimeout); err != nil {
 		return nil, err
 	}
-	var dumps [][]item
+	var dumps [][]keyedObject
 	for _, n := range w.Nodes() {
-		dumps = append(dumps, withoutKeys(n, w.Nodes()))
+		dumps = append(dumps, dumpWithoutKeys(n, w.Nodes()))
 	}
-	if len(freshDumps.of) >= maxFresh {
-		clear(freshDumps.of)
+	if len(freshDumps.byConfig) >= maxFreshDumps {
+		clear(freshDumps.byConfig)
 	}
-	freshDumps.of[key] = dumps
+	freshDumps.byConfig[key] = dumps
 	return dumps, nil
 }
 
-// served returns the addresses that somebody put on a node and that NodePorts are served on: something of each is there
-// also without a Service.
-func (c *Checker) served(n *sim.Node) []netip.Prefix {
+// extraNodePortAddresses returns the addresses on the uplink of n other than its transport and link-local addresses, if
+// the setting nodePortAddresses is in use. The agent installs objects for such addresses even without a Service.
+func (c *Checker) extraNodePortAddresses(n *sim.Node) []netip.Prefix {
 	if len(c.world.Options().NodePortAddresses) == 0 {
 		return nil
 	}
@@ -181,28 +187,29 @@ func (c *Checker) served(n *sim.Node) []netip.Prefix {
 	})
 }
 
-// differ compares two dumps.
-func differ(want, have []item) []string {
+// diffDumps returns a line for each object that is left over, changed or missing in have, compared with want.
+func diffDumps(want, have []keyedObject) []string {
 	var out []string
-	in := func(list []item) map[datapath.Key]string {
+	in := func(list []keyedObject) map[datapath.Key]string {
 		m := make(map[datapath.Key]string, len(list))
 		for _, i := range list {
 			m[i.key] = i.obj.String()
 		}
 		return m
 	}
-	w, h := in(want), in(have)
+	w := in(want)
+	h := in(have)
 	for _, i := range have {
 		switch t, ok := w[i.key]; {
 		case !ok:
-			out = append(out, "left over: "+text(i.obj))
+			out = append(out, "left over: "+describe(i.obj))
 		case t != i.obj.String():
-			out = append(out, "changed: "+text(i.obj)+"\n  was: "+t)
+			out = append(out, "changed: "+describe(i.obj)+"\n  was: "+t)
 		}
 	}
 	for _, i := range want {
 		if _, ok := h[i.key]; !ok {
-			out = append(out, "missing: "+text(i.obj))
+			out = append(out, "missing: "+describe(i.obj))
 		}
 	}
 	return out

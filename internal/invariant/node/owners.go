@@ -15,11 +15,11 @@ import (
 	"towtank/sim/kube"
 )
 
-// Owners finds the Kubernetes objects that units belong to.
+// Owners checks that the units of an agent belong to existing Kubernetes objects.
 type Owners struct{ invariant.Cluster }
 
-// Orphaned says why a unit of an agent belongs to nothing that exists in Kubernetes, "" if it does. pod is that of a
-// sandbox, "" if the agent knows none.
+// Orphaned returns "" if the unit u is permanent or belongs to an existing Kubernetes object. Otherwise it describes
+// the missing object. For a sandbox unit, pod is the namespace/name of its Pod, or "" if the agent knows none.
 func (c Owners) Orphaned(u, pod string) string {
 	kind, rest := unit.Split(u)
 	if kind.Permanent || kind == unit.EgressLocal.Kind {
@@ -30,22 +30,22 @@ func (c Owners) Orphaned(u, pod string) string {
 		if pod == "" {
 			return "sandbox " + rest + " is known no more"
 		}
-		return c.absent(kube.KindPod, pod)
+		return c.missingObject(kube.KindPod, pod)
 	case unit.PodEgress.Kind:
-		return c.absent(kube.KindPod, rest)
+		return c.missingObject(kube.KindPod, rest)
 	case unit.Node.Kind:
-		return c.absent(kube.KindNode, rest)
+		return c.missingObject(kube.KindNode, rest)
 	case unit.ServiceSkip.Kind, unit.ServiceHealth.Kind:
-		return c.absent(kube.KindService, rest)
+		return c.missingObject(kube.KindService, rest)
 	case unit.ServicePort.Kind:
-		return c.servicePort(unit.ServicePort.Key(u))
+		return c.missingServicePort(unit.ServicePort.Key(u))
 	case unit.ServiceRelay.Kind:
-		return c.serviceAddress(unit.ServiceRelay.Key(u))
+		return c.missingServiceAddress(unit.ServiceRelay.Key(u))
 	case unit.PodIP.Kind:
 		for _, o := range invariant.List(c, kube.KindIPPool) {
 			for _, a := range o.(*v1beta1.IPPool).Status.IPAddresses {
 				if a.IPAddress == rest && a.Owner.Pod != nil {
-					return c.absent(kube.KindPod, a.Owner.Pod.Namespace+"/"+a.Owner.Pod.Name)
+					return c.missingObject(kube.KindPod, a.Owner.Pod.Namespace+"/"+a.Owner.Pod.Name)
 				}
 			}
 		}
@@ -65,10 +65,11 @@ func (c Owners) Orphaned(u, pod string) string {
 	return "unit " + u + " is of no known kind"
 }
 
-func (c Owners) absent(kind kube.Kind, key string) string {
+func (c Owners) missingObject(kind kube.Kind, key string) string {
 	ns, name, namespaced := strings.Cut(key, "/")
 	if !namespaced {
-		ns, name = "", key
+		ns = ""
+		name = key
 	}
 	if invariant.Get(c, kind, ns, name) == nil {
 		return fmt.Sprintf("%s %s does not exist", kind, key)
@@ -76,8 +77,8 @@ func (c Owners) absent(kind kube.Kind, key string) string {
 	return ""
 }
 
-// serviceAddress looks for a Service with an external IP or a load balancer's address.
-func (c Owners) serviceAddress(a netip.Addr) string {
+// missingServiceAddress returns "" if a Service has a as an external IP or load-balancer IP, and a message otherwise.
+func (c Owners) missingServiceAddress(a netip.Addr) string {
 	for _, o := range invariant.List(c, kube.KindService) {
 		if reference.HasExternal(o.(*corev1.Service), a) {
 			return ""
@@ -86,17 +87,19 @@ func (c Owners) serviceAddress(a netip.Addr) string {
 	return "no Service has " + a.String()
 }
 
-// servicePort looks for what a unit is named after. A port without a name goes by its protocol.
-func (c Owners) servicePort(of unit.Port) string {
-	key, port := of.Service, of.Name
+// missingServicePort returns "" if the Service port that unitKey names exists, and a message otherwise. An unnamed port
+// is identified by its protocol.
+func (c Owners) missingServicePort(unitKey unit.Port) string {
+	key := unitKey.Service
+	port := unitKey.Name
 	ns, name, _ := strings.Cut(key, "/")
 	svc, _ := invariant.Get(c, kube.KindService, ns, name).(*corev1.Service)
 	if svc == nil {
 		return "Service " + key + " does not exist"
 	}
 	has := slices.ContainsFunc(svc.Spec.Ports, func(p corev1.ServicePort) bool {
-		return p.Name == port || p.Name == "" &&
-			(strings.EqualFold(string(p.Protocol), port) || p.Protocol == "" && port == "tcp")
+		sameProtocol := strings.EqualFold(string(p.Protocol), port) || (p.Protocol == "" && port == "tcp")
+		return p.Name == port || (p.Name == "" && sameProtocol)
 	})
 	if !has {
 		return "Service " + key + " has no port " + port

@@ -15,79 +15,88 @@ import (
 	"towtank/sim"
 )
 
-// Invariants 9 and 10: what a node says about its health is true. They hold on nodes that are not quiet, too.
+// This file checks invariants 9 and 10: a node's readiness and CNI STATUS are truthful. They also apply to nodes that
+// are not quiet.
 
 const (
-	// readyTrials is how many Pods, and how many addresses of Services, are tried on a node that says it is ready.
+	// readyTrials is the number of Pods, and of Service addresses, that are tested on a node that reports ready.
 	readyTrials = 2
-	// statusPatience is how long CNI STATUS on a node with Pods outlasts Open vSwitch (docs/reference/agent.md).
-	statusPatience = 10 * time.Second
+	// statusGracePeriod is how long CNI STATUS keeps succeeding on a node with Pods after Open vSwitch has gone down
+	// (docs/reference/agent.md).
+	statusGracePeriod = 10 * time.Second
 )
 
-// forwardingKinds are the kinds without which an agent cannot know how to forward.
+// forwardingKinds are the kinds whose watches must have synced before an agent can forward correctly.
 var forwardingKinds = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, boundary.KindPod}
 
-// health is what the checker remembers about one life of a node's agent.
+// health is the state that the checker keeps for one run of a node's agent.
 type health struct {
-	life    int
-	waiting []string // the forwardingKinds that have not synced
-	// news is set if the agent may still be working on a change of Services, Nodes or IPPools since its lists.
-	news bool
-	// ready and status are the agent's last answers, and served is set once it has been ready.
-	ready, status, served bool
-	downSince             time.Duration // when it heard that Open vSwitch is down, by the node's clock
-	tried                 int           // the number of the node's effects at the last trials
+	life          int
+	unsyncedKinds []string // the forwardingKinds that have not synced
+	// changePending is set while the agent may be processing a change of a Service, EndpointSlice, Node or IPPool that
+	// arrived after the initial list.
+	changePending bool
+	// ready and statusOK are the last results of /readyz and CNI STATUS. wasReady is set once the agent has been ready.
+	ready, statusOK, wasReady bool
+	downSince                 time.Duration // when the agent learned that Open vSwitch is down, by the node's clock
+	effectsAtLastTrial        int           // the node's number of effects at the last tryForwarding
 }
 
 func (c *Checker) healthOf(n *sim.Node) *health {
-	h := &c.of(n).health
+	h := &c.recordOf(n).health
 	if h.life != n.Life() {
-		*h = health{life: n.Life(), waiting: slices.Clone(forwardingKinds)}
+		*h = health{life: n.Life(), unsyncedKinds: slices.Clone(forwardingKinds)}
 	}
 	return h
 }
 
-// noteHealth notes an event that an agent is about to receive.
-func (c *Checker) noteHealth(n *sim.Node, ev any) {
+// recordHealthEvent updates the health record of n for an event that its agent is about to receive.
+func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
 	if c.world.Node(n.Name()) != n {
-		return // it is the machine of the pool controller, and a node may have the same name
+		return // n is the machine of the pool controller, which may share its name with a node
 	}
 	switch e := ev.(type) {
 	case boundary.SyncedEvent:
 		h := c.healthOf(n)
-		h.waiting = slices.DeleteFunc(h.waiting, func(kind string) bool { return kind == e.Kind })
+		h.unsyncedKinds = slices.DeleteFunc(h.unsyncedKinds, func(kind string) bool { return kind == e.Kind })
 	case boundary.ObjectEvent:
 		switch h := c.healthOf(n); {
 		case e.Kind == boundary.KindIPPool:
-			h.news = h.news || h.served
+			h.changePending = h.changePending || h.wasReady
 		case e.Kind != boundary.KindPod && slices.Contains(forwardingKinds, e.Kind):
-			h.news = h.news || !slices.Contains(h.waiting, e.Kind)
+			h.changePending = h.changePending || !slices.Contains(h.unsyncedKinds, e.Kind)
 		}
 	case datapath.DisconnectEvent:
 		if !n.Told().SwitchDown {
 			c.healthOf(n).downSince = n.Clock()
 		}
-		c.healthOf(n).ready = false // it has to be shown again
+		c.healthOf(n).ready = false // forces a new check when the agent reports ready again
 	}
 }
 
-// BeforeEffect asks an agent that was not ready again. If it has turned ready too early, this write may hide that.
+// BeforeEffect must be called before each write of the agent of n. If the agent has turned ready since the last check,
+// BeforeEffect checks its health now, because the write could hide that it turned ready too early.
 func (c *Checker) BeforeEffect(n *sim.Node) {
 	if c.world.AfterEffect != nil && c.world.Node(n.Name()) == n && !c.healthOf(n).ready && n.Unready() == "" {
 		c.Healthy(n, false)
 	}
 }
 
-// Healthy asks a node for its readiness and CNI STATUS. It checks them after a settle, and whenever they have changed.
+// Healthy queries the readiness and the CNI STATUS of n. If settled is set, it checks both. Otherwise it checks
+// readiness only if the node has just turned ready, and CNI STATUS only if its result has changed.
 func (c *Checker) Healthy(n *sim.Node, settled bool) {
 	if n.Life() == 0 || !n.Up() {
 		return
 	}
 	h := c.healthOf(n)
-	unready, status := n.Unready(), n.Status()
-	turnedReady, statusChanged := unready == "" && !h.ready, h.status != (status == nil)
-	h.ready, h.status, h.served = unready == "", status == nil, h.served || unready == ""
-	h.news = h.news && !n.Idle()
+	unready := n.Unready()
+	status := n.Status()
+	turnedReady := unready == "" && !h.ready
+	statusChanged := h.statusOK != (status == nil)
+	h.ready = unready == ""
+	h.statusOK = status == nil
+	h.wasReady = h.wasReady || unready == ""
+	h.changePending = h.changePending && !n.Idle()
 	if settled || turnedReady {
 		c.judgeReadiness(n, unready, settled, turnedReady)
 	}
@@ -96,7 +105,7 @@ func (c *Checker) Healthy(n *sim.Node, settled bool) {
 	}
 }
 
-// healthFailure returns a failure that is reported once in an agent's life, or nil if why is empty.
+// healthFailure returns a failure that is reported once per run of the agent, or nil if why is empty.
 func (c *Checker) healthFailure(n *sim.Node, why string) *invariant.Failure {
 	if why == "" {
 		return nil
@@ -104,48 +113,52 @@ func (c *Checker) healthFailure(n *sim.Node, why string) *invariant.Failure {
 	return &invariant.Failure{Node: n.Name(), Detail: why, Cause: fmt.Sprint("life ", n.Life())}
 }
 
-// judgeReadiness checks the answer of /readyz.
+// judgeReadiness checks the result of /readyz. unready is the agent's reason for not being ready, or "" if it is ready.
 func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedReady bool) {
-	h, quiet, why := c.healthOf(n), n.Unquiet() == "" && n.Idle(), ""
+	h := c.healthOf(n)
+	quiet := n.Unquiet() == "" && n.Idle()
+	why := ""
 	switch {
-	case unready != "" && (quiet || settled && c.hasHadAll(n)) && !c.world.Options().PlainUplinks:
+	case unready != "" && (quiet || (settled && c.hasReceivedAll(n))) && !c.world.Options().PlainUplinks:
 		why = "the agent has nothing left to do, and says that it is not ready: " + unready
 	case unready != "":
-	case len(h.waiting) > 0:
-		why = "the agent says that it is ready, and has not received its list of kind " + h.waiting[0]
+	case len(h.unsyncedKinds) > 0:
+		why = "the agent says that it is ready, and has not received its list of kind " + h.unsyncedKinds[0]
 	case n.Told().SwitchDown:
 		why = "the agent says that it is ready, and has heard that Open vSwitch is down"
 	case !n.Informed():
 		c.judge.Skip(readyRule, invariant.Unsettled)
 		return
 	case !c.cluster.Trusted(n):
-		if c.judge.Skip(readyRule, typedCommand); quiet && c.reachesItsPods(n) {
+		c.judge.Skip(readyRule, typedCommand)
+		if quiet && c.reachesItsPods(n) {
 			c.cluster.Trust(n)
 		}
 		return
-	case !quiet || turnedReady || h.tried != n.Effects():
-		h.tried = n.Effects()
+	case !quiet || turnedReady || h.effectsAtLastTrial != n.Effects():
+		h.effectsAtLastTrial = n.Effects()
 		c.tryForwarding(n)
 	}
 	c.judge.Decide(readyRule, c.healthFailure(n, why))
 }
 
-// hasHadAll reports whether a node without faults has received all that its agent needs. Unlike Idle, it does not ask
-// the agent. An agent that finds Antrea's flows may wait for an operator.
-func (c *Checker) hasHadAll(n *sim.Node) bool {
+// hasReceivedAll reports whether n has no fault and has received everything that its agent needs to become ready.
+// Unlike sim.Node.Idle, it does not rely on the agent's own state. It returns false while the switch has Antrea's
+// state, because the agent may then wait for an operator.
+func (c *Checker) hasReceivedAll(n *sim.Node) bool {
 	ofAntrea := func(o datapath.Object) bool { return o.Kind() == datapath.KindRound }
-	return n.Unquiet() == "" && len(c.healthOf(n).waiting) == 0 && n.CaughtUp() && n.Informed() &&
+	return n.Unquiet() == "" && len(c.healthOf(n).unsyncedKinds) == 0 && n.CaughtUp() && n.Informed() &&
 		c.cluster.Trusted(n) && c.cluster.MembersSettled() && !slices.ContainsFunc(n.Switch().Dump(), ofAntrea)
 }
 
-// podsOf returns the Pods of a node that have the network which they were given.
-func (c *Checker) podsOf(n *sim.Node) []*sim.Source {
+// intactPodsOf returns the running Pods of n whose network the scenario has not changed, see history.Cluster.Intact.
+func (c *Checker) intactPodsOf(n *sim.Node) []*sim.Source {
 	return slices.DeleteFunc(slices.Clone(c.cluster.Running()),
 		func(p *sim.Source) bool { return p.Node != n || !c.cluster.Intact(p) })
 }
 
-// ping sends an echo request to a Pod from its own node, which no policy can forbid. It sends none if the address is
-// from another IPAM plugin, because the node need not have a route to it.
+// ping sends an echo request to pod from its own node, which no policy can deny. It sends nothing and returns false if
+// the Pod's address is from another IPAM plugin, because the node may have no route to it.
 func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bool) {
 	to := cmp.Or(pod.Addr(false), pod.Addr(true))
 	if c.cluster.PodNetwork(to) == nil {
@@ -154,9 +167,11 @@ func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bo
 	return p.Send(trials.Ping(c.world.NodeSource(pod.Node), to))
 }
 
-// reachesItsPods reports whether a node reaches some of its Pods, or has none.
+// reachesItsPods reports whether n can ping a random sample of its Pods, or has no Pods. It returns false if the world
+// cannot send trials.
 func (c *Checker) reachesItsPods(n *sim.Node) bool {
-	pods, reached := c.podsOf(n), c.world.CanPeek()
+	pods := c.intactPodsOf(n)
+	reached := c.world.CanPeek()
 	if len(pods) == 0 {
 		return reached
 	}
@@ -169,22 +184,23 @@ func (c *Checker) reachesItsPods(n *sim.Node) bool {
 	return reached
 }
 
-// tryForwarding tries connections of some Pods of a node that says it is ready.
+// tryForwarding tests a node that reports ready. It pings a sample of the node's Pods, and may also connect from these
+// Pods to ClusterIPs.
 func (c *Checker) tryForwarding(n *sim.Node) {
-	const claim = "the agent says that it is ready, but "
-	pods := c.podsOf(n)
+	const prefix = "the agent says that it is ready, but "
+	pods := c.intactPodsOf(n)
 	if len(pods) == 0 {
 		return
 	}
 	var targets []trials.Target
-	if !c.cluster.Settled(n) && !c.healthOf(n).news { // on a settled node, invariant 5 tries Services
+	if !c.cluster.Settled(n) && !c.healthOf(n).changePending { // on a settled node, invariant 5 tests Services
 		targets = slices.DeleteFunc(c.trials.Targets(), func(t trials.Target) bool { return !t.Inner })
 	}
 	c.trials.Peek(readyRule, func(p trials.Prober) {
 		for range readyTrials {
 			pod := pods[c.trials.Draw(len(pods))]
 			if o, sent := c.ping(p, pod); sent && o.Result.Verdict != sim.OK {
-				why := fmt.Sprintf("%sthe node does not reach its Pod %s (%s)", claim, pod.Pod, &o.Journey)
+				why := fmt.Sprintf("%sthe node does not reach its Pod %s (%s)", prefix, pod.Pod, &o.Journey)
 				c.judge.Decide(readyRule, c.healthFailure(n, why))
 				return
 			}
@@ -192,14 +208,14 @@ func (c *Checker) tryForwarding(n *sim.Node) {
 				continue
 			}
 			if t := targets[c.trials.Draw(len(targets))]; serves(n, t) {
-				c.connections.TryClusterIP(forwards, p, pod, t, claim)
+				c.connections.TryClusterIP(forwardingCheck, p, pod, t, prefix)
 			}
 		}
 	})
 }
 
-// serves reports whether a node has received the Service with a ClusterIP, and has to serve it by now. A restarted
-// agent may be ready before it has removed the flows of a deleted or skipped Service.
+// serves reports whether n has received a Service with the ClusterIP of t, and must serve it by now. A restarted agent
+// may be ready before it has removed the flows of a deleted or skipped Service.
 func serves(n *sim.Node, t trials.Target) bool {
 	for key, svc := range n.Told().Services { //determinism:ignore it is an or
 		if slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) && !stillSkips(n, key) {
@@ -209,19 +225,21 @@ func serves(n *sim.Node, t trials.Target) bool {
 	return false
 }
 
-// stillSkips reports whether a busy node has the flows by which it leaves a Service to another proxy.
+// stillSkips reports whether the agent of n is busy, and the switch still has the flows that leave service to another
+// proxy.
 func stillSkips(n *sim.Node, service string) bool {
 	cookie := unit.CookieOf(unit.ServiceSkip.Of(service))
 	return !n.Idle() &&
 		slices.ContainsFunc(n.Switch().Flows(), func(f *openflow.Flow) bool { return f.Cookie() == cookie })
 }
 
-// WrongStatus says how the result of CNI STATUS differs from the table in docs/reference/agent.md, or returns "".
+// WrongStatus describes how status, the result of CNI STATUS on n, contradicts the table in docs/reference/agent.md. It
+// returns "" if status is correct. A nil status means success.
 func (c *Checker) WrongStatus(n *sim.Node, status *boundary.CNIError) string {
 	h := c.healthOf(n)
 	down := n.AgentRuns() && n.Told().SwitchDown
-	overdue := down && n.Clock()-h.downSince >= statusPatience
-	hasPods := len(c.podsOf(n)) > 0
+	overdue := down && n.Clock()-h.downSince >= statusGracePeriod
+	hasPods := len(c.intactPodsOf(n)) > 0
 	switch {
 	case status != nil && h.ready:
 		return "CNI STATUS fails, though the agent says that it is ready: " + status.Msg
@@ -231,15 +249,15 @@ func (c *Checker) WrongStatus(n *sim.Node, status *boundary.CNIError) string {
 		return "" // the ports of its Pods may have been removed by hand, or be Antrea's
 	case hasPods && status != nil && !overdue:
 		return "CNI STATUS fails on a node with Pods, which would be evicted: " + status.Msg
-	case hasPods && status == nil && overdue && h.served:
-		return fmt.Sprintf("CNI STATUS succeeds, though Open vSwitch has been down for %s", statusPatience)
+	case hasPods && status == nil && overdue && h.wasReady:
+		return fmt.Sprintf("CNI STATUS succeeds, though Open vSwitch has been down for %s", statusGracePeriod)
 	case hasPods || status != nil || n.HasPodPorts():
 		return "" // while the first Pod starts or the last one stops, either row of the table may apply
 	case !n.AgentRuns():
 		return "CNI STATUS succeeds on a node without Pods, though the agent is down"
 	case down:
 		return "CNI STATUS succeeds on a node without Pods, though Open vSwitch is down"
-	case slices.Contains(h.waiting, boundary.KindPod):
+	case slices.Contains(h.unsyncedKinds, boundary.KindPod):
 		return "CNI STATUS succeeds on a node without Pods, though the agent has not received its list of Pods"
 	case !n.Idle() && n.Informed() && c.cluster.Trusted(n) && !slices.ContainsFunc(n.Switch().Dump(), isFlow):
 		return "CNI STATUS succeeds on a node without Pods, though its switch has no flows"

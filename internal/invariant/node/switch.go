@@ -8,15 +8,17 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Dangling returns the flows and groups of a switch that name a group, meter or port which it does not have.
+// Dangling describes each reference from a flow or group in objs to a group or meter that is not in objs, or to a port
+// that is not in ports.
 func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
-	groupsThere, metersThere := map[uint32]bool{}, map[uint32]bool{}
+	groupExists := map[uint32]bool{}
+	meterExists := map[uint32]bool{}
 	for _, o := range objs {
 		switch t := o.(type) {
 		case *openflow.Group:
-			groupsThere[t.ID()] = true
+			groupExists[t.ID()] = true
 		case *openflow.Meter:
-			metersThere[t.ID] = true
+			meterExists[t.ID] = true
 		}
 	}
 	var out []string
@@ -26,9 +28,11 @@ func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 		var actions []openflow.Action
 		switch t := o.(type) {
 		case *openflow.Flow:
-			groups, meters, actions = t.Groups(ids[:0]), t.Meters(nil), t.Actions()
-			if in := t.Match().Get(openflow.InPort); in.Exact() && !portThere(ports, uint32(in.Value.Lo)) {
-				out = append(out, fmt.Sprintf("port %d: %s", in.Value.Lo, text(o)))
+			groups = t.Groups(ids[:0])
+			meters = t.Meters(nil)
+			actions = t.Actions()
+			if in := t.Match().Get(openflow.InPort); in.Exact() && !portExists(ports, uint32(in.Value.Lo)) {
+				out = append(out, fmt.Sprintf("port %d: %s", in.Value.Lo, describe(o)))
 			}
 		case *openflow.Group:
 			groups, meters = t.Groups(ids[:0]), t.Meters(nil)
@@ -39,29 +43,28 @@ func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 			continue
 		}
 		for _, id := range groups {
-			if !groupsThere[id] {
-				out = append(out, fmt.Sprintf("group %d: %s", id, text(o)))
+			if !groupExists[id] {
+				out = append(out, fmt.Sprintf("group %d: %s", id, describe(o)))
 			}
 		}
 		for _, id := range meters {
-			if !metersThere[id] {
-				out = append(out, fmt.Sprintf("meter %d: %s", id, text(o)))
+			if !meterExists[id] {
+				out = append(out, fmt.Sprintf("meter %d: %s", id, describe(o)))
 			}
 		}
 		for _, a := range actions {
-			if port, ok := portOf(a); ok && !portThere(ports, port) {
-				out = append(out, fmt.Sprintf("port %d: %s", port, text(o)))
+			if port, ok := portOf(a); ok && !portExists(ports, port) {
+				out = append(out, fmt.Sprintf("port %d: %s", port, describe(o)))
 			}
 		}
 	}
 	return out
 }
 
-// portThere reports whether a port has a number; reserved ports always have one.
-func portThere(ports map[uint32]bool, n uint32) bool { return n >= openflow.PortMax || ports[n] }
+// portExists reports whether the OpenFlow port n is in ports or is a reserved port.
+func portExists(ports map[uint32]bool, n uint32) bool { return n >= openflow.PortMax || ports[n] }
 
-// portOf returns the port that an action names: of output, or of a load of the register that says where
-// a packet goes.
+// portOf returns the port that a refers to, if a is an output action or sets the register that holds the output port.
 func portOf(a openflow.Action) (uint32, bool) {
 	switch t := a.(type) {
 	case openflow.OutputAction:
@@ -74,7 +77,8 @@ func portOf(a openflow.Action) (uint32, bool) {
 	return 0, false
 }
 
-// Changes says what is in one of two lists only.
+// Changes returns the lines that are only in before, prefixed with "gone:", and the lines that are only in now,
+// prefixed with "new:".
 func Changes(before, now []string) (out []string) {
 	for _, l := range before {
 		if !slices.Contains(now, l) {

@@ -15,7 +15,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// WayOf returns the way of a flow, without an endpoint.
+// WayOf returns the path of f for policy evaluation: its client and the dialled address, but no endpoint.
 func WayOf(f sim.Flow) netpol.Way {
 	w := netpol.Way{Client: netpol.End{Addr: f.From.AddrTo(f.To), Pod: f.From.Pod},
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}
@@ -25,11 +25,14 @@ func WayOf(f sim.Flow) netpol.Way {
 	return w
 }
 
-// Denied judges a connection that policies have dropped. One of the node's states must deny it as the node saw it. If
-// the way is known, one must also deny the client under an address that it should have had there.
+// Denied checks the connection o, which a node's policies have dropped. One of the node's states must deny the
+// connection with the addresses that the node saw. If way is not nil, an ingress denial must also be correct for a
+// source address that the client should have had at that node.
 func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
-	f, d := o.Flow, o.Result.Denied
-	q := question{node: c.world.Node(d.Node), direction: d.Direction, Connection: connectionOf(d.From, d.To, f.Proto)}
+	f := o.Flow
+	d := o.Result.Denied
+	denied := connectionOf(d.From, d.To, f.Proto)
+	q := supportQuery{node: c.world.Node(d.Node), direction: d.Direction, Connection: denied}
 	subject := q.To.Addr
 	if d.Direction == netpol.Egress {
 		subject = q.From.Addr
@@ -50,12 +53,12 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 		c.judge.Pass(denyRule)
 		return
 	}
-	found := c.ask(q)
-	c.explained(q.node, f, o.Result, found.Connection)
+	found := c.findSupport(q)
+	c.checkExplanation(q.node, f, o.Result, found.Connection)
 	v := verdict{support: found.support}
 	if found.support == byState && d.Direction == netpol.Egress {
 		if doubt := c.Answers.Doubt(q.node, d.From, d.To.Addr()); doubt != NoDoubt {
-			c.Answers.WithoutDoubt(func() { v = verdict{support: c.ask(q).support, doubt: doubt} })
+			c.Answers.WithoutDoubt(func() { v = verdict{support: c.findSupport(q).support, doubt: doubt} })
 		}
 	}
 	if v.support == byState && way != nil && d.Direction == netpol.Ingress {
@@ -75,12 +78,12 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 		if found.support == byState && v.doubt == NoDoubt {
 			failure.Model = "netpol.Way.Ingress"
 		}
-		denies.Decide(c.judge, v, failure)
+		denyCheck.Decide(c.judge, v, failure)
 	}
 }
 
-// mayHideClient reports whether a chain of Services may replace the source of a connection. A Pod's own node follows a
-// plain chain to its end.
+// mayHideClient reports whether a chain of Services may replace the source address of f. A Pod on a settled node keeps
+// its address if that node can resolve the whole chain itself.
 func (c *Checker) mayHideClient(f sim.Flow) bool {
 	if f.From.Pod == "" || !c.cluster.Settled(f.From.Node) {
 		return true
@@ -100,15 +103,18 @@ func ServicesOn(path *journey.Journey) (count int) {
 	return count
 }
 
-// deniesClient says what supports a denial by the endpoint's node, for any address that the client may have there.
+// deniesClient returns the best support for an ingress denial by n, the node of endpoint, over all source addresses
+// that the client of w may have there.
 func (c *Checker) deniesClient(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) (best support) {
-	w.Server.Addr, w.Port, w.ServerNode = endpoint.Addr(), endpoint.Port(), n.Name()
+	w.Server.Addr = endpoint.Addr()
+	w.Port = endpoint.Port()
+	w.ServerNode = n.Name()
 	nodes := map[string]*corev1.Node{}
 	for _, name := range []string{w.ClientNode, w.Entry} {
 		nodes[name], _ = invariant.Get(c.cluster, kube.KindNode, "", name).(*corev1.Node)
 	}
 	for _, x := range w.Ingress(nodes) {
-		best = max(best, c.ask(question{false, n, netpol.Ingress, x}).support)
+		best = max(best, c.findSupport(supportQuery{false, n, netpol.Ingress, x}).support)
 	}
 	return best
 }
@@ -118,22 +124,22 @@ func (c *Checker) MayDeny(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) bo
 	if w.Client.Pod != "" && w.ClientNode == n.Name() {
 		x := netpol.Connection{From: w.Client, To: netpol.End{Addr: endpoint.Addr()}, Port: endpoint.Port(),
 			Proto: w.Proto}
-		if c.ask(question{false, n, netpol.Egress, x}).support != unsupported {
+		if c.findSupport(supportQuery{false, n, netpol.Egress, x}).support != unsupported {
 			return true
 		}
 	}
 	return c.cluster.NodeOfPodAt(endpoint.Addr()) == n && c.deniesClient(n, w, endpoint) != unsupported
 }
 
-// mayDenyHolder reports whether a connection goes to the address of an Egress or a load balancer, and a node may deny
-// it by a rule for the holder of that address.
-func (c *Checker) mayDenyHolder(q question) bool {
+// mayDenyHolder reports whether q goes to an Egress IP or a load-balancer IP, and q.node may deny it by a rule that
+// matches the node which holds that address.
+func (c *Checker) mayDenyHolder(q supportQuery) bool {
 	to := q.To.Addr
 	return c.cluster.PodAt(to) == "" && slices.ContainsFunc(c.world.Nodes(), func(holder *sim.Node) bool {
 		if !c.cluster.Ever(q.node, func(v *reference.View) bool { return v.SaysHeld(to, holder.Name()) }) {
 			return false
 		}
 		q.To.Holder = holder.Name()
-		return c.ask(q).support == byState
+		return c.findSupport(q).support == byState
 	})
 }

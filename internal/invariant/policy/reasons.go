@@ -9,25 +9,30 @@ import (
 	"towtank/sim"
 )
 
-// explained checks invariant 11: the reason that an agent states for a drop is the reference model's. While the agent
-// works on a change, the flow that dropped the packet and the explanation may belong to different states.
-func (c *Checker) explained(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
-	h, d := c.statesOf(n), r.Denied.Direction
+// checkExplanation checks that the agent of n explains the denial in r with the same Pod, policies and rule as the
+// reference model (invariant 11). It skips a node that is processing a change, because the flow that dropped the packet
+// and the explanation may then belong to different states.
+func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
+	h := c.statesOf(n)
+	d := r.Denied.Direction
 	l := h.lives[len(h.lives)-1]
-	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || len(h.lives) > 1 || len(l.undo) > 0 || blind(l) {
+	hasEarlierStates := len(h.lives) > 1 || len(l.undo) > 0
+	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || hasEarlierStates || awaitsPeers(l) {
 		c.judge.Skip(reasonRule, invariant.Unsettled)
 		return
 	}
 	s := l.state(n.Name())
 	causes := s.Causes(d, x)
 	if len(causes) == 0 || s.Judge(d, x).Blind || s.MayExceedBudget(d, x) {
-		c.judge.Skip(reasonRule, invariant.NoExpectation) // invariant 8 says whether it may be dropped at all
+		c.judge.Skip(reasonRule, invariant.NoExpectation) // invariant 8 checks whether the drop itself is correct
 		return
 	}
 	stated, ok := n.Explain(r)
-	subject, named := x.To.Pod, stated.ToPod
+	subject := x.To.Pod
+	named := stated.ToPod
 	if d == netpol.Egress {
-		subject, named = x.From.Pod, stated.FromPod
+		subject = x.From.Pod
+		named = stated.FromPod
 	}
 	agrees := func(cause netpol.Cause) bool {
 		if !slices.Equal(slices.Sorted(slices.Values(stated.Policies)), cause.Policies) {
@@ -48,6 +53,8 @@ func (c *Checker) explained(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Conn
 	failure := invariant.Failf(n.Name(), "%s; the agent names Pod %q and %q, and says %q; want: %s", r.Denied, named,
 		stated.Policies, stated.Why, s.Denial(d, x).Text)
 	f.SPort = 0
-	failure.Flow, failure.Cause, failure.Model = &f, "reason", "netpol.State.Causes"
+	failure.Flow = &f
+	failure.Cause = "reason"
+	failure.Model = "netpol.State.Causes"
 	c.judge.Decide(reasonRule, failure)
 }

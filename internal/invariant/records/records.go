@@ -1,5 +1,6 @@
-// Package records checks that the nodes' records say what a probe has experienced (invariant 13). It uses only the
-// agents' answers, and what the simulated client and server saw.
+// Package records checks that the agents' connection records (the flow log) match the actual result of each probe
+// (invariant 13). It uses only the records that the agents return, and the observations of the simulated client and
+// server. Start with Checker.Recording.
 package records
 
 import (
@@ -30,23 +31,24 @@ import (
 var recordRule = invariant.NewRule(13, "records",
 	"The nodes of a probe's client and server have exactly one record of it, which says what it has experienced.")
 
-// reusedPort is why a probe may have no record: a node may treat it as an earlier connection.
+// reusedPort is the reason for skipping a probe whose source port was used before. A node may treat the probe as the
+// earlier connection, and create no record.
 const reusedPort invariant.Reason = "reused-port"
 
-// New returns a checker.
+// New returns a Checker that reports to j.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j}
 }
 
-// Checker checks the records of one world.
+// Checker checks the connection records of the agents in one world.
 type Checker struct {
 	world   *sim.World
 	cluster *history.Cluster
 	trials  *trials.Sender
 	judge   *invariant.Judge
-	// ports has when a client port was last used with a protocol. A node may treat another connection from that port as
-	// the same one, also if a new Pod has the address.
-	ports map[clientPort]time.Duration
+	// portLastUsed holds the time at which each client address and port was last used. A node may treat a later
+	// connection from that port as the same connection, even if a new Pod has the address.
+	portLastUsed map[clientPort]time.Duration
 }
 
 type clientPort struct {
@@ -54,10 +56,12 @@ type clientPort struct {
 	at    netip.AddrPort
 }
 
-// Recording is called before a probe is sent, and returns the function to call with its result.
+// Recording must be called before the probe f is sent. The caller passes the probe's result to the returned function,
+// which checks the records that the nodes have created in between.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	events := c.world.Events()
-	before, metered := map[string]record.Page{}, map[string]uint64{}
+	before := map[string]record.Page{}
+	metered := map[string]uint64{}
 	for _, n := range c.world.Nodes() {
 		if p, err := n.Connections(record.Query{Last: -1}); err == nil {
 			before[n.Name()], metered[n.Name()] = p, n.Switch().Counters().Metered
@@ -67,36 +71,42 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 		if r.SPort == 0 || r.Cause.Unsent() {
 			return
 		}
-		x := &recorded{c: c, f: f, r: r, made: map[string][]record.Record{}, complete: map[string]bool{},
-			reports: map[string]bool{}}
+		x := &probeRecords{
+			checker: c, flow: f, result: r,
+			byNode:         map[string][]record.Record{},
+			recordsAll:     map[string]bool{},
+			recordsDenials: map[string]bool{},
+		}
 		x.client = cmp.Or(f.Bind, f.From.AddrTo(f.To))
-		x.fresh = c.freshPort(clientPort{f.Proto, netip.AddrPortFrom(x.client, r.SPort)}) && f.SPort == 0
+		x.fresh = c.usePort(clientPort{f.Proto, netip.AddrPortFrom(x.client, r.SPort)}) && f.SPort == 0
 		for _, n := range c.world.Nodes() {
 			first, known := before[n.Name()]
 			if !known {
 				continue
 			}
 			p, err := n.Connections(record.Query{}.Following(&first))
-			x.made[n.Name()] = p.Records
-			// A node that must record has to do so, whatever its agent says about that.
+			x.byNode[n.Name()] = p.Records
+			// If the settings require records, expect them even if the agent reports that it is not recording.
 			records := first.Recording || c.world.Options().FlowLog == config.FlowLogAll
-			x.reports[n.Name()] = err == nil && n.Switch().Counters().Metered == metered[n.Name()] && n.Unquiet() == ""
-			x.complete[n.Name()] = x.reports[n.Name()] && records && n.Idle()
+			nothingLost := err == nil && n.Switch().Counters().Metered == metered[n.Name()]
+			x.recordsDenials[n.Name()] = nothingLost && n.Unquiet() == ""
+			x.recordsAll[n.Name()] = x.recordsDenials[n.Name()] && records && n.Idle()
 			if c.world.Events() != events { // the probe has waited for an agent, and other clients have sent meanwhile
 				isOther := func(r record.Record) bool { return r.Client.Address != x.client }
-				x.made[n.Name()] = slices.DeleteFunc(p.Records, isOther)
-				x.complete[n.Name()] = x.complete[n.Name()] && n == f.From.Node
+				x.byNode[n.Name()] = slices.DeleteFunc(p.Records, isOther)
+				x.recordsAll[n.Name()] = x.recordsAll[n.Name()] && n == f.From.Node
 			}
 		}
 		switch node, why := x.judge(); {
 		case why != "":
 			failure := invariant.Failf(node, "%s -> %s/%s, %s: %s%s", f.From.Name, netip.AddrPortFrom(f.To, f.Port),
-				packet.ProtoName(f.Proto), r.Verdict, why, recordLines(x.made[node]))
-			f.SPort, failure.Flow = 0, &f
+				packet.ProtoName(f.Proto), r.Verdict, why, recordLines(x.byNode[node]))
+			f.SPort = 0
+			failure.Flow = &f
 			c.judge.Decide(recordRule, failure)
 		case x.counted:
 			c.judge.Pass(recordRule)
-		case !x.isToBeRecorded():
+		case !x.shouldBeRecorded():
 		case !x.fresh:
 			c.judge.Skip(recordRule, reusedPort)
 		default:
@@ -105,19 +115,22 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	}
 }
 
-// isToBeRecorded reports whether a policy has denied the probe, or a Pod takes part in it while all nodes record.
-func (x *recorded) isToBeRecorded() bool {
-	withPod := x.f.From.Pod != "" || x.c.cluster.PodAt(x.r.To) != ""
-	return x.r.Denied != nil || x.r.Arrived && withPod && x.c.world.Options().FlowLog == config.FlowLogAll
+// shouldBeRecorded reports whether the probe needs a record: a policy has denied it, or it has arrived, involves a Pod,
+// and the flow log is set to record all connections.
+func (x *probeRecords) shouldBeRecorded() bool {
+	withPod := x.flow.From.Pod != "" || x.checker.cluster.PodAt(x.result.To) != ""
+	logsAll := x.checker.world.Options().FlowLog == config.FlowLogAll
+	return x.result.Denied != nil || (x.result.Arrived && withPod && logsAll)
 }
 
-func (c *Checker) freshPort(p clientPort) bool {
+// usePort records a use of p, and reports whether p is fresh: no node can still have an entry from an earlier use.
+func (c *Checker) usePort(p clientPort) bool {
 	const longerThanAnyEntry = 25 * time.Hour
-	if c.ports == nil {
-		c.ports = map[clientPort]time.Duration{}
+	if c.portLastUsed == nil {
+		c.portLastUsed = map[clientPort]time.Duration{}
 	}
-	at, used := c.ports[p]
-	c.ports[p] = c.world.Now()
+	at, used := c.portLastUsed[p]
+	c.portLastUsed[p] = c.world.Now()
 	return !used || c.world.Now()-at > longerThanAnyEntry
 }
 
@@ -129,46 +142,50 @@ func recordLines(list []record.Record) (text string) {
 	return text
 }
 
-// recorded is a probe, with the records that each node has made while it was sent.
-type recorded struct {
-	c      *Checker
-	f      sim.Flow
-	r      sim.Result
-	client netip.Addr
-	fresh  bool
-	// counted is set once a node had to have exactly one record.
+// probeRecords holds a probe, its result, and the records that each node has created while it was sent.
+type probeRecords struct {
+	checker *Checker
+	flow    sim.Flow
+	result  sim.Result
+	client  netip.Addr
+	// fresh is set if the probe's source port was chosen automatically and has not been used recently.
+	fresh bool
+	// counted is set once the probe was checked on a node that must have exactly one record of it.
 	counted bool
-	made    map[string][]record.Record
-	// reports has the quiet nodes whose meters have dropped nothing. Those in complete also record allowed connections.
-	reports, complete map[string]bool
+	byNode  map[string][]record.Record
+	// recordsDenials holds the nodes that must have recorded a denial: they are quiet, and their meters have dropped
+	// nothing. recordsAll is the subset that must also have recorded an allowed connection.
+	recordsDenials, recordsAll map[string]bool
 }
 
-func (x *recorded) judge() (node, why string) {
-	for _, n := range x.c.world.Nodes() {
-		if why := cmp.Or(x.invented(n), x.atClient(n), x.atServer(n), x.atDropper(n)); why != "" {
+func (x *probeRecords) judge() (node, why string) {
+	for _, n := range x.checker.world.Nodes() {
+		why := cmp.Or(x.checkAnyNode(n), x.checkClientNode(n), x.checkServerNode(n), x.checkDenyingNode(n))
+		if why != "" {
 			return n.Name(), why
 		}
 	}
 	return "", ""
 }
 
-// invented checks what holds for any node: it has no record twice, and none that contradicts the probe.
-func (x *recorded) invented(n *sim.Node) string {
-	list := x.made[n.Name()]
+// checkAnyNode checks that n has no duplicate record, and none that contradicts the probe. It describes the first
+// problem, or returns "".
+func (x *probeRecords) checkAnyNode(n *sim.Node) string {
+	list := x.byNode[n.Name()]
 	for i, r := range list {
 		switch {
 		case slices.Contains(list[:i], r):
 			return "it has the same record twice"
-		case r.ClientPort != x.r.SPort:
-		case r.Client.Address != x.client && r.Client.Address != x.r.Source:
+		case r.ClientPort != x.result.SPort:
+		case r.Client.Address != x.client && r.Client.Address != x.result.Source:
 			// The probe's ARP request can release the waiting packets of another client, which uses the same ports.
-		case !strings.HasPrefix(strings.ToLower(r.Protocol), strings.TrimSuffix(packet.ProtoName(x.f.Proto), "6")):
+		case !strings.HasPrefix(strings.ToLower(r.Protocol), strings.TrimSuffix(packet.ProtoName(x.flow.Proto), "6")):
 			return "it has a record of another protocol"
-		case x.r.Verdict == sim.OK && !r.Verdict.Delivered():
+		case x.result.Verdict == sim.OK && !r.Verdict.Delivered():
 			return "a connection that works is recorded as " + string(r.Verdict)
-		case r.Verdict == record.Audited && x.c.world.Options().NetworkPolicy != config.PolicyAudit:
+		case r.Verdict == record.Audited && x.checker.world.Options().NetworkPolicy != config.PolicyAudit:
 			return "it is recorded as audited, but policies are not audited"
-		case x.complete[n.Name()] && n.CaughtUp():
+		case x.recordsAll[n.Name()] && n.CaughtUp():
 			if why := x.wrongNames(&r); why != "" {
 				return why
 			}
@@ -177,14 +194,14 @@ func (x *recorded) invented(n *sim.Node) string {
 	return ""
 }
 
-// wrongNames checks a record against the objects of the API. A NetworkPolicy that it names must select the Pod at that
-// end.
-func (x *recorded) wrongNames(r *record.Record) string {
+// wrongNames checks the workload and the policies that r names against the API server, and describes the first problem
+// or returns "". Each NetworkPolicy must select the Pod to which the record's direction applies.
+func (x *probeRecords) wrongNames(r *record.Record) string {
 	end := r.Server
 	if r.Direction == "egress" {
 		end = r.Client
 	}
-	o, err := x.c.world.Kube.Get(kube.KindPod, end.Namespace, end.Pod)
+	o, err := x.checker.world.Kube.Get(kube.KindPod, end.Namespace, end.Pod)
 	if err != nil || end.Workload == "" {
 		return "" // its container has outlived the Pod
 	}
@@ -201,7 +218,7 @@ func (x *recorded) wrongNames(r *record.Record) string {
 		if kind == "" {
 			continue
 		}
-		o, err := x.c.world.Kube.Get(kube.Kind(kind), namespace, name)
+		o, err := x.checker.world.Kube.Get(kube.Kind(kind), namespace, name)
 		if err != nil {
 			return "there is no " + policy
 		}
@@ -215,12 +232,13 @@ func (x *recorded) wrongNames(r *record.Record) string {
 	return ""
 }
 
-// one returns the only record of a node that matches. A probe can release the packets of earlier ones that have waited
-// for a neighbour, so records with another client port count only if a translation may have changed the port.
-func (x *recorded) one(n *sim.Node, match func(*record.Record) bool) (found *record.Record, why string) {
+// onlyRecord returns the single record of n for which match is true, or a message if there is not exactly one. A probe
+// can release packets of earlier probes that have waited for a neighbour. Records with another client port therefore
+// count only if none has the probe's port, as after NAT.
+func (x *probeRecords) onlyRecord(n *sim.Node, match func(*record.Record) bool) (found *record.Record, why string) {
 	x.counted = true
-	list := slices.DeleteFunc(slices.Clone(x.made[n.Name()]), func(r record.Record) bool { return !match(&r) })
-	otherPort := func(r record.Record) bool { return r.ClientPort != x.r.SPort }
+	list := slices.DeleteFunc(slices.Clone(x.byNode[n.Name()]), func(r record.Record) bool { return !match(&r) })
+	otherPort := func(r record.Record) bool { return r.ClientPort != x.result.SPort }
 	if same := slices.DeleteFunc(slices.Clone(list), otherPort); len(same) > 0 {
 		list = same
 	}
@@ -230,15 +248,16 @@ func (x *recorded) one(n *sim.Node, match func(*record.Record) bool) (found *rec
 	return &list[0], ""
 }
 
-// atClient checks the node of a Pod whose connection has arrived, or was dropped by another node's policies.
-func (x *recorded) atClient(n *sim.Node) string {
-	f := x.f
-	left := x.r.Arrived || x.r.Denied != nil && x.r.Denied.Node != n.Name()
-	if f.From.Node != n || f.From.Pod == "" || !x.complete[n.Name()] || !x.fresh || !left ||
+// checkClientNode checks the record on n if n is the node of the client Pod, and the connection has arrived or was
+// denied by another node. It describes the problem, or returns "".
+func (x *probeRecords) checkClientNode(n *sim.Node) string {
+	f := x.flow
+	left := x.result.Arrived || (x.result.Denied != nil && x.result.Denied.Node != n.Name())
+	if f.From.Node != n || f.From.Pod == "" || !x.recordsAll[n.Name()] || !x.fresh || !left ||
 		f.To == x.client || !x.isFirstAddress(f.From.Pod, x.client) {
 		return ""
 	}
-	r, why := x.one(n, func(r *record.Record) bool {
+	r, why := x.onlyRecord(n, func(r *record.Record) bool {
 		dialled := cmp.Or(r.Dialled, netip.AddrPortFrom(r.Server.Address, r.Port))
 		return r.Client.Address == x.client && dialled.Addr() == f.To &&
 			(dialled.Port() == f.Port || dialled.Port() == 0)
@@ -249,71 +268,79 @@ func (x *recorded) atClient(n *sim.Node) string {
 	if name := r.Client.Namespace + "/" + r.Client.Pod; name != f.From.Pod {
 		return "the client is named " + name
 	}
-	if r.ClientPort != x.r.SPort && x.r.Source == x.client {
-		return fmt.Sprintf("the client's port is %d", x.r.SPort)
+	if r.ClientPort != x.result.SPort && x.result.Source == x.client {
+		return fmt.Sprintf("the client's port is %d", x.result.SPort)
 	}
-	if service := x.c.serviceWith(f.To); service != "" && r.Server.Address != f.To &&
+	if service := x.checker.serviceWith(f.To); service != "" && r.Server.Address != f.To &&
 		(service != r.Service || r.ServicePort != f.Port) {
 		return "the address belongs to the Service " + service
 	}
-	if !x.r.Arrived {
+	if !x.result.Arrived {
 		return ""
 	}
+	return x.checkArrival(n, r)
+}
+
+// checkArrival compares r, the record on the client's node n, with the destination and source address that the server
+// has seen. It describes the problem, or returns "".
+func (x *probeRecords) checkArrival(n *sim.Node, r *record.Record) string {
 	// Another node, or the host, may translate the destination again.
-	again := x.c.isMachineOrService(r.Server.Address)
-	if !again && (r.Server.Address != x.r.To || x.r.Port != 0 && r.Port != x.r.Port) {
-		return fmt.Sprintf("it arrived at %s", netip.AddrPortFrom(x.r.To, x.r.Port))
+	mayTranslateAgain := x.checker.isMachineOrService(r.Server.Address)
+	if !mayTranslateAgain && (r.Server.Address != x.result.To || (x.result.Port != 0 && r.Port != x.result.Port)) {
+		return fmt.Sprintf("it arrived at %s", netip.AddrPortFrom(x.result.To, x.result.Port))
 	}
-	if x.c.cluster.ExternalAt(x.r.To) != nil && r.Server.Address == x.r.To {
-		if r.EgressIP.IsValid() && r.EgressIP != x.r.Source ||
-			!r.EgressIP.IsValid() && !n.Netns().HasAddress(x.r.Source) && x.r.Source != x.client {
-			return "it arrived from " + x.r.Source.String()
+	if x.checker.cluster.ExternalAt(x.result.To) != nil && r.Server.Address == x.result.To {
+		if (r.EgressIP.IsValid() && r.EgressIP != x.result.Source) ||
+			(!r.EgressIP.IsValid() && !n.Netns().HasAddress(x.result.Source) && x.result.Source != x.client) {
+			return "it arrived from " + x.result.Source.String()
 		}
 	}
 	return ""
 }
 
-// atServer checks the node of a Pod that a connection has arrived at.
-func (x *recorded) atServer(n *sim.Node) string {
-	if !x.complete[n.Name()] || !x.fresh || !x.r.Arrived || !x.isFirstAddress(x.r.Backend, x.r.To) ||
-		x.r.Backend == x.f.From.Pod && x.f.To == x.client {
+// checkServerNode checks the record on n if the connection has arrived at a Pod on n. It describes the problem, or
+// returns "".
+func (x *probeRecords) checkServerNode(n *sim.Node) string {
+	if !x.recordsAll[n.Name()] || !x.fresh || !x.result.Arrived || !x.isFirstAddress(x.result.Backend, x.result.To) ||
+		(x.result.Backend == x.flow.From.Pod && x.flow.To == x.client) {
 		return ""
 	}
-	if server, _ := x.c.world.PodSource(x.r.Backend); server.Node != n {
+	if server, _ := x.checker.world.PodSource(x.result.Backend); server.Node != n {
 		return ""
 	}
 	// An address of an IPPool may also belong to a container that was left on a node which is not quiet.
 	unquiet := func(other *sim.Node) bool { return other.Unquiet() != "" }
-	if !invariant.InPrefixes(n.PodCIDRs(), x.r.To) && slices.ContainsFunc(x.c.world.Nodes(), unquiet) {
+	if !invariant.InPrefixes(n.PodCIDRs(), x.result.To) && slices.ContainsFunc(x.checker.world.Nodes(), unquiet) {
 		return ""
 	}
-	if x.f.From.Node != n && x.r.Source != x.client && !x.c.freshPort(clientPort{x.f.Proto,
-		netip.AddrPortFrom(x.r.Source, x.r.SPort)}) {
+	if x.flow.From.Node != n && x.result.Source != x.client && !x.checker.usePort(clientPort{x.flow.Proto,
+		netip.AddrPortFrom(x.result.Source, x.result.SPort)}) {
 		return "" // two clients have the same port after their translation
 	}
-	r, why := x.one(n, func(r *record.Record) bool { return r.Server.Address == x.r.To })
+	r, why := x.onlyRecord(n, func(r *record.Record) bool { return r.Server.Address == x.result.To })
 	switch {
 	case why != "":
 		return why
-	case r.Server.Namespace+"/"+r.Server.Pod != x.r.Backend || x.r.Port != 0 && r.Port != x.r.Port:
-		return fmt.Sprintf("it arrived at %s:%d", x.r.Backend, x.r.Port)
-	case x.f.From.Node != n && r.Client.Address != x.r.Source && r.Client.Address != x.client &&
-		!n.Netns().HasAddress(x.r.Source):
-		return "it arrived from " + x.r.Source.String()
+	case r.Server.Namespace+"/"+r.Server.Pod != x.result.Backend || (x.result.Port != 0 && r.Port != x.result.Port):
+		return fmt.Sprintf("it arrived at %s:%d", x.result.Backend, x.result.Port)
+	case x.flow.From.Node != n && r.Client.Address != x.result.Source && r.Client.Address != x.client &&
+		!n.Netns().HasAddress(x.result.Source):
+		return "it arrived from " + x.result.Source.String()
 	}
 	return ""
 }
 
-// atDropper checks the node whose policies have dropped a connection. It records that even if it is not observed.
-func (x *recorded) atDropper(n *sim.Node) string {
-	d := x.r.Denied
-	if d == nil || d.Node != n.Name() || x.r.Arrived || !x.fresh || !x.reports[n.Name()] {
+// checkDenyingNode checks the record on n if the policies of n have dropped the connection. A node records denials even
+// if it does not record allowed connections. It describes the problem, or returns "".
+func (x *probeRecords) checkDenyingNode(n *sim.Node) string {
+	d := x.result.Denied
+	if d == nil || d.Node != n.Name() || x.result.Arrived || !x.fresh || !x.recordsDenials[n.Name()] {
 		return ""
 	}
-	if d.From != x.client && !x.c.freshPort(clientPort{x.f.Proto, netip.AddrPortFrom(d.From, x.r.SPort)}) {
+	if d.From != x.client && !x.checker.usePort(clientPort{x.flow.Proto, netip.AddrPortFrom(d.From, x.result.SPort)}) {
 		return ""
 	}
-	r, why := x.one(n, func(r *record.Record) bool { return r.Verdict == record.Dropped })
+	r, why := x.onlyRecord(n, func(r *record.Record) bool { return r.Verdict == record.Dropped })
 	if why == "" && (r.Client.Address != d.From || netip.AddrPortFrom(r.Server.Address, r.Port) != d.To ||
 		r.Direction != string(d.Direction)) {
 		return d.String()
@@ -321,22 +348,23 @@ func (x *recorded) atDropper(n *sim.Node) string {
 	return why
 }
 
-// isFirstAddress reports whether an address is that of a running Pod's first interface, and of no other Pod.
-func (x *recorded) isFirstAddress(pod string, a netip.Addr) bool {
-	if !slices.Contains(x.c.world.RunningPods(), pod) {
+// isFirstAddress reports whether pod is running, has the address a on its first interface, and has not been changed by
+// a command.
+func (x *probeRecords) isFirstAddress(pod string, a netip.Addr) bool {
+	if !slices.Contains(x.checker.world.RunningPods(), pod) {
 		return false
 	}
-	s, err := x.c.world.PodSource(pod)
-	return err == nil && s.Pod == pod && s.Addr(a.Is6()) == a && !x.c.world.Tampered(pod)
+	s, err := x.checker.world.PodSource(pod)
+	return err == nil && s.Pod == pod && s.Addr(a.Is6()) == a && !x.checker.world.Tampered(pod)
 }
 
-// isMachineOrService reports whether an address is a node's or a Service's.
+// isMachineOrService reports whether a belongs to a node or a Service, or is in the Service CIDR.
 func (c *Checker) isMachineOrService(a netip.Addr) bool {
 	return len(c.world.Holders(a)) > 0 || invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, a) ||
 		slices.ContainsFunc(c.trials.Targets(), func(t trials.Target) bool { return t.At.Addr() == a })
 }
 
-// serviceWith returns the Service with a ClusterIP, or "" if there is none.
+// serviceWith returns the namespace/name of the Service that has the ClusterIP a, or "" if there is none.
 func (c *Checker) serviceWith(a netip.Addr) string {
 	for _, o := range c.world.Kube.List(kube.KindService) {
 		if s := o.(*corev1.Service); slices.Contains(s.Spec.ClusterIPs, a.String()) {
@@ -346,9 +374,10 @@ func (c *Checker) serviceWith(a netip.Addr) string {
 	return ""
 }
 
-// AgainstConntrack compares a node's records with the entries of the zones in which its switch translates Services.
-// Each entry needs exactly one record, and each record of a delivered connection that is newer than a time needs an
-// entry. The dialled addresses are not compared where the host has replaced them before the switch.
+// AgainstConntrack compares a node's connection records with the conntrack entries of the zones in which its switch
+// translates Services, and describes each mismatch. Each entry needs exactly one record. Each record of a delivered
+// connection with a time after newer needs an entry. The dialled address is not compared if the host has replaced it
+// before the packet reached the switch.
 func AgainstConntrack(records []record.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
 	matches := func(r *record.Record, e *datapath.ConntrackEntry) bool {
 		server := netip.AddrPortFrom(r.Server.Address, r.Port)
@@ -367,7 +396,8 @@ func AgainstConntrack(records []record.Record, entries []datapath.ConntrackEntry
 		count := 0
 		for j := range records {
 			if matches(&records[j], &entries[i]) {
-				found[j], count = true, count+1
+				found[j] = true
+				count++
 			}
 		}
 		if e := entries[i]; count != 1 {

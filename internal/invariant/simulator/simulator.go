@@ -1,5 +1,5 @@
-// Package simulator applies all rules to a simulated world. It passes the world's events to each family of rules, and
-// says when they check.
+// Package simulator applies all rules to a simulated world. It passes the world's events to the checker of each family
+// of rules, and decides when each checker runs. Start with New and Checker.AfterSettle.
 package simulator
 
 import (
@@ -20,7 +20,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Checker checks one world. It is for one goroutine, as the world is.
+// Checker applies all rules to one world. Like the world, it is not safe for concurrent use.
 type Checker struct {
 	Cluster     *history.Cluster
 	Judge       *invariant.Judge
@@ -36,25 +36,26 @@ type Checker struct {
 	tenants *addresses.Tenants
 	records *records.Checker
 
-	effects  map[*sim.Node]int // as of the last step
-	restarts int               // how many agents the next settle may restart dry
-	last     moment            // of the last AfterSettle
+	effectCounts   map[*sim.Node]int // each node's number of effects at the last AtStep
+	maxDryRestarts int               // the number of dry restarts that the next AfterSettle may try, if more than one
+	lastChecked    worldVersion      // the version that the last AfterSettle has checked
 }
 
-// moment changes whenever anything happens in the world.
-type moment struct {
-	events  uint64
-	hand    int
-	unquiet string // why each node is not quiet: one that is again has not heard yet what it missed
-	set     bool
+// worldVersion is a comparable value that changes whenever anything happens in the world.
+type worldVersion struct {
+	events       uint64
+	handVersions int
+	// each node's reason for not being quiet; a node that has just become quiet may still miss events
+	unquiet string
+	valid   bool
 }
 
-// New returns a checker that gets the frames and events of a world from now on. The caller sets World.AfterEffect.
+// New returns a Checker, and registers it for the frames and events of w. The caller must set World.AfterEffect.
 func New(w *sim.World, j *invariant.Judge) *Checker {
 	h := history.New(w)
 	sender := trials.NewSender(h, j)
 	c := &Checker{Cluster: h, Judge: j, Policies: policy.New(h, sender, j), world: w, frames: frames.New(h, j),
-		moves: addresses.NewMoves(h, j), records: records.New(h, sender, j), effects: map[*sim.Node]int{}}
+		moves: addresses.NewMoves(h, j), records: records.New(h, sender, j), effectCounts: map[*sim.Node]int{}}
 	c.owners, c.tenants = addresses.NewOwners(h, j), addresses.NewTenants(h, j)
 	c.answers = dns.New(h, sender, j, c.Policies)
 	c.Connections = connection.New(h, sender, j, c.Policies)
@@ -79,9 +80,12 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 		c.frames.Frame(from, p)
 		c.owners.Frame(from, p)
 	}
-	w.OnUnauthenticated, w.OnArrival = c.frames.Unauthenticated, c.arrived
-	w.OnAnswer, w.OnQuery = c.answers.Answered, c.answers.Queried
-	w.OnProgramWrite, w.BeforeEffect = c.Nodes.ProgramWrites, c.Nodes.BeforeEffect
+	w.OnUnauthenticated = c.frames.Unauthenticated
+	w.OnArrival = c.arrived
+	w.OnAnswer = c.answers.Answered
+	w.OnQuery = c.answers.Queried
+	w.OnProgramWrite = c.Nodes.ProgramWrites
+	w.BeforeEffect = c.Nodes.BeforeEffect
 	return c
 }
 
@@ -95,14 +99,14 @@ func (c *Checker) arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	}
 }
 
-// AtStep checks what must hold after every write of any agent.
+// AtStep checks the rules that must hold after every write of an agent, and returns the failures.
 func (c *Checker) AtStep() []invariant.Result {
 	c.answers.FollowDelays(false)
 	for _, n := range c.world.Nodes() {
-		if c.effects[n] == n.Effects() {
+		if c.effectCounts[n] == n.Effects() {
 			continue
 		}
-		c.effects[n] = n.Effects()
+		c.effectCounts[n] = n.Effects()
 		if e, ok := n.LastEffect(); ok {
 			c.Connections.AtEffect(e)
 			c.Policies.AtEffect(n, e)
@@ -110,11 +114,12 @@ func (c *Checker) AtStep() []invariant.Result {
 		}
 	}
 	c.Policies.AtStart()
-	return c.takeUnprobed()
+	return c.takeWithoutWant()
 }
 
-// takeUnprobed returns failures that are not about a scenario's probe, and so say nothing about what one should expect.
-func (c *Checker) takeUnprobed() []invariant.Result {
+// takeWithoutWant returns the collected failures with their Want cleared. These failures are not about a probe of the
+// scenario, so they must not suggest an expectation for one.
+func (c *Checker) takeWithoutWant() []invariant.Result {
 	results := c.Judge.Take()
 	for i := range results {
 		results[i].Want = ""
@@ -122,7 +127,8 @@ func (c *Checker) takeUnprobed() []invariant.Result {
 	return results
 }
 
-// AfterStep notes what a step of a scenario has changed, before time passes.
+// AfterStep records the faults and changes that a step of a scenario has caused. It must be called before time
+// advances.
 func (c *Checker) AfterStep() {
 	c.Cluster.AfterStep()
 	c.owners.AfterStep()
@@ -133,12 +139,12 @@ func (c *Checker) AfterStep() {
 // call.
 func (c *Checker) AfterSettle() []invariant.Result {
 	c.answers.FollowDelays(true)
-	if now := c.moment(); now != c.last {
-		c.last = now
+	if now := c.worldVersion(); now != c.lastChecked {
+		c.lastChecked = now
 		c.Cluster.AfterSettle()
 		c.answers.AfterSettle()
-		c.Nodes.AfterSettle(max(c.restarts, 1))
-		c.restarts = 0
+		c.Nodes.AfterSettle(max(c.maxDryRestarts, 1))
+		c.maxDryRestarts = 0
 		addresses.Check(c.Cluster, c.Judge)
 		c.moves.AfterSettle()
 		c.owners.AfterSettle()
@@ -146,19 +152,20 @@ func (c *Checker) AfterSettle() []invariant.Result {
 		c.Connections.AfterSettle()
 		c.Policies.AfterSettle()
 	}
-	return c.takeUnprobed()
+	return c.takeWithoutWant()
 }
 
-func (c *Checker) moment() moment {
-	now := moment{events: c.world.Events(), set: true}
+func (c *Checker) worldVersion() worldVersion {
+	now := worldVersion{events: c.world.Events(), valid: true}
 	for _, n := range c.world.Nodes() {
-		now.hand += n.HandVersion()
+		now.handVersions += n.HandVersion()
 		now.unquiet += n.Unquiet() + "\n"
 	}
 	return now
 }
 
-// Recording is called before a probe is sent, and returns the function to call with its result.
+// Recording must be called before the probe f is sent. The caller passes the probe's result to the returned function,
+// which checks the nodes' connection records (invariant 13).
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.records.Recording(f) }
 
 // lastProbe returns the observation of the probe that the world has sent last.
@@ -166,7 +173,8 @@ func (c *Checker) lastProbe(f sim.Flow, r sim.Result) trials.Observation {
 	return trials.Observation{Flow: f, Result: r, Journey: c.world.LastJourney()}
 }
 
-// Awaited judges the last probe, which has waited until the agent sent its first packet again.
+// Awaited checks the rules for domain names against the last probe, f, with the result r. That probe has waited until
+// the agent resent its first packet.
 func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
 	if c.world.AfterEffect != nil {
 		c.answers.Awaited(c.lastProbe(f, r))
@@ -181,7 +189,7 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 	c.answers.Impersonates(f, r)
 	switch o := c.lastProbe(f, r); {
 	case f.HTTP || dns.MayBeAgents(f) || !c.world.CanPeek():
-	case c.moment() != c.last:
+	case c.worldVersion() != c.lastChecked:
 		c.Connections.ProbedTooEarly(o)
 	default:
 		c.Connections.Probed(o)
@@ -190,14 +198,16 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 	return c.Judge.Take()
 }
 
-// End checks invariant 6. Unless keep is set, it deletes everything in the world.
+// End deletes all objects, checks that nothing is left on the nodes (invariant 6), and returns the failures. If keep is
+// set, it only returns the failures that are still pending.
 func (c *Checker) End(keep bool) []invariant.Result {
-	return append(node.End(c.Cluster, c, keep), c.takeUnprobed()...)
+	return append(node.End(c.Cluster, c, keep), c.takeWithoutWant()...)
 }
 
 // EndFaults implements node.Ender.
 func (c *Checker) EndFaults() error {
-	c.restarts, c.last = len(c.world.Nodes()), moment{}
+	c.maxDryRestarts = len(c.world.Nodes())
+	c.lastChecked = worldVersion{}
 	c.world.ClearLoss()
 	c.Cluster.AfterStep()
 	return c.Nodes.EndFaults()
@@ -215,5 +225,5 @@ func (c *Checker) RemoveContainers() { c.world.RemoveContainers() }
 // Empty implements node.Ender.
 func (c *Checker) Empty() []invariant.Result {
 	c.Nodes.Empty()
-	return c.takeUnprobed()
+	return c.takeWithoutWant()
 }

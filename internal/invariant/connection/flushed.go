@@ -9,12 +9,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// keptFlows checks that old connections leave the cluster with the address that new ones would have.
+// checkFlushedFlows checks that open UDP, SCTP and ICMP flows leave the cluster with the source address that new flows
+// would get.
 //
-// The kernel translates a connection for its whole life as it began. So when another Egress applies to a Pod, the agent
-// has to flush its UDP, SCTP and ICMP connections; TCP keeps its address. The holder of an Egress IP does so for the
-// Pods of other nodes when their agents tell it to, which is checked while all nodes are quiet.
-func (c *Checker) keptFlows() {
+// The kernel keeps a connection's NAT for the connection's whole life. When another Egress applies to a Pod, the agent
+// must therefore flush these flows; TCP connections keep their address. The holder of an Egress IP flushes the flows of
+// other nodes' Pods at the request of their agents, which is checked only while all nodes are quiet.
+func (c *Checker) checkFlushedFlows() {
 	quiet := invariant.Quiet(c.cluster) && c.world.GossipSettled()
 	for _, n := range c.world.Nodes() {
 		if n.Unquiet() != "" {
@@ -25,31 +26,30 @@ func (c *Checker) keptFlows() {
 				continue
 			}
 			if pod := c.cluster.SourceAt(e.OrigSrc.Addr()); pod != nil && (pod.Node == n || quiet) {
-				c.judgeKept(n, pod, e)
+				c.judgeOpenFlow(n, pod, e)
 			}
 		}
 	}
 }
 
-func (c *Checker) judgeKept(at *sim.Node, pod *sim.Source, e datapath.ConntrackEntry) {
+func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.ConntrackEntry) {
 	n, to := pod.Node, e.OrigDst.Addr()
 	l := c.cluster.View(n).LeavesFor(pod.Pod, to)
 	want := l.IPs
 	switch {
 	case at != n && (len(want) == 0 || !at.Netns().HasAddress(want[0])):
-		return // its packets do not come to this node
+		return // the Pod's packets do not pass this node
 	case at != n:
 	case l.Plain:
 		want = append(slices.Clone(want), n.Transport(to.Is6()))
 	case len(want) == 0, !n.Netns().HasAddress(want[0]):
-		return // its packets leave by another node
+		return // the Pod's packets leave through another node
 	}
 	var failure *invariant.Failure
 	if got := e.ReplyDst.Addr(); got != e.OrigSrc.Addr() && !slices.Contains(want, got) {
 		failure = invariant.Failf(n.Name(), "a kept connection of Pod %s to %s (protocol %d) leaves with %s; %s",
-			pod.Pod,
-			e.OrigDst, e.Proto, got, c.wantSource(pod, to))
+			pod.Pod, e.OrigDst, e.Proto, got, c.wantSource(pod, to))
 		failure.Model = "reference.View.LeavesFor"
 	}
-	c.judge.Decide(keptRule, failure)
+	c.judge.Decide(flushRule, failure)
 }

@@ -27,51 +27,58 @@ var (
 		"A TCP connection through a healthy holder is never reset, whatever happens to other nodes.")
 )
 
-// Owners checks that an address stays with a healthy holder. It judges only while no object has changed that could move
-// the address, because it computes no placement.
+// Owners checks that an Egress IP stays on a healthy holder, and that the holder's TCP connections are not reset
+// (invariant 16). It does not compute a placement, so it stops checking when an object changes that could move an
+// address.
 type Owners struct {
 	world   *sim.World
 	cluster *history.Cluster
 	judge   *invariant.Judge
-	// calm is set if all nodes were quiet at some settle, and since then the cluster has had only those failures after
-	// which one node is the rightful holder of each address.
-	calm bool
-	// pods is set if no Pod, Namespace or policy has changed since then either.
-	pods   bool
-	owners map[netip.Addr]*owner
-	// placed has what places addresses, by kind and name. Most writes leave that as it is.
-	placed map[string]any
-	// configured has when a node last configured each address, and active when each client's connection last worked.
-	configured map[netip.Addr]time.Duration
-	active     map[netip.AddrPort]time.Duration
+	// stable is set if all nodes were quiet at some settle, and every failure since then has left each address with one
+	// rightful holder.
+	stable bool
+	// podsUnchanged is set if no Pod, Namespace, EgressGroup or IPPool has changed since that settle.
+	podsUnchanged bool
+	owners        map[netip.Addr]*owner
+	// placementInputs holds the relevant fields of each object, by kind and name. It is used to ignore the many updates
+	// that do not change these fields.
+	placementInputs map[string]any
+	// configuredAt holds the time at which a node last configured each address. lastActive holds the time at which the
+	// connection from each client address and port last worked.
+	configuredAt map[netip.Addr]time.Duration
+	lastActive   map[netip.AddrPort]time.Duration
 }
 
-// owner is the holder of an address at the last settle.
+// owner describes the node that held an address at the last settle.
 type owner struct {
-	node *sim.Node
-	hand int
-	// seen is when its agent was last seen to run, and patience for how long it may be away.
-	seen, patience time.Duration
-	// named is set if the status names it, so that it can recover its claim when all agents restart.
-	named bool
-	life  int
-	open  []datapath.OpenConnection
+	node        *sim.Node
+	handVersion int
+	// lastSeen is when the agent was last seen running. maxDowntime is how long it may be down and still keep the
+	// address.
+	lastSeen, maxDowntime time.Duration
+	// inStatus is set if the status of the Egress names the node, so that it can reclaim the address after all agents
+	// restart.
+	inStatus bool
+	life     int
+	open     []datapath.OpenConnection
 }
 
-// The documented times for which an agent may be away, less a margin: in general, and with strictEgress if no other
-// node can take the address.
+// The limits for owner.maxDowntime, which are slightly shorter than the documented times. In general, the limit is the
+// member timeout minus agentMargin. soleCandidateDowntime applies with strictEgress if no other node can take the
+// address.
 const (
-	agentMargin  = 2 * time.Second
-	solePatience = 4 * time.Minute
+	agentMargin           = 2 * time.Second
+	soleCandidateDowntime = 4 * time.Minute
 )
 
-// NewOwners returns a checker.
+// NewOwners returns an Owners checker that reports to j.
 func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
-	return &Owners{world: c.World, cluster: c, judge: j, placed: map[string]any{},
-		configured: map[netip.Addr]time.Duration{}, active: map[netip.AddrPort]time.Duration{}}
+	return &Owners{world: c.World, cluster: c, judge: j, placementInputs: map[string]any{},
+		configuredAt: map[netip.Addr]time.Duration{}, lastActive: map[netip.AddrPort]time.Duration{}}
 }
 
-// AfterSettle records the holders.
+// AfterSettle counts a pass for each address that has stayed on its holder, and records the current holders if the
+// cluster is stable.
 func (c *Owners) AfterSettle() {
 	c.forgetUnhealthy()
 	if !c.world.GossipSettled() || len(c.world.Nodes()) == 0 {
@@ -82,30 +89,32 @@ func (c *Owners) AfterSettle() {
 	}
 	busy := func(n *sim.Node) bool { return !n.Idle() }
 	if invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), busy) && c.cluster.AnnouncementsArrived() {
-		c.calm, c.pods = true, true
+		c.stable = true
+		c.podsUnchanged = true
 	}
-	if !c.calm || !c.cluster.Options.NoFailback && !c.allArePreferred() {
+	if !c.stable || (!c.cluster.Options.NoFailback && !c.allArePreferred()) {
 		return
 	}
-	was := c.owners
+	previous := c.owners
 	c.owners = map[netip.Addr]*owner{}
 	for _, o := range invariant.List(c.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
 		for _, a := range reference.Wishes(eg) {
 			ip, err := netip.ParseAddr(a.IP)
-			if err != nil || a.Pool == "" || slices.ContainsFunc(eg.Status.Conditions, isOfNode) {
+			if err != nil || a.Pool == "" || slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
 				continue
 			}
 			if t := c.ownerOf(eg, ip); t != nil {
 				c.owners[ip] = t
-			} else if was[ip] != nil {
-				c.owners[ip] = was[ip]
+			} else if previous[ip] != nil {
+				c.owners[ip] = previous[ip]
 			}
 		}
 	}
 }
 
-// allArePreferred reports whether every address is on its preferred node, and no other address can displace it.
+// allArePreferred reports whether every address must be on its preferred node: the cluster is quiet, and each node has
+// room for all addresses, so that none can displace another.
 func (c *Owners) allArePreferred() bool {
 	view := c.cluster.View(c.world.Nodes()[0])
 	addresses := len(view.Schedule())
@@ -113,7 +122,8 @@ func (c *Owners) allArePreferred() bool {
 	return invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), small)
 }
 
-// ownerOf returns the one connected node that has an address and runs its agent, or nil.
+// ownerOf returns a record of the holder of ip, ignoring nodes that are isolated or whose agent is down. It returns nil
+// unless there is exactly one holder, and that node is healthy, idle and not cordoned.
 func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	holders := slices.DeleteFunc(c.world.Holders(ip), func(name string) bool {
 		n := c.world.Node(name)
@@ -128,17 +138,17 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 		isCordoned(view.Nodes[n.Name()]) {
 		return nil
 	}
-	t := &owner{node: n, hand: n.HandVersion(), life: n.Life(), seen: c.world.Now(),
-		patience: c.world.Options().MemberTimeout - agentMargin,
-		named: eg.Status.EgressNode == n.Name() || slices.ContainsFunc(eg.Status.Conditions,
+	t := &owner{node: n, handVersion: n.HandVersion(), life: n.Life(), lastSeen: c.world.Now(),
+		maxDowntime: c.world.Options().MemberTimeout - agentMargin,
+		inStatus: eg.Status.EgressNode == n.Name() || slices.ContainsFunc(eg.Status.Conditions,
 			func(k v1beta1.EgressCondition) bool {
 				return string(k.Type) == "Address/"+ip.String() && k.Node == n.Name()
 			})}
 	if c.cluster.Options.StrictEgress && invariant.Quiet(c.cluster) &&
 		slices.Equal(view.Schedule()[ip].Nodes, holders) {
-		t.patience = solePatience
+		t.maxDowntime = soleCandidateDowntime
 	}
-	if c.pods {
+	if c.podsUnchanged {
 		t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
 			return e.Proto != packet.ProtoTCP || !e.Replied || e.Closing || e.ReplyDst.Addr() != ip ||
 				!c.wouldLeaveAs(e, ip)
@@ -147,7 +157,8 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	return t
 }
 
-// wouldLeaveAs reports whether a connection is from a Pod whose new connections may have the same source.
+// wouldLeaveAs reports whether e is a connection from a Pod to an external host, and a new connection between them
+// could also have the source ip.
 func (c *Owners) wouldLeaveAs(e datapath.OpenConnection, ip netip.Addr) bool {
 	pod := c.cluster.SourceAt(e.OrigSrc.Addr())
 	return pod != nil && c.cluster.ExternalAt(e.ReplySrc.Addr()) != nil &&
@@ -162,7 +173,8 @@ func (c *Owners) isIsolated(n *sim.Node) bool {
 		!slices.ContainsFunc(w.Externals(), func(x *sim.External) bool { return w.Reachable(n.Name(), x.Name()) })
 }
 
-// isSplit reports whether two nodes are cut from each other, and each of them has good reason to go on alone.
+// isSplit reports whether two nodes are partitioned from each other while neither is isolated, so that each may
+// consider itself the holder.
 func (c *Owners) isSplit() bool {
 	nodes := c.world.Nodes()
 	for i, a := range nodes {
@@ -175,11 +187,13 @@ func (c *Owners) isSplit() bool {
 	return false
 }
 
-// AfterStep notes the failures that a step has caused.
+// AfterStep must be called after each step of a scenario. It stops the checks if the step has caused packet loss, an
+// API fault or a split cluster, and forgets the holders that are no longer healthy.
 func (c *Owners) AfterStep() {
-	misled := func(n *sim.Node) bool { return c.world.Kube.Faulted(n.Name()) }
-	if c.calm && (c.world.Lossy() || slices.ContainsFunc(c.world.Nodes(), misled) || c.isSplit()) {
-		c.calm, c.owners = false, nil
+	hasAPIFault := func(n *sim.Node) bool { return c.world.Kube.Faulted(n.Name()) }
+	if c.stable && (c.world.Lossy() || slices.ContainsFunc(c.world.Nodes(), hasAPIFault) || c.isSplit()) {
+		c.stable = false
+		c.owners = nil
 	}
 	c.forgetUnhealthy()
 }
@@ -187,67 +201,75 @@ func (c *Owners) AfterStep() {
 func (c *Owners) forgetUnhealthy() {
 	maps.DeleteFunc(c.owners, func(_ netip.Addr, t *owner) bool {
 		n, now := t.node, c.world.Now()
-		if now-t.seen > t.patience && (!n.AgentRuns() || n.Life() != t.life) {
+		if now-t.lastSeen > t.maxDowntime && (!n.AgentRuns() || n.Life() != t.life) {
 			return true
 		}
 		if n.AgentRuns() && n.Heard() {
-			if n.Life() != t.life && !t.named {
+			if n.Life() != t.life && !t.inStatus {
 				return true
 			}
-			t.seen, t.life = now, n.Life()
+			t.lastSeen, t.life = now, n.Life()
 		}
-		return !n.Up() || n.HandVersion() != t.hand || n.HasFault() || c.isIsolated(n) ||
-			now-t.seen > t.patience
+		return !n.Up() || n.HandVersion() != t.handVersion || n.HasFault() || c.isIsolated(n) ||
+			now-t.lastSeen > t.maxDowntime
 	})
 }
 
-// ObjectChanged stops judging if an object has changed that decides where addresses are.
+// ObjectChanged stops the checks if the API event e can change the placement of addresses. If e can change which Egress
+// applies to a Pod, it stops only the check for resets.
 func (c *Owners) ObjectChanged(e kube.Event) {
-	var now any
+	var inputs any
 	switch o := e.Object.(type) {
 	case *corev1.Node:
-		now = []any{o.UID, o.Labels, o.Annotations["node.antrea.io/max-egress-ips"], isCordoned(o), o.Status.Addresses}
+		maxEgressIPs := o.Annotations["node.antrea.io/max-egress-ips"]
+		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), o.Status.Addresses}
 	case *v1beta1.Egress:
-		now = []any{o.UID, o.Spec, slices.ContainsFunc(o.Status.Conditions, isOfNode)}
+		inputs = []any{o.UID, o.Spec, slices.ContainsFunc(o.Status.Conditions, isNodeCondition)}
 	case *v1beta1.ExternalIPPool:
-		now = []any{o.UID, o.Spec}
+		inputs = []any{o.UID, o.Spec}
 	case *corev1.Pod:
-		now = []any{o.UID, o.Labels, o.DeletionTimestamp != nil, o.Status.Phase, o.Status.PodIPs}
+		inputs = []any{o.UID, o.Labels, o.DeletionTimestamp != nil, o.Status.Phase, o.Status.PodIPs}
 	}
 	key := string(e.Kind) + "/" + e.Key
-	if now != nil && e.Type != kube.Deleted && reflect.DeepEqual(c.placed[key], now) {
+	if inputs != nil && e.Type != kube.Deleted && reflect.DeepEqual(c.placementInputs[key], inputs) {
 		return
 	}
-	if c.placed[key] = now; now == nil || e.Type == kube.Deleted {
-		delete(c.placed, key)
+	c.placementInputs[key] = inputs
+	if inputs == nil || e.Type == kube.Deleted {
+		delete(c.placementInputs, key)
 	}
 	switch e.Kind {
 	case kube.KindNode, kube.KindEgress, kube.KindExternalIPPool:
-		c.calm, c.owners = false, nil
+		c.stable = false
+		c.owners = nil
 	case kube.KindService:
 		if history.FromPool(e.Object) {
 			c.servicesChanged(e, key)
 		}
 	case kube.KindPod, kube.KindNamespace, kube.KindEgressGroup, kube.KindIPPool:
-		c.pods = false
+		c.podsUnchanged = false
 		for _, t := range c.owners {
 			t.open = nil
 		}
 	}
 }
 
-// servicesChanged stops judging when a Service with an address from a pool is created or edited. It may share an
-// address.
+// servicesChanged stops the checks when a Service with an address from a pool is created or edited, because the Service
+// may share an address.
 func (c *Owners) servicesChanged(e kube.Event, key string) {
 	svc := e.Object.(*corev1.Service)
 	ip, pool := reference.BalancerOf(svc)
-	now := []any{ip, pool, svc.Spec}
-	if key += "/address"; !reflect.DeepEqual(c.placed[key], now) {
-		c.placed[key], c.calm, c.owners = now, false, nil
+	inputs := []any{ip, pool, svc.Spec}
+	key += "/address"
+	if !reflect.DeepEqual(c.placementInputs[key], inputs) {
+		c.placementInputs[key] = inputs
+		c.stable = false
+		c.owners = nil
 	}
 }
 
-// BeforeTold checks the changes of a node's addresses.
+// BeforeTold must be called before the agent of n receives the event ev. It reports a failure if a healthy holder loses
+// its address, or if another node's agent takes it.
 func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	switch e := ev.(type) {
 	case boundary.MembersEvent:
@@ -257,8 +279,8 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 		})
 	case datapath.AddressEvent:
 		c.forgetUnhealthy()
-		if e.Present && n.Heard() { // a new agent is first told of the addresses that its node already has
-			c.configured[e.Addr] = c.world.Now()
+		if e.Present && n.Heard() { // a new agent first receives events for the addresses that its node already has
+			c.configuredAt[e.Addr] = c.world.Now()
 		}
 		t := c.owners[e.Addr]
 		switch {
@@ -268,7 +290,7 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 			c.judge.Decide(failbackRule,
 				invariant.Failf(n.Name(), "it has given up %s, although it is healthy", e.Addr))
 		case t.node != n && e.Present && !history.AgentHasPut(n, e.Addr):
-			c.calm, c.owners = false, nil // somebody has added it by hand
+			c.stable, c.owners = false, nil // the address was added by hand
 		case t.node != n && e.Present && slices.Contains(t.node.Told().Alive, t.node.Name()):
 			delete(c.owners, e.Addr)
 			c.judge.Decide(failbackRule,
@@ -277,7 +299,8 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// Frame checks that a packet of an open connection is no reset that the path of the connection has caused.
+// Frame inspects the packet p that the machine from sends. It reports a failure if p resets a tracked TCP connection
+// because the connection's path has changed, although its holder is healthy.
 func (c *Owners) Frame(from string, p *packet.Packet) {
 	if p.Proto != packet.ProtoTCP || p.Inner != nil {
 		return
@@ -285,13 +308,14 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 	x, known := c.world.Exchange(p)
 	opens := p.TCPFlags&packet.SYN != 0
 	if opens && known && !x.Peek {
-		c.active[netip.AddrPortFrom(x.Src, x.SrcPort)] = c.world.Now()
+		c.lastActive[netip.AddrPortFrom(x.Src, x.SrcPort)] = c.world.Now()
 	}
 	if opens || len(c.owners) == 0 {
 		return
 	}
 	c.forgetUnhealthy()
-	src, dst := netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)
+	src := netip.AddrPortFrom(p.Src, p.SrcPort)
+	dst := netip.AddrPortFrom(p.Dst, p.DstPort)
 	for _, ip := range slices.SortedFunc(maps.Keys(c.owners), netip.Addr.Compare) {
 		t := c.owners[ip]
 		for _, e := range t.open {
@@ -300,12 +324,12 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 			switch {
 			case !toServer && !fromServer:
 			case p.TCPFlags&packet.RST == 0:
-				c.active[e.OrigSrc] = c.world.Now()
+				c.lastActive[e.OrigSrc] = c.world.Now()
 				c.judge.Pass(resetRule)
 			case toServer && c.world.Node(from) == nil: // a router forwards what a node has sent
 			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
 				r := reset{c.cluster, e, t.node, p.Dst, c.movedSince(p.Dst, e.OrigSrc)}
-				noReset.Decide(c.judge, r, invariant.Failf(t.node.Name(),
+				noResetCheck.Decide(c.judge, r, invariant.Failf(t.node.Name(),
 					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
 					e.OrigDst, ip))
 			}

@@ -4,24 +4,25 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/agent/config"
 	"towtank/internal/invariant"
 	"towtank/internal/invariant/trials"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
 
-// Probed compares what a scenario's probe has experienced with the reference model. The caller has seen that nothing
-// has happened since the last settle.
+// Probed compares the result of a scenario's probe with the reference model. The caller must ensure that nothing has
+// happened since the last settle.
 func (c *Checker) Probed(o trials.Observation) {
 	f := o.Flow
 	rule, judge := c.ruleFor(o)
 	switch {
 	case rule == nil:
-	case !c.fits(f):
+	case !c.fitsMTU(f):
 		c.judge.Skip(rule, tooLarge)
 	case f.From.Node != nil && !c.cluster.Settled(f.From.Node):
 		c.judge.Skip(rule, invariant.Unsettled)
-		c.judgeOnTheWay(c.attempt(o))
+		c.judgeTunnelHops(c.attempt(o))
 	default:
 		judge(c.trials.Retry(rule, o))
 	}
@@ -34,12 +35,12 @@ func (c *Checker) ProbedTooEarly(o trials.Observation) {
 	}
 }
 
-// ruleFor returns the rule for what a probe has dialled, and the function that applies it. They are nil if the plugin
-// has no part in the connection.
+// ruleFor returns the rule that covers the destination of the probe o, and a function that applies the rule. Both are
+// nil if no rule covers the connection.
 func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Observation)) {
 	f := o.Flow
 	if t, ok := c.targetOf(f); ok && !isPing(f) && c.canDial(f.From, t) {
-		return serviceRule, func(o trials.Observation) { c.probedService(t, o) }
+		return serviceRule, func(o trials.Observation) { c.judgeServiceProbe(t, o) }
 	}
 	if x := c.cluster.ExternalAt(f.To); x != nil && f.From.Pod != "" {
 		if !x.Netns().Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
@@ -47,62 +48,68 @@ func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Ob
 		}
 		return egressRule, func(o trials.Observation) {
 			a := c.attempt(o)
-			if f.SPort != 0 { // Arrived has seen the others
+			if f.SPort != 0 { // Arrived has already checked the probes without a fixed source port
 				c.judgeSource(a)
 			}
-			c.judgeLeaving(a)
+			c.judgeDelivery(a)
 		}
 	}
 	if to := c.secondaryAt(f.To); to != nil {
-		return segmentRule, func(o trials.Observation) { c.probedSecondary(to, o) }
+		return segmentRule, func(o trials.Observation) { c.judgeSecondaryProbe(to, o) }
 	}
 	if pod, at := c.hostPortOf(f); pod != nil {
-		return podRule, func(o trials.Observation) { c.probedHostPort(pod, at, o) }
+		return podRule, func(o trials.Observation) { c.judgeHostPortProbe(pod, at, o) }
 	}
 	if pod := c.cluster.SourceAt(f.To); pod != nil && f.From.Node != nil {
-		return podRule, func(o trials.Observation) { c.JudgePod(pods, pod, o, "") }
+		return podRule, func(o trials.Observation) { c.JudgePod(podCheck, pod, o, "") }
 	}
 	return nil, nil
 }
 
 func isPing(f sim.Flow) bool { return f.Proto == packet.ProtoICMP || f.Proto == packet.ProtoICMPv6 }
 
-// fits reports whether a packet of this length should get through as a short one does.
-func (c *Checker) fits(f sim.Flow) bool {
-	// A datagram without DF is fragmented by who sends it, and in IPv4 again by the node at which it enters.
-	return f.Size <= podMTU(c.world) || !f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4())
+// fitsMTU reports whether the size of f is no obstacle: the packet fits the Pod MTU, or can be fragmented.
+func (c *Checker) fitsMTU(f sim.Flow) bool {
+	// A datagram without DF is fragmented by its sender, and in IPv4 again by the node at which it enters the cluster.
+	mayFragment := !f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4())
+	return f.Size <= podMTU(c.world) || mayFragment
 }
 
-// podMTU returns the longest packet that fits between the nodes with a tunnel's headers around it: Ethernet 14 bytes,
-// tunnel 8, UDP 8, and IPv4 20 or IPv6 40.
+// podMTU returns the MTU of Pods: the smallest uplink MTU, minus the overhead of the tunnel and of WireGuard where they
+// are used. The tunnel's headers are Ethernet (14 bytes), tunnel (8), UDP (8), and IPv4 (20) or IPv6 (40).
 func podMTU(w *sim.World) int {
 	longest := w.Nodes()[0].UplinkMTU()
 	for _, n := range w.Nodes() {
 		longest = min(longest, n.UplinkMTU())
 	}
-	if o := w.Options(); o.Traffic != "noEncap" && o.V6 {
+	options := w.Options()
+	tunnelled := config.Traffic(options.Traffic) != config.NoEncap
+	if tunnelled && options.V6 {
 		longest -= 70
-	} else if o.Traffic != "noEncap" {
+	} else if tunnelled {
 		longest -= 50
 	}
 	if slices.ContainsFunc(w.Nodes(), (*sim.Node).HasEncrypted) {
 		// WireGuard takes 60 bytes. Over IPv6 it takes 80, and pads to a multiple of 16.
-		if longest -= 60; !w.Options().V4 {
+		longest -= 60
+		if !w.Options().V4 {
 			longest -= 32
 		}
 	}
 	return longest
 }
 
-// targetOf returns the target of a flow to an address of a Service, or of the Service network.
+// targetOf returns the Target that f dials. found is false unless f goes to an address of a Service, a NodePort, or the
+// Service CIDR.
 func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
 	at := netip.AddrPortFrom(f.To, f.Port)
 	for _, x := range c.trials.Targets() {
-		if x.At.Addr() != f.To || x.Node != "" && (x.At != at || x.Proto != f.Proto) {
-			continue // a node's address is a Service's for its node ports only
+		if x.At.Addr() != f.To || (x.Node != "" && (x.At != at || x.Proto != f.Proto)) {
+			continue // a node's address counts only for its NodePorts
 		}
 		served := x.At == at && x.Proto == f.Proto
-		t, found = trials.Target{At: at, Proto: f.Proto, Node: x.Node, Inner: x.Inner, Each: x.Each && served}, true
+		t = trials.Target{At: at, Proto: f.Proto, Node: x.Node, Inner: x.Inner, Each: x.Each && served}
+		found = true
 		if served {
 			break
 		}
@@ -113,7 +120,7 @@ func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
 	return t, found
 }
 
-func (c *Checker) probedService(t trials.Target, o trials.Observation) {
+func (c *Checker) judgeServiceProbe(t trials.Target, o trials.Observation) {
 	p, d, why := c.expect(o.Flow.From, t, o.Flow.Next)
 	if why == "" {
 		p, d, why = c.followClient(p, d, o)
@@ -123,16 +130,17 @@ func (c *Checker) probedService(t trials.Target, o trials.Observation) {
 		return
 	}
 	c.allowFormerEndpoint(&p, d, o)
-	a := c.dialledBy(&p, d, o)
-	if !c.judgeDial(services, a, "") || d.Answer.Nested {
+	a := c.serviceAttempt(&p, d, o)
+	if !c.judgeDial(serviceCheck, a, "") || d.Answer.Nested {
 		return
 	}
-	if c.keepsEndpoint(&p, a); o.Result.Verdict != sim.OK || a.metCapturedHost() {
+	c.checkSameEndpoint(&p, a)
+	if o.Result.Verdict != sim.OK || a.metCapturedHost() {
 		return
 	}
-	c.keepsSource(&p, a)
-	c.errorArrives(&p, a)
+	c.checkDSRSource(&p, a)
+	c.checkICMPError(&p, a)
 	if d.Answer.Sticky {
-		c.parallel(t)
+		c.checkParallelAffinity(t)
 	}
 }
