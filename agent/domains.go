@@ -8,7 +8,9 @@ import (
 // DeniedEarly reports whether d is a false alarm of audit mode: a domain name rule allows the packet, but the packet
 // arrived before the flows for the DNS reply were installed. In enforce mode, the agent holds such a packet instead,
 // and DeniedEarly returns false.
-func (l *Loop) DeniedEarly(d rule.Drop) bool { return l.state.Judge != nil && l.state.Judge.Early(d) }
+func (l *Loop) DeniedEarly(d rule.Drop) bool {
+	return l.state.Judge != nil && l.state.Judge.IsPrematureDenial(d)
+}
 
 // DomainCounts returns the counters behind the metrics for domain name rules.
 func (l *Loop) DomainCounts() domains.Counts { return l.domains.Counts() }

@@ -24,7 +24,7 @@ func (l *Loop) Unready() string {
 		return l.readErr.Error()
 	}
 	if source := l.guards.missingSource(); source != "" {
-		return state.Waiting(source)
+		return state.WaitingMessage(source)
 	}
 	for _, u := range slices.Sorted(maps.Keys(l.quarantined)) {
 		if q := l.quarantined[u]; !q.onlyHealthChecksRefused() {
@@ -53,7 +53,7 @@ func (l *Loop) NotServing() string {
 	case !l.dumped && l.readErr != nil:
 		return l.readErr.Error()
 	case !l.hasSynced():
-		return state.Waiting(l.missingSource())
+		return state.WaitingMessage(l.missingSource())
 	case !l.connected:
 		return "Open vSwitch does not answer"
 	case l.vitalRefusal() != nil:

@@ -58,7 +58,7 @@ func (l *Loop) awaitTakeover() {
 	}
 	decide := func(found []string, err error) {
 		if source := l.state.View.Missing(l.takeoverSources()...); source != "" {
-			l.readErr = errors.New(state.Waiting(source))
+			l.readErr = errors.New(state.WaitingMessage(source))
 			l.seams.Clock.AfterFunc(readRetry, boundary.Work, l.awaitTakeover)
 			return
 		}

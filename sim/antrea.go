@@ -167,7 +167,7 @@ func (a *antreaConverter) convertBridge(objs []datapath.Object) {
 	}
 	for kind, command := range slices.All([]string{"add-group", "add-flow"}) {
 		for _, o := range objs {
-			if f, ok := o.(*openflow.Flow); ok && (unit.IsGuard(f.Cookie()) || unit.IsOfDomains(f.Cookie())) {
+			if f, ok := o.(*openflow.Flow); ok && (unit.IsGuardCookie(f.Cookie()) || unit.IsDomainsCookie(f.Cookie())) {
 				continue // Antrea's policy flows are not modelled, so all traffic is allowed until the takeover
 			}
 			if f, ok := o.(*openflow.Flow); ok && f.Cookie() == unit.CookieOf(unit.Observe.Of(unit.Only)) {

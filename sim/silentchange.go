@@ -30,7 +30,7 @@ func triggersEvent(before, after datapath.Object) bool {
 	case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
 		return true
 	case datapath.KindSysctl:
-		return netfilter.Announced(k.Name)
+		return netfilter.SendsNetconf(k.Name)
 	case datapath.KindAddress, datapath.KindPort:
 		return after == nil
 	case datapath.KindLink:

@@ -65,8 +65,8 @@ func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (object
 		k.t.Fatalf("%s: %v", verb, err)
 	}
 	ignored := maps.Clone(kinds)
-	for _, id := range slices.Sorted(maps.Keys(p.GivenAs)) {
-		kind, name, _ := strings.Cut(p.GivenAs[id], " ")
+	for _, id := range slices.Sorted(maps.Keys(p.InputIDs)) {
+		kind, name, _ := strings.Cut(p.InputIDs[id], " ")
 		o := &unstructured.Unstructured{Object: p.Objects[id]}
 		if !kinds[kind] || o.Object == nil || o.GetKind() == string(kube.KindPod) {
 			continue

@@ -87,7 +87,7 @@ func (c *claimManager) claim(ip netip.Addr) {
 		h.waiting = true
 		c.env.Clock.AfterFunc(reclaimAfter, boundary.Background, func() {
 			h.due = true
-			c.rules.Again(ip)
+			c.rules.Requeue(ip)
 		})
 	}
 }
@@ -108,7 +108,7 @@ func (c *claimManager) raise(ip netip.Addr, known boundary.Claim) {
 func (c *claimManager) renew(ip netip.Addr) {
 	if h := c.held[ip]; h != nil {
 		h.due = true
-		c.rules.Again(ip)
+		c.rules.Requeue(ip)
 	}
 }
 

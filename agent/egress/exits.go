@@ -48,11 +48,11 @@ func (r *remoteExits) update(pod string) {
 	}
 	for _, x := range r.byPod[pod] {
 		if !slices.Contains(now, x) && !r.isLocal(x.As) {
-			r.handovers.Forget(x, !slices.Contains(addresses, x.Pod))
+			r.handovers.RequestFlush(x, !slices.Contains(addresses, x.Pod))
 		}
 	}
 	for _, x := range now {
-		r.handovers.Keep(x)
+		r.handovers.CancelFlush(x)
 	}
 	r.byPod[pod] = now
 	if len(now) == 0 {

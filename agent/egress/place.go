@@ -21,7 +21,7 @@ func (e *Egress) followHolders(placement *reads.Rules[struct{}]) {
 		if (v.Cfg.NoFailback || len(e.env.Readiness) > 0 || len(e.env.Unattended) > 0) &&
 			is != placed && (is != "" || was == placed) {
 			e.contradicted = true
-			placement.Again(struct{}{})
+			placement.Requeue(struct{}{})
 		}
 	})
 }

@@ -162,7 +162,7 @@ func (w *statusUpdater) unassignedLongEnough(name string) bool {
 	if m.unassignedTimer == nil {
 		m.unassignedTimer = w.env.Clock.AfterFunc(unassignedAfter, boundary.Work, func() {
 			m.overdue = true
-			w.writer.Again(name)
+			w.writer.Requeue(name)
 		})
 	}
 	return m.overdue
@@ -195,6 +195,6 @@ func (w *statusUpdater) scheduleRewrite(name string) {
 	w.env.Clock.AfterFunc(m.rewriteBackoff, boundary.Background, func() {
 		m.rewriteScheduled = false
 		m.lastWrite = statusWrite{}
-		w.writer.Again(name)
+		w.writer.Requeue(name)
 	})
 }

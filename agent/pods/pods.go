@@ -100,7 +100,7 @@ func New(env *tables.Env) *Pods {
 	s.Pods.OnKey(func(key string) { delete(p.reportedNotReady, key) })
 	release := s.Graph.Rule(p.releaseUnused)
 	p.freeing = pools.Freeing{Cluster: env.Cluster, Clock: env.Clock, Log: env.Log,
-		Again: func() { release.Again(struct{}{}) }}
+		Again: func() { release.Requeue(struct{}{}) }}
 	return p
 }
 

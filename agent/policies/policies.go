@@ -52,7 +52,7 @@ func (p *Policies) restore(dump []datapath.Object) {
 // while policies are off. It returns nil if o is nil or needs no warning.
 func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
 	if cnp, is := o.(*policyv1beta1.ClusterNetworkPolicy); is {
-		if faults := rule.Cluster(cnp).Faults; len(faults) > 0 {
+		if faults := rule.FromClusterPolicy(cnp).Faults; len(faults) > 0 {
 			return &boundary.Event{Ref: boundary.Ref{Kind: kind, Name: key}, Reason: "NotSupported",
 				Message: strings.Join(faults, "; ")}
 		}

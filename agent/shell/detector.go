@@ -30,7 +30,7 @@ func (m *Members) detectorSeams() membership.Seams {
 				m.runLocked(func() { done(replied) })
 			}()
 		},
-		Witness: func(done func(membership.Testimony)) {
+		Witness: func(done func(membership.UpstreamResult)) {
 			go func() {
 				testimony := m.probeWitnesses()
 				m.runLocked(func() { done(testimony) })
@@ -81,7 +81,7 @@ func (m *Members) forget(name string) {
 }
 
 // probeWitnesses calls MembersConfig.Witness, and converts its result for the failure detector.
-func (m *Members) probeWitnesses() membership.Testimony {
+func (m *Members) probeWitnesses() membership.UpstreamResult {
 	if m.cfg.Witness == nil {
 		return membership.NoWitness
 	}

@@ -111,7 +111,7 @@ func (d *Drops) record(key rule.Drop, now time.Time) {
 	if judge == nil {
 		return // policies are off; an earlier agent with another setting left these flows
 	}
-	if judge.Early(key) {
+	if judge.IsPrematureDenial(key) {
 		return
 	}
 	drop := cmp.Or(d.recent[key], d.older[key], &Drop{

@@ -199,7 +199,7 @@ func (m *Members) watchIncompatiblePeers() {
 		for name, s := range peers {
 			go func() {
 				if s.kind == greetingPeer {
-					m.runLocked(func() { m.detector.JoinByTurn(name) })
+					m.runLocked(func() { m.detector.MaybeJoin(name) })
 				}
 				m.checkPeer(name, s.addr)
 			}()

@@ -118,9 +118,9 @@ func (m *Members) finishInitialJoin() {
 		done()
 		return
 	}
-	alreadySilent := m.detector.Silent()
+	alreadySilent := m.detector.Suspected()
 	m.detector.Await(done)
-	for _, name := range m.detector.Silent() {
+	for _, name := range m.detector.Suspected() {
 		if _, found := slices.BinarySearch(alreadySilent, name); !found && len(m.incompatible) == 0 {
 			m.readiness[name] = boundary.Recovering
 		}

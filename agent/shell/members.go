@@ -330,7 +330,7 @@ func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 		FirstRelease: len(m.incompatibleOf(cleartextPeer)) > 0}
 	m.detector.Describe(&e)
 	if len(e.Alive) == 0 {
-		e.Alive = append(m.detector.Silent(), m.incompatibleOf(greetingPeer, cleartextPeer)...)
+		e.Alive = append(m.detector.Suspected(), m.incompatibleOf(greetingPeer, cleartextPeer)...)
 		e.Alive = slices.AppendSeq(e.Alive, maps.Keys(m.members))
 	}
 	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.levelless[n] })

@@ -122,7 +122,7 @@ func (w gossipDelegate) LocalState(bool) []byte {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
 	words := []string{encodeClaims(w.m.claims.All())}
-	for _, name := range w.m.detector.Silent() {
+	for _, name := range w.m.detector.Suspected() {
 		if r, reported := w.m.readiness[name]; reported && w.m.claimless[name] {
 			words = append(words, name+"="+levelClaimless+":"+string(r))
 		} else if reported {

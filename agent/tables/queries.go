@@ -53,7 +53,7 @@ func (t *Tables) Balancing(service string, nodes []string) []string {
 
 // Spokesman elects the live node that records Events about name, an object that belongs to no node. Agents that see the
 // same members elect the same node: the one with the highest Weight.
-func (t *Tables) Spokesman(name string) string { return state.Spokesman(name, t.Alive) }
+func (t *Tables) Spokesman(name string) string { return state.ElectReporter(name, t.Alive) }
 
 // Weight returns the rendezvous hash of key and node. The node with the highest weight is preferred for key.
 func Weight(key, node string) uint64 { return state.Weight(key, node) }

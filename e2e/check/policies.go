@@ -95,7 +95,7 @@ func (f *clusterState) whyDenied(t *probe) string {
 			if ip.Is6() != endpoint.Addr().Is6() {
 				continue
 			}
-			way := netpol.Way{Client: f.policies.EndAt(ip), ClientNode: t.from.node, Proto: proto}
+			way := netpol.Path{Client: f.policies.EndAt(ip), ClientNode: t.from.node, Proto: proto}
 			if block := f.policies.Blocks(f.policies.To(way, endpoint)); block != nil {
 				return block.Text
 			}

@@ -45,7 +45,7 @@ systemctl mask modprobe@.service getty.target timers.target systemd-logind.servi
 // writeDisks builds a disk image for each node, with Debian, kubeadm, kubelet and all container images. releaseDir
 // contains the images of the earlier release. Only Debian's files are cached between runs.
 func (c *cluster) writeDisks(linux guest.DiskLinux, releaseDir string) error {
-	debian, err := guest.Cached("node", guest.DiskSuite+nodePackages, func(_, made string) error {
+	debian, err := guest.CachedDir("node", guest.DiskSuite+nodePackages, func(_, made string) error {
 		log.Print("installing Debian for the nodes, once")
 		// mmdebstrap mounts parts of the host into the new root. In separate namespaces, those mounts disappear even if
 		// it is killed.

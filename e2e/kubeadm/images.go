@@ -22,7 +22,7 @@ func (c *cluster) buildRelease(commit string) (string, error) {
 		return "", fmt.Errorf("%w\nThis needs a clone with the history: git fetch --unshallow", err)
 	}
 	id = strings.TrimSpace(id)
-	return guest.Cached("release", id, func(work, made string) error {
+	return guest.CachedDir("release", id, func(work, made string) error {
 		log.Printf("building the release %s, once", commit)
 		const script = `git -C "$1" archive "$2" | tar -x -C "$3"
 			go run -C "$3/tools/dist" . -root "$3" -o "$4" -parts towtank,towtank-ovs,chart -platforms linux/amd64`
@@ -52,7 +52,7 @@ func (c *cluster) writeSystemImages(root, dir string) error {
 	if err != nil {
 		return err
 	}
-	netfilter, err := guest.Unpacked("kube-proxy", "base-files,iptables,nftables,conntrack,netbase", os.Stderr)
+	netfilter, err := guest.UnpackPackages("kube-proxy", "base-files,iptables,nftables,conntrack,netbase", os.Stderr)
 	if err != nil {
 		return err
 	}

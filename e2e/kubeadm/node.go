@@ -38,7 +38,7 @@ const bootArgs = "console=ttyS0 quiet mitigations=off nokaslr norandmaps cryptom
 // While a guest is busy, its clock counts instructions, 2 ns each, and falls behind. On a real clock, periodic work
 // would take most of the emulated processor, and containerd would miss its own time-outs.
 func (c *cluster) boot(n node, linux guest.DiskLinux) error {
-	qemu, err := guest.Unpacked("qemu", "qemu-system-x86", os.Stderr)
+	qemu, err := guest.UnpackPackages("qemu", "qemu-system-x86", os.Stderr)
 	if err != nil {
 		return err
 	}

@@ -36,8 +36,8 @@ func newDenialChecker(w *sim.World, h *received.Cluster) *denialChecker {
 // checkDrop checks a connection that a network policy dropped. It returns a description of why the drop was wrong, or
 // "" if the drop was correct.
 func (d *denialChecker) checkDrop(dial *connection.Dial, o trials.Observation) string {
-	way := new(policy.WayOf(o.Flow))
-	way.Entry, way.Kept = dial.View.Node, true
+	way := new(policy.PathOf(o.Flow))
+	way.Entry, way.KeepsClientIP = dial.View.Node, true
 	if !dial.Answer.Local && masqueraded(d.world.Node(dial.View.Node), &o) {
 		way = nil // the drop is then correct only if the policies deny the masqueraded address
 	}

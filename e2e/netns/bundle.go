@@ -54,7 +54,7 @@ func (m *machine) bundleDifferences() string {
 	}
 	var wrong []string
 	for _, d := range differences {
-		if f, ok := d.Is.(*openflow.Flow); !ok || openflow.OurCookie(f.Cookie()) {
+		if f, ok := d.Actual.(*openflow.Flow); !ok || openflow.OurCookie(f.Cookie()) {
 			wrong = append(wrong, d.String())
 		}
 	}

@@ -22,9 +22,9 @@ func (c *cluster) policies() (s *netpol.State) {
 
 // wayOf describes flow f for the evaluation of policies, without the backend that it reaches. entry is the node that
 // load-balances the flow, or nil.
-func (c *cluster) wayOf(f scenarios.Flow, from *source, entry *machine) netpol.Way {
-	w := netpol.Way{Client: netpol.End{Addr: from.addr(f.To.Is6()), Pod: from.pod},
-		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto), Kept: true}
+func (c *cluster) wayOf(f scenarios.Flow, from *source, entry *machine) netpol.Path {
+	w := netpol.Path{Client: netpol.End{Addr: from.addr(f.To.Is6()), Pod: from.pod},
+		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto), KeepsClientIP: true}
 	if from.m != nil {
 		w.ClientNode = from.m.name
 	}

@@ -101,7 +101,7 @@ func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 		// The reply may come from the dialled address itself: from the node's kernel, or from the endpoint with direct
 		// server return.
 		probe.Dial = &connection.Dial{From: from.name, At: at, Proto: f.Proto, Client: client, View: v, Answer: &a,
-			Itself: true}
+			KeepsDestination: true}
 		if from.pod != "" {
 			own := clusterView{c}.Told(from.m.name)
 			probe.Dial.ForPod(from.pod, from.addr(f.To.Is6()), own)

@@ -201,7 +201,7 @@ const maxRetries = 6
 func (w *updateWatch) mayRetry(began time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.routes == nil || !w.routes.Disturbed(began, time.Now()) {
+	if w.routes == nil || !w.routes.MayHaveDropped(began, time.Now()) {
 		return false
 	}
 	w.retries++

@@ -249,7 +249,7 @@ func (s *Space) StartPeer(program string) error {
 	if err != nil {
 		return errors.Join(err, inR.Close(), inW.Close())
 	}
-	urgently := func(c *exec.Cmd) error { return pressure.Urgently(c.Start) }
+	urgently := func(c *exec.Cmd) error { return pressure.WithHighPriority(c.Start) }
 	s.Proc, err = s.start(urgently, nil, inR, outW, program)
 	_, _ = inR.Close(), outW.Close()
 	if err != nil {

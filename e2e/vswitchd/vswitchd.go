@@ -249,7 +249,7 @@ func (s *Server) run(name string, args ...string) (*exec.Cmd, error) {
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	start := c.Start
 	if s.realDevices {
-		start = func() error { return pressure.Urgently(c.Start) }
+		start = func() error { return pressure.WithHighPriority(c.Start) }
 	}
 	if err := start(); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)

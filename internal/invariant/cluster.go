@@ -68,8 +68,8 @@ func InPrefixes(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// Addresses parses texts as IP addresses, and skips the invalid entries.
-func Addresses(texts []string) (out []netip.Addr) {
+// ParseAddresses parses texts as IP addresses, and skips the invalid entries.
+func ParseAddresses(texts []string) (out []netip.Addr) {
 	for _, text := range texts {
 		if a, err := netip.ParseAddr(text); err == nil {
 			out = append(out, a)

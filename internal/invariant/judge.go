@@ -152,8 +152,8 @@ func (j *Judge) Tally() Tally {
 // maxListed is the maximum number of differences that one failure lists.
 const maxListed = 5
 
-// Listed returns a failure that consists of heading and the first maxListed lines. It returns nil if lines is empty.
-func Listed(node, heading string, lines []string) *Failure {
+// ListFailure returns a failure that consists of heading and the first maxListed lines. It returns nil if lines is empty.
+func ListFailure(node, heading string, lines []string) *Failure {
 	if len(lines) == 0 {
 		return nil
 	}

@@ -40,7 +40,7 @@ func TestStrictFirst(t *testing.T) {
 }
 
 func TestExemptionCanBeSwitchedOff(t *testing.T) {
-	j := &Judge{Without: Names("negative,small")}
+	j := &Judge{Without: SplitNames("negative,small")}
 	judgeAll(j, 3)
 	if len(j.Take()) != 1 {
 		t.Error("the exemption has accepted the failure")

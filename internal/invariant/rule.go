@@ -103,7 +103,7 @@ func CheckExemptions(list string) error {
 		known = append(known, e.Name)
 	}
 	slices.Sort(known)
-	for _, name := range Names(list) {
+	for _, name := range SplitNames(list) {
 		if !slices.Contains(known, name) {
 			return fmt.Errorf("found %q%s; known: %s", name, spelling.Hint(name, known), strings.Join(known, ", "))
 		}
@@ -111,8 +111,8 @@ func CheckExemptions(list string) error {
 	return nil
 }
 
-// Names splits a comma-separated list, and drops empty entries.
-func Names(list string) []string {
+// SplitNames splits a comma-separated list, and drops empty entries.
+func SplitNames(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 }
 

@@ -140,10 +140,10 @@ func (c *Connection) ends(d Direction) (subject, peer End) {
 // is correct. At least one is set.
 type Verdict struct {
 	Allow, Deny bool
-	// Blind is set if the verdict depends on Pods of other nodes, and State.Peers is nil.
-	Blind bool
-	// Open is set if the connection is allowed by default, because no policy decides on it.
-	Open bool
+	// NeedsPeers is set if the verdict depends on Pods of other nodes, and State.Peers is nil.
+	NeedsPeers bool
+	// AllowedByDefault is set if the connection is allowed by default, because no policy decides on it.
+	AllowedByDefault bool
 
 	allowed, denied decidingRule // the first reason found for each outcome
 }
@@ -207,7 +207,7 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *eval
 	j := &evaluation{s: s, c: c, d: d, peer: peer, peers: peers, peersFound: peers != nil}
 	if s == nil || subject.Pod == "" {
 		j.Allow = true
-		j.Open = true
+		j.AllowedByDefault = true
 		return j
 	}
 	j.subject = s.pod(subject)
@@ -222,9 +222,9 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *eval
 		j.deny(decidingRule{kind: closed})
 	case unknown || j.subject.Spec.HostNetwork:
 		j.Allow = true
-		j.Open = true
+		j.AllowedByDefault = true
 	case j.evalTier(policyv1beta1.AdminTier) && j.evalNetworkPolicies() && j.evalTier(policyv1beta1.BaselineTier):
-		j.Open = !j.Allow && !j.Deny
+		j.AllowedByDefault = !j.Allow && !j.Deny
 		j.allow(decidingRule{})
 	}
 	return j
@@ -263,11 +263,11 @@ func (j *evaluation) isolates(p *networkingv1.NetworkPolicy) bool {
 // if there are none, so that the next tier decides.
 func (j *evaluation) evalNetworkPolicies() (next bool) {
 	keys := j.isolatingPolicies()
-	blindBefore := j.Blind
+	blindBefore := j.NeedsPeers
 	for _, key := range keys {
 		if j.evalNetworkPolicy(key, j.s.Policies[key]) {
 			// A rule that matches while the peers are unknown needs none, and the other rules do not matter.
-			j.Blind = blindBefore
+			j.NeedsPeers = blindBefore
 			return false
 		}
 	}
@@ -360,7 +360,7 @@ func (j *evaluation) peerPods() []*corev1.Pod {
 	if !j.peersFound {
 		j.peersFound = true
 		j.peers = j.s.podsAt(j.peer)
-		j.Blind = j.peer.Pod == "" && j.s.Peers == nil
+		j.NeedsPeers = j.peer.Pod == "" && j.s.Peers == nil
 	}
 	return j.peers
 }

@@ -196,7 +196,7 @@ func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
 		y.deny = true
 		y.decided = j.evalNetworkPolicy("", policy)
 		y.allow = j.Allow
-		y.blind = j.Blind
+		y.blind = j.NeedsPeers
 	}
 	updateGroup(p, p.ends.Policies, y, policy, delta)
 }
@@ -211,7 +211,7 @@ func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta in
 		y.passes, y.decided = j.evalClusterPolicy("", policy)
 		y.allow = j.Allow
 		y.deny = j.Deny
-		y.blind = j.Blind
+		y.blind = j.NeedsPeers
 	}
 	if y != (policyOutcome{tier: y.tier}) {
 		y.priority = policy.Spec.Priority

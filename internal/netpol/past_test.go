@@ -109,7 +109,7 @@ func TestPastAgreesWithJudge(t *testing.T) {
 			default:
 				change(d, s.Policies, past.SetPolicy, key, d.policy(namespace))
 			}
-			bits := func(v netpol.Verdict) [4]bool { return [4]bool{v.Allow, v.Deny, v.Blind, v.Open} }
+			bits := func(v netpol.Verdict) [4]bool { return [4]bool{v.Allow, v.Deny, v.NeedsPeers, v.AllowedByDefault} }
 			got := bits(past.Verdict())
 			want := bits(s.Judge(netpol.Egress, c))
 			if got != want {

@@ -90,7 +90,7 @@ type Dial struct {
 // is explained by Lossy, Refuses or Silent.
 func (d *Dial) Judge(r sim.Result) *Result {
 	strict := connection.Dial{From: d.From, At: d.At, Proto: d.Proto, Client: d.Client, View: d.View, Answer: d.Answer,
-		Itself: d.Itself}
+		KeepsDestination: d.Itself}
 	failure := strict.Judge(r, netip.AddrPort{})
 	switch {
 	case failure == nil:

@@ -22,7 +22,7 @@ import (
 var oracleFilesByPackage = map[string][]string{
 	"internal/belief": nil, "internal/netpol": nil, "scenarios/check": nil, "scenarios/reference": nil,
 	"internal/invariant": nil, "internal/journey": nil,
-	"sim": {"belief.go", "heard.go"},
+	"sim": {"versionfilter.go", "received.go"},
 }
 
 // allowedAgentPackages are the packages of the agent whose types and constants the oracles may use: the API objects,

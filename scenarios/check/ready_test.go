@@ -24,7 +24,7 @@ func TestReadyWithoutForwarding(t *testing.T) {
 		}
 		check := func() []Result {
 			for range 20 {
-				c.rules.Nodes.Healthy(n, true)
+				c.rules.Nodes.CheckHealth(n, true)
 			}
 			return c.rules.Judge.Take()
 		}
@@ -46,7 +46,7 @@ func TestWrongStatus(t *testing.T) {
 	// The agent's real CNI STATUS must pass the check, and the opposite status, planted, must fail it.
 	expectWrongStatus := func(n *sim.Node, planted *boundary.CNIError, want string) {
 		t.Helper()
-		c.rules.Nodes.Healthy(n, true)
+		c.rules.Nodes.CheckHealth(n, true)
 		expectNoFailures(t, want, c.rules.Judge.Take())
 		if got := c.rules.Nodes.WrongStatus(n, planted); !strings.Contains(got, want) {
 			t.Errorf("%s: found %q, want %q", n.Name(), got, want)
@@ -104,7 +104,7 @@ func TestOtherNamespaceTakesAddress(t *testing.T) {
 	settle(t, w)
 	check := func() []Result {
 		for range 20 {
-			c.rules.Connections.Tenants()
+			c.rules.Connections.CheckTenants()
 		}
 		return c.rules.Judge.Take()
 	}

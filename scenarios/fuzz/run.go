@@ -58,7 +58,7 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	if o.Coverage {
 		w.cover = newCoverage()
 	}
-	judge := &invariant.Judge{Without: invariant.Names(o.Without)}
+	judge := &invariant.Judge{Without: invariant.SplitNames(o.Without)}
 	defer func() {
 		run.Tally = judge.Tally()
 		if r := recover(); r != nil {

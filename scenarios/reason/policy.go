@@ -43,8 +43,8 @@ func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 
 // clientPath returns the path of x for the reference model, with the client and the entry node filled in but without an
 // endpoint.
-func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Way {
-	w := netpol.Way{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node}
+func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Path {
+	w := netpol.Path{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node}
 	if pod := s.Pods[x.From]; pod != nil {
 		w.ClientNode = pod.Spec.NodeName
 		if !pod.Spec.HostNetwork {
@@ -104,7 +104,7 @@ func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netp
 
 // endpointPaths returns the policy state and the path to each possible endpoint of x. Both are nil if no policy is
 // enforced.
-func (c *Cluster) endpointPaths(x Connection) (s *netpol.State, ways []netpol.Way) {
+func (c *Cluster) endpointPaths(x Connection) (s *netpol.State, ways []netpol.Path) {
 	s = netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !c.enforces() {
 		return nil, nil
@@ -113,7 +113,7 @@ func (c *Cluster) endpointPaths(x Connection) (s *netpol.State, ways []netpol.Wa
 	endpoints := []netip.AddrPort{x.To}
 	if svc, port := c.serviceAt(x); port != nil {
 		endpoints = c.endpoints(svc, port, x.To.Addr().Is6())
-		w.Kept = svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+		w.KeepsClientIP = svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	}
 	for _, at := range endpoints {
 		ways = append(ways, s.To(w, at))
@@ -148,7 +148,7 @@ func (c *Cluster) explainPermitted(x Connection) string {
 		return ""
 	}
 	w := s.To(c.clientPath(s, x), x.At)
-	w.Kept = x.Seen == x.Addr
+	w.KeepsClientIP = x.Seen == x.Addr
 	if r := s.Forbids(w); r != nil && !c.enforces() {
 		return fmt.Sprintf("networkPolicy is %s, or else: %s", c.NetworkPolicy, r.Text)
 	} else if r != nil {

@@ -22,7 +22,7 @@ func FromManifests(files ...lang.Manifest) (*Pasted, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Pasted{Text: string(p.File.Format()), Left: p.Left, plan: p}, nil
+	return &Pasted{Text: string(p.File.Format()), Left: p.Omitted, plan: p}, nil
 }
 
 // Locate rewrites the API validation errors in err, so that they refer to positions in the original manifest files

@@ -38,7 +38,7 @@ func (s *Session) buildTable(p *plan.Plan, q Request) (*format.Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := p.Untriable(); err != nil && before.Untriable() != nil {
+	if err := p.CheckTestable(); err != nil && before.CheckTestable() != nil {
 		return nil, err // otherwise the page would say that nothing is lost
 	}
 	t, _, err := reach.Diff(before, p, q.Seed, "")

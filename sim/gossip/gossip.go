@@ -234,7 +234,7 @@ func (m *Members) initialSync(v *view) {
 			continue
 		}
 		informed = informed || v.readiness[name] == boundary.Ready
-		others := slices.AppendSeq(o.detector.Silent(), maps.Keys(o.members)) //determinism:ignore it is sorted
+		others := slices.AppendSeq(o.detector.Suspected(), maps.Keys(o.members)) //determinism:ignore it is sorted
 		others = slices.DeleteFunc(others, func(name string) bool { return v.members[name] || name == v.node })
 		slices.Sort(others)
 		for _, other := range others {
@@ -254,12 +254,12 @@ func (m *Members) initialSync(v *view) {
 	if informed {
 		v.joined = true
 	} else {
-		known := v.detector.Silent()
+		known := v.detector.Suspected()
 		v.detector.Await(func() {
 			v.joined = true
 			v.changed = true
 		})
-		for _, name := range v.detector.Silent() {
+		for _, name := range v.detector.Suspected() {
 			if _, is := slices.BinarySearch(known, name); !is {
 				v.setReadiness(name, boundary.Recovering)
 			}
@@ -428,7 +428,7 @@ func (m *Members) notify(v *view) {
 }
 
 func (m *Members) notifyNow(v *view) {
-	alive := append(v.detector.Silent(), v.node)
+	alive := append(v.detector.Suspected(), v.node)
 	alive = slices.AppendSeq(alive, maps.Keys(v.members)) //determinism:ignore it is sorted
 	slices.Sort(alive)
 	e := boundary.MembersEvent{Alive: alive, Joined: v.joined, Readiness: maps.Clone(v.readiness),

@@ -19,7 +19,7 @@ func (m *Members) seams(v *view) membership.Seams {
 		Ping: func(node string, done func(bool)) {
 			m.ping(v, func() bool { return m.Up(node) && m.Reachable(v.node, node) }, done)
 		},
-		Witness: func(done func(membership.Testimony)) {
+		Witness: func(done func(membership.UpstreamResult)) {
 			if m.Witness == nil {
 				m.soon(v, func() { done(membership.NoWitness) })
 				return

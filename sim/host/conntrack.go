@@ -159,16 +159,16 @@ func (n *Netns) track(skb *skBuff) bool {
 	now := n.now()
 	k := tupleOf(p)
 	e, reply := n.ct.find(k, now)
-	verdict := netfilter.Reopens
+	verdict := netfilter.Reopened
 	if e != nil {
 		verdict = n.refresh(e, p, reply)
-		if verdict == netfilter.Reopens || verdict == netfilter.Refuses {
+		if verdict == netfilter.Reopened || verdict == netfilter.Refused {
 			n.ct.remove(e)
 		}
 	}
-	if verdict == netfilter.Reopens {
+	if verdict == netfilter.Reopened {
 		verdict = netfilter.Invalid
-		if netfilter.Opens(p, n.conf["net.netfilter.nf_conntrack_tcp_loose"] != 0) {
+		if netfilter.CanStartConnection(p, n.conf["net.netfilter.nf_conntrack_tcp_loose"] != 0) {
 			if n.ConntrackFull() {
 				n.record("conntrack", packet.ConntrackFull{}, true)
 				return false
@@ -227,7 +227,7 @@ func (skb *skBuff) switchCTFields() (state, mark uint32) {
 // no such connection. The quoted packet travelled in the opposite direction to the error.
 func (n *Netns) trackError(skb *skBuff) {
 	in := skb.p.Inner
-	if !netfilter.Reports(skb.p) {
+	if !netfilter.CanBeRelated(skb.p) {
 		skb.state = ctInvalid
 		return
 	}
@@ -312,7 +312,7 @@ func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
 	n.ct.serial++
 	c := &conn{
 		orig: newTuple(e.OrigSrc, e.OrigDst), reply: newTuple(e.ReplySrc, e.ReplyDst), mark: e.Mark,
-		state:     netfilter.Restored(e.Proto, e.Replied, e.Closing),
+		state:     netfilter.RestoredState(e.Proto, e.Replied, e.Closing),
 		confirmed: true, srcDone: true, dstDone: true, srcNAT: e.ReplyDst != e.OrigSrc,
 		created: n.now(), expires: n.now().Add(time.Duration(e.Seconds) * time.Second), serial: n.ct.serial,
 	}

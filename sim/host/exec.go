@@ -50,7 +50,7 @@ func (n *Netns) emitGoneEvents(before []datapath.Object) {
 		case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
 			n.emitEvent(datapath.GoneEvent{Key: k})
 		case datapath.KindSysctl:
-			if netfilter.Announced(k.Name) {
+			if netfilter.SendsNetconf(k.Name) {
 				n.emitEvent(datapath.GoneEvent{Key: k})
 			}
 		}

@@ -50,7 +50,7 @@ func directoryOf(setting string) string {
 func (n *Netns) bootSysctls() {
 	n.conf = maps.Clone(globalSettings)
 	//determinism:ignore each is copied by itself
-	for name, seconds := range netfilter.Defaults {
+	for name, seconds := range netfilter.DefaultTimeouts {
 		n.conf[string(name)] = seconds
 	}
 	n.linkConfByScope = map[string]map[string]int{}

@@ -31,7 +31,7 @@ func (r *packetRun) trackInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool
 		*meta = r.ct // the packet carries its entry
 	} else {
 		*meta = ctMeta{zone: zone, orig: tp, state: openflow.CTInv}
-		if !ok || (related && !netfilter.Reports(r.packetForCT())) {
+		if !ok || (related && !netfilter.CanBeRelated(r.packetForCT())) {
 			return true
 		}
 		if r.lookupInKernel(meta, a, related) {
@@ -62,10 +62,10 @@ func (r *packetRun) lookupInKernel(meta *ctMeta, a openflow.CT, related bool) (u
 		switch s.updateInKernel(c, r, ref.reply) {
 		case netfilter.Invalid:
 			return false
-		case netfilter.Reopens:
+		case netfilter.Reopened:
 			s.ct.remove(c)
 			return true
-		case netfilter.Refuses:
+		case netfilter.Refused:
 			s.ct.remove(c)
 		}
 		meta.state = openflow.CTNew
@@ -87,7 +87,7 @@ func (s *Switch) updateInKernel(c *conn, r *packetRun, reply bool) netfilter.Ver
 	oldExpiry := c.expires
 	verdict, timeout := c.linux.Update(r.pkt, reply, time.Duration(now-c.created))
 	if timeout != "" {
-		c.expires = now + int64(netfilter.Defaults[timeout])*second
+		c.expires = now + int64(netfilter.DefaultTimeouts[timeout])*second
 		if c.expires < oldExpiry {
 			s.scheduleConnExpiry(c) // the existing timer would fire too late
 		}
@@ -100,7 +100,7 @@ func (s *Switch) updateInKernel(c *conn, r *packetRun, reply bool) netfilter.Ver
 // available.
 func (r *packetRun) handleNewInKernel(meta *ctMeta, a openflow.CT) bool {
 	s := r.s
-	if !netfilter.Opens(r.pkt, true) {
+	if !netfilter.CanStartConnection(r.pkt, true) {
 		return true
 	}
 	if s.conntrackFull() { // Linux allocates the entry even without commit
@@ -173,7 +173,7 @@ func (s *Switch) RestoreConnection(e datapath.OpenConnection) {
 	c := &conn{
 		orig:  tuple{src: e.OrigSrc, dst: e.OrigDst, zone: e.Zone, proto: e.Proto},
 		reply: tuple{src: e.ReplySrc, dst: e.ReplyDst, zone: e.Zone, proto: e.Proto},
-		snat:  e.ReplyDst != e.OrigSrc, mark: e.Mark, linux: netfilter.Restored(e.Proto, e.Replied, e.Closing),
+		snat:  e.ReplyDst != e.OrigSrc, mark: e.Mark, linux: netfilter.RestoredState(e.Proto, e.Replied, e.Closing),
 		created: s.now(), expires: s.now() + int64(e.Seconds)*second,
 	}
 	for _, t := range []tuple{c.orig, c.reply} {

@@ -65,7 +65,7 @@ func TestFailureDuringAStallIsRepeatedOnce(t *testing.T) {
 func TestOwnLoadDoesNotRepeatATestThatRunsAlone(t *testing.T) {
 	flood := scripted("flood", 1, failed, passed)
 	flood.alone = true
-	_, _, summary, ok := runAll(t, []pressure.Stall{{Queue: 50}}, scripted("a", 1, passed), flood)
+	_, _, summary, ok := runAll(t, []pressure.Stall{{RunQueue: 50}}, scripted("a", 1, passed), flood)
 	NewWithT(t).Expect(ok).To(BeFalse(), summary)
 }
 

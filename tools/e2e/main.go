@@ -86,7 +86,7 @@ func run(ctx context.Context, o options) (passed bool, err error) {
 	}
 	fmt.Printf("e2e: running %d tests\n", len(tests))
 	began := time.Now()
-	control := pressure.StartControl(ctx)
+	control := pressure.StartMonitor(ctx)
 	q := &queue{out: os.Stdout, jobs: o.jobs, admit: new(pressure.Gate).Admit, stalls: control.During}
 	results := q.run(ctx, tests)
 	if ctx.Err() != nil {

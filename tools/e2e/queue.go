@@ -129,7 +129,7 @@ func (q *queue) runOne(ctx context.Context, t test) result {
 	took := ended.Sub(began)
 	stalls := q.stalls(ended.Add(-min(took, stallWindow)), ended)
 	if t.alone { // the test itself may have caused a long run queue
-		stalls = slices.DeleteFunc(slices.Clone(stalls), func(s pressure.Stall) bool { return s.Queue > 0 })
+		stalls = slices.DeleteFunc(slices.Clone(stalls), func(s pressure.Stall) bool { return s.RunQueue > 0 })
 	}
 	return result{test: t, outcome: o, took: took, stalls: stalls}
 }

@@ -62,7 +62,7 @@ func missingError(missing []prereq.Missing) error {
 	var text strings.Builder
 	text.WriteString("this machine lacks:")
 	for _, m := range missing {
-		fmt.Fprintf(&text, "\n  - %s", m.What)
+		fmt.Fprintf(&text, "\n  - %s", m.Description)
 	}
 	if packages := packagesOf(missing); len(packages) > 0 {
 		fmt.Fprintf(&text, "\nOn Debian, install these packages: %s", strings.Join(packages, " "))

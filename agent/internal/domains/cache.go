@@ -277,7 +277,7 @@ func (d *Domains) restore(dump []datapath.Object) {
 func (d *Domains) NameOf(way unit.Way) string {
 	x := d.caches[way.Client]
 	if x == nil || len(x.byWay[way]) == 0 {
-		return d.Claimed(way)
+		return d.UnconfirmedName(way)
 	}
 	return x.byWay[way][len(x.byWay[way])-1].Name
 }

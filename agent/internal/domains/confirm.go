@@ -205,9 +205,9 @@ func (d *Domains) cancelQueries(pod string) {
 	}
 }
 
-// Claimed returns the domain name of the newest unconfirmed TCP reply in which way.Client received the address
+// UnconfirmedName returns the domain name of the newest unconfirmed TCP reply in which way.Client received the address
 // way.Server. It returns "" if there is no such reply.
-func (d *Domains) Claimed(way unit.Way) string {
+func (d *Domains) UnconfirmedName(way unit.Way) string {
 	x := d.caches[way.Client]
 	if x == nil || len(x.unconfirmedByAddress[way.Server]) == 0 {
 		return ""

@@ -72,7 +72,7 @@ func (d *Domains) scheduleRelease(h *heldPacket, waited time.Duration) {
 // mayBeAllowedSoon reports whether flows, a confirmation or a lookup are pending that may allow way.Client to reach
 // way.Server.
 func (d *Domains) mayBeAllowedSoon(way unit.Way) bool {
-	return d.awaitsFlows(way) || d.Claimed(way) != "" || d.isLookingUp(way.Client)
+	return d.awaitsFlows(way) || d.UnconfirmedName(way) != "" || d.isLookingUp(way.Client)
 }
 
 // awaitsFlows reports whether a rule with domain names allows way.Client to reach way.Server, but the switch does not
@@ -108,7 +108,7 @@ func (d *Domains) releaseAllowed() {
 		// The address may be allowed for a different name and port, while the reply that allows this packet has not
 		// arrived yet.
 		for _, h := range slices.Clone(d.held[way]) {
-			if d.state.Judge.Covers(h.drop) {
+			if d.state.Judge.AllowedByDomain(h.drop) {
 				d.release(h)
 			}
 		}

@@ -51,7 +51,7 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 	}
 	// A Service is trusted only for the protocols for which it has port 53. Another Service may serve the others.
 	services := reads.Project(s.View.Services, func(key string, svc *corev1.Service) ([]pipeline.Resolver, bool) {
-		named := slices.Contains(names, key) || (len(cfg.Resolvers) == 0 && clusterdns.StandsIn(svc))
+		named := slices.Contains(names, key) || (len(cfg.Resolvers) == 0 && clusterdns.IsDefaultResolver(svc))
 		if !named && len(addresses) == 0 {
 			return nil, false
 		}

@@ -29,17 +29,17 @@ const (
 	maxFlushTries      = 150
 )
 
-// Forget requests that the holder of the Egress IP x.As flush the conntrack entries of the Pod x.Pod. TCP entries are
+// RequestFlush requests that the holder of the Egress IP x.As flush the conntrack entries of the Pod x.Pod. TCP entries are
 // flushed only if podIsGone is set; otherwise those connections keep their source address.
-func (h *Handovers) Forget(x Exit, podIsGone bool) {
+func (h *Handovers) RequestFlush(x Exit, podIsGone bool) {
 	if h.seams != nil && h.view.Cfg.HasTunnel() {
 		h.flushRequests[x] = &flushRequest{withTCP: podIsGone}
 		h.env.Wake()
 	}
 }
 
-// Keep cancels the pending flush request for x, because a Pod with that address uses the Egress IP again.
-func (h *Handovers) Keep(x Exit) { delete(h.flushRequests, x) }
+// CancelFlush cancels the pending flush request for x, because a Pod with that address uses the Egress IP again.
+func (h *Handovers) CancelFlush(x Exit) { delete(h.flushRequests, x) }
 
 // sendFlushRequests sends the flush requests that are due, in one message per holder, and schedules their retry.
 func (h *Handovers) sendFlushRequests() {

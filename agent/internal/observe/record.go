@@ -26,7 +26,7 @@ func (o *Observer) Record(r *pipeline.Report) {
 	if !r.Opens {
 		return
 	}
-	if r.Denied && o.state.Judge != nil && o.state.Judge.Early(r.Drop()) {
+	if r.Denied && o.state.Judge != nil && o.state.Judge.IsPrematureDenial(r.Drop()) {
 		if !r.Copied {
 			return
 		}
@@ -143,11 +143,11 @@ func (o *Observer) decidingPolicies(r *pipeline.Report) (policies, direction str
 	}
 	subjects := [...]netip.Addr{rule.Egress: r.Client.Addr(), rule.Ingress: r.Server.Addr()}
 	if r.Denied {
-		names := o.state.Judge.Decider(r.DeniedBy, r.Direction, subjects[r.Direction])
+		names := o.state.Judge.DecidingPolicies(r.DeniedBy, r.Direction, subjects[r.Direction])
 		return strings.Join(names, ", "), r.Direction.String()
 	}
 	for d := rule.Egress; d <= rule.Ingress && r.AllowedBy != 0; d++ {
-		if names := o.state.Judge.Decider(r.AllowedBy, d, subjects[d]); len(names) > 0 {
+		if names := o.state.Judge.DecidingPolicies(r.AllowedBy, d, subjects[d]); len(names) > 0 {
 			return strings.Join(names, ", "), d.String()
 		}
 	}

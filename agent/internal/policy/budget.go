@@ -42,7 +42,7 @@ type peerCost struct {
 func costOf(p *rule.Policy) *policyCost {
 	c := &policyCost{rules: len(p.Rules)}
 	if p.TooLarge {
-		c.flows = rule.MostFlows + 1
+		c.flows = rule.MaxFlows + 1
 		return c
 	}
 	use := func(selectors []rule.Selector, times int) {
@@ -174,8 +174,8 @@ func (e *enforcer) exceededLimit(
 	switch {
 	case u.rules > maxRules:
 		return fmt.Sprintf("%d rules", maxRules)
-	case u.flows > rule.MostFlows:
-		return fmt.Sprintf("%d flows for networks, ports and selectors", rule.MostFlows)
+	case u.flows > rule.MaxFlows:
+		return fmt.Sprintf("%d flows for networks, ports and selectors", rule.MaxFlows)
 	case u.subjects > maxSubjects:
 		return fmt.Sprintf("%d pairs of a rule and a selected Pod", maxSubjects)
 	case u.selectorUses <= peersPerPod || u.selectorUses*e.members.Len() <= maxPeers:

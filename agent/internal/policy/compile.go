@@ -62,9 +62,9 @@ func (e *enforcer) deriveCompiled() {
 // networks.
 func (e *enforcer) compile(name string) *rule.Policy {
 	if key, is := strings.CutPrefix(name, namespacedPrefix); is {
-		return rule.Namespace(e.NetworkPolicies.Get(key))
+		return rule.FromNetworkPolicy(e.NetworkPolicies.Get(key))
 	}
-	p := rule.Cluster(e.ClusterPolicies.Get(strings.TrimPrefix(name, clusterPrefix)))
+	p := rule.FromClusterPolicy(e.ClusterPolicies.Get(strings.TrimPrefix(name, clusterPrefix)))
 	for i := range p.Rules {
 		r := &p.Rules[i]
 		for _, s := range r.Nodes {

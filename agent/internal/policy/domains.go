@@ -93,20 +93,20 @@ func (e *enforcer) renderDomain(l *pipeline.List, way unit.Way) (rank datapath.P
 	return rank
 }
 
-// Early implements state.Judge.
-func (e *enforcer) Early(d rule.Drop) bool {
+// IsPrematureDenial implements state.Judge.
+func (e *enforcer) IsPrematureDenial(d rule.Drop) bool {
 	if e.env.Cfg.NetworkPolicy != config.PolicyAudit {
 		return false
 	}
 	way := unit.Way{Client: d.From, Server: d.To}
 	name := unit.PolicyDomain.Of(way)
 	inForce := e.env.IsClean(name) && e.env.Store.Realised(name) && !e.Names.IsFresh(way)
-	return !inForce && e.Covers(d)
+	return !inForce && e.AllowedByDomain(d)
 }
 
-// Covers reports whether a rule with domain names allows the denied connection d, and takes precedence over the rule or
+// AllowedByDomain reports whether a rule with domain names allows the denied connection d, and takes precedence over the rule or
 // isolation that denied it.
-func (e *enforcer) Covers(d rule.Drop) bool {
+func (e *enforcer) AllowedByDomain(d rule.Drop) bool {
 	if d.Direction != rule.Egress || d.By == rule.Closed {
 		return false
 	}
@@ -124,7 +124,7 @@ func (e *enforcer) Covers(d rule.Drop) bool {
 // dnsExplanation returns a clause to append to the reason for the drop d, which explains why no rule with domain names
 // allowed it. It returns "" if DNS is irrelevant.
 func (e *enforcer) dnsExplanation(d rule.Drop, r rule.Reason) string {
-	claimed := e.Names.Claimed(unit.Way{Client: d.From, Server: d.To})
+	claimed := e.Names.UnconfirmedName(unit.Way{Client: d.From, Server: d.To})
 	matches := func(pattern string) bool { return dns.Matches(pattern, claimed) }
 	switch {
 	case d.Direction != rule.Egress || !e.Domains.Has(r.From):

@@ -49,10 +49,10 @@ func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 	return r
 }
 
-// Decider returns the policies behind a recent verdict on the Pod with the address subject. by is the ID of a rule, or
+// DecidingPolicies returns the policies behind a recent verdict on the Pod with the address subject. by is the ID of a rule, or
 // rule.Isolated. A rule ID may have been reassigned since the verdict, so a policy is returned only if it applies to
 // the Pod in direction d.
-func (e *enforcer) Decider(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
+func (e *enforcer) DecidingPolicies(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
 	owners := e.ownersOf(subject)
 	if len(owners) == 0 {
 		return nil

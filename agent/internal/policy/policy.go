@@ -89,7 +89,7 @@ func Restore(env *tables.Env, dump []datapath.Object) {
 	env.Store.Set(unit.PolicyTables.Of(unit.Only), datapath.Precedence{},
 		slices.DeleteFunc(slices.Clone(dump), func(o datapath.Object) bool {
 			f, is := o.(*openflow.Flow)
-			return !is || !unit.IsGuard(f.Cookie())
+			return !is || !unit.IsGuardCookie(f.Cookie())
 		}))
 }
 

@@ -17,14 +17,14 @@ type Rules[K comparable] struct {
 // again for a key when anything that it read has changed. Pending keys run during Settle, sorted by order.
 func Each[K comparable, V any](t *Table[K, V], order func(a, b K) int, f func(K)) *Rules[K] {
 	r := newRules(t.g, order, t.Holds, f)
-	t.OnKey(r.Again)
+	t.OnKey(r.Requeue)
 	return r
 }
 
 // Rule schedules f to run during the next Settle, and again whenever anything that it read has changed.
 func (g *Graph) Rule(f func()) *Rules[struct{}] {
 	r := newRules(g, func(_, _ struct{}) int { return 0 }, func(struct{}) bool { return true }, func(struct{}) { f() })
-	r.Again(struct{}{})
+	r.Requeue(struct{}{})
 	return r
 }
 
@@ -34,9 +34,9 @@ func newRules[K comparable](g *Graph, order func(a, b K) int, has func(K) bool, 
 	return r
 }
 
-// Again schedules the rule to run for key k. Use it for triggers that are not in any table, such as a timer or an API
+// Requeue schedules the rule to run for key k. Use it for triggers that are not in any table, such as a timer or an API
 // response.
-func (r *Rules[K]) Again(k K) {
+func (r *Rules[K]) Requeue(k K) {
 	if r.due[k] {
 		return
 	}
@@ -58,7 +58,7 @@ func (r *Rules[K]) runDue() bool {
 		r.g.due--
 		reader := r.readers[k]
 		if reader == nil {
-			reader = NewReader(func() { r.Again(k) })
+			reader = NewReader(func() { r.Requeue(k) })
 			r.readers[k] = reader
 		}
 		r.g.Run(reader, func() { r.f(k) })

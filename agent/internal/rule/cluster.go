@@ -29,9 +29,9 @@ func Subject(cnp *api.ClusterNetworkPolicy) (Selector, error) {
 		Namespaces: cnp.Spec.Subject.Namespaces, Pods: cnp.Spec.Subject.Pods})
 }
 
-// Cluster converts a ClusterNetworkPolicy to a Policy. A rule that cannot be interpreted fails closed, as the API
+// FromClusterPolicy converts a ClusterNetworkPolicy to a Policy. A rule that cannot be interpreted fails closed, as the API
 // requires: an Accept rule matches nothing, and any other rule denies everything.
-func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
+func FromClusterPolicy(cnp *api.ClusterNetworkPolicy) *Policy {
 	p := &Policy{}
 	tier := Admin
 	if cnp.Spec.Tier == api.BaselineTier {

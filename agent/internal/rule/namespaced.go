@@ -13,12 +13,12 @@ import (
 	"towtank/agent/boundary"
 )
 
-// MostFlows is how many networks, ports and selectors the NetworkPolicies of one namespace may have on a node.
-const MostFlows = 100_000
+// MaxFlows is how many networks, ports and selectors the NetworkPolicies of one namespace may have on a node.
+const MaxFlows = 100_000
 
-// Namespace converts a NetworkPolicy to a Policy. An invalid peer or port allows nothing. Rules with the same peers are
+// FromNetworkPolicy converts a NetworkPolicy to a Policy. An invalid peer or port allows nothing. Rules with the same peers are
 // merged into one rule with all their ports, because each rule costs memory for every Pod among its peers.
-func Namespace(np *networkingv1.NetworkPolicy) *Policy {
+func FromNetworkPolicy(np *networkingv1.NetworkPolicy) *Policy {
 	p := &Policy{}
 	types := np.Spec.PolicyTypes
 	p.Isolates[Ingress] = len(types) == 0 || slices.Contains(types, networkingv1.PolicyTypeIngress)
@@ -51,7 +51,7 @@ func Namespace(np *networkingv1.NetworkPolicy) *Policy {
 		byPeers[key] = len(p.Rules)
 		p.Rules = append(p.Rules, r)
 		networks += len(r.Networks)
-		p.TooLarge = networks > MostFlows
+		p.TooLarge = networks > MaxFlows
 	}
 	for i, r := range np.Spec.Egress {
 		add(Egress, i, r.To, r.Ports)

@@ -29,7 +29,7 @@ func TestRulesWithEqualPeersAreMerged(t *testing.T) {
 		networkingv1.NetworkPolicyIngressRule{From: own, Ports: port(2)})
 	np.Spec.Egress = []networkingv1.NetworkPolicyEgressRule{{To: all, Ports: port(53)}}
 	var texts []string
-	for _, r := range Namespace(np).Rules {
+	for _, r := range FromNetworkPolicy(np).Rules {
 		texts = append(texts, r.String())
 	}
 	g.Expect(texts).To(Equal([]string{
@@ -44,10 +44,10 @@ func TestExceptionsAreNotExpandedWithoutLimit(t *testing.T) {
 	for i := range 5_000 {
 		block.Except = append(block.Except, fmt.Sprintf("%x::1/128", i+1))
 	}
-	p := Namespace(&networkingv1.NetworkPolicy{Spec: networkingv1.NetworkPolicySpec{
+	p := FromNetworkPolicy(&networkingv1.NetworkPolicy{Spec: networkingv1.NetworkPolicySpec{
 		Ingress: []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{{IPBlock: block}}}},
 	}})
 	g := NewWithT(t)
 	g.Expect(p.TooLarge).To(BeTrue())
-	g.Expect(p.Rules[0].Networks).To(HaveLen(MostFlows + 1))
+	g.Expect(p.Rules[0].Networks).To(HaveLen(MaxFlows + 1))
 }

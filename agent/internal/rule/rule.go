@@ -242,7 +242,7 @@ func ProtocolName(number uint8) string {
 func appendExcluding(list []netip.Prefix, p netip.Prefix, except []netip.Prefix) []netip.Prefix {
 	except = slices.DeleteFunc(slices.Clone(except), func(e netip.Prefix) bool { return !e.Overlaps(p) })
 	switch {
-	case len(list) > MostFlows, slices.ContainsFunc(except, func(e netip.Prefix) bool { return e.Bits() <= p.Bits() }):
+	case len(list) > MaxFlows, slices.ContainsFunc(except, func(e netip.Prefix) bool { return e.Bits() <= p.Bits() }):
 		return list
 	case len(except) == 0:
 		return append(list, p)

@@ -54,7 +54,7 @@ func TestRanks(t *testing.T) {
 				To: []api.ClusterNetworkPolicyEgressPeer{{Networks: []api.CIDR{"::/0"}}}})
 		}
 		last := uint16(maxPriority * ranksPerPriority)
-		for _, r := range Cluster(cnp).Rules {
+		for _, r := range FromClusterPolicy(cnp).Rules {
 			if r.Rank < last || r.Rank > LastRank || r.Rank%3 != uint16(r.Verdict) {
 				t.Errorf("step %d: %s has the rank %d after %d", step, r.Name, r.Rank, last)
 			}
@@ -73,7 +73,7 @@ func TestInvalidRuleFailsClosed(t *testing.T) {
 				To:        []api.ClusterNetworkPolicyEgressPeer{{Networks: []api.CIDR{"10.0.0.0/8"}}, peer},
 				Protocols: []api.ClusterNetworkPolicyProtocol{{DestinationNamedPort: "http"}}})
 		}
-		p := Cluster(cnp)
+		p := FromClusterPolicy(cnp)
 		if len(p.Rules) != 1 || p.Rules[0].Verdict != Deny ||
 			p.Rules[0].String() != "egress[1]: to anywhere, any port" {
 			t.Errorf("%+v: want only a rule that denies all, got %+v", peer, p.Rules)

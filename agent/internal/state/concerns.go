@@ -14,14 +14,14 @@ import (
 type Judge interface {
 	// Explain returns the reason why a connection was dropped.
 	Explain(rule.Drop) rule.Reason
-	// Decider returns the policies behind a verdict on the Pod with the address subject. by is the ID of a rule, or
+	// DecidingPolicies returns the policies behind a verdict on the Pod with the address subject. by is the ID of a rule, or
 	// another value of rule.Drop.By.
-	Decider(by uint32, d rule.Direction, subject netip.Addr) []string
-	// Covers reports whether a rule with domain names allows a denied connection.
-	Covers(rule.Drop) bool
-	// Early reports whether policies are in audit mode, and the packet was denied only because it arrived before the
+	DecidingPolicies(by uint32, d rule.Direction, subject netip.Addr) []string
+	// AllowedByDomain reports whether a rule with domain names allows a denied connection.
+	AllowedByDomain(rule.Drop) bool
+	// IsPrematureDenial reports whether policies are in audit mode, and the packet was denied only because it arrived before the
 	// flows for a DNS reply were installed.
-	Early(rule.Drop) bool
+	IsPrematureDenial(rule.Drop) bool
 }
 
 // Names provides the domain names of the addresses that Pods have received from DNS. Package domains implements it.
@@ -31,8 +31,8 @@ type Names interface {
 	NameOf(unit.Way) string
 	// IsFresh reports whether the Pod has received the address so recently that its flows may not be in effect yet.
 	IsFresh(unit.Way) bool
-	// Claimed returns the name in a DNS reply over TCP that has the address and still awaits confirmation, or "".
-	Claimed(unit.Way) string
+	// UnconfirmedName returns the name in a DNS reply over TCP that has the address and still awaits confirmation, or "".
+	UnconfirmedName(unit.Way) string
 	// Opened is called when the flows of an address are realised.
 	Opened(unit.Way)
 }

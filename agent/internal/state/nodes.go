@@ -213,11 +213,11 @@ func (v *View) OwnAddress(ip netip.Addr, node string) string {
 
 // Spokesman elects one live node to report on the named object, for objects that belong to no particular node. All
 // agents that see the same members elect the same node.
-func (v *View) Spokesman(name string) string { return Spokesman(name, v.Members().Alive) }
+func (v *View) Spokesman(name string) string { return ElectReporter(name, v.Members().Alive) }
 
-// Spokesman returns the node with the highest Weight for name, or "" if nodes is empty. Agents use it to agree on which
+// ElectReporter returns the node with the highest Weight for name, or "" if nodes is empty. Agents use it to agree on which
 // node reports on an object.
-func Spokesman(name string, nodes []string) string {
+func ElectReporter(name string, nodes []string) string {
 	best := ""
 	bestWeight := uint64(0)
 	for _, n := range nodes {

@@ -50,8 +50,8 @@ func (v *View) has(source string) bool {
 	return v.synced.Get(source)
 }
 
-// Waiting returns the message that operators see while source has not synced.
-func Waiting(source string) string {
+// WaitingMessage returns the message that operators see while source has not synced.
+func WaitingMessage(source string) string {
 	switch source {
 	case Ports:
 		return "waiting for the ports of the bridge"

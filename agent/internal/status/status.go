@@ -63,9 +63,9 @@ func NewWriter[T Object](env *tables.Env, s Statuses[T]) *Writer[T] {
 	return w
 }
 
-// Again schedules the status of the object key to be recomputed. Use it for triggers that are not in any table, such as
+// Requeue schedules the status of the object key to be recomputed. Use it for triggers that are not in any table, such as
 // a timer.
-func (w *Writer[T]) Again(key string) { w.rules.Again(key) }
+func (w *Writer[T]) Requeue(key string) { w.rules.Requeue(key) }
 
 func (w *Writer[T]) reconcile(key string) {
 	var none T
@@ -132,7 +132,7 @@ func (w *Writer[T]) handleResult(key string, wr *writeState[T], err error) {
 		wr.conflicts = 0
 		wr.delay = 0
 		if wr.dirty {
-			w.Again(key)
+			w.Requeue(key)
 		}
 	case apierrors.IsConflict(err) && wr.conflicts < maxConflicts:
 		wr.conflicts++
@@ -142,7 +142,7 @@ func (w *Writer[T]) handleResult(key string, wr *writeState[T], err error) {
 			if err != nil {
 				w.requeueWithBackoff(key, wr, err, boundary.Work)
 			} else {
-				w.Again(key)
+				w.Requeue(key)
 			}
 		}))
 	default:
@@ -157,6 +157,6 @@ func (w *Writer[T]) requeueWithBackoff(key string, wr *writeState[T], err error,
 	wr.delay = boundary.Backoff(wr.delay, err)
 	wr.timer = w.env.Clock.AfterFunc(wr.delay, class, func() {
 		wr.busy = false
-		w.Again(key)
+		w.Requeue(key)
 	})
 }

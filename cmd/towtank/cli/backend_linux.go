@@ -66,9 +66,9 @@ func (o *backendOptions) flags(f *pflag.FlagSet) {
 	f.DurationVar(&o.netns.MaxAdvance, "max-advance", 0,
 		"skip files whose advance steps take longer than this `time` in total, with --backend netns (default 1m)")
 	f.StringVar(&o.system.Linux, "linux", "", "the `version` of Linux for --backend kernel: "+
-		choices(guest.Linuxes(), guest.Default.Linux))
+		choices(guest.LinuxVersions(), guest.Default.Linux))
 	f.StringVar(&o.system.OpenVSwitch, "openvswitch", "", "the `version` of Open vSwitch for --backend kernel: "+
-		choices(guest.OpenVSwitches(), guest.Default.OpenVSwitch))
+		choices(guest.OpenVSwitchVersions(), guest.Default.OpenVSwitch))
 }
 
 // choices formats the allowed values of a flag and its default for the help text.

@@ -173,7 +173,7 @@ func (t *terminal) planIfManifestsIn(path, namespace string) (*plan.Plan, error)
 			path = stdin
 		}
 	}
-	return t.plan([]string{path}, namespace, plan.OfReal)
+	return t.plan([]string{path}, namespace, plan.NewForReal)
 }
 
 func notAScenario(name string) error {

@@ -61,8 +61,8 @@ func (t *terminal) inspect(o *inspectOptions, path, command string, show func(sc
 		} else if err := show(s); err != nil {
 			return err
 		}
-		if p != nil && s.Detail == table.Empty && len(p.Left) > 0 {
-			fmt.Fprintln(t.err, plain.Text("Left out of the cluster: "+strings.Join(p.Left, "; ")))
+		if p != nil && s.Detail == table.Empty && len(p.Omitted) > 0 {
+			fmt.Fprintln(t.err, plain.Text("Left out of the cluster: "+strings.Join(p.Omitted, "; ")))
 		}
 		return nil
 	})

@@ -68,7 +68,7 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 	}
 	if o.watches() {
 		length := time.Since(began)
-		last := x.reader.Ask(ctx, x.reader.Nodes(), seen.Query{Last: -1, Counts: true})
+		last := x.reader.Query(ctx, x.reader.Nodes(), seen.Query{Last: -1, Counts: true})
 		answers = observe.During(answers, last, length)
 		if err := x.readObjects(ctx); err != nil {
 			fmt.Fprintln(t.err, "the objects of the cluster are outdated:", plain.Line(err.Error()))
@@ -111,7 +111,7 @@ func (x *observation) readInitial(ctx context.Context) ([]observe.Answer, error)
 	} else if o.last > 0 && filter != "" {
 		q.Last = max(o.last, maxSearchedRecords/max(len(nodes), 1))
 	}
-	answers := x.reader.Ask(ctx, nodes, q)
+	answers := x.reader.Query(ctx, nodes, q)
 	if err := requireAnswer(answers); err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ func requireAnswer(answers []observe.Answer) error {
 		return nil
 	case len(answers) == 0:
 		return &exitError{exitUnavailable, errors.New("the cluster has no node")}
-	case errors.Is(answers[0].Err, observe.ErrRights):
+	case errors.Is(answers[0].Err, observe.ErrForbidden):
 		return &exitError{exitUnavailable, answers[0].Err}
 	}
 	return &exitError{exitUnavailable, fmt.Errorf("no node was read; node %s: %w", answers[0].Node, answers[0].Err)}
@@ -187,7 +187,7 @@ func (x *observation) reportIncomplete(node, why string) {
 // addAnswer passes the records in one node's answer to the merger, and reports read errors, lost records and gaps in
 // the recording.
 func (x *observation) addAnswer(a observe.Answer, now time.Time) {
-	x.graph.Note(a)
+	x.graph.AddNodeStatus(a)
 	if a.Joined {
 		fmt.Fprintf(x.err, "node %s is new, and is read from now on\n", a.Node)
 		x.reportIncomplete(a.Node, "it appeared during the watch")
@@ -268,12 +268,12 @@ func (x *observation) watch(ctx context.Context) (err error) {
 			}
 		}
 	}
-	tick := time.NewTicker(observe.Hold / 4)
+	tick := time.NewTicker(observe.MergeDelay / 4)
 	defer tick.Stop()
 	for answers := x.reader.Follow(ctx); ; {
 		select {
 		case <-tick.C:
-			show(time.Now().Add(-observe.Hold))
+			show(time.Now().Add(-observe.MergeDelay))
 		case a, more := <-answers:
 			if !more {
 				show(time.Now())

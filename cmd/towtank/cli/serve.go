@@ -157,7 +157,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		}
 		o.kubeconfig = file
 	}
-	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.besideRealNodes, Own: own, Endless: true,
+	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.besideRealNodes, OwnsControlPlane: own, LongRunning: true,
 		Volumes: o.volumes, LoadBalancers: o.balancers, Strict: o.strict,
 		Warn: func(text string) { fmt.Fprintln(t.err, plain.Text(text)) }}
 	for i := range o.nodes {

@@ -79,7 +79,7 @@ func (t *terminal) suggest(args []string, o *tryOptions, sources replay.Sources)
 		return err
 	}
 	t.input.mode = plan.Mode{Enforce: true, Simulate: plan.EnforceAlways}
-	input, err := t.planner(args, o.namespace, plan.FoldedOfReal)
+	input, err := t.planner(args, o.namespace, plan.NewFolded)
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bun
 // because the simulation has to guess where it listens. It returns nil if there is no such Pod.
 func assumedPortsNote(p *plan.Plan, s *scenarios.Step, from lang.Address) []string {
 	for _, l := range s.Trace {
-		if l.Node != from.String() && p.Workload("Pod "+l.Node).Undeclared {
+		if l.Node != from.String() && p.Workload("Pod "+l.Node).HasAssumedPorts {
 			return []string{l.Node + " declares no ports: it is assumed to listen only on its Services' target ports"}
 		}
 	}
@@ -70,7 +70,7 @@ func addRealNodeNotes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenar
 	nodes := tracing.Nodes(live, lang.Probe{From: traced.From, To: traced.To, Flow: traced.Flow}, s.Trace,
 		s.Got.Verdict == string(sim.OK))
 	s.Detail = strings.Join(
-		slices.Concat(format.Differences(p, nodes...), p.Real.Doubts, assumedPortsNote(p, s, traced.From)), "\n")
+		slices.Concat(format.Differences(p, nodes...), p.Real.Warnings, assumedPortsNote(p, s, traced.From)), "\n")
 	s.Why = cmp.Or(decisiveDifferences(p, seed, traced, s.Got.Verdict), s.Why)
 	if unread := format.Unread(p, nodes...); unread != "" {
 		s.Why = strings.TrimPrefix(s.Why+". "+unread, ". ")

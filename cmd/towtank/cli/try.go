@@ -190,7 +190,7 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 		return buildErr
 	}
 	if now.plan != nil && len(o.against) == 0 && !o.scenario {
-		if err := now.plan.Untriable(); err != nil {
+		if err := now.plan.CheckTestable(); err != nil {
 			return &exitError{exitInvalid, err}
 		}
 	}
@@ -212,8 +212,8 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 		if before, err = t.buildEarlier(now.plan, o); err != nil {
 			return err
 		}
-		if now.plan != nil && before.plan != nil && before.plan.Untriable() != nil && now.plan.Untriable() != nil {
-			return &exitError{exitInvalid, now.plan.Untriable()}
+		if now.plan != nil && before.plan != nil && before.plan.CheckTestable() != nil && now.plan.CheckTestable() != nil {
+			return &exitError{exitInvalid, now.plan.CheckTestable()}
 		}
 		if now.plan != nil {
 			now.plan.Findings = append(now.plan.Findings, t.input.warnings...)
@@ -289,7 +289,7 @@ type builtCluster struct {
 // after it has created its cluster, build returns both the cluster and an error.
 func (t *terminal) build(args []string, o *tryOptions) (builtCluster, error) {
 	if len(args) != 1 || !strings.HasSuffix(args[0], scenarioSuffix) {
-		planner, err := t.planner(args, o.namespace, plan.FoldedOfReal)
+		planner, err := t.planner(args, o.namespace, plan.NewFolded)
 		if err != nil {
 			return builtCluster{}, err
 		}

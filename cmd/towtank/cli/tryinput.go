@@ -182,7 +182,7 @@ func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (
 		if err != nil {
 			return nil, &exitError{exitUnavailable, err}
 		}
-		found.Files, found.Left = slices.Concat(cluster.Files, found.Files), slices.Concat(cluster.Left, found.Left)
+		found.Files, found.Skipped = slices.Concat(cluster.Files, found.Files), slices.Concat(cluster.Skipped, found.Skipped)
 		found.Unread = slices.Concat(cluster.Unread, found.Unread)
 		found.AllPolicies = true
 	}
@@ -208,9 +208,9 @@ func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (
 		if err != nil {
 			return nil, &exitError{exitInvalid, err}
 		}
-		p.Left = append(p.Left, found.Left...)
+		p.Omitted = append(p.Omitted, found.Skipped...)
 		p.Findings = append(p.Findings, found.Unread...)
-		p.Left = append(p.Left, unreadSummary(found)...)
+		p.Omitted = append(p.Omitted, unreadSummary(found)...)
 		p.Unchecked = append(p.Unchecked, found.Unchecked...)
 		return p, nil
 	}, nil
@@ -244,7 +244,7 @@ func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, err
 	if in.revision == "" || len(args) == 0 || args[0] != in.revision {
 		if len(args) > 0 && len(in.newer) > 0 {
 			var missing []string
-			o, missing = o.For(args[0], in.newer[0])
+			o, missing = o.ForCheckout(args[0], in.newer[0])
 			in.warnOfNewValues(args[0], missing)
 		}
 		return inputs.Find(args, t.in, o)

@@ -55,7 +55,7 @@ func (r tryResult) print(out io.Writer, o *tryOptions) {
 		text = format.Markdown(r.table)
 	case o.format == "sarif":
 		if r.input != nil {
-			placed = r.input.Places(placed, r.revision)
+			placed = r.input.LocateFindings(placed, r.revision)
 		}
 		text = format.SARIF(clearNonFilePaths(placed), r.source)
 	case o.format == "mermaid":

@@ -38,7 +38,7 @@ func (t *terminal) trySeen(args []string, o *tryOptions) error {
 		return err
 	}
 	// Policies alone are enough, because the recording says which workloads there are.
-	if err := now.plan.Untriable(); err != nil && !now.plan.HasPolicies() {
+	if err := now.plan.CheckTestable(); err != nil && !now.plan.HasPolicies() {
 		return &exitError{exitInvalid, err}
 	}
 	options := paths.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect}
@@ -75,7 +75,7 @@ func (t *terminal) readRecording(names, args []string) (*recording.Recording, er
 			f.Name = inputs.StdinName
 			f.Stream = t.in
 		case bundle.Is(name):
-			f.Data, err = bundle.Seen(name)
+			f.Data, err = bundle.ReadConnectionCounts(name)
 		case strings.HasPrefix(name, inputs.Builtin):
 			f.Data, err = inputs.ReadFile(name)
 		default:

@@ -94,15 +94,15 @@ func (t *terminal) comparisonExample(cmd *cobra.Command, args, against []string)
 	if err != nil {
 		return nil, err
 	}
-	after, err := t.plan(args, "", plan.OfReal)
+	after, err := t.plan(args, "", plan.NewForReal)
 	if err != nil {
 		return nil, err
 	}
-	before, err := t.plan(against, "", plan.OfReal)
+	before, err := t.plan(against, "", plan.NewForReal)
 	if err != nil {
 		return nil, err
 	}
-	if err := after.Untriable(); err != nil && before.Untriable() != nil {
+	if err := after.CheckTestable(); err != nil && before.CheckTestable() != nil {
 		return nil, &exitError{exitInvalid, err}
 	}
 	found, _, err := reach.Diff(before, after, 1, "")

@@ -137,7 +137,7 @@ const (
 func (s *stream) dialWithRetry(links *link.Changes) error {
 	began := time.Now()
 	r, err := s.from.Dial(s.flow())
-	if err == nil && r.Verdict == peer.Drop && links.Disturbed(began, began.Add(dialInterval)) {
+	if err == nil && r.Verdict == peer.Drop && links.MayHaveDropped(began, began.Add(dialInterval)) {
 		s.retries++
 		return s.dial()
 	}

@@ -39,8 +39,8 @@ type Source struct {
 	*remote.Cluster
 	// Exec runs a command in an agent's container, and returns its standard output.
 	Exec func(ctx context.Context, agent *corev1.Pod, command ...string) ([]byte, error)
-	// NodeWithin is the timeout for running one command on a node, or for reading one container log.
-	NodeWithin time.Duration
+	// NodeTimeout is the timeout for running one command on a node, or for reading one container log.
+	NodeTimeout time.Duration
 	// Progress, if set, is called with the number of nodes that a stage of Write has finished, and the total. Calls are
 	// never concurrent.
 	Progress func(stage string, done, of int)
@@ -52,7 +52,7 @@ type Source struct {
 func Open(ctx context.Context, c *remote.Cluster) (*Source, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	s := &Source{Cluster: c, NodeWithin: defaultNodeTimeout}
+	s := &Source{Cluster: c, NodeTimeout: defaultNodeTimeout}
 	s.Exec = s.exec
 	var err error
 	if s.agentByNode, err = c.Agents(ctx); err != nil && !errors.Is(err, remote.ErrNoAgent) && !isAccessDenied(err) {
@@ -139,11 +139,11 @@ func (s *Source) runOnNode(ctx context.Context, node string, command ...string) 
 	if s.agentByNode[node] == nil {
 		return nil, errNoAgent
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.NodeWithin)
+	ctx, cancel := context.WithTimeout(ctx, s.NodeTimeout)
 	defer cancel()
 	out, err := s.Exec(ctx, s.agentByNode[node], command...)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return out, timeoutError{s.NodeWithin}
+		return out, timeoutError{s.NodeTimeout}
 	}
 	return out, err
 }

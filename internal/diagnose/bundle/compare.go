@@ -183,7 +183,7 @@ func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	var out []plan.Difference
 	for key, op := range last {
 		if !datapath.IsEffect(key.Kind) && !datapath.Equal(actual[key], op.New) {
-			out = append(out, plan.Difference{Node: name, Is: actual[key], Should: op.New, For: n.owner(op.Units),
+			out = append(out, plan.Difference{Node: name, Actual: actual[key], Desired: op.New, OwnerID: n.owner(op.Units),
 				Release: n.otherRelease()})
 		}
 	}

@@ -72,9 +72,9 @@ func (a *observedCluster) Pages(ctx context.Context, node string, q seen.Query, 
 	case err == nil || ctx.Err() != nil:
 		return err
 	case isExecForbidden(err):
-		return fmt.Errorf("%w: %w", observe.ErrRights, err)
+		return fmt.Errorf("%w: %w", observe.ErrForbidden, err)
 	case errors.Is(err, context.DeadlineExceeded):
-		err = timeoutError{a.NodeWithin}
+		err = timeoutError{a.NodeTimeout}
 	case strings.Contains(err.Error(), "unknown flag"), strings.Contains(err.Error(), "unknown command"):
 		err = errors.New("its agent is of release 0.2 or earlier, which records no connections")
 	}
@@ -83,7 +83,7 @@ func (a *observedCluster) Pages(ctx context.Context, node string, q seen.Query, 
 
 func (a *observedCluster) readPages(ctx context.Context, pod *corev1.Pod, q seen.Query, length time.Duration,
 	each func(*seen.Page)) error {
-	ctx, cancel := context.WithTimeout(ctx, length+a.NodeWithin)
+	ctx, cancel := context.WithTimeout(ctx, length+a.NodeTimeout)
 	defer cancel()
 	command := []string{"towtank-agent", "observe", "--json", "--query", q.Encode(), "--for", length.String()}
 	r, w := io.Pipe()
@@ -116,7 +116,7 @@ func (s *Source) writeConnectionCounts(ctx context.Context, a *archive, b *Bundl
 		return a.add(seen.BundleFile, seen.BundleFile, nil, err)
 	}
 	reader := observe.Reader{Cluster: s.Observed()}
-	answers := reader.Ask(ctx, nodes, seen.Query{Last: -1, Counts: true})
+	answers := reader.Query(ctx, nodes, seen.Query{Last: -1, Counts: true})
 	data := observe.File(objects, answers, &observe.Filter{}).Encode()
 	return a.add(seen.BundleFile, seen.BundleFile, data, ctx.Err())
 }

@@ -31,9 +31,9 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s: %w", b.Name, objectsFile, err)
 	}
-	real := plan.Real{Doubts: slices.Sorted(slices.Values(b.problems)), AllPolicies: true, Mode: b.Mode}
+	real := plan.Real{Warnings: slices.Sorted(slices.Values(b.problems)), AllPolicies: true, Mode: b.Mode}
 	doubt := func(format string, a ...any) {
-		real.Doubts = append(real.Doubts, plain.Line(fmt.Sprintf(format, a...)))
+		real.Warnings = append(real.Warnings, plain.Line(fmt.Sprintf(format, a...)))
 	}
 	settings := b.configFromConfigMap()
 	annotationsByObject := map[string]map[string]string{} // by kind and key, as returned by idOf
@@ -68,7 +68,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		}
 		for _, o := range n.onSwitch {
 			if r, ok := pipeline.RememberedIn(o); ok {
-				real.Answers = append(real.Answers, plan.Answer{Client: r.Client, Server: r.Server, Name: r.Name})
+				real.Answers = append(real.Answers, plan.DNSAnswer{Client: r.Client, Server: r.Server, Name: r.Name})
 			}
 		}
 		n.addIdentityAnnotations(annotationsByObject)
@@ -97,17 +97,17 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		real.Settings, assumed = scenarioSettings(settings)
 		real.KubeProxy = !settings.ProxyAll
 		real.SkipServices = settings.SkipServices
-		real.Doubts = append(real.Doubts, hiddenNodeWarnings(cluster, settings)...)
+		real.Warnings = append(real.Warnings, hiddenNodeWarnings(cluster, settings)...)
 	}
 	stale := cluster.staleSlices()
-	real.Doubts = append(real.Doubts, slices.Sorted(maps.Values(stale))...)
+	real.Warnings = append(real.Warnings, slices.Sorted(maps.Values(stale))...)
 	file := lang.Manifest{Name: b.Name, Data: simulationManifest(objects, annotationsByObject, stale)}
-	p, err := plan.OfReal(real, namespace, append([]lang.Manifest{file}, more...)...)
+	p, err := plan.NewForReal(real, namespace, append([]lang.Manifest{file}, more...)...)
 	if err != nil {
 		return nil, err
 	}
-	p.Assumed = append(assumed, p.Assumed...)
-	return p, reach.Imitate(p)
+	p.Assumptions = append(assumed, p.Assumptions...)
+	return p, reach.SimulateRealDifferences(p)
 }
 
 func (b *Bundle) parse() (objects []unstructured.Unstructured, cluster *apiObjects, err error) {

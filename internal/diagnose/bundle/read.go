@@ -86,8 +86,8 @@ func Read(name string) (*Bundle, error) {
 	return &r.Bundle, nil
 }
 
-// Seen returns the file of connection counts from the bundle at the path name. It fails if the bundle has no such file.
-func Seen(name string) ([]byte, error) {
+// ReadConnectionCounts returns the file of connection counts from the bundle at the path name. It fails if the bundle has no such file.
+func ReadConnectionCounts(name string) ([]byte, error) {
 	b, err := Read(name)
 	if err != nil {
 		return nil, err

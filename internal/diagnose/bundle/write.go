@@ -248,7 +248,7 @@ func (s *Source) writeLogs(ctx context.Context, a *archive, pods []*corev1.Pod) 
 
 // log returns the last maxLogLines lines of a container's log. On an error, it also returns the data received so far.
 func (s *Source) log(ctx context.Context, p *corev1.Pod, container string, previous bool) (data []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, s.NodeWithin)
+	ctx, cancel := context.WithTimeout(ctx, s.NodeTimeout)
 	defer cancel()
 	o := &corev1.PodLogOptions{Container: container, Previous: previous, TailLines: ptr.To[int64](maxLogLines)}
 	stream, err := s.Kube.CoreV1().Pods(p.Namespace).GetLogs(p.Name, o).Stream(ctx)
@@ -257,7 +257,7 @@ func (s *Source) log(ctx context.Context, p *corev1.Pod, container string, previ
 		_ = stream.Close() // it was only read
 	}
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = timeoutError{s.NodeWithin}
+		err = timeoutError{s.NodeTimeout}
 	}
 	return data, err
 }

@@ -51,7 +51,7 @@ func TestSlowNodeKeepsItsOtherFiles(t *testing.T) {
 	c.Dynamic = dynamic.NewForConfigOrDie(c.Config)
 
 	var progress []string
-	s := &Source{Cluster: c, NodeWithin: time.Minute}
+	s := &Source{Cluster: c, NodeTimeout: time.Minute}
 	s.agentByNode = map[string]*corev1.Pod{"n1": {ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system"}}}
 	s.Progress = func(stage string, done, of int) { progress = append(progress, fmt.Sprint(stage, done, of)) }
 	s.Exec = func(_ context.Context, _ *corev1.Pod, command ...string) ([]byte, error) {

@@ -133,8 +133,8 @@ func vertexOf(e seen.End) vertex {
 	return vertex{ID: "outside", Name: "outside", Kind: "outside"}
 }
 
-// Note records whether the node of a could be read, and adds the records that the node lost to the graph's total.
-func (g *Graph) Note(a Answer) {
+// AddNodeStatus records whether the node of a could be read, and adds the records that the node lost to the graph's total.
+func (g *Graph) AddNodeStatus(a Answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.output.Lost += a.Lost

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// Hold is how long a caller should leave a record in the Merger, so that the record from the connection's other
+	// MergeDelay is how long a caller should leave a record in the Merger, so that the record from the connection's other
 	// node can arrive.
-	Hold = time.Second
+	MergeDelay = time.Second
 	// maxClockSkew is the largest difference between the timestamps of two records that are merged. It is also how long
 	// a record is remembered in case the other node's record arrives late.
 	maxClockSkew = time.Minute

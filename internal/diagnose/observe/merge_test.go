@@ -22,12 +22,12 @@ func TestLateRecordFromServerNode(t *testing.T) {
 		var m Merger
 		now := time.Now()
 		m.Add(leaves, now)
-		if early, due := m.Take(now.Add(-Hold)), m.Take(now); len(early) != 0 || len(due) != 1 {
+		if early, due := m.Take(now.Add(-MergeDelay)), m.Take(now); len(early) != 0 || len(due) != 1 {
 			t.Fatalf("took %d records early, and %d when they were due", len(early), len(due))
 		}
 		arrives.Verdict = verdict
-		m.Add(arrives, now.Add(3*Hold))
-		got := m.Take(now.Add(3 * Hold))
+		m.Add(arrives, now.Add(3*MergeDelay))
+		got := m.Take(now.Add(3 * MergeDelay))
 		if len(got) != more || (more > 0 && (got[0].Verdict != verdict || got[0].Client.Node != "n1")) {
 			t.Errorf("%s: got %+v", verdict, got)
 		}

@@ -30,9 +30,9 @@ type Cluster interface {
 	Pages(ctx context.Context, node string, q seen.Query, length time.Duration, each func(*seen.Page)) error
 }
 
-// ErrRights is wrapped by the error of a Cluster if the user lacks a permission, so that reading any other node would
+// ErrForbidden is wrapped by the error of a Cluster if the user lacks a permission, so that reading any other node would
 // fail too.
-var ErrRights = errors.New("missing rights")
+var ErrForbidden = errors.New("missing rights")
 
 const (
 	maxConcurrentNodes = 8
@@ -105,8 +105,8 @@ func (r *Reader) read(ctx context.Context, node string, q seen.Query, length tim
 	})
 }
 
-// Ask sends q once to each of the given nodes, and returns the results in the same order.
-func (r *Reader) Ask(ctx context.Context, nodes []string, q seen.Query) []Answer {
+// Query sends q once to each of the given nodes, and returns the results in the same order.
+func (r *Reader) Query(ctx context.Context, nodes []string, q seen.Query) []Answer {
 	answers := make([]Answer, len(nodes))
 	slots := make(chan struct{}, maxConcurrentNodes)
 	var all sync.WaitGroup

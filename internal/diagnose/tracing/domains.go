@@ -36,10 +36,10 @@ func (x *preparation) client() *sim.Source {
 }
 
 // storedDNSAnswers returns the DNS answers that the real node has stored for the Pod client.
-func (x *preparation) storedDNSAnswers(client *sim.Source) []plan.Answer {
+func (x *preparation) storedDNSAnswers(client *sim.Source) []plan.DNSAnswer {
 	own := x.plan.Workload("Pod " + client.Pod).Addresses
 	return slices.DeleteFunc(slices.Clone(x.plan.Real.Answers),
-		func(a plan.Answer) bool { return !slices.Contains(own, a.Client) })
+		func(a plan.DNSAnswer) bool { return !slices.Contains(own, a.Client) })
 }
 
 // lookUpTarget simulates the DNS lookups that precede the connection. If the target is a domain name, the client looks

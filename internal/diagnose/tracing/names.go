@@ -121,7 +121,7 @@ func (x *preparation) podOfWorkload(namespace, name string) string {
 	}
 	for _, pod := range list[*corev1.Pod](x.world, kube.KindPod) {
 		id := (&model.Pod{Pod: pod, Key: model.Key(pod)}).Object()
-		if strings.HasSuffix(cmp.Or(x.plan.GivenAs[id], id), " "+namespace+"/"+name) {
+		if strings.HasSuffix(cmp.Or(x.plan.InputIDs[id], id), " "+namespace+"/"+name) {
 			return model.Key(pod)
 		}
 	}

@@ -44,13 +44,13 @@ func (x *preparation) addOutsideHosts() error {
 }
 
 func (x *preparation) addHost(host lang.External) error {
-	return x.runSetup(paths.FarHost(x.live, host)...)
+	return x.runSetup(paths.RemoteHostSteps(x.live, host)...)
 }
 
 // addRoutesTo gives the simulated nodes a route to ip without adding a host that has this address. Real nodes have a
 // default route for it.
 func (x *preparation) addRoutesTo(ip netip.Addr) error {
-	steps := paths.FarHost(x.live, lang.External{IPs: []netip.Addr{ip}})
+	steps := paths.RemoteHostSteps(x.live, lang.External{IPs: []netip.Addr{ip}})
 	return x.runSetup(steps[1:]...) // the first step would add the host
 }
 

@@ -134,7 +134,7 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	}
 	n := c.world.Node(holders[0])
 	view := c.cluster.View(n)
-	if n.Faulty() || !n.Idle() || !history.AgentHasPut(n, ip) || view.Nodes[n.Name()] == nil ||
+	if n.Faulty() || !n.Idle() || !history.AgentConfigured(n, ip) || view.Nodes[n.Name()] == nil ||
 		isCordoned(view.Nodes[n.Name()]) {
 		return nil
 	}
@@ -289,7 +289,7 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 			delete(c.owners, e.Addr)
 			c.judge.Decide(failbackRule,
 				invariant.Failf(n.Name(), "it has given up %s, although it is healthy", e.Addr))
-		case t.node != n && e.Present && !history.AgentHasPut(n, e.Addr):
+		case t.node != n && e.Present && !history.AgentConfigured(n, e.Addr):
 			c.stable, c.owners = false, nil // the address was added by hand
 		case t.node != n && e.Present && slices.Contains(t.node.Told().Alive, t.node.Name()):
 			delete(c.owners, e.Addr)

@@ -73,7 +73,7 @@ func (c *Moves) checkSwitchDown() {
 		}
 		for _, ip := range slices.SortedFunc(maps.Keys(c.cluster.View(n).Schedule()), netip.Addr.Compare) {
 			var failure *invariant.Failure
-			if history.AgentHasPut(n, ip) {
+			if history.AgentConfigured(n, ip) {
 				failure = invariant.Failf(n.Name(), "it holds %s, although its switch has been down for %s", ip,
 					c.world.Now()-since)
 				failure.Cause = ip.String()

@@ -190,7 +190,7 @@ func (h tunnelHop) missedUnannounced() bool {
 		return false
 	}
 	n := h.cluster.World.Node(holders[0])
-	return !history.AgentHasPut(n, h.Dst) && !isOnUplink(n, h.Dst)
+	return !history.AgentConfigured(n, h.Dst) && !isOnUplink(n, h.Dst)
 }
 
 func (a *Attempt) missedUnannounced() bool {
@@ -248,7 +248,7 @@ func (a *Attempt) lackedPeer() bool {
 	}
 	hasAll := func(n *sim.Node) bool {
 		lacks := func(ip netip.Addr) bool { return !n.Netns().HasAddress(ip) }
-		return !slices.ContainsFunc(invariant.Addresses(eg.Spec.EgressIPs), lacks)
+		return !slices.ContainsFunc(invariant.ParseAddresses(eg.Spec.EgressIPs), lacks)
 	}
 	nodes := a.cluster.World.Nodes()
 	return slices.ContainsFunc(nodes, requires) && !slices.ContainsFunc(nodes, hasAll)
@@ -274,7 +274,7 @@ func (a *Attempt) repliedToCapturedNode() bool {
 		return false
 	}
 	source := client.Netns().SourceTo(a.Flow.To)
-	return !history.AgentHasPut(client, source) && a.cluster.View(last).Serves(source)
+	return !history.AgentConfigured(client, source) && a.cluster.View(last).Serves(source)
 }
 
 // wasChainedAtHolder reports whether a Pod dialled a Service whose endpoint is the address of another Service, and the
@@ -297,7 +297,7 @@ func (a *Attempt) wasMasqueradedBehindServices() bool {
 	if len(path.Translations) == 0 || (a.cluster.Options.StrictEgress && !mayNotKnow) {
 		return false
 	}
-	direct := policy.ServicesOn(path) == 1 && path.Translations[len(path.Translations)-1].Node == path.Start
+	direct := policy.CountServices(path) == 1 && path.Translations[len(path.Translations)-1].Node == path.Start
 	return !direct && a.leftAsNodeOnPath()
 }
 
@@ -318,7 +318,7 @@ func (a *Attempt) wasTooBigForPod() bool {
 // from the client's node.
 func (a *Attempt) leftWithFormerAddress() bool {
 	n, ip := a.Flow.From.Node, a.Journey.AwaitedNeighbour()
-	return n != nil && ip.IsValid() && ip == a.Result.Source && !n.Netns().HasAddress(ip) && a.cluster.MayHave(n, ip)
+	return n != nil && ip.IsValid() && ip == a.Result.Source && !n.Netns().HasAddress(ip) && a.cluster.MayUseRemovedAddress(n, ip)
 }
 
 // wasUnrefusedFragment reports whether a fragmented datagram that should have been rejected was dropped instead. Only

@@ -84,7 +84,7 @@ func (c *Checker) AfterSettle() {
 	c.checkFlushedFlows()
 	c.tryEgress()
 	c.tryServices()
-	c.Tenants()
+	c.CheckTenants()
 }
 
 // Attempt is an observed connection, together with the context that exemptions need to find the cause of a failure.
@@ -97,13 +97,13 @@ type Attempt struct {
 	thorough bool
 	// dial is nil unless the connection is to a Service.
 	dial     *Dial
-	way      netpol.Way
+	way      netpol.Path
 	cluster  *history.Cluster
 	policies *policy.Checker
 }
 
 func (c *Checker) attempt(o trials.Observation) *Attempt {
-	return &Attempt{Observation: o, way: policy.WayOf(o.Flow), cluster: c.cluster, policies: c.policies,
+	return &Attempt{Observation: o, way: policy.PathOf(o.Flow), cluster: c.cluster, policies: c.policies,
 		thorough: c.Thorough}
 }
 

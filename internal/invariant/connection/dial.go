@@ -45,9 +45,9 @@ type Dial struct {
 	Client reference.Client
 	View   *reference.View // the view of the node that chooses the endpoint
 	Answer *reference.Answer
-	// Itself is set if the endpoint may receive the connection on the dialled address itself, as with direct server
+	// KeepsDestination is set if the endpoint may receive the connection on the dialled address itself, as with direct server
 	// return.
-	Itself bool
+	KeepsDestination bool
 
 	alternative *Dial // a second expectation that is also acceptable, see ForPod
 }
@@ -65,7 +65,7 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 		switch {
 		case !a.Allows(reference.OK):
 			why = "answered by " + r.Backend
-		case r.To == d.At.Addr() && d.Itself:
+		case r.To == d.At.Addr() && d.KeepsDestination:
 		case !slices.Contains(a.Backends, at):
 			why = fmt.Sprintf("answered by %s (%s)", at, r.Backend)
 		case d.isSourceKnown() && !d.View.SourceAt(d.Client, at, r.Source, a.Local):

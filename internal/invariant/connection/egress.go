@@ -148,7 +148,7 @@ func (c *Checker) tryEgress() {
 	}
 	c.trials.Peek(egressRule, func(p trials.Prober) {
 		for _, f := range list {
-			if o, ok := p.Insist(f); ok {
+			if o, ok := p.SendWithRetry(f); ok {
 				a := c.attempt(o)
 				c.judgeSource(a)
 				c.judgeDelivery(a)

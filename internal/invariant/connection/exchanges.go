@@ -190,7 +190,7 @@ func (c *Checker) checkICMPError(p *plan, probe *Attempt) {
 	f.DF = false
 	f.Patient = false
 	c.trials.Peek(errorRule, func(prober trials.Prober) {
-		o, delivered, ok := prober.Refuse(f)
+		o, delivered, ok := prober.SendAndRejectReply(f)
 		if !ok || o.Result.Verdict != sim.OK || c.cluster.PodAt(o.Result.To) == "" {
 			return
 		}
@@ -229,7 +229,7 @@ func (c *Checker) needsNAT(p *plan) bool {
 			copies++
 		}
 	}
-	if history.AgentHasPut(p.decider, ip) {
+	if history.AgentConfigured(p.decider, ip) {
 		copies--
 	}
 	return copies > 0 || c.cluster.IsEgressIP(ip) || c.cluster.View(p.decider).HasOwnSubnet(ip)

@@ -73,7 +73,7 @@ func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trial
 	a.way.Entry = pod.Node.Name()
 	if f.From.Node != nil && f.From.Node != pod.Node {
 		// A connection from one node to another node's address is masqueraded.
-		a.way = netpol.Way{Client: netpol.End{Addr: f.From.Node.Netns().SourceTo(f.To)}, Dialled: a.way.Dialled,
+		a.way = netpol.Path{Client: netpol.End{Addr: f.From.Node.Netns().SourceTo(f.To)}, Dialled: a.way.Dialled,
 			Proto: a.way.Proto}
 	}
 	var failure *invariant.Failure

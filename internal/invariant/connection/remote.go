@@ -19,7 +19,7 @@ type Remote struct {
 	// Dial is nil unless the probe is to a Service.
 	Dial *Dial
 	// Way describes the connection's path, without its endpoint.
-	Way netpol.Way
+	Way netpol.Path
 	// Policies holds the policies in the API server, or is nil if none are enforced.
 	Policies *netpol.State
 	// Listens reports whether an endpoint is known to serve its port.

@@ -49,7 +49,7 @@ func (c *Checker) judgeSecondaryProbe(to *secondaryInterface, o trials.Observati
 	if from == nil || from.Net == to.Net || !to.Net.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
 		return
 	}
-	if !c.cluster.Calm(c.world.Node(to.Node)) || !c.cluster.Calm(f.From.Node) {
+	if !c.cluster.SettledAndConnected(c.world.Node(to.Node)) || !c.cluster.SettledAndConnected(f.From.Node) {
 		c.judge.Skip(segmentRule, invariant.Unsettled)
 		return
 	}

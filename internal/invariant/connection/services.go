@@ -110,7 +110,7 @@ func (c *Checker) anyServiceUsesDSR(n *sim.Node) bool {
 func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	a := v.Dial(p.client, p.At, p.Proto)
 	d := &Dial{From: p.src.Name, At: p.At, Proto: p.Proto, Client: p.client, View: v, Answer: &a,
-		Itself: c.cluster.Options.DSR || a.Direct}
+		KeepsDestination: c.cluster.Options.DSR || a.Direct}
 	if p.src.Pod != "" && c.cluster.Options.StrictEgress && (a.HidesClient || v.Node != p.src.Node.Name()) {
 		d.ForPod(p.src.Pod, p.src.Addr(p.At.Addr().Is6()), c.cluster.View(p.src.Node))
 	}
@@ -150,7 +150,7 @@ func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Di
 	if entry == nil || entry == p.decider {
 		return p, d, ""
 	}
-	byHand := p.decider.Netns().HasAddress(ip) && !history.AgentHasPut(p.decider, ip)
+	byHand := p.decider.Netns().HasAddress(ip) && !history.AgentConfigured(p.decider, ip)
 	if !byHand || c.cluster.IsEgressIP(ip) {
 		return p, d, ""
 	}
@@ -185,7 +185,7 @@ func (c *Checker) tryServices() {
 				c.judge.Skip(serviceRule, why)
 				continue
 			}
-			o, ok := prober.Insist(p.flow())
+			o, ok := prober.SendWithRetry(p.flow())
 			if !ok {
 				continue
 			}
@@ -196,7 +196,7 @@ func (c *Checker) tryServices() {
 			}
 			a := c.serviceAttempt(&p, d, o)
 			if c.judgeDial(serviceCheck, a, "") && o.Result.Verdict == sim.OK && d.Answer.Sticky && !d.Answer.Nested {
-				if again, ok := prober.Insist(p.flow()); ok {
+				if again, ok := prober.SendWithRetry(p.flow()); ok {
 					c.judgeSecond(a, again, "answered by %s, and then by %s, though the Service has session affinity")
 				}
 			}
@@ -209,11 +209,11 @@ func (c *Checker) serviceAttempt(p *plan, d *Dial, o trials.Observation) *Attemp
 	a := c.attempt(o)
 	a.dial = d
 	a.way.Entry = p.decider.Name()
-	a.way.Kept = d.Answer.Local || d.Itself
+	a.way.KeepsClientIP = d.Answer.Local || d.KeepsDestination
 	if chosen := o.Journey.Translations; d.alternative != nil && len(chosen) > 0 && chosen[0].Node == o.Journey.Start {
 		a.dial = d.alternative
 		a.way.Entry = o.Journey.Start
-		a.way.Kept = false
+		a.way.KeepsClientIP = false
 	}
 	if p.src.Pod == "" && p.src.Node != nil && p.src.Node != p.decider {
 		a.way.Client.Addr = p.client.Addr
@@ -246,7 +246,7 @@ func (a *Attempt) choseIneligible() bool {
 	chosen := a.Journey.Translations
 	decider := a.dial.View.Node
 	return len(chosen) == 1 && chosen[0].Node == decider && !invariant.Unroutable(chosen[0].To.Addr()) &&
-		!a.dial.Answer.Nested && !a.dial.Itself && !slices.Contains(a.dial.Answer.Backends, chosen[0].To) &&
+		!a.dial.Answer.Nested && !a.dial.KeepsDestination && !slices.Contains(a.dial.Answer.Backends, chosen[0].To) &&
 		a.cluster.Settled(a.cluster.World.Node(decider))
 }
 
@@ -286,7 +286,7 @@ func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Pr
 		c.judge.Skip(check.Rule, invariant.NoExpectation)
 		return
 	}
-	o, ok := prober.Insist(p.flow())
+	o, ok := prober.SendWithRetry(p.flow())
 	if !ok {
 		return
 	}

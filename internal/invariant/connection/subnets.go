@@ -41,7 +41,7 @@ func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, known bo
 	pool := a.cluster.View(n).PoolOf(ip)
 	switch {
 	case pool == nil:
-		return 0, isOnUplink(n, ip) && !history.AgentHasPut(n, ip)
+		return 0, isOnUplink(n, ip) && !history.AgentConfigured(n, ip)
 	case pool.Spec.SubnetInfo == nil:
 		return 0, true
 	}

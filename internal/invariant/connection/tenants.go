@@ -32,10 +32,10 @@ type tenantTarget struct {
 	pod       *sim.Source // nil for a Service
 }
 
-// Tenants checks invariant 12 with a few trial connections: objects in unrelated namespaces must not affect their
+// CheckTenants checks invariant 12 with a few trial connections: objects in unrelated namespaces must not affect their
 // results. Every second trial goes to an address that a Service in another namespace lists as an external IP, if there
 // is one.
-func (c *Checker) Tenants() {
+func (c *Checker) CheckTenants() {
 	var active []string // the namespaces with Services or policies
 	for _, o := range slices.Concat(invariant.List(c.cluster, kube.KindService),
 		invariant.List(c.cluster, kube.KindNetworkPolicy)) {
@@ -90,14 +90,14 @@ func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarg
 		for _, in := range svc.Status.LoadBalancer.Ingress {
 			given = append(given, in.IP)
 		}
-		for _, a := range invariant.Addresses(given) {
+		for _, a := range invariant.ParseAddresses(given) {
 			givenTo[a] = append(givenTo[a], svc.Namespace)
 			for _, p := range svc.Spec.Ports {
 				t := trials.Target{At: netip.AddrPortFrom(a, uint16(p.Port)), Proto: kube.ProtocolNumber(p.Protocol)}
 				all = append(all, tenantTarget{Target: t, namespace: svc.Namespace})
 			}
 		}
-		for _, a := range invariant.Addresses(svc.Spec.ExternalIPs) {
+		for _, a := range invariant.ParseAddresses(svc.Spec.ExternalIPs) {
 			wantedBy[a] = append(wantedBy[a], svc.Namespace)
 		}
 	}
@@ -160,7 +160,7 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTar
 	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsToOtherNamespace(whole, d.Answer.Backends, own):
 		return // the owner has chosen an endpoint that is another Service's address
 	}
-	o, ok := prober.Insist(p.flow())
+	o, ok := prober.SendWithRetry(p.flow())
 	prefix := "judged by the objects of " + strings.Join(own, " and ") + " alone: "
 	switch {
 	case !ok:

@@ -17,21 +17,21 @@ import (
 // (docs/reference/policies.md).
 const firstAgentPort, lastAgentPort = 224, 239
 
-// MayBeAgents reports whether f is a Pod's TCP flow that could be mistaken for a connection from the agent to a
+// ResemblesAgentFlow reports whether f is a Pod's TCP flow that could be mistaken for a connection from the agent to a
 // resolver, because it uses one of the agent's source ports or is fragmented.
-func MayBeAgents(f sim.Flow) bool {
+func ResemblesAgentFlow(f sim.Flow) bool {
 	return f.From.Pod != "" && f.Proto == packet.ProtoTCP && (isReserved(f.SPort) || f.Size > trials.WireMTU)
 }
 
 func isReserved(port uint16) bool { return port >= firstAgentPort && port <= lastAgentPort }
 
-// Impersonates checks that a Pod with rules for domain names cannot inject packets into the agent's connections to a
+// CheckAgentPorts checks that a Pod with rules for domain names cannot inject packets into the agent's connections to a
 // resolver (invariant 8). The probe f must not arrive if it uses one of the agent's ports, or is fragmented, because a
 // fragment may belong to any connection.
-func (c *Checker) Impersonates(f sim.Flow, r sim.Result) {
+func (c *Checker) CheckAgentPorts(f sim.Flow, r sim.Result) {
 	n, own := f.From.Node, f.From.AddrTo(f.To)
-	if !c.policies.InUse() || !MayBeAgents(f) ||
-		c.cluster.PodAt(own) != f.From.Pod || own == f.To || !c.cluster.Calm(n) || !c.hasResolver(n, own.Is6()) {
+	if !c.policies.InUse() || !ResemblesAgentFlow(f) ||
+		c.cluster.PodAt(own) != f.From.Pod || own == f.To || !c.cluster.SettledAndConnected(n) || !c.hasResolver(n, own.Is6()) {
 		return
 	}
 	if len(c.policies.Domains(n, c.policies.Client(f.From, own))) == 0 {

@@ -114,7 +114,7 @@ func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool)
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
 		must = must || (slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort))
 	}
-	return must || (c.everTrusted[f.To] && !c.cluster.Calm(n)), must
+	return must || (c.everTrusted[f.To] && !c.cluster.SettledAndConnected(n)), must
 }
 
 // Queried records the answer to a query that the agent of n sends on behalf of a Pod. The reply may be lost, so its
@@ -210,9 +210,9 @@ func (c *Checker) Follow(n *sim.Node) {
 	if len(c.answers) == 0 {
 		return
 	}
-	hasLists := len(c.policies.Awaited(n)) == 0
+	hasLists := len(c.policies.UnsyncedKinds(n)) == 0
 	now := epochsOf(n)
-	settled := c.cluster.Calm(n)
+	settled := c.cluster.SettledAndConnected(n)
 	for _, a := range c.answers {
 		if a.node != n {
 			continue

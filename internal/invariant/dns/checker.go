@@ -100,7 +100,7 @@ func (c *Checker) AfterSettle() {
 	hands := c.handVersionSum()
 	for _, n := range c.world.Nodes() {
 		c.Follow(n)
-		c.connectedAtSettle[n] = c.cluster.Calm(n)
+		c.connectedAtSettle[n] = c.cluster.SettledAndConnected(n)
 		if c.connectedAtSettle[n] {
 			c.baselines[n] = baseline{c.edits, n.Life(), n.Effects(), hands}
 		}

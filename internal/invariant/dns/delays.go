@@ -183,12 +183,12 @@ func (c *Checker) updateDelay(a *answer, settled bool) {
 		a.delay = nil
 		return
 	}
-	blocked := !n.AgentRuns() || slices.Contains(c.policies.Awaited(n), boundary.KindClusterNetworkPolicy)
+	blocked := !n.AgentRuns() || slices.Contains(c.policies.UnsyncedKinds(n), boundary.KindClusterNetworkPolicy)
 	if d.cached != nil {
 		c.updateConfirmation(a)
 		blocked = blocked || c.cutOff(n, c.cluster.NodeOfPodAt(d.endpoint))
 	}
-	stalled := blocked || d.losing || (d.early && !c.cluster.Calm(n))
+	stalled := blocked || d.losing || (d.early && !c.cluster.SettledAndConnected(n))
 	if stalled || d.stalled {
 		d.lastStalledAt = now
 	}
@@ -199,7 +199,7 @@ func (c *Checker) updateDelay(a *answer, settled bool) {
 	}
 	// An agent that waits to retry a confirmation appears settled.
 	mayRetry := d.cached != nil && d.lastStalledAt >= 0 && !settled && now-d.lastStalledAt < retriesSpan
-	if !c.cluster.Calm(n) || mayRetry {
+	if !c.cluster.SettledAndConnected(n) || mayRetry {
 		return
 	}
 	a.delay = nil
@@ -260,7 +260,7 @@ func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 func (c *Checker) isServingEndpoint(n *sim.Node, endpoint netip.Addr) bool {
 	isServing := func(e discoveryv1.Endpoint) bool {
 		is := func(condition *bool) bool { return condition == nil || *condition }
-		return slices.Contains(invariant.Addresses(e.Addresses), endpoint) &&
+		return slices.Contains(invariant.ParseAddresses(e.Addresses), endpoint) &&
 			(is(e.Conditions.Ready) || is(e.Conditions.Serving))
 	}
 	t := n.Told()

@@ -81,7 +81,7 @@ func (f frame) hasMachineSource() bool {
 func (f frame) hasRemovedSource() bool {
 	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
 		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
-	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayHave(f.node, f.Src)
+	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayUseRemovedAddress(f.node, f.Src)
 }
 
 // goesToDeletedPod reports whether the packet continues a Pod's connection to an IPPool address whose Pod is gone. The
@@ -100,7 +100,7 @@ func (f frame) goesToDeletedPod() bool {
 // choose them (RFC 6724).
 func (f frame) hasKernelChosenSource() bool {
 	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == invariant.KernelDatapath &&
-		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) && !history.AgentHasPut(f.node, f.Src) &&
+		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) && !history.AgentConfigured(f.node, f.Src) &&
 		!(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
 }
 

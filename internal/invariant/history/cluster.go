@@ -114,8 +114,8 @@ func (c *Cluster) StateOf(n *sim.Node) State {
 // Settled reports whether n has no fault, reaches the API server, and has no unfinished work.
 func (c *Cluster) Settled(n *sim.Node) bool { return c.StateOf(n) == Settled }
 
-// Calm reports whether n is settled and is not partitioned from any other node.
-func (c *Cluster) Calm(n *sim.Node) bool { return c.Settled(n) && n.Unquiet() == "" }
+// SettledAndConnected reports whether n is settled and is not partitioned from any other node.
+func (c *Cluster) SettledAndConnected(n *sim.Node) bool { return c.Settled(n) && n.Unquiet() == "" }
 
 // Trusted reports whether the scenario has run no command on n, or n has been seen to forward packets since the last
 // command. A command may have broken the node on purpose.
@@ -167,8 +167,8 @@ func (c *Cluster) GroupsKept() bool {
 	return c.usesEgressGroups() && c.World.Controller().Unquiet() == ""
 }
 
-// AgentHasPut reports whether n has the address a and its agent, rather than other software, has configured it.
-func AgentHasPut(n *sim.Node, a netip.Addr) bool {
+// AgentConfigured reports whether n has the address a and its agent, rather than other software, has configured it.
+func AgentConfigured(n *sim.Node, a netip.Addr) bool {
 	return n.Netns().HasAddress(a) && slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {
 		address, ok := o.(host.Address)
 		return ok && address.Prefix.Addr() == a

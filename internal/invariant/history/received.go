@@ -76,7 +76,7 @@ func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 				c.everPooled[s.IPAddress] = true
 			}
 		}
-		if before, relevant := Current(h.received, e); relevant {
+		if before, relevant := ReplacedObject(h.received, e); relevant {
 			c.invalidateEgress(n, h)
 			if e.Kind != boundary.KindPod {
 				h.placementChanges++
@@ -143,10 +143,10 @@ func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	return h
 }
 
-// MayHave reports whether the agent of n may still use the address a after it was removed by hand, because the agent
+// MayUseRemovedAddress reports whether the agent of n may still use the address a after it was removed by hand, because the agent
 // has not received or not finished processing the removal. Egress IPs from pools do not count, because the agent
 // removes them itself, unless the node was also changed by hand.
-func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
+func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
 	h := c.logOf(n)
 	if h.handVersion == n.HandVersion() {
 		for _, o := range c.World.Kube.List(kube.KindEgress) {
@@ -159,9 +159,9 @@ func (c *Cluster) MayHave(n *sim.Node, a netip.Addr) bool {
 	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a) || c.Ever(n, wasOwn)
 }
 
-// Current returns the version in t of the object that the event e replaces, or nil if t has none. relevant reports
+// ReplacedObject returns the version in t of the object that the event e replaces, or nil if t has none. relevant reports
 // whether the object can affect an Egress.
-func Current(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant bool) {
+func ReplacedObject(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant bool) {
 	key := e.Key
 	switch e.Kind {
 	case boundary.KindService: // a Service with an address from a pool competes with Egress IPs for room on a node

@@ -100,7 +100,7 @@ func (c *Checker) AfterSettle(maxRestarts int) {
 	c.rotation++
 	for i := range nodes {
 		n := nodes[(i+c.rotation)%len(nodes)]
-		c.Healthy(n, true)
+		c.CheckHealth(n, true)
 		if c.cluster.StateOf(n) < history.Working {
 			c.judge.Skip(desiredRule, invariant.Unsettled)
 		} else if c.checkState(n) && maxRestarts > 0 && c.checkRestart(n) {

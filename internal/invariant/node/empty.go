@@ -49,9 +49,9 @@ func (c *Checker) EndFaults() error {
 // Settle waits up to endSettleTimeout for the world to settle at the end of a scenario.
 func (c *Checker) Settle() error { return c.world.Settle(endSettleTimeout) }
 
-// Empty checks that nothing is left after all objects were deleted. It compares each node with its counterpart in a
+// CheckEmpty checks that nothing is left after all objects were deleted. It compares each node with its counterpart in a
 // fresh world without workloads, and checks that no group ID, mark or Pod address is still allocated.
-func (c *Checker) Empty() {
+func (c *Checker) CheckEmpty() {
 	fresh, err := c.freshWorldDumps()
 	if err != nil {
 		c.judge.Decide(emptyRule, invariant.Failf("", "a fresh world could not be made: %v", err))
@@ -65,7 +65,7 @@ func (c *Checker) Empty() {
 		if k := n.IPAMCount(); k > 0 {
 			wrong = append(wrong, fmt.Sprintf("%d addresses are given out", k))
 		}
-		c.judge.Decide(emptyRule, invariant.Listed(n.Name(), "after everything was deleted", wrong))
+		c.judge.Decide(emptyRule, invariant.ListFailure(n.Name(), "after everything was deleted", wrong))
 	}
 }
 

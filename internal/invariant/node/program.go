@@ -58,7 +58,7 @@ func (c *Checker) checkProgramObjects(n *sim.Node, now map[string]bool) {
 	})
 	if len(gone) > 0 && p.handVersion == n.HandVersion() {
 		slices.Sort(gone)
-		c.judge.Decide(foreignRule, invariant.Listed(n.Name(), "foreign objects changed", gone))
+		c.judge.Decide(foreignRule, invariant.ListFailure(n.Name(), "foreign objects changed", gone))
 	}
 	p.handVersion = n.HandVersion()
 }

@@ -78,13 +78,13 @@ func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
 // BeforeEffect checks its health now, because the write could hide that it turned ready too early.
 func (c *Checker) BeforeEffect(n *sim.Node) {
 	if c.world.AfterEffect != nil && c.world.Node(n.Name()) == n && !c.healthOf(n).ready && n.Unready() == "" {
-		c.Healthy(n, false)
+		c.CheckHealth(n, false)
 	}
 }
 
-// Healthy queries the readiness and the CNI STATUS of n. If settled is set, it checks both. Otherwise it checks
+// CheckHealth queries the readiness and the CNI STATUS of n. If settled is set, it checks both. Otherwise it checks
 // readiness only if the node has just turned ready, and CNI STATUS only if its result has changed.
-func (c *Checker) Healthy(n *sim.Node, settled bool) {
+func (c *Checker) CheckHealth(n *sim.Node, settled bool) {
 	if n.Life() == 0 || !n.Up() {
 		return
 	}

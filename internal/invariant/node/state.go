@@ -49,9 +49,9 @@ func (c *Checker) checkState(n *sim.Node) bool {
 	have := dump(n)
 	name := n.Name()
 	differences, unowned := compare(n.Store(), have)
-	c.judge.Decide(desiredRule, invariant.Listed(name, "the dump is not what is wanted", differences))
-	c.judge.Decide(ownerRule, invariant.Listed(name, "objects of ours without an owner", unowned))
-	c.judge.Decide(ownerRule, invariant.Listed(name, "flows and groups that name what is not there", dangling(n, have)))
+	c.judge.Decide(desiredRule, invariant.ListFailure(name, "the dump is not what is wanted", differences))
+	c.judge.Decide(ownerRule, invariant.ListFailure(name, "objects of ours without an owner", unowned))
+	c.judge.Decide(ownerRule, invariant.ListFailure(name, "flows and groups that name what is not there", dangling(n, have)))
 	c.checkForeign(n)
 	return len(differences)+len(unowned) == 0
 }
@@ -125,7 +125,7 @@ func (c *Checker) checkForeign(n *sim.Node) {
 		if len(changes) == 0 {
 			changes = append(changes, "they are in another order")
 		}
-		c.judge.Decide(foreignRule, invariant.Listed(n.Name(), "foreign objects changed", changes))
+		c.judge.Decide(foreignRule, invariant.ListFailure(n.Name(), "foreign objects changed", changes))
 	}
 	s.foreign = now
 	s.handVersion = n.HandVersion()
@@ -151,7 +151,7 @@ func (c *Checker) checkRestart(n *sim.Node) bool {
 
 func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
 	if wrong := c.diffReceivedAgainstAPI(n); len(wrong) > 0 {
-		return invariant.Listed(n.Name(), "what the node has received is not what the API server has", wrong)
+		return invariant.ListFailure(n.Name(), "what the node has received is not what the API server has", wrong)
 	}
 	ops, err := n.DryRestart()
 	if err != nil {
@@ -161,7 +161,7 @@ func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
 	for i, op := range ops {
 		lines[i] = op.String()
 	}
-	return invariant.Listed(n.Name(), "a restart would write", lines)
+	return invariant.ListFailure(n.Name(), "a restart would write", lines)
 }
 
 // diffReceivedAgainstAPI returns the differences between the Pods and Namespaces that the simulator has recorded as

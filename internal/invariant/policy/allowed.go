@@ -82,7 +82,7 @@ func (c *Checker) egressCandidates(
 	}
 	a := c.cluster.View(n).Dial(reference.Client{Addr: own, Kind: reference.LocalPod}, dialled, f.Proto)
 	switch {
-	case c.world.Options().NoProxyAll && (!a.Known || (c.everOtherProxy[f.To] && !c.cluster.Calm(n))):
+	case c.world.Options().NoProxyAll && (!a.Known || (c.everOtherProxy[f.To] && !c.cluster.SettledAndConnected(n))):
 		// The agent ignores the Service, and a proxy on the host picks the endpoint.
 	case invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, f.To) || (a.Known && n.Idle()):
 		return []netpol.Connection{endpoint}
@@ -97,7 +97,7 @@ func (c *Checker) mayServe(n *sim.Node, t trials.Target) bool {
 			return true
 		}
 	}
-	return c.everExternal[t] && !c.cluster.Calm(n)
+	return c.everExternal[t] && !c.cluster.SettledAndConnected(n)
 }
 
 // externalPorts returns the ports of a Service on its external IPs and load-balancer IPs.
@@ -106,7 +106,7 @@ func externalPorts(svc *corev1.Service) (list []trials.Target) {
 	for _, in := range svc.Status.LoadBalancer.Ingress {
 		texts = append(texts, in.IP)
 	}
-	for _, a := range invariant.Addresses(texts) {
+	for _, a := range invariant.ParseAddresses(texts) {
 		for _, p := range svc.Spec.Ports {
 			at := netip.AddrPortFrom(a, uint16(p.Port))
 			list = append(list, trials.Target{At: at, Proto: kube.ProtocolNumber(p.Protocol)})
@@ -164,7 +164,7 @@ func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, cand
 
 // ArrivedRemotely checks that the policies s allow a probe that has arrived on settled real nodes, and reports the
 // outcome to j. s holds the policies in the API server, or is nil if none are enforced.
-func ArrivedRemotely(j *invariant.Judge, s *netpol.State, w netpol.Way, client string, r sim.Result) {
+func ArrivedRemotely(j *invariant.Judge, s *netpol.State, w netpol.Path, client string, r sim.Result) {
 	if s == nil || !r.Arrived || !r.To.IsValid() || r.To == w.Client.Addr {
 		return
 	}

@@ -15,9 +15,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// WayOf returns the path of f for policy evaluation: its client and the dialled address, but no endpoint.
-func WayOf(f sim.Flow) netpol.Way {
-	w := netpol.Way{Client: netpol.End{Addr: f.From.AddrTo(f.To), Pod: f.From.Pod},
+// PathOf returns the path of f for policy evaluation: its client and the dialled address, but no endpoint.
+func PathOf(f sim.Flow) netpol.Path {
+	w := netpol.Path{Client: netpol.End{Addr: f.From.AddrTo(f.To), Pod: f.From.Pod},
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}
 	if f.From.Node != nil {
 		w.ClientNode = f.From.Node.Name()
@@ -28,7 +28,7 @@ func WayOf(f sim.Flow) netpol.Way {
 // Denied checks the connection o, which a node's policies have dropped. One of the node's states must deny the
 // connection with the addresses that the node saw. If way is not nil, an ingress denial must also be correct for a
 // source address that the client should have had at that node.
-func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
+func (c *Checker) Denied(o *trials.Observation, way *netpol.Path) {
 	f := o.Flow
 	d := o.Result.Denied
 	denied := connectionOf(d.From, d.To, f.Proto)
@@ -63,7 +63,7 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 	}
 	if v.support == byState && way != nil && d.Direction == netpol.Ingress {
 		v.support = c.deniesClient(q.node, *way, d.To)
-		v.chained = (ServicesOn(&o.Journey) > 1 || invariant.Unroutable(d.From)) && c.mayHideClient(f)
+		v.chained = (CountServices(&o.Journey) > 1 || invariant.Unroutable(d.From)) && c.mayHideClient(f)
 	}
 	v.unmarked = q.FromNode && d.Direction == netpol.Ingress && !c.cluster.Trusted(q.node) &&
 		!c.cluster.Settled(q.node)
@@ -76,7 +76,7 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Way) {
 		failure := Failure(q.node, f, "is dropped, though every state that the node was told of allows it: "+d.String())
 		failure.Model = "netpol.State.Judge"
 		if found.support == byState && v.doubt == NoDoubt {
-			failure.Model = "netpol.Way.Ingress"
+			failure.Model = "netpol.Path.Ingress"
 		}
 		denyCheck.Decide(c.judge, v, failure)
 	}
@@ -93,8 +93,8 @@ func (c *Checker) mayHideClient(f sim.Flow) bool {
 	return !a.Known || a.HidesClient
 }
 
-// ServicesOn returns how many Services have chosen an endpoint for a request.
-func ServicesOn(path *journey.Journey) (count int) {
+// CountServices returns how many Services have chosen an endpoint for a request.
+func CountServices(path *journey.Journey) (count int) {
 	for _, t := range path.Translations {
 		if !invariant.Unroutable(t.To.Addr()) {
 			count++
@@ -105,7 +105,7 @@ func ServicesOn(path *journey.Journey) (count int) {
 
 // deniesClient returns the best support for an ingress denial by n, the node of endpoint, over all source addresses
 // that the client of w may have there.
-func (c *Checker) deniesClient(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) (best support) {
+func (c *Checker) deniesClient(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) (best support) {
 	w.Server.Addr = endpoint.Addr()
 	w.Port = endpoint.Port()
 	w.ServerNode = n.Name()
@@ -120,7 +120,7 @@ func (c *Checker) deniesClient(n *sim.Node, w netpol.Way, endpoint netip.AddrPor
 }
 
 // MayDeny reports whether the policies of a node may drop a connection to an endpoint.
-func (c *Checker) MayDeny(n *sim.Node, w netpol.Way, endpoint netip.AddrPort) bool {
+func (c *Checker) MayDeny(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) bool {
 	if w.Client.Pod != "" && w.ClientNode == n.Name() {
 		x := netpol.Connection{From: w.Client, To: netpol.End{Addr: endpoint.Addr()}, Port: endpoint.Port(),
 			Proto: w.Proto}

@@ -14,10 +14,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// Orphans checks that a container whose Pod was force-deleted accepts no new connection from the Pod client, if its
+// CheckOrphans checks that a container whose Pod was force-deleted accepts no new connection from the Pod client, if its
 // namespace has a NetworkPolicy (invariant 8). This also applies if a new Pod has the same name. A scenario cannot
 // address such a container, so Orphans pings all of them after each probe from a Pod.
-func (c *Checker) Orphans(client *sim.Source) {
+func (c *Checker) CheckOrphans(client *sim.Source) {
 	if !c.enforced || client.Pod == "" {
 		return
 	}
@@ -37,7 +37,7 @@ func (c *Checker) Orphans(client *sim.Source) {
 		c.trials.Peek(orphanRule, func(p trials.Prober) {
 			for _, a := range s.Addresses() {
 				var failure *invariant.Failure
-				if o, _ := p.Insist(trials.Ping(client, a)); o.Result.Backend == s.Pod {
+				if o, _ := p.SendWithRetry(trials.Ping(client, a)); o.Result.Backend == s.Pod {
 					failure = invariant.Failf(s.Node, "%s -> %s passes, though it is a container whose Pod is gone: %s",
 						client.Name, a, s.Pod)
 				}

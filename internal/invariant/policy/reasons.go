@@ -23,7 +23,7 @@ func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netp
 	}
 	s := l.state(n.Name())
 	causes := s.Causes(d, x)
-	if len(causes) == 0 || s.Judge(d, x).Blind || s.MayExceedBudget(d, x) {
+	if len(causes) == 0 || s.Judge(d, x).NeedsPeers || s.MayExceedBudget(d, x) {
 		c.judge.Skip(reasonRule, invariant.NoExpectation) // invariant 8 checks whether the drop itself is correct
 		return
 	}

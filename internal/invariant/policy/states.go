@@ -159,7 +159,7 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 				c.everExternal[t] = true
 			}
 			if _, otherProxy := svc.Labels["service.kubernetes.io/service-proxy-name"]; otherProxy {
-				for _, a := range invariant.Addresses(svc.Spec.ClusterIPs) {
+				for _, a := range invariant.ParseAddresses(svc.Spec.ClusterIPs) {
 					c.everOtherProxy[a] = true
 				}
 			}
@@ -180,7 +180,7 @@ func (c *Checker) recordObjectChange(h *stateHistory, kind, key string) {
 	case boundary.KindClusterNetworkPolicy:
 		u.before = history.Lookup(t.ClusterPolicies, key)
 	case boundary.KindPod, boundary.KindNamespace, boundary.KindNode:
-		u.before, _ = history.Current(t, boundary.ObjectEvent{Kind: kind, Key: key})
+		u.before, _ = history.ReplacedObject(t, boundary.ObjectEvent{Kind: kind, Key: key})
 	case boundary.KindPeerPod:
 		if l.peers == nil {
 			return
@@ -215,8 +215,10 @@ func (c *Checker) Domains(n *sim.Node, client netpol.End) []string {
 	return c.statesOf(n).currentLife().state(n.Name()).Domains(client)
 }
 
-// Awaited returns the policyKinds whose watches have not synced yet in the agent of n.
-func (c *Checker) Awaited(n *sim.Node) []string { return c.statesOf(n).currentLife().unsyncedKinds }
+// UnsyncedKinds returns the policyKinds whose watches have not synced yet in the agent of n.
+func (c *Checker) UnsyncedKinds(n *sim.Node) []string {
+	return c.statesOf(n).currentLife().unsyncedKinds
+}
 
 // EarlierStates returns the number of states, other than the latest, that n may still be enforcing.
 func (c *Checker) EarlierStates(n *sim.Node) (count int) {

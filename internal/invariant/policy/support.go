@@ -157,16 +157,16 @@ func (c *Checker) searchStates(q supportQuery, after int) supportResult {
 	seen := false
 	isolated := false
 	agrees := func(v netpol.Verdict) bool {
-		seen = seen || !v.Blind
-		isolated = isolated || (!v.Blind && !v.Open)
-		return !v.Blind && ((q.allow && v.Allow) || (!q.allow && v.Deny))
+		seen = seen || !v.NeedsPeers
+		isolated = isolated || (!v.NeedsPeers && !v.AllowedByDefault)
+		return !v.NeedsPeers && ((q.allow && v.Allow) || (!q.allow && v.Deny))
 	}
 	for i, l := range slices.Backward(h.lives) {
 		if len(l.unsyncedKinds) > 0 || (l.end != 0 && l.end <= after) {
 			continue
 		}
 		s := l.state(n.Name())
-		if i == len(h.lives)-1 && l.readReceived().Peers == nil && n.Idle() && s.Judge(d, x).Blind {
+		if i == len(h.lives)-1 && l.readReceived().Peers == nil && n.Idle() && s.Judge(d, x).NeedsPeers {
 			s.Peers = c.allPods() // the agent has decided that it does not need the Pods of other nodes
 		}
 		if found.newest == nil {

@@ -36,8 +36,8 @@ func (c *Checker) AtEffect(n *sim.Node, e effects.Entry) {
 	}
 }
 
-// AtStart checks the policies with a sample of connections from and to each Pod whose CNI ADD has just returned.
-func (c *Checker) AtStart() {
+// AtPodStart checks the policies with a sample of connections from and to each Pod whose CNI ADD has just returned.
+func (c *Checker) AtPodStart() {
 	c.starting = slices.DeleteFunc(c.starting, func(pod string) bool {
 		if c.world.PodRuns(pod) {
 			c.Try(trialsPerPod, func(s *sim.Source) bool { return s.Pod == pod })
@@ -91,18 +91,18 @@ func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 			f.SPort = o.Result.SPort
 			o, ok = p.Send(f)
 			if ok && o.Result.Verdict == sim.Drop && o.Result.Denied != nil {
-				c.Denied(&o, c.DirectWay(f))
+				c.Denied(&o, c.DirectPath(f))
 			}
 		}
 	})
 }
 
-// DirectWay returns the path of f if f goes from a Pod or a node directly to a Pod's address, and nil otherwise.
-func (c *Checker) DirectWay(f sim.Flow) *netpol.Way {
+// DirectPath returns the path of f if f goes from a Pod or a node directly to a Pod's address, and nil otherwise.
+func (c *Checker) DirectPath(f sim.Flow) *netpol.Path {
 	if f.From.Node == nil || c.cluster.PodAt(f.To) == "" {
 		return nil
 	}
-	way := WayOf(f)
+	way := PathOf(f)
 	return &way
 }
 
@@ -162,7 +162,7 @@ func (c *Checker) isWorthTrying(f sim.Flow) bool {
 		}
 		d := []netpol.Direction{netpol.Egress, netpol.Ingress}[i]
 		for _, l := range c.statesOf(n).lives {
-			if v := l.state(n.Name()).Judge(d, x); !v.Open || v.Blind {
+			if v := l.state(n.Name()).Judge(d, x); !v.AllowedByDefault || v.NeedsPeers {
 				return true
 			}
 		}

@@ -110,10 +110,10 @@ func (c *Checker) AtStep() []invariant.Result {
 		if e, ok := n.LastEffect(); ok {
 			c.Connections.AtEffect(e)
 			c.Policies.AtEffect(n, e)
-			c.Nodes.Healthy(n, false)
+			c.Nodes.CheckHealth(n, false)
 		}
 	}
-	c.Policies.AtStart()
+	c.Policies.AtPodStart()
 	return c.takeWithoutWant()
 }
 
@@ -186,14 +186,14 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 	if f.Bind.IsValid() || !f.To.IsValid() || f.From.NS == nil {
 		return nil
 	}
-	c.answers.Impersonates(f, r)
+	c.answers.CheckAgentPorts(f, r)
 	switch o := c.lastProbe(f, r); {
-	case f.HTTP || dns.MayBeAgents(f) || !c.world.CanPeek():
+	case f.HTTP || dns.ResemblesAgentFlow(f) || !c.world.CanPeek():
 	case c.worldVersion() != c.lastChecked:
 		c.Connections.ProbedTooEarly(o)
 	default:
 		c.Connections.Probed(o)
-		c.Policies.Orphans(f.From)
+		c.Policies.CheckOrphans(f.From)
 	}
 	return c.Judge.Take()
 }
@@ -224,6 +224,6 @@ func (c *Checker) RemoveContainers() { c.world.RemoveContainers() }
 
 // Empty implements node.Ender.
 func (c *Checker) Empty() []invariant.Result {
-	c.Nodes.Empty()
+	c.Nodes.CheckEmpty()
 	return c.takeWithoutWant()
 }

@@ -82,9 +82,9 @@ func (p Prober) Send(f sim.Flow) (Observation, bool) {
 	return Observation{Flow: f, Result: r, Journey: p.world.LastJourney()}, err == nil
 }
 
-// Insist is like Send, but retransmits if a switch has dropped the packet to resolve a tunnel neighbour. It retries
+// SendWithRetry is like Send, but retransmits if a switch has dropped the packet to resolve a tunnel neighbour. It retries
 // once for each switch and neighbour. A retry keeps the source port, because another port may lead to another endpoint.
-func (p Prober) Insist(f sim.Flow) (Observation, bool) {
+func (p Prober) SendWithRetry(f sim.Flow) (Observation, bool) {
 	type request struct {
 		node      string
 		neighbour netip.Addr
@@ -109,10 +109,10 @@ func (p Prober) Insist(f sim.Flow) (Observation, bool) {
 	return o, ok
 }
 
-// Refuse sends the datagram f from a client that responds to the reply with an ICMP error. delivered reports whether
+// SendAndRejectReply sends the datagram f from a client that responds to the reply with an ICMP error. delivered reports whether
 // the error reached the server, and o.Journey is the path of the error. ok is false if f could not be sent. Refuse
 // retries if a switch has dropped a packet to resolve a tunnel neighbour.
-func (p Prober) Refuse(f sim.Flow) (o Observation, delivered, ok bool) {
+func (p Prober) SendAndRejectReply(f sim.Flow) (o Observation, delivered, ok bool) {
 	const maxAttempts = 4 // the request, the reply and the error may each lack a tunnel neighbour
 	for retries := range maxAttempts {
 		r, arrived, err := p.world.Refused(f)
@@ -146,7 +146,7 @@ func (s *Sender) Retry(rule *invariant.Rule, o Observation) Observation {
 	f.SPort = 0
 	f.Patient = false
 	s.Peek(rule, func(p Prober) {
-		if again, ok := p.Insist(f); ok {
+		if again, ok := p.SendWithRetry(f); ok {
 			again.Flow = o.Flow
 			again.Retries++
 			o = again

@@ -6,8 +6,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// StandsIn reports whether svc is trusted as the default resolver in a cluster without the Service kube-dns. It must be
+// IsDefaultResolver reports whether svc is trusted as the default resolver in a cluster without the Service kube-dns. It must be
 // in kube-system, and be named coredns or have the label k8s-app=kube-dns.
-func StandsIn(svc *corev1.Service) bool {
+func IsDefaultResolver(svc *corev1.Service) bool {
 	return svc.Namespace == metav1.NamespaceSystem && (svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns")
 }

@@ -32,7 +32,7 @@ type Seams struct {
 	// Ping sends ICMP echo requests to node until it replies, for at most 200 ms.
 	Ping func(node string, done func(replied bool))
 	// Witness tests whether this node can reach its router, or an API server that does not run on a node.
-	Witness func(done func(Testimony))
+	Witness func(done func(UpstreamResult))
 	// Join tries to exchange the full gossip state with the agent on node.
 	Join func(node string)
 	// Warn tells the other agents that node did not reply to a ping, which makes them call Detector.Warned.
@@ -242,8 +242,8 @@ func (d *Detector) IsWatched(name string) bool { return d.watched[name] != nil }
 // IsIsolated reports whether this node has lost its network and has not resynchronised with another agent since.
 func (d *Detector) IsIsolated() bool { return d.network.needsResync }
 
-// Silent returns the sorted names of the suspected members, whose agents do not respond but which still count as alive.
-func (d *Detector) Silent() []string { return d.namesIn(suspected) }
+// Suspected returns the sorted names of the suspected members, whose agents do not respond but which still count as alive.
+func (d *Detector) Suspected() []string { return d.namesIn(suspected) }
 
 // Unattended returns the sorted names of the nodes that reply to pings, but whose agents have been unresponsive for
 // longer than the timeout.
@@ -270,9 +270,9 @@ func (d *Detector) Describe(e *boundary.MembersEvent) {
 // returns true for about targetPingers of the members, and always in a smaller cluster.
 func (d *Detector) IsMyTurn() bool { return d.seams.Random(max(d.seams.Sharing(), 1)) < targetPingers }
 
-// JoinByTurn tries to join the known peer name with probability 3/(peers+1), so that few agents try at once. The others
+// MaybeJoin tries to join the known peer name with probability 3/(peers+1), so that few agents try at once. The others
 // learn the result by gossip.
-func (d *Detector) JoinByTurn(name string) {
+func (d *Detector) MaybeJoin(name string) {
 	if _, known := d.peers[name]; known && d.seams.Random(len(d.peers)+1) <= targetJoiners {
 		d.seams.Join(name)
 	}
@@ -331,7 +331,7 @@ func (d *Detector) tick() {
 			continue
 		}
 		d.probe(m)
-		d.JoinByTurn(name) // the gossip library stops contacting a member that it considers dead
+		d.MaybeJoin(name) // the gossip library stops contacting a member that it considers dead
 		d.tickFor(m)
 	}
 }

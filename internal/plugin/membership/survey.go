@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// Testimony is the result of Seams.Witness, which probes this node's router and external API servers.
-type Testimony int
+// UpstreamResult is the result of Seams.Witness, which probes this node's router and external API servers.
+type UpstreamResult int
 
 // The results of probing the router and the API servers.
 const (
 	// NoWitness means that the node has no router or external API server to probe.
-	NoWitness Testimony = iota
+	NoWitness UpstreamResult = iota
 	// WitnessSilent means that no API server replied, and that the router is not known to reply to probes at all.
 	WitnessSilent
 	// RouterSilent means that not even the router replied, although it usually does.
@@ -97,7 +97,7 @@ func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
 		})
 	}
 	t.upstream = RouterSilent // assumed until the result arrives
-	d.seams.Witness(func(w Testimony) {
+	d.seams.Witness(func(w UpstreamResult) {
 		t.upstream = w
 		count()
 	})
@@ -107,7 +107,7 @@ func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
 type surveyTally struct {
 	sampled, replies, pending int
 	hasSuspect                bool
-	upstream                  Testimony
+	upstream                  UpstreamResult
 }
 
 // reachability classifies this node's connectivity from the replies so far.

@@ -89,11 +89,11 @@ func Cookie(kind uint64, name string) uint64 {
 	return kind<<56 | h.Sum64()&(1<<56-1)
 }
 
-// IsGuard reports whether cookie belongs to a guard, that is, to a unit for network policies.
-func IsGuard(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookiePolicy }
+// IsGuardCookie reports whether cookie belongs to a guard, that is, to a unit for network policies.
+func IsGuardCookie(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookiePolicy }
 
-// IsOfDomains reports whether cookie belongs to a PodDomains or Answers unit, which copy DNS replies to the agent.
-func IsOfDomains(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookieDomains }
+// IsDomainsCookie reports whether cookie belongs to a PodDomains or Answers unit, which copy DNS replies to the agent.
+func IsDomainsCookie(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookieDomains }
 
 // CookieOf returns the cookie of the flows of the unit name, or 0 if its kind has no cookie.
 func CookieOf(name string) uint64 {

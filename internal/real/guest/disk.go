@@ -68,9 +68,9 @@ func packDiskLinux(p packageSet, unpacked, to string) error {
 	return errors.Join(err, missing, os.Rename(filepath.Join(unpacked, moduleDir), filepath.Join(to, "modules")))
 }
 
-// Unpacked returns a cached directory with the extracted files of Debian packages from DiskSuite, and of their
+// UnpackPackages returns a cached directory with the extracted files of Debian packages from DiskSuite, and of their
 // dependencies. name names the cache entry, and packages is a comma-separated list. A download is reported to log.
-func Unpacked(name, packages string, log io.Writer) (string, error) {
+func UnpackPackages(name, packages string, log io.Writer) (string, error) {
 	set := packageSet{suite: DiskSuite, packages: packages}
 	dir, err := set.cached(name, log, func(_ packageSet, unpacked, to string) error {
 		return os.Rename(unpacked, filepath.Join(to, "root"))

@@ -70,19 +70,19 @@ var alternatives = [][2]string{
 
 const nft = "/usr/sbin/xtables-nft-multi"
 
-// Linuxes returns the supported Linux versions of guests.
-func Linuxes() []string { return slices.Sorted(maps.Keys(kernelsByVersion)) }
+// LinuxVersions returns the supported Linux versions of guests.
+func LinuxVersions() []string { return slices.Sorted(maps.Keys(kernelsByVersion)) }
 
-// OpenVSwitches returns the supported Open vSwitch versions of guests.
-func OpenVSwitches() []string { return slices.Sorted(maps.Keys(rootsByOVSVersion)) }
+// OpenVSwitchVersions returns the supported Open vSwitch versions of guests.
+func OpenVSwitchVersions() []string { return slices.Sorted(maps.Keys(rootsByOVSVersion)) }
 
 // Check returns an error if either version is not supported. The error names the command-line flag.
 func (s System) Check() error {
 	if _, ok := kernelsByVersion[s.Linux]; !ok {
-		return fmt.Errorf("--linux: found %q, allowed: %s", s.Linux, strings.Join(Linuxes(), ", "))
+		return fmt.Errorf("--linux: found %q, allowed: %s", s.Linux, strings.Join(LinuxVersions(), ", "))
 	}
 	if _, ok := rootsByOVSVersion[s.OpenVSwitch]; !ok {
-		return fmt.Errorf("--openvswitch: found %q, allowed: %s", s.OpenVSwitch, strings.Join(OpenVSwitches(), ", "))
+		return fmt.Errorf("--openvswitch: found %q, allowed: %s", s.OpenVSwitch, strings.Join(OpenVSwitchVersions(), ", "))
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ type packFunc func(p packageSet, unpacked, to string) error
 // cached returns the cache directory for p. On a cache miss it extracts the packages with mmdebstrap, and calls pack to
 // fill the directory from the extracted files.
 func (p packageSet) cached(name string, log io.Writer, pack packFunc) (string, error) {
-	return Cached(name, fmt.Sprint(p, alternatives), func(work, dest string) error {
+	return CachedDir(name, fmt.Sprint(p, alternatives), func(work, dest string) error {
 		for _, tool := range [][2]string{{"mmdebstrap", "mmdebstrap"}, {"depmod", "kmod"}, {"xz", "xz-utils"}} {
 			if _, err := findProgram(tool[0], tool[1]); err != nil {
 				return err
@@ -131,10 +131,10 @@ func (p packageSet) cached(name string, log io.Writer, pack packFunc) (string, e
 	})
 }
 
-// Cached returns the cache directory whose name consists of name and a hash of recipe. If the directory does not exist,
+// CachedDir returns the cache directory whose name consists of name and a hash of recipe. If the directory does not exist,
 // it calls fill, which must write the contents into dest and may use work for temporary files. It then renames dest
 // into place, so a cache directory is never incomplete.
-func Cached(name, recipe string, fill func(work, dest string) error) (string, error) {
+func CachedDir(name, recipe string, fill func(work, dest string) error) (string, error) {
 	cache, err := cacheDir()
 	if err != nil {
 		return "", err

@@ -57,9 +57,9 @@ func record[T any](c *Changes, updates <-chan T) {
 	}
 }
 
-// Disturbed reports whether a recorded change may have dropped a packet that was in flight between from and to. Changes
+// MayHaveDropped reports whether a recorded change may have dropped a packet that was in flight between from and to. Changes
 // up to switchDelay before from also count.
-func (c *Changes) Disturbed(from, to time.Time) bool {
+func (c *Changes) MayHaveDropped(from, to time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	first, _ := slices.BinarySearchFunc(c.times, from.Add(-switchDelay), time.Time.Compare)

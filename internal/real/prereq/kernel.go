@@ -43,12 +43,12 @@ const addVeth = "ip link add veth0 type veth peer name veth1"
 // MissingFeatures returns the features that every node needs, and that the kernel lacks.
 func MissingFeatures() []Missing {
 	if err := tryInNamespace(nil); err != nil {
-		return []Missing{{What: "network namespaces: " + err.Error()}}
+		return []Missing{{Description: "network namespaces: " + err.Error()}}
 	}
 	var missing []Missing
 	for _, f := range requiredFeatures {
 		if err := f.Probe(); err != nil {
-			missing = append(missing, Missing{What: fmt.Sprintf("a kernel with %s: %v", f.Name, err)})
+			missing = append(missing, Missing{Description: fmt.Sprintf("a kernel with %s: %v", f.Name, err)})
 		}
 	}
 	return missing

@@ -16,8 +16,8 @@ import (
 
 // Missing is a requirement that the machine does not meet.
 type Missing struct {
-	// What describes the requirement, and any error or version that the check found.
-	What string
+	// Description describes the requirement, and any error or version that the check found.
+	Description string
 	// Package is the Debian package that provides it, or "" if installing a package would not help.
 	Package string
 }
@@ -66,7 +66,7 @@ func MissingSoftware(cniPath string) []Missing {
 	var missing []Missing
 	for _, p := range slices.Concat(NodePrograms, testPrograms) {
 		if _, err := exec.LookPath(p.Name); err != nil {
-			missing = append(missing, Missing{What: "the program " + p.Name, Package: p.Package})
+			missing = append(missing, Missing{Description: "the program " + p.Name, Package: p.Package})
 		}
 	}
 	return slices.Concat(missing, missingOVS(), missingPlugins(filepath.SplitList(cniPath)))
@@ -74,14 +74,14 @@ func MissingSoftware(cniPath string) []Missing {
 
 func missingOVS() []Missing {
 	if err := vswitchd.Available(); err != nil {
-		return []Missing{{What: "Open vSwitch: " + err.Error(), Package: ovsPackage}}
+		return []Missing{{Description: "Open vSwitch: " + err.Error(), Package: ovsPackage}}
 	}
 	version, err := vswitchd.Version()
 	if err == nil && version.Before(minOVSMajor, minOVSMinor) {
 		err = fmt.Errorf("found %d.%d", version.Major, version.Minor)
 	}
 	if err != nil {
-		return []Missing{{What: fmt.Sprintf("Open vSwitch %d.%d or later: %v", minOVSMajor, minOVSMinor, err)}}
+		return []Missing{{Description: fmt.Sprintf("Open vSwitch %d.%d or later: %v", minOVSMajor, minOVSMinor, err)}}
 	}
 	return nil
 }
@@ -101,5 +101,5 @@ func missingPlugins(dirs []string) []Missing {
 		return nil
 	}
 	what := fmt.Sprintf("the CNI plugins %s, in one of %s", strings.Join(absent, ", "), strings.Join(dirs, ", "))
-	return []Missing{{What: what, Package: "containernetworking-plugins"}}
+	return []Missing{{Description: what, Package: "containernetworking-plugins"}}
 }

@@ -23,22 +23,22 @@ const (
 // Stall is a period in which the machine was too overloaded to run programs promptly.
 type Stall struct {
 	From, To time.Time
-	// Queue is the lowest number of runnable threads sampled during the stall. It is 0 if the stall was detected by a
+	// RunQueue is the lowest number of runnable threads sampled during the stall. It is 0 if the stall was detected by a
 	// late timer instead.
-	Queue int
+	RunQueue int
 }
 
 func (s Stall) String() string {
 	at := s.From.Format("15:04:05.0")
 	length := s.To.Sub(s.From).Round(10 * time.Millisecond)
-	if s.Queue == 0 {
+	if s.RunQueue == 0 {
 		return fmt.Sprintf("at %s, a control timer fired %s late", at, length)
 	}
-	return fmt.Sprintf("at %s, %d or more threads wanted a processor for %s", at, s.Queue, length)
+	return fmt.Sprintf("at %s, %d or more threads wanted a processor for %s", at, s.RunQueue, length)
 }
 
-// Control monitors the machine's load and records stalls, so that a test failure can be attributed to overload.
-type Control struct {
+// Monitor monitors the machine's load and records stalls, so that a test failure can be attributed to overload.
+type Monitor struct {
 	processors int
 	recent     []sample
 
@@ -52,9 +52,9 @@ type sample struct {
 	runnable int
 }
 
-// StartControl returns a monitor that samples the load in the background until ctx is cancelled.
-func StartControl(ctx context.Context) *Control {
-	c := &Control{processors: processors()}
+// StartMonitor returns a monitor that samples the load in the background until ctx is cancelled.
+func StartMonitor(ctx context.Context) *Monitor {
+	c := &Monitor{processors: processors()}
 	go func() {
 		for ; ctx.Err() == nil; time.Sleep(sampleInterval) { // observe measures how late this sleep returns
 			c.observe(sample{time.Now(), runnable()})
@@ -64,7 +64,7 @@ func StartControl(ctx context.Context) *Control {
 }
 
 // observe adds the sample b, and records a stall if b is late or the run queue has stayed too long.
-func (c *Control) observe(b sample) {
+func (c *Monitor) observe(b sample) {
 	if n := len(c.recent); n > 0 {
 		if due := c.recent[n-1].at.Add(sampleInterval); b.at.Sub(due) >= maxTimerDelay {
 			c.add(Stall{From: due, To: b.at})
@@ -73,19 +73,19 @@ func (c *Control) observe(b sample) {
 	c.recent = append(c.recent[max(0, len(c.recent)+1-runQueueSamples):], b)
 	least := slices.MinFunc(c.recent, func(a, b sample) int { return a.runnable - b.runnable }).runnable
 	if len(c.recent) == runQueueSamples && least > maxRunQueue*c.processors {
-		c.add(Stall{From: c.recent[0].at, To: b.at, Queue: least})
+		c.add(Stall{From: c.recent[0].at, To: b.at, RunQueue: least})
 		c.recent = []sample{b}
 	}
 }
 
-func (c *Control) add(s Stall) {
+func (c *Monitor) add(s Stall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stalls = append(c.stalls, s)
 }
 
 // During returns the recorded stalls that overlap the period between from and to.
-func (c *Control) During(from, to time.Time) (stalls []Stall) {
+func (c *Monitor) During(from, to time.Time) (stalls []Stall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.stalls {

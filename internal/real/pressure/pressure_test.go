@@ -19,7 +19,7 @@ func TestNicedProgramsLeaveTimeToSpare(t *testing.T) {
 
 func TestOnlyStallsAreRecorded(t *testing.T) {
 	g := NewWithT(t)
-	c := &Control{processors: 2}
+	c := &Monitor{processors: 2}
 	start := time.Unix(1000, 0)
 	now := start
 	beats := func(n int, every time.Duration, runnable int) {

@@ -10,10 +10,10 @@ import (
 // niceDecrement is the amount subtracted from the nice value to raise the priority. ovs-ctl also uses nice -10.
 const niceDecrement = 10
 
-// Urgently calls start on a thread with a raised scheduling priority, which child processes inherit. Use it for
+// WithHighPriority calls start on a thread with a raised scheduling priority, which child processes inherit. Use it for
 // programs that forward packets, so that they are not starved while other tests start up. Without root, it calls start
 // at the current priority.
-func Urgently(start func() error) error {
+func WithHighPriority(start func() error) error {
 	runtime.LockOSThread() // in Linux, each thread has its own nice value
 	defer runtime.UnlockOSThread()
 	priority, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0)

@@ -17,17 +17,17 @@ import (
 // Names lists the file names of the binaries.
 var Names = []string{"towtank-agent", "towtank-agent-faults", "towtank-controller", "towtank-cni", "towtank-peer"}
 
-// Variable is the environment variable that names the directory of the binaries. It is for callers that are not
+// DirVariable is the environment variable that names the directory of the binaries. It is for callers that are not
 // installed in that directory, such as tests.
-const Variable = "TOWTANK_PROGRAMS"
+const DirVariable = "TOWTANK_PROGRAMS"
 
 // Dir returns the directory that contains all binaries in Names. It uses the directory in the environment variable if
 // that is set, and otherwise the directory of the running executable. If the binaries are not next to the executable,
 // it builds them from the source tree, once per process.
 var Dir = sync.OnceValues(func() (string, error) {
-	if dir := os.Getenv(Variable); dir != "" {
+	if dir := os.Getenv(DirVariable); dir != "" {
 		if !hasAllPrograms(dir) {
-			return "", fmt.Errorf("%s=%s: %s are not all there", Variable, dir, strings.Join(Names, ", "))
+			return "", fmt.Errorf("%s=%s: %s are not all there", DirVariable, dir, strings.Join(Names, ", "))
 		}
 		return dir, nil
 	}

@@ -53,9 +53,9 @@ func (n *Nodes) inspectCluster(ctx context.Context) ([]string, error) {
 	n.StandsIn = kube.Following{Now: time.Now, Scheduler: !scheduler, Controllers: !account && !manager,
 		Schedules: n.shouldSchedule, Holds: n.shouldHoldPod}
 	switch {
-	case n.options.Beside && !n.options.Own: // a cluster that was scaled to zero will have real nodes again
+	case n.options.Beside && !n.options.OwnsControlPlane: // a cluster that was scaled to zero will have real nodes again
 		n.cluster = sharedCluster
-	case !n.options.Own:
+	case !n.options.OwnsControlPlane:
 		n.cluster = borrowedCluster
 	}
 	if n.cluster == sharedCluster && (n.options.Volumes || n.options.LoadBalancers) {

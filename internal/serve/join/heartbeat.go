@@ -100,7 +100,7 @@ func (n *Nodes) reportEvents(ctx context.Context) {
 	every(ctx, time.Second, func() {
 		n.mu.Lock()
 		events := n.world.Kube.AllEvents()
-		if n.options.Endless {
+		if n.options.LongRunning {
 			n.world.Forget()
 		}
 		n.mu.Unlock()

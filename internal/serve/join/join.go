@@ -43,14 +43,14 @@ type Options struct {
 	Seed     uint64
 	// Beside allows joining a cluster that has real nodes.
 	Beside bool
-	// Own is set if package controlplane runs the API server.
-	Own bool
+	// OwnsControlPlane is set if package controlplane runs the API server.
+	OwnsControlPlane bool
 	// Volumes binds PersistentVolumeClaims to simulated volumes. LoadBalancers assigns addresses to Services of type
 	// LoadBalancer.
 	Volumes, LoadBalancers bool
-	// Endless is for a long-running, interactive cluster rather than a test. Pods start and terminate in real time, and
+	// LongRunning is for a long-running, interactive cluster rather than a test. Pods start and terminate in real time, and
 	// the history that only assertions read is dropped, so that memory does not grow.
-	Endless bool
+	LongRunning bool
 	// Strict keeps a Pod from starting while a Secret or a ConfigMap that it needs is missing.
 	Strict bool
 	// Observer, if not nil, receives the result of each step that runs in Nodes.Live.
@@ -212,7 +212,7 @@ func (n *Nodes) createWorld(settings []string) error {
 			n.world = w
 			w.OwnPodsOnly = true
 			w.Kube.Follow(n.StandsIn)
-			if n.options.Endless {
+			if n.options.LongRunning {
 				w.PodsInRealTime()
 			}
 		},

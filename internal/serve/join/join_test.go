@@ -29,7 +29,9 @@ type fixture struct {
 	t     *testing.T
 }
 
-func joinFake(t *testing.T) *fixture { return joinWith(t, Options{Own: true, Endless: true}) }
+func joinFake(t *testing.T) *fixture {
+	return joinWith(t, Options{OwnsControlPlane: true, LongRunning: true})
+}
 
 func joinWith(t *testing.T, o Options) *fixture {
 	o.Nodes = []string{"n1", "n2"}
@@ -177,7 +179,7 @@ func TestSyncReportsARejectedWrite(t *testing.T) {
 func TestThePluginWritesNothingBesideRealNodes(t *testing.T) {
 	const pools = "/apis/crd.antrea.io/v1beta1/externalippools"
 	for beside, status := range map[bool]string{false: "map[total:2]", true: "<nil>"} {
-		j := joinWith(t, Options{Own: !beside, Beside: beside})
+		j := joinWith(t, Options{OwnsControlPlane: !beside, Beside: beside})
 		j.must(t, "POST", pools, `{"apiVersion":"crd.antrea.io/v1beta1","kind":"ExternalIPPool","metadata":{"name":"p"},
 			"spec":{"nodeSelector":{},"ipRanges":[{"start":"172.18.0.50","end":"172.18.0.51"}]}}`)
 		j.sync()
@@ -232,7 +234,7 @@ func TestMissingSecret(t *testing.T) {
 	t.Parallel() // it waits for the kubelet's retries
 	const secrets, events = "/api/v1/namespaces/default/secrets", "/api/v1/namespaces/default/events"
 	for strict, phase := range map[bool]string{false: "Running", true: "<nil>"} {
-		j := joinWith(t, Options{Own: true, Endless: true, Strict: strict})
+		j := joinWith(t, Options{OwnsControlPlane: true, LongRunning: true, Strict: strict})
 		j.must(t, "POST", pods, `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"nodeName":"n1",
 			"volumes":[{"name":"v","configMap":{"name":"absent","optional":true}}],"containers":[{"name":"c",
 			"env":[{"name":"P","valueFrom":{"secretKeyRef":{"name":"db","key":"password"}}}]}]}}`)

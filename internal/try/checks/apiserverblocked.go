@@ -17,12 +17,12 @@ var apiServerBlocked = &Check{
 			return
 		}
 		for _, w := range p.Tested() {
-			bound := w.Clients[0].Input.Bound
+			bound := w.Clients[0].Input.HasRoleBinding
 			o := api.Of(w.Client)
 			if blocking := facts.Blockers(o.Why(w.Client)); bound && o.Verdict() == facts.Blocked && len(blocking) > 0 {
 				p.ReportFor(w, blocking[0],
 					"the API server is cut off for workloads whose service accounts have a role: ",
-					". It is blocked by "+lists.Some(blocking))
+					". It is blocked by "+lists.Summarize(blocking))
 			}
 		}
 	},

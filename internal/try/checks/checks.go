@@ -69,7 +69,7 @@ func IsListed(f finding.Finding) bool {
 func CanTurnOff(id string) error {
 	switch c := checksByID()[id]; {
 	case c == nil:
-		hint := spelling.Hint(id, lists.Sorted(checksByID()))
+		hint := spelling.Hint(id, lists.SortedKeys(checksByID()))
 		return fmt.Errorf("found %.60q, allowed: the ID of a check%s", id, hint)
 	case c.Level == finding.Error:
 		return fmt.Errorf("found %s, which is an error, allowed: the ID of a warning or a note", id)
@@ -129,7 +129,7 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 		seen[id], f.Old = true, old[f.ID()] && !f.NotChecked
 		// If the workload's probes used known ports in the earlier version, the author probably changed a port and
 		// forgot the probe, so the note becomes a warning.
-		if f.Check == finding.UndeclaredProbe && !f.Old && earlier.Plan.Workload(f.Object).Probed != nil {
+		if f.Check == finding.UndeclaredProbe && !f.Old && earlier.Plan.Workload(f.Object).ProbedPorts != nil {
 			f.Level = finding.Warning
 		}
 		if f.Wording == nil {
@@ -145,7 +145,7 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 	}
 	for i := range out {
 		if f := &out[i]; f.Wording != nil {
-			f.Text = plain.Line(f.Wording(lists.Some(f.Others)))
+			f.Text = plain.Line(f.Wording(lists.Summarize(f.Others)))
 		}
 	}
 	return out

@@ -46,7 +46,7 @@ var configuredBlocked = &Check{
 				by = "which " + blocking[0] + " blocks"
 			}
 			target := configuredTarget(n)
-			p.Report(n.Of, n.Field, target, "%s is configured to dial %s (%s), %s", n.From.ID, target, n.Source, by)
+			p.Report(n.WorkloadID, n.Field, target, "%s is configured to dial %s (%s), %s", n.From.ID, target, n.Source, by)
 		}
 	},
 }
@@ -60,7 +60,7 @@ func reportBlockedHosts(p *Pass) {
 	}
 	workloads := p.ByObject()
 	for _, n := range p.Plan.Hosts {
-		w := workloads[n.Of]
+		w := workloads[n.WorkloadID]
 		isDialled := func(other facts.Need) bool { return other.Need == n }
 		if w == nil || w.Rank() > 0 || n.Port == 0 || !p.IsOutsideName(n.Host) || p.Plan.ServedNames[n.Host] != "" ||
 			slices.ContainsFunc(p.Needs, isDialled) {
@@ -77,10 +77,10 @@ func reportBlockedHosts(p *Pass) {
 		}
 		var blocking []string
 		for _, q := range from.Policies(policy.Egress) {
-			blocking = lists.Union(blocking, p.GivenAs(q.ID))
+			blocking = lists.Union(blocking, p.InputID(q.ID))
 		}
 		name := fmt.Sprint(n.Host, ":", n.Port)
-		p.Report(n.Of, n.Field, name, "%s is configured to dial %s (%s), which is blocked by %s", w.ID, name, n.Source,
+		p.Report(n.WorkloadID, n.Field, name, "%s is configured to dial %s (%s), which is blocked by %s", w.ID, name, n.Source,
 			strings.Join(blocking, " and "))
 	}
 }

@@ -11,7 +11,7 @@ var configuredPortMissing = &Check{
 		for _, n := range p.Needs {
 			if n.To != nil && n.Port != 0 && len(n.Lines) == 0 && len(n.To.Lines) > 0 && !n.To.IsNameOnly() {
 				target := configuredTarget(n)
-				p.Report(n.Of, n.Field, target, "%s is configured to dial %s (%s), but %s has no such port",
+				p.Report(n.WorkloadID, n.Field, target, "%s is configured to dial %s (%s), but %s has no such port",
 					n.From.ID, target, n.Source, n.To.ID)
 			}
 		}

@@ -16,8 +16,8 @@ var domainInHostAliases = &Check{
 		}
 		for _, w := range p.Tested() {
 			pinned := w.Clients[0].Input.HostAliases
-			for _, host := range lists.Sorted(pinned) {
-				if p.AllowedName(host).Has(w.Clients[0].Index) {
+			for _, host := range lists.SortedKeys(pinned) {
+				if p.PodsWithRuleFor(host).Has(w.Clients[0].Index) {
 					p.Report(w.ID, "", host,
 						"%s has %s in its hostAliases, so it does not look up the name, and rules with "+
 							"domainNames do not allow it. Allow %s with networks", w.ID, host, pinned[host][0])

@@ -23,7 +23,7 @@ var domainNeverMatches = &Check{
 		if p.Plan == nil || len(p.ToDomains) == 0 {
 			return
 		}
-		isAllowed := func(svc *corev1.Service) bool { return !p.AllowedName(p.FullName(svc)).Empty() }
+		isAllowed := func(svc *corev1.Service) bool { return !p.PodsWithRuleFor(p.FullName(svc)).Empty() }
 		unnamed := slices.DeleteFunc(p.Aliases(), isAllowed)
 		for _, x := range p.ToDomains {
 			report := func(key, format string, a ...any) {
@@ -40,7 +40,7 @@ var domainNeverMatches = &Check{
 				}
 			}
 			for _, svc := range unnamed {
-				if target := dns.Key(svc.Spec.ExternalName); x.HasDomain(target) && p.Tried(svc.Namespace) {
+				if target := dns.Key(svc.Spec.ExternalName); x.HasDomain(target) && p.TestsNamespace(svc.Namespace) {
 					report(model.Key(svc),
 						"the rule allows %s, but not its alias, Service %s. For clients of the Service, "+
 							"add %s", target, model.Key(svc), p.FullName(svc))

@@ -16,7 +16,7 @@ var egressNeverApplies = &Check{
 	Doc:    "An Egress selects no Pod, or one of its destinations can match no packet.",
 	Remedy: "Correct appliedTo or to. Until then, these connections leave with another address.",
 	Run: func(p *Pass) {
-		for _, e := range p.Exits {
+		for _, e := range p.Egresses {
 			id, ips := "Egress "+e.Name, model.Addresses(e.IPs())
 			selected := func(pod *model.Pod) bool { return e.Pods.Has(pod.Index) }
 			if p.Namespace == "" && !slices.ContainsFunc(p.EveryPod, selected) {

@@ -14,7 +14,7 @@ var enginesDisagree = &Check{
 		if len(p.Disagreements) > 0 {
 			p.Report("", "", "",
 				"the simulated switches and the computed policies disagree about %s. This is a bug in "+
-					"Towtank", lists.Some(p.Disagreements))
+					"Towtank", lists.Summarize(p.Disagreements))
 		}
 	},
 }

@@ -19,7 +19,7 @@ var headlessPort = &Check{
 	Doc:    "A headless Service has a port that none of its Pods declares.",
 	Remedy: "Correct the targetPort, or declare the port in the container.",
 	Run: func(p *Pass) {
-		for _, name := range lists.Sorted(p.ServiceAt) {
+		for _, name := range lists.SortedKeys(p.ServiceAt) {
 			svc := p.ServiceAt[name]
 			if svc.Spec.ClusterIP != corev1.ClusterIPNone || len(svc.Spec.Selector) == 0 || len(svc.Lines) == 0 {
 				continue

@@ -25,7 +25,7 @@ func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bo
 		}
 	}
 	p.check = ignoreUnused
-	for _, object := range lists.Sorted(ignored) {
+	for _, object := range lists.SortedKeys(ignored) {
 		for _, id := range ignored[object] {
 			const field = "metadata.annotations"
 			isAcceptableError := checksByID()[id] != nil && checksByID()[id].Acceptable

@@ -27,7 +27,7 @@ var monitorFindsNothing = &Check{
 			// Charts list optional ports, so a monitor is wrong only if it finds none of them.
 			if targets != nil && m.Ports != nil && len(ports) == 0 {
 				p.Report(m.ID, "spec", "port", "%s names the port %s, and %s has no port of that name", m.ID,
-					lists.Some(m.Ports), lists.Some(targets))
+					lists.Summarize(m.Ports), lists.Summarize(targets))
 			}
 		}
 	},
@@ -68,13 +68,13 @@ func (p *Pass) monitors() []plan.Monitor {
 	if p.Plan == nil {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(p.Plan.Monitors), func(m plan.Monitor) bool { return !p.Tried(m.Namespace) })
+	return slices.DeleteFunc(slices.Clone(p.Plan.Monitors), func(m plan.Monitor) bool { return !p.TestsNamespace(m.Namespace) })
 }
 
 // monitorTargets returns the IDs of the Services or workloads that m selects. For each of their ports that m names, it
 // also returns the endpoints of that port.
 func (p *Pass) monitorTargets(m plan.Monitor) (targets []string, ports [][]model.Destination) {
-	for _, name := range lists.Sorted(p.ServiceAt) {
+	for _, name := range lists.SortedKeys(p.ServiceAt) {
 		if svc := p.ServiceAt[name]; m.Selects(kube.KindService, svc.Namespace, svc.Labels) {
 			targets = append(targets, svc.ID)
 			for _, sp := range svc.Ports {

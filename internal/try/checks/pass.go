@@ -28,7 +28,7 @@ type Pass struct {
 func (p *Pass) Report(object, field, key, format string, a ...any) {
 	p.findings = append(p.findings, finding.Finding{
 		Check:  p.check.ID,
-		Object: p.GivenAs(object),
+		Object: p.InputID(object),
 		Field:  field,
 		Key:    key,
 		Text:   plain.Line(fmt.Sprintf(format, a...)),
@@ -40,7 +40,7 @@ func (p *Pass) Report(object, field, key, format string, a ...any) {
 func (p *Pass) ReportFor(w *model.Workload, object, before, after string) {
 	p.findings = append(p.findings, finding.Finding{
 		Check:   p.check.ID,
-		Object:  p.GivenAs(object),
+		Object:  p.InputID(object),
 		Others:  []string{w.ID},
 		Wording: func(workloads string) string { return before + workloads + after },
 	})
@@ -64,10 +64,10 @@ func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 	}
 	if p.policyMistakes == nil {
 		var served []netpol.ServicePort
-		for _, name := range lists.Sorted(p.ServiceAt) {
+		for _, name := range lists.SortedKeys(p.ServiceAt) {
 			for _, sp := range p.ServiceAt[name].Ports {
 				for _, b := range sp.Backends() {
-					if pod := b.Of.Pods[0]; pod.View != nil && p.Tried(sp.Namespace) {
+					if pod := b.Of.Pods[0]; pod.View != nil && p.TestsNamespace(sp.Namespace) {
 						served = append(served,
 							netpol.ServicePort{Service: sp.ID, Port: sp.Port, Pod: pod.Pod, Target: b.Port.First})
 					}
@@ -77,7 +77,7 @@ func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 		p.policyMistakes = new(p.Policies.Mistakes(p.Namespace, served))
 	}
 	for _, m := range *p.policyMistakes {
-		isOperated := kind == netpol.MatchesNothing && p.Plan != nil && p.Plan.SelectsOperated[m.Policy+" "+m.Field]
+		isOperated := kind == netpol.MatchesNothing && p.Plan != nil && p.Plan.OperatorSelectors[m.Policy+" "+m.Field]
 		if m.Kind == kind && !isOperated {
 			p.Report(m.Policy, m.Field, m.Value, "%s: %s: %s", m.Policy, m.Field, m.Text)
 			if kind == netpol.MatchesNothing && p.selectsAbsentNamespace(m) {

@@ -16,11 +16,11 @@ var portClosed = &Check{
 	Doc:    "Policies admit no client on the port to which a Service leads.",
 	Remedy: "Add a rule for the port and its protocol, or remove the port from the Service.",
 	Run: func(p *Pass) {
-		for _, name := range lists.Sorted(p.ServiceAt) {
+		for _, name := range lists.SortedKeys(p.ServiceAt) {
 			for _, sp := range p.ServiceAt[name].Ports {
 				to := sp.Destinations()
 				isOpen := func(d model.Destination) bool { return policiesClosing(d) == nil }
-				if !p.Tried(sp.Namespace) || len(to) == 0 || slices.ContainsFunc(to, isOpen) {
+				if !p.TestsNamespace(sp.Namespace) || len(to) == 0 || slices.ContainsFunc(to, isOpen) {
 					continue
 				}
 				by := policiesClosing(to[0])
@@ -34,7 +34,7 @@ var portClosed = &Check{
 					continue
 				}
 				p.Report(sp.ID, fmt.Sprintf("spec.ports[%d]", sp.Index), port, "no client can use port %s of %s: "+
-					"its Pods are selected by %s, and no rule admits %d/%s", port, sp.ID, lists.Some(by), to[0].Port,
+					"its Pods are selected by %s, and no rule admits %d/%s", port, sp.ID, lists.Summarize(by), to[0].Port,
 					to[0].Protocol)
 			}
 		}

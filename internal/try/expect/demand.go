@@ -12,10 +12,10 @@ import (
 // that it matches, but requires only those that exist according to the input, or that it names explicitly. This file
 // decides which connections are required.
 
-// Judges reports whether the outcomes of l, a target port that e matches, can make e fail. An "allow" without a port
+// CanFailAt reports whether the outcomes of l, a target port that e matches, can make e fail. An "allow" without a port
 // requires only the declared ports. An "allow" with a range requires the whole range, at each workload that uses any
 // port in it.
-func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
+func (e *Expectation) CanFailAt(f *facts.Facts, l *facts.Line) bool {
 	w := l.Workload
 	if e.Verb != Allow {
 		return true
@@ -38,13 +38,13 @@ func (e *Expectation) Judges(f *facts.Facts, l *facts.Line) bool {
 	})
 }
 
-// Demands reports whether the "allow" expectation e, which matches the given client, requires that client's connections
+// Requires reports whether the "allow" expectation e, which matches the given client, requires that client's connections
 // to l to work, rather than merely accepting them.
-func (e *Expectation) Demands(f *facts.Facts, from *model.Client, l *facts.Line) bool {
+func (e *Expectation) Requires(f *facts.Facts, from *model.Client, l *facts.Line) bool {
 	switch {
 	case e.From.Name == from.ID:
 		return true
-	case from.Kind == model.FromRouted && e.From.Names(from.ID):
+	case from.Kind == model.FromRouted && e.From.MatchesName(from.ID):
 		return false // the wildcard is meant for Pods
 	case from.Kind == model.FromRouted:
 		// Routes to Pod IPs are unusual. They are assumed to exist if an ingress rule names a network, and the workload
@@ -60,7 +60,7 @@ func (e *Expectation) Demands(f *facts.Facts, from *model.Client, l *facts.Line)
 // requiresWorkload reports whether an "allow" expectation whose pattern p matches w requires the connections of w to
 // work. Real workloads are always required, but assumed Pods only if p matches them by name.
 func (p Pattern) requiresWorkload(w *model.Workload) bool {
-	return w.Assumed == nil || p.Name == w.Name || (p.Lists(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled))
+	return w.Assumed == nil || p.Name == w.Name || (p.MatchesWorkloadName(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled))
 }
 
 // requiresRegion is like requiresWorkload for the region r, which may be nil. A sampled file does not require a region

@@ -161,7 +161,7 @@ func (x *Expectations) parseLine(number int, text string) error {
 				return err
 			case i == 0 && p.Port.Protocol != "":
 				return fmt.Errorf("found the client %q, allowed: a port only after a target", p)
-			case i == 1 && hasSources && (word != string(Allow) || p.Exits() == nil):
+			case i == 1 && hasSources && (word != string(Allow) || p.OutsideNetworks() == nil):
 				return fmt.Errorf("found as after %s %s, allowed: only in an allow line for outside or a network",
 					word, p)
 			case i == 0 && p.Domain != "":

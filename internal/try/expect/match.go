@@ -18,49 +18,49 @@ import (
 	"towtank/sim/dns"
 )
 
-// Names reports whether p.Name, which may have wildcards, matches name.
-func (p Pattern) Names(name string) bool {
+// MatchesName reports whether p.Name, which may have wildcards, matches name.
+func (p Pattern) MatchesName(name string) bool {
 	matches, _ := path.Match(p.Name, name) // the name was checked when it was read
 	return matches
 }
 
-// IsWorkload reports whether p matches w. A pattern such as "shop/*" also matches the assumed and absent Pods of that
+// MatchesWorkload reports whether p matches w. A pattern such as "shop/*" also matches the assumed and absent Pods of that
 // namespace.
-func (p Pattern) IsWorkload(w *model.Workload) bool {
-	return p.Lists(w) || ((w.IsAbsent() || !p.sampled) && p.coversNamespace(w.Joins()))
+func (p Pattern) MatchesWorkload(w *model.Workload) bool {
+	return p.MatchesWorkloadName(w) || ((w.IsAbsent() || !p.sampled) && p.coversNamespace(w.WildcardNamespace()))
 }
 
-// Lists reports whether p matches the name of w, as opposed to matching w only as a member of a namespace.
-func (p Pattern) Lists(w *model.Workload) bool {
+// MatchesWorkloadName reports whether p matches the name of w, as opposed to matching w only as a member of a namespace.
+func (p Pattern) MatchesWorkloadName(w *model.Workload) bool {
 	if p.Name == model.DNSID {
 		return w.IsDNS() && !w.IsAbsent() && !w.IsIdle()
 	}
-	return p.Name == model.Anything || p.Names(w.Name)
+	return p.Name == model.Anything || p.MatchesName(w.Name)
 }
 
 // coversNamespace reports whether p ends in "/*" and matches namespace.
 func (p Pattern) coversNamespace(namespace string) bool {
 	const all = "/" + model.Anything
-	return namespace != "" && strings.HasSuffix(p.Name, all) && p.Names(namespace+all)
+	return namespace != "" && strings.HasSuffix(p.Name, all) && p.MatchesName(namespace+all)
 }
 
-// IsClient reports whether p matches the client c.
-func (p Pattern) IsClient(c *model.Client) bool {
+// MatchesClient reports whether p matches the client c.
+func (p Pattern) MatchesClient(c *model.Client) bool {
 	switch {
 	case c.Workload != nil:
-		return p.IsWorkload(c.Workload)
+		return p.MatchesWorkload(c.Workload)
 	case p.Network.IsValid():
 		return (c.Region != nil && p.Network.Contains(c.Region.Addr)) ||
 			(p.Network.Bits() == 0 && (c.Kind == model.FromOutside || c.Kind == model.FromRouted))
 	case c.Kind == model.FromRouted:
-		return p.Name == model.Anything || p.Name == model.OutsideID || p.Names(c.ID)
+		return p.Name == model.Anything || p.Name == model.OutsideID || p.MatchesName(c.ID)
 	}
 	return p.Name == model.Anything || p.Name == c.ID || (p.Name == model.OutsideID && c.Kind == model.FromNetwork)
 }
 
-// IsService reports whether p has the form svc/NAMESPACE/NAME and matches svc.
-func (p Pattern) IsService(svc *corev1.Service) bool {
-	return strings.HasPrefix(p.Name, model.ServicePrefix) && p.Names(model.ServicePrefix+model.Key(svc))
+// MatchesService reports whether p has the form svc/NAMESPACE/NAME and matches svc.
+func (p Pattern) MatchesService(svc *corev1.Service) bool {
+	return strings.HasPrefix(p.Name, model.ServicePrefix) && p.MatchesName(model.ServicePrefix+model.Key(svc))
 }
 
 // HasPort reports whether p has no port, or its range contains the first port of port.
@@ -68,17 +68,17 @@ func (p Pattern) HasPort(port policy.PortRange) bool {
 	return p.Port.Protocol == "" || (port.Protocol != "" && p.Port.Has(port.First, port.Protocol))
 }
 
-// IsAbout reports whether the target of e matches l. A workload's name also matches the Services and routes that lead
+// MatchesPart reports whether the target of e matches l. A workload's name also matches the Services and routes that lead
 // to it, and a Service's name also matches its Pods, so that one expectation covers all paths to those Pods.
-func (e *Expectation) IsAbout(l facts.Part) bool {
+func (e *Expectation) MatchesPart(l facts.Part) bool {
 	p := e.To
 	isService := func(s *facts.Line, port policy.PortRange) bool {
-		return strings.HasPrefix(p.Name, model.ServicePrefix) && p.Names(model.ServicePrefix+s.Name) && p.HasPort(port)
+		return strings.HasPrefix(p.Name, model.ServicePrefix) && p.MatchesName(model.ServicePrefix+s.Name) && p.HasPort(port)
 	}
 	switch {
 	case p.Domain != "":
 		return l.Domain != nil && policy.DomainMatches(p.Domain, l.Domain.Host) && p.HasPort(l.Port)
-	case l.Domain != nil && l.Domain.Alias != nil && p.IsService(l.Domain.Alias):
+	case l.Domain != nil && l.Domain.Alias != nil && p.MatchesService(l.Domain.Alias):
 		declared := names.PortsOf(l.Domain.Alias)
 		return e.Verb != Keep && p.HasPort(l.Port) &&
 			(p.Port.Protocol != "" || declared == nil || slices.Contains(declared, l.Port))
@@ -86,7 +86,7 @@ func (e *Expectation) IsAbout(l facts.Part) bool {
 		return true
 	case l.Domain != nil && p.Network.IsValid():
 		return slices.ContainsFunc(l.Domain.Addrs, p.Network.Contains) && p.HasPort(l.Port)
-	case l.Backend != nil && p.IsWorkload(l.Backend.Of) && p.HasPort(l.Backend.Port):
+	case l.Backend != nil && p.MatchesWorkload(l.Backend.Of) && p.HasPort(l.Backend.Port):
 		return true
 	case l.Kind == facts.ToOutside && p.Network.IsValid():
 		return l.Region != nil && p.Network.Contains(l.Region.Addr) && p.HasPort(l.Port)
@@ -96,17 +96,19 @@ func (e *Expectation) IsAbout(l facts.Part) bool {
 		return p.Name == model.APIServerID || (p.Name == model.Anything && p.Port.Protocol == "")
 	case l.Kind == facts.ToRoute, l.Kind == facts.ToWebhook:
 		return p.Port.Protocol == "" && (p.Name == model.Anything ||
-			(p.Names(l.PatternName()) && !strings.HasPrefix(p.Name, model.Anything)))
+			(p.MatchesName(l.PatternName()) && !strings.HasPrefix(p.Name, model.Anything)))
 	case l.Kind == facts.ToPods:
 		isBehind := (e.Verb == Allow || e.Verb == Deny) && slices.ContainsFunc(l.Services,
 			func(s *facts.Line) bool { return isService(s, cmp.Or(s.Port, l.Port)) })
-		return (p.IsWorkload(l.Workload) && p.HasPort(l.Port)) || isBehind
+		return (p.MatchesWorkload(l.Workload) && p.HasPort(l.Port)) || isBehind
 	}
 	return isService(l.Line, l.Port) || (p.Name == model.Anything && l.Backend == nil && p.HasPort(l.Port))
 }
 
-// Touches reports whether the target of e matches l or any of its backends.
-func (e *Expectation) Touches(l *facts.Line) bool { return slices.ContainsFunc(l.Parts(), e.IsAbout) }
+// MatchesLine reports whether the target of e matches l or any of its backends.
+func (e *Expectation) MatchesLine(l *facts.Line) bool {
+	return slices.ContainsFunc(l.Parts(), e.MatchesPart)
+}
 
 // Rules returns the outside networks, domain names and ports that the file mentions, as rules indexed by
 // policy.Direction, so that they get tested. x may be nil.
@@ -140,7 +142,7 @@ func (x *Expectations) Rules() (out [2][]*policy.Rule) {
 // PortsTo returns the ports of the expectations whose target matches w. x may be nil.
 func (x *Expectations) PortsTo(w *model.Workload) (out []policy.PortRange) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
-		if e.To.Port.Protocol != "" && e.To.IsWorkload(w) {
+		if e.To.Port.Protocol != "" && e.To.MatchesWorkload(w) {
 			out = lists.Union(out, e.To.Port)
 		}
 	}
@@ -151,7 +153,7 @@ func (x *Expectations) PortsTo(w *model.Workload) (out []policy.PortRange) {
 func (x *Expectations) NetworksTo(l *facts.Line) (out []netip.Prefix) {
 	if x != nil {
 		for _, e := range x.Lines {
-			if e.From.Network.Bits() > 0 && e.Touches(l) {
+			if e.From.Network.Bits() > 0 && e.MatchesLine(l) {
 				out = append(out, e.From.Network)
 			}
 		}
@@ -159,20 +161,20 @@ func (x *Expectations) NetworksTo(l *facts.Line) (out []netip.Prefix) {
 	return out
 }
 
-// About returns the given expectations whose target matches the Part l, in their original order.
-func About(all []*Expectation, l facts.Part) (out []*Expectation) {
+// Matching returns the given expectations whose target matches the Part l, in their original order.
+func Matching(all []*Expectation, l facts.Part) (out []*Expectation) {
 	for _, e := range all {
-		if e.IsAbout(l) {
+		if e.MatchesPart(l) {
 			out = append(out, e)
 		}
 	}
 	return out
 }
 
-// Hides reports whether the "allow" expectation e shadows later, a "deny" for a domain name, instead of being a
+// Shadows reports whether the "allow" expectation e shadows later, a "deny" for a domain name, instead of being a
 // narrower exception to it. Both must match that name, so if e has a network, the network contains the name's made-up
 // address.
-func (e *Expectation) Hides(later *Expectation) bool {
+func (e *Expectation) Shadows(later *Expectation) bool {
 	if e.Verb != Allow || later.Verb != Deny || later.To.Domain == "" {
 		return false
 	}
@@ -182,11 +184,11 @@ func (e *Expectation) Hides(later *Expectation) bool {
 	return e.To.coversDomain(later.To.Domain) || e.To.Network.IsValid()
 }
 
-// Excuser returns a function that reports whether the file accepts that a client, whose new outcome is given, loses
+// LossAcceptor returns a function that reports whether the file accepts that a client, whose new outcome is given, loses
 // access to a target. The arguments are the target's Lines before and after the change, and the second may be nil.
 // Expectations that match the older Line also count, because a Service that has lost its Pods is no longer matched by
 // their name. The result is nil if x or the older Line is nil.
-func (x *Expectations) Excuser(was, is *facts.Line) func(*model.Client, *facts.Outcome) bool {
+func (x *Expectations) LossAcceptor(was, is *facts.Line) func(*model.Client, *facts.Outcome) bool {
 	if x == nil || was == nil {
 		return nil
 	}
@@ -196,11 +198,11 @@ func (x *Expectations) Excuser(was, is *facts.Line) func(*model.Client, *facts.O
 	}
 	lists := make([][]*Expectation, len(parts))
 	for i, p := range parts {
-		lists[i] = About(x.Lines, p)
+		lists[i] = Matching(x.Lines, p)
 	}
 	return func(c *model.Client, now *facts.Outcome) (excused bool) {
 		for k, list := range lists {
-			i := slices.IndexFunc(list, func(e *Expectation) bool { return e.From.IsClient(c) })
+			i := slices.IndexFunc(list, func(e *Expectation) bool { return e.From.MatchesClient(c) })
 			switch p := parts[k]; {
 			case now != nil && !now.At(p.Backend).Stopped && len(p.Backends) > 1: // this backend is not lost
 			case i >= 0 && !list[i].Verb.AcceptsLoss(), i < 0 && p.Line == was:
@@ -216,7 +218,7 @@ func (x *Expectations) Excuser(was, is *facts.Line) func(*model.Client, *facts.O
 // IsMetBy reports whether the outcome o meets e. If the target is a network or "outside", doubts about the real address
 // of a domain name are ignored, because each network is tested separately, and package gate checks the names.
 func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
-	if e.To.Exits() != nil {
+	if e.To.OutsideNetworks() != nil {
 		o = o.AsSimulated()
 	}
 	return e.Verb.IsMetBy(o) && e.HasSources(o)
@@ -243,7 +245,7 @@ func (p Pattern) IsBehind(chain names.AliasChain) bool {
 		return slices.ContainsFunc(chain,
 			func(svc *corev1.Service) bool { return policy.DomainMatches(p.Domain, dns.Key(svc.Spec.ExternalName)) })
 	}
-	return slices.ContainsFunc(chain[1:], p.IsService)
+	return slices.ContainsFunc(chain[1:], p.MatchesService)
 }
 
 // IsServiceWildcard reports whether a target can match more than one Service.
@@ -251,9 +253,9 @@ func (p Pattern) IsServiceWildcard() bool {
 	return strings.HasPrefix(p.Name, model.ServicePrefix) && strings.ContainsAny(p.Name, "*?")
 }
 
-// Exits returns the outside networks that p covers: its network, or all addresses for "outside" and "*". It returns nil
+// OutsideNetworks returns the outside networks that p covers: its network, or all addresses for "outside" and "*". It returns nil
 // for other patterns.
-func (p Pattern) Exits() []netip.Prefix {
+func (p Pattern) OutsideNetworks() []netip.Prefix {
 	switch {
 	case p.Network.IsValid():
 		return []netip.Prefix{p.Network}
@@ -280,7 +282,7 @@ func (p Pattern) coversDomain(entry string) bool {
 func (x *Expectations) DeniesName(d *names.Domain) bool {
 	return slices.ContainsFunc(cmp.Or(x, &Expectations{}).Lines, func(e *Expectation) bool {
 		isName := e.To.Domain != "" && policy.DomainMatches(e.To.Domain, d.Host)
-		return e.Verb == Deny && (isName || (d.Alias != nil && e.To.IsService(d.Alias)))
+		return e.Verb == Deny && (isName || (d.Alias != nil && e.To.MatchesService(d.Alias)))
 	})
 }
 
@@ -288,7 +290,7 @@ func (x *Expectations) DeniesName(d *names.Domain) bool {
 // Pod from the target of l. x may be nil.
 func (x *Expectations) DeniedTo(l *facts.Line, namespaces []string) (out []string) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
-		if e.Verb == Deny && !x.Sampled && strings.HasSuffix(e.From.Name, "/"+model.Anything) && e.Touches(l) {
+		if e.Verb == Deny && !x.Sampled && strings.HasSuffix(e.From.Name, "/"+model.Anything) && e.MatchesLine(l) {
 			for _, name := range namespaces {
 				if e.From.coversNamespace(name) {
 					out = append(out, name)
@@ -307,7 +309,7 @@ func ClientsOf(f *facts.Facts) func(Pattern) bitset.Set {
 		found, ok := known[p]
 		if !ok {
 			for _, from := range f.Clients {
-				if p.IsClient(from) {
+				if p.MatchesClient(from) {
 					found.Add(from.Index)
 				}
 			}

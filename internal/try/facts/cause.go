@@ -80,7 +80,7 @@ func (r *Reasons) Sentences() []string {
 	out := []string{}
 	for i, text := range r.texts {
 		if len(r.subjects[i]) > 1 {
-			text += ". The same is true of " + lists.Some(r.subjects[i][1:])
+			text += ". The same is true of " + lists.Summarize(r.subjects[i][1:])
 		}
 		out = append(out, plain.Line(report.Sentence(text)))
 	}

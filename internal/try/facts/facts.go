@@ -21,9 +21,9 @@ type Facts struct {
 	*names.Zones
 	Clients    []*model.Client
 	ClientByID map[string]*model.Client
-	// Anybody is the client that represents all outside hosts which no rule names. It is nil if the simulation has no
+	// OutsideClient is the client that represents all outside hosts which no rule names. It is nil if the simulation has no
 	// external host.
-	Anybody *model.Client
+	OutsideClient *model.Client
 	// Exposed has the workloads that are exposed outside the cluster by a Service, a route or a host port.
 	Exposed map[*model.Workload]bool
 
@@ -67,8 +67,8 @@ type Lookups struct {
 	Untrusted map[*model.Workload]*Cause
 	// OnlyUDP are the workloads whose DNS queries are allowed over UDP but blocked over TCP.
 	OnlyUDP []*model.Workload
-	// CutOff is set if policies may keep the cluster's DNS from reaching its upstream servers.
-	CutOff *Cause
+	// UpstreamDoubt is set if policies may keep the cluster's DNS from reaching its upstream servers.
+	UpstreamDoubt *Cause
 }
 
 // AddLine appends l to f.Lines, and indexes it by its ID and its workload.
@@ -133,16 +133,16 @@ type Line struct {
 	Backends []Backend
 	Services []*Line
 
-	// Leads has the backends for each kind of request, such as each host and path of a route. A Service has one entry.
-	Leads []Lead
+	// Routings has the backends for each kind of request, such as each host and path of a route. A Service has one entry.
+	Routings []Routing
 	// Groups have disjoint sets of clients. A client that is in no group has no outcome for this Line.
 	Groups []Group
 
 	// Needing are the clients whose containers are configured to connect to this target and port.
 	Needing bitset.Set
 
-	Related []string // the objects that affect which clients reach the target
-	Doors   []string // the outside addresses and ports at which the manifests expose the target
+	Related   []string // the objects that affect which clients reach the target
+	Exposures []string // the outside addresses and ports at which the manifests expose the target
 }
 
 // Backend is a port of a workload behind a Service or a route. The zero Port means any port.
@@ -151,8 +151,8 @@ type Backend struct {
 	Port policy.PortRange
 }
 
-// Lead describes where a Service or a route sends the requests that satisfy Match.
-type Lead struct {
+// Routing describes where a Service or a route sends the requests that satisfy Match.
+type Routing struct {
 	plan.Match
 	Backends []Backend
 	// Others are the destinations that are not Pods of the input: hosts, addresses, and Services without such Pods.
@@ -204,9 +204,9 @@ func (l *Line) Where(is func(*Outcome) bool) (out bitset.Set) {
 	return out
 }
 
-// Spread returns the outcomes of l as a slice that is indexed by Client.Index, with nil for clients that have none. It
+// OutcomesByClient returns the outcomes of l as a slice that is indexed by Client.Index, with nil for clients that have none. It
 // reuses the memory of into. l may be nil.
-func (f *Facts) Spread(l *Line, into []*Outcome) []*Outcome {
+func (f *Facts) OutcomesByClient(l *Line, into []*Outcome) []*Outcome {
 	into = slices.Grow(into[:0], len(f.Clients))[:len(f.Clients)]
 	clear(into)
 	if l != nil {
@@ -242,8 +242,8 @@ func (l *Line) Self() *model.Client {
 	return l.Workload.Client
 }
 
-// Guessed reports whether the port is only a guess, because nothing in the input shows that a process listens on it.
-func (l *Line) Guessed() bool {
+// IsPortGuessed reports whether the port is only a guess, because nothing in the input shows that a process listens on it.
+func (l *Line) IsPortGuessed() bool {
 	return l.Undeclared || (l.Workload != nil && l.Workload.Assumed == nil && l.Port.Protocol == "" &&
 		l.Dialled.Protocol != "")
 }

@@ -100,11 +100,11 @@ func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
 	}
 	// Assumed Pods that get through only because any Pod does are not worth naming.
 	open := slices.ContainsFunc(group.Others, func(from *model.Client) bool {
-		return from.Workload.IsStranger()
+		return from.Workload.IsOtherNamespacePod()
 	})
 	for _, from := range group.Others {
 		switch {
-		case from.Workload.IsStranger():
+		case from.Workload.IsOtherNamespacePod():
 			out = append(out, "Pods of other namespaces")
 		case from.Kind == model.FromAssumed && open && group.All:
 		case from == self:

@@ -36,7 +36,7 @@ type Outcome struct {
 	// set if a connection did not get through, and Broken if one failed for a reason other than a policy.
 	Passed, Itself, Stopped, Broken bool
 	// These are the workload ports at which connections got through, and at which they failed.
-	Open, Shut []Door
+	Open, Shut []ReachedPort
 	// Dead is the number of unreachable backends of a route or a webhook.
 	Dead int
 }
@@ -55,9 +55,9 @@ const (
 
 func (s Source) String() string { return cmp.Or(s.Address, s.Name) }
 
-// Door identifies the workload and port at which a connection arrived. It has no addresses, so that it can be compared
+// ReachedPort identifies the workload and port at which a connection arrived. It has no addresses, so that it can be compared
 // between clusters.
-type Door struct {
+type ReachedPort struct {
 	Workload string // "" if the destination is not a Pod
 	Port     uint16
 	V6       bool
@@ -66,9 +66,9 @@ type Door struct {
 }
 
 // containsPort reports whether an entry of list matches d. An empty Pod name on either side matches any Pod.
-func containsPort(list []Door, d Door) bool {
+func containsPort(list []ReachedPort, d ReachedPort) bool {
 	same := func(a, b string) bool { return a == b || a == "" || b == "" }
-	return slices.ContainsFunc(list, func(e Door) bool {
+	return slices.ContainsFunc(list, func(e ReachedPort) bool {
 		return e.Workload == d.Workload && e.Port == d.Port && e.V6 == d.V6 && same(e.Server, d.Server) &&
 			same(e.client, d.client)
 	})
@@ -115,7 +115,7 @@ func (o *Outcome) From(a lang.Address, name string) *Outcome {
 	}
 	if name != "" {
 		same.Open, same.Shut = slices.Clone(o.Open), slices.Clone(o.Shut)
-		for _, doors := range [][]Door{same.Open, same.Shut} {
+		for _, doors := range [][]ReachedPort{same.Open, same.Shut} {
 			for i := range doors {
 				doors[i].client = name
 			}
@@ -130,7 +130,9 @@ func (o *Outcome) At(b *Backend) *Outcome {
 	if o == nil || b == nil {
 		return o
 	}
-	leads := func(d Door) bool { return d.Workload == b.Of.Name && (b.Port.Protocol == "" || d.Port == b.Port.First) }
+	leads := func(d ReachedPort) bool {
+		return d.Workload == b.Of.Name && (b.Port.Protocol == "" || d.Port == b.Port.First)
+	}
 	part := *o
 	part.Passed, part.Stopped = slices.ContainsFunc(o.Open, leads), slices.ContainsFunc(o.Shut, leads)
 	if !part.Passed && !part.Stopped { // no connection came that far
@@ -275,9 +277,9 @@ type accessLevel int
 // The levels, in ascending order.
 const (
 	Absent accessLevel = iota // there is no such connection
-	NoWay
-	SomeWays
-	AllWays
+	NonePass
+	SomePass
+	AllPass
 )
 
 // Level returns whether none, some or all connections of o get through. o may be nil.
@@ -286,9 +288,9 @@ func (o *Outcome) Level() accessLevel {
 	case o == nil || o.Tried == 0:
 		return Absent
 	case !o.Stopped:
-		return AllWays
+		return AllPass
 	case o.Passed:
-		return SomeWays
+		return SomePass
 	}
-	return NoWay
+	return NonePass
 }

@@ -67,9 +67,9 @@ func (sp *ServicePort) Backends() (out []Backend) {
 	return out
 }
 
-// Lead returns the backends of sp, and the addresses of its endpoints that are not Pods.
-func (sp *ServicePort) Lead() Lead {
-	lead := Lead{Backends: sp.Backends()}
+// Routing returns the backends of sp, and the addresses of its endpoints that are not Pods.
+func (sp *ServicePort) Routing() Routing {
+	lead := Routing{Backends: sp.Backends()}
 	for _, d := range sp.Destinations() {
 		if d.Pod == nil {
 			lead.Others = append(lead.Others, d.At().String())
@@ -78,8 +78,8 @@ func (sp *ServicePort) Lead() Lead {
 	return lead
 }
 
-// Usable reports whether e can receive traffic: it is ready, or it is terminating but still serving.
-func Usable(e discoveryv1.Endpoint) bool {
+// IsUsable reports whether e can receive traffic: it is ready, or it is terminating but still serving.
+func IsUsable(e discoveryv1.Endpoint) bool {
 	return ptr.Deref(e.Conditions.Ready, true) ||
 		(ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false))
 }
@@ -121,7 +121,7 @@ func (sp *ServicePort) NotLocal(node string, outside bool) *Cause {
 	return &Cause{Verdict: Unreached, Key: sp.ID + policy, Subject: node, Text: func() string {
 		return fmt.Sprintf("%s has %s: Local, and %s has no endpoint of its own; the endpoints are on %s", sp.ID,
 			policy,
-			node, lists.Some(slices.Sorted(maps.Keys(sp.On))))
+			node, lists.Summarize(slices.Sorted(maps.Keys(sp.On))))
 	}}
 }
 

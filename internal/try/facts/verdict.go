@@ -52,14 +52,14 @@ func (o *Outcome) OnlyItself() bool { return o.Itself && !o.Passed && !o.Stopped
 // Closes reports whether other is more closed than o: it has more unreachable backends, or a port that is open in o is
 // blocked for more connections in other.
 func (o *Outcome) Closes(other *Outcome) bool {
-	return other.Dead > o.Dead || slices.ContainsFunc(other.Shut, func(d Door) bool {
+	return other.Dead > o.Dead || slices.ContainsFunc(other.Shut, func(d ReachedPort) bool {
 		return containsPort(o.Open, d) && (!containsPort(o.Shut, d) || !containsPort(other.Open, d))
 	})
 }
 
-// Judged reports whether o has a verdict other than None. It is false for a Service without an address, to which no
+// HasVerdict reports whether o has a verdict other than None. It is false for a Service without an address, to which no
 // connection is attempted.
-func (o *Outcome) Judged() bool { return o.Simulated() != None }
+func (o *Outcome) HasVerdict() bool { return o.Simulated() != None }
 
 // AsSimulated returns o without the doubts that concern the real address of a domain name. It does not modify o.
 func (o *Outcome) AsSimulated() *Outcome {
@@ -73,7 +73,7 @@ func (o *Outcome) AsSimulated() *Outcome {
 }
 
 // MayPass reports whether at least one connection of o gets through, or the outcome is doubtful.
-func (o *Outcome) MayPass() bool { return o.Level() >= SomeWays || o.Doubtful() }
+func (o *Outcome) MayPass() bool { return o.Level() >= SomePass || o.Doubtful() }
 
 // SeenAs returns the entries of o.Seen, sorted and joined by "or".
 func (o *Outcome) SeenAs() string { return strings.Join(slices.Sorted(slices.Values(o.Seen)), " or ") }
@@ -84,7 +84,7 @@ func (o *Outcome) Address() string {
 	if seen := o.SeenAs(); !strings.Contains(seen, " from pool ") {
 		return seen
 	}
-	return fmt.Sprintf("%s (%s)", lists.Some(o.As), o.SeenAs())
+	return fmt.Sprintf("%s (%s)", lists.Summarize(o.As), o.SeenAs())
 }
 
 // isKnown reports whether the input is enough to decide o. It ignores what happens at an endpoint outside the
@@ -96,7 +96,7 @@ func (o *Outcome) isKnown() bool {
 }
 
 // IsOpen reports whether every connection is certain to get through.
-func (o *Outcome) IsOpen() bool { return o.OnlyItself() || (o.isKnown() && o.Level() == AllWays) }
+func (o *Outcome) IsOpen() bool { return o.OnlyItself() || (o.isKnown() && o.Level() == AllPass) }
 
 // IsClosed reports whether it is certain that no connection gets through, except from a Pod to itself.
-func (o *Outcome) IsClosed() bool { return o.OnlyItself() || (o.isKnown() && o.Level() == NoWay) }
+func (o *Outcome) IsClosed() bool { return o.OnlyItself() || (o.isKnown() && o.Level() == NonePass) }

@@ -44,19 +44,19 @@ const maxUngrouped = 5
 func (c *Changes) Grouped() (out [][]*gate.Change) {
 	key := func(change *gate.Change) string {
 		return fmt.Sprint(change.Label(), change.Who, change.Before, change.Result(), change.Reasons,
-			change.Causes[:min(len(change.Causes), gate.MostExplained)])
+			change.Causes[:min(len(change.Causes), gate.MaxExplainedClients)])
 	}
 	keys := make([]string, len(c.Changes))
 	alike := map[string][]*gate.Change{}
 	for i := range c.Changes {
 		keys[i] = key(&c.Changes[i])
-		if !c.Changes[i].Echo {
+		if !c.Changes[i].IsDuplicate {
 			alike[keys[i]] = append(alike[keys[i]], &c.Changes[i])
 		}
 	}
 	for i := range c.Changes {
 		switch group := alike[keys[i]]; {
-		case c.Changes[i].Echo:
+		case c.Changes[i].IsDuplicate:
 		case len(group) <= maxUngrouped:
 			out = append(out, []*gate.Change{&c.Changes[i]})
 		case group[0] == &c.Changes[i]:
@@ -89,7 +89,7 @@ func (c *Changes) Summary() string {
 	lostIfEnforced := 0
 	for i := range c.Changes {
 		switch change := &c.Changes[i]; {
-		case change.Echo:
+		case change.IsDuplicate:
 		case change.IfEnforced:
 			lostIfEnforced++
 		default:
@@ -119,7 +119,7 @@ func (c *Changes) Summary() string {
 func (c *Changes) newNotes() Notes {
 	n := NewNotes(slices.DeleteFunc(slices.Clone(c.Findings), func(f finding.Finding) bool { return f.Old }))
 	old := NotesOf(c.earlier, nil).Assumed
-	n.Left = c.Left
+	n.LeftOut = c.LeftOut
 	n.Assumed = slices.DeleteFunc(slices.Clone(c.Assumed), func(text string) bool { return slices.Contains(old, text) })
 	if more := len(c.Warnings) - len(n.Warnings); more > 0 {
 		n.Warnings = append(n.Warnings, fmt.Sprintf("%d that the earlier version has too; run without --against to "+

@@ -67,7 +67,7 @@ func allowedLines(all []Connection) (lines []string) {
 	}
 	if len(open) > maxOpenLines {
 		lines = append(lines, fmt.Sprintf("%d ports ← every workload: %s; --json lists them", len(open),
-			lists.Some(open)))
+			lists.Summarize(open)))
 	}
 	return lines
 }
@@ -81,7 +81,7 @@ func (c *view) isOpen(a arrow) bool {
 	}
 	reachedByAll := a.clients[fullyReached].Contains(others) &&
 		a.clients[partlyReached].Empty() && a.clients[maybeReached].Empty()
-	return reachedByAll && a.line.Of(c.Anybody) == nil && !a.line.Workload.IsGuarded()
+	return reachedByAll && a.line.Of(c.OutsideClient) == nil && !a.line.Workload.HasIngressPolicy()
 }
 
 // reachability classifies how many of a client's connections reach a target.
@@ -169,7 +169,7 @@ func (c *view) arrows() (out []arrow) {
 			if l.IsRest {
 				a.label = "other ports"
 			}
-		case l.Kind == facts.ToPods && l.Workload.IsGuarded():
+		case l.Kind == facts.ToPods && l.Workload.HasIngressPolicy():
 		case l.Kind == facts.ToPods, l.Kind == facts.ToAPIServer:
 			a.keepClients(c.Given)
 		case len(l.Backends) > 0:
@@ -318,7 +318,7 @@ func (c *view) connections(arrows []arrow) []Connection {
 // names destinations, it lists the source address for each region, even where that is the node's address.
 func (c *view) sourceAddresses() (out []Connection) {
 	leaving := map[string]bitset.Set{}
-	byRegion := c.ExitNetworks() != nil
+	byRegion := c.EgressNetworkRules() != nil
 	for _, l := range c.Lines {
 		for _, g := range l.Groups {
 			if l.Kind != facts.ToOutside || len(g.Seen) == 0 || g.Verdict() == facts.Unknown {
@@ -339,7 +339,7 @@ func (c *view) sourceAddresses() (out []Connection) {
 			leaving[as] = leaving[as].Or(g.Clients.And(c.Given))
 		}
 	}
-	for _, as := range lists.Sorted(leaving) {
+	for _, as := range lists.SortedKeys(leaving) {
 		if !leaving[as].Empty() {
 			out = append(out, Connection{To: "outside, " + as, From: c.Names(leaving[as], &facts.Line{})})
 		}

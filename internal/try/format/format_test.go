@@ -59,7 +59,7 @@ func TestMarkdown(t *testing.T) {
 		"| Pods of Pod default/db on 5432/tcp | ✓ | blocked | NetworkPolicy default/shut", escaped)
 	contains(t, format.Markdown(table), "connections is incomplete", "- db:5432 ← nobody\n", escaped)
 
-	changes.Left = strings.Fields(strings.Repeat(strings.Repeat("w", 999)+" ", 100))
+	changes.LeftOut = strings.Fields(strings.Repeat(strings.Repeat("w", 999)+" ", 100))
 	if text := format.MarkdownChanges(changes); len(text) > 65536 ||
 		!strings.Contains(text, "do not fit into a comment") {
 		t.Errorf("a long comment has %d bytes, and ends with %s", len(text), text[len(text)-100:])

@@ -140,7 +140,7 @@ func (m *mapBuilder) addWorkload(w *model.Workload) string {
 		return w.Name
 	}
 	n := Node{ID: w.Name, Name: w.Name[strings.LastIndexByte(w.Name, '/')+1:], Kind: workloadNode,
-		Assumed: w.Assumed != nil, Anyone: w.IsStranger()}
+		Assumed: w.Assumed != nil, Anyone: w.IsOtherNamespacePod()}
 	if len(w.Pods) > 0 {
 		n.Namespace = w.Pods[0].Namespace
 	}
@@ -278,7 +278,7 @@ func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, r
 	for _, from := range group.Others {
 		var id string
 		switch {
-		case from.Kind == model.FromAssumed && group.All && !from.Workload.IsStranger() && e.Change == "":
+		case from.Kind == model.FromAssumed && group.All && !from.Workload.IsOtherNamespacePod() && e.Change == "":
 			continue
 		case from.Workload != nil:
 			id = m.addWorkload(from.Workload)

@@ -95,7 +95,7 @@ func Markdown(t *Table) string {
 	c.list("Allowed connections (target ← clients)", allowedLines(t.Connections))
 	c.folded("Real nodes", t.RealNodes)
 	c.folded("Assumed", t.Assumed)
-	c.folded("Left out", t.Left)
+	c.folded("Left out", t.LeftOut)
 	return c.end()
 }
 
@@ -125,7 +125,7 @@ func MarkdownChanges(changes *Changes) string {
 	c.list("Warnings", notes.Warnings)
 	c.list("Notes", notes.Remarks)
 	c.folded("Assumed", notes.Assumed)
-	c.folded("Left out", notes.Left)
+	c.folded("Left out", notes.LeftOut)
 	return c.end()
 }
 
@@ -142,6 +142,6 @@ func MarkdownFindings(ok bool, summary string, n Notes) string {
 	c.list("Warnings", n.Warnings)
 	c.list("Notes", n.Remarks)
 	c.folded("Assumed", n.Assumed)
-	c.folded("Left out", n.Left)
+	c.folded("Left out", n.LeftOut)
 	return c.end()
 }

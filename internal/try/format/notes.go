@@ -23,7 +23,7 @@ type Notes struct {
 	Warnings   []string `json:"warnings,omitempty"`
 	Remarks    []string `json:"notes,omitempty"`
 	Assumed    []string `json:"assumed,omitempty"`
-	Left       []string `json:"leftOut,omitempty"`
+	LeftOut    []string `json:"leftOut,omitempty"`
 	// Findings holds the findings of all checks, with their locations in the input.
 	Findings []finding.Finding `json:"checks,omitempty"`
 }
@@ -50,17 +50,17 @@ func NewNotes(findings []finding.Finding) Notes {
 func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
 	n := NewNotes(findings)
 	if f.Plan != nil {
-		n.Left, n.Assumed = slices.Clone(f.Plan.Left), slices.Clone(f.Plan.Assumed)
+		n.LeftOut, n.Assumed = slices.Clone(f.Plan.Omitted), slices.Clone(f.Plan.Assumptions)
 	}
 	n.Assumed = append(n.Assumed, f.Assumptions...)
 	others := map[string]bool{}
 	for _, o := range slices.Concat(f.List(kube.KindPod), f.List(kube.KindService)) {
-		if namespace := o.(metav1.Object).GetNamespace(); !f.Tried(namespace) {
+		if namespace := o.(metav1.Object).GetNamespace(); !f.TestsNamespace(namespace) {
 			others[namespace] = true
 		}
 	}
 	if len(others) > 0 {
-		n.Left = append(n.Left, "the Pods and Services of "+lists.Some(lists.Sorted(others))+" (not tested)")
+		n.LeftOut = append(n.LeftOut, "the Pods and Services of "+lists.Summarize(lists.SortedKeys(others))+" (not tested)")
 	}
 	return n
 }
@@ -73,7 +73,7 @@ func (n Notes) Write(out *Text, realNodes []string) {
 	out.Section("Warnings", n.Warnings)
 	out.Section("Notes", n.Remarks)
 	out.Section("Assumed", n.Assumed)
-	out.Section("Left out", n.Left)
+	out.Section("Left out", n.LeftOut)
 }
 
 // Conclusion returns a sentence to put before the summary of a result, or "". The sentence explains a failure that the
@@ -92,7 +92,7 @@ func (n Notes) Conclusion(ok, hasExpectations bool) string {
 				ids = lists.Union(ids, f.Check)
 			}
 		}
-		return "The check fails because --strict accepts no warning: " + lists.Some(ids) + ". "
+		return "The check fails because --strict accepts no warning: " + lists.Summarize(ids) + ". "
 	case hasExpectations && !ok:
 		return "The check fails, but not because of an expectation. "
 	case n.confirmsNothing():

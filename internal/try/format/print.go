@@ -55,7 +55,7 @@ func (t *Table) writeMatrix(out *Text, rows [][]string) {
 		slices.ContainsFunc(t.Rows[last].cells, func(g cellGroup) bool { return g.Verdict == facts.Blocked }) {
 		out.Section("Allowed to leave the cluster", leaving)
 	}
-	if t.view.ExitNetworks() != nil {
+	if t.view.EgressNetworkRules() != nil {
 		var sources []string
 		for _, c := range t.view.sourceAddresses() {
 			sources = append(sources, c.String())

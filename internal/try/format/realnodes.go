@@ -32,7 +32,7 @@ func Differences(p *plan.Plan, nodes ...string) (out []string) {
 		out = append(out, fmt.Sprintf("and %d more differences", more))
 	}
 	if len(same) > 0 {
-		out = append(out, lists.Some(same)+": no difference from what the agent should have written")
+		out = append(out, lists.Summarize(same)+": no difference from what the agent should have written")
 	}
 	if unread := Unread(p, nodes...); unread != "" {
 		out = append(out, unread)
@@ -48,7 +48,7 @@ func Unread(p *plan.Plan, nodes ...string) string {
 	if len(unread) == 0 {
 		return ""
 	}
-	return lists.Some(unread) + ": not read, and taken to be as the agent should have written it; " +
+	return lists.Summarize(unread) + ": not read, and taken to be as the agent should have written it; " +
 		"the verdict may be wrong"
 }
 

@@ -80,7 +80,9 @@ const maxListedObjects = 60
 func (c *view) objects() (text string) {
 	for _, kind := range []kube.Kind{kube.KindPod, kube.KindService, kube.KindEgress} {
 		objects := slices.DeleteFunc(slices.Clone(c.List(kind)),
-			func(o runtime.Object) bool { return kind.Namespaced() && !c.Tried(o.(metav1.Object).GetNamespace()) })
+			func(o runtime.Object) bool {
+				return kind.Namespaced() && !c.TestsNamespace(o.(metav1.Object).GetNamespace())
+			})
 		if len(objects) > maxListedObjects {
 			return ""
 		}
@@ -274,7 +276,7 @@ func (c *view) describeNeighbours(targets [][]*facts.Line) {
 func openPorts(lines []*facts.Line, from *model.Client) string {
 	var open []string
 	for _, l := range lines {
-		if l.Of(from).Level() == facts.AllWays {
+		if l.Of(from).Level() == facts.AllPass {
 			open = append(open, cmp.Or(l.Port.String(), "other ports"))
 		}
 	}

@@ -168,7 +168,7 @@ func (c *Cell) setText(cited []int) {
 		c.Text += fmt.Sprintf(" %d of %d", c.Failed, c.Of)
 	}
 	if len(c.As) > 0 {
-		c.Text += " as " + lists.Some(c.As)
+		c.Text += " as " + lists.Summarize(c.As)
 	}
 	var numbers []string
 	for _, n := range cited[:min(len(cited), MaxCited)] {

@@ -91,6 +91,6 @@ func (t *Text) reason(n int, why string) { t.Paragraph("    ", fmt.Sprintf("(%d)
 // List writes a section that lists at most gate.MostExplained of names. It writes nothing if names is empty.
 func (t *Text) List(title string, names []string) {
 	if len(names) > 0 {
-		t.Section(title, []string{lists.First(names, gate.MostExplained)})
+		t.Section(title, []string{lists.SummarizeN(names, gate.MaxExplainedClients)})
 	}
 }

@@ -50,8 +50,8 @@ type Change struct {
 	Line       *facts.Line `json:"-"`
 	Clients    bitset.Set  `json:"-"`
 	NewClients bool        `json:"-"`
-	// Echo is set for a change at Pods if another Change already reports the same for their Service.
-	Echo bool `json:"-"`
+	// IsDuplicate is set for a change at Pods if another Change already reports the same for their Service.
+	IsDuplicate bool `json:"-"`
 	// Who and Target are the display names of the clients and the target. edited has the IDs of the objects in Causes.
 	Who, Target string `json:"-"`
 	edited      []string
@@ -100,7 +100,7 @@ func ChangeFindings(changes []Change) (out []finding.Finding) {
 		} else if c.What == Rerouted && !c.Expected {
 			f.Check = finding.ConnectionRerouted
 		}
-		if !c.Echo {
+		if !c.IsDuplicate {
 			out = append(out, f)
 		}
 	}

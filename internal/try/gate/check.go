@@ -92,12 +92,12 @@ func (c *checker) fail(e *expect.Expectation, why ...string) {
 // checkPart checks each client of p against the first expectation that matches it. It records violations in c, and
 // returns warnings.
 func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
-	all := p.Where((*facts.Outcome).Judged)
-	left, lines := all, expect.About(c.Expect.Lines, p)
+	all := p.Where((*facts.Outcome).HasVerdict)
+	left, lines := all, expect.Matching(c.Expect.Lines, p)
 	for i, e := range lines {
 		clients := c.clientsOf(e.From)
 		judged := c.checkedClients(e, p.Line, clients)
-		if e.Judges(c.Facts, p.Line) {
+		if e.CanFailAt(c.Facts, p.Line) {
 			c.hasTarget[e], c.hasFact[e] = true, c.hasFact[e] || !judged.And(all).Empty()
 		}
 		if from := c.ClientByID[e.From.Name]; from != nil && from.Kind == model.FromAbsent && p.Of(from) != nil {
@@ -124,7 +124,7 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 			c.fail(e, c.cannotLookUp(judged.And(left))...)
 		}
 		for _, later := range lines[i+1:] {
-			if !e.Hides(later) {
+			if !e.Shadows(later) {
 				continue
 			}
 			if denied := c.clientsOf(later.From).And(all); !denied.And(left).Empty() &&
@@ -145,7 +145,7 @@ func (c *checker) describe(e *expect.Expectation, p facts.Part, g facts.Group, w
 	if !e.HasSources(g.Outcome) {
 		why = append(why, "It leaves as "+strings.Join(sourcesOf(g.Outcome), " or ")+".")
 	}
-	if p.IsAPI && e.Verb == expect.Deny && e.To.Exits() != nil {
+	if p.IsAPI && e.Verb == expect.Deny && e.To.OutsideNetworks() != nil {
 		why = append(why, "That is the API server. To accept it, first allow the target "+model.APIServerID+".")
 	}
 	if e.Verb == expect.Deny && c.Clients[wrong.First()].Kind == model.FromRouted {
@@ -169,8 +169,8 @@ func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
 	hasTarget := c.hasTarget[e]
 	hasClient := !clients.Empty()
 	if e.Verb != expect.Allow && earlier != nil {
-		hasClient = hasClient || slices.ContainsFunc(earlier.Clients, e.From.IsClient)
-		hasTarget = hasTarget || slices.ContainsFunc(earlier.Lines, e.Touches)
+		hasClient = hasClient || slices.ContainsFunc(earlier.Clients, e.From.MatchesClient)
+		hasTarget = hasTarget || slices.ContainsFunc(earlier.Lines, e.MatchesLine)
 	}
 	if e.To.Domain != "" && !c.IsOutsideName(e.To.Domain+e.To.Dot) {
 		hasTarget = earlier != nil && e.Verb != expect.Allow && earlier.IsOutsideName(e.To.Domain+e.To.Dot)
@@ -203,12 +203,12 @@ func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.
 // checkedClients returns the clients whose outcomes in l can make e fail. clients are the clients that e matches.
 func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients bitset.Set) bitset.Set {
 	switch named := c.ClientByID[e.From.Name]; {
-	case !e.Judges(c.Facts, l):
+	case !e.CanFailAt(c.Facts, l):
 		return nil
 	case e.Verb == expect.Allow:
 		demanded := clients.And(c.Given)
 		for i := range clients.Without(c.Given).All() {
-			if from := c.Clients[i]; l.Of(from) != nil && e.Demands(c.Facts, from, l) {
+			if from := c.Clients[i]; l.Of(from) != nil && e.Requires(c.Facts, from, l) {
 				demanded.Add(i)
 			}
 		}
@@ -223,7 +223,7 @@ func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients b
 // foreignNamespaceClients returns the assumed clients that represent a Pod without labels in another namespace.
 func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 	for _, from := range c.Clients {
-		if from.Workload.IsStranger() {
+		if from.Workload.IsOtherNamespacePod() {
 			out.Add(from.Index)
 		}
 	}
@@ -248,8 +248,8 @@ func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, acce
 		if i < 0 {
 			continue
 		}
-		rules := expect.About(x.Lines, facts.Part{Line: c.LinesOf[w][i]})
-		k := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.IsClient(from) })
+		rules := expect.Matching(x.Lines, facts.Part{Line: c.LinesOf[w][i]})
+		k := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.MatchesClient(from) })
 		if o := c.LinesOf[w][i].Of(from); o.Verdict() == facts.Blocked &&
 			(k < 0 || !slices.Contains(accepting, rules[k].Verb)) {
 			blocked = o
@@ -281,7 +281,7 @@ func (c *checker) hint(p expect.Pattern) string {
 	for _, w := range c.Workloads {
 		names = append(names, w.Name)
 	}
-	for _, name := range lists.Sorted(c.ServiceAt) {
+	for _, name := range lists.SortedKeys(c.ServiceAt) {
 		names = append(names, model.ServicePrefix+name)
 	}
 	if slices.Contains(names, p.Name) && p.Port.Protocol != "" {

@@ -28,7 +28,7 @@ func (c *comparison) classify(p outcomePair, l *facts.Line) string {
 	if what == "" && p.was.IsEmpty() && c.summary[l.Object] != "" && !c.relabelled[l.Object] {
 		return Unsure
 	}
-	if l.Guessed() && ((what == Gained && !p.was.IsBroken()) || (what == Lost && !p.is.IsBroken())) {
+	if l.IsPortGuessed() && ((what == Gained && !p.was.IsBroken()) || (what == Lost && !p.is.IsBroken())) {
 		return Unsure
 	}
 	return what
@@ -45,12 +45,12 @@ func (c *comparison) difference(p outcomePair) string {
 		return oneSidedDifference(p)
 	case was.Itself && is.Itself && !is.Broken && !was.Broken && (was.OnlyItself() || is.OnlyItself()):
 		return "" // one input has a single replica, which always reaches itself
-	case is.Broken && !was.Broken && a >= facts.SomeWays:
+	case is.Broken && !was.Broken && a >= facts.SomePass:
 		return Lost
 	}
 	worse := b < a
 	better := b > a
-	if a == facts.SomeWays && b == facts.SomeWays {
+	if a == facts.SomePass && b == facts.SomePass {
 		worse, better = was.Closes(is), is.Closes(was)
 	}
 	if was.Doubtful() || is.Doubtful() {
@@ -61,9 +61,9 @@ func (c *comparison) difference(p outcomePair) string {
 	switch seen := was.SeenAs(); {
 	case worse:
 		return Lost
-	case wasKnown && !isKnown && b >= facts.SomeWays:
+	case wasKnown && !isKnown && b >= facts.SomePass:
 		return Unsure
-	case better, !wasKnown && isKnown && b >= facts.SomeWays:
+	case better, !wasKnown && isKnown && b >= facts.SomePass:
 		return Gained
 	case seen != "" && is.SeenAs() != "" && seen != is.SeenAs() && (was.As == nil || !slices.Equal(was.As, is.As)):
 		return Address
@@ -80,11 +80,11 @@ func oneSidedDifference(p outcomePair) string {
 		return ""
 	case before == facts.Absent && (p.is.Broken || (p.needed && p.is.Verdict() == facts.Blocked)):
 		return Broken
-	case before == facts.Absent && p.is.Verdict() == facts.Unknown && (after >= facts.SomeWays || p.is.Doubtful()):
+	case before == facts.Absent && p.is.Verdict() == facts.Unknown && (after >= facts.SomePass || p.is.Doubtful()):
 		return Unsure
-	case before == facts.Absent && after >= facts.SomeWays && !p.is.OnlyItself():
+	case before == facts.Absent && after >= facts.SomePass && !p.is.OnlyItself():
 		return Gained
-	case after == facts.Absent && (before >= facts.SomeWays || p.was.IsEmpty()):
+	case after == facts.Absent && (before >= facts.SomePass || p.was.IsEmpty()):
 		return Lost
 	case after == facts.Absent && p.was.Doubtful():
 		return Unsure

@@ -61,7 +61,7 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 		c.nameClients(change)
 		key := func(l *facts.Line) string { return fmt.Sprint(l.ID, change.Label(), change.Who, change.Reasons) }
 		reported[key(change.Line)] = true
-		change.Echo = slices.ContainsFunc(change.Line.Services, func(s *facts.Line) bool { return reported[key(s)] })
+		change.IsDuplicate = slices.ContainsFunc(change.Line.Services, func(s *facts.Line) bool { return reported[key(s)] })
 		c.locateChange(change)
 	}
 	return c.out
@@ -127,27 +127,27 @@ type outcomePair struct {
 func (c *comparison) compareLine(was, is *facts.Line) {
 	l := cmp.Or(is, was)
 	alone := was == nil || is == nil
-	if (alone && (l.Guessed() || l.IsElsewhere())) || l.Workload.IsIdle() {
+	if (alone && (l.IsPortGuessed() || l.IsElsewhere())) || l.Workload.IsIdle() {
 		return
 	}
 	// Ports that nothing mentions are compared only if ingress policies select the workload in both clusters.
-	if l.Unmentioned && !(was.Workload.IsGuarded() && is.Workload.IsGuarded()) {
+	if l.Unmentioned && !(was.Workload.HasIngressPolicy() && is.Workload.HasIngressPolicy()) {
 		return
 	}
 	// If Pods come or go behind a Service that both clusters have, the Service's Line reports the change for them.
 	service, successor := c.commonService(was, is)
 	if service != nil && is == nil {
-		c.was, c.is = c.before.Spread(was, c.was), c.after.Spread(successor, c.is)
+		c.was, c.is = c.before.OutcomesByClient(was, c.was), c.after.OutcomesByClient(successor, c.is)
 	} else if service != nil {
-		c.was, c.is = c.before.Spread(successor, c.was), c.after.Spread(is, c.is)
+		c.was, c.is = c.before.OutcomesByClient(successor, c.was), c.after.OutcomesByClient(is, c.is)
 	} else {
-		c.was, c.is = c.before.Spread(was, c.was), c.after.Spread(is, c.is)
+		c.was, c.is = c.before.OutcomesByClient(was, c.was), c.after.OutcomesByClient(is, c.is)
 	}
 	var pairs []outcomePair
 	clients := map[outcomePair]*bitset.Set{}
 	last := outcomePair{}
 	var members *bitset.Set
-	acceptsLoss := c.expect.Excuser(was, is)
+	acceptsLoss := c.expect.LossAcceptor(was, is)
 	for _, from := range c.after.Clients {
 		p, ok := c.pairOf(from, was, is)
 		switch {
@@ -259,11 +259,11 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePai
 		return p, false
 	case p.absent:
 		return p, p.is != nil && !p.is.Broken && (p.was != nil || (was == nil && from.IsElsewhere()))
-	case from.Workload.IsTwin(), l.Workload.IsTwin():
+	case from.Workload.IsPlaceholder(), l.Workload.IsPlaceholder():
 		return p, false
 	case p.isNew && !p.needed && p.is.IsBroken() && was != nil && c.wasBroken(was):
 		return p, false // the new client does not use it, and is not why it fails
-	case p.was == nil && p.is == nil, p.isNew && l.Guessed(), self && (p.was == nil || p.is == nil),
+	case p.was == nil && p.is == nil, p.isNew && l.IsPortGuessed(), self && (p.was == nil || p.is == nil),
 		l.IsElsewhere() && (p.was.IsBroken() || p.is.IsBroken()):
 		return p, false
 	case was == nil && agreesWithoutFamily(c.before, old, is, p.is),
@@ -271,7 +271,7 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePai
 		return p, len(c.nodes) > 0
 	case from.Kind == model.FromNetwork &&
 		l.Kind == facts.ToService: // a network that no rule names is like all others
-		p.was, p.is = cmp.Or(p.was, was.Of(c.before.Anybody)), cmp.Or(p.is, is.Of(c.after.Anybody))
+		p.was, p.is = cmp.Or(p.was, was.Of(c.before.OutsideClient)), cmp.Or(p.is, is.Of(c.after.OutsideClient))
 	case l.Workload != nil && l.Workload.Name == model.DNSID && from.Workload != nil:
 		_, own := c.after.OwnResolver(from.Workload)
 		return p, !own
@@ -289,7 +289,7 @@ func (c *comparison) wasBroken(l *facts.Line) bool {
 // family: the outcome o is fully open, and the policies of c would also allow the client to connect. A simulation gets
 // IPv6 as soon as a policy names an IPv6 network, which must not show as a change.
 func agreesWithoutFamily(c *facts.Facts, from *model.Client, l *facts.Line, o *facts.Outcome) bool {
-	if l.Region == nil || l.Domain != nil || from == nil || from.Workload == nil || o.Level() != facts.AllWays ||
+	if l.Region == nil || l.Domain != nil || from == nil || from.Workload == nil || o.Level() != facts.AllPass ||
 		c.HasFamily(l.Region.Addr) {
 		return false
 	}
@@ -315,12 +315,12 @@ func (c *comparison) changesKind(was *facts.Line) bool {
 	now := c.after.ServiceAt[was.Name]
 	return was.Kind == facts.ToService && now != nil && len(now.Lines) > 0 &&
 		(now.Lines[0].Port.Protocol == "") != (was.Port.Protocol == "") &&
-		!now.Lines[0].Where(func(o *facts.Outcome) bool { return o.Level() >= facts.SomeWays }).Empty()
+		!now.Lines[0].Where(func(o *facts.Outcome) bool { return o.Level() >= facts.SomePass }).Empty()
 }
 
-// MostExplained is the maximum number of clients of one change whose policies and objects are examined for reasons and
+// MaxExplainedClients is the maximum number of clients of one change whose policies and objects are examined for reasons and
 // causes.
-const MostExplained = 20
+const MaxExplainedClients = 20
 
 // recordChange records a change of kind what for clients, which share the outcomes p, with its reasons and the objects
 // that probably caused it.
@@ -330,7 +330,7 @@ func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set
 		Clients: clients, NewClients: p.isNew, Expected: p.expected && what == Lost, Target: target.Target}
 	if what == Address {
 		change.Before, change.After = p.was.Address(), p.is.Address()
-		byRegion := c.before.ExitNetworks() != nil || c.after.ExitNetworks() != nil
+		byRegion := c.before.EgressNetworkRules() != nil || c.after.EgressNetworkRules() != nil
 		if r := target.Region; byRegion && r != nil && r.Network.Bits() > 0 {
 			change.Target, change.Network = change.Target+" at "+r.String(), r.Network.String()
 		}
@@ -348,7 +348,7 @@ func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set
 	n := 0
 	for i := range clients.All() {
 		n++
-		if n > MostExplained {
+		if n > MaxExplainedClients {
 			break
 		}
 		from := c.after.Clients[i]
@@ -392,7 +392,7 @@ func (c *comparison) unsureReasons(p outcomePair, clients bitset.Set, was, is *f
 		return facts.Explain(p.was.Why(c.earlier[clients.First()]))
 	case (p.absent || p.replaced) && !p.is.Doubtful():
 		return []string{"The input has no such Pod, so the connection may be unused."}
-	case cmp.Or(is, was).Guessed() && !p.is.Doubtful():
+	case cmp.Or(is, was).IsPortGuessed() && !p.is.Doubtful():
 		return []string{"The Pods do not declare such a port, so it may be unused."}
 	case is == nil && c.changesKind(was):
 		return []string{"The Service gets or loses its ClusterIP, so its name leads to other " +
@@ -412,7 +412,7 @@ func (c *comparison) add(change Change, apart bool) {
 		change.Causes = append(change.Causes, c.summary[id])
 	}
 	key := fmt.Sprint(change.What, change.Target, change.Before, change.After, change.Reasons,
-		change.edited[:min(len(change.edited), MostExplained)], change.Expected, change.NewClients, apart)
+		change.edited[:min(len(change.edited), MaxExplainedClients)], change.Expected, change.NewClients, apart)
 	if i, known := c.merged[key]; known {
 		c.out[i].Clients = c.out[i].Clients.Or(change.Clients)
 		return
@@ -423,24 +423,24 @@ func (c *comparison) add(change Change, apart bool) {
 // compareExposures records the outside addresses and ports that a target gains or loses in the manifests, while outside
 // clients can still reach it.
 func (c *comparison) compareExposures(was, is *facts.Line) {
-	if len(was.Doors)+len(is.Doors) == 0 {
+	if len(was.Exposures)+len(is.Exposures) == 0 {
 		return
 	}
 	var clients bitset.Set
 	for _, from := range c.after.Clients {
-		if from.Workload == nil && was.Of(c.earlier[from.Index]).Level() >= facts.SomeWays &&
-			is.Of(from).Level() >= facts.SomeWays {
+		if from.Workload == nil && was.Of(c.earlier[from.Index]).Level() >= facts.SomePass &&
+			is.Of(from).Level() >= facts.SomePass {
 			clients.Add(from.Index)
 		}
 	}
-	for _, door := range unionOf(was.Doors, is.Doors) {
+	for _, door := range unionOf(was.Exposures, is.Exposures) {
 		change := Change{What: Lost, To: is.Target + " at " + door, Before: "✓", After: "-", Line: is, Clients: clients,
 			edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
 		change.Target = change.To
 		switch {
-		case clients.Empty() || slices.Contains(was.Doors, door) == slices.Contains(is.Doors, door):
+		case clients.Empty() || slices.Contains(was.Exposures, door) == slices.Contains(is.Exposures, door):
 			continue
-		case slices.Contains(is.Doors, door):
+		case slices.Contains(is.Exposures, door):
 			change.What = Gained
 			change.Before = "-"
 			change.After = "✓"
@@ -453,7 +453,7 @@ func (c *comparison) compareExposures(was, is *facts.Line) {
 
 // acceptsLossOfAll reports whether the expectations accept that every one of clients loses access to the target.
 func (c *comparison) acceptsLossOfAll(clients bitset.Set, was, is *facts.Line) bool {
-	acceptsLoss := c.expect.Excuser(was, is)
+	acceptsLoss := c.expect.LossAcceptor(was, is)
 	for i := range clients.All() {
 		if acceptsLoss == nil || !acceptsLoss(c.after.Clients[i], nil) {
 			return false
@@ -500,7 +500,7 @@ func (c *comparison) nameClients(change *Change) {
 // locateChange sets the object and field to which the finding for change points: the first of its causes that the newer
 // input has, or else its target.
 func (c *comparison) locateChange(change *Change) {
-	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), MostExplained)]), change.Line.Object) {
+	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), MaxExplainedClients)]), change.Line.Object) {
 		change.object = id
 		change.field = c.field[id]
 		if c.after.Plan == nil || c.after.Plan.Where(id, c.field[id]) != "" {

@@ -30,7 +30,7 @@ func objectsOf(c *facts.Facts) map[string]plan.Fields {
 	if c.Plan != nil {
 		for id, fields := range c.Plan.Objects {
 			if !strings.HasPrefix(id, "Pod ") {
-				id = c.GivenAs(id)
+				id = c.InputID(id)
 			}
 			out[id] = fields
 		}
@@ -53,7 +53,7 @@ func findEdits(before, after *facts.Facts) *edits {
 			if len(fields) == 0 {
 				continue
 			}
-			e.summary[id], e.field[id] = id+": "+lists.Some(fields), fields[0]
+			e.summary[id], e.field[id] = id+": "+lists.Summarize(fields), fields[0]
 			e.relabelled[id] = !slices.ContainsFunc(fields,
 				func(field string) bool { return !strings.HasPrefix(field, "metadata.labels") })
 		}
@@ -76,7 +76,7 @@ func (e *edits) changedAmong(ids []string) []string {
 			found[id] = true
 		}
 	}
-	return lists.Sorted(found)
+	return lists.SortedKeys(found)
 }
 
 // causes returns the changed objects that most likely caused a change: the first of several candidate lists that has

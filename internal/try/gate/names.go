@@ -30,7 +30,7 @@ func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 		return nil
 	}
 	for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
-		if svc.Spec.Type != corev1.ServiceTypeExternalName || !e.To.IsService(svc) || c.IsAlias(svc) {
+		if svc.Spec.Type != corev1.ServiceTypeExternalName || !e.To.MatchesService(svc) || c.IsAlias(svc) {
 			continue
 		}
 		text := fmt.Sprintf("Service %s is an alias of %s, and is not tested. Use that Service or its workload as "+
@@ -38,7 +38,7 @@ func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 		switch behind := c.ServiceBehind(svc); {
 		case !hasFact:
 			out = append(out, text+".")
-		case behind != nil && e.To.IsService(behind), !c.decidesForPods(e, svc, clientsOf):
+		case behind != nil && e.To.MatchesService(behind), !c.decidesForPods(e, svc, clientsOf):
 		default:
 			out = append(out, text+", and put an ignore line for the alias above this line.")
 		}
@@ -51,7 +51,7 @@ func (c *checker) decidesForPods(e *expect.Expectation, svc *corev1.Service,
 	clientsOf func(expect.Pattern) bitset.Set) bool {
 	left := clientsOf(e.From)
 	for _, earlier := range c.Expect.Lines[:slices.Index(c.Expect.Lines, e)] {
-		if earlier.To.IsService(svc) && (earlier.To.Port.Protocol == "" || earlier.To.Port == e.To.Port) {
+		if earlier.To.MatchesService(svc) && (earlier.To.Port.Protocol == "" || earlier.To.Port == e.To.Port) {
 			left = left.Without(clientsOf(earlier.From))
 		}
 	}
@@ -93,12 +93,12 @@ func openedHosts(lines []*expect.Expectation, l *facts.Line,
 		return nil
 	}
 	left := l.Where(func(o *facts.Outcome) bool {
-		return o.Judged() && (len(o.Opens) > 0 || !o.AsSimulated().IsClosed())
+		return o.HasVerdict() && (len(o.Opens) > 0 || !o.AsSimulated().IsClosed())
 	})
 	var byWildcard bitset.Set
 	for _, e := range lines {
 		isHost := e.To.IsBehind(l.Domain.Chain) && e.To.HasPort(l.Port)
-		isAbout := e.IsAbout(facts.Part{Line: l})
+		isAbout := e.MatchesPart(facts.Part{Line: l})
 		clients := clientsOf(e.From).And(left)
 		if e.To.Domain == "" {
 			clients = clients.Without(byWildcard)
@@ -129,9 +129,9 @@ func openedNetworks(lines []*expect.Expectation, l *facts.Line,
 			break
 		}
 		clients := clientsOf(e.From).And(left)
-		isAbout := e.IsAbout(facts.Part{Line: l})
+		isAbout := e.MatchesPart(facts.Part{Line: l})
 		isDenied := func(at names.Place) bool {
-			return slices.ContainsFunc(e.To.Exits(), func(n netip.Prefix) bool { return n.Contains(at.Addr) })
+			return slices.ContainsFunc(e.To.OutsideNetworks(), func(n netip.Prefix) bool { return n.Contains(at.Addr) })
 		}
 		for _, g := range l.Groups {
 			reported := isAbout && !e.IsMetBy(g.Outcome)

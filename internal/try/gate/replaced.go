@@ -49,7 +49,7 @@ func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
 		var found []string
 		for i := range f.SelectedBy(&policy.Rule{Pods: []*policy.Selector{s}}).All() {
 			w := f.EveryPod[i].Of
-			if w.Assumed == nil || w.IsStranger() || w.IsDNS() || r.Action != policy.Allow {
+			if w.Assumed == nil || w.IsOtherNamespacePod() || w.IsDNS() || r.Action != policy.Allow {
 				found = nil
 				break
 			}

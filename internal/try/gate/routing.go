@@ -13,7 +13,7 @@ import (
 // compareRouting records the requests of a Service or a route that go to different backends, and the hosts and paths
 // that are added or removed.
 func (c *comparison) compareRouting(was, is *facts.Line) {
-	if len(is.Leads) == 0 {
+	if len(is.Routings) == 0 {
 		return
 	}
 	var clients bitset.Set
@@ -39,7 +39,7 @@ func (c *comparison) compareRouting(was, is *facts.Line) {
 		change.Expected = (what == Lost || what == Rerouted) && c.acceptsLossOfAll(clients, was, is)
 		c.add(change, true)
 	}
-	for _, old := range was.Leads {
+	for _, old := range was.Routings {
 		switch now := c.routingFor(old.Match, is); {
 		case now == nil:
 			note(Lost, old.Match, "✓", "-")
@@ -50,8 +50,8 @@ func (c *comparison) compareRouting(was, is *facts.Line) {
 			note(Unsure, old.Match, "✓", "✓", why)
 		}
 	}
-	for _, now := range is.Leads {
-		if !slices.ContainsFunc(was.Leads, func(old facts.Lead) bool { return old.Match == now.Match }) {
+	for _, now := range is.Routings {
+		if !slices.ContainsFunc(was.Routings, func(old facts.Routing) bool { return old.Match == now.Match }) {
 			note(Gained, now.Match, "-", "✓")
 		}
 	}
@@ -60,15 +60,15 @@ func (c *comparison) compareRouting(was, is *facts.Line) {
 // routingFor returns the most specific routing entry of the newer cluster that handles the requests m of the Line l, or
 // nil. Another route counts only if it names the same host, because a route for any host may belong to another
 // controller.
-func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Lead) {
-	if i := slices.IndexFunc(l.Leads, func(lead facts.Lead) bool { return lead.Match == m }); i >= 0 {
-		return &l.Leads[i]
+func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Routing) {
+	if i := slices.IndexFunc(l.Routings, func(lead facts.Routing) bool { return lead.Match == m }); i >= 0 {
+		return &l.Routings[i]
 	}
 	for _, other := range c.after.Lines {
-		for i, lead := range other.Leads {
+		for i, lead := range other.Routings {
 			isBeside := other == l || (other.Kind == facts.ToRoute && lead.Host == m.Host && m.Host != plan.AnyHost)
 			if isBeside && lead.Covers(m) && (best == nil || best.Covers(lead.Match)) {
-				best = &other.Leads[i]
+				best = &other.Routings[i]
 			}
 		}
 	}
@@ -78,9 +78,9 @@ func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Lead) 
 // isRerouted reports whether the new routing (is) sends requests to a different program than the old one (was). A
 // workload that is renamed, or whose port changes, counts as the same program, because its old port no longer exists
 // and its new port did not exist before.
-func (c *comparison) isRerouted(was, is facts.Lead) bool {
+func (c *comparison) isRerouted(was, is facts.Routing) bool {
 	// movesTo reports whether lead has a backend that other lacks, although the backend exists in the cluster of other.
-	movesTo := func(lead, other facts.Lead, of *facts.Facts) bool {
+	movesTo := func(lead, other facts.Routing, of *facts.Facts) bool {
 		return slices.ContainsFunc(lead.Backends, func(b facts.Backend) bool {
 			isSame := func(o facts.Backend) bool { return o.Of.Name == b.Of.Name && o.Port == b.Port }
 			from := runningClient(of, b.Of.Name)
@@ -101,7 +101,7 @@ func (c *comparison) isRerouted(was, is facts.Lead) bool {
 	return movesTo(was, is, c.after) || movesTo(is, was, c.before)
 }
 
-func describeRouting(lead facts.Lead) string {
+func describeRouting(lead facts.Routing) string {
 	names := slices.Clone(lead.Others)
 	for _, b := range lead.Backends {
 		names = append(names, strings.TrimSuffix(b.Of.Name+":"+b.Port.Short(), ":"))

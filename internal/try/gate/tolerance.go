@@ -40,7 +40,7 @@ func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *fact
 // isUnsampledTarget reports whether l is a target that a sampled file (see Expectations.Sampled) could not have
 // covered. An undeclared port that the target's own policies certainly open is not such a target.
 func isUnsampledTarget(l *facts.Line, o *facts.Outcome) bool {
-	if l.Undeclared && (!l.Workload.IsGuarded() || l.Workload.IsAbsent() || o.Doubtful()) {
+	if l.Undeclared && (!l.Workload.HasIngressPolicy() || l.Workload.IsAbsent() || o.Doubtful()) {
 		return true
 	}
 	return l.Workload.IsIdle() || (l.Region != nil && l.Region.IsTaken) || (l.Kind == facts.ToAPIServer && o.Doubtful())

@@ -49,7 +49,7 @@ func Write(c *facts.Facts) string {
 		}
 	}
 	for _, l := range lines {
-		if l.Kind == facts.ToService && l.Where((*facts.Outcome).Judged).Empty() && len(l.Groups) > 0 {
+		if l.Kind == facts.ToService && l.Where((*facts.Outcome).HasVerdict).Empty() && len(l.Groups) > 0 {
 			// The Service has no address, so no expectation matches it yet, and the final "deny" would accept its loss.
 			w.put(expect.Expectation{Verb: expect.Keep, To: patternOf(l)}, expect.Pattern{Name: model.Anything})
 		}
@@ -90,11 +90,11 @@ type fileWriter struct {
 // cover adds expectations for the clients whose outcome at l the file does not describe correctly yet. If giveUp is
 // true, it adds only a "keep" for the clients that still violate the file.
 func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
-	all := l.Where((*facts.Outcome).Judged)
+	all := l.Where((*facts.Outcome).HasVerdict)
 	var wrong bitset.Set
 	for _, p := range l.Parts() {
 		left := all
-		for _, e := range expect.About(w.rules, p) {
+		for _, e := range expect.Matching(w.rules, p) {
 			clients := w.clientsOf(e.From).And(left)
 			if !clients.Empty() {
 				wrong = wrong.Or(clients.And(l.Where(func(o *facts.Outcome) bool {
@@ -137,7 +137,7 @@ func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
 	if e.Verb == expect.Partial {
 		return o.IsClosed() && len(l.Backends) == 0
 	}
-	isIndirect := len(l.Leads) > 0 && e.To != patternOf(l) // a Service or a route can break while its Pods work
+	isIndirect := len(l.Routings) > 0 && e.To != patternOf(l) // a Service or a route can break while its Pods work
 	return e.Verb == expect.Allow && (isIndirect || (e.As == nil && egressSources(o) != nil))
 }
 
@@ -187,7 +187,7 @@ func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
 // patternsFor returns patterns that match clients, for an expectation with verb v and the target l. A wildcard also
 // accepts Pods that are added later, so it is used only where the policies already admit such Pods.
 func (w *fileWriter) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) (out []expect.Pattern) {
-	others := l.Where((*facts.Outcome).Judged).Without(clients)
+	others := l.Where((*facts.Outcome).HasVerdict).Without(clients)
 	left := clients
 	if routed := w.ClientByID[model.RoutedID]; routed != nil {
 		others = others.Without(bitset.Of(routed.Index)) // the next round denies it, if need be

@@ -244,7 +244,7 @@ func (f *follower) gitDirectoryParameters(generator plan.Fields) (out []plan.Fie
 			excluded[name] = excluded[name] || d["exclude"] == true || strings.Contains("/"+name, "/.")
 		}
 	}
-	for _, name := range lists.Sorted(excluded) {
+	for _, name := range lists.SortedKeys(excluded) {
 		if info, err := os.Stat(filepath.Join(f.root, name)); err == nil && info.IsDir() && !excluded[name] {
 			out = append(out, plan.Fields{"path": name, "path.path": name, "path.basename": filepath.Base(name)})
 		}

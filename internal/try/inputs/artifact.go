@@ -20,7 +20,7 @@ import (
 // entry for that artifact. Both are nil if there is no such generator.
 func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
 	ref := r.Map("spec", "sourceRef")
-	for _, id := range lists.Sorted(f.objects) {
+	for _, id := range lists.SortedKeys(f.objects) {
 		if ref.Text("kind") != "ExternalArtifact" ||
 			!strings.HasPrefix(id, "ArtifactGenerator "+cmp.Or(ref.Text("namespace"), r.namespace)+"/") {
 			continue

@@ -124,7 +124,7 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 	if err := l.readConfigMaps(ctx); err != nil {
 		return nil, err
 	}
-	return &Set{Files: []lang.Manifest{{Name: clusterName, Data: l.objects}}, Left: l.left, Unread: l.unread,
+	return &Set{Files: []lang.Manifest{{Name: clusterName, Data: l.objects}}, Skipped: l.left, Unread: l.unread,
 		AllPolicies: true}, nil
 }
 

@@ -324,7 +324,7 @@ func (f *follower) merge(args []string) {
 	f.Files = slices.DeleteFunc(f.Files, func(m lang.Manifest) bool { return f.covered[f.origins[m.Name]] })
 	for i, m := range f.Files {
 		result := f.kustomized[f.origins[m.Name]]
-		if result == nil || !slices.ContainsFunc(lists.Sorted(result.Read), f.isReferred) {
+		if result == nil || !slices.ContainsFunc(lists.SortedKeys(result.Read), f.isReferred) {
 			continue
 		}
 		f.Files[i].Data = nil

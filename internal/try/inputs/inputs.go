@@ -47,8 +47,8 @@ func RenderedFrom(name string) string {
 // Set holds the manifests that were read, and describes the parts of the input that were skipped or failed.
 type Set struct {
 	Files []lang.Manifest
-	// Left has messages for the user that list the skipped files and resources, with the reasons.
-	Left []string
+	// Skipped has messages for the user that list the skipped files and resources, with the reasons.
+	Skipped []string
 	// Unread has findings about manifests that may matter but could not be read.
 	Unread []finding.Finding
 	// Unchecked are the files that may become manifests, and that were not read or only in part.
@@ -152,7 +152,7 @@ func isBroken(err error) bool {
 // BrokenSince returns an error for each Flux or Argo CD reference that a mistake in the input breaks, if the reference
 // is new or could be rendered in earlier.
 func (s *Set) BrokenSince(earlier *Set) (errs []error) {
-	for _, id := range lists.Sorted(s.broken) {
+	for _, id := range lists.SortedKeys(s.broken) {
 		switch err, had := earlier.Referred[id]; {
 		case !had:
 			errs = append(errs, fmt.Errorf("%s is new, and cannot be rendered: %w", id, s.broken[id]))
@@ -199,7 +199,7 @@ func (s *Set) describeSkippedPaths() {
 			continue
 		}
 		message := fmt.Sprintf("%s (not read: %s)", summarizeNames(s.skippedByReason[why]), why)
-		s.Left = append(s.Left, s.displayPaths(message))
+		s.Skipped = append(s.Skipped, s.displayPaths(message))
 	}
 }
 

@@ -10,11 +10,11 @@ import (
 	"towtank/internal/try/finding"
 )
 
-// Places returns a copy of findings in which those in a chart's rendered output, and those without a file, point to
+// LocateFindings returns a copy of findings in which those in a chart's rendered output, and those without a file, point to
 // source files that a reviewer can see. If revision is set, it uses the first line changed since then in the template
 // or else in a values file, because GitHub shows only findings on changed lines. Otherwise a finding in a chart points
 // to the start of its template.
-func (s *Set) Places(findings []finding.Finding, revision string) []finding.Finding {
+func (s *Set) LocateFindings(findings []finding.Finding, revision string) []finding.Finding {
 	findings = slices.Clone(findings)
 	changed := map[string]int{}
 	for i := range findings {

@@ -88,10 +88,10 @@ func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string
 	return args, nil
 }
 
-// For adapts o, the options for the path input, to checkout, which is another version of that path. It replaces each
+// ForCheckout adapts o, the options for the path input, to checkout, which is another version of that path. It replaces each
 // values file by the file at the same relative position in checkout. missing lists the values files that checkout
 // lacks; they stay unchanged.
-func (o Options) For(checkout, input string) (_ Options, missing []string) {
+func (o Options) ForCheckout(checkout, input string) (_ Options, missing []string) {
 	checkout, input = realPath(checkout), realPath(input)
 	o.ValueFiles = slices.Clone(o.ValueFiles)
 	for i, name := range o.ValueFiles {

@@ -80,7 +80,7 @@ func (f *follower) render(from source) (p *renderedSource, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, file := range lists.Sorted(p.Read) {
+	for _, file := range lists.SortedKeys(p.Read) {
 		has := func(dir string) bool { return isBelow(filepath.ToSlash(file), filepath.ToSlash(dir)) }
 		inside, ok := relativeInside(f.root, file)
 		if ok && from.artifactDirs != nil && !slices.ContainsFunc(from.artifactDirs, has) {

@@ -62,7 +62,7 @@ func (s *Set) findUnchecked(args []string, root string) {
 	for _, dir := range dirs {
 		walkConfiguration(dir, s.recordIfUnused)
 	}
-	for _, path := range lists.Sorted(s.unreadFiles) {
+	for _, path := range lists.SortedKeys(s.unreadFiles) {
 		data, err := reader.ReadFile(path)
 		if err == nil && len(data) == 0 {
 			continue
@@ -158,7 +158,7 @@ func (f *follower) recordUnreadFiles(r reference) {
 // path, which starts as base.
 func eachPath(o plan.Fields, base string, note func(name string)) {
 	base = cmp.Or(o.Text("path"), base)
-	for _, key := range lists.Sorted(o) {
+	for _, key := range lists.SortedKeys(o) {
 		switch key {
 		case "path", "chart", "valueFiles", "valuesFiles", "components", "from":
 			for _, name := range append(o.Texts(key), o.Text(key)) {

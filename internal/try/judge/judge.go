@@ -160,23 +160,23 @@ func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.En
 		if decisive != nil && decisive.Rule != nil {
 			id = decisive.Rule.Policy.ID
 		}
-		return c.Once("%s has the same priority as another policy that decides this differently, so either may come "+
+		return c.CachedDoubt("%s has the same priority as another policy that decides this differently, so either may come "+
 			"first. Give them different priorities", id)
 	case d == policy.Ingress:
-		return c.Once("%s admits clients by an ipBlock (%s), and the simulation has made up the addresses of Pods or "+
+		return c.CachedDoubt("%s admits clients by an ipBlock (%s), and the simulation has made up the addresses of Pods or "+
 			"nodes. %s", open.Policy.ID, open.Networks.Blocks[0].CIDR, AddNodes)
 	case peer.IsAPIServer:
-		return c.Once("An egress rule names networks or nodes, and the input does not say where the API server is. " +
+		return c.CachedDoubt("An egress rule names networks or nodes, and the input does not say where the API server is. " +
 			"To settle this, add its address to the input: kubectl get endpointslices kubernetes -o yaml")
 	case peer.Pod == nil || peer.Pod.Network.HostNetwork:
-		return c.Once(madeUpText, "nodes")
+		return c.CachedDoubt(madeUpText, "nodes")
 	}
-	return c.Once(madeUpText, "Pods")
+	return c.CachedDoubt(madeUpText, "Pods")
 }
 
-// Once returns a cause with the verdict Unknown and a formatted text. Calls that produce the same text return the same
+// CachedDoubt returns a cause with the verdict Unknown and a formatted text. Calls that produce the same text return the same
 // pointer.
-func (c *Judge) Once(format string, a ...any) *facts.Cause {
+func (c *Judge) CachedDoubt(format string, a ...any) *facts.Cause {
 	why := facts.Because(facts.Unknown, format, a...)
 	c.doubts[why.Key] = cmp.Or(c.doubts[why.Key], why)
 	return c.doubts[why.Key]
@@ -194,7 +194,7 @@ func (c *Judge) foreignDoubt(p *model.Pod, d policy.Direction) *facts.Cause {
 	if ids == nil {
 		return nil
 	}
-	why := c.Once("%s may allow or deny this, and only another network plugin enforces it", lists.Some(ids))
+	why := c.CachedDoubt("%s may allow or deny this, and only another network plugin enforces it", lists.Summarize(ids))
 	why.Policies = lists.Union(why.Policies, ids...)
 	return why
 }
@@ -205,7 +205,7 @@ func (c *Judge) BlockedBy(block *netpol.Block) *facts.Cause {
 	if block != nil && c.blocks[block] == nil {
 		why := facts.Because(facts.Blocked, "%s", block.Text)
 		for _, id := range block.Policies {
-			why.Policies = append(why.Policies, c.GivenAs(id))
+			why.Policies = append(why.Policies, c.InputID(id))
 		}
 		c.blocks[block] = why
 	}

@@ -13,10 +13,10 @@ import (
 // A domain name is dialled at a made-up address, but rules with networks see its real address. The policies are
 // therefore evaluated for each network that may contain the real address.
 
-// DoubtAddress adds a doubt to o, the outcome of p connecting to the domain d, if the real address of d may get a
+// AddAddressDoubt adds a doubt to o, the outcome of p connecting to the domain d, if the real address of d may get a
 // different verdict than the made-up one. byName is true if p has a rule for the name and can resolve it. In that case,
-// DoubtAddress also fills in o.Opens.
-func (c *Judge) DoubtAddress(o *facts.Outcome, p *model.Pod, d *names.Domain, port policy.PortRange, byName bool) {
+// AddAddressDoubt also fills in o.Opens.
+func (c *Judge) AddAddressDoubt(o *facts.Outcome, p *model.Pod, d *names.Domain, port policy.PortRange, byName bool) {
 	if !c.Restricted.Has(p.Index) {
 		return
 	}
@@ -25,7 +25,7 @@ func (c *Judge) DoubtAddress(o *facts.Outcome, p *model.Pod, d *names.Domain, po
 		received = []string{d.Host}
 	}
 	places := d.Places
-	if pinned := c.Pinned(p, d.Host); pinned != nil {
+	if pinned := c.HostAliases(p, d.Host); pinned != nil {
 		places = names.KnownPlaces(pinned)
 	}
 	isAllowed := func(a netip.Addr) bool { return p.Allows(a, port, received...) }

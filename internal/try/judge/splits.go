@@ -18,10 +18,10 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	}
 	out := slices.Concat([]bitset.Set{c.Isolated}, c.OverBudget, c.UnderComputed)
 	var server *policy.Pod
-	var exits []*model.ExitRule
+	var exits []*model.EgressRule
 	if d.Pod != nil {
 		server = d.Pod.View
-		exits = d.Pod.Entries
+		exits = d.Pod.PeerOf
 	}
 	// The rules of NetworkPolicies only allow, so it does not matter which of them matches.
 	var leaving, entering matchedPods

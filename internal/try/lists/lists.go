@@ -19,14 +19,14 @@ func Union[T comparable](list []T, more ...T) []T {
 	return list
 }
 
-// Sorted returns the keys of m in ascending order.
-func Sorted[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
+// SortedKeys returns the keys of m in ascending order.
+func SortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
 
-// Some joins the first three elements of list with commas, and adds the number of the remaining ones.
-func Some(list []string) string { return First(list, 3) }
+// Summarize joins the first three elements of list with commas, and adds the number of the remaining ones.
+func Summarize(list []string) string { return SummarizeN(list, 3) }
 
-// First joins the first n elements of list with commas, and adds the number of the remaining ones.
-func First(list []string, n int) string {
+// SummarizeN joins the first n elements of list with commas, and adds the number of the remaining ones.
+func SummarizeN(list []string, n int) string {
 	if len(list) <= n {
 		return strings.Join(list, ", ")
 	}

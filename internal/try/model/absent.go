@@ -65,12 +65,12 @@ type classFinder struct {
 type AbsentPods struct {
 	// Clients maps the name of a workload to the classes of clients that its ingress rules distinguish.
 	Clients map[string][]*AbsentClass
-	// Plain maps a namespace to the class of its Pods without labels.
-	Plain map[string]*AbsentClass
+	// Unlabelled maps a namespace to the class of its Pods without labels.
+	Unlabelled map[string]*AbsentClass
 	// Servers are the classes of targets that egress rules distinguish.
 	Servers []*AbsentClass
-	// Exits are the egress rules that select Pods as peers.
-	Exits []*policy.Rule
+	// EgressRules are the egress rules that select Pods as peers.
+	EgressRules []*policy.Rule
 	// AnyPorts are the ports of the other rules that may apply to an absent server: egress rules for addresses, and
 	// ingress rules of cluster-wide policies.
 	AnyPorts []policy.PortRange
@@ -88,7 +88,7 @@ func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 			rules[w.Name] = append(rules[w.Name], w.IngressRules()...)
 		}
 		for _, x := range c.ToPods {
-			out.Exits = append(out.Exits, x.Rule)
+			out.EgressRules = append(out.EgressRules, x.Rule)
 		}
 		for _, x := range c.ToAddresses {
 			out.AnyPorts = append(out.AnyPorts, x.Ports...)
@@ -109,11 +109,11 @@ func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 		}
 	}
 	if servers {
-		out.Servers = f.classesOfRules(policy.Egress, out.Exits)
+		out.Servers = f.classesOfRules(policy.Egress, out.EgressRules)
 	}
-	out.Plain = map[string]*AbsentClass{}
-	for _, name := range lists.Sorted(f.namespaces) {
-		out.Plain[name] = f.classesOfSelector(policy.PodsIn(name, nil))[0]
+	out.Unlabelled = map[string]*AbsentClass{}
+	for _, name := range lists.SortedKeys(f.namespaces) {
+		out.Unlabelled[name] = f.classesOfSelector(policy.PodsIn(name, nil))[0]
 	}
 	return out
 }
@@ -131,7 +131,7 @@ func (c *Cluster) ExampleOf(a *AbsentClass) *Pod {
 			view.Add(p)
 		}
 	}
-	w := &Workload{ID: a.Title, Name: a.ID, Assumed: &Neighbour{Namespace: view.Namespace, Labels: view.Labels,
+	w := &Workload{ID: a.Title, Name: a.ID, Assumed: &AssumedPod{Namespace: view.Namespace, Labels: view.Labels,
 		Title: a.Title, Class: a}}
 	object := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: view.Namespace, Labels: view.Labels}}
 	w.Pods = []*Pod{{Pod: object, Index: len(c.EveryPod) + 1, Key: a.ID, Of: w, View: &view, Weight: 1,
@@ -314,7 +314,7 @@ func (f *classFinder) classesOfSelector(s *policy.Selector) (out []*AbsentClass)
 	}
 	names := []string{s.Namespace}
 	if s.Namespace == "" {
-		names = lists.Sorted(f.namespaces)
+		names = lists.SortedKeys(f.namespaces)
 	}
 	for _, name := range names {
 		if s.InNamespace(name, f.namespaces[name]) {
@@ -327,9 +327,9 @@ func (f *classFinder) classesOfSelector(s *policy.Selector) (out []*AbsentClass)
 // IsAbsent reports whether w, which may be nil, is the example of an AbsentClass.
 func (w *Workload) IsAbsent() bool { return w != nil && w.Assumed != nil && w.Assumed.Class != nil }
 
-// Declare assigns a container port of the absent Pod p to each named port in ports. It returns ports with the names
+// ResolveNamedPorts assigns a container port of the absent Pod p to each named port in ports. It returns ports with the names
 // replaced by those numbers.
-func (p *Pod) Declare(ports []policy.PortRange) (out []policy.PortRange) {
+func (p *Pod) ResolveNamedPorts(ports []policy.PortRange) (out []policy.PortRange) {
 	for _, port := range ports {
 		if port.Name != "" {
 			i := slices.IndexFunc(p.View.Ports, func(has policy.PortRange) bool { return has.Name == port.Name })

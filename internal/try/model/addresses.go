@@ -19,9 +19,9 @@ var Private = [2][]netip.Prefix{
 	policy.Prefixes("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"), policy.Prefixes("fc00::/7"),
 }
 
-// FarAway has, by IP family, the address at which the search for an outside address that no policy names begins. Both
+// DocumentationAddrs has, by IP family, the address at which the search for an outside address that no policy names begins. Both
 // are in ranges that are reserved for documentation.
-var FarAway = [2]netip.Addr{netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")}
+var DocumentationAddrs = [2]netip.Addr{netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")}
 
 // realAddresses has, by IP family, the possible addresses of Pods, nodes, gateways and the API server in the real
 // cluster.
@@ -41,7 +41,7 @@ func (c *Cluster) findRealAddresses() {
 		anyPrivate := policy.AddrsOf(Private[family]...)
 		c.ofPods[family] = policy.Address{In: anyPrivate, Coarse: true}
 		c.ofNodes[family], c.ofGateways[family] = policy.Address{In: anyPrivate}, policy.Address{In: anyPrivate}
-		c.ofAPIServer[family] = policy.Address{In: anyPrivate.Union(policy.Exactly(FarAway[family]).In), Coarse: true,
+		c.ofAPIServer[family] = policy.Address{In: anyPrivate.Union(policy.Exactly(DocumentationAddrs[family]).In), Coarse: true,
 			Beyond: policy.AddrsOf(policy.Everywhere[family]).Subtract(policy.AddrsOf(apiIPs...))}
 		var pods, gateways, nodes []netip.Prefix
 		for _, network := range c.Plan.PodNetworks {
@@ -125,9 +125,9 @@ func (c *Cluster) Real(e End) policy.Endpoint {
 		return policy.Endpoint{Address: policy.Exactly(e.StandsFor)}
 	case e.Pod != nil && e.Pod.Network.HostNetwork:
 		out.Address = c.ofNodes[family]
-		given = e.Pod.Given
+		given = e.Pod.InputAddresses
 	case e.Pod != nil && !e.Pod.Network.Pooled:
-		out.Address, given = c.ofPods[family], e.Pod.Given
+		out.Address, given = c.ofPods[family], e.Pod.InputAddresses
 	case node != "":
 		out.Address = c.ofNodes[family]
 		given = c.Plan.NodeAddresses[node]

@@ -21,8 +21,8 @@ import (
 // policies may affect: a Pod in another namespace, the cluster's DNS, and a Pod for each selector that matches nothing.
 // Two inputs that are compared get the same assumed Pods.
 
-// Neighbour is a Pod that the input lacks, and that is assumed to exist so that policies can be tested against it.
-type Neighbour struct {
+// AssumedPod is a Pod that the input lacks, and that is assumed to exist so that policies can be tested against it.
+type AssumedPod struct {
 	Namespace, Name         string
 	NamespaceLabels, Labels labels.Set
 	portNames               []policy.PortRange
@@ -44,35 +44,37 @@ type Neighbour struct {
 }
 
 // Key returns "namespace/name" of the Pod.
-func (n *Neighbour) Key() string { return n.Namespace + "/" + n.Name }
+func (n *AssumedPod) Key() string { return n.Namespace + "/" + n.Name }
 
-// IsTwin reports whether w is an assumed Pod for a selector that matches real Pods in the other input of a comparison.
+// IsPlaceholder reports whether w is an assumed Pod for a selector that matches real Pods in the other input of a comparison.
 // w may be nil.
-func (w *Workload) IsTwin() bool { return w != nil && w.Assumed != nil && w.Assumed.isPlaceholder }
+func (w *Workload) IsPlaceholder() bool {
+	return w != nil && w.Assumed != nil && w.Assumed.isPlaceholder
+}
 
 // IsReplica reports whether w is an assumed Pod that was added as a second replica of a workload. w may be nil.
 func (w *Workload) IsReplica() bool { return w != nil && w.Assumed != nil && w.Assumed.IsReplica }
 
 // ID returns the name of the assumed Pod in a file of expectations.
-func (n *Neighbour) ID() string {
+func (n *AssumedPod) ID() string {
 	if n.StandsFor != "" {
 		return n.StandsFor
 	}
 	switch n.Name {
 	case DNSName:
 		return DNSID
-	case StrangerName:
+	case OtherNamespacePodName:
 		return AssumedPrefix + n.Namespace + "/pod"
 	}
 	return AssumedPrefix + strings.TrimPrefix(n.Namespace, "assumed-") + "/" + strings.TrimPrefix(n.Name, "assumed-")
 }
 
 // Heading returns a short name of the assumed Pod for table headings.
-func (n *Neighbour) Heading() string {
+func (n *AssumedPod) Heading() string {
 	switch n.Name {
 	case DNSName:
 		return "DNS (assumed)"
-	case StrangerName:
+	case OtherNamespacePodName:
 		return "another namespace (assumed)"
 	}
 	return n.ID()
@@ -80,10 +82,10 @@ func (n *Neighbour) Heading() string {
 
 // The namespaces and names of the assumed DNS Pod, and of the assumed Pod without labels in another namespace.
 const (
-	otherNamespace = "other-namespace"
-	DNSNamespace   = "kube-system"
-	DNSName        = "assumed-dns"
-	StrangerName   = "assumed"
+	otherNamespace        = "other-namespace"
+	DNSNamespace          = "kube-system"
+	DNSName               = "assumed-dns"
+	OtherNamespacePodName = "assumed"
 )
 
 // DNSLabels are the labels by which the Pods of the cluster's DNS are recognised.
@@ -95,8 +97,8 @@ const maxAssumedPods = 500
 // assumedPodFinder collects the Pods to assume.
 type assumedPodFinder struct {
 	clusters []*Cluster
-	list     []*Neighbour
-	byLabels map[string]*Neighbour
+	list     []*AssumedPod
+	byLabels map[string]*AssumedPod
 	usedKeys map[string]bool
 	// created has the labels of the namespaces that exist only for assumed Pods, by name.
 	created map[string]labels.Set
@@ -104,14 +106,14 @@ type assumedPodFinder struct {
 	skipped int // the number of Pods that were left out because of maxAssumedPods
 }
 
-// FindNeighbours returns the Pods to assume for clusters, and the number of Pods that were left out because of
+// FindAssumedPods returns the Pods to assume for clusters, and the number of Pods that were left out because of
 // maxAssumedPods. If servers is true, the DNS Pod and the Pod in another namespace become targets even if no policy
 // restricts egress.
-func FindNeighbours(clusters []*Cluster, servers bool) (list []*Neighbour, beyond int) {
-	h := &assumedPodFinder{clusters: clusters, byLabels: map[string]*Neighbour{}, usedKeys: map[string]bool{},
+func FindAssumedPods(clusters []*Cluster, servers bool) (list []*AssumedPod, beyond int) {
+	h := &assumedPodFinder{clusters: clusters, byLabels: map[string]*AssumedPod{}, usedKeys: map[string]bool{},
 		created: map[string]labels.Set{}}
 	restricted := servers || slices.ContainsFunc(clusters, (*Cluster).RestrictsEgress)
-	stranger := h.add(h.newNamespace(nil), nil, StrangerName)
+	stranger := h.add(h.newNamespace(nil), nil, OtherNamespacePodName)
 	stranger.Title = "a Pod in another namespace"
 	stranger.Server = restricted
 	if restricted && slices.ContainsFunc(clusters, func(c *Cluster) bool { return c.DNSPods().Empty() }) {
@@ -122,7 +124,7 @@ func FindNeighbours(clusters []*Cluster, servers bool) (list []*Neighbour, beyon
 	}
 	for _, c := range clusters {
 		for _, p := range c.Enforced {
-			if p.Subject.Namespace != "" && !c.Tried(p.Subject.Namespace) {
+			if p.Subject.Namespace != "" && !c.TestsNamespace(p.Subject.Namespace) {
 				continue
 			}
 			h.assumeEach(c, p.Subject, true, p.Rules[policy.Ingress])
@@ -212,8 +214,8 @@ func onlyDNS(rules []*policy.Rule) bool {
 }
 
 // add creates an assumed Pod with the given labels. It appends a number to name if that is already in use.
-func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *Neighbour {
-	n := &Neighbour{Namespace: namespace, Name: name, Labels: has, NamespaceLabels: h.created[namespace]}
+func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *AssumedPod {
+	n := &AssumedPod{Namespace: namespace, Name: name, Labels: has, NamespaceLabels: h.created[namespace]}
 	for i := 2; h.usedKeys[n.Key()] ||
 		slices.ContainsFunc(h.clusters, func(c *Cluster) bool { return c.Pods[n.Key()] != nil }); i++ {
 		n.Name = fmt.Sprint(name, "-", i)
@@ -253,7 +255,7 @@ func (h *assumedPodFinder) namespaceFor(c *Cluster, s *policy.Selector) (string,
 		}
 		return name, true
 	}
-	for _, name := range lists.Sorted(c.Namespaces) {
+	for _, name := range lists.SortedKeys(c.Namespaces) {
 		if len(has) > 0 && s.Namespaces.Matches(c.Namespaces[name]) {
 			return name, true
 		}
@@ -283,7 +285,7 @@ func (h *assumedPodFinder) newNamespace(has labels.Set) string {
 // slug turns the values of a set of labels into a lower-case text of at most 40 characters, for use in a name.
 func slug(has labels.Set) string {
 	var words []string
-	for _, k := range lists.Sorted(has) {
+	for _, k := range lists.SortedKeys(has) {
 		word := has[k]
 		if word == "" || word == "true" || word == "assumed" {
 			word = k[strings.LastIndexByte(k, '/')+1:]
@@ -299,7 +301,7 @@ func slug(has labels.Set) string {
 const firstNamedPort = 18080
 
 // Manifest returns the manifest of the assumed Pod, scheduled on node, as a value that can be encoded as JSON.
-func (n *Neighbour) Manifest(node string) any {
+func (n *AssumedPod) Manifest(node string) any {
 	var ports []kube.PodPort
 	for i, p := range n.portNames {
 		protocol := cmp.Or(p.Protocol, corev1.ProtocolTCP)
@@ -339,11 +341,11 @@ func (w *Workload) IsDNS() bool {
 }
 
 // AssumedDNS returns a Pod to assume as the cluster's DNS, or nil if the cluster already has DNS Pods.
-func (c *Cluster) AssumedDNS() *Neighbour {
+func (c *Cluster) AssumedDNS() *AssumedPod {
 	if !c.DNSPods().Empty() {
 		return nil
 	}
-	return &Neighbour{Namespace: DNSNamespace, Name: DNSName, Labels: DNSLabels}
+	return &AssumedPod{Namespace: DNSNamespace, Name: DNSName, Labels: DNSLabels}
 }
 
 // DNSPods returns the Pods of the cluster's DNS.
@@ -351,15 +353,15 @@ func (c *Cluster) DNSPods() bitset.Set {
 	return c.selectedPods(policy.NewSelector(DNSNamespace, nil, DNSLabels.AsSelector()))
 }
 
-// IsStranger reports whether a workload, which may be nil, is the assumed Pod without labels in another namespace.
-func (w *Workload) IsStranger() bool {
-	return w != nil && w.Assumed != nil && w.Assumed.Name == StrangerName
+// IsOtherNamespacePod reports whether a workload, which may be nil, is the assumed Pod without labels in another namespace.
+func (w *Workload) IsOtherNamespacePod() bool {
+	return w != nil && w.Assumed != nil && w.Assumed.Name == OtherNamespacePodName
 }
 
-// Joins returns the namespace whose wildcard, such as "shop/*", should also match the assumed or absent Pod w. It
+// WildcardNamespace returns the namespace whose wildcard, such as "shop/*", should also match the assumed or absent Pod w. It
 // returns "" for a workload with a name of its own, such as a real workload or the DNS, and for a Pod in a made-up
 // namespace.
-func (w *Workload) Joins() string {
+func (w *Workload) WildcardNamespace() string {
 	n := w.Assumed
 	if n == nil || n.StandsFor != "" || n.Name == DNSName || n.IsReplica || n.NamespaceLabels != nil ||
 		(n.Class != nil && n.Class.Selector != nil) {

@@ -61,7 +61,7 @@ func (c *Cluster) findOverBudget() {
 		}
 		used[p.Subject.Namespace] = u
 	}
-	for _, namespace := range lists.Sorted(used) {
+	for _, namespace := range lists.SortedKeys(used) {
 		u := used[namespace]
 		if namespace != "" && (u.rules > budgetRules || u.flows > budgetFlows || u.subjects > budgetSubjects ||
 			u.peers > max(budgetPeers, budgetPeersPerPod*len(c.EveryPod))) {

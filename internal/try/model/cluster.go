@@ -27,19 +27,21 @@ type HostPort struct {
 	Protocol corev1.Protocol
 }
 
-// Tried reports whether namespace is tested. All namespaces are, unless Source.Namespace is set.
-func (c *Cluster) Tried(namespace string) bool { return c.Namespace == "" || namespace == c.Namespace }
+// TestsNamespace reports whether namespace is tested. All namespaces are, unless Source.Namespace is set.
+func (c *Cluster) TestsNamespace(namespace string) bool {
+	return c.Namespace == "" || namespace == c.Namespace
+}
 
 // Key returns "namespace/name" for o.
 func Key(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }
 
-// GivenAs maps the ID of an object in the simulation to the ID of the input object that it represents. It returns id
+// InputID maps the ID of an object in the simulation to the ID of the input object that it represents. It returns id
 // itself if there is no such mapping.
-func (c *Cluster) GivenAs(id string) string {
+func (c *Cluster) InputID(id string) string {
 	if c.Plan == nil {
 		return id
 	}
-	return cmp.Or(c.Plan.GivenAs[id], id)
+	return cmp.Or(c.Plan.InputIDs[id], id)
 }
 
 // Source is the input of Read: the API objects, nodes and settings of a simulation.
@@ -61,7 +63,7 @@ type Source struct {
 	CanDial func(pod string) bool
 
 	// Assumed has the Pods that were added to the simulation although the input lacks them, by "namespace/name".
-	Assumed map[string]*Neighbour
+	Assumed map[string]*AssumedPod
 	// OtherLabels has the labels of the Pods in the other cluster of a comparison, by "namespace/name". Pods without an
 	// owner form one workload only if their labels agree in both clusters.
 	OtherLabels map[string]labels.Set
@@ -91,7 +93,7 @@ type Cluster struct {
 	Source
 	lists      map[kube.Kind][]runtime.Object
 	Namespaces map[string]labels.Set
-	Exits      []Exit
+	Egresses   []AppliedEgress
 	// ExceptCIDRs is the agents' setting of that name: the networks to which no Egress applies.
 	ExceptCIDRs []netip.Prefix
 	// Policies is the reference model of the policies, which provides the text of reasons. It is nil if there are no
@@ -104,9 +106,9 @@ type Cluster struct {
 	PodAt     map[netip.Addr]*Pod // without hostNetwork Pods
 	OnHost    map[HostPort]bool   // the ports that hostNetwork Pods declare
 
-	NodeNames []string          // the nodes that can be dialled
-	Open      []string          // the ready nodes that accept any Pod
-	Unknown   map[string]string // by node name: why the node cannot be tested
+	NodeNames        []string          // the nodes that can be dialled
+	SchedulableNodes []string          // the ready nodes that accept any Pod
+	Unknown          map[string]string // by node name: why the node cannot be tested
 	// NodeNameAt maps the address of a node to its name. GatewayOf does the same for the gateway address, from which
 	// the node connects to Pods.
 	NodeNameAt, GatewayOf map[netip.Addr]string
@@ -192,7 +194,7 @@ func (c *Cluster) findNodes() {
 		case !slices.ContainsFunc(n.Status.Conditions, isReady):
 			c.Unknown[n.Name] = "is not ready"
 		case acceptsAnyPod(n):
-			c.Open = append(c.Open, n.Name)
+			c.SchedulableNodes = append(c.SchedulableNodes, n.Name)
 		}
 	}
 	for i, n := range c.Machines {

@@ -14,8 +14,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// Exit is an Egress object together with the Pods and destinations that it applies to.
-type Exit struct {
+// AppliedEgress is an Egress object together with the Pods and destinations that it applies to.
+type AppliedEgress struct {
 	*v1beta1.Egress
 	Pods bitset.Set
 	// To is empty if the Egress applies to all destinations.
@@ -28,7 +28,7 @@ func (c *Cluster) findEgresses() {
 		if to.PodSelector == nil && to.NamespaceSelector == nil {
 			continue
 		}
-		x, s := Exit{Egress: e}, policy.PodsOf(to.NamespaceSelector, to.PodSelector)
+		x, s := AppliedEgress{Egress: e}, policy.PodsOf(to.NamespaceSelector, to.PodSelector)
 		var blocks []policy.Block
 		for _, d := range e.Spec.To {
 			for _, cidr := range policy.Prefixes(d.CIDR) {
@@ -41,7 +41,7 @@ func (c *Cluster) findEgresses() {
 				x.Pods.Add(p.Index)
 			}
 		}
-		c.Exits = append(c.Exits, x)
+		c.Egresses = append(c.Egresses, x)
 		for i := range x.Pods.All() {
 			if from := c.EveryPod[i].Of.Client; from != nil {
 				from.Related = lists.Union(from.Related, "Egress "+e.Name)
@@ -54,23 +54,23 @@ func (c *Cluster) findEgresses() {
 }
 
 // Covers reports whether the Egress applies to the destination address to.
-func (e Exit) Covers(to netip.Addr) bool { return e.To.IsEmpty() || e.To.Contains(to) }
+func (e AppliedEgress) Covers(to netip.Addr) bool { return e.To.IsEmpty() || e.To.Contains(to) }
 
-// ExitsOf returns the Egresses that apply to connections from p to the address to.
-func (c *Cluster) ExitsOf(p *Pod, to netip.Addr) []Exit {
-	return slices.DeleteFunc(slices.Clone(c.Exits), func(e Exit) bool { return !e.Pods.Has(p.Index) || !e.Covers(to) })
+// EgressesOf returns the Egresses that apply to connections from p to the address to.
+func (c *Cluster) EgressesOf(p *Pod, to netip.Addr) []AppliedEgress {
+	return slices.DeleteFunc(slices.Clone(c.Egresses), func(e AppliedEgress) bool { return !e.Pods.Has(p.Index) || !e.Covers(to) })
 }
 
-// ExitNetworks returns the networks that decide whether an Egress applies, as rules: one for each network in
+// EgressNetworkRules returns the networks that decide whether an Egress applies, as rules: one for each network in
 // ExceptCIDRs, and one for each Egress that limits its destinations. It returns nil if there is no Egress.
-func (c *Cluster) ExitNetworks() (out []*policy.Rule) {
-	if len(c.Exits) == 0 {
+func (c *Cluster) EgressNetworkRules() (out []*policy.Rule) {
+	if len(c.Egresses) == 0 {
 		return nil
 	}
 	for _, network := range c.ExceptCIDRs {
 		out = append(out, &policy.Rule{Networks: policy.NetworksOf(policy.Block{CIDR: network})})
 	}
-	for _, e := range c.Exits {
+	for _, e := range c.Egresses {
 		if !e.To.IsEmpty() {
 			out = append(out, &policy.Rule{Networks: e.To})
 		}
@@ -80,7 +80,7 @@ func (c *Cluster) ExitNetworks() (out []*policy.Rule) {
 
 // ZoneAddresses returns the Egress IPs of one family that have their own true condition in the status, which means that
 // each is held separately, as with one pool for each zone.
-func (e Exit) ZoneAddresses(family int) (out []netip.Addr) {
+func (e AppliedEgress) ZoneAddresses(family int) (out []netip.Addr) {
 	for _, ip := range Addresses(e.IPs()) {
 		for _, c := range e.Status.Conditions {
 			isHeld := string(c.Type) == v1beta1.AddressCondition+ip.String() && c.Status == corev1.ConditionTrue

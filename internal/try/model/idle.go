@@ -8,7 +8,7 @@ import (
 // IdlePods returns one Pod to assume for each tested workload of the input that has no Pods, such as a Deployment with
 // zero replicas or a CronJob between runs. Its policies apply as soon as it starts a Pod, so expectations must cover
 // it.
-func (c *Cluster) IdlePods() (out []*Neighbour) {
+func (c *Cluster) IdlePods() (out []*AssumedPod) {
 	running := map[string]bool{}
 	named := map[string]bool{}
 	for _, p := range c.EveryPod {
@@ -21,8 +21,8 @@ func (c *Cluster) IdlePods() (out []*Neighbour) {
 		isAssumed := slices.ContainsFunc(c.ByNamespace[t.Namespace], func(p *Pod) bool {
 			return p.Of.Assumed != nil && p.Of.Name == name
 		})
-		if c.Tried(t.Namespace) && !isAssumed {
-			out = append(out, &Neighbour{Namespace: t.Namespace, Name: fmt.Sprint("idle-assumed-", len(out)),
+		if c.TestsNamespace(t.Namespace) && !isAssumed {
+			out = append(out, &AssumedPod{Namespace: t.Namespace, Name: fmt.Sprint("idle-assumed-", len(out)),
 				Labels: t.Pod.Labels, Title: t.ID(), StandsFor: newWorkload(t.ID(), nil, named).Name, Server: true,
 				idleWorkload: t})
 		}

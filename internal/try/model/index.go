@@ -28,7 +28,7 @@ type policyIndex struct {
 	Isolated, Restricted, UnderForeign bitset.Set
 	// These are the egress rules, by the kind of their peers. The rules in ToAddresses can match an address without a
 	// Pod selector.
-	ToPods, ToAddresses, ToDomains []*ExitRule
+	ToPods, ToAddresses, ToDomains []*EgressRule
 	// OverBudget has one set of Pods for each namespace whose NetworkPolicies may exceed the limits of a node.
 	OverBudget []bitset.Set
 	// UnderComputed has one set of Pods for each Cilium or Calico policy that restricts egress.
@@ -39,9 +39,9 @@ type policyIndex struct {
 	NamesAddresses bool
 }
 
-// ExitRule is an egress rule together with the Pods that it applies to. Identical rules of several NetworkPolicies are
+// EgressRule is an egress rule together with the Pods that it applies to. Identical rules of several NetworkPolicies are
 // merged into one value.
-type ExitRule struct {
+type EgressRule struct {
 	*policy.Rule
 	Subjects bitset.Set
 }
@@ -110,7 +110,7 @@ func (c *Cluster) indexPolicies() {
 			c.UnderForeign.Add(p.Index)
 		}
 	}
-	equal := map[string]*ExitRule{}
+	equal := map[string]*EgressRule{}
 	for _, p := range c.Enforced {
 		subjects := c.selectedPods(p.Subject)
 		for i := range subjects.All() {
@@ -185,8 +185,8 @@ func ruleKey(r *policy.Rule) string {
 }
 
 // addEgressRule indexes the egress rule r, which applies to the Pods in subjects, by the kinds of its peers.
-func (c *Cluster) addEgressRule(r *policy.Rule, subjects bitset.Set) *ExitRule {
-	x := &ExitRule{r, subjects}
+func (c *Cluster) addEgressRule(r *policy.Rule, subjects bitset.Set) *EgressRule {
+	x := &EgressRule{r, subjects}
 	if r.Everybody || r.MayMatch > policy.Nobody || len(r.Nodes) > 0 || !r.Networks.IsEmpty() {
 		c.ToAddresses = append(c.ToAddresses, x)
 	}
@@ -197,7 +197,7 @@ func (c *Cluster) addEgressRule(r *policy.Rule, subjects bitset.Set) *ExitRule {
 		c.ToPods = append(c.ToPods, x)
 	}
 	for i := range c.SelectedBy(r).All() {
-		c.EveryPod[i].Entries = append(c.EveryPod[i].Entries, x)
+		c.EveryPod[i].PeerOf = append(c.EveryPod[i].PeerOf, x)
 	}
 	return x
 }
@@ -238,5 +238,7 @@ func (w *Workload) IngressRules() (out []*policy.Rule) {
 	return out
 }
 
-// IsGuarded reports whether any policy restricts ingress to the first Pod of w. w may be nil.
-func (w *Workload) IsGuarded() bool { return w != nil && len(w.Pods[0].Policies(policy.Ingress)) > 0 }
+// HasIngressPolicy reports whether any policy restricts ingress to the first Pod of w. w may be nil.
+func (w *Workload) HasIngressPolicy() bool {
+	return w != nil && len(w.Pods[0].Policies(policy.Ingress)) > 0
+}

@@ -16,20 +16,20 @@ type Placement int
 const (
 	Placed          Placement = iota // the input names its node
 	onEveryNode                      // it belongs to a DaemonSet
-	Attracted                        // it has a required podAffinity
+	HasPodAffinity                   // it has a required podAffinity
 	nodeConstrained                  // it has a nodeSelector or a required nodeAffinity
-	Floating                         // the simulated scheduler was free to choose any node
+	Unconstrained                    // the simulated scheduler was free to choose any node
 )
 
 func (c *Cluster) placementOf(p *Pod) Placement {
-	if c.Plan == nil || p.Pod == nil || p.Input.Placed {
+	if c.Plan == nil || p.Pod == nil || p.Input.HasFixedNode {
 		return Placed
 	}
 	switch a := p.Spec.Affinity; {
 	case strings.HasPrefix(p.Object(), string(kube.KindDaemonSet)+" "):
 		return onEveryNode
 	case a != nil && a.PodAffinity != nil && len(a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution) > 0:
-		return Attracted
+		return HasPodAffinity
 	case a != nil && a.NodeAffinity != nil && a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil:
 		return nodeConstrained
 	}
@@ -38,7 +38,7 @@ func (c *Cluster) placementOf(p *Pod) Placement {
 			return nodeConstrained
 		}
 	}
-	return Floating
+	return Unconstrained
 }
 
 // acceptsAnyPod reports whether n is schedulable and has no taint other than PreferNoSchedule.

@@ -23,8 +23,8 @@ type Region struct {
 	Addr    netip.Addr
 	// IsTaken is set if the simulation already uses Addr for something else, so that a substitute address is dialled.
 	IsTaken bool
-	// OfMachine is set if Addr is the address of a node. Such a region is not used as a client outside the cluster.
-	OfMachine bool
+	// IsNode is set if Addr is the address of a node. Such a region is not used as a client outside the cluster.
+	IsNode bool
 	// Alike are further networks that this region represents, because exactly the same rules name them.
 	Alike []netip.Prefix
 	// Ports are the port ranges that egress rules name for the region. Other is one port that they do not name.
@@ -76,7 +76,7 @@ func (c *Cluster) internalPrefixes() []netip.Prefix {
 			out = append(out, policy.Host(ip))
 		}
 	}
-	for _, e := range c.Exits {
+	for _, e := range c.Egresses {
 		for _, a := range e.Spec.Addresses() {
 			for _, ip := range Addresses([]string{a.IP}) {
 				out = append(out, policy.Host(ip))
@@ -86,8 +86,8 @@ func (c *Cluster) internalPrefixes() []netip.Prefix {
 	return out
 }
 
-// Taken returns all addresses that the simulation uses, and that are therefore not available for made-up outside hosts.
-func (c *Cluster) Taken() []netip.Prefix {
+// UsedAddresses returns all addresses that the simulation uses, and that are therefore not available for made-up outside hosts.
+func (c *Cluster) UsedAddresses() []netip.Prefix {
 	out := slices.Concat(c.internalPrefixes(), c.ServiceNetworks)
 	hosts := slices.Clone(c.OutsideAddrs[:])
 	for _, n := range c.Machines {
@@ -114,7 +114,7 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 				given = append(given, policy.Host(a))
 			}
 		}
-		inside, taken = inside.Union(policy.AddrsOf(c.internalPrefixes()...)), taken.Union(policy.AddrsOf(c.Taken()...))
+		inside, taken = inside.Union(policy.AddrsOf(c.internalPrefixes()...)), taken.Union(policy.AddrsOf(c.UsedAddresses()...))
 		machines = machines.Union(policy.AddrsOf(given...))
 		families[0], families[1] = families[0] || c.Families[0], families[1] || c.Families[1]
 	}
@@ -125,8 +125,8 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 		outside := own.Subtract(machines)
 		r := &Region{Network: p, Addr: cmp.Or(outside.Subtract(taken).Pick(start), outside.Pick(start),
 			own.Pick(start))}
-		r.OfMachine = machines.Contains(r.Addr)
-		r.IsTaken = !r.OfMachine && taken.Contains(r.Addr)
+		r.IsNode = machines.Contains(r.Addr)
+		r.IsTaken = !r.IsNode && taken.Contains(r.Addr)
 		return r
 	}
 	uses := map[netip.Prefix]string{}
@@ -142,7 +142,7 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 		named = append(named, p)
 	}
 	slices.SortFunc(named, byStart)
-	for family, start := range FarAway {
+	for family, start := range DocumentationAddrs {
 		if r := regionOf(policy.Everywhere[family], start, named); families[family] && r.Addr.IsValid() {
 			out = append(out, r)
 		}

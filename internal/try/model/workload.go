@@ -25,7 +25,7 @@ type Workload struct {
 	ID string // Deployment default/web
 	// Name identifies the workload across compared clusters, even if its kind changes, as in "default/web".
 	Name    string
-	Assumed *Neighbour
+	Assumed *AssumedPod
 	// Elsewhere is set if the workload is outside the tested namespace. Only its connections to and from that namespace
 	// count.
 	Elsewhere bool
@@ -50,14 +50,14 @@ type Pod struct {
 	Input *plan.Workload
 	// Weight is the number of real Pods that this Pod represents. The next field has its addresses in the input, if
 	// any.
-	Weight    int
-	Given     []netip.Addr
-	Placement Placement
+	Weight         int
+	InputAddresses []netip.Addr
+	Placement      Placement
 
 	// View is the Pod as policies see it, or nil for a hostNetwork Pod.
 	View *policy.Pod
-	// Entries are the egress rules that select the Pod as a peer.
-	Entries []*ExitRule
+	// PeerOf are the egress rules that select the Pod as a peer.
+	PeerOf []*EgressRule
 }
 
 // Network has the properties of a Pod, other than its node, that affect the path of its packets. Pooled is set if it
@@ -92,7 +92,7 @@ func (c *Cluster) findPods() {
 				}
 			}
 		}
-		id := c.GivenAs(p.Object())
+		id := c.InputID(p.Object())
 		assumed := c.Assumed[p.Key]
 		group := id
 		if id == "Pod "+p.Key && len(o.Labels) > 0 && assumed == nil {
@@ -100,7 +100,7 @@ func (c *Cluster) findPods() {
 		}
 		if byGroup[group] == nil {
 			w := newWorkload(id, assumed, named)
-			w.Elsewhere = assumed == nil && !c.Tried(o.Namespace)
+			w.Elsewhere = assumed == nil && !c.TestsNamespace(o.Namespace)
 			byGroup[group] = w
 			if !w.Elsewhere || c.Across {
 				c.Workloads = append(c.Workloads, w)
@@ -119,7 +119,7 @@ func (c *Cluster) findPods() {
 
 // newWorkload returns a workload without Pods. named has the names in use; on a clash, the kind is appended to the
 // name.
-func newWorkload(id string, assumed *Neighbour, named map[string]bool) *Workload {
+func newWorkload(id string, assumed *AssumedPod, named map[string]bool) *Workload {
 	kind, name, _ := strings.Cut(id, " ")
 	switch {
 	case assumed != nil:
@@ -146,11 +146,11 @@ func (c *Cluster) copyInputToPods() {
 	for _, p := range c.EveryPod {
 		last[p.Input] = p
 		p.Placement = c.placementOf(p)
-		p.Given = p.Input.Addresses
+		p.InputAddresses = p.Input.Addresses
 		if p.Network.HostNetwork {
-			p.Given = nil
+			p.InputAddresses = nil
 			if p.Placement == Placed || p.Placement == onEveryNode {
-				p.Given = c.Plan.NodeAddresses[p.Node]
+				p.InputAddresses = c.Plan.NodeAddresses[p.Node]
 			}
 		}
 	}
@@ -240,8 +240,8 @@ func (w *Workload) Labels() labels.Set {
 	return common
 }
 
-// Pinned returns the addresses that the hostAliases of p define for host.
-func (c *Cluster) Pinned(p *Pod, host string) []netip.Addr {
+// HostAliases returns the addresses that the hostAliases of p define for host.
+func (c *Cluster) HostAliases(p *Pod, host string) []netip.Addr {
 	return p.Input.HostAliases[host]
 }
 

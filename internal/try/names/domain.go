@@ -96,13 +96,13 @@ type addressPool struct {
 	free, named policy.AddrSet
 }
 
-// NewSpares returns a pool of the addresses that neither clusters nor regions use. The pool avoids the networks that
+// NewAddressPool returns a pool of the addresses that neither clusters nor regions use. The pool avoids the networks that
 // rules name.
-func NewSpares(clusters []*model.Cluster, rules []*policy.Rule, regions []*model.Region) *addressPool {
+func NewAddressPool(clusters []*model.Cluster, rules []*policy.Rule, regions []*model.Region) *addressPool {
 	s := &addressPool{}
 	var taken, named []netip.Prefix
 	for _, c := range clusters {
-		taken = append(taken, c.Taken()...)
+		taken = append(taken, c.UsedAddresses()...)
 		for _, at := range c.Plan.APIServer {
 			taken = append(taken, policy.Host(at.Addr()))
 		}
@@ -125,7 +125,7 @@ func (s *addressPool) Take(family int) netip.Addr {
 		return netip.Addr{}
 	}
 	free := s.free.Intersect(policy.AddrsOf(policy.Everywhere[family]))
-	a := cmp.Or(free.Subtract(s.named).Pick(model.FarAway[family]), free.Pick(model.FarAway[family]))
+	a := cmp.Or(free.Subtract(s.named).Pick(model.DocumentationAddrs[family]), free.Pick(model.DocumentationAddrs[family]))
 	s.free = s.free.Subtract(policy.Exactly(a).In)
 	return a
 }
@@ -204,7 +204,7 @@ func (c *Zones) FindPlaces(d *Domain, regions []*model.Region, recorded []SeenNa
 	for _, r := range regions {
 		all := append([]netip.Prefix{r.Network}, r.Alike...)
 		isKnown := slices.ContainsFunc(known, func(a netip.Addr) bool { return a.Is6() == r.Addr.Is6() })
-		if isKnown || r.OfMachine {
+		if isKnown || r.IsNode {
 			continue
 		}
 		if i := slices.IndexFunc(all, isLikely); i >= 0 {
@@ -233,17 +233,17 @@ func (c *Zones) HostNeeds() (out []hostNeed) {
 		}
 	}
 	for _, need := range c.Plan.Hosts {
-		if w := of[need.Of]; w != nil && c.IsOutsideName(need.Host) {
+		if w := of[need.WorkloadID]; w != nil && c.IsOutsideName(need.Host) {
 			out = append(out, hostNeed{need, w})
 		}
 	}
 	for _, need := range c.Plan.Needs {
-		if of[need.Of] == nil {
+		if of[need.WorkloadID] == nil {
 			continue
 		}
 		if svc := c.ServiceNamed(need.Service + "." + need.Namespace); c.IsAlias(svc) {
 			need.Host = c.FullName(svc)
-			out = append(out, hostNeed{need, of[need.Of]})
+			out = append(out, hostNeed{need, of[need.WorkloadID]})
 		}
 	}
 	return out

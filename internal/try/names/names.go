@@ -40,8 +40,8 @@ func IsDomain(text string) bool {
 // HostFor returns the name that clients look up to test entry: a wildcard is replaced by a fixed label.
 func HostFor(entry string) string { return strings.Replace(entry, "*", wildcardLabel, 1) }
 
-// AllowedName returns the Pods that have an egress rule whose domain names match host, on any port.
-func (c *Zones) AllowedName(host string) (out bitset.Set) {
+// PodsWithRuleFor returns the Pods that have an egress rule whose domain names match host, on any port.
+func (c *Zones) PodsWithRuleFor(host string) (out bitset.Set) {
 	for _, x := range c.ToDomains {
 		if x.HasDomain(host) {
 			out = out.Or(x.Subjects)
@@ -89,7 +89,7 @@ func (c *Zones) IsOutsideName(name string) bool {
 		return true
 	case c.ServiceNamed(name) != nil:
 		return false
-	case slices.ContainsFunc(c.ToDomains, func(x *model.ExitRule) bool { return x.HasDomain(HostFor(name)) }):
+	case slices.ContainsFunc(c.ToDomains, func(x *model.EgressRule) bool { return x.HasDomain(HostFor(name)) }):
 		return true
 	}
 	return c.looksOutside(name)
@@ -178,14 +178,14 @@ func (c *Zones) FullNames(svc *corev1.Service) []string {
 	prefix := svc.Name + "." + svc.Namespace + ".svc."
 	allowedIn := func(zones []string) (names []string) {
 		for _, zone := range zones {
-			if slices.ContainsFunc(c.ToDomains, func(x *model.ExitRule) bool { return x.HasDomain(prefix + zone) }) {
+			if slices.ContainsFunc(c.ToDomains, func(x *model.EgressRule) bool { return x.HasDomain(prefix + zone) }) {
 				names = append(names, prefix+zone)
 			}
 		}
 		return names
 	}
 	names := allowedIn(c.knownZones)
-	if usual := prefix + clusterDomain; names == nil || !c.AllowedName(usual).Empty() {
+	if usual := prefix + clusterDomain; names == nil || !c.PodsWithRuleFor(usual).Empty() {
 		names = lists.Union(names, usual)
 	}
 	return lists.Union(names, allowedIn(c.possibleZones)...)

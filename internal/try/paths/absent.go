@@ -21,7 +21,7 @@ func (c *Dialler) absentPod(a *model.AbsentClass) *model.Pod {
 // absentOutcome computes the outcome of links, the connections of class a, from the policies, without sending packets.
 func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts.Outcome {
 	if a.Unbounded {
-		return facts.Only(c.Sets.Once("ClusterNetworkPolicies tell more than %d kinds of Pods apart, "+
+		return facts.Only(c.Judge.CachedDoubt("ClusterNetworkPolicies tell more than %d kinds of Pods apart, "+
 			"and not all were tested",
 			model.MaxClasses))
 	}
@@ -55,7 +55,7 @@ func (c *Dialler) addAbsentClients(l *facts.Line) {
 		}
 	}
 	for _, namespace := range c.Expect.DeniedTo(l, c.Cluster.NamespaceOrder) {
-		if a := c.scope.absent.Plain[namespace]; a != nil && l.Workload.IsGuarded() {
+		if a := c.scope.absent.Unlabelled[namespace]; a != nil && l.Workload.HasIngressPolicy() {
 			add(a)
 		}
 	}
@@ -81,7 +81,7 @@ func (c *Dialler) addAbsentServers() {
 		p := c.absentPod(a)
 		for _, x := range c.Cluster.ToPods {
 			if x.Matches(policy.Endpoint{Pod: p.View}) == policy.Yes {
-				p.Entries = append(p.Entries, x)
+				p.PeerOf = append(p.PeerOf, x)
 			}
 		}
 		// Many policies allow DNS by these labels alone, and mean the cluster's DNS.
@@ -89,9 +89,9 @@ func (c *Dialler) addAbsentServers() {
 			continue
 		}
 		var ports []policy.PortRange
-		for _, r := range c.scope.absent.Exits {
+		for _, r := range c.scope.absent.EgressRules {
 			if r.Matches(policy.Endpoint{Pod: p.View}) == policy.Yes {
-				ports = append(ports, p.Declare(r.Ports)...)
+				ports = append(ports, p.ResolveNamedPorts(r.Ports)...)
 			}
 		}
 		ports = append(ports, c.scope.absent.AnyPorts...)
@@ -119,12 +119,12 @@ func (c *Dialler) addAbsentLine(l *facts.Line) {
 	l.Optional = true
 	c.Facts.AddLine(l)
 	at := func(a *model.AbsentClass, family int) model.Destination {
-		return c.absentPod(a).At(model.FarAway[family], l.Dialled) // only the family of the address counts
+		return c.absentPod(a).At(model.DocumentationAddrs[family], l.Dialled) // only the family of the address counts
 	}
 	reaches := func(from *model.Pod, a *model.AbsentClass) *facts.Outcome {
 		var links []judge.Link
 		for _, ip := range from.Addresses {
-			links = append(links, c.Sets.LinkOf(from, at(a, policy.Family(ip))))
+			links = append(links, c.Judge.LinkOf(from, at(a, policy.Family(ip))))
 		}
 		return c.absentOutcome(a, links)
 	}

@@ -59,7 +59,7 @@ func (c *Dialler) Record(o *facts.Outcome, a attempt) {
 
 // Compute evaluates the policies for k and adds the result to o, without sending a packet.
 func (c *Dialler) Compute(o *facts.Outcome, k judge.Link) {
-	c.tally(o, k.Client, k.To, c.Sets.Decide(k, c.Cluster.Real), lang.Probe{}, "")
+	c.tally(o, k.Client, k.To, c.Judge.Decide(k, c.Cluster.Real), lang.Probe{}, "")
 }
 
 // tally counts one connection in o, weighted by the number of Pods that the server represents, and records its port as
@@ -82,7 +82,7 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	} else if why != nil && why.Verdict == facts.Blocked {
 		o.Certain = true
 	}
-	at := facts.Door{Port: to.Port, V6: to.Addr.Is6()}
+	at := facts.ReachedPort{Port: to.Port, V6: to.Addr.Is6()}
 	if server != nil {
 		at.Workload, at.Server = server.Of.Name, c.statefulPodName(server)
 	}
@@ -135,15 +135,15 @@ func (c *Dialler) observedLink(a *attempt) judge.Link {
 // about the verdict, or nil.
 func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 	k := c.observedLink(a)
-	real := c.Sets.Decide(k, c.Cluster.Real)
+	real := c.Judge.Decide(k, c.Cluster.Real)
 	if k.Client.IsComputed(policy.Egress) || k.To.Pod.IsComputed(policy.Ingress) {
 		return c.reconcileComputed(a, k, real)
 	}
 	simulated := real
 	if c.Cluster.NamesAddresses {
-		simulated = c.Sets.Decide(k, c.Cluster.Simulated)
+		simulated = c.Judge.Decide(k, c.Cluster.Simulated)
 	}
-	if c.Plan.SetsAlone && simulated.Blocked != nil { // as the switches would
+	if c.Plan.SwitchesIgnorePolicies && simulated.Blocked != nil { // as the switches would
 		a.causeIfAllowed = a.cause
 		a.cause = simulated.Blocked
 		a.Verdict = sim.Drop
@@ -155,7 +155,7 @@ func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 		if !c.switchesMayDiffer(k) {
 			c.Facts.Disagreements = lists.Union(c.Facts.Disagreements,
 				fmt.Sprintf("%s -> %s", a.probe.From, a.probe.To))
-			return c.Sets.Once("The simulated switch and the computed policies disagree. This is a bug in Towtank")
+			return c.Judge.CachedDoubt("The simulated switch and the computed policies disagree. This is a bug in Towtank")
 		}
 	case denied != (real.Blocked != nil):
 		c.overruled = true
@@ -167,7 +167,7 @@ func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 		return nil
 	}
 	if c.Cluster.NamesAddresses && !c.podsByAddress && real == (judge.Decision{}) {
-		c.podsByAddress = c.Sets.IsAllowedByNetwork(k)
+		c.podsByAddress = c.Judge.IsAllowedByNetwork(k)
 	}
 	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
@@ -183,10 +183,10 @@ func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decisio
 	a.Verdict = ""
 	switch {
 	case c.tracing:
-		return c.Sets.Once("A policy of Cilium or Calico applies, which no simulated switch enforces. towtank try " +
+		return c.Judge.CachedDoubt("A policy of Cilium or Calico applies, which no simulated switch enforces. towtank try " +
 			"computes its verdict")
-	case real == judge.Decision{} && c.Plan.RunsCilium && c.Sets.IsAllowedByNetwork(k):
-		return c.Sets.Once("Only an ipBlock allows this, and Cilium does not match Pods by their addresses")
+	case real == judge.Decision{} && c.Plan.RunsCilium && c.Judge.IsAllowedByNetwork(k):
+		return c.Judge.CachedDoubt("Only an ipBlock allows this, and Cilium does not match Pods by their addresses")
 	}
 	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
@@ -213,10 +213,10 @@ func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 		return nil
 	}
 	k.From = model.End{Addr: c.Cluster.Gateway(k.To.Pod.Node, policy.Family(k.To.Addr))}
-	if asNode := c.Sets.Decide(k, c.Cluster.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.cause == nil) {
+	if asNode := c.Judge.Decide(k, c.Cluster.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.cause == nil) {
 		return nil
 	}
-	return c.Sets.Once("The Pods of %s admit clients by their addresses, but kube-proxy hides the address of a client "+
+	return c.Judge.CachedDoubt("The Pods of %s admit clients by their addresses, but kube-proxy hides the address of a client "+
 		"outside the cluster. To keep it, set externalTrafficPolicy: Local on the Service", k.To.Pod.Of.ID)
 }
 
@@ -234,13 +234,13 @@ func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	}
 	far, ok := c.fromAnotherNode(a.to)
 	if !ok || (far.cause != nil && far.cause.Verdict != facts.Blocked) ||
-		c.Sets.Decide(c.observedLink(&far), c.Cluster.Real) == (judge.Decision{}) {
+		c.Judge.Decide(c.observedLink(&far), c.Cluster.Real) == (judge.Decision{}) {
 		return nil
 	}
 	far.from = from
 	*a = far
-	if from.Placement == model.Attracted || server.Placement == model.Attracted {
-		return c.Sets.Once("%s uses its node's network, so it reaches %s only if their podAffinity puts "+
+	if from.Placement == model.HasPodAffinity || server.Placement == model.HasPodAffinity {
+		return c.Judge.CachedDoubt("%s uses its node's network, so it reaches %s only if their podAffinity puts "+
 			"both on one node",
 			from.Of.ID, server.Of.ID)
 	}
@@ -264,9 +264,9 @@ func (c *Dialler) policyDropCause(b sim.Branch) *facts.Cause {
 	}
 	block := c.Cluster.Policies.Block(b.Denied.Direction, c.Cluster.Policies.Connection(*b.Denied))
 	if block != nil && block.Isolated && b.Denied.Direction == netpol.Egress {
-		return c.Sets.ByOwnPolicies
+		return c.Judge.ByOwnPolicies
 	}
-	return c.Sets.BlockedBy(block)
+	return c.Judge.BlockedBy(block)
 }
 
 // Doubt returns the reason why a real cluster may give a different verdict for the flow f than live, the simulation of

@@ -36,7 +36,7 @@ func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *fact
 	entry := c.toCiliumProxy(proxy, route.Ports)
 	var outcomes []*facts.Outcome
 	for _, d := range sp.Destinations() {
-		exit := c.Sets.Decide(judge.Link{Client: proxy, From: model.End{Pod: proxy}, To: d}, see)
+		exit := c.Judge.Decide(judge.Link{Client: proxy, From: model.End{Pod: proxy}, To: d}, see)
 		if exit.Doubt != nil {
 			exit.Blocked = nil
 		}
@@ -52,16 +52,16 @@ func (c *Dialler) toCiliumProxy(proxy *model.Pod, ports []uint16) (out judge.Dec
 		ports = []uint16{80, 443}
 	}
 	anybody := func(model.End) policy.Endpoint {
-		return policy.Endpoint{Address: policy.Exactly(model.FarAway[0]), KeepsAddress: true}
+		return policy.Endpoint{Address: policy.Exactly(model.DocumentationAddrs[0]), KeepsAddress: true}
 	}
 	for _, port := range ports {
 		to := model.Destination{End: model.End{Pod: proxy}, Port: port, Protocol: corev1.ProtocolTCP}
-		out = c.Sets.Decide(judge.Link{To: to}, anybody)
+		out = c.Judge.Decide(judge.Link{To: to}, anybody)
 		switch {
 		case out.Blocked == nil:
 			return out
 		case judge.AdmitsByAddress(to):
-			return judge.Decision{Doubt: c.Sets.Once("Cilium's proxy for routes admits only some networks")}
+			return judge.Decision{Doubt: c.Judge.CachedDoubt("Cilium's proxy for routes admits only some networks")}
 		}
 	}
 	return out

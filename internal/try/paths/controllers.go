@@ -115,8 +115,8 @@ func (c *Dialler) isExposed(p *model.Pod) bool {
 // looksLikeController guesses whether the assumed Pod n, which a policy names, is meant to be the controller of route.
 // A controller that the input lacks rarely shares a namespace with the input's workloads, so the result there is at
 // most Maybe: the rule has probably lost its namespaceSelector.
-func (c *Dialler) looksLikeController(n *model.Neighbour, route plan.Route) policy.Match {
-	if n.Name == model.StrangerName {
+func (c *Dialler) looksLikeController(n *model.AssumedPod, route plan.Route) policy.Match {
+	if n.Name == model.OtherNamespacePodName {
 		return policy.Yes
 	}
 	ofPod := n.Labels.String()
@@ -133,7 +133,7 @@ func (c *Dialler) looksLikeController(n *model.Neighbour, route plan.Route) poli
 	}
 	// A label that was made for the controller has such a word in its key, or as its value. An application may have one
 	// in its name, as payment-gateway has.
-	isMarked := slices.ContainsFunc(lists.Sorted(n.Labels), func(key string) bool {
+	isMarked := slices.ContainsFunc(lists.SortedKeys(n.Labels), func(key string) bool {
 		value := n.Labels[key]
 		return slices.ContainsFunc(wordsOf(key), isGeneric) || isGeneric(value) || strings.Contains(value, "ingress")
 	})
@@ -174,7 +174,7 @@ func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *fact
 				continue
 			}
 			node := model.End{Addr: c.Cluster.Gateway(d.Pod.Node, policy.Family(d.Addr))}
-			proxy := c.Sets.Decide(judge.Link{From: node, To: d}, c.Cluster.Real)
+			proxy := c.Judge.Decide(judge.Link{From: node, To: d}, c.Cluster.Real)
 			if proxy.Doubt != nil || (proxy.Blocked == nil) != o.Passed {
 				return addDoubt(o, facts.Because(facts.Unknown, "The input does not say whether the controller "+
 					"of the route to %s is a Pod, or a proxy on the nodes such as Cilium's", sp.ID))

@@ -39,7 +39,7 @@ func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bits
 		classes = bitset.Refine(classes, s)
 	}
 	for _, d := range spec.to {
-		for _, s := range c.Sets.Splits(d) {
+		for _, s := range c.Judge.Splits(d) {
 			classes = bitset.Refine(classes, s)
 		}
 	}
@@ -95,7 +95,7 @@ func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
 	plain := !slices.ContainsFunc(spec.targetPods, func(p *model.Pod) bool { return !p.Network.Plain() })
 	// Without policies in the switches, one packet shows the path from all ordinary Pods to others.
 	var shared map[sharedFlow][]sim.Branch
-	if c.nodesAreUniform() && c.Plan.SetsAlone && plain && len(spec.targetPods) > 0 && !spec.byNode {
+	if c.nodesAreUniform() && c.Plan.SwitchesIgnorePolicies && plain && len(spec.targetPods) > 0 && !spec.byNode {
 		shared = map[sharedFlow][]sim.Branch{}
 	}
 	// Only the Pods outside the largest class are visited one by one, so that a line costs little in a large cluster.

@@ -73,8 +73,8 @@ type Dialler struct {
 	Facts   *facts.Facts
 
 	Expect *expect.Expectations
-	// Sets computes the verdicts of policies without packets.
-	Sets  *judge.Judge
+	// Judge computes the verdicts of policies without packets.
+	Judge *judge.Judge
 	scope *surveyScope
 	Err   error // the first error of the simulator itself
 
@@ -114,9 +114,9 @@ func New(live *scenarios.Live, o Options) *Dialler {
 	w := live.World()
 	c := &Dialler{Plan: o.Plan, Facts: &facts.Facts{}, Expect: o.Expect, scope: &surveyScope{}, live: live, World: w,
 		differences: simulatedDifferences(o.Plan), examples: map[*model.AbsentClass]*model.Pod{}}
-	from := model.Source{Plan: o.Plan, Namespace: o.Namespace, API: w.Kube, Assumed: map[string]*model.Neighbour{},
+	from := model.Source{Plan: o.Plan, Namespace: o.Namespace, API: w.Kube, Assumed: map[string]*model.AssumedPod{},
 		Families: [2]bool{w.Options().V4, w.Options().V6}, ServiceNetworks: w.Options().ServiceCIDRs,
-		Enforces: w.Options().NetworkPolicy == config.PolicyEnforce || (o.Plan != nil && o.Plan.SetsAlone)}
+		Enforces: w.Options().NetworkPolicy == config.PolicyEnforce || (o.Plan != nil && o.Plan.SwitchesIgnorePolicies)}
 	from.CanDial = func(name string) bool {
 		_, err := w.PodSource(name)
 		return err == nil
@@ -142,7 +142,7 @@ func (c *Dialler) Read(from model.Source) {
 	c.Zones = names.FindZones(c.Cluster)
 	c.Facts.Cluster = c.Cluster
 	c.Facts.Zones = c.Zones
-	c.Sets = judge.New(c.Zones)
+	c.Judge = judge.New(c.Zones)
 	c.sources = map[*model.Pod]*sim.Source{}
 	c.Nodes = nil
 	c.explainer = &reason.Cluster{Objects: c.Cluster, StrictEgress: c.World.Options().StrictEgress}
@@ -180,5 +180,5 @@ type Listener struct {
 // NeedsSwitches reports whether the simulated switches must enforce the policies, because computing the verdicts is not
 // enough: a node may refuse rules that are over budget, or verdicts depend on DNS lookups.
 func (c *Dialler) NeedsSwitches() bool {
-	return len(c.Cluster.OverBudget)+len(c.Cluster.ToDomains) > 0 || c.Plan.AsksOverTCP
+	return len(c.Cluster.OverBudget)+len(c.Cluster.ToDomains) > 0 || c.Plan.UsesTCPForDNS
 }

@@ -30,9 +30,9 @@ func applyDifferences(w *sim.World, all []*plan.Difference, repaired map[*plan.D
 	// Groups come first, because a flow needs its group, and is deleted with it.
 	for _, kind := range []datapath.Kind{datapath.KindGroup, datapath.KindFlow} {
 		for _, d := range all {
-			op := datapath.Op{Old: d.Object(), New: d.Is}
+			op := datapath.Op{Old: d.Object(), New: d.Actual}
 			if repaired[d] {
-				op.New = d.Should
+				op.New = d.Desired
 			}
 			if op.Kind() == kind {
 				w.Node(d.Node).Switch().ApplyBundle([]datapath.Op{op}) // a flow without its group is refused
@@ -60,7 +60,7 @@ func Decisive(w *sim.World, p *plan.Plan, sameResult func() bool) string {
 			len(all))
 	}
 	// Objects that a node has are tested first, because another release may use such a flow in place of a missing one.
-	lacked := func(d *plan.Difference) bool { return d.Is == nil }
+	lacked := func(d *plan.Difference) bool { return d.Actual == nil }
 	present := slices.DeleteFunc(slices.Clone(all), lacked)
 	missing := slices.DeleteFunc(slices.Clone(all), func(d *plan.Difference) bool { return !lacked(d) })
 	var names []string

@@ -43,14 +43,14 @@ func findDomains(scope *surveyScope, clusters []*Dialler, rules []*policy.Rule, 
 	if len(entries) == 0 {
 		return
 	}
-	spare := names.NewSpares(modelsOf(clusters), rules, regions)
-	for _, entry := range lists.Sorted(entries) {
+	spare := names.NewAddressPool(modelsOf(clusters), rules, regions)
+	for _, entry := range lists.SortedKeys(entries) {
 		if !entries[entry] {
 			continue
 		}
 		d := first.Zones.NewDomain(entry)
 		first.Zones.FindPlaces(d, regions, first.SeenNames, first.Expect.DeniesName(d))
-		for family := range model.FarAway {
+		for family := range model.DocumentationAddrs {
 			if a := spare.Take(family); a.IsValid() {
 				d.Addrs = append(d.Addrs, a)
 			}
@@ -68,10 +68,10 @@ func (c *Dialler) aliasRules() (out []*policy.Rule) {
 	for _, svc := range c.Zones.Aliases() {
 		full := c.Zones.FullNames(svc)
 		chain := c.Zones.ChainOf(svc)
-		isAllowed := slices.ContainsFunc(full, func(name string) bool { return !c.Zones.AllowedName(name).Empty() })
-		isTested := isAllowed || (hasRules && c.Cluster.Tried(svc.Namespace))
+		isAllowed := slices.ContainsFunc(full, func(name string) bool { return !c.Zones.PodsWithRuleFor(name).Empty() })
+		isTested := isAllowed || (hasRules && c.Cluster.TestsNamespace(svc.Namespace))
 		for _, e := range cmp.Or(c.Expect, &expect.Expectations{}).Lines {
-			matches := (hasRules && e.To.IsBehind(chain)) || (e.To.IsService(svc) && c.Cluster.Tried(svc.Namespace))
+			matches := (hasRules && e.To.IsBehind(chain)) || (e.To.MatchesService(svc) && c.Cluster.TestsNamespace(svc.Namespace))
 			isTested = isTested || (matches && e.Verb != expect.Keep)
 			if matches && e.To.Port.Protocol != "" {
 				out = append(out, &policy.Rule{Domains: full, Ports: []policy.PortRange{e.To.Port}})
@@ -129,7 +129,7 @@ func (c *Dialler) addDomainLine(l *facts.Line) {
 	for _, w := range c.Cluster.Dialling {
 		var pinning bitset.Set
 		for _, p := range w.Clients {
-			if c.Cluster.Pinned(p, d.Host) != nil {
+			if c.Cluster.HostAliases(p, d.Host) != nil {
 				pinning.Add(p.Index)
 			}
 		}
@@ -137,13 +137,13 @@ func (c *Dialler) addDomainLine(l *facts.Line) {
 			spec.splits = append(spec.splits, pinning)
 		}
 	}
-	for _, e := range c.Cluster.Exits {
+	for _, e := range c.Cluster.Egresses {
 		spec.splits = append(spec.splits, e.Pods)
 	}
 	c.publish(d)
 	spec.dial = func(p *model.Pod) *facts.Outcome {
 		o := c.dialDomain(p, d, l.Dialled)
-		c.Sets.DoubtAddress(o, p, d, l.Dialled, c.mayUseName(p, d, l.Dialled))
+		c.Judge.AddAddressDoubt(o, p, d, l.Dialled, c.mayUseName(p, d, l.Dialled))
 		// The Lines of the outside regions report the source addresses.
 		o.As = nil
 		o.Seen = nil

@@ -86,7 +86,7 @@ func (c *Dialler) dialOutsideHost(l *facts.Line) {
 				if to := c.Outside.Addr(ip.Is6()); to.IsValid() &&
 					(l.Region == nil || l.Region.Addr.Is6() == ip.Is6()) {
 					host := model.End{Addr: to, StandsFor: c.unnamedAddress(policy.Family(to))}
-					c.Leave(o, p, model.Destination{End: host, Port: policy.UsualPort, Protocol: corev1.ProtocolTCP},
+					c.DialOutside(o, p, model.Destination{End: host, Port: policy.UsualPort, Protocol: corev1.ProtocolTCP},
 						i == 0)
 				}
 			}
@@ -119,7 +119,7 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 		o := &facts.Outcome{}
 		for _, d := range to {
 			if p.HasFamily(d.Addr) {
-				c.Leave(o, p, d, false)
+				c.DialOutside(o, p, d, false)
 			}
 		}
 		if to[0].IsAPIServer && o.Passed && o.Stopped && len(o.Doubts) == 0 {
@@ -131,7 +131,7 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 		}
 		return o
 	}}
-	for _, e := range c.Cluster.Exits {
+	for _, e := range c.Cluster.Egresses {
 		spec.splits = append(spec.splits, e.Pods)
 		if len(e.Status.Holders()) > 1 { // the address depends on each Pod's placement
 			for i := range e.Pods.All() {
@@ -142,12 +142,12 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 	c.dialFromPods(l, spec)
 }
 
-// Leave dials the outside destination d from p, and adds the result and the source address to o. A node's own address
+// DialOutside dials the outside destination d from p, and adds the result and the source address to o. A node's own address
 // is added to o.As only if ofNode is true.
-func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofNode bool) {
-	to, applied := d.Addr, c.Cluster.ExitsOf(p, d.Addr)
-	isSame := func(a, b model.Exit) bool { return a.Egress == b.Egress }
-	isStoodIn := d.StandsFor.IsValid() && !slices.EqualFunc(applied, c.Cluster.ExitsOf(p, d.StandsFor), isSame)
+func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destination, ofNode bool) {
+	to, applied := d.Addr, c.Cluster.EgressesOf(p, d.Addr)
+	isSame := func(a, b model.AppliedEgress) bool { return a.Egress == b.Egress }
+	isStoodIn := d.StandsFor.IsValid() && !slices.EqualFunc(applied, c.Cluster.EgressesOf(p, d.StandsFor), isSame)
 	probe := lang.Probe{From: p.Address, To: podTarget(lang.Address{Kind: lang.AddrIP, IP: to}, d.Port,
 		d.Protocol)}
 	usual := to == c.Outside.Addr(to.Is6()) && d.Port == policy.UsualPort && d.Protocol == corev1.ProtocolTCP
@@ -159,8 +159,8 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 	}
 	f := sim.Flow{From: c.sourceOf(p), To: to, Port: d.Port, Proto: kube.ProtocolNumber(d.Protocol)}
 	branches := []sim.Branch{{Result: sim.Result{Verdict: sim.OK}}} // used if the computed verdict is "blocked"
-	link := c.Sets.LinkOf(p, d)
-	if !c.nodesAreUniform() || !c.Plan.SetsAlone || c.Sets.Decide(link, c.Cluster.Real).Blocked == nil {
+	link := c.Judge.LinkOf(p, d)
+	if !c.nodesAreUniform() || !c.Plan.SwitchesIgnorePolicies || c.Judge.Decide(link, c.Cluster.Real).Blocked == nil {
 		branches = c.dial(f)
 	}
 	for _, b := range branches {
@@ -178,7 +178,7 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 			continue
 		}
 		if isStoodIn {
-			o.Doubts = lists.Union(o.Doubts, c.Sets.Once("The simulation itself uses %s, so it cannot test which "+
+			o.Doubts = lists.Union(o.Doubts, c.Judge.CachedDoubt("The simulation itself uses %s, so it cannot test which "+
 				"Egress applies to that address. %s", d.StandsFor, judge.AddNodes))
 			continue
 		}
@@ -194,7 +194,7 @@ func (c *Dialler) Leave(o *facts.Outcome, p *model.Pod, d model.Destination, ofN
 
 // possibleSources returns the source addresses that p may have in a real cluster, given the simulated one. For an
 // Egress with one pool for each zone, these are the addresses of all zones, unless the input fixes the Pod's zone.
-func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Exit) []netip.Addr {
+func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.AppliedEgress) []netip.Addr {
 	for _, e := range applied {
 		all := e.ZoneAddresses(policy.Family(simulated))
 		isFixed := p.Placement == model.Placed || p.Spec.NodeSelector[corev1.LabelTopologyZone] != ""
@@ -262,13 +262,13 @@ func (t testedPods) List(kind kube.Kind) []runtime.Object {
 		return t.Cluster.List(kind)
 	}
 	return slices.DeleteFunc(slices.Clone(t.Cluster.List(kind)),
-		func(o runtime.Object) bool { return !t.Tried(o.(*corev1.Pod).Namespace) })
+		func(o runtime.Object) bool { return !t.TestsNamespace(o.(*corev1.Pod).Namespace) })
 }
 
 // describeSource returns a description of source, the address with which a Pod left the cluster, and the Egress or node
 // that provided it. An address that a pool allocated is described by its pool, because it would differ in another
 // cluster.
-func (c *Dialler) describeSource(source netip.Addr, applied []model.Exit) (string, facts.Source) {
+func (c *Dialler) describeSource(source netip.Addr, applied []model.AppliedEgress) (string, facts.Source) {
 	for _, e := range applied {
 		for i, a := range e.Spec.Addresses() {
 			if ip, _ := netip.ParseAddr(a.IP); ip != source {
@@ -282,7 +282,7 @@ func (c *Dialler) describeSource(source netip.Addr, applied []model.Exit) (strin
 					for _, r := range c.Plan.Objects["ExternalIPPool "+a.Pool].Maps("spec", "ipRanges") {
 						ranges = append(ranges, cmp.Or(r.Text("cidr"), r.Text("start")+"-"+r.Text("end")))
 					}
-					return fmt.Sprintf("of Egress %s from pool %s, %s", e.Name, a.Pool, lists.Some(ranges)), by
+					return fmt.Sprintf("of Egress %s from pool %s, %s", e.Name, a.Pool, lists.Summarize(ranges)), by
 				}
 			}
 			by.Address = source.String()
@@ -298,7 +298,7 @@ func (c *Dialler) describeSource(source netip.Addr, applied []model.Exit) (strin
 
 // gatewayCause returns an Unknown cause if one of the applied Egresses sends its traffic through the gateway of its
 // pool, which the simulation does not have. Otherwise it returns nil.
-func (c *Dialler) gatewayCause(applied []model.Exit) *facts.Cause {
+func (c *Dialler) gatewayCause(applied []model.AppliedEgress) *facts.Cause {
 	for _, e := range applied {
 		for _, a := range e.Spec.Addresses() {
 			o, _ := c.World.Kube.Get(kube.KindExternalIPPool, "", a.Pool)

@@ -32,18 +32,18 @@ func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 // placementDoubt handles internalTrafficPolicy Local. It returns the client Pods for which it depends on the scheduler
 // whether their node has an endpoint of sp, and the doubt to report for them.
 func (c *Dialler) placementDoubt(sp *facts.ServicePort) (clients bitset.Set, doubt *facts.Cause) {
-	if c.Plan == nil || len(sp.Pods) == 0 || len(c.Cluster.Open) < 2 {
+	if c.Plan == nil || len(sp.Pods) == 0 || len(c.Cluster.SchedulableNodes) < 2 {
 		return nil, nil
 	}
 	is := func(how model.Placement) bool {
 		return slices.ContainsFunc(sp.Pods, func(p *model.Pod) bool { return p.Placement == how })
 	}
-	if is(model.Attracted) || (!is(model.Floating) &&
-		!slices.ContainsFunc(c.Cluster.Open, func(n string) bool { return !sp.On[n] })) {
+	if is(model.HasPodAffinity) || (!is(model.Unconstrained) &&
+		!slices.ContainsFunc(c.Cluster.SchedulableNodes, func(n string) bool { return !sp.On[n] })) {
 		return nil, nil
 	}
 	for _, p := range c.Cluster.Senders {
-		if p.Placement == model.Floating || (p.Placement == model.Placed && is(model.Floating)) {
+		if p.Placement == model.Unconstrained || (p.Placement == model.Placed && is(model.Unconstrained)) {
 			clients.Add(p.Index)
 		}
 	}

@@ -53,7 +53,7 @@ func (c *Dialler) dialHostPorts(l *facts.Line, pods []*model.Pod) {
 			}
 			exposure := fmt.Sprintf("host port %d/%s", q.HostPort, q.Protocol)
 			n := c.World.Node(p.Node)
-			l.Doors = lists.Union(l.Doors, exposure)
+			l.Exposures = lists.Union(l.Exposures, exposure)
 			before := o.Tried
 			for _, ip := range p.Addresses {
 				if to := n.Transport(ip.Is6()); isMappedAt(q, to) {
@@ -67,7 +67,7 @@ func (c *Dialler) dialHostPorts(l *facts.Line, pods []*model.Pod) {
 			}
 		}
 	}
-	l.Add(c.Facts.Anybody, o)
+	l.Add(c.Facts.OutsideClient, o)
 }
 
 func (c *Dialler) dialHostPort(o *facts.Outcome, p *model.Pod, q corev1.ContainerPort, exposure string, to netip.Addr) {

@@ -61,16 +61,16 @@ func (c *Dialler) connectInternet(regions []*model.Region) {
 	if len(own) == 0 {
 		return
 	}
-	for _, step := range FarHost(c.live, host) {
+	for _, step := range RemoteHostSteps(c.live, host) {
 		c.Do(step)
 	}
 	hosts := c.World.Externals()
 	c.internet = hosts[len(hosts)-1]
 }
 
-// FarHost returns the scenario steps that add host, whose addresses may be in any network, to the simulation live, and
+// RemoteHostSteps returns the scenario steps that add host, whose addresses may be in any network, to the simulation live, and
 // that give the nodes a default route to reach it.
-func FarHost(live *scenarios.Live, host lang.External) []lang.Step {
+func RemoteHostSteps(live *scenarios.Live, host lang.External) []lang.Step {
 	steps := []lang.Step{host}
 	for _, n := range live.World().Nodes() {
 		for family, command := range []string{"ip route replace default", "ip -6 route replace default"} {
@@ -114,7 +114,7 @@ func (c *Dialler) StandIn(a netip.Addr) model.End {
 // unnamedAddress returns an outside address of the given family that no rule names. It returns the zero Addr if there
 // is none, or if the outside is not divided into regions.
 func (c *Dialler) unnamedAddress(family int) netip.Addr {
-	for _, r := range c.Facts.Regions[:min(len(c.Facts.Regions), len(model.FarAway))] {
+	for _, r := range c.Facts.Regions[:min(len(c.Facts.Regions), len(model.DocumentationAddrs))] {
 		if r.Network == policy.Everywhere[family] {
 			return r.Addr
 		}
@@ -142,7 +142,7 @@ func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Ad
 	}
 	return f, lang.Address{Kind: lang.AddrExternal, Name: o.host.Name()},
 		o.host == c.Outside && o.host.Addr(to.Is6()).IsValid() &&
-			(o.Client == c.Facts.Anybody || o.real[policy.Family(to)].IsValid())
+			(o.Client == c.Facts.OutsideClient || o.real[policy.Family(to)].IsValid())
 }
 
 // outsideClients returns the outside clients to test for a target whose rules name the given networks. The first
@@ -152,7 +152,7 @@ func (c *Dialler) outsideClients(named []netip.Prefix) []outsideClient {
 		return nil
 	}
 	unnamed := [2]netip.Addr{c.unnamedAddress(0), c.unnamedAddress(1)}
-	out := []outsideClient{{Client: c.Facts.Anybody, host: c.Outside, real: unnamed}}
+	out := []outsideClient{{Client: c.Facts.OutsideClient, host: c.Outside, real: unnamed}}
 	// The external host has a made-up address, which a rule may name by chance.
 	chance := slices.ContainsFunc(named,
 		func(p netip.Prefix) bool { return p.Contains(c.Outside.Addr(p.Addr().Is6())) })
@@ -162,7 +162,7 @@ func (c *Dialler) outsideClients(named []netip.Prefix) []outsideClient {
 			out[0].host, out[0].bind[policy.Family(r.Addr)] = c.internet, r.Addr
 		case len(named) == 0:
 			return out
-		case r.OfMachine, !c.Outside.Addr(r.Addr.Is6()).IsValid():
+		case r.IsNode, !c.Outside.Addr(r.Addr.Is6()).IsValid():
 		case slices.ContainsFunc(named, func(p netip.Prefix) bool {
 			return p == r.Network || (policy.Within(r.Network, p) && !c.hasRegion(p))
 		}):

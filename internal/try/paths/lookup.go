@@ -131,11 +131,11 @@ func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRang
 		}
 		for _, a := range d.Addrs {
 			if p.HasFamily(a) {
-				c.Leave(o, p, model.Destination{End: model.End{Addr: a}, Port: port.First, Protocol: port.Protocol},
+				c.DialOutside(o, p, model.Destination{End: model.End{Addr: a}, Port: port.First, Protocol: port.Protocol},
 					false)
 			}
 		}
-		if query := r.queries[p]; query.Level() == facts.AllWays && c.Cluster.Pinned(p, d.Host) == nil &&
+		if query := r.queries[p]; query.Level() == facts.AllPass && c.Cluster.HostAliases(p, d.Host) == nil &&
 			model.Key(r.service) == model.DNSService && o.Got != "" {
 			if o.Probe.To.IP.Is6() && p.Network.V4 {
 				o.Probe.Flow.Family = "v6"
@@ -155,10 +155,10 @@ func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRang
 	query := &facts.Outcome{}
 	hasRule := c.hasRuleFor(p, d, port)
 	// No policy applies to a hostNetwork Pod, and it uses the DNS servers of its node.
-	if !p.Network.HostNetwork && c.Cluster.Pinned(p, d.Host) == nil {
+	if !p.Network.HostNetwork && c.Cluster.HostAliases(p, d.Host) == nil {
 		query = c.query(p)
 	}
-	answered := query.Level() == facts.AllWays
+	answered := query.Level() == facts.AllPass
 	connect(o, answered && r.trusts(r.service))
 	needsAnswer := func(a netip.Addr) bool { return p.HasFamily(a) && !p.Allows(a, port) }
 	switch open := o.Passed; {
@@ -189,13 +189,13 @@ func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRang
 }
 
 func (c *Dialler) hasNameRules(p *model.Pod) bool {
-	return slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.ExitRule) bool { return x.Subjects.Has(p.Index) })
+	return slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.EgressRule) bool { return x.Subjects.Has(p.Index) })
 }
 
 // hasRuleFor reports whether p has an egress rule for the domain d and port, and resolves d through DNS rather than
 // hostAliases.
 func (c *Dialler) hasRuleFor(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
-	return c.Cluster.Pinned(p, d.Host) == nil && slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.ExitRule) bool {
+	return c.Cluster.HostAliases(p, d.Host) == nil && slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.EgressRule) bool {
 		return x.Subjects.Has(p.Index) && x.HasPort(port.First, port.Protocol, nil) && x.HasDomain(d.Host)
 	})
 }
@@ -259,20 +259,20 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 	out := Lookup{Address: at}
 	rules := [2][]*policy.Rule{policy.Egress: c.Cluster.Rules(policy.Egress)}
 	if !at.IsValid() {
-		out.Address = names.NewSpares([]*model.Cluster{c.Cluster}, rules[policy.Egress],
+		out.Address = names.NewAddressPool([]*model.Cluster{c.Cluster}, rules[policy.Egress],
 			nil).Take(map[bool]int{true: 1}[v6])
 	}
 	from := c.Cluster.Pods[client]
 	if from == nil || from.Network.HostNetwork || c.sourceOf(from) == nil || !out.Address.IsValid() {
 		return out, nil
 	}
-	for _, a := range c.Cluster.Pinned(from, name) {
+	for _, a := range c.Cluster.HostAliases(from, name) {
 		if a.Is6() == v6 && (!at.IsValid() || at == a) {
 			return Lookup{Address: a, Pinned: true}, nil
 		}
 	}
 	if n := c.Cluster.AssumedDNS(); n != nil && c.nodesAreUniform() {
-		c.MoveIn(n)
+		c.StartPods(n)
 		from = c.Cluster.Pods[client]
 	}
 	c.publish(&names.Domain{Host: name, Addrs: []netip.Addr{out.Address}})
@@ -289,7 +289,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 			out.Unknown = c.dns.upstreamDoubt.Text()
 		}
 	}
-	if why := c.untrustedDoubt(from); why != nil && !out.Failed && c.Zones.AllowedName(name).Has(from.Index) {
+	if why := c.untrustedDoubt(from); why != nil && !out.Failed && c.Zones.PodsWithRuleFor(name).Has(from.Index) {
 		out.Unknown = why.Text()
 	}
 	if !at.IsValid() && !out.Failed {
@@ -297,7 +297,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 		c.Zones.FindPlaces(d, model.FindRegions([]*model.Cluster{c.Cluster}, rules), nil, false)
 		d.Addrs = []netip.Addr{out.Address}
 		out.doubtAddress = func(o *facts.Outcome, port policy.PortRange) {
-			c.Sets.DoubtAddress(o, from, d, port, c.mayUseName(from, d, port))
+			c.Judge.AddAddressDoubt(o, from, d, port, c.mayUseName(from, d, port))
 		}
 	}
 	if out.Server != "" && !out.Failed {
@@ -338,7 +338,7 @@ func (c *Dialler) findLookups() {
 	if c.dns == nil {
 		return
 	}
-	c.Facts.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, CutOff: c.dns.upstreamDoubt}
+	c.Facts.Lookups = facts.Lookups{Untrusted: map[*model.Workload]*facts.Cause{}, UpstreamDoubt: c.dns.upstreamDoubt}
 	for _, w := range c.Cluster.Dialling {
 		if p := w.Clients[0]; w.Rank() == 0 && c.hasNameRules(p) {
 			c.Facts.Lookups.Untrusted[w] = c.untrustedDoubt(p)

@@ -99,7 +99,7 @@ func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	if balanced && !e.isAdmitted(clusterIPs[0]) {
 		why := facts.Because(facts.Blocked,
 			"The load balancer of %s admits only %s (spec.loadBalancerSourceRanges); that does "+
-				"not close its node ports", sp.ID, lists.Some(sp.Spec.LoadBalancerSourceRanges))
+				"not close its node ports", sp.ID, lists.Summarize(sp.Spec.LoadBalancerSourceRanges))
 		why.Policies = []string{sp.ID}
 		if _, _, ok := e.flow(c, clusterIPs[0]); ok {
 			ways = append(ways, facts.Only(why))
@@ -118,8 +118,8 @@ func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 				return c.enter(e, n, n.Transport(ip.Is6()), to)
 			}))
 		}
-		if c.GivesNodePort(sp) {
-			l.Doors = lists.Union(l.Doors, fmt.Sprint("node port ", sp.Port.NodePort))
+		if c.HasExplicitNodePort(sp) {
+			l.Exposures = lists.Union(l.Exposures, fmt.Sprint("node port ", sp.Port.NodePort))
 		}
 	case balanced && len(ways) == 0:
 		return facts.Only(facts.Because(facts.Unknown,
@@ -139,19 +139,19 @@ func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 // addExposures records the external IPs and the load balancer of sp in l.
 func addExposures(l *facts.Line, sp *facts.ServicePort) {
 	for _, ip := range model.Addresses(sp.Spec.ExternalIPs) {
-		l.Doors = lists.Union(l.Doors, ip.String())
+		l.Exposures = lists.Union(l.Exposures, ip.String())
 	}
 	if sp.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return
 	}
-	l.Doors = lists.Union(l.Doors, "a load balancer")
+	l.Exposures = lists.Union(l.Exposures, "a load balancer")
 	if sp.Spec.LoadBalancerIP != "" {
-		l.Doors = lists.Union(l.Doors, sp.Spec.LoadBalancerIP)
+		l.Exposures = lists.Union(l.Exposures, sp.Spec.LoadBalancerIP)
 	}
 }
 
-// GivesNodePort reports whether the manifests set the nodePort of sp explicitly.
-func (c *Dialler) GivesNodePort(sp *facts.ServicePort) bool {
+// HasExplicitNodePort reports whether the manifests set the nodePort of sp explicitly.
+func (c *Dialler) HasExplicitNodePort(sp *facts.ServicePort) bool {
 	return c.givenPort(sp)["nodePort"] != nil
 }
 
@@ -246,7 +246,7 @@ func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, to lang.Targ
 	return c.dialService(sp, a, n.Name())
 }
 
-// Enter returns the outcome of connections to sp from the given outside address.
-func (c *Dialler) Enter(sp *facts.ServicePort, from netip.Addr) *facts.Outcome {
+// DialFromOutside returns the outcome of connections to sp from the given outside address.
+func (c *Dialler) DialFromOutside(sp *facts.ServicePort, from netip.Addr) *facts.Outcome {
 	return c.fromOutside(serviceEntry{sp, c.outsideClientAt(from)}, &facts.Line{})
 }

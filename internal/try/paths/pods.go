@@ -198,7 +198,7 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 		return
 	}
 	for _, x := range c.outsideClients(slices.Concat(c.scope.networks[l.Workload.Name], c.Expect.NetworksTo(l))) {
-		if x.Client != c.Facts.Anybody {
+		if x.Client != c.Facts.OutsideClient {
 			l.Add(x.Client, c.fromNetwork(x, l.To, c.isComputed(l)))
 		} else if routed := c.Facts.ClientByID[model.RoutedID]; routed != nil {
 			l.Add(routed, c.fromNetwork(x, l.To, true))
@@ -210,8 +210,8 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 // client. It is for targets that treat all outside clients alike.
 func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
 	for _, x := range c.outsideClients(c.Expect.NetworksTo(l)) {
-		if x.Client != c.Facts.Anybody {
-			l.Add(x.Client, l.Of(c.Facts.Anybody))
+		if x.Client != c.Facts.OutsideClient {
+			l.Add(x.Client, l.Of(c.Facts.OutsideClient))
 		}
 	}
 }
@@ -230,7 +230,7 @@ func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) 
 		switch d := to.At(ip, l.Dialled); {
 		case !from.HasFamily(ip):
 		case c.isComputed(l):
-			c.Compute(o, c.Sets.LinkOf(from, d))
+			c.Compute(o, c.Judge.LinkOf(from, d))
 		default:
 			a := c.dialPod(sim.Flow{From: c.sourceOf(from)}, from.Address, d)
 			a.from = from

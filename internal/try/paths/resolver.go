@@ -52,7 +52,7 @@ func (c *Dialler) resolver() *resolver {
 	c.Cluster.Policies.WithNames(r.received.Sure)
 	r.trusted = (&config.Config{Resolvers: c.World.Options().Resolvers}).TrustedResolvers()
 	r.service = c.findDNSService()
-	if r.service != nil && len(c.World.Options().Resolvers) == 0 && clusterdns.StandsIn(r.service) {
+	if r.service != nil && len(c.World.Options().Resolvers) == 0 && clusterdns.IsDefaultResolver(r.service) {
 		r.trusted = []string{model.Key(r.service)}
 	}
 	var servers []*model.Pod
@@ -84,7 +84,7 @@ func (c *Dialler) resolver() *resolver {
 		to = append(to, c.Cluster.DestinationAt(netip.AddrPortFrom(cache, dns.Port), corev1.ProtocolUDP))
 	}
 	for _, d := range to {
-		r.splits = append(r.splits, c.Sets.Splits(d)...)
+		r.splits = append(r.splits, c.Judge.Splits(d)...)
 		if server := c.Cluster.PodAt[d.Addr]; server != nil {
 			r.splits = append(r.splits, bitset.Of(server.Index))
 			servers = lists.Union(servers, server)
@@ -96,7 +96,7 @@ func (c *Dialler) resolver() *resolver {
 		if c.usesOtherResolver(p) {
 			others.Add(p.Index)
 		}
-		if p.Input.AsksOverTCP {
+		if p.Input.UsesTCPForDNS {
 			overTCP.Add(p.Index)
 		}
 	}

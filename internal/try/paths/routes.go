@@ -18,29 +18,29 @@ import (
 // addRouteLines adds a Line for each Ingress and each Gateway API route. No controller runs in the simulation, so a
 // route works if its Services have the ports that it names, and policies let a controller reach their Pods.
 func (c *Dialler) addRouteLines() {
-	if c.Plan == nil || c.Facts.Anybody == nil {
+	if c.Plan == nil || c.Facts.OutsideClient == nil {
 		return
 	}
-	c.addBackendLines(facts.ToRoute, c.Plan.Backends, c.Facts.Anybody, func(b plan.Backend) *facts.Outcome {
+	c.addBackendLines(facts.ToRoute, c.Plan.Backends, c.Facts.OutsideClient, func(b plan.Backend) *facts.Outcome {
 		protocol := corev1.ProtocolTCP
-		if strings.HasPrefix(b.Of, "UDPRoute ") {
+		if strings.HasPrefix(b.ObjectID, "UDPRoute ") {
 			protocol = corev1.ProtocolUDP
 		}
-		route := c.Plan.Routes[b.Of]
+		route := c.Plan.Routes[b.ObjectID]
 		if route.Refusal != "" {
-			return facts.Only(facts.Because(facts.Unreached, "No Gateway accepts %s: %s", b.Of, route.Refusal))
+			return facts.Only(facts.Because(facts.Unreached, "No Gateway accepts %s: %s", b.ObjectID, route.Refusal))
 		}
 		if why := notGranted(b); why != nil {
 			return facts.Only(why)
 		}
 		sp, why := c.portOf(b, protocol)
-		why = cmp.Or(why, c.LeadsNowhere(sp))
+		why = cmp.Or(why, c.UnreachableCause(sp))
 		o := facts.Only(why)
 		if why == nil && sp != nil && c.Facts.HasPolicies {
 			o = c.fromControllers(route, sp)
 		}
 		if route.Doubt != "" && o.Passed {
-			addDoubt(o, c.Sets.Once("It is not known whether a Gateway accepts %s: %s", b.Of, route.Doubt))
+			addDoubt(o, c.Judge.CachedDoubt("It is not known whether a Gateway accepts %s: %s", b.ObjectID, route.Doubt))
 		}
 		return o
 	})
@@ -52,16 +52,16 @@ func notGranted(b plan.Backend) *facts.Cause {
 	const text = "%s leads to Service %s/%s in another namespace (%s), and %s ReferenceGrant in %[2]s that allows it"
 	switch b.Grant {
 	case plan.NotGranted:
-		return facts.Because(facts.Unreached, text, b.Of, b.Namespace, b.Service, b.Field, "there is no")
+		return facts.Because(facts.Unreached, text, b.ObjectID, b.Namespace, b.Service, b.Field, "there is no")
 	case plan.MayBeGranted:
-		return facts.Because(facts.Unknown, text, b.Of, b.Namespace, b.Service, b.Field, "the dump lacks a")
+		return facts.Because(facts.Unknown, text, b.ObjectID, b.Namespace, b.Service, b.Field, "the dump lacks a")
 	}
 	return nil
 }
 
-// LeadsNowhere returns the reason why no client can get an answer from sp, such as having no ready endpoint. It returns
+// UnreachableCause returns the reason why no client can get an answer from sp, such as having no ready endpoint. It returns
 // nil if sp may work, or is nil.
-func (c *Dialler) LeadsNowhere(sp *facts.ServicePort) *facts.Cause {
+func (c *Dialler) UnreachableCause(sp *facts.ServicePort) *facts.Cause {
 	switch {
 	case sp == nil:
 		return nil
@@ -85,8 +85,8 @@ func (c *Dialler) addWebhookLines() {
 	if c.Plan == nil {
 		return
 	}
-	called := slices.DeleteFunc(slices.Clone(c.Plan.Called), func(b plan.Backend) bool {
-		return c.Facts.ServiceAt[b.Namespace+"/"+b.Service] == nil || !c.Cluster.Tried(b.Namespace)
+	called := slices.DeleteFunc(slices.Clone(c.Plan.APIServerBackends), func(b plan.Backend) bool {
+		return c.Facts.ServiceAt[b.Namespace+"/"+b.Service] == nil || !c.Cluster.TestsNamespace(b.Namespace)
 	})
 	if len(called) == 0 {
 		return
@@ -95,7 +95,7 @@ func (c *Dialler) addWebhookLines() {
 		Title: "the API server"})
 	c.addBackendLines(facts.ToWebhook, called, caller, func(b plan.Backend) *facts.Outcome {
 		sp, why := c.portOf(b, corev1.ProtocolTCP)
-		why = cmp.Or(why, c.LeadsNowhere(sp))
+		why = cmp.Or(why, c.UnreachableCause(sp))
 		if why != nil || sp == nil {
 			return facts.Only(why)
 		}
@@ -122,21 +122,21 @@ func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend
 	lines := map[string]*facts.Line{}
 	outcomes := map[*facts.Line][]*facts.Outcome{}
 	for _, b := range backends {
-		_, name, _ := strings.Cut(b.Of, " ")
-		if namespace, _, _ := strings.Cut(name, "/"); kind == facts.ToRoute && !c.Cluster.Tried(namespace) {
+		_, name, _ := strings.Cut(b.ObjectID, " ")
+		if namespace, _, _ := strings.Cut(name, "/"); kind == facts.ToRoute && !c.Cluster.TestsNamespace(namespace) {
 			continue
 		}
-		l := lines[b.Of]
+		l := lines[b.ObjectID]
 		if l == nil {
-			route := c.Plan.Routes[b.Of]
-			l = &facts.Line{Kind: kind, Target: b.Of, Object: b.Of, ID: b.Of, Name: name, Doors: route.Doors,
-				Related: append([]string{b.Of}, route.Parents...)}
-			lines[b.Of], order = l, append(order, l)
+			route := c.Plan.Routes[b.ObjectID]
+			l = &facts.Line{Kind: kind, Target: b.ObjectID, Object: b.ObjectID, ID: b.ObjectID, Name: name, Exposures: route.Listeners,
+				Related: append([]string{b.ObjectID}, route.Parents...)}
+			lines[b.ObjectID], order = l, append(order, l)
 		}
 		l.Related = append(l.Related, "Service "+b.Namespace+"/"+b.Service)
-		lead := facts.Lead{Others: []string{"Service " + b.Namespace + "/" + b.Service}}
+		lead := facts.Routing{Others: []string{"Service " + b.Namespace + "/" + b.Service}}
 		if sp, _ := c.portOf(b, ""); sp != nil && len(sp.At) > 0 {
-			lead = sp.Lead()
+			lead = sp.Routing()
 		}
 		l.Backends = lists.Union(l.Backends, lead.Backends...)
 		addRouting(l, b.Matches, lead)
@@ -160,17 +160,17 @@ func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend
 
 // addRouting records in l that the requests which satisfy matches go to the given destinations. matches is nil for a
 // webhook.
-func addRouting(l *facts.Line, matches []plan.Match, to facts.Lead) {
+func addRouting(l *facts.Line, matches []plan.Match, to facts.Routing) {
 	if matches == nil {
 		matches = []plan.Match{{}}
 	}
 	for _, m := range matches {
-		i := slices.IndexFunc(l.Leads, func(lead facts.Lead) bool { return lead.Match == m })
+		i := slices.IndexFunc(l.Routings, func(lead facts.Routing) bool { return lead.Match == m })
 		if i < 0 {
-			i = len(l.Leads)
-			l.Leads = append(l.Leads, facts.Lead{Match: m})
+			i = len(l.Routings)
+			l.Routings = append(l.Routings, facts.Routing{Match: m})
 		}
-		lead := &l.Leads[i]
+		lead := &l.Routings[i]
 		lead.Backends, lead.Others = lists.Union(lead.Backends, to.Backends...), lists.Union(lead.Others, to.Others...)
 	}
 }
@@ -185,7 +185,7 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 		return nil, nil
 	case svc == nil:
 		var names []string
-		for _, name := range lists.Sorted(c.Facts.ServiceAt) {
+		for _, name := range lists.SortedKeys(c.Facts.ServiceAt) {
 			if c.Facts.ServiceAt[name].Namespace == b.Namespace {
 				names = append(names, c.Facts.ServiceAt[name].Name)
 			}
@@ -193,11 +193,11 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 		// A chart may give a Service any name, but a release with the Service's name is the best guess.
 		part := cmp.Or(c.Plan.UnreadIn(b.Namespace, b.Service), c.Plan.UnreadIn(b.Namespace))
 		if part != "" && spelling.Hint(b.Service, names) == "" {
-			why := facts.Because(facts.Unknown, "%s leads to %s, which may come from %s", b.Of, id, part)
+			why := facts.Because(facts.Unknown, "%s leads to %s, which may come from %s", b.ObjectID, id, part)
 			why.Empty = true
 			return nil, why
 		}
-		return nil, facts.Because(facts.Unreached, "%s leads to %s, which is not in the input: change %s.name%s", b.Of,
+		return nil, facts.Because(facts.Unreached, "%s leads to %s, which is not in the input: change %s.name%s", b.ObjectID,
 			id, b.Field,
 			strings.TrimSuffix(strings.Replace(spelling.Hint(b.Service, names), "did you mean", "there is", 1), "?"))
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
@@ -221,7 +221,7 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 	if port == "" {
 		return nil, nil
 	}
-	return nil, facts.Because(facts.Unreached, "%s leads to port %s of %s, which has only %s: change %s.port", b.Of,
+	return nil, facts.Because(facts.Unreached, "%s leads to port %s of %s, which has only %s: change %s.port", b.ObjectID,
 		port, id,
-		lists.First(has, 8), b.Field)
+		lists.SummarizeN(has, 8), b.Field)
 }

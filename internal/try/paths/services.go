@@ -66,7 +66,7 @@ func (c *Dialler) dialServices() {
 			svc.Ports = append(svc.Ports, sp)
 		}
 		c.Facts.ServiceAt[model.Key(o)] = svc
-		if c.Cluster.Tried(o.Namespace) {
+		if c.Cluster.TestsNamespace(o.Namespace) {
 			c.addServiceLines(svc)
 		}
 	}
@@ -94,7 +94,7 @@ func (c *Dialler) addServiceLines(svc *facts.Service) {
 			}
 		}
 	}
-	l.Leads = []facts.Lead{{Backends: l.Backends, Others: strings.Fields(svc.Spec.ExternalName)}}
+	l.Routings = []facts.Routing{{Backends: l.Backends, Others: strings.Fields(svc.Spec.ExternalName)}}
 	o := facts.Only(why)
 	for _, w := range c.Cluster.Dialling {
 		l.Add(w.Client, o)
@@ -136,7 +136,7 @@ func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 	case svc.Spec.ClusterIP != corev1.ClusterIPNone:
 		return nil
 	case slices.ContainsFunc(svc.Slices, func(s *discoveryv1.EndpointSlice) bool {
-		return slices.ContainsFunc(s.Endpoints, facts.Usable)
+		return slices.ContainsFunc(s.Endpoints, facts.IsUsable)
 	}):
 		return facts.Because(facts.None, "%s is headless: its name leads to the Pods themselves", svc.ID)
 	}
@@ -146,8 +146,8 @@ func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 // withoutEndpoint returns the cause for a port of svc that has no usable endpoint. index is its position in spec.ports,
 // and how is the phrase that follows the Service's name in the text.
 func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, index int, how string) *facts.Cause {
-	if c.Plan != nil && c.Plan.Unknowable[model.Key(svc)] != "" && !c.selectsAny(svc) {
-		why := facts.Because(facts.Unknown, "%s has no endpoint here; %s", svc.ID, c.Plan.Unknowable[model.Key(svc)])
+	if c.Plan != nil && c.Plan.UnknownEndpoints[model.Key(svc)] != "" && !c.selectsAny(svc) {
+		why := facts.Because(facts.Unknown, "%s has no endpoint here; %s", svc.ID, c.Plan.UnknownEndpoints[model.Key(svc)])
 		why.Empty = true
 		return why
 	}
@@ -171,7 +171,7 @@ func (c *Dialler) selectsAny(svc *facts.Service) bool {
 // protocol differs, or a workload has zero replicas. It returns "" if it finds no such reason.
 func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index int) string {
 	for _, s := range svc.Slices {
-		i := slices.IndexFunc(s.Endpoints, facts.Usable)
+		i := slices.IndexFunc(s.Endpoints, facts.IsUsable)
 		if i < 0 {
 			continue
 		}
@@ -182,7 +182,7 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 					corev1.ProtocolTCP)))
 			}
 			return fmt.Sprintf("spec.ports[%d].name is %q (%s), and the ports of its endpoints are named %s: name and "+
-				"protocol have to be the same", index, port.Name, port.Protocol, cmp.Or(lists.Some(has), "nothing"))
+				"protocol have to be the same", index, port.Name, port.Protocol, cmp.Or(lists.Summarize(has), "nothing"))
 		}
 		if p := c.Cluster.PodOf(&s.Endpoints[i]); p != nil {
 			for _, has := range kube.ServedPorts(p.Pod) {
@@ -211,7 +211,7 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 		}
 		if *replicas == 0 && strings.Contains(id, " "+svc.Namespace+"/") && !selector.Empty() &&
 			selector.Matches(labels.Set(template.Labels)) {
-			return "spec.replicas of " + c.Cluster.GivenAs(id) + " is 0"
+			return "spec.replicas of " + c.Cluster.InputID(id) + " is 0"
 		}
 	}
 	return ""
@@ -225,7 +225,7 @@ func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, other
 		for i := range set.slice.Endpoints {
 			e := &set.slice.Endpoints[i]
 			ips := model.Addresses(e.Addresses)
-			if len(ips) == 0 || !facts.Usable(*e) {
+			if len(ips) == 0 || !facts.IsUsable(*e) {
 				continue
 			}
 			p := c.Cluster.PodOf(e)
@@ -238,7 +238,7 @@ func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, other
 			case p != nil:
 				sp.Pods = append(sp.Pods, p)
 				sp.Within++
-				if sp.Declared == nil && !p.Input.Undeclared {
+				if sp.Declared == nil && !p.Input.HasAssumedPorts {
 					sp.Declared = p
 				}
 			case others[ips[0]] || len(c.World.Holders(ips[0])) > 0 ||
@@ -277,7 +277,7 @@ func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *fact
 	port := policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
 	l := &facts.Line{Kind: facts.ToService, Target: sp.ID + ":" + port.String(), Object: sp.ID, Name: model.Key(sp),
 		Port:    port,
-		Dialled: port, Related: related, Backends: sp.Backends(), Leads: []facts.Lead{sp.Lead()}}
+		Dialled: port, Related: related, Backends: sp.Backends(), Routings: []facts.Routing{sp.Routing()}}
 	l.ID = l.Target
 	local := ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 	ips := model.Addresses(sp.Spec.ClusterIPs)
@@ -393,7 +393,7 @@ func (c *Dialler) branchCause(sp *facts.ServicePort, a attempt, node string,
 		why = c.onUnknownNode(p)
 	case isEndpointPod && b.Verdict != sim.Drop &&
 		c.Listening[Listener{p.Of.Name, policy.Port(b.At.Port(), sp.Port.Protocol)}]:
-	case answered && isEndpointPod && p.Input.Undeclared && sp.Declared != nil:
+	case answered && isEndpointPod && p.Input.HasAssumedPorts && sp.Declared != nil:
 		why = facts.Because(facts.Unknown,
 			"%s is selected by %s and declares no port, unlike %s: whether it listens on %d "+
 				"is not known",
@@ -443,7 +443,7 @@ func (c *Dialler) closedPortCause(sp *facts.ServicePort, p *model.Pod, port uint
 			}
 			if len(has) > 0 {
 				text += fmt.Sprintf("; it declares %s (if a process does listen on %d, declare that, too)",
-					lists.First(has, 8), port)
+					lists.SummarizeN(has, 8), port)
 			}
 			field := fmt.Sprintf("spec.ports[%d]", sp.Index)
 			switch {

@@ -12,9 +12,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// MoveIn starts the assumed Pods in the simulation, each on the node with the fewest Pods, and rebuilds the model. It
+// StartPods starts the assumed Pods in the simulation, each on the node with the fewest Pods, and rebuilds the model. It
 // creates their namespaces if necessary.
-func (c *Dialler) MoveIn(pods ...*model.Neighbour) {
+func (c *Dialler) StartPods(pods ...*model.AssumedPod) {
 	count := map[string]int{}
 	for _, p := range c.Cluster.EveryPod {
 		count[p.Node]++

@@ -80,14 +80,14 @@ func Survey(clusters ...*Dialler) error {
 // startAssumedPods starts the same assumed Pods in each of clusters. A cluster with expectations also gets a Pod for
 // each workload that has none.
 func startAssumedPods(clusters []*Dialler, scope *surveyScope) {
-	pods, skipped := model.FindNeighbours(modelsOf(clusters), clusters[0].Expect != nil)
+	pods, skipped := model.FindAssumedPods(modelsOf(clusters), clusters[0].Expect != nil)
 	for _, c := range clusters {
 		c.Cluster.Across = scope.hasPolicies
 		c.Facts.NotAssumed += skipped
 		if c.Expect == nil {
-			c.MoveIn(pods...)
+			c.StartPods(pods...)
 		} else {
-			c.MoveIn(slices.Concat(pods, c.Cluster.IdlePods())...)
+			c.StartPods(slices.Concat(pods, c.Cluster.IdlePods())...)
 		}
 	}
 }
@@ -98,8 +98,8 @@ func collectRules(clusters []*Dialler, scope *surveyScope) [2][]*policy.Rule {
 	rules := clusters[0].Expect.Rules()
 	for _, c := range clusters {
 		c.extendScope(scope)
-		scope.testsEgress = scope.testsEgress || c.Cluster.RestrictsEgress() || c.Cluster.ExitNetworks() != nil
-		rules[policy.Egress] = append(rules[policy.Egress], c.Cluster.ExitNetworks()...)
+		scope.testsEgress = scope.testsEgress || c.Cluster.RestrictsEgress() || c.Cluster.EgressNetworkRules() != nil
+		rules[policy.Egress] = append(rules[policy.Egress], c.Cluster.EgressNetworkRules()...)
 		for _, svc := range model.List[*corev1.Service](c.Cluster, kube.KindService) {
 			if admitted := sourceRanges(svc); !admitted.IsEmpty() {
 				id := "Service " + model.Key(svc)
@@ -144,9 +144,9 @@ func (c *Dialler) extendScope(scope *surveyScope) {
 			ports = append(ports, r.Ports...)
 			scope.networks[w.Name] = append(scope.networks[w.Name], r.Networks.Prefixes()...)
 		}
-		seen := map[*model.ExitRule]bool{}
+		seen := map[*model.EgressRule]bool{}
 		for _, p := range w.Pods {
-			for _, x := range p.Entries {
+			for _, x := range p.PeerOf {
 				if seen[x] {
 					continue
 				}
@@ -174,7 +174,7 @@ func (c *Dialler) extendScope(scope *surveyScope) {
 
 // portsByAddress returns the ports of the egress rules that may match p by one of its addresses. It skips the rules in
 // seen, and adds the matching rules to seen.
-func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.ExitRule]bool) (out []policy.PortRange) {
+func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.EgressRule]bool) (out []policy.PortRange) {
 	for _, ip := range p.Addresses {
 		peer := c.Cluster.Real(model.End{Addr: ip, Pod: p})
 		for _, x := range c.Cluster.ToAddresses {
@@ -195,7 +195,7 @@ func (c *Dialler) findFacts() {
 		c.Facts.AddClient(w.Client)
 	}
 	if c.Outside != nil {
-		c.Facts.Anybody = c.Facts.AddClient(&model.Client{Kind: model.FromOutside, ID: model.OutsideID,
+		c.Facts.OutsideClient = c.Facts.AddClient(&model.Client{Kind: model.FromOutside, ID: model.OutsideID,
 			Title: c.Cluster.OutsideName})
 	}
 	if c.Expect != nil && c.Facts.Regions != nil {
@@ -219,7 +219,7 @@ func (c *Dialler) findFacts() {
 		}
 	}
 	for _, l := range c.Facts.Lines {
-		if l.Of(c.Facts.Anybody) != nil {
+		if l.Of(c.Facts.OutsideClient) != nil {
 			c.Facts.Exposed[l.Workload] = true
 			for _, b := range l.Backends {
 				c.Facts.Exposed[b.Of] = true
@@ -247,7 +247,7 @@ func pairBarePods(a, b *Dialler) {
 	labelsOf := func(c *Dialler) map[string]labels.Set {
 		out := map[string]labels.Set{}
 		for _, p := range c.Cluster.EveryPod {
-			if p.Object() == "Pod "+p.Key && c.Cluster.GivenAs(p.Object()) == p.Object() {
+			if p.Object() == "Pod "+p.Key && c.Cluster.InputID(p.Object()) == p.Object() {
 				out[p.Key] = p.Labels
 			}
 		}
@@ -268,7 +268,7 @@ func (c *Dialler) findNeeds() {
 	}
 	of := c.Cluster.ByObject()
 	for _, n := range c.Plan.Needs {
-		if w, svc := of[n.Of], c.Facts.ServiceAt[n.Namespace+"/"+n.Service]; w != nil && svc != nil {
+		if w, svc := of[n.WorkloadID], c.Facts.ServiceAt[n.Namespace+"/"+n.Service]; w != nil && svc != nil {
 			c.Facts.Needs = append(c.Facts.Needs, facts.Need{Need: n, From: w, To: svc,
 				Lines: c.Facts.Needed(svc, n.Port)})
 		}
@@ -308,6 +308,6 @@ func (c *Dialler) noteOnlyIPv4() {
 	if ids != nil && c.Plan != nil {
 		c.Facts.Assumptions = append(c.Facts.Assumptions,
 			"the cluster has no IPv6, so only IPv4 was tested; the Deny for "+
-				"0.0.0.0/0 in "+lists.Some(ids)+" does not cover ::/0")
+				"0.0.0.0/0 in "+lists.Summarize(ids)+" does not cover ::/0")
 	}
 }

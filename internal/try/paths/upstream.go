@@ -76,5 +76,5 @@ func (c *Dialler) tcpIsBlocked(p *model.Pod) bool {
 
 // lacksTCP reports whether a Pod's dnsConfig has the option use-vc, and a policy blocks its queries over TCP.
 func (c *Dialler) lacksTCP(p *model.Pod) bool {
-	return p.Input.AsksOverTCP && !p.Network.HostNetwork && !c.usesOtherResolver(p) && c.tcpIsBlocked(p)
+	return p.Input.UsesTCPForDNS && !p.Network.HostNetwork && !c.usesOtherResolver(p) && c.tcpIsBlocked(p)
 }

@@ -72,7 +72,7 @@ func (p *Plan) translateAdminPolicy(o *object) {
 		}
 	}
 	translated := &object{manifest: o.manifest, kind: string(kube.KindClusterNetworkPolicy), name: o.name, live: o.live}
-	for n := 2; p.byID[translated.id()] != nil || p.GivenAs[translated.id()] != ""; n++ {
+	for n := 2; p.byID[translated.id()] != nil || p.InputIDs[translated.id()] != ""; n++ {
 		const room = 240 // a name has at most 253 characters
 		translated.name = fmt.Sprint(strings.TrimRight(o.name[:min(len(o.name), room)], "."), "-", n)
 	}
@@ -81,7 +81,7 @@ func (p *Plan) translateAdminPolicy(o *object) {
 		"metadata": map[string]any{"annotations": map[string]any{kube.TranslatedAnnotation: o.kind}},
 	}
 	p.kept = append(p.kept, translated)
-	p.GivenAs[translated.id()] = o.id()
+	p.InputIDs[translated.id()] = o.id()
 	tier := spec.Text("tier")
 	p.assume("each %s is enforced as a ClusterNetworkPolicy of the %s tier", o.kind, tier)
 }

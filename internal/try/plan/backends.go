@@ -12,7 +12,7 @@ const gatewayAPI = "gateway.networking.k8s.io"
 // Backend is a Service port to which an Ingress, a Gateway API route or the API server sends requests.
 type Backend struct {
 	// These are the ID of the object that names the Service, and the path of the field that does.
-	Of, Field          string
+	ObjectID, Field    string
 	Namespace, Service string
 	// Port is 0 if the port has a name, or is not given.
 	Port     int
@@ -46,9 +46,9 @@ type Route struct {
 	// exist in the cluster.
 	Parents         []string
 	HasAbsentParent bool
-	// Doors describes the Gateways and listeners that serve the route. Ports are the ports of those listeners.
-	Doors []string
-	Ports []uint16
+	// Listeners describes the Gateways and listeners that serve the route. Ports are the ports of those listeners.
+	Listeners []string
+	Ports     []uint16
 	// Refusal explains why no listener accepts the route. Doubt explains why it is unknown whether a listener does.
 	Refusal, Doubt string
 }
@@ -140,7 +140,7 @@ func (p *Plan) findRoutes() {
 func (p *Plan) findIngressBackends(o *object) {
 	add := func(field string, backend Fields, m Match) {
 		if s := serviceOfIngress(backend); s != nil {
-			p.Backends = append(p.Backends, Backend{Of: o.id(), Field: field + ".service", Namespace: o.namespace,
+			p.Backends = append(p.Backends, Backend{ObjectID: o.id(), Field: field + ".service", Namespace: o.namespace,
 				Service: s.Text("name"), Port: s.Number("port", "number"), PortName: s.Text("port", "name"),
 				Matches: []Match{m}})
 		}
@@ -176,7 +176,7 @@ func (p *Plan) findRouteBackends(o *object, hosts []string) {
 			if !isService(ref) || ref["weight"] == float64(0) {
 				continue
 			}
-			b := Backend{Of: o.id(), Field: fmt.Sprintf("spec.rules[%d].backendRefs[%d]", i, j), Matches: matches,
+			b := Backend{ObjectID: o.id(), Field: fmt.Sprintf("spec.rules[%d].backendRefs[%d]", i, j), Matches: matches,
 				Namespace: cmp.Or(ref.Text("namespace"), o.namespace), Service: ref.Text("name"),
 				Port: ref.Number("port")}
 			b.Grant = p.grantFor(o, b.Namespace, b.Service)

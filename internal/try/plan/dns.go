@@ -15,8 +15,8 @@ import (
 func (p *Plan) observeDNS(o *object, spec Fields) {
 	w := p.workloadOf(o)
 	w.Resolvers, w.OwnResolver = podResolvers(spec)
-	w.AsksOverTCP = slices.Contains(fieldOfEach(spec.Maps("dnsConfig", "options"), "name"), "use-vc")
-	p.AsksOverTCP = p.AsksOverTCP || w.AsksOverTCP
+	w.UsesTCPForDNS = slices.Contains(fieldOfEach(spec.Maps("dnsConfig", "options"), "name"), "use-vc")
+	p.UsesTCPForDNS = p.UsesTCPForDNS || w.UsesTCPForDNS
 	for _, alias := range spec.Maps("hostAliases") {
 		for _, host := range alias.Texts("hostnames") {
 			for _, a := range parseAddrs(alias.Text("ip")) {

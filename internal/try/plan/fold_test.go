@@ -245,7 +245,7 @@ func TestFoldedNodesHaveRoomForTheirPods(t *testing.T) {
 	}
 	g.object("networking.k8s.io/v1", "NetworkPolicy", "metadata: {name: p}, "+
 		"spec: {podSelector: {matchLabels: {app: a0}}, ingress: [{from: [{ipBlock: {cidr: 10.244.0.0/20}}]}]}")
-	p, err := plan.FoldedOfReal(plan.Real{}, "", lang.Manifest{Name: "in", Data: []byte(g.String())})
+	p, err := plan.NewFolded(plan.Real{}, "", lang.Manifest{Name: "in", Data: []byte(g.String())})
 	s := simulate(t, p, err)
 	if s.pods != 2*apps || s.nodes != 3 {
 		t.Errorf("found %d Pods on %d nodes, want %d on 3", s.pods, s.nodes, 2*apps)

@@ -96,7 +96,7 @@ func newFoldAnalysis(p *Plan) *foldAnalysis {
 }
 
 func (s *foldAnalysis) giveUp(o *object, why string) {
-	s.obstacle = cmp.Or(s.obstacle, cmp.Or(s.GivenAs[o.id()], o.id())+" "+why)
+	s.obstacle = cmp.Or(s.obstacle, cmp.Or(s.InputIDs[o.id()], o.id())+" "+why)
 }
 
 func asJSON(parts ...any) string {
@@ -150,7 +150,7 @@ func (s *foldAnalysis) index() {
 		s.podFacts["Pod "+ref.Namespace+"/"+ref.Name] += fmt.Sprintf("%T ", step)
 	}
 	for _, n := range s.Needs {
-		s.podFacts[n.Of] += fmt.Sprintln(n.Namespace, n.Service, n.Port)
+		s.podFacts[n.WorkloadID] += fmt.Sprintln(n.Namespace, n.Service, n.Port)
 	}
 }
 
@@ -413,7 +413,7 @@ func (s *foldAnalysis) computeNodeKeys() {
 // podKey returns a key that is equal for Pods of one owner that differ only in their names, their nodes, and addresses
 // that no ipBlock distinguishes. A Pod without an owner has a unique key.
 func (s *foldAnalysis) podKey(pod *object) string {
-	id, owner := pod.id(), s.GivenAs[pod.id()]
+	id, owner := pod.id(), s.InputIDs[pod.id()]
 	podLabels := maps.Clone(pod.Map("metadata", "labels"))
 	spec := maps.Clone(pod.Map("spec"))
 	if owner != "" && !s.selectsSinglePods {
@@ -432,7 +432,7 @@ func (s *foldAnalysis) podKey(pod *object) string {
 		blocks = append(blocks, s.blocks.longestMatch(a))
 	}
 	return asJSON(pod.namespace, owner, podLabels, spec, fmt.Sprint(annotations), s.podFacts[id],
-		w.Resolvers, w.OwnResolver, blocks, w.Undeclared, w.NeverReady)
+		w.Resolvers, w.OwnResolver, blocks, w.HasAssumedPorts, w.NeverReady)
 }
 
 func (s *foldAnalysis) findClasses() {
@@ -526,7 +526,7 @@ func (s *foldAnalysis) selectsOnlyOwnWorkload(o *object, term Fields, owners map
 	if term["namespaces"] != nil || term["namespaceSelector"] != nil {
 		return false
 	}
-	ownerOf := func(o *object) string { return cmp.Or(s.GivenAs[o.id()], o.id()) }
+	ownerOf := func(o *object) string { return cmp.Or(s.InputIDs[o.id()], o.id()) }
 	var required []string
 	for key := range term.Map("labelSelector", "matchLabels") {
 		required = append(required, labelKey(o.namespace, key, term.Text("labelSelector", "matchLabels", key)))

@@ -33,7 +33,7 @@ func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 			continue
 		} else if gateway == nil {
 			r.HasAbsentParent = true
-			r.Doors = lists.Union(r.Doors, id)
+			r.Listeners = lists.Union(r.Listeners, id)
 			hosts = lists.Union(hosts, wanted...)
 			continue
 		}
@@ -61,7 +61,7 @@ func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 			isServed = true
 			hosts = lists.Union(hosts, common...)
 			r.Ports = lists.Union(r.Ports, uint16(listener.Number("port")))
-			r.Doors = lists.Union(r.Doors, id, fmt.Sprintf("port %d (%s) of %s", listener.Number("port"),
+			r.Listeners = lists.Union(r.Listeners, id, fmt.Sprintf("port %d (%s) of %s", listener.Number("port"),
 				listener.Text("protocol"), id))
 		}
 		if !isServed && reasons == nil {
@@ -71,7 +71,7 @@ func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 			}
 			reasons = []string{fmt.Sprintf("no listener of %s has the sectionName or port that %s names (it has %s)",
 				id,
-				field, cmp.Or(lists.Some(listeners), "none"))}
+				field, cmp.Or(lists.Summarize(listeners), "none"))}
 		}
 		refusals = append(refusals, reasons...)
 	}

@@ -79,7 +79,7 @@ func (f *needFinder) record(d dialTarget, field, source string) {
 	}
 	f.seen[d] = true
 	if d.service == nil {
-		need := Need{Of: f.workload.id(), Field: field, Host: d.host, Port: d.port, Source: plain.Line(source)}
+		need := Need{WorkloadID: f.workload.id(), Field: field, Host: d.host, Port: d.port, Source: plain.Line(source)}
 		if f.hosts.includeExternal && strings.Contains(d.host, ".") {
 			f.Hosts = append(f.Hosts, need)
 		}
@@ -90,7 +90,7 @@ func (f *needFinder) record(d dialTarget, field, source string) {
 		return
 	}
 	f.Needs = append(f.Needs, Need{
-		Of: f.workload.id(), Field: field, Namespace: d.service.namespace, Service: d.service.name, Port: d.port,
+		WorkloadID: f.workload.id(), Field: field, Namespace: d.service.namespace, Service: d.service.name, Port: d.port,
 		Source: plain.Line(source),
 	})
 }

@@ -25,7 +25,7 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 			parts[u.Key] = both
 		}
 	}
-	for _, key := range lists.Sorted(parts) {
+	for _, key := range lists.SortedKeys(parts) {
 		was := parts[key][0]
 		is := parts[key][1]
 		if !slices.ContainsFunc(slices.Concat(was, is), func(u Unchecked) bool { return !u.isRedundant }) {
@@ -68,7 +68,7 @@ func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 		how = "has changed"
 		differs = len(fields) > 0
 		if differs && fields[0] != "" {
-			how = how + " in " + lists.Some(fields)
+			how = how + " in " + lists.Summarize(fields)
 			f.Field = fields[0]
 		}
 		if was[0].Check == finding.InputNotRead && u.onlyEdits { // the earlier version was not read
@@ -103,7 +103,7 @@ func changedFields(a, b any, merged bool) (out []string) {
 		switch {
 		case merged && b == nil:
 		case (wasMap || a == nil) && (isMap || b == nil) && len(was)+len(is) > 0:
-			for _, key := range lists.Union(lists.Sorted(was), lists.Sorted(is)...) {
+			for _, key := range lists.Union(lists.SortedKeys(was), lists.SortedKeys(is)...) {
 				compare(strings.Replace(path+"."+key, ".[", "[", 1), was[key], is[key])
 			}
 		case !reflect.DeepEqual(a, b):

@@ -42,8 +42,8 @@ func (p *Plan) observe() {
 		p.observeDNS(o, spec)
 		account := cmp.Or(spec.Text("serviceAccountName"), spec.Text("serviceAccount"), "default")
 		w := p.workloadOf(o)
-		w.Bound = bound[o.namespace+"/"+account] && spec["automountServiceAccountToken"] != false
-		w.Placed = spec.Text("nodeName") != "" || spec.Text("nodeSelector", corev1.LabelHostname) != ""
+		w.HasRoleBinding = bound[o.namespace+"/"+account] && spec["automountServiceAccountToken"] != false
+		w.HasFixedNode = spec.Text("nodeName") != "" || spec.Text("nodeSelector", corev1.LabelHostname) != ""
 		if o.is(kube.KindPod) {
 			w.Addresses = distinctAddresses(append([]string{o.Text("status", "podIP")},
 				fieldOfEach(o.Maps("status", "podIPs"), "ip")...))
@@ -84,12 +84,12 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 					}
 				}
 				if port > 0 {
-					w.Probed = append(w.Probed, port)
+					w.ProbedPorts = append(w.ProbedPorts, port)
 				}
 			}
 		}
 	}
-	owners := []string{cmp.Or(p.GivenAs[o.id()], o.id())}
+	owners := []string{cmp.Or(p.InputIDs[o.id()], o.id())}
 	if o.is(kube.KindPod) {
 		owners = p.ownersOf(o)
 		if created, err := time.Parse(time.RFC3339, o.Text("metadata", "creationTimestamp")); err == nil {
@@ -97,8 +97,8 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 		}
 	}
 	for _, id := range owners {
-		if owner := cmp.Or(p.byID[id], p.customObjects[id]); owner != nil && w.Selected == nil {
-			w.Selected = owner.Map("spec", "selector", "matchLabels")
+		if owner := cmp.Or(p.byID[id], p.customObjects[id]); owner != nil && w.SelectorLabels == nil {
+			w.SelectorLabels = owner.Map("spec", "selector", "matchLabels")
 		}
 	}
 }
@@ -200,13 +200,13 @@ func (p *Plan) findAPIServer() {
 // findAPIServerBackends records the Services that the API server calls because of o, which may be a webhook
 // configuration, an APIService or a CRD with a conversion webhook. It reports whether it found any.
 func (p *Plan) findAPIServerBackends(o *object) bool {
-	before := len(p.Called)
+	before := len(p.APIServerBackends)
 	call := func(field string, service Fields) {
 		if service.Text("name") == "" {
 			return
 		}
-		p.Called = append(p.Called, Backend{
-			Of: o.id(), Field: field, Namespace: cmp.Or(service.Text("namespace"), "default"),
+		p.APIServerBackends = append(p.APIServerBackends, Backend{
+			ObjectID: o.id(), Field: field, Namespace: cmp.Or(service.Text("namespace"), "default"),
 			Service: service.Text("name"), Port: cmp.Or(service.Number("port"), 443),
 		})
 	}
@@ -231,10 +231,10 @@ func (p *Plan) findAPIServerBackends(o *object) bool {
 		o.Map("spec").keepOnly("conversion")
 		kept = Fields{"spec": o.Fields["spec"]}
 	}
-	if len(p.Called) > before {
+	if len(p.APIServerBackends) > before {
 		p.Objects[o.id()] = kept
 	}
-	return len(p.Called) > before
+	return len(p.APIServerBackends) > before
 }
 
 // renderHints has, for each kind that only refers to manifests, advice on how to render them. The key is the kind, a
@@ -275,9 +275,9 @@ func (p *Plan) IsFromCluster(id string) bool {
 	return o != nil && o.live
 }
 
-// Untriable returns an error if the input yields no Pod and no Service, so that there is nothing to test. The error
+// CheckTestable returns an error if the input yields no Pod and no Service, so that there is nothing to test. The error
 // lists the kinds that were found, and explains what to render first.
-func (p *Plan) Untriable() error {
+func (p *Plan) CheckTestable() error {
 	if p.podCount > 0 || slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindService) }) {
 		return nil
 	}

@@ -40,7 +40,7 @@ type Plan struct {
 	File *lang.File
 	// These messages for the user list the differences between the input and the simulated cluster: first the objects
 	// that were omitted, with the consequences, and then the assumptions that were added.
-	Left, Assumed []string
+	Omitted, Assumptions []string
 	// Findings are the warnings about the input.
 	Findings []finding.Finding
 	// Unchecked are the parts of the input that may affect the network, and that are not evaluated.
@@ -50,21 +50,21 @@ type Plan struct {
 
 	// Objects holds the objects that affect the result, by ID. Most fields that have no effect are removed.
 	Objects map[string]Fields
-	// GivenAs maps the ID of a simulated object to the ID of the input object that it represents, if the two differ.
+	// InputIDs maps the ID of a simulated object to the ID of the input object that it represents, if the two differ.
 	// For example, it maps a ReplicaSet to the Job that it replaces, and a dumped Pod to its top-level owner.
-	GivenAs map[string]string
-	// Unknowable maps a Service's namespace/name to the reason why it may have endpoints that the input does not show.
-	Unknowable map[string]string
+	InputIDs map[string]string
+	// UnknownEndpoints maps a Service's namespace/name to the reason why it may have endpoints that the input does not show.
+	UnknownEndpoints map[string]string
 	// Backends are the Services that Ingresses and routes lead to.
 	Backends []Backend
 	// Routes describes each Ingress and Gateway API route that has a Service as a backend, by ID.
 	Routes map[string]Route
 	// Budgets are the PodDisruptionBudgets. Only ForRollout keeps them.
 	Budgets []Fields
-	// SetsAlone is set if the cluster enforces policies but was built with switches that ignore them, so that verdicts
+	// SwitchesIgnorePolicies is set if the cluster enforces policies but was built with switches that ignore them, so that verdicts
 	// come only from evaluating the policies. Large clusters are built this way, because the agents' work grows with
 	// the product of rules and Pods.
-	SetsAlone bool
+	SwitchesIgnorePolicies bool
 	// Real holds what is known about the input besides its objects, such as the data of a support bundle.
 	Real        Real
 	Enforcement Enforcement
@@ -140,18 +140,18 @@ type Planner func(more ...lang.Manifest) (*Plan, error)
 // New plans the cluster that files describe. Objects without a namespace are put into namespace, or into "default" if
 // that is empty.
 func New(namespace string, files ...lang.Manifest) (*Plan, error) {
-	return OfReal(Real{}, namespace, files...)
+	return NewForReal(Real{}, namespace, files...)
 }
 
-// OfReal is like New, but also takes what is known about a real cluster besides its objects.
-func OfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
+// NewForReal is like New, but also takes what is known about a real cluster besides its objects.
+func NewForReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return buildPlan(real, math.MaxInt, false, namespace, files)
 }
 
-// FoldedOfReal plans a cluster that gives the same verdicts as the full one, but may be smaller. If the input has more
+// NewFolded plans a cluster that gives the same verdicts as the full one, but may be smaller. If the input has more
 // than 100 Pods, it keeps two of each class of equivalent Pods, on a few nodes, except where placement matters. Each
 // Workload counts the Pods that were omitted in its favour.
-func FoldedOfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
+func NewFolded(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return buildPlan(real, smallInputLimit, false, namespace, files)
 }
 
@@ -161,12 +161,12 @@ func buildPlan(real Real, foldAbove int, rollout bool, namespace string, files [
 	p := &Plan{
 		rollout: rollout,
 		Real:    real, options: slices.Clone(real.Settings), Ignored: map[string][]string{},
-		Objects: map[string]Fields{}, GivenAs: map[string]string{}, Unknowable: map[string]string{},
+		Objects: map[string]Fields{}, InputIDs: map[string]string{}, UnknownEndpoints: map[string]string{},
 		Routes: map[string]Route{}, workloads: map[string]*Workload{}, parentGateways: map[*object]bool{},
 		byID: map[string]*object{}, customObjects: map[string]*object{}, omittedCounts: map[string]int{},
 		World: World{NodeAddresses: map[string][]netip.Addr{}, ServedNames: map[string]string{}},
 	}
-	for _, text := range real.Doubts {
+	for _, text := range real.Warnings {
 		p.Findings = append(p.Findings, finding.Finding{Check: finding.BundleIncomplete, Text: text, Key: text})
 	}
 	var verbatim func() []byte
@@ -321,7 +321,7 @@ func (p *Plan) Ignores(id, check string) bool {
 func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	f := finding.Finding{Check: check, Field: field, Text: plain.Line(fmt.Sprintf(format, a...))}
 	if o != nil {
-		f.Object = cmp.Or(p.GivenAs[o.id()], o.id())
+		f.Object = cmp.Or(p.InputIDs[o.id()], o.id())
 		f.File = o.manifest.File
 		f.Line = o.manifest.Line(field)
 	}
@@ -335,7 +335,7 @@ func (p *Plan) applyOverLive(o, before *object) {
 	if o.live || !before.live {
 		return
 	}
-	p.Real.Differences = slices.DeleteFunc(p.Real.Differences, func(d Difference) bool { return d.For == o.id() })
+	p.Real.Differences = slices.DeleteFunc(p.Real.Differences, func(d Difference) bool { return d.OwnerID == o.id() })
 	if spec := o.Map("spec"); spec != nil && len(clusterIPs(before)) > 0 && spec["clusterIP"] == nil &&
 		spec["clusterIPs"] == nil && spec.Text("type") != "ExternalName" {
 		spec["clusterIP"] = clusterIPs(before)[0].String()
@@ -391,7 +391,7 @@ func (p *Plan) Where(id, field string) string {
 // Place returns the file and line of field in the object id, or "" and 0 if the input lacks the object. If the plan
 // generated the object from an input object, Place returns the position in that input object.
 func (p *Plan) Place(id, field string) (file string, line int) {
-	for _, id := range []string{id, p.GivenAs[id]} {
+	for _, id := range []string{id, p.InputIDs[id]} {
 		if o := cmp.Or(p.byID[id], p.customObjects[id]); o != nil {
 			return o.manifest.File, o.manifest.Line(o.originalField(field))
 		}
@@ -420,8 +420,8 @@ func (p *Plan) refuse(o *object, field, format string, a ...any) {
 }
 
 func (p *Plan) assume(format string, a ...any) {
-	if text := plain.Line(fmt.Sprintf(format, a...)); !slices.Contains(p.Assumed, text) {
-		p.Assumed = append(p.Assumed, text)
+	if text := plain.Line(fmt.Sprintf(format, a...)); !slices.Contains(p.Assumptions, text) {
+		p.Assumptions = append(p.Assumptions, text)
 	}
 }
 
@@ -466,10 +466,10 @@ func leafErrors(err error) (out []error) {
 
 func (p *Plan) locateError(e kube.InvalidError) error {
 	id := e.Object
-	if p.byID[id] == nil && p.GivenAs[id] == "" {
+	if p.byID[id] == nil && p.InputIDs[id] == "" {
 		id = strings.Replace(id, " ", " default/", 1)
 	}
-	if of := p.GivenAs[id]; of != "" && p.byID[id] == nil {
+	if of := p.InputIDs[id]; of != "" && p.byID[id] == nil {
 		id = of
 		e.Object = of
 	}

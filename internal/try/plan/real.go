@@ -26,9 +26,9 @@ type Real struct {
 	// Differences are the datapath objects on real nodes that differ from what their agents should have written.
 	Differences []Difference
 	// Answers are the DNS answers that the nodes have stored for rules with domain names.
-	Answers []Answer
-	// Doubts are messages about parts of the bundle that were not read or not understood.
-	Doubts []string
+	Answers []DNSAnswer
+	// Warnings are messages about parts of the bundle that were not read or not understood.
+	Warnings []string
 	// AllPolicies is set if the input is known to have all NetworkPolicies of the cluster.
 	AllPolicies bool
 	// Referred has the Flux and Argo CD objects whose references were followed, by ID. The value is nil if their
@@ -64,8 +64,8 @@ const (
 	EnforceAlways // the flows of a bundle are then recomputed
 )
 
-// Answer records that the Pod at Client has resolved the domain Name to the address Server.
-type Answer struct {
+// DNSAnswer records that the Pod at Client has resolved the domain Name to the address Server.
+type DNSAnswer struct {
 	Client, Server netip.Addr
 	Name           string
 }
@@ -78,9 +78,9 @@ type Difference struct {
 	Node string
 	// These are the actual and the desired object. The first is nil if the object is missing, and the second is nil if
 	// the object should not exist.
-	Is, Should datapath.Object
-	// For is the ID of the Kubernetes object that needs the desired object, or "" if the node itself needs it.
-	For string
+	Actual, Desired datapath.Object
+	// OwnerID is the ID of the Kubernetes object that needs the desired object, or "" if the node itself needs it.
+	OwnerID string
 	// Release is the agent's release if that differs from this program's. Such an agent may correctly write other
 	// objects.
 	Release string
@@ -90,17 +90,17 @@ type Difference struct {
 
 // Object returns the actual object, or the desired one if the actual object is missing.
 func (d *Difference) Object() datapath.Object {
-	if d.Is != nil {
-		return d.Is
+	if d.Actual != nil {
+		return d.Actual
 	}
-	return d.Should
+	return d.Desired
 }
 
 func (d *Difference) String() string {
 	kind := string(d.Object().Kind())
 	owner := ""
-	if d.For != "" {
-		owner = " of " + d.For
+	if d.OwnerID != "" {
+		owner = " of " + d.OwnerID
 	}
 	if d.Object().Kind() == datapath.KindIPTables {
 		kind += " rule"
@@ -109,14 +109,14 @@ func (d *Difference) String() string {
 	if strings.ContainsAny(kind[:1], "aeiou") {
 		one = "an " + kind
 	}
-	text := fmt.Sprintf("%s has %s that its agent should have removed: %s", d.Node, one, d.Is)
-	switch f, isFlow := d.Is.(*openflow.Flow); {
-	case d.Is == nil:
-		text = fmt.Sprintf("%s lacks %s%s: %s", d.Node, one, owner, d.Should)
-	case d.Should != nil:
-		text = fmt.Sprintf("%s has a changed %s%s: %s, in place of %s", d.Node, kind, owner, d.Is, d.Should)
+	text := fmt.Sprintf("%s has %s that its agent should have removed: %s", d.Node, one, d.Actual)
+	switch f, isFlow := d.Actual.(*openflow.Flow); {
+	case d.Actual == nil:
+		text = fmt.Sprintf("%s lacks %s%s: %s", d.Node, one, owner, d.Desired)
+	case d.Desired != nil:
+		text = fmt.Sprintf("%s has a changed %s%s: %s, in place of %s", d.Node, kind, owner, d.Actual, d.Desired)
 	case isFlow && !openflow.OurCookie(f.Cookie()):
-		return plain.Line(fmt.Sprintf("%s has a flow that Towtank did not write: %s", d.Node, d.Is))
+		return plain.Line(fmt.Sprintf("%s has a flow that Towtank did not write: %s", d.Node, d.Actual))
 	}
 	if d.Release != "" {
 		text += fmt.Sprintf(" (this may be normal for its release, %s)", d.Release)
@@ -132,12 +132,12 @@ func (d *Difference) Command() string {
 	switch o := d.Object().(type) {
 	case *openflow.Flow:
 		verb = "add-flow"
-		if d.Is == nil {
+		if d.Actual == nil {
 			verb, argument = "--strict del-flows", o.Key().Name
 		}
 	case *openflow.Group:
 		verb = "add-group"
-		if d.Is == nil {
+		if d.Actual == nil {
 			verb, argument = "del-groups", fmt.Sprint("group_id=", o.ID())
 		}
 	default:

@@ -87,10 +87,10 @@ func (p *Plan) writeScenario(name string, verbatim []byte) {
 		comment("The Pods are those of the manifests. Their Deployments and other owners are left out, so " +
 			"deleted Pods are not recreated.")
 	}
-	for _, what := range p.Left {
+	for _, what := range p.Omitted {
 		comment("Left out: " + what + ".")
 	}
-	for _, what := range p.Assumed {
+	for _, what := range p.Assumptions {
 		comment("Assumed: " + what + ".")
 	}
 

@@ -57,7 +57,7 @@ func (p *Plan) selectObjects() {
 					continue
 				}
 				running[owner] = true
-				p.GivenAs[o.id()] = owner
+				p.InputIDs[o.id()] = owner
 			}
 		}
 	}
@@ -67,7 +67,7 @@ func (p *Plan) selectObjects() {
 		o.isPart = o.isPart || owned
 		switch {
 		case replaced[o]:
-			delete(p.GivenAs, o.id())
+			delete(p.InputIDs, o.id())
 			delete(p.byID, o.id())
 		case o.is(kube.KindPod):
 			p.keepPod(o)
@@ -229,7 +229,7 @@ func (p *Plan) describeOmitted() {
 		alike[effect] = append(alike[effect], fmt.Sprintf("%d %s", p.omittedCounts[what], what))
 	}
 	for _, why := range slices.Sorted(maps.Keys(alike)) {
-		p.Left = append(p.Left, fmt.Sprintf("%s (%s)", strings.Join(alike[why], ", "), why))
+		p.Omitted = append(p.Omitted, fmt.Sprintf("%s (%s)", strings.Join(alike[why], ", "), why))
 	}
 }
 

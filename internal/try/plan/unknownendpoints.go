@@ -31,12 +31,12 @@ func (p *Plan) findUnknownEndpoints() {
 		switch selects := len(selector) > 0; {
 		case !o.is(kube.KindService):
 		case !selects && o.live && !endpoints:
-			p.Unknowable[o.key()] = "it has no selector, and the dump has no endpoints: kubectl get endpointslices, too"
+			p.UnknownEndpoints[o.key()] = "it has no selector, and the dump has no endpoints: kubectl get endpointslices, too"
 		case selects && o.live && !pods:
-			p.Unknowable[o.key()] = "the dump has no Pods: kubectl get pods, too"
+			p.UnknownEndpoints[o.key()] = "the dump has no Pods: kubectl get pods, too"
 		case selects && !o.live:
 			if creator := p.possibleCreator(kube.KindPod, o.namespace, selector); creator != "" && !p.nearlySelects(o) {
-				p.Unknowable[o.key()] = "its Pods may be those of " + creator
+				p.UnknownEndpoints[o.key()] = "its Pods may be those of " + creator
 			}
 		}
 	}
@@ -44,7 +44,7 @@ func (p *Plan) findUnknownEndpoints() {
 
 // findOperatorSelectors records which Pod selectors of NetworkPolicies appear to select Pods that an operator creates.
 func (p *Plan) findOperatorSelectors() {
-	p.SelectsOperated = map[string]bool{}
+	p.OperatorSelectors = map[string]bool{}
 	for _, o := range p.kept {
 		if !o.is(kube.KindNetworkPolicy) {
 			continue
@@ -59,7 +59,7 @@ func (p *Plan) findOperatorSelectors() {
 				}
 				return resource.namespace == o.namespace && mentions(selector, resource)
 			}
-			p.SelectsOperated[o.id()+" "+field] = slices.ContainsFunc(p.operatorResources, describes)
+			p.OperatorSelectors[o.id()+" "+field] = slices.ContainsFunc(p.operatorResources, describes)
 		}
 		note("spec.podSelector", o.Map("spec", "podSelector", "matchLabels"))
 		for _, names := range [][2]string{{"ingress", "from"}, {"egress", "to"}} {

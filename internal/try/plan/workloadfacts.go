@@ -19,25 +19,25 @@ type Workload struct {
 	// use their node's servers.
 	OwnResolver bool
 	Resolvers   []netip.Addr
-	// AsksOverTCP is set if the Pods' dnsConfig has the option use-vc, which sends DNS queries over TCP.
-	AsksOverTCP bool
+	// UsesTCPForDNS is set if the Pods' dnsConfig has the option use-vc, which sends DNS queries over TCP.
+	UsesTCPForDNS bool
 	// HostAliases maps the host names in the Pods' hostAliases to their addresses.
 	HostAliases map[string][]netip.Addr
 
-	// Bound is set if the Pods' service account has a RoleBinding or ClusterRoleBinding, and the Pod spec does not turn
+	// HasRoleBinding is set if the Pods' service account has a RoleBinding or ClusterRoleBinding, and the Pod spec does not turn
 	// off automountServiceAccountToken.
-	Bound bool
-	// Placed is set if the input pins the Pods to a node, with nodeName or a nodeSelector for the hostname.
-	Placed bool
-	// Undeclared is set if the Pods declare no ports, and are assumed to listen on the target ports of their Services.
-	Undeclared bool
+	HasRoleBinding bool
+	// HasFixedNode is set if the input pins the Pods to a node, with nodeName or a nodeSelector for the hostname.
+	HasFixedNode bool
+	// HasAssumedPorts is set if the Pods declare no ports, and are assumed to listen on the target ports of their Services.
+	HasAssumedPorts bool
 	// NeverReady explains why the Pods' readiness probe cannot succeed. It is "" if no such problem was found.
 	NeverReady string
-	// Probed has the ports to which the kubelet connects for probes and lifecycle hooks.
-	Probed []int
-	// Selected has the matchLabels in the selector of the Pods' controller. The selector is immutable, so an upgrade
+	// ProbedPorts has the ports to which the kubelet connects for probes and lifecycle hooks.
+	ProbedPorts []int
+	// SelectorLabels has the matchLabels in the selector of the Pods' controller. The selector is immutable, so an upgrade
 	// cannot change these labels.
-	Selected Fields
+	SelectorLabels Fields
 
 	// Started and Addresses are the creation time and the IPs of a Pod from a real cluster. The simulation may use
 	// other addresses.

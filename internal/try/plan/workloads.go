@@ -127,7 +127,7 @@ func (p *Plan) keepWorkload(o *object, dumped bool) {
 		o.name += "-" + strings.ToLower(kind)
 	}
 	if o.id() != given {
-		p.GivenAs[o.id()], p.workloads[o.id()] = given, w
+		p.InputIDs[o.id()], p.workloads[o.id()] = given, w
 	}
 	p.kept = append(p.kept, o)
 	p.podCount += o.replicas()
@@ -145,7 +145,7 @@ func (p *Plan) nameTaken(o *object, given string) bool {
 	for _, kind := range []string{"StatefulSet ", "Deployment ", "ReplicaSet "} {
 		if id := kind + o.key(); id == given {
 			break
-		} else if p.byID[id] != nil || p.GivenAs[id] != "" {
+		} else if p.byID[id] != nil || p.InputIDs[id] != "" {
 			return true
 		}
 	}
@@ -216,7 +216,7 @@ func (p *Plan) declareListeningPorts() {
 				}
 				for _, at := range kube.TargetPorts(convertFields[corev1.ServiceSpec](svc.Map("spec"), "ports")) {
 					if declare(containers[0], at) {
-						p.workloadOf(o).Undeclared = true
+						p.workloadOf(o).HasAssumedPorts = true
 					}
 				}
 			}

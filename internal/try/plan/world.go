@@ -9,8 +9,8 @@ import (
 // World holds the facts about connections that the plan extracts from the input, apart from the Workloads and the
 // simulated objects.
 type World struct {
-	// Called are the Services that the API server calls: webhooks, APIServices and conversions of custom resources.
-	Called []Backend
+	// APIServerBackends are the Services that the API server calls: webhooks, APIServices and conversions of custom resources.
+	APIServerBackends []Backend
 	// APIServer has the endpoints of Service default/kubernetes, and APIServerIPs its ClusterIPs, if the input has
 	// them.
 	APIServer    []netip.AddrPort
@@ -24,16 +24,16 @@ type World struct {
 	// Dangling are the dialled names that look like Service names, but match no Service in the input.
 	Dangling []Need
 	Monitors []Monitor
-	// AsksOverTCP is set if any Workload sends its DNS queries over TCP.
-	AsksOverTCP bool
+	// UsesTCPForDNS is set if any Workload sends its DNS queries over TCP.
+	UsesTCPForDNS bool
 	// DNSCache is the address of NodeLocal DNSCache, if the input has it.
 	DNSCache netip.Addr
 	// DNSCacheAddresses are all addresses on which NodeLocal DNSCache listens, which may include the ClusterIP of the
 	// cluster's DNS.
 	DNSCacheAddresses []netip.Addr
-	// SelectsOperated is true for the NetworkPolicy selectors that appear to select an operator's Pods. The key is the
+	// OperatorSelectors is true for the NetworkPolicy selectors that appear to select an operator's Pods. The key is the
 	// policy's ID, a space and the selector's field path.
-	SelectsOperated map[string]bool
+	OperatorSelectors map[string]bool
 	// RunsCilium is set if the input has Cilium's agents or one of its resources.
 	RunsCilium bool
 	// RunsTowtank is set if the input is a bundle, or has Towtank's agents, their settings or one of its custom
@@ -68,7 +68,7 @@ type Foreign struct {
 type Need struct {
 	// These are the ID of the Pod or workload, and the path of the field that names the destination. Plan.Where accepts
 	// them.
-	Of, Field          string
+	WorkloadID, Field  string
 	Namespace, Service string
 	// Host is set instead of Service if the destination is not a Service of the input.
 	Host string

@@ -51,7 +51,7 @@ func TestWorldHasTheAddressesOfTheInput(t *testing.T) {
 	for name, want := range map[string]string{"dumped": "false [] true [10.9.0.7]", "own": "true [192.0.2.53] false []",
 		"default": "true [] false []", "host": "true [] false []", "both": "false [] false []"} {
 		w := p.Workload("Pod default/" + name)
-		expect(t, name, []any{w.OwnResolver, w.Resolvers, w.Placed, w.Addresses}, "["+want+"]")
+		expect(t, name, []any{w.OwnResolver, w.Resolvers, w.HasFixedNode, w.Addresses}, "["+want+"]")
 	}
 	expect(t, "NodeAddresses", p.NodeAddresses, "map[a:[192.168.0.1]]")
 	expect(t, "PodNetworks", p.PodNetworks, "[10.1.0.0/24]")
@@ -72,12 +72,12 @@ func TestAPIServerBackends(t *testing.T) {
 		manifest("apiregistration.k8s.io/v1", "APIService", "name: local", "spec: {}"),
 		manifest("apiextensions.k8s.io/v1", "CustomResourceDefinition", "name: c",
 			"spec: {conversion: {strategy: Webhook, webhook: {clientConfig: {service: {name: c, namespace: ops}}}}}"))
-	expect(t, "Called", p.Called,
+	expect(t, "Called", p.APIServerBackends,
 		"[{MutatingWebhookConfiguration m webhooks[1].clientConfig.service ops hook 443  0 []} "+
 			"{APIService s spec.service ops metrics 4443  0 []} "+
 			"{CustomResourceDefinition c spec.conversion.webhook.clientConfig.service ops c 443  0 []}]")
-	expect(t, "Left", p.Left, "[1 APIService (no effect on the network)]")
-	expect(t, "Where", p.Where(p.Called[0].Of, p.Called[0].Field), "in:3: ")
+	expect(t, "Left", p.Omitted, "[1 APIService (no effect on the network)]")
+	expect(t, "Where", p.Where(p.APIServerBackends[0].ObjectID, p.APIServerBackends[0].Field), "in:3: ")
 	expect(t, "Objects", len(p.Objects), "3")
 }
 
@@ -193,7 +193,7 @@ func TestNeeds(t *testing.T) {
 		`spec: {jobTemplate: {spec: {template: {spec: {
   containers: [{name: c, image: x}],
   initContainers: [{name: i, image: x, args: ["web:80"]}]}}}}}`))
-	expect(t, "the place of an init container's need", p.Where(p.Needs[0].Of, p.Needs[0].Field), "in:5: ")
+	expect(t, "the place of an init container's need", p.Where(p.Needs[0].WorkloadID, p.Needs[0].Field), "in:5: ")
 }
 
 func TestAdminPoliciesBecomeClusterPolicies(t *testing.T) {
@@ -203,14 +203,14 @@ func TestAdminPoliciesBecomeClusterPolicies(t *testing.T) {
   ingress: [{action: Allow, from: [{namespaces: {}}],
     ports: [{portNumber: {port: 80}}, {namedPort: a}, {portRange: {protocol: UDP, start: 1, end: 2}}]}]}`),
 		manifest(api, "BaselineAdminNetworkPolicy", "name: default", "spec: {subject: {namespaces: {}}}"))
-	expect(t, "GivenAs", p.GivenAs, "map[ClusterNetworkPolicy default:AdminNetworkPolicy default "+
+	expect(t, "GivenAs", p.InputIDs, "map[ClusterNetworkPolicy default:AdminNetworkPolicy default "+
 		"ClusterNetworkPolicy default-2:BaselineAdminNetworkPolicy default]")
 	expect(t, "rules", p.Objects["ClusterNetworkPolicy default"].List("spec", "ingress"),
 		"[map[action:Accept from:[map[namespaces:map[]]] protocols:[map[tcp:map[destinationPort:map[number:80]]] "+
 			"map[destinationNamedPort:a] map[udp:map[destinationPort:map[range:map[end:2 start:1]]]]]]]")
 	expect(t, "tier", p.Objects["ClusterNetworkPolicy default-2"].Text("spec", "tier"), "Baseline")
 	expect(t, "Where", p.Where("ClusterNetworkPolicy default", "spec.ingress[0].protocols[2].udp"), "in:3: ")
-	expect(t, "Assumed and Left", fmt.Sprint(len(p.Assumed), p.Left), "2 []")
+	expect(t, "Assumed and Left", fmt.Sprint(len(p.Assumptions), p.Omitted), "2 []")
 
 	wrong := manifest(api, "BaselineAdminNetworkPolicy", "name: default", "spec: {egress: [{action: Pass}]}")
 	_, err := New("", lang.Manifest{Name: "in", Data: []byte(wrong)})
@@ -223,14 +223,14 @@ func TestRolloutUsesTheTemplateOfItsDeployment(t *testing.T) {
 		"spec: {replicas: 2, workloadRef: {kind: Deployment, name: web}}"),
 		manifest("apps/v1", "Deployment", "name: web",
 			"spec: {replicas: 0, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: x}]}}}"))
-	expect(t, "GivenAs", p.GivenAs, "map[ReplicaSet default/web-rollout:Rollout default/web]")
+	expect(t, "GivenAs", p.InputIDs, "map[ReplicaSet default/web-rollout:Rollout default/web]")
 	expect(t, "Pods", p.podCount, "2")
-	expect(t, "Untriable", p.Untriable(), "<nil>")
+	expect(t, "Untriable", p.CheckTestable(), "<nil>")
 }
 
 func TestErrorExplainsWhatToRender(t *testing.T) {
 	p := mustPlan(t, manifest("helm.toolkit.fluxcd.io/v2", "HelmRelease", "name: shop", "spec: {}"))
-	expect(t, "error", p.Untriable(),
+	expect(t, "error", p.CheckTestable(),
 		`in: nothing to try: no Pod and no Service come of the input, which has 1 HelmRelease
 in:1: HelmRelease default/shop: render its chart with helm template
 Then pass the result, as in: helm template CHART | towtank try -`)

@@ -122,7 +122,7 @@ func mutations(path string, value any, set func(any)) (out []mutation) {
 // gateNoticesChange reports whether the gate rejects after, or reports anything for it that it does not report for
 // before.
 func gateNoticesChange(t *testing.T, before, after string) bool {
-	p, err := plan.FoldedOfReal(plan.Real{}, "", lang.Manifest{Name: "in.yaml", Data: []byte(after)})
+	p, err := plan.NewFolded(plan.Real{}, "", lang.Manifest{Name: "in.yaml", Data: []byte(after)})
 	if err != nil {
 		return true
 	}

@@ -21,12 +21,12 @@ func Build(p *plan.Plan, seed uint64) (*scenarios.Live, error) { return BuildLog
 // BuildLogged is Build with a writer for the event log.
 func BuildLogged(p *plan.Plan, seed uint64, log io.Writer) (*scenarios.Live, error) {
 	if f := p.WithoutEnforcement(); f != nil {
-		p.SetsAlone = true
+		p.SwitchesIgnorePolicies = true
 		live, err := build(p, f, seed, log)
 		if err != nil || !paths.New(live, paths.Options{Plan: p}).NeedsSwitches() {
 			return live, err
 		}
-		p.SetsAlone = false
+		p.SwitchesIgnorePolicies = false
 	}
 	return build(p, p.File, seed, log)
 }
@@ -68,10 +68,10 @@ func (*failureCollector) Invariant(scenarios.Invariant) {}
 
 func (*failureCollector) End(scenarios.End) {}
 
-// Imitate reproduces in the simulation the differences that were found on the real switches (p.Real.Differences). It
+// SimulateRealDifferences reproduces in the simulation the differences that were found on the real switches (p.Real.Differences). It
 // appends one command for each to the scenario of p, and marks the difference as Simulated. No time passes after these
 // commands, so no agent repairs anything.
-func Imitate(p *plan.Plan) error {
+func SimulateRealDifferences(p *plan.Plan) error {
 	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Command() != "" }) {
 		return nil
 	}

@@ -171,7 +171,7 @@ func TestReplayByName(t *testing.T) {
 		acceptNames(`api.example.com, "*.cdn.example"`)), "", uses...)
 	got := map[string]string{}
 	for _, u := range result.Connections {
-		got[u.From+" "+u.To] = u.What
+		got[u.From+" "+u.To] = u.Verdict
 	}
 	want["default/mute dns"] = gate.Lost
 	if !maps.Equal(got, want) {

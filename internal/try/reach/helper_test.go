@@ -81,7 +81,7 @@ func expecting(t testing.TB, manifests, expect string) *format.Table {
 
 func build(t testing.TB, manifests string, seed uint64) (*plan.Plan, *scenarios.Live) {
 	t.Helper()
-	p, err := plan.FoldedOfReal(plan.Real{}, "", lang.Manifest{Name: "in.yaml", Data: []byte(manifests)})
+	p, err := plan.NewFolded(plan.Real{}, "", lang.Manifest{Name: "in.yaml", Data: []byte(manifests)})
 	if err != nil {
 		t.Fatalf("%v\n%.5000s", err, manifests)
 	}

@@ -417,7 +417,7 @@ func TestLawLargeClustersGetTheSameVerdicts(t *testing.T) {
 		input = strings.ReplaceAll(input, "spec: {selector: {app: w", "spec: {type: NodePort, selector: {app: w")
 		small, _ := build(t, input, 1)
 		large, _ := build(t, input+idle, 1)
-		if small.SetsAlone || !large.SetsAlone {
+		if small.SwitchesIgnorePolicies || !large.SwitchesIgnorePolicies {
 			t.Fatalf("seed %d: the inputs are built alike", seed)
 		}
 		want := try(t, input, 1)

@@ -96,7 +96,7 @@ func usedByName(client, name, address string, port uint16) seen.Count {
 	return used(seenPod(client), server, port, "")
 }
 
-func replayed(t *testing.T, input, expect string, uses ...seen.Count) *replay.Replayed {
+func replayed(t *testing.T, input, expect string, uses ...seen.Count) *replay.Result {
 	t.Helper()
 	file := seen.File{Nodes: []seen.Node{{Name: "n1", Seconds: 90}}, Connections: uses}
 	rec, err := recording.Read(recording.File{Name: "seen.json", Data: file.Encode()})
@@ -155,7 +155,7 @@ func TestGeneratedNames(t *testing.T) {
 		}
 		real := map[string]facts.Verdict{}
 		for _, u := range replayed(t, input, "", uses...).Connections {
-			verdict := map[string]facts.Verdict{replay.Kept: facts.Reached, gate.Lost: facts.Blocked}[u.What]
+			verdict := map[string]facts.Verdict{replay.Kept: facts.Reached, gate.Lost: facts.Blocked}[u.Verdict]
 			if real[u.From] != "" && verdict != "" {
 				verdict = facts.Unknown
 			}

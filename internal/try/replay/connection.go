@@ -111,11 +111,11 @@ func (r *replayer) expectationFor(u *recordedConnection) *expect.Expectation {
 			return e.Name != "" && policy.DomainMatches(p.Domain, e.Name)
 		case m != nil:
 			w := r.workloadsByName[m.name]
-			return p.Names(e.String()) || (w != nil && p.IsWorkload(w))
+			return p.MatchesName(e.String()) || (w != nil && p.MatchesWorkload(w))
 		case p.Network.IsValid():
 			return p.Network.Contains(e.Address)
 		case e.IsNode() && strings.HasPrefix(p.Name, "node/"):
-			return p.Names(e.String())
+			return p.MatchesName(e.String())
 		}
 		return p.Name == model.OutsideID && e.Address.IsValid() && !r.isPodAddress(e.Address)
 	}
@@ -124,10 +124,10 @@ func (r *replayer) expectationFor(u *recordedConnection) *expect.Expectation {
 		if u.Service == seen.APIService {
 			isTarget = e.To.Name == model.APIServerID || e.To.Name == model.Anything
 		} else if strings.HasPrefix(e.To.Name, model.ServicePrefix) {
-			isTarget = u.Service != "" && e.To.Names(model.ServicePrefix+u.Service) &&
+			isTarget = u.Service != "" && e.To.MatchesName(model.ServicePrefix+u.Service) &&
 				e.To.HasPort(policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
 			if alias := r.Zones.AliasNamed(u.domainName()); alias != nil {
-				isTarget = e.To.IsService(alias) && e.To.HasPort(u.port())
+				isTarget = e.To.MatchesService(alias) && e.To.HasPort(u.port())
 			}
 		}
 		if isTarget && isEnd(e.From, u.Client, u.from) {

@@ -102,7 +102,7 @@ func (r *replayer) dialService(u *recordedConnection, from *model.Client, svc *f
 	case from != nil:
 		return svc.Lines[sp.Index].Of(from)
 	case u.Client.IsNode() || r.isGateway(u.Client.Address):
-		if why := r.LeadsNowhere(sp); why != nil && len(sp.At) == 0 {
+		if why := r.UnreachableCause(sp); why != nil && len(sp.At) == 0 {
 			return facts.Only(why)
 		}
 		stays := u.Local && ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
@@ -115,7 +115,7 @@ func (r *replayer) dialService(u *recordedConnection, from *model.Client, svc *f
 		}
 		return facts.Sum(each)
 	}
-	if o := r.Enter(sp, u.Client.Address); o.Tried > 0 {
+	if o := r.DialFromOutside(sp, u.Client.Address); o.Tried > 0 {
 		return o
 	}
 	return lostOutcome("%s has no node port, load balancer or external IP for clients outside the cluster", svc.ID)
@@ -132,7 +132,7 @@ func (r *replayer) checkBackendChanged(u *recordedConnection, sp *facts.ServiceP
 	switch {
 	case i < 0:
 		return unknownOutcome("%s no longer leads to %s. It leads to %s", sp.ID, u.Server, backends[0].Of.ID)
-	case backends[i].Port != u.port() && backends[i].Of.Pods[0].Input.Undeclared:
+	case backends[i].Port != u.port() && backends[i].Of.Pods[0].Input.HasAssumedPorts:
 		return unknownOutcome("%s answered on port %d, and declares no port. "+
 			"If it now listens on %d, declare that port", u.Server, u.Port, backends[i].Port.First)
 	}
@@ -145,7 +145,7 @@ func (r *replayer) checkEntryPoint(u *recordedConnection, sp *facts.ServicePort)
 	switch number := int32(u.Entry.Port()); {
 	case !u.Entry.IsValid(), slices.Contains(model.Addresses(sp.Spec.ClusterIPs), u.Entry.Addr()):
 	case number != sp.Port.Port:
-		if sp.Port.NodePort == 0 || (r.GivesNodePort(sp) && sp.Port.NodePort != number) {
+		if sp.Port.NodePort == 0 || (r.HasExplicitNodePort(sp) && sp.Port.NodePort != number) {
 			return lostOutcome("%s has no node port %d", sp.ID, number)
 		}
 	case sp.Port.NodePort == number, slices.Contains(model.Addresses(sp.Spec.ExternalIPs), u.Entry.Addr()):
@@ -199,7 +199,7 @@ func (r *replayer) runningPods(w *model.Workload) []*model.Pod {
 // listens on it. Otherwise it returns nil.
 func (r *replayer) checkListening(w *model.Workload, port policy.PortRange) *facts.Outcome {
 	p := w.Pods[0]
-	if r.inputIsCurrent || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || p.Input.Undeclared ||
+	if r.inputIsCurrent || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || p.Input.HasAssumedPorts ||
 		model.Serves(p, port.First, port.Protocol) || r.Listening[paths.Listener{Workload: w.Name, Port: port}] {
 		return nil
 	}
@@ -213,7 +213,7 @@ func (r *replayer) checkHiddenService(u *recordedConnection, from *model.Client)
 	if !r.rec.HidesServices || u.Service != "" || r.inputIsCurrent {
 		return nil
 	}
-	for _, name := range lists.Sorted(r.Facts.ServiceAt) {
+	for _, name := range lists.SortedKeys(r.Facts.ServiceAt) {
 		svc := r.Facts.ServiceAt[name]
 		if svc.Namespace != u.Server.Namespace || svc.IsNameOnly() {
 			continue
@@ -270,7 +270,7 @@ func (r *replayer) dialHost(from *model.Client, u *recordedConnection) *facts.Ou
 	if r.isGateway(u.Server.Address) && r.Cluster.GatewayOf[u.Server.Address] != "" {
 		to.End = model.End{Addr: u.Server.Address}
 	}
-	namesNodes := func(x *model.ExitRule) bool { return len(x.Nodes) > 0 }
+	namesNodes := func(x *model.EgressRule) bool { return len(x.Nodes) > 0 }
 	if u.Server.IsNode() && to.StandsFor.IsValid() && slices.ContainsFunc(r.Cluster.ToAddresses, namesNodes) {
 		return unknownOutcome("A rule names %s, and the simulation has no machine with such an address. %s",
 			u.Server.Address, judge.AddNodes)
@@ -279,19 +279,19 @@ func (r *replayer) dialHost(from *model.Client, u *recordedConnection) *facts.Ou
 	for _, p := range from.Workload.Clients {
 		o := &facts.Outcome{}
 		switch {
-		case u.domainName() != "" && r.Zones.AllowedName(u.domainName()).Has(p.Index):
+		case u.domainName() != "" && r.Zones.PodsWithRuleFor(u.domainName()).Has(p.Index):
 			d := &names.Domain{Entry: u.domainName(), Host: u.domainName(), Addrs: []netip.Addr{u.Server.Address}}
 			o = r.WithLookup(p, d, u.port(), func(o *facts.Outcome, answered bool) {
-				k := r.Sets.LinkOf(p, to)
+				k := r.Judge.LinkOf(p, to)
 				if answered {
 					k.Names = []string{d.Host}
 				}
 				r.Compute(o, k)
 			})
 		case recording.HasPorts(u.Protocol) && p.HasFamily(to.Addr):
-			r.Leave(o, p, to, false)
+			r.DialOutside(o, p, to, false)
 		default:
-			r.Compute(o, r.Sets.LinkOf(p, to))
+			r.Compute(o, r.Judge.LinkOf(p, to))
 		}
 		each = append(each, o)
 	}

@@ -37,7 +37,7 @@ type workloadMatch struct {
 	// that match nothing in the recording; one of them may be this workload under a new name.
 	renameCandidates []string
 	// replica is an extra Pod, started if the workload connects to itself and has only one Pod in the simulation.
-	replica *model.Neighbour
+	replica *model.AssumedPod
 }
 
 // replayer replays the connections of a recording in one simulated cluster.
@@ -170,7 +170,7 @@ func (r *replayer) selectConnections() {
 func (r *replayer) usesNames() bool {
 	aliases := r.Zones.Aliases()
 	hasName := func(e *expect.Expectation) bool {
-		return e.To.Domain != "" || slices.ContainsFunc(aliases, e.To.IsService)
+		return e.To.Domain != "" || slices.ContainsFunc(aliases, e.To.MatchesService)
 	}
 	return r.suggestsNames || len(r.Cluster.ToDomains) > 0 || slices.ContainsFunc(r.Expect.Lines, hasName)
 }
@@ -243,7 +243,7 @@ func (r *replayer) matchAll() {
 
 // isFromCluster reports whether the Pods of w were read from a real cluster, and not from a manifest.
 func (r *replayer) isFromCluster(w *model.Workload) bool {
-	return len(w.Pods[0].Given) > 0 || r.Plan.IsFromCluster(w.ID) || r.Plan.IsFromCluster("Pod "+w.Pods[0].Key)
+	return len(w.Pods[0].InputAddresses) > 0 || r.Plan.IsFromCluster(w.ID) || r.Plan.IsFromCluster("Pod "+w.Pods[0].Key)
 }
 
 // successor returns the candidate that is probably the recorded workload m under a new name, judging by labels and
@@ -324,9 +324,9 @@ func (r *replayer) labelNamespaces() {
 
 // startStandIns starts a stand-in Pod for each recorded workload that the input lacks and whose labels are known.
 func (r *replayer) startStandIns() {
-	var pods []*model.Neighbour
+	var pods []*model.AssumedPod
 	for i, m := range r.matchOrder {
-		n := &model.Neighbour{Namespace: m.end.Namespace, Name: fmt.Sprint("seen-", i), Title: m.end.String(),
+		n := &model.AssumedPod{Namespace: m.end.Namespace, Name: fmt.Sprint("seen-", i), Title: m.end.String(),
 			StandsFor: m.end.String(), Server: true}
 		switch {
 		case m.name != "":
@@ -338,7 +338,7 @@ func (r *replayer) startStandIns() {
 		default:
 			continue
 		}
-		if slices.ContainsFunc(pods, func(other *model.Neighbour) bool { return other.StandsFor == n.StandsFor }) {
+		if slices.ContainsFunc(pods, func(other *model.AssumedPod) bool { return other.StandsFor == n.StandsFor }) {
 			n.StandsFor += "." + strings.ToLower(m.end.Kind)
 		}
 		m.name = n.ID()
@@ -346,14 +346,14 @@ func (r *replayer) startStandIns() {
 		pods = append(pods, n)
 	}
 	if len(pods) > 0 {
-		r.MoveIn(pods...)
+		r.StartPods(pods...)
 	}
 }
 
 // addReplicas starts a second Pod for each workload that dials itself and has only one, because policies never block a
 // Pod from itself. A workload that uses its own Service gets none if it is known to have just one Pod.
 func (r *replayer) addReplicas() {
-	var pods []*model.Neighbour
+	var pods []*model.AssumedPod
 	for _, u := range r.connections {
 		m := u.from
 		if m == nil || m != u.to || m.replica != nil {
@@ -370,14 +370,14 @@ func (r *replayer) addReplicas() {
 		if len(w.Pods) > 1 || p.Weight > 1 || p.Network.HostNetwork || (u.Service != "" && isFixed) {
 			continue
 		}
-		m.replica = &model.Neighbour{Namespace: p.Namespace, Name: fmt.Sprint("seen-replica-", len(pods)),
+		m.replica = &model.AssumedPod{Namespace: p.Namespace, Name: fmt.Sprint("seen-replica-", len(pods)),
 			Title: "another Pod of " + w.Name, Labels: w.Labels(), IsReplica: true}
 		delete(m.replica.Labels, model.PodNameLabel)
 		delete(m.replica.Labels, model.PodIndexLabel)
 		pods = append(pods, m.replica)
 	}
 	if len(pods) > 0 {
-		r.MoveIn(pods...)
+		r.StartPods(pods...)
 	}
 }
 
@@ -409,7 +409,7 @@ func (r *replayer) findProbes() {
 		}
 		if w := r.workloadsByName[u.to.name]; w != nil {
 			p := w.Pods[0]
-			isProbed := slices.Contains(p.Input.Probed, int(u.Port))
+			isProbed := slices.Contains(p.Input.ProbedPorts, int(u.Port))
 			u.isKubeletProbe = isProbed || !model.Serves(p, u.Port, corev1.Protocol(u.Protocol))
 		}
 	}

@@ -57,8 +57,8 @@ type Workload struct {
 	Namespace, Name string
 	// Labels holds the labels that all its Pods share, and that stay the same between releases.
 	Labels labels.Set
-	// Fixed holds the labels in the selector of its controller, if that is known.
-	Fixed labels.Set
+	// SelectorLabels holds the labels in the selector of its controller, if that is known.
+	SelectorLabels labels.Set
 	// Pods has all labels of each Pod. It is nil if the input lacks the Pods, and Labels is a selector for them.
 	Pods []labels.Set
 }
@@ -172,16 +172,16 @@ func (n *Needs) findWorkloads() error {
 		if err := n.dropReleaseLabels(out); err != nil {
 			return err
 		}
-		out.Fixed = labels.Set{}
+		out.SelectorLabels = labels.Set{}
 		for key, value := range out.Labels {
-			if p.Input.Selected[key] != nil {
-				out.Fixed[key] = value
+			if p.Input.SelectorLabels[key] != nil {
+				out.SelectorLabels[key] = value
 			}
 		}
 		kind, name, _ := strings.Cut(w.ID, " ")
 		kind, _ = seen.Owner(kind, name, "")
 		if len(out.Labels) == 0 && kind == "Job" {
-			out.Labels["job-name"], out.Fixed["job-name"] = p.Labels["job-name"], p.Labels["job-name"]
+			out.Labels["job-name"], out.SelectorLabels["job-name"] = p.Labels["job-name"], p.Labels["job-name"]
 		}
 		for _, p := range w.Pods {
 			out.Pods = append(out.Pods, p.Labels)
@@ -265,12 +265,12 @@ func (u *recordedConnection) isClusterDNSLookup() bool {
 // is denied.
 func (n *Needs) usingAPIServer(r *replayer) (out []*model.Workload, all bool) {
 	all = true
-	rules := expect.About(r.Expect.Lines, facts.Part{Line: &facts.Line{Kind: facts.ToAPIServer}})
+	rules := expect.Matching(r.Expect.Lines, facts.Part{Line: &facts.Line{Kind: facts.ToAPIServer}})
 	for _, w := range r.Cluster.Dialling {
 		if !n.isCovered(w) {
 			continue
 		}
-		i := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.IsClient(w.Client) })
+		i := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.MatchesClient(w.Client) })
 		if i >= 0 && rules[i].Verb == expect.Deny {
 			all = false
 		} else {
@@ -381,7 +381,7 @@ func (n *Needs) addToNodes(from Peer, port policy.PortRange, used ...netip.Addr)
 	for _, node := range n.before.rec.Nodes {
 		nodes = lists.Union(nodes, node.Addresses...)
 	}
-	for _, name := range lists.Sorted(n.before.Plan.NodeAddresses) {
+	for _, name := range lists.SortedKeys(n.before.Plan.NodeAddresses) {
 		nodes = lists.Union(nodes, n.before.Plan.NodeAddresses[name]...)
 	}
 	if len(nodes) == 0 || len(nodes) > maxAddressesPerRule {

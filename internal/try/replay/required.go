@@ -33,14 +33,14 @@ func (n *Needs) requiredConnections(r *replayer) []requiredConnection {
 	clientsOf := expect.ClientsOf(r.Facts)
 	for _, l := range r.Facts.Lines {
 		for _, p := range l.Parts() {
-			left := l.Where((*facts.Outcome).Judged)
-			for _, e := range expect.About(r.Expect.Lines, p) {
+			left := l.Where((*facts.Outcome).HasVerdict)
+			for _, e := range expect.Matching(r.Expect.Lines, p) {
 				clients := clientsOf(e.From).And(left)
 				left = left.Without(clients)
 				for i := range clients.All() {
 					from := r.Facts.Clients[i]
-					if e.Verb == expect.Allow && e.Judges(r.Facts, l) && !from.Workload.IsReplica() &&
-						from.Kind != model.FromAbsent && e.Demands(r.Facts, from, l) {
+					if e.Verb == expect.Allow && e.CanFailAt(r.Facts, l) && !from.Workload.IsReplica() &&
+						from.Kind != model.FromAbsent && e.Requires(r.Facts, from, l) {
 						out = append(out, requiredConnection{from: from, Part: p, fromExpectation: true})
 					}
 				}
@@ -60,8 +60,8 @@ func (n *Needs) requiredConnections(r *replayer) []requiredConnection {
 // isRejected reports whether, for any backend of p, the first matching expectation is a deny or ignore line.
 func (p requiredConnection) isRejected(x *expect.Expectations) bool {
 	return slices.ContainsFunc(p.Parts(), func(part facts.Part) bool {
-		rules := expect.About(x.Lines, part)
-		i := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.IsClient(p.from) })
+		rules := expect.Matching(x.Lines, part)
+		i := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.MatchesClient(p.from) })
 		return i >= 0 && rules[i].Verb.AcceptsLoss()
 	})
 }
@@ -99,11 +99,11 @@ func (n *Needs) configured(r *replayer) (out []requiredConnection) {
 		}
 		if n.sources.DomainNames && r.Zones.IsAlias(svc.Service) {
 			e := expect.Expectation{To: expect.Pattern{Name: model.ServicePrefix + model.Key(svc)}}
-			isOther := func(l *facts.Line) bool { return !e.Touches(l) }
+			isOther := func(l *facts.Line) bool { return !e.MatchesLine(l) }
 			add(w, slices.DeleteFunc(slices.Clone(r.Facts.Lines), isOther), "")
 		}
 	}
-	for _, name := range lists.Sorted(r.Facts.ServiceAt) {
+	for _, name := range lists.SortedKeys(r.Facts.ServiceAt) {
 		if svc := r.Facts.ServiceAt[name]; svc.IsNameOnly() {
 			for _, b := range svc.Lines[0].Backends {
 				if b.Of.Client != nil && strings.HasPrefix(b.Of.ID, "StatefulSet ") &&
@@ -122,7 +122,7 @@ func (n *Needs) configured(r *replayer) (out []requiredConnection) {
 func (r *replayer) servedLines(svc *facts.Service, lines []*facts.Line) []*facts.Line {
 	out := slices.DeleteFunc(slices.Clone(lines), func(l *facts.Line) bool {
 		i := slices.Index(svc.Lines, l)
-		return l.Undeclared || (i >= 0 && r.LeadsNowhere(svc.Ports[i]) != nil)
+		return l.Undeclared || (i >= 0 && r.UnreachableCause(svc.Ports[i]) != nil)
 	})
 	if len(out) == 0 {
 		return lines
@@ -134,7 +134,7 @@ func (r *replayer) servedLines(svc *facts.Service, lines []*facts.Line) []*facts
 // balancers, node ports, host ports, routes and webhooks.
 func (n *Needs) exposed(r *replayer) (out []requiredConnection) {
 	for _, l := range r.Facts.Lines {
-		for _, from := range []*model.Client{r.Facts.Anybody, r.Facts.ClientByID[model.APIServerID]} {
+		for _, from := range []*model.Client{r.Facts.OutsideClient, r.Facts.ClientByID[model.APIServerID]} {
 			if l.Of(from) != nil && n.leadsToCovered(l) {
 				out = append(out, requiredConnection{from: from, Part: facts.Part{Line: l}})
 			}
@@ -207,7 +207,7 @@ func (n *Needs) addExpectedEgress() {
 		}
 		var denied []expect.Pattern
 		for _, e := range r.Expect.Lines {
-			if !e.From.IsClient(w.Client) {
+			if !e.From.MatchesClient(w.Client) {
 				continue
 			}
 			if e.Verb != expect.Allow {
@@ -219,12 +219,12 @@ func (n *Needs) addExpectedEgress() {
 				n.addDomain(Peer{Workload: n.workloadsByName[w.Name]}, e.To.Domain, e.To.Port, "")
 			}
 			for _, svc := range aliases {
-				isDenied := func(p expect.Pattern) bool { return p.IsService(svc) && p.HasPort(e.To.Port) }
-				if e.To.IsService(svc) && !slices.ContainsFunc(denied, isDenied) {
+				isDenied := func(p expect.Pattern) bool { return p.MatchesService(svc) && p.HasPort(e.To.Port) }
+				if e.To.MatchesService(svc) && !slices.ContainsFunc(denied, isDenied) {
 					n.addAlias(Peer{Workload: n.workloadsByName[w.Name]}, svc, e.To.Port)
 				}
 			}
-			for _, network := range e.To.Exits() {
+			for _, network := range e.To.OutsideNetworks() {
 				why := ""
 				if network.Bits() == 0 {
 					why = "an expectation allows the outside, and an ipBlock may match Pods of other namespaces too"
@@ -245,7 +245,7 @@ func networkExcept(network netip.Prefix, port policy.PortRange, targets []expect
 		if !t.HasPort(port) || !t.HasPort(policy.Port(port.Last, port.Protocol)) {
 			continue
 		}
-		for _, other := range t.Exits() {
+		for _, other := range t.OutsideNetworks() {
 			if policy.Within(network, other) {
 				return Peer{}, false
 			}

@@ -24,12 +24,12 @@ import (
 	"towtank/scenarios"
 )
 
-// Replayed is the result of replaying a recording. Its JSON is the output of towtank try --seen --json.
-type Replayed struct {
+// Result is the result of replaying a recording. Its JSON is the output of towtank try --seen --json.
+type Result struct {
 	// OK is set if no connection is lost or unknown, the expectations are met, and the recording has no gaps.
-	OK          bool        `json:"ok"`
-	Connections []Used      `json:"connections"`
-	Nodes       []seen.Node `json:"nodes"`
+	OK          bool               `json:"ok"`
+	Connections []ConnectionResult `json:"connections"`
+	Nodes       []seen.Node        `json:"nodes"`
 	// Gaps lists the reasons why the recording may lack connections.
 	Gaps []string `json:"gaps,omitempty"`
 	// Unseen lists the input's workloads that have no connection in the recording.
@@ -43,9 +43,9 @@ const (
 	Expected = "expected" // it is lost or unknown, and an expectation accepts that
 )
 
-// Used is the result for the connections from one client to one port of a target.
-type Used struct {
-	What    string   `json:"what"`
+// ConnectionResult is the result for the connections from one client to one port of a target.
+type ConnectionResult struct {
+	Verdict string   `json:"what"`
 	From    string   `json:"from"`
 	To      string   `json:"to"`
 	Count   uint64   `json:"count"`
@@ -58,16 +58,16 @@ type Used struct {
 	object string
 }
 
-func (u Used) String() string {
-	return fmt.Sprintf("%s %s -> %s", strings.ToUpper(u.What), u.From, u.To)
+func (u ConnectionResult) String() string {
+	return fmt.Sprintf("%s %s -> %s", strings.ToUpper(u.Verdict), u.From, u.To)
 }
 
-func (u Used) fails() bool { return u.What == gate.Lost || u.What == gate.Unsure }
+func (u ConnectionResult) fails() bool { return u.Verdict == gate.Lost || u.Verdict == gate.Unsure }
 
 // Replay tests, in the cluster live, each delivered connection of rec that the input may affect. With allowGaps, an
 // incomplete recording does not fail the run.
 func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, allowGaps bool,
-	checkOptions checks.Options) (*Replayed, error) {
+	checkOptions checks.Options) (*Result, error) {
 	r, err := newReplayer(live, o, rec, false, false)
 	if err != nil {
 		return nil, err
@@ -76,17 +76,17 @@ func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, all
 		return nil, err
 	}
 	results := append(r.dialAll(r.connections), r.blockedDNSClients()...)
-	out := &Replayed{Connections: results, Nodes: rec.Nodes, Unseen: r.unseen()}
+	out := &Result{Connections: results, Nodes: rec.Nodes, Unseen: r.unseen()}
 	out.Gaps = r.gaps(r.changedNamespaces())
 	sortUsed(out.Connections)
-	if !slices.ContainsFunc(out.Connections, func(u Used) bool { return u.What != Expected }) {
+	if !slices.ContainsFunc(out.Connections, func(u ConnectionResult) bool { return u.Verdict != Expected }) {
 		out.Gaps = append(out.Gaps, "the expectations accept the loss of every connection in it")
 	}
 	unmet, found := r.checkExpectations()
 	found = slices.Concat(gate.ViolationFindings(r.Expect, unmet), r.olderPods(), found)
 	for _, u := range out.Connections {
 		if check := map[string]string{gate.Lost: finding.ConnectionLost,
-			gate.Unsure: finding.UsedIsUnknown}[u.What]; check != "" {
+			gate.Unsure: finding.UsedIsUnknown}[u.Verdict]; check != "" {
 			found = append(found, finding.Finding{Check: check, Object: u.object, Key: u.From + " " + u.To,
 				Text: strings.Join(append([]string{u.String() + "."}, u.Reasons...), " ")})
 		}
@@ -106,7 +106,7 @@ func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, all
 // notes returns the Notes for found, with the assumptions and omissions of both the recording and the cluster.
 func (r *replayer) notes(found []finding.Finding) format.Notes {
 	n := format.NotesOf(r.Facts, found)
-	n.Assumed, n.Left = slices.Concat(r.recordingAssumptions(), n.Assumed), slices.Concat(r.leftOut(), n.Left)
+	n.Assumed, n.LeftOut = slices.Concat(r.recordingAssumptions(), n.Assumed), slices.Concat(r.leftOut(), n.LeftOut)
 	return n
 }
 
@@ -120,20 +120,20 @@ func (r *replayer) checkOverlap() error {
 		return errors.New("--seen: no connection of the recording concerns the input, other than probes of the kubelet")
 	}
 	return fmt.Errorf("--seen: no connection of the recording concerns the input; the recording has connections in "+
-		"%s. If your manifests name no namespace, give it with -n", lists.First(lists.Sorted(r.skipped), 8))
+		"%s. If your manifests name no namespace, give it with -n", lists.SummarizeN(lists.SortedKeys(r.skipped), 8))
 }
 
 // dialAll replays uses, and merges the results that have the same verdict, client and target. Failures come first.
-func (r *replayer) dialAll(uses []*recordedConnection) []Used {
-	out := []Used{}
+func (r *replayer) dialAll(uses []*recordedConnection) []ConnectionResult {
+	out := []ConnectionResult{}
 	at := map[[3]string]int{}
 	for _, u := range uses {
 		o, from := r.dialRecorded(u)
 		result := r.newResult(u.Client.String(), u.targetName(), o, from)
 		if v := r.verbFor(u); (v == expect.Ignore && result.fails()) || (v == expect.Deny && result.blocked) {
-			result.What = Expected
+			result.Verdict = Expected
 		}
-		key := [3]string{result.What, result.From, result.To}
+		key := [3]string{result.Verdict, result.From, result.To}
 		if _, known := at[key]; !known {
 			at[key], out = len(out), append(out, result)
 		}
@@ -147,26 +147,26 @@ func (r *replayer) dialAll(uses []*recordedConnection) []Used {
 	return out
 }
 
-func sortUsed(list []Used) {
+func sortUsed(list []ConnectionResult) {
 	order := []string{gate.Lost, gate.Unsure, Expected, Kept}
-	slices.SortStableFunc(list, func(a, b Used) int {
-		return slices.Index(order, a.What) - slices.Index(order, b.What)
+	slices.SortStableFunc(list, func(a, b ConnectionResult) int {
+		return slices.Index(order, a.Verdict) - slices.Index(order, b.Verdict)
 	})
 }
 
 // newResult converts o, the outcome of a connection that must work, to a result. from and to are the names to print. c
 // is the client, and may be nil.
-func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client) Used {
-	result := Used{What: Kept, From: from, To: to}
+func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client) ConnectionResult {
+	result := ConnectionResult{Verdict: Kept, From: from, To: to}
 	switch {
 	case o == nil || o.Tried == 0:
-		result.What = gate.Unsure
+		result.Verdict = gate.Unsure
 		result.Reasons = []string{"The simulation has no way from this client to this target."}
 	case o.IsOpen():
 	case o.Stopped && o.Verdict() != facts.Unknown:
-		result.What, result.Reasons = gate.Lost, facts.Explain(o.Why(c))
+		result.Verdict, result.Reasons = gate.Lost, facts.Explain(o.Why(c))
 	default:
-		result.What, result.Reasons = gate.Unsure, facts.Explain(o.Why(c))
+		result.Verdict, result.Reasons = gate.Unsure, facts.Explain(o.Why(c))
 	}
 	if c != nil && c.Workload != nil {
 		result.object = c.Workload.ID
@@ -187,13 +187,13 @@ func (r *replayer) gaps(namespaces []string) []string {
 	out := slices.Clone(r.rec.Gaps)
 	var missing []string
 	for _, p := range r.Cluster.EveryPod {
-		if len(p.Given) > 0 && !p.Network.HostNetwork && r.isSelectedNamespace(p.Namespace) &&
+		if len(p.InputAddresses) > 0 && !p.Network.HostNetwork && r.isSelectedNamespace(p.Namespace) &&
 			!slices.ContainsFunc(r.rec.Nodes, func(n seen.Node) bool { return n.Name == p.Node }) {
 			missing = lists.Union(missing, p.Node)
 		}
 	}
 	if missing != nil {
-		out = append(out, "it has no record from "+lists.Some(missing)+", where Pods of the input run")
+		out = append(out, "it has no record from "+lists.Summarize(missing)+", where Pods of the input run")
 	}
 	hasConnection := map[string]bool{}
 	for _, u := range r.connections {
@@ -204,7 +204,7 @@ func (r *replayer) gaps(namespaces []string) []string {
 	}
 	missing = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return hasConnection[name] })
 	if len(missing) > 0 {
-		out = append(out, "it has no connection in the namespace "+lists.First(missing, 8)+"; -n selects one namespace")
+		out = append(out, "it has no connection in the namespace "+lists.SummarizeN(missing, 8)+"; -n selects one namespace")
 	}
 	return out
 }
@@ -248,14 +248,14 @@ func (r *replayer) olderPods() []finding.Finding {
 		return nil
 	}
 	text := "Connections that were open before the recording began are missing, and these workloads have older Pods: " +
-		lists.First(old, 8) + ". Restart them while the agents record."
+		lists.SummarizeN(old, 8) + ". Restart them while the agents record."
 	return []finding.Finding{{Check: finding.RecordingIsLate, Text: text}}
 }
 
 // blockedDNSClients returns a failure for each client of a Service or a domain name whose DNS lookups policies block.
 // Such a client needs DNS even if no lookup was recorded. It returns nil if the cluster uses a node-local cache or
 // OpenShift's DNS.
-func (r *replayer) blockedDNSClients() (out []Used) {
+func (r *replayer) blockedDNSClients() (out []ConnectionResult) {
 	done := map[*workloadMatch]bool{nil: true}
 	for _, u := range r.connections {
 		if u.isClusterDNSLookup() && u.Service != model.DNSService {
@@ -308,7 +308,7 @@ func (r *replayer) recordingAssumptions() []string {
 	}
 	if standIns != nil {
 		out = append(out,
-			"these workloads are not in the input, and keep the labels that they had: "+lists.First(standIns, 8))
+			"these workloads are not in the input, and keep the labels that they had: "+lists.SummarizeN(standIns, 8))
 	}
 	if slices.ContainsFunc(r.connections, func(u *recordedConnection) bool { return u.isKubeletProbe }) {
 		out = append(out, "a connection from a Pod's own node is a probe, unless it goes to a declared port that no "+
@@ -328,7 +328,7 @@ func (r *replayer) recordingAssumptions() []string {
 func (r *replayer) leftOut() []string {
 	out := slices.Clone(r.rec.Notes)
 	if len(r.skipped) > 0 {
-		out = append(out, "the connections in "+lists.First(lists.Sorted(r.skipped), 8)+" (not tested)")
+		out = append(out, "the connections in "+lists.SummarizeN(lists.SortedKeys(r.skipped), 8)+" (not tested)")
 	}
 	return out
 }
@@ -367,10 +367,10 @@ func describeNodes(nodes []seen.Node) (out []string) {
 }
 
 // Summary returns the number of connections with each result, followed by the overall conclusion.
-func (r *Replayed) Summary() string {
+func (r *Result) Summary() string {
 	count := map[string]int{}
 	for _, u := range r.Connections {
-		count[u.What]++
+		count[u.Verdict]++
 	}
 	text := fmt.Sprintf("Used connections: %d kept, %d lost, %d not known", count[Kept], count[gate.Lost],
 		count[gate.Unsure])
@@ -385,15 +385,15 @@ func (r *Replayed) Summary() string {
 }
 
 // writeUsed writes the connections that are not Kept, with their reasons. list must be sorted by sortUsed.
-func writeUsed(t *format.Text, list []Used) {
+func writeUsed(t *format.Text, list []ConnectionResult) {
 	const indent = "          "
 	for i, u := range list {
-		if u.What == Kept {
+		if u.Verdict == Kept {
 			break
 		}
-		line := fmt.Sprintf("%-9s %s -> %s", strings.ToUpper(u.What), u.From, u.To)
+		line := fmt.Sprintf("%-9s %s -> %s", strings.ToUpper(u.Verdict), u.From, u.To)
 		if len(u.Addresses) > 0 {
-			line += " at " + lists.Some(u.Addresses)
+			line += " at " + lists.Summarize(u.Addresses)
 		}
 		if u.Count == 1 {
 			line += ", used once"
@@ -411,7 +411,7 @@ func writeUsed(t *format.Text, list []Used) {
 }
 
 // String formats the result as text, in lines of at most 120 columns.
-func (r *Replayed) String() string {
+func (r *Result) String() string {
 	var out format.Text
 	writeUsed(&out, r.Connections)
 	out.Section("Recording", describeNodes(r.Nodes))

@@ -28,13 +28,13 @@ const SuggestedFile = "suggested"
 type Trial struct {
 	// Connections lists the needed connections, failures first. Connections to DNS and the API server are listed only
 	// if they fail.
-	Connections []Used
+	Connections []ConnectionResult
 	// Refusal is the reason why the policies must not be used, or "" if they may be used.
 	Refusal string
-	// Also describes the rules that allow more than was recorded or expected. Closed describes the connections that the
+	// AlsoAllowed describes the rules that allow more than was recorded or expected. Closed describes the connections that the
 	// policies now block.
-	Also, Closed []string
-	Gaps         []string
+	AlsoAllowed, Closed []string
+	Gaps                []string
 	format.Notes
 
 	nodes            []seen.Node
@@ -45,7 +45,7 @@ type Trial struct {
 
 // OK reports whether each needed connection is certain to work, and each expectation is met.
 func (t *Trial) OK() bool {
-	return t.Refusal == "" && len(t.Unmet) == 0 && !slices.ContainsFunc(t.Connections, Used.fails)
+	return t.Refusal == "" && len(t.Unmet) == 0 && !slices.ContainsFunc(t.Connections, ConnectionResult.fails)
 }
 
 // Try tests the needed connections in live, the cluster that includes the suggested policies and was built from p. It
@@ -62,7 +62,7 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 		Connections: r.dialAll(n.wantedConnections(r)),
 		Gaps:        r.gaps(n.Namespaces),
 		nodes:       r.rec.Nodes,
-		Also:        n.describeWidened(),
+		AlsoAllowed: n.describeWidened(),
 	}
 	listed := map[[2]string]bool{}
 	required := n.requiredConnections(r)
@@ -72,7 +72,7 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 		}
 	}
 	onlyManifests := n.sources.Seen == nil && n.sources.Expect == nil
-	var closedServices []Used
+	var closedServices []ConnectionResult
 	if onlyManifests {
 		closedServices = n.servicesWithoutClient()
 	}
@@ -104,7 +104,7 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 		t.Warnings = []string{fmt.Sprintf("The rules with domainNames do not restrict %s on ports 443 and 6443. These "+
 			"ports are open to any address, because the address of the API server is not known. Add the output of "+
 			"kubectl -n default get endpointslices kubernetes -o yaml to the input, or add an expectation such as: "+
-			"deny %s -> %s", lists.Some(t.bypassed), t.bypassed[0], model.APIServerID)}
+			"deny %s -> %s", lists.Summarize(t.bypassed), t.bypassed[0], model.APIServerID)}
 	}
 	t.Warnings = slices.Concat(t.Warnings, n.notes, n.existingPolicyWarnings())
 	if onlyManifests {
@@ -117,7 +117,7 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 		u := n.unnamed[0]
 		t.Refusal = fmt.Sprintf("no policy can name both ends of %s -> %s. Add the missing manifest, or drop the "+
 			"connection with an ignore line in --expect", u.Client, u.targetName())
-	case slices.ContainsFunc(t.Connections, func(u Used) bool { return u.blocked }):
+	case slices.ContainsFunc(t.Connections, func(u ConnectionResult) bool { return u.blocked }):
 		t.Refusal = "a needed connection is blocked"
 	case slices.ContainsFunc(unmet, func(v gate.Violation) bool { return v.Verb == expect.Allow }):
 		t.Refusal = "an allow line of the expectations is not met"
@@ -214,7 +214,7 @@ func (n *Needs) describeWidened() (out []string) {
 
 // servicesWithoutClient returns an unknown result for each Service with backends that no other workload may reach under
 // the policies. Such a Service probably has a client that the manifests do not show.
-func (n *Needs) servicesWithoutClient() (out []Used) {
+func (n *Needs) servicesWithoutClient() (out []ConnectionResult) {
 	reached := map[*Workload]bool{}
 	for _, need := range n.List {
 		reached[need.To.Workload] = reached[need.To.Workload] || need.From.Workload != need.To.Workload
@@ -223,7 +223,7 @@ func (n *Needs) servicesWithoutClient() (out []Used) {
 		isOpen := func(b facts.Backend) bool { return !n.isCovered(b.Of) || reached[n.workloadsByName[b.Of.Name]] }
 		if l.Kind == facts.ToService && len(l.Backends) > 0 && !slices.ContainsFunc(l.Backends, isOpen) &&
 			(out == nil || out[len(out)-1].To != l.Object) {
-			out = append(out, Used{What: gate.Unsure, From: "no client", To: l.Object,
+			out = append(out, ConnectionResult{Verdict: gate.Unsure, From: "no client", To: l.Object,
 				Reasons: []string{"The manifests do not say who uses this Service, so the policies close it."}})
 		}
 	}
@@ -241,7 +241,7 @@ func (n *Needs) existingPolicyWarnings() []string {
 	if ids == nil {
 		return nil
 	}
-	return []string{"The input already has " + lists.Some(ids) + ". What these allow stays open until you delete them."}
+	return []string{"The input already has " + lists.Summarize(ids) + ". What these allow stays open until you delete them."}
 }
 
 // closedCounts compares the connections that worked without the suggested policies with those that work with them.
@@ -268,12 +268,12 @@ func (n *Needs) countClosed(c *closedCounts, was *facts.Line, after *replayer) {
 	stillUsed := false
 	for _, from := range n.before.Facts.Clients {
 		o := was.Of(from)
-		worked := o.Level() >= facts.SomeWays && o.Judged() && !o.OnlyItself()
+		worked := o.Level() >= facts.SomePass && o.HasVerdict() && !o.OnlyItself()
 		if !worked || was.Undeclared || from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
 			continue
 		}
 		now := is.Of(after.Facts.ClientByID[from.ID])
-		isBlocked := now.Level() == facts.NoWay
+		isBlocked := now.Level() == facts.NonePass
 		stillUsed = stillUsed || !isBlocked
 		n.countConnection(c, was, from.Workload, isBlocked)
 	}
@@ -300,7 +300,7 @@ func (n *Needs) countConnection(c *closedCounts, was *facts.Line, w *model.Workl
 			c.closedEntries = lists.Union(c.closedEntries, was.Target+was.Detail())
 		}
 	case was.Kind != facts.ToPods:
-	case w.IsStranger() && n.isCovered(was.Workload):
+	case w.IsOtherNamespacePod() && n.isCovered(was.Workload):
 		c.openToAnyPod++
 		if !isBlocked {
 			c.stillOpenToAnyPod = append(c.stillOpenToAnyPod, shortName(was))
@@ -325,7 +325,7 @@ func (n *Needs) describeClosed(after *replayer) (out []string) {
 		if len(names) == 0 {
 			return "."
 		}
-		return ", except " + word + " " + lists.First(names, gate.MostExplained) + "."
+		return ", except " + word + " " + lists.SummarizeN(names, gate.MaxExplainedClients) + "."
 	}
 	if c.between > 0 {
 		out = append(out, fmt.Sprintf("%d of the %d connections from a workload to a port of a workload.",
@@ -337,16 +337,16 @@ func (n *Needs) describeClosed(after *replayer) (out []string) {
 	if c.leaving > len(c.stillLeaving) {
 		text := "Connections out of the cluster that no rule names"
 		if open := n.openToAnyAddress(after, c.stillLeaving); open != nil {
-			text += ", on ports other than " + lists.First(open, gate.MostExplained)
+			text += ", on ports other than " + lists.SummarizeN(open, gate.MaxExplainedClients)
 		}
 		out = append(out, text+except("from", c.stillLeaving))
 	}
 	if c.closedEntries != nil {
-		entries := lists.First(c.closedEntries, gate.MostExplained)
+		entries := lists.SummarizeN(c.closedEntries, gate.MaxExplainedClients)
 		out = append(out, "Connections from outside the cluster to "+entries+".")
 	}
 	if c.closedPorts != nil {
-		ports := lists.First(c.closedPorts, gate.MostExplained)
+		ports := lists.SummarizeN(c.closedPorts, gate.MaxExplainedClients)
 		out = append(out, "All connections to "+ports+", other than from their own nodes.")
 	}
 	return out
@@ -360,7 +360,7 @@ func (n *Needs) openToAnyAddress(after *replayer, skipped []string) (out []strin
 			continue
 		}
 		for _, w := range after.Cluster.Dialling {
-			if n.isCovered(w) && !slices.Contains(skipped, w.Name) && l.Of(w.Client).Level() >= facts.SomeWays {
+			if n.isCovered(w) && !slices.Contains(skipped, w.Name) && l.Of(w.Client).Level() >= facts.SomePass {
 				out = lists.Union(out, l.Port.Short())
 			}
 		}
@@ -377,7 +377,7 @@ func (t *Trial) String() string {
 	var out format.Text
 	writeUsed(&out, t.Connections)
 	if t.Refusal == "" {
-		out.Section("Also allowed", t.Also)
+		out.Section("Also allowed", t.AlsoAllowed)
 		out.Section("Now closed", t.Closed)
 	}
 	out.Section("Recording", describeNodes(t.nodes))
@@ -387,7 +387,7 @@ func (t *Trial) String() string {
 	t.Write(&out, nil)
 	count := map[string]int{}
 	for _, u := range t.Connections {
-		count[u.What]++
+		count[u.Verdict]++
 	}
 	summary := fmt.Sprintf("Needed connections, besides DNS and the API server: %d work, %d fail, %d not known.",
 		count[Kept], count[gate.Lost], count[gate.Unsure])

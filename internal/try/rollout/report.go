@@ -61,17 +61,17 @@ type Report struct {
 	WithoutPods []string `json:"withoutPods,omitempty"`
 	// Headless lists the headless ones among Services. They are checked only for ready endpoints.
 	Headless []string `json:"headless,omitempty"`
-	// OfOnePod lists the Services that select a single Pod of a StatefulSet. They are not tested, because they have no
+	// SinglePodServices lists the Services that select a single Pod of a StatefulSet. They are not tested, because they have no
 	// endpoint whenever that Pod is replaced.
-	OfOnePod    []string  `json:"ofOnePod,omitempty"`
-	Restarted   []string  `json:"restarted"`
-	Drained     []string  `json:"drained"`
-	Connections int       `json:"connections"`
-	Findings    []Finding `json:"findings"`
-	Warnings    []string  `json:"warnings,omitempty"`
-	Remarks     []string  `json:"notes,omitempty"`
-	Assumed     []string  `json:"assumed,omitempty"`
-	Left        []string  `json:"left,omitempty"`
+	SinglePodServices []string  `json:"ofOnePod,omitempty"`
+	Restarted         []string  `json:"restarted"`
+	Drained           []string  `json:"drained"`
+	Connections       int       `json:"connections"`
+	Findings          []Finding `json:"findings"`
+	Warnings          []string  `json:"warnings,omitempty"`
+	Remarks           []string  `json:"notes,omitempty"`
+	Assumed           []string  `json:"assumed,omitempty"`
+	LeftOut           []string  `json:"left,omitempty"`
 	// Checks holds the Findings and the Warnings in the format that all modes of towtank try share.
 	Checks []finding.Finding `json:"checks,omitempty"`
 
@@ -157,7 +157,7 @@ func (r *Report) runChecks(earlier checks.Input, checkOptions checks.Options) {
 func (r *Report) Notes() format.Notes {
 	n := format.NewNotes(r.Checks)
 	n.Assumed = r.Assumed
-	n.Left = r.Left
+	n.LeftOut = r.LeftOut
 	return n
 }
 
@@ -239,8 +239,8 @@ func (r *Report) String() string {
 	if len(r.Headless) > 0 {
 		line("Checked only for ready endpoints, because they are headless: %s.", strings.Join(r.Headless, ", "))
 	}
-	if len(r.OfOnePod) > 0 {
-		line("Not tested, because each is for one Pod of a StatefulSet: %s.", strings.Join(r.OfOnePod, ", "))
+	if len(r.SinglePodServices) > 0 {
+		line("Not tested, because each is for one Pod of a StatefulSet: %s.", strings.Join(r.SinglePodServices, ", "))
 	}
 	for _, text := range r.Warnings {
 		line("Warning: %s", text)
@@ -251,7 +251,7 @@ func (r *Report) String() string {
 	for _, text := range r.Assumed {
 		line("Assumed: %s.", text)
 	}
-	for _, text := range r.Left {
+	for _, text := range r.LeftOut {
 		line("Left out: %s.", text)
 	}
 	line("%s", r.Summary())

@@ -61,8 +61,8 @@ type runner struct {
 // Run restarts the workloads and drains the nodes of w, and reports the problems. p must come from plan.ForRollout, and
 // w must be built from p. If namespace is set, only its Services are tested. Run modifies w, so do not reuse it.
 func Run(w *sim.World, p *plan.Plan, namespace string, checkOptions checks.Options) (*Report, error) {
-	r := &runner{world: w, plan: p, report: &Report{Left: p.Left, workloadByService: map[string]string{}}}
-	r.report.Assumed = append(slices.Clone(p.Assumed),
+	r := &runner{world: w, plan: p, report: &Report{LeftOut: p.Omitted, workloadByService: map[string]string{}}}
+	r.report.Assumed = append(slices.Clone(p.Assumptions),
 		fmt.Sprintf("a new Pod needs %s before it listens, unless it has the annotation %s", assumedStartDelay,
 			kube.StartAfterAnnotation),
 		"an evicted Pod moves to a node that is still to be drained, if it fits there")
@@ -101,7 +101,7 @@ func (r *runner) findWorkloads(namespace string) {
 			continue
 		}
 		if svc.Spec.Selector[appsv1.StatefulSetPodNameLabel] != "" {
-			r.report.OfOnePod = append(r.report.OfOnePod, svc.key())
+			r.report.SinglePodServices = append(r.report.SinglePodServices, svc.key())
 			continue
 		}
 		selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
@@ -286,7 +286,7 @@ func scaled(v *intstr.IntOrString, total int, roundUp bool) int {
 }
 
 // inputName returns the ID of the object in the input that w was created for.
-func (r *runner) inputName(w *workload) string { return cmp.Or(r.plan.GivenAs[w.id()], w.id()) }
+func (r *runner) inputName(w *workload) string { return cmp.Or(r.plan.InputIDs[w.id()], w.id()) }
 
 // addFindingPerService adds a copy of f for each Service of w. f.Object defaults to w.
 func (r *runner) addFindingPerService(w *workload, f Finding) {
@@ -299,7 +299,7 @@ func (r *runner) addFindingPerService(w *workload, f Finding) {
 // addFinding adds f to the report, with the file and line of its field. It blames an exclusive volume claim or an
 // autoscaler instead, if that is the underlying cause.
 func (r *runner) addFinding(f Finding) {
-	given := cmp.Or(r.plan.GivenAs[f.Object], f.Object)
+	given := cmp.Or(r.plan.InputIDs[f.Object], f.Object)
 	if claim := r.plan.Workload(given).Exclusive; claim != "" && f.Kind == LosesEndpoints {
 		f.Field = "spec.template.spec.volumes"
 		f.Reason = "only one node can mount " + claim + ", so a Pod must stop before its successor starts. " +
@@ -312,7 +312,7 @@ func (r *runner) addFinding(f Finding) {
 		}
 	}
 	f.File, f.Line = r.plan.Place(f.Object, f.Field)
-	f.Object = cmp.Or(r.plan.GivenAs[f.Object], f.Object)
+	f.Object = cmp.Or(r.plan.InputIDs[f.Object], f.Object)
 	f.Reason = strings.TrimSuffix(f.Reason, ".")
 	r.report.add(f)
 }

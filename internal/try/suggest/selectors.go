@@ -70,7 +70,7 @@ func (s *selectorChooser) selectorFor(
 		}
 	}
 	if len(out.matchLabels) == 0 {
-		maps.Copy(out.matchLabels, w.Fixed)
+		maps.Copy(out.matchLabels, w.SelectorLabels)
 	}
 	if len(out.matchLabels) == 0 || w.Pods == nil {
 		maps.Copy(out.matchLabels, w.Labels)
@@ -91,7 +91,7 @@ func (s selector) exclude(other, w *replay.Workload) bool {
 		return slices.ContainsFunc(of.Pods, func(pod labels.Set) bool { return pod.Has(key) && pod[key] == value })
 	}
 	// Labels that no release can change come first.
-	for _, pair := range [][2]labels.Set{{w.Fixed, other.Fixed}, {w.Labels, other.Labels}} {
+	for _, pair := range [][2]labels.Set{{w.SelectorLabels, other.SelectorLabels}, {w.Labels, other.Labels}} {
 		own := pair[0]
 		others := pair[1]
 		for _, key := range slices.Sorted(maps.Keys(own)) {
@@ -148,7 +148,7 @@ func (s *selectorChooser) review(needs *replay.Needs) (overlaps []Overlap, warni
 			overlaps = append(overlaps, Overlap{w, others, len(w.Labels) == 0})
 		}
 		for _, key := range slices.Sorted(maps.Keys(chosen.matchLabels)) {
-			if !w.Fixed.Has(key) && !slices.Contains(identifyingKeys, key) {
+			if !w.SelectorLabels.Has(key) && !slices.Contains(identifyingKeys, key) {
 				warnings = append(warnings, fmt.Sprintf("The selector for %s uses the label %s. Make sure that its "+
 					"value stays the same in each release.", w, key))
 			}

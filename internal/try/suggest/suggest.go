@@ -41,7 +41,7 @@ func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := p.Untriable(); err != nil {
+	if err := p.CheckTestable(); err != nil {
 		return nil, err
 	}
 	live, err := reach.Build(p, seed)
@@ -68,7 +68,7 @@ func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 	s.Overlaps = overlaps
 	s.Warnings = append(warnings, s.Warnings...)
 	for _, overlap := range s.Overlaps {
-		s.Also = append(s.Also, overlap.String())
+		s.AlsoAllowed = append(s.AlsoAllowed, overlap.String())
 	}
 	if s.Refusal != "" {
 		s.YAML = nil

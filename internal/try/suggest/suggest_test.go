@@ -36,7 +36,7 @@ func runWith(t *testing.T, o suggest.Options, manifests string, file []byte, lin
 	}
 	o.Manifests = file == nil && lines == ""
 	s, err := suggest.Policies(func(more ...lang.Manifest) (*plan.Plan, error) {
-		return plan.FoldedOfReal(plan.Real{}, "shop",
+		return plan.NewFolded(plan.Real{}, "shop",
 			append([]lang.Manifest{{Name: "in.yaml", Data: []byte(manifests)}}, more...)...)
 	}, o)
 	if err != nil {

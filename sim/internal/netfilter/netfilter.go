@@ -24,8 +24,8 @@ const (
 	generic         Timeout = prefix + "generic_timeout"
 )
 
-// Defaults holds the kernel's default value of each timeout, in seconds.
-var Defaults = map[Timeout]int{
+// DefaultTimeouts holds the kernel's default value of each timeout, in seconds.
+var DefaultTimeouts = map[Timeout]int{
 	udp: 30, udpStream: 120, icmp: 30, icmpv6: 30, sctpCookieWait: 3, sctpEstablished: 210, generic: 600,
 	tcpSynSent: 120, tcpSynRecv: 60, tcpEstablished: 432000, tcpFinWait: 120, tcpCloseWait: 60, tcpLastAck: 30,
 	tcpTimeWait: 120, tcpClose: 10, tcpUnacknowledged: 300,
@@ -40,10 +40,10 @@ type Verdict uint8
 
 // The verdicts.
 const (
-	Belongs Verdict = iota // the packet is part of the connection
-	Invalid                // the packet is not valid in the connection's state
-	Reopens                // the packet starts a new connection in place of a finished one: remove the entry
-	Refuses                // an RST before any reply: it is part of the connection, but remove the entry at once
+	Valid    Verdict = iota // the packet is part of the connection
+	Invalid                 // the packet is not valid in the connection's state
+	Reopened                // the packet starts a new connection in place of a finished one: remove the entry
+	Refused                 // an RST before any reply: it is part of the connection, but remove the entry at once
 )
 
 // State is the conntrack state of one connection. The zero value is the state before the first packet.
@@ -52,10 +52,10 @@ type State struct {
 	tcp     tcp
 }
 
-// Opens reports whether p, a packet without a conntrack entry, can start a connection. Otherwise it is invalid. loose
+// CanStartConnection reports whether p, a packet without a conntrack entry, can start a connection. Otherwise it is invalid. loose
 // is the sysctl nf_conntrack_tcp_loose, which lets an ACK, but not a FIN or an RST, pick up a TCP connection in
 // mid-stream.
-func Opens(p *packet.Packet, loose bool) bool {
+func CanStartConnection(p *packet.Packet, loose bool) bool {
 	switch p.Proto {
 	case packet.ProtoTCP:
 		s := segmentOf(p.TCPFlags)
@@ -70,9 +70,9 @@ func Opens(p *packet.Packet, loose bool) bool {
 	return true
 }
 
-// Reports reports whether the ICMP error p can be related to a connection: it must quote a packet, and be addressed to
+// CanBeRelated reports whether the ICMP error p can be related to a connection: it must quote a packet, and be addressed to
 // that packet's sender.
-func Reports(p *packet.Packet) bool { return p.Inner != nil && p.Inner.Src == p.Dst }
+func CanBeRelated(p *packet.Packet) bool { return p.Inner != nil && p.Inner.Src == p.Dst }
 
 // Update advances the state for p, which may be the connection's first packet. reply is set if p travels in the reply
 // direction, and age is the time since the connection started. Update returns the verdict on p, and the timeout with
@@ -98,16 +98,16 @@ func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdi
 	default:
 		timeout = generic
 	}
-	s.Replied = s.Replied || (reply && v == Belongs)
+	s.Replied = s.Replied || (reply && v == Valid)
 	return v, timeout
 }
 
 // TCP returns the name of the TCP state as conntrack -L prints it.
 func (s *State) TCP() string { return states[s.tcp.state].name }
 
-// Restored returns the state for an entry that is inserted by a program rather than by a packet. A TCP entry always
+// RestoredState returns the state for an entry that is inserted by a program rather than by a packet. A TCP entry always
 // counts as replied, and is ESTABLISHED, or CLOSE_WAIT if closing is set.
-func Restored(proto uint8, replied, closing bool) State {
+func RestoredState(proto uint8, replied, closing bool) State {
 	s := State{Replied: replied || proto == packet.ProtoTCP, tcp: tcp{state: established}}
 	if closing {
 		s.tcp.state = closeWait

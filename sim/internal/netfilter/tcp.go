@@ -136,7 +136,7 @@ func (t *tcp) update(seg segment, reply, replied bool) (Verdict, Timeout) {
 	answersSyn := t.last == syn && t.lastReply != reply
 	if next == synSent && prev >= timeWait {
 		if t.closing || (t.last == rst && t.lastReply == reply) {
-			return Reopens, ""
+			return Reopened, ""
 		}
 		next = ignored
 	}
@@ -153,10 +153,10 @@ func (t *tcp) update(seg segment, reply, replied bool) (Verdict, Timeout) {
 		if seg == syn && !reply {
 			t.challenged = prev == lastAck
 		}
-		return Belongs, ""
+		return Valid, ""
 	case next == timeWait && prev == lastAck && answersSyn && t.challenged:
 		t.challenged = false
-		return Belongs, ""
+		return Valid, ""
 	case next == synRecv && seg == ack && t.simultaneousOpen:
 		next = established
 	}
@@ -168,11 +168,11 @@ func (t *tcp) update(seg segment, reply, replied bool) (Verdict, Timeout) {
 	switch {
 	case replied:
 	case seg == rst:
-		return Refuses, ""
+		return Refused, ""
 	case seg == syn && prev == synSent: // a retransmitted SYN does not refresh the entry
-		return Belongs, ""
+		return Valid, ""
 	case next == established:
-		return Belongs, tcpUnacknowledged
+		return Valid, tcpUnacknowledged
 	}
-	return Belongs, states[next].timeout
+	return Valid, states[next].timeout
 }

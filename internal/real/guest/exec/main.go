@@ -34,8 +34,8 @@ func main() {
 func run() (int, error) {
 	var s guest.System
 	var job guest.Job
-	flag.StringVar(&s.Linux, "linux", guest.Default.Linux, strings.Join(guest.Linuxes(), ", "))
-	flag.StringVar(&s.OpenVSwitch, "openvswitch", guest.Default.OpenVSwitch, strings.Join(guest.OpenVSwitches(), ", "))
+	flag.StringVar(&s.Linux, "linux", guest.Default.Linux, strings.Join(guest.LinuxVersions(), ", "))
+	flag.StringVar(&s.OpenVSwitch, "openvswitch", guest.Default.OpenVSwitch, strings.Join(guest.OpenVSwitchVersions(), ", "))
 	flag.Func("with", "a `file` or directory to copy into the guest; may be repeated", func(name string) error {
 		abs, err := filepath.Abs(name)
 		job.Files = append(job.Files, abs)
@@ -57,7 +57,7 @@ func run() (int, error) {
 	job.Args = slices.DeleteFunc(flag.Args()[1:],
 		func(a string) bool { return strings.HasPrefix(a, "-test.testlogfile") })
 	job.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
-		return !strings.HasPrefix(v, "TOWTANK_") || strings.HasPrefix(v, programs.Variable+"=")
+		return !strings.HasPrefix(v, "TOWTANK_") || strings.HasPrefix(v, programs.DirVariable+"=")
 	})
 	image, err := guest.NewImage(s, job, os.Stderr)
 	if err != nil {

@@ -6,9 +6,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Way describes the route of a connection from its client to its endpoint, as far as that determines the addresses that
+// Path describes the route of a connection from its client to its endpoint, as far as that determines the addresses that
 // policies see.
-type Way struct {
+type Path struct {
 	Client     End    // Client.Pod is set for a Pod without hostNetwork
 	ClientNode string // "" for an external client
 	Dialled    netip.AddrPort
@@ -16,16 +16,16 @@ type Way struct {
 	// Entry is the node that chooses the Service endpoint, or through which an external client enters the cluster. ""
 	// means the client's node.
 	Entry string
-	// Kept is set if the client's source address may be preserved although Entry is not the endpoint's node.
-	Kept       bool
-	Server     End // invalid if there is no endpoint
-	ServerNode string
-	Port       uint16 // of the endpoint
+	// KeepsClientIP is set if the client's source address may be preserved although Entry is not the endpoint's node.
+	KeepsClientIP bool
+	Server        End // invalid if there is no endpoint
+	ServerNode    string
+	Port          uint16 // of the endpoint
 }
 
 // Egress returns the connection that the client's node checks against egress policies. If another node chooses the
 // endpoint, the destination is the dialled address instead of the endpoint.
-func (w Way) Egress() Connection {
+func (w Path) Egress() Connection {
 	c := Connection{From: w.Client, To: w.Server, Proto: w.Proto, Port: w.Port}
 	if w.Entry != "" && w.Entry != w.ClientNode {
 		c.To, c.Port = End{Addr: w.Dialled.Addr()}, w.Dialled.Port()
@@ -35,7 +35,7 @@ func (w Way) Egress() Connection {
 
 // Ingress returns the connection as the server's node may see it, once for each possible source address, most likely
 // first. Traffic from a node has the node's gateway address as its source or, without a tunnel, the node's own address.
-func (w Way) Ingress(nodes map[string]*corev1.Node) []Connection {
+func (w Path) Ingress(nodes map[string]*corev1.Node) []Connection {
 	v6 := w.Server.Addr.Is6()
 	entry := w.Entry
 	if entry == "" {
@@ -62,7 +62,7 @@ func (w Way) Ingress(nodes map[string]*corev1.Node) []Connection {
 	case entry == w.ServerNode, entry == "":
 		from(client)
 	default:
-		if w.Kept {
+		if w.KeepsClientIP {
 			from(client)
 		}
 		from(End{Addr: Gateway(nodes[entry], v6)})
@@ -73,7 +73,7 @@ func (w Way) Ingress(nodes map[string]*corev1.Node) []Connection {
 
 // Denials explains why policies may deny the connection w, checking egress first and then each possible ingress source.
 // It returns nil if they cannot deny it.
-func (s *State) Denials(w Way) *Reason {
+func (s *State) Denials(w Path) *Reason {
 	if s == nil {
 		return nil
 	}
@@ -91,7 +91,7 @@ func (s *State) Denials(w Way) *Reason {
 }
 
 // Blocks is like Denials, but returns a Block, and checks ingress only for the most likely source address.
-func (s *State) Blocks(w Way) *Block {
+func (s *State) Blocks(w Path) *Block {
 	if b := s.Block(Egress, w.Egress()); b != nil {
 		return b
 	}
@@ -102,7 +102,7 @@ func (s *State) Blocks(w Way) *Block {
 }
 
 // Forbids explains why policies certainly deny the connection w. It returns nil if they may allow it.
-func (s *State) Forbids(w Way) *Reason {
+func (s *State) Forbids(w Path) *Reason {
 	if s == nil {
 		return nil
 	}
@@ -123,7 +123,7 @@ func (s *State) Forbids(w Way) *Reason {
 
 // To returns a copy of w whose server is endpoint. It looks up the endpoint's Pod and node in s, which must be a State
 // from Read.
-func (s *State) To(w Way, endpoint netip.AddrPort) Way {
+func (s *State) To(w Path, endpoint netip.AddrPort) Path {
 	w.Server = s.EndAt(endpoint.Addr())
 	w.Port = endpoint.Port()
 	w.ServerNode = ""
