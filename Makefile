@@ -138,7 +138,7 @@ museum: ## Plant known bugs one at a time, and check that tests catch them
 	$(GO) run ./scenarios/museum $(MUSEUM)
 
 try-museum: ## Plant known bugs in towtank try, and check that its laws catch them
-	$(GO) test -count=1 -timeout 1h ./internal/try/reach -run TestPlantedBugs -mutants
+	$(GO) test -count=1 -timeout 1h ./internal/app/try/reach -run TestPlantedBugs -mutants
 
 kube-proxy: ## Run scenarios and fixed seeds with Kubernetes' own kube-proxy code
 	$(GO) test -C e2e/kubeproxy -count=1 -timeout 1h .
@@ -162,7 +162,7 @@ cyclonus-core: ## Run the 112 default cases of Cyclonus
 race: ## Run the race detector on packages that use goroutines
 	CGO_ENABLED=1 $(GO) test -race ./scenarios/fuzz -run SameHash -long
 	CGO_ENABLED=1 $(GO) test -race -tags towtank_real -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
-		./e2e/apiserver ./e2e/faults ./internal/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
+		./e2e/apiserver ./e2e/faults ./internal/app/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 race-core: ## Run it only on the agent's shell and the drivers, which have the most goroutines
 	CGO_ENABLED=1 $(GO) test -race -short -skip ^TestGossip ./agent/shell ./datapath/jsonrpc ./datapath/linux \
@@ -271,17 +271,17 @@ test-kernel: ## Run five scenarios that way: switch restarts, direct server retu
 # ENCRYPTED= leaves out the scenarios, which make e2e-kernel LIST=e2e/kernel.txt also runs.
 ENCRYPTED ?= $(shell grep ^scenarios/encryption e2e/kernel.txt)
 test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a capture of the wire, and the rollout
-	$(GO) build -o bin/ ./internal/real/guest/exec
+	$(GO) build -o bin/ ./internal/e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -p 1 -timeout 1h \
 		-run 'AllowedIPs|EncryptionOnTheWire|LongestDenied' $(GUEST) ./datapath/linux ./e2e/netns
 	$(if $(ENCRYPTED),$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(ENCRYPTED)")
 
 test-handover: build kernel-tools ## Move an Egress IP with 1,000 connections that way: ten drains and five deaths
-	$(GO) build -o bin/ ./internal/real/guest/exec
+	$(GO) build -o bin/ ./internal/e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -v -timeout 2h -run TestHandover $(GUEST) ./e2e/netns
 
 test-load: build kernel-tools ## Put nodes under load that way: count upcalls, and change the cluster beside traffic
-	$(GO) build -o bin/ ./internal/real/guest/exec
+	$(GO) build -o bin/ ./internal/e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -v -timeout 1h -run TestLoad $(GUEST) ./e2e/netns
 
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
@@ -340,7 +340,7 @@ PATHS ?= .
 KUBE_PROXY ?= $(CURDIR)/bin/kube-proxy
 bench-paths: build kernel-tools ## Compare each path on the kernel datapath with a floor and with kube-proxy (root)
 	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
-	$(GO) build -o bin/ ./internal/real/guest/exec
+	$(GO) build -o bin/ ./internal/e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" TOWTANK_PROFILE=$(PROFILE) \
 		$(BENCH) 'Paths/$(PATHS)' -benchtime 3x \
 		-exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) $(if $(KUBE_PROXY),-with '$(KUBE_PROXY)')" ./e2e/netns

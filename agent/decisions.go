@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // traceEvent reports an event to Seams.Decision, together with the loop's phase and the kinds of units that the event

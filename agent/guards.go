@@ -6,7 +6,7 @@ import (
 
 	"towtank/agent/internal/concern"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // guards tracks the units of network policies, whose flows must be written together. With only half of a policy update

@@ -8,7 +8,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // When Open vSwitch rejects one flow of a bundle, the agent resends the rest. The resent bundle must contain no policy

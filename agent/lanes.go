@@ -9,7 +9,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // change is a Change in flight on the datapath lane. Its stages run in order, and it is safe to stop after any of them.

@@ -11,17 +11,17 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/internal/announce"
 	"towtank/agent/internal/concern"
 	"towtank/agent/internal/domains"
-	"towtank/agent/internal/notice"
 	"towtank/agent/internal/observe"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/flowcache"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/flowcache"
+	"towtank/internal/agent/unit"
 )
 
 // Seams holds the interfaces and callbacks through which the agent reaches the outside world.
@@ -75,7 +75,7 @@ type Loop struct {
 	queues      []*queue // one for each kind of unit, sorted by name
 	queueByKind map[string]*queue
 	guards      guards
-	notices     *notice.Sender
+	notices     *announce.Sender
 	observer    *observe.Observer
 	domains     *domains.Domains
 
@@ -157,7 +157,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 		Restored: func() bool { return l.dumped },
 	}
 	l.pacing.tokens = pacingBurst
-	l.state, l.notices = state.Of(l.env), notice.NewSender(l.env)
+	l.state, l.notices = state.Of(l.env), announce.NewSender(l.env)
 	l.state.Flows = seams.Flows
 	l.state.Claim = seams.Claim
 	l.state.PeersWanted.Follow(func(_ string, _, _, _, wanted bool) { seams.WatchPeers(wanted) })

@@ -1,10 +1,10 @@
 package agent
 
-import "towtank/internal/plugin/seen"
+import "towtank/internal/agent/flowrecord"
 
 // Connections returns the recorded connections that q requests. If q.Watch is set, the switch also starts or continues
 // to report allowed connections.
-func (l *Loop) Connections(q seen.Query) seen.Page { return l.observer.Answer(q) }
+func (l *Loop) Connections(q flowrecord.Query) flowrecord.Page { return l.observer.Answer(q) }
 
 // Observed reports whether the agent currently wants the switch to report allowed connections, and not only denied
 // ones.

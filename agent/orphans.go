@@ -2,7 +2,7 @@ package agent
 
 import (
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // releaseOrphans allows the Store to delete the objects that no unit wants. It waits until all sources have synced and

@@ -6,7 +6,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // quarantine is the backoff state of a unit or effect that the node rejected. It lasts until the unit is realised.

@@ -7,7 +7,7 @@ import (
 	"towtank/agent/internal/concern"
 	"towtank/agent/internal/state"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Ready reports whether Pods can start on the node, and no read or write of the node is failing. Unready gives the

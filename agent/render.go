@@ -6,7 +6,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/concern"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // queue holds the dirty units of one kind.

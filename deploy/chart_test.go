@@ -17,7 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/shell/daemon"
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 // program runs helm or promtool, and returns all that it prints.

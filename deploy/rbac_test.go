@@ -39,7 +39,7 @@ import (
 	"towtank/deploy"
 	"towtank/e2e/apiserver"
 	"towtank/e2e/apiserver/apitest"
-	"towtank/internal/plugin/antrea"
+	"towtank/internal/agent/antrea"
 	"towtank/sim"
 	"towtank/sim/effects"
 	"towtank/sim/kube"

@@ -15,17 +15,16 @@ import (
 // layers is the order of the section Packages in architecture.md, from the bottom. An entry stands for a package and
 // all packages below its directory, unless a longer entry matches them.
 var layers = [][]string{
-	{"internal/ground"},
+	{"internal/lib"},
 	{".", "deploy"},
 	{"datapath"},
-	{"agent", "internal/plugin"},
+	{"agent", "internal/agent"},
 	{"cmd/internal", "cmd/towtank-agent", "cmd/towtank-cni", "cmd/towtank-controller"},
-	{"sim/kube", "sim/packet", "internal/reactors"},
-	{"internal/belief", "internal/netpol", "internal/journey"},
+	{"sim/kube", "sim/packet", "internal/sim/reactors"},
+	{"internal/sim"},
 	{"sim"},
-	{"scenarios", "internal/backend", "internal/invariant"},
-	{"internal/try", "internal/diagnose", "internal/serve", "internal/real", "e2e", "scenarios/session",
-		"scenarios/suites", "tank", "web"},
+	{"scenarios", "internal/scenarios"},
+	{"internal/app", "internal/e2e", "e2e", "scenarios/session", "scenarios/suites", "tank", "web"},
 	{"cmd", "tools", "examples"},
 }
 
@@ -94,11 +93,11 @@ func TestImportsPointDownwards(t *testing.T) {
 
 func TestWrongImportsAreFound(t *testing.T) {
 	for _, c := range [][2]string{
-		{"internal/ground/plain", "datapath"},
-		{"internal/plugin/unit", "sim/kube"},
+		{"internal/lib/escape", "datapath"},
+		{"internal/agent/unit", "sim/kube"},
 		{"cmd/towtank-agent", "e2e/faults"},
-		{"internal/netpol", "sim"},
-		{"scenarios/check", "internal/try/plan"},
+		{"internal/sim/netpol", "sim"},
+		{"scenarios/check", "internal/app/try/plan"},
 		{"agent/pods", "agent/egress"},
 		{"internal/unsorted", "datapath"},
 	} {

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"time"
 
-	"towtank/internal/netpol"
+	"towtank/internal/sim/netpol"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/dns"

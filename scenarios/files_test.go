@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/ground/slow"
+	"towtank/internal/lib/slow"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"

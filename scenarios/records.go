@@ -10,7 +10,7 @@ import (
 
 	"towtank/agent/pipeline"
 	"towtank/datapath"
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
 )
@@ -19,12 +19,12 @@ import (
 type recordingTank interface {
 	// Connections queries the records of a node's agent. On a real node, the agent first handles the reports that are
 	// in flight.
-	Connections(node string, q seen.Query) (seen.Page, error)
+	Connections(node string, q flowrecord.Query) (flowrecord.Page, error)
 	// Conntrack returns the conntrack entries of a node's switch in the given zones.
 	Conntrack(node string, zones []uint16) ([]datapath.ConntrackEntry, error)
 }
 
-func (s simulator) Connections(node string, q seen.Query) (seen.Page, error) {
+func (s simulator) Connections(node string, q flowrecord.Query) (flowrecord.Page, error) {
 	return s.node(node).Connections(q)
 }
 
@@ -41,7 +41,7 @@ func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
 	}
 	if t, is := st.(lang.Observe); is {
 		return r.forEachNode(t.Node, func(node string) error {
-			_, _ = tank.Connections(node, seen.Query{Watch: true, Last: -1}) // an agent that is down is not observed
+			_, _ = tank.Connections(node, flowrecord.Query{Watch: true, Last: -1}) // an agent that is down is not observed
 			return nil
 		})
 	}
@@ -51,10 +51,10 @@ func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
 			return callErrorf("found the field %q, allowed: %s", f.Path, strings.Join(recordPaths, ", "))
 		}
 	}
-	var all []seen.Record
+	var all []flowrecord.Record
 	lost := 0
 	err := r.forEachNode(t.Node, func(node string) error {
-		p, err := tank.Connections(node, seen.Query{})
+		p, err := tank.Connections(node, flowrecord.Query{})
 		all = append(all, p.Records...)
 		lost = lost + int(p.Lost+p.LostDenied+p.Overwritten)
 		if err != nil || !t.Conntrack {
@@ -94,7 +94,7 @@ func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
 // connection after 10 s.
 const minConntrackLifetime = 8 * time.Second
 
-func formatLastRecords(all []seen.Record) (text string) {
+func formatLastRecords(all []flowrecord.Record) (text string) {
 	const maxShown = 10
 	for _, r := range all[max(0, len(all)-maxShown):] {
 		line, _ := json.Marshal(r) // a Record always marshals
@@ -104,12 +104,12 @@ func formatLastRecords(all []seen.Record) (text string) {
 }
 
 // recordPaths lists the JSON field paths of a connection record, which expect-records can match.
-var recordPaths = pathsOf(reflect.TypeFor[seen.Record](), "")
+var recordPaths = pathsOf(reflect.TypeFor[flowrecord.Record](), "")
 
 func pathsOf(t reflect.Type, prefix string) (paths []string) {
 	for _, f := range reflect.VisibleFields(t) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if f.Type == reflect.TypeFor[seen.End]() {
+		if f.Type == reflect.TypeFor[flowrecord.End]() {
 			paths = append(paths, pathsOf(f.Type, name+".")...)
 		} else if name != "" {
 			paths = append(paths, prefix+name)
@@ -119,7 +119,7 @@ func pathsOf(t reflect.Type, prefix string) (paths []string) {
 }
 
 // hasFields reports whether the JSON form of r satisfies all of fields. An empty value matches an absent field.
-func hasFields(r *seen.Record, fields []lang.FieldMatch) bool {
+func hasFields(r *flowrecord.Record, fields []lang.FieldMatch) bool {
 	var object map[string]any
 	data, _ := json.Marshal(r) // a Record always marshals
 	_ = json.Unmarshal(data, &object)

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/internal/ground/spelling"
+	"towtank/internal/lib/spelling"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 	"towtank/sim/packet"

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/ground/plain"
-	"towtank/internal/invariant"
+	"towtank/internal/lib/escape"
+	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -195,7 +195,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 		replayFlags += "--datapath " + opts.Datapath + " "
 	}
 	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed,
-		Replay: fmt.Sprintf("towtank run %s--seed %d %s", replayFlags, opts.Seed, plain.Word(file.Name))}
+		Replay: fmt.Sprintf("towtank run %s--seed %d %s", replayFlags, opts.Seed, escape.Word(file.Name))}
 	if d := opts.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
 		end.Outcome = Fail
 		return end, fmt.Errorf("%w: datapath: found %q, allowed: %s, %s", ErrCall, d, lang.Kernel, lang.Userspace)

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"towtank/internal/ground/slow"
+	"towtank/internal/lib/slow"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )

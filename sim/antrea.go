@@ -11,7 +11,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 	"towtank/sim/hostlocal"
 )
 

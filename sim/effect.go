@@ -10,7 +10,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 	"towtank/sim/effects"
 )
 

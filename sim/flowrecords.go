@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
 )
@@ -60,9 +60,9 @@ func (n *Node) countLosses() {
 
 // Connections returns the connections that the node's agent has recorded. The call does not affect the run, unless q is
 // a watch.
-func (n *Node) Connections(q seen.Query) (seen.Page, error) {
+func (n *Node) Connections(q flowrecord.Query) (flowrecord.Page, error) {
 	if !n.agentResponds() {
-		return seen.Page{}, fmt.Errorf("the agent of %s does not run", n.name)
+		return flowrecord.Page{}, fmt.Errorf("the agent of %s does not run", n.name)
 	}
 	n.countLosses()
 	return loopOf(n.agent).Connections(q), nil

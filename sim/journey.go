@@ -3,7 +3,7 @@ package sim
 import (
 	"net/netip"
 
-	"towtank/internal/journey"
+	"towtank/internal/sim/journey"
 	"towtank/sim/packet"
 )
 

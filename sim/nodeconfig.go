@@ -6,9 +6,9 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/internal/plugin/conntrack"
-	"towtank/internal/plugin/nodeconfig"
-	"towtank/internal/plugin/restart"
+	"towtank/internal/agent/conntrack"
+	"towtank/internal/agent/nodeconfig"
+	"towtank/internal/agent/restart"
 )
 
 // gossipPort is the default gossip port of real agents. The simulated membership does not listen on it.

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/internal/journey"
+	"towtank/internal/sim/journey"
 	"towtank/sim/host"
 	"towtank/sim/schedule"
 )

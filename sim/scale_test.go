@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
-	"towtank/internal/plugin/flowcache"
+	"towtank/internal/agent/flowcache"
 )
 
 const endpointsPerService = 10

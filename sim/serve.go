@@ -4,7 +4,7 @@ import (
 	"maps"
 	"strings"
 
-	"towtank/internal/plugin/flowcache"
+	"towtank/internal/agent/flowcache"
 	"towtank/sim/packet"
 )
 

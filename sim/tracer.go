@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"towtank/agent/pipeline"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 	"towtank/sim/packet"
 )
 

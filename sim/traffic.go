@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/datapath/openflow"
-	"towtank/internal/journey"
-	"towtank/internal/netpol"
+	"towtank/internal/sim/journey"
+	"towtank/internal/sim/netpol"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/host"

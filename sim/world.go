@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"towtank/agent/config"
-	"towtank/internal/plugin/flowcache"
+	"towtank/internal/agent/flowcache"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/gossip"

@@ -7,7 +7,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"towtank/internal/ground/resources"
+	"towtank/internal/lib/resources"
 )
 
 // Requests for a simulated kind must not fall through to the client that returns NotFound.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/backend"
-	"towtank/internal/plugin/defaults"
+	"towtank/internal/agent/defaults"
+	"towtank/internal/scenarios/backend"
 )
 
 // kernelDatapath is the only entry of installedOptions that some backends do not support.

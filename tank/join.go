@@ -11,8 +11,8 @@ import (
 	"k8s.io/client-go/restmapper"
 
 	"towtank/agent/apis/crd/v1beta1/clientset"
-	"towtank/internal/backend"
-	"towtank/internal/serve/join"
+	"towtank/internal/app/serve/join"
+	"towtank/internal/scenarios/backend"
 	"towtank/scenarios/lang"
 )
 

@@ -18,8 +18,8 @@ import (
 
 	crd "towtank/agent/apis/crd/v1beta1"
 	crdfake "towtank/agent/apis/crd/v1beta1/clientset/fake"
-	"towtank/internal/ground/dedent"
-	"towtank/internal/reactors"
+	"towtank/internal/lib/dedent"
+	"towtank/internal/sim/reactors"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )

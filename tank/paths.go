@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/try/inputs"
+	"towtank/internal/app/try/inputs"
 )
 
 // isPath reports whether s is a file path and not an inline manifest. A manifest has several lines, contains ": ", or

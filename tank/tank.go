@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"towtank/agent/apis/crd/v1beta1/clientset"
-	"towtank/internal/backend"
+	"towtank/internal/scenarios/backend"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/try/facts"
-	"towtank/internal/try/format"
-	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/format"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/reach"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/record"
 )

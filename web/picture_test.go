@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"towtank/internal/try/format"
-	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
+	"towtank/internal/app/try/format"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/reach"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/record"

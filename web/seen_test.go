@@ -5,26 +5,28 @@ import (
 	"net/netip"
 	"testing"
 
-	"towtank/internal/diagnose/observe"
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
+	"towtank/internal/app/diagnose/observe"
 	"towtank/web"
 )
 
 // The map of towtank observe --view grows while it is open, and keeps the user's filter.
 func TestMapOfSeenConnections(t *testing.T) {
 	p := open(t)
-	pod := func(namespace, name string) seen.End { return seen.End{Namespace: namespace, Workload: name} }
+	pod := func(namespace, name string) flowrecord.End {
+		return flowrecord.End{Namespace: namespace, Workload: name}
+	}
 	front := pod("shop", "web")
 	db := pod("shop", "db")
 	var graph observe.Graph
-	add := func(client, server seen.End, port uint16, verdict seen.Verdict, policy string) {
-		graph.AddRecord(&seen.Record{Policy: policy, Direction: "ingress",
-			Edge: seen.Edge{Client: client, Server: server, Protocol: "TCP", Port: port, Verdict: verdict}})
+	add := func(client, server flowrecord.End, port uint16, verdict flowrecord.Verdict, policy string) {
+		graph.AddRecord(&flowrecord.Record{Policy: policy, Direction: "ingress",
+			Edge: flowrecord.Edge{Client: client, Server: server, Protocol: "TCP", Port: port, Verdict: verdict}})
 	}
-	add(seen.End{Node: "n1"}, front, 8080, seen.Allowed, "")
-	add(front, db, 5432, seen.Allowed, "")
-	add(front, pod("shop", "cache"), 6379, seen.Audited, "NetworkPolicy shop/cache")
-	add(front, seen.End{Address: netip.MustParseAddr("203.0.113.7")}, 443, seen.Allowed, "")
+	add(flowrecord.End{Node: "n1"}, front, 8080, flowrecord.Allowed, "")
+	add(front, db, 5432, flowrecord.Allowed, "")
+	add(front, pod("shop", "cache"), 6379, flowrecord.Audited, "NetworkPolicy shop/cache")
+	add(front, flowrecord.End{Address: netip.MustParseAddr("203.0.113.7")}, 443, flowrecord.Allowed, "")
 	server := httptest.NewServer(web.RequireKey("k", web.Seen(graph.JSON)))
 	defer server.Close()
 	defer func() { p.ok(p.Open("about:blank")) }() // the page would report that the server is gone
@@ -32,8 +34,8 @@ func TestMapOfSeenConnections(t *testing.T) {
 	p.wait(`document.querySelectorAll("#map .link").length == 4`)
 
 	p.do(`document.getElementById("map-notable").click()`)
-	add(pod("default", "stranger"), db, 5432, seen.Dropped, "NetworkPolicy shop/db")
-	add(pod("default", "stranger"), db, 5432, seen.Dropped, "NetworkPolicy shop/db")
+	add(pod("default", "stranger"), db, 5432, flowrecord.Dropped, "NetworkPolicy shop/db")
+	add(pod("default", "stranger"), db, 5432, flowrecord.Dropped, "NetworkPolicy shop/db")
 	p.wait(`document.getElementById("reach-note").textContent == "6 connections, 3 of them denied."`)
 	p.wantTitles("#map .link", "default/stranger → shop/db on 5432: dropped",
 		"shop/web → shop/cache on 6379: denied, but only audited")

@@ -9,7 +9,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/internal/concern"
 	"towtank/agent/internal/handover"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // assignmentState is one node's view of where the address of an Egress is. Every node computes a state, and at most one

@@ -10,7 +10,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // selection is how an Egress applies to a Pod.

@@ -21,7 +21,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Egress is the concern that places Egress IPs on nodes, configures this node's Egress IPs, and directs the traffic of

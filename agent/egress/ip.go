@@ -5,11 +5,11 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/notice"
+	"towtank/agent/internal/announce"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // allocateIP allocates the route table and the packet mark for ip, if this node is responsible for the address. If none
@@ -116,10 +116,10 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 
 // announcement returns the effect that announces ip to the neighbours. Unmanaged addresses are announced too, because
 // an administrator who moved one by hand may not have done so.
-func (v *view) announcement(ip netip.Addr) notice.Announcement {
+func (v *view) announcement(ip netip.Addr) announce.Announcement {
 	link := v.linkOf(ip)
 	r := v.conflicts.Get()
-	a := notice.Announcement{
+	a := announce.Announcement{
 		Announcement: datapath.Announcement{IP: ip, Link: link}, Found: v.foundAtStart.Get(ip) == link,
 		Named: slices.Contains(v.reportedHolders(ip), v.Cfg.NodeName), Round: r.round, Contested: r.contested,
 	}

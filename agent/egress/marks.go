@@ -9,7 +9,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // marks wraps the packet mark allocator so that reads are tracked, as with a table.

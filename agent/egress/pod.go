@@ -9,14 +9,14 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/config"
-	"towtank/agent/internal/notice"
+	"towtank/agent/internal/announce"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // allocatePod adds a Pod to e.pods. It drops the Pod's restored flows once the Pod and its namespace are known, or its
@@ -189,7 +189,7 @@ func (v *view) resolveNeighbour(l *pipeline.List, ip netip.Addr) {
 	if v.InKernel() || !v.Cfg.HasTunnel() || v.isLocal(ip) {
 		return
 	}
-	n := notice.TunnelNeighbour{IP: ip}
+	n := announce.TunnelNeighbour{IP: ip}
 	if nodes := v.reportedHolders(ip); len(nodes) > 0 {
 		n.Node = nodes[0]
 		n.Away = !v.IsAlive(nodes[0])

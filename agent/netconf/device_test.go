@@ -6,7 +6,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/netconf"
-	"towtank/internal/real/sysfs"
+	"towtank/internal/e2e/sysfs"
 )
 
 // Two cards have virtual functions with the same numbers, and a third card has no switch. Each function must be found

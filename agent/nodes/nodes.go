@@ -14,7 +14,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/tables"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Nodes is the concern that sets up this node and its connectivity to other nodes.

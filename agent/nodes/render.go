@@ -4,12 +4,12 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/notice"
+	"towtank/agent/internal/announce"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 type renderer struct {
@@ -80,7 +80,7 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 	for _, cidr := range node.PodCIDRs {
 		peer := r.addPodRoute(l, unit.Node.Of(name), cidr, node)
 		if peer.IsValid() && peer != last && r.Cfg.HasTunnel() && r.Cfg.NeedsTunnel(peer) && !r.InKernel() {
-			pipeline.Add(l, notice.TunnelNeighbour{IP: peer, Node: name, Away: !r.IsAlive(name)}, nil)
+			pipeline.Add(l, announce.TunnelNeighbour{IP: peer, Node: name, Away: !r.IsAlive(name)}, nil)
 		}
 		last = peer
 	}

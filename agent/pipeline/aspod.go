@@ -7,7 +7,7 @@ import (
 
 	"towtank/agent/internal/dns"
 	of "towtank/datapath/openflow"
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 )
 
 // To confirm a DNS answer that came over TCP, the agent connects to the resolver from the Pod's address, so that

@@ -11,7 +11,7 @@ import (
 	policy "towtank/agent/internal/rule"
 	"towtank/datapath"
 	of "towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Policy rules with domain names allow the addresses that a Pod has received from a trusted resolver. The DNS answer

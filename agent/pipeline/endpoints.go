@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	of "towtank/datapath/openflow"
-	"towtank/internal/plugin/flowcache"
+	"towtank/internal/agent/flowcache"
 )
 
 // Endpoints caches the DNAT flows and bucket actions of a Service port's endpoints from one rendering to the next. When

@@ -2,7 +2,7 @@ package pipeline
 
 import (
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // The OpenFlow tables, in the order in which a packet passes through them.

@@ -16,7 +16,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // The timeouts of an ADD.

@@ -19,7 +19,7 @@ import (
 	"towtank/agent/pools"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Pods is the concern that answers CNI requests and renders the sandboxes of this node.

@@ -14,7 +14,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 type renderer struct {

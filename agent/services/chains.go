@@ -15,7 +15,7 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // A manually written endpoint can be an address of another Service, or be outside the cluster. This file follows such

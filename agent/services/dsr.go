@@ -9,7 +9,7 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // nodeOf returns the Pod CIDR and the transport address of the remote node that runs the endpoint. Both are invalid if

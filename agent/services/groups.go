@@ -11,7 +11,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // The roles of the OpenFlow groups of a Service port. roleCluster has the endpoints for the Cluster policy, and

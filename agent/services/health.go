@@ -15,7 +15,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // healthChecks derives the responses of the healthCheckNodePort listeners. The listeners are units of their own,

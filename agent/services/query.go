@@ -12,7 +12,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Port names a Service port.

@@ -7,7 +7,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // markServed adds a held pool address (see state.View.Held) to state.View.Served once the host has the rules of all its

@@ -18,7 +18,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Services is the concern that renders the flows, host rules and health check listeners of Kubernetes Services.

@@ -10,7 +10,7 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // portsOf returns the unit keys of the ports of svc that this agent serves: one for each port and IP family.

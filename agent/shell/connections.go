@@ -14,7 +14,7 @@ import (
 	"towtank/agent"
 	"towtank/agent/internal/packetin"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 )
 
 // flowLogInterval is how often the flow log is written, and meterReadInterval is how often the meters are read.
@@ -98,10 +98,10 @@ func sleep(ctx context.Context, d time.Duration) bool {
 func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
 	// Without a handler, a closed standard output would stop the agent.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	writeLog(w, all, func(q seen.Query) (seen.Page, bool) {
-		page := make(chan seen.Page, 1)
+	writeLog(w, all, func(q flowrecord.Query) (flowrecord.Page, bool) {
+		page := make(chan flowrecord.Page, 1)
 		if !sleep(ctx, flowLogInterval) || !c.q.Do(ctx, func() { page <- c.loop().Connections(q) }) {
-			return seen.Page{}, false
+			return flowrecord.Page{}, false
 		}
 		return <-page, true
 	})
@@ -109,13 +109,13 @@ func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
 
 // writeLog writes the records of each page that next returns as JSON lines, until next returns false. Records that
 // could not be written are reported in the next seen.Loss line.
-func writeLog(w io.Writer, all bool, next func(seen.Query) (seen.Page, bool)) {
-	var last seen.Page
+func writeLog(w io.Writer, all bool, next func(flowrecord.Query) (flowrecord.Page, bool)) {
+	var last flowrecord.Page
 	var lost uint64
 	out := bufio.NewWriterSize(w, 64<<10)
 	lines := json.NewEncoder(out)
 	for {
-		p, ok := next(seen.Query{}.Following(&last))
+		p, ok := next(flowrecord.Query{}.Following(&last))
 		if !ok {
 			return
 		}
@@ -124,10 +124,10 @@ func writeLog(w io.Writer, all bool, next func(seen.Query) (seen.Page, bool)) {
 		}
 		lost += p.LostSince(&last)
 		if lost > 0 {
-			_ = lines.Encode(seen.Loss{Time: p.Now, Node: p.Node, Lost: lost}) // Flush returns the error
+			_ = lines.Encode(flowrecord.Loss{Time: p.Now, Node: p.Node, Lost: lost}) // Flush returns the error
 		}
 		for i := range p.Records {
-			if all || p.Records[i].Verdict != seen.Allowed {
+			if all || p.Records[i].Verdict != flowrecord.Allowed {
 				_ = lines.Encode(&p.Records[i])
 				lost++
 			}
@@ -144,12 +144,12 @@ func writeLog(w io.Writer, all bool, next func(seen.Query) (seen.Page, bool)) {
 
 // serveConnections handles GET /connections. The URL parameters are parsed as a seen.Query.
 func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
-	q, err := seen.ParseQuery(r.URL.RawQuery)
+	q, err := flowrecord.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	page := make(chan seen.Page, 1)
+	page := make(chan flowrecord.Page, 1)
 	if err := i.runOnLoop(r.Context(), func() { page <- i.Connections.loop().Connections(q) }); err != nil {
 		writeJSON(w, nil, err)
 		return
@@ -159,7 +159,7 @@ func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
 
 // sample adds the metrics about connection records and DNS answers to s.
 func (c *Connections) sample(s *sample) {
-	p := c.loop().Connections(seen.Query{Last: -1})
+	p := c.loop().Connections(flowrecord.Query{Last: -1})
 	s.gauge("connections_observed", "1 while allowed connections are recorded.", boolToInt(p.Recording))
 	s.counter("connection_records_total", "Records of new connections.", p.Next)
 	const help = "Reports of new connections that did not reach the agent."

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 )
 
 // failingWriter is a writer whose second write fails.
@@ -24,8 +24,8 @@ func (f *failingWriter) Write(b []byte) (int, error) {
 
 // The log goes on after a write has failed, and after its reader was so slow that the ring was overwritten.
 func TestFlowLogResumes(t *testing.T) {
-	record := func(port uint16, v seen.Verdict) seen.Record {
-		return seen.Record{Edge: seen.Edge{Port: port, Verdict: v}}
+	record := func(port uint16, v flowrecord.Verdict) flowrecord.Record {
+		return flowrecord.Record{Edge: flowrecord.Edge{Port: port, Verdict: v}}
 	}
 	for _, c := range []struct {
 		all  bool
@@ -34,15 +34,15 @@ func TestFlowLogResumes(t *testing.T) {
 		{true, []string{`"port":1,`, `"port":2,`, `"lost":48}`, `"port":4,`}},
 		{false, []string{`"port":2,`, `"lost":43}`, `"port":4,`}},
 	} {
-		pages := []seen.Page{
-			{Next: 2, Records: []seen.Record{record(1, seen.Allowed), record(2, seen.Audited)}},
-			{Next: 3, Records: []seen.Record{record(3, seen.Dropped)}},
-			{Next: 44, Records: []seen.Record{record(4, seen.Dropped)}, Overwritten: 40, Lost: 5, LostDenied: 2},
+		pages := []flowrecord.Page{
+			{Next: 2, Records: []flowrecord.Record{record(1, flowrecord.Allowed), record(2, flowrecord.Audited)}},
+			{Next: 3, Records: []flowrecord.Record{record(3, flowrecord.Dropped)}},
+			{Next: 44, Records: []flowrecord.Record{record(4, flowrecord.Dropped)}, Overwritten: 40, Lost: 5, LostDenied: 2},
 			{Next: 44, Lost: 5, LostDenied: 2},
 		}
 		out := &failingWriter{}
 		after := uint64(0)
-		writeLog(out, c.all, func(q seen.Query) (p seen.Page, more bool) {
+		writeLog(out, c.all, func(q flowrecord.Query) (p flowrecord.Page, more bool) {
 			if q.After != after {
 				t.Errorf("the log asks for the records after %d, want %d", q.After, after)
 			}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"towtank/internal/plugin/membership"
+	"towtank/internal/agent/membership"
 )
 
 // maxConcurrentPings limits the pings in flight, because each needs its own socket.

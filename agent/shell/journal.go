@@ -13,7 +13,7 @@ import (
 	"towtank/agent"
 	"towtank/agent/boundary"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // The seams by which writes are counted. A seam is an interface between the agent and the outside.

@@ -16,7 +16,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
-	"towtank/internal/plugin/membership"
+	"towtank/internal/agent/membership"
 )
 
 // MembersConfig configures how a node gossips with the other agents and detects their failures.

@@ -19,9 +19,9 @@ import (
 	"towtank/agent"
 	"towtank/agent/config"
 	"towtank/agent/serviceip"
-	"towtank/internal/ground/httplimit"
-	"towtank/internal/ground/version"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
+	"towtank/internal/lib/httplimit"
+	"towtank/internal/lib/version"
 )
 
 // The prefixes of the metric names of the two programs.

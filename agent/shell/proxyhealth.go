@@ -12,7 +12,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent"
-	"towtank/internal/ground/httplimit"
+	"towtank/internal/lib/httplimit"
 )
 
 // ProxyHealthAddress is the address of kube-proxy's health endpoint (--healthz-bind-address). Cloud load balancers

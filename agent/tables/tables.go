@@ -21,7 +21,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Tables holds the agent's state: cached API objects, facts about the node, and allocated identifiers. Apply updates it

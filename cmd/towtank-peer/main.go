@@ -9,7 +9,7 @@ import (
 	"os"
 
 	"towtank/e2e/peer"
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 func main() {

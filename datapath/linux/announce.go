@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 )
 
 // Announce implements datapath.Host. It sends a gratuitous ARP request or an unsolicited neighbour advertisement for

@@ -18,7 +18,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/ground/httplimit"
+	"towtank/internal/lib/httplimit"
 )
 
 // healthServer serves the HTTP response of one host.Health object, on each of its addresses.

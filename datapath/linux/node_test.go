@@ -20,7 +20,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/linux"
-	testns "towtank/internal/real/namespace"
+	testns "towtank/internal/e2e/namespace"
 )
 
 // node is a Host in a network namespace of the test's own, with an uplink eth0 and a gateway gw0.

@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"towtank/internal/plugin/antrea"
+	"towtank/internal/agent/antrea"
 )
 
 const rowAntrea = "Antrea"

@@ -11,7 +11,7 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/config"
-	"towtank/internal/netpol"
+	"towtank/internal/sim/netpol"
 	"towtank/sim/kube"
 )
 

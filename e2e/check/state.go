@@ -22,9 +22,9 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/e2e/remote"
-	"towtank/internal/ground/version"
-	"towtank/internal/netpol"
-	"towtank/internal/plugin/settings"
+	"towtank/internal/agent/settings"
+	"towtank/internal/lib/version"
+	"towtank/internal/sim/netpol"
 )
 
 // clusterState is a snapshot of the API objects that are needed to plan probes and to explain failures.

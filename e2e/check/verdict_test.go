@@ -14,7 +14,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/e2e/peer"
-	"towtank/internal/netpol"
+	"towtank/internal/sim/netpol"
 	"towtank/sim/kube"
 )
 

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"syscall"
 
-	"towtank/internal/real/marker"
+	"towtank/internal/e2e/marker"
 )
 
 // task is a registered cleanup function.

@@ -22,7 +22,7 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/space"
-	"towtank/internal/real/link"
+	"towtank/internal/e2e/link"
 )
 
 // Fabric is the nodes' subnet: a Linux bridge in its own network namespace, with one port for each machine. Partitions

@@ -18,7 +18,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"towtank/internal/real/namespace"
+	"towtank/internal/e2e/namespace"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )

@@ -6,7 +6,7 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/e2e/peer"
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 // domains checks a rule with domainNames against the cluster's CoreDNS, from the Pods of both nodes.

@@ -22,7 +22,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/e2e/peer"
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 // betweenPods are paths whose packets cross between the nodes only in the tunnel.

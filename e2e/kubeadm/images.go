@@ -11,7 +11,7 @@ import (
 	"regexp"
 	"strings"
 
-	"towtank/internal/real/guest"
+	"towtank/internal/e2e/guest"
 )
 
 // buildRelease builds the images and the chart of commit with that commit's own tools/dist, and returns their

@@ -37,9 +37,9 @@ import (
 
 	"towtank/e2e/cleanup"
 	"towtank/e2e/space"
-	"towtank/internal/ground/version"
-	"towtank/internal/real/guest"
-	"towtank/internal/real/marker"
+	"towtank/internal/e2e/guest"
+	"towtank/internal/e2e/marker"
+	"towtank/internal/lib/version"
 )
 
 // outsideIP is the address of the namespace, and the nodes' default gateway.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/real/guest"
+	"towtank/internal/e2e/guest"
 )
 
 type node struct {

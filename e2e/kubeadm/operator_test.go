@@ -16,7 +16,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/e2e/peer"
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 // The outcomes of a path, other than the name of the server that replies.

@@ -13,7 +13,7 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/e2e/peer"
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 // maxSilence is the longest that an open connection may go without a reply. Emulated nodes stall for seconds, but an

@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"towtank/internal/invariant/connection"
-	"towtank/internal/invariant/trials"
+	"towtank/internal/scenarios/invariant/connection"
+	"towtank/internal/scenarios/invariant/trials"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"

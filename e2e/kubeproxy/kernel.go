@@ -52,13 +52,13 @@ func (k *kernel) iptables(args ...string) (string, error) {
 	return k.process.Node.Netns().Exec(command)
 }
 
-// hooked reports whether the nat table jumps to kube-proxy's rules.
+// natJumpsToProxy reports whether the nat table jumps to kube-proxy's rules.
 func (k *kernel) natJumpsToProxy() bool {
 	rules, err := k.iptables("-t", "nat", "-S", "PREROUTING")
 	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")
 }
 
-// filters reports whether the filter table jumps to kube-proxy's rules.
+// filterJumpsToProxy reports whether the filter table jumps to kube-proxy's rules.
 func (k *kernel) filterJumpsToProxy() bool {
 	rules, err := k.iptables("-t", "filter", "-S", "FORWARD")
 	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")

@@ -1,12 +1,12 @@
 package main
 
 import (
-	"towtank/internal/invariant"
-	"towtank/internal/invariant/connection"
-	"towtank/internal/invariant/dns"
-	received "towtank/internal/invariant/history"
-	"towtank/internal/invariant/policy"
-	"towtank/internal/invariant/trials"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/connection"
+	"towtank/internal/scenarios/invariant/dns"
+	received "towtank/internal/scenarios/invariant/history"
+	"towtank/internal/scenarios/invariant/policy"
+	"towtank/internal/scenarios/invariant/trials"
 	"towtank/sim"
 )
 

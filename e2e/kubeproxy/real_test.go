@@ -13,7 +13,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"towtank/internal/real/namespace"
+	"towtank/internal/e2e/namespace"
 )
 
 // The real kube-proxy, in network namespaces with a real API server, has the bugs that the simulator finds.
@@ -262,7 +262,7 @@ func (r *realNode) works(c net.Conn) bool {
 	return err == nil
 }
 
-// stays checks that a flow keeps working, or keeps failing, for longer than a sync period.
+// expectStays checks that a flow keeps working, or keeps failing, for longer than a sync period.
 func (r *realNode) expectStays(c net.Conn, works bool) {
 	r.t.Helper()
 	for end := time.Now().Add(realSyncPeriod + minSyncPeriod); time.Now().Before(end); {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	received "towtank/internal/invariant/history"
+	received "towtank/internal/scenarios/invariant/history"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"

@@ -11,7 +11,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/plugin/snapshot"
+	"towtank/internal/agent/snapshot"
 	"towtank/sim"
 	"towtank/sim/kubelet"
 )

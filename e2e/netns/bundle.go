@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/datapath/openflow"
-	"towtank/internal/diagnose/bundle"
+	"towtank/internal/app/diagnose/bundle"
 	"towtank/scenarios/check"
 	"towtank/sim"
 	"towtank/sim/kube"

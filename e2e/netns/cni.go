@@ -22,8 +22,8 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/netconf"
-	"towtank/internal/real/prereq"
-	"towtank/internal/real/sysfs"
+	"towtank/internal/e2e/prereq"
+	"towtank/internal/e2e/sysfs"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"towtank/e2e/space"
-	record "towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 )
 
 // BenchmarkDatapath compares a Service between two Pods on one node with a minimal baseline: veth pairs to a router
@@ -192,7 +192,7 @@ spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort:
 	}
 	phases := [...]int{700, 3000} // connections
 	var took [len(phases)][2]time.Duration
-	var page record.Page
+	var page flowrecord.Page
 	for b.Loop() {
 		for side, c := range clusters {
 			from := podOf(b, c, "default/a").space
@@ -205,7 +205,7 @@ spec: {clusterIP: 10.96.0.99, selector: {app: b}, ports: [{port: 80, targetPort:
 				took[i][side] += time.Since(began)
 			}
 			if err == nil { // this waits for the last reports, whose work would otherwise slow the other side
-				page, err = c.Connections("n1", record.Query{Last: -1})
+				page, err = c.Connections("n1", flowrecord.Query{Last: -1})
 			}
 			if err != nil {
 				b.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"towtank/e2e/peer"
-	"towtank/internal/netpol"
+	"towtank/internal/sim/netpol"
 	"towtank/scenarios"
 	"towtank/sim"
 	"towtank/sim/dns"

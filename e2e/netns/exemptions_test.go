@@ -6,14 +6,14 @@ import (
 	"os"
 	"testing"
 
-	"towtank/internal/invariant"
+	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
 )
 
-// Each exemption for netns must be necessary: its scenario fails without it. internal/invariant/simulator has the same
-// test for the simulator's exemptions.
+// Each exemption for netns must be necessary: its scenario fails without it. internal/scenarios/invariant/simulator has
+// the same test for the simulator's exemptions.
 func TestEachExemptionIsNeeded(t *testing.T) {
 	requireNodes(t)
 	for _, e := range invariant.Exemptions() {

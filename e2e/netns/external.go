@@ -11,7 +11,7 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/space"
-	"towtank/internal/real/link"
+	"towtank/internal/e2e/link"
 	"towtank/sim"
 	"towtank/sim/packet"
 )

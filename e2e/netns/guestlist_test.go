@@ -13,7 +13,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/real/prereq"
+	"towtank/internal/e2e/prereq"
 	"towtank/scenarios/lang"
 )
 

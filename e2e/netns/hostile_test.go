@@ -22,7 +22,7 @@ import (
 
 	"towtank/agent/pipeline"
 	"towtank/e2e/peer"
-	"towtank/internal/ground/httplimit"
+	"towtank/internal/lib/httplimit"
 	"towtank/sim/packet"
 )
 

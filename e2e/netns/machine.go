@@ -20,7 +20,7 @@ import (
 	"towtank/e2e/peer"
 	"towtank/e2e/space"
 	"towtank/e2e/vswitchd"
-	"towtank/internal/real/link"
+	"towtank/internal/e2e/link"
 	"towtank/scenarios"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -43,7 +43,7 @@ const (
 
 // datapathType returns the OVS datapath type of all nodes, from TOWTANK_DATAPATH. The default is netdev, the userspace
 // datapath. system, the kernel datapath that most clusters use, needs a module that few test machines have. The guests
-// of internal/real/guest have it.
+// of internal/e2e/guest have it.
 var datapathType = sync.OnceValues(func() (string, error) {
 	switch d := os.Getenv("TOWTANK_DATAPATH"); d {
 	case "", userspaceDatapath:

@@ -16,7 +16,7 @@ import (
 	"github.com/onsi/gomega"
 
 	"towtank/e2e/cleanup"
-	"towtank/internal/real/prereq"
+	"towtank/internal/e2e/prereq"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"

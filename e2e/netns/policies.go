@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
-	"towtank/internal/netpol"
+	"towtank/internal/sim/netpol"
 	"towtank/scenarios"
 	"towtank/sim/kube"
 )

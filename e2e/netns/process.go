@@ -14,7 +14,7 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/shell/daemon"
 	"towtank/e2e/space"
-	agentsettings "towtank/internal/plugin/settings"
+	agentsettings "towtank/internal/agent/settings"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 
 	"towtank/e2e/vswitchd"
-	"towtank/internal/real/prereq"
-	ours "towtank/internal/real/programs"
+	"towtank/internal/e2e/prereq"
+	ours "towtank/internal/e2e/programs"
 )
 
 // programs holds the paths of the Towtank executables that a cluster runs.

@@ -9,18 +9,18 @@ import (
 	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/datapath/unixctl"
-	record "towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 )
 
 // reportQuietPeriod is how long a node must add no connection record before Connections assumes that all packet reports
 // have reached the agent. The kernel and ovs-vswitchd queue these reports, and there is no way to flush the queues.
 const reportQuietPeriod = 100 * time.Millisecond
 
-func (c *cluster) Connections(node string, q record.Query) (p record.Page, err error) {
+func (c *cluster) Connections(node string, q flowrecord.Query) (p flowrecord.Page, err error) {
 	err = c.onMachine(node, "records", func(m *machine) error {
 		// No request waits for queued reports, so this polls until the records stop growing.
 		for before := ^uint64(0); ; time.Sleep(reportQuietPeriod) {
-			p = record.Page{}
+			p = flowrecord.Page{}
 			if err := m.getJSON("/connections?"+q.Encode(), &p); err != nil || q.Watch || p.Next == before {
 				return err
 			}
@@ -32,7 +32,7 @@ func (c *cluster) Connections(node string, q record.Query) (p record.Page, err e
 
 // isWatched reports whether the node records allowed connections only because of an observe step.
 func (m *machine) isWatched() bool {
-	var p record.Page
+	var p flowrecord.Page
 	return m.c.opts.FlowLog != config.FlowLogAll && m.getJSON("/connections?last=-1", &p) == nil && p.Recording
 }
 

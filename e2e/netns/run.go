@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"towtank/e2e/vswitchd"
-	"towtank/internal/real/prereq"
-	"towtank/internal/real/pressure"
+	"towtank/internal/e2e/prereq"
+	"towtank/internal/e2e/pressure"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"

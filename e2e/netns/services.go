@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"towtank/internal/invariant/connection"
+	"towtank/internal/scenarios/invariant/connection"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/reference"

@@ -14,7 +14,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/shell"
-	"towtank/internal/real/pressure"
+	"towtank/internal/e2e/pressure"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"

@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"strings"
 
-	"towtank/internal/real/marker"
-	"towtank/internal/real/namespace"
+	"towtank/internal/e2e/marker"
+	"towtank/internal/e2e/namespace"
 )
 
 // ownName matches the names that begin with cleanup.Prefix, and captures the process ID.

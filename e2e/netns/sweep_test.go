@@ -12,8 +12,8 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/e2e/cleanup"
-	"towtank/internal/real/marker"
-	"towtank/internal/real/namespace"
+	"towtank/internal/e2e/marker"
+	"towtank/internal/e2e/namespace"
 )
 
 // endedPID is above the kernel's limit for process IDs, so no process has it.

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"towtank/agent/pipeline"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 	"towtank/scenarios"
 	"towtank/sim/packet"
 )

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"towtank/e2e/peer"
-	"towtank/internal/real/link"
+	"towtank/internal/e2e/link"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )

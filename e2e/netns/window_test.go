@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"towtank/e2e/space"
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 )
 
 // TestLoadReplyOutsideTheWindow has the endpoint of a Service send segments that are far outside the window of an open

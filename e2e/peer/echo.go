@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 )
 
 // Types of ICMP messages (RFC 792, RFC 4443).

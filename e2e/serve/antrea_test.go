@@ -9,7 +9,7 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/e2e/remote"
-	"towtank/internal/plugin/antrea"
+	"towtank/internal/agent/antrea"
 )
 
 // crdTemplate is a format string for a CRD without a schema. Its arguments are the group, plural, kind, scope and

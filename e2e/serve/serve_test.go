@@ -17,7 +17,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/serve/controlplane"
+	"towtank/internal/app/serve/controlplane"
 )
 
 // server is a running towtank serve, or a plain API server if process is nil. Its methods run commands with its

@@ -24,7 +24,7 @@ import (
 	"towtank/agent/serviceip"
 	"towtank/agent/shell"
 	"towtank/e2e/remote"
-	"towtank/internal/serve/controlplane"
+	"towtank/internal/app/serve/controlplane"
 )
 
 // startWithAgentManifests starts an API server with deploy/agent.yaml, two Nodes and an agent Pod on n1. No controller

@@ -19,9 +19,9 @@ import (
 
 	"towtank/e2e/cleanup"
 	"towtank/e2e/peer"
-	"towtank/internal/real/link"
-	"towtank/internal/real/namespace"
-	"towtank/internal/real/pressure"
+	"towtank/internal/e2e/link"
+	"towtank/internal/e2e/namespace"
+	"towtank/internal/e2e/pressure"
 )
 
 // Space is a network namespace with a dedicated OS thread inside it. Programs that this thread starts run in the

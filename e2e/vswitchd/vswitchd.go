@@ -21,8 +21,8 @@ import (
 	"towtank/datapath/ovsdb/database"
 	"towtank/datapath/unixctl"
 	"towtank/e2e/cleanup"
-	"towtank/internal/real/marker"
-	"towtank/internal/real/pressure"
+	"towtank/internal/e2e/marker"
+	"towtank/internal/e2e/pressure"
 	"towtank/scenarios/lang"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 	"towtank/sim"
 	"towtank/sim/packet"
 )

@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"towtank/datapath"
-	"towtank/internal/invariant"
-	"towtank/internal/invariant/addresses"
-	"towtank/internal/invariant/connection"
-	"towtank/internal/invariant/frames"
-	"towtank/internal/invariant/node"
-	"towtank/internal/invariant/records"
-	"towtank/internal/invariant/trials"
-	record "towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/addresses"
+	"towtank/internal/scenarios/invariant/connection"
+	"towtank/internal/scenarios/invariant/frames"
+	"towtank/internal/scenarios/invariant/node"
+	"towtank/internal/scenarios/invariant/records"
+	"towtank/internal/scenarios/invariant/trials"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/packet"
@@ -157,6 +157,6 @@ func Changes(before, now []string) (out []string) { return node.Changes(before, 
 // translates Services, and returns the mismatches. Each entry needs exactly one record. Each record of a delivered
 // connection that is more recent than newer needs an entry. A dialled address is not compared if the host has
 // translated it before the switch.
-func AgainstConntrack(list []record.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
+func AgainstConntrack(list []flowrecord.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
 	return records.AgainstConntrack(list, entries, newer)
 }

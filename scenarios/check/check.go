@@ -1,14 +1,14 @@
 // Package check checks the invariants, which are the rules that every scenario must satisfy without stating them. They
 // are checked after every write of an agent, after the cluster has settled, and at the end of a scenario file. The
-// README lists them, and the packages below internal/invariant implement them.
+// README lists them, and the packages below internal/scenarios/invariant implement them.
 //
 // Start reading at [Checker] for the simulator, or at [Common] for other backends.
 package check
 
 import (
-	"towtank/internal/invariant"
-	"towtank/internal/invariant/node"
-	"towtank/internal/invariant/simulator"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/node"
+	"towtank/internal/scenarios/invariant/simulator"
 	"towtank/sim"
 )
 

@@ -20,8 +20,8 @@ import (
 // oracleFilesByPackage lists the code that decides whether the agent is correct. A nil list means all files of the
 // package.
 var oracleFilesByPackage = map[string][]string{
-	"internal/belief": nil, "internal/netpol": nil, "scenarios/check": nil, "scenarios/reference": nil,
-	"internal/invariant": nil, "internal/journey": nil,
+	"internal/sim/belief": nil, "internal/sim/netpol": nil, "scenarios/check": nil, "scenarios/reference": nil,
+	"internal/scenarios/invariant": nil, "internal/sim/journey": nil,
 	"sim": {"versionfilter.go", "received.go"},
 }
 
@@ -76,7 +76,7 @@ func TestJudgeSharesNoCodeWithAgent(t *testing.T) {
 		listed[words[0]] = words[1:]
 	}
 	for path := range listed {
-		if strings.HasPrefix(path, "towtank/internal/invariant/") {
+		if strings.HasPrefix(path, "towtank/internal/scenarios/invariant/") {
 			oracleFilesByPackage[strings.TrimPrefix(path, "towtank/")] = nil
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/netpol"
+	"towtank/internal/sim/netpol"
 	"towtank/sim"
 	"towtank/sim/effects"
 	"towtank/sim/kube"

@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"testing"
 
-	"towtank/internal/ground/slow"
+	"towtank/internal/lib/slow"
 	"towtank/scenarios/fuzz"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"towtank/internal/invariant"
+	"towtank/internal/scenarios/invariant"
 	"towtank/sim"
 )
 

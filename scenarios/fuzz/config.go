@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"towtank/internal/ground/spelling"
-	"towtank/internal/invariant"
+	"towtank/internal/lib/spelling"
+	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios/lang"
 )
 

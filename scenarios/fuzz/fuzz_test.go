@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/ground/slow"
+	"towtank/internal/lib/slow"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -208,8 +208,8 @@ func sampleHashes(t *testing.T) []string {
 
 const childEnvVar = "TOWTANK_FUZZ_CHILD"
 
-// The same seed gives the same hash in every run, whatever GOMAXPROCS is, in other processes, and under the race detector
-// if the test runs under it.
+// The same seed gives the same hash in every run, whatever GOMAXPROCS is, in other processes, and under the race
+// detector if the test runs under it.
 func TestSameHash(t *testing.T) {
 	slow.Test(t)
 	want := sampleHashes(t)

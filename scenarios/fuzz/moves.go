@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"towtank/internal/plugin/defaults"
+	"towtank/internal/agent/defaults"
 	"towtank/scenarios/lang"
 )
 

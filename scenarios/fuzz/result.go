@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/invariant"
+	"towtank/internal/scenarios/invariant"
 )
 
 // Summary aggregates the results of many seeds.

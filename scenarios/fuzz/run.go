@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/invariant"
+	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/ground/spelling"
+	"towtank/internal/lib/spelling"
 )
 
 // checker validates a file before it runs. It visits the steps in order, and tracks which nodes, external hosts,

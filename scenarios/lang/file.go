@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/tools/txtar"
 
-	"towtank/internal/plugin/defaults"
+	"towtank/internal/agent/defaults"
 )
 
 // File is a parsed scenario.

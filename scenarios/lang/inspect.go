@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/ground/resources"
+	"towtank/internal/lib/resources"
 )
 
 // ExpectOwner checks which node has the address IP.

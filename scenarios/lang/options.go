@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"towtank/agent/config"
-	"towtank/internal/plugin/defaults"
+	"towtank/internal/agent/defaults"
 )
 
 // Options are the settings of the cluster and its agents.

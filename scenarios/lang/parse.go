@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/tools/txtar"
 
-	"towtank/internal/ground/reader"
+	"towtank/internal/lib/manifest"
 )
 
 // Parse reads a scenario file, and finds all mistakes that can be found without running it. name is for errors. The
@@ -56,7 +56,7 @@ func FilesIn(dir string) func(name string) ([]byte, error) {
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(dir, path)
 		}
-		return reader.ReadFile(path)
+		return manifest.ReadFile(path)
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"strings"
 
-	"towtank/internal/ground/reader"
+	"towtank/internal/lib/manifest"
 )
 
 // maxBytes limits the size of a scenario after its loops are unrolled. It applies separately to the text of the
@@ -96,7 +96,7 @@ func (c *checker) appliedBytes(in *Instance, name string, sizes map[string]*file
 	}
 	n := size.bytes + size.variables*int64(longest)
 	if n <= maxBytes && bytes.ContainsRune(data, '&') { // data is nil if the size was cached
-		size.aliased = int64(reader.Aliased([]byte(substitute(string(data), in.Iter))))
+		size.aliased = int64(manifest.Aliased([]byte(substitute(string(data), in.Iter))))
 	}
 	return n + size.aliased
 }

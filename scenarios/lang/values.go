@@ -10,8 +10,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"towtank/internal/ground/resources"
-	"towtank/internal/ground/spelling"
+	"towtank/internal/lib/resources"
+	"towtank/internal/lib/spelling"
 )
 
 // NodeRef refers to a node by name or, with owner/IP, as the node that has the address Owner when the step runs. In

@@ -24,7 +24,7 @@ import (
 	"syscall"
 	"time"
 
-	"towtank/internal/ground/mutant"
+	"towtank/internal/lib/mutant"
 )
 
 // options holds the command-line flags.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"towtank/internal/ground/mutant"
+	"towtank/internal/lib/mutant"
 	"towtank/scenarios/fuzz"
 )
 

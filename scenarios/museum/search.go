@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"towtank/internal/ground/mutant"
+	"towtank/internal/lib/mutant"
 )
 
 // scenarioDirByArea maps a mutant's area to the directory of the scenarios that are most likely to catch it.

@@ -9,7 +9,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/config"
-	"towtank/internal/netpol"
+	"towtank/internal/sim/netpol"
 	"towtank/sim/kube"
 )
 

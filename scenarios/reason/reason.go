@@ -14,7 +14,7 @@ import (
 
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
-	"towtank/internal/netpol"
+	"towtank/internal/sim/netpol"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 	"towtank/sim/packet"

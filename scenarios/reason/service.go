@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"towtank/internal/ground/spelling"
+	"towtank/internal/lib/spelling"
 	"towtank/sim/kube"
 )
 

@@ -1,7 +1,7 @@
 package session
 
 import (
-	"towtank/internal/try/plan"
+	"towtank/internal/app/try/plan"
 	"towtank/scenarios/lang"
 )
 

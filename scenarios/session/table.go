@@ -3,9 +3,9 @@ package session
 import (
 	"encoding/json"
 
-	"towtank/internal/try/format"
-	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
+	"towtank/internal/app/try/format"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/reach"
 	"towtank/scenarios/lang"
 )
 

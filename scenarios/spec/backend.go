@@ -3,7 +3,7 @@ package spec
 import (
 	"bytes"
 
-	"towtank/internal/backend"
+	"towtank/internal/scenarios/backend"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"

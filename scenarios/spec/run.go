@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"towtank/internal/backend"
+	"towtank/internal/scenarios/backend"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/ground/dedent"
+	"towtank/internal/lib/dedent"
 	"towtank/scenarios/lang"
 )
 

@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/internal/ground/plain"
+	"towtank/internal/lib/escape"
 	"towtank/sim/kube"
 )
 
@@ -80,7 +80,7 @@ func Objects(kind kube.Kind, list []runtime.Object) string {
 		fmt.Fprint(w, m.GetName())
 		if known {
 			for _, cell := range c.row(o) {
-				text := plain.Line(fmt.Sprint(cell))
+				text := escape.Line(fmt.Sprint(cell))
 				if text == "" {
 					text = "<none>"
 				}
@@ -105,7 +105,7 @@ func Events(list []kube.RecordedEvent) string {
 		e := &list[i]
 		object := strings.ToLower(string(e.Kind)) + "/" + kube.Key(e.Kind, e.Namespace, e.Name)
 		fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\n", e.Last.Format(time.TimeOnly), e.Count, e.Type, e.Reason, object,
-			e.Source, plain.Line(e.Message))
+			e.Source, escape.Line(e.Message))
 	}
 	w.Flush()
 	return b.String()

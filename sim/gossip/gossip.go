@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/plugin/membership"
+	"towtank/internal/agent/membership"
 )
 
 // Config connects Members to the clock, the network and the agents.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/plugin/membership"
+	"towtank/internal/agent/membership"
 )
 
 // seams connects the detector of an agent to the simulated network.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/real/namespace"
+	"towtank/internal/e2e/namespace"
 	"towtank/sim/packet"
 )
 

@@ -16,8 +16,8 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/internal/ground/plain"
-	"towtank/internal/ground/reader"
+	"towtank/internal/lib/escape"
+	"towtank/internal/lib/manifest"
 )
 
 // Result describes the outcome of Apply or DeleteFile for one object.
@@ -74,10 +74,10 @@ func (c *Cluster) Apply(data []byte, filename string) ([]Result, error) {
 }
 
 // locate adds the file name and the line numbers in manifest m to err.
-func locate(err error, m manifest, filename string) error {
+func locate(err error, m decodedObject, filename string) error {
 	var invalid *InvalidError
 	if !errors.As(err, &invalid) {
-		return fmt.Errorf("%s:%d: %s: %w", filename, lineOf(m.doc, ""), plain.Line(describe(m.info, m.object)), err)
+		return fmt.Errorf("%s:%d: %s: %w", filename, lineOf(m.doc, ""), escape.Line(describe(m.info, m.object)), err)
 	}
 	invalid.File, invalid.Document = filename, m.doc.Document()
 	for i := range invalid.Problems {
@@ -86,7 +86,7 @@ func locate(err error, m manifest, filename string) error {
 	return invalid
 }
 
-func (c *Cluster) applyOne(m manifest) (Result, error) {
+func (c *Cluster) applyOne(m decodedObject) (Result, error) {
 	o := m.object
 	t := c.tables[m.info.kind]
 	if m.info.Namespaced && o.GetNamespace() == "" {
@@ -333,7 +333,7 @@ func patched(info *kindInfo, old object, patch map[string]any) (object, error) {
 		return nil, err
 	}
 	strict, err := kjson.UnmarshalStrict(data, o)
-	if p := decodeProblems(o, reader.Of(data), data, strict, err); len(p) > 0 {
+	if p := decodeProblems(o, manifest.Of(data), data, strict, err); len(p) > 0 {
 		for i := range p {
 			p[i].Line = 0
 		}

@@ -15,17 +15,17 @@ import (
 	kjson "sigs.k8s.io/json"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/internal/ground/reader"
-	"towtank/internal/ground/spelling"
+	"towtank/internal/lib/manifest"
+	"towtank/internal/lib/spelling"
 )
 
-// manifest is one decoded object of a file, with its position in the file.
-type manifest struct {
+// decodedObject is one decoded object of a file, with its position in the file.
+type decodedObject struct {
 	info             *kindInfo
 	object           object
 	hasStatus        bool
 	explicitEgressIP bool // the object is an Egress that specifies its own IP
-	doc              reader.Object
+	doc              manifest.Object
 	warnings         []string
 }
 
@@ -61,20 +61,20 @@ func (h *header) decodeTarget() any {
 
 // decode decodes all objects in data. It returns the objects that could be decoded, and an error that lists the
 // problems of the others.
-func decode(data []byte, file string) ([]manifest, error) {
-	f := reader.Read(data)
+func decode(data []byte, file string) ([]decodedObject, error) {
+	f := manifest.Read(data)
 	errs := documentErrors(f, file)
 	if len(f.Objects)+len(errs) == 0 {
 		return nil, fmt.Errorf("%s: found no object", file)
 	}
-	var out []manifest
+	var out []decodedObject
 	for _, doc := range f.Objects {
 		list, err := decodeObject(doc, file)
 		out = append(out, list...)
 		errs = append(errs, err)
 	}
 	for _, w := range f.Warnings {
-		if i := slices.IndexFunc(out, func(m manifest) bool { return m.doc.Document() == w.Document }); i >= 0 {
+		if i := slices.IndexFunc(out, func(m decodedObject) bool { return m.doc.Document() == w.Document }); i >= 0 {
 			out[i].warnings = append(out[i].warnings, fmt.Sprintf("%s:%d: %s", file, w.Line, w.Text))
 		}
 	}
@@ -82,7 +82,7 @@ func decode(data []byte, file string) ([]manifest, error) {
 }
 
 // documentErrors returns an InvalidError for each document of f that could not be parsed.
-func documentErrors(f *reader.File, file string) (errs []error) {
+func documentErrors(f *manifest.File, file string) (errs []error) {
 	for _, p := range f.Errors {
 		errs = append(errs,
 			&InvalidError{File: file, Document: p.Document, Problems: []Problem{{Text: p.Text, Line: p.Line}}})
@@ -90,7 +90,7 @@ func documentErrors(f *reader.File, file string) (errs []error) {
 	return errs
 }
 
-func decodeObject(doc reader.Object, file string) ([]manifest, error) {
+func decodeObject(doc manifest.Object, file string) ([]decodedObject, error) {
 	invalid := func(object string, p ...Problem) error {
 		return &InvalidError{File: file, Document: doc.Document(), Object: object, Problems: p}
 	}
@@ -111,7 +111,7 @@ func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 			return nil, invalid(h.describe(), *p)
 		}
 	}
-	m := manifest{info: info, hasStatus: !isEmptyJSON(h.Status), doc: doc}
+	m := decodedObject{info: info, hasStatus: !isEmptyJSON(h.Status), doc: doc}
 	object := h.describe()
 	var err error
 	if m.object, err = info.emptyObject(h.version()); err != nil {
@@ -121,7 +121,7 @@ func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 		if err := json.Unmarshal(data, &u.Object); err != nil {
 			return nil, invalid(object, Problem{Text: err.Error()})
 		}
-		return []manifest{m}, nil
+		return []decodedObject{m}, nil
 	}
 	strict, err := kjson.UnmarshalStrict(data, m.object)
 	if p := decodeProblems(m.object, doc, data, strict, err); len(p) > 0 {
@@ -133,7 +133,7 @@ func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 	if e, ok := m.object.(*v1beta1.Egress); ok {
 		m.explicitEgressIP = e.Spec.EgressIP != "" || len(e.Spec.EgressIPs) > 0
 	}
-	return []manifest{m}, nil
+	return []decodedObject{m}, nil
 }
 
 // isEmptyJSON reports whether data is absent, null, or consists only of empty objects. Code generators and kubectl's
@@ -184,7 +184,7 @@ func headerKind(h header) (*kindInfo, Problem) {
 
 // decodeProblems converts the results of strict JSON decoding into Problems. strict lists the unknown fields, and err
 // reports a value of the wrong type.
-func decodeProblems(into any, doc reader.Object, data []byte, strict []error, err error) []Problem {
+func decodeProblems(into any, doc manifest.Object, data []byte, strict []error, err error) []Problem {
 	var out []Problem
 	for _, e := range strict {
 		p := Problem{Text: e.Error()}
@@ -204,7 +204,7 @@ func decodeProblems(into any, doc reader.Object, data []byte, strict []error, er
 
 // typeProblems returns a Problem for every value in data that does not match the type of its field in into. It is
 // called after decoding has failed with err, which names only one such value.
-func typeProblems(into any, doc reader.Object, data []byte, err error) []Problem {
+func typeProblems(into any, doc manifest.Object, data []byte, err error) []Problem {
 	var out []Problem
 	// walk reports whether it found a mismatch in v or its children. key is the map key of v, or "" for a list item.
 	var walk func(path, key string, t reflect.Type, v any) bool
@@ -246,7 +246,7 @@ func typeProblems(into any, doc reader.Object, data []byte, err error) []Problem
 
 // typeProblem describes why the decoder rejected the value v at path. If a string was expected, it suggests quotes,
 // because the usual cause is an unquoted number, or a word that YAML 1.1 reads as a boolean (yes, no, on, off, y, n).
-func typeProblem(doc reader.Object, path, key string, v any, err error) Problem {
+func typeProblem(doc manifest.Object, path, key string, v any, err error) Problem {
 	line, written := doc.Find(path)
 	p := Problem{Field: path, Line: line, Text: strings.TrimPrefix(err.Error(), "json: ")}
 	var wrong *json.UnmarshalTypeError
@@ -304,7 +304,7 @@ func typeName(t reflect.Type) string {
 
 // requiredFields reports missing fields that the schemas of the custom resources require. It looks at the manifest
 // because in the decoded object a missing field is the same as an empty one.
-func requiredFields(info *kindInfo, data []byte, doc reader.Object) []Problem {
+func requiredFields(info *kindInfo, data []byte, doc manifest.Object) []Problem {
 	required := map[Kind][]string{KindEgress: {"appliedTo"},
 		KindExternalIPPool: {"ipRanges", "nodeSelector"}, KindIPPool: {"ipRanges"},
 		KindClusterNetworkPolicy: {"tier", "priority", "subject"}}[info.kind]
@@ -329,7 +329,7 @@ func requiredFields(info *kindInfo, data []byte, doc reader.Object) []Problem {
 }
 
 // lineOf returns the line number of the field at path, or of its nearest parent if the field is missing.
-func lineOf(doc reader.Object, path string) int {
+func lineOf(doc manifest.Object, path string) int {
 	line, _ := doc.Find(path)
 	return line
 }

@@ -11,8 +11,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"towtank/internal/ground/reader"
-	"towtank/internal/ground/spelling"
+	"towtank/internal/lib/manifest"
+	"towtank/internal/lib/spelling"
 )
 
 // Field returns the value of the field at path as text, or "" if the field is empty or absent. Lists and objects are
@@ -86,7 +86,7 @@ func CheckField(kind Kind, path string) error {
 // fullPath splits path into its parts and validates it against the type of o. If the path is relative to the status, it
 // prepends "status".
 func fullPath(info *kindInfo, o object, path string) ([]string, error) {
-	parts := reader.PathParts(path)
+	parts := manifest.PathParts(path)
 	if len(parts) == 0 {
 		return nil, fmt.Errorf("field %q: the path is empty", path)
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/ground/spelling"
+	"towtank/internal/lib/spelling"
 )
 
 // fieldHint returns a suggestion such as `; did you mean "x"?` for the unknown field at path. It returns "" if the type

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"towtank/internal/ground/reader"
+	"towtank/internal/lib/manifest"
 )
 
 // Manifest is an object as written in a file, without defaults. Only its YAML syntax, its size and the types of its
@@ -18,7 +18,7 @@ type Manifest struct {
 	// Warnings are the warnings for the whole file, each with file name and line. Only the file's first object has
 	// them.
 	Warnings []string
-	doc      reader.Object
+	doc      manifest.Object
 }
 
 // Line returns the line number of field, or of its nearest parent if the field is missing.
@@ -26,7 +26,7 @@ func (m *Manifest) Line(field string) int { return lineOf(m.doc, field) }
 
 // ReadManifests parses data and returns its objects, including the items of Lists. file is the name for error messages.
 func ReadManifests(data []byte, file string) ([]Manifest, error) {
-	f := reader.Read(data)
+	f := manifest.Read(data)
 	errs := documentErrors(f, file)
 	var out []Manifest
 	for _, doc := range f.Objects {

@@ -17,7 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
-	"towtank/internal/ground/reader"
+	"towtank/internal/lib/manifest"
 )
 
 // admitPolicy fills in the defaults of a NetworkPolicy and validates it.
@@ -300,7 +300,7 @@ func validateDestinationPort(p *problems, protocol string, port *policyv1beta1.P
 
 // missingPodSelectors returns a Problem for each "pods" field in the manifest of a ClusterNetworkPolicy that lacks a
 // podSelector.
-func missingPodSelectors(data []byte, doc reader.Object) (out []Problem) {
+func missingPodSelectors(data []byte, doc manifest.Object) (out []Problem) {
 	type peer struct {
 		Pods map[string]json.RawMessage `json:"pods"`
 	}

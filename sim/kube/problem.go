@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	"towtank/internal/ground/plain"
+	"towtank/internal/lib/escape"
 )
 
 // Problem is a validation error in one field of an object.
@@ -51,7 +51,7 @@ func (e *InvalidError) Error() string {
 			b.WriteString(p.Field + ": ")
 		}
 		b.WriteString(p.Text)
-		lines[i] = plain.Line(b.String())
+		lines[i] = escape.Line(b.String())
 	}
 	return strings.Join(lines, "\n")
 }

@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"net/netip"
 
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 )
 
 var be = binary.BigEndian

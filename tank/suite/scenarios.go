@@ -7,7 +7,7 @@ import (
 
 	"github.com/onsi/ginkgo/v2"
 
-	"towtank/internal/backend"
+	"towtank/internal/scenarios/backend"
 	"towtank/scenarios"
 	"towtank/scenarios/report"
 	"towtank/scenarios/spec"

@@ -23,7 +23,7 @@ import (
 	"github.com/onsi/ginkgo/v2"
 	"github.com/onsi/gomega"
 
-	"towtank/internal/backend"
+	"towtank/internal/scenarios/backend"
 	"towtank/tank"
 )
 

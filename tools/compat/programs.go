@@ -165,7 +165,7 @@ func updateNodes(r release) ([]string, error) {
 	}
 	runs := [][]string{{"-run=RollingUpdate"}}
 	if r == releases[len(releases)-1] {
-		inGuest := "-exec=go run towtank/internal/real/guest/exec -with " + p.releasedBin
+		inGuest := "-exec=go run towtank/internal/e2e/guest/exec -with " + p.releasedBin
 		runs = append(runs, []string{"-run=RollingUpdateKeepsDirectConnections", inGuest})
 	}
 	for _, flags := range runs {

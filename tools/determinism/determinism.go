@@ -33,8 +33,8 @@ const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...
 	"towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
 
 // internalScope has the packages under internal/ that are checked too.
-const internalScope = ",towtank/internal/reactors,towtank/internal/plugin/flowcache,towtank/internal/journey," +
-	"towtank/internal/invariant/..."
+const internalScope = ",towtank/internal/sim/reactors,towtank/internal/agent/flowcache,towtank/internal/sim/journey," +
+	"towtank/internal/scenarios/invariant/..."
 
 // Analyzer reports code that can make two runs with the same seed differ.
 var Analyzer = &analysis.Analyzer{

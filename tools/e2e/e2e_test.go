@@ -14,7 +14,7 @@ import (
 	"github.com/onsi/ginkgo/v2/reporters"
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/real/pressure"
+	"towtank/internal/e2e/pressure"
 )
 
 // scripted returns a fake test whose successive runs have the given verdicts.

@@ -21,7 +21,7 @@ import (
 	"syscall"
 	"time"
 
-	"towtank/internal/real/pressure"
+	"towtank/internal/e2e/pressure"
 )
 
 // jobsPerProcessor is the default limit on concurrent tests per CPU. It is high because a test spends 90% of its time

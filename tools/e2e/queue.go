@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"towtank/internal/real/pressure"
+	"towtank/internal/e2e/pressure"
 )
 
 // test is one Ginkgo spec, scenario file or Go test.

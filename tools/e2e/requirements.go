@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/real/prereq"
+	"towtank/internal/e2e/prereq"
 )
 
 // checkRequirements returns an error that lists everything that the tests need and the machine lacks.

@@ -11,7 +11,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/real/prereq"
+	"towtank/internal/e2e/prereq"
 )
 
 // fakeMachine is a PATH and a CNI path with scripts in place of all the software that make e2e needs, and without

@@ -19,8 +19,8 @@ import (
 	"github.com/onsi/ginkgo/v2/reporters"
 	"github.com/onsi/ginkgo/v2/types"
 
-	"towtank/internal/ground/reader"
-	"towtank/internal/real/prereq"
+	"towtank/internal/e2e/prereq"
+	"towtank/internal/lib/manifest"
 	"towtank/scenarios/lang"
 )
 
@@ -159,7 +159,7 @@ func (f *finder) scenarioTest(path string) test {
 // estimate returns the expected duration of the scenario at path. It returns 0 if the scenario's advance steps add up
 // to more than maxAdvance, because the scenario is then skipped.
 func estimate(path string, maxAdvance time.Duration) time.Duration {
-	data, _ := reader.ReadFile(path) // towtank run reports all errors
+	data, _ := manifest.ReadFile(path) // towtank run reports all errors
 	file, err := lang.Parse(path, data)
 	if err != nil {
 		return perStep

@@ -21,7 +21,7 @@ import (
 	"strings"
 	"syscall"
 
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 func main() {

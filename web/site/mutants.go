@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"towtank/internal/ground/mutant"
+	"towtank/internal/lib/mutant"
 	"towtank/scenarios/gallery"
 )
 

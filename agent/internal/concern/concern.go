@@ -13,7 +13,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Concern is one part of the agent, such as Services or policies. The agent's loop calls it through the interface

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/net/dns/dnsmessage"
 
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 )
 
 // maxReplyBytes is the EDNS0 UDP payload size of our queries. Replies up to this size are not fragmented.

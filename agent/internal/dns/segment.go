@@ -5,7 +5,7 @@ import (
 	"math"
 	"net/netip"
 
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 )
 
 // The flags of TCP.

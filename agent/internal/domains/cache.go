@@ -14,7 +14,7 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // maxAddresses is the default number of (address, name) entries that a sandbox can cache for names that its rules

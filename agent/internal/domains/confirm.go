@@ -9,7 +9,7 @@ import (
 	"towtank/agent/internal/dns"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // A DNS reply over TCP cannot be trusted as it is. The Pod controls one end of the connection, and can make the switch

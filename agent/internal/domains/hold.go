@@ -9,7 +9,7 @@ import (
 	"towtank/agent/internal/rule"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // With the setting resolveNames, the agent resolves the non-wildcard names in a Pod's rules whenever the Pod may have

@@ -19,8 +19,8 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/clusterdns"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/clusterdns"
+	"towtank/internal/agent/unit"
 )
 
 // targetPorts returns the source ports that replies from the named Service port can have. Port 53 is always included,

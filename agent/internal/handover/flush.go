@@ -29,8 +29,8 @@ const (
 	maxFlushTries      = 150
 )
 
-// RequestFlush requests that the holder of the Egress IP x.As flush the conntrack entries of the Pod x.Pod. TCP entries are
-// flushed only if podIsGone is set; otherwise those connections keep their source address.
+// RequestFlush requests that the holder of the Egress IP x.As flush the conntrack entries of the Pod x.Pod. TCP entries
+// are flushed only if podIsGone is set; otherwise those connections keep their source address.
 func (h *Handovers) RequestFlush(x Exit, podIsGone bool) {
 	if h.seams != nil && h.view.Cfg.HasTunnel() {
 		h.flushRequests[x] = &flushRequest{withTCP: podIsGone}

@@ -20,8 +20,8 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/plugin/seen"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/flowrecord"
+	"towtank/internal/agent/unit"
 )
 
 // Observer is the concern that records and counts the connections on this node.
@@ -114,7 +114,7 @@ func (o *Observer) renewLease() {
 		o.leased.Set(true)
 		o.env.Wake()
 	}
-	o.lease = o.env.Clock.AfterFunc(seen.Lease, boundary.Background, func() {
+	o.lease = o.env.Clock.AfterFunc(flowrecord.Lease, boundary.Background, func() {
 		o.leased.Set(false)
 		o.env.Wake()
 	})
@@ -122,12 +122,12 @@ func (o *Observer) renewLease() {
 
 // Answer returns the records and counts that q requests. If q.Watch is set, it also starts or extends the recording of
 // allowed connections.
-func (o *Observer) Answer(q seen.Query) seen.Page {
+func (o *Observer) Answer(q flowrecord.Query) flowrecord.Page {
 	if q.Watch {
 		o.renewLease()
 	}
 	now := o.env.Clock.Now()
-	p := seen.Page{
+	p := flowrecord.Page{
 		Node: o.env.Cfg.NodeName, Started: o.started.UTC(), Now: now.UTC(), Next: o.ring.total,
 		Since: o.firstRecording.UTC(), Recording: !o.recordingSince.IsZero(), Seconds: o.recorded.Seconds(),
 		Lost: o.losses.allowed, LostDenied: o.losses.denied, Forgotten: o.delivered.forgotten,

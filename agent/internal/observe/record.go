@@ -10,8 +10,8 @@ import (
 	"towtank/agent/internal/rule"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/seen"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/flowrecord"
+	"towtank/internal/agent/unit"
 )
 
 // firstEphemeral is the lowest port that Linux gives to clients (net.ipv4.ip_local_port_range).
@@ -33,7 +33,7 @@ func (o *Observer) Record(r *pipeline.Report) {
 		r.Denied = false
 	}
 	now := o.env.Clock.Now()
-	x := seen.Record{Time: now.UTC(), Node: o.env.Cfg.NodeName, ClientPort: r.Client.Port(), Masqueraded: r.Masqueraded}
+	x := flowrecord.Record{Time: now.UTC(), Node: o.env.Cfg.NodeName, ClientPort: r.Client.Port(), Masqueraded: r.Masqueraded}
 	x.Verdict = o.verdict(r)
 	x.Protocol = protocolName(r.Proto)
 	x.Port = r.Server.Port()
@@ -68,23 +68,23 @@ func (o *Observer) Record(r *pipeline.Report) {
 	}
 }
 
-func (o *Observer) verdict(r *pipeline.Report) seen.Verdict {
+func (o *Observer) verdict(r *pipeline.Report) flowrecord.Verdict {
 	switch {
 	case r.Refused:
-		return seen.Rejected
+		return flowrecord.Rejected
 	case !r.Denied:
-		return seen.Allowed
+		return flowrecord.Allowed
 	case r.Copied || o.env.Cfg.NetworkPolicy == config.PolicyAudit:
-		return seen.Audited
+		return flowrecord.Audited
 	}
-	return seen.Dropped
+	return flowrecord.Dropped
 }
 
 // isDuplicate reports whether r belongs to a connection that is already recorded, and remembers r for later calls.
 // There are two causes of duplicates. The switch copies only the first packet of an allowed connection, but reports
 // every packet that it does not forward. And a UDP reply that arrives after the conntrack entry has expired looks like
 // a new connection to the client's port.
-func (o *Observer) isDuplicate(r *pipeline.Report, x *seen.Record, now time.Time) bool {
+func (o *Observer) isDuplicate(r *pipeline.Report, x *flowrecord.Record, now time.Time) bool {
 	if r.Proto == openflow.ProtoUDP && !r.Refused {
 		if o.recent.has(connectionKey{proto: r.Proto, from: r.Server, to: r.Client, pod: x.Server.Pod}, now) {
 			return true
@@ -103,8 +103,8 @@ func (o *Observer) isDuplicate(r *pipeline.Report, x *seen.Record, now time.Time
 }
 
 // describeEnd returns a, together with the local Pod or the node that currently has this address, if any.
-func (o *Observer) describeEnd(a netip.Addr) seen.End {
-	e := seen.End{Address: a}
+func (o *Observer) describeEnd(a netip.Addr) flowrecord.End {
+	e := flowrecord.End{Address: a}
 	v := o.state.View
 	if list := v.SandboxesAt.Peek(a); len(list) > 0 {
 		s := list[0]
@@ -112,7 +112,7 @@ func (o *Observer) describeEnd(a netip.Addr) seen.End {
 		e.Pod = s.PodName
 		e.Node = o.env.Cfg.NodeName
 		if v.IsOfItsPod(s) {
-			e.Kind, e.Workload = seen.WorkloadOf(o.state.Pods.Peek(s.PodKey()))
+			e.Kind, e.Workload = flowrecord.WorkloadOf(o.state.Pods.Peek(s.PodKey()))
 		}
 		return e
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 )
 
 // Size limits of the stores. They grow on demand, to about 20 MB together.
@@ -23,11 +23,11 @@ const rememberFor = 3 * time.Minute
 
 // ring is a ring buffer of the latest maxRecords records.
 type ring struct {
-	records []seen.Record
+	records []flowrecord.Record
 	total   uint64
 }
 
-func (r *ring) add(x seen.Record) {
+func (r *ring) add(x flowrecord.Record) {
 	if len(r.records) < maxRecords {
 		r.records = append(r.records, x)
 	} else {
@@ -38,7 +38,7 @@ func (r *ring) add(x seen.Record) {
 
 // after returns the records that follow the first n ever added. overwritten is the number of those records that are no
 // longer in the buffer.
-func (r *ring) after(n uint64) (list []seen.Record, overwritten uint64) {
+func (r *ring) after(n uint64) (list []flowrecord.Record, overwritten uint64) {
 	first := max(n, r.total-uint64(len(r.records)))
 	for i := first; i < r.total; i++ {
 		list = append(list, r.records[i%maxRecords])
@@ -58,15 +58,15 @@ type edgeCounts struct {
 // generation has counts in the order in which their edges were added. An entry with a count of 0 has been moved to the
 // next generation.
 type generation struct {
-	list  []seen.Count
-	index map[seen.Edge]int
+	list  []flowrecord.Count
+	index map[flowrecord.Edge]int
 }
 
-func (c *edgeCounts) add(x *seen.Record) {
+func (c *edgeCounts) add(x *flowrecord.Record) {
 	edge := x.Counted()
 	i, known := c.recent.index[edge]
 	if !known {
-		count := seen.Count{Edge: edge, Node: x.Node}
+		count := flowrecord.Count{Edge: edge, Node: x.Node}
 		if j, was := c.older.index[edge]; was {
 			count = c.older.list[j]
 			c.older.list[j].Count = 0
@@ -79,7 +79,7 @@ func (c *edgeCounts) add(x *seen.Record) {
 			c.recent = generation{}
 		}
 		if c.recent.index == nil {
-			c.recent.index = map[seen.Edge]int{}
+			c.recent.index = map[flowrecord.Edge]int{}
 		}
 		i = len(c.recent.list)
 		c.recent.index[edge] = i
@@ -88,8 +88,8 @@ func (c *edgeCounts) add(x *seen.Record) {
 	c.recent.list[i].Add(1, x.Time, x.Time)
 }
 
-func (c *edgeCounts) all() []seen.Count {
-	moved := func(n seen.Count) bool { return n.Count == 0 }
+func (c *edgeCounts) all() []flowrecord.Count {
+	moved := func(n flowrecord.Count) bool { return n.Count == 0 }
 	return slices.DeleteFunc(slices.Concat(c.older.list, c.recent.list), moved)
 }
 
@@ -100,7 +100,7 @@ type connectionKey struct {
 	from, to netip.AddrPort
 	sequence uint32
 	pod      string // the client, if it is a Pod of this node
-	verdict  seen.Verdict
+	verdict  flowrecord.Verdict
 }
 
 // recentConnections maps recent connections to the time of their last report. Two generations bound its size.

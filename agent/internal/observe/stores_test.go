@@ -7,11 +7,11 @@ import (
 
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 )
 
-func toPort(port int) *seen.Record {
-	return &seen.Record{Edge: seen.Edge{Protocol: "TCP", Port: uint16(port)}}
+func toPort(port int) *flowrecord.Record {
+	return &flowrecord.Record{Edge: flowrecord.Edge{Protocol: "TCP", Port: uint16(port)}}
 }
 
 // All ports are scanned while no client reads the records. Each store stays within its limit and counts what it drops.

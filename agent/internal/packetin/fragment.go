@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 )
 
 // Constants that identify fragments: masks for IPv4's flags and offset field, and the protocol number and length of

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 
-	"towtank/internal/ground/checksum"
+	"towtank/internal/lib/checksum"
 )
 
 // Numbers of protocols and of ICMP, as IANA registers them.

@@ -12,7 +12,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // domainMatch describes an address that a Pod has received from DNS: the rules that allow it, and the DNS answers that
@@ -104,8 +104,8 @@ func (e *enforcer) IsPrematureDenial(d rule.Drop) bool {
 	return !inForce && e.AllowedByDomain(d)
 }
 
-// AllowedByDomain reports whether a rule with domain names allows the denied connection d, and takes precedence over the rule or
-// isolation that denied it.
+// AllowedByDomain reports whether a rule with domain names allows the denied connection d, and takes precedence over
+// the rule or isolation that denied it.
 func (e *enforcer) AllowedByDomain(d rule.Drop) bool {
 	if d.Direction != rule.Egress || d.By == rule.Closed {
 		return false

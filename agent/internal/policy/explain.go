@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"towtank/agent/internal/rule"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Explain returns the reason for a recent drop, based on the current policies.
@@ -49,9 +49,9 @@ func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 	return r
 }
 
-// DecidingPolicies returns the policies behind a recent verdict on the Pod with the address subject. by is the ID of a rule, or
-// rule.Isolated. A rule ID may have been reassigned since the verdict, so a policy is returned only if it applies to
-// the Pod in direction d.
+// DecidingPolicies returns the policies behind a recent verdict on the Pod with the address subject. by is the ID of a
+// rule, or rule.Isolated. A rule ID may have been reassigned since the verdict, so a policy is returned only if it
+// applies to the Pod in direction d.
 func (e *enforcer) DecidingPolicies(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
 	owners := e.ownersOf(subject)
 	if len(owners) == 0 {

@@ -10,7 +10,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
 	"towtank/agent/pipeline"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // peerWatchLinger is how long the agent keeps watching the Pods of other nodes after the last rule that needs them is

@@ -26,7 +26,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // enforcer has the derived tables from which the policy flows are rendered. It implements state.Judge.

@@ -12,7 +12,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 func (e *enforcer) renderTables(l *pipeline.List, key string) (rank datapath.Precedence) {

@@ -29,8 +29,8 @@ func Subject(cnp *api.ClusterNetworkPolicy) (Selector, error) {
 		Namespaces: cnp.Spec.Subject.Namespaces, Pods: cnp.Spec.Subject.Pods})
 }
 
-// FromClusterPolicy converts a ClusterNetworkPolicy to a Policy. A rule that cannot be interpreted fails closed, as the API
-// requires: an Accept rule matches nothing, and any other rule denies everything.
+// FromClusterPolicy converts a ClusterNetworkPolicy to a Policy. A rule that cannot be interpreted fails closed, as the
+// API requires: an Accept rule matches nothing, and any other rule denies everything.
 func FromClusterPolicy(cnp *api.ClusterNetworkPolicy) *Policy {
 	p := &Policy{}
 	tier := Admin

@@ -16,8 +16,8 @@ import (
 // MaxFlows is how many networks, ports and selectors the NetworkPolicies of one namespace may have on a node.
 const MaxFlows = 100_000
 
-// FromNetworkPolicy converts a NetworkPolicy to a Policy. An invalid peer or port allows nothing. Rules with the same peers are
-// merged into one rule with all their ports, because each rule costs memory for every Pod among its peers.
+// FromNetworkPolicy converts a NetworkPolicy to a Policy. An invalid peer or port allows nothing. Rules with the same
+// peers are merged into one rule with all their ports, because each rule costs memory for every Pod among its peers.
 func FromNetworkPolicy(np *networkingv1.NetworkPolicy) *Policy {
 	p := &Policy{}
 	types := np.Spec.PolicyTypes

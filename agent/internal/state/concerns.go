@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	"towtank/agent/internal/rule"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Concerns normally share derived data through tables. These interfaces are for queries about a single packet, whose
@@ -14,13 +14,13 @@ import (
 type Judge interface {
 	// Explain returns the reason why a connection was dropped.
 	Explain(rule.Drop) rule.Reason
-	// DecidingPolicies returns the policies behind a verdict on the Pod with the address subject. by is the ID of a rule, or
-	// another value of rule.Drop.By.
+	// DecidingPolicies returns the policies behind a verdict on the Pod with the address subject. by is the ID of a
+	// rule, or another value of rule.Drop.By.
 	DecidingPolicies(by uint32, d rule.Direction, subject netip.Addr) []string
 	// AllowedByDomain reports whether a rule with domain names allows a denied connection.
 	AllowedByDomain(rule.Drop) bool
-	// IsPrematureDenial reports whether policies are in audit mode, and the packet was denied only because it arrived before the
-	// flows for a DNS reply were installed.
+	// IsPrematureDenial reports whether policies are in audit mode, and the packet was denied only because it arrived
+	// before the flows for a DNS reply were installed.
 	IsPrematureDenial(rule.Drop) bool
 }
 
@@ -31,7 +31,8 @@ type Names interface {
 	NameOf(unit.Way) string
 	// IsFresh reports whether the Pod has received the address so recently that its flows may not be in effect yet.
 	IsFresh(unit.Way) bool
-	// UnconfirmedName returns the name in a DNS reply over TCP that has the address and still awaits confirmation, or "".
+	// UnconfirmedName returns the name in a DNS reply over TCP that has the address and still awaits confirmation, or
+	// "".
 	UnconfirmedName(unit.Way) string
 	// Opened is called when the flows of an address are realised.
 	Opened(unit.Way)

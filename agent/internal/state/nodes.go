@@ -215,8 +215,8 @@ func (v *View) OwnAddress(ip netip.Addr, node string) string {
 // agents that see the same members elect the same node.
 func (v *View) Spokesman(name string) string { return ElectReporter(name, v.Members().Alive) }
 
-// ElectReporter returns the node with the highest Weight for name, or "" if nodes is empty. Agents use it to agree on which
-// node reports on an object.
+// ElectReporter returns the node with the highest Weight for name, or "" if nodes is empty. Agents use it to agree on
+// which node reports on an object.
 func ElectReporter(name string, nodes []string) string {
 	best := ""
 	bestWeight := uint64(0)

@@ -12,7 +12,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/selection"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/unit"
 )
 
 // Sandbox is one network interface of a Pod's container: the parameters of its CNI ADD, and the resources that were

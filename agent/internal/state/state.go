@@ -17,8 +17,8 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/plugin/flowcache"
-	"towtank/internal/plugin/unit"
+	"towtank/internal/agent/flowcache"
+	"towtank/internal/agent/unit"
 )
 
 // State has the writable tables, which store API objects and observations as they were received. All tables of View are

@@ -63,8 +63,8 @@ func NewWriter[T Object](env *tables.Env, s Statuses[T]) *Writer[T] {
 	return w
 }
 
-// Requeue schedules the status of the object key to be recomputed. Use it for triggers that are not in any table, such as
-// a timer.
+// Requeue schedules the status of the object key to be recomputed. Use it for triggers that are not in any table, such
+// as a timer.
 func (w *Writer[T]) Requeue(key string) { w.rules.Requeue(key) }
 
 func (w *Writer[T]) reconcile(key string) {

@@ -21,7 +21,7 @@ import (
 	"towtank/agent/groups"
 	"towtank/agent/pools"
 	"towtank/agent/shell"
-	"towtank/internal/plugin/restart"
+	"towtank/internal/agent/restart"
 )
 
 // LeaseName is the name of the Lease that the leader holds.

@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/config"
-	"towtank/internal/plugin/antrea"
+	"towtank/internal/agent/antrea"
 )
 
 // antreaProtections returns the implementation of agent.Seams.AntreaProtections. That function looks in the background

@@ -10,7 +10,7 @@ import (
 
 	"github.com/onsi/gomega"
 
-	"towtank/internal/plugin/conntrack"
+	"towtank/internal/agent/conntrack"
 )
 
 func TestSetConntrack(t *testing.T) {

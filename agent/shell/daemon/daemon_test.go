@@ -40,7 +40,7 @@ import (
 	"towtank/e2e/apiserver/apitest"
 	"towtank/e2e/faults"
 	"towtank/e2e/vswitchd"
-	testns "towtank/internal/real/namespace"
+	testns "towtank/internal/e2e/namespace"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
 )

@@ -17,8 +17,8 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/shell"
-	"towtank/internal/plugin/nodeconfig"
-	"towtank/internal/plugin/restart"
+	"towtank/internal/agent/nodeconfig"
+	"towtank/internal/agent/restart"
 )
 
 // nodeConfig returns the agent's configuration, and the resource version of the Node that it was derived from. It

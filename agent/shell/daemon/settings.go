@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"os"
 
-	"towtank/internal/plugin/settings"
+	"towtank/internal/agent/settings"
 )
 
 // Settings is the content of the agent's configuration file, which is the same on all nodes. Omitted fields get the

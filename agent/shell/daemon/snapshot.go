@@ -11,7 +11,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/ovs"
 	"towtank/datapath/ovsdb"
-	"towtank/internal/plugin/snapshot"
+	"towtank/internal/agent/snapshot"
 )
 
 // serveSnapshot handles GET /node. It dumps the bridge and the host, and returns them with the loop's tables as a

@@ -17,7 +17,7 @@ import (
 	"towtank/agent"
 	"towtank/agent/config"
 	"towtank/agent/shell"
-	"towtank/internal/plugin/settings"
+	"towtank/internal/agent/settings"
 )
 
 // Wrap intercepts the calls and events between the agent's loop and its node. See daemon.Options.

@@ -15,7 +15,7 @@ import (
 
 	"towtank/agent/inspect"
 	"towtank/agent/shell"
-	"towtank/internal/plugin/snapshot"
+	"towtank/internal/agent/snapshot"
 )
 
 // inspectCommands returns the subcommands that query the running agent of this node over its status socket.

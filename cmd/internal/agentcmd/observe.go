@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 )
 
 // pollInterval is how often towtank-agent observe polls the agent for new connection records.
@@ -25,15 +25,15 @@ func observe(socket *string, asJSON *bool) *cobra.Command {
 		Long: "Print the connections that this node has recorded. With --for, the node also records allowed\n" +
 			"connections, and they are printed as they happen. towtank observe does the same for all nodes.",
 		RunE: func(c *cobra.Command, _ []string) error {
-			q, err := seen.ParseQuery(query)
+			q, err := flowrecord.ParseQuery(query)
 			if err != nil {
 				return fmt.Errorf("--query: %w", err)
 			}
 			q.Watch = q.Watch || length > 0
-			var last seen.Page
+			var last flowrecord.Page
 			// The route does not stream, so new records are polled.
 			for end := time.Now().Add(length); ; time.Sleep(pollInterval) {
-				var p seen.Page
+				var p flowrecord.Page
 				if err := queryAgent(c.Context(), *socket, "/connections?"+q.Encode(), &p); err != nil {
 					return err
 				}
@@ -57,7 +57,7 @@ func observe(socket *string, asJSON *bool) *cobra.Command {
 
 // printPage prints one line for each record of p. It first reports on standard error how many records were lost since
 // the page earlier.
-func printPage(c *cobra.Command, p, earlier *seen.Page) error {
+func printPage(c *cobra.Command, p, earlier *flowrecord.Page) error {
 	if lost := p.LostSince(earlier); lost > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), "%d records were lost\n", lost)
 	}

@@ -12,7 +12,7 @@ import (
 
 	"k8s.io/klog/v2"
 
-	"towtank/internal/plugin/restart"
+	"towtank/internal/agent/restart"
 )
 
 // IfNeeded restarts the program if err, the error that stopped it, wraps restart.ErrNeeded. It then returns only if the

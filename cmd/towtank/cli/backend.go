@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"towtank/e2e/cleanup"
-	"towtank/internal/ground/spelling"
+	"towtank/internal/lib/spelling"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )

@@ -13,7 +13,7 @@ import (
 	"towtank/e2e/netns"
 	"towtank/e2e/ovsdummy"
 	"towtank/e2e/vswitchd"
-	"towtank/internal/real/guest"
+	"towtank/internal/e2e/guest"
 	"towtank/sim"
 )
 

@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/e2e/remote"
-	"towtank/internal/diagnose/bundle"
-	"towtank/internal/ground/plain"
-	"towtank/internal/ground/spelling"
+	"towtank/internal/app/diagnose/bundle"
+	"towtank/internal/lib/escape"
+	"towtank/internal/lib/spelling"
 )
 
 // clusterOptions holds the flags that select a real cluster.
@@ -99,12 +99,12 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	now := time.Now()
 	file = cmp.Or(file, now.UTC().Format("towtank-bundle-20060102-150405.tar.gz"))
 	if file == stdin || existsAsNonBundle(file) {
-		return invalidf("--output: found %s, allowed: a new file, or a bundle to replace", plain.Word(file))
+		return invalidf("--output: found %s, allowed: a new file, or a bundle to replace", escape.Word(file))
 	}
 	// Write to a temporary file and rename it, so that a partial bundle never has the final name.
 	f, err := os.CreateTemp(filepath.Dir(file), ".towtank-bundle-")
 	if err != nil {
-		return invalidf("--output %s: %w", plain.Word(file), err)
+		return invalidf("--output %s: %w", escape.Word(file), err)
 	}
 	defer os.Remove(f.Name()) //nolint:errcheck // it is gone if all went well
 	problems, err := t.writeBundle(ctx, s, f, nodes, now)
@@ -117,7 +117,7 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	for _, line := range problems {
 		fmt.Fprintln(t.err, line)
 	}
-	fmt.Fprintf(t.out, "wrote %s; towtank try %[1]s opens it\n", plain.Word(file))
+	fmt.Fprintf(t.out, "wrote %s; towtank try %[1]s opens it\n", escape.Word(file))
 	return nil
 }
 

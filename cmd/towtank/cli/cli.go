@@ -17,9 +17,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/ground/plain"
-	"towtank/internal/ground/spelling"
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/escape"
+	"towtank/internal/lib/spelling"
+	"towtank/internal/lib/version"
 	"towtank/scenarios"
 )
 
@@ -102,7 +102,7 @@ func Main(args []string, in io.Reader, out, errw io.Writer) int {
 		s = &exitError{exitInvalid, err} // cobra rejected a flag or an argument
 	}
 	if s.err != nil {
-		fmt.Fprintln(errw, plain.Text(s.err.Error()))
+		fmt.Fprintln(errw, escape.Text(s.err.Error()))
 	}
 	return s.code
 }

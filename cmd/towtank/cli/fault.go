@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/ground/plain"
+	"towtank/internal/lib/escape"
 )
 
 // faultPath is where towtank serve accepts steps, one in each line of the request's body.
@@ -64,6 +64,6 @@ func (t *terminal) fault(address, step string) error {
 	case response.StatusCode != http.StatusOK:
 		return invalidf("%s", strings.TrimSpace(string(text)))
 	}
-	fmt.Fprint(t.out, plain.Text(string(text)))
+	fmt.Fprint(t.out, escape.Text(string(text)))
 	return nil
 }

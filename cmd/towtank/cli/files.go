@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/diagnose/bundle"
-	"towtank/internal/ground/dedent"
-	"towtank/internal/ground/plain"
-	"towtank/internal/ground/reader"
-	"towtank/internal/try/inputs"
-	"towtank/internal/try/plan"
+	"towtank/internal/app/diagnose/bundle"
+	"towtank/internal/app/try/inputs"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/dedent"
+	"towtank/internal/lib/escape"
+	"towtank/internal/lib/manifest"
 	"towtank/scenarios/lang"
 )
 
@@ -88,7 +88,7 @@ func (t *terminal) read(path string) (name string, data []byte, err error) {
 	if again, ok := t.peekedFiles[path]; ok {
 		data = again
 	} else if path == stdin {
-		data, err = reader.All(t.in)
+		data, err = manifest.All(t.in)
 	} else {
 		data, err = inputs.ReadFile(path)
 	}
@@ -108,7 +108,7 @@ func nameOf(path string) string {
 	if path == stdin {
 		return stdinName
 	}
-	return plain.Line(filepath.ToSlash(path))
+	return escape.Line(filepath.ToSlash(path))
 }
 
 // parse reads and parses the scenario at path. All its errors have the exit status exitInvalid.
@@ -137,7 +137,7 @@ func (t *terminal) parse(path string) (*lang.File, error) {
 }
 
 // isManifest reports whether data starts like a Kubernetes manifest in YAML or JSON, and so is not a scenario.
-func isManifest(data []byte) bool { return manifestStart.Match(reader.Text(data)) }
+func isManifest(data []byte) bool { return manifestStart.Match(manifest.Text(data)) }
 
 var manifestStart = regexp.MustCompile(`\A(\s*(#.*)?\n|---.*\n|%.*\n)*\s*(\w+:(\s|$)|(--- +|\[\s*)?\{)`)
 

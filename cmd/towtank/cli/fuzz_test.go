@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/ground/slow"
+	"towtank/internal/lib/slow"
 )
 
 var hashText = regexp.MustCompile(`hash=[0-9a-f]{16}`)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/try/inputs"
+	"towtank/internal/app/try/inputs"
 	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/ground/plain"
-	"towtank/internal/try/plan"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/escape"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -62,7 +62,7 @@ func (t *terminal) inspect(o *inspectOptions, path, command string, show func(sc
 			return err
 		}
 		if p != nil && s.Detail == table.Empty && len(p.Omitted) > 0 {
-			fmt.Fprintln(t.err, plain.Text("Left out of the cluster: "+strings.Join(p.Omitted, "; ")))
+			fmt.Fprintln(t.err, escape.Text("Left out of the cluster: "+strings.Join(p.Omitted, "; ")))
 		}
 		return nil
 	})
@@ -75,7 +75,7 @@ func (t *terminal) scenarioFor(o *inspectOptions, path string, p *plan.Plan) (*l
 		return t.parse(path)
 	case o.line > 0:
 		return nil, invalidf("--line: found manifests, allowed: a scenario; towtank try --scenario %s makes one",
-			plain.Word(path))
+			escape.Word(path))
 	}
 	return p.File, nil
 }
@@ -207,5 +207,5 @@ func (l *lastStepObserver) printFailures(w io.Writer, path string, seed uint64) 
 	if seed != 1 {
 		with = fmt.Sprintf("--seed %d ", seed)
 	}
-	fmt.Fprintf(w, "towtank run %s%s says why\n", with, plain.Word(path))
+	fmt.Fprintf(w, "towtank run %s%s says why\n", with, escape.Word(path))
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/e2e/remote"
-	"towtank/internal/diagnose/observe"
-	"towtank/internal/ground/plain"
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
+	"towtank/internal/app/diagnose/observe"
+	"towtank/internal/lib/escape"
 )
 
 // observeOptions holds the flags of towtank observe.
@@ -94,12 +94,12 @@ permissions.`,
 
 // check validates the options. It also fills in o.filter from --verdict, --dropped and the Pod or Service in args.
 func (o *observeOptions) check(args []string) error {
-	all := []seen.Verdict{seen.Allowed, seen.Audited, seen.Dropped, seen.Rejected}
+	all := []flowrecord.Verdict{flowrecord.Allowed, flowrecord.Audited, flowrecord.Dropped, flowrecord.Rejected}
 	for _, v := range o.verdicts {
-		if !slices.Contains(all, seen.Verdict(v)) {
+		if !slices.Contains(all, flowrecord.Verdict(v)) {
 			return invalidf("--verdict: found %q, allowed: allowed, audited, dropped, rejected", v)
 		}
-		o.filter.Verdicts = append(o.filter.Verdicts, seen.Verdict(v))
+		o.filter.Verdicts = append(o.filter.Verdicts, flowrecord.Verdict(v))
 	}
 	if o.dropped {
 		o.filter.Verdicts = append(o.filter.Verdicts, all[1:]...)
@@ -108,7 +108,7 @@ func (o *observeOptions) check(args []string) error {
 		return invalidf("--for: found %s, allowed: a positive duration", o.duration)
 	}
 	if o.save == stdin {
-		return invalidf("--save: found %s, allowed: the name of a file", plain.Word(o.save))
+		return invalidf("--save: found %s, allowed: the name of a file", escape.Word(o.save))
 	}
 	if len(args) == 0 {
 		return nil
@@ -126,7 +126,7 @@ func (o *observeOptions) check(args []string) error {
 	}
 	if len(parts) == 2 {
 		if o.filter.Namespace != "" && o.filter.Namespace != parts[0] {
-			return invalidf("%s is not in the namespace of -n, %s", plain.Word(args[0]), plain.Word(o.filter.Namespace))
+			return invalidf("%s is not in the namespace of -n, %s", escape.Word(args[0]), escape.Word(o.filter.Namespace))
 		}
 		o.filter.Namespace = parts[0]
 	}

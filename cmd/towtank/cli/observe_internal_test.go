@@ -18,8 +18,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"towtank/internal/plugin/seen"
-	"towtank/internal/try/recording"
+	"towtank/internal/agent/flowrecord"
+	"towtank/internal/app/try/recording"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -47,8 +47,8 @@ func (w *observedWorld) Objects(context.Context) ([]byte, error) {
 	return json.Marshal(map[string]any{"items": items})
 }
 
-func (w *observedWorld) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
-	each func(*seen.Page)) error {
+func (w *observedWorld) Pages(ctx context.Context, node string, q flowrecord.Query, length time.Duration,
+	each func(*flowrecord.Page)) error {
 	if strings.Contains(w.down, node) {
 		return errors.New("no answer")
 	}
@@ -172,7 +172,7 @@ func TestObserve(t *testing.T) {
 	}
 
 	save := observeOptions{save: filepath.Join(t.TempDir(), "seen.json")}
-	saved := func() (file seen.File, edges []string) {
+	saved := func() (file flowrecord.File, edges []string) {
 		_, _, err := run(save)
 		data, _ := os.ReadFile(save.save)
 		if err = errors.Join(err, json.Unmarshal(data, &file)); err != nil {

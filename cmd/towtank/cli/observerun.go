@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/diagnose/observe"
-	"towtank/internal/ground/plain"
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
+	"towtank/internal/app/diagnose/observe"
+	"towtank/internal/lib/escape"
 	"towtank/web"
 )
 
@@ -44,7 +44,7 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 	if o.save != "" { // fail now, and not after an hour of watching
 		f, err := os.CreateTemp(filepath.Dir(o.save), ".towtank-seen-")
 		if err != nil {
-			return invalidf("--save %s: %w", plain.Word(o.save), errors.Unwrap(err))
+			return invalidf("--save %s: %w", escape.Word(o.save), errors.Unwrap(err))
 		}
 		_, _ = f.Close(), os.Remove(f.Name()) // it is empty
 	}
@@ -68,10 +68,10 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 	}
 	if o.watches() {
 		length := time.Since(began)
-		last := x.reader.Query(ctx, x.reader.Nodes(), seen.Query{Last: -1, Counts: true})
+		last := x.reader.Query(ctx, x.reader.Nodes(), flowrecord.Query{Last: -1, Counts: true})
 		answers = observe.During(answers, last, length)
 		if err := x.readObjects(ctx); err != nil {
-			fmt.Fprintln(t.err, "the objects of the cluster are outdated:", plain.Line(err.Error()))
+			fmt.Fprintln(t.err, "the objects of the cluster are outdated:", escape.Line(err.Error()))
 		}
 	}
 	return x.save(answers)
@@ -105,7 +105,7 @@ func (x *observation) readInitial(ctx context.Context) ([]observe.Answer, error)
 	o := x.o
 	nodes := x.reader.Nodes()
 	filter := o.filter.String()
-	q := seen.Query{Watch: o.watches(), Counts: o.view || o.save != "", Last: max(o.last, 0)}
+	q := flowrecord.Query{Watch: o.watches(), Counts: o.view || o.save != "", Last: max(o.last, 0)}
 	if o.last == 0 || !x.shouldPrint() {
 		q.Last = -1
 	} else if o.last > 0 && filter != "" {
@@ -116,7 +116,7 @@ func (x *observation) readInitial(ctx context.Context) ([]observe.Answer, error)
 		return nil, err
 	}
 	if !x.objects.Has(o.filter) {
-		fmt.Fprintf(x.err, "warning: nothing in the cluster matches %s now\n", plain.Line(filter))
+		fmt.Fprintf(x.err, "warning: nothing in the cluster matches %s now\n", escape.Line(filter))
 	}
 	if filter != "" {
 		x.reportIncomplete("", "it was filtered with "+filter)
@@ -154,7 +154,7 @@ func (x *observation) readInitial(ctx context.Context) ([]observe.Answer, error)
 			x.graph.Add(c, "")
 		}
 	}
-	wantsAllowed := len(o.filter.Verdicts) == 0 || slices.Contains(o.filter.Verdicts, seen.Allowed)
+	wantsAllowed := len(o.filter.Verdicts) == 0 || slices.Contains(o.filter.Verdicts, flowrecord.Allowed)
 	if idle > 0 && wantsAllowed && !o.watches() {
 		fmt.Fprintf(x.err, "%d of %d nodes record only denied connections now: use -f or --for to see allowed ones\n",
 			idle, len(answers))
@@ -179,7 +179,7 @@ func requireAnswer(answers []observe.Answer) error {
 // as complete. node is empty if the reason applies to all nodes. It does nothing without --json.
 func (x *observation) reportIncomplete(node, why string) {
 	if x.o.json {
-		line := seen.Loss{Time: time.Now().UTC(), Node: node, Partial: why}
+		line := flowrecord.Loss{Time: time.Now().UTC(), Node: node, Partial: why}
 		_ = json.NewEncoder(x.out).Encode(line) // Main reports write errors
 	}
 }
@@ -198,12 +198,12 @@ func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 	}
 	switch {
 	case a.Err != nil:
-		fmt.Fprintln(x.err, plain.Line(fmt.Sprintf("node %s is not read: %v", a.Node, a.Err)))
+		fmt.Fprintln(x.err, escape.Line(fmt.Sprintf("node %s is not read: %v", a.Node, a.Err)))
 		x.reportIncomplete(a.Node, "it was not read")
 		return
 	case a.Lost > 0 && x.o.json:
 		// Main reports write errors
-		_ = json.NewEncoder(x.out).Encode(seen.Loss{Time: a.Page.Now, Node: a.Node, Lost: a.Lost})
+		_ = json.NewEncoder(x.out).Encode(flowrecord.Loss{Time: a.Page.Now, Node: a.Node, Lost: a.Lost})
 	case a.Lost > 0:
 		fmt.Fprintf(x.err, "node %s has lost %d records\n", a.Node, a.Lost)
 	}
@@ -214,7 +214,7 @@ func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 
 // takeMatching removes from the merger the connections that arrived no later than until, and returns those that match
 // the filter. It names their unidentified ends from the API objects, which it refreshes if necessary.
-func (x *observation) takeMatching(ctx context.Context, until time.Time) []seen.Record {
+func (x *observation) takeMatching(ctx context.Context, until time.Time) []flowrecord.Record {
 	records := x.merger.Take(until)
 	for i := range records {
 		needsPods := x.objects.NeedsPods(&records[i])
@@ -225,15 +225,15 @@ func (x *observation) takeMatching(ctx context.Context, until time.Time) []seen.
 			x.objects.Complete(&records[i])
 		}
 	}
-	return slices.DeleteFunc(records, func(r seen.Record) bool { return !x.o.filter.Selects(&r.Edge) })
+	return slices.DeleteFunc(records, func(r flowrecord.Record) bool { return !x.o.filter.Selects(&r.Edge) })
 }
 
-func (x *observation) print(records []seen.Record) (err error) {
+func (x *observation) print(records []flowrecord.Record) (err error) {
 	for i := 0; i < len(records) && err == nil && x.shouldPrint(); i++ {
 		if x.o.json {
 			err = json.NewEncoder(x.out).Encode(&records[i])
 		} else {
-			_, err = fmt.Fprintln(x.out, plain.Line(records[i].Line()))
+			_, err = fmt.Fprintln(x.out, escape.Line(records[i].Line()))
 		}
 	}
 	return err
@@ -255,7 +255,7 @@ func (x *observation) watch(ctx context.Context) (err error) {
 		defer closePage()
 		fmt.Fprintf(x.err, "%s  (Press Ctrl-C to stop)\n", address)
 	} else if x.o.save != "" {
-		fmt.Fprintf(x.err, "recording; %s is written at the end, or when you press Ctrl-C\n", plain.Word(x.o.save))
+		fmt.Fprintf(x.err, "recording; %s is written at the end, or when you press Ctrl-C\n", escape.Word(x.o.save))
 	}
 	show := func(until time.Time) {
 		records := x.takeMatching(ctx, until)
@@ -316,7 +316,7 @@ func (x *observation) save(answers []observe.Answer) error {
 		lost += n.Lost
 	}
 	fmt.Fprintf(x.err, "wrote %s: %d connections of %d kinds, %d lost; %d of %d nodes recorded for at least %s\n",
-		plain.Word(x.o.save), connections, len(file.Connections), lost, read, len(file.Nodes),
+		escape.Word(x.o.save), connections, len(file.Connections), lost, read, len(file.Nodes),
 		shortest.Truncate(time.Second))
 	return nil
 }

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/plugin/seen"
-	"towtank/internal/serve/join"
-	"towtank/internal/try/inputs"
+	"towtank/internal/agent/flowrecord"
+	"towtank/internal/app/serve/join"
+	"towtank/internal/app/try/inputs"
 )
 
 // connectionsPath is the URL path at which towtank serve lists its nodes. With a node's name appended, it responds like
@@ -27,8 +27,8 @@ func serveConnections(mux *http.ServeMux, nodes *join.Nodes) {
 		_ = json.NewEncoder(w).Encode(nodes.Names()) // a client that went away needs no answer
 	})
 	mux.HandleFunc("GET "+connectionsPath+"{node}", func(w http.ResponseWriter, r *http.Request) {
-		q, err := seen.ParseQuery(r.URL.RawQuery)
-		var page seen.Page
+		q, err := flowrecord.ParseQuery(r.URL.RawQuery)
+		var page flowrecord.Page
 		if err == nil {
 			page, err = nodes.Connections(r.PathValue("node"), q)
 		}
@@ -98,12 +98,12 @@ func (s *servedCluster) Objects(ctx context.Context) ([]byte, error) {
 	return s.get(ctx, inputs.ServedPath, "")
 }
 
-func (s *servedCluster) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
-	each func(*seen.Page)) error {
+func (s *servedCluster) Pages(ctx context.Context, node string, q flowrecord.Query, length time.Duration,
+	each func(*flowrecord.Page)) error {
 	const pollInterval = 250 * time.Millisecond
 	// The route does not stream, so new records are polled.
 	for end := time.Now().Add(length); ; time.Sleep(pollInterval) {
-		p := &seen.Page{}
+		p := &flowrecord.Page{}
 		data, err := s.get(ctx, connectionsPath+node, q.Encode())
 		if err == nil {
 			err = json.Unmarshal(data, p)

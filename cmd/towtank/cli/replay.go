@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/invariant"
+	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"

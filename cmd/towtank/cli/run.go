@@ -18,7 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/try/inputs"
+	"towtank/internal/app/try/inputs"
 	"towtank/scenarios"
 	"towtank/scenarios/record"
 	"towtank/scenarios/report"

@@ -22,9 +22,9 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"towtank/e2e/remote"
-	"towtank/internal/ground/plain"
-	"towtank/internal/serve/controlplane"
-	"towtank/internal/serve/join"
+	"towtank/internal/app/serve/controlplane"
+	"towtank/internal/app/serve/join"
+	"towtank/internal/lib/escape"
 	"towtank/scenarios/lang"
 )
 
@@ -159,7 +159,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	}
 	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.besideRealNodes, OwnsControlPlane: own, LongRunning: true,
 		Volumes: o.volumes, LoadBalancers: o.balancers, Strict: o.strict,
-		Warn: func(text string) { fmt.Fprintln(t.err, plain.Text(text)) }}
+		Warn: func(text string) { fmt.Fprintln(t.err, escape.Text(text)) }}
 	for i := range o.nodes {
 		joining.Nodes = append(joining.Nodes, fmt.Sprint("n", i+1))
 	}
@@ -194,7 +194,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		return t.runWithEnv(ctx, command, "KUBECONFIG="+o.kubeconfig, "TOWTANK_URL="+address)
 	}
 	fmt.Fprintf(t.out, "export KUBECONFIG=%s\nexport TOWTANK_URL=%s\n# %d nodes are Ready%s. Press Ctrl-C to stop.\n",
-		plain.Word(o.kubeconfig), address, o.nodes, describeBuiltinComponents(nodes))
+		escape.Word(o.kubeconfig), address, o.nodes, describeBuiltinComponents(nodes))
 	<-ctx.Done()
 	return nil
 }

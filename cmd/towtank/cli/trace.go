@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/diagnose/bundle"
-	"towtank/internal/diagnose/tracing"
-	"towtank/internal/try/plan"
+	"towtank/internal/app/diagnose/bundle"
+	"towtank/internal/app/diagnose/tracing"
+	"towtank/internal/app/try/plan"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"

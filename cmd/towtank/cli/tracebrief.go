@@ -8,7 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"towtank/internal/try/lists"
+	"towtank/internal/app/try/lists"
 	"towtank/scenarios"
 	"towtank/scenarios/report"
 	"towtank/sim/packet"

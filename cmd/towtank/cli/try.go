@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"towtank/internal/try/checks"
-	"towtank/internal/try/expect"
-	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
+	"towtank/internal/app/try/checks"
+	"towtank/internal/app/try/expect"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/reach"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )

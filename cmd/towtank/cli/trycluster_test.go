@@ -19,8 +19,8 @@ import (
 	. "github.com/onsi/gomega"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/internal/ground/reader"
-	"towtank/internal/try/plan"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/manifest"
 )
 
 // denyAPI blocks all connections to the Pods of the Service api.
@@ -78,7 +78,7 @@ func (c *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	text, exists := c.lists[at]
-	objects := reader.Read([]byte(text)).Objects
+	objects := manifest.Read([]byte(text)).Objects
 	next, _ := strconv.Atoi(r.FormValue("continue"))
 	switch {
 	case c.status[at] != 0:

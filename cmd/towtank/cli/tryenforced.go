@@ -3,9 +3,9 @@ package cli
 import (
 	"fmt"
 
-	"towtank/internal/try/finding"
-	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/reach"
 )
 
 // noteMode adds a finding to now that explains how a comparison treats policies that are not enforced. The plan's own

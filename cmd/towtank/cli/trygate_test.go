@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/ground/slow"
+	"towtank/internal/lib/slow"
 )
 
 // edit is an input with a placeholder, and the placeholder's text before and after a change.

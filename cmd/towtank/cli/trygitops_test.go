@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/ground/slow"
+	"towtank/internal/lib/slow"
 )
 
 func TestTryGoesOnAfterAPartThatFails(t *testing.T) {

@@ -12,12 +12,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/e2e/remote"
-	"towtank/internal/diagnose/bundle"
-	"towtank/internal/ground/plain"
-	"towtank/internal/try/finding"
-	"towtank/internal/try/inputs"
-	_ "towtank/internal/try/kustomize" // the command must render without Go
-	"towtank/internal/try/plan"
+	"towtank/internal/app/diagnose/bundle"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/inputs"
+	_ "towtank/internal/app/try/kustomize" // the command must render without Go
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/escape"
 	"towtank/scenarios/lang"
 )
 
@@ -91,13 +91,13 @@ func (in *tryInput) resolveInputs(cmd *cobra.Command, args, against []string) (n
 		in.revision = earlier[i]
 		if len(earlier) > 1 || len(now) == 0 || slices.ContainsFunc(now, hasNoRevisions) {
 			return nil, nil, invalidf("--against %s: no such file or directory; a git revision must be the only "+
-				"--against, and the input must be files or directories of manifests", plain.Word(in.revision))
+				"--against, and the input must be files or directories of manifests", escape.Word(in.revision))
 		}
 		// Bundles and built-in files are the same on both sides.
 		same := func(arg string) bool { return bundle.Is(arg) || strings.HasPrefix(arg, inputs.Builtin) }
 		in.paths = slices.DeleteFunc(slices.Clone(now), same)
 		if len(in.paths) == 0 {
-			return nil, nil, invalidf("--against %s: no such file or directory", plain.Word(in.revision))
+			return nil, nil, invalidf("--against %s: no such file or directory", escape.Word(in.revision))
 		}
 		earlier = append(earlier, slices.DeleteFunc(slices.Clone(now), func(arg string) bool { return !same(arg) })...)
 	}
@@ -255,7 +255,7 @@ func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, err
 	}
 	for _, path := range absent {
 		text := fmt.Sprintf("%s has no manifests in %s, so all of them count as new and nothing can be lost; if they "+
-			"were moved, give --against a checkout of their old place", plain.Word(in.revision), plain.Word(path))
+			"were moved, give --against a checkout of their old place", escape.Word(in.revision), escape.Word(path))
 		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
 	}
 	in.warnOfNewValues(in.revision, found.NewValues)
@@ -271,7 +271,7 @@ func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, err
 func (in *tryInput) warnOfNewValues(earlier string, files []string) {
 	for _, path := range files {
 		text := fmt.Sprintf("%s has no file %s, so both versions are rendered with its present values",
-			plain.Word(earlier), plain.Word(path))
+			escape.Word(earlier), escape.Word(path))
 		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 
-	"towtank/internal/try/finding"
-	"towtank/internal/try/format"
-	"towtank/internal/try/inputs"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/format"
+	"towtank/internal/app/try/inputs"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/record"

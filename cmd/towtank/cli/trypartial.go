@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/ground/plain"
-	"towtank/internal/try/finding"
-	"towtank/internal/try/inputs"
-	"towtank/internal/try/plan"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/inputs"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/escape"
 	"towtank/scenarios/lang"
 )
 
@@ -47,7 +47,7 @@ func (in *tryInput) skipFailedPart(found *inputs.Set, f inputs.Failure) error {
 	}
 	why, _, _ := strings.Cut(f.Err.Error(), "\n")
 	found.Unread = append(found.Unread, finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(f.Name),
-		Text: plain.Line("not read completely: " + why)})
+		Text: escape.Line("not read completely: " + why)})
 	return nil
 }
 

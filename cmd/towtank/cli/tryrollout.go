@@ -4,10 +4,10 @@ import (
 	"errors"
 	"slices"
 
-	"towtank/internal/diagnose/bundle"
-	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
-	"towtank/internal/try/rollout"
+	"towtank/internal/app/diagnose/bundle"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/reach"
+	"towtank/internal/app/try/rollout"
 )
 
 // tryRollout implements try --rollout, which reports the Services that lose connections when workloads restart or nodes

@@ -10,7 +10,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/plugin/seen"
+	"towtank/internal/agent/flowrecord"
 )
 
 // The bundle comes from a cluster that only audits policies. They must still be tested, or every change would pass.
@@ -43,12 +43,14 @@ func TestSuggestAndTrySeenOnABundle(t *testing.T) {
 		outputOf(t, exitOK, append(gate, "--enforce")...)
 	}
 	outputOf(t, exitOK, append(gate, settings("enforce"))...)
-	pod := func(name string) seen.End { return seen.End{Namespace: "default", Kind: "Pod", Workload: name} }
-	file := seen.File{
-		Nodes: []seen.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 80}, {Name: "n3", Seconds: 70}},
-		Connections: []seen.Count{{Count: 2, Edge: seen.Edge{Client: pod("client"), Server: pod("web"), Protocol: "TCP",
-			Port: 8080, Service: "default/web", ServicePort: 80, Verdict: seen.Allowed}}}}
-	write("towtank-bundle/"+seen.BundleFile, file.Encode())
+	pod := func(name string) flowrecord.End {
+		return flowrecord.End{Namespace: "default", Kind: "Pod", Workload: name}
+	}
+	file := flowrecord.File{
+		Nodes: []flowrecord.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 80}, {Name: "n3", Seconds: 70}},
+		Connections: []flowrecord.Count{{Count: 2, Edge: flowrecord.Edge{Client: pod("client"), Server: pod("web"), Protocol: "TCP",
+			Port: 8080, Service: "default/web", ServicePort: 80, Verdict: flowrecord.Allowed}}}}
+	write("towtank-bundle/"+flowrecord.BundleFile, file.Encode())
 
 	var out, report bytes.Buffer
 	code := Main([]string{"suggest", unpacked, "--seen", unpacked}, strings.NewReader(""), &out, &report)

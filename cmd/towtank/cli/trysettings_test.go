@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/ground/slow"
+	"towtank/internal/lib/slow"
 )
 
 func agentSettings(name, namespace, text string) string {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 // newVersion returns the command towtank version.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/try/plan"
-	"towtank/internal/try/reach"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/reach"
 	"towtank/scenarios/gallery"
 	"towtank/web"
 )

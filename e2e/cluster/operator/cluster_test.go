@@ -14,7 +14,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 const kubeconfig = "/var/lib/towtank-cluster/admin.kubeconfig"

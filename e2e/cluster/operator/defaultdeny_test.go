@@ -16,7 +16,7 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/remote"
-	"towtank/internal/ground/version"
+	"towtank/internal/lib/version"
 )
 
 // An application runs without policies, and the commands of docs/plugin/default-deny.md make its namespace

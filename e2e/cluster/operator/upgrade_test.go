@@ -15,8 +15,8 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/remote"
-	"towtank/internal/ground/version"
-	"towtank/internal/real/link"
+	"towtank/internal/e2e/link"
+	"towtank/internal/lib/version"
 )
 
 // Helm upgrades the last release, turns on the recommended defaults, rolls back and upgrades again. Meanwhile a Pod

@@ -52,9 +52,9 @@ type State struct {
 	tcp     tcp
 }
 
-// CanStartConnection reports whether p, a packet without a conntrack entry, can start a connection. Otherwise it is invalid. loose
-// is the sysctl nf_conntrack_tcp_loose, which lets an ACK, but not a FIN or an RST, pick up a TCP connection in
-// mid-stream.
+// CanStartConnection reports whether p, a packet without a conntrack entry, can start a connection. Otherwise it is
+// invalid. loose is the sysctl nf_conntrack_tcp_loose, which lets an ACK, but not a FIN or an RST, pick up a TCP
+// connection in mid-stream.
 func CanStartConnection(p *packet.Packet, loose bool) bool {
 	switch p.Proto {
 	case packet.ProtoTCP:
@@ -70,8 +70,8 @@ func CanStartConnection(p *packet.Packet, loose bool) bool {
 	return true
 }
 
-// CanBeRelated reports whether the ICMP error p can be related to a connection: it must quote a packet, and be addressed to
-// that packet's sender.
+// CanBeRelated reports whether the ICMP error p can be related to a connection: it must quote a packet, and be
+// addressed to that packet's sender.
 func CanBeRelated(p *packet.Packet) bool { return p.Inner != nil && p.Inner.Src == p.Dst }
 
 // Update advances the state for p, which may be the connection's first packet. reply is set if p travels in the reply
@@ -105,8 +105,8 @@ func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdi
 // TCP returns the name of the TCP state as conntrack -L prints it.
 func (s *State) TCP() string { return states[s.tcp.state].name }
 
-// RestoredState returns the state for an entry that is inserted by a program rather than by a packet. A TCP entry always
-// counts as replied, and is ESTABLISHED, or CLOSE_WAIT if closing is set.
+// RestoredState returns the state for an entry that is inserted by a program rather than by a packet. A TCP entry
+// always counts as replied, and is ESTABLISHED, or CLOSE_WAIT if closing is set.
 func RestoredState(proto uint8, replied, closing bool) State {
 	s := State{Replied: replied || proto == packet.ProtoTCP, tcp: tcp{state: established}}
 	if closing {

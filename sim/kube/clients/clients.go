@@ -9,7 +9,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	crdfake "towtank/agent/apis/crd/v1beta1/clientset/fake"
-	"towtank/internal/reactors"
+	"towtank/internal/sim/reactors"
 	"towtank/sim/kube"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/onsi/ginkgo/v2"
 	"github.com/onsi/gomega"
 
-	"towtank/internal/ground/mutant"
+	"towtank/internal/lib/mutant"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/spec"

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"towtank/internal/backend"
+	"towtank/internal/scenarios/backend"
 	"towtank/scenarios/lang"
 )
 

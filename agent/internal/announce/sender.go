@@ -1,0 +1,114 @@
+package announce
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/tables"
+	"towtank/datapath"
+)
+
+// Sender sends the notices in the Store according to their schedules. Notices that are due at the same time share one
+// timer.
+type Sender struct {
+	env  *tables.Env
+	last map[datapath.Key]*Notice // Timers compare the pointers to detect that their notice was replaced.
+}
+
+// NewSender returns a sender that has sent nothing.
+func NewSender(env *tables.Env) *Sender { return &Sender{env: env, last: map[datapath.Key]*Notice{}} }
+
+// Put applies operations that add, replace or delete notices, and schedules the sending of the new notices. The
+// operations count as complete when Put returns.
+func (s *Sender) Put(ops []datapath.Op) {
+	planned := map[time.Duration][]datapath.Key{}
+	regular := map[time.Duration][]*Notice{}
+	for _, op := range ops {
+		var last Notice
+		if at := s.last[op.Key()]; at != nil {
+			last = *at
+		}
+		delete(s.last, op.Key())
+		if op.Delete() {
+			continue
+		}
+		n := op.New.(Notice)
+		s.last[op.Key()] = &n
+		for _, after := range n.Plan(last) {
+			planned[after] = append(planned[after], op.Key())
+		}
+		if every := n.Every(); every > 0 {
+			regular[every] = append(regular[every], &n)
+		}
+	}
+	for _, after := range slices.Sorted(maps.Keys(planned)) {
+		if after == 0 {
+			s.send(planned[after])
+		} else {
+			s.env.Clock.AfterFunc(after, boundary.Work, func() { s.send(planned[after]) })
+		}
+	}
+	for _, every := range slices.Sorted(maps.Keys(regular)) {
+		s.repeat(every, regular[every])
+	}
+}
+
+func (s *Sender) repeat(every time.Duration, list []*Notice) {
+	s.env.Clock.AfterFunc(every, boundary.Background, func() {
+		list = slices.DeleteFunc(list, func(n *Notice) bool { return s.last[(*n).Key()] != n })
+		var keys []datapath.Key
+		for _, n := range list {
+			keys = append(keys, (*n).Key())
+		}
+		s.send(keys)
+		if len(list) > 0 {
+			s.repeat(every, list)
+		}
+	})
+}
+
+// send sends the notices that the Store currently wants for keys.
+func (s *Sender) send(keys []datapath.Key) {
+	var announcements []datapath.Announcement
+	for _, k := range keys {
+		switch n := s.env.Store.Wanted(k).(type) {
+		case Announcement:
+			announcements = append(announcements, n.Announcement)
+		case TunnelNeighbour:
+			s.resolve(n, resolveTries)
+		}
+	}
+	if len(announcements) == 0 {
+		return
+	}
+	s.env.Decide("egress/announce")
+	s.env.Host.Announce(announcements, func(err error) {
+		if err != nil {
+			s.env.Log.Error(err, "A gratuitous ARP was not sent: it is repeated", "addresses", announcements)
+		}
+	})
+}
+
+// These control the retries for a neighbour that does not reply. Together the retries last longer than the kernel's
+// three ARP requests, one per second, so an address that came up in the meantime gets a new request.
+const (
+	resolveTries = 9
+	resolveRetry = 500 * time.Millisecond
+)
+
+func (s *Sender) resolve(n TunnelNeighbour, tries int) {
+	current := s.last[n.Key()]
+	s.env.Switch.ResolveTunnel([]netip.Addr{n.IP}, func(err error) {
+		if err == nil || tries == 1 {
+			return
+		}
+		s.env.Clock.AfterFunc(resolveRetry, boundary.Work, func() {
+			if current != nil && s.last[n.Key()] == current {
+				s.resolve(n, tries-1)
+			}
+		})
+	})
+}

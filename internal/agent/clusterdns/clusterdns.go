@@ -1,0 +1,13 @@
+// Package clusterdns recognises a cluster's DNS Service when it is not named kube-dns.
+package clusterdns
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// IsDefaultResolver reports whether svc is trusted as the default resolver in a cluster without the Service kube-dns.
+// It must be in kube-system, and be named coredns or have the label k8s-app=kube-dns.
+func IsDefaultResolver(svc *corev1.Service) bool {
+	return svc.Namespace == metav1.NamespaceSystem && (svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns")
+}

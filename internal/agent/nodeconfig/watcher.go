@@ -1,0 +1,142 @@
+package nodeconfig
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/internal/agent/restart"
+)
+
+// uplinkDebounce is how long a change of the uplink must last before the agent restarts for it. A network manager that
+// renews a lease may briefly remove the address or reset the MTU.
+const uplinkDebounce = 10 * time.Second
+
+// Watcher restarts the agent when the result of Learn becomes outdated, because Pods, routes, rules and the membership
+// all depend on it.
+//
+// It watches the links as well as the Node, because the agent's connection to the API server does not survive the loss
+// of its source address.
+type Watcher struct {
+	Config *config.Config
+	// Version is the resource version of the Node that Learn has read. The first list of a watch may be older.
+	Version uint64
+	Find    Find
+	Clock   boundary.Clock
+	// Restart is called with an error that wraps restart.ErrNeeded.
+	Restart func(error)
+
+	waiting bool // the uplinkDebounce timer is running
+}
+
+// Handle checks ev for a change of the node's configuration, and must be called before the agent handles ev. It returns
+// false if it has called Restart. A change of the uplink calls Restart only later, after uplinkDebounce.
+func (w *Watcher) Handle(ev any) bool {
+	switch e := ev.(type) {
+	case boundary.ObjectEvent:
+		node, _ := e.Object.(*corev1.Node)
+		if node == nil || node.Name != w.Config.NodeName || boundary.VersionOf(node) < w.Version {
+			return true
+		}
+		return w.restartIfChanged(w.nodeChange(node))
+	case datapath.LinkEvent:
+		if e.Name == w.Config.Uplink {
+			w.checkUplink()
+		}
+	case datapath.AddressEvent:
+		if own, _ := w.Config.Transport(e.Addr.Is6()); e.Addr == own {
+			w.checkUplink()
+		}
+	}
+	return true
+}
+
+// restartIfChanged calls Restart with the description change, unless that is empty. It returns true if there is no
+// change.
+func (w *Watcher) restartIfChanged(change string) bool {
+	if change != "" {
+		w.Restart(fmt.Errorf("node %s: %s: %w", w.Config.NodeName, change, restart.ErrNeeded))
+	}
+	return change == ""
+}
+
+// checkUplink restarts the agent if the uplink differs from the configuration now, and still does after uplinkDebounce.
+func (w *Watcher) checkUplink() {
+	if w.waiting {
+		return
+	}
+	if change, err := w.uplinkChange(); change == "" && err == nil {
+		return
+	}
+	w.waiting = true
+	w.Clock.AfterFunc(uplinkDebounce, boundary.Work, func() {
+		w.waiting = false
+		if change, err := w.uplinkChange(); err != nil {
+			w.checkUplink()
+		} else {
+			w.restartIfChanged(change)
+		}
+	})
+}
+
+// uplinkChange describes how the links differ from the configuration, or returns "" if they match. Losing one of two
+// transport addresses does not count: this agent still serves the other family, whereas a restarted one would wait for
+// both.
+func (w *Watcher) uplinkChange() (string, error) {
+	c := w.Config
+	change := "no link has its address any more"
+	for _, own := range []netip.Prefix{c.TransportV4, c.TransportV6} {
+		if !own.IsValid() {
+			continue
+		}
+		switch places, err := w.Find(own.Addr()); {
+		case err != nil:
+			return "", err
+		case len(places) == 0:
+		case slices.Contains(places, Place{own, c.Uplink, c.UplinkMTU}):
+			change = ""
+		default:
+			now := places[0]
+			return fmt.Sprintf("it has %s on %s with MTU %d now, and had %s on %s with MTU %d",
+				now.Subnet, now.Link, now.MTU, own, c.Uplink, c.UplinkMTU), nil
+		}
+	}
+	return change, nil
+}
+
+// nodeChange describes how the Pod CIDRs and InternalIPs of node differ from the configuration, or returns "" if they
+// match. Missing values do not count, because a Node that has just registered may lack them.
+func (w *Watcher) nodeChange(node *corev1.Node) string {
+	c := w.Config
+	var was []netip.Prefix
+	for _, p := range c.PodCIDRs {
+		was = append(was, p.Masked())
+	}
+	if now := tables.NodePodCIDRs(node); len(now) > 0 && !slices.Equal(now, was) {
+		return fmt.Sprintf("spec.podCIDRs are %v now, and were %v", now, was)
+	}
+	ips := InternalIPs(node)
+	for _, v6 := range []bool{false, true} {
+		if ip, has := c.Transport(v6); has && hasFamily(ips, v6) && !slices.Contains(ips, ip) {
+			return fmt.Sprintf("its InternalIPs are %v now, and not %s any more", ips, ip)
+		}
+	}
+	// A cloud's controller may add the address of the second family after the agent has started.
+	for _, ip := range ips {
+		_, has := c.Transport(ip.Is6())
+		if _, needed := c.Gateway(ip.Is6()); has || !needed {
+			continue
+		}
+		if places, _ := w.Find(ip); len(places) > 0 && places[0].Link == c.Uplink {
+			return fmt.Sprintf("it has the InternalIP %s now, for its Pod CIDRs %v", ip, c.PodCIDRs)
+		}
+	}
+	return ""
+}

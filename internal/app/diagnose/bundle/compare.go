@@ -1,0 +1,236 @@
+package bundle
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/pipeline"
+	"towtank/agent/tables"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/datapath/ovsdb"
+	"towtank/internal/agent/snapshot"
+	"towtank/internal/agent/unit"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/version"
+	"towtank/sim/dryrun"
+)
+
+// apiObjects holds the API objects of a cluster, decoded into the types that the agent uses.
+type apiObjects struct {
+	tables.Tables
+	slices          map[string]*discoveryv1.EndpointSlice
+	clusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
+}
+
+func (a *apiObjects) add(kind string, data []byte) error {
+	switch kind {
+	case boundary.KindService:
+		return decodeInto(&a.Services, data)
+	case boundary.KindEndpointSlice:
+		return decodeInto(&a.slices, data)
+	case boundary.KindNode:
+		return decodeInto(&a.Nodes, data)
+	case boundary.KindPod:
+		return decodeInto(&a.Pods, data)
+	case boundary.KindNamespace:
+		return decodeInto(&a.Namespaces, data)
+	case boundary.KindEgress:
+		return decodeInto(&a.Egresses, data)
+	case boundary.KindEgressGroup:
+		return decodeInto(&a.EgressGroups, data)
+	case boundary.KindExternalIPPool:
+		return decodeInto(&a.Pools, data)
+	case boundary.KindIPPool:
+		return decodeInto(&a.IPPools, data)
+	case boundary.KindNetworkPolicy:
+		return decodeInto(&a.NetworkPolicies, data)
+	case boundary.KindClusterNetworkPolicy:
+		return decodeInto(&a.clusterPolicies, data)
+	}
+	return nil
+}
+
+// decodeInto decodes the JSON of an object, and stores it in the map under "namespace/name", or "name" if it is
+// cluster-scoped.
+func decodeInto[T any, P interface {
+	*T
+	metav1.Object
+}](into *map[string]P, data []byte) error {
+	o := P(new(T))
+	if *into == nil {
+		*into = map[string]P{}
+	}
+	err := json.Unmarshal(data, o)
+	(*into)[strings.TrimPrefix(o.GetNamespace()+"/"+o.GetName(), "/")] = o
+	return err
+}
+
+// parsedNode is the snapshot of a node, with its datapath objects parsed and classified.
+type parsedNode struct {
+	snapshot.Node
+	onSwitch, onHost []datapath.Object // the objects that an agent treats as its own
+	foreign          []*openflow.Flow
+	sandboxes        []*ovsdb.Port
+}
+
+// External IDs on the OVS port of a sandbox that identify its container, interface and Pod. Agents of all releases
+// write them.
+const (
+	idContainer = "towtank-container-id"
+	idIfname    = "towtank-ifname"
+	idNamespace = "towtank-namespace"
+	idPod       = "towtank-pod"
+)
+
+func podOf(p *ovsdb.Port) string { return p.ExternalID(idNamespace) + "/" + p.ExternalID(idPod) }
+
+func parseNode(data []byte) (*parsedNode, error) {
+	n := &parsedNode{}
+	if err := json.Unmarshal(data, &n.Node); err != nil {
+		return nil, err
+	}
+	for _, text := range n.Objects {
+		o, err := text.Parse()
+		if err != nil {
+			n.Unreadable = append(n.Unreadable, fmt.Sprintf("%s %s", text.Kind, text.Text))
+			continue
+		}
+		flow, _ := o.(*openflow.Flow)
+		switch port, _ := o.(*ovsdb.Port); {
+		case datapath.OnHost(o.Kind()):
+			n.onHost = append(n.onHost, o)
+		case port != nil && !port.Ours(), flow != nil && isLearnedFlow(flow):
+		case flow != nil && !openflow.OurCookie(flow.Cookie()):
+			n.foreign = append(n.foreign, flow)
+		case port != nil && port.ExternalID(idContainer) != "":
+			n.sandboxes = append(n.sandboxes, port)
+			fallthrough
+		default:
+			n.onSwitch = append(n.onSwitch, o)
+		}
+	}
+	return n, n.Config.Validate()
+}
+
+// isLearnedFlow reports whether f is a session affinity flow that the switch has learned from traffic.
+func isLearnedFlow(f *openflow.Flow) bool {
+	return f.Table() == pipeline.TableAffinity && f.IdleTimeout()|f.HardTimeout() != 0
+}
+
+// Compare returns the differences between a node's snapshot and the state that its agent should install for the given
+// API objects. It redacts the objects in place first, so the result is the same as for a bundle.
+func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Difference, error) {
+	cluster := &apiObjects{}
+	for _, o := range objects {
+		if err := cluster.add(o.GetKind(), redactedJSON(o)); err != nil {
+			return nil, err
+		}
+	}
+	n, err := parseNode(snapshot)
+	if err != nil {
+		return nil, err
+	}
+	return n.compare(cluster)
+}
+
+// compare returns the differences between the node and a dry run of an agent that restarts on it with the API objects
+// in a. A restarted agent reads port numbers, addresses and marks from the node, so these values do not cause
+// differences.
+func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
+	name := n.Config.NodeName
+	cfg := n.Config
+	t := a.Tables
+	t.Cfg = &cfg
+	setMembers(&t, n.members())
+	t.Slices = map[string]map[string]*discoveryv1.EndpointSlice{"": a.slices}
+	t.Pods = maps.Clone(a.Pods)
+	maps.DeleteFunc(t.Pods, func(_ string, p *corev1.Pod) bool { return p.Spec.NodeName != name })
+	ops, err := dryrun.Restart(dryrun.Node{
+		Config: &cfg, Features: n.Features, Now: func() time.Time { return time.Time{} }, Switch: n.onSwitch,
+		Host: n.onHost, Facts: n.Facts, Tables: &t, ClusterPolicies: a.clusterPolicies, Peers: a.Pods,
+	})
+	if err != nil {
+		return nil, err
+	}
+	// The dry run may write an object several times. Only the last write counts.
+	last := map[datapath.Key]datapath.Op{}
+	for _, op := range ops {
+		last[op.Key()] = op
+	}
+	actual := map[datapath.Key]datapath.Object{}
+	for _, o := range slices.Concat(n.onSwitch, n.onHost) {
+		actual[o.Key()] = o
+	}
+	for _, f := range n.foreign {
+		if _, replaces := last[f.Key()]; !replaces {
+			last[f.Key()] = datapath.Op{Old: f}
+		}
+		actual[f.Key()] = f
+	}
+	var out []plan.Difference
+	for key, op := range last {
+		if !datapath.IsEffect(key.Kind) && !datapath.Equal(actual[key], op.New) {
+			out = append(out, plan.Difference{Node: name, Actual: actual[key], Desired: op.New, OwnerID: n.owner(op.Units),
+				Release: n.otherRelease()})
+		}
+	}
+	slices.SortFunc(out, func(x, y plan.Difference) int { // groups before the flows that refer to them
+		a := x.Object().Key()
+		b := y.Object().Key()
+		return cmp.Or(datapath.Rank(a.Kind)-datapath.Rank(b.Kind), a.Compare(b))
+	})
+	return out, nil
+}
+
+// otherRelease returns the release of the node's agent, or "" if it is the same as this program's release.
+func (n *parsedNode) otherRelease() string {
+	if release, _, _ := strings.Cut(n.Version, "+"); release != version.Release {
+		return cmp.Or(release, "unknown")
+	}
+	return ""
+}
+
+// owner returns the Kubernetes object that the first of units belongs to, such as "Service default/web". It returns ""
+// if units is empty or starts with the host unit.
+func (n *parsedNode) owner(units []string) string {
+	if len(units) == 0 {
+		return ""
+	}
+	switch kind, key := unit.Split(units[0]); kind {
+	case unit.Host.Kind:
+		return ""
+	case unit.Sandbox.Kind:
+		for _, p := range n.sandboxes {
+			if strings.HasPrefix(key, p.ExternalID(idContainer)+"/") {
+				return "Pod " + podOf(p)
+			}
+		}
+	case unit.ServicePort.Kind:
+		service, _, _ := strings.Cut(key, ":")
+		return "Service " + service
+	case unit.EgressIP.Kind:
+		return "Egress IP " + key
+	case unit.PolicyRule.Kind:
+		return strings.Replace(key[:max(0, strings.LastIndexByte(key, '/'))], "/", " ", 1)
+	default:
+		if kind.Owner != "" {
+			return kind.Owner + " " + key
+		} else if kind.Guard {
+			return "the policies"
+		}
+	}
+	return units[0]
+}

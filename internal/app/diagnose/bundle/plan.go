@@ -1,0 +1,177 @@
+package bundle
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/reach"
+	"towtank/internal/lib/escape"
+	"towtank/internal/lib/manifest"
+	"towtank/internal/lib/version"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kubelet"
+)
+
+// Plan returns the plan for simulating the bundle's cluster, with the manifests in more applied on top. The simulated
+// Pods get the container IDs and OVS port numbers of the real Pods, so a flow from a real switch has the same meaning
+// in the simulated switch.
+func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, error) {
+	objects, cluster, err := b.parse()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %s: %w", b.Name, objectsFile, err)
+	}
+	real := plan.Real{Warnings: slices.Sorted(slices.Values(b.problems)), AllPolicies: true, Mode: b.Mode}
+	doubt := func(format string, a ...any) {
+		real.Warnings = append(real.Warnings, escape.Line(fmt.Sprintf(format, a...)))
+	}
+	settings := b.configFromConfigMap()
+	annotationsByObject := map[string]map[string]string{} // by kind and key, as returned by idOf
+	versions := map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(b.snapshotByNode)) {
+		n, err := parseNode(b.snapshotByNode[name])
+		var found []plan.Difference
+		if err == nil {
+			found, err = n.compare(cluster)
+		}
+		if err != nil {
+			doubt("Node %s was not compared: %s: %v", name, nodeFile(name, snapshotFile), err)
+			continue
+		}
+		if real.Compared == nil {
+			settings = &n.Config
+			real.Datapath = lang.Userspace
+			if n.Features.Datapath == "system" {
+				real.Datapath = lang.Kernel
+			}
+		}
+		real.Compared = append(real.Compared, name)
+		real.Differences = append(real.Differences, found...)
+		if n.Config.NetworkPolicy != config.PolicyEnforce {
+			real.NotEnforcing = append(real.NotEnforcing, name)
+		}
+		for _, text := range n.Unreadable {
+			doubt("%s has what is neither understood nor simulated: %s", name, text)
+		}
+		if release := n.otherRelease(); release != "" {
+			versions[release] = append(versions[release], name)
+		}
+		for _, o := range n.onSwitch {
+			if r, ok := pipeline.RememberedIn(o); ok {
+				real.Answers = append(real.Answers, plan.DNSAnswer{Client: r.Client, Server: r.Server, Name: r.Name})
+			}
+		}
+		n.addIdentityAnnotations(annotationsByObject)
+		isIPVS := func(l datapath.LinkEvent) bool { return l.Name == "kube-ipvs0" }
+		real.IPVS = real.IPVS || slices.ContainsFunc(n.Links, isIPVS)
+	}
+	for _, release := range slices.Sorted(maps.Keys(versions)) {
+		doubt("%s runs release %s, and is compared with what %s writes", strings.Join(versions[release], ", "), release,
+			version.Release)
+	}
+	real.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(cluster.Nodes)),
+		func(n string) bool { return slices.Contains(real.Compared, n) })
+	var assumed []string
+	if b.Mode.Simulate == plan.EnforceAlways {
+		real.Differences = nil
+	}
+	if len(real.NotEnforcing) == len(real.Compared) {
+		real.NotEnforcing = nil
+	} else { // some nodes enforce policies, as during a rollout of the setting
+		settings.NetworkPolicy = config.PolicyEnforce
+	}
+	if settings == nil {
+		doubt("the agents' settings were not read: they are taken to be those of the manifests")
+		real.KubeProxy = true
+	} else {
+		real.Settings, assumed = scenarioSettings(settings)
+		real.KubeProxy = !settings.ProxyAll
+		real.SkipServices = settings.SkipServices
+		real.Warnings = append(real.Warnings, hiddenNodeWarnings(cluster, settings)...)
+	}
+	stale := cluster.staleSlices()
+	real.Warnings = append(real.Warnings, slices.Sorted(maps.Values(stale))...)
+	file := lang.Manifest{Name: b.Name, Data: simulationManifest(objects, annotationsByObject, stale)}
+	p, err := plan.NewForReal(real, namespace, append([]lang.Manifest{file}, more...)...)
+	if err != nil {
+		return nil, err
+	}
+	p.Assumptions = append(assumed, p.Assumptions...)
+	return p, reach.SimulateRealDifferences(p)
+}
+
+func (b *Bundle) parse() (objects []unstructured.Unstructured, cluster *apiObjects, err error) {
+	if len(b.objects) > manifest.MaxBytes {
+		return nil, nil, manifest.ErrTooLarge
+	}
+	var list struct{ Items []json.RawMessage }
+	if err := json.Unmarshal(b.objects, &list); err != nil {
+		return nil, nil, err
+	}
+	objects = make([]unstructured.Unstructured, len(list.Items))
+	cluster = &apiObjects{}
+	for i, data := range list.Items {
+		o := &objects[i]
+		if err := json.Unmarshal(data, &o.Object); err != nil {
+			return nil, nil, fmt.Errorf("items[%d]: %w", i, err)
+		}
+		if err := cluster.add(o.GetKind(), data); err != nil {
+			return nil, nil, fmt.Errorf("%s: %w", idOf(o), err)
+		}
+	}
+	return objects, cluster, nil
+}
+
+func idOf(o *unstructured.Unstructured) string {
+	return o.GetKind() + " " + strings.TrimPrefix(o.GetNamespace()+"/"+o.GetName(), "/")
+}
+
+// addIdentityAnnotations adds to annotationsByObject the Pod and Node annotations that give the simulated node the
+// container IDs and OVS port numbers of the real node n.
+func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[string]string) {
+	var numbers []string
+	for _, p := range n.sandboxes {
+		if p.ExternalID(idIfname) == boundary.FirstInterface {
+			containerID := p.ExternalID(idContainer)
+			annotationsByObject["Pod "+podOf(p)] = map[string]string{kubelet.ContainerAnnotation: containerID}
+		}
+	}
+	for _, p := range n.Ports {
+		numbers = append(numbers, fmt.Sprintf("%s=%d", p.Name, p.OFPort))
+	}
+	annotationsByObject["Node "+n.Config.NodeName] = map[string]string{sim.PortsAnnotation: strings.Join(numbers, ",")}
+}
+
+// simulationManifest returns objects as a JSON List for the simulator. It adds the annotations in annotationsByObject,
+// omits EgressGroups, and removes the selector of each Service in stale, so that the Service keeps its real
+// EndpointSlices.
+func simulationManifest(objects []unstructured.Unstructured, annotationsByObject map[string]map[string]string,
+	stale map[string]string) []byte {
+	var items [][]byte
+	for i := range objects {
+		o := &objects[i]
+		if o.GetKind() == boundary.KindEgressGroup { // the simulated controller recreates them
+			continue
+		}
+		if key, isService := strings.CutPrefix(idOf(o), "Service "); isService && stale[key] != "" {
+			unstructured.RemoveNestedField(o.Object, "spec", "selector")
+		}
+		if more := annotationsByObject[idOf(o)]; more != nil {
+			maps.Copy(more, o.GetAnnotations())
+			o.SetAnnotations(more)
+		}
+		data, _ := json.Marshal(o.Object) // it came from JSON
+		items = append(items, data)
+	}
+	return asList(items)
+}

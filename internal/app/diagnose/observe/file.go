@@ -1,0 +1,85 @@
+package observe
+
+import (
+	"slices"
+	"time"
+
+	"towtank/agent/tables"
+	"towtank/internal/agent/flowrecord"
+	"towtank/internal/lib/escape"
+)
+
+// File merges the connection counts that the nodes returned into a seen.File, keeping the connections that f selects.
+// The file lists every node of the cluster, and gives the reason for each node that was not read.
+func File(o *Objects, answers []Answer, f *Filter) flowrecord.File {
+	file := flowrecord.File{Filter: f.String(), APIServer: o.apiServer}
+	for _, n := range o.nodes {
+		file.Nodes = append(file.Nodes, flowrecord.Node{Name: n.Name, Unread: "it has no agent, or was not asked",
+			Addresses: tables.NodeAddresses(n), PodCIDRs: tables.NodePodCIDRs(n)})
+	}
+	var counts []flowrecord.Count
+	for _, a := range answers {
+		i := slices.IndexFunc(file.Nodes, func(n flowrecord.Node) bool { return n.Name == a.Node })
+		if i < 0 {
+			i = len(file.Nodes)
+			file.Nodes = append(file.Nodes, flowrecord.Node{Name: a.Node})
+		}
+		n := &file.Nodes[i]
+		p := a.Page
+		if a.Err != nil {
+			n.Unread = escape.Line(a.Err.Error())
+			continue
+		}
+		n.Unread = ""
+		n.Seconds = p.Seconds
+		n.Lost = p.Lost + p.Forgotten
+		if !p.Since.IsZero() {
+			n.Since = p.Since
+			n.Until = p.Now
+		}
+		counts = append(counts, p.Counts...)
+	}
+	unwanted := func(c flowrecord.Count) bool { return !f.Selects(&c.Edge) }
+	file.Connections = slices.DeleteFunc(flowrecord.Join(counts, o.Name), unwanted)
+	file.Workloads = o.workloads(file.Connections)
+	return file
+}
+
+// During returns last, the nodes' results at the end of a watch, minus the counters in first, their results at its
+// start. length is the duration of the watch. If an agent restarted or paused during the watch, its result has a
+// recording time shorter than length.
+func During(first, last []Answer, length time.Duration) []Answer {
+	last = slices.Clone(last)
+	for i, a := range last {
+		if a.Err != nil {
+			continue
+		}
+		p := *a.Page
+		p.Since = p.Now.Add(-length)
+		last[i].Page = &p
+		j := slices.IndexFunc(first, func(f Answer) bool {
+			return f.Node == a.Node && f.Err == nil && f.Page.Started.Equal(p.Started)
+		})
+		if j < 0 {
+			continue
+		}
+		before := first[j].Page
+		counted := map[flowrecord.Edge]uint64{}
+		p.Seconds -= before.Seconds
+		p.Lost -= before.Lost
+		p.Forgotten -= before.Forgotten
+		for _, c := range before.Counts {
+			counted[c.Edge] = c.Count
+		}
+		p.Counts = nil
+		for _, c := range a.Page.Counts {
+			if p.Forgotten == 0 { // otherwise the count may have restarted from zero
+				c.Count -= counted[c.Edge]
+			}
+			if c.Count > 0 {
+				p.Counts = append(p.Counts, c)
+			}
+		}
+	}
+	return last
+}

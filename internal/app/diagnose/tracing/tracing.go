@@ -1,0 +1,214 @@
+// Package tracing prepares the connection that towtank trace follows. It resolves the names of the client and the
+// target, adds the parts that the simulated cluster lacks for this connection (an outside host, the rules of
+// kube-proxy), and checks whether a real cluster is certain to give the same verdict. Start with Prepare.
+package tracing
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/agent/portmap"
+	"towtank/internal/app/try/paths"
+	"towtank/internal/app/try/plan"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// FirstPort is the source port of a trace that does not specify a port, provided that the cluster has had no connection
+// yet.
+const FirstPort = 40000
+
+// Request is the connection to trace, as the user wrote it.
+type Request struct {
+	From, To string
+	// Options are words such as sport=40001.
+	Options []string
+	// Namespace is the namespace for names that are given without one. It may be empty.
+	Namespace string
+}
+
+// Command returns the step of a scenario that traces the connection.
+func (r Request) Command() string {
+	return fmt.Sprintf("trace %s -> %s", r.From, strings.Join(append([]string{r.To}, r.Options...), " "))
+}
+
+// IsPlain reports whether the request goes from a Pod to a Pod or a ClusterIP, and both names include their namespace.
+// Such a request needs no preparation in a scenario.
+func (r Request) IsPlain() bool {
+	from, _ := lang.ParseAddress(r.From)
+	to, _ := lang.ParseTarget(r.To)
+	toPodOrService := to.Kind == lang.AddrPod || to.Kind == lang.AddrService
+	return r.Namespace == "" && from.Kind == lang.AddrPod && toPodOrService
+}
+
+// Prepared is a connection that is ready to be traced.
+type Prepared struct {
+	// Request has From and To resolved to addresses of the scenario language.
+	Request
+	// Setup are the steps to run before the trace.
+	Setup []lang.Step
+	// Files are the manifests that the steps in Setup apply.
+	Files []lang.Manifest
+	// Notes describe the assumptions, for the user.
+	Notes []string
+	// Unknown explains why a real connection may get a different verdict than the trace. It is "" if there is no such
+	// doubt.
+	Unknown string
+	// Nodes are the nodes that decide the verdict.
+	Nodes []string
+}
+
+// preparation holds the state of one call to Prepare.
+type preparation struct {
+	Prepared
+	live  *scenarios.Live
+	world *sim.World
+	plan  *plan.Plan
+	probe lang.Probe
+	// domain is the target's DNS name, if the target is a host outside the cluster.
+	domain string
+	// lookup is the client's DNS lookup of domain. It is set only if the simulation had to invent the address.
+	lookup paths.Lookup
+}
+
+// Prepare resolves the request r, and changes the running simulation live so that the connection can be traced. p is
+// nil if the cluster comes from a scenario; then Prepare only resolves names. A malformed request is returned without
+// an error, so that the trace itself reports the mistake.
+func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
+	x := &preparation{Prepared: Prepared{Request: r}, live: live, world: live.World(), plan: p}
+	if err := x.resolve(); err != nil {
+		return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
+	}
+	step, _ := lang.ParseStep(x.Command())
+	trace, ok := step.(lang.Trace)
+	if p == nil || !ok || p.IsAPIServer(trace.To.Address) {
+		return x.Prepared, nil
+	}
+	x.probe = lang.Probe{From: trace.From, To: trace.To, Flow: trace.Flow}
+	x.probe.Flow.SPort = cmp.Or(x.probe.Flow.SPort, FirstPort)
+	if err := x.lookUpTarget(); err != nil {
+		return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
+	}
+	if err := x.addOutsideHosts(); err != nil {
+		return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
+	}
+	if f, err := live.Flow(x.probe); err == nil && f.To.IsValid() {
+		if from := trace.From; p.Real.IsSet() && from.Kind == lang.AddrExternal && f.From.Ext != nil {
+			x.note("%s has a made-up address. If a rule names networks, give the client's IP address.", from)
+		}
+		x.checkLoopbackHostPort(f)
+		if err := x.checkService(f); err != nil {
+			return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
+		}
+		if !p.Real.IsSet() && x.Unknown == "" {
+			x.Unknown = paths.Doubt(live, p, f)
+		}
+		x.Unknown = cmp.Or(x.Unknown, x.lookup.Doubt(f))
+	}
+	if sent, err := live.Try(x.probe); err == nil {
+		x.Nodes = append(x.Nodes, Nodes(live, x.probe, sent.Way, sent.Result.Verdict == sim.OK)...)
+		x.Nodes = slices.Compact(slices.Sorted(slices.Values(x.Nodes)))
+	}
+	return x.Prepared, nil
+}
+
+// runSetup runs steps in the simulation, and appends them to Setup.
+func (x *preparation) runSetup(steps ...lang.Step) error {
+	for _, step := range steps {
+		x.Setup = append(x.Setup, step)
+		if err := x.live.Do(lang.Line{Step: step}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (x *preparation) note(format string, a ...any) {
+	x.Notes = append(x.Notes, fmt.Sprintf(format, a...))
+}
+
+// checkLoopbackHostPort sets Unknown if f goes from a node to a Pod's hostPort on the loopback address, which is not
+// simulated.
+func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
+	dialled := func(p corev1.ContainerPort) bool { return uint16(p.HostPort) == f.Port }
+	for _, pod := range list[*corev1.Pod](x.world, kube.KindPod) {
+		n := x.world.Node(pod.Spec.NodeName)
+		if n == nil || !slices.ContainsFunc(portmap.Ports(pod), dialled) {
+			continue
+		}
+		if f.To.IsLoopback() && n == f.From.Node && f.From.Pod == "" {
+			x.Unknown = "host ports are not simulated on the loopback address"
+		}
+	}
+}
+
+// maxUnreadyNodes limits the number of nodes that Nodes adds because they run a Pod that is not ready.
+const maxUnreadyNodes = 8
+
+// Nodes returns the sorted names of the nodes whose switches processed a packet in the trace way. If answered is false,
+// it adds the nodes of client and target Pods that are not ready, because their switches may be the cause.
+func Nodes(live *scenarios.Live, p lang.Probe, way []scenarios.TraceLine, answered bool) []string {
+	visited := map[string]bool{}
+	unready := map[string]bool{}
+	for _, l := range way {
+		switch l.Event.(type) {
+		case packet.Matched, packet.Missed:
+			visited[l.Node] = true
+		}
+	}
+	if !answered {
+		for _, pod := range podsAtEnds(live, p) {
+			if !isReady(pod) && pod.Spec.NodeName != "" && len(unready) < maxUnreadyNodes {
+				unready[pod.Spec.NodeName] = true
+			}
+		}
+	}
+	maps.Copy(visited, unready)
+	return append([]string{}, slices.Sorted(maps.Keys(visited))...)
+}
+
+// podsAtEnds returns the client Pod of p, its target Pod, and the Pods that its target Service selects.
+func podsAtEnds(live *scenarios.Live, p lang.Probe) []*corev1.Pod {
+	var svc *corev1.Service
+	f, err := live.Flow(p)
+	if err == nil {
+		svc = frontendAt(live.World(), f).service
+	}
+	return slices.DeleteFunc(list[*corev1.Pod](live.World(), kube.KindPod), func(pod *corev1.Pod) bool {
+		address := lang.Address{Kind: lang.AddrPod, Namespace: pod.Namespace, Name: pod.Name}
+		selected := svc != nil && svc.Namespace == pod.Namespace && len(svc.Spec.Selector) > 0 &&
+			labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(pod.Labels))
+		dialled := slices.Contains(pod.Status.PodIPs, corev1.PodIP{IP: f.To.String()})
+		return address != p.From && address != p.To.Address && !selected && !dialled
+	})
+}
+
+func isReady(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// list returns all objects of a kind from the simulated API server.
+func list[T any](w *sim.World, kind kube.Kind) (out []T) {
+	for _, o := range w.Kube.List(kind) {
+		out = append(out, o.(T))
+	}
+	return out
+}
+
+// get returns an object from the simulated API server, or nil if it does not exist.
+func get[T any](w *sim.World, kind kube.Kind, namespace, name string) T {
+	o, _ := w.Kube.Get(kind, namespace, name)
+	found, _ := o.(T)
+	return found
+}

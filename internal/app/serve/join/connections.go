@@ -1,0 +1,52 @@
+package join
+
+import (
+	"fmt"
+	"time"
+
+	"towtank/internal/agent/flowrecord"
+)
+
+// Names returns the names of the simulated nodes.
+func (n *Nodes) Names() (names []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, node := range n.world.Nodes() {
+		names = append(names, node.Name())
+	}
+	return names
+}
+
+// Connections queries the connection records of the agent on the named node. It converts the times in the result from
+// virtual time to wall-clock time, except Started, which identifies the agent.
+func (n *Nodes) Connections(name string, q flowrecord.Query) (flowrecord.Page, error) {
+	n.Lock()
+	defer n.Unlock()
+	node := n.world.Node(name)
+	if node == nil {
+		return flowrecord.Page{}, fmt.Errorf("there is no simulated node %q", name)
+	}
+	if q.Watch { // start recording, and wait until the node has the flows for it
+		_, _ = node.Connections(flowrecord.Query{Watch: true, Last: -1}) // the next call returns the same error
+		n.settle()
+	}
+	p, err := node.Connections(q)
+	n.clock.record(n.world.Now(), time.Now())
+	agentNow := p.Now
+	move := func(times ...*time.Time) {
+		for _, t := range times {
+			if !t.IsZero() {
+				*t = n.clock.wallTime(n.world.Now() - agentNow.Sub(*t))
+			}
+		}
+	}
+	move(&p.Since)
+	p.Now = time.Now()
+	for i := range p.Records {
+		move(&p.Records[i].Time)
+	}
+	for i := range p.Counts {
+		move(&p.Counts[i].First, &p.Counts[i].Last)
+	}
+	return p, err
+}

@@ -1,0 +1,296 @@
+// Package join connects simulated nodes to a real API server. The simulator keeps a copy of the real API objects in
+// sim/kube, so that its agents, kubelets and controllers run as in any scenario. Begin reading at Start; pairs.go keeps
+// each object and its copy in sync.
+//
+//	real API server ──watch.go: all objects──▶ pairs.go ◀──▶ sim/kube ◀──▶ kubelets, agents, built-in controllers
+//	     ▲    │                                   │                              ▲
+//	     │    └──exec──▶ kubelet.go ──────────────┼───────simulated packets──────┘
+//	     └──────push.go: the simulator's writes───┘
+//
+// One lock guards the simulator. Virtual time follows the wall clock, and jumps ahead while agents have work.
+package join
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/go-logr/logr"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/util/workqueue"
+	"k8s.io/klog/v2"
+
+	"towtank/agent/apis/kubernetes"
+	"towtank/internal/app/serve/addons"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// Options configures the simulated nodes that Start adds to a cluster.
+type Options struct {
+	Nodes []string
+	// Settings are options of the scenario language, as key=value. The IP families and Service CIDRs default to the
+	// cluster's.
+	Settings []string
+	Seed     uint64
+	// Beside allows joining a cluster that has real nodes.
+	Beside bool
+	// OwnsControlPlane is set if package controlplane runs the API server.
+	OwnsControlPlane bool
+	// Volumes binds PersistentVolumeClaims to simulated volumes. LoadBalancers assigns addresses to Services of type
+	// LoadBalancer.
+	Volumes, LoadBalancers bool
+	// LongRunning is for a long-running, interactive cluster rather than a test. Pods start and terminate in real time,
+	// and the history that only assertions read is dropped, so that memory does not grow.
+	LongRunning bool
+	// Strict keeps a Pod from starting while a Secret or a ConfigMap that it needs is missing.
+	Strict bool
+	// Observer, if not nil, receives the result of each step that runs in Nodes.Live.
+	Observer scenarios.Observer
+	// Warn, if not nil, is called with warnings. Repeated messages are suppressed.
+	Warn func(text string)
+}
+
+// Nodes is a set of simulated nodes that have joined a real API server. Callers must hold its lock (see Lock) while
+// they use Live.
+type Nodes struct {
+	Live *scenarios.Live
+	// StandsIn records which parts of the control plane, such as the scheduler and the controllers, the simulator
+	// provides because the cluster lacks them.
+	StandsIn kube.Following
+
+	// These fields do not change after Start.
+	options         Options
+	cluster         ownership
+	view            nodeView
+	dynamicClient   dynamic.Interface
+	typedClient     kubernetes.Interface
+	kubeletListener net.Listener
+	addons          *addons.Addons
+	stop            context.CancelFunc
+	wake            chan struct{}
+	pushQueue       workqueue.TypedRateLimitingInterface[objectID]
+
+	running sync.WaitGroup
+	warned  warnings
+
+	// mu guards the remaining fields, and everything in the simulator.
+	mu             sync.Mutex
+	world          *sim.World
+	apiServerHost  *sim.External
+	observer       lastStepObserver
+	pairs          map[objectID]*objectPair
+	clientByKind   map[kube.Kind]dynamic.NamespaceableResourceInterface
+	watchedVersion map[kube.Kind]uint64 // the resourceVersion of the last watch event or list
+	writer         actor                // the origin of the change that sim/kube is storing
+	writeCount     uint64               // how many changes the simulator has made
+	// updates of Services that need a load balancer address, since the last assignment
+	unassigned      int
+	offlineSeconds  map[string]int  // by node name
+	pendingCommands map[string]bool // keys of the Pods whose command is about to run
+	outputByPod     map[string]commandOutput
+	uncheckedRefs   map[string]*[]reference // by Pod key, until checkReferences lets the Pod start
+	clock           clockMapper
+	changed         chan struct{} // closed at the next change of an object or fault
+}
+
+// pushWorkers is the number of concurrent writes to the API server. requestTimeout limits each API request.
+const (
+	pushWorkers    = 16
+	requestTimeout = 10 * time.Second
+)
+
+// Start creates the simulated nodes, registers them with the API server in config, and returns when they are Ready. ctx
+// applies only to the startup; call Stop or Leave to stop the nodes.
+func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err error) {
+	config = rest.CopyConfig(config)
+	config.QPS = -1
+	config.WarningHandler = rest.NoWarnings{}
+	n := &Nodes{
+		options:         o,
+		wake:            make(chan struct{}, 1),
+		pairs:           map[objectID]*objectPair{},
+		changed:         make(chan struct{}),
+		clientByKind:    map[kube.Kind]dynamic.NamespaceableResourceInterface{},
+		watchedVersion:  map[kube.Kind]uint64{},
+		offlineSeconds:  map[string]int{},
+		pendingCommands: map[string]bool{},
+		outputByPod:     map[string]commandOutput{},
+		writer:          simulator,
+		uncheckedRefs:   map[string]*[]reference{},
+	}
+	if n.dynamicClient, err = dynamic.NewForConfig(config); err != nil {
+		return nil, err
+	}
+	if n.typedClient, err = kubernetes.NewForConfig(config); err != nil {
+		return nil, err
+	}
+	found, err := n.inspectCluster(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("the API server at %s: %w", config.Host, err)
+	}
+	if err := n.createWorld(found); err != nil {
+		return nil, err
+	}
+	if n.kubeletListener, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+		return nil, err
+	}
+	if err := n.acquireLease(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("the API server at %s: %w", config.Host, err), n.kubeletListener.Close())
+	}
+	lifetime, stop := context.WithCancel(klog.NewContext(context.Background(), logr.Discard()))
+	n.stop = stop
+	n.pushQueue = workqueue.NewTypedRateLimitingQueue(
+		workqueue.NewTypedItemExponentialFailureRateLimiter[objectID](50*time.Millisecond, 2*time.Second))
+	n.addons = addons.New(n.dynamicClient, addons.Options{Webhooks: n.cluster != sharedCluster, Volumes: o.Volumes,
+		ControllerManager: !n.StandsIn.Controllers, Simulates: canRunCommand, Warn: n.warn})
+	if err := n.start(ctx, lifetime); err != nil {
+		return nil, errors.Join(err, n.Leave())
+	}
+	return n, nil
+}
+
+// start starts the background goroutines, which run until lifetime is done. It waits, within ctx, until the nodes are
+// registered and the add-ons are ready.
+func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
+	n.running.Go(func() { every(lifetime, leaseRenewSeconds*time.Second, func() { n.heartbeat(lifetime) }) })
+	if err := n.serveKubelet(lifetime); err != nil {
+		return err
+	}
+	if err := n.addons.Start(ctx, lifetime); err != nil {
+		return err
+	}
+	if n.view, err = n.chooseView(ctx); err != nil {
+		return err
+	}
+	n.observeSimulator()
+	if err := n.watch(ctx, lifetime); err != nil {
+		return err
+	}
+	n.ensureAPIServerSlice()
+	for range pushWorkers {
+		n.running.Go(func() { n.runPushWorker(lifetime) })
+	}
+	n.running.Go(func() { n.reportEvents(lifetime) })
+	n.running.Go(func() { every(lifetime, referenceCheckInterval, func() { n.checkReferences(lifetime) }) })
+	if err := n.waitForNodes(ctx); err != nil {
+		return err
+	}
+	n.running.Go(func() { n.run(lifetime) })
+	return n.addons.Ready(ctx)
+}
+
+// createWorld creates the simulated world and its nodes. settings are the scenario options detected in the cluster;
+// Options.Settings override them.
+func (n *Nodes) createWorld(settings []string) error {
+	settings = slices.DeleteFunc(settings, func(found string) bool {
+		key, _, _ := strings.Cut(found, "=")
+		overrides := func(given string) bool { return strings.HasPrefix(given, key+"=") }
+		return slices.ContainsFunc(n.options.Settings, overrides)
+	})
+	// Virtual time runs fast while there is work, so audits at the default interval would make up most of that work.
+	text := fmt.Sprintf("option auditEvery=1h\noption %s\nnodes %s\n",
+		strings.Join(slices.Concat(settings, n.options.Settings), "\noption "), strings.Join(n.options.Nodes, " "))
+	f, err := lang.Parse("the tank", []byte(text))
+	if err != nil {
+		return err
+	}
+	observer := n.options.Observer
+	if observer == nil {
+		observer = &n.observer
+	}
+	_, err = scenarios.Run(f, scenarios.Options{Seed: n.options.Seed, NoEnd: true, NoInvariants: true,
+		Hook: func(w *sim.World) {
+			n.world = w
+			w.OwnPodsOnly = true
+			w.Kube.Follow(n.StandsIn)
+			if n.options.LongRunning {
+				w.PodsInRealTime()
+			}
+		},
+		Live: func(l *scenarios.Live) { n.Live = l },
+	}, observer)
+	if err == nil {
+		n.apiServerHost, err = n.world.AddAPIServer(apiPort)
+	}
+	return err
+}
+
+// Lock takes exclusive access to the simulator, and then lets it process all changes that it has received.
+func (n *Nodes) Lock() {
+	n.mu.Lock()
+	n.settle()
+}
+
+// Unlock releases the simulator.
+func (n *Nodes) Unlock() {
+	n.clock.record(n.world.Now(), time.Now())
+	n.mu.Unlock()
+}
+
+// settle runs the simulator until it is idle, and reports its problems as warnings. The caller must hold the lock.
+func (n *Nodes) settle() {
+	n.world.Kube.Sync()
+	if n.unassigned > 0 {
+		n.unassigned = 0
+		n.assignLoadBalancers()
+	}
+	_ = n.world.Settle(2 * time.Second) // rejected writes are retried later, as on a real node
+	n.runCommands()
+	for _, p := range n.world.Problems() {
+		n.warn("in the simulator: %s", p)
+	}
+}
+
+// run settles the simulator after each change, and advances virtual time every second, until ctx is done.
+func (n *Nodes) run(ctx context.Context) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-n.wake:
+			n.Lock()
+		case <-ticker.C:
+			n.Lock()
+			n.monitorNodes()
+			_ = n.world.Advance(time.Second) // an error is a livelock; continue at the next tick
+		}
+		n.Unlock()
+		time.Sleep(5 * time.Millisecond) // batch the changes that arrive meanwhile
+	}
+}
+
+// warnings remembers the recently reported warnings, to suppress duplicates.
+type warnings struct {
+	sync.Mutex
+	known map[string]bool
+}
+
+// maxWarnings limits the number of remembered warnings. Many warnings name a Pod, so the set could otherwise grow
+// forever.
+const maxWarnings = 1000
+
+func (n *Nodes) warn(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	w := &n.warned
+	w.Lock()
+	defer w.Unlock()
+	if w.known[text] || n.options.Warn == nil {
+		return
+	}
+	if w.known == nil || len(w.known) == maxWarnings {
+		w.known = map[string]bool{}
+	}
+	w.known[text] = true
+	n.options.Warn(text)
+}

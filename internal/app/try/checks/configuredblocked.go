@@ -1,0 +1,112 @@
+package checks
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/lists"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/policy"
+)
+
+var configuredBlocked = &Check{
+	ID:     "configured-connection-blocked",
+	Level:  finding.Warning,
+	Doc:    "A container is configured to connect to a Service or to an outside host, and a policy blocks that.",
+	Remedy: "Allow the connection, or remove the setting.",
+	Run: func(p *Pass) {
+		reportBlockedHosts(p)
+		for _, n := range p.Needs {
+			var blocking []string
+			open := false
+			for _, l := range n.Lines {
+				if o := l.Of(n.From.Client); o.Verdict() == facts.Blocked {
+					blocking = lists.Union(blocking, facts.Blockers(o.Why(n.From.Client))...)
+				} else if n.To != nil {
+					open = open || (o != nil && n.Port == 0) // any of its ports will do
+				} else {
+					open = open || l.DomainHeading() != ""
+				}
+			}
+			if n.To != nil && len(n.Lines) > 0 && n.Lines[0].Of(n.From.Client).IsEmpty() {
+				blocking = policiesBlockingAbsentPods(p, n.From.Clients[0], n.To)
+				open = false
+			}
+			if open || len(blocking) == 0 {
+				continue
+			}
+			by := "which is blocked by " + strings.Join(blocking, " and ")
+			if n.To != nil && len(blocking) == 1 {
+				by = "which " + blocking[0] + " blocks"
+			}
+			target := configuredTarget(n)
+			p.Report(n.WorkloadID, n.Field, target, "%s is configured to dial %s (%s), %s", n.From.ID, target, n.Source, by)
+		}
+	},
+}
+
+// reportBlockedHosts reports each outside host that a workload is configured to dial, if policies block the port for
+// every outside address. It skips the hosts in p.Needs, which were dialled because their workloads have rules with
+// domain names; the caller checks those.
+func reportBlockedHosts(p *Pass) {
+	if p.Plan == nil || len(p.Plan.Hosts) == 0 || len(p.Regions) == 0 {
+		return
+	}
+	workloads := p.ByObject()
+	for _, n := range p.Plan.Hosts {
+		w := workloads[n.WorkloadID]
+		isDialled := func(other facts.Need) bool { return other.Need == n }
+		if w == nil || w.Rank() > 0 || n.Port == 0 || !p.IsOutsideName(n.Host) || p.Plan.ServedNames[n.Host] != "" ||
+			slices.ContainsFunc(p.Needs, isDialled) {
+			continue
+		}
+		from := w.Clients[0]
+		isOpen := func(r *model.Region) bool {
+			host := policy.Endpoint{Address: policy.Exactly(r.Addr)}
+			ports := policy.Evaluate(policy.Egress, from.View, host).Possible
+			return ports.Has(uint16(n.Port), corev1.ProtocolTCP) || ports.Has(uint16(n.Port), corev1.ProtocolUDP)
+		}
+		if slices.ContainsFunc(p.Regions, isOpen) {
+			continue
+		}
+		var blocking []string
+		for _, q := range from.Policies(policy.Egress) {
+			blocking = lists.Union(blocking, p.InputID(q.ID))
+		}
+		name := fmt.Sprint(n.Host, ":", n.Port)
+		p.Report(n.WorkloadID, n.Field, name, "%s is configured to dial %s (%s), which is blocked by %s", w.ID, name, n.Source,
+			strings.Join(blocking, " and "))
+	}
+}
+
+// policiesBlockingAbsentPods returns the IDs of the policies that would block from at the Pods of svc, which are not in
+// the input. It assumes that these Pods have the labels of the Service's selector, and possibly any others. It returns
+// nil if some policy may admit the client.
+func policiesBlockingAbsentPods(p *Pass, from *model.Pod, svc *facts.Service) (ids []string) {
+	if from.View == nil || len(p.Plan.Foreign) > 0 || len(svc.Spec.Selector) == 0 {
+		return nil
+	}
+	known, client := labels.Set(svc.Spec.Selector), p.Real(model.End{Addr: from.Addresses[0], Pod: from})
+	isUnknownLabel := func(r labels.Requirement) bool { return !known.Has(r.Key()) }
+	excludes := func(r labels.Requirement) bool { return !isUnknownLabel(r) && !r.Matches(known) }
+	admits := func(r *policy.Rule) bool { return r.Action == policy.Allow && r.Matches(client) != policy.No }
+	for _, q := range p.Enforced {
+		requirements, _ := q.Subject.Pods.Requirements()
+		inNamespace := q.Subject.InNamespace(svc.Namespace, p.Namespaces[svc.Namespace])
+		isolates := q.Tier == policy.Namespaced && q.Restricts[policy.Ingress]
+		switch {
+		case !inNamespace, slices.ContainsFunc(requirements, excludes):
+		case slices.ContainsFunc(q.Rules[policy.Ingress], admits):
+			return nil
+		case isolates && !slices.ContainsFunc(requirements, isUnknownLabel):
+			ids = append(ids, q.ID)
+		}
+	}
+	return ids
+}

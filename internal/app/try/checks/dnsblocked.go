@@ -1,0 +1,77 @@
+package checks
+
+import (
+	"cmp"
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/policy"
+	"towtank/internal/sim/netpol"
+)
+
+var dnsBlocked = &Check{
+	ID:     "dns-blocked",
+	Level:  finding.Warning,
+	Doc:    "Policies keep a workload from the cluster's DNS, or from all name servers of its own dnsConfig.",
+	Remedy: "Allow port 53, UDP and TCP, of the Pods with k8s-app=kube-dns in namespace kube-system.",
+	Run: func(p *Pass) {
+		reportComputedDNS(p)
+		if p.Policies == nil {
+			return
+		}
+		withoutDNS := p.Policies.WithoutDNS()
+		for _, w := range p.Tested() {
+			if w.Clients[0].IsComputed(policy.Egress) {
+				continue
+			}
+			if servers, own := p.OwnResolver(w); own {
+				if block := nameServerBlock(p, w.Clients[0], servers); block != nil {
+					p.Report(w.ID, "", "", "DNS is cut off for %s, which uses the name server %s: %s", w.ID, servers[0],
+						block.Text)
+				}
+			} else if block := withoutDNS(w.Clients[0].Pod); block != nil {
+				p.ReportFor(w, append(block.Policies, "")[0], "DNS is cut off for ",
+					": "+block.Text+". Allow port 53, "+
+						"UDP and TCP, of the Pods with k8s-app=kube-dns in namespace kube-system")
+			}
+		}
+	},
+}
+
+// nameServerBlock returns the reason why egress policies block the DNS queries of from to all of servers. It returns
+// nil if any server may be reachable.
+func nameServerBlock(p *Pass, from *model.Pod, servers []netip.Addr) (block *netpol.Block) {
+	for _, server := range servers {
+		if from.View == nil || server.IsLoopback() || p.IsServiceAddress(server) {
+			return nil
+		}
+		query := netpol.Connection{From: netpol.End{Addr: from.Addresses[0], Pod: from.Key},
+			To: p.Policies.EndAt(server), Proto: corev1.ProtocolUDP, Port: 53}
+		block = p.Policies.Block(netpol.Egress, query)
+		if block == nil {
+			return nil
+		}
+	}
+	return block
+}
+
+// reportComputedDNS reports blocked DNS for the workloads under egress policies of Cilium or Calico. It reads the
+// facts, because the reference model does not support those policies.
+func reportComputedDNS(p *Pass) {
+	for _, l := range p.Lines {
+		if !l.Workload.IsDNS() || l.Port != model.DNSPorts[0] {
+			continue
+		}
+		for _, w := range p.Tested() {
+			_, own := p.OwnResolver(w)
+			if o := l.Of(w.Client); !own && w.Clients[0].IsComputed(policy.Egress) && o.Verdict() == facts.Blocked {
+				why := o.Why(w.Client)[0]
+				p.ReportFor(w, cmp.Or(why.Policies...), "DNS is cut off for ", ": "+why.Text())
+			}
+		}
+	}
+}

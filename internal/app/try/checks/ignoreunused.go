@@ -1,0 +1,43 @@
+package checks
+
+import (
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/lists"
+	"towtank/internal/app/try/plan"
+)
+
+var ignoreUnused = &Check{
+	ID:    "ignore-unused",
+	Level: finding.Warning,
+	Doc: "The annotation towtank/ignore names a check that does not exist, cannot be turned off, or has no " +
+		"finding about the object.",
+	Remedy: "Correct the ID, or remove it from the annotation.",
+}
+
+// reportUnusedIgnores reports the entries of towtank/ignore annotations that are invalid or match no finding. It must
+// run after all checks. It never reports a check of another stage as unused, because those findings depend on the
+// options. ignored maps objects to check IDs. withoutErrors is set if the error-level checks did not run.
+func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bool) {
+	used := map[[2]string]bool{}
+	for _, f := range p.findings {
+		for _, object := range append([]string{f.Object}, f.Others...) {
+			used[[2]string{object, f.Check}] = true
+		}
+	}
+	p.check = ignoreUnused
+	for _, object := range lists.SortedKeys(ignored) {
+		for _, id := range ignored[object] {
+			const field = "metadata.annotations"
+			isAcceptableError := checksByID()[id] != nil && checksByID()[id].Acceptable
+			if isAcceptableError && withoutErrors {
+				continue
+			}
+			if err := CanTurnOff(id); err != nil && !isAcceptableError {
+				p.Report(object, field, id, "%s: %s: %v", object, plan.IgnoreAnnotation, err)
+			} else if !used[[2]string{object, id}] && checksByID()[id].Run != nil && p.Namespace == "" {
+				p.Report(object, field, id, "%s: %s: %s has no finding about this object", object,
+					plan.IgnoreAnnotation, id)
+			}
+		}
+	}
+}

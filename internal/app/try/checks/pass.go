@@ -1,0 +1,104 @@
+package checks
+
+import (
+	"fmt"
+
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/lists"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/escape"
+	"towtank/internal/sim/netpol"
+)
+
+// Pass gives a check the facts of one cluster, and collects its findings.
+type Pass struct {
+	*facts.Facts
+	// earlier is the plan of the earlier version. It is nil unless two versions are compared.
+	earlier  *plan.Plan
+	check    *Check
+	findings []finding.Finding
+	// policyMistakes caches the mistakes that the reference model finds. It is nil until a check needs them.
+	policyMistakes *[]netpol.Mistake
+}
+
+// Report adds a finding of the current check about a field of an object. key becomes finding.Finding.Key, which
+// distinguishes findings about the same field.
+func (p *Pass) Report(object, field, key, format string, a ...any) {
+	p.findings = append(p.findings, finding.Finding{
+		Check:  p.check.ID,
+		Object: p.InputID(object),
+		Field:  field,
+		Key:    key,
+		Text:   escape.Line(fmt.Sprintf(format, a...)),
+	})
+}
+
+// ReportFor adds a finding about a problem that affects the workload w. object is the cause, and may be "". Findings
+// that differ only in w are merged into one, whose text is before, the list of workloads, and after.
+func (p *Pass) ReportFor(w *model.Workload, object, before, after string) {
+	p.findings = append(p.findings, finding.Finding{
+		Check:   p.check.ID,
+		Object:  p.InputID(object),
+		Others:  []string{w.ID},
+		Wording: func(workloads string) string { return before + workloads + after },
+	})
+}
+
+// Tested returns the workloads under test that have a Pod that can open connections. It omits workloads that are
+// present only as neighbours, such as assumed ones.
+func (p *Pass) Tested() (out []*model.Workload) {
+	for _, w := range p.Dialling {
+		if w.Rank() == 0 && w.Clients[0].Pod != nil {
+			out = append(out, w)
+		}
+	}
+	return out
+}
+
+// reportMistakes adds a finding for each mistake of the given kind that the reference model finds in the policies.
+func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
+	if p.Policies == nil {
+		return
+	}
+	if p.policyMistakes == nil {
+		var served []netpol.ServicePort
+		for _, name := range lists.SortedKeys(p.ServiceAt) {
+			for _, sp := range p.ServiceAt[name].Ports {
+				for _, b := range sp.Backends() {
+					if pod := b.Of.Pods[0]; pod.View != nil && p.TestsNamespace(sp.Namespace) {
+						served = append(served,
+							netpol.ServicePort{Service: sp.ID, Port: sp.Port, Pod: pod.Pod, Target: b.Port.First})
+					}
+				}
+			}
+		}
+		p.policyMistakes = new(p.Policies.Mistakes(p.Namespace, served))
+	}
+	for _, m := range *p.policyMistakes {
+		isOperated := kind == netpol.MatchesNothing && p.Plan != nil && p.Plan.OperatorSelectors[m.Policy+" "+m.Field]
+		if m.Kind == kind && !isOperated {
+			p.Report(m.Policy, m.Field, m.Value, "%s: %s: %s", m.Policy, m.Field, m.Text)
+			if kind == netpol.MatchesNothing && p.selectsAbsentNamespace(m) {
+				p.findings[len(p.findings)-1].Level = finding.Note
+			}
+		}
+	}
+}
+
+// configuredTarget formats the host or Service that n names, as in "db.shop:5432". It omits the namespace if the client
+// is in the same one, and the port if n has none.
+func configuredTarget(n facts.Need) string {
+	name := n.Host
+	if n.To != nil {
+		name = n.Service
+		if n.Namespace != n.From.Pods[0].Namespace {
+			name += "." + n.Namespace
+		}
+	}
+	if n.Port != 0 {
+		name += fmt.Sprint(":", n.Port)
+	}
+	return name
+}

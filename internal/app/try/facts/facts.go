@@ -1,0 +1,276 @@
+// Package facts holds the results of towtank try: the outcome of the connections from each client to each port of each
+// target. Package paths produces them, and the gate, the checks and all output formats read them. Start with Facts,
+// Line and Outcome.
+package facts
+
+import (
+	"slices"
+
+	"towtank/internal/app/try/bitset"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/names"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/policy"
+	"towtank/scenarios/lang"
+)
+
+// Facts holds the outcome of the connections from each client to each port of each target in one cluster. All output is
+// derived from it, and the effect of a change is the difference between two Facts.
+type Facts struct {
+	*model.Cluster
+	*names.Zones
+	Clients    []*model.Client
+	ClientByID map[string]*model.Client
+	// OutsideClient is the client that represents all outside hosts which no rule names. It is nil if the simulation
+	// has no external host.
+	OutsideClient *model.Client
+	// Exposed has the workloads that are exposed outside the cluster by a Service, a route or a host port.
+	Exposed map[*model.Workload]bool
+
+	Lines   []*Line
+	LinesOf map[*model.Workload][]*Line
+	ByID    map[string]*Line
+	// ServiceAt has the Services by namespace and name.
+	ServiceAt map[string]*Service
+	Regions   []*model.Region
+	Domains   []*names.Domain
+	// HasPolicies is set if this cluster or the other cluster of a comparison has network policies.
+	HasPolicies bool
+
+	// Needs are the Services and hosts that containers are configured to dial.
+	Needs []Need
+	// General are the causes that belong to no Line, such as problems of Egresses.
+	General []*Cause
+	Lookups Lookups
+	// Disagreements are the connections for which the simulated switches contradict the computed verdict.
+	Disagreements []string
+	// NotAssumed is the number of assumed Pods that could not be added to the simulation.
+	NotAssumed  int
+	Assumptions []string
+	// Setup are the scenario steps that were run on top of the plan's cluster. Files are the manifests that they apply.
+	Setup []lang.Step
+	Files []lang.Manifest
+}
+
+// Need is a Service or an outside host that a workload is configured to dial.
+type Need struct {
+	plan.Need
+	From *model.Workload
+	// To is nil for an outside host. Lines are the ports of the target that the workload may be using.
+	To    *Service
+	Lines []*Line
+}
+
+// Lookups describes DNS problems of the workloads whose egress rules have domain names.
+type Lookups struct {
+	// Untrusted has, for each workload, the reason why the agents may ignore the DNS answers that it receives, or nil.
+	Untrusted map[*model.Workload]*Cause
+	// OnlyUDP are the workloads whose DNS queries are allowed over UDP but blocked over TCP.
+	OnlyUDP []*model.Workload
+	// UpstreamDoubt is set if policies may keep the cluster's DNS from reaching its upstream servers.
+	UpstreamDoubt *Cause
+}
+
+// AddLine appends l to f.Lines, and indexes it by its ID and its workload.
+func (f *Facts) AddLine(l *Line) {
+	f.Lines = append(f.Lines, l)
+	f.ByID[l.ID] = l
+	if l.Workload != nil {
+		f.LinesOf[l.Workload] = append(f.LinesOf[l.Workload], l)
+	}
+}
+
+// AddClient appends c to f.Clients, sets its Index, and returns it.
+func (f *Facts) AddClient(c *model.Client) *model.Client {
+	c.Index = len(f.Clients)
+	f.Clients = append(f.Clients, c)
+	f.ClientByID[c.ID] = c
+	return c
+}
+
+// TargetKind classifies the target of a Line.
+type TargetKind int
+
+// The kinds of targets.
+const (
+	ToService TargetKind = iota
+	ToRoute              // an Ingress, or a route of the Gateway API
+	ToWebhook            // a Service as the API server calls it
+	ToPods
+	ToAPIServer
+	ToOutside
+)
+
+// Line holds the outcomes of all clients for one port, or port range, of one target.
+type Line struct {
+	Kind TargetKind
+	// Target is the display name. Object is the ID of the Kubernetes object behind the target, if any. ID identifies
+	// the target and port across compared clusters.
+	Target, Object, ID string
+	// Name is the namespace and name of a Service, a route or a webhook.
+	Name string
+	// Port is the zero value if the target has no ports, or if the Line covers all ports that no rule names. Dialled is
+	// the single port that is tested to represent Port.
+	Port, Dialled policy.PortRange
+	Workload      *model.Workload // for ToPods
+	Region        *model.Region   // for ToOutside, if the outside is divided into regions
+	Domain        *names.Domain   // for ToOutside, if the target is a domain name
+	// IsAPI is set for a ToOutside Line that covers exactly one address and port of the API server.
+	IsAPI bool
+	// Undeclared is set for ports on which no process is known to listen. They have no row in the table. Unmentioned is
+	// then also set, unless a rule or an expectation names these ports for the workload and covers no declared port.
+	// Ruled is set if any applicable rule names the ports, and Admitted if an ingress rule allows them.
+	Undeclared, Unmentioned, Ruled, Admitted bool
+	// IsRest is set for the remaining ports of a workload that declares no ports, if the ports that rules name have
+	// Lines of their own.
+	IsRest bool
+	// Optional is set if an "allow" expectation without a port does not require these ports to be open.
+	Optional bool
+	// To are the destinations at which the connections from Pods arrive.
+	To []model.Destination
+	// Backends are the workloads behind a Service or a route. For a ToPods Line, Services are the Lines of the Services
+	// that lead to it.
+	Backends []Backend
+	Services []*Line
+
+	// Routings has the backends for each kind of request, such as each host and path of a route. A Service has one
+	// entry.
+	Routings []Routing
+	// Groups have disjoint sets of clients. A client that is in no group has no outcome for this Line.
+	Groups []Group
+
+	// Needing are the clients whose containers are configured to connect to this target and port.
+	Needing bitset.Set
+
+	Related   []string // the objects that affect which clients reach the target
+	Exposures []string // the outside addresses and ports at which the manifests expose the target
+}
+
+// Backend is a port of a workload behind a Service or a route. The zero Port means any port.
+type Backend struct {
+	Of   *model.Workload
+	Port policy.PortRange
+}
+
+// Routing describes where a Service or a route sends the requests that satisfy Match.
+type Routing struct {
+	plan.Match
+	Backends []Backend
+	// Others are the destinations that are not Pods of the input: hosts, addresses, and Services without such Pods.
+	Others []string
+}
+
+// Group is a set of clients that have the same outcome.
+type Group struct {
+	Clients bitset.Set
+	*Outcome
+}
+
+// Add records o as the outcome of client c. It does nothing if o is nil or has no connections.
+func (l *Line) Add(c *model.Client, o *Outcome) {
+	if o == nil || o.Tried == 0 {
+		return
+	}
+	for i := len(l.Groups) - 1; i >= max(0, len(l.Groups)-recentGroups); i-- {
+		if l.Groups[i].Outcome == o {
+			l.Groups[i].Clients.Add(c.Index)
+			return
+		}
+	}
+	l.Groups = append(l.Groups, Group{bitset.Of(c.Index), o})
+}
+
+// recentGroups is how many of the last groups Line.Add searches for the same outcome before it adds a new group.
+const recentGroups = 64
+
+// Of returns the outcome of client c, or nil if it has none. l and c may be nil.
+func (l *Line) Of(c *model.Client) *Outcome {
+	if l != nil && c != nil {
+		for _, g := range l.Groups {
+			if g.Clients.Has(c.Index) {
+				return g.Outcome
+			}
+		}
+	}
+	return nil
+}
+
+// Where returns the indexes of the clients whose outcome satisfies the given predicate.
+func (l *Line) Where(is func(*Outcome) bool) (out bitset.Set) {
+	for _, g := range l.Groups {
+		if is(g.Outcome) {
+			out = out.Or(g.Clients)
+		}
+	}
+	return out
+}
+
+// OutcomesByClient returns the outcomes of l as a slice that is indexed by Client.Index, with nil for clients that have
+// none. It reuses the memory of into. l may be nil.
+func (f *Facts) OutcomesByClient(l *Line, into []*Outcome) []*Outcome {
+	into = slices.Grow(into[:0], len(f.Clients))[:len(f.Clients)]
+	clear(into)
+	if l != nil {
+		for _, g := range l.Groups {
+			for i := range g.Clients.All() {
+				into[i] = g.Outcome
+			}
+		}
+	}
+	return into
+}
+
+// IsTested reports whether the target is a Service or a tested workload of the input, as opposed to an assumed Pod, a
+// route or an outside address.
+func (l *Line) IsTested() bool {
+	return l.Kind == ToService || (l.Kind == ToPods && l.Workload.Rank() == 0)
+}
+
+// IsElsewhere reports whether the target is a workload outside the tested namespace.
+func (l *Line) IsElsewhere() bool { return l.Workload != nil && l.Workload.Elsewhere }
+
+// IsEntryFor reports whether c is a client other than a Pod that can use the target without having a route to Pod IPs.
+func (l *Line) IsEntryFor(c *model.Client) bool {
+	return c.Kind == model.FromOutside || c.Kind == model.FromAPIServer ||
+		(c.Kind == model.FromNetwork && l.Kind == ToService)
+}
+
+// Self returns the Client of the target workload itself, or nil.
+func (l *Line) Self() *model.Client {
+	if l.Workload == nil {
+		return nil
+	}
+	return l.Workload.Client
+}
+
+// IsPortGuessed reports whether the port is only a guess, because nothing in the input shows that a process listens on
+// it.
+func (l *Line) IsPortGuessed() bool {
+	return l.Undeclared || (l.Workload != nil && l.Workload.Assumed == nil && l.Port.Protocol == "" &&
+		l.Dialled.Protocol != "")
+}
+
+// Part is the share of a Line that goes to one Backend of a Service, a route or a webhook. If Backend is nil, it is the
+// whole Line.
+type Part struct {
+	*Line
+	Backend *Backend
+}
+
+// Parts returns one Part for each backend of l, or a single Part for the whole Line if it has no backends.
+func (l *Line) Parts() (out []Part) {
+	for i := range l.Backends {
+		out = append(out, Part{l, &l.Backends[i]})
+	}
+	if out == nil {
+		return []Part{{Line: l}}
+	}
+	return out
+}
+
+// Display names of the outside, of the API server, and of the source address of a masqueraded Pod.
+const (
+	OutsideTarget = "outside the cluster"
+	APITarget     = "API server"
+	NodesAddress  = "its node's address"
+)

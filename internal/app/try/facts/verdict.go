@@ -1,0 +1,102 @@
+package facts
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/app/try/lists"
+)
+
+// Verdict says whether a target is reached.
+type Verdict string
+
+// The verdicts.
+const (
+	Reached   Verdict = "reached"   // by every connection
+	Unreached Verdict = "unreached" // by at least one
+	Blocked   Verdict = "blocked"   // policies drop at least one connection, and the others succeed
+	Unknown   Verdict = "unknown"   // it depends on what is not simulated
+	None      Verdict = "none"      // the target is not meant for the client
+)
+
+// Signs has the symbol that the result table shows for each verdict.
+var Signs = map[Verdict]string{Reached: "✓", Unreached: "✗", Blocked: "blocked", Unknown: "?", None: "-"}
+
+// Sign returns the text of the table cell for o, such as "✓" or "blocked 1 of 3", without reasons.
+func (o *Outcome) Sign() string {
+	switch verdict := o.Verdict(); {
+	case o.Level() == Absent:
+		return Signs[None]
+	case verdict == None: // the name of a Service without an address
+		return Signs[Reached]
+	case verdict != Unknown && o.Failed > 0 && o.Failed < o.Tried:
+		return fmt.Sprintf("%s %d of %d", Signs[verdict], o.Failed, o.Tried)
+	default:
+		return Signs[verdict]
+	}
+}
+
+// IsBroken reports whether a connection failed for a reason other than a policy. o may be nil.
+func (o *Outcome) IsBroken() bool { return o != nil && o.Broken }
+
+// IsEmpty reports whether the target has no endpoints in the input but may have some in a real cluster, such as Pods
+// that an operator creates.
+func (o *Outcome) IsEmpty() bool {
+	return o != nil && slices.ContainsFunc(o.Causes, func(why *Cause) bool { return why.Empty })
+}
+
+// OnlyItself reports whether the only connection of o is a successful one from a Pod to itself.
+func (o *Outcome) OnlyItself() bool { return o.Itself && !o.Passed && !o.Stopped }
+
+// Closes reports whether other is more closed than o: it has more unreachable backends, or a port that is open in o is
+// blocked for more connections in other.
+func (o *Outcome) Closes(other *Outcome) bool {
+	return other.Dead > o.Dead || slices.ContainsFunc(other.Shut, func(d ReachedPort) bool {
+		return containsPort(o.Open, d) && (!containsPort(o.Shut, d) || !containsPort(other.Open, d))
+	})
+}
+
+// HasVerdict reports whether o has a verdict other than None. It is false for a Service without an address, to which no
+// connection is attempted.
+func (o *Outcome) HasVerdict() bool { return o.Simulated() != None }
+
+// AsSimulated returns o without the doubts that concern the real address of a domain name. It does not modify o.
+func (o *Outcome) AsSimulated() *Outcome {
+	ofAddress := func(why *Cause) bool { return why.OfAddress }
+	if o == nil || !slices.ContainsFunc(o.Doubts, ofAddress) {
+		return o
+	}
+	same := *o
+	same.Doubts = slices.DeleteFunc(slices.Clone(o.Doubts), ofAddress)
+	return &same
+}
+
+// MayPass reports whether at least one connection of o gets through, or the outcome is doubtful.
+func (o *Outcome) MayPass() bool { return o.Level() >= SomePass || o.Doubtful() }
+
+// SeenAs returns the entries of o.Seen, sorted and joined by "or".
+func (o *Outcome) SeenAs() string { return strings.Join(slices.Sorted(slices.Values(o.Seen)), " or ") }
+
+// Address describes the source address that the target sees. For an Egress IP from a pool, it includes the simulated
+// address.
+func (o *Outcome) Address() string {
+	if seen := o.SeenAs(); !strings.Contains(seen, " from pool ") {
+		return seen
+	}
+	return fmt.Sprintf("%s (%s)", lists.Summarize(o.As), o.SeenAs())
+}
+
+// isKnown reports whether the input is enough to decide o. It ignores what happens at an endpoint outside the
+// simulation.
+func (o *Outcome) isKnown() bool {
+	return !o.Doubtful() && !slices.ContainsFunc(o.Causes, func(why *Cause) bool {
+		return why.Verdict == Unknown && !why.Leaves
+	})
+}
+
+// IsOpen reports whether every connection is certain to get through.
+func (o *Outcome) IsOpen() bool { return o.OnlyItself() || (o.isKnown() && o.Level() == AllPass) }
+
+// IsClosed reports whether it is certain that no connection gets through, except from a Pod to itself.
+func (o *Outcome) IsClosed() bool { return o.OnlyItself() || (o.isKnown() && o.Level() == NonePass) }

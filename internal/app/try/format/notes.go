@@ -1,0 +1,110 @@
+package format
+
+import (
+	"fmt"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/internal/app/try/checks"
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/lists"
+	"towtank/sim/kube"
+)
+
+// Notes holds the sections that all results of towtank try share: findings, assumptions, and the parts of the input
+// that were left out.
+type Notes struct {
+	// Unmet are the expectations that are not met.
+	Unmet []string `json:"unmet,omitempty"`
+	// NotChecked are the changes that were not evaluated.
+	NotChecked []string `json:"notChecked,omitempty"`
+	Warnings   []string `json:"warnings,omitempty"`
+	Remarks    []string `json:"notes,omitempty"`
+	Assumed    []string `json:"assumed,omitempty"`
+	LeftOut    []string `json:"leftOut,omitempty"`
+	// Findings holds the findings of all checks, with their locations in the input.
+	Findings []finding.Finding `json:"checks,omitempty"`
+}
+
+// NewNotes distributes findings over the sections of a Notes.
+func NewNotes(findings []finding.Finding) Notes {
+	n := Notes{Findings: findings}
+	for _, f := range findings {
+		switch {
+		case f.Check == finding.ExpectationNotMet:
+			n.Unmet = append(n.Unmet, fmt.Sprintf("%s:%d: %s", f.File, f.Line, f.Text))
+		case f.NotChecked:
+			n.NotChecked = append(n.NotChecked, f.String())
+		case checks.IsListed(f) && f.Level == finding.Note:
+			n.Remarks = append(n.Remarks, f.String())
+		case checks.IsListed(f):
+			n.Warnings = append(n.Warnings, f.String())
+		}
+	}
+	return n
+}
+
+// NotesOf is like NewNotes, but also adds the assumptions of f and the parts that it leaves out.
+func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
+	n := NewNotes(findings)
+	if f.Plan != nil {
+		n.LeftOut, n.Assumed = slices.Clone(f.Plan.Omitted), slices.Clone(f.Plan.Assumptions)
+	}
+	n.Assumed = append(n.Assumed, f.Assumptions...)
+	others := map[string]bool{}
+	for _, o := range slices.Concat(f.List(kube.KindPod), f.List(kube.KindService)) {
+		if namespace := o.(metav1.Object).GetNamespace(); !f.TestsNamespace(namespace) {
+			others[namespace] = true
+		}
+	}
+	if len(others) > 0 {
+		n.LeftOut = append(n.LeftOut, "the Pods and Services of "+lists.Summarize(lists.SortedKeys(others))+" (not tested)")
+	}
+	return n
+}
+
+// Write writes the non-empty sections to out. realNodes holds the lines of the section about the nodes of a bundle.
+func (n Notes) Write(out *Text, realNodes []string) {
+	out.Section("Expectations that are not met", n.Unmet)
+	out.Section("Real nodes", realNodes)
+	out.Section("Not checked", n.NotChecked)
+	out.Section("Warnings", n.Warnings)
+	out.Section("Notes", n.Remarks)
+	out.Section("Assumed", n.Assumed)
+	out.Section("Left out", n.LeftOut)
+}
+
+// Conclusion returns a sentence to put before the summary of a result, or "". The sentence explains a failure that the
+// connections do not show, or warns that no target was reached. Otherwise, with hasExpectations, it states that all
+// expectations are met. It ends with a space.
+func (n Notes) Conclusion(ok, hasExpectations bool) string {
+	switch {
+	case slices.ContainsFunc(n.Findings, func(f finding.Finding) bool { return f.Check == finding.InputInvalid }):
+		return "The result is incomplete, because a part of the input cannot be rendered. "
+	case len(n.Unmet) > 0:
+		return "Some expectations are not met. "
+	case !ok && (checks.Options{}).Passes(n.Findings):
+		var ids []string
+		for _, f := range n.Findings {
+			if f.Level == finding.Warning && !f.Old {
+				ids = lists.Union(ids, f.Check)
+			}
+		}
+		return "The check fails because --strict accepts no warning: " + lists.Summarize(ids) + ". "
+	case hasExpectations && !ok:
+		return "The check fails, but not because of an expectation. "
+	case n.confirmsNothing():
+		return "No target is known to be reached. "
+	case hasExpectations:
+		return "All expectations are met. "
+	}
+	return ""
+}
+
+func (n Notes) confirmsNothing() bool {
+	return slices.ContainsFunc(n.Findings, func(f finding.Finding) bool {
+		return f.Check == finding.NothingReached && f.Level == finding.Warning
+	})
+}

@@ -1,0 +1,510 @@
+package gate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/app/try/bitset"
+	"towtank/internal/app/try/expect"
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/lists"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/policy"
+)
+
+// comparison holds the state of one call of Compare.
+type comparison struct {
+	before, after *facts.Facts
+	expect        *expect.Expectations
+	*edits
+	// earlier has, by the index of a client of the newer cluster, the same client of the older one, or nil.
+	earlier []*model.Client
+	// inBoth has the workloads of the input that both clusters have. foreignChanged has the clients to which a changed
+	// egress policy of another network plugin applies.
+	inBoth, foreignChanged bitset.Set
+	was, is                []*facts.Outcome
+	out                    []Change
+	// changed has, by workload name, the clients for which a change at that workload was recorded.
+	changed  map[string]bitset.Set
+	replaced map[replacement]bool
+	merged   map[string]int // the index in out, by the content of the change
+}
+
+// Compare returns the connections that are lost, gained or otherwise changed from before to after, with unexpected
+// losses first. The expectations x, which may be nil, decide which losses are intended.
+func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
+	c := &comparison{before: before, after: after, expect: x, edits: findEdits(before, after),
+		merged: map[string]int{}, changed: map[string]bitset.Set{}, replaced: findReplacements(before, after)}
+	c.pairClients()
+	for _, l := range after.Lines {
+		c.compareLine(before.ByID[l.ID], l)
+	}
+	for _, l := range before.Lines {
+		if after.ByID[l.ID] == nil {
+			c.compareLine(l, nil)
+		}
+	}
+	order := []string{Lost, Rerouted, Broken, Unsure, Address, Gained}
+	rank := func(change Change) int {
+		if change.Expected {
+			return len(order)
+		}
+		return slices.Index(order, change.What)
+	}
+	slices.SortStableFunc(c.out, func(a, b Change) int { return rank(a) - rank(b) })
+	reported := map[string]bool{}
+	for i := range c.out {
+		change := &c.out[i]
+		c.nameClients(change)
+		key := func(l *facts.Line) string { return fmt.Sprint(l.ID, change.Label(), change.Who, change.Reasons) }
+		reported[key(change.Line)] = true
+		change.IsDuplicate = slices.ContainsFunc(change.Line.Services, func(s *facts.Line) bool { return reported[key(s)] })
+		c.locateChange(change)
+	}
+	return c.out
+}
+
+// pairClients finds each client of the newer cluster in the older one.
+func (c *comparison) pairClients() {
+	for _, from := range c.after.Clients {
+		old := runningClient(c.before, from.ID)
+		c.earlier = append(c.earlier, old)
+		if old == nil || from.Workload == nil {
+			continue
+		}
+		if from.Kind == model.FromWorkload {
+			c.inBoth.Add(from.Index)
+		}
+		for _, p := range slices.Concat(old.Workload.Clients, from.Workload.Clients) {
+			for _, f := range p.Policies(policy.Egress) {
+				if f.Tier == policy.Foreign && c.summary[f.ID] != "" {
+					c.foreignChanged.Add(from.Index)
+				}
+			}
+		}
+	}
+	// A workload that takes the place of another behind a Service is the same client under a new name.
+	for _, is := range c.after.Lines {
+		was := c.before.ByID[is.ID]
+		if is.Kind != facts.ToService || was == nil || len(was.Backends) != 1 || len(is.Backends) != 1 {
+			continue
+		}
+		old := was.Backends[0].Of.Client
+		now := is.Backends[0].Of.Client
+		if old != nil && now != nil && c.earlier[now.Index] == nil && runningClient(c.after, old.ID) == nil {
+			c.earlier[now.Index] = old
+			c.inBoth.Add(now.Index)
+		}
+	}
+}
+
+// runningClient returns the client of f with the given ID, or nil if there is none or it is a workload without Pods.
+func runningClient(f *facts.Facts, id string) *model.Client {
+	if c := f.ClientByID[id]; c != nil && !c.Workload.IsIdle() {
+		return c
+	}
+	return nil
+}
+
+// outcomePair has the outcomes of one client at one target in the older (was) and the newer (is) cluster.
+type outcomePair struct {
+	// needed is set if the client is configured to dial the target, or if the target is the cluster's DNS.
+	needed                         bool
+	was, is                        *facts.Outcome
+	outside, foreignChanged, isNew bool
+	expected                       bool
+	// absent is set if the client or the target is a class of absent Pods.
+	absent bool
+	// replaced is set if the client or the target was assumed for a selector that is now corrected.
+	replaced bool
+}
+
+// compareLine records the changes at one port of a target, given its Line in the older (was) and the newer (is)
+// cluster. One of the Lines may be nil.
+func (c *comparison) compareLine(was, is *facts.Line) {
+	l := cmp.Or(is, was)
+	alone := was == nil || is == nil
+	if (alone && (l.IsPortGuessed() || l.IsElsewhere())) || l.Workload.IsIdle() {
+		return
+	}
+	// Ports that nothing mentions are compared only if ingress policies select the workload in both clusters.
+	if l.Unmentioned && !(was.Workload.HasIngressPolicy() && is.Workload.HasIngressPolicy()) {
+		return
+	}
+	// If Pods come or go behind a Service that both clusters have, the Service's Line reports the change for them.
+	service, successor := c.commonService(was, is)
+	if service != nil && is == nil {
+		c.was, c.is = c.before.OutcomesByClient(was, c.was), c.after.OutcomesByClient(successor, c.is)
+	} else if service != nil {
+		c.was, c.is = c.before.OutcomesByClient(successor, c.was), c.after.OutcomesByClient(is, c.is)
+	} else {
+		c.was, c.is = c.before.OutcomesByClient(was, c.was), c.after.OutcomesByClient(is, c.is)
+	}
+	var pairs []outcomePair
+	clients := map[outcomePair]*bitset.Set{}
+	last := outcomePair{}
+	var members *bitset.Set
+	acceptsLoss := c.expect.LossAcceptor(was, is)
+	for _, from := range c.after.Clients {
+		p, ok := c.pairOf(from, was, is)
+		switch {
+		case !ok, l.Unmentioned && c.changed[l.Workload.Name].Has(from.Index):
+			continue
+		case service != nil && from.Workload != nil:
+			continue
+		case service != nil && from.Kind == model.FromNetwork && successor != nil && was == nil:
+			continue // the line that is gone is compared with this one
+		}
+		p.expected = acceptsLoss != nil && acceptsLoss(from, p.is)
+		if members == nil || p != last {
+			members = clients[p]
+			last = p
+			if members == nil {
+				members = &bitset.Set{}
+				clients[p], pairs = members, append(pairs, p)
+			}
+		}
+		members.Add(from.Index)
+	}
+	for _, p := range pairs {
+		c.comparePair(p, *clients[p], was, is)
+	}
+	if !alone {
+		c.compareExposures(was, is)
+		c.compareRouting(was, is)
+	}
+}
+
+// commonService handles Pods whose Line only one cluster has, so that one argument is nil. It returns the Line of a
+// Service that leads to those Pods and that both clusters have, and the Line of the Pods that the Service leads to in
+// the other cluster. Either result may be nil.
+func (c *comparison) commonService(was, is *facts.Line) (service, successor *facts.Line) {
+	if was != nil && is != nil {
+		return nil, nil
+	}
+	for _, s := range cmp.Or(is, was).Services {
+		old := c.before.ByID[s.ID]
+		now := c.after.ByID[s.ID]
+		if s.Port.Protocol == "" || old == nil || now == nil {
+			continue
+		}
+		service = s
+		successor = podsLine(c.before, old)
+		if is == nil {
+			successor = podsLine(c.after, now)
+		}
+	}
+	return service, successor
+}
+
+// comparePair records a change for clients, which share the outcomes p, if those outcomes differ.
+func (c *comparison) comparePair(p outcomePair, clients bitset.Set, was, is *facts.Line) {
+	l := cmp.Or(is, was)
+	what := c.classify(p, l)
+	if what == Lost && is == nil && !p.outside && c.changesKind(was) {
+		what = Unsure
+	}
+	if what == "" {
+		return
+	}
+	if l.Workload != nil {
+		c.changed[l.Workload.Name] = c.changed[l.Workload.Name].Or(clients)
+	}
+	c.recordChange(what, p, clients, was, is)
+}
+
+// newPair returns the outcomes of one client at the older and the newer Line. They are read from c.was and c.is.
+func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePair {
+	l := cmp.Or(is, was)
+	old := c.earlier[from.Index]
+	p := outcomePair{
+		is:             c.is[from.Index],
+		outside:        from.Workload == nil,
+		foreignChanged: c.foreignChanged.Has(from.Index),
+		isNew:          old == nil && from.Workload != nil,
+		absent:         from.Kind == model.FromAbsent || l.Workload.IsAbsent(),
+	}
+	if is != nil && from.Kind == model.FromWorkload {
+		isDNS := is.Workload != nil && is.Workload.Name == model.DNSID && is.Port.Protocol == "UDP"
+		p.needed = is.Needing.Has(from.Index) || isDNS
+	}
+	if old != nil {
+		p.was = c.was[old.Index]
+	}
+	p.replaced = len(c.replaced) > 0 && p.is.Level() < p.was.Level() && c.isReplaced(from, l)
+	// If no workload is in both clusters, the first new one represents the former clients of a target that is gone or
+	// broken.
+	if c.inBoth.Empty() && from.Index == c.after.Given.First() && was != nil && (is == nil || p.is.IsBroken()) {
+		for i := range c.before.Given.All() {
+			if c.was[i].Level() > p.was.Level() {
+				p.was = c.was[i]
+				p.isNew = false
+			}
+		}
+	}
+	return p
+}
+
+// pairOf returns the outcomes of one client at the older and the newer Line, and reports whether they should be
+// compared.
+func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePair, bool) {
+	l := cmp.Or(is, was)
+	old := c.earlier[from.Index]
+	p := c.newPair(from, was, is)
+	switch self := from.Workload != nil && l.Workload != nil && from.ID == l.Workload.Name; {
+	case from.Workload.IsIdle(), from.Kind == model.FromRouted: // these matter only for expectations
+		return p, false
+	case p.absent:
+		return p, p.is != nil && !p.is.Broken && (p.was != nil || (was == nil && from.IsElsewhere()))
+	case from.Workload.IsPlaceholder(), l.Workload.IsPlaceholder():
+		return p, false
+	case p.isNew && !p.needed && p.is.IsBroken() && was != nil && c.wasBroken(was):
+		return p, false // the new client does not use it, and is not why it fails
+	case p.was == nil && p.is == nil, p.isNew && l.IsPortGuessed(), self && (p.was == nil || p.is == nil),
+		l.IsElsewhere() && (p.was.IsBroken() || p.is.IsBroken()):
+		return p, false
+	case was == nil && agreesWithoutFamily(c.before, old, is, p.is),
+		is == nil && agreesWithoutFamily(c.after, from, was, p.was):
+		return p, len(c.nodes) > 0
+	case from.Kind == model.FromNetwork &&
+		l.Kind == facts.ToService: // a network that no rule names is like all others
+		p.was, p.is = cmp.Or(p.was, was.Of(c.before.OutsideClient)), cmp.Or(p.is, is.Of(c.after.OutsideClient))
+	case l.Workload != nil && l.Workload.Name == model.DNSID && from.Workload != nil:
+		_, own := c.after.OwnResolver(from.Workload)
+		return p, !own
+	}
+	return p, true
+}
+
+// wasBroken reports whether a line of the older cluster failed for every workload.
+func (c *comparison) wasBroken(l *facts.Line) bool {
+	return !l.Where((*facts.Outcome).IsBroken).Empty() &&
+		l.Where(func(o *facts.Outcome) bool { return !o.Broken }).And(c.before.Given).Empty()
+}
+
+// agreesWithoutFamily reports whether l, a Line of the other cluster, is missing from c only because c lacks its IP
+// family: the outcome o is fully open, and the policies of c would also allow the client to connect. A simulation gets
+// IPv6 as soon as a policy names an IPv6 network, which must not show as a change.
+func agreesWithoutFamily(c *facts.Facts, from *model.Client, l *facts.Line, o *facts.Outcome) bool {
+	if l.Region == nil || l.Domain != nil || from == nil || from.Workload == nil || o.Level() != facts.AllPass ||
+		c.HasFamily(l.Region.Addr) {
+		return false
+	}
+	return !slices.ContainsFunc(from.Workload.Clients,
+		func(p *model.Pod) bool { return !p.Allows(l.Region.Addr, l.Dialled) })
+}
+
+// podsLine returns the Line for direct connections to the first backend of the Service l that has such a Line, or nil.
+func podsLine(f *facts.Facts, l *facts.Line) *facts.Line {
+	for _, b := range l.Backends {
+		for _, direct := range f.LinesOf[b.Of] {
+			if direct.Port == b.Port {
+				return direct
+			}
+		}
+	}
+	return nil
+}
+
+// changesKind reports whether the Service of the older Line still exists and works, but has gained or lost its
+// ClusterIP. Clients that use its name then dial another address, and perhaps another port.
+func (c *comparison) changesKind(was *facts.Line) bool {
+	now := c.after.ServiceAt[was.Name]
+	return was.Kind == facts.ToService && now != nil && len(now.Lines) > 0 &&
+		(now.Lines[0].Port.Protocol == "") != (was.Port.Protocol == "") &&
+		!now.Lines[0].Where(func(o *facts.Outcome) bool { return o.Level() >= facts.SomePass }).Empty()
+}
+
+// MaxExplainedClients is the maximum number of clients of one change whose policies and objects are examined for
+// reasons and causes.
+const MaxExplainedClients = 20
+
+// recordChange records a change of kind what for clients, which share the outcomes p, with its reasons and the objects
+// that probably caused it.
+func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set, was, is *facts.Line) {
+	target := cmp.Or(is, was)
+	change := Change{What: what, To: target.Target, Before: p.was.Sign(), After: p.is.Sign(), Line: target,
+		Clients: clients, NewClients: p.isNew, Expected: p.expected && what == Lost, Target: target.Target}
+	if what == Address {
+		change.Before, change.After = p.was.Address(), p.is.Address()
+		byRegion := c.before.EgressNetworkRules() != nil || c.after.EgressNetworkRules() != nil
+		if r := target.Region; byRegion && r != nil && r.Network.Bits() > 0 {
+			change.Target, change.Network = change.Target+" at "+r.String(), r.Network.String()
+		}
+	} else {
+		change.Target += target.Detail()
+		if target.Kind != facts.ToService {
+			change.Port = target.Port.String()
+			if target.Region != nil && target.Region.Network.Bits() > 0 {
+				change.Network = target.Region.Network.String()
+			}
+		}
+	}
+	var policies, ofTarget, ofClient []string
+	var why []*facts.Cause
+	n := 0
+	for i := range clients.All() {
+		n++
+		if n > MaxExplainedClients {
+			break
+		}
+		from := c.after.Clients[i]
+		old := c.earlier[i]
+		ofClient = append(ofClient, from.Related...)
+		if old != nil {
+			ofClient = append(ofClient, old.Related...)
+		}
+		why = lists.Union(why, p.is.Why(from)...)
+		for _, earlier := range p.was.Why(old) {
+			policies = lists.Union(policies, earlier.Policies...)
+		}
+	}
+	for _, now := range why {
+		policies = lists.Union(policies, now.Policies...)
+	}
+	if what != Gained && what != Address {
+		change.Reasons = facts.Explain(why)
+	}
+	if what == Unsure {
+		change.Reasons = append(change.Reasons, c.unsureReasons(p, clients, was, is)...)
+	}
+	for _, l := range []*facts.Line{was, is} {
+		if l != nil {
+			ofTarget = append(ofTarget, l.Related...)
+		}
+	}
+	byPolicy := len(policies) > 0 || p.was.Doubtful() || p.is.Doubtful()
+	if p.isNew {
+		byPolicy = false
+		ofTarget = nil
+	}
+	change.edited = c.causes(byPolicy, policies, ofTarget, ofClient)
+	c.add(change, p.outside || p.absent)
+}
+
+// unsureReasons returns the reasons for an Unsure change that the newer outcome does not give by itself.
+func (c *comparison) unsureReasons(p outcomePair, clients bitset.Set, was, is *facts.Line) []string {
+	switch {
+	case !p.is.Doubtful() && p.was.Doubtful():
+		return facts.Explain(p.was.Why(c.earlier[clients.First()]))
+	case (p.absent || p.replaced) && !p.is.Doubtful():
+		return []string{"The input has no such Pod, so the connection may be unused."}
+	case cmp.Or(is, was).IsPortGuessed() && !p.is.Doubtful():
+		return []string{"The Pods do not declare such a port, so it may be unused."}
+	case is == nil && c.changesKind(was):
+		return []string{"The Service gets or loses its ClusterIP, so its name leads to other " +
+			"addresses. Without a ClusterIP, clients must use the port of the Pods."}
+	}
+	return nil
+}
+
+// add appends change to c.out, or merges its clients into an equal change. apart marks clients that must not be merged
+// with workloads, such as outside hosts.
+func (c *comparison) add(change Change, apart bool) {
+	accepts := map[string]string{Lost: finding.ConnectionLost, Broken: finding.ConnectionFails,
+		Rerouted: finding.ConnectionRerouted}
+	change.Expected = change.Expected || c.after.Plan.Ignores(change.Line.Object, accepts[change.What])
+	change.Causes = []string{}
+	for _, id := range change.edited {
+		change.Causes = append(change.Causes, c.summary[id])
+	}
+	key := fmt.Sprint(change.What, change.Target, change.Before, change.After, change.Reasons,
+		change.edited[:min(len(change.edited), MaxExplainedClients)], change.Expected, change.NewClients, apart)
+	if i, known := c.merged[key]; known {
+		c.out[i].Clients = c.out[i].Clients.Or(change.Clients)
+		return
+	}
+	c.merged[key], c.out = len(c.out), append(c.out, change)
+}
+
+// compareExposures records the outside addresses and ports that a target gains or loses in the manifests, while outside
+// clients can still reach it.
+func (c *comparison) compareExposures(was, is *facts.Line) {
+	if len(was.Exposures)+len(is.Exposures) == 0 {
+		return
+	}
+	var clients bitset.Set
+	for _, from := range c.after.Clients {
+		if from.Workload == nil && was.Of(c.earlier[from.Index]).Level() >= facts.SomePass &&
+			is.Of(from).Level() >= facts.SomePass {
+			clients.Add(from.Index)
+		}
+	}
+	for _, door := range unionOf(was.Exposures, is.Exposures) {
+		change := Change{What: Lost, To: is.Target + " at " + door, Before: "✓", After: "-", Line: is, Clients: clients,
+			edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
+		change.Target = change.To
+		switch {
+		case clients.Empty() || slices.Contains(was.Exposures, door) == slices.Contains(is.Exposures, door):
+			continue
+		case slices.Contains(is.Exposures, door):
+			change.What = Gained
+			change.Before = "-"
+			change.After = "✓"
+		default:
+			change.Expected = c.acceptsLossOfAll(clients, was, is)
+		}
+		c.add(change, true)
+	}
+}
+
+// acceptsLossOfAll reports whether the expectations accept that every one of clients loses access to the target.
+func (c *comparison) acceptsLossOfAll(clients bitset.Set, was, is *facts.Line) bool {
+	acceptsLoss := c.expect.LossAcceptor(was, is)
+	for i := range clients.All() {
+		if acceptsLoss == nil || !acceptsLoss(c.after.Clients[i], nil) {
+			return false
+		}
+	}
+	return true
+}
+
+func unionOf(a, b []string) []string { return lists.Union(slices.Clone(a), b...) }
+
+// nameClients sets the From, All and Who fields of change. Who collapses a whole namespace, or all workloads, into one
+// phrase.
+func (c *comparison) nameClients(change *Change) {
+	with := change.Clients
+	if self := change.Line.Workload; self != nil && c.after.ClientByID[self.Name] != nil {
+		with = with.Or(bitset.Of(c.after.ClientByID[self.Name].Index))
+	}
+	given := change.Clients.And(c.after.Given)
+	change.All = given.Len() > 1 && c.inBoth.Len() > 1 && c.inBoth.Without(with).Empty()
+	var names []string
+	if change.All {
+		names = append(names, fmt.Sprintf("all %d workloads", given.Len()))
+	}
+	group := c.after.GroupOf(change.Clients, nil)
+	for _, namespace := range group.Namespaces {
+		if !change.All {
+			names = append(names, "every workload in "+namespace)
+		}
+	}
+	if group.All && !change.All {
+		names = append(names, "every workload")
+	}
+	for _, from := range group.Others {
+		if !change.All || from.Kind != model.FromWorkload {
+			names = append(names, from.Title)
+		}
+	}
+	for i := range change.Clients.All() {
+		change.From = append(change.From, c.after.Clients[i].Title)
+	}
+	change.Who = strings.Join(names, ", ")
+}
+
+// locateChange sets the object and field to which the finding for change points: the first of its causes that the newer
+// input has, or else its target.
+func (c *comparison) locateChange(change *Change) {
+	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), MaxExplainedClients)]), change.Line.Object) {
+		change.object = id
+		change.field = c.field[id]
+		if c.after.Plan == nil || c.after.Plan.Where(id, c.field[id]) != "" {
+			return
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package gate
+
+import (
+	"slices"
+
+	"towtank/internal/app/try/expect"
+)
+
+// In a cluster that does not enforce policies, no policy can break a connection, so a gate would accept any policy.
+// Such a cluster is therefore tested a second time with enforced policies, and with the same Expectations.
+
+// WithEnforced appends to violations the "allow" expectations that fail only in enforced, the violations of a run with
+// enforced policies. It ignores "deny" expectations, which must be met in the cluster as it is.
+func WithEnforced(violations, enforced []Violation) []Violation {
+	for _, v := range enforced {
+		if v.Verb == expect.Allow && !slices.Contains(violations, v) {
+			violations = append(violations, Violation{v.Expectation, IfEnforced + ": " + v.why})
+		}
+	}
+	return violations
+}
+
+// WithEnforcedLosses adds to changes the unexpected losses that appear only in enforced, the same comparison with
+// enforced policies, and marks them with IfEnforced.
+func WithEnforcedLosses(changes, enforced []Change) []Change {
+	type connection struct{ from, line, to string }
+	known := map[connection]bool{}
+	losses := 0
+	for _, change := range changes {
+		if change.fails() {
+			losses++
+			for _, from := range change.From {
+				known[connection{from, change.Line.ID, change.To}] = true
+			}
+		}
+	}
+	var added []Change
+	for _, change := range enforced {
+		isNew := func(from string) bool { return !known[connection{from, change.Line.ID, change.To}] }
+		if change.fails() && slices.ContainsFunc(change.From, isNew) {
+			change.IfEnforced = true
+			added = append(added, change)
+		}
+	}
+	return slices.Insert(changes, losses, added...) // losses are sorted first
+}

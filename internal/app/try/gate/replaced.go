@@ -1,0 +1,95 @@
+package gate
+
+import (
+	"slices"
+
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/policy"
+)
+
+// A Pod is assumed for each selector that matches nothing. If a change makes the rule select a real workload instead,
+// the selector was wrong, and the assumed Pod's loss of access is not a real loss.
+
+// replacement identifies an assumed Pod that a rule of a policy allowed before a change, and that a real workload has
+// replaced in that rule.
+type replacement struct {
+	assumed, policy string
+	direction       policy.Direction
+}
+
+func findReplacements(before, after *facts.Facts) map[replacement]bool {
+	out := map[replacement]bool{}
+	now := map[string][]*policy.Policy{}
+	for _, p := range after.Enforced {
+		now[p.ID] = append(now[p.ID], p)
+	}
+	for _, p := range before.Enforced {
+		for d, rules := range p.Rules {
+			for _, was := range rules {
+				assumed := assumedIn(before, was)
+				for _, q := range now[p.ID] {
+					isSuccessor := func(is *policy.Rule) bool { return selectsNewRealPod(after, rules, was, is) }
+					if assumed == nil || !slices.ContainsFunc(q.Rules[d], isSuccessor) {
+						continue
+					}
+					for _, name := range assumed {
+						out[replacement{name, p.ID, policy.Direction(d)}] = true
+					}
+				}
+			}
+		}
+	}
+	return out
+}
+
+// assumedIn returns the names of the assumed Pods that a rule allows by a selector that matches no real Pod.
+func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
+	for _, s := range r.Pods {
+		var found []string
+		for i := range f.SelectedBy(&policy.Rule{Pods: []*policy.Selector{s}}).All() {
+			w := f.EveryPod[i].Of
+			if w.Assumed == nil || w.IsOtherNamespacePod() || w.IsDNS() || r.Action != policy.Allow {
+				found = nil
+				break
+			}
+			found = append(found, w.Name)
+		}
+		names = append(names, found...)
+	}
+	return names
+}
+
+// selectsNewRealPod reports whether the new rule (is) is a later version of the old rule (was), and selects a real Pod
+// that the old rule did not. Rules have no names, so both must have the same index or the same ports. A Pod that any
+// rule in earlier selected for these ports does not count, because that rule may only have moved.
+func selectsNewRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *policy.Rule) bool {
+	hasSamePorts := len(is.Ports) > 0 && slices.Equal(is.Ports, was.Ports)
+	if is.Action != was.Action || (is.Index != was.Index && !hasSamePorts) {
+		return false
+	}
+	for i := range after.SelectedBy(is).All() {
+		p := after.EveryPod[i]
+		isSelected := func(s *policy.Selector) bool { return s.Matches(p.View) }
+		hadIt := func(r *policy.Rule) bool {
+			return (r == was || slices.Equal(r.Ports, is.Ports)) && slices.ContainsFunc(r.Pods, isSelected)
+		}
+		if p.Of.Assumed == nil && !slices.ContainsFunc(earlier, hadIt) {
+			return true
+		}
+	}
+	return false
+}
+
+// isReplaced reports whether the client or the target of l is an assumed Pod that a real workload has replaced in a
+// policy of the other end.
+func (c *comparison) isReplaced(from *model.Client, l *facts.Line) bool {
+	has := func(assumed, subject *model.Workload, d policy.Direction) bool {
+		return assumed != nil && subject != nil && len(subject.Pods) > 0 &&
+			slices.ContainsFunc(subject.Pods[0].Policies(d), func(p *policy.Policy) bool {
+				return c.replaced[replacement{assumed.Name, p.ID, d}]
+			})
+	}
+	return has(from.Workload, l.Workload, policy.Ingress) || has(l.Workload, from.Workload, policy.Egress) ||
+		slices.ContainsFunc(l.Backends, func(b facts.Backend) bool { return has(from.Workload, b.Of, policy.Ingress) })
+}

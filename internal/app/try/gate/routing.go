@@ -1,0 +1,111 @@
+package gate
+
+import (
+	"slices"
+	"strings"
+
+	"towtank/internal/app/try/bitset"
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/plan"
+)
+
+// compareRouting records the requests of a Service or a route that go to different backends, and the hosts and paths
+// that are added or removed.
+func (c *comparison) compareRouting(was, is *facts.Line) {
+	if len(is.Routings) == 0 {
+		return
+	}
+	var clients bitset.Set
+	mayWork := func(o *facts.Outcome) bool { return o.MayPass() || o.IsEmpty() }
+	for _, from := range c.after.Clients {
+		old := was.Of(c.earlier[from.Index])
+		now := is.Of(from)
+		// A connection that starts or stops working is reported as a separate change.
+		if mayWork(old) && mayWork(now) && old.Broken == now.Broken && from.Kind != model.FromAssumed {
+			clients.Add(from.Index)
+		}
+	}
+	if clients.Empty() {
+		return
+	}
+	note := func(what string, m plan.Match, before, after string, reasons ...string) {
+		change := Change{What: what, To: is.Target, Before: before, After: after, Line: is, Clients: clients,
+			Reasons: reasons, edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
+		if m.Host != "" {
+			change.To += " at " + m.String()
+		}
+		change.Target = change.To
+		change.Expected = (what == Lost || what == Rerouted) && c.acceptsLossOfAll(clients, was, is)
+		c.add(change, true)
+	}
+	for _, old := range was.Routings {
+		switch now := c.routingFor(old.Match, is); {
+		case now == nil:
+			note(Lost, old.Match, "✓", "-")
+		case c.isRerouted(old, *now):
+			note(Rerouted, old.Match, describeRouting(old), describeRouting(*now))
+		case now.Match != old.Match:
+			why := "The rule is gone, and the rule for " + now.Match.String() + " takes its requests."
+			note(Unsure, old.Match, "✓", "✓", why)
+		}
+	}
+	for _, now := range is.Routings {
+		if !slices.ContainsFunc(was.Routings, func(old facts.Routing) bool { return old.Match == now.Match }) {
+			note(Gained, now.Match, "-", "✓")
+		}
+	}
+}
+
+// routingFor returns the most specific routing entry of the newer cluster that handles the requests m of the Line l, or
+// nil. Another route counts only if it names the same host, because a route for any host may belong to another
+// controller.
+func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Routing) {
+	if i := slices.IndexFunc(l.Routings, func(lead facts.Routing) bool { return lead.Match == m }); i >= 0 {
+		return &l.Routings[i]
+	}
+	for _, other := range c.after.Lines {
+		for i, lead := range other.Routings {
+			isBeside := other == l || (other.Kind == facts.ToRoute && lead.Host == m.Host && m.Host != plan.AnyHost)
+			if isBeside && lead.Covers(m) && (best == nil || best.Covers(lead.Match)) {
+				best = &other.Routings[i]
+			}
+		}
+	}
+	return best
+}
+
+// isRerouted reports whether the new routing (is) sends requests to a different program than the old one (was). A
+// workload that is renamed, or whose port changes, counts as the same program, because its old port no longer exists
+// and its new port did not exist before.
+func (c *comparison) isRerouted(was, is facts.Routing) bool {
+	// movesTo reports whether lead has a backend that other lacks, although the backend exists in the cluster of other.
+	movesTo := func(lead, other facts.Routing, of *facts.Facts) bool {
+		return slices.ContainsFunc(lead.Backends, func(b facts.Backend) bool {
+			isSame := func(o facts.Backend) bool { return o.Of.Name == b.Of.Name && o.Port == b.Port }
+			from := runningClient(of, b.Of.Name)
+			return !slices.ContainsFunc(other.Backends, isSame) && from != nil && from.Kind != model.FromAssumed &&
+				slices.ContainsFunc(from.Workload.Pods, func(p *model.Pod) bool {
+					isOtherWorkload := !slices.ContainsFunc(other.Backends,
+						func(o facts.Backend) bool { return o.Of.Name == b.Of.Name })
+					return model.IsReady(p.Pod) && (isOtherWorkload || model.Serves(p, b.Port.First, b.Port.Protocol))
+				})
+		})
+	}
+	switch {
+	case len(was.Backends)+len(was.Others) == 0, len(is.Backends)+len(is.Others) == 0:
+		return false
+	case len(was.Others) > 0 && len(is.Others) > 0 && describeRouting(was) != describeRouting(is):
+		return true
+	}
+	return movesTo(was, is, c.after) || movesTo(is, was, c.before)
+}
+
+func describeRouting(lead facts.Routing) string {
+	names := slices.Clone(lead.Others)
+	for _, b := range lead.Backends {
+		names = append(names, strings.TrimSuffix(b.Of.Name+":"+b.Port.Short(), ":"))
+	}
+	slices.Sort(names)
+	return "to " + strings.Join(names, ", ")
+}

@@ -1,0 +1,259 @@
+package gate
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"towtank/internal/app/try/bitset"
+	"towtank/internal/app/try/expect"
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/judge"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/policy"
+)
+
+// Write returns a file of expectations that matches the facts c: it allows what works, marks uncertain and partly
+// working connections, and denies the rest. It writes no "ignore" lines, because those would accept a later loss.
+//
+// The facts must have been collected with expectations, even if empty ones, so that they have the assumed Pods and the
+// ports that a check of the file uses.
+func Write(c *facts.Facts) string {
+	w := &fileWriter{Facts: c, clientsOf: expect.ClientsOf(c), sets: judge.New(c.Zones),
+		newPods: map[string]*model.Pod{}}
+	w.rules = []*expect.Expectation{{Verb: expect.Deny, From: expect.Pattern{Name: model.Anything},
+		To: expect.Pattern{Name: model.Anything}}}
+	// Each new expectation goes to the top of the file. General targets are therefore handled before their parts, and
+	// Pods before the Services that their names also match.
+	lines := slices.Clone(c.Lines)
+	slices.Reverse(lines)
+	isRest := func(l *facts.Line) int {
+		if l.Kind == facts.ToPods && l.Port.Protocol == "" {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(lines, func(a, b *facts.Line) int {
+		if a.Region == nil || b.Region == nil {
+			return cmp.Or(int(b.Kind-a.Kind), isRest(a)-isRest(b))
+		}
+		return cmp.Or(narrowness(a)-narrowness(b), int(a.Port.First)-int(b.Port.First))
+	})
+	// An expectation may match more than intended, such as an exception within a network. The second round corrects
+	// that, and the third writes "keep" for whatever is still wrong.
+	for _, giveUp := range []bool{false, false, true} {
+		for _, l := range lines {
+			w.cover(l, giveUp)
+		}
+	}
+	for _, l := range lines {
+		if l.Kind == facts.ToService && l.Where((*facts.Outcome).HasVerdict).Empty() && len(l.Groups) > 0 {
+			// The Service has no address, so no expectation matches it yet, and the final "deny" would accept its loss.
+			w.put(expect.Expectation{Verb: expect.Keep, To: patternOf(l)}, expect.Pattern{Name: model.Anything})
+		}
+	}
+	out := expect.Header + "\n"
+	for i := 0; i < len(w.rules); {
+		e := w.rules[i]
+		var clients []string
+		for ; i < len(w.rules) && w.rules[i].Number == e.Number; i++ {
+			clients = append(clients, w.rules[i].From.String())
+		}
+		out += fmt.Sprintf("%-6s %s -> %s\n", e.Verb, strings.Join(clients, ", "), e.Target())
+	}
+	return out
+}
+
+// narrowness returns a sort key for Lines with outside targets, so that each comes after the Lines whose patterns also
+// match it.
+func narrowness(l *facts.Line) int {
+	const afterNetworks = 200
+	if l.Domain != nil {
+		return afterNetworks + 2*strings.Count(l.Domain.Entry, ".") - strings.Count(l.Domain.Entry, "*")
+	}
+	return l.Region.Network.Bits()
+}
+
+// fileWriter holds the state of one call of Write. rules are the expectations so far, from the top of the file.
+type fileWriter struct {
+	*facts.Facts
+	rules     []*expect.Expectation
+	clientsOf func(expect.Pattern) bitset.Set
+	written   int
+	sets      *judge.Judge
+	// newPods has a Pod without labels for each namespace.
+	newPods map[string]*model.Pod
+}
+
+// cover adds expectations for the clients whose outcome at l the file does not describe correctly yet. If giveUp is
+// true, it adds only a "keep" for the clients that still violate the file.
+func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
+	all := l.Where((*facts.Outcome).HasVerdict)
+	var wrong bitset.Set
+	for _, p := range l.Parts() {
+		left := all
+		for _, e := range expect.Matching(w.rules, p) {
+			clients := w.clientsOf(e.From).And(left)
+			if !clients.Empty() {
+				wrong = wrong.Or(clients.And(l.Where(func(o *facts.Outcome) bool {
+					return !e.IsMetAt(o, p.Backend) || (!giveUp && understates(e, l, o))
+				})))
+			}
+			left = left.Without(clients)
+		}
+	}
+	for _, o := range openedByName(w.rules, l, w.clientsOf) {
+		wrong = wrong.Or(o.clients)
+	}
+	if giveUp {
+		w.add(expect.Expectation{Verb: expect.Keep}, wrong, l)
+		return
+	}
+	open := wrong.And(l.Where(expect.Allow.IsMetBy))
+	closed := wrong.And(l.Where(expect.Deny.IsMetBy))
+	// A "deny" for a Service also applies to its Pods, where a direct connection may work although this one is broken.
+	closed = closed.Without(open)
+	if len(l.Backends) > 0 {
+		closed = nil
+	}
+	// The pattern "outside" also matches the networks, so its expectation must come after theirs in the file.
+	w.add(expect.Expectation{Verb: expect.Partial}, wrong.Without(open).Without(closed), l)
+	for _, g := range l.Groups {
+		as := egressSources(g.Outcome)
+		same := open.And(l.Where(func(o *facts.Outcome) bool { return slices.Equal(egressSources(o), as) }))
+		w.add(expect.Expectation{Verb: expect.Allow, As: as}, same, l)
+		open = open.Without(same)
+		if open.Empty() {
+			break
+		}
+	}
+	w.add(expect.Expectation{Verb: expect.Deny}, closed, l)
+}
+
+// understates reports whether e, although o meets it, is weaker than a separate expectation for l would be.
+func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
+	if e.Verb == expect.Partial {
+		return o.IsClosed() && len(l.Backends) == 0
+	}
+	isIndirect := len(l.Routings) > 0 && e.To != patternOf(l) // a Service or a route can break while its Pods work
+	return e.Verb == expect.Allow && (isIndirect || (e.As == nil && egressSources(o) != nil))
+}
+
+// egressSources returns the sorted sources of o if at least one of them is an Egress, and otherwise nil.
+func egressSources(o *facts.Outcome) []string {
+	if !slices.ContainsFunc(o.Sources, func(s facts.Source) bool { return s.Name != facts.NodeSource }) {
+		return nil
+	}
+	return sourcesOf(o)
+}
+
+func sourcesOf(o *facts.Outcome) (out []string) {
+	for _, s := range o.Sources {
+		out = append(out, s.String())
+	}
+	slices.Sort(out)
+	return out
+}
+
+// add puts expectations for the connections from clients to the target of l at the top of the file. e provides their
+// verb and sources.
+func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line) {
+	if clients.Empty() {
+		return
+	}
+	from := w.patternsFor(e.Verb, clients, l)
+	if l.Region != nil {
+		for _, network := range slices.Backward(l.Region.Alike) {
+			e.To = expect.Pattern{Network: network, Port: l.Port}
+			w.put(e, from...)
+		}
+	}
+	e.To = patternOf(l)
+	w.put(e, from...)
+}
+
+// put adds one line to the top of the file, with the verb, target and sources of e, for the given clients.
+func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
+	w.written++
+	var added []*expect.Expectation
+	for _, from := range clients {
+		added = append(added, &expect.Expectation{Number: w.written, Verb: e.Verb, From: from, To: e.To, As: e.As})
+	}
+	w.rules = append(added, w.rules...)
+}
+
+// patternsFor returns patterns that match clients, for an expectation with verb v and the target l. A wildcard also
+// accepts Pods that are added later, so it is used only where the policies already admit such Pods.
+func (w *fileWriter) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) (out []expect.Pattern) {
+	others := l.Where((*facts.Outcome).HasVerdict).Without(clients)
+	left := clients
+	if routed := w.ClientByID[model.RoutedID]; routed != nil {
+		others = others.Without(bitset.Of(routed.Index)) // the next round denies it, if need be
+	}
+	wildcard := func(name string, of bitset.Set, namespaces ...string) {
+		p := expect.Pattern{Name: name}
+		isClosed := func(namespace string) bool { return !w.admitsNewPod(namespace, l) }
+		if matched := w.clientsOf(p); v != expect.Deny && matched.And(left).And(of).Len() > maxListedClients &&
+			matched.And(others).Empty() && !slices.ContainsFunc(namespaces, isClosed) {
+			out, left = append(out, p), left.Without(matched)
+		}
+	}
+	wildcard("*/*", w.Given, w.NamespaceOrder...)
+	for _, namespace := range w.NamespaceOrder {
+		wildcard(namespace+"/*", w.Given, namespace)
+	}
+	wildcard(model.AssumedPrefix+"*/*", w.OfAssumed)
+	for i := range left.All() {
+		if r := w.Clients[i].Region; r == nil {
+			out = append(out, expect.Pattern{Name: w.Clients[i].ID})
+		} else {
+			for _, network := range append([]netip.Prefix{r.Network}, r.Alike...) {
+				out = append(out, expect.Pattern{Network: network})
+			}
+		}
+	}
+	return out
+}
+
+// maxListedClients is the most clients that are listed by name even if a wildcard would match them.
+const maxListedClients = 2
+
+// admitsNewPod reports whether policies may let a new Pod without labels in namespace reach all endpoints of l.
+func (w *fileWriter) admitsNewPod(namespace string, l *facts.Line) bool {
+	if w.newPods[namespace] == nil {
+		w.newPods[namespace] = w.ExampleOf(&model.AbsentClass{Example: policy.Pod{Namespace: namespace}})
+	}
+	p := w.newPods[namespace]
+	return !slices.ContainsFunc(l.To, func(d model.Destination) bool {
+		k := judge.Link{Client: p, From: model.End{Addr: d.Addr, Pod: p}, To: d}
+		if l.Domain != nil {
+			k.Names = []string{l.Domain.Host}
+		}
+		result := w.sets.Decide(k, w.Real)
+		return result.Blocked != nil && result.Doubt == nil
+	})
+}
+
+// patternOf returns the pattern that names the target and the port of l in a file of expectations.
+func patternOf(l *facts.Line) expect.Pattern {
+	switch l.Kind {
+	case facts.ToService:
+		return expect.Pattern{Name: model.ServicePrefix + l.Name, Port: l.Port}
+	case facts.ToPods:
+		return expect.Pattern{Name: l.Workload.Name, Port: l.Port}
+	case facts.ToAPIServer:
+		return expect.Pattern{Name: model.APIServerID}
+	case facts.ToOutside:
+		if l.Domain != nil {
+			return expect.Pattern{Domain: l.Domain.Entry, Dot: map[bool]string{true: "."}[l.Domain.NeedsDot],
+				Port: l.Port}
+		}
+		if l.Region != nil && l.Region.Network.Bits() > 0 {
+			return expect.Pattern{Network: l.Region.Network, Port: l.Port}
+		}
+		return expect.Pattern{Name: model.OutsideID, Port: l.Port}
+	}
+	return expect.Pattern{Name: l.PatternName()}
+}

@@ -1,0 +1,106 @@
+package inputs
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"towtank/internal/app/try/lists"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/manifest"
+)
+
+// Flux builds from artifacts, which may contain only a part of a repository.
+
+// artifactOf returns the ArtifactGenerator that produces the ExternalArtifact in r's sourceRef, and the generator's
+// entry for that artifact. Both are nil if there is no such generator.
+func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
+	ref := r.Map("spec", "sourceRef")
+	for _, id := range lists.SortedKeys(f.objects) {
+		if ref.Text("kind") != "ExternalArtifact" ||
+			!strings.HasPrefix(id, "ArtifactGenerator "+cmp.Or(ref.Text("namespace"), r.namespace)+"/") {
+			continue
+		}
+		for _, artifact := range f.objects[id].Maps("spec", "artifacts") {
+			if artifact.Text("name") == ref.Text("name") {
+				return f.objects[id], artifact
+			}
+		}
+	}
+	return nil, nil
+}
+
+// copyOfDirectory matches the "from" of a copy step that takes a whole directory, such as @repo/apps/**.
+var copyOfDirectory = regexp.MustCompile(`^@([^/]+)/((?:[^*?[{]+/)?)\*\*$`)
+
+// resolveArtifactPath maps the path name in a generated artifact back to the repository. It returns the source, the
+// path inside that source, and the directories that the artifact contains. It fails unless the artifact only copies
+// whole directories of one source and keeps their relative positions, so that they can be read in place.
+func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, name string) (
+	ref plan.Fields, inside string, dirs []string, err error,
+) {
+	var origins [][2]string // the alias of a source, and the directory in it that becomes the root
+	for _, step := range artifact.Maps("copy") {
+		from := copyOfDirectory.FindStringSubmatch(step.Text("from"))
+		to := strings.TrimSuffix(path.Clean(strings.TrimPrefix(step.Text("to"), "@artifact")+"/"), "/") + "/"
+		if from == nil || !strings.HasSuffix("/"+from[2], to) || step["exclude"] != nil || step["strategy"] != nil {
+			origins = nil
+			break
+		}
+		origins = lists.Union(origins, [2]string{from[1], strings.TrimSuffix("/"+from[2], to)})
+		dirs = append(dirs, filepath.Join(f.root, from[2]))
+	}
+	for _, source := range generator.Maps("spec", "sources") {
+		if len(origins) == 1 && source.Text("alias") == origins[0][0] {
+			ref = maps.Clone(source)
+			ref["namespace"] = cmp.Or(source.Text("namespace"), generator.Text("metadata", "namespace"))
+			return ref, filepath.Join(".", origins[0][1], name), dirs, nil
+		}
+	}
+	return nil, "", nil, errors.New("its ArtifactGenerator does more than copy directories of one source; render it " +
+		"with flux build kustomization")
+}
+
+// sourceIgnore returns a function that reports whether a GitRepository leaves a file out, by the patterns of the
+// repository's .sourceignore and of spec.ignore.
+func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
+	var text []byte
+	if file, err := f.locate("", ".sourceignore"); err == nil {
+		text, _ = manifest.ReadFile(file) // a directory has no patterns
+	}
+	patterns := strings.Split(string(text)+"\n"+repository.Text("spec", "ignore"), "\n")
+	return func(file string) (ignored bool) {
+		inside, _ := relativeInside(f.root, file)
+		for _, pattern := range patterns {
+			pattern, isException := strings.CutPrefix(strings.TrimSpace(pattern), "!")
+			pattern = strings.TrimSuffix(pattern, "/")
+			if pattern == "" || pattern[0] == '#' {
+				continue
+			} else if !strings.Contains(pattern, "/") {
+				pattern = "**/" + pattern
+			}
+			steps := strings.Split(strings.TrimPrefix(pattern, "/"), "/")
+			if matchesPathOrParent(steps, strings.Split(filepath.ToSlash(inside), "/")) {
+				ignored = !isException
+			}
+		}
+		return ignored
+	}
+}
+
+// matchesPathOrParent reports whether a .gitignore pattern matches a path or one of its parent directories. Both
+// arguments are split at slashes.
+func matchesPathOrParent(pattern, names []string) bool {
+	if len(pattern) == 0 || len(names) == 0 {
+		return len(pattern) == 0
+	}
+	if pattern[0] == "**" {
+		return matchesPathOrParent(pattern[1:], names) || matchesPathOrParent(pattern, names[1:])
+	}
+	matches, _ := path.Match(pattern[0], names[0]) // a malformed pattern matches nothing, as in git
+	return matches && matchesPathOrParent(pattern[1:], names[1:])
+}

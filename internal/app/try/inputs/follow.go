@@ -1,0 +1,366 @@
+package inputs
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/lists"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/escape"
+	"towtank/internal/lib/manifest"
+	"towtank/scenarios/lang"
+)
+
+// Flux and Argo CD apply the manifests that their objects refer to. The follower renders the manifests that are in the
+// same repository. Its output replaces what the directory walk produced from the same files.
+//
+//	object ─▶ flux.go, argo.go ─▶ []source ─▶ source.go ─▶ manifests, which may have more such objects
+
+// maxReferences limits the number of references that are followed, because they may generate each other without end.
+const maxReferences = 2000
+
+// reference is a Flux or Argo CD object that refers to manifests, such as a HelmRelease or an Application.
+type reference struct {
+	plan.Fields
+	id, namespace, file string
+	// origin is the entry of Set.origins for the object's file, or "" if another reference produced the object.
+	origin string
+	// path is the object's spec.path or spec.source.path, or "".
+	path string
+	// cluster is the destination cluster; see destination. An object that names none inherits it from the reference
+	// that applied the object.
+	cluster string
+	sources func(*follower, reference) ([]source, error)
+}
+
+var sourcesByKind = map[string]func(*follower, reference) ([]source, error){
+	"Kustomization kustomize.toolkit.fluxcd.io": (*follower).fluxKustomizationSources,
+	"HelmRelease helm.toolkit.fluxcd.io":        (*follower).helmReleaseSources,
+	"Application argoproj.io":                   (*follower).applicationSources,
+	"ApplicationSet argoproj.io":                (*follower).applicationSetSources,
+}
+
+// appliedManifest is a manifest that the reference by has produced.
+type appliedManifest struct {
+	lang.Manifest
+	by reference
+}
+
+// follower renders the manifests that Flux and Argo CD objects refer to, and adds them to a Set.
+type follower struct {
+	*Set
+	// root is the top directory of the repository, and remotes has the repository names from its git remote URLs.
+	root              string
+	remotes           []string
+	pending, followed []reference
+	applied           []appliedManifest
+	objects           map[string]plan.Fields // by ID
+	// covered is the set of real paths of the files and directories that references have read.
+	covered map[string]bool
+	// dirs are the directories that references name. owners maps each workload and Service to the ID of the reference
+	// that creates it.
+	dirs   []string
+	owners map[[4]string]string
+}
+
+var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
+
+// followReferences renders the manifests that Flux and Argo CD objects refer to, and merges them into s.Files. It
+// returns the root of the repository, or "" if the input has no references or no argument is a path.
+func (s *Set) followReferences(args []string) (root string, _ error) {
+	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{},
+		owners: map[[4]string]string{}}
+	refers := func(m lang.Manifest) bool { return mayRefer.Match(m.Data) }
+	if !slices.ContainsFunc(s.Files, refers) || !f.findRoot(args) {
+		return "", nil
+	}
+	for _, m := range s.Files {
+		f.index(m, s.origins[m.Name], "")
+	}
+	for len(f.pending) > 0 && len(s.Referred) < maxReferences {
+		r := f.next()
+		parts, err := f.renderReference(r)
+		if err == nil {
+			err = f.claimObjects(r, parts)
+		}
+		if isBroken(err) {
+			s.broken[r.id] = s.displayError(err)
+		}
+		if err != nil {
+			parts, err = nil, s.displayError(err)
+		}
+		s.Referred[r.id] = err
+		f.followed = append(f.followed, r)
+		if err != nil || slices.ContainsFunc(parts, func(p *renderedSource) bool { return p.Skipped != nil }) {
+			f.recordUnreadFiles(r)
+		}
+		for _, p := range parts {
+			if err := f.addPart(r, p); err != nil {
+				return "", err
+			}
+		}
+		f.pending = slices.DeleteFunc(f.pending, func(r reference) bool {
+			_, done := s.Referred[r.id]
+			return done || f.covered[r.origin]
+		})
+	}
+	f.keepOneCluster()
+	f.merge(args)
+	for why, names := range s.skippedByReason {
+		s.skippedByReason[why] = slices.DeleteFunc(names, func(name string) bool { return f.covered[realPath(name)] })
+	}
+	maps.Copy(s.used, f.covered)
+	return f.root, nil
+}
+
+// findRoot sets f.root and f.remotes from the git repository of the first argument that is an existing path. Outside a
+// repository, the root is that argument's directory. It returns false if no argument is a path.
+func (f *follower) findRoot(args []string) bool {
+	for _, arg := range args {
+		info, err := os.Stat(arg)
+		if err != nil {
+			continue
+		}
+		f.root = realPath(arg)
+		if !info.IsDir() {
+			f.root = filepath.Dir(f.root)
+		}
+		if len(f.copies) > 0 {
+			f.root = f.copies[0].root.Name()
+		} else if f.options.root != "" {
+			f.root = f.options.root
+		} else if top, err := gitOutput(f.root, "rev-parse", "--show-toplevel"); err == nil {
+			f.root = filepath.FromSlash(top)
+		}
+		remotes, _ := gitOutput(cmp.Or(f.workTreePath(f.root), f.root), "config", "--get-regexp", `^remote\..*\.url$`)
+		for line := range strings.Lines(remotes) {
+			f.remotes = append(f.remotes, repositoryName(line))
+		}
+		return true
+	}
+	return false
+}
+
+// repositoryName returns the last path element of a git URL, in lower case and without ".git". Forks and mirrors share
+// this name.
+func repositoryName(url string) string {
+	url = strings.TrimSuffix(strings.TrimRight(strings.ToLower(url), "/\n"), ".git")
+	return url[strings.LastIndexAny(url, "/: ")+1:]
+}
+
+func objectsIn(data []byte) (out []plan.Fields) {
+	for _, o := range manifest.Read(data).Objects {
+		var fields plan.Fields
+		_ = json.Unmarshal(o.JSON, &fields) // package plan reports malformed objects
+		out = append(out, fields)
+	}
+	return out
+}
+
+// index adds the objects in m to f.objects, and queues the references among them in f.pending.
+func (f *follower) index(m lang.Manifest, origin, cluster string) {
+	for _, o := range objectsIn(m.Data) {
+		namespace := cmp.Or(o.Text("metadata", "namespace"), f.options.Release.Namespace, "default")
+		id := o.Text("kind") + " " + namespace + "/" + o.Text("metadata", "name")
+		group, _, _ := strings.Cut(o.Text("apiVersion"), "/")
+		f.objects[id] = o
+		if sources := sourcesByKind[o.Text("kind")+" "+group]; sources != nil {
+			path := cmp.Or(o.Text("spec", "path"), o.Text("spec", "source", "path"))
+			to := cmp.Or(destination(o), cluster)
+			f.pending = append(f.pending, reference{o, id, namespace, m.Name, origin, path, to, sources})
+		}
+	}
+}
+
+// next returns the pending reference to follow next. It prefers one that no other pending reference may still patch.
+// HelmReleases come last, because any path may patch them.
+func (f *follower) next() reference {
+	i := slices.IndexFunc(f.pending, func(r reference) bool {
+		return r.Text("kind") != "HelmRelease" && !slices.ContainsFunc(f.pending, func(other reference) bool {
+			return other.path != "" && other.id != r.id && isBelow(filepath.ToSlash(r.origin),
+				filepath.ToSlash(filepath.Join(f.root, other.path)))
+		})
+	})
+	return f.pending[max(i, 0)]
+}
+
+// renderReference renders all sources of r. If one of them fails, it returns only the error.
+func (f *follower) renderReference(r reference) (parts []*renderedSource, err error) {
+	files := []string{r.file}
+	for _, other := range f.pending {
+		if other.id == r.id && !reflect.DeepEqual(other.Map("spec"), r.Map("spec")) {
+			files = lists.Union(files, other.file)
+		}
+	}
+	if len(files) > 1 {
+		return nil, fmt.Errorf("the input has several environments; name one of them: %s", summarizeNames(files))
+	}
+	sources, err := r.sources(f, r)
+	if err != nil {
+		return nil, err
+	}
+	for _, from := range sources {
+		p, err := f.render(from)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, p)
+	}
+	return parts, nil
+}
+
+// addPart adds p, a rendered source of r, to the input, and queues the references in it.
+func (f *follower) addPart(r reference, p *renderedSource) error {
+	name := f.shortPath(cmp.Or(p.dir, r.id))
+	for file := range p.Read {
+		f.covered[file] = true
+		if isChartOrKustomizationFile(filepath.ToSlash(file)) {
+			f.covered[filepath.Dir(file)] = true
+		}
+	}
+	isSame := func(failed Failure) bool { return realPath(failed.Name) == p.dir }
+	if p.Skipped == nil { // the directory walk may have failed on this chart, because it lacked the values
+		f.Failed = slices.DeleteFunc(f.Failed, isSame)
+	} else if !slices.ContainsFunc(f.Failed, isSame) {
+		skipped := fmt.Errorf("%s: %s", name, p.describeSkipped())
+		f.Failed = append(f.Failed, Failure{name, skipped, true, p.namespaces()})
+	}
+	if p.Broken {
+		f.broken[r.id] = f.displayError(errors.New(p.describeSkipped()))
+	}
+	for _, name := range p.undefined {
+		f.Unread = append(f.Unread, finding.Finding{Check: finding.InputNotRead, Object: r.id, Key: name,
+			Text: fmt.Sprintf("%s: the variable %s has no value, or a form that is not supported. Without a value, "+
+				"Flux either fails or uses an empty text", r.id, name)})
+	}
+	if p.dir != "" {
+		f.dirs = append(f.dirs, p.dir)
+	}
+	if p.files == nil {
+		name = escape.Line(filepath.ToSlash(name) + " (rendered for " + r.id + ")")
+		p.files = []lang.Manifest{{Name: name, Data: p.YAML}}
+	}
+	for _, m := range p.files {
+		if err := f.budget.Spend(m.Data); err != nil {
+			return fmt.Errorf("%s: %w", m.Name, err)
+		}
+		f.applied = append(f.applied, appliedManifest{m, r})
+		f.Unresolved[m.Name] = p.unresolved
+		f.index(m, "", r.cluster)
+	}
+	return nil
+}
+
+func objectKey(o plan.Fields) [4]string {
+	return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"), o.Text("metadata", "name")}
+}
+
+// claimObjects records r as the creator of the workloads and Services in parts. It fails if another reference creates
+// one of them too, because each would hide the other's changes.
+func (f *follower) claimObjects(r reference, parts []*renderedSource) error {
+	var all []byte
+	for _, p := range parts {
+		all = append(all, p.YAML...)
+	}
+	objects := slices.DeleteFunc(objectsIn(all), func(o plan.Fields) bool { return !isWorkloadOrService(o) })
+	for _, o := range objects {
+		if other := f.owners[objectKey(o)]; other != "" && other != r.id {
+			return fmt.Errorf("%s and %s both create %s %s; if they are for different clusters, name only one of them",
+				other, r.id, o.Text("kind"), o.Text("metadata", "name"))
+		}
+	}
+	for _, o := range objects {
+		f.owners[objectKey(o)] = r.id
+	}
+	return nil
+}
+
+// isReferred reports whether a reference has read file, and file is inside a directory that a reference names. That
+// excludes the files of bases elsewhere.
+func (f *follower) isReferred(file string) bool {
+	return f.covered[file] && slices.ContainsFunc(f.dirs, func(dir string) bool {
+		_, isInside := relativeInside(dir, file)
+		return isInside
+	})
+}
+
+// shortPath makes path relative to the working directory. It leaves a path in the copy of a revision unchanged.
+func (s *Set) shortPath(path string) string {
+	if relative, err := filepath.Rel(realPath("."), path); err == nil && s.workTreePath(path) == "" {
+		return relative
+	}
+	return path
+}
+
+// merge replaces the entries of f.Files that references have rendered again with the references' output. It also
+// removes those objects from the kustomizations that include them, such as one that lists all applications.
+func (f *follower) merge(args []string) {
+	applied := map[[4]string]bool{}
+	var manifests []lang.Manifest
+	for _, m := range f.applied {
+		manifests = append(manifests, m.Manifest)
+		for _, o := range objectsIn(m.Data) {
+			applied[objectKey(o)] = true
+		}
+	}
+	for _, m := range f.Files {
+		origin := f.origins[m.Name]
+		if _, err := os.Stat(filepath.Join(origin, "Chart.yaml")); err == nil && f.covered[origin] {
+			f.Charts = max(f.Charts-1, 0) // the reference has its own values
+		}
+	}
+	f.Files = slices.DeleteFunc(f.Files, func(m lang.Manifest) bool { return f.covered[f.origins[m.Name]] })
+	for i, m := range f.Files {
+		result := f.kustomized[f.origins[m.Name]]
+		if result == nil || !slices.ContainsFunc(lists.SortedKeys(result.Read), f.isReferred) {
+			continue
+		}
+		f.Files[i].Data = nil
+		for _, o := range objectsIn(m.Data) {
+			if data, _ := yaml.Marshal(o); !applied[objectKey(o)] { // it came from JSON
+				f.Files[i].Data = append(append(f.Files[i].Data, "---\n"...), data...)
+			}
+		}
+	}
+	// The last object counts. A stray copy in a directory must not hide what is applied, but an argument may.
+	var stray, named []lang.Manifest
+	for _, m := range f.Files {
+		if m.Name == StdinName || slices.Contains(args, filepath.FromSlash(cmp.Or(RenderedFrom(m.Name), m.Name))) {
+			named = append(named, m)
+		} else {
+			stray = append(stray, m)
+		}
+	}
+	f.Files = slices.Concat(stray, manifests, named)
+}
+
+// locate returns the real path of the file name in this repository. url is the repository that a reference names, or ""
+// if that is unknown. It fails if url is another repository, or if the file is missing or outside the root.
+func (f *follower) locate(url, name string) (string, error) {
+	if url != "" && f.remotes != nil && !slices.Contains(f.remotes, repositoryName(url)) {
+		return "", fmt.Errorf("its source is another repository, %s", repositoryName(url))
+	}
+	name = filepath.Join(".", name)
+	if len(f.copies) > 0 && filepath.IsLocal(name) {
+		if err := f.copies[0].ensure(filepath.ToSlash(name)); err != nil {
+			return "", err
+		}
+	}
+	path, err := filepath.EvalSymlinks(filepath.Join(f.root, name))
+	if _, isInside := relativeInside(f.root, path); err != nil || !isInside {
+		return "", brokenError{fmt.Errorf("the repository has no %s", name)}
+	}
+	return path, nil
+}

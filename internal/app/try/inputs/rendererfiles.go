@@ -1,0 +1,188 @@
+package inputs
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"towtank/internal/app/try/lists"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/lib/manifest"
+)
+
+// ReadFile reads a file for kustomize. It rewrites a kustomization so that as much as possible can be rendered: it
+// applies r.edit, replaces helmCharts by their objects, and removes the entries that are remote, outside the directory,
+// missing or malformed.
+func (r *renderer) ReadFile(path string) ([]byte, error) {
+	if data, ok := r.inflated[path]; ok {
+		return data, nil
+	}
+	data, err := r.readLimited(path)
+	var k plan.Fields
+	if err != nil || !slices.Contains(kustomizationNames, filepath.Base(path)) || yaml.Unmarshal(data, &k) != nil {
+		return data, err
+	}
+	var skipped []string
+	dir := filepath.Dir(path)
+	broken := false
+	isEdited := dir == r.root && len(r.edit) > 0
+	if isEdited {
+		k = applyEdit(k, r.edit)
+	}
+	skip := func(what string, why error) {
+		skipped = append(skipped, fmt.Sprintf("%s (%v)", what, why))
+		broken = broken || isBroken(why)
+	}
+	for _, field := range []string{"resources", "bases", "components", "generators", "transformers", "validators"} {
+		for _, name := range k.Texts(field) {
+			if err := r.checkEntry(dir, name); err != nil {
+				skip(name, err)
+				removeEntry(k, field, name)
+			}
+		}
+	}
+	charts := k.Maps("helmCharts")
+	for i, chart := range charts {
+		if chart == nil {
+			return data, nil // kustomize reports it
+		}
+		objects, err := r.inflate(dir, k, chart)
+		if err != nil {
+			skip("helmCharts", err)
+			continue
+		}
+		name := fmt.Sprintf("helmCharts[%d]", i)
+		r.inflated[filepath.Join(dir, name)] = objects
+		k["resources"] = append(k.List("resources"), name)
+	}
+	delete(k, "helmCharts")
+	for _, generator := range k.Maps("configMapGenerator") {
+		for _, file := range generator.Texts("files") {
+			if _, path, _ := strings.Cut(file, "="); remoteName.MatchString(file) || remoteName.MatchString(path) {
+				skip(file, errRemote)
+				removeEntry(generator, "files", file)
+			}
+		}
+	}
+	r.mu.Lock()
+	r.skipped = lists.Union(r.skipped, skipped...)
+	r.broken = r.broken || broken
+	r.mu.Unlock()
+	if skipped != nil {
+		k["patches"] = r.targetPatches(dir, k)
+		k["resources"] = append([]any{}, k.List("resources")...) // an empty kustomization is an error
+	} else if charts == nil && !isEdited {
+		return data, nil
+	}
+	return yaml.Marshal(k)
+}
+
+// applyEdit returns the kustomization k with edit applied as Flux and Argo CD do it: lists are appended to, maps are
+// merged, and other fields are replaced. A later entry of replicas wins.
+func applyEdit(k, edit plan.Fields) plan.Fields {
+	out := plan.Fields{}
+	maps.Copy(out, k)
+	for name, value := range edit {
+		switch has := k.Map(name); {
+		case value == nil:
+		case edit.List(name) != nil:
+			out[name] = append(k.List(name), edit.List(name)...)
+		case has != nil:
+			maps.Copy(has, edit.Map(name))
+		default:
+			out[name] = value
+		}
+	}
+	return out
+}
+
+// IsVirtual reports whether path is a virtual file with the rendered objects of a helmCharts entry.
+func (r *renderer) IsVirtual(path string) bool {
+	_, ok := r.inflated[path]
+	return ok
+}
+
+var errRemote = errors.New(nothingFetched)
+
+// checkEntry returns the reason why the entry name of the kustomization in dir must be skipped, or nil if it can stay.
+func (r *renderer) checkEntry(dir, name string) error {
+	path := filepath.Join(dir, name)
+	switch info, err := os.Stat(path); {
+	case strings.ContainsAny(name, "{\n") || filepath.IsAbs(name): // an inline object, or left to kustomize
+		return nil
+	case remoteName.MatchString(name):
+		return errRemote
+	case isFileOutside(dir, name):
+		return errors.New("a file that is not in or below its directory")
+	case err != nil:
+		return brokenError{err}
+	case info.IsDir():
+		return nil
+	}
+	data, _ := manifest.ReadFile(path) // kustomize reports the error
+	problems := manifest.Read(data).Errors
+	if len(problems) == 0 || slices.ContainsFunc(problems, func(p manifest.Problem) bool { return p.Limit }) {
+		return nil
+	}
+	if linked.Parses(data) {
+		return nil
+	}
+	return brokenError{fmt.Errorf("%s:%d: %s", path, problems[0].Line, problems[0].Text)}
+}
+
+// namespaces returns the namespaces of the rendered objects. The skipped entries are assumed to belong to the same
+// ones. It returns nil if a workload or a Service has no namespace, or if no object has one.
+func (r *renderResult) namespaces() (out []string) {
+	for _, o := range objectsIn(r.YAML) {
+		namespace := o.Text("metadata", "namespace")
+		if o.Text("kind") == "Namespace" {
+			namespace = o.Text("metadata", "name")
+		}
+		if namespace == "" && (o.Map("spec", "template") != nil || o.Text("kind") == "Service") {
+			return nil
+		} else if namespace != "" {
+			out = lists.Union(out, namespace)
+		}
+	}
+	return out
+}
+
+func removeEntry(o plan.Fields, list, text string) {
+	o[list] = slices.DeleteFunc(o.List(list), func(entry any) bool { return entry == text })
+}
+
+func isFileOutside(dir, name string) bool {
+	info, err := os.Stat(filepath.Join(dir, name))
+	_, isInside := relativeInside(dir, realPath(filepath.Join(dir, name)))
+	return err == nil && !info.IsDir() && !isInside
+}
+
+// targetPatches returns the patches of the kustomization k, with an explicit target added to those that lack one.
+// Without a target, a patch for a skipped object would be an error.
+func (r *renderer) targetPatches(dir string, k plan.Fields) (out []plan.Fields) {
+	for _, patch := range k.Maps("patches") {
+		text := []byte(patch.Text("patch"))
+		if name := patch.Text("path"); name != "" && !isFileOutside(dir, name) {
+			text, _ = r.readLimited(filepath.Join(dir, name)) // kustomize reports the error
+		}
+		objects := objectsIn(text)
+		if patch["target"] != nil || len(objects) == 0 || objects[0] == nil {
+			out = append(out, patch)
+			continue
+		}
+		for _, o := range objects {
+			data, _ := yaml.Marshal(o) // it came from JSON
+			target := plan.Fields{"kind": o.Text("kind"), "namespace": o.Text("metadata", "namespace"),
+				"name": regexp.QuoteMeta(o.Text("metadata", "name"))}
+			out = append(out, plan.Fields{"patch": string(data), "target": target, "options": patch["options"]})
+		}
+	}
+	return out
+}

@@ -1,0 +1,372 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/app/try/bitset"
+	"towtank/internal/app/try/lists"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/policy"
+	"towtank/sim/kube"
+)
+
+// A real cluster has more Pods than any input. If the input has policies, the simulation adds assumed Pods that those
+// policies may affect: a Pod in another namespace, the cluster's DNS, and a Pod for each selector that matches nothing.
+// Two inputs that are compared get the same assumed Pods.
+
+// AssumedPod is a Pod that the input lacks, and that is assumed to exist so that policies can be tested against it.
+type AssumedPod struct {
+	Namespace, Name         string
+	NamespaceLabels, Labels labels.Set
+	portNames               []policy.PortRange
+	Title                   string
+	// Server is set if the Pod is a target as well as a client, because policies select it or restrict connections to
+	// it.
+	Server bool
+	// isPlaceholder is set if the other input of a comparison has real Pods for the same selector. The comparison then
+	// uses those Pods and skips this one.
+	isPlaceholder bool
+	// StandsFor is the name of the workload that the Pod represents: a workload of a recording or, if idleWorkload is
+	// set, a workload of the input that has no Pods.
+	StandsFor    string
+	idleWorkload *plan.Workload
+	// IsReplica is set if the Pod was added as a second replica of such a workload.
+	IsReplica bool
+	// Class is set for the example of an AbsentClass. Such a Pod is never started; its verdicts are only computed.
+	Class *AbsentClass
+}
+
+// Key returns "namespace/name" of the Pod.
+func (n *AssumedPod) Key() string { return n.Namespace + "/" + n.Name }
+
+// IsPlaceholder reports whether w is an assumed Pod for a selector that matches real Pods in the other input of a
+// comparison. w may be nil.
+func (w *Workload) IsPlaceholder() bool {
+	return w != nil && w.Assumed != nil && w.Assumed.isPlaceholder
+}
+
+// IsReplica reports whether w is an assumed Pod that was added as a second replica of a workload. w may be nil.
+func (w *Workload) IsReplica() bool { return w != nil && w.Assumed != nil && w.Assumed.IsReplica }
+
+// ID returns the name of the assumed Pod in a file of expectations.
+func (n *AssumedPod) ID() string {
+	if n.StandsFor != "" {
+		return n.StandsFor
+	}
+	switch n.Name {
+	case DNSName:
+		return DNSID
+	case OtherNamespacePodName:
+		return AssumedPrefix + n.Namespace + "/pod"
+	}
+	return AssumedPrefix + strings.TrimPrefix(n.Namespace, "assumed-") + "/" + strings.TrimPrefix(n.Name, "assumed-")
+}
+
+// Heading returns a short name of the assumed Pod for table headings.
+func (n *AssumedPod) Heading() string {
+	switch n.Name {
+	case DNSName:
+		return "DNS (assumed)"
+	case OtherNamespacePodName:
+		return "another namespace (assumed)"
+	}
+	return n.ID()
+}
+
+// The namespaces and names of the assumed DNS Pod, and of the assumed Pod without labels in another namespace.
+const (
+	otherNamespace        = "other-namespace"
+	DNSNamespace          = "kube-system"
+	DNSName               = "assumed-dns"
+	OtherNamespacePodName = "assumed"
+)
+
+// DNSLabels are the labels by which the Pods of the cluster's DNS are recognised.
+var DNSLabels = labels.Set{"k8s-app": "kube-dns"}
+
+// maxAssumedPods limits the number of Pods that are assumed for selectors.
+const maxAssumedPods = 500
+
+// assumedPodFinder collects the Pods to assume.
+type assumedPodFinder struct {
+	clusters []*Cluster
+	list     []*AssumedPod
+	byLabels map[string]*AssumedPod
+	usedKeys map[string]bool
+	// created has the labels of the namespaces that exist only for assumed Pods, by name.
+	created map[string]labels.Set
+	hasDNS  bool
+	skipped int // the number of Pods that were left out because of maxAssumedPods
+}
+
+// FindAssumedPods returns the Pods to assume for clusters, and the number of Pods that were left out because of
+// maxAssumedPods. If servers is true, the DNS Pod and the Pod in another namespace become targets even if no policy
+// restricts egress.
+func FindAssumedPods(clusters []*Cluster, servers bool) (list []*AssumedPod, beyond int) {
+	h := &assumedPodFinder{clusters: clusters, byLabels: map[string]*AssumedPod{}, usedKeys: map[string]bool{},
+		created: map[string]labels.Set{}}
+	restricted := servers || slices.ContainsFunc(clusters, (*Cluster).RestrictsEgress)
+	stranger := h.add(h.newNamespace(nil), nil, OtherNamespacePodName)
+	stranger.Title = "a Pod in another namespace"
+	stranger.Server = restricted
+	if restricted && slices.ContainsFunc(clusters, func(c *Cluster) bool { return c.DNSPods().Empty() }) {
+		n := h.add(DNSNamespace, DNSLabels, DNSName)
+		n.Title = "the cluster's DNS"
+		n.Server = true
+		h.hasDNS = true
+	}
+	for _, c := range clusters {
+		for _, p := range c.Enforced {
+			if p.Subject.Namespace != "" && !c.TestsNamespace(p.Subject.Namespace) {
+				continue
+			}
+			h.assumeEach(c, p.Subject, true, p.Rules[policy.Ingress])
+			for d, rules := range p.Rules {
+				for _, r := range rules {
+					for _, s := range r.Pods {
+						if policy.Direction(d) == policy.Egress {
+							h.assumeEach(c, s, true, []*policy.Rule{r})
+						} else {
+							h.assumeEach(c, s, false, nil)
+						}
+					}
+				}
+			}
+		}
+	}
+	return h.list, h.skipped
+}
+
+// RestrictsEgress reports whether any policy, including those of other network plugins, may restrict egress.
+func (c *Cluster) RestrictsEgress() bool {
+	return slices.ContainsFunc(c.Enforced, func(p *policy.Policy) bool { return p.Restricts[policy.Egress] }) ||
+		!c.UnderForeign.Empty()
+}
+
+// assumeEach calls assume for s, and for s narrowed to each value of its "In" expressions.
+func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
+	h.assume(c, s, server, rules)
+	for _, narrower := range s.ByValue() {
+		h.assume(c, narrower, server, rules)
+	}
+}
+
+// assume adds an assumed Pod that matches s, if s matches no Pod of c. If server is true, the Pod also becomes a
+// target. It declares the named ports of rules.
+func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
+	matches := func(namespace string, has labels.Set) bool {
+		return s.InNamespace(namespace, c.Namespaces[namespace]) && s.Pods.Matches(has)
+	}
+	has, ok := policy.Satisfy(s.Pods)
+	if !ok || !c.selectedPods(s).Empty() {
+		return
+	}
+	meansDNS := has["k8s-app"] != "" || (server && onlyDNS(rules))
+	if matches(DNSNamespace, DNSLabels) && h.hasDNS && meansDNS {
+		return
+	}
+	// A selector that matches hostNetwork Pods is a mistake, which a separate warning reports.
+	if !s.Pods.Empty() && slices.ContainsFunc(c.EveryPod,
+		func(p *Pod) bool { return p.Network.HostNetwork && matches(p.Namespace, p.Labels) }) {
+		return
+	}
+	namespace, ok := h.namespaceFor(c, s)
+	n := h.byLabels[namespace+" "+has.String()]
+	switch {
+	case !ok:
+		return
+	case n == nil && len(h.list) == maxAssumedPods:
+		h.skipped++
+		return
+	case n == nil:
+		n = h.add(namespace, has, "assumed-"+cmp.Or(slug(has), "pod"))
+		n.isPlaceholder = len(has) > 0 &&
+			slices.ContainsFunc(h.clusters, func(other *Cluster) bool { return !other.selectedPods(s).Empty() })
+	}
+	n.Server = n.Server || server
+	for _, r := range rules {
+		for _, p := range r.Ports {
+			if p.Name != "" && !slices.ContainsFunc(n.portNames,
+				func(q policy.PortRange) bool { return q.Name == p.Name }) {
+				n.portNames = append(n.portNames, p)
+			}
+		}
+	}
+}
+
+// onlyDNS reports whether rules is not empty, and each rule lists only port 53 or the named ports "dns" and "dns-tcp".
+func onlyDNS(rules []*policy.Rule) bool {
+	other := func(p policy.PortRange) bool {
+		return p != policy.Port(53, p.Protocol) && p.Name != "dns" && p.Name != "dns-tcp"
+	}
+	return len(rules) > 0 &&
+		!slices.ContainsFunc(rules, func(r *policy.Rule) bool {
+			return len(r.Ports) == 0 ||
+				slices.ContainsFunc(r.Ports, other)
+		})
+}
+
+// add creates an assumed Pod with the given labels. It appends a number to name if that is already in use.
+func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *AssumedPod {
+	n := &AssumedPod{Namespace: namespace, Name: name, Labels: has, NamespaceLabels: h.created[namespace]}
+	for i := 2; h.usedKeys[n.Key()] ||
+		slices.ContainsFunc(h.clusters, func(c *Cluster) bool { return c.Pods[n.Key()] != nil }); i++ {
+		n.Name = fmt.Sprint(name, "-", i)
+	}
+	n.Title = "a Pod"
+	if len(has) > 0 {
+		n.Title += " with " + has.String()
+	}
+	switch own := h.created[namespace]; {
+	case own == nil || own[corev1.LabelMetadataName] != "":
+		n.Title += " in namespace " + namespace
+	case len(own) == 0:
+		n.Title += " in another namespace"
+	default:
+		n.Title += " in a namespace with " + own.String()
+	}
+	h.list = append(h.list, n)
+	h.byLabels[namespace+" "+has.String()] = n
+	h.usedKeys[n.Key()] = true
+	return n
+}
+
+// namespaceFor returns the namespace for an assumed Pod that must match s, or false if no namespace can match. It
+// prefers a namespace of the input that has the required labels, so that a change of those labels shows in a
+// comparison.
+func (h *assumedPodFinder) namespaceFor(c *Cluster, s *policy.Selector) (string, bool) {
+	if s.Namespace != "" {
+		return s.Namespace, true
+	}
+	has, ok := policy.Satisfy(s.Namespaces)
+	if !ok {
+		return "", false
+	}
+	if name := has[corev1.LabelMetadataName]; name != "" {
+		if c.Namespaces[name] == nil && h.created[name] == nil {
+			h.created[name] = has
+		}
+		return name, true
+	}
+	for _, name := range lists.SortedKeys(c.Namespaces) {
+		if len(has) > 0 && s.Namespaces.Matches(c.Namespaces[name]) {
+			return name, true
+		}
+	}
+	return h.newNamespace(has), true
+}
+
+// newNamespace returns the name of a namespace that has exactly the given labels and is in no input. It reuses a
+// namespace that it has created before.
+func (h *assumedPodFinder) newNamespace(has labels.Set) string {
+	base := otherNamespace
+	if len(has) > 0 {
+		base = "assumed-" + slug(has)
+	}
+	for i, name := 2, base; ; i, name = i+1, fmt.Sprint(base, "-", i) {
+		own, taken := h.created[name]
+		if taken && maps.Equal(own, has) {
+			return name
+		}
+		if !taken && !slices.ContainsFunc(h.clusters, func(c *Cluster) bool { return c.Namespaces[name] != nil }) {
+			h.created[name] = labels.Merge(has, nil)
+			return name
+		}
+	}
+}
+
+// slug turns the values of a set of labels into a lower-case text of at most 40 characters, for use in a name.
+func slug(has labels.Set) string {
+	var words []string
+	for _, k := range lists.SortedKeys(has) {
+		word := has[k]
+		if word == "" || word == "true" || word == "assumed" {
+			word = k[strings.LastIndexByte(k, '/')+1:]
+		}
+		words = append(words, strings.FieldsFunc(strings.ToLower(word),
+			func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') })...)
+	}
+	text := strings.Join(slices.Compact(words), "-")
+	return strings.TrimRight(text[:min(len(text), 40)], "-")
+}
+
+// firstNamedPort is the first port number that assumed and absent Pods use for the named ports of rules.
+const firstNamedPort = 18080
+
+// Manifest returns the manifest of the assumed Pod, scheduled on node, as a value that can be encoded as JSON.
+func (n *AssumedPod) Manifest(node string) any {
+	var ports []kube.PodPort
+	for i, p := range n.portNames {
+		protocol := cmp.Or(p.Protocol, corev1.ProtocolTCP)
+		ports = append(ports, kube.PodPort{Name: p.Name, Port: uint16(firstNamedPort + i), Protocol: protocol})
+	}
+	spec := corev1.PodSpec{NodeName: node}
+	if n.idleWorkload != nil {
+		ports = kube.ServedPorts(n.idleWorkload.Pod)
+		spec.HostNetwork = n.idleWorkload.Pod.Spec.HostNetwork
+	} else if n.Name == DNSName || (n.StandsFor != "" && n.Labels["k8s-app"] == DNSLabels["k8s-app"]) {
+		ports = append(ports, kube.PodPort{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP},
+			kube.PodPort{Name: "dns-tcp", Port: 53, Protocol: corev1.ProtocolTCP})
+	}
+	spec.Containers = []corev1.Container{{Name: "assumed", Image: "assumed"}}
+	for i, p := range ports { // two ports may have the same name only in different containers
+		spec.Containers = append(spec.Containers, corev1.Container{Name: fmt.Sprint("port-", i), Image: "assumed",
+			Ports: []corev1.ContainerPort{{Name: p.Name, ContainerPort: int32(p.Port), Protocol: p.Protocol}}})
+	}
+	return map[string]any{"apiVersion": "v1", "kind": "Pod", "spec": spec,
+		"metadata": map[string]any{"namespace": n.Namespace, "name": n.Name, "labels": labels.Merge(n.Labels, nil),
+			"annotations": map[string]string{kube.AssumedAnnotation: "true"}}}
+}
+
+// The usual DNS Services of Kubernetes and OpenShift, as "namespace/name".
+const (
+	DNSService   = "kube-system/kube-dns"
+	OpenShiftDNS = "openshift-dns/dns-default"
+)
+
+// DNSPorts are port 53/UDP and port 53/TCP, in that order.
+var DNSPorts = []policy.PortRange{policy.Port(53, corev1.ProtocolUDP), policy.Port(53, corev1.ProtocolTCP)}
+
+// IsDNS reports whether a workload, which may be nil, is the cluster's DNS.
+func (w *Workload) IsDNS() bool {
+	return w != nil && len(w.Pods) > 0 && w.Pods[0].Namespace == DNSNamespace &&
+		w.Pods[0].Labels["k8s-app"] == DNSLabels["k8s-app"]
+}
+
+// AssumedDNS returns a Pod to assume as the cluster's DNS, or nil if the cluster already has DNS Pods.
+func (c *Cluster) AssumedDNS() *AssumedPod {
+	if !c.DNSPods().Empty() {
+		return nil
+	}
+	return &AssumedPod{Namespace: DNSNamespace, Name: DNSName, Labels: DNSLabels}
+}
+
+// DNSPods returns the Pods of the cluster's DNS.
+func (c *Cluster) DNSPods() bitset.Set {
+	return c.selectedPods(policy.NewSelector(DNSNamespace, nil, DNSLabels.AsSelector()))
+}
+
+// IsOtherNamespacePod reports whether a workload, which may be nil, is the assumed Pod without labels in another
+// namespace.
+func (w *Workload) IsOtherNamespacePod() bool {
+	return w != nil && w.Assumed != nil && w.Assumed.Name == OtherNamespacePodName
+}
+
+// WildcardNamespace returns the namespace whose wildcard, such as "shop/*", should also match the assumed or absent Pod
+// w. It returns "" for a workload with a name of its own, such as a real workload or the DNS, and for a Pod in a
+// made-up namespace.
+func (w *Workload) WildcardNamespace() string {
+	n := w.Assumed
+	if n == nil || n.StandsFor != "" || n.Name == DNSName || n.IsReplica || n.NamespaceLabels != nil ||
+		(n.Class != nil && n.Class.Selector != nil) {
+		return ""
+	}
+	return n.Namespace
+}

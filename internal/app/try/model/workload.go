@@ -1,0 +1,253 @@
+package model
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/policy"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// Workload is a group of Pods that is reported as one client and one target: the Pods of one controller, or Pods
+// without an owner that have the same labels.
+type Workload struct {
+	ID string // Deployment default/web
+	// Name identifies the workload across compared clusters, even if its kind changes, as in "default/web".
+	Name    string
+	Assumed *AssumedPod
+	// Elsewhere is set if the workload is outside the tested namespace. Only its connections to and from that namespace
+	// count.
+	Elsewhere bool
+	Pods      []*Pod
+	// Clients are the Pods that can open connections.
+	Clients []*Pod
+	Client  *Client // nil if no Pod can dial
+}
+
+// Pod is a Pod of the simulation that has not terminated, with the details that tests of connections need.
+type Pod struct {
+	*corev1.Pod // nil for a node that acts as the client because no Pod can
+	Index       int
+	Key         string
+	Of          *Workload
+	Node        string
+	Addresses   []netip.Addr
+	Ports       []kube.PodPort
+	Address     lang.Address // as a scenario names it
+	Network     Network
+	// Input is the description of the Pod in the input, or else the description of its controller.
+	Input *plan.Workload
+	// Weight is the number of real Pods that this Pod represents. The next field has its addresses in the input, if
+	// any.
+	Weight         int
+	InputAddresses []netip.Addr
+	Placement      Placement
+
+	// View is the Pod as policies see it, or nil for a hostNetwork Pod.
+	View *policy.Pod
+	// PeerOf are the egress rules that select the Pod as a peer.
+	PeerOf []*EgressRule
+}
+
+// Network has the properties of a Pod, other than its node, that affect the path of its packets. Pooled is set if it
+// has an address outside the Pod CIDRs of its node.
+type Network struct{ HostNetwork, Pooled, V4, v6 bool }
+
+// Plain reports whether the Pod gets its addresses from the Pod CIDRs of its node.
+func (k Network) Plain() bool { return !k.HostNetwork && !k.Pooled }
+
+// findPods groups the Pods into workloads by their controller. Pods without a controller are grouped by their labels.
+func (c *Cluster) findPods() {
+	byGroup := map[string]*Workload{}
+	named := map[string]bool{}
+	for _, object := range c.API.List(kube.KindPod) {
+		o := object.(*corev1.Pod)
+		if o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed {
+			continue
+		}
+		p := &Pod{Pod: o, Index: len(c.EveryPod), Key: Key(o), Node: o.Spec.NodeName, Ports: kube.ServedPorts(o),
+			Network: Network{HostNetwork: o.Spec.HostNetwork}, Weight: 1}
+		p.Input = c.Plan.Workload("Pod "+p.Key, p.Object())
+		p.Address = lang.Address{Kind: lang.AddrPod, Namespace: o.Namespace, Name: o.Name}
+		for _, text := range o.Status.PodIPs {
+			if ip, err := netip.ParseAddr(text.IP); err == nil {
+				p.addAddress(ip, c.machineOf[p.Node])
+				if !o.Spec.HostNetwork {
+					c.PodAt[ip] = p
+					continue
+				}
+				for _, q := range p.Ports {
+					c.OnHost[HostPort{netip.AddrPortFrom(ip, q.Port), q.Protocol}] = true
+				}
+			}
+		}
+		id := c.InputID(p.Object())
+		assumed := c.Assumed[p.Key]
+		group := id
+		if id == "Pod "+p.Key && len(o.Labels) > 0 && assumed == nil {
+			group = fmt.Sprint(o.Namespace, o.Spec.HostNetwork, labels.Set(o.Labels), c.OtherLabels[p.Key])
+		}
+		if byGroup[group] == nil {
+			w := newWorkload(id, assumed, named)
+			w.Elsewhere = assumed == nil && !c.TestsNamespace(o.Namespace)
+			byGroup[group] = w
+			if !w.Elsewhere || c.Across {
+				c.Workloads = append(c.Workloads, w)
+			}
+		}
+		c.Pods[p.Key] = p
+		c.EveryPod = append(c.EveryPod, p)
+		p.Of = byGroup[group]
+		p.Of.Pods = append(p.Of.Pods, p)
+	}
+	slices.SortStableFunc(c.Workloads, func(a, b *Workload) int { return cmp.Compare(a.Rank(), b.Rank()) })
+	if c.Plan != nil {
+		c.copyInputToPods()
+	}
+}
+
+// newWorkload returns a workload without Pods. named has the names in use; on a clash, the kind is appended to the
+// name.
+func newWorkload(id string, assumed *AssumedPod, named map[string]bool) *Workload {
+	kind, name, _ := strings.Cut(id, " ")
+	switch {
+	case assumed != nil:
+		id, name = assumed.Title+" (assumed)", assumed.ID()
+	case named[name]:
+		name += "." + strings.ToLower(kind)
+	}
+	named[name] = true
+	return &Workload{ID: id, Name: name, Assumed: assumed}
+}
+
+// Rank is a sort key. It returns 0 for a tested workload of the input, and 1 for an assumed workload or one outside the
+// tested namespace.
+func (w *Workload) Rank() int {
+	if w.Assumed != nil || w.Elsewhere {
+		return 1
+	}
+	return 0
+}
+
+// copyInputToPods sets the Placement, the input addresses and the Weight of each Pod from the plan.
+func (c *Cluster) copyInputToPods() {
+	last := map[*plan.Workload]*Pod{}
+	for _, p := range c.EveryPod {
+		last[p.Input] = p
+		p.Placement = c.placementOf(p)
+		p.InputAddresses = p.Input.Addresses
+		if p.Network.HostNetwork {
+			p.InputAddresses = nil
+			if p.Placement == Placed || p.Placement == onEveryNode {
+				p.InputAddresses = c.Plan.NodeAddresses[p.Node]
+			}
+		}
+	}
+	for w, p := range last {
+		p.Weight += w.Folded
+	}
+}
+
+// addAddress adds ip to the addresses of p, and updates p.Network. on is the Pod's node, and may be nil.
+func (p *Pod) addAddress(ip netip.Addr, on *Machine) {
+	p.Addresses = append(p.Addresses, ip)
+	p.Network.V4, p.Network.v6 = p.Network.V4 || ip.Is4(), p.Network.v6 || ip.Is6()
+	if on != nil && !p.Network.HostNetwork {
+		p.Network.Pooled = p.Network.Pooled ||
+			!slices.ContainsFunc(on.PodNetworks, func(n netip.Prefix) bool { return n.Contains(ip) })
+	}
+}
+
+// HasFamily reports whether p has an address in the IP family of ip.
+func (p *Pod) HasFamily(ip netip.Addr) bool {
+	return (ip.Is4() && p.Network.V4) || (ip.Is6() && p.Network.v6)
+}
+
+// Object returns the ID of the controller of p, such as "StatefulSet shop/db", or the ID of p itself if it has none.
+func (p *Pod) Object() string {
+	if ref := metav1.GetControllerOf(p.Pod); ref != nil {
+		return ref.Kind + " " + p.Namespace + "/" + ref.Name
+	}
+	return "Pod " + p.Key
+}
+
+// Objects returns the IDs under which the input may describe w: its own ID and the IDs of its Pods.
+func (w *Workload) Objects() []string {
+	out := []string{w.ID}
+	for _, p := range w.Pods {
+		out = append(out, "Pod "+p.Key)
+	}
+	return out
+}
+
+// The labels that Kubernetes puts on each Pod of a StatefulSet.
+const (
+	PodNameLabel  = "statefulset.kubernetes.io/pod-name"
+	PodIndexLabel = "apps.kubernetes.io/pod-index"
+)
+
+// OwnResolver reports whether the Pods of w use their own DNS servers instead of the cluster's DNS, and returns those
+// servers.
+func (c *Cluster) OwnResolver(w *Workload) (servers []netip.Addr, own bool) {
+	return w.Clients[0].Input.Resolvers, w.Clients[0].Input.OwnResolver
+}
+
+// Serves reports whether p is known to listen on port and protocol.
+func Serves(p *Pod, port uint16, protocol corev1.Protocol) bool {
+	return slices.ContainsFunc(p.Ports,
+		func(q kube.PodPort) bool { return q.Port == port && q.Protocol == protocol })
+}
+
+// PodOf returns the Pod behind the endpoint e, or nil. It uses the targetRef for an endpoint with a node's address.
+func (c *Cluster) PodOf(e *discoveryv1.Endpoint) *Pod {
+	ips := Addresses(e.Addresses) // Kubernetes uses only the first address
+	if len(ips) == 0 {
+		return nil
+	}
+	if r := e.TargetRef; r != nil && c.Pods[r.Namespace+"/"+r.Name] != nil && c.NodeNameAt[ips[0]] != "" {
+		return c.Pods[r.Namespace+"/"+r.Name]
+	}
+	return c.PodAt[ips[0]]
+}
+
+// Addresses parses texts as IP addresses, and skips those that are invalid.
+func Addresses(texts []string) (out []netip.Addr) {
+	for _, text := range texts {
+		if ip, err := netip.ParseAddr(text); err == nil {
+			out = append(out, ip)
+		}
+	}
+	return out
+}
+
+// Labels returns the labels that all Pods of a workload have.
+func (w *Workload) Labels() labels.Set {
+	common := labels.Merge(w.Pods[0].Labels, nil)
+	for _, p := range w.Pods[1:] {
+		maps.DeleteFunc(common, func(k, v string) bool { return p.Labels[k] != v || !labels.Set(p.Labels).Has(k) })
+	}
+	return common
+}
+
+// HostAliases returns the addresses that the hostAliases of p define for host.
+func (c *Cluster) HostAliases(p *Pod, host string) []netip.Addr {
+	return p.Input.HostAliases[host]
+}
+
+// IsReady reports whether a Pod is ready and not terminating.
+func IsReady(p *corev1.Pod) bool {
+	return p.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}

@@ -1,0 +1,184 @@
+// Package paths sends packets through a simulation to find out where connections go, and combines that with the policy
+// verdicts of package judge into facts.Facts. A verdict covers every Pod of a client and every endpoint of a target:
+// each bucket that a switch could choose is dialled, so the result does not depend on the seed. Start with Survey.
+package paths
+
+import (
+	"fmt"
+	"net/netip"
+	"sync"
+
+	"towtank/agent/config"
+	"towtank/internal/app/try/expect"
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/judge"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/names"
+	"towtank/internal/app/try/plan"
+	"towtank/internal/app/try/policy"
+	"towtank/internal/sim/netpol"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/reason"
+	"towtank/sim"
+)
+
+// maxTraced limits how many failed connections are traced to find their reason, because each trace walks the whole
+// cluster.
+const maxTraced = 100
+
+// tracedCause returns the cause for the failed branch b when the API objects do not explain the failure. Its text is
+// computed on first use, by tracing probe through the simulation. key groups equal failures.
+func (c *Dialler) tracedCause(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
+	got := b.Verdict
+	if d := b.Denied; d != nil {
+		subject := c.Cluster.PodAt[d.To.Addr()]
+		if d.Direction == netpol.Egress {
+			subject = c.Cluster.PodAt[d.From]
+		}
+		if c.Cluster.MayBeOverBudget(subject) {
+			return facts.Because(facts.Unreached, "policies deny %s although a rule allows it: the NetworkPolicies of "+
+				"namespace %s may be over their budget. The Event OverBudget confirms that",
+				d.Direction, subject.Namespace)
+		}
+	}
+	return &facts.Cause{Verdict: facts.Unreached, Key: key + " " + string(got), Text: sync.OnceValue(func() string {
+		c.traced++
+		if c.traced <= maxTraced {
+			if sent, err := c.live.Try(probe); err == nil && sent.Why != "" {
+				return sent.Why
+			}
+		}
+		return fmt.Sprintf("%s -> %s: %s", probe.From, probe.To, got)
+	})}
+}
+
+// Options configures a Dialler.
+type Options struct {
+	// Plan is the plan from which the cluster was built. It is nil for the cluster of a scenario, where anything may
+	// have happened to a node or a Pod. In that case no Pod represents others, and no Pods are assumed.
+	Plan *plan.Plan
+	// Namespace, if set, is the only namespace whose Pods and Services are tested.
+	Namespace string
+	// Expect, if set, adds the ports, networks and domain names of a file of expectations to the targets.
+	Expect *expect.Expectations
+}
+
+// Dialler simulates connections in one cluster, and collects their outcomes in Facts.
+type Dialler struct {
+	// Plan may be nil. Cluster and Zones describe the simulated cluster, and Facts is the result.
+	Plan    *plan.Plan
+	Cluster *model.Cluster
+	Zones   *names.Zones
+	Facts   *facts.Facts
+
+	Expect *expect.Expectations
+	// Judge computes the verdicts of policies without packets.
+	Judge *judge.Judge
+	scope *surveyScope
+	Err   error // the first error of the simulator itself
+
+	live      *scenarios.Live
+	World     *sim.World
+	explainer *reason.Cluster
+	Nodes     []*sim.Node // the nodes that can be dialled
+	sources   map[*model.Pod]*sim.Source
+	// Outside is the external host on the network of the nodes. internet is a host that has an address in each region.
+	// Either may be nil.
+	Outside, internet *sim.External
+	dns               *resolver          // nil until a name is looked up
+	differences       []*plan.Difference // the deviations of real nodes that the simulated nodes reproduce
+	examples          map[*model.AbsentClass]*model.Pod
+	servedBy          map[*model.Workload][]facts.Part // the Services that lead to a workload
+	scratch           []*facts.Outcome
+
+	// SeenNames are the domain names in a recording. SeenOtherDNS is set if the recording shows a DNS server other than
+	// the usual one.
+	SeenNames    []names.SeenName
+	SeenOtherDNS bool
+	// Listening has the ports on which Pods are known to listen, even if they do not declare them.
+	Listening map[Listener]bool
+
+	// shared caches the branches to the current target, while all clients are known to take the same path to it.
+	shared map[sharedFlow][]sim.Branch
+	// traced counts the traces for tracedCause. tracing is set if only a single connection is examined, as in Doubt.
+	traced  int
+	tracing bool
+	// overruled is set if a made-up address decided the result of a packet, so that it was corrected. podsByAddress is
+	// set if a connection between Pods is allowed only by a rule for networks.
+	overruled, podsByAddress bool
+}
+
+// New returns a dialler for a simulation.
+func New(live *scenarios.Live, o Options) *Dialler {
+	w := live.World()
+	c := &Dialler{Plan: o.Plan, Facts: &facts.Facts{}, Expect: o.Expect, scope: &surveyScope{}, live: live, World: w,
+		differences: simulatedDifferences(o.Plan), examples: map[*model.AbsentClass]*model.Pod{}}
+	from := model.Source{Plan: o.Plan, Namespace: o.Namespace, API: w.Kube, Assumed: map[string]*model.AssumedPod{},
+		Families: [2]bool{w.Options().V4, w.Options().V6}, ServiceNetworks: w.Options().ServiceCIDRs,
+		Enforces: w.Options().NetworkPolicy == config.PolicyEnforce || (o.Plan != nil && o.Plan.SwitchesIgnorePolicies)}
+	from.CanDial = func(name string) bool {
+		_, err := w.PodSource(name)
+		return err == nil
+	}
+	for _, n := range w.Nodes() {
+		from.Machines = append(from.Machines, model.Machine{Name: n.Name(), PodNetworks: n.PodCIDRs(), IsUp: n.Up(),
+			Addrs:   [2]netip.Addr{n.Transport(false), n.Transport(true)},
+			Address: lang.Address{Kind: lang.AddrNode, Node: Ref(n)}})
+	}
+	if hosts := w.Externals(); len(hosts) > 0 {
+		c.Outside, from.OutsideName = hosts[0], hosts[0].Name()
+		from.OutsideAddrs = [2]netip.Addr{c.Outside.Addr(false), c.Outside.Addr(true)}
+	}
+	c.Read(from)
+	return c
+}
+
+// Read rebuilds the model of the cluster from the given source. It must be called again after Pods or namespaces are
+// added.
+func (c *Dialler) Read(from model.Source) {
+	c.Cluster = model.Read(from)
+	c.Cluster.ExceptCIDRs = c.World.Options().ExceptCIDRs
+	c.Zones = names.FindZones(c.Cluster)
+	c.Facts.Cluster = c.Cluster
+	c.Facts.Zones = c.Zones
+	c.Judge = judge.New(c.Zones)
+	c.sources = map[*model.Pod]*sim.Source{}
+	c.Nodes = nil
+	c.explainer = &reason.Cluster{Objects: c.Cluster, StrictEgress: c.World.Options().StrictEgress}
+	c.scratch = make([]*facts.Outcome, len(c.Cluster.EveryPod)+1)
+	for _, name := range c.Cluster.NodeNames {
+		c.Nodes = append(c.Nodes, c.World.Node(name))
+	}
+}
+
+// sourceOf returns the simulator's packet source for p, or nil if p cannot send packets.
+func (c *Dialler) sourceOf(p *model.Pod) *sim.Source {
+	switch {
+	case c.sources[p] != nil:
+	case p.Pod == nil:
+		c.sources[p] = c.World.NodeSource(c.World.Node(p.Node))
+	default:
+		c.sources[p], _ = c.World.PodSource(p.Key)
+	}
+	return c.sources[p]
+}
+
+func modelsOf(clusters []*Dialler) (out []*model.Cluster) {
+	for _, c := range clusters {
+		out = append(out, c.Cluster)
+	}
+	return out
+}
+
+// Listener is a port on which the named workload listens.
+type Listener struct {
+	Workload string
+	Port     policy.PortRange
+}
+
+// NeedsSwitches reports whether the simulated switches must enforce the policies, because computing the verdicts is not
+// enough: a node may refuse rules that are over budget, or verdicts depend on DNS lookups.
+func (c *Dialler) NeedsSwitches() bool {
+	return len(c.Cluster.OverBudget)+len(c.Cluster.ToDomains) > 0 || c.Plan.UsesTCPForDNS
+}

@@ -1,0 +1,188 @@
+package paths
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/policy"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+)
+
+// connectInternet adds the host c.internet to the simulation. It has an address in each of regions, and the addresses
+// of the domain names and of the API server.
+func (c *Dialler) connectInternet(regions []*model.Region) {
+	c.Facts.Regions = regions
+	var own []netip.Addr
+	serve := []policy.PortRange{policy.Port(443, corev1.ProtocolTCP), policy.Port(6443, corev1.ProtocolTCP)}
+	has := map[netip.Addr]bool{}
+	serves := map[policy.PortRange]bool{}
+	add := func(a netip.Addr) {
+		if !has[a] && c.Cluster.NodeNameAt[a] == "" && a != c.Outside.Addr(a.Is6()) &&
+			c.Outside.Addr(a.Is6()).IsValid() {
+			own = append(own, a)
+			has[a] = true
+		}
+	}
+	for _, r := range regions {
+		if !r.IsTaken {
+			add(r.Addr)
+		}
+		serve = append(append(serve, r.Ports...), r.Other)
+	}
+	for _, d := range c.Facts.Domains {
+		for _, a := range d.Addrs {
+			add(a)
+		}
+		serve = append(append(serve, d.Region.Ports...), d.Region.Other)
+	}
+	for _, at := range c.Plan.APIServer {
+		if c.Cluster.PodAt[at.Addr()] == nil {
+			add(at.Addr())
+			serve = append(serve, policy.Port(at.Port(), corev1.ProtocolTCP))
+		}
+	}
+	host := lang.External{Name: "internet", IPs: own}
+	for c.World.Node(host.Name) != nil {
+		host.Name += "-host"
+	}
+	for _, p := range serve {
+		p = policy.Port(p.First, p.Protocol)
+		if p.Protocol != "" && !serves[p] {
+			serves[p] = true
+			host.Serve = append(host.Serve, lang.PortProto{Port: p.First, Proto: protoName(p.Protocol)})
+		}
+	}
+	if len(own) == 0 {
+		return
+	}
+	for _, step := range RemoteHostSteps(c.live, host) {
+		c.Do(step)
+	}
+	hosts := c.World.Externals()
+	c.internet = hosts[len(hosts)-1]
+}
+
+// RemoteHostSteps returns the scenario steps that add host, whose addresses may be in any network, to the simulation
+// live, and that give the nodes a default route to reach it.
+func RemoteHostSteps(live *scenarios.Live, host lang.External) []lang.Step {
+	steps := []lang.Step{host}
+	for _, n := range live.World().Nodes() {
+		for family, command := range []string{"ip route replace default", "ip -6 route replace default"} {
+			if n.Up() && slices.ContainsFunc(host.IPs, func(a netip.Addr) bool { return policy.Family(a) == family }) {
+				steps = append(steps, lang.Host{Node: Ref(n), Text: command + " dev " + sim.Uplink})
+			}
+		}
+	}
+	return steps
+}
+
+// outsideClient is a client outside the cluster, with its simulated host and its source address in each IP family.
+type outsideClient struct {
+	*model.Client
+	host *sim.External
+	// bind has the source addresses in the simulation, and is invalid where the host's own address is used. real has
+	// the real addresses that they represent.
+	bind, real [2]netip.Addr
+}
+
+// source returns the real source address of o for connections to the address to.
+func (o outsideClient) source(to netip.Addr) netip.Addr {
+	return cmp.Or(o.real[policy.Family(to)], o.host.Addr(to.Is6()))
+}
+
+// StandIn returns the End that represents the outside address a in the simulation. If no simulated host has that
+// address, it substitutes an address that no rule names, or else the address of c.Outside.
+func (c *Dialler) StandIn(a netip.Addr) model.End {
+	has := func(a netip.Addr) bool { return c.internet != nil && c.internet.Netns().HasAddress(a) }
+	if c.Cluster.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.Cluster.NodeNameAt[a]], a) {
+		return model.End{Addr: a}
+	}
+	for _, at := range []netip.Addr{a, c.unnamedAddress(policy.Family(a))} {
+		if has(at) {
+			return model.End{Addr: at, StandsFor: a}
+		}
+	}
+	return model.End{Addr: cmp.Or(c.Outside.Addr(a.Is6()), c.Outside.Addr(!a.Is6())), StandsFor: a}
+}
+
+// unnamedAddress returns an outside address of the given family that no rule names. It returns the zero Addr if there
+// is none, or if the outside is not divided into regions.
+func (c *Dialler) unnamedAddress(family int) netip.Addr {
+	for _, r := range c.Facts.Regions[:min(len(c.Facts.Regions), len(model.DocumentationAddrs))] {
+		if r.Network == policy.Everywhere[family] {
+			return r.Addr
+		}
+	}
+	return netip.Addr{}
+}
+
+// outsideClientAt returns an outside client with the given real address.
+func (c *Dialler) outsideClientAt(a netip.Addr) outsideClient {
+	at := c.StandIn(a).Addr
+	o := outsideClient{host: c.Outside}
+	o.real[policy.Family(at)] = a
+	if c.internet != nil && c.internet.Netns().HasAddress(at) {
+		o.host, o.bind[policy.Family(at)] = c.internet, at
+	}
+	return o
+}
+
+// flow returns a flow from o to the address to, and the address that identifies o in a probe. It reports false if o
+// cannot connect in that IP family.
+func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Address, ok bool) {
+	f = sim.Flow{From: c.World.ExternalSource(o.host), To: to, Bind: o.bind[policy.Family(to)]}
+	if f.Bind.IsValid() {
+		return f, lang.Address{Kind: lang.AddrIP, IP: f.Bind}, true
+	}
+	return f, lang.Address{Kind: lang.AddrExternal, Name: o.host.Name()},
+		o.host == c.Outside && o.host.Addr(to.Is6()).IsValid() &&
+			(o.Client == c.Facts.OutsideClient || o.real[policy.Family(to)].IsValid())
+}
+
+// outsideClients returns the outside clients to test for a target whose rules name the given networks. The first
+// represents all hosts that no rule names, and each of the others represents one region.
+func (c *Dialler) outsideClients(named []netip.Prefix) []outsideClient {
+	if c.Outside == nil {
+		return nil
+	}
+	unnamed := [2]netip.Addr{c.unnamedAddress(0), c.unnamedAddress(1)}
+	out := []outsideClient{{Client: c.Facts.OutsideClient, host: c.Outside, real: unnamed}}
+	// The external host has a made-up address, which a rule may name by chance.
+	chance := slices.ContainsFunc(named,
+		func(p netip.Prefix) bool { return p.Contains(c.Outside.Addr(p.Addr().Is6())) })
+	for _, r := range c.Facts.Regions {
+		switch {
+		case r.Network.Bits() == 0 && chance && c.internet != nil:
+			out[0].host, out[0].bind[policy.Family(r.Addr)] = c.internet, r.Addr
+		case len(named) == 0:
+			return out
+		case r.IsNode, !c.Outside.Addr(r.Addr.Is6()).IsValid():
+		case slices.ContainsFunc(named, func(p netip.Prefix) bool {
+			return p == r.Network || (policy.Within(r.Network, p) && !c.hasRegion(p))
+		}):
+			o := c.outsideClientAt(r.Addr)
+			o.Client = c.clientOf(r)
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+func (c *Dialler) hasRegion(p netip.Prefix) bool {
+	return slices.ContainsFunc(c.Facts.Regions, func(r *model.Region) bool { return r.Network == p })
+}
+
+// clientOf returns the Client for region r, and creates it on first use.
+func (c *Dialler) clientOf(r *model.Region) *model.Client {
+	if known := c.Facts.ClientByID[r.Network.String()]; known != nil {
+		return known
+	}
+	return c.Facts.AddClient(&model.Client{Kind: model.FromNetwork, ID: r.Network.String(), Title: r.String(),
+		Region: r})
+}

@@ -1,0 +1,80 @@
+package paths
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/lists"
+	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/policy"
+	"towtank/sim/packet"
+)
+
+// The simulated DNS knows every name, and its answers are short. This file checks what a real DNS server also needs:
+// access to upstream servers, and queries over TCP.
+
+var dnsOverTLS = policy.Port(853, corev1.ProtocolTCP)
+
+// checkUpstream returns a doubt if policies keep one of servers, the DNS Pods, from reaching any upstream server
+// outside the cluster, and otherwise nil. If they allow only some networks, it records the assumption that the upstream
+// server is in one of them.
+func (c *Dialler) checkUpstream(servers []*model.Pod) *facts.Cause {
+	servers = slices.DeleteFunc(servers, func(p *model.Pod) bool { return !c.Cluster.Restricted.Has(p.Index) })
+	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache queries the upstream servers itself
+		return nil
+	}
+	rules := [2][]*policy.Rule{policy.Egress: c.Cluster.Rules(policy.Egress)}
+	regions := slices.DeleteFunc(model.FindRegions([]*model.Cluster{c.Cluster}, rules), func(r *model.Region) bool {
+		return slices.ContainsFunc(c.Plan.APIServer, func(at netip.AddrPort) bool { return at.Addr() == r.Addr })
+	})
+	for _, p := range servers {
+		firstOpen := func(port policy.PortRange) int {
+			return slices.IndexFunc(regions, func(r *model.Region) bool {
+				return p.HasFamily(r.Addr) && p.Allows(r.Addr, port)
+			})
+		}
+		i := firstOpen(model.DNSPorts[0])
+		if i < 0 {
+			i = firstOpen(dnsOverTLS)
+			if i >= 0 {
+				c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
+					"the cluster's DNS is configured for DNS over TLS, because its "+
+						"policies block port 53/udp of every server outside the cluster")
+			}
+		}
+		if i < 0 {
+			return facts.Because(facts.Unknown,
+				"The cluster's DNS may not resolve the name, because policies keep its Pods from "+
+					"every server outside the cluster. Allow them port 53 of their upstream servers")
+		}
+		if regions[i].Network.Bits() > 0 {
+			c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
+				"the cluster's DNS has an upstream server in a network that its "+
+					"policies allow, such as "+regions[i].Network.String())
+		}
+	}
+	return nil
+}
+
+// tcpIsBlocked reports whether a policy blocks a Pod's queries over TCP, at some endpoint of the cluster's DNS.
+func (c *Dialler) tcpIsBlocked(p *model.Pod) bool {
+	f, ok := c.queryOf(p)
+	if !ok {
+		return false
+	}
+	f.Proto = packet.ProtoTCP
+	for _, b := range c.dial(f) {
+		if why := c.dropCause(f, b); why != nil && len(why.Policies) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// lacksTCP reports whether a Pod's dnsConfig has the option use-vc, and a policy blocks its queries over TCP.
+func (c *Dialler) lacksTCP(p *model.Pod) bool {
+	return p.Input.UsesTCPForDNS && !p.Network.HostNetwork && !c.usesOtherResolver(p) && c.tcpIsBlocked(p)
+}

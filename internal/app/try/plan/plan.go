@@ -1,0 +1,498 @@
+// Package plan turns a user's manifests into a scenario that builds a simulated cluster with those objects. The objects
+// go into the scenario's data files. The scenario's commands contain no text from the manifests, except for validated
+// names.
+//
+// Start with buildPlan in plan.go, which lists the stages. The main ones are:
+//
+//	manifests ─▶ select.go: select the objects ─▶ workloads.go: find the workloads and their listening ports
+//	          ─▶ nodes.go, addresses.go: choose nodes and networks ─▶ scenario.go: write the scenario
+package plan
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+	"unicode"
+
+	"towtank/internal/app/try/finding"
+	"towtank/internal/lib/escape"
+	"towtank/internal/lib/manifest"
+	"towtank/internal/lib/spelling"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// The maximum size of a planned cluster.
+const (
+	MaxNodes = 1_000
+	MaxPods  = 30_000
+)
+
+// Plan describes the simulated cluster for a set of manifests (the input). It identifies an object by an ID such as
+// "Deployment default/web" or "Node n1".
+type Plan struct {
+	// File is the scenario that builds the cluster and waits for it to settle.
+	File *lang.File
+	// These messages for the user list the differences between the input and the simulated cluster: first the objects
+	// that were omitted, with the consequences, and then the assumptions that were added.
+	Omitted, Assumptions []string
+	// Findings are the warnings about the input.
+	Findings []finding.Finding
+	// Unchecked are the parts of the input that may affect the network, and that are not evaluated.
+	Unchecked []Unchecked
+	// Ignored maps an object's ID to the checks that its IgnoreAnnotation turns off.
+	Ignored map[string][]string
+
+	// Objects holds the objects that affect the result, by ID. Most fields that have no effect are removed.
+	Objects map[string]Fields
+	// InputIDs maps the ID of a simulated object to the ID of the input object that it represents, if the two differ.
+	// For example, it maps a ReplicaSet to the Job that it replaces, and a dumped Pod to its top-level owner.
+	InputIDs map[string]string
+	// UnknownEndpoints maps a Service's namespace/name to the reason why it may have endpoints that the input does not
+	// show.
+	UnknownEndpoints map[string]string
+	// Backends are the Services that Ingresses and routes lead to.
+	Backends []Backend
+	// Routes describes each Ingress and Gateway API route that has a Service as a backend, by ID.
+	Routes map[string]Route
+	// Budgets are the PodDisruptionBudgets. Only ForRollout keeps them.
+	Budgets []Fields
+	// SwitchesIgnorePolicies is set if the cluster enforces policies but was built with switches that ignore them, so
+	// that verdicts come only from evaluating the policies. Large clusters are built this way, because the agents' work
+	// grows with the product of rules and Pods.
+	SwitchesIgnorePolicies bool
+	// Real holds what is known about the input besides its objects, such as the data of a support bundle.
+	Real        Real
+	Enforcement Enforcement
+	World
+
+	// all holds the objects of the input, in order. byID indexes them; if a kind is not a built-in one, the key is the
+	// ID, a space and the API group.
+	all    []*object
+	byID   map[string]*object
+	byKind map[string][]*object // see ofKind
+	// workloads indexes each Workload both by its ID in the input and by its ID in the simulated cluster.
+	workloads map[string]*Workload
+	// customObjects holds the objects whose kinds the simulated API server does not know, by their IDs in the Plan.
+	customObjects map[string]*object
+	// parentGateways is the set of Gateways that some route names as a parent.
+	parentGateways map[*object]bool
+	// kept holds the objects that go into the simulated cluster.
+	kept []*object
+	// omittedCounts counts the omitted objects, by their kind or another description.
+	omittedCounts map[string]int
+	nodes         []*node
+	options       []lang.Setting
+	externalHost  lang.External
+	networks      []lang.Network
+	// operatorResources are custom resources whose Pods an operator creates. unreadReferences are objects, such as
+	// HelmReleases, that refer to manifests which the input lacks.
+	operatorResources, unreadReferences []*object
+	// podStateSteps are the scenario steps that restore the state of dumped Pods: not ready, terminating or not
+	// started.
+	podStateSteps  []lang.Step
+	podCount       int  // the number of Pods in the cluster; a DaemonSet counts as one
+	omitsPodOwners bool // some workloads are omitted because the input has their Pods
+	errs           []error
+
+	usedAddresses   addrRanges   // all addresses that are allocated or referenced
+	externalHostIPs []netip.Addr // set even if the scenario need not list them
+
+	rollout          bool // see ForRollout
+	folded           bool
+	hasHostEndpoints bool // the input has a HostEndpoint of Calico
+
+	configuredFamilies [2]bool // whether the agents' ConfigMap has IPv4 and IPv6 networks
+}
+
+// object is one Kubernetes object of the input, or an object that the plan generates.
+type object struct {
+	Fields
+	manifest              *kube.Manifest
+	kind, namespace, name string
+	// live is set if the object was read from a cluster, whose API server has accepted it.
+	live bool
+	// isPart is set if another object of the input owns this one, or if a Rollout uses its Pod template.
+	isPart bool
+}
+
+func (o *object) key() string { return strings.TrimPrefix(o.namespace+"/"+o.name, "/") }
+
+func (o *object) id() string { return o.kind + " " + o.key() }
+
+// is reports whether o has one of the given kinds. A kind with the same name in another API group does not match.
+func (o *object) is(kinds ...kube.Kind) bool {
+	return slices.Contains(kinds, kube.Kind(o.kind)) && o.group() == group(kube.Kind(o.kind).APIVersion())
+}
+
+func (o *object) group() string { return group(o.Text("apiVersion")) }
+
+// group returns the API group of apiVersion, which is "" for the core group.
+func group(apiVersion string) string { return apiVersion[:max(0, strings.IndexByte(apiVersion, '/'))] }
+
+// Planner plans a fixed input, with the manifests in more applied after it.
+type Planner func(more ...lang.Manifest) (*Plan, error)
+
+// New plans the cluster that files describe. Objects without a namespace are put into namespace, or into "default" if
+// that is empty.
+func New(namespace string, files ...lang.Manifest) (*Plan, error) {
+	return NewForReal(Real{}, namespace, files...)
+}
+
+// NewForReal is like New, but also takes what is known about a real cluster besides its objects.
+func NewForReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
+	return buildPlan(real, math.MaxInt, false, namespace, files)
+}
+
+// NewFolded plans a cluster that gives the same verdicts as the full one, but may be smaller. If the input has more
+// than 100 Pods, it keeps two of each class of equivalent Pods, on a few nodes, except where placement matters. Each
+// Workload counts the Pods that were omitted in its favour.
+func NewFolded(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
+	return buildPlan(real, smallInputLimit, false, namespace, files)
+}
+
+// buildPlan runs the stages of planning in order, and stops after the first stage that records an error. It folds the
+// cluster if that has more than foldAbove Pods.
+func buildPlan(real Real, foldAbove int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
+	p := &Plan{
+		rollout: rollout,
+		Real:    real, options: slices.Clone(real.Settings), Ignored: map[string][]string{},
+		Objects: map[string]Fields{}, InputIDs: map[string]string{}, UnknownEndpoints: map[string]string{},
+		Routes: map[string]Route{}, workloads: map[string]*Workload{}, parentGateways: map[*object]bool{},
+		byID: map[string]*object{}, customObjects: map[string]*object{}, omittedCounts: map[string]int{},
+		World: World{NodeAddresses: map[string][]netip.Addr{}, ServedNames: map[string]string{}},
+	}
+	for _, text := range real.Warnings {
+		p.Findings = append(p.Findings, finding.Finding{Check: finding.BundleIncomplete, Text: text, Key: text})
+	}
+	var verbatim func() []byte
+	for _, stage := range []func(){
+		func() { p.read(cmp.Or(namespace, "default"), files) },
+		p.assumeNoPolicies,
+		func() { verbatim = p.verbatimText(files) },
+		p.filterForRollout,
+		p.resolveWorkloadRefs,
+		p.labelJobs,
+		p.scaleUpFromZero,
+		p.selectObjects,
+		p.declareListeningPorts,
+		p.findNodes,
+		p.observe,
+		p.findUnchecked,
+		p.assignAddresses,
+		p.clean,
+		func() { p.fold(foldAbove) },
+		func() { p.writeScenario(files[0].Name, verbatim()) },
+	} {
+		stage()
+		if len(p.errs) > 0 {
+			return nil, joinFirstErrors(p.errs)
+		}
+	}
+	return p, nil
+}
+
+// joinFirstErrors joins the first lang.MaxErrors errors, and adds the number of the remaining ones.
+func joinFirstErrors(errs []error) error {
+	if more := len(errs) - lang.MaxErrors; more > 0 {
+		errs = append(errs[:lang.MaxErrors:lang.MaxErrors], fmt.Errorf("and %d more", more))
+	}
+	return errors.Join(errs...)
+}
+
+// read parses files into p.all. If two objects have the same ID, the last one wins, as with kubectl apply.
+func (p *Plan) read(namespace string, files []lang.Manifest) {
+	size := 0
+	for _, f := range files {
+		size += len(f.Data)
+		if size > manifest.MaxBytes {
+			p.errs = append(p.errs, fmt.Errorf("%s: %w", f.Name, manifest.ErrTooLarge))
+			return
+		}
+	}
+	for _, f := range files {
+		if err := refuseLongList(f); err != nil {
+			p.errs = append(p.errs, err)
+			continue
+		}
+		list, err := kube.ReadManifests(f.Data, f.Name)
+		p.errs = append(p.errs, leafErrors(err)...)
+		if err != nil {
+			continue
+		}
+		for i := range list {
+			p.add(&list[i], namespace)
+		}
+	}
+	p.labelNamespaces()
+	p.all = slices.DeleteFunc(p.all, func(o *object) bool { return o.Fields == nil })
+	switch {
+	case len(files) == 0:
+		p.errs = append(p.errs, errors.New("found no file"))
+	case len(p.all)+len(p.errs) == 0:
+		p.errs = append(p.errs, fmt.Errorf(
+			"%s: found no Kubernetes object, allowed: manifests, or the output of %s", files[0].Name, DumpCommand))
+	}
+}
+
+// labelNamespaces applies Real.NamespaceLabels.
+func (p *Plan) labelNamespaces() {
+	for _, name := range slices.Sorted(maps.Keys(p.Real.NamespaceLabels)) {
+		if p.byID["Namespace "+name] == nil {
+			text := asJSON(Fields{"apiVersion": "v1", "kind": "Namespace", "metadata": Fields{"name": name}})
+			list, _ := kube.ReadManifests([]byte(text), "managedNamespaceMetadata") // it is valid JSON
+			p.add(&list[0], "")
+		}
+		has := p.byID["Namespace "+name].ensureMap("metadata", "labels")
+		for key, value := range p.Real.NamespaceLabels[name] {
+			if has[key] == nil {
+				has[key] = value
+			}
+		}
+	}
+}
+
+func (p *Plan) add(m *kube.Manifest, namespace string) {
+	o := &object{Fields: m.Fields, manifest: m}
+	meta := o.Map("metadata")
+	o.kind = o.Text("kind")
+	o.namespace = meta.Text("namespace")
+	o.name = meta.Text("name")
+	o.live = meta.Text("uid")+meta.Text("resourceVersion")+meta.Text("creationTimestamp") != ""
+	for _, field := range []string{"apiVersion", "kind"} {
+		if problem := typeFieldProblem(o, field); problem != "" {
+			p.errs = append(p.errs, &kube.InvalidError{File: m.File, Object: o.key(),
+				Problems: []kube.Problem{{Field: field, Text: problem, Line: m.Line(field)}}})
+			return
+		}
+	}
+	if prefix := meta.Text("generateName"); o.name == "" && prefix != "" {
+		o.name = fmt.Sprint(prefix, len(p.all))
+	}
+	kind := kube.Kind(o.kind)
+	isBuiltIn := kind.APIVersion() != "" && o.is(kind)
+	if (isBuiltIn && !kind.Namespaced()) || slices.Contains(clusterScopedPolicies, o.kind+" "+o.group()) {
+		o.namespace = "" // the API server ignores it
+	} else {
+		o.namespace = cmp.Or(o.namespace, namespace)
+	}
+	id := o.id()
+	if !o.is(kube.Kind(o.kind)) {
+		if kube.Kind(o.kind).APIVersion() == "" {
+			p.customObjects[id] = o
+		}
+		id += " " + o.group()
+	}
+	p.hasHostEndpoints = p.hasHostEndpoints || (o.kind == "HostEndpoint" && strings.HasSuffix(o.group(), calicoAPI))
+	if before := p.byID[id]; before != nil && o.name != "" {
+		p.applyOverLive(o, before)
+		p.recordHiddenCopy(before, o)
+		before.Fields = nil
+		if o.is(simulatedKinds...) || o.template() != nil || o.is("Ingress") ||
+			o.group() == gatewayAPI || o.isAdminPolicy() {
+			p.warn(finding.DuplicateObject, o, "", "%s is in %s:%d, too: the last one counts",
+				o.id(), before.manifest.File, before.manifest.Line(""))
+		}
+	}
+	p.all = append(p.all, o)
+	p.byID[id] = o
+	for _, text := range m.Warnings {
+		p.warn(finding.DuplicateKey, o, "", "%s", text)
+	}
+	delete(p.Ignored, o.id())
+	if list := meta.Text("annotations", IgnoreAnnotation); list != "" {
+		p.Ignored[o.id()] = strings.Fields(strings.ReplaceAll(list, ",", " "))
+	}
+}
+
+// IgnoreAnnotation lists the checks that do not report an object, separated by commas.
+const IgnoreAnnotation = "towtank/ignore"
+
+// Ignores reports whether an object has turned off a check. p may be nil.
+func (p *Plan) Ignores(id, check string) bool {
+	return p != nil && slices.Contains(p.Ignored[id], check)
+}
+
+// warn adds a finding about a field of an object, which may be nil.
+func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
+	f := finding.Finding{Check: check, Field: field, Text: escape.Line(fmt.Sprintf(format, a...))}
+	if o != nil {
+		f.Object = cmp.Or(p.InputIDs[o.id()], o.id())
+		f.File = o.manifest.File
+		f.Line = o.manifest.Line(field)
+	}
+	p.Findings = append(p.Findings, f)
+}
+
+// applyOverLive imitates kubectl apply when the manifest o replaces the live object before: a Service keeps its
+// ClusterIP. It also drops the differences recorded for the object on real nodes, because the agents would rewrite its
+// flows.
+func (p *Plan) applyOverLive(o, before *object) {
+	if o.live || !before.live {
+		return
+	}
+	p.Real.Differences = slices.DeleteFunc(p.Real.Differences, func(d Difference) bool { return d.OwnerID == o.id() })
+	if spec := o.Map("spec"); spec != nil && len(clusterIPs(before)) > 0 && spec["clusterIP"] == nil &&
+		spec["clusterIPs"] == nil && spec.Text("type") != "ExternalName" {
+		spec["clusterIP"] = clusterIPs(before)[0].String()
+	}
+}
+
+// typeFieldProblem returns what is wrong with field, which is "apiVersion" or "kind". It returns "" if the value is
+// valid or may belong to a custom resource.
+func typeFieldProblem(o *object, field string) string {
+	switch {
+	case o.Text(field) == "":
+		return "is required"
+	case strings.ContainsFunc(o.Text(field), func(r rune) bool { return r > unicode.MaxASCII }):
+		// The value may look like a known kind, but the object would be omitted as an unknown one.
+		return fmt.Sprintf("found %+q, allowed: ASCII characters", o.Text(field))
+	case field != "kind":
+		return ""
+	}
+	if version := kube.Kind(o.kind).APIVersion(); version != "" && o.is(kube.Kind(o.kind)) {
+		return ""
+	} else if version != "" && !strings.Contains(o.group(), ".") {
+		// Groups without a dot are reserved for Kubernetes, so this cannot be a custom resource.
+		return fmt.Sprintf("found %s with apiVersion %s, allowed: %s", o.kind, o.Text("apiVersion"), version)
+	}
+	var same []string
+	for _, k := range kube.AllKinds() {
+		if group(k.APIVersion()) == o.group() {
+			same = append(same, string(k))
+		}
+	}
+	if hint := spelling.Hint(o.kind, same); hint != "" {
+		return fmt.Sprintf("unknown kind %q%s", o.kind, hint)
+	}
+	return ""
+}
+
+// IsAPIServer reports whether a is the name or a ClusterIP of the Service default/kubernetes in the input. The
+// simulated cluster omits that Service.
+func (p *Plan) IsAPIServer(a lang.Address) bool {
+	o := p.byID["Service default/kubernetes"]
+	return o != nil && (a.String() == "svc/default/kubernetes" || slices.Contains(clusterIPs(o), a.IP))
+}
+
+// Where returns the position of field in the object id as the prefix "FILE:LINE: ". It returns "" if the input lacks
+// the object.
+func (p *Plan) Where(id, field string) string {
+	if file, line := p.Place(id, field); file != "" {
+		return fmt.Sprintf("%s:%d: ", file, line)
+	}
+	return ""
+}
+
+// Place returns the file and line of field in the object id, or "" and 0 if the input lacks the object. If the plan
+// generated the object from an input object, Place returns the position in that input object.
+func (p *Plan) Place(id, field string) (file string, line int) {
+	for _, id := range []string{id, p.InputIDs[id]} {
+		if o := cmp.Or(p.byID[id], p.customObjects[id]); o != nil {
+			return o.manifest.File, o.manifest.Line(o.originalField(field))
+		}
+	}
+	return "", 0
+}
+
+// originalField translates a field path in the simulated object into the path in o, the input object from which it was
+// generated. The two differ for CronJobs and admin policies.
+func (o *object) originalField(field string) string {
+	if o.is(kindCronJob) && strings.HasPrefix(field, "spec.template") {
+		return "spec.jobTemplate." + field
+	}
+	if rule, rest, found := strings.Cut(field, ".protocols"); found && o.isAdminPolicy() {
+		index, _, _ := strings.Cut(rest, ".")
+		return rule + ".ports" + index
+	}
+	return field
+}
+
+// refuse records a validation error for a field of o.
+func (p *Plan) refuse(o *object, field, format string, a ...any) {
+	problem := kube.Problem{Field: field, Text: fmt.Sprintf(format, a...), Line: o.manifest.Line(field)}
+	err := &kube.InvalidError{File: o.manifest.File, Object: o.id(), Problems: []kube.Problem{problem}}
+	p.errs = append(p.errs, err)
+}
+
+func (p *Plan) assume(format string, a ...any) {
+	if text := escape.Line(fmt.Sprintf(format, a...)); !slices.Contains(p.Assumptions, text) {
+		p.Assumptions = append(p.Assumptions, text)
+	}
+}
+
+// Locate rewrites the validation errors in err, which refer to the scenario's generated files, so that they refer to
+// the files and lines of the input. It returns err unchanged if there are no validation errors in it.
+func (p *Plan) Locate(err error) error {
+	var found []error
+	for _, e := range InvalidObjects(err) {
+		found = append(found, p.locateError(*e))
+	}
+	if len(found) == 0 {
+		return err
+	}
+	return joinFirstErrors(found)
+}
+
+// InvalidObjects returns all kube.InvalidErrors that err wraps or joins.
+func InvalidObjects(err error) (out []*kube.InvalidError) {
+	for _, leaf := range leafErrors(err) {
+		if e, ok := leaf.(*kube.InvalidError); ok {
+			out = append(out, e)
+		}
+	}
+	return out
+}
+
+// leafErrors unwraps err recursively, and returns the errors that wrap no others.
+func leafErrors(err error) (out []error) {
+	switch e := err.(type) {
+	case nil:
+		return nil
+	case interface{ Unwrap() error }:
+		return leafErrors(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, x := range e.Unwrap() {
+			out = append(out, leafErrors(x)...)
+		}
+		return out
+	}
+	return []error{err}
+}
+
+func (p *Plan) locateError(e kube.InvalidError) error {
+	id := e.Object
+	if p.byID[id] == nil && p.InputIDs[id] == "" {
+		id = strings.Replace(id, " ", " default/", 1)
+	}
+	if of := p.InputIDs[id]; of != "" && p.byID[id] == nil {
+		id = of
+		e.Object = of
+	}
+	o := p.byID[id]
+	if o == nil {
+		i := slices.IndexFunc(p.all, func(o *object) bool {
+			return o.id() == id ||
+				strings.TrimSpace(o.kind) == e.Object ||
+				// The API server's error omits the kind if the object's apiVersion is not served.
+				((o.key() == e.Object || o.name == e.Object) && o.is(simulatedKinds...) &&
+					o.Text("apiVersion") != kube.Kind(o.kind).APIVersion())
+		})
+		if i < 0 {
+			return &e
+		}
+		o = p.all[i]
+	}
+	e.File, e.Problems = o.manifest.File, slices.Clone(e.Problems[:min(len(e.Problems), lang.MaxErrors)])
+	for i := range e.Problems {
+		problem := &e.Problems[i]
+		problem.Field = o.originalField(problem.Field)
+		problem.Line = o.manifest.Line(problem.Field)
+	}
+	return &e
+}

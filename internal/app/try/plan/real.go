@@ -1,0 +1,147 @@
+package plan
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/lib/escape"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+)
+
+// Real holds what is known about a real cluster or a repository besides its objects.
+type Real struct {
+	// Settings are the agents' settings, as scenario options. Datapath is lang.Kernel or lang.Userspace.
+	Settings []lang.Setting
+	Datapath string
+	// KubeProxy is set if the agents run without proxyAll, and IPVS if a node has the link of kube-proxy's IPVS mode.
+	// SkipServices is the agents' setting. None of these is in Settings: the simulated agents serve every Service.
+	KubeProxy, IPVS bool
+	SkipServices    []string
+	// Compared are the nodes whose state was read and compared, and Unread are the other nodes.
+	Compared, Unread []string
+	// Differences are the datapath objects on real nodes that differ from what their agents should have written.
+	Differences []Difference
+	// Answers are the DNS answers that the nodes have stored for rules with domain names.
+	Answers []DNSAnswer
+	// Warnings are messages about parts of the bundle that were not read or not understood.
+	Warnings []string
+	// AllPolicies is set if the input is known to have all NetworkPolicies of the cluster.
+	AllPolicies bool
+	// Referred has the Flux and Argo CD objects whose references were followed, by ID. The value is nil if their
+	// manifests are in the input, and otherwise the reason why they are not.
+	Referred map[string]error
+	// Incomplete has the namespaces for which a part of the input could not be rendered. "" stands for all.
+	Incomplete []string
+	// NamespaceLabels has extra labels for each namespace. A label with the same key in the Namespace's manifest wins.
+	NamespaceLabels map[string]Fields
+	// NotEnforcing lists the nodes whose agents do not enforce policies, in a cluster where other agents do.
+	NotEnforcing []string
+	Mode
+}
+
+// Mode holds a command's options for how to treat the agents' settings.
+type Mode struct {
+	// Enforce is set if the user wants policies to be evaluated as if they were enforced, whatever the settings are.
+	Enforce  bool
+	Simulate Simulation
+	// Earlier is set for the earlier version in a comparison. Invalid settings are then only a warning, so that they do
+	// not block the change that fixes them.
+	Earlier bool
+}
+
+// Simulation selects when the simulated agents enforce policies. Plan.Enforcement still reports if the real agents do
+// not.
+type Simulation int
+
+// The simulated agents enforce policies if any real agent may do so, only if all real agents do, or always.
+const (
+	EnforceIfAnyDoes Simulation = iota
+	EnforceIfAllDo
+	EnforceAlways // the flows of a bundle are then recomputed
+)
+
+// DNSAnswer records that the Pod at Client has resolved the domain Name to the address Server.
+type DNSAnswer struct {
+	Client, Server netip.Addr
+	Name           string
+}
+
+// IsSet reports whether r describes a real cluster, that is, whether it lists any nodes.
+func (r Real) IsSet() bool { return len(r.Compared)+len(r.Unread) > 0 }
+
+// Difference is a datapath object on a real node that is missing, changed or unexpected.
+type Difference struct {
+	Node string
+	// These are the actual and the desired object. The first is nil if the object is missing, and the second is nil if
+	// the object should not exist.
+	Actual, Desired datapath.Object
+	// OwnerID is the ID of the Kubernetes object that needs the desired object, or "" if the node itself needs it.
+	OwnerID string
+	// Release is the agent's release if that differs from this program's. Such an agent may correctly write other
+	// objects.
+	Release string
+	// Simulated is set once the scenario reproduces the difference in the tank.
+	Simulated bool
+}
+
+// Object returns the actual object, or the desired one if the actual object is missing.
+func (d *Difference) Object() datapath.Object {
+	if d.Actual != nil {
+		return d.Actual
+	}
+	return d.Desired
+}
+
+func (d *Difference) String() string {
+	kind := string(d.Object().Kind())
+	owner := ""
+	if d.OwnerID != "" {
+		owner = " of " + d.OwnerID
+	}
+	if d.Object().Kind() == datapath.KindIPTables {
+		kind += " rule"
+	}
+	one := "a " + kind
+	if strings.ContainsAny(kind[:1], "aeiou") {
+		one = "an " + kind
+	}
+	text := fmt.Sprintf("%s has %s that its agent should have removed: %s", d.Node, one, d.Actual)
+	switch f, isFlow := d.Actual.(*openflow.Flow); {
+	case d.Actual == nil:
+		text = fmt.Sprintf("%s lacks %s%s: %s", d.Node, one, owner, d.Desired)
+	case d.Desired != nil:
+		text = fmt.Sprintf("%s has a changed %s%s: %s, in place of %s", d.Node, kind, owner, d.Actual, d.Desired)
+	case isFlow && !openflow.OurCookie(f.Cookie()):
+		return escape.Line(fmt.Sprintf("%s has a flow that Towtank did not write: %s", d.Node, d.Actual))
+	}
+	if d.Release != "" {
+		text += fmt.Sprintf(" (this may be normal for its release, %s)", d.Release)
+	}
+	return escape.Line(text)
+}
+
+// Command returns the ovs-ofctl command that reproduces the difference on a correct node. It returns "" if the object
+// is not a flow or a group.
+func (d *Difference) Command() string {
+	verb := ""
+	argument := d.Object().String()
+	switch o := d.Object().(type) {
+	case *openflow.Flow:
+		verb = "add-flow"
+		if d.Actual == nil {
+			verb, argument = "--strict del-flows", o.Key().Name
+		}
+	case *openflow.Group:
+		verb = "add-group"
+		if d.Actual == nil {
+			verb, argument = "del-groups", fmt.Sprint("group_id=", o.ID())
+		}
+	default:
+		return ""
+	}
+	return fmt.Sprintf(`ovs-ofctl %s %s "%s"`, verb, sim.Bridge, strings.ReplaceAll(argument, `"`, `\"`))
+}

@@ -1,0 +1,256 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/agent/config"
+	"towtank/internal/agent/settings"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/lib/escape"
+	"towtank/scenarios/lang"
+)
+
+const (
+	agentName    = "towtank-agent"
+	settingsFile = "settings.yaml"
+	// policyOption and resolversOption are the options of a scenario for the agents' settings of the same names.
+	policyOption    = "networkPolicy"
+	resolversOption = "resolvers"
+)
+
+// Enforcement describes whether the real agents enforce policies.
+type Enforcement struct {
+	State EnforcementState
+	// Reason explains why the real agents may deliver connections that the policies deny. It is "" with Mode.Enforce.
+	Reason string
+	// disabledByConfigMap is set if only the ConfigMap in the input turns enforcement off.
+	disabledByConfigMap bool
+}
+
+// EnforcementState tells whether the simulation enforces policies, and whether all real agents are known to do the
+// same.
+type EnforcementState int
+
+// The values of EnforcementState.
+const (
+	Enforced EnforcementState = iota
+	// AssumedEnforced means that the simulation enforces policies, although some real agents may not.
+	AssumedEnforced
+	NotEnforced
+)
+
+// readSettings decides whether the simulated agents enforce policies, and which resolvers they trust. Towtank's own
+// ConfigMap replaces the settings of a bundle, as it would if it were applied to that cluster.
+func (p *Plan) readSettings() {
+	found := p.findSettings()
+	// selectObjects counted these ConfigMaps as omitted, but they have an effect.
+	p.omittedCounts["ConfigMap"] -= len(found.configMaps)
+	if p.omittedCounts["ConfigMap"] == 0 {
+		delete(p.omittedCounts, "ConfigMap")
+	}
+	for _, o := range found.configMaps {
+		p.checkSettings(o)
+	}
+	if !p.HasPolicies() {
+		return
+	}
+	before := config.PolicyEnforce
+	if i := slices.IndexFunc(p.options, func(s lang.Setting) bool { return s.Key == policyOption }); i >= 0 {
+		before = p.options[i].Value
+	}
+	mode, where, doubts := p.chooseMode(found, before)
+	fact := strings.Join(doubts, "; ")
+	about := ""
+	if where != nil {
+		about = where.id() + ": "
+	}
+	if mode != config.PolicyEnforce {
+		fact = fmt.Sprintf("networkPolicy is %s, so your agents block nothing", mode)
+	}
+	switch {
+	case fact == "":
+	case p.Real.Enforce, p.Real.Simulate == EnforceAlways, mode == config.PolicyEnforce:
+		mode = config.PolicyEnforce
+		check := finding.NotEnforced
+		if p.Real.Enforce {
+			check = finding.EnforcementAssumed
+		}
+		p.warn(check, where, "data", "%s. The results show what enforcing would do", about+fact)
+	default:
+		p.Enforcement = Enforcement{State: NotEnforced, disabledByConfigMap: before == config.PolicyEnforce}
+		p.warn(finding.NotEnforced, where, "data", "%s. To see what enforcing would do, use towtank try --enforce",
+			about+fact)
+	}
+	if mode == config.PolicyEnforce && len(p.Real.Unread) > 0 { // no warning, because the output lists these nodes
+		unread := describeUnread(p.Real.Unread)
+		if len(found.configMaps) > 0 {
+			unread += ", even with the ConfigMap" // the agent may be too old to have the setting
+		}
+		fact = strings.TrimPrefix(fact+"; "+unread, "; ")
+	}
+	e := &p.Enforcement
+	if !p.Real.Enforce {
+		e.Reason = fact
+	}
+	switch {
+	case e.Reason == "" || e.State == NotEnforced:
+	case p.Real.Simulate == EnforceIfAllDo:
+		mode = config.PolicyAudit
+		e.State = NotEnforced
+	default:
+		e.State = AssumedEnforced
+	}
+	if mode != before {
+		p.Real.Differences = nil // the agents would restart and rewrite their flows
+		p.setOption(policyOption, mode, config.PolicyEnforce)
+	}
+}
+
+// chooseMode returns the policy mode to simulate. If any agent may enforce policies, the mode is enforce, and doubts
+// explain why other agents may not. Otherwise it is the agents' mode, and where is the ConfigMap that sets it, if any.
+// ofBundle is the mode in Real.Settings.
+func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode string, where *object, doubts []string) {
+	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
+	enforces := len(found.missing) > 0
+	if found.bundle || len(found.configMaps) == 0 {
+		mode = ofBundle
+		if mode != config.PolicyEnforce {
+			doubts = append(doubts, fmt.Sprintf(notEnforced, mode, "the bundle"))
+		} else if nodes := p.Real.NotEnforcing; len(nodes) > 0 {
+			doubts = append(doubts, fmt.Sprintf("networkPolicy is not enforce on %s, so policies block nothing there",
+				strings.Join(nodes, ", ")))
+		}
+		enforces = enforces || mode == config.PolicyEnforce
+	}
+	for _, o := range found.configMaps {
+		where, mode = o, p.applySettings(o)
+		if mode != config.PolicyEnforce {
+			doubts = append(doubts, escape.Line(fmt.Sprintf(notEnforced, mode, o.id())))
+		}
+		enforces = enforces || mode == config.PolicyEnforce
+	}
+	if !enforces {
+		return mode, where, nil
+	}
+	if len(found.missing) > 0 {
+		doubts = append(doubts, escape.Line(fmt.Sprintf("the input lacks %s, which Towtank's agents mount, so they may "+
+			"not enforce policies", strings.Join(found.missing, " and "))))
+	}
+	slices.Sort(doubts) // two versions are compared by this text
+	return config.PolicyEnforce, nil, doubts
+}
+
+// settingsSources lists where the agents in the input get their settings. During a rollout there may be several
+// sources.
+type settingsSources struct {
+	// configMaps are the agents' ConfigMaps. Those that enforce policies come last, so that the simulation uses their
+	// resolvers.
+	configMaps []*object
+	// missing names the ConfigMaps that agents mount and the input lacks.
+	missing []string
+	// bundle is set if some agents keep the settings that they have in a bundle.
+	bundle bool
+}
+
+// findSettings finds the ConfigMaps of Towtank's agents. Kustomize may have added a prefix or a hash to their names, so
+// it falls back to the default name only if the input does not show which ConfigMap the agents mount. A bundle never
+// shows that.
+func (p *Plan) findSettings() (found settingsSources) {
+	for _, o := range p.kept {
+		names := mountedSettings(o)
+		isOurs := o.pod().Text("metadata", "labels", "app.kubernetes.io/name") == "towtank"
+		found.bundle = found.bundle || (p.Real.IsSet() && isOurs && isAgent(o) && names == nil)
+		for _, name := range names {
+			id := "ConfigMap " + o.namespace + "/" + name
+			if configMap := p.byID[id]; configMap == nil {
+				found.missing = append(found.missing, id)
+			} else if !slices.Contains(found.configMaps, configMap) {
+				found.configMaps = append(found.configMaps, configMap)
+			}
+		}
+	}
+	slices.Sort(found.missing)
+	found.missing = slices.Compact(found.missing)
+
+	usual := slices.DeleteFunc(slices.Clone(p.all),
+		func(o *object) bool { return !o.is("ConfigMap") || o.name != agentName })
+	if len(usual) > 0 && (found.bundle || len(found.configMaps)+len(found.missing) == 0) {
+		found.bundle = false
+		if o := cmp.Or(p.byID["ConfigMap kube-system/"+agentName], usual[0]); !slices.Contains(found.configMaps, o) {
+			found.configMaps = append(found.configMaps, o)
+		}
+	}
+	for _, o := range usual {
+		if !slices.Contains(found.configMaps, o) {
+			p.warn(finding.UnusedSettings, o, "",
+				"no agent mounts %s, so its settings are not used. Check its name and "+
+					"namespace", o.id())
+		}
+	}
+	slices.SortStableFunc(found.configMaps, func(a, b *object) int { return enforcingLast(a) - enforcingLast(b) })
+	return found
+}
+
+func enforcingLast(o *object) int {
+	if s, _ := parseSettings(o); s.NetworkPolicy == config.PolicyEnforce {
+		return 1
+	}
+	return 0
+}
+
+func isAgent(o *object) bool {
+	return o.pod().Text("metadata", "labels", "app.kubernetes.io/component") == "agent"
+}
+
+// NeedsBothModes reports whether the simulated agents ignore policies and a gate must also test with policies enforced.
+// It is false if a bundle shows that no node enforces policies.
+func (p *Plan) NeedsBothModes() bool {
+	return p.Enforcement.disabledByConfigMap || (p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0)
+}
+
+// describeUnread returns a message saying that the policy mode of nodes is unknown. nodes must not be empty.
+func describeUnread(nodes []string) string {
+	names := nodes[0]
+	if len(nodes) > 1 {
+		names += fmt.Sprintf(" and %d more", len(nodes)-1)
+	}
+	return fmt.Sprintf("the settings of %s were not read, so policies may block nothing there", names)
+}
+
+// mountedSettings returns the names of the settings ConfigMaps that o mounts, if o is an agent's Pod or workload.
+func mountedSettings(o *object) (names []string) {
+	if !isAgent(o) {
+		return nil
+	}
+	for _, volume := range o.pod().Maps("spec", "volumes") {
+		if name := volume.Text("configMap", "name"); strings.Contains(name, agentName) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// applySettings copies the resolvers from the agents' ConfigMap o into the scenario's options, and returns the
+// ConfigMap's policy mode.
+func (p *Plan) applySettings(o *object) (mode string) {
+	s, _ := parseSettings(o) // checkSettings has reported the error
+	if (&settings.Settings{Resolvers: s.Resolvers}).Validate() == nil {
+		p.setOption(resolversOption, strings.Join(s.Resolvers, ","), "")
+	}
+	if s.NetworkPolicy == config.PolicyEnforce || s.NetworkPolicy == config.PolicyAudit {
+		return string(s.NetworkPolicy)
+	}
+	return config.PolicyOff
+}
+
+// setOption sets the scenario option key to value. It removes the option if value equals usual, the simulator's
+// default.
+func (p *Plan) setOption(key, value, usual string) {
+	p.options = slices.DeleteFunc(p.options, func(s lang.Setting) bool { return s.Key == key })
+	if value != usual {
+		p.options = append(p.options, lang.Setting{Key: key, Value: value})
+	}
+}

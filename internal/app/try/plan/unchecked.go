@@ -1,0 +1,439 @@
+package plan
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/policy"
+	"towtank/sim/kube"
+)
+
+// Each field of the input is evaluated, or cannot affect the network, or is unchecked. This file determines which
+// fields are unchecked, and notchecked.go compares them between two versions. A kind that is not listed here is
+// unchecked as a whole, and so is each unlisted field of a custom resource.
+
+// Unchecked is a part of the input that may affect the network, and that no stage evaluates.
+type Unchecked struct {
+	// Key identifies the part, and is the same in two versions of the input.
+	Key string
+	// Check, Object, File and Line are copied into the finding if the part changes. Why names the part, and explains
+	// why it is unchecked.
+	Check, Object, File string
+	Line                int
+	Why                 string
+	// Content is the decoded JSON value that is compared. A string in it may be the text of a whole file.
+	Content any
+
+	// isRedundant is set for a hidden duplicate of an object that equals the tested copy.
+	isRedundant bool
+	// onlyEdits is set if only edits need a finding, because the tested connections already show when the object is
+	// added or removed.
+	onlyEdits bool
+	// appliedDirs are the repository directories that a followed Flux or Argo CD reference applies.
+	appliedDirs []string
+	live        bool
+	// whole is the complete object. It is set if other objects determine which of its fields are unchecked.
+	whole Fields
+}
+
+func setOf(words string) map[string]bool {
+	out := map[string]bool{}
+	for word := range strings.FieldsSeq(words) {
+		out[word] = true
+	}
+	return out
+}
+
+// The groups and kinds that cannot affect the network, besides most of Kubernetes' own. Secrets and the sources of Flux
+// count as parts of the releases that use them.
+var (
+	inertGroups = setOf(`cert-manager.io external-secrets.io bitnami.com keda.sh autoscaling.k8s.io storage.k8s.io
+		snapshot.storage.k8s.io flowcontrol.apiserver.k8s.io velero.io volsync.backube grafana.integreatly.org
+		source.toolkit.fluxcd.io image.toolkit.fluxcd.io notification.toolkit.fluxcd.io kustomize.config.k8s.io`)
+	inertKinds = setOf(`AppProject AnalysisTemplate PrometheusRule AlertmanagerConfig ServiceMonitor PodMonitor
+		ReferenceGrant ScheduledBackup SecretProviderClass`)
+)
+
+// The fields that are unchecked in kinds whose other fields are all evaluated, or have no effect.
+var (
+	uncheckedPodFields     = setOf("dnsPolicy dnsConfig hostAliases hostname subdomain runtimeClassName")
+	uncheckedServiceFields = setOf("loadBalancerClass appProtocol")
+	// untranslatedFields are the fields of Cilium and Calico rules that are not translated, and so make a verdict
+	// unknown.
+	untranslatedFields = setOf(`toFQDNs toServices toGroups fromGroups toNodes fromNodes icmps rules authentication
+		serverNames listener http icmp notICMP notNets notPorts notProtocol notSelector
+		serviceAccounts services domains`)
+	ruleLists = setOf("ingress egress ingressDeny egressDeny")
+)
+
+// operatorOnlyFields lists the fields that only operators, Flux and Argo CD read, and that do not affect packets.
+const operatorOnlyFields = `spec.resources spec.interval spec.retryInterval spec.timeout spec.install spec.upgrade
+	spec.rollback spec.uninstall spec.test spec.maxHistory spec.driftDetection spec.dependsOn spec.wait
+	spec.healthChecks spec.chart.spec.interval spec.syncPolicy.automated spec.syncPolicy.retry spec.info
+	spec.ignoreDifferences spec.revisionHistoryLimit spec.podMetadata.labels.app.kubernetes.io/version`
+
+// The fields that are evaluated, or have no effect, in kinds whose other fields are unchecked.
+var (
+	knownWorkloadFields = setOf("spec.template spec.replicas spec.selector spec.workloadRef spec.revisionHistoryLimit")
+	knownIngressFields  = setOf(`spec.defaultBackend.service spec.rules.host spec.rules.http.paths.path
+		spec.rules.http.paths.pathType spec.rules.http.paths.backend.service`)
+	knownRouteFields = setOf(
+		"spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
+	knownGatewayFields = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
+		spec.listeners.allowedRoutes`)
+	// The version of a release selects a chart, and so is unchecked. The version of an operator's resource only selects
+	// an image.
+	knownReleaseFields = setOf(operatorOnlyFields)
+	knownOtherFields   = setOf(operatorOnlyFields + " spec.version")
+	knownSettings      = setOf("defaults networkPolicy resolvers strictEgress failback exceptCIDRs maxEgressIPsPerNode")
+)
+
+var (
+	// networkConfigName matches the names of the labels, annotations and ConfigMaps that configure a mesh, a network
+	// plugin, DNS or a proxy.
+	networkConfigName = regexp.MustCompile(`istio|linkerd|consul\.|kuma\.io|^kuma-|cilium|calico|\bcni\b|bandwidth|` +
+		`metallb|coredns|kube-dns|node-local-dns|kube-proxy|ingress-nginx|traefik|(tcp|udp)-services`)
+	// inertAnnotation matches the annotations of Services and routes that no proxy or load balancer reads.
+	inertAnnotation = regexp.MustCompile(`^[^/]*$|(helm\.sh|argoproj\.io|fluxcd\.io|checksum|` +
+		`(kubectl|config)\.kubernetes\.io|cert-manager\.io|prometheus\.io|gethomepage\.dev|towtank)/|` +
+		`/(topology-mode|external-ip-pool|description|owner|team|contact|version|commit|revision|change-cause)$`)
+)
+
+// findUnchecked adds the unchecked fields of each object to p.Unchecked. It must run before clean, which removes the
+// fields that it reads.
+func (p *Plan) findUnchecked() {
+	for _, o := range p.all {
+		u := Unchecked{Key: o.id() + " " + o.group(), Check: finding.ChangeNotChecked, Object: o.id(), live: o.live,
+			Why: o.id() + " has fields that are not evaluated"}
+		content := p.uncheckedFields(o, &u)
+		if content == nil {
+			continue
+		}
+		if o.group() == gatewayAPI {
+			u.whole = o.Fields
+		}
+		u.File = o.manifest.File
+		u.Content = map[string]any(content)
+		p.Unchecked = append(p.Unchecked, u)
+	}
+}
+
+// uncheckedFields returns the unchecked fields of an object, and adjusts u to its kind. It returns nil if the kind has
+// no such fields.
+func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
+	body := maps.Clone(o.Fields)
+	body.remove("apiVersion", "kind", "metadata", "status")
+	failure, isReferred := p.Real.Referred[o.id()]
+	switch route, isRoute := p.Routes[o.id()]; {
+	case o.live && (o.isPart || o.is(kube.KindPod)):
+		return nil
+	case renderHints[o.kind+" "+o.group()] != "" && isReferred && failure == nil:
+		u.onlyEdits, u.appliedDirs = true, directoriesOf(o)
+		return p.uncheckedInReference(o)
+	case renderHints[o.kind+" "+o.group()] != "":
+		u.Check, u.Why = finding.InputNotRead, p.whyUnread(o)
+		return p.withSources(o, withoutPaths(body, knownReleaseFields))
+	case o.pod() != nil:
+		u.onlyEdits = true
+		return uncheckedInWorkload(o, body)
+	case o.is(kube.KindService):
+		u.onlyEdits = true
+		return withAnnotations(o, pickNames(body, uncheckedServiceFields))
+	case isRoute && o.is("Ingress"):
+		u.onlyEdits = true
+		return withAnnotations(o, uncheckedInIngress(body))
+	case isRoute:
+		u.onlyEdits = true
+		return withAnnotations(o, uncheckedInRoute(body, route))
+	case o.kind == "Gateway" && o.group() == gatewayAPI && p.parentGateways[o]:
+		u.onlyEdits = true
+		return withAnnotations(o, withoutPaths(body, knownGatewayFields))
+	case o.is(kube.KindNamespace):
+		return nilIfEmpty(networkMetadata(o.Fields))
+	case o.is("ConfigMap") && strings.Contains(o.name, agentName):
+		var settings Fields
+		_ = yaml.Unmarshal([]byte(o.Text("data", settingsFile)), &settings) // checkSettings reports the mistake
+		u.onlyEdits = true
+		return withoutPaths(settings, knownSettings)
+	case o.is("ConfigMap") && networkConfigName.MatchString(o.name):
+		return body
+	case p.isTranslatedForeign(o):
+		return nilIfEmpty(untranslatedRules(body))
+	case o.isInert(), o.is(simulatedKinds...), o.isTranslatable():
+		return nil
+	}
+	u.Why = o.id() + " is not evaluated, and may affect connections"
+	return withAnnotations(o, withoutPaths(body, knownOtherFields))
+}
+
+func nilIfEmpty(f Fields) Fields {
+	if len(f) == 0 {
+		return nil
+	}
+	return f
+}
+
+// isInert reports whether o has a kind that is not simulated and cannot affect the network, so that changes to it need
+// no finding.
+func (o *object) isInert() bool {
+	isBuiltIn := o.is(kube.Kind(o.kind)) && kube.Kind(o.kind).APIVersion() != ""
+	affectsNetwork := o.is(simulatedKinds...) ||
+		o.is("Ingress", "IngressClass", kube.KindServiceCIDR, kube.KindEgressGroup)
+	return inertGroups[o.group()] || inertKinds[o.kind] || isStaged(o) || (isBuiltIn && !affectsNetwork)
+}
+
+func (p *Plan) isTranslatedForeign(o *object) bool {
+	return strings.HasSuffix(o.kind, "NetworkPolicy") &&
+		slices.ContainsFunc(p.Foreign, func(f Foreign) bool { return f.Computed != nil && p.customObjects[f.ID] == o })
+}
+
+// untranslatedRules returns the parts of a Cilium or Calico policy that are not translated. A rule with any
+// untranslated field is returned whole. A rule that only lets Cilium inspect all DNS traffic counts only if the policy
+// has toFQDNs rules.
+func untranslatedRules(body Fields) Fields {
+	hasNames := len(pickNames(body, setOf("toFQDNs"))) > 0
+	isUntranslated := func(_, name string, v any) (keep, drop bool) {
+		text, isText := v.(string)
+		isSelector := isText && (name == "selector" || name == "namespaceSelector")
+		return untranslatedFields[name] || (isSelector && !policy.IsCalicoSelectorUnderstood(text, name != "selector")),
+			name == "rules" && !hasNames && asJSON(v) == `[{"dns":[{"matchPattern":"*"}]}]`
+	}
+	return filter(body, func(path, name string, v any) (keep, drop bool) {
+		if rule, isMap := v.(map[string]any); isMap && ruleLists[name] && strings.Count(path, ".") == 1 {
+			keep = len(filter(rule, isUntranslated)) > 0
+			return keep, !keep
+		}
+		return isUntranslated(path, name, v)
+	})
+}
+
+func uncheckedInWorkload(o *object, body Fields) Fields {
+	pod := networkMetadata(o.pod())
+	out := Fields{}
+	spec := maps.Clone(o.pod().Map("spec"))
+	maps.DeleteFunc(spec, func(key string, v any) bool { return !uncheckedPodFields[key] || v == "ClusterFirst" })
+	pod["spec"] = map[string]any(spec)
+	switch {
+	case o.is(kube.KindPod):
+		return pod
+	case o.is(kube.KindStatefulSet):
+		out.ensureMap("spec")["serviceName"] = o.Text("spec", "serviceName")
+	case kube.Kind(o.kind).APIVersion() == "":
+		out = withoutPaths(body, knownWorkloadFields)
+	}
+	out.ensureMap("spec")["template"] = map[string]any(pod)
+	return out
+}
+
+// networkMetadata returns the labels and annotations of o that may configure the network.
+func networkMetadata(o Fields) Fields {
+	out := Fields{}
+	for _, field := range []string{"labels", "annotations"} {
+		for key, value := range o.Map("metadata", field) {
+			if networkConfigName.MatchString(key) && !strings.HasPrefix(key, "checksum/") {
+				out.ensureMap("metadata", field)[key] = value
+			}
+		}
+	}
+	return out
+}
+
+// withAnnotations adds to fields the network-related labels of o, and the annotations that a controller may read. It
+// returns fields.
+func withAnnotations(o *object, fields Fields) Fields {
+	maps.Copy(fields, networkMetadata(o.Fields))
+	for key, value := range o.Map("metadata", "annotations") {
+		if !inertAnnotation.MatchString(key) {
+			fields.ensureMap("metadata", "annotations")[key] = value
+		}
+	}
+	return fields
+}
+
+// uncheckedInIngress returns the unchecked fields of an Ingress. They include each rule and path without a Service
+// backend, because it still matches requests.
+func uncheckedInIngress(body Fields) Fields {
+	out := withoutPaths(body, knownIngressFields)
+	if backend := body.Map("spec", "defaultBackend"); backend != nil && serviceOfIngress(backend) == nil {
+		out.ensureMap("spec")["defaultBackend"] = map[string]any(backend)
+	}
+	for i, rule := range body.Maps("spec", "rules") {
+		paths := rule.Maps("http", "paths")
+		if len(paths) == 0 {
+			out.ensureMap("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
+		}
+		for k, path := range paths {
+			if serviceOfIngress(path.Map("backend")) == nil {
+				out.ensureMap("spec")[fmt.Sprintf("rules[%d].host", i)] = rule.Text("host")
+				out.ensureMap("spec")[fmt.Sprintf("rules[%d].http.paths[%d]", i, k)] = map[string]any(path)
+			}
+		}
+	}
+	return out
+}
+
+// uncheckedInRoute returns the unchecked fields of a route of the Gateway API.
+func uncheckedInRoute(body Fields, route Route) Fields {
+	out := withoutPaths(body, knownRouteFields)
+	if route.HasAbsentParent {
+		out.ensureMap("spec")["parentRefs"] = body.List("spec", "parentRefs")
+	}
+	for i, rule := range body.Maps("spec", "rules") {
+		// A rule without a backend still takes its requests, and the Gateway answers them with an error.
+		if !slices.ContainsFunc(rule.Maps("backendRefs"),
+			func(ref Fields) bool { return ref["weight"] != float64(0) }) {
+			out.ensureMap("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
+		}
+		for k, ref := range rule.Maps("backendRefs") {
+			if at := fmt.Sprintf("rules[%d].backendRefs[%d]", i, k); !isService(ref) || ref["port"] == nil {
+				out.ensureMap("spec")[at] = map[string]any(ref)
+			} else if ref["filters"] != nil {
+				out.ensureMap("spec")[at+".filters"] = ref["filters"]
+			}
+		}
+	}
+	return out
+}
+
+// uncheckedInReference returns the unchecked fields of a Flux or Argo CD object whose source was rendered. These fields
+// decide whether, where and from which revision the source is applied.
+func (p *Plan) uncheckedInReference(o *object) Fields {
+	spec := maps.Clone(o.Map("spec"))
+	spec.remove("values", "template") // the Applications of a set are objects of their own
+	out := pickNames(Fields{"spec": map[string]any(spec)}, setOf("suspend kubeConfig server plugin"))
+	out["cluster"] = o.Text("spec", "destination", "name")
+	for i, source := range append(o.Maps("spec", "sources"), o.Map("spec", "source")) {
+		if source.Text("chart") == "" && source.Text("targetRevision") != "" {
+			out[fmt.Sprintf("targetRevision[%d]", i)] = source.Text("targetRevision")
+		}
+	}
+	for _, source := range p.sourcesOf(o) {
+		if source.kind == "GitRepository" || source.kind == "Secret" {
+			out[source.id()] = contentOf(source)
+		}
+	}
+	return out
+}
+
+// directoriesOf returns the paths that a Kustomization or an Application names, apart from the repository's root.
+func directoriesOf(o *object) (out []string) {
+	for _, source := range append(o.Maps("spec", "sources"), o.Map("spec", "source"), o.Map("spec")) {
+		if dir := strings.Trim(path.Clean("/"+source.Text("path")), "/"); dir != "" {
+			out = append(out, dir)
+		}
+	}
+	return out
+}
+
+// withSources adds the contents of the repository and values objects that the release o refers to, and returns fields.
+func (p *Plan) withSources(o *object, fields Fields) Fields {
+	for i, source := range p.sourcesOf(o) {
+		fields[fmt.Sprintf("%s[%d]", source.kind, i)] = contentOf(source)
+		// Kustomize adds a hash of the content to the name, and the content is compared without its image tags.
+		for _, v := range fields.Map("spec", "valuesFrom") {
+			if ref, _ := v.(map[string]any); ref["name"] == source.name && ref["kind"] == source.kind {
+				delete(ref, "name")
+			}
+		}
+	}
+	return fields
+}
+
+// sourcesOf returns the objects of the input that an object of Flux takes its manifests, values or variables from.
+func (p *Plan) sourcesOf(o *object) (out []*object) {
+	spec := o.Map("spec")
+	refs := slices.Concat(spec.Maps("valuesFrom"), spec.Maps("postBuild", "substituteFrom"),
+		[]Fields{spec.Map("sourceRef"), spec.Map("chartRef"), spec.Map("chart", "spec", "sourceRef")})
+	for _, ref := range refs {
+		id := ref.Text("kind") + " " + cmp.Or(ref.Text("namespace"), o.namespace) + "/" + ref.Text("name")
+		if source := cmp.Or(p.byID[id], p.customObjects[id]); source != nil {
+			out = append(out, source)
+		}
+	}
+	return out
+}
+
+// contentOf returns the spec and data of the source object o for comparison. For a Secret it returns only a hash, so
+// that not even the keys are printed.
+func contentOf(o *object) any {
+	if o.kind == "Secret" {
+		return fmt.Sprintf("%x", sha256.Sum256([]byte(asJSON(o.Fields["data"], o.Fields["stringData"]))))
+	}
+	return map[string]any(withoutPaths(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownReleaseFields))
+}
+
+// recordHiddenCopy records the object hidden as unchecked, because the later object by has the same ID and replaces it.
+// It skips live objects, and kinds that cannot affect the network.
+func (p *Plan) recordHiddenCopy(hidden, by *object) {
+	if hidden.live || by.live || (hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap")) {
+		return
+	}
+	p.Unchecked = append(p.Unchecked, Unchecked{
+		Key:         "copy of " + by.id(),
+		Check:       finding.DuplicateObject,
+		Object:      by.id(),
+		File:        hidden.manifest.File,
+		Line:        hidden.manifest.Line(""),
+		Content:     map[string]any(hidden.Fields),
+		Why:         "this copy of " + by.id() + " is hidden by a later one",
+		isRedundant: len(changedFields(hidden.Fields, by.Fields, false)) == 0,
+	})
+}
+
+// withoutPaths returns a copy of f without the fields at paths. A path has dots but no list indexes, as in
+// "spec.rules.host".
+func withoutPaths(f Fields, paths map[string]bool) Fields {
+	return filter(f, func(path, _ string, v any) (keep, drop bool) {
+		fields, _ := v.(map[string]any)
+		entries, _ := v.([]any)
+		return len(fields)+len(entries) == 0, paths[path]
+	})
+}
+
+// pickNames returns a copy of f with only the fields, at any depth, whose names are in names.
+func pickNames(f Fields, names map[string]bool) Fields {
+	return filter(f, func(_, name string, _ any) (keep, drop bool) { return names[name], false })
+}
+
+// filter returns a copy of f with the values that choose keeps. It descends into values that choose neither keeps nor
+// drops. A list that it descends into becomes a map keyed by "[index]", so that the remaining entries keep their paths.
+func filter(f Fields, choose func(path, name string, v any) (keep, drop bool)) Fields {
+	var into func(out map[string]any, key, path, name string, v any)
+	into = func(out map[string]any, key, path, name string, v any) {
+		keep, drop := choose(path, name, v)
+		if keep && !drop {
+			out[key] = v
+		}
+		if keep || drop {
+			return
+		}
+		inner := map[string]any{}
+		switch v := v.(type) {
+		case map[string]any:
+			for name, value := range v {
+				into(inner, name, path+"."+name, name, value)
+			}
+		case []any:
+			for i, value := range v {
+				into(inner, fmt.Sprintf("[%d]", i), path, name, value)
+			}
+		}
+		if len(inner) > 0 {
+			out[key] = inner
+		}
+	}
+	out := Fields{}
+	for name, value := range f {
+		into(out, name, name, name, value)
+	}
+	return out
+}

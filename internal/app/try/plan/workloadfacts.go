@@ -1,0 +1,113 @@
+package plan
+
+import (
+	"cmp"
+	"net/netip"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Workload holds the facts that the input gives about a Pod, or about the Pods of a workload.
+type Workload struct {
+	// Kind, Namespace and Name are those of the input. The simulated cluster may use another kind and another name.
+	Kind, Namespace, Name string
+	// Pod is the workload's Pod template. It is set only in the results of Plan.Templates.
+	Pod *corev1.Pod
+
+	// OwnResolver is set if the Pods bypass the cluster's DNS. Resolvers are then their name servers, or empty if they
+	// use their node's servers.
+	OwnResolver bool
+	Resolvers   []netip.Addr
+	// UsesTCPForDNS is set if the Pods' dnsConfig has the option use-vc, which sends DNS queries over TCP.
+	UsesTCPForDNS bool
+	// HostAliases maps the host names in the Pods' hostAliases to their addresses.
+	HostAliases map[string][]netip.Addr
+
+	// HasRoleBinding is set if the Pods' service account has a RoleBinding or ClusterRoleBinding, and the Pod spec does
+	// not turn off automountServiceAccountToken.
+	HasRoleBinding bool
+	// HasFixedNode is set if the input pins the Pods to a node, with nodeName or a nodeSelector for the hostname.
+	HasFixedNode bool
+	// HasAssumedPorts is set if the Pods declare no ports, and are assumed to listen on the target ports of their
+	// Services.
+	HasAssumedPorts bool
+	// NeverReady explains why the Pods' readiness probe cannot succeed. It is "" if no such problem was found.
+	NeverReady string
+	// ProbedPorts has the ports to which the kubelet connects for probes and lifecycle hooks.
+	ProbedPorts []int
+	// SelectorLabels has the matchLabels in the selector of the Pods' controller. The selector is immutable, so an
+	// upgrade cannot change these labels.
+	SelectorLabels Fields
+
+	// Started and Addresses are the creation time and the IPs of a Pod from a real cluster. The simulation may use
+	// other addresses.
+	Started   time.Time
+	Addresses []netip.Addr
+	// Folded is the number of equivalent Pods that folding omitted, and that this workload or Pod represents.
+	Folded int
+
+	// Autoscaler identifies the field that sets the workload's minimum replicas. Exclusive is the ID of a
+	// PersistentVolumeClaim of its Pods that two nodes cannot mount at once. Only ForRollout sets these two fields.
+	Autoscaler Minimum
+	Exclusive  string
+}
+
+// ID returns the workload's ID in the input, such as "CronJob shop/backup".
+func (w *Workload) ID() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
+
+// Workload returns the Workload for the first of ids that the plan knows, or an empty Workload. Each ID may be from the
+// input or from the simulated cluster. p may be nil.
+func (p *Plan) Workload(ids ...string) *Workload {
+	for _, id := range ids {
+		if p != nil && p.workloads[id] != nil {
+			return p.workloads[id]
+		}
+	}
+	return &Workload{}
+}
+
+// workloadOf returns the Workload for o, and creates it if necessary.
+func (p *Plan) workloadOf(o *object) *Workload {
+	if p.workloads[o.id()] == nil {
+		p.workloads[o.id()] = &Workload{Kind: o.kind, Namespace: o.namespace, Name: o.name}
+	}
+	return p.workloads[o.id()]
+}
+
+// Templates returns the workloads that may start Pods. It leaves out the IDs in skip, the Jobs that a cluster has
+// already run, and the workloads that belong to another one, such as the ReplicaSets of a Deployment.
+func (p *Plan) Templates(skip map[string]bool) (out []*Workload) {
+	for _, o := range p.all {
+		hasRun := o.live && o.is(kindJob) && o.spec()["suspend"] != true
+		if o.template() == nil || o.isPart || hasRun || skip[o.id()] {
+			continue
+		}
+		w := *p.Workload(o.id())
+		w.Kind = o.kind
+		w.Namespace = o.namespace
+		w.Name = o.name
+		w.Pod = decodeAs[corev1.Pod](o.template())
+		out = append(out, &w)
+	}
+	return out
+}
+
+// labelJobs adds the labels that the Job controller gives to Pods.
+func (p *Plan) labelJobs() {
+	for _, o := range p.all {
+		if !o.is(kindJob, kindCronJob) || o.template() == nil || o.spec()["manualSelector"] == true {
+			continue
+		}
+		name := o.name
+		if o.is(kindCronJob) {
+			name += "-30000000" // a CronJob names each Job after its scheduled time, in minutes since 1970
+		}
+		has := o.template().ensureMap("metadata", "labels")
+		for key, value := range map[string]string{"job-name": name, "controller-uid": o.name} {
+			value = cmp.Or(has.Text(key), value)
+			has[key] = value
+			has["batch.kubernetes.io/"+key] = value
+		}
+	}
+}

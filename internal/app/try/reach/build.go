@@ -1,0 +1,105 @@
+package reach
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"towtank/internal/app/try/paths"
+	"towtank/internal/app/try/plan"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+)
+
+// Build starts the simulated cluster that p describes. An error that wraps scenarios.ErrCall is a mistake in the
+// manifests, and includes its location. Any other error is a failure of the simulator.
+func Build(p *plan.Plan, seed uint64) (*scenarios.Live, error) { return BuildLogged(p, seed, nil) }
+
+// BuildLogged is Build with a writer for the event log.
+func BuildLogged(p *plan.Plan, seed uint64, log io.Writer) (*scenarios.Live, error) {
+	if f := p.WithoutEnforcement(); f != nil {
+		p.SwitchesIgnorePolicies = true
+		live, err := build(p, f, seed, log)
+		if err != nil || !paths.New(live, paths.Options{Plan: p}).NeedsSwitches() {
+			return live, err
+		}
+		p.SwitchesIgnorePolicies = false
+	}
+	return build(p, p.File, seed, log)
+}
+
+func build(p *plan.Plan, f *lang.File, seed uint64, log io.Writer) (*scenarios.Live, error) {
+	var live *scenarios.Live
+	var failed failureCollector
+	// The invariants are off, because no faults or changes are applied to this cluster.
+	_, err := scenarios.Run(f, scenarios.Options{
+		Seed: seed, LogTo: log, NoEnd: true, NoInvariants: true, Live: func(l *scenarios.Live) { live = l },
+		Hook: func(w *sim.World) { w.OwnPodsOnly = true },
+	}, &failed)
+	switch {
+	case errors.Is(err, scenarios.ErrCall):
+		return nil, manifestError{p.Locate(err)}
+	case err == nil && len(failed) > 0:
+		err = fmt.Errorf("%s: the simulated cluster did not come up: %s", p.File.Name, strings.Join(failed, "\n"))
+	}
+	return live, err
+}
+
+// manifestError is an error in the user's manifests. It matches scenarios.ErrCall in errors.Is.
+type manifestError struct{ error }
+
+func (m manifestError) Unwrap() error { return m.error }
+
+func (manifestError) Is(target error) bool { return target == scenarios.ErrCall }
+
+// failureCollector collects the details of the steps that fail in a scenario run.
+type failureCollector []string
+
+func (f *failureCollector) Step(s scenarios.Step) {
+	if s.Outcome == scenarios.Fail {
+		*f = append(*f, s.Detail)
+	}
+}
+
+func (*failureCollector) Invariant(scenarios.Invariant) {}
+
+func (*failureCollector) End(scenarios.End) {}
+
+// SimulateRealDifferences reproduces in the simulation the differences that were found on the real switches
+// (p.Real.Differences). It appends one command for each to the scenario of p, and marks the difference as Simulated. No
+// time passes after these commands, so no agent repairs anything.
+func SimulateRealDifferences(p *plan.Plan) error {
+	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Command() != "" }) {
+		return nil
+	}
+	live, err := Build(p, 1)
+	if err != nil {
+		return err
+	}
+	add := func(l lang.Line) {
+		l.Number = len(p.File.Lines) + 1
+		p.File.Lines = append(p.File.Lines, l)
+	}
+	add(lang.Line{Comment: "# Where the real switches differ from what their agents should have written."})
+	simulated := 0
+	for i := range p.Real.Differences {
+		d := &p.Real.Differences[i]
+		n := live.World().Node(d.Node)
+		if simulated == maxSimulatedDifferences || n == nil || d.Command() == "" {
+			continue
+		}
+		// The simulated switch may reject the command, for example a flow that uses another program's meter.
+		if _, err := live.World().Exec(n, d.Command()); err == nil {
+			add(lang.Line{Step: lang.Host{Node: paths.Ref(n), Text: d.Command()}})
+			d.Simulated = true
+			simulated++
+		}
+	}
+	return nil
+}
+
+// maxSimulatedDifferences is the most differences of real nodes that Imitate reproduces.
+const maxSimulatedDifferences = 200

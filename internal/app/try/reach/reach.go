@@ -1,0 +1,163 @@
+// Package reach determines which clients can reach which targets in a simulated cluster, and why the others cannot. It
+// only connects the stages of towtank try. Start with Build and Compare.
+//
+//	plan ─▶ model ─▶ paths (packets) and judge (sets) ─▶ facts ─▶ gate, checks ─▶ format
+package reach
+
+import (
+	"slices"
+
+	"towtank/internal/app/try/checks"
+	"towtank/internal/app/try/expect"
+	"towtank/internal/app/try/facts"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/format"
+	"towtank/internal/app/try/gate"
+	"towtank/internal/app/try/paths"
+	"towtank/internal/app/try/plan"
+	"towtank/scenarios"
+)
+
+// Options configures Find and Compare.
+type Options struct {
+	// Plan is the plan that the cluster was built from. It is nil if the cluster comes from a scenario.
+	Plan *plan.Plan
+	// Namespace, if set, limits the test to the Pods and Services of that namespace.
+	Namespace string
+	// Expect, if set, lists the connections that must work and those that must be blocked.
+	Expect *expect.Expectations
+	Checks checks.Options
+	// Enforced, if set, rebuilds the clusters with their policies enforced. Set it if the cluster does not enforce its
+	// policies, so that expectations and lost connections are also checked with enforcement. The result before is used
+	// only in a comparison.
+	Enforced func() (before, after Cluster, err error)
+}
+
+// Cluster is a simulation, with its plan if it has one.
+type Cluster struct {
+	Live *scenarios.Live
+	Plan *plan.Plan
+}
+
+// Find tests which clients reach which targets in live, and returns the table of results. It modifies the simulation:
+// it adds host port rules to the nodes, and Pods that stand in for clients and servers outside the input.
+func Find(live *scenarios.Live, o Options) (*format.Table, error) {
+	table, _, err := Compare(nil, live, nil, o)
+	return table, err
+}
+
+// Compare tests two simulations with the same assumed neighbours, addresses and ports. It returns the table of after,
+// whose map shows the changes, and the connections that were lost or gained. earlier is the plan of before. If before
+// is nil, Compare tests only after, and returns nil changes.
+func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*format.Table, *format.Changes, error) {
+	r, err := survey(Cluster{before, earlier}, Cluster{after, o.Plan}, o)
+	if err != nil {
+		return nil, nil, err
+	}
+	unmet, warnings := gate.Check(o.Expect, r.after, r.before, gate.Recorded{})
+	if o.Enforced != nil && (r.before != nil || o.Expect.HasAllow()) {
+		enforced, err := surveyEnforced(o)
+		if err != nil {
+			return nil, nil, err
+		}
+		more, _ := gate.Check(o.Expect, enforced.after, enforced.before, gate.Recorded{})
+		unmet, r.changes = gate.WithEnforced(unmet, more), gate.WithEnforcedLosses(r.changes, enforced.changes)
+	}
+	r.findings = append(gate.ViolationFindings(o.Expect, unmet), warnings...)
+	if r.before != nil {
+		_, r.findingsBefore = gate.Check(o.Expect, r.before, nil, gate.Recorded{})
+	}
+	table, changes := r.format(o)
+	return table, changes, nil
+}
+
+// Show is like Find, but does not check expectations. The web page uses Show and Diff, so that its WebAssembly binary
+// does not include the code for expectations.
+func Show(live *scenarios.Live, p *plan.Plan) (*format.Table, error) {
+	r, err := survey(Cluster{}, Cluster{live, p}, Options{})
+	if err != nil {
+		return nil, err
+	}
+	table, _ := r.format(Options{})
+	return table, nil
+}
+
+// Diff builds the clusters of two plans, and compares them.
+func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Table, *format.Changes, error) {
+	was, err := Build(before, seed)
+	if err != nil {
+		return nil, nil, err
+	}
+	is, err := Build(after, seed)
+	if err != nil {
+		return nil, nil, err
+	}
+	r, err := survey(Cluster{was, before}, Cluster{is, after}, Options{Namespace: namespace})
+	if err != nil {
+		return nil, nil, err
+	}
+	table, changes := r.format(Options{})
+	return table, changes, nil
+}
+
+// format runs the checks, and builds the table and the changes. The changes are nil unless two clusters are compared.
+func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
+	stageFindings := append(gate.ChangeFindings(r.changes), r.findings...)
+	now := checks.Input{Plan: r.after.Plan, Facts: r.after, Found: stageFindings}
+	var earlier checks.Input
+	if r.before != nil {
+		earlier = checks.Input{Plan: r.before.Plan, Facts: r.before, Found: r.findingsBefore}
+	}
+	found := checks.Run(now, earlier, o.Checks)
+	without := func(ids ...string) []finding.Finding {
+		return slices.DeleteFunc(slices.Clone(found), func(f finding.Finding) bool {
+			return slices.Contains(ids, f.Check)
+		})
+	}
+	tableFindings := without(finding.ConnectionLost, finding.ConnectionBroken, finding.ConnectionRerouted,
+		finding.ConnectionChanged)
+	table := format.NewTable(r.after, tableFindings, o.Checks.Passes(tableFindings), o.Expect != nil)
+	if r.before == nil {
+		return table, nil
+	}
+	changeFindings := without(finding.ConnectionFails) // a failure counts only if it is a change
+	return table, format.NewChanges(table, r.before, r.changes, changeFindings, o.Checks.Passes(changeFindings))
+}
+
+// surveyResult holds the results of the stages that run before the checks. before is nil unless two clusters are
+// compared.
+type surveyResult struct {
+	before, after *facts.Facts
+	changes       []gate.Change
+	// findings and findingsBefore come from checking the expectations against after and before.
+	findings, findingsBefore []finding.Finding
+}
+
+// survey collects the facts of after. If before has a simulation, it also collects the facts of before, and the changes
+// between the two.
+func survey(before, after Cluster, o Options) (*surveyResult, error) {
+	var diallers []*paths.Dialler
+	for _, c := range []Cluster{after, before} {
+		if c.Live != nil {
+			diallers = append(diallers,
+				paths.New(c.Live, paths.Options{Plan: c.Plan, Namespace: o.Namespace, Expect: o.Expect}))
+		}
+	}
+	if err := paths.Survey(diallers...); err != nil {
+		return nil, err
+	}
+	r := &surveyResult{after: diallers[0].Facts}
+	if before.Live != nil {
+		r.before = diallers[1].Facts
+		r.changes = gate.Compare(r.before, r.after, o.Expect)
+	}
+	return r, nil
+}
+
+func surveyEnforced(o Options) (*surveyResult, error) {
+	before, after, err := o.Enforced()
+	if err != nil {
+		return nil, err
+	}
+	return survey(before, after, o)
+}

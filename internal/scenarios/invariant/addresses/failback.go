@@ -1,0 +1,338 @@
+package addresses
+
+import (
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/datapath"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+var (
+	failbackRule = invariant.NewRule(16, "no-failback",
+		"No other node takes the address of a healthy holder, except its preferred node with `failback: true`.")
+	resetRule = invariant.NewRule(16, "no-reset",
+		"A TCP connection through a healthy holder is never reset, whatever happens to other nodes.")
+)
+
+// Owners checks that an Egress IP stays on a healthy holder, and that the holder's TCP connections are not reset
+// (invariant 16). It does not compute a placement, so it stops checking when an object changes that could move an
+// address.
+type Owners struct {
+	world   *sim.World
+	cluster *history.Cluster
+	judge   *invariant.Judge
+	// stable is set if all nodes were quiet at some settle, and every failure since then has left each address with one
+	// rightful holder.
+	stable bool
+	// podsUnchanged is set if no Pod, Namespace, EgressGroup or IPPool has changed since that settle.
+	podsUnchanged bool
+	owners        map[netip.Addr]*owner
+	// placementInputs holds the relevant fields of each object, by kind and name. It is used to ignore the many updates
+	// that do not change these fields.
+	placementInputs map[string]any
+	// configuredAt holds the time at which a node last configured each address. lastActive holds the time at which the
+	// connection from each client address and port last worked.
+	configuredAt map[netip.Addr]time.Duration
+	lastActive   map[netip.AddrPort]time.Duration
+}
+
+// owner describes the node that held an address at the last settle.
+type owner struct {
+	node        *sim.Node
+	handVersion int
+	// lastSeen is when the agent was last seen running. maxDowntime is how long it may be down and still keep the
+	// address.
+	lastSeen, maxDowntime time.Duration
+	// inStatus is set if the status of the Egress names the node, so that it can reclaim the address after all agents
+	// restart.
+	inStatus bool
+	life     int
+	open     []datapath.OpenConnection
+}
+
+// The limits for owner.maxDowntime, which are slightly shorter than the documented times. In general, the limit is the
+// member timeout minus agentMargin. soleCandidateDowntime applies with strictEgress if no other node can take the
+// address.
+const (
+	agentMargin           = 2 * time.Second
+	soleCandidateDowntime = 4 * time.Minute
+)
+
+// NewOwners returns an Owners checker that reports to j.
+func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
+	return &Owners{world: c.World, cluster: c, judge: j, placementInputs: map[string]any{},
+		configuredAt: map[netip.Addr]time.Duration{}, lastActive: map[netip.AddrPort]time.Duration{}}
+}
+
+// AfterSettle counts a pass for each address that has stayed on its holder, and records the current holders if the
+// cluster is stable.
+func (c *Owners) AfterSettle() {
+	c.forgetUnhealthy()
+	if !c.world.GossipSettled() || len(c.world.Nodes()) == 0 {
+		return
+	}
+	for range c.owners {
+		c.judge.Pass(failbackRule)
+	}
+	busy := func(n *sim.Node) bool { return !n.Idle() }
+	if invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), busy) && c.cluster.AnnouncementsArrived() {
+		c.stable = true
+		c.podsUnchanged = true
+	}
+	if !c.stable || (!c.cluster.Options.NoFailback && !c.allArePreferred()) {
+		return
+	}
+	previous := c.owners
+	c.owners = map[netip.Addr]*owner{}
+	for _, o := range invariant.List(c.cluster, kube.KindEgress) {
+		eg := o.(*v1beta1.Egress)
+		for _, a := range reference.Wishes(eg) {
+			ip, err := netip.ParseAddr(a.IP)
+			if err != nil || a.Pool == "" || slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
+				continue
+			}
+			if t := c.ownerOf(eg, ip); t != nil {
+				c.owners[ip] = t
+			} else if previous[ip] != nil {
+				c.owners[ip] = previous[ip]
+			}
+		}
+	}
+}
+
+// allArePreferred reports whether every address must be on its preferred node: the cluster is quiet, and each node has
+// room for all addresses, so that none can displace another.
+func (c *Owners) allArePreferred() bool {
+	view := c.cluster.View(c.world.Nodes()[0])
+	addresses := len(view.Schedule())
+	small := func(n *sim.Node) bool { return view.Capacity(n.Name()) < addresses }
+	return invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), small)
+}
+
+// ownerOf returns a record of the holder of ip, ignoring nodes that are isolated or whose agent is down. It returns nil
+// unless there is exactly one holder, and that node is healthy, idle and not cordoned.
+func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
+	holders := slices.DeleteFunc(c.world.Holders(ip), func(name string) bool {
+		n := c.world.Node(name)
+		return !n.AgentRuns() || c.isIsolated(n)
+	})
+	if len(holders) != 1 {
+		return nil
+	}
+	n := c.world.Node(holders[0])
+	view := c.cluster.View(n)
+	if n.Faulty() || !n.Idle() || !history.AgentConfigured(n, ip) || view.Nodes[n.Name()] == nil ||
+		isCordoned(view.Nodes[n.Name()]) {
+		return nil
+	}
+	t := &owner{node: n, handVersion: n.HandVersion(), life: n.Life(), lastSeen: c.world.Now(),
+		maxDowntime: c.world.Options().MemberTimeout - agentMargin,
+		inStatus: eg.Status.EgressNode == n.Name() || slices.ContainsFunc(eg.Status.Conditions,
+			func(k v1beta1.EgressCondition) bool {
+				return string(k.Type) == "Address/"+ip.String() && k.Node == n.Name()
+			})}
+	if c.cluster.Options.StrictEgress && invariant.Quiet(c.cluster) &&
+		slices.Equal(view.Schedule()[ip].Nodes, holders) {
+		t.maxDowntime = soleCandidateDowntime
+	}
+	if c.podsUnchanged {
+		t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
+			return e.Proto != packet.ProtoTCP || !e.Replied || e.Closing || e.ReplyDst.Addr() != ip ||
+				!c.wouldLeaveAs(e, ip)
+		})
+	}
+	return t
+}
+
+// wouldLeaveAs reports whether e is a connection from a Pod to an external host, and a new connection between them
+// could also have the source ip.
+func (c *Owners) wouldLeaveAs(e datapath.OpenConnection, ip netip.Addr) bool {
+	pod := c.cluster.SourceAt(e.OrigSrc.Addr())
+	return pod != nil && c.cluster.ExternalAt(e.ReplySrc.Addr()) != nil &&
+		slices.Contains(c.cluster.View(pod.Node).LeavesFor(pod.Pod, e.ReplySrc.Addr()).IPs, ip)
+}
+
+// isIsolated reports whether a node reaches no other node, no external host and not the API server.
+func (c *Owners) isIsolated(n *sim.Node) bool {
+	w := c.world
+	return !w.Reachable(n.Name(), "api") &&
+		!slices.ContainsFunc(w.Nodes(), func(o *sim.Node) bool { return o != n && w.Reachable(n.Name(), o.Name()) }) &&
+		!slices.ContainsFunc(w.Externals(), func(x *sim.External) bool { return w.Reachable(n.Name(), x.Name()) })
+}
+
+// isSplit reports whether two nodes are partitioned from each other while neither is isolated, so that each may
+// consider itself the holder.
+func (c *Owners) isSplit() bool {
+	nodes := c.world.Nodes()
+	for i, a := range nodes {
+		for _, b := range nodes[:i] {
+			if !c.world.Reachable(a.Name(), b.Name()) && !c.isIsolated(a) && !c.isIsolated(b) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// AfterStep must be called after each step of a scenario. It stops the checks if the step has caused packet loss, an
+// API fault or a split cluster, and forgets the holders that are no longer healthy.
+func (c *Owners) AfterStep() {
+	hasAPIFault := func(n *sim.Node) bool { return c.world.Kube.Faulted(n.Name()) }
+	if c.stable && (c.world.Lossy() || slices.ContainsFunc(c.world.Nodes(), hasAPIFault) || c.isSplit()) {
+		c.stable = false
+		c.owners = nil
+	}
+	c.forgetUnhealthy()
+}
+
+func (c *Owners) forgetUnhealthy() {
+	maps.DeleteFunc(c.owners, func(_ netip.Addr, t *owner) bool {
+		n, now := t.node, c.world.Now()
+		if now-t.lastSeen > t.maxDowntime && (!n.AgentRuns() || n.Life() != t.life) {
+			return true
+		}
+		if n.AgentRuns() && n.Heard() {
+			if n.Life() != t.life && !t.inStatus {
+				return true
+			}
+			t.lastSeen, t.life = now, n.Life()
+		}
+		return !n.Up() || n.HandVersion() != t.handVersion || n.HasFault() || c.isIsolated(n) ||
+			now-t.lastSeen > t.maxDowntime
+	})
+}
+
+// ObjectChanged stops the checks if the API event e can change the placement of addresses. If e can change which Egress
+// applies to a Pod, it stops only the check for resets.
+func (c *Owners) ObjectChanged(e kube.Event) {
+	var inputs any
+	switch o := e.Object.(type) {
+	case *corev1.Node:
+		maxEgressIPs := o.Annotations["node.antrea.io/max-egress-ips"]
+		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), o.Status.Addresses}
+	case *v1beta1.Egress:
+		inputs = []any{o.UID, o.Spec, slices.ContainsFunc(o.Status.Conditions, isNodeCondition)}
+	case *v1beta1.ExternalIPPool:
+		inputs = []any{o.UID, o.Spec}
+	case *corev1.Pod:
+		inputs = []any{o.UID, o.Labels, o.DeletionTimestamp != nil, o.Status.Phase, o.Status.PodIPs}
+	}
+	key := string(e.Kind) + "/" + e.Key
+	if inputs != nil && e.Type != kube.Deleted && reflect.DeepEqual(c.placementInputs[key], inputs) {
+		return
+	}
+	c.placementInputs[key] = inputs
+	if inputs == nil || e.Type == kube.Deleted {
+		delete(c.placementInputs, key)
+	}
+	switch e.Kind {
+	case kube.KindNode, kube.KindEgress, kube.KindExternalIPPool:
+		c.stable = false
+		c.owners = nil
+	case kube.KindService:
+		if history.FromPool(e.Object) {
+			c.servicesChanged(e, key)
+		}
+	case kube.KindPod, kube.KindNamespace, kube.KindEgressGroup, kube.KindIPPool:
+		c.podsUnchanged = false
+		for _, t := range c.owners {
+			t.open = nil
+		}
+	}
+}
+
+// servicesChanged stops the checks when a Service with an address from a pool is created or edited, because the Service
+// may share an address.
+func (c *Owners) servicesChanged(e kube.Event, key string) {
+	svc := e.Object.(*corev1.Service)
+	ip, pool := reference.BalancerOf(svc)
+	inputs := []any{ip, pool, svc.Spec}
+	key += "/address"
+	if !reflect.DeepEqual(c.placementInputs[key], inputs) {
+		c.placementInputs[key] = inputs
+		c.stable = false
+		c.owners = nil
+	}
+}
+
+// BeforeTold must be called before the agent of n receives the event ev. It reports a failure if a healthy holder loses
+// its address, or if another node's agent takes it.
+func (c *Owners) BeforeTold(n *sim.Node, ev any) {
+	switch e := ev.(type) {
+	case boundary.MembersEvent:
+		// An agent that stops with leaveOnStop gives its addresses up.
+		maps.DeleteFunc(c.owners, func(_ netip.Addr, t *owner) bool {
+			return t.node == n && !slices.Contains(e.Alive, n.Name())
+		})
+	case datapath.AddressEvent:
+		c.forgetUnhealthy()
+		if e.Present && n.Heard() { // a new agent first receives events for the addresses that its node already has
+			c.configuredAt[e.Addr] = c.world.Now()
+		}
+		t := c.owners[e.Addr]
+		switch {
+		case t == nil:
+		case t.node == n && !e.Present:
+			delete(c.owners, e.Addr)
+			c.judge.Decide(failbackRule,
+				invariant.Failf(n.Name(), "it has given up %s, although it is healthy", e.Addr))
+		case t.node != n && e.Present && !history.AgentConfigured(n, e.Addr):
+			c.stable, c.owners = false, nil // the address was added by hand
+		case t.node != n && e.Present && slices.Contains(t.node.Told().Alive, t.node.Name()):
+			delete(c.owners, e.Addr)
+			c.judge.Decide(failbackRule,
+				invariant.Failf(n.Name(), "it has taken %s, although its holder %s is healthy", e.Addr, t.node.Name()))
+		}
+	}
+}
+
+// Frame inspects the packet p that the machine from sends. It reports a failure if p resets a tracked TCP connection
+// because the connection's path has changed, although its holder is healthy.
+func (c *Owners) Frame(from string, p *packet.Packet) {
+	if p.Proto != packet.ProtoTCP || p.Inner != nil {
+		return
+	}
+	x, known := c.world.Exchange(p)
+	opens := p.TCPFlags&packet.SYN != 0
+	if opens && known && !x.Peek {
+		c.lastActive[netip.AddrPortFrom(x.Src, x.SrcPort)] = c.world.Now()
+	}
+	if opens || len(c.owners) == 0 {
+		return
+	}
+	c.forgetUnhealthy()
+	src := netip.AddrPortFrom(p.Src, p.SrcPort)
+	dst := netip.AddrPortFrom(p.Dst, p.DstPort)
+	for _, ip := range slices.SortedFunc(maps.Keys(c.owners), netip.Addr.Compare) {
+		t := c.owners[ip]
+		for _, e := range t.open {
+			toServer := src == e.ReplyDst && dst == e.ReplySrc
+			fromServer := src == e.ReplySrc && known && !x.Peek && netip.AddrPortFrom(x.Src, x.SrcPort) == e.OrigSrc
+			switch {
+			case !toServer && !fromServer:
+			case p.TCPFlags&packet.RST == 0:
+				c.lastActive[e.OrigSrc] = c.world.Now()
+				c.judge.Pass(resetRule)
+			case toServer && c.world.Node(from) == nil: // a router forwards what a node has sent
+			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
+				r := reset{c.cluster, e, t.node, p.Dst, c.movedSince(p.Dst, e.OrigSrc)}
+				noResetCheck.Decide(c.judge, r, invariant.Failf(t.node.Name(),
+					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
+					e.OrigDst, ip))
+			}
+		}
+	}
+}

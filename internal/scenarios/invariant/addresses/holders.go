@@ -1,0 +1,249 @@
+// Package addresses checks the Egress IPs and load-balancer IPs that come from ExternalIPPools. The holder of an
+// address is the node that has it configured, and its tenant is the Egress or Service to which it is allocated.
+//
+// Check verifies the holders and the statuses (invariant 3). Moves, Owners and Tenants verify when an address may
+// change its holder or its tenant (15 to 18).
+package addresses
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/scenarios/invariant"
+	"towtank/scenarios/reference"
+	"towtank/sim/kube"
+)
+
+var (
+	holderRule = invariant.NewRule(3, "one-holder", "An address from a pool is on at most one node.")
+	placeRule  = invariant.NewRule(3, "placement",
+		"An address is on an eligible node if one has room, and on a cordoned node only if no other has room.")
+	statusRule = invariant.NewRule(3, "status", "The status of an Egress or a Service names the holder of its address.")
+	groupRule  = invariant.NewRule(3, "egress-group", "An EgressGroup has exactly the Pods that its Egress selects.")
+)
+
+// TwoHolders accepts that two nodes have the same address while one of them has a fault or is partitioned. Package
+// connection also uses it for the connections to such an address.
+var TwoHolders = invariant.NewExemption(invariant.Exemption{
+	Name: "two-holders", Kind: invariant.Limit, Doc: "plugin/egress.md#limits",
+	Scenario: "egress/agent-starts-without-its-switch", Mutant: 2808,
+	Accepts: "Two nodes have the address, and one of them has a fault or is cut off. A frame may go to either, but a " +
+		"userspace switch must follow within 10 s.",
+})
+
+// Removed accepts that a busy agent still uses a source address that was removed from its node. It applies to the
+// frames that the node sends, and to the connections whose replies are lost as a result.
+var Removed = invariant.NewExemption(invariant.Exemption{
+	Name: "address-removed-by-hand", Kind: invariant.Fault,
+	Scenario: "egress/bug-018-stale-status", Mutant: 2503,
+	NotGenerated: "Seeds rarely send in that moment.",
+	Accepts:      "The source address was removed from the node, and the agent has not finished following that.",
+})
+
+// oneHolderCheck takes the number of quiet holders as its observation. Only quiet nodes can know of each other.
+var oneHolderCheck = invariant.Allow(holderRule, invariant.When(TwoHolders, func(quiet int) bool { return quiet <= 1 }))
+
+// Holders maps each Egress IP, and each load-balancer IP from a pool, to the nodes that hold it. It omits a node that
+// has an Egress's address for another reason, for example as its own transport or gateway address.
+func Holders(c invariant.Cluster) map[netip.Addr][]string {
+	out := map[netip.Addr][]string{}
+	view := c.Told(c.State()[0].Name)
+	for _, o := range invariant.List(c, kube.KindEgress) {
+		eg := o.(*v1beta1.Egress)
+		for _, ip := range view.AddressesOf(eg) {
+			h := slices.DeleteFunc(c.Holders(ip), func(node string) bool {
+				if reference.HasFromPool(eg, ip) {
+					return view.HasItself(node, ip) && !slices.Contains(view.Schedule()[ip].Nodes, node)
+				}
+				return view.Belongs(ip, node)
+			})
+			if out[ip] == nil && len(h) > 0 {
+				out[ip] = h
+			}
+		}
+	}
+	for _, o := range invariant.List(c, kube.KindService) {
+		if ip, _ := reference.BalancerOf(o.(*corev1.Service)); ip.IsValid() && out[ip] == nil {
+			if h := c.Holders(ip); len(h) > 0 {
+				out[ip] = h
+			}
+		}
+	}
+	return out
+}
+
+// Check verifies invariant 3 after a settle: the holders and the placement of addresses, the statuses, and the
+// EgressGroups. It works on every backend.
+func Check(c invariant.Cluster, j *invariant.Judge) {
+	nodes := c.State()
+	if len(nodes) == 0 {
+		return
+	}
+	if !c.MembersSettled() {
+		if len(invariant.List(c, kube.KindExternalIPPool)) > 0 {
+			j.Skip(holderRule, invariant.Unsettled)
+			j.Skip(placeRule, invariant.Unsettled)
+		}
+		return
+	}
+	s := snapshot{cluster: c, judge: j, view: c.Told(nodes[0].Name), holders: Holders(c)}
+	s.places = s.view.Schedule()
+	allQuiet := invariant.Quiet(c)
+	survivorsQuiet := !nodes[0].Off &&
+		!slices.ContainsFunc(nodes, func(n invariant.NodeState) bool { return n.Unquiet != "" && !n.Off })
+	for _, ip := range slices.SortedFunc(maps.Keys(s.places), netip.Addr.Compare) {
+		if !s.checkOneHolder(ip, nodes) {
+			continue
+		}
+		switch {
+		case allQuiet:
+			j.Decide(placeRule, s.misplaced(ip))
+		case survivorsQuiet && len(s.holders[ip]) == 0:
+			j.Decide(placeRule, s.misplaced(ip))
+		default:
+			j.Skip(placeRule, invariant.Unsettled)
+		}
+	}
+	if !allQuiet {
+		return
+	}
+	s.checkCordoned()
+	if !s.view.Options.NoFailback {
+		s.checkSpread()
+	}
+	s.checkEgressStatuses()
+	s.checkServiceStatuses()
+	s.checkGroups()
+}
+
+// snapshot holds the actual holders of the addresses, and the placement that the reference model allows.
+type snapshot struct {
+	cluster invariant.Cluster
+	judge   *invariant.Judge
+	view    *reference.View
+	places  map[netip.Addr]reference.Place
+	holders map[netip.Addr][]string
+}
+
+// checkOneHolder checks that at most one node holds ip, and reports whether that is so.
+func (s *snapshot) checkOneHolder(ip netip.Addr, nodes []invariant.NodeState) bool {
+	held := s.holders[ip]
+	quiet := 0
+	for _, n := range nodes {
+		if n.UnquietHost == "" && slices.Contains(held, n.Name) {
+			quiet++
+		}
+	}
+	var failure *invariant.Failure
+	if len(held) > 1 {
+		failure = invariant.Failf("", "Egress IP %s is on %s", ip, strings.Join(held, " and "))
+	}
+	return oneHolderCheck.Decide(s.judge, quiet, failure)
+}
+
+// placementFailure returns a failure whose expectation comes from reference.View.Schedule.
+func placementFailure(format string, args ...any) *invariant.Failure {
+	failure := invariant.Failf("", format, args...)
+	failure.Model = "reference.View.Schedule"
+	return failure
+}
+
+// misplaced returns a failure if ip is on a node that is not eligible, or is on no node although the reference model
+// places it. Otherwise it returns nil.
+func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
+	p := s.places[ip]
+	held := s.holders[ip]
+	switch {
+	case p.Fate == reference.Placed && len(held) == 0:
+		return placementFailure("Egress IP %s is on no node; %s could hold it", ip, strings.Join(p.Nodes, ", "))
+	case len(held) == 1 && !slices.Contains(p.Nodes, held[0]):
+		return placementFailure("Egress IP %s is on %s, %s", ip, held[0], s.view.Obstacle(ip, held[0]))
+	}
+	return nil
+}
+
+// checkCordoned checks that no cordoned node holds an Egress IP while another eligible node has room for it. It skips
+// an Egress for which a node has reported that it cannot hold the address.
+func (s *snapshot) checkCordoned() {
+	held := map[string]int{}
+	for _, names := range s.holders {
+		for _, n := range names {
+			held[n]++
+		}
+	}
+	for _, o := range invariant.List(s.cluster, kube.KindEgress) {
+		eg := o.(*v1beta1.Egress)
+		ips := s.view.AddressesOf(eg)
+		if len(ips) == 0 || len(s.holders[ips[0]]) != 1 {
+			continue
+		}
+		holder := s.holders[ips[0]][0]
+		if n := s.view.Nodes[holder]; n == nil || !isCordoned(n) {
+			continue
+		}
+		if slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
+			s.judge.Skip(placeRule, invariant.NoExpectation)
+			continue
+		}
+		var failure *invariant.Failure
+		for _, n := range s.places[ips[0]].Nodes {
+			if failure == nil && !isCordoned(s.view.Nodes[n]) && held[n]+len(ips) <= s.view.Capacity(n) {
+				failure = placementFailure("Egress IP %s is on %s, which is cordoned; %s has room", ips[0], holder, n)
+			}
+		}
+		s.judge.Decide(placeRule, failure)
+	}
+}
+
+// isCordoned reports whether a Node is unschedulable, or an autoscaler has announced its removal.
+func isCordoned(n *corev1.Node) bool {
+	return n.Spec.Unschedulable || slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
+		return t.Key == "ToBeDeletedByClusterAutoscaler" || strings.HasPrefix(t.Key, "karpenter.sh/disrupt")
+	})
+}
+
+// isNodeCondition reports whether c is a per-node condition, in which a node reports its own ability to hold the Egress
+// IP.
+func isNodeCondition(c v1beta1.EgressCondition) bool {
+	return strings.HasPrefix(string(c.Type), v1beta1.NodeCondition)
+}
+
+// minAddressesPerNode is the average number of addresses per eligible node from which an empty node can no longer be
+// explained by chance.
+const minAddressesPerNode = 10
+
+// checkSpread checks that every eligible node holds at least one address, if there are minAddressesPerNode for each. It
+// ignores cordoned nodes, which stay empty while others have room, unless all eligible nodes are cordoned.
+func (s *snapshot) checkSpread() {
+	view := s.view
+	places := s.places
+	holders := s.holders
+	held := map[string]int{}
+	addresses := map[string]int{}
+	for ip, p := range places {
+		if p.Fate == reference.Placed && len(holders[ip]) == 1 {
+			held[holders[ip][0]]++
+			addresses[strings.Join(p.Nodes, ", ")]++
+		}
+	}
+	for _, nodes := range slices.Sorted(maps.Keys(addresses)) {
+		names := strings.Split(nodes, ", ")
+		spread := slices.DeleteFunc(slices.Clone(names),
+			func(n string) bool { return isCordoned(view.Nodes[n]) })
+		if len(spread) == 0 {
+			spread = names
+		}
+		for _, n := range spread {
+			if addresses[nodes] >= minAddressesPerNode*len(names) && held[n] == 0 {
+				failure := placementFailure("%s has none of the %d Egress IPs that are to spread over %s",
+					n, addresses[nodes], nodes)
+				s.judge.Decide(placeRule, failure)
+			}
+		}
+	}
+}

@@ -1,0 +1,209 @@
+package addresses
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/datapath"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+var (
+	switchRule = invariant.NewRule(15, "holder-has-switch",
+		"A node whose switch has been down for 20 s holds no address.")
+	handoverRule = invariant.NewRule(17, "handover",
+		"On the kernel datapath, the next holder of an address has its open TCP connections, unless a node has a "+
+			"fault.")
+)
+
+// Moves checks that a node without a switch gives up its addresses (invariant 15), and that open TCP connections move
+// to the next holder of an Egress IP (17).
+type Moves struct {
+	world   *sim.World
+	cluster *history.Cluster
+	judge   *invariant.Judge
+	// switchLostAt holds the time at which each agent last learned that its switch had disconnected.
+	switchLostAt map[*sim.Node]time.Duration
+	// holdings describes the addresses that had exactly one holder at the last settle, and whose Egresses have not
+	// changed since.
+	holdings map[netip.Addr]*holding
+}
+
+// NewMoves returns a Moves checker that reports to j.
+func NewMoves(c *history.Cluster, j *invariant.Judge) *Moves {
+	return &Moves{world: c.World, cluster: c, judge: j, switchLostAt: map[*sim.Node]time.Duration{}}
+}
+
+// AfterSettle checks the nodes whose switch is down, and records the current holders for later handovers.
+func (c *Moves) AfterSettle() {
+	c.checkSwitchDown()
+	c.recordHoldings()
+}
+
+// holding describes the holder of an Egress IP, and the Egress, at the last settle.
+type holding struct {
+	holder            *sim.Node
+	life, handVersion int
+	egress            string
+	generation        int64
+	// open lists the holder's TCP connections. Any fault clears it, because a fault may make a handover fail.
+	open []datapath.OpenConnection
+}
+
+// switchGracePeriod is the documented time for which a node keeps its addresses while its switch is down, plus a
+// margin.
+const switchGracePeriod = 15*time.Second + 5*time.Second
+
+// checkSwitchDown checks that no node holds an address from a pool after its switch has been down for switchGracePeriod
+// (invariant 15).
+func (c *Moves) checkSwitchDown() {
+	for _, n := range c.world.Nodes() {
+		since, lost := c.switchLostAt[n]
+		if !lost || !n.Told().SwitchDown || n.UnquietHost() != "" || c.world.Now()-since < switchGracePeriod {
+			continue
+		}
+		for _, ip := range slices.SortedFunc(maps.Keys(c.cluster.View(n).Schedule()), netip.Addr.Compare) {
+			var failure *invariant.Failure
+			if history.AgentConfigured(n, ip) {
+				failure = invariant.Failf(n.Name(), "it holds %s, although its switch has been down for %s", ip,
+					c.world.Now()-since)
+				failure.Cause = ip.String()
+			}
+			c.judge.Decide(switchRule, failure)
+		}
+	}
+}
+
+// recordHoldings records each Egress IP from a pool that has one quiet holder and open TCP connections to hand over.
+func (c *Moves) recordHoldings() {
+	c.forgetUncertain()
+	if !c.world.GossipSettled() || c.anyFault() {
+		return
+	}
+	c.holdings = map[netip.Addr]*holding{}
+	for _, o := range invariant.List(c.cluster, kube.KindEgress) {
+		eg := o.(*v1beta1.Egress)
+		ip, err := netip.ParseAddr(eg.Spec.EgressIP)
+		n := c.world.Node(eg.Status.EgressNode)
+		if err != nil || eg.Spec.ExternalIPPool == "" || n == nil {
+			continue
+		}
+		if n.Unquiet() != "" || !n.Idle() {
+			continue
+		}
+		if !slices.Equal(c.world.Holders(ip), []string{n.Name()}) ||
+			slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
+			continue
+		}
+		t := &holding{
+			holder: n, life: n.Life(), handVersion: n.HandVersion(),
+			egress: eg.Name, generation: eg.Generation,
+		}
+		options := c.world.Options()
+		if options.Datapath == invariant.KernelDatapath && config.Traffic(options.Traffic) != config.NoEncap {
+			t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
+				return e.Proto != packet.ProtoTCP || !e.Replied || e.ReplyDst.Addr() != ip ||
+					c.cluster.ExternalAt(e.ReplySrc.Addr()) == nil
+			})
+		}
+		if len(t.open) > 0 {
+			c.holdings[ip] = t
+		}
+	}
+}
+
+// anyFault reports whether a running agent has a fault, so that it may have a stale view of the cluster or fail to act.
+func (c *Moves) anyFault() bool {
+	return slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool {
+		return n.AgentRuns() && n.UnquietHost() != ""
+	})
+}
+
+// forgetUncertain drops the holdings whose handover is no longer guaranteed because of a fault, a restart or a manual
+// change.
+func (c *Moves) forgetUncertain() {
+	if len(c.holdings) == 0 {
+		return
+	}
+	fault := c.anyFault()
+	quiet := invariant.Quiet(c.cluster)
+	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
+		if !quiet {
+			t.open = nil
+		}
+		return fault || t.holder.Unquiet() != "" || t.holder.Life() != t.life || t.holder.HandVersion() != t.handVersion
+	})
+}
+
+// ObjectChanged drops the holdings whose handover is no longer guaranteed after the API event e.
+func (c *Moves) ObjectChanged(e kube.Event) {
+	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
+		switch e.Kind {
+		case kube.KindNode:
+			return e.Type == kube.Deleted
+		case kube.KindEgress:
+			eg := e.Object.(*v1beta1.Egress)
+			return e.Key == t.egress && (e.Type == kube.Deleted || eg.Generation != t.generation ||
+				slices.ContainsFunc(eg.Status.Conditions, isNodeCondition))
+		}
+		return e.Kind == kube.KindExternalIPPool || (e.Kind == kube.KindService && history.FromPool(e.Object))
+	})
+}
+
+// BeforeTold must be called before the agent of n receives the event ev. It tracks switches and members, and checks the
+// handover when a holder loses its address.
+func (c *Moves) BeforeTold(n *sim.Node, ev any) {
+	c.forgetUncertain()
+	switch e := ev.(type) {
+	case datapath.DisconnectEvent:
+		c.switchLostAt[n] = c.world.Now()
+	case boundary.MembersEvent:
+		// The holder is leaving, or another agent considers it dead and may take the address.
+		maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
+			name := t.holder.Name()
+			return !slices.Contains(e.Alive, name) &&
+				(t.holder == n || e.Joined || slices.Contains(n.Told().Alive, name))
+		})
+	case datapath.AddressEvent:
+		if t := c.holdings[e.Addr]; t != nil && t.holder == n && !e.Present {
+			delete(c.holdings, e.Addr)
+			c.judgeMove(e.Addr, t)
+		}
+	}
+}
+
+// judgeMove is called when the holder in t has lost ip. It checks that the next holder has conntrack entries for the
+// connections that are still open (invariant 17).
+func (c *Moves) judgeMove(ip netip.Addr, t *holding) {
+	next := c.world.Holders(ip)
+	if len(next) != 1 {
+		return
+	}
+	here := t.holder.Netns().OpenConnections()
+	there := c.world.Node(next[0]).Netns().DumpConntrack()
+	for _, e := range t.open {
+		same := func(o datapath.ConntrackEntry) bool {
+			return o.OrigSrc == e.OrigSrc && o.OrigDst == e.OrigDst && o.ReplyDst == e.ReplyDst
+		}
+		open := slices.ContainsFunc(here,
+			func(o datapath.OpenConnection) bool { return !o.Closing && same(o.ConntrackEntry) })
+		if !open || c.cluster.PodAt(e.OrigSrc.Addr()) == "" {
+			continue
+		}
+		var failure *invariant.Failure
+		if !slices.ContainsFunc(there, same) {
+			failure = invariant.Failf(t.holder.Name(), "%s has moved to %s without the connection from %s to %s", ip,
+				next[0], e.OrigSrc, e.OrigDst)
+		}
+		c.judge.Decide(handoverRule, failure)
+	}
+}

@@ -1,0 +1,129 @@
+package addresses
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/scenarios/invariant"
+	"towtank/scenarios/reference"
+	"towtank/sim/kube"
+)
+
+// checkEgressStatuses checks that the status of every Egress names its addresses, and the node that holds them.
+func (s *snapshot) checkEgressStatuses() {
+	for _, o := range invariant.List(s.cluster, kube.KindEgress) {
+		eg := o.(*v1beta1.Egress)
+		ips := s.view.AddressesOf(eg)
+		switch {
+		case len(ips) == 0:
+		case slices.ContainsFunc(ips, func(ip netip.Addr) bool { return len(s.holders[ip]) > 1 }):
+			s.judge.Skip(statusRule, invariant.NoExpectation)
+		case s.view.IsSplit(eg):
+			s.judge.Decide(statusRule, s.wrongConditions(eg, ips))
+		default:
+			s.judge.Decide(statusRule, s.wrongStatus(eg, ips))
+		}
+	}
+}
+
+func (s *snapshot) wrongStatus(eg *v1beta1.Egress, ips []netip.Addr) *invariant.Failure {
+	want := strings.Join(s.holders[ips[0]], "")
+	var names []string
+	for _, ip := range ips {
+		names = append(names, ip.String())
+		if !slices.Equal(s.holders[ip], s.holders[ips[0]]) {
+			want = "" // they are not together: no node holds all
+		}
+	}
+	got := []string{eg.Status.EgressIP}
+	if len(ips) > 1 {
+		got = eg.Status.EgressIPs
+	}
+	switch {
+	case eg.Status.EgressNode != want:
+		return invariant.Failf("", "the status of Egress %s names node %q; %s is on %q", eg.Name, eg.Status.EgressNode,
+			strings.Join(names, " and "), want)
+	case want != "" && !slices.Equal(got, names):
+		return invariant.Failf("", "the status of Egress %s names address %q; it has %q", eg.Name, got, names)
+	}
+	return nil
+}
+
+// wrongConditions returns a failure unless the status of eg has a condition for each of ips that names its holder. It
+// is for an Egress whose pools have no node in common.
+func (s *snapshot) wrongConditions(eg *v1beta1.Egress, ips []netip.Addr) *invariant.Failure {
+	for _, ip := range ips {
+		named := ""
+		for _, c := range eg.Status.Conditions {
+			if string(c.Type) == "Address/"+ip.String() && c.Status == corev1.ConditionTrue {
+				named = c.Node
+			}
+		}
+		if on := strings.Join(s.holders[ip], ""); named != on {
+			return invariant.Failf("", "the status of Egress %s names node %q for %s, which is on %q", eg.Name, named,
+				ip, on)
+		}
+	}
+	return nil
+}
+
+func (s *snapshot) checkServiceStatuses() {
+	for _, o := range invariant.List(s.cluster, kube.KindService) {
+		svc := o.(*corev1.Service)
+		ip, _ := reference.BalancerOf(svc)
+		if !ip.IsValid() || len(s.holders[ip]) > 1 {
+			continue
+		}
+		var failure *invariant.Failure
+		named, on := svc.Status.LoadBalancer.Ingress[0].Hostname, strings.Join(s.holders[ip], "")
+		if named != on && named != "node-"+on { // hostname must not be an IP address, which a node name may be
+			failure = invariant.Failf("", "the status of Service %s/%s names node %q; %s is on %q", svc.Namespace,
+				svc.Name, named, ip, on)
+		}
+		s.judge.Decide(statusRule, failure)
+	}
+}
+
+// checkGroups checks that every EgressGroup has exactly the Pods that its Egress selects.
+func (s *snapshot) checkGroups() {
+	c := s.cluster
+	if !c.GroupsKept() {
+		return
+	}
+	all := &reference.View{Pods: map[string]*corev1.Pod{}, Namespaces: map[string]*corev1.Namespace{}}
+	for _, o := range invariant.List(c, kube.KindPod) {
+		if pod := o.(*corev1.Pod); pod.Spec.NodeName != "" {
+			all.Pods[pod.Namespace+"/"+pod.Name] = pod
+		}
+	}
+	for _, o := range invariant.List(c, kube.KindNamespace) {
+		ns := o.(*corev1.Namespace)
+		all.Namespaces[ns.Name] = ns
+	}
+	for _, o := range invariant.List(c, kube.KindEgress) {
+		eg := o.(*v1beta1.Egress)
+		var want, got []string
+		for _, key := range slices.Sorted(maps.Keys(all.Pods)) {
+			if all.Picks(eg, key) {
+				want = append(want, key)
+			}
+		}
+		if g, _ := invariant.Get(c, kube.KindEgressGroup, "", eg.Name).(*v1beta1.EgressGroup); g != nil {
+			for _, m := range g.GroupMembers {
+				got = append(got, m.Pod.Namespace+"/"+m.Pod.Name)
+			}
+		}
+		var failure *invariant.Failure
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
+			failure = invariant.Failf("", "Egress %s picks %v; its EgressGroup has %v", eg.Name, want, got)
+			failure.Model = "reference.View.Picks"
+		}
+		s.judge.Decide(groupRule, failure)
+	}
+}

@@ -1,0 +1,338 @@
+package connection
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/scenarios/invariant/policy"
+	"towtank/internal/sim/journey"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// This file has the predicates that detect the causes of the exemptions. Each examines the path of one connection.
+
+func (a *Attempt) failed() bool { return a.Result.Verdict != sim.OK }
+
+// neighbours returns the machines that have the next-hop address which the last packet was waiting to resolve.
+func (a *Attempt) neighbours() []string {
+	if hop := a.Journey.AwaitedNeighbour(); hop.IsValid() {
+		return a.cluster.MachinesWith(hop)
+	}
+	return nil
+}
+
+func (a *Attempt) endedOnLossyLink() bool {
+	_, lost := a.Journey.End.(packet.FrameLost)
+	return lost || slices.ContainsFunc(a.neighbours(), func(m string) bool {
+		return a.cluster.Loss(a.Journey.At(), m) > 0
+	})
+}
+
+// endedBeforeUnreachable reports whether the last packet was sent to, or was waiting for, a machine that is off or
+// partitioned, or whether the network lacked a router. It does not accept a frame for a node's transport address that
+// was sent to the wrong machine.
+func (a *Attempt) endedBeforeUnreachable() bool {
+	w := a.cluster.World
+	switch a.Journey.End.(type) {
+	case packet.PoweredOff, packet.Partitioned:
+		last := a.Journey.Hops[len(a.Journey.Hops)-1]
+		return !a.cluster.IsTransport(last.Dst) || slices.Contains(a.cluster.MachinesWith(last.Dst), last.To)
+	}
+	return slices.ContainsFunc(a.neighbours(), func(m string) bool {
+		n := w.Node(m)
+		return (n != nil && !n.Up()) || !w.Reachable(a.Journey.At(), m)
+	}) || a.lackedRouter()
+}
+
+// lackedRouter reports whether the scenario's network cannot route for an Egress IP. Either the Pod's node has no route
+// to the Egress IP, or the packet waited for a neighbour in the subnet of a pool whose gateway is missing or on another
+// VLAN.
+func (a *Attempt) lackedRouter() bool {
+	unrouted := func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().SourceTo(ip).IsValid() }
+	if a.stayedOnNode() && !a.Journey.EndedInSwitch() && slices.ContainsFunc(a.leaving().IPs, unrouted) {
+		return true
+	}
+	return slices.ContainsFunc(a.cluster.World.Kube.List(kube.KindExternalIPPool), func(o runtime.Object) bool {
+		subnet := o.(*v1beta1.ExternalIPPool).Spec.SubnetInfo
+		if subnet == nil {
+			return false
+		}
+		gateway, _ := netip.ParseAddr(subnet.Gateway)
+		vlan, routed := a.cluster.World.RouterAt(gateway)
+		routed = routed || len(a.cluster.MachinesWith(gateway)) > 0
+		return netip.PrefixFrom(gateway, int(subnet.PrefixLength)).Contains(a.Journey.AwaitedNeighbour()) &&
+			(!routed || vlan != int(subnet.VLAN))
+	})
+}
+
+// leaving returns the source addresses with which the connection may leave the cluster. It returns the zero value if
+// the client is not a Pod, or the destination is in a Pod network.
+func (a *Attempt) leaving() (l reference.Leaving) {
+	from, to := a.Flow.From, a.destination().Addr()
+	if from.Pod == "" || a.cluster.PodNetwork(to) != nil {
+		return l
+	}
+	return a.cluster.View(from.Node).LeavesFor(from.Pod, to)
+}
+
+// stayedOnNode reports whether the connection failed before any packet left the client's machine.
+func (a *Attempt) stayedOnNode() bool { return a.failed() && len(a.Journey.Hops) == 0 }
+
+// nodes returns the nodes, other than the client's, that the connection's packets were sent to or waited for. If the
+// connection failed before it entered a tunnel, the result also has the nodes of its destination and of its Egress IPs.
+func (a *Attempt) nodes() (list []*sim.Node) {
+	names := a.neighbours()
+	for _, h := range a.Journey.Hops {
+		names = append(names, h.To)
+	}
+	if !slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool { return h.Tunnel }) && a.failed() &&
+		!a.Result.Arrived {
+		names = append(names, a.cluster.MachineWith(a.destination().Addr()))
+		for _, ip := range a.leaving().IPs {
+			names = append(names, a.cluster.MachinesWith(ip)...)
+		}
+	}
+	for _, name := range names {
+		if n := a.cluster.World.Node(name); n != nil && n != a.Flow.From.Node {
+			list = append(list, n)
+		}
+	}
+	return list
+}
+
+func (a *Attempt) metUnsettledNode() bool {
+	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Settled(n) })
+}
+
+// endedAtTypedCommand reports whether the connection failed, and the scenario has run a command in its client or server
+// Pod, or on the node where it ended. The last case counts only for handwritten scenarios, because the generator runs
+// no command on a node that could break a connection.
+func (a *Attempt) endedAtTypedCommand() bool {
+	w := a.cluster.World
+	last := w.Node(a.Journey.At())
+	return a.failed() && (w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())) ||
+		(!a.thorough && last != nil && last.Commands() > 0))
+}
+
+func (a *Attempt) endedAtBlocklist() bool {
+	end, _ := a.Journey.End.(packet.Filtered)
+	return end.Blocklist && a.cluster.World.Options().HostRulesFirst
+}
+
+func (a *Attempt) metTypedCommand() bool {
+	pod := a.cluster.SourceAt(a.destination().Addr())
+	return (pod != nil && !a.cluster.Intact(pod)) ||
+		slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Trusted(n) })
+}
+
+// endpointNotReceived reports whether the connection failed, and the client's node has not received the endpoint's
+// location or the WireGuard key of the endpoint's node.
+func (a *Attempt) endpointNotReceived() bool {
+	to := a.destination().Addr()
+	own := a.Flow.From.Node
+	n := a.cluster.NodeOfPodAt(to)
+	return a.failed() && n != nil && n != own && (a.cluster.View(own).NodeOf(to) != n.Name() || lacksKey(own, n))
+}
+
+// lacksKey reports whether n requires encryption, but has not received the current WireGuard public key of peer.
+func lacksKey(n, peer *sim.Node) bool {
+	known := ""
+	if node := n.Told().Nodes[peer.Name()]; node != nil {
+		known = node.Annotations[boundary.PublicKeyAnnotation]
+	}
+	return n.Encryption() == config.EncryptionRequired && known != peer.Netns().WireGuard().PublicKey
+}
+
+// tunnelHop is the transmission of one frame between two machines, with the cluster in which to look up addresses.
+type tunnelHop struct {
+	cluster *history.Cluster
+	journey.Hop
+}
+
+// maxRelearnDelay is how long a userspace switch may keep the MAC address of a holder that has left the gossip cluster.
+// The new holder's announcement and the agent's confirmation each come every 5 s.
+const maxRelearnDelay = 10 * time.Second
+
+// wentToSecondHolder reports whether the frame went to one of several nodes that hold its destination address, while
+// one of these nodes is not quiet and so cannot know of the conflict. The sender must reach the receiver, and must not
+// have cached its MAC address for longer than maxRelearnDelay.
+func (h tunnelHop) wentToSecondHolder() bool {
+	holders := h.cluster.World.Holders(h.Dst)
+	cannotKnow := func(name string) bool { return h.cluster.World.Node(name).UnquietHost() != "" }
+	return len(holders) > 1 && slices.Contains(holders, h.To) && slices.ContainsFunc(holders, cannotKnow) &&
+		h.CachedFor <= maxRelearnDelay && h.cluster.World.Reachable(h.From, h.To)
+}
+
+func (a *Attempt) metSecondHolder() bool {
+	return slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool {
+		return tunnelHop{a.cluster, h}.wentToSecondHolder() ||
+			(len(a.cluster.World.Holders(h.Dst)) > 1 && !a.cluster.AnnouncementsArrived())
+	})
+}
+
+// missedUnannounced reports whether the frame missed the only holder of its destination address, and that holder never
+// announced the address: other software has configured it, on a link other than the uplink.
+func (h tunnelHop) missedUnannounced() bool {
+	holders := h.cluster.World.Holders(h.Dst)
+	if len(holders) != 1 || holders[0] == h.To {
+		return false
+	}
+	n := h.cluster.World.Node(holders[0])
+	return !history.AgentConfigured(n, h.Dst) && !isOnUplink(n, h.Dst)
+}
+
+func (a *Attempt) missedUnannounced() bool {
+	missed := func(h journey.Hop) bool { return tunnelHop{a.cluster, h}.missedUnannounced() }
+	awaited := a.Journey.AwaitedNeighbour()
+	return slices.ContainsFunc(a.Journey.Hops, missed) || (awaited.IsValid() && missed(journey.Hop{Dst: awaited}))
+}
+
+// wasNotReported reports whether a meter kept the packet from reaching the agent, which could have rejected it or
+// recorded a denial by a policy.
+func (a *Attempt) wasNotReported() bool {
+	if _, unreported := a.Journey.End.(packet.Unreported); !unreported {
+		return false
+	}
+	return (a.dial != nil && a.dial.Answer.Allows(reference.Reject)) ||
+		a.policies.MayDeny(a.cluster.World.Node(a.Journey.At()), a.way, a.destination())
+}
+
+func (a *Attempt) wasOverBandwidth() bool {
+	end, metered := a.Journey.End.(packet.Metered)
+	return metered && !end.Meter.PktPS &&
+		slices.ContainsFunc(a.cluster.World.Kube.List(kube.KindEgress), func(o runtime.Object) bool {
+			limit := o.(*v1beta1.Egress).Spec.Bandwidth
+			return limit != nil && atLeast(end.Meter.Rate, limit.Rate) && atLeast(end.Meter.BurstSize, limit.Burst)
+		})
+}
+
+// atLeast reports whether kilobits is at least quantity, a Kubernetes quantity in bits that is rounded down to
+// kilobits.
+func atLeast(kilobits uint32, quantity string) bool {
+	bits, err := resource.ParseQuantity(quantity)
+	return err == nil && int64(kilobits) >= bits.Value()/1000
+}
+
+func (a *Attempt) lackedTunnel() bool {
+	traffic := config.Traffic(a.cluster.World.Options().Traffic)
+	if traffic != config.NoEncap || !a.stayedOnNode() || !a.Journey.EndedInSwitch() {
+		return false
+	}
+	return slices.ContainsFunc(a.leaving().IPs, func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().Holds(ip) })
+}
+
+// lackedPeer reports whether a connection failed because its static Egress has no WireGuard peer. Some node requires
+// encryption, but no node has all addresses of the Egress, so its status cannot name a node to encrypt for.
+func (a *Attempt) lackedPeer() bool {
+	eg, _ := invariant.Get(a.cluster, kube.KindEgress, "", a.leaving().Egress).(*v1beta1.Egress)
+	if eg == nil || len(eg.Spec.ExternalIPPools) > 0 {
+		return false
+	}
+	requires := func(n *sim.Node) bool { return n != nil && n.Encryption() == config.EncryptionRequired }
+	_, filtered := a.Journey.End.(packet.Filtered)
+	refused := filtered && !requires(a.Flow.From.Node) && requires(a.cluster.World.Node(a.Journey.At()))
+	if !a.stayedOnNode() && !refused {
+		return false
+	}
+	hasAll := func(n *sim.Node) bool {
+		lacks := func(ip netip.Addr) bool { return !n.Netns().HasAddress(ip) }
+		return !slices.ContainsFunc(invariant.ParseAddresses(eg.Spec.EgressIPs), lacks)
+	}
+	nodes := a.cluster.World.Nodes()
+	return slices.ContainsFunc(nodes, requires) && !slices.ContainsFunc(nodes, hasAll)
+}
+
+// metCapturedHost reports whether the client or the server has a captured address: the address of a machine that the
+// nodes also serve for a Service.
+func (a *Attempt) metCapturedHost() bool {
+	captured := func(x *sim.External) bool { return x != nil && a.cluster.IsBalancer(x) }
+	return captured(a.Flow.From.Ext) || captured(a.cluster.ExternalAt(a.destination().Addr())) ||
+		((a.dial == nil || a.Flow.From.Ext != nil) && captured(a.cluster.ExternalAt(a.Flow.To))) ||
+		a.repliedToCapturedNode()
+}
+
+// repliedToCapturedNode reports whether another node's switch dropped the reply to a client node, because the request's
+// source was a Service address that other software had added to the client. In IPv6, the kernel may choose such a
+// source.
+func (a *Attempt) repliedToCapturedNode() bool {
+	client, last := a.Flow.From.Node, a.cluster.World.Node(a.Journey.At())
+	fromNode := client != nil && a.Flow.From.Pod == ""
+	endedOnOtherNode := last != nil && last != client
+	if !fromNode || !endedOnOtherNode || !a.Result.Arrived || !a.Journey.EndedInSwitch() {
+		return false
+	}
+	source := client.Netns().SourceTo(a.Flow.To)
+	return !history.AgentConfigured(client, source) && a.cluster.View(last).Serves(source)
+}
+
+// wasChainedAtHolder reports whether a Pod dialled a Service whose endpoint is the address of another Service, and the
+// Pod's Egress applies to that address as if it were outside the cluster.
+func (a *Attempt) wasChainedAtHolder() bool {
+	from := a.Flow.From
+	if a.dial == nil || !a.dial.Answer.Nested || from.Pod == "" || len(a.Journey.Translations) == 0 {
+		return false
+	}
+	l := a.cluster.View(from.Node).LeavesFor(from.Pod, a.Journey.Translations[0].To.Addr())
+	return l.Awaited || len(l.IPs) > 0
+}
+
+// wasMasqueradedBehindServices reports whether a connection left the cluster with the address of a node on its path,
+// after a second Service or another node had translated its destination. With strictEgress, this is accepted only if a
+// node on the path is not settled.
+func (a *Attempt) wasMasqueradedBehindServices() bool {
+	path := &a.Journey
+	mayNotKnow := !a.cluster.Settled(a.Flow.From.Node) || a.metUnsettledNode()
+	if len(path.Translations) == 0 || (a.cluster.Options.StrictEgress && !mayNotKnow) {
+		return false
+	}
+	direct := policy.CountServices(path) == 1 && path.Translations[len(path.Translations)-1].Node == path.Start
+	return !direct && a.leftAsNodeOnPath()
+}
+
+// leftAsNodeOnPath reports whether the server saw the transport address of the last node that the request has passed.
+func (a *Attempt) leftAsNodeOnPath() bool {
+	n := a.cluster.World.Node(a.Result.Via)
+	return n != nil && n.Transport(a.Result.Source.Is6()) == a.Result.Source
+}
+
+// wasTooBigForPod reports whether a client other than a Pod sent an IPv6 packet that exceeds the Pod MTU, and got a
+// "packet too big" error. IPv6 routers must not fragment.
+func (a *Attempt) wasTooBigForPod() bool {
+	f := a.Flow
+	return a.Result.Cause == sim.CauseTooBig && f.From.Pod == "" && f.To.Is6() && f.Size > podMTU(a.cluster.World)
+}
+
+// leftWithFormerAddress reports whether the reply was lost because the request's source address has just been removed
+// from the client's node.
+func (a *Attempt) leftWithFormerAddress() bool {
+	n, ip := a.Flow.From.Node, a.Journey.AwaitedNeighbour()
+	return n != nil && ip.IsValid() && ip == a.Result.Source && !n.Netns().HasAddress(ip) && a.cluster.MayUseRemovedAddress(n, ip)
+}
+
+// wasUnrefusedFragment reports whether a fragmented datagram that should have been rejected was dropped instead. Only
+// the first fragment has a port, so the others may end in a switch, or travel on towards the dialled address and wait
+// for a neighbour on the way.
+func (a *Attempt) wasUnrefusedFragment() bool {
+	from, awaited := a.Flow.From, a.Journey.AwaitedNeighbour()
+	_, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour)
+	o := a.cluster.World.Options()
+	userspace := o.Datapath != invariant.KernelDatapath
+	byHost := awaited == a.Flow.To && o.NoProxyAll && userspace && a.Flow.Size > podMTU(a.cluster.World)
+	wentOn := from.Pod != "" && (byHost ||
+		(inTunnel && slices.Contains(a.cluster.View(from.Node).LeavesFor(from.Pod, a.Flow.To).IPs, awaited)))
+	mayFragment := a.Flow.Size > 0 && !a.Flow.DF
+	return mayFragment && (a.Journey.EndedInSwitch() || wentOn) && a.dial != nil &&
+		a.dial.Answer.Allows(reference.Reject)
+}

@@ -1,0 +1,175 @@
+// Package connection checks the results of new connections: to Services (invariant 5), to the outside (3 and 4), to
+// Pods (7), and between tenants (12). An exemption accepts a lost connection only on the basis of where its last packet
+// ended. Start with Checker.AfterSettle and Checker.Probed.
+package connection
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/scenarios/invariant/policy"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/internal/sim/journey"
+	"towtank/internal/sim/netpol"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+var (
+	egressRule = invariant.NewRule(3, "egress-delivery",
+		"A Pod's connection to the outside arrives, from the holder of its Egress IP. Without a holder it is dropped.")
+	pathRule = invariant.NewRule(3, "tunnel-path",
+		"A tunnel packet goes straight to the node that has its destination address.")
+	sourceRule = invariant.NewRule(4, "egress-source",
+		"A Pod's connection reaches the outside from its Egress IP, or from its node's address if it has no Egress.")
+	flushRule = invariant.NewRule(4, "flushed-flows",
+		"An open UDP, SCTP or ICMP flow leaves the cluster with the address that a new one would have.")
+	serviceRule = invariant.NewRule(5, "service",
+		"A connection to a Service reaches an eligible endpoint with the right source, or is rejected or dropped.")
+	stickyRule = invariant.NewRule(5, "same-endpoint",
+		"A client under session affinity, and an open UDP exchange, keep an endpoint that stays ready.")
+	errorRule = invariant.NewRule(5, "icmp-error",
+		"A client's ICMP error reaches the endpoint whose reply it quotes.")
+	directRule = invariant.NewRule(5, "dsr-source",
+		"With direct server return, the endpoint sees the address of the external client.")
+	podRule = invariant.NewRule(7, "pod-delivery",
+		"Pods and nodes reach every Pod, and all clients reach a host port.")
+	segmentRule = invariant.NewRule(7, "segment",
+		"Two secondary interfaces reach each other if and only if they have the same VLAN and uplink.")
+	tenantRule = invariant.NewRule(12, "tenants",
+		"A Pod's connection has the result that follows from the objects of its own one or two namespaces.")
+)
+
+// The reasons for which these rules cannot judge a connection.
+const (
+	tooLarge     invariant.Reason = "larger-than-mtu"
+	unknownEntry invariant.Reason = "entry-node-unknown"
+	moving       invariant.Reason = "addresses-may-move"
+)
+
+// Checker opens trial connections in one world, and judges them and the scenario's probes.
+type Checker struct {
+	// Thorough enables stricter checks for generated scenarios. The source address of every connection is checked, and
+	// replies from external hosts must arrive. A handwritten scenario may have removed the routes for these replies.
+	Thorough bool
+
+	world    *sim.World
+	cluster  *history.Cluster
+	trials   *trials.Sender
+	judge    *invariant.Judge
+	policies *policy.Checker
+
+	rotation, dialCount int      // counters that vary the Pods and Services that are tried
+	pods                []string // the running Pods, as listed podsAge calls of nextPod ago
+	podsAge             int
+	trialCredit         int // see affordsTrial
+	exchanges           map[exchangeKey]exchange
+	// lastReplies holds the endpoint that last replied to each UDP or SCTP flow with a fixed source port.
+	lastReplies map[exchangeKey]lastReply
+}
+
+// New returns a Checker that reports to j.
+func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
+	return &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
+		exchanges: map[exchangeKey]exchange{}, lastReplies: map[exchangeKey]lastReply{}}
+}
+
+// AfterSettle checks the source addresses of open flows, and tries a sample of new connections: to the outside, to
+// Services, and between tenants.
+func (c *Checker) AfterSettle() {
+	c.checkFlushedFlows()
+	c.tryEgress()
+	c.tryServices()
+	c.CheckTenants()
+}
+
+// Attempt is an observed connection, together with the context that exemptions need to find the cause of a failure.
+type Attempt struct {
+	trials.Observation
+	// retried marks an Attempt that stands for a lost first packet whose retransmission has passed. All other fields
+	// are empty then.
+	retried bool
+	// thorough is Checker.Thorough.
+	thorough bool
+	// dial is nil unless the connection is to a Service.
+	dial     *Dial
+	way      netpol.Path
+	cluster  *history.Cluster
+	policies *policy.Checker
+}
+
+func (c *Checker) attempt(o trials.Observation) *Attempt {
+	return &Attempt{Observation: o, way: policy.PathOf(o.Flow), cluster: c.cluster, policies: c.policies,
+		thorough: c.Thorough}
+}
+
+// destination returns the Service endpoint that was chosen for the connection, or the dialled address if there is none.
+func (a *Attempt) destination() netip.AddrPort { return cmp.Or(a.Journey.Endpoint(), a.way.Dialled) }
+
+// String names the connection.
+func (a *Attempt) String() string {
+	return fmt.Sprintf("%s -> %s/%s", a.Flow.From.Name, a.way.Dialled, packet.ProtoName(a.Flow.Proto))
+}
+
+// decide passes the attempt a and its failure, which is nil for a correct result, to check. It reports whether the
+// result was correct without an exemption, apart from a first packet that was lost for lack of a tunnel neighbour. A
+// drop by a network policy counts as correct here, and is passed on to the rules for policies.
+func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *invariant.Failure) bool {
+	if a.Result.Verdict == sim.Drop && a.Result.Denied != nil {
+		c.policies.Denied(&a.Observation, &a.way)
+		failure = nil
+	}
+	if failure != nil {
+		failure.Flow = &a.Flow
+		failure.Detail += "\n  path: " + a.Journey.String()
+	} else if a.Retries > 0 {
+		lost := invariant.Failf(a.Journey.Start, "%s: its first packet is lost for lack of a tunnel neighbour", a)
+		check.Decide(c.judge, &Attempt{retried: true}, lost)
+		return true
+	}
+	return check.Decide(c.judge, a, failure)
+}
+
+// judgeTunnelHops applies judgeHop to each tunnel packet of a. This check applies to any connection, whatever its
+// destination.
+func (c *Checker) judgeTunnelHops(a *Attempt) {
+	for _, hop := range a.Journey.Hops {
+		if hop.Tunnel {
+			c.judgeHop(a, hop)
+		}
+	}
+}
+
+// judgeHop checks that a tunnel packet was sent to the one working node that has its destination address.
+func (c *Checker) judgeHop(a *Attempt, hop journey.Hop) {
+	from := c.world.Node(hop.From)
+	if from == nil {
+		return
+	}
+	if c.cluster.StateOf(from) == history.Faulty || !from.Idle() {
+		c.judge.Skip(pathRule, invariant.Unsettled)
+		return
+	}
+	if !c.cluster.IsTransport(hop.Dst) && !c.cluster.AnnouncementsArrived() {
+		c.judge.Skip(pathRule, moving)
+		return
+	}
+	owners := slices.DeleteFunc(c.world.Holders(hop.Dst), func(name string) bool {
+		return c.cluster.StateOf(c.world.Node(name)) == history.Faulty || !c.world.Reachable(hop.From, name)
+	})
+	if len(owners) != 1 || c.world.Node(hop.To) == nil {
+		c.judge.Skip(pathRule, invariant.Unsettled)
+		return
+	}
+	var failure *invariant.Failure
+	if hop.To != owners[0] {
+		failure = invariant.Failf(hop.From, "%s: its tunnel packet for %s goes to %s, though %s has that address", a,
+			hop.Dst, hop.To, owners[0])
+		failure.Flow, failure.Cause = &a.Flow, hop.Dst.String()
+	}
+	pathCheck.Decide(c.judge, tunnelHop{c.cluster, hop}, failure)
+}

@@ -1,0 +1,127 @@
+package connection
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// Caller describes a client that connects to a Service.
+type Caller struct {
+	Addr     netip.Addr // the client's address in the IP family of the destination
+	Pod      bool
+	Node     string     // the client's node, or "" for an external host
+	NodeAddr netip.Addr // the address of that node as other nodes see it
+}
+
+// Decider returns the node that chooses the endpoint for the caller's connection, and the client as that node sees it.
+// at is the node whose own address is dialled, and next is the node through which an external host routes. Either may
+// be "".
+func (c Caller) Decider(at, next string) (node string, client reference.Client) {
+	switch {
+	case c.Node == "":
+		return cmp.Or(at, next), reference.Client{Addr: c.Addr, Kind: reference.Outside}
+	// a connection to another node's address leaves with the address of the client's node
+	case at != "" && at != c.Node:
+		return at, reference.Client{Addr: c.NodeAddr, Kind: reference.Outside}
+	case c.Pod:
+		return c.Node, reference.Client{Addr: c.Addr, Kind: reference.LocalPod}
+	}
+	return c.Node, reference.Client{Addr: c.Addr, Kind: reference.ThisNode}
+}
+
+// Dial is a new connection to a Service, together with the result that the reference model expects.
+type Dial struct {
+	From   string
+	At     netip.AddrPort
+	Proto  uint8
+	Client reference.Client
+	View   *reference.View // the view of the node that chooses the endpoint
+	Answer *reference.Answer
+	// KeepsDestination is set if the endpoint may receive the connection on the dialled address itself, as with direct
+	// server return.
+	KeepsDestination bool
+
+	alternative *Dial // a second expectation that is also acceptable, see ForPod
+}
+
+// Judge compares r, the actual result of the connection, with the expectation, and returns nil if it is correct. closed
+// is the chosen endpoint if the caller knows that nothing listens there, and otherwise invalid. A closed endpoint may
+// reject or drop the connection.
+func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
+	a := d.Answer
+	why := ""
+	model := d.Answer.Model
+	at := netip.AddrPortFrom(r.To, r.Port)
+	switch r.Verdict {
+	case sim.OK:
+		switch {
+		case !a.Allows(reference.OK):
+			why = "answered by " + r.Backend
+		case r.To == d.At.Addr() && d.KeepsDestination:
+		case !slices.Contains(a.Backends, at):
+			why = fmt.Sprintf("answered by %s (%s)", at, r.Backend)
+		case d.isSourceKnown() && !d.View.SourceAt(d.Client, at, r.Source, a.Local):
+			why = fmt.Sprintf("%s sees the source %s", at, r.Source)
+			model = "reference.View.SourceAt"
+		}
+	case sim.Unclosed:
+		why = "answered, but " + r.Note
+	case sim.Reject:
+		if !a.Allows(reference.Reject) && !slices.Contains(a.Backends, closed) {
+			why = "refused"
+		}
+	default:
+		if !a.Allows(reference.Drop) && !slices.Contains(a.Backends, closed) {
+			why = "silence" + noteSuffix(r)
+		}
+	}
+	if why == "" || (d.alternative != nil && d.alternative.Judge(r, closed) == nil) {
+		return nil
+	}
+	want := fmt.Sprint(a.Verdicts)
+	if len(a.Backends) > 0 {
+		want += fmt.Sprintf(" from one of %v", a.Backends)
+	}
+	failure := invariant.Failf(d.View.Node, "%s -> %s/%s: %s; %s: want %s",
+		d.From, d.At, packet.ProtoName(d.Proto), why, a.Why, want)
+	failure.Model = model
+	return failure
+}
+
+// isSourceKnown reports whether the reference model predicts the source address that the endpoint sees. Only a local
+// Pod keeps its address through a chain of Services.
+func (d *Dial) isSourceKnown() bool {
+	return !d.Answer.Nested || (d.Client.Kind == reference.LocalPod && !d.Answer.HidesClient)
+}
+
+// noteSuffix returns r.Note in parentheses, or "" if it is empty.
+func noteSuffix(r sim.Result) string {
+	if r.Note == "" {
+		return ""
+	}
+	return " (" + r.Note + ")"
+}
+
+// expectation returns the expected result in the syntax of a scenario, or "" if several verdicts are allowed.
+func (d *Dial) expectation() string {
+	if len(d.Answer.Verdicts) != 1 {
+		return ""
+	}
+	text := "expect " + string(d.Answer.Verdicts[0])
+	var at []string
+	for _, b := range d.Answer.Backends {
+		at = append(at, b.String())
+	}
+	if len(at) > 0 {
+		text += " backend=" + strings.Join(at, "|")
+	}
+	return text
+}

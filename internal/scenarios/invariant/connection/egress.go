@@ -1,0 +1,283 @@
+package connection
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"towtank/internal/agent/unit"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/addresses"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/effects"
+	"towtank/sim/packet"
+)
+
+// egressPerSettle is the number of trial connections from Pods to the outside after a settle. egressPerStep is their
+// number after a write that could change their source address.
+const (
+	egressPerSettle = 12
+	egressPerStep   = 2
+)
+
+// egressFlows returns a TCP flow from each of pods to each external host that listens on a TCP port, in each IP family
+// that both have.
+func (c *Checker) egressFlows(pods []string) (out []sim.Flow) {
+	for _, key := range pods {
+		src, err := c.world.PodSource(key)
+		if err != nil || src.NS == nil || src.Node == nil {
+			continue
+		}
+		for _, x := range c.world.Externals() {
+			port := servedPort(x)
+			for _, v6 := range []bool{false, true} {
+				to := x.Addr(v6)
+				own := src.Addr(v6)
+				if port != 0 && to.IsValid() && own.IsValid() && src.AddrTo(to) == own { // not by a secondary interface
+					out = append(out, sim.Flow{From: src, To: to, Port: port, Proto: packet.ProtoTCP})
+				}
+			}
+		}
+	}
+	return out
+}
+
+// AtEffect is called after the write e of an agent. If the write can affect source addresses, AtEffect sends trial
+// connections to the outside and checks their source. They come from the Pods whose Egress the write concerns, or else
+// from an arbitrary Pod.
+func (c *Checker) AtEffect(e effects.Entry) {
+	if len(c.world.Externals()) == 0 {
+		return
+	}
+	switch e.Class {
+	case effects.Switch, effects.Ports, effects.Meters, effects.IPTables, effects.Address, effects.Route, effects.IPSet:
+	default:
+		return
+	}
+	var pods []string
+	for _, u := range e.Units {
+		if kind, pod := unit.Split(u); kind == unit.PodEgress.Kind && c.world.PodRuns(pod) {
+			pods = append(pods, pod)
+		}
+	}
+	if len(pods) == 0 && c.takeTrialCredit() {
+		pods = c.nextPod()
+	}
+	list := c.sample(c.egressFlows(pods), egressPerStep)
+	if len(list) == 0 {
+		return
+	}
+	c.trials.Peek(sourceRule, func(p trials.Prober) {
+		for _, f := range list {
+			if o, ok := p.Send(f); ok {
+				c.judgeSource(c.attempt(o))
+			}
+		}
+	})
+}
+
+// servedPort returns a TCP port that an external host serves, 0 if there is none.
+func servedPort(x *sim.External) uint16 {
+	for _, l := range x.Netns().Listening() {
+		var port uint16
+		if _, err := fmt.Sscanf(l, "tcp %d", &port); err == nil {
+			return port
+		}
+	}
+	return 0
+}
+
+// takeTrialCredit reports whether to send a trial after a write that concerns no Pod's Egress. The cost of a trial
+// grows with the size of the cluster, so a cluster with more than spacesPerTrial nodes and Pods gets a trial only for
+// some of these writes.
+func (c *Checker) takeTrialCredit() bool {
+	const spacesPerTrial = 100
+	c.trialCredit += spacesPerTrial
+	if c.trialCredit < len(c.world.Nodes())+len(c.pods) {
+		return false
+	}
+	c.trialCredit = 0
+	return true
+}
+
+// listedPerEffect bounds the average cost of nextPod, as the number of Pods listed per call.
+const listedPerEffect = 64
+
+// nextPod returns a list with one running Pod, which varies between calls, or nil. In a large cluster, it reuses its
+// list of Pods for many calls.
+func (c *Checker) nextPod() []string {
+	c.podsAge++
+	if c.podsAge*listedPerEffect >= len(c.pods) {
+		c.pods = c.world.RunningPods()
+		c.podsAge = 0
+	}
+	if len(c.pods) == 0 {
+		return nil
+	}
+	c.rotation++
+	if pod := c.pods[c.rotation%len(c.pods)]; c.world.PodRuns(pod) {
+		return []string{pod}
+	}
+	return nil
+}
+
+// sample returns at most k flows from list. The selection rotates between calls.
+func (c *Checker) sample(list []sim.Flow, k int) []sim.Flow {
+	if len(list) <= k {
+		return list
+	}
+	out := make([]sim.Flow, k)
+	for i := range out {
+		c.rotation++
+		out[i] = list[c.rotation%len(list)]
+	}
+	return out
+}
+
+// tryEgress opens a sample of connections from Pods to external hosts, and checks their source and their delivery.
+func (c *Checker) tryEgress() {
+	if len(c.world.Externals()) == 0 {
+		return
+	}
+	list := c.sample(c.egressFlows(c.world.RunningPods()), egressPerSettle)
+	if len(list) == 0 {
+		return
+	}
+	c.trials.Peek(egressRule, func(p trials.Prober) {
+		for _, f := range list {
+			if o, ok := p.SendWithRetry(f); ok {
+				a := c.attempt(o)
+				c.judgeSource(a)
+				c.judgeDelivery(a)
+			}
+		}
+	})
+}
+
+// Arrived checks the source address of a Pod's connection f that the scenario has opened. The connection has reached a
+// socket on at, with the source seen. Trials are ignored.
+func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
+	if c.trials.Sending() || f.From.Pod == "" || f.Bind.IsValid() {
+		return
+	}
+	o := trials.Observation{Flow: f, Journey: c.world.LastJourney()}
+	o.Result = sim.Result{Arrived: true, Source: seen, To: at.Addr(), Port: at.Port()}
+	for _, h := range o.Journey.Hops {
+		if !h.Reply && c.world.Node(h.From) != nil {
+			o.Result.Via = h.From
+		}
+	}
+	c.judgeSource(c.attempt(o))
+}
+
+// judgeSource checks the source of a Pod's connection that has arrived outside the cluster, whatever was dialled.
+func (c *Checker) judgeSource(a *Attempt) {
+	from := a.Flow.From
+	r := a.Result
+	if from.Pod == "" || !r.Arrived || !r.To.IsValid() {
+		return
+	}
+	inCluster := c.cluster.PodNetwork(r.To) != nil || c.world.Node(c.cluster.MachineWith(r.To)) != nil
+	if inCluster || from.AddrTo(a.Flow.To) != from.Addr(r.To.Is6()) {
+		return
+	}
+	n := from.Node
+	// Another node's NodePort acts as a proxy: without an Egress, the connection leaves with that node's address.
+	proxied := c.cluster.IsTransport(a.Flow.To) || (len(a.Journey.Translations) > 0 &&
+		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name())
+	allowed := func(v *reference.View) bool {
+		l := v.LeavesFor(from.Pod, r.To)
+		own := r.Source == n.Transport(r.To.Is6()) || r.Source == v.Transport(r.To.Is6()) // it may have just changed
+		return slices.Contains(l.IPs, r.Source) || (l.Plain && (own || (proxied && a.leftAsNodeOnPath())))
+	}
+	if c.cluster.Ever(n, allowed) {
+		c.judge.Pass(sourceRule)
+		return
+	}
+	failure := c.egressFailure(a, r.To, "has source "+r.Source.String())
+	failure.Cause = from.Pod + " " + r.Source.String()
+	sourceCheck.Decide(c.judge, a, failure)
+}
+
+// judgeDelivery checks that a Pod's connection arrives at an external host, and leaves the cluster from the node that
+// holds its source address.
+func (c *Checker) judgeDelivery(a *Attempt) {
+	c.judgeTunnelHops(a)
+	if !c.cluster.Settled(a.Flow.From.Node) {
+		c.judge.Skip(egressRule, invariant.Unsettled)
+		return
+	}
+	var failure *invariant.Failure
+	r := a.Result
+	switch holders := c.world.Holders(r.Source); {
+	case !r.Arrived && !c.awaitsHolder(a):
+		failure = c.egressFailure(a, a.Flow.To, "does not arrive"+noteSuffix(r))
+	case r.Arrived && len(holders) > 0 && !slices.Contains(holders, r.Via):
+		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
+			strings.Join(holders, " and ")))
+	case r.Arrived && r.Verdict != sim.OK && c.Thorough:
+		what := fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, noteSuffix(r))
+		failure = c.egressFailure(a, a.Flow.To, what)
+	}
+	c.decide(egressCheck, a, failure)
+}
+
+// awaitsHolder reports whether a Pod's connection that did not arrive had to be dropped, because its Egress has no
+// address or group yet, or no node holds the address. If the Pod has several Egress IPs and the packet's path shows
+// which was chosen, only that address counts.
+func (c *Checker) awaitsHolder(a *Attempt) bool {
+	l := a.leaving()
+	if a.Result.Arrived || (!l.Awaited && len(l.IPs) == 0) {
+		return false
+	}
+	holders := addresses.Holders(c.cluster)
+	unheld := func(ip netip.Addr) bool { return len(holders[ip]) == 0 }
+	chosen := a.Journey.AwaitedNeighbour()
+	if len(a.Journey.Hops) > 0 {
+		chosen = a.Journey.Hops[0].Dst
+	}
+	if slices.Contains(l.IPs, chosen) {
+		return unheld(chosen)
+	}
+	return l.Awaited || slices.ContainsFunc(l.IPs, unheld)
+}
+
+// egressFailure returns the failure for a Pod's connection to the external address to. what describes the wrong result.
+func (c *Checker) egressFailure(a *Attempt, to netip.Addr, what string) *invariant.Failure {
+	from, server := a.Flow.From, to.String()
+	if x := c.cluster.ExternalAt(to); x != nil {
+		server = x.Name()
+	}
+	if to != a.Flow.To {
+		server += " through " + a.way.Dialled.String()
+	}
+	failure := invariant.Failf(from.Node.Name(), "a new connection from Pod %s to %s %s; %s", from.Pod, server, what,
+		c.wantSource(from, to))
+	l := c.cluster.View(from.Node).LeavesFor(from.Pod, to)
+	var sources []string
+	for _, ip := range l.IPs {
+		sources = append(sources, ip.String())
+	}
+	if l.Plain {
+		sources = append(sources, from.Node.Transport(to.Is6()).String())
+	}
+	failure.Flow = &a.Flow
+	failure.Model = "reference.View.LeavesFor"
+	failure.Want = "expect ok source=" + strings.Join(sources, "|")
+	return failure
+}
+
+func (c *Checker) wantSource(pod *sim.Source, to netip.Addr) string {
+	l := c.cluster.View(pod.Node).LeavesFor(pod.Pod, to)
+	own := pod.Node.Transport(to.Is6())
+	switch {
+	case l.Egress == "":
+		return fmt.Sprintf("no Egress applies: want %s", own)
+	case l.Plain:
+		return fmt.Sprintf("Egress %s may apply: want %v or %s", l.Egress, l.IPs, own)
+	}
+	return fmt.Sprintf("Egress %s applies: want %v", l.Egress, l.IPs)
+}

@@ -1,0 +1,163 @@
+package connection
+
+import (
+	"slices"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/addresses"
+	"towtank/internal/scenarios/invariant/policy"
+)
+
+var (
+	// FirstPacket accepts the loss of a first packet while a userspace switch resolves a tunnel neighbour. It also
+	// applies on real nodes.
+	FirstPacket = invariant.NewExemption(invariant.Exemption{
+		Name: "first-packet", Kind: invariant.Limit, Doc: "reference/nodes.md#the-userspace-datapath",
+		Scenario: "egress/E-001-static-address", Mutant: 2701,
+		Accepts: "A userspace switch has dropped a packet to ask for a tunnel neighbour, and the retransmission " +
+			"passes.",
+	})
+	lossyLink = invariant.NewExemption(invariant.Exemption{
+		Name: "lossy-link", Kind: invariant.Fault,
+		Scenario: "check/testdata/lossy-link", Mutant: 2701,
+		Accepts: "The packet ended on a lossy link, or waited for a neighbour behind one.",
+	})
+	unreachable = invariant.NewExemption(invariant.Exemption{
+		Name: "unreachable-machine", Kind: invariant.Fault,
+		Scenario: "egress/dies-after-members-came-back", Mutant: 2707,
+		Accepts: "The machine that has the packet's next address is off or cut off, or a pool has no router.",
+	})
+	unsettledNode = invariant.NewExemption(invariant.Exemption{
+		Name: "unsettled-node", Kind: invariant.Fault,
+		Scenario: "egress/status-whose-problem", Mutant: 2501,
+		Accepts: "The packet has passed another node with a fault or unfinished work, or was dropped on its way to " +
+			"one.",
+	})
+	laggingClient = invariant.NewExemption(invariant.Exemption{
+		Name: "endpoint-unheard", Kind: invariant.Fault,
+		Scenario: "services/pool-address-moves-unheard", Mutant: 2019,
+		NotGenerated: "Seeds rarely move an address of an IPPool or replace a key while a node lags.",
+		Accepts: "The client's node is not settled, and has not heard on which node the chosen endpoint is. With " +
+			"`required`, it may lack that node's key instead.",
+	})
+	hostFirewall = invariant.NewExemption(invariant.Exemption{
+		Name: "host-firewall", Kind: invariant.Fault,
+		Scenario: "pods/host-rules-come-first", Mutant: 2901,
+		Accepts: "With `hostRulesFirst`, a node's own rule for certain addresses has dropped the packet.",
+	})
+	overBandwidth = invariant.NewExemption(invariant.Exemption{
+		Name: "over-bandwidth", Kind: invariant.Limit, Doc: "reference/egress.md#bandwidth",
+		Scenario: "check/testdata/over-bandwidth", Mutant: 2710,
+		Accepts: "A meter has dropped the packet, and has at least the rate and burst of an Egress.",
+	})
+	refusalRate = invariant.NewExemption(invariant.Exemption{
+		Name: "refusal-rate", Kind: invariant.Limit, Doc: "reference/observe.md#limits",
+		Scenario: "check/testdata/refusal-rate", Mutant: 2702,
+		NotGenerated: "Seeds do not send that fast.",
+		Accepts: "A meter kept the packet from the agent, which would have rejected it or recorded a policy's " +
+			"denial.",
+	})
+	withoutTunnel = invariant.NewExemption(invariant.Exemption{
+		Name: "egress-without-tunnel", Kind: invariant.Limit, Doc: "plugin/egress.md#limits",
+		Scenario: "egress/no-tunnel-no-egress", Mutant: 2701,
+		Accepts: "The mode is `noEncap`, and the Pod's switch has dropped the packet because the holder is another " +
+			"node.",
+	})
+	addressesApart = invariant.NewExemption(invariant.Exemption{
+		Name: "static-addresses-apart", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
+		Scenario: "check/testdata/static-addresses-apart", Mutant: 2701,
+		NotGenerated: "Seeds rarely combine several static addresses with encryption.",
+		Accepts: "Encryption is required, no node has all static addresses of the Egress, and the packet never " +
+			"left, or was refused because its own node does not require encryption.",
+	})
+	behindServices = invariant.NewExemption(invariant.Exemption{
+		Name: "egress-behind-services", Kind: invariant.Limit,
+		Doc:      "reference/services.md#addresses-that-have-another-use",
+		Scenario: "check/testdata/egress-behind-services", Mutant: 2703,
+		Accepts: "A second Service, another node's node port or kube-proxy has led on a Pod with an Egress. With " +
+			"`strictEgress`, a node on the way is not settled.",
+	})
+	capturedHost = invariant.NewExemption(invariant.Exemption{
+		Name: "captured-host", Kind: invariant.Limit, Doc: "reference/services.md#addresses-that-have-another-use",
+		Scenario: "services/external-ip-of-a-machine", Mutant: 2011,
+		Accepts: "The client or the server is an external host whose address the nodes serve for a Service, or " +
+			"the client is a node to which other software has given such an address.",
+	})
+	unannounced = invariant.NewExemption(invariant.Exemption{
+		Name: "unannounced-address", Kind: invariant.Fault,
+		Scenario: "foreign/address-by-hand-that-is-refused", Mutant: 2705,
+		NotGenerated: "Seeds put static addresses on the uplink.",
+		Accepts:      "The Egress IP was put on another link than the uplink by hand, so frames do not find it.",
+	})
+	subnetMismatch = invariant.NewExemption(invariant.Exemption{
+		Name: "subnet-mismatch", Kind: invariant.Fault,
+		Scenario: "egress/pool-does-not-match-the-network", Mutant: 3101,
+		NotGenerated: "Seeds give a pool the subnet of its network.",
+		Accepts: "The packet's next address is on another VLAN than its pool or its place on the uplink says, or a " +
+			"pool's gateway is a host that does not route.",
+	})
+	pathMTU = invariant.NewExemption(invariant.Exemption{
+		Name: "path-mtu", Kind: invariant.Gap,
+		Scenario: "check/testdata/path-mtu", Mutant: 2023,
+		Accepts: "A node has sent an IPv6 packet that is longer than a Pod's MTU, and was told that it is too big.",
+	})
+	unrefusedFragment = invariant.NewExemption(invariant.Exemption{
+		Name: "fragment-not-rejected", Kind: invariant.Limit, Doc: "reference/services.md#other-limits",
+		Scenario: "check/testdata/fragment-not-rejected", Mutant: 2023,
+		Accepts: "A fragmented datagram that should have been rejected has ended in a switch, or its last fragment " +
+			"has waited for a neighbour on the way to the dialled address.",
+	})
+)
+
+// excuse is like invariant.When, but never applies to an Attempt that only stands for a lost first packet.
+func excuse(e *invariant.Exemption, applies func(*Attempt) bool) invariant.Excuse[*Attempt] {
+	return invariant.When(e, func(a *Attempt) bool { return !a.retried && applies(a) })
+}
+
+// Allow returns a Check of the rule r for connections. It tries the exemptions that any connection may need, and then
+// others.
+func Allow(r *invariant.Rule, others ...invariant.Excuse[*Attempt]) invariant.Check[*Attempt] {
+	return invariant.Allow(r, append([]invariant.Excuse[*Attempt]{
+		invariant.When(FirstPacket, func(a *Attempt) bool { return a.retried }),
+		excuse(lossyLink, (*Attempt).endedOnLossyLink),
+		excuse(unreachable, (*Attempt).endedBeforeUnreachable),
+		excuse(unsettledNode, (*Attempt).metUnsettledNode),
+		excuse(addresses.TwoHolders, (*Attempt).metSecondHolder),
+		excuse(refusalRate, (*Attempt).wasNotReported),
+	}, others...)...)
+}
+
+var (
+	// externalExcuses are the excuses for connections that may leave the cluster.
+	externalExcuses = []invariant.Excuse[*Attempt]{
+		excuse(overBandwidth, (*Attempt).wasOverBandwidth),
+		excuse(withoutTunnel, (*Attempt).lackedTunnel),
+		excuse(addressesApart, (*Attempt).lackedPeer),
+		excuse(capturedHost, (*Attempt).metCapturedHost),
+		excuse(unannounced, (*Attempt).missedUnannounced),
+		excuse(subnetMismatch, (*Attempt).endedAtSubnetMismatch),
+		excuse(hostFirewall, (*Attempt).endedAtBlocklist),
+		excuse(policy.TypedCommand, (*Attempt).endedAtTypedCommand),
+	}
+	serviceExcuses = append(slices.Clone(externalExcuses),
+		excuse(behindServices, (*Attempt).wasChainedAtHolder),
+		excuse(unrefusedFragment, (*Attempt).wasUnrefusedFragment))
+
+	// OnUnsettledNodes are the excuses for a connection to a Service whose client's node is not settled.
+	OnUnsettledNodes = append(slices.Clone(serviceExcuses),
+		excuse(laggingClient, (*Attempt).endpointNotReceived), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
+		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress))
+
+	egressCheck    = Allow(egressRule, externalExcuses...)
+	serviceCheck   = Allow(serviceRule, serviceExcuses...)
+	tenantCheck    = Allow(tenantRule, serviceExcuses...)
+	podCheck       = Allow(podRule, excuse(pathMTU, (*Attempt).wasTooBigForPod))
+	icmpErrorCheck = Allow(errorRule)
+	stickyCheck    = invariant.Allow(stickyRule, excuse(unsettledNode, (*Attempt).metUnsettledNode),
+		excuse(capturedHost, (*Attempt).metCapturedHost))
+	dsrSourceCheck = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
+	sourceCheck    = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
+		excuse(capturedHost, (*Attempt).metCapturedHost))
+	pathCheck = invariant.Allow(pathRule, invariant.When(addresses.TwoHolders, tunnelHop.wentToSecondHolder),
+		invariant.When(unannounced, tunnelHop.missedUnannounced))
+)

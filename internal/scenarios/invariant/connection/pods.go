@@ -1,0 +1,97 @@
+package connection
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/internal/sim/netpol"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// JudgePod checks that o, a direct connection from a Pod or a node to pod, has reached that Pod with the right source.
+// It passes the outcome to check, and reports whether the result was correct. The message of a failure begins with
+// prefix.
+func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o trials.Observation, prefix string) bool {
+	a := c.attempt(o)
+	f := o.Flow
+	r := o.Result
+	c.judgeTunnelHops(a)
+	want := sim.OK
+	text := "expect ok backend=" + pod.Pod
+	if !isPing(f) && !pod.NS.Listens(a.way.Dialled, f.Proto) {
+		want, text = sim.Reject, "expect reject" // a refusal by the Pod shows that the connection came through
+	}
+	from := f.From.Addr(f.To.Is6())
+	why := ""
+	switch {
+	case r.Verdict != want:
+		why = fmt.Sprintf("got %s%s", r.Verdict, noteSuffix(r))
+	case want == sim.OK && r.Backend != pod.Pod:
+		why = "answered by " + r.Backend
+	case f.From.Pod != "" && want == sim.OK && r.Source.IsValid() && r.Source != from &&
+		c.cluster.PodNetwork(from) != nil:
+		why = "it sees the source " + r.Source.String()
+	default:
+		return c.decide(check, a, nil)
+	}
+	failure := invariant.Failf(f.From.Node.Name(), "%s%s, Pod %s: %s; want %s", prefix, a, pod.Pod, why, want)
+	failure.Want = text
+	return c.decide(check, a, failure)
+}
+
+// hostPortOf returns the Pod whose hostPort f dials, and the Pod address and port to which it maps. The Pod is nil if f
+// dials no hostPort.
+func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
+	protocols := map[uint8]corev1.Protocol{packet.ProtoTCP: corev1.ProtocolTCP, packet.ProtoUDP: corev1.ProtocolUDP}
+	for _, n := range c.world.Nodes() {
+		pod, to, mapped := n.HostPort(f.Port, protocols[f.Proto], f.To.Is6())
+		if mapped && n.Transport(f.To.Is6()) == f.To && c.cluster.PodAt(to.Addr()) == pod {
+			return c.cluster.SourceAt(to.Addr()), to
+		}
+	}
+	return nil, netip.AddrPort{}
+}
+
+// judgeHostPortProbe checks that a probe to a hostPort reaches pod, unless a policy denies the real client.
+func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trials.Observation) {
+	a := c.attempt(o)
+	f := o.Flow
+	r := o.Result
+	if c.isExternalIPOf(pod.Pod, f.To) {
+		c.judge.Skip(podRule, invariant.NoExpectation)
+		return
+	}
+	a.way.Entry = pod.Node.Name()
+	if f.From.Node != nil && f.From.Node != pod.Node {
+		// A connection from one node to another node's address is masqueraded.
+		a.way = netpol.Path{Client: netpol.End{Addr: f.From.Node.Netns().SourceTo(f.To)}, Dialled: a.way.Dialled,
+			Proto: a.way.Proto}
+	}
+	var failure *invariant.Failure
+	answered := r.Verdict == sim.OK && r.Backend == pod.Pod
+	reached := answered || (r.Verdict == sim.Reject && !c.cluster.Listens(at, f.Proto))
+	if !reached {
+		failure = invariant.Failf(pod.Node.Name(), "%s, a host port of Pod %s: got %s from %q%s", a, pod.Pod, r.Verdict,
+			r.Backend, noteSuffix(r))
+		failure.Want = "expect ok backend=" + pod.Pod
+	}
+	c.decide(podCheck, a, failure)
+}
+
+// isExternalIPOf reports whether a Service in the namespace of pod has a as an external address. Such a Service may
+// take over the Pod's hostPorts on that address.
+func (c *Checker) isExternalIPOf(pod string, a netip.Addr) bool {
+	return slices.ContainsFunc(c.world.Kube.List(kube.KindService), func(o runtime.Object) bool {
+		svc := o.(*corev1.Service)
+		return namespaceOf(pod) == svc.Namespace && reference.HasExternal(svc, a)
+	})
+}

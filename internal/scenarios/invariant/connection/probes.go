@@ -1,0 +1,146 @@
+package connection
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/agent/config"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// Probed compares the result of a scenario's probe with the reference model. The caller must ensure that nothing has
+// happened since the last settle.
+func (c *Checker) Probed(o trials.Observation) {
+	f := o.Flow
+	rule, judge := c.ruleFor(o)
+	switch {
+	case rule == nil:
+	case !c.fitsMTU(f):
+		c.judge.Skip(rule, tooLarge)
+	case f.From.Node != nil && !c.cluster.Settled(f.From.Node):
+		c.judge.Skip(rule, invariant.Unsettled)
+		c.judgeTunnelHops(c.attempt(o))
+	default:
+		judge(c.trials.Retry(rule, o))
+	}
+}
+
+// ProbedTooEarly counts a probe that cannot be judged because something has happened since the last settle.
+func (c *Checker) ProbedTooEarly(o trials.Observation) {
+	if rule, _ := c.ruleFor(o); rule != nil {
+		c.judge.Skip(rule, invariant.Unsettled)
+	}
+}
+
+// ruleFor returns the rule that covers the destination of the probe o, and a function that applies the rule. Both are
+// nil if no rule covers the connection.
+func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Observation)) {
+	f := o.Flow
+	if t, ok := c.targetOf(f); ok && !isPing(f) && c.canDial(f.From, t) {
+		return serviceRule, func(o trials.Observation) { c.judgeServiceProbe(t, o) }
+	}
+	if x := c.cluster.ExternalAt(f.To); x != nil && f.From.Pod != "" {
+		if !x.Netns().Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
+			return nil, nil
+		}
+		return egressRule, func(o trials.Observation) {
+			a := c.attempt(o)
+			if f.SPort != 0 { // Arrived has already checked the probes without a fixed source port
+				c.judgeSource(a)
+			}
+			c.judgeDelivery(a)
+		}
+	}
+	if to := c.secondaryAt(f.To); to != nil {
+		return segmentRule, func(o trials.Observation) { c.judgeSecondaryProbe(to, o) }
+	}
+	if pod, at := c.hostPortOf(f); pod != nil {
+		return podRule, func(o trials.Observation) { c.judgeHostPortProbe(pod, at, o) }
+	}
+	if pod := c.cluster.SourceAt(f.To); pod != nil && f.From.Node != nil {
+		return podRule, func(o trials.Observation) { c.JudgePod(podCheck, pod, o, "") }
+	}
+	return nil, nil
+}
+
+func isPing(f sim.Flow) bool { return f.Proto == packet.ProtoICMP || f.Proto == packet.ProtoICMPv6 }
+
+// fitsMTU reports whether the size of f is no obstacle: the packet fits the Pod MTU, or can be fragmented.
+func (c *Checker) fitsMTU(f sim.Flow) bool {
+	// A datagram without DF is fragmented by its sender, and in IPv4 again by the node at which it enters the cluster.
+	mayFragment := !f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4())
+	return f.Size <= podMTU(c.world) || mayFragment
+}
+
+// podMTU returns the MTU of Pods: the smallest uplink MTU, minus the overhead of the tunnel and of WireGuard where they
+// are used. The tunnel's headers are Ethernet (14 bytes), tunnel (8), UDP (8), and IPv4 (20) or IPv6 (40).
+func podMTU(w *sim.World) int {
+	longest := w.Nodes()[0].UplinkMTU()
+	for _, n := range w.Nodes() {
+		longest = min(longest, n.UplinkMTU())
+	}
+	options := w.Options()
+	tunnelled := config.Traffic(options.Traffic) != config.NoEncap
+	if tunnelled && options.V6 {
+		longest -= 70
+	} else if tunnelled {
+		longest -= 50
+	}
+	if slices.ContainsFunc(w.Nodes(), (*sim.Node).HasEncrypted) {
+		// WireGuard takes 60 bytes. Over IPv6 it takes 80, and pads to a multiple of 16.
+		longest -= 60
+		if !w.Options().V4 {
+			longest -= 32
+		}
+	}
+	return longest
+}
+
+// targetOf returns the Target that f dials. found is false unless f goes to an address of a Service, a NodePort, or the
+// Service CIDR.
+func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
+	at := netip.AddrPortFrom(f.To, f.Port)
+	for _, x := range c.trials.Targets() {
+		if x.At.Addr() != f.To || (x.Node != "" && (x.At != at || x.Proto != f.Proto)) {
+			continue // a node's address counts only for its NodePorts
+		}
+		served := x.At == at && x.Proto == f.Proto
+		t = trials.Target{At: at, Proto: f.Proto, Node: x.Node, Inner: x.Inner, Each: x.Each && served}
+		found = true
+		if served {
+			break
+		}
+	}
+	if !found && invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, f.To) {
+		return trials.Target{At: at, Proto: f.Proto, Inner: true}, true
+	}
+	return t, found
+}
+
+func (c *Checker) judgeServiceProbe(t trials.Target, o trials.Observation) {
+	p, d, why := c.expect(o.Flow.From, t, o.Flow.Next)
+	if why == "" {
+		p, d, why = c.followClient(p, d, o)
+	}
+	if why != "" {
+		c.judge.Skip(serviceRule, why)
+		return
+	}
+	c.allowFormerEndpoint(&p, d, o)
+	a := c.serviceAttempt(&p, d, o)
+	if !c.judgeDial(serviceCheck, a, "") || d.Answer.Nested {
+		return
+	}
+	c.checkSameEndpoint(&p, a)
+	if o.Result.Verdict != sim.OK || a.metCapturedHost() {
+		return
+	}
+	c.checkDSRSource(&p, a)
+	c.checkICMPError(&p, a)
+	if d.Answer.Sticky {
+		c.checkParallelAffinity(t)
+	}
+}

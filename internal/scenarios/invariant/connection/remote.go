@@ -1,0 +1,77 @@
+package connection
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/policy"
+	"towtank/internal/sim/netpol"
+	"towtank/sim"
+)
+
+// Remote is the result of a probe on real nodes that have all settled. Unlike the simulator, their backend cannot see
+// which endpoint a lost connection was sent to, or where it ended.
+type Remote struct {
+	Result sim.Result
+	// Retried is set if an earlier packet of the probe was lost.
+	Retried bool
+	// Dial is nil unless the probe is to a Service.
+	Dial *Dial
+	// Way describes the connection's path, without its endpoint.
+	Way netpol.Path
+	// Policies holds the policies in the API server, or is nil if none are enforced.
+	Policies *netpol.State
+	// Listens reports whether an endpoint is known to serve its port.
+	Listens func(endpoint netip.AddrPort) bool
+}
+
+var (
+	unseenEndpoint = invariant.NewExemption(invariant.Exemption{
+		Name: "unseen-endpoint", Kind: invariant.Gap, Backend: "netns", NotGenerated: "It applies on real nodes only.",
+		Scenario: "check/testdata/unseen-endpoint",
+		Accepts: "On real nodes, a probe has failed, and one of the eligible endpoints is closed or denied by a " +
+			"policy.",
+	})
+	remoteServiceCheck = invariant.Allow(serviceRule,
+		invariant.When(FirstPacket, func(r *Remote) bool { return r.Retried && r.failure() == nil }),
+		invariant.When(unseenEndpoint, (*Remote).hasFailingEndpoint))
+)
+
+func (r *Remote) failure() *invariant.Failure { return r.Dial.Judge(r.Result, netip.AddrPort{}) }
+
+func (r *Remote) hasFailingEndpoint() bool {
+	a := r.Dial.Answer
+	s := r.Policies
+	closed := func(b netip.AddrPort) bool { return !r.Listens(b) }
+	denied := func(b netip.AddrPort) bool { return s.Denials(s.To(r.Way, b)) != nil }
+	switch r.Result.Verdict {
+	case sim.Reject:
+		return slices.ContainsFunc(a.Backends, closed)
+	case sim.Drop:
+		return slices.ContainsFunc(a.Backends, closed) ||
+			(s != nil && (a.Nested || s.Denials(r.Way) != nil || slices.ContainsFunc(a.Backends, denied)))
+	}
+	return false
+}
+
+// Unexplained reports whether the probe went to a Service and has a wrong result that no closed or denied endpoint
+// explains.
+func (r *Remote) Unexplained() bool {
+	return r.Dial != nil && r.failure() != nil && !r.hasFailingEndpoint()
+}
+
+// Judge applies the rules for policies and Services to the probe.
+func (r *Remote) Judge(j *invariant.Judge, client string) {
+	if r.Dial == nil || !r.Dial.Answer.Nested {
+		policy.ArrivedRemotely(j, r.Policies, r.Way, client, r.Result)
+	}
+	if r.Dial == nil {
+		return
+	}
+	failure := r.failure()
+	if failure == nil && r.Retried {
+		failure = invariant.Failf(r.Dial.View.Node, "%s -> %s: its first packet is lost", client, r.Dial.At)
+	}
+	remoteServiceCheck.Decide(j, r, failure)
+}

@@ -1,0 +1,70 @@
+package connection
+
+import (
+	"encoding/json"
+	"net/netip"
+	"slices"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/sim"
+	"towtank/sim/host"
+	"towtank/sim/kubelet"
+)
+
+// secondaryInterface is a secondary interface of a Pod.
+type secondaryInterface = kubelet.Sandbox[*host.Netns]
+
+// secondaryAt returns the secondary interface that has an address, or nil.
+func (c *Checker) secondaryAt(a netip.Addr) *secondaryInterface {
+	for _, s := range c.world.SecondaryInterfaces() {
+		if slices.Contains(s.Addresses(), a) {
+			return s
+		}
+	}
+	return nil
+}
+
+// segment identifies a layer 2 network. Two secondary interfaces reach each other if their segments are equal.
+type segment struct {
+	VLAN   int
+	Uplink string
+	node   string // without an uplink, a segment ends at its node
+}
+
+func segmentOf(s *secondaryInterface) (seg segment) {
+	_ = json.Unmarshal([]byte(s.Conf), &seg) // the plugin has already parsed this configuration
+	if seg.Uplink == "" {
+		seg.node = s.Node
+	}
+	return seg
+}
+
+// judgeSecondaryProbe checks a probe from one secondary interface to another. It must succeed if both are on the same
+// segment, and must not arrive otherwise.
+func (c *Checker) judgeSecondaryProbe(to *secondaryInterface, o trials.Observation) {
+	f := o.Flow
+	r := o.Result
+	from := c.secondaryAt(f.From.AddrTo(f.To))
+	if from == nil || from.Net == to.Net || !to.Net.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
+		return
+	}
+	if !c.cluster.SettledAndConnected(c.world.Node(to.Node)) || !c.cluster.SettledAndConnected(f.From.Node) {
+		c.judge.Skip(segmentRule, invariant.Unsettled)
+		return
+	}
+	want := "drop"
+	ok := !r.Arrived
+	if segmentOf(from) == segmentOf(to) {
+		want = "ok backend=" + to.Pod
+		ok = r.Verdict == sim.OK && r.Backend == to.Pod
+	}
+	var failure *invariant.Failure
+	if !ok {
+		failure = invariant.Failf(to.Node, "%s of %s -> %s of %s, %s: got %s%s; want %s", from.Ifname, from.Pod,
+			to.Ifname, to.Pod, f.To, r.Verdict, noteSuffix(r), want)
+		failure.Flow = &f
+		failure.Want = "expect " + want
+	}
+	c.judge.Decide(segmentRule, failure)
+}

@@ -1,0 +1,299 @@
+package connection
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// servicesPerSettle is the maximum number of trial connections to Services after a settle. Later settles continue with
+// the remaining combinations.
+const servicesPerSettle = 32
+
+// plan describes a connection to a Service: its client, its target, and the decider, which is the node that chooses the
+// endpoint.
+type plan struct {
+	trials.Target
+	src     *sim.Source
+	client  reference.Client
+	decider *sim.Node
+	next    *sim.Node // the next hop of an external client
+}
+
+func (p *plan) flow() sim.Flow {
+	return sim.Flow{From: p.src, To: p.At.Addr(), Port: p.At.Port(), Proto: p.Proto, Next: p.next}
+}
+
+// canDial reports whether src can connect to t, and the rules for Services apply to that connection.
+func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
+	proxyAll := c.cluster.Options.ProxyAll
+	switch {
+	case !src.Addr(t.At.Addr().Is6()).IsValid():
+		return false
+	case src.Ext != nil:
+		return proxyAll && !t.Inner && !t.At.Addr().IsLoopback()
+	case src.Pod != "":
+		return !t.At.Addr().IsLoopback()
+	}
+	return proxyAll || src.Node.Process() == nil // otherwise e2e/kubeproxy judges it by kube-proxy's rules
+}
+
+// planOf returns the plan for a connection from src to t, or a Reason if the deciding node is unknown. next is the node
+// through which an external client routes to an address that no node holds.
+func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan, invariant.Reason) {
+	to := t.At.Addr()
+	p := plan{Target: t, src: src}
+	at := t.Node
+	caller := Caller{Addr: src.Addr(to.Is6()), Pod: src.Pod != ""}
+	holders := c.world.Holders(to)
+	if src.Node != nil {
+		caller.Node, caller.NodeAddr = src.Node.Name(), src.Node.Transport(to.Is6())
+	}
+	switch {
+	case at != "" && src.Ext != nil:
+		p.next = c.world.Node(at)
+	case src.Ext != nil && len(holders) == 0:
+		p.next = next
+		if next == nil || src.Ext.Net() != "" { // the client's router chooses the node
+			return p, unknownEntry
+		}
+		at = next.Name()
+	case src.Ext != nil:
+		// The host resolves the address by ARP or NDP, or has learned the holder from an announcement.
+		inVLAN := c.cluster.View(c.world.Node(holders[0])).HasOwnSubnet(to)
+		if (src.Ext.Net() != "" && !inVLAN) || !invariant.InPrefixes(src.NS.Addresses(), to) ||
+			!c.world.Reachable(src.Name, holders[0]) {
+			return p, unknownEntry
+		}
+		at = holders[0]
+	case src.Pod == "":
+		if a := src.NS.SourceTo(to); a.IsValid() {
+			caller.NodeAddr = a // in IPv6, the kernel may choose another address of the node
+		}
+		// An Egress IP that is also a load-balancer IP is served by its holder.
+		switch {
+		case at != "" || len(holders) == 0 || !c.cluster.IsEgressIP(to):
+		case !t.Each:
+			at = holders[0]
+		case c.cluster.Options.DSR || c.anyServiceUsesDSR(src.Node):
+			return p, unknownEntry // it depends on externalTrafficPolicy
+		}
+	}
+	if t.Node == "" && at != "" && at != caller.Node && len(holders) > 1 {
+		return p, unknownEntry
+	}
+	name, client := caller.Decider(at, "")
+	p.decider = c.world.Node(name)
+	p.client = client
+	return p, ""
+}
+
+// anyServiceUsesDSR reports whether n has received a Service that uses direct server return.
+func (c *Checker) anyServiceUsesDSR(n *sim.Node) bool {
+	v := c.cluster.View(n)
+	for _, svc := range v.Services { //determinism:ignore it is an or
+		if v.IsDirect(svc) {
+			return true
+		}
+	}
+	return false
+}
+
+// dialOf returns the reference model's expectation for p. v is a view of the deciding node.
+func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
+	a := v.Dial(p.client, p.At, p.Proto)
+	d := &Dial{From: p.src.Name, At: p.At, Proto: p.Proto, Client: p.client, View: v, Answer: &a,
+		KeepsDestination: c.cluster.Options.DSR || a.Direct}
+	if p.src.Pod != "" && c.cluster.Options.StrictEgress && (a.HidesClient || v.Node != p.src.Node.Name()) {
+		d.ForPod(p.src.Pod, p.src.Addr(p.At.Addr().Is6()), c.cluster.View(p.src.Node))
+	}
+	return d
+}
+
+// expect returns the plan and the expectation for a connection from src to t, or the reason why it cannot be judged.
+func (c *Checker) expect(src *sim.Source, t trials.Target, next *sim.Node) (plan, *Dial, invariant.Reason) {
+	p, why := c.planOf(src, t, next)
+	if why != "" {
+		return p, nil, why
+	}
+	return c.expectAtDecider(p)
+}
+
+// expectAtDecider is expect for a plan whose deciding node is known.
+func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
+	if !c.cluster.Settled(p.decider) {
+		return p, nil, invariant.Unsettled
+	}
+	d := c.dialOf(&p, c.cluster.View(p.decider))
+	if !d.Answer.Known {
+		return p, nil, invariant.NoExpectation
+	}
+	return p, d, ""
+}
+
+// followClient corrects p and d if an external client has sent its request to the former holder of an address. This is
+// acceptable only if other software has moved the address: agents do not announce such an address, so the client's
+// neighbour cache picks the node. That node then becomes the decider, and must serve the request as usual.
+func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Dial, invariant.Reason) {
+	if p.src.Ext == nil || p.next != nil || len(o.Journey.Hops) == 0 {
+		return p, d, ""
+	}
+	ip := p.At.Addr()
+	entry := c.world.Node(o.Journey.Hops[0].To)
+	if entry == nil || entry == p.decider {
+		return p, d, ""
+	}
+	byHand := p.decider.Netns().HasAddress(ip) && !history.AgentConfigured(p.decider, ip)
+	if !byHand || c.cluster.IsEgressIP(ip) {
+		return p, d, ""
+	}
+	p.decider = entry
+	return c.expectAtDecider(p)
+}
+
+// tryServices opens a sample of connections to Services, and compares their results with the reference model.
+func (c *Checker) tryServices() {
+	if len(c.world.Kube.List(kube.KindService)) == 0 {
+		return
+	}
+	clients := c.trials.Clients()
+	targets := c.trials.Targets()
+	nodes := c.world.Nodes()
+	total := len(clients) * len(targets)
+	if total == 0 || len(nodes) == 0 {
+		return
+	}
+	c.trials.Peek(serviceRule, func(prober trials.Prober) {
+		for range min(total, servicesPerSettle) {
+			c.dialCount++
+			// Consecutive trials differ in both client and target.
+			i := c.dialCount % total
+			src := clients[i%len(clients)]
+			t := targets[(i/len(clients)+i%len(clients))%len(targets)]
+			if !c.canDial(src, t) {
+				continue
+			}
+			p, d, why := c.expect(src, t, nodes[c.dialCount%len(nodes)])
+			if why != "" {
+				c.judge.Skip(serviceRule, why)
+				continue
+			}
+			o, ok := prober.SendWithRetry(p.flow())
+			if !ok {
+				continue
+			}
+			p, d, why = c.followClient(p, d, o)
+			if why != "" {
+				c.judge.Skip(serviceRule, why)
+				continue
+			}
+			a := c.serviceAttempt(&p, d, o)
+			if c.judgeDial(serviceCheck, a, "") && o.Result.Verdict == sim.OK && d.Answer.Sticky && !d.Answer.Nested {
+				if again, ok := prober.SendWithRetry(p.flow()); ok {
+					c.judgeSecond(a, again, "answered by %s, and then by %s, though the Service has session affinity")
+				}
+			}
+		}
+	})
+}
+
+// serviceAttempt returns the Attempt for o, a connection to a Service with the plan p and the expectation d.
+func (c *Checker) serviceAttempt(p *plan, d *Dial, o trials.Observation) *Attempt {
+	a := c.attempt(o)
+	a.dial = d
+	a.way.Entry = p.decider.Name()
+	a.way.KeepsClientIP = d.Answer.Local || d.KeepsDestination
+	if chosen := o.Journey.Translations; d.alternative != nil && len(chosen) > 0 && chosen[0].Node == o.Journey.Start {
+		a.dial = d.alternative
+		a.way.Entry = o.Journey.Start
+		a.way.KeepsClientIP = false
+	}
+	if p.src.Pod == "" && p.src.Node != nil && p.src.Node != p.decider {
+		a.way.Client.Addr = p.client.Addr
+	}
+	return a
+}
+
+// judgeDial compares a, a connection to a Service, with its expectation. It passes the outcome to check, and reports
+// whether the result was correct. The message of a failure begins with prefix.
+func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix string) bool {
+	var closed netip.AddrPort
+	if to := a.destination(); a.failed() && (!c.cluster.Listens(to, a.Flow.Proto) || c.awaitsHolder(a)) {
+		closed = to
+	}
+	failure := a.dial.Judge(a.Result, closed)
+	if failure != nil {
+		failure.Detail, failure.Want = prefix+failure.Detail, a.dial.expectation()
+	}
+	c.judgeTunnelHops(a)
+	c.judgeSource(a)
+	if a.choseIneligible() {
+		check = invariant.Allow[*Attempt](check.Rule) // nothing later on the path excuses a wrong endpoint
+	}
+	return c.decide(check, a, failure)
+}
+
+// choseIneligible reports whether a settled node has sent the connection to an address that is not an eligible
+// endpoint.
+func (a *Attempt) choseIneligible() bool {
+	chosen := a.Journey.Translations
+	decider := a.dial.View.Node
+	return len(chosen) == 1 && chosen[0].Node == decider && !invariant.Unroutable(chosen[0].To.Addr()) &&
+		!a.dial.Answer.Nested && !a.dial.KeepsDestination && !slices.Contains(a.dial.Answer.Backends, chosen[0].To) &&
+		a.cluster.Settled(a.cluster.World.Node(decider))
+}
+
+// judgeSecond checks that a client's second connection, if it succeeded, reached the same endpoint as the first. format
+// is the message of the failure, with a %s for each endpoint.
+func (c *Checker) judgeSecond(first *Attempt, second trials.Observation, format string) {
+	if second.Result.Verdict != sim.OK {
+		return
+	}
+	both := *first
+	both.Journey.Hops = slices.Concat(first.Journey.Hops, second.Journey.Hops)
+	var failure *invariant.Failure
+	if second.Result.Backend != first.Result.Backend {
+		failure = both.failf(format, first.Result.Backend, second.Result.Backend)
+	}
+	stickyCheck.Decide(c.judge, &both, failure)
+}
+
+// failf returns a failure for a, a connection to a Service, on the node that chose its endpoint.
+func (a *Attempt) failf(format string, args ...any) *invariant.Failure {
+	failure := invariant.Failf(a.way.Entry, "%s: %s", a, fmt.Sprintf(format, args...))
+	failure.Flow = &a.Flow
+	return failure
+}
+
+// TryClusterIP opens a connection from pod to the ClusterIP t, even if the Pod's node is not settled, and passes the
+// outcome to check. The message of a failure begins with prefix.
+func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Prober, pod *sim.Source, t trials.Target,
+	prefix string,
+) {
+	p, why := c.planOf(pod, t, nil)
+	if !c.canDial(pod, t) || why != "" || pod.AddrTo(t.At.Addr()) != p.client.Addr {
+		return
+	}
+	d := c.dialOf(&p, c.cluster.View(pod.Node))
+	if !d.Answer.Known || d.Answer.Nested { // a nested Service may not be served yet
+		c.judge.Skip(check.Rule, invariant.NoExpectation)
+		return
+	}
+	o, ok := prober.SendWithRetry(p.flow())
+	if !ok {
+		return
+	}
+	a := c.serviceAttempt(&p, d, o)
+	if len(a.leaving().IPs) > 0 && !pod.Node.Idle() {
+		c.judge.Skip(check.Rule, moving) // the agent may be taking or giving up the Pod's Egress IP
+		return
+	}
+	c.judgeDial(check, a, prefix)
+}

@@ -1,0 +1,93 @@
+package connection
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// This file detects the causes of the exemption subnet-mismatch. The predicates compare the scenario's configuration
+// with the scenario's networks. They never rely on the agent's output, so they cannot hide a mistake of the agent.
+
+func (a *Attempt) endedAtSubnetMismatch() bool {
+	return a.failed() && (a.endedAtWrongVLAN() || a.endedOnPoolLink())
+}
+
+// endedAtWrongVLAN reports whether the last packet was for an address that the scenario has configured on a different
+// VLAN than the network uses for it. Either address resolution got no reply, or the holder did not accept the frame.
+func (a *Attempt) endedAtWrongVLAN() bool {
+	path := &a.Journey
+	ip := path.AwaitedNeighbour()
+	if _, untaken := path.End.(packet.NoVLANLink); untaken && len(path.Hops) > 0 {
+		ip = path.Hops[len(path.Hops)-1].Dst
+	}
+	if !ip.IsValid() {
+		return false
+	}
+	w := a.cluster.World
+	return slices.ContainsFunc(w.Holders(ip), func(holder string) bool {
+		vlan, known := a.configuredVLAN(w.Node(holder), ip)
+		return known && !slices.Contains(w.VLANsOf(ip), vlan)
+	})
+}
+
+// configuredVLAN returns the VLAN that the scenario has chosen for the address ip of n, through the address's pool or
+// by adding it to the uplink. It ignores where the agent has actually put the address.
+func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, known bool) {
+	pool := a.cluster.View(n).PoolOf(ip)
+	switch {
+	case pool == nil:
+		return 0, isOnUplink(n, ip) && !history.AgentConfigured(n, ip)
+	case pool.Spec.SubnetInfo == nil:
+		return 0, true
+	}
+	return int(pool.Spec.SubnetInfo.VLAN), true
+}
+
+func isOnUplink(n *sim.Node, ip netip.Addr) bool {
+	return slices.ContainsFunc(n.Netns().Link(sim.Uplink).Addresses(), func(p netip.Prefix) bool {
+		return p.Addr() == ip
+	})
+}
+
+// endedOnPoolLink reports whether the packet was lost because a holder followed a subnetInfo that does not match the
+// network. The holder has tried to resolve an address of another VLAN on the pool's VLAN, or has sent the packet to a
+// gateway that is not a router.
+func (a *Attempt) endedOnPoolLink() bool {
+	w := a.cluster.World
+	path := &a.Journey
+	if awaited := path.AwaitedNeighbour(); awaited.IsValid() {
+		return slices.ContainsFunc(a.subnetsHeldBy(path.At()), func(s *v1beta1.SubnetInfo) bool {
+			gateway, _ := netip.ParseAddr(s.Gateway)
+			return netip.PrefixFrom(gateway, int(s.PrefixLength)).Contains(awaited) &&
+				!slices.Contains(w.VLANsOf(awaited), int(s.VLAN))
+		})
+	}
+	if path.End != nil || len(path.Hops) == 0 {
+		return false
+	}
+	last := path.Hops[len(path.Hops)-1]
+	return slices.ContainsFunc(a.subnetsHeldBy(last.From), func(s *v1beta1.SubnetInfo) bool {
+		gateway, _ := netip.ParseAddr(s.Gateway)
+		host := a.cluster.ExternalAt(gateway)
+		return host != nil && host.Name() == last.To && last.Dst != gateway
+	})
+}
+
+// subnetsHeldBy returns the subnetInfo of the pools from which a machine has an address.
+func (a *Attempt) subnetsHeldBy(machine string) (subnets []*v1beta1.SubnetInfo) {
+	n := a.cluster.World.Node(machine)
+	if n == nil {
+		return nil
+	}
+	for _, own := range n.Netns().Addresses() {
+		if pool := a.cluster.View(n).PoolOf(own.Addr()); pool != nil && pool.Spec.SubnetInfo != nil {
+			subnets = append(subnets, pool.Spec.SubnetInfo)
+		}
+	}
+	return subnets
+}

@@ -1,0 +1,185 @@
+package connection
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// This file checks invariant 12, the isolation of tenants. A connection from a Pod to a Pod, or to an address that was
+// allocated to a Service, must have the result that the reference model computes without the objects of other
+// namespaces. The API lets another namespace affect the result in only two cases: the address was allocated to Services
+// of both namespaces, or an endpoint is the address of another Service.
+
+// tenantTrials is the maximum number of trial connections for invariant 12 after a settle.
+const tenantTrials = 4
+
+// tenantTarget is the address and port of a Pod or a Service, with its namespace.
+type tenantTarget struct {
+	trials.Target
+	namespace string
+	pod       *sim.Source // nil for a Service
+}
+
+// CheckTenants checks invariant 12 with a few trial connections: objects in unrelated namespaces must not affect their
+// results. Every second trial goes to an address that a Service in another namespace lists as an external IP, if there
+// is one.
+func (c *Checker) CheckTenants() {
+	var active []string // the namespaces with Services or policies
+	for _, o := range slices.Concat(invariant.List(c.cluster, kube.KindService),
+		invariant.List(c.cluster, kube.KindNetworkPolicy)) {
+		active = append(active, o.(metav1.Object).GetNamespace())
+	}
+	slices.Sort(active)
+	active = slices.Compact(active)
+	if len(active) == 0 {
+		return
+	}
+	pods := slices.DeleteFunc(slices.Clone(c.cluster.Running()), func(p *sim.Source) bool {
+		return !c.cluster.Intact(p) || !c.cluster.Settled(p.Node) || !c.cluster.Trusted(p.Node)
+	})
+	all, contested := c.tenantTargets(pods)
+	if len(pods) == 0 || len(all) == 0 {
+		return
+	}
+	var chosen []func(trials.Prober)
+	for i := range tenantTrials {
+		from, to := pods[c.trials.Draw(len(pods))], all[c.trials.Draw(len(all))]
+		if i%2 == 0 && len(contested) > 0 {
+			to = contested[c.trials.Draw(len(contested))]
+		}
+		own := slices.Compact([]string{namespaceOf(from.Pod), to.namespace})
+		if slices.ContainsFunc(active, func(ns string) bool { return !slices.Contains(own, ns) }) {
+			chosen = append(chosen, func(p trials.Prober) { c.tryTenant(p, from, to, own) })
+		}
+	}
+	if len(chosen) == 0 {
+		return
+	}
+	c.trials.Peek(tenantRule, func(p trials.Prober) {
+		for _, trial := range chosen {
+			trial(p)
+		}
+	})
+}
+
+func namespaceOf(key string) string {
+	namespace, _, _ := strings.Cut(key, "/")
+	return namespace
+}
+
+// tenantTargets lists a port of each of pods, and the ports of all Services, except on addresses that are allocated in
+// several namespaces. contested is the subset whose address a Service in another namespace lists as an external IP.
+func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarget) {
+	givenTo := map[netip.Addr][]string{}
+	wantedBy := map[netip.Addr][]string{}
+	for _, o := range invariant.List(c.cluster, kube.KindService) {
+		svc := o.(*corev1.Service)
+		given := slices.Clone(svc.Spec.ClusterIPs)
+		for _, in := range svc.Status.LoadBalancer.Ingress {
+			given = append(given, in.IP)
+		}
+		for _, a := range invariant.ParseAddresses(given) {
+			givenTo[a] = append(givenTo[a], svc.Namespace)
+			for _, p := range svc.Spec.Ports {
+				t := trials.Target{At: netip.AddrPortFrom(a, uint16(p.Port)), Proto: kube.ProtocolNumber(p.Protocol)}
+				all = append(all, tenantTarget{Target: t, namespace: svc.Namespace})
+			}
+		}
+		for _, a := range invariant.ParseAddresses(svc.Spec.ExternalIPs) {
+			wantedBy[a] = append(wantedBy[a], svc.Namespace)
+		}
+	}
+	for _, pod := range pods {
+		for _, a := range []netip.Addr{pod.Addr(false), pod.Addr(true)} {
+			if !a.IsValid() || c.cluster.PodNetwork(a) == nil {
+				continue
+			}
+			// The port need not be open: a rejection by the Pod shows that the connection arrived.
+			t := trials.Target{At: netip.AddrPortFrom(a, trials.Unserved), Proto: packet.ProtoTCP}
+			if port := listenedPort(pod); port != 0 {
+				t.At = netip.AddrPortFrom(a, port)
+			}
+			all = append(all, tenantTarget{Target: t, namespace: namespaceOf(pod.Pod), pod: pod})
+		}
+	}
+	hasOther := func(namespaces []string, x tenantTarget) bool {
+		return slices.ContainsFunc(namespaces, func(ns string) bool { return ns != x.namespace })
+	}
+	all = slices.DeleteFunc(all, func(x tenantTarget) bool { return hasOther(givenTo[x.At.Addr()], x) })
+	for _, x := range all {
+		if hasOther(wantedBy[x.At.Addr()], x) {
+			contested = append(contested, x)
+		}
+	}
+	return all, contested
+}
+
+// listenedPort returns the first TCP containerPort in the spec of pod, or 0.
+func listenedPort(pod *sim.Source) uint16 {
+	for _, container := range pod.Node.Told().Pods[pod.Pod].Spec.Containers {
+		for _, p := range container.Ports {
+			if p.Protocol == corev1.ProtocolTCP {
+				return uint16(p.ContainerPort)
+			}
+		}
+	}
+	return 0
+}
+
+// tryTenant opens a connection from one Pod to a target, and compares its result with the reference model, which sees
+// only the Services in the namespaces own.
+func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, own []string) {
+	p, why := c.planOf(from, to.Target, nil)
+	if !c.canDial(from, to.Target) || why != "" || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
+		return
+	}
+	whole := c.cluster.View(from.Node)
+	v := *whole
+	v.Services = maps.Clone(v.Services)
+	maps.DeleteFunc(v.Services, func(_ string, s *corev1.Service) bool { return !slices.Contains(own, s.Namespace) })
+	d := c.dialOf(&p, &v)
+	switch {
+	case to.pod != nil && d.Answer.Known:
+		return // a Service in one of the namespaces has the Pod's address
+	case to.pod != nil:
+	case !d.Answer.Known:
+		c.judge.Skip(tenantRule, invariant.NoExpectation)
+		return
+	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsToOtherNamespace(whole, d.Answer.Backends, own):
+		return // the owner has chosen an endpoint that is another Service's address
+	}
+	o, ok := prober.SendWithRetry(p.flow())
+	prefix := "judged by the objects of " + strings.Join(own, " and ") + " alone: "
+	switch {
+	case !ok:
+	case to.pod != nil:
+		c.JudgePod(tenantCheck, to.pod, o, prefix)
+	default:
+		c.judgeDial(tenantCheck, c.serviceAttempt(&p, d, o), prefix)
+	}
+}
+
+// leadsToOtherNamespace reports whether one of endpoints is an external address of a Service in a namespace other than
+// own. The reference model does not set Nested for such an endpoint if kube-proxy serves the address.
+func leadsToOtherNamespace(v *reference.View, endpoints []netip.AddrPort, own []string) bool {
+	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
+		svc := v.Services[key]
+		has := func(e netip.AddrPort) bool { return reference.HasExternal(svc, e.Addr()) }
+		if !slices.Contains(own, svc.Namespace) && slices.ContainsFunc(endpoints, has) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,61 @@
+package dns
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/policy"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/sim"
+	simdns "towtank/sim/dns"
+	"towtank/sim/packet"
+)
+
+// The agent repeats DNS queries from this range of source ports, on the Pod's address, to confirm their answers
+// (docs/reference/policies.md).
+const firstAgentPort, lastAgentPort = 224, 239
+
+// ResemblesAgentFlow reports whether f is a Pod's TCP flow that could be mistaken for a connection from the agent to a
+// resolver, because it uses one of the agent's source ports or is fragmented.
+func ResemblesAgentFlow(f sim.Flow) bool {
+	return f.From.Pod != "" && f.Proto == packet.ProtoTCP && (isReserved(f.SPort) || f.Size > trials.WireMTU)
+}
+
+func isReserved(port uint16) bool { return port >= firstAgentPort && port <= lastAgentPort }
+
+// CheckAgentPorts checks that a Pod with rules for domain names cannot inject packets into the agent's connections to a
+// resolver (invariant 8). The probe f must not arrive if it uses one of the agent's ports, or is fragmented, because a
+// fragment may belong to any connection.
+func (c *Checker) CheckAgentPorts(f sim.Flow, r sim.Result) {
+	n, own := f.From.Node, f.From.AddrTo(f.To)
+	if !c.policies.InUse() || !ResemblesAgentFlow(f) ||
+		c.cluster.PodAt(own) != f.From.Pod || own == f.To || !c.cluster.SettledAndConnected(n) || !c.hasResolver(n, own.Is6()) {
+		return
+	}
+	if len(c.policies.Domains(n, c.policies.Client(f.From, own))) == 0 {
+		return
+	}
+	var failure *invariant.Failure
+	switch {
+	case r.Arrived && isReserved(f.SPort):
+		failure = policy.Failure(n, f, "arrives, though its source port is the agent's")
+	case r.Arrived:
+		failure = policy.Failure(n, f, "arrives, though its fragments may be from a port of the agent")
+	}
+	c.judge.Decide(agentPortRule, failure)
+}
+
+// hasResolver reports whether n has received the Service of a trusted resolver in the given IP family.
+func (c *Checker) hasResolver(n *sim.Node, v6 bool) bool {
+	isDNS := func(p corev1.ServicePort) bool { return p.Port == simdns.Port && p.Protocol != corev1.ProtocolSCTP }
+	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
+		for _, a := range c.resolverIPs(svc) {
+			if a.Is6() == v6 && slices.ContainsFunc(svc.Spec.Ports, isDNS) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,366 @@
+package dns
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/config"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/policy"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/internal/sim/netpol"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	simdns "towtank/sim/dns"
+	"towtank/sim/host"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// answer is one DNS reply to one Pod sandbox.
+type answer struct {
+	node      *sim.Node
+	sandbox   *host.Netns
+	client    netpol.End
+	server    string // the Pod that sent the reply, or ""
+	name      string
+	addresses []simdns.Address // their TTLs are at least minDomainTTL
+	at, skew  time.Duration    // the world's time at the reply, and the offset of the node's clock
+	// trusted is set if the answer has reached the Pod from a resolver that its node must trust.
+	trusted bool
+	// doubt is the reason why the agent may have missed a trusted answer. written is set once the agent has had time to
+	// write the flows for it.
+	doubt   policy.Doubt
+	written bool
+	// lastEpochs holds the node's epochs at the answer, or when the node was last settled.
+	lastEpochs epochs
+	// ttlStart is the latest time at which the agent can have started counting the TTLs. It is negative while unknown.
+	ttlStart time.Duration
+	// extendedTTL is set after a restart of the agent. An address may then live twice as long as the longest TTL that
+	// the sandbox has received.
+	extendedTTL bool
+	// delay is set while the agent may not have processed the answer yet, see delays.go.
+	delay *delay
+}
+
+// mustBeAllowed reports whether the answer is trusted, and nothing excuses the agent for missing it.
+func (a *answer) mustBeAllowed() bool { return a.trusted && a.doubt == policy.NoDoubt }
+
+// doubtIf sets the answer's doubt to d if condition is true. It keeps an earlier doubt.
+func (a *answer) doubtIf(condition bool, d policy.Doubt) {
+	if condition && a.doubt == policy.NoDoubt {
+		a.doubt = d
+	}
+}
+
+// epochs counts the restarts and pauses of a node's agent, and the manual changes that may have emptied its switch.
+type epochs struct{ lives, pauses, handVersion int }
+
+func epochsOf(n *sim.Node) epochs { return epochs{n.Life(), n.Pauses(), n.HandVersion()} }
+
+// answerSummary accumulates the answers that one sandbox has received.
+type answerSummary struct {
+	pairs  map[string]bool // keyed by name and address, separated by a space
+	names  map[string]bool
+	maxTTL time.Duration
+}
+
+// The minimum numbers of addresses and names that the agent keeps, according to docs/reference/policies.md.
+const keptAddressesPerName, keptNamesPerAddress = 256, 32
+
+func (c *Checker) resolvers() []string {
+	if list := c.world.Options().Resolvers; len(list) > 0 {
+		return list
+	}
+	return []string{config.DefaultResolver}
+}
+
+// isFallbackResolver reports whether svc is trusted by default because no resolvers are configured and the Service
+// kube-system/kube-dns does not exist.
+func (c *Checker) isFallbackResolver(svc *corev1.Service) bool {
+	isDNS := svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns"
+	if !isDNS || svc.Namespace != "kube-system" || len(c.world.Options().Resolvers) > 0 {
+		return false
+	}
+	_, err := c.world.Kube.Get(kube.KindService, "kube-system", "kube-dns")
+	return err != nil
+}
+
+// resolverIPs returns the ClusterIPs of svc that count as trusted resolvers under the agent's settings.
+func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
+	for _, text := range svc.Spec.ClusterIPs {
+		a, err := netip.ParseAddr(text)
+		named := slices.Contains(c.resolvers(), svc.Namespace+"/"+svc.Name) || c.isFallbackResolver(svc)
+		if err == nil && (named || slices.Contains(c.resolvers(), a.String())) {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// trusts reports whether n may trust DNS answers from the server that f dials, and whether it must. r is the result of
+// f.
+func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool) {
+	if slices.Contains(c.resolvers(), f.To.String()) && r.To == f.To {
+		return true, true
+	}
+	hasPort := func(p corev1.ServicePort) bool {
+		return p.Port == simdns.Port && p.Protocol == netpol.Protocol(f.Proto)
+	}
+	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
+		must = must || (slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort))
+	}
+	return must || (c.everTrusted[f.To] && !c.cluster.SettledAndConnected(n)), must
+}
+
+// Queried records the answer to a query that the agent of n sends on behalf of a Pod. The reply may be lost, so its
+// addresses may be allowed, but need not be.
+func (c *Checker) Queried(n *sim.Node, client, resolver netip.Addr, x simdns.Exchange) {
+	if c.cluster.PodAt(client) == "" || c.cluster.SourceAt(client).Node != n || !c.world.Options().ResolveNames {
+		return
+	}
+	f := sim.Flow{From: c.cluster.SourceAt(client), To: resolver, Port: simdns.Port, Proto: packet.ProtoUDP}
+	c.recordAnswer(f, x, sim.Result{To: resolver}, false)
+}
+
+// Answered records the DNS reply in x, which has reached the client of f. If the switch has copied the reply to its
+// agent, Answered also checks that the server is a trusted resolver.
+func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
+	if r.Copied && c.policies.Enforced() && f.From.Node != nil {
+		var failure *invariant.Failure
+		if !c.mayCopy(f, r) {
+			failure = policy.Failure(f.From.Node, f,
+				"has its answer read by the agent, though the server is not trusted")
+		}
+		c.judge.Decide(copyRule, failure)
+	}
+	if x.Cached != nil {
+		c.recordReplacedReply(x, r)
+	}
+	c.recordAnswer(f, x, r, true)
+}
+
+// mayCopy reports whether the client's switch may treat the server of f as a trusted resolver, and so copy its reply to
+// the agent. A configured resolver address does not count if the switch itself has redirected the query to a Service
+// that has taken that address.
+func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
+	if c.everTrusted[f.To] {
+		return true
+	}
+	n := f.From.Node
+	client := reference.Client{Addr: f.From.AddrTo(f.To), Kind: reference.LocalPod}
+	taken := r.To != f.To && c.cluster.Options.ProxyAll && n.Unquiet() == "" && n.Idle() &&
+		len(c.cluster.View(n).Dial(client, netip.AddrPortFrom(f.To, f.Port), f.Proto).Backends) > 0
+	return slices.Contains(c.resolvers(), f.To.String()) && !taken
+}
+
+func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrived bool) {
+	n, o := f.From.Node, c.world.Options()
+	if !c.policies.Enforced() || f.From.Pod == "" || len(x.Addresses) == 0 {
+		return
+	}
+	may, must := c.trusts(n, f, r)
+	if !may {
+		return
+	}
+	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.world.Now(), skew: n.Clock() - c.world.Now(),
+		ttlStart: -1,
+		client:   c.policies.Client(f.From, f.From.Addr(x.Addresses[0].Is6())),
+		server:   c.cluster.PodAt(r.To), lastEpochs: epochsOf(n), trusted: arrived && must}
+	// The agent may already be busy with this answer, so use the node's state at the last settle.
+	settled := n.Unquiet() == "" && c.settledAt == c.world.Events() && c.connectedAtSettle[n]
+	a.doubtIf(!settled || c.baselines[n].life != n.Life(), policy.Unread)
+	a.doubtIf(x.Cached != nil && c.world.Lossy(), policy.Unread) // over TCP, the agent must repeat the query
+	all := c.received[a.sandbox]
+	if all.pairs == nil {
+		all.pairs = map[string]bool{}
+		all.names = map[string]bool{}
+	}
+	all.names[x.Name] = true
+	for _, address := range x.Addresses {
+		address.TTL = max(address.TTL.Truncate(time.Second), cmp.Or(o.MinDomainTTL, config.DefaultMinDomainTTL))
+		a.addresses = append(a.addresses, address)
+		all.pairs[x.Name+" "+address.Addr.String()] = true
+		all.maxTTL = max(all.maxTTL, address.TTL)
+	}
+	c.received[a.sandbox] = all
+	c.answers = append(c.answers, a)
+	if a.trusted && !a.mustBeAllowed() {
+		c.beginDelay(a, f, x, r)
+		c.evictEarly(a)
+	}
+	overCapacity := len(all.pairs) > cmp.Or(o.Thresholds.DomainAddresses/4, keptAddressesPerName) ||
+		len(all.names) > keptNamesPerAddress
+	for _, other := range c.answers {
+		if other.sandbox == a.sandbox {
+			other.doubtIf(overCapacity, policy.Evicted)
+			other.doubtIf(other.skew != a.skew, policy.Unread)
+			a.doubtIf(other.skew != a.skew, policy.Unread)
+		}
+	}
+}
+
+// Follow implements policy.Answers. It updates the answers of the Pods on n for restarts, pauses and policy changes,
+// and removes the expired ones.
+func (c *Checker) Follow(n *sim.Node) {
+	if len(c.answers) == 0 {
+		return
+	}
+	hasLists := len(c.policies.UnsyncedKinds(n)) == 0
+	now := epochsOf(n)
+	settled := c.cluster.SettledAndConnected(n)
+	for _, a := range c.answers {
+		if a.node != n {
+			continue
+		}
+		restarted := now.lives != a.lastEpochs.lives
+		a.doubtIf(restarted && (!a.written || now.handVersion != a.lastEpochs.handVersion), policy.Forgotten)
+		matches := func(entry string) bool { return netpol.DomainMatches(entry, a.name) }
+		if a.mustBeAllowed() && hasLists {
+			a.doubtIf(!slices.ContainsFunc(c.policies.Domains(n, a.client), matches), policy.BeforeRule)
+		}
+		if restarted || now.pauses != a.lastEpochs.pauses {
+			a.ttlStart = -1
+			a.extendedTTL = a.extendedTTL || restarted
+		}
+		if d := a.delay; d != nil && d.endpointRemoved {
+			d.endpointRemoved = !c.isServingEndpoint(n, d.endpoint)
+		}
+		if settled && a.delay == nil {
+			a.written = true
+			a.lastEpochs = now
+			c.expire(a)
+		}
+	}
+	c.answers = slices.DeleteFunc(c.answers, func(a *answer) bool { return len(a.addresses) == 0 })
+}
+
+// expire removes the addresses of a that a settled node must have stopped allowing.
+func (c *Checker) expire(a *answer) {
+	if a.ttlStart < 0 {
+		a.ttlStart = c.world.Now()
+	}
+	a.addresses = slices.DeleteFunc(a.addresses, func(address simdns.Address) bool {
+		lifetime := address.TTL
+		if a.extendedTTL {
+			lifetime = 2 * c.received[a.sandbox].maxTTL
+		}
+		return c.world.Now() > a.ttlStart+lifetime+time.Second
+	})
+}
+
+// isAnswerFor reports whether a was sent to the address client on n, and no other sandbox has taken that address since.
+func (c *Checker) isAnswerFor(a *answer, n *sim.Node, client netip.Addr) bool {
+	if a.node != n || a.client.Addr != client {
+		return false
+	}
+	pod := c.cluster.SourceAt(client)
+	return pod == nil || pod.NS == a.sandbox
+}
+
+// doubtOf returns the reason why the flows for a may be missing now, or policy.NoDoubt if they must exist.
+func (c *Checker) doubtOf(a *answer) policy.Doubt {
+	dueAtOnce := c.judgingFirstPacket && a.delay == nil
+	due := a.written || (dueAtOnce && a.node.Unquiet() == "" && a.lastEpochs == epochsOf(a.node))
+	if a.doubt == policy.NoDoubt && !due {
+		return policy.Unread
+	}
+	return a.doubt
+}
+
+// NamesOn implements policy.Answers.
+func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Names {
+	return func(client, server netip.Addr) (names netpol.Names) {
+		for _, a := range c.answers {
+			if !c.isAnswerFor(a, n, client) {
+				continue
+			}
+			for _, address := range a.addresses {
+				switch {
+				case address.Addr != server:
+				case a.trusted && c.world.Now() < a.at+address.TTL &&
+					(c.ignoreDoubts || c.doubtOf(a) == policy.NoDoubt):
+					names.Sure = append(names.Sure, a.name)
+				default:
+					names.Maybe = append(names.Maybe, a.name)
+				}
+			}
+		}
+		return names
+	}
+}
+
+// Doubt implements policy.Answers. It returns the doubt of the newest unexpired, trusted answer that gave server to
+// client and has a doubt.
+func (c *Checker) Doubt(n *sim.Node, client, server netip.Addr) policy.Doubt {
+	for _, a := range slices.Backward(c.answers) {
+		lasts := func(x simdns.Address) bool { return x.Addr == server && c.world.Now() < a.at+x.TTL }
+		if a.trusted && c.isAnswerFor(a, n, client) && slices.ContainsFunc(a.addresses, lasts) &&
+			c.doubtOf(a) != policy.NoDoubt {
+			return c.doubtOf(a)
+		}
+	}
+	return policy.NoDoubt
+}
+
+// WithoutDoubt implements policy.Answers.
+func (c *Checker) WithoutDoubt(f func()) {
+	c.ignoreDoubts = true
+	f()
+	c.ignoreDoubts = false
+}
+
+// Awaited judges the probe o, which has waited until the agent resent its first packet. An address from a DNS answer
+// must be allowed for that packet from the moment at which the Pod has the answer.
+func (c *Checker) Awaited(o trials.Observation) {
+	f := o.Flow
+	r := o.Result
+	if len(c.answers) == 0 || !c.policies.InUse() || f.Size > 0 || f.From.Pod == "" {
+		return
+	}
+	if r.Denied != nil && r.Denied.Direction == netpol.Egress {
+		c.judgingFirstPacket = true
+		c.policies.Denied(&o, nil)
+		c.judgingFirstPacket = false
+	}
+	if r.Denied != nil || !c.mustDeliverFirstPacket(f) {
+		return
+	}
+	var failure *invariant.Failure
+	if r.Verdict == sim.Drop && !r.Arrived {
+		f.SPort = 0
+		c.trials.Peek(firstPacketRule, func(p trials.Prober) {
+			if again, _ := p.Send(f); again.Result.Arrived {
+				failure = policy.Failure(f.From.Node, f,
+					"loses its first packet after an answer of DNS, and not the next")
+			}
+		})
+	}
+	c.judge.Decide(firstPacketRule, failure)
+}
+
+// mustDeliverFirstPacket reports whether f goes to an external host whose address the Pod has just resolved, and only
+// the agent could lose its first packet. It returns false for a Pod with an Egress, because the tunnel to the Egress
+// node can also lose the packet.
+func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
+	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
+	if n == nil || x == nil || !c.world.CanPeek() {
+		return false
+	}
+	if n.Unquiet() != "" || c.world.Lossy() || !c.world.NetworkSettled() || c.cluster.IsBalancer(x) {
+		return false
+	}
+	if leaves := c.cluster.View(n).Leaves(f.From.Pod, f.To.Is6()); leaves.Awaited || len(leaves.IPs) > 0 {
+		return false
+	}
+	return slices.ContainsFunc(c.answers, func(a *answer) bool {
+		has := slices.ContainsFunc(a.addresses, func(address simdns.Address) bool { return address.Addr == f.To })
+		required := a.mustBeAllowed() && a.delay == nil
+		recent := c.world.Now()-a.at < time.Second
+		return has && required && a.sandbox == f.From.NS && a.lastEpochs == epochsOf(n) && recent
+	})
+}

@@ -1,0 +1,138 @@
+package frames
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+func compareFamilies(a, b history.PodFamily) int {
+	if c := strings.Compare(a.Pod, b.Pod); c != 0 || a.V6 == b.V6 {
+		return c
+	}
+	if b.V6 {
+		return -1
+	}
+	return 1
+}
+
+// podConnections tracks the TCP connections from one Pod to the outside, and their source addresses after NAT. A
+// connection must keep its source while the same Egress applies to the Pod. After a change of the Egress it is no
+// longer checked, because the server may no longer recognise it.
+type podConnections struct {
+	node   *sim.Node
+	life   int
+	egress string // the result of egressKey
+	// firstSource holds the source address of each connection's SYN. The address is invalid if the agent was busy then.
+	firstSource   map[connection]netip.Addr
+	egressChanged map[connection]bool // the connections that began under an earlier Egress
+}
+
+// connection identifies a TCP connection by the addresses and ports that its Pod sees, before NAT.
+type connection struct {
+	src netip.AddrPort
+	dst netip.AddrPort
+}
+
+// checkEstablished checks that a packet of a Pod's TCP connection leaves the cluster with the same source address as
+// the connection's SYN. It ignores UDP, SCTP and ICMP, because the agent flushes those flows on purpose. It reports
+// whether the caller should also apply SourceRule to the frame.
+func (c *Checker) checkEstablished(f frame) bool {
+	if f.Proto != packet.ProtoTCP {
+		return true
+	}
+	e, ok := c.world.Exchange(f.Packet)
+	if !ok || e.Peek || e.From.Pod == "" || e.From.Node == nil {
+		return true
+	}
+	if f.Dst != e.Dialled || c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
+		return true
+	}
+	pod := history.PodFamily{Pod: e.From.Pod, V6: e.Src.Is6()}
+	k := connection{netip.AddrPortFrom(e.Src, e.SrcPort), netip.AddrPortFrom(f.Dst, f.DstPort)}
+	d := c.connectionsByPod[pod]
+	if d == nil || d.node != e.From.Node {
+		d = &podConnections{node: e.From.Node, life: e.From.Node.Life(), egress: c.egressKey(e.From.Node, pod),
+			firstSource: map[connection]netip.Addr{}, egressChanged: map[connection]bool{}}
+		c.connectionsByPod[pod] = d
+	}
+	c.markEgressChanged(pod, d)
+	first := d.firstSource[k]
+	known := first.IsValid()
+	switch {
+	case f.TCPFlags&packet.SYN != 0:
+		delete(d.egressChanged, k)
+		d.firstSource[k] = netip.Addr{}
+		if d.node.Heard() && d.node.Idle() { // a busy agent may still use the Pod's previous source
+			d.firstSource[k] = f.Src
+		} else if c.isLosingEgressIP(d.node, pod, f.Src) {
+			delete(d.firstSource, k)
+			d.egressChanged[k] = true
+		}
+	case d.egressChanged[k]:
+		c.judge.Skip(establishedRule, egressChanged)
+		return invariant.Unroutable(f.Src)
+	case known && first == f.Src:
+		c.judge.Pass(establishedRule)
+	case known:
+		why := fmt.Sprintf("an established connection changed its address from %s", first)
+		c.judge.Decide(establishedRule, SourceFailure(f.node.Name(), why, f.Packet))
+		return invariant.Unroutable(f.Src)
+	}
+	return true
+}
+
+// isLosingEgressIP reports whether a change that the agent of n is still processing takes the Egress IP ip away from
+// the Pod f. A restart counts as such a change until the agent's watches have synced.
+func (c *Checker) isLosingEgressIP(n *sim.Node, f history.PodFamily, ip netip.Addr) bool {
+	uses := func(v *reference.View) bool { return slices.Contains(v.Leaves(f.Pod, f.V6).IPs, ip) }
+	return !uses(c.cluster.View(n)) && c.cluster.Ever(n, uses)
+}
+
+// egressKey returns a string that changes whenever new connections of the Pod f may get a different source address.
+func (c *Checker) egressKey(n *sim.Node, f history.PodFamily) string {
+	l := c.cluster.Leaving(n, f)
+	if v := c.cluster.View(n); l.Undecided || (len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress])) {
+		// The source of a connection then also depends on destinations, zones and holders.
+		return fmt.Sprint(l, c.cluster.PlacementChanges(n))
+	}
+	return fmt.Sprint(l)
+}
+
+// markEgressChanged stops checking the tracked connections of the Pod f if its Egress has changed or its agent has
+// restarted.
+func (c *Checker) markEgressChanged(f history.PodFamily, d *podConnections) {
+	if len(d.firstSource) == 0 {
+		d.egress, d.life = c.egressKey(d.node, f), d.node.Life()
+		return
+	}
+	now := c.egressKey(d.node, f)
+	if now == d.egress && d.life == d.node.Life() {
+		return
+	}
+	for k, first := range d.firstSource {
+		if first.IsValid() || now != d.egress {
+			d.egressChanged[k] = true
+			delete(d.firstSource, k)
+		}
+	}
+	d.egress, d.life = now, d.node.Life()
+}
+
+// markEgressChangedOnNode calls markEgressChanged for all Pods of n. It runs before the agent receives an event that
+// can affect an Egress.
+func (c *Checker) markEgressChangedOnNode(n *sim.Node) {
+	for _, f := range slices.SortedFunc(maps.Keys(c.connectionsByPod), compareFamilies) {
+		if d := c.connectionsByPod[f]; d.node == n && len(d.firstSource) > 0 {
+			c.markEgressChanged(f, d)
+		}
+	}
+}

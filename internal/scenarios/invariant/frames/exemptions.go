@@ -1,0 +1,110 @@
+package frames
+
+import (
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/addresses"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// frame is a packet together with the node that sends it.
+type frame struct {
+	*packet.Packet
+	cluster *history.Cluster
+	node    *sim.Node
+}
+
+var (
+	deletedPod = invariant.NewExemption(invariant.Exemption{
+		Name: "connection-to-a-deleted-pod", Kind: invariant.Gap,
+		Scenario: "check/testdata/connection-to-a-deleted-pod", Mutant: 2109,
+		NotGenerated: "Simulated nodes have no default route.",
+		Accepts: "An open connection goes to an address of an IPPool that no Pod has now, so the host routes it " +
+			"outside.",
+	})
+	kernelSource = invariant.NewExemption(invariant.Exemption{
+		Name: "kernel-picks-tunnel-source", Kind: invariant.Limit, Doc: "reference/nodes.md#limits-on-the-host",
+		Scenario: "check/testdata/kernel-picks-tunnel-source", Mutant: 2706,
+		NotGenerated: "Seeds add only deprecated IPv6 addresses.",
+		Accepts: "In IPv6, the kernel has given a tunnel packet an address that other software has added to the " +
+			"node.",
+	})
+	queuedInClear = invariant.NewExemption(invariant.Exemption{
+		Name: "queued-before-encryption", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
+		Scenario: "encryption/queued-before-required", Mutant: 2104,
+		NotGenerated: "Seeds rarely have a packet waiting in that moment.",
+		Accepts:      "A tunnel packet has waited for a neighbour since before `required` applied, for at most 3 s.",
+	})
+	hostBeforeAgent = invariant.NewExemption(invariant.Exemption{
+		Name: "host-before-its-agent", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
+		Scenario: "check/testdata/host-before-its-agent", Mutant: 2110,
+		NotGenerated: "Seeds rarely send from a host in that moment.",
+		Accepts:      "The packet is not from a Pod, and no agent has been ready since the node booted.",
+	})
+)
+
+var (
+	sourceCheck = invariant.Allow(SourceRule,
+		invariant.When(deletedPod, frame.goesToDeletedPod),
+		invariant.When(addresses.Removed, frame.hasRemovedSource),
+		invariant.When(kernelSource, frame.hasKernelChosenSource))
+	encryptionCheck = invariant.Allow(EncryptionRule,
+		invariant.When(queuedInClear, func(f frame) bool {
+			return f.isTunnel() && f.node.SentBeforeEnforcing(f.Packet)
+		}),
+		invariant.When(hostBeforeAgent, frame.isFromUnguardedHost))
+)
+
+func (f frame) isTunnel() bool { return f.Inner != nil && !f.IsICMPError() }
+
+// mayBeEstablished reports whether the packet may belong to an existing connection, that is, whether it is not a TCP
+// SYN.
+func (f frame) mayBeEstablished() bool {
+	return f.Proto != packet.ProtoTCP || f.TCPFlags&packet.SYN == 0
+}
+
+func (f frame) isFromPod() bool {
+	return f.IsIP() && !f.isTunnel() && f.cluster.PodNetwork(f.Src) != nil
+}
+
+// hasMachineSource reports whether f is an IP packet outside a tunnel whose source is routable and is not a Pod's
+// address.
+func (f frame) hasMachineSource() bool {
+	return f.IsIP() && !f.isTunnel() && !f.isFromPod() && !invariant.Unroutable(f.Src)
+}
+
+// hasRemovedSource reports whether the packet may have got its source from a stale NAT rule for an address that was
+// removed from the node. Such rules also translate the tunnel packets that the node forwards, but not the ones that it
+// creates.
+func (f frame) hasRemovedSource() bool {
+	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
+		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
+	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayUseRemovedAddress(f.node, f.Src)
+}
+
+// goesToDeletedPod reports whether the packet continues a Pod's connection to an IPPool address whose Pod is gone. The
+// host did not masquerade the connection, because the destination was a Pod when the connection began.
+func (f frame) goesToDeletedPod() bool {
+	n := f.node
+	return f.isFromPod() && f.mayBeEstablished() && f.cluster.EverPooled(f.Dst) &&
+		f.cluster.Ever(n, func(v *reference.View) bool {
+			home := v.NodeOf(f.Dst)
+			return home == "" || (home == n.Name() && !n.HasContainerAt(f.Dst))
+		})
+}
+
+// hasKernelChosenSource reports whether the kernel datapath has given an IPv6 tunnel packet a source address that other
+// software added to the node. Addresses that the agent has configured do not count, because the kernel must never
+// choose them (RFC 6724).
+func (f frame) hasKernelChosenSource() bool {
+	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == invariant.KernelDatapath &&
+		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) && !history.AgentConfigured(f.node, f.Src) &&
+		!(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
+}
+
+func (f frame) isFromUnguardedHost() bool {
+	e, known := f.cluster.World.Exchange(f.Packet)
+	return !f.isTunnel() && !f.node.GuardsHost() && !(known && f.cluster.PodNetwork(e.Src) != nil)
+}

@@ -1,0 +1,162 @@
+// Package frames checks every frame that a node sends on the network: its source address (invariant 4), and whether it
+// is encrypted (14). Start with Checker.Frame.
+package frames
+
+import (
+	"net/netip"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+var (
+	// SourceRule and EncryptionRule also apply on real nodes.
+	SourceRule = invariant.NewRule(4, "frame-source",
+		"A node sends from its own addresses, from a dialled address, and without tunnels from the client Pod's.")
+	EncryptionRule = invariant.NewRule(14, "encryption",
+		"With `encryption: required`, no Pod traffic is readable on the network, and none is accepted in clear text.")
+	establishedRule = invariant.NewRule(4, "established-source",
+		"A TCP connection keeps its source address while the same Egress applies to its Pod.")
+)
+
+// The reasons for which these rules cannot judge a frame.
+const (
+	noExchange    invariant.Reason = "sent-by-the-kernel"
+	egressChanged invariant.Reason = "egress-changed"
+)
+
+// Checker checks the frames of one world.
+type Checker struct {
+	world   *sim.World
+	cluster *history.Cluster
+	judge   *invariant.Judge
+
+	trace            uint64 // the trace ID of the exchange that sourceUses describes
+	sourceUses       []sourceUse
+	connectionsByPod map[history.PodFamily]*podConnections
+}
+
+// New returns a Checker that reports to j. It sets h.BeforeEgressChange.
+func New(h *history.Cluster, j *invariant.Judge) *Checker {
+	c := &Checker{world: h.World, cluster: h, judge: j, connectionsByPod: map[history.PodFamily]*podConnections{}}
+	h.BeforeEgressChange = c.markEgressChangedOnNode
+	return c
+}
+
+// Frame checks the encryption and the source address of the frame p, which the machine named from sends on the network.
+func (c *Checker) Frame(from string, p *packet.Packet) {
+	c.checkEncryption(from, p)
+	p = p.Unsealed()
+	n := c.world.Node(from)
+	if n == nil {
+		if p.IsIP() {
+			c.isForwarded(nil, p) // record the source, so that a node that forwards the packet is not blamed for it
+		}
+		return
+	}
+	linkLocalV6 := p.Src.IsLinkLocalUnicast() && p.Src.Is6()
+	if p.EthType != packet.EthARP && (!p.IsIP() || linkLocalV6 || c.isForwarded(n, p)) {
+		return
+	}
+	f := frame{cluster: c.cluster, node: n, Packet: p}
+	if p.IsIP() && p.Inner == nil && !c.checkEstablished(f) {
+		return
+	}
+	has := func(a netip.Addr) bool { return a == n.Transport(a.Is6()) }
+	why := BadSource(p, has, c.cluster.IsTransport)
+	judged := true
+	switch {
+	case why != "" || p.EthType == packet.EthARP:
+	case p.Inner == nil || p.IsICMPError():
+		why, judged = c.badPlainSource(n, p)
+	case p.Inner.IsIP():
+		why = c.badInnerSource(n, p.Inner)
+	}
+	if !judged {
+		c.judge.Skip(SourceRule, noExchange)
+		return
+	}
+	sourceCheck.Decide(c.judge, f, SourceFailure(from, why, p))
+}
+
+// sourceUse records which node first used a source address in the current exchange. node is nil for an external host.
+type sourceUse struct {
+	node *sim.Node
+	src  netip.Addr
+}
+
+// badPlainSource describes what is wrong with the source address of p, which n sends outside a tunnel, or returns "".
+// judged is false if the result depends on the packet's exchange, and that is unknown.
+func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, judged bool) {
+	isPodSource := c.cluster.PodNetwork(p.Src) != nil
+	if !isPodSource && n.Netns().HasAddress(p.Src) {
+		return "", true
+	}
+	e, known := c.world.Exchange(p)
+	// The agent may not have received the deletion of the destination Pod's IPPool or Node yet.
+	isPodDestination := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
+	switch {
+	case known && p.Src == e.Dialled: // a reply from the address that the client dialled
+	case isPodSource && c.cluster.Options.Tunnelled:
+		return "an address of a Pod network leaves the node outside the tunnel", true
+	case isPodSource && e.Answered:
+	case p.IsICMPError() && p.Inner.Dst == p.Src: // a Pod, or the node that serves an address, rejects a packet
+	case !known:
+		return "", false
+	case isPodSource && isRejection(p):
+	case isPodSource && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) &&
+		!c.cluster.Ever(n, isPodDestination):
+		return "an address of a Pod network leaves the cluster", true
+	case isPodSource && p.Src != e.Src && p.Src != n.Gateway(p.Src.Is6()):
+		return "it is another Pod's address than the client's", true
+	case !isPodSource && p.Src != e.Src:
+		return "the node does not have the source address, and nobody dialled it", true
+	}
+	return "", true
+}
+
+// isForwarded reports whether another machine than n has already sent a packet of the same exchange with the source of
+// p, so that n only forwards it. This happens when a client still sends to the previous holder of an address. The first
+// use of each source is recorded.
+func (c *Checker) isForwarded(n *sim.Node, p *packet.Packet) bool {
+	if p.Trace == 0 {
+		return false
+	}
+	if p.Trace != c.trace {
+		c.trace = p.Trace
+		c.sourceUses = c.sourceUses[:0]
+	}
+	for _, s := range c.sourceUses {
+		if s.src == p.Src {
+			return s.node != n
+		}
+	}
+	c.sourceUses = append(c.sourceUses, sourceUse{n, p.Src})
+	return false
+}
+
+// badInnerSource describes what is wrong with the source address of p, which n sends inside a tunnel, or returns "".
+func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
+	e, known := c.world.Exchange(p)
+	if !known || e.Answered || isRejection(p) {
+		return ""
+	}
+	if p.Src == e.Src || p.Src == e.Dialled || p.Src == n.Gateway(p.Src.Is6()) {
+		return ""
+	}
+	if c.cluster.PodNetwork(p.Src) != nil {
+		return "the source inside the tunnel is another Pod's address than the client's"
+	}
+	if n.Netns().HasAddress(p.Src) {
+		return ""
+	}
+	return "the source inside the tunnel is neither the client's nor the node's"
+}
+
+// isRejection reports whether p is an ICMP error or a TCP reset, which the receiver's kernel generates.
+func isRejection(p *packet.Packet) bool {
+	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
+}

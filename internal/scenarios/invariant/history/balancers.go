@@ -1,0 +1,92 @@
+package history
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// An external host in a scenario may have a Service's load-balancer IP or external IP, and then acts as the load
+// balancer. The nodes serve that address themselves, so their packets to it reach an endpoint instead of the host. This
+// includes their replies to the host.
+
+// IsBalancer reports whether the external host x has an address that some node serves for a Service. It also returns
+// true if a Service has had the address since all nodes were last quiet, because switches may still have flows for it.
+func (c *Cluster) IsBalancer(x *sim.External) bool {
+	return c.balancers[x.Name()] || c.isBalancerNow(x)
+}
+
+func (c *Cluster) isBalancerNow(x *sim.External) bool {
+	for _, n := range c.World.Nodes() {
+		v := c.View(n)
+		for _, v6 := range []bool{false, true} {
+			if a := x.Addr(v6); a.IsValid() && v.Serves(a) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// AfterSettle records which external hosts are load balancers, and which networks the nodes are attached to.
+func (c *Cluster) AfterSettle() {
+	c.recordBalancers()
+	c.recordMachineNetworks()
+}
+
+// ObjectChanged must be called for each change in the API server. It records the external hosts that have an address of
+// a changed Service.
+func (c *Cluster) ObjectChanged(e kube.Event) {
+	if svc, is := e.Object.(*corev1.Service); is {
+		c.recordBalancer(svc)
+	}
+}
+
+// recordBalancers records the external hosts that have an address of a Service in the API server. If all nodes are
+// quiet, it first forgets the earlier records.
+func (c *Cluster) recordBalancers() {
+	if !slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
+		clear(c.balancers)
+	}
+	if len(c.World.Externals()) == 0 {
+		return
+	}
+	for _, o := range c.World.Kube.List(kube.KindService) {
+		c.recordBalancer(o.(*corev1.Service))
+	}
+}
+
+func (c *Cluster) recordBalancer(svc *corev1.Service) {
+	note := func(text string) {
+		if ip, err := netip.ParseAddr(text); err == nil {
+			if x := c.ExternalAt(ip); x != nil {
+				c.balancers[x.Name()] = true
+			}
+		}
+	}
+	for _, ip := range svc.Spec.ExternalIPs {
+		note(ip)
+	}
+	for _, in := range svc.Status.LoadBalancer.Ingress {
+		if in.IPMode == nil || *in.IPMode != corev1.LoadBalancerIPModeProxy {
+			note(in.IP)
+		}
+	}
+}
+
+// recordMachineNetworks stores the subnets of the nodes' uplinks in the options of the reference model.
+func (c *Cluster) recordMachineNetworks() {
+	c.Options.Machines = nil
+	for _, n := range c.World.Nodes() {
+		for _, p := range n.Netns().Link(sim.Uplink).Addresses() {
+			if !invariant.InPrefixes(c.Options.Machines, p.Addr()) {
+				c.Options.Machines = append(c.Options.Machines, p.Masked())
+			}
+		}
+	}
+}

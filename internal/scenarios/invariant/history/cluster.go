@@ -1,0 +1,176 @@
+// Package history records the objects that each node of a simulated cluster has received, and reports how far each node
+// has applied them. The rules derive their expectations from this record, because a node can only act on the objects
+// that it has received. Start with Cluster, Cluster.View and Cluster.Ever.
+package history
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/config"
+	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/internal/scenarios/invariant"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// Cluster tracks the nodes and Pods of one simulated world, and the objects that each node has received. It implements
+// invariant.Cluster.
+type Cluster struct {
+	World   *sim.World
+	Options *reference.Options
+	// BeforeEgressChange, if set, is called before a node receives an event that can change the source address with
+	// which its Pods' connections leave the cluster.
+	BeforeEgressChange func(*sim.Node)
+
+	logs       map[string]*eventLog // by node name
+	pods       runningPods
+	balancers  map[string]bool // external hosts that have been load balancers since all nodes were quiet
+	everPooled map[string]bool // addresses that an IPPool has ever given to a Pod
+	// trustedCommandCount holds each node's sim.Node.Commands at the time when the node was last seen to forward
+	// packets.
+	trustedCommandCount map[*sim.Node]int
+	// lossyUntil is the time by which neighbour tables have recovered from the last lossy link.
+	lossyUntil time.Duration
+	lossy      bool
+}
+
+// New returns a Cluster for w. The caller must pass the world's events to it.
+func New(w *sim.World) *Cluster {
+	return &Cluster{World: w, Options: optionsOf(w), logs: map[string]*eventLog{}, balancers: map[string]bool{},
+		everPooled: map[string]bool{}, trustedCommandCount: map[*sim.Node]int{}}
+}
+
+func optionsOf(w *sim.World) *reference.Options {
+	o := w.Options()
+	r := &reference.Options{
+		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
+		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
+		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
+		Tunnelled:           config.Traffic(o.Traffic) == config.Encap, DSR: o.LoadBalancerMode == "dsr",
+		MostAddresses: o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
+	}
+	for _, p := range o.ServiceCIDRs {
+		if (p.Addr().Is6() && o.V6) || (!p.Addr().Is6() && o.V4) {
+			r.ServiceCIDRs = append(r.ServiceCIDRs, p)
+		}
+	}
+	return r
+}
+
+// View returns the objects that n has received so far, in the form that the reference model reads.
+func (c *Cluster) View(n *sim.Node) *reference.View { return c.viewOf(n.Name(), n.Told()) }
+
+func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
+	v := &reference.View{
+		Node: node, Options: c.Options, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods,
+		Namespaces: t.Namespaces,
+		Egresses:   t.Egresses, Pools: t.Pools, IPPools: t.IPPools, Alive: t.Alive, Unready: len(t.Readiness) > 0,
+	}
+	for name, r := range t.Readiness { //determinism:ignore it is a set
+		if r == boundary.Unable {
+			v.Unable = append(v.Unable, name)
+		}
+	}
+	if c.usesEgressGroups() {
+		v.Groups = t.Groups
+	}
+	return v
+}
+
+// usesEgressGroups reports whether agents read the Pods of an Egress from EgressGroups instead of evaluating selectors.
+func (c *Cluster) usesEgressGroups() bool {
+	return c.World.Options().Membership == config.MembershipGroups
+}
+
+// State describes how far a node can be expected to have applied the objects that it has received.
+type State int
+
+// The states, from worst to best. A partition from other nodes does not affect a node's state.
+const (
+	Faulty   State = iota // the agent or the switch is down, or another fault is active
+	Detached              // the node cannot reach the API server
+	Working               // the agent has unfinished work, or its watches have not synced
+	Settled
+)
+
+// StateOf returns the state of a node.
+func (c *Cluster) StateOf(n *sim.Node) State {
+	switch {
+	case n.Faulty():
+		return Faulty
+	case !c.World.Reachable(n.Name(), "api"):
+		return Detached
+	case !n.Idle() || !n.Informed() || !n.Heard():
+		return Working
+	}
+	return Settled
+}
+
+// Settled reports whether n has no fault, reaches the API server, and has no unfinished work.
+func (c *Cluster) Settled(n *sim.Node) bool { return c.StateOf(n) == Settled }
+
+// SettledAndConnected reports whether n is settled and is not partitioned from any other node.
+func (c *Cluster) SettledAndConnected(n *sim.Node) bool { return c.Settled(n) && n.Unquiet() == "" }
+
+// Trusted reports whether the scenario has run no command on n, or n has been seen to forward packets since the last
+// command. A command may have broken the node on purpose.
+func (c *Cluster) Trusted(n *sim.Node) bool { return c.trustedCommandCount[n] == n.Commands() }
+
+// Trust records that n has been seen to forward packets, so that Trusted returns true until the next command.
+func (c *Cluster) Trust(n *sim.Node) { c.trustedCommandCount[n] = n.Commands() }
+
+// announcementInterval is the interval at which the holder of an address repeats its announcement, plus a margin.
+const announcementInterval = 65 * time.Second
+
+// AfterStep must be called after each step of a scenario. It tracks lossy links for AnnouncementsArrived.
+func (c *Cluster) AfterStep() {
+	if c.lossy || c.World.Lossy() {
+		c.lossy, c.lossyUntil = c.World.Lossy(), c.World.Now()+announcementInterval
+	}
+}
+
+// AnnouncementsArrived reports whether every machine has had time to learn which node holds each address: gossip and
+// neighbour tables have converged, and no link has been lossy for announcementInterval.
+func (c *Cluster) AnnouncementsArrived() bool {
+	return c.World.GossipSettled() && c.World.NetworkSettled() && !c.World.Lossy() && c.World.Now() >= c.lossyUntil
+}
+
+// API implements invariant.Cluster.
+func (c *Cluster) API(f func(k *kube.Cluster)) { f(c.World.Kube) }
+
+// Told implements invariant.Cluster.
+func (c *Cluster) Told(node string) *reference.View { return c.View(c.World.Node(node)) }
+
+// Holders implements invariant.Cluster.
+func (c *Cluster) Holders(ip netip.Addr) []string { return c.World.Holders(ip) }
+
+// State implements invariant.Cluster.
+func (c *Cluster) State() []invariant.NodeState {
+	var out []invariant.NodeState
+	for _, n := range c.World.Nodes() {
+		out = append(out,
+			invariant.NodeState{Name: n.Name(), Unquiet: n.Unquiet(), UnquietHost: n.UnquietHost(), Off: !n.Up()})
+	}
+	return out
+}
+
+// MembersSettled implements invariant.Cluster.
+func (c *Cluster) MembersSettled() bool { return c.World.GossipSettled() }
+
+// GroupsKept implements invariant.Cluster.
+func (c *Cluster) GroupsKept() bool {
+	return c.usesEgressGroups() && c.World.Controller().Unquiet() == ""
+}
+
+// AgentConfigured reports whether n has the address a and its agent, rather than other software, has configured it.
+func AgentConfigured(n *sim.Node, a netip.Addr) bool {
+	return n.Netns().HasAddress(a) && slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {
+		address, ok := o.(host.Address)
+		return ok && address.Prefix.Addr() == a
+	})
+}

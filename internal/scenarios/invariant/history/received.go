@@ -1,0 +1,310 @@
+package history
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/datapath"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// eventLog records the events that a node has received since its agent was last idle. Until the agent is idle again,
+// the node may handle a packet according to any of the intermediate states.
+type eventLog struct {
+	// life identifies the run of the agent, see sim.Node.Life.
+	life         int
+	received     sim.Told // the state of the current run as of the last event; its maps are not copies
+	readReceived func() sim.Told
+	// undo holds the records that lead from the current state back to the earlier ones, the newest last.
+	undo []undoRecord
+	// earlierLives are the logs of earlier runs of the agent, whose flows the current run may not have replaced yet.
+	earlierLives []eventLog
+	// lostAddresses were removed from the node since the agent was last idle. handVersion is the node's HandVersion at
+	// that time.
+	lostAddresses []netip.Addr
+	handVersion   int
+	// placementChanges counts the events that can change the placement or the destinations of an Egress.
+	placementChanges int
+	// leavingCache holds the results of Cluster.Leaving for the current state.
+	leavingCache map[PodFamily]reference.Leaving
+}
+
+// undoRecord holds the value that one event has replaced.
+type undoRecord struct {
+	kind, key string
+	service   string         // for an EndpointSlice, the namespace/name of its Service
+	before    runtime.Object // nil if the object did not exist
+	alive     []string       // the previous members, if kind is empty
+	readiness map[string]boundary.Readiness
+}
+
+// BeforeTold must be called before the agent of n receives the event ev. It saves the state that ev replaces, so that
+// Ever can examine it later.
+func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
+	switch ev.(type) {
+	case boundary.SyncedEvent, *boundary.CNIRequest, runtime.Object:
+		return
+	}
+	h := c.logOf(n)
+	if n.Idle() {
+		h.undo = nil
+		h.earlierLives = nil
+		h.lostAddresses = nil
+		h.handVersion = n.HandVersion()
+	}
+	switch e := ev.(type) {
+	case datapath.AddressEvent:
+		if !e.Present {
+			h.lostAddresses = append(h.lostAddresses, e.Addr)
+		}
+	case boundary.MembersEvent:
+		c.invalidateEgress(n, h)
+		h.placementChanges++
+		h.undo = append(h.undo, undoRecord{alive: h.received.Alive, readiness: h.received.Readiness})
+	case boundary.ObjectEvent:
+		if pool, ok := e.Object.(*v1beta1.IPPool); ok && pool != nil {
+			for _, s := range pool.Status.IPAddresses {
+				c.everPooled[s.IPAddress] = true
+			}
+		}
+		if before, relevant := ReplacedObject(h.received, e); relevant {
+			c.invalidateEgress(n, h)
+			if e.Kind != boundary.KindPod {
+				h.placementChanges++
+			}
+			record := undoRecord{kind: e.Kind, key: e.Key, before: before, service: serviceOf(h.received, e)}
+			h.undo = append(h.undo, record)
+		}
+	}
+}
+
+func (c *Cluster) invalidateEgress(n *sim.Node, h *eventLog) {
+	if c.BeforeEgressChange != nil {
+		c.BeforeEgressChange(n)
+	}
+	clear(h.leavingCache)
+}
+
+// PodFamily is one IP family of one Pod.
+type PodFamily struct {
+	Pod string
+	V6  bool
+}
+
+// Leaving returns the source addresses with which the connections of a Pod on n may leave the cluster now. The
+// computation is linear in the number of Egress IPs and is needed for every frame, so the result is cached until n
+// receives an event that can change it.
+func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
+	h := c.logOf(n)
+	l, ok := h.leavingCache[f]
+	if !ok {
+		if h.leavingCache == nil {
+			h.leavingCache = map[PodFamily]reference.Leaving{}
+		}
+		l = c.View(n).Leaves(f.Pod, f.V6)
+		h.leavingCache[f] = l
+	}
+	return l
+}
+
+// PlacementChanges returns how many events the node's agent has received that can move an address or change the
+// destinations of an Egress.
+func (c *Cluster) PlacementChanges(n *sim.Node) int { return c.logOf(n).placementChanges }
+
+// logOf returns the up-to-date log of n. If the agent has restarted, it moves the old log to earlierLives.
+func (c *Cluster) logOf(n *sim.Node) *eventLog {
+	h := c.logs[n.Name()]
+	switch {
+	case h == nil:
+		h = &eventLog{life: n.Life()}
+		c.logs[n.Name()] = h
+	case h.life != n.Life():
+		// The flows of earlier runs stay until the new run is idle. The previous run may have received more events
+		// since its log was last read.
+		h.received = h.readReceived()
+		past := append(h.earlierLives, eventLog{received: h.received, undo: h.undo})
+		// The agent may have been killed before it received the removal of an address.
+		lost := append(h.lostAddresses, slices.SortedFunc(maps.Keys(h.received.Addresses), netip.Addr.Compare)...)
+		*h = eventLog{life: n.Life(), earlierLives: past, lostAddresses: lost, handVersion: h.handVersion}
+	}
+	if h.readReceived == nil {
+		h.readReceived = n.Hearing()
+	}
+	h.received = h.readReceived()
+	return h
+}
+
+// MayUseRemovedAddress reports whether the agent of n may still use the address a after it was removed by hand, because
+// the agent has not received or not finished processing the removal. Egress IPs from pools do not count, because the
+// agent removes them itself, unless the node was also changed by hand.
+func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
+	h := c.logOf(n)
+	if h.handVersion == n.HandVersion() {
+		for _, o := range c.World.Kube.List(kube.KindEgress) {
+			if reference.HasFromPool(o.(*v1beta1.Egress), a) {
+				return false
+			}
+		}
+	}
+	wasOwn := func(v *reference.View) bool { return v.Transport(a.Is6()) == a }
+	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a) || c.Ever(n, wasOwn)
+}
+
+// ReplacedObject returns the version in t of the object that the event e replaces, or nil if t has none. relevant
+// reports whether the object can affect an Egress.
+func ReplacedObject(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant bool) {
+	key := e.Key
+	switch e.Kind {
+	case boundary.KindService: // a Service with an address from a pool competes with Egress IPs for room on a node
+		o := Lookup(t.Services, key)
+		return o, FromPool(o) || FromPool(e.Object)
+	// with the traffic policy Local, endpoints decide which nodes may hold such an address
+	case boundary.KindEndpointSlice:
+		svc := serviceOf(t, e)
+		return Lookup(t.Slices[svc], key), FromPool(Lookup(t.Services, svc))
+	case boundary.KindEgress:
+		return Lookup(t.Egresses, key), true
+	case boundary.KindExternalIPPool:
+		return Lookup(t.Pools, key), true
+	case boundary.KindIPPool:
+		return Lookup(t.IPPools, key), true
+	case boundary.KindEgressGroup:
+		return Lookup(t.Groups, key), true
+	case boundary.KindNode:
+		return Lookup(t.Nodes, key), true
+	case boundary.KindPod:
+		return Lookup(t.Pods, key), true
+	case boundary.KindNamespace:
+		return Lookup(t.Namespaces, key), true
+	}
+	return nil, false
+}
+
+// serviceOf returns the namespace/name of the Service that owns the EndpointSlice of e, or "" for other kinds.
+func serviceOf(t sim.Told, e boundary.ObjectEvent) string {
+	if e.Kind != boundary.KindEndpointSlice {
+		return ""
+	}
+	if s, ok := e.Object.(*discoveryv1.EndpointSlice); ok {
+		return s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]
+	}
+	//determinism:ignore a slice is of one Service
+	for name, all := range t.Slices {
+		if all[e.Key] != nil {
+			return name
+		}
+	}
+	return ""
+}
+
+// FromPool reports whether o is a Service whose load-balancer IP is from an ExternalIPPool.
+func FromPool(o runtime.Object) bool {
+	svc, ok := o.(*corev1.Service)
+	if !ok || svc == nil {
+		return false
+	}
+	ip, _ := reference.BalancerOf(svc)
+	return ip.IsValid()
+}
+
+// Lookup returns m[key] as a runtime.Object. If the key is missing, it returns a nil interface, not a typed nil
+// pointer.
+func Lookup[T any, P interface {
+	*T
+	runtime.Object
+}](m map[string]P, key string,
+) runtime.Object {
+	if o, ok := m[key]; ok {
+		return o
+	}
+	return nil
+}
+
+// Ever reports whether condition is true for the current view of n, or for any view that n has had since its agent was
+// last idle. This includes the views of earlier runs of the agent.
+func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
+	if condition(c.View(n)) {
+		return true
+	}
+	h := c.logOf(n)
+	if c.anyEarlierState(n.Name(), h.received, h.undo, condition) {
+		return true
+	}
+	for i := len(h.earlierLives) - 1; i >= 0; i-- {
+		l := h.earlierLives[i]
+		if condition(c.viewOf(n.Name(), l.received)) || c.anyEarlierState(n.Name(), l.received, l.undo, condition) {
+			return true
+		}
+	}
+	return false
+}
+
+// anyEarlierState applies the undo records to a copy of t, the newest first, and reports whether condition is true
+// after any of them.
+func (c *Cluster) anyEarlierState(
+	node string, t sim.Told, undo []undoRecord, condition func(*reference.View) bool,
+) bool {
+	if len(undo) == 0 {
+		return false
+	}
+	t.Egresses = maps.Clone(t.Egresses)
+	t.Pools = maps.Clone(t.Pools)
+	t.Nodes = maps.Clone(t.Nodes)
+	t.Pods = maps.Clone(t.Pods)
+	t.Namespaces = maps.Clone(t.Namespaces)
+	t.Groups = maps.Clone(t.Groups)
+	t.Services = maps.Clone(t.Services)
+	t.Slices = maps.Clone(t.Slices)
+	t.IPPools = maps.Clone(t.IPPools)
+	for i := len(undo) - 1; i >= 0; i-- {
+		u := undo[i]
+		switch u.kind {
+		case "":
+			t.Alive = u.alive
+			t.Readiness = u.readiness
+		case boundary.KindEgress:
+			restore(t.Egresses, u, func(o runtime.Object) *v1beta1.Egress { return o.(*v1beta1.Egress) })
+		case boundary.KindExternalIPPool:
+			restore(t.Pools, u, func(o runtime.Object) *v1beta1.ExternalIPPool { return o.(*v1beta1.ExternalIPPool) })
+		case boundary.KindIPPool:
+			restore(t.IPPools, u, func(o runtime.Object) *v1beta1.IPPool { return o.(*v1beta1.IPPool) })
+		case boundary.KindEgressGroup:
+			restore(t.Groups, u, func(o runtime.Object) *v1beta1.EgressGroup { return o.(*v1beta1.EgressGroup) })
+		case boundary.KindNode:
+			restore(t.Nodes, u, func(o runtime.Object) *corev1.Node { return o.(*corev1.Node) })
+		case boundary.KindPod:
+			restore(t.Pods, u, func(o runtime.Object) *corev1.Pod { return o.(*corev1.Pod) })
+		case boundary.KindEndpointSlice:
+			serviceSlices := map[string]*discoveryv1.EndpointSlice{}
+			maps.Copy(serviceSlices, t.Slices[u.service])
+			asSlice := func(o runtime.Object) *discoveryv1.EndpointSlice { return o.(*discoveryv1.EndpointSlice) }
+			restore(serviceSlices, u, asSlice)
+			t.Slices[u.service] = serviceSlices
+		case boundary.KindService:
+			restore(t.Services, u, func(o runtime.Object) *corev1.Service { return o.(*corev1.Service) })
+		case boundary.KindNamespace:
+			restore(t.Namespaces, u, func(o runtime.Object) *corev1.Namespace { return o.(*corev1.Namespace) })
+		}
+		if condition(c.viewOf(node, t)) {
+			return true
+		}
+	}
+	return false
+}
+
+func restore[T any](m map[string]T, u undoRecord, as func(runtime.Object) T) {
+	if u.before == nil {
+		delete(m, u.key)
+		return
+	}
+	m[u.key] = as(u.before)
+}

@@ -1,0 +1,165 @@
+package invariant
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+
+	"towtank/sim"
+)
+
+// Result is the outcome of one check. The checkers return a Result only for a failure.
+type Result struct {
+	ID     int    // the number of the invariant, 1 to 18
+	Node   string // "" if the result is not specific to a node
+	OK     bool
+	Detail string
+	// Want is the result that the reference model expects of a probe, in the syntax of a scenario.
+	Want string
+	// Flow is the connection that had the wrong result, or nil if the check was not about a connection.
+	Flow *sim.Flow
+}
+
+// String returns the result in one line.
+func (r Result) String() string {
+	where := ""
+	if r.Node != "" {
+		where = " on " + r.Node
+	}
+	return fmt.Sprintf("invariant %d%s: %s", r.ID, where, r.Detail)
+}
+
+// Failure describes how an observation violates a rule. Its first fields have the same meaning as in Result.
+type Failure struct {
+	Node, Detail, Want string
+	Flow               *sim.Flow
+	// Model names the function of the reference model that computed the expectation, such as "reference.View.hinted".
+	Model string
+	// Cause, if set, suppresses duplicates: a Judge reports only the first failure with the same rule, node and Cause.
+	Cause string
+}
+
+// Failf returns a Failure with a formatted Detail. node is "" if the failure is not specific to a node.
+func Failf(node, format string, args ...any) *Failure {
+	return &Failure{Node: node, Detail: fmt.Sprintf(format, args...)}
+}
+
+// Result converts f to a Result of the rule r. It appends the name of the rule, and f.Model if set, to the detail.
+func (f *Failure) Result(r *Rule) Result {
+	detail := f.Detail + "\n  checked by " + r.Name
+	if f.Model != "" {
+		detail += "; the expectation is from " + f.Model
+	}
+	return Result{ID: r.Number, Node: f.Node, Detail: detail, Want: f.Want, Flow: f.Flow}
+}
+
+// Reason explains why an observation could not be judged.
+type Reason string
+
+// The reasons that several rules share.
+const (
+	// Unsettled means that a node on which the result depends has a fault or unfinished work.
+	Unsettled Reason = "unsettled"
+	// NoExpectation means that the reference model does not predict a result.
+	NoExpectation Reason = "no-expectation"
+)
+
+// Judge counts the observations of one run, and collects its failures. It is safe for concurrent use, and its zero
+// value is ready.
+type Judge struct {
+	// Without lists the names of the exemptions that are disabled.
+	Without []string
+
+	mu       sync.Mutex
+	tally    Tally
+	failures []Result
+	reported map[reportedCause]bool
+}
+
+type reportedCause struct {
+	rule        *Rule
+	node, cause string
+}
+
+func (j *Judge) countFor(r *Rule) *Count {
+	if j.tally == nil {
+		j.tally = Tally{}
+	}
+	return j.tally.countFor(r.Name)
+}
+
+// Pass counts an observation that satisfies a rule.
+func (j *Judge) Pass(r *Rule) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.countFor(r).Passed++
+}
+
+// Skip counts an observation that a rule cannot judge.
+func (j *Judge) Skip(r *Rule, why Reason) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.countFor(r).Unjudged.add(string(why), 1)
+}
+
+func (j *Judge) countExempt(r *Rule, e *Exemption) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.countFor(r).Exempt.add(e.Name, 1)
+}
+
+// Decide counts an observation of the rule r without considering exemptions. The observation has passed if f is nil.
+// Otherwise Decide queues the failure for Take, unless it is a duplicate (see Failure.Cause).
+func (j *Judge) Decide(r *Rule, f *Failure) {
+	if f == nil {
+		j.Pass(r)
+		return
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.countFor(r).Failed++
+	if f.Cause != "" {
+		key := reportedCause{r, f.Node, f.Cause}
+		if j.reported[key] {
+			return
+		}
+		if j.reported == nil {
+			j.reported = map[reportedCause]bool{}
+		}
+		j.reported[key] = true
+	}
+	j.failures = append(j.failures, f.Result(r))
+}
+
+// Take returns the failures collected since the last call, and clears them.
+func (j *Judge) Take() []Result {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	out := j.failures
+	j.failures = nil
+	return out
+}
+
+// Tally returns a copy of the counts so far.
+func (j *Judge) Tally() Tally {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	out := Tally{}
+	out.Add(j.tally)
+	return out
+}
+
+// maxListed is the maximum number of differences that one failure lists.
+const maxListed = 5
+
+// ListFailure returns a failure that consists of heading and the first maxListed lines. It returns nil if lines is
+// empty.
+func ListFailure(node, heading string, lines []string) *Failure {
+	if len(lines) == 0 {
+		return nil
+	}
+	if len(lines) > maxListed {
+		lines = append(lines[:maxListed:maxListed], fmt.Sprintf("… and %d more", len(lines)-maxListed))
+	}
+	return Failf(node, "%s:\n  %s", heading, strings.Join(lines, "\n  "))
+}

@@ -1,0 +1,110 @@
+// Package node checks the state of each node: that it matches the agent's desired state and leaves other software's
+// state alone (invariants 1 and 2), that nothing is left at the end (6), and that readiness and CNI STATUS are truthful
+// (9 and 10). Start with Checker.AfterSettle.
+package node
+
+import (
+	"towtank/datapath"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/connection"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/sim"
+)
+
+var (
+	desiredRule = invariant.NewRule(1, "desired-state", "A node has exactly its agent's desired state.")
+	restartRule = invariant.NewRule(1, "clean-restart",
+		"A new agent that received the same objects as the running one would write nothing.")
+	ownerRule = invariant.NewRule(2, "owners",
+		"Everything that Towtank has installed has an owner, and no flow names a missing group, meter or port.")
+	foreignRule = invariant.NewRule(2, "foreign-state", "The state of other software is unchanged.")
+	emptyRule   = invariant.NewRule(6, "nothing-left",
+		"After everything is deleted, each node is as it was at the start.")
+	readyRule = invariant.NewRule(9, "readiness",
+		"An agent that says it is ready has its lists and its switch, and forwards. A settled agent says that it is "+
+			"ready.")
+	statusRule = invariant.NewRule(10, "cni-status", "CNI STATUS succeeds and fails as the documented table says.")
+
+	forwardingCheck = connection.Allow(readyRule, connection.OnUnsettledNodes...)
+)
+
+// typedCommand is the reason for skipping a check after the scenario has run a command on the node. The command may be
+// meant to break the node.
+const typedCommand invariant.Reason = "typed-command"
+
+// Checker checks the state and the health reports of the nodes of one world.
+type Checker struct {
+	world       *sim.World
+	cluster     *history.Cluster
+	trials      *trials.Sender
+	judge       *invariant.Judge
+	connections *connection.Checker
+
+	nodes    map[string]*nodeRecord
+	rotation int
+}
+
+// nodeRecord is the state that the checker keeps for one node between checks.
+type nodeRecord struct {
+	comparedAt     nodeVersion    // the version at the last checkState
+	dryRestartedAt restartVersion // the version at the last dry restart
+	foreign        []string
+	handVersion    int
+	known          bool // comparedAt, foreign and handVersion are set
+	// counts the link, address and port events that the agent has received, and the writes of a sim.Program
+	factEvents int
+	health     health
+	program    programState
+}
+
+// nodeVersion is a comparable value that changes whenever the state of a node, or the agent's knowledge of it, may have
+// changed.
+type nodeVersion struct{ life, effects, hand, facts, pending int }
+
+// restartVersion is a comparable value that changes whenever the result of a dry restart may have changed.
+type restartVersion struct {
+	nodeVersion
+	apiVersion uint64
+	alive      string
+}
+
+// New returns a Checker that reports to j.
+func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, connections *connection.Checker) *Checker {
+	return &Checker{world: c.World, cluster: c, trials: s, judge: j, connections: connections,
+		nodes: map[string]*nodeRecord{}}
+}
+
+func (c *Checker) recordOf(n *sim.Node) *nodeRecord {
+	s := c.nodes[n.Name()]
+	if s == nil {
+		s = &nodeRecord{}
+		c.nodes[n.Name()] = s
+	}
+	return s
+}
+
+// BeforeTold must be called before the agent of n receives the event ev.
+func (c *Checker) BeforeTold(n *sim.Node, ev any) {
+	c.recordHealthEvent(n, ev)
+	switch ev.(type) {
+	case datapath.PortEvent, datapath.LinkEvent, datapath.AddressEvent:
+		c.recordOf(n).factEvents++
+	}
+}
+
+// AfterSettle checks the health of all nodes, and the state of those that have no fault and reach the API server. A dry
+// restart is the most expensive check, so it runs on at most maxRestarts nodes, starting at another node in each call.
+func (c *Checker) AfterSettle(maxRestarts int) {
+	nodes := c.world.Nodes()
+	c.rotation++
+	for i := range nodes {
+		n := nodes[(i+c.rotation)%len(nodes)]
+		c.CheckHealth(n, true)
+		if c.cluster.StateOf(n) < history.Working {
+			c.judge.Skip(desiredRule, invariant.Unsettled)
+		} else if c.checkState(n) && maxRestarts > 0 && c.checkRestart(n) {
+			maxRestarts--
+		}
+	}
+}

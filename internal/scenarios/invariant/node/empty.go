@@ -1,0 +1,216 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/internal/scenarios/invariant"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// The durations used at the end of a scenario. endAdvance is the time that gossip needs to converge with the default
+// settings, and endSettleTimeout limits a settle.
+const (
+	endAdvance       = 90 * time.Second
+	endSettleTimeout = 30 * time.Second
+)
+
+// EndFaults clears all faults that the scenario has injected, and advances the clock until the nodes have recovered and
+// gossip has converged.
+func (c *Checker) EndFaults() error {
+	if err := c.world.EndFaults(); err != nil {
+		return err
+	}
+	if err := c.world.Advance(endAdvance); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
+		// Manual changes are repaired only by the next audit.
+		if err := c.world.Advance(c.world.Options().AuditEvery); err != nil {
+			return err
+		}
+	}
+	if slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool { return n.Netns().WireGuard().PublicKey != "" }) {
+		// A link that is no longer wanted stays until its sessions have expired.
+		if err := c.world.Advance(datapath.SessionLife); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Settle waits up to endSettleTimeout for the world to settle at the end of a scenario.
+func (c *Checker) Settle() error { return c.world.Settle(endSettleTimeout) }
+
+// CheckEmpty checks that nothing is left after all objects were deleted. It compares each node with its counterpart in
+// a fresh world without workloads, and checks that no group ID, mark or Pod address is still allocated.
+func (c *Checker) CheckEmpty() {
+	fresh, err := c.freshWorldDumps()
+	if err != nil {
+		c.judge.Decide(emptyRule, invariant.Failf("", "a fresh world could not be made: %v", err))
+		return
+	}
+	for i, n := range c.world.Nodes() {
+		wrong := diffDumps(fresh[i], dumpWithoutKeys(n, c.world.Nodes()))
+		if groups, marks := n.Identifiers(); groups > 0 || len(marks) > 0 {
+			wrong = append(wrong, fmt.Sprintf("%d group ids are given out, marks of %v", groups, marks))
+		}
+		if k := n.IPAMCount(); k > 0 {
+			wrong = append(wrong, fmt.Sprintf("%d addresses are given out", k))
+		}
+		c.judge.Decide(emptyRule, invariant.ListFailure(n.Name(), "after everything was deleted", wrong))
+	}
+}
+
+// dumpWithoutKeys is like dump, but replaces each WireGuard public key by the name of its node, because the keys change
+// with every boot.
+func dumpWithoutKeys(n *sim.Node, nodes []*sim.Node) []keyedObject {
+	owner := func(key string) string {
+		i := slices.IndexFunc(nodes, func(o *sim.Node) bool { return o.Netns().WireGuard().PublicKey == key })
+		if i < 0 {
+			return key
+		}
+		return "of-" + nodes[i].Name()
+	}
+	items := dump(n)
+	for i := range items {
+		var renamed datapath.Object
+		switch o := items[i].obj.(type) {
+		case host.WireGuardPeer:
+			o.PublicKey = owner(o.PublicKey)
+			renamed = o
+		case host.AllowedIP:
+			o.PublicKey = owner(o.PublicKey)
+			renamed = o
+		default:
+			continue
+		}
+		items[i] = keyedObject{renamed.Key(), renamed}
+	}
+	return items
+}
+
+// freshDumps caches the results of freshWorldDumps by options and nodes, which many scenarios have in common. The
+// objects are immutable, so concurrent runs may share them.
+var freshDumps = struct {
+	sync.Mutex
+	byConfig map[string][][]keyedObject
+}{byConfig: map[string][][]keyedObject{}}
+
+// maxFreshDumps is the maximum number of entries in freshDumps.
+const maxFreshDumps = 64
+
+// freshWorldDumps returns a dump of each node of a new, settled world that has the same options and nodes as c.world,
+// but no workloads. The dumps do not depend on the seed.
+func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
+	o := c.world.Options()
+	o.LogTo = nil
+	o.AgentLog = nil
+	o.Seed = 0
+	key := fmt.Sprintf("%+v", o)
+	for _, n := range c.world.Nodes() {
+		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true),
+			c.extraNodePortAddresses(n), n.TakenOver(), n.PodCIDRs(), n.UplinkMTU())
+	}
+	freshDumps.Lock()
+	defer freshDumps.Unlock()
+	if d, ok := freshDumps.byConfig[key]; ok {
+		return d, nil
+	}
+	w, err := sim.New(o)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range c.world.Nodes() {
+		// Copy the Pod CIDRs, because a Node object that the scenario applied before adding the machine has custom
+		// ones.
+		if err := w.Kube.CreateNode(kube.NodeConfig{Name: n.Name(), PodCIDRs: n.PodCIDRs()}); err != nil {
+			return nil, err
+		}
+		added, err := w.AddNodeAt(n.Name(), n.Transport(false), n.Transport(true))
+		if err != nil {
+			return nil, err
+		}
+		if mtu := n.UplinkMTU(); mtu != added.UplinkMTU() {
+			if err := errors.Join(w.ChangeNode(added, nil, mtu), w.AgentOp(added, "restart")); err != nil {
+				return nil, err
+			}
+		}
+		for _, p := range c.extraNodePortAddresses(n) {
+			if err := added.Netns().AddAddress(sim.Uplink, p); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if err := w.Settle(endSettleTimeout); err != nil {
+		return nil, err
+	}
+	for i, n := range c.world.Nodes() {
+		for _, op := range []string{"antrea", "start"} {
+			if !n.TakenOver() {
+				continue
+			}
+			if err := w.AgentOp(w.Nodes()[i], op); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if err := w.Settle(endSettleTimeout); err != nil {
+		return nil, err
+	}
+	var dumps [][]keyedObject
+	for _, n := range w.Nodes() {
+		dumps = append(dumps, dumpWithoutKeys(n, w.Nodes()))
+	}
+	if len(freshDumps.byConfig) >= maxFreshDumps {
+		clear(freshDumps.byConfig)
+	}
+	freshDumps.byConfig[key] = dumps
+	return dumps, nil
+}
+
+// extraNodePortAddresses returns the addresses on the uplink of n other than its transport and link-local addresses, if
+// the setting nodePortAddresses is in use. The agent installs objects for such addresses even without a Service.
+func (c *Checker) extraNodePortAddresses(n *sim.Node) []netip.Prefix {
+	if len(c.world.Options().NodePortAddresses) == 0 {
+		return nil
+	}
+	return slices.DeleteFunc(n.Netns().Link(sim.Uplink).Addresses(), func(p netip.Prefix) bool {
+		return p.Addr() == n.Transport(p.Addr().Is6()) || p.Addr().IsLinkLocalUnicast()
+	})
+}
+
+// diffDumps returns a line for each object that is left over, changed or missing in have, compared with want.
+func diffDumps(want, have []keyedObject) []string {
+	var out []string
+	in := func(list []keyedObject) map[datapath.Key]string {
+		m := make(map[datapath.Key]string, len(list))
+		for _, i := range list {
+			m[i.key] = i.obj.String()
+		}
+		return m
+	}
+	w := in(want)
+	h := in(have)
+	for _, i := range have {
+		switch t, ok := w[i.key]; {
+		case !ok:
+			out = append(out, "left over: "+describe(i.obj))
+		case t != i.obj.String():
+			out = append(out, "changed: "+describe(i.obj)+"\n  was: "+t)
+		}
+	}
+	for _, i := range want {
+		if _, ok := h[i.key]; !ok {
+			out = append(out, "missing: "+describe(i.obj))
+		}
+	}
+	return out
+}

@@ -1,0 +1,268 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/agent/unit"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/sim"
+)
+
+// This file checks invariants 9 and 10: a node's readiness and CNI STATUS are truthful. They also apply to nodes that
+// are not quiet.
+
+const (
+	// readyTrials is the number of Pods, and of Service addresses, that are tested on a node that reports ready.
+	readyTrials = 2
+	// statusGracePeriod is how long CNI STATUS keeps succeeding on a node with Pods after Open vSwitch has gone down
+	// (docs/reference/agent.md).
+	statusGracePeriod = 10 * time.Second
+)
+
+// forwardingKinds are the kinds whose watches must have synced before an agent can forward correctly.
+var forwardingKinds = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, boundary.KindPod}
+
+// health is the state that the checker keeps for one run of a node's agent.
+type health struct {
+	life          int
+	unsyncedKinds []string // the forwardingKinds that have not synced
+	// changePending is set while the agent may be processing a change of a Service, EndpointSlice, Node or IPPool that
+	// arrived after the initial list.
+	changePending bool
+	// ready and statusOK are the last results of /readyz and CNI STATUS. wasReady is set once the agent has been ready.
+	ready, statusOK, wasReady bool
+	downSince                 time.Duration // when the agent learned that Open vSwitch is down, by the node's clock
+	effectsAtLastTrial        int           // the node's number of effects at the last tryForwarding
+}
+
+func (c *Checker) healthOf(n *sim.Node) *health {
+	h := &c.recordOf(n).health
+	if h.life != n.Life() {
+		*h = health{life: n.Life(), unsyncedKinds: slices.Clone(forwardingKinds)}
+	}
+	return h
+}
+
+// recordHealthEvent updates the health record of n for an event that its agent is about to receive.
+func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
+	if c.world.Node(n.Name()) != n {
+		return // n is the machine of the pool controller, which may share its name with a node
+	}
+	switch e := ev.(type) {
+	case boundary.SyncedEvent:
+		h := c.healthOf(n)
+		h.unsyncedKinds = slices.DeleteFunc(h.unsyncedKinds, func(kind string) bool { return kind == e.Kind })
+	case boundary.ObjectEvent:
+		switch h := c.healthOf(n); {
+		case e.Kind == boundary.KindIPPool:
+			h.changePending = h.changePending || h.wasReady
+		case e.Kind != boundary.KindPod && slices.Contains(forwardingKinds, e.Kind):
+			h.changePending = h.changePending || !slices.Contains(h.unsyncedKinds, e.Kind)
+		}
+	case datapath.DisconnectEvent:
+		if !n.Told().SwitchDown {
+			c.healthOf(n).downSince = n.Clock()
+		}
+		c.healthOf(n).ready = false // forces a new check when the agent reports ready again
+	}
+}
+
+// BeforeEffect must be called before each write of the agent of n. If the agent has turned ready since the last check,
+// BeforeEffect checks its health now, because the write could hide that it turned ready too early.
+func (c *Checker) BeforeEffect(n *sim.Node) {
+	if c.world.AfterEffect != nil && c.world.Node(n.Name()) == n && !c.healthOf(n).ready && n.Unready() == "" {
+		c.CheckHealth(n, false)
+	}
+}
+
+// CheckHealth queries the readiness and the CNI STATUS of n. If settled is set, it checks both. Otherwise it checks
+// readiness only if the node has just turned ready, and CNI STATUS only if its result has changed.
+func (c *Checker) CheckHealth(n *sim.Node, settled bool) {
+	if n.Life() == 0 || !n.Up() {
+		return
+	}
+	h := c.healthOf(n)
+	unready := n.Unready()
+	status := n.Status()
+	turnedReady := unready == "" && !h.ready
+	statusChanged := h.statusOK != (status == nil)
+	h.ready = unready == ""
+	h.statusOK = status == nil
+	h.wasReady = h.wasReady || unready == ""
+	h.changePending = h.changePending && !n.Idle()
+	if settled || turnedReady {
+		c.judgeReadiness(n, unready, settled, turnedReady)
+	}
+	if settled || statusChanged {
+		c.judge.Decide(statusRule, c.healthFailure(n, c.WrongStatus(n, status)))
+	}
+}
+
+// healthFailure returns a failure that is reported once per run of the agent, or nil if why is empty.
+func (c *Checker) healthFailure(n *sim.Node, why string) *invariant.Failure {
+	if why == "" {
+		return nil
+	}
+	return &invariant.Failure{Node: n.Name(), Detail: why, Cause: fmt.Sprint("life ", n.Life())}
+}
+
+// judgeReadiness checks the result of /readyz. unready is the agent's reason for not being ready, or "" if it is ready.
+func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedReady bool) {
+	h := c.healthOf(n)
+	quiet := n.Unquiet() == "" && n.Idle()
+	why := ""
+	switch {
+	case unready != "" && (quiet || (settled && c.hasReceivedAll(n))) && !c.world.Options().PlainUplinks:
+		why = "the agent has nothing left to do, and says that it is not ready: " + unready
+	case unready != "":
+	case len(h.unsyncedKinds) > 0:
+		why = "the agent says that it is ready, and has not received its list of kind " + h.unsyncedKinds[0]
+	case n.Told().SwitchDown:
+		why = "the agent says that it is ready, and has heard that Open vSwitch is down"
+	case !n.Informed():
+		c.judge.Skip(readyRule, invariant.Unsettled)
+		return
+	case !c.cluster.Trusted(n):
+		c.judge.Skip(readyRule, typedCommand)
+		if quiet && c.reachesItsPods(n) {
+			c.cluster.Trust(n)
+		}
+		return
+	case !quiet || turnedReady || h.effectsAtLastTrial != n.Effects():
+		h.effectsAtLastTrial = n.Effects()
+		c.tryForwarding(n)
+	}
+	c.judge.Decide(readyRule, c.healthFailure(n, why))
+}
+
+// hasReceivedAll reports whether n has no fault and has received everything that its agent needs to become ready.
+// Unlike sim.Node.Idle, it does not rely on the agent's own state. It returns false while the switch has Antrea's
+// state, because the agent may then wait for an operator.
+func (c *Checker) hasReceivedAll(n *sim.Node) bool {
+	ofAntrea := func(o datapath.Object) bool { return o.Kind() == datapath.KindRound }
+	return n.Unquiet() == "" && len(c.healthOf(n).unsyncedKinds) == 0 && n.CaughtUp() && n.Informed() &&
+		c.cluster.Trusted(n) && c.cluster.MembersSettled() && !slices.ContainsFunc(n.Switch().Dump(), ofAntrea)
+}
+
+// intactPodsOf returns the running Pods of n whose network the scenario has not changed, see history.Cluster.Intact.
+func (c *Checker) intactPodsOf(n *sim.Node) []*sim.Source {
+	return slices.DeleteFunc(slices.Clone(c.cluster.Running()),
+		func(p *sim.Source) bool { return p.Node != n || !c.cluster.Intact(p) })
+}
+
+// ping sends an echo request to pod from its own node, which no policy can deny. It sends nothing and returns false if
+// the Pod's address is from another IPAM plugin, because the node may have no route to it.
+func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bool) {
+	to := cmp.Or(pod.Addr(false), pod.Addr(true))
+	if c.cluster.PodNetwork(to) == nil {
+		return trials.Observation{}, false
+	}
+	return p.Send(trials.Ping(c.world.NodeSource(pod.Node), to))
+}
+
+// reachesItsPods reports whether n can ping a random sample of its Pods, or has no Pods. It returns false if the world
+// cannot send trials.
+func (c *Checker) reachesItsPods(n *sim.Node) bool {
+	pods := c.intactPodsOf(n)
+	reached := c.world.CanPeek()
+	if len(pods) == 0 {
+		return reached
+	}
+	c.trials.Peek(readyRule, func(p trials.Prober) {
+		for range readyTrials {
+			o, sent := c.ping(p, pods[c.trials.Draw(len(pods))])
+			reached = reached && (!sent || o.Result.Verdict == sim.OK)
+		}
+	})
+	return reached
+}
+
+// tryForwarding tests a node that reports ready. It pings a sample of the node's Pods, and may also connect from these
+// Pods to ClusterIPs.
+func (c *Checker) tryForwarding(n *sim.Node) {
+	const prefix = "the agent says that it is ready, but "
+	pods := c.intactPodsOf(n)
+	if len(pods) == 0 {
+		return
+	}
+	var targets []trials.Target
+	if !c.cluster.Settled(n) && !c.healthOf(n).changePending { // on a settled node, invariant 5 tests Services
+		targets = slices.DeleteFunc(c.trials.Targets(), func(t trials.Target) bool { return !t.Inner })
+	}
+	c.trials.Peek(readyRule, func(p trials.Prober) {
+		for range readyTrials {
+			pod := pods[c.trials.Draw(len(pods))]
+			if o, sent := c.ping(p, pod); sent && o.Result.Verdict != sim.OK {
+				why := fmt.Sprintf("%sthe node does not reach its Pod %s (%s)", prefix, pod.Pod, &o.Journey)
+				c.judge.Decide(readyRule, c.healthFailure(n, why))
+				return
+			}
+			if len(targets) == 0 {
+				continue
+			}
+			if t := targets[c.trials.Draw(len(targets))]; serves(n, t) {
+				c.connections.TryClusterIP(forwardingCheck, p, pod, t, prefix)
+			}
+		}
+	})
+}
+
+// serves reports whether n has received a Service with the ClusterIP of t, and must serve it by now. A restarted agent
+// may be ready before it has removed the flows of a deleted or skipped Service.
+func serves(n *sim.Node, t trials.Target) bool {
+	for key, svc := range n.Told().Services { //determinism:ignore it is an or
+		if slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) && !stillSkips(n, key) {
+			return true
+		}
+	}
+	return false
+}
+
+// stillSkips reports whether the agent of n is busy, and the switch still has the flows that leave service to another
+// proxy.
+func stillSkips(n *sim.Node, service string) bool {
+	cookie := unit.CookieOf(unit.ServiceSkip.Of(service))
+	return !n.Idle() &&
+		slices.ContainsFunc(n.Switch().Flows(), func(f *openflow.Flow) bool { return f.Cookie() == cookie })
+}
+
+// WrongStatus describes how status, the result of CNI STATUS on n, contradicts the table in docs/reference/agent.md. It
+// returns "" if status is correct. A nil status means success.
+func (c *Checker) WrongStatus(n *sim.Node, status *boundary.CNIError) string {
+	h := c.healthOf(n)
+	down := n.AgentRuns() && n.Told().SwitchDown
+	overdue := down && n.Clock()-h.downSince >= statusGracePeriod
+	hasPods := len(c.intactPodsOf(n)) > 0
+	switch {
+	case status != nil && h.ready:
+		return "CNI STATUS fails, though the agent says that it is ready: " + status.Msg
+	case status != nil && n.AgentRuns() && n.Heard():
+		return "CNI STATUS fails, though /livez succeeds: " + status.Msg
+	case hasPods && !c.cluster.Trusted(n):
+		return "" // the ports of its Pods may have been removed by hand, or be Antrea's
+	case hasPods && status != nil && !overdue:
+		return "CNI STATUS fails on a node with Pods, which would be evicted: " + status.Msg
+	case hasPods && status == nil && overdue && h.wasReady:
+		return fmt.Sprintf("CNI STATUS succeeds, though Open vSwitch has been down for %s", statusGracePeriod)
+	case hasPods || status != nil || n.HasPodPorts():
+		return "" // while the first Pod starts or the last one stops, either row of the table may apply
+	case !n.AgentRuns():
+		return "CNI STATUS succeeds on a node without Pods, though the agent is down"
+	case down:
+		return "CNI STATUS succeeds on a node without Pods, though Open vSwitch is down"
+	case slices.Contains(h.unsyncedKinds, boundary.KindPod):
+		return "CNI STATUS succeeds on a node without Pods, though the agent has not received its list of Pods"
+	case !n.Idle() && n.Informed() && c.cluster.Trusted(n) && !slices.ContainsFunc(n.Switch().Dump(), isFlow):
+		return "CNI STATUS succeeds on a node without Pods, though its switch has no flows"
+	}
+	return ""
+}
+
+func isFlow(o datapath.Object) bool { return o.Kind() == datapath.KindFlow }

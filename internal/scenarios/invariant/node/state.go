@@ -1,0 +1,198 @@
+package node
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/datapath"
+	"towtank/internal/scenarios/invariant"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// keyedObject is an object with its precomputed key. Some kinds would otherwise build the key on every use.
+type keyedObject struct {
+	key datapath.Key
+	obj datapath.Object
+}
+
+// dump returns the objects that Towtank has installed on n: first the sorted objects of the switch, then the sorted
+// objects of the host.
+func dump(n *sim.Node) []keyedObject {
+	sw := n.Switch().Dump()
+	host := n.Netns().Dump()
+	out := make([]keyedObject, 0, len(sw)+len(host))
+	for _, list := range [][]datapath.Object{sw, host} {
+		for _, o := range list {
+			out = append(out, keyedObject{o.Key(), o})
+		}
+	}
+	return out
+}
+
+// checkState checks invariants 1 and 2 on n, unless nothing has happened to the node since the last check. It returns
+// false if it finds that the node differs from its desired state. A dry restart is pointless then, because it would
+// repair the difference.
+func (c *Checker) checkState(n *sim.Node) bool {
+	s := c.recordOf(n)
+	now := nodeVersion{life: n.Life(), effects: n.Effects(), hand: n.HandVersion(), facts: s.factEvents,
+		pending: n.Store().PendingCount()}
+	if s.known && now == s.comparedAt {
+		return true
+	}
+	s.comparedAt = now
+	have := dump(n)
+	name := n.Name()
+	differences, unowned := compare(n.Store(), have)
+	c.judge.Decide(desiredRule, invariant.ListFailure(name, "the dump is not what is wanted", differences))
+	c.judge.Decide(ownerRule, invariant.ListFailure(name, "objects of ours without an owner", unowned))
+	c.judge.Decide(ownerRule, invariant.ListFailure(name, "flows and groups that name what is not there", dangling(n, have)))
+	c.checkForeign(n)
+	return len(differences)+len(unowned) == 0
+}
+
+// compare compares the installed objects, have, with the desired and the known state of s. It returns the differences,
+// and the installed objects that no unit wants. If both are empty, an audit would write nothing.
+func compare(s *datapath.Store, have []keyedObject) (differences, unowned []string) {
+	for _, h := range have {
+		want := s.Wanted(h.key)
+		if want == nil {
+			unowned = append(unowned, describe(h.obj))
+			continue
+		}
+		if !sameObject(want, h.obj) {
+			differences = append(differences, "wanted:  "+describe(want)+"\n  is:      "+describe(h.obj))
+		} else if known := s.Known(h.key); known == nil || !sameObject(known, h.obj) {
+			differences = append(differences, "an audit would find: "+describe(h.obj))
+		}
+	}
+	if s.Len() != len(have) || len(unowned) > 0 {
+		installed := make(map[datapath.Key]bool, len(have))
+		for _, h := range have {
+			installed[h.key] = true
+		}
+		lacks := func(k datapath.Key) bool { return !datapath.IsEffect(k.Kind) && !installed[k] }
+		for _, o := range s.DesiredWhere(lacks) {
+			differences = append(differences, "missing: "+describe(o))
+		}
+	}
+	if n := s.PendingCount(); n > 0 && len(differences) == 0 {
+		differences = append(differences, fmt.Sprintf("%d objects are pending", n))
+		for _, op := range s.Pending(nil) {
+			differences = append(differences, "pending: "+op.String())
+		}
+	}
+	return differences, unowned
+}
+
+// sameObject reports whether a and b have the same text. It tries == first, because formatting is slow.
+func sameObject(a, b datapath.Object) bool { return a == b || a.String() == b.String() }
+
+func describe(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }
+
+func dangling(n *sim.Node, have []keyedObject) []string {
+	ports := map[uint32]bool{}
+	for _, p := range n.Switch().Ports() {
+		if p.OFPort != 0 {
+			ports[p.OFPort] = true
+		}
+	}
+	objs := make([]datapath.Object, len(have))
+	for i, h := range have {
+		objs[i] = h.obj
+	}
+	return Dangling(objs, ports)
+}
+
+// checkForeign checks that the objects of other software on n have not changed since the last check, unless the node
+// was changed by hand in between.
+func (c *Checker) checkForeign(n *sim.Node) {
+	s := c.recordOf(n)
+	now := c.withoutProgram(n, n.Foreign())
+	switch {
+	case !s.known:
+	case s.handVersion != n.HandVersion():
+		c.judge.Skip(foreignRule, typedCommand)
+	case slices.Equal(s.foreign, now):
+		c.judge.Pass(foreignRule)
+	default:
+		changes := Changes(s.foreign, now)
+		if len(changes) == 0 {
+			changes = append(changes, "they are in another order")
+		}
+		c.judge.Decide(foreignRule, invariant.ListFailure(n.Name(), "foreign objects changed", changes))
+	}
+	s.foreign = now
+	s.handVersion = n.HandVersion()
+	s.known = true
+}
+
+// checkRestart checks that a restart of the agent of n would write nothing. It skips the check if n is not quiet or
+// nothing has changed since the last one, and reports whether the check ran.
+func (c *Checker) checkRestart(n *sim.Node) bool {
+	s := c.recordOf(n)
+	now := restartVersion{
+		nodeVersion: s.comparedAt,
+		apiVersion:  c.world.Kube.Version(),
+		alive:       strings.Join(n.Told().Alive, ","),
+	}
+	if now == s.dryRestartedAt || n.Unquiet() != "" {
+		return false
+	}
+	s.dryRestartedAt = now
+	c.judge.Decide(restartRule, c.restartFailure(n))
+	return true
+}
+
+func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
+	if wrong := c.diffReceivedAgainstAPI(n); len(wrong) > 0 {
+		return invariant.ListFailure(n.Name(), "what the node has received is not what the API server has", wrong)
+	}
+	ops, err := n.DryRestart()
+	if err != nil {
+		return invariant.Failf(n.Name(), "a restart would fail: %v", err)
+	}
+	lines := make([]string, len(ops))
+	for i, op := range ops {
+		lines[i] = op.String()
+	}
+	return invariant.ListFailure(n.Name(), "a restart would write", lines)
+}
+
+// diffReceivedAgainstAPI returns the differences between the Pods and Namespaces that the simulator has recorded as
+// received by n, and the API server's. The other invariants rely on that record, so they would miss a mistake that the
+// agent and the record share.
+func (c *Checker) diffReceivedAgainstAPI(n *sim.Node) []string {
+	if !n.CaughtUp() {
+		return nil
+	}
+	var want, have []string
+	text := func(o metav1.Object) string {
+		return path.Join(o.GetNamespace(), o.GetName()) + " " + string(o.GetUID()) + " at " + o.GetResourceVersion()
+	}
+	for _, o := range c.world.Kube.List(kube.KindPod) {
+		if pod := o.(*corev1.Pod); pod.Spec.NodeName == n.Name() {
+			want = append(want, text(pod))
+		}
+	}
+	for _, o := range c.world.Kube.List(kube.KindNamespace) {
+		want = append(want, text(o.(*corev1.Namespace)))
+	}
+	for _, pod := range n.Told().Pods { //determinism:ignore they are sorted below
+		have = append(have, text(pod))
+	}
+	for _, namespace := range n.Told().Namespaces { //determinism:ignore they are sorted below
+		have = append(have, text(namespace))
+	}
+	slices.Sort(want)
+	slices.Sort(have)
+	if slices.Equal(want, have) {
+		return nil
+	}
+	return Changes(want, have)
+}

@@ -1,0 +1,184 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/internal/sim/journey"
+	"towtank/internal/sim/netpol"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// Arrived checks that policies allow the new connection f, which has reached a socket on at with the given source
+// address. It is called for every connection, including trials.
+func (c *Checker) Arrived(f sim.Flow, source netip.Addr, at netip.AddrPort) {
+	if !c.inUse || f.Bind.IsValid() {
+		return
+	}
+	own := f.From.AddrTo(f.To)
+	path := c.world.LastJourney()
+	if f.From.Pod != "" && (c.cluster.PodAt(own) != f.From.Pod || own == at.Addr()) {
+		return // the Pod has stopped, uses a secondary interface, or connects to itself
+	}
+	if f.From.Pod != "" && c.cluster.InTransit(f.From.Node, at.Addr()) {
+		c.judge.Skip(allowRule, inTransit)
+	} else if f.From.Pod != "" {
+		c.judgePassage(f, f.From.Node, netpol.Egress, c.egressCandidates(f, own, at, &path))
+	}
+	n := c.cluster.NodeOfPodAt(at.Addr())
+	switch {
+	case n == nil || (f.From.Pod == "" && f.From.Node == n):
+	case c.world.CanPeek() && receiver(&path) != n.Name():
+		c.judge.Skip(allowRule, inTransit) // a container on another node has the address too
+	default:
+		c.judgePassage(f, n, netpol.Ingress, c.ingressCandidates(f, n, source, at))
+	}
+}
+
+// receiver returns the last machine that the request has reached.
+func receiver(path *journey.Journey) string {
+	machine := path.Start
+	for _, h := range path.Hops {
+		if !h.Reply && !h.Lost {
+			machine = h.To
+		}
+	}
+	return machine
+}
+
+// egressCandidates returns the forms in which the egress policies of the client's node may have seen f: with the
+// dialled address, with the endpoint at, or both. The node must allow at least one of them. own is the client's
+// address.
+func (c *Checker) egressCandidates(
+	f sim.Flow, own netip.Addr, at netip.AddrPort, path *journey.Journey,
+) []netpol.Connection {
+	n, dialled := f.From.Node, netip.AddrPortFrom(f.To, f.Port)
+	asDialled := connectionOf(own, dialled, f.Proto)
+	if at == dialled || asDialled.Proto == "" {
+		return []netpol.Connection{asDialled}
+	}
+	// If one Service leads to another, the node's policies see the last endpoint that the node itself has chosen.
+	chosenHere := func(t journey.Translation) bool { return t.AtStart && t.Node == n.Name() }
+	for _, t := range path.Translations {
+		if chosenHere(t) && !invariant.Unroutable(t.To.Addr()) {
+			at = t.To
+		}
+	}
+	endpoint := connectionOf(own, at, f.Proto)
+	if c.cluster.IsTransport(f.To) && !n.Netns().HasAddress(f.To) {
+		if c.mayServe(n, trials.Target{At: dialled, Proto: f.Proto}) {
+			return []netpol.Connection{endpoint, asDialled}
+		}
+		if c.cluster.Options.StrictEgress && len(path.Translations) > 0 && chosenHere(path.Translations[0]) {
+			return []netpol.Connection{endpoint} // the client's node has served the other node's NodePort itself
+		}
+		return []netpol.Connection{asDialled} // a node port or a host port, which the other node translates
+	}
+	a := c.cluster.View(n).Dial(reference.Client{Addr: own, Kind: reference.LocalPod}, dialled, f.Proto)
+	switch {
+	case c.world.Options().NoProxyAll && (!a.Known || (c.everOtherProxy[f.To] && !c.cluster.SettledAndConnected(n))):
+		// The agent ignores the Service, and a proxy on the host picks the endpoint.
+	case invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, f.To) || (a.Known && n.Idle()):
+		return []netpol.Connection{endpoint}
+	}
+	return []netpol.Connection{endpoint, asDialled} // another node may have served the address
+}
+
+// mayServe reports whether n may serve t, a port on another node's address, as an external address of a Service.
+func (c *Checker) mayServe(n *sim.Node, t trials.Target) bool {
+	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
+		if slices.Contains(externalPorts(svc), t) {
+			return true
+		}
+	}
+	return c.everExternal[t] && !c.cluster.SettledAndConnected(n)
+}
+
+// externalPorts returns the ports of a Service on its external IPs and load-balancer IPs.
+func externalPorts(svc *corev1.Service) (list []trials.Target) {
+	texts := slices.Clone(svc.Spec.ExternalIPs)
+	for _, in := range svc.Status.LoadBalancer.Ingress {
+		texts = append(texts, in.IP)
+	}
+	for _, a := range invariant.ParseAddresses(texts) {
+		for _, p := range svc.Spec.Ports {
+			at := netip.AddrPortFrom(a, uint16(p.Port))
+			list = append(list, trials.Target{At: at, Proto: kube.ProtocolNumber(p.Protocol)})
+		}
+	}
+	return list
+}
+
+// ingressCandidates returns the forms in which the ingress policies of the server's node n may have seen f. They differ
+// in the client's address, because of source NAT. The node must allow at least one of them.
+func (c *Checker) ingressCandidates(f sim.Flow, n *sim.Node, source netip.Addr, at netip.AddrPort) []netpol.Connection {
+	if !n.Netns().HasAddress(source) && !invariant.Unroutable(source) {
+		return []netpol.Connection{connectionOf(source, at, f.Proto)}
+	}
+	// The node has translated the source after it applied the policies.
+	out := []netpol.Connection{connectionOf(f.From.AddrTo(f.To), at, f.Proto)}
+	if from := f.From.Node; from != nil && from != n {
+		out = append(out, connectionOf(from.Transport(source.Is6()), at, f.Proto))
+	}
+	if at.Addr() != f.To && (f.From.Pod == "" || (f.From.Node != n && n.Netns().HasAddress(f.To))) &&
+		c.world.Options().NoProxyAll {
+		out = append(out, connectionOf(source, at, f.Proto)) // kube-proxy has masqueraded the client before the verdict
+	}
+	return out
+}
+
+// judgePassage checks that a state of n allows at least one of candidates in the direction d. f is the connection that
+// has passed the node.
+func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, candidates []netpol.Connection) {
+	var first supportResult
+	best := unsupported
+	for i, x := range candidates {
+		found := c.findSupport(supportQuery{true, n, d, x})
+		if i == 0 {
+			first = found
+		}
+		best = max(best, found.support)
+		switch best {
+		case byState:
+			c.judge.Pass(allowRule)
+			return
+		case byOtherFlows:
+			c.judge.Skip(allowRule, otherFlows)
+			return
+		}
+	}
+	why := "the node has not synced its policies"
+	if r := first.newest.Denial(d, first.Connection); r != nil {
+		why = r.Text
+	}
+	failure := Failure(n, f, "passes, though no state that the node was told of allows it: "+why)
+	failure.Model = "netpol.State.Judge"
+	allowCheck.Decide(c.judge, verdict{support: best}, failure)
+}
+
+// ArrivedRemotely checks that the policies s allow a probe that has arrived on settled real nodes, and reports the
+// outcome to j. s holds the policies in the API server, or is nil if none are enforced.
+func ArrivedRemotely(j *invariant.Judge, s *netpol.State, w netpol.Path, client string, r sim.Result) {
+	if s == nil || !r.Arrived || !r.To.IsValid() || r.To == w.Client.Addr {
+		return
+	}
+	w = s.To(w, netip.AddrPortFrom(r.To, r.Port))
+	why := s.Forbids(w)
+	if why == nil {
+		j.Pass(allowRule)
+		return
+	}
+	node := w.ServerNode
+	if why.Direction == netpol.Egress {
+		node = w.ClientNode
+	}
+	failure := invariant.Failf(node, "%s -> %s passes, though %s", client, w.Dialled, why.Text)
+	failure.Model = "netpol.State.Forbids"
+	j.Decide(allowRule, failure)
+}

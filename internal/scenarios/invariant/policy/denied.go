@@ -1,0 +1,145 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/internal/sim/journey"
+	"towtank/internal/sim/netpol"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// PathOf returns the path of f for policy evaluation: its client and the dialled address, but no endpoint.
+func PathOf(f sim.Flow) netpol.Path {
+	w := netpol.Path{Client: netpol.End{Addr: f.From.AddrTo(f.To), Pod: f.From.Pod},
+		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}
+	if f.From.Node != nil {
+		w.ClientNode = f.From.Node.Name()
+	}
+	return w
+}
+
+// Denied checks the connection o, which a node's policies have dropped. One of the node's states must deny the
+// connection with the addresses that the node saw. If way is not nil, an ingress denial must also be correct for a
+// source address that the client should have had at that node.
+func (c *Checker) Denied(o *trials.Observation, way *netpol.Path) {
+	f := o.Flow
+	d := o.Result.Denied
+	denied := connectionOf(d.From, d.To, f.Proto)
+	q := supportQuery{node: c.world.Node(d.Node), direction: d.Direction, Connection: denied}
+	subject := q.To.Addr
+	if d.Direction == netpol.Egress {
+		subject = q.From.Addr
+	}
+	own := c.cluster.NodeOfPodAt(subject) == q.node
+	switch {
+	case c.cluster.InTransit(q.node, q.To.Addr),
+		!own && (c.cluster.InTransit(q.node, subject) || c.cluster.LastPodAt(q.node, subject) != nil):
+		c.judge.Skip(denyRule, inTransit)
+		return
+	case !own:
+		c.judge.Decide(denyRule, Failure(q.node, f, "is dropped by a node that has no Pod with the address "+
+			subject.String()+": "+d.String()))
+		return
+	}
+	q.FromNode = f.From.Pod == "" && f.From.Node == q.node && f.To == q.To.Addr
+	if d.Direction == netpol.Egress && c.mayDenyHolder(q) {
+		c.judge.Pass(denyRule)
+		return
+	}
+	found := c.findSupport(q)
+	c.checkExplanation(q.node, f, o.Result, found.Connection)
+	v := verdict{support: found.support}
+	if found.support == byState && d.Direction == netpol.Egress {
+		if doubt := c.Answers.Doubt(q.node, d.From, d.To.Addr()); doubt != NoDoubt {
+			c.Answers.WithoutDoubt(func() { v = verdict{support: c.findSupport(q).support, doubt: doubt} })
+		}
+	}
+	if v.support == byState && way != nil && d.Direction == netpol.Ingress {
+		v.support = c.deniesClient(q.node, *way, d.To)
+		v.chained = (CountServices(&o.Journey) > 1 || invariant.Unroutable(d.From)) && c.mayHideClient(f)
+	}
+	v.unmarked = q.FromNode && d.Direction == netpol.Ingress && !c.cluster.Trusted(q.node) &&
+		!c.cluster.Settled(q.node)
+	switch v.support {
+	case byState:
+		c.judge.Pass(denyRule)
+	case byOtherFlows:
+		c.judge.Skip(denyRule, otherFlows)
+	default:
+		failure := Failure(q.node, f, "is dropped, though every state that the node was told of allows it: "+d.String())
+		failure.Model = "netpol.State.Judge"
+		if found.support == byState && v.doubt == NoDoubt {
+			failure.Model = "netpol.Path.Ingress"
+		}
+		denyCheck.Decide(c.judge, v, failure)
+	}
+}
+
+// mayHideClient reports whether a chain of Services may replace the source address of f. A Pod on a settled node keeps
+// its address if that node can resolve the whole chain itself.
+func (c *Checker) mayHideClient(f sim.Flow) bool {
+	if f.From.Pod == "" || !c.cluster.Settled(f.From.Node) {
+		return true
+	}
+	client := reference.Client{Addr: f.From.AddrTo(f.To), Kind: reference.LocalPod}
+	a := c.cluster.View(f.From.Node).Dial(client, netip.AddrPortFrom(f.To, f.Port), f.Proto)
+	return !a.Known || a.HidesClient
+}
+
+// CountServices returns how many Services have chosen an endpoint for a request.
+func CountServices(path *journey.Journey) (count int) {
+	for _, t := range path.Translations {
+		if !invariant.Unroutable(t.To.Addr()) {
+			count++
+		}
+	}
+	return count
+}
+
+// deniesClient returns the best support for an ingress denial by n, the node of endpoint, over all source addresses
+// that the client of w may have there.
+func (c *Checker) deniesClient(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) (best support) {
+	w.Server.Addr = endpoint.Addr()
+	w.Port = endpoint.Port()
+	w.ServerNode = n.Name()
+	nodes := map[string]*corev1.Node{}
+	for _, name := range []string{w.ClientNode, w.Entry} {
+		nodes[name], _ = invariant.Get(c.cluster, kube.KindNode, "", name).(*corev1.Node)
+	}
+	for _, x := range w.Ingress(nodes) {
+		best = max(best, c.findSupport(supportQuery{false, n, netpol.Ingress, x}).support)
+	}
+	return best
+}
+
+// MayDeny reports whether the policies of a node may drop a connection to an endpoint.
+func (c *Checker) MayDeny(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) bool {
+	if w.Client.Pod != "" && w.ClientNode == n.Name() {
+		x := netpol.Connection{From: w.Client, To: netpol.End{Addr: endpoint.Addr()}, Port: endpoint.Port(),
+			Proto: w.Proto}
+		if c.findSupport(supportQuery{false, n, netpol.Egress, x}).support != unsupported {
+			return true
+		}
+	}
+	return c.cluster.NodeOfPodAt(endpoint.Addr()) == n && c.deniesClient(n, w, endpoint) != unsupported
+}
+
+// mayDenyHolder reports whether q goes to an Egress IP or a load-balancer IP, and q.node may deny it by a rule that
+// matches the node which holds that address.
+func (c *Checker) mayDenyHolder(q supportQuery) bool {
+	to := q.To.Addr
+	return c.cluster.PodAt(to) == "" && slices.ContainsFunc(c.world.Nodes(), func(holder *sim.Node) bool {
+		if !c.cluster.Ever(q.node, func(v *reference.View) bool { return v.SaysHeld(to, holder.Name()) }) {
+			return false
+		}
+		q.To.Holder = holder.Name()
+		return c.findSupport(q).support == byState
+	})
+}

@@ -1,0 +1,48 @@
+package policy
+
+import (
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// CheckOrphans checks that a container whose Pod was force-deleted accepts no new connection from the Pod client, if
+// its namespace has a NetworkPolicy (invariant 8). This also applies if a new Pod has the same name. A scenario cannot
+// address such a container, so Orphans pings all of them after each probe from a Pod.
+func (c *Checker) CheckOrphans(client *sim.Source) {
+	if !c.enforced || client.Pod == "" {
+		return
+	}
+	for _, s := range c.world.Containers() {
+		// The deletion of a Pod may still be on its way to the node, since no time has passed.
+		n := c.world.Node(s.Node)
+		if !s.Runs() || s.UID == "" || s.Net == client.NS || !c.cluster.Settled(n) || !n.CaughtUp() {
+			continue
+		}
+		namespace, name, _ := strings.Cut(s.Pod, "/")
+		pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
+		inNamespace := func(o runtime.Object) bool { return o.(*networkingv1.NetworkPolicy).Namespace == namespace }
+		hasPod := pod != nil && (pod.UID == s.UID || pod.Annotations[corev1.MirrorPodAnnotationKey] != "")
+		if hasPod || !slices.ContainsFunc(c.world.Kube.List(kube.KindNetworkPolicy), inNamespace) {
+			continue
+		}
+		c.trials.Peek(orphanRule, func(p trials.Prober) {
+			for _, a := range s.Addresses() {
+				var failure *invariant.Failure
+				if o, _ := p.SendWithRetry(trials.Ping(client, a)); o.Result.Backend == s.Pod {
+					failure = invariant.Failf(s.Node, "%s -> %s passes, though it is a container whose Pod is gone: %s",
+						client.Name, a, s.Pod)
+				}
+				c.judge.Decide(orphanRule, failure)
+			}
+		})
+	}
+}

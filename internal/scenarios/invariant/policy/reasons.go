@@ -1,0 +1,60 @@
+package policy
+
+import (
+	"slices"
+	"strings"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/sim/netpol"
+	"towtank/sim"
+)
+
+// checkExplanation checks that the agent of n explains the denial in r with the same Pod, policies and rule as the
+// reference model (invariant 11). It skips a node that is processing a change, because the flow that dropped the packet
+// and the explanation may then belong to different states.
+func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
+	h := c.statesOf(n)
+	d := r.Denied.Direction
+	l := h.lives[len(h.lives)-1]
+	hasEarlierStates := len(h.lives) > 1 || len(l.undo) > 0
+	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || hasEarlierStates || awaitsPeers(l) {
+		c.judge.Skip(reasonRule, invariant.Unsettled)
+		return
+	}
+	s := l.state(n.Name())
+	causes := s.Causes(d, x)
+	if len(causes) == 0 || s.Judge(d, x).NeedsPeers || s.MayExceedBudget(d, x) {
+		c.judge.Skip(reasonRule, invariant.NoExpectation) // invariant 8 checks whether the drop itself is correct
+		return
+	}
+	stated, ok := n.Explain(r)
+	subject := x.To.Pod
+	named := stated.ToPod
+	if d == netpol.Egress {
+		subject = x.From.Pod
+		named = stated.FromPod
+	}
+	agrees := func(cause netpol.Cause) bool {
+		if !slices.Equal(slices.Sorted(slices.Values(stated.Policies)), cause.Policies) {
+			return false
+		}
+		switch {
+		case cause.Policies == nil:
+			return strings.Contains(stated.Why, "are not known")
+		case cause.Rule != "":
+			return named == subject && strings.Contains(stated.Why, "denied by "+cause.Rule)
+		}
+		return named == subject && strings.HasPrefix(stated.Why, subject+" is isolated")
+	}
+	if ok && slices.ContainsFunc(causes, agrees) {
+		c.judge.Pass(reasonRule)
+		return
+	}
+	failure := invariant.Failf(n.Name(), "%s; the agent names Pod %q and %q, and says %q; want: %s", r.Denied, named,
+		stated.Policies, stated.Why, s.Denial(d, x).Text)
+	f.SPort = 0
+	failure.Flow = &f
+	failure.Cause = "reason"
+	failure.Model = "netpol.State.Causes"
+	c.judge.Decide(reasonRule, failure)
+}

@@ -1,0 +1,231 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/agent/boundary"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/sim/netpol"
+	"towtank/sim"
+)
+
+// stateHistory holds the states whose policies a node may be enforcing: every state that it has received since its
+// agent was last idle. States are numbered in the order in which they end. The partial data of an agent whose watches
+// have not synced is not a state; otherwise a restart would be allowed to open everything.
+//
+//	life 1: ── S1 ── S2 ── S3 ─┤killed     life 2: ├─ (listing) ─ S4 ── S5 now
+//	                     ▲ ADD of a Pod: for that Pod, S1 does not count
+type stateHistory struct {
+	lives      []*agentLife // the runs of the agent, the current one last
+	life       int
+	endedCount int // the number of states that have ended
+	// peersSyncedAt is the value of endedCount when the watch of all Pods last synced.
+	peersSyncedAt int
+	// sandboxByNetns is keyed by network namespace, because two sandboxes may have the same Pod name.
+	sandboxByNetns map[string]sandbox
+	// mayHaveOtherFlows is set on a node that was taken over from Antrea, until the agent is first idle.
+	mayHaveOtherFlows bool
+}
+
+// sandbox records the Pod UID from a CNI ADD, and the number of states that had ended before the ADD.
+type sandbox struct {
+	uid   string
+	after int
+}
+
+// sandboxOf returns the record of the CNI ADD of pod, or the zero value if there is none.
+func (h *stateHistory) sandboxOf(pod *sim.Source) sandbox {
+	if pod.NS == nil {
+		return sandbox{}
+	}
+	return h.sandboxByNetns[pod.NS.Name()]
+}
+
+// agentLife holds the objects that one run of an agent has received, and the records that lead back to its earlier
+// states.
+type agentLife struct {
+	readReceived  func() sim.Told
+	names         func(client, server netip.Addr) netpol.Names
+	unsyncedKinds []string               // kinds that have not synced
+	peers         map[string]*corev1.Pod // the Pods of all nodes; nil until their watch has synced
+	undo          []undoRecord           // the newest last
+	end           int                    // the number of the run's last state, or 0 for the current run
+}
+
+// undoRecord holds the value that an event has replaced, so that the state before the event can be restored.
+type undoRecord struct {
+	kind, key string         // an empty kind means that the watch of peers has synced or ended
+	before    runtime.Object // nil if the object did not exist
+	peers     map[string]*corev1.Pod
+	end       int // the number of the state that the event ended
+}
+
+// policyKinds are the kinds that a verdict depends on, except for the Pods of other nodes.
+var policyKinds = []string{boundary.KindNetworkPolicy, boundary.KindClusterNetworkPolicy, boundary.KindPod,
+	boundary.KindNamespace, boundary.KindNode}
+
+// statesOf returns the up-to-date history of n. It adds a run if the agent has restarted, and drops the earlier states
+// if the agent is idle.
+func (c *Checker) statesOf(n *sim.Node) *stateHistory {
+	h := c.nodes[n]
+	if h == nil {
+		h = &stateHistory{life: -1, sandboxByNetns: map[string]sandbox{}}
+		c.nodes[n] = h
+	}
+	if h.life != n.Life() {
+		h.endedCount++
+		if len(h.lives) > 0 {
+			h.lives[len(h.lives)-1].end = h.endedCount
+		}
+		h.life = n.Life()
+		next := &agentLife{
+			readReceived:  n.Hearing(),
+			names:         c.Answers.NamesOn(n),
+			unsyncedKinds: slices.Clone(policyKinds),
+		}
+		h.lives = append(h.lives, next)
+		h.mayHaveOtherFlows = h.mayHaveOtherFlows || n.TakenOver()
+	}
+	l := h.lives[len(h.lives)-1]
+	if l.peers != nil && l.readReceived().Peers == nil {
+		h.endState(undoRecord{peers: l.peers})
+		l.peers = nil
+	}
+	hasEarlierStates := len(h.lives) > 1 || len(l.undo) > 0 || h.mayHaveOtherFlows
+	if hasEarlierStates && n.Idle() && len(l.unsyncedKinds) == 0 && !awaitsPeers(l) {
+		h.lives = append(h.lives[:0], l)
+		l.undo = nil
+		h.mayHaveOtherFlows = false
+	}
+	return h
+}
+
+// awaitsPeers reports whether the agent has started to watch the Pods of all nodes, and that watch has not synced yet.
+func awaitsPeers(l *agentLife) bool { return l.peers == nil && l.readReceived().Peers != nil }
+
+// endState ends the current state, and saves u to restore it. It does nothing before the agent's watches have synced,
+// or while there are no policies, because all states are equivalent then.
+func (h *stateHistory) endState(u undoRecord) {
+	l := h.lives[len(h.lives)-1]
+	if len(l.unsyncedKinds) > 0 {
+		return
+	}
+	if t := l.readReceived(); len(l.undo)+len(t.Policies)+len(t.ClusterPolicies) > 0 || isPolicy(u.kind) {
+		h.endedCount++
+		u.end = h.endedCount
+		l.undo = append(l.undo, u)
+	}
+}
+
+func isPolicy(kind string) bool {
+	return kind == boundary.KindNetworkPolicy || kind == boundary.KindClusterNetworkPolicy
+}
+
+// BeforeTold must be called before the agent of n receives the event ev. It saves the state that ev ends, and records
+// CNI ADDs and the addresses of Services.
+func (c *Checker) BeforeTold(n *sim.Node, ev any) {
+	if !c.enforced || n == c.world.Controller() {
+		return
+	}
+	c.Answers.Follow(n)
+	h := c.statesOf(n)
+	l := h.lives[len(h.lives)-1]
+	switch e := ev.(type) {
+	case boundary.SyncedEvent:
+		if e.Kind == boundary.KindPeerPod && l.peers == nil {
+			h.endState(undoRecord{})
+			l.peers = l.readReceived().Peers
+			h.peersSyncedAt = h.endedCount
+		}
+		l.unsyncedKinds = slices.DeleteFunc(l.unsyncedKinds, func(kind string) bool { return kind == e.Kind })
+	case *boundary.CNIRequest:
+		pod := e.PodNamespace + "/" + e.PodName
+		if e.Verb == boundary.CNIAdd && e.Ifname == boundary.FirstInterface && !c.world.PodRuns(pod) {
+			h.sandboxByNetns[e.Netns] = sandbox{e.PodUID, h.endedCount}
+			if c.inUse && !slices.Contains(c.starting, pod) {
+				c.starting = append(c.starting, pod)
+			}
+		}
+	case boundary.ObjectEvent:
+		c.inUse = c.inUse || isPolicy(e.Kind)
+		c.recordObjectChange(h, e.Kind, e.Key)
+		if svc, ok := e.Object.(*corev1.Service); ok && svc != nil {
+			for _, t := range externalPorts(svc) {
+				c.everExternal[t] = true
+			}
+			if _, otherProxy := svc.Labels["service.kubernetes.io/service-proxy-name"]; otherProxy {
+				for _, a := range invariant.ParseAddresses(svc.Spec.ClusterIPs) {
+					c.everOtherProxy[a] = true
+				}
+			}
+		}
+	}
+}
+
+func (c *Checker) recordObjectChange(h *stateHistory, kind, key string) {
+	if !c.inUse {
+		return
+	}
+	l := h.lives[len(h.lives)-1]
+	t := l.readReceived()
+	u := undoRecord{kind: kind, key: key}
+	switch kind {
+	case boundary.KindNetworkPolicy:
+		u.before = history.Lookup(t.Policies, key)
+	case boundary.KindClusterNetworkPolicy:
+		u.before = history.Lookup(t.ClusterPolicies, key)
+	case boundary.KindPod, boundary.KindNamespace, boundary.KindNode:
+		u.before, _ = history.ReplacedObject(t, boundary.ObjectEvent{Kind: kind, Key: key})
+	case boundary.KindPeerPod:
+		if l.peers == nil {
+			return
+		}
+		u.before = history.Lookup(l.peers, key)
+	default:
+		return
+	}
+	h.endState(u)
+}
+
+// state returns the latest state of this run of the agent.
+func (l *agentLife) state(node string) *netpol.State {
+	t := l.readReceived()
+	return &netpol.State{Node: node, Policies: t.Policies, ClusterPolicies: t.ClusterPolicies, Namespaces: t.Namespaces,
+		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers, Names: l.names}
+}
+
+// changesSince returns the undo records of the states whose number is greater than after, the newest last.
+func (l *agentLife) changesSince(after int) []undoRecord {
+	first, _ := slices.BinarySearchFunc(l.undo, after+1, func(u undoRecord, end int) int { return u.end - end })
+	return l.undo[first:]
+}
+
+// Client returns the netpol.End for pod as the client of a connection from its address a.
+func (c *Checker) Client(pod *sim.Source, a netip.Addr) netpol.End {
+	return netpol.End{Addr: a, Pod: pod.Pod, UID: c.statesOf(pod.Node).sandboxOf(pod).uid}
+}
+
+// Domains returns the domain names in the rules that apply to client, according to the latest state of n.
+func (c *Checker) Domains(n *sim.Node, client netpol.End) []string {
+	return c.statesOf(n).currentLife().state(n.Name()).Domains(client)
+}
+
+// UnsyncedKinds returns the policyKinds whose watches have not synced yet in the agent of n.
+func (c *Checker) UnsyncedKinds(n *sim.Node) []string {
+	return c.statesOf(n).currentLife().unsyncedKinds
+}
+
+// EarlierStates returns the number of states, other than the latest, that n may still be enforcing.
+func (c *Checker) EarlierStates(n *sim.Node) (count int) {
+	for _, l := range c.statesOf(n).lives {
+		count += len(l.undo) + 1
+	}
+	return count - 1
+}
+
+func (h *stateHistory) currentLife() *agentLife { return h.lives[len(h.lives)-1] }

@@ -1,0 +1,201 @@
+package policy
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"towtank/agent/boundary"
+	"towtank/internal/sim/netpol"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// rewind applies the records in undo to past, the newest first, and reports whether agrees accepts the verdict in any
+// of the restored states.
+func rewind(past *netpol.Past, undo []undoRecord, agrees func(netpol.Verdict) bool) bool {
+	for _, u := range slices.Backward(undo) {
+		switch u.kind {
+		case "":
+			past.SetPeers(u.peers)
+		case boundary.KindNetworkPolicy:
+			undoWith(past.SetPolicy, u)
+		case boundary.KindClusterNetworkPolicy:
+			undoWith(past.SetClusterPolicy, u)
+		case boundary.KindPod:
+			undoWith(past.SetPod, u)
+		case boundary.KindPeerPod:
+			undoWith(past.SetPeer, u)
+		case boundary.KindNamespace:
+			undoWith(past.SetNamespace, u)
+		case boundary.KindNode:
+			undoWith(past.SetNode, u)
+		}
+		if agrees(past.Verdict()) {
+			return true
+		}
+	}
+	return false
+}
+
+func undoWith[T any](set func(key string, o T), u undoRecord) {
+	before, _ := u.before.(T)
+	set(u.key, before)
+}
+
+// unionState returns a State with the NetworkPolicies and Pods of s, plus the ones that undo would restore. It needs at
+// least as much of a namespace's budget as any of the intermediate states.
+func unionState(s *netpol.State, undo []undoRecord) *netpol.State {
+	if len(undo) == 0 {
+		return s
+	}
+	all := &netpol.State{Node: s.Node, Policies: maps.Clone(s.Policies), Pods: maps.Clone(s.Pods),
+		Peers: map[string]*corev1.Pod{}}
+	maps.Copy(all.Peers, s.Peers)
+	for i, u := range undo {
+		maps.Copy(all.Peers, u.peers)
+		switch before := u.before.(type) {
+		case *networkingv1.NetworkPolicy:
+			all.Policies[u.key+"/"+strconv.Itoa(i)] = before
+		case *corev1.Pod:
+			if u.kind == boundary.KindPod {
+				all.Pods[u.key] = before
+			} else {
+				all.Peers[u.key] = before
+			}
+		}
+	}
+	return all
+}
+
+// support ranks the justifications for a node's decision to allow or deny a connection. Larger values are stronger.
+type support int
+
+const (
+	unsupported  support = iota
+	byFormerPod          // a state agrees if an address is attributed to the Pod that had it before
+	byBudget             // the policies of the namespace may exceed their budget
+	byOtherFlows         // the flows may be another program's
+	// byState means that one of the node's states has the same verdict.
+	byState
+)
+
+// supportQuery asks whether node may allow a connection in the given direction or, if allow is false, whether it may
+// deny the connection.
+type supportQuery struct {
+	allow     bool
+	node      *sim.Node
+	direction netpol.Direction
+	netpol.Connection
+}
+
+// supportResult is the result of a supportQuery. newest is the node's latest usable state, and Connection is the
+// queried connection with its local Pods filled in.
+type supportResult struct {
+	support support
+	newest  *netpol.State
+	netpol.Connection
+}
+
+// findSupport searches the states that q.node may be enforcing for one with the verdict in q, and returns the strongest
+// justification that it finds.
+func (c *Checker) findSupport(q supportQuery) supportResult {
+	if !c.inUse {
+		if q.allow {
+			return supportResult{support: byState, Connection: q.Connection}
+		}
+		return supportResult{Connection: q.Connection}
+	}
+	n := q.node
+	c.Answers.Follow(n)
+	h := c.statesOf(n)
+	after := 0
+	for _, e := range []*netpol.End{&q.From, &q.To} {
+		*e = netpol.End{Addr: e.Addr, Holder: e.Holder}
+		pod := c.cluster.SourceAt(e.Addr)
+		if pod == nil || pod.Node != n {
+			continue
+		}
+		added := h.sandboxOf(pod)
+		e.Pod = pod.Pod
+		e.UID = added.uid
+		// A Pod may start while the node waits for the list of all Pods. As a peer, it is then subject to the earlier
+		// states, like a Pod of another node.
+		isSubject := (e == &q.From) == (q.direction == netpol.Egress)
+		if isSubject || (!awaitsPeers(h.currentLife()) && added.after >= h.peersSyncedAt) {
+			after = max(after, added.after)
+		}
+	}
+	found := c.searchStates(q, after)
+	if found.support == unsupported && !n.AgentRuns() {
+		for _, e := range []*netpol.End{&q.From, &q.To} {
+			if last := c.cluster.LastPodAt(n, e.Addr); last != nil && e.Pod == "" {
+				e.Pod, e.UID = last.Pod, h.sandboxOf(last).uid
+			}
+		}
+		found.support = min(c.searchStates(q, after).support, byFormerPod)
+	}
+	return found
+}
+
+// MayAllow reports whether a state that n may be enforcing allows the connection x in the direction d.
+func (c *Checker) MayAllow(n *sim.Node, d netpol.Direction, x netpol.Connection) bool {
+	return c.findSupport(supportQuery{true, n, d, x}).support == byState
+}
+
+// searchStates does the work of findSupport once the Pods at both ends of q are filled in. It ignores the states whose
+// number is not greater than after.
+func (c *Checker) searchStates(q supportQuery, after int) supportResult {
+	n := q.node
+	d := q.direction
+	x := q.Connection
+	h := c.statesOf(n)
+	found := supportResult{Connection: x}
+	seen := false
+	isolated := false
+	agrees := func(v netpol.Verdict) bool {
+		seen = seen || !v.NeedsPeers
+		isolated = isolated || (!v.NeedsPeers && !v.AllowedByDefault)
+		return !v.NeedsPeers && ((q.allow && v.Allow) || (!q.allow && v.Deny))
+	}
+	for i, l := range slices.Backward(h.lives) {
+		if len(l.unsyncedKinds) > 0 || (l.end != 0 && l.end <= after) {
+			continue
+		}
+		s := l.state(n.Name())
+		if i == len(h.lives)-1 && l.readReceived().Peers == nil && n.Idle() && s.Judge(d, x).NeedsPeers {
+			s.Peers = c.allPods() // the agent has decided that it does not need the Pods of other nodes
+		}
+		if found.newest == nil {
+			found.newest = s
+		}
+		isolated = false
+		undo := l.changesSince(after)
+		if agrees(s.Judge(d, x)) || (len(undo) > 0 && rewind(l.state(n.Name()).Past(d, x), undo, agrees)) {
+			found.support = byState
+			return found
+		}
+		if !q.allow && isolated && unionState(s, undo).MayExceedBudget(d, x) {
+			found.support = byBudget
+		}
+	}
+	switch {
+	case !seen && !q.allow: // a node that knows no state yet must deny
+		found.support = byState
+	case h.mayHaveOtherFlows || (n.TakenOver() && !n.AgentRuns()):
+		found.support = byOtherFlows
+	}
+	return found
+}
+
+func (c *Checker) allPods() map[string]*corev1.Pod {
+	all := map[string]*corev1.Pod{}
+	for _, o := range c.world.Kube.List(kube.KindPod) {
+		pod := o.(*corev1.Pod)
+		all[pod.Namespace+"/"+pod.Name] = pod
+	}
+	return all
+}

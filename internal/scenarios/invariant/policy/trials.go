@@ -1,0 +1,208 @@
+package policy
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/internal/sim/netpol"
+	"towtank/sim"
+	"towtank/sim/effects"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// The numbers of trial connections for invariant 8: after a settle, after a write to a switch, and for a Pod whose CNI
+// ADD has just returned. For each trial, up to drawsPerTrial random connections are generated, to find one that a
+// policy affects.
+const (
+	trialsPerSettle = 24
+	trialsPerEffect = 6
+	trialsPerPod    = 6
+	drawsPerTrial   = 4
+)
+
+// AfterSettle checks the policies with a random sample of connections from and to any Pod.
+func (c *Checker) AfterSettle() { c.Try(trialsPerSettle, nil) }
+
+// AtEffect checks the policies with a sample of connections from and to the Pods of n, if the write e has changed the
+// node's switch.
+func (c *Checker) AtEffect(n *sim.Node, e effects.Entry) {
+	if c.inUse && (e.Class == effects.Switch || e.Class == effects.Ports) {
+		c.Try(trialsPerEffect, func(s *sim.Source) bool { return s.Node == n })
+	}
+}
+
+// AtPodStart checks the policies with a sample of connections from and to each Pod whose CNI ADD has just returned.
+func (c *Checker) AtPodStart() {
+	c.starting = slices.DeleteFunc(c.starting, func(pod string) bool {
+		if c.world.PodRuns(pod) {
+			c.Try(trialsPerPod, func(s *sim.Source) bool { return s.Pod == pod })
+			return true
+		}
+		_, err := c.world.PodSource(pod)
+		return err != nil
+	})
+}
+
+// Try sends up to count random trial connections from and to the Pods that wanted accepts, or any Pod if wanted is nil.
+// A dropped connection is sent again from the same port before it is judged, because its first packet may have left
+// state behind.
+func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
+	if !c.inUse || !c.world.CanPeek() {
+		return
+	}
+	var all, subjects []*sim.Source
+	for _, src := range c.cluster.Running() {
+		if c.world.PodRuns(src.Pod) {
+			all = append(all, src)
+			if wanted == nil || wanted(src) {
+				subjects = append(subjects, src)
+			}
+		}
+	}
+	if len(subjects) == 0 {
+		return
+	}
+	var flows []sim.Flow
+	for range count {
+		for range drawsPerTrial {
+			if f := c.drawFlow(subjects[c.trials.Draw(len(subjects))], all); f.To.IsValid() && c.isWorthTrying(f) {
+				// External hosts have no route to Pods.
+				if routed := c.maybeByService(f); f.From.Ext == nil || routed.To != f.To {
+					flows = append(flows, routed)
+					break
+				}
+			}
+		}
+	}
+	if len(flows) == 0 {
+		return
+	}
+	c.trials.Peek(denyRule, func(p trials.Prober) {
+		for _, f := range flows {
+			o, ok := p.Send(f)
+			if !ok || o.Result.Verdict != sim.Drop {
+				continue
+			}
+			f.SPort = o.Result.SPort
+			o, ok = p.Send(f)
+			if ok && o.Result.Verdict == sim.Drop && o.Result.Denied != nil {
+				c.Denied(&o, c.DirectPath(f))
+			}
+		}
+	})
+}
+
+// DirectPath returns the path of f if f goes from a Pod or a node directly to a Pod's address, and nil otherwise.
+func (c *Checker) DirectPath(f sim.Flow) *netpol.Path {
+	if f.From.Node == nil || c.cluster.PodAt(f.To) == "" {
+		return nil
+	}
+	way := PathOf(f)
+	return &way
+}
+
+// drawFlow generates a random connection between pod and a Pod in all, a node or an external host, in either direction.
+// The flow's To is invalid if the chosen pair cannot connect.
+func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
+	other := all[c.trials.Draw(len(all))]
+	nodes := c.world.Nodes()
+	hosts := c.world.Externals()
+	switch c.trials.Draw(8) {
+	case 0:
+		other = c.world.NodeSource(nodes[c.trials.Draw(len(nodes))])
+	case 1:
+		if len(hosts) > 0 {
+			other = c.world.ExternalSource(hosts[c.trials.Draw(len(hosts))])
+		}
+	}
+	from := pod
+	to := other
+	if c.trials.Draw(2) == 0 {
+		from = other
+		to = pod
+	}
+	v6 := c.trials.Draw(2) == 0
+	if !pod.Addr(v6).IsValid() {
+		v6 = !v6
+	}
+	f := sim.Flow{From: from, To: to.Addr(v6), Proto: packet.ProtoICMP}
+	if from == to || from.NS == nil || to.NS == nil || !from.Addr(v6).IsValid() ||
+		(from.Pod != "" && f.To.IsValid() && from.AddrTo(f.To) != from.Addr(v6)) {
+		return sim.Flow{}
+	}
+	if v6 {
+		f.Proto = packet.ProtoICMPv6
+	}
+	ports := to.NS.Listening()
+	if len(ports) == 0 || c.trials.Draw(8) == 0 {
+		return f
+	}
+	var proto string
+	_, _ = fmt.Sscanf(ports[c.trials.Draw(len(ports))], "%s %d", &proto, &f.Port)
+	f.Proto = map[string]uint8{"tcp": packet.ProtoTCP, "udp": packet.ProtoUDP, "sctp": packet.ProtoSCTP}[proto]
+	if c.trials.Draw(8) == 0 {
+		f.Port++ // the port need not be open: a rejection shows that the connection arrived
+	}
+	return f
+}
+
+// isWorthTrying reports whether a policy may affect f, according to a current or earlier run of the agents. It also
+// accepts a small random share of the other flows.
+func (c *Checker) isWorthTrying(f sim.Flow) bool {
+	x := connectionOf(f.From.AddrTo(f.To), netip.AddrPortFrom(f.To, f.Port), f.Proto)
+	x.From.Pod, x.To.Pod = f.From.Pod, c.cluster.PodAt(f.To)
+	for i, n := range []*sim.Node{f.From.Node, c.cluster.NodeOfPodAt(f.To)} {
+		if n == nil {
+			continue
+		}
+		d := []netpol.Direction{netpol.Egress, netpol.Ingress}[i]
+		for _, l := range c.statesOf(n).lives {
+			if v := l.state(n.Name()).Judge(d, x); !v.AllowedByDefault || v.NeedsPeers {
+				return true
+			}
+		}
+	}
+	return c.trials.Draw(2*drawsPerTrial) == 0
+}
+
+// maybeByService may redirect f, a flow to a Pod, to a ClusterIP or NodePort of a Service that selects the Pod. It
+// tries this for all flows from external hosts, and for a random third of the others.
+func (c *Checker) maybeByService(f sim.Flow) sim.Flow {
+	pod := c.cluster.PodAt(f.To)
+	if pod == "" || (f.From.Ext == nil && c.trials.Draw(3) != 0) {
+		return f
+	}
+	object := c.cluster.NodeOfPodAt(f.To).Told().Pods[pod]
+	var frontends []netip.AddrPort
+	for _, o := range c.world.Kube.List(kube.KindService) {
+		svc := o.(*corev1.Service)
+		selects := object != nil && svc.Namespace == object.Namespace && len(svc.Spec.Selector) > 0
+		for key, value := range svc.Spec.Selector {
+			selects = selects && object.Labels[key] == value
+		}
+		for _, p := range svc.Spec.Ports {
+			if !selects || kube.ProtocolNumber(p.Protocol) != f.Proto {
+				continue
+			}
+			for _, text := range svc.Spec.ClusterIPs {
+				if ip, err := netip.ParseAddr(text); err == nil && ip.Is6() == f.To.Is6() && f.From.Ext == nil {
+					frontends = append(frontends, netip.AddrPortFrom(ip, uint16(p.Port)))
+				}
+			}
+			if nodes := c.world.Nodes(); p.NodePort != 0 {
+				frontends = append(frontends,
+					netip.AddrPortFrom(nodes[c.trials.Draw(len(nodes))].Transport(f.To.Is6()), uint16(p.NodePort)))
+			}
+		}
+	}
+	if len(frontends) > 0 {
+		at := frontends[c.trials.Draw(len(frontends))]
+		f.To, f.Port = at.Addr(), at.Port()
+	}
+	return f
+}

@@ -1,0 +1,160 @@
+// Package invariant is the framework for the rules that every scenario is checked against. Each observation, such as a
+// connection or a frame, is first checked strictly against a Rule. If it fails, a named Exemption may accept the
+// failure, but only if the exemption's cause is present. A Judge counts the outcomes, including the observations that
+// could not be judged. Start with Check.Decide.
+//
+//	backend ─▶ history ─▶ expectation (reference, netpol) ─┐
+//	   └─────▶ observation ────────────────────────────────┴─▶ rule ─▶ pass │ fail ─▶ exemption? ─▶ tally
+//
+// Each family of rules is a package below this one. scenarios/check/README.md lists the rules and exemptions.
+package invariant
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"towtank/internal/lib/spelling"
+)
+
+// Rule is one guarantee of the network plugin.
+type Rule struct {
+	// Number is the number of the invariant, which failures show. Several rules may share a number.
+	Number int
+	Name   string
+	// Says states the guarantee, as a sentence for scenarios/check/README.md.
+	Says string
+}
+
+// Kind classifies an exemption by the reason why it exists.
+type Kind string
+
+// The kinds of exemptions. A Limit or a Gap stands for work that remains to be done.
+const (
+	Fault Kind = "fault" // the scenario has injected a fault on the path of this packet
+	Limit Kind = "limit" // a documented shortcoming of the plugin
+	Gap   Kind = "gap"   // something that the reference model or the backend cannot decide
+)
+
+// Exemption is a known cause for which a violation of a rule is accepted instead of reported.
+type Exemption struct {
+	Name string
+	Kind Kind
+	// Accepts describes the cause, as a sentence for scenarios/check/README.md.
+	Accepts string
+	// Doc is the page below docs/, with its anchor, that documents a Limit.
+	Doc string
+	// Scenario is a file below scenarios/ that fails without the exemption. It runs on Backend, or in the simulator if
+	// Backend is empty.
+	Scenario, Backend string
+	// Mutant is the number of a planted bug in scenarios/museum with similar symptoms. Generated scenarios must still
+	// catch that bug, which shows that the exemption is not too broad.
+	Mutant int
+	// NotGenerated explains why generated scenarios may never need the exemption. If it is empty, make soak requires
+	// that at least one of them does.
+	NotGenerated string
+
+	rules []*Rule
+}
+
+// Rules returns the rules whose failures the exemption may accept.
+func (e *Exemption) Rules() []*Rule { return sortedRules(e.rules) }
+
+// The rules and exemptions of all packages. They are written only while packages are initialised.
+var (
+	rules      []*Rule
+	exemptions []*Exemption
+)
+
+// NewRule registers a rule.
+func NewRule(number int, name, guarantee string) *Rule {
+	r := &Rule{number, name, guarantee}
+	rules = append(rules, r)
+	return r
+}
+
+// NewExemption registers an exemption.
+func NewExemption(e Exemption) *Exemption {
+	exemptions = append(exemptions, &e)
+	return &e
+}
+
+// Rules returns all rules, by number and name.
+func Rules() []*Rule { return sortedRules(rules) }
+
+func sortedRules(list []*Rule) []*Rule {
+	return slices.SortedFunc(slices.Values(list), func(a, b *Rule) int {
+		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Name, b.Name))
+	})
+}
+
+// Exemptions returns all exemptions, by kind and name.
+func Exemptions() []*Exemption {
+	return slices.SortedFunc(slices.Values(exemptions), func(a, b *Exemption) int {
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+	})
+}
+
+// CheckExemptions returns an error if a name in the comma-separated list is not the name of a registered exemption.
+func CheckExemptions(list string) error {
+	var known []string
+	for _, e := range exemptions {
+		known = append(known, e.Name)
+	}
+	slices.Sort(known)
+	for _, name := range SplitNames(list) {
+		if !slices.Contains(known, name) {
+			return fmt.Errorf("found %q%s; known: %s", name, spelling.Hint(name, known), strings.Join(known, ", "))
+		}
+	}
+	return nil
+}
+
+// SplitNames splits a comma-separated list, and drops empty entries.
+func SplitNames(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+}
+
+// Excuse pairs an exemption with the predicate that detects its cause in an observation of type O.
+type Excuse[O any] struct {
+	exemption *Exemption
+	applies   func(O) bool
+}
+
+// When returns an Excuse that accepts a failure under the exemption e if applies returns true for the observation.
+func When[O any](e *Exemption, applies func(O) bool) Excuse[O] { return Excuse[O]{e, applies} }
+
+// Check is a rule together with the exemptions that may accept its failures.
+type Check[O any] struct {
+	Rule    *Rule
+	excuses []Excuse[O]
+}
+
+// Allow returns a Check of the rule r with the given excuses, which are tried in order. It also adds r to the rules of
+// each exemption.
+func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
+	for _, x := range excuses {
+		if !slices.Contains(x.exemption.rules, r) {
+			x.exemption.rules = append(x.exemption.rules, r)
+		}
+	}
+	return Check[O]{r, excuses}
+}
+
+// Decide counts an observation in j as passed if f is nil, as exempt if an enabled excuse applies, and otherwise as
+// failed. It reports whether the observation has passed strictly, that is, whether f is nil.
+func (c Check[O]) Decide(j *Judge, observation O, f *Failure) bool {
+	if f == nil {
+		j.Pass(c.Rule)
+		return true
+	}
+	for _, x := range c.excuses {
+		if !slices.Contains(j.Without, x.exemption.Name) && x.applies(observation) {
+			j.countExempt(c.Rule, x.exemption)
+			return false
+		}
+	}
+	j.Decide(c.Rule, f)
+	return false
+}

@@ -1,0 +1,229 @@
+// Package simulator applies all rules to a simulated world. It passes the world's events to the checker of each family
+// of rules, and decides when each checker runs. Start with New and Checker.AfterSettle.
+package simulator
+
+import (
+	"net/netip"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/addresses"
+	"towtank/internal/scenarios/invariant/connection"
+	"towtank/internal/scenarios/invariant/dns"
+	"towtank/internal/scenarios/invariant/frames"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/scenarios/invariant/node"
+	"towtank/internal/scenarios/invariant/policy"
+	"towtank/internal/scenarios/invariant/records"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// Checker applies all rules to one world. Like the world, it is not safe for concurrent use.
+type Checker struct {
+	Cluster     *history.Cluster
+	Judge       *invariant.Judge
+	Policies    *policy.Checker
+	Connections *connection.Checker
+	Nodes       *node.Checker
+
+	world   *sim.World
+	answers *dns.Checker
+	frames  *frames.Checker
+	moves   *addresses.Moves
+	owners  *addresses.Owners
+	tenants *addresses.Tenants
+	records *records.Checker
+
+	effectCounts   map[*sim.Node]int // each node's number of effects at the last AtStep
+	maxDryRestarts int               // the number of dry restarts that the next AfterSettle may try, if more than one
+	lastChecked    worldVersion      // the version that the last AfterSettle has checked
+}
+
+// worldVersion is a comparable value that changes whenever anything happens in the world.
+type worldVersion struct {
+	events       uint64
+	handVersions int
+	// each node's reason for not being quiet; a node that has just become quiet may still miss events
+	unquiet string
+	valid   bool
+}
+
+// New returns a Checker, and registers it for the frames and events of w. The caller must set World.AfterEffect.
+func New(w *sim.World, j *invariant.Judge) *Checker {
+	h := history.New(w)
+	sender := trials.NewSender(h, j)
+	c := &Checker{Cluster: h, Judge: j, Policies: policy.New(h, sender, j), world: w, frames: frames.New(h, j),
+		moves: addresses.NewMoves(h, j), records: records.New(h, sender, j), effectCounts: map[*sim.Node]int{}}
+	c.owners, c.tenants = addresses.NewOwners(h, j), addresses.NewTenants(h, j)
+	c.answers = dns.New(h, sender, j, c.Policies)
+	c.Connections = connection.New(h, sender, j, c.Policies)
+	c.Nodes = node.New(h, sender, j, c.Connections)
+
+	w.BeforeTold = func(n *sim.Node, ev any) {
+		c.Policies.BeforeTold(n, ev)
+		c.answers.BeforeTold(n, ev)
+		c.Nodes.BeforeTold(n, ev)
+		c.moves.BeforeTold(n, ev)
+		c.owners.BeforeTold(n, ev)
+		h.BeforeTold(n, ev)
+	}
+	w.Kube.AddObserver(func(e kube.Event) {
+		c.answers.ObjectChanged(e)
+		h.ObjectChanged(e)
+		c.moves.ObjectChanged(e)
+		c.owners.ObjectChanged(e)
+		c.tenants.ObjectChanged(e)
+	})
+	w.OnFrame = func(from string, p *packet.Packet) {
+		c.frames.Frame(from, p)
+		c.owners.Frame(from, p)
+	}
+	w.OnUnauthenticated = c.frames.Unauthenticated
+	w.OnArrival = c.arrived
+	w.OnAnswer = c.answers.Answered
+	w.OnQuery = c.answers.Queried
+	w.OnProgramWrite = c.Nodes.ProgramWrites
+	w.BeforeEffect = c.Nodes.BeforeEffect
+	return c
+}
+
+func (c *Checker) arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
+	if c.world.AfterEffect == nil {
+		return
+	}
+	c.Policies.Arrived(f, seen, at)
+	if c.Connections.Thorough {
+		c.Connections.Arrived(f, seen, at)
+	}
+}
+
+// AtStep checks the rules that must hold after every write of an agent, and returns the failures.
+func (c *Checker) AtStep() []invariant.Result {
+	c.answers.FollowDelays(false)
+	for _, n := range c.world.Nodes() {
+		if c.effectCounts[n] == n.Effects() {
+			continue
+		}
+		c.effectCounts[n] = n.Effects()
+		if e, ok := n.LastEffect(); ok {
+			c.Connections.AtEffect(e)
+			c.Policies.AtEffect(n, e)
+			c.Nodes.CheckHealth(n, false)
+		}
+	}
+	c.Policies.AtPodStart()
+	return c.takeWithoutWant()
+}
+
+// takeWithoutWant returns the collected failures with their Want cleared. These failures are not about a probe of the
+// scenario, so they must not suggest an expectation for one.
+func (c *Checker) takeWithoutWant() []invariant.Result {
+	results := c.Judge.Take()
+	for i := range results {
+		results[i].Want = ""
+	}
+	return results
+}
+
+// AfterStep records the faults and changes that a step of a scenario has caused. It must be called before time
+// advances.
+func (c *Checker) AfterStep() {
+	c.Cluster.AfterStep()
+	c.owners.AfterStep()
+	c.answers.FollowDelays(false)
+}
+
+// AfterSettle checks the nodes, the addresses, and a sample of connections, unless nothing has happened since the last
+// call.
+func (c *Checker) AfterSettle() []invariant.Result {
+	c.answers.FollowDelays(true)
+	if now := c.worldVersion(); now != c.lastChecked {
+		c.lastChecked = now
+		c.Cluster.AfterSettle()
+		c.answers.AfterSettle()
+		c.Nodes.AfterSettle(max(c.maxDryRestarts, 1))
+		c.maxDryRestarts = 0
+		addresses.Check(c.Cluster, c.Judge)
+		c.moves.AfterSettle()
+		c.owners.AfterSettle()
+		c.tenants.AfterSettle()
+		c.Connections.AfterSettle()
+		c.Policies.AfterSettle()
+	}
+	return c.takeWithoutWant()
+}
+
+func (c *Checker) worldVersion() worldVersion {
+	now := worldVersion{events: c.world.Events(), valid: true}
+	for _, n := range c.world.Nodes() {
+		now.handVersions += n.HandVersion()
+		now.unquiet += n.Unquiet() + "\n"
+	}
+	return now
+}
+
+// Recording must be called before the probe f is sent. The caller passes the probe's result to the returned function,
+// which checks the nodes' connection records (invariant 13).
+func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.records.Recording(f) }
+
+// lastProbe returns the observation of the probe that the world has sent last.
+func (c *Checker) lastProbe(f sim.Flow, r sim.Result) trials.Observation {
+	return trials.Observation{Flow: f, Result: r, Journey: c.world.LastJourney()}
+}
+
+// Awaited checks the rules for domain names against the last probe, f, with the result r. That probe has waited until
+// the agent resent its first packet.
+func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
+	if c.world.AfterEffect != nil {
+		c.answers.Awaited(c.lastProbe(f, r))
+	}
+}
+
+// Probed compares the last probe with the reference model, if nothing has happened since the last AfterSettle.
+func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
+	if f.Bind.IsValid() || !f.To.IsValid() || f.From.NS == nil {
+		return nil
+	}
+	c.answers.CheckAgentPorts(f, r)
+	switch o := c.lastProbe(f, r); {
+	case f.HTTP || dns.ResemblesAgentFlow(f) || !c.world.CanPeek():
+	case c.worldVersion() != c.lastChecked:
+		c.Connections.ProbedTooEarly(o)
+	default:
+		c.Connections.Probed(o)
+		c.Policies.CheckOrphans(f.From)
+	}
+	return c.Judge.Take()
+}
+
+// End deletes all objects, checks that nothing is left on the nodes (invariant 6), and returns the failures. If keep is
+// set, it only returns the failures that are still pending.
+func (c *Checker) End(keep bool) []invariant.Result {
+	return append(node.End(c.Cluster, c, keep), c.takeWithoutWant()...)
+}
+
+// EndFaults implements node.Ender.
+func (c *Checker) EndFaults() error {
+	c.maxDryRestarts = len(c.world.Nodes())
+	c.lastChecked = worldVersion{}
+	c.world.ClearLoss()
+	c.Cluster.AfterStep()
+	return c.Nodes.EndFaults()
+}
+
+// Settle implements node.Ender.
+func (c *Checker) Settle() error { return c.Nodes.Settle() }
+
+// Last implements node.Ender.
+func (c *Checker) Last() []invariant.Result { return c.AfterSettle() }
+
+// RemoveContainers implements node.Ender.
+func (c *Checker) RemoveContainers() { c.world.RemoveContainers() }
+
+// Empty implements node.Ender.
+func (c *Checker) Empty() []invariant.Result {
+	c.Nodes.CheckEmpty()
+	return c.takeWithoutWant()
+}

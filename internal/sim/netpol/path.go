@@ -1,0 +1,158 @@
+package netpol
+
+import (
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Path describes the route of a connection from its client to its endpoint, as far as that determines the addresses
+// that policies see.
+type Path struct {
+	Client     End    // Client.Pod is set for a Pod without hostNetwork
+	ClientNode string // "" for an external client
+	Dialled    netip.AddrPort
+	Proto      corev1.Protocol
+	// Entry is the node that chooses the Service endpoint, or through which an external client enters the cluster. ""
+	// means the client's node.
+	Entry string
+	// KeepsClientIP is set if the client's source address may be preserved although Entry is not the endpoint's node.
+	KeepsClientIP bool
+	Server        End // invalid if there is no endpoint
+	ServerNode    string
+	Port          uint16 // of the endpoint
+}
+
+// Egress returns the connection that the client's node checks against egress policies. If another node chooses the
+// endpoint, the destination is the dialled address instead of the endpoint.
+func (w Path) Egress() Connection {
+	c := Connection{From: w.Client, To: w.Server, Proto: w.Proto, Port: w.Port}
+	if w.Entry != "" && w.Entry != w.ClientNode {
+		c.To, c.Port = End{Addr: w.Dialled.Addr()}, w.Dialled.Port()
+	}
+	return c
+}
+
+// Ingress returns the connection as the server's node may see it, once for each possible source address, most likely
+// first. Traffic from a node has the node's gateway address as its source or, without a tunnel, the node's own address.
+func (w Path) Ingress(nodes map[string]*corev1.Node) []Connection {
+	v6 := w.Server.Addr.Is6()
+	entry := w.Entry
+	if entry == "" {
+		entry = w.ClientNode
+	}
+	var out []Connection
+	from := func(e End) {
+		if e.Addr.IsValid() {
+			out = append(out, Connection{From: e, To: w.Server, Proto: w.Proto, Port: w.Port})
+		}
+	}
+	client := w.Client
+	if w.ClientNode != "" && w.ClientNode != entry {
+		client = End{Addr: transport(nodes[w.ClientNode], v6)}
+	}
+	switch inside := w.ClientNode == entry; {
+	case inside && client.Pod != "":
+		from(client)
+	case inside && entry == w.ServerNode:
+		return []Connection{{From: client, To: w.Server, Proto: w.Proto, Port: w.Port, FromNode: true}}
+	case inside:
+		from(End{Addr: Gateway(nodes[entry], v6)})
+		from(client)
+	case entry == w.ServerNode, entry == "":
+		from(client)
+	default:
+		if w.KeepsClientIP {
+			from(client)
+		}
+		from(End{Addr: Gateway(nodes[entry], v6)})
+		from(End{Addr: transport(nodes[entry], v6)})
+	}
+	return out
+}
+
+// Denials explains why policies may deny the connection w, checking egress first and then each possible ingress source.
+// It returns nil if they cannot deny it.
+func (s *State) Denials(w Path) *Reason {
+	if s == nil {
+		return nil
+	}
+	if c := w.Egress(); c.To.Addr.IsValid() {
+		if r := s.Denial(Egress, c); r != nil {
+			return r
+		}
+	}
+	for _, c := range w.Ingress(s.Nodes) {
+		if r := s.Denial(Ingress, c); r != nil {
+			return r
+		}
+	}
+	return nil
+}
+
+// Blocks is like Denials, but returns a Block, and checks ingress only for the most likely source address.
+func (s *State) Blocks(w Path) *Block {
+	if b := s.Block(Egress, w.Egress()); b != nil {
+		return b
+	}
+	if all := w.Ingress(s.Nodes); len(all) > 0 {
+		return s.Block(Ingress, all[0])
+	}
+	return nil
+}
+
+// Forbids explains why policies certainly deny the connection w. It returns nil if they may allow it.
+func (s *State) Forbids(w Path) *Reason {
+	if s == nil {
+		return nil
+	}
+	if c := w.Egress(); c.To.Addr.IsValid() && !s.Judge(Egress, c).Allow {
+		return s.Denial(Egress, c)
+	}
+	all := w.Ingress(s.Nodes)
+	for _, c := range all {
+		if s.Judge(Ingress, c).Allow {
+			return nil
+		}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	return s.Denial(Ingress, all[0])
+}
+
+// To returns a copy of w whose server is endpoint. It looks up the endpoint's Pod and node in s, which must be a State
+// from Read.
+func (s *State) To(w Path, endpoint netip.AddrPort) Path {
+	w.Server = s.EndAt(endpoint.Addr())
+	w.Port = endpoint.Port()
+	w.ServerNode = ""
+	if w.Server.Pod != "" {
+		w.ServerNode = s.Pods[w.Server.Pod].Spec.NodeName
+	}
+	return w
+}
+
+// Gateway returns the gateway address of n, which is the first host address of its Pod CIDR in the given IP family. The
+// result is invalid if there is no such CIDR.
+func Gateway(n *corev1.Node, v6 bool) netip.Addr {
+	if n != nil {
+		for _, text := range n.Spec.PodCIDRs {
+			if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is6() == v6 {
+				return p.Masked().Addr().Next()
+			}
+		}
+	}
+	return netip.Addr{}
+}
+
+func transport(n *corev1.Node, v6 bool) netip.Addr {
+	if n != nil {
+		for _, a := range n.Status.Addresses {
+			if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is6() == v6 {
+				return ip
+			}
+		}
+	}
+	return netip.Addr{}
+}
