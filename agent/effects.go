@@ -102,7 +102,7 @@ func (l *Loop) flushDone(ops []datapath.Op, err error) {
 	outcome := datapath.Done
 	if err != nil {
 		outcome = datapath.Unknown
-		l.env.Log.Error(err, "Conntrack was not flushed or not read: it is tried again", "objects", len(ops))
+		l.env.Log.Error(err, "Failed to flush or read conntrack; will retry", "objects", len(ops))
 	}
 	l.env.Store.Answered(ops, datapath.AllResults(len(ops), outcome, err))
 	for _, op := range ops {

@@ -20,7 +20,7 @@ func (l *Loop) releaseOrphans() {
 	l.orphansReleased = true
 	if n := l.reassignOrphans() + l.env.Store.ReleaseOrphans(nil); n > 0 {
 		l.stats.Orphans += uint64(n)
-		l.env.Log.V(2).Info("Deleting objects that nobody wants", "count", n)
+		l.env.Log.V(2).Info("Deleting orphaned datapath objects", "count", n)
 	}
 }
 

@@ -45,7 +45,7 @@ func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
 		defer l.logRefused(ops[i], r[i].Err)
 		if len(units) == 0 {
 			l.retryDeleteLater(ops[i].Key())
-			l.env.Log.Error(err, "Could not delete an object that nobody wants")
+			l.env.Log.Error(err, "Failed to delete orphaned datapath object; will retry")
 			continue
 		}
 		for _, u := range units {
@@ -77,7 +77,7 @@ func (l *Loop) logRefused(op datapath.Op, err error) {
 		q.logged = map[string]bool{}
 	}
 	q.logged[err.Error()] = true
-	l.env.Log.Error(err, "The node refused an object: what it is for waits", "unit", op.Units[0],
+	l.env.Log.Error(err, "Failed to apply datapath object; will retry its unit", "unit", op.Units[0],
 		"object", op.String(), "retryIn", q.delay)
 }
 

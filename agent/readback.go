@@ -36,7 +36,7 @@ func (l *Loop) readBack() {
 	fail := func(err error) {
 		l.auditDue = l.auditDue || due
 		l.readErr = fmt.Errorf("%w: %w", errNotRead, err)
-		l.env.Log.Error(l.readErr, "Reading the node failed")
+		l.env.Log.Error(l.readErr, "Failed to read the node's datapath state")
 		l.seams.Clock.AfterFunc(readRetry, boundary.Work, func() {
 			l.dumping = false
 			l.turns.Wake()
@@ -116,7 +116,7 @@ func (l *Loop) countAudit(n int) {
 	l.stats.Audits++
 	if n > 0 {
 		l.stats.Repairs += uint64(n)
-		l.env.Log.V(2).Info("The node differs from what was known", "objects", n)
+		l.env.Log.V(2).Info("Datapath state differs from the agent's cache", "objects", n)
 	}
 }
 
@@ -234,7 +234,7 @@ func (l *Loop) checkRestored() {
 		return
 	}
 	message := fmt.Sprintf(
-		"Open vSwitch was restarted: %d Pods and all else have their flows again, %s after it came back",
+		"Open vSwitch was restarted: restored all flows, including those of %d Pods, %s after reconnecting",
 		len(l.env.Sandboxes), l.seams.Clock.Now().Sub(l.restoringSince).Round(time.Millisecond))
 	l.restoringSince = time.Time{}
 	l.env.Log.Info(message)

@@ -57,7 +57,7 @@ func (l *Loop) NotServing() string {
 	case !l.connected:
 		return "Open vSwitch does not answer"
 	case l.vitalRefusal() != nil:
-		return "what every Pod needs was refused: " + l.vitalRefusal().Error()
+		return "a datapath object that every Pod needs was refused: " + l.vitalRefusal().Error()
 	case l.env.CutOff():
 		return "Pods of other nodes cannot be reached: " + l.env.Features.NoTunnels
 	case !l.firstSync.done:

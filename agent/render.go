@@ -95,7 +95,7 @@ func (l *Loop) renderUnit(c *concern.Concern, u string) {
 	r := c.Render(u)
 	l.stats.Renders++
 	if r.Err != nil {
-		l.env.Log.Error(r.Err, "A unit cannot be rendered whole", "unit", u)
+		l.env.Log.Error(r.Err, "Failed to render part of a unit", "unit", u)
 	}
 	l.recordEvents(u, r.Events)
 	if l.env.Store.Set(u, r.Precedence, r.Objects) {

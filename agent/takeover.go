@@ -113,7 +113,7 @@ func (l *Loop) holdTakeover(found []string, err error) {
 	}
 	reason := errors.New("keeping Antrea's flows, because " + why + ". Set dropAntreaProtection: true to go on")
 	if l.readErr == nil || l.readErr.Error() != reason.Error() {
-		l.env.Log.Error(reason, "Not taking the node over")
+		l.env.Log.Error(reason, "Not taking over the node from Antrea")
 		l.takeoverAttempts = 0
 	}
 	l.readErr = reason

@@ -129,7 +129,7 @@ func (o Outcome) String() string {
 }
 
 // ErrNotOurs is the error for an object that already exists on the node and does not belong to Towtank.
-var ErrNotOurs = errors.New("it is there, and somebody else's")
+var ErrNotOurs = errors.New("already exists and is not owned by Towtank")
 
 // OpResult is the result of one op. Err is set for Refused and Unknown.
 type OpResult struct {

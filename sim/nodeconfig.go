@@ -82,7 +82,7 @@ func (p *proc) restartWhenOutdated(cfg *config.Config) {
 	n := p.node
 	handle := p.handle
 	restartProcess := func(reason error) {
-		n.logger().Info("Starting again", "reason", reason)
+		n.logger().Info("Restarting", "reason", reason)
 		if err := n.world.AgentOp(n, "restart"); err != nil {
 			n.world.reportProblem(n.name + ": " + err.Error())
 		}

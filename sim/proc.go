@@ -82,7 +82,7 @@ func (w *World) startAgent(n *Node) {
 		return
 	}
 	if err := n.readNodeConfig(); err != nil {
-		n.logger().Error(err, "The node is not ready to be configured")
+		n.logger().Error(err, "Cannot configure the node's network yet")
 		n.awaitsAPI = true
 		n.unconfigured = true
 		return

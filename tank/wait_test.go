@@ -79,9 +79,9 @@ func TestAgentLog(t *testing.T) {
 	g := NewWithT(t)
 	k := tank.Start(t, tank.AutoSettle())
 	k.InjectFault("n2", tank.Fault{Operation: "switch"}).CreatePod("default/a", "n2").Settle()
-	const refusal = `(?m)^ +\d+\.\d+s n2 E .*refused`
+	const refusal = `(?m)^ +\d+\.\d+s n2 E .*Failed to apply datapath object`
 	g.Expect(k.AgentLog("n2")).To(MatchRegexp(refusal))
-	g.Expect(k.AgentLog("n1")).NotTo(ContainSubstring("refused"))
+	g.Expect(k.AgentLog("n1")).NotTo(MatchRegexp("refused|Failed to apply"))
 	g.Expect(k.Report()).To(MatchRegexp(refusal + `(?s:.*)To replay`))
 }
 

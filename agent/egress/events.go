@@ -64,8 +64,8 @@ func (w *statusUpdater) recordNoTunnel(pod string) {
 	for _, x := range w.exitsOf(pod) {
 		if holder := w.statusHolder.Get(x.ip); holder != "" && holder != w.Cfg.NodeName {
 			w.recordEventOnce(x.egress, topicTunnel, join(w.ipsByEgress.Get(x.egress)), "Warning", reasonNoTunnel,
-				"Pod "+pod+" on node "+w.Cfg.NodeName+" cannot leave with "+x.ip.String()+
-					", which is on another node, and is silent towards the outside: "+noTunnel)
+				"Pod "+pod+" on node "+w.Cfg.NodeName+" cannot use Egress IP "+x.ip.String()+
+					", which is on another node, and has no connectivity outside the cluster: "+noTunnel)
 		}
 	}
 }

@@ -198,9 +198,9 @@ func (c *Controller) send(name string, call func(done func(runtime.Object, error
 			c.retryLater(name, err)
 			return
 		default:
-			c.s.Log.Error(err, "Writing an EgressGroup failed", "egress", name)
+			c.s.Log.Error(err, "Failed to write EgressGroup", "egress", name)
 			c.s.Cluster.Record(boundary.Ref{Kind: "Egress", Name: name}, "Warning", "GroupNotWritten",
-				"Pods that are new wait for the Egress: "+err.Error())
+				"Failed to write the EgressGroup; the Egress does not apply to new Pods yet: "+err.Error())
 			c.retryLater(name, err)
 			return
 		}

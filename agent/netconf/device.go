@@ -50,7 +50,7 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 		}
 	}
 	if switchID == "" {
-		return bad("%v of its physical function has no switch: want the card in mode switchdev", uplinks)
+		return bad("interfaces %v of its physical function have no switch ID: set the card to switchdev mode", uplinks)
 	}
 	d := &boundary.Device{}
 	function, _ := strconv.Atoi(filepath.Ext(physical)[1:])
@@ -87,7 +87,7 @@ func virtualFunctionIndex(physical, address string) (int, error) {
 			return strconv.Atoi(strings.TrimPrefix(filepath.Base(l), "virtfn"))
 		}
 	}
-	return 0, errors.New("its physical function does not know it")
+	return 0, errors.New("not listed among the virtual functions of its physical function")
 }
 
 // netdevs returns the network devices of a PCI device, sorted.

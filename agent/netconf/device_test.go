@@ -40,7 +40,7 @@ func TestFindDevice(t *testing.T) {
 	for address, why := range map[string]string{
 		"0000:03:00.3": "virtual function 2 has no representor",
 		"0000:03:00.0": "not a virtual function",
-		"0000:05:00.1": "want the card in mode switchdev",
+		"0000:05:00.1": "set the card to switchdev mode",
 		"0000:06:00.1": "not on this node",
 		"ens3v0":       "want a PCI address",
 		"../x:y":       "want a PCI address",

@@ -103,8 +103,8 @@ func Check(data []byte, ifname string) error {
 			continue
 		}
 		return types.NewError(types.ErrInvalidNetworkConfig,
-			fmt.Sprintf("network configuration: found %q: %s, which does "+
-				"nothing here; allowed: deviceID, ipam, socket, and for other interfaces than %s mtu, uplink, vlan",
+			fmt.Sprintf("network configuration: found %q: %s, which is not supported; allowed: deviceID, ipam, "+
+				"socket, and for interfaces other than %s also mtu, uplink, vlan",
 				key, value, boundary.FirstInterface), "remove the setting")
 	}
 	c, err := Parse(data)
@@ -113,14 +113,14 @@ func Check(data []byte, ifname string) error {
 	}
 	if c.agentAllocates && c.IPAM.Type != "" && ifname != "" && ifname != boundary.FirstInterface {
 		return types.NewError(types.ErrInvalidNetworkConfig,
-			"network configuration: ipam: found host-local without a subnet, "+
-				"allowed: one with a subnet, as the node's Pod network is for "+boundary.FirstInterface, "")
+			"network configuration: ipam: found host-local without a subnet; set a subnet, because the node's Pod "+
+				"CIDR is reserved for "+boundary.FirstInterface, "")
 	}
 	if c.IPAM.Type == dhcp {
 		return types.NewError(types.ErrInvalidNetworkConfig,
 			`network configuration: ipam: found type "dhcp", `+
-				`allowed: a plugin that gives addresses before the interface is made`,
-			"dhcp asks by the interface itself")
+				`allowed: a plugin that allocates addresses before the interface is created`,
+			"dhcp needs an existing interface to send its requests")
 	}
 	return nil
 }
@@ -132,8 +132,8 @@ const dhcp = "dhcp"
 func (c *Config) Behind() error {
 	for _, x := range []struct{ key, value string }{{"ipam", c.IPAM.Type}, {"deviceID", c.DeviceID}} {
 		if x.value != "" {
-			message := fmt.Sprintf("network configuration: %s: found %q, allowed: "+
-				"none behind another plugin, which has made the interface with its addresses", x.key, x.value)
+			message := fmt.Sprintf("network configuration: %s: found %q, which must not be set when Towtank is "+
+				"chained after another plugin that creates the interface and its addresses", x.key, x.value)
 			return types.NewError(types.ErrInvalidNetworkConfig, message, "remove the setting")
 		}
 	}
@@ -256,7 +256,7 @@ func PrefixOf(n net.IPNet) (netip.Prefix, error) {
 	ip, ok := netip.AddrFromSlice(n.IP)
 	ones, bits := n.Mask.Size()
 	if !ok || bits == 0 {
-		return netip.Prefix{}, fmt.Errorf("%s is not an address with a length", n.String())
+		return netip.Prefix{}, fmt.Errorf("%s is not an address in CIDR notation", n.String())
 	}
 	return netip.PrefixFrom(ip.Unmap(), ones), nil
 }

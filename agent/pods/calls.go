@@ -83,8 +83,8 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 	}
 	if d := req.Device; req.Verb == boundary.CNIAdd && d != nil && d.Name == "" && !p.mayHaveSandbox(req.Attachment) {
 		req.Reply(failed(boundary.CNIInvalidNetworkConfig,
-			"network configuration: deviceID: the virtual function behind %s "+
-				"has no network device on the node: a container has it, or another driver", d.Representor))
+			"network configuration: deviceID: the virtual function behind %s has no network device on the node: it "+
+				"is in use by a container or bound to another driver", d.Representor))
 		return
 	}
 	if req.Verb == boundary.CNIAdd && req.Device != nil && p.isDeviceBeingAdded(req) {
@@ -234,21 +234,21 @@ func (c *call) waitReason() string {
 	case c.sandbox() != nil && !p.renderer.uplinkReady(c.sandbox()):
 		return "its uplink " + c.sandbox().Wire.Uplink + " has no OpenFlow port number"
 	case (c.phase == waiting || c.phase == checking) && c.pod() != nil && c.namespace() != nil:
-		return "the IPPools are not known"
+		return "waiting for IPPools to sync"
 	case c.phase == waiting || c.phase == checking:
-		return "its Pod object is not known"
+		return "waiting for the Pod object"
 	case c.phase == allocating:
-		return "it has no address"
+		return "waiting for an IP address"
 	case c.p.env.Store.UnitPending(unit, datapath.KindLink):
-		return "its link is not there"
+		return "waiting for the Pod's link to be created"
 	case c.p.env.Store.UnitPending(unit, datapath.KindPort):
-		return "its port is not there"
+		return "waiting for the Pod's OVS port to be created"
 	case c.sandbox() != nil && c.p.view.OFPorts.Get(c.sandbox().HostIf) == 0:
 		return "its port has no OpenFlow port number"
 	case c.sandbox() != nil && !concern.Settled(p.env, podPolicy(c.sandbox())):
-		return "its policies are not in force"
+		return "waiting for the Pod's policies to be enforced"
 	}
-	return "its flows are not there"
+	return "waiting for the Pod's flows to be installed"
 }
 
 func podPolicy(s *state.Sandbox) string { return unit.PodPolicy.Of(s.PodKey()) }
@@ -315,7 +315,7 @@ func (c *call) advanceAdd() {
 		c.phase = freeing
 		p.env.IPAM.Del(c.req.Attachment, func(err error) {
 			if err != nil {
-				p.env.Log.Error(err, "An ADD was rolled back, but its address was not freed", "unit", unit)
+				p.env.Log.Error(err, "Failed to release the IP address after rolling back a CNI ADD", "unit", unit)
 			}
 			c.answer(boundary.CNIReply{Err: c.failure})
 			p.advanceAll()

@@ -23,7 +23,7 @@ func (p *Pods) chainedSandbox(req *boundary.CNIRequest) (*state.Sandbox, error) 
 		return bad("found interface %s, allowed: %s", req.Ifname, boundary.FirstInterface)
 	}
 	if h := prev.HostInterface; !p.view.Links.Has(h) || h == p.env.Cfg.Uplink || h == p.env.Cfg.ToHost.Name {
-		return bad("found %q as the host's end of %s, allowed: a device of the node that is there for the Pod alone", h,
+		return bad("found %q as the host's end of %s, allowed: a device on the node that is dedicated to the Pod", h,
 			req.Ifname)
 	}
 	if _, err := openflow.ParseMAC(prev.MAC); err != nil {

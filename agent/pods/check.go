@@ -69,7 +69,8 @@ func (p *Pods) handleGC(req *boundary.CNIRequest) {
 		w := &deferredGC{req: req}
 		w.timer = p.env.Clock.AfterFunc(addTimeout, boundary.Work, func() {
 			p.deferredGCs = slices.DeleteFunc(p.deferredGCs, func(x *deferredGC) bool { return x == w })
-			req.Reply(failed(boundary.CNITryAgainLater, "what is on the node was not read within %s", addTimeout))
+			req.Reply(failed(boundary.CNITryAgainLater, "the node's existing state was not restored within %s",
+				addTimeout))
 		})
 		p.deferredGCs = append(p.deferredGCs, w)
 		return
@@ -173,7 +174,7 @@ func (p *Pods) compare(s *state.Sandbox, prev *boundary.CNIResult) error {
 	var errs []error
 	differ := func(what, got, want string) {
 		if got != want {
-			errs = append(errs, fmt.Errorf("%s: prevResult has %s, the sandbox %s", what, got, want))
+			errs = append(errs, fmt.Errorf("%s: prevResult has %s, but the sandbox has %s", what, got, want))
 		}
 	}
 	if s.Netns != "" { // Antrea's agent does not record it.
@@ -193,7 +194,7 @@ func (p *Pods) compare(s *state.Sandbox, prev *boundary.CNIResult) error {
 	for _, o := range p.env.Store.Objects(unit) {
 		known := p.env.Store.Known(o.Key())
 		if !datapath.IsEffect(o.Kind()) && (known == nil || known.String() != o.String()) {
-			errs = append(errs, fmt.Errorf("%s is not on the node as it should be", o.Key()))
+			errs = append(errs, fmt.Errorf("%s is missing from the node or differs from the desired state", o.Key()))
 		}
 	}
 	return errors.Join(errs...)

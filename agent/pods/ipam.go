@@ -43,16 +43,16 @@ func (p *Pods) checkAddress(a netip.Addr, pod string) error {
 	gw, ok := p.env.Cfg.Gateway(a.Is6())
 	switch {
 	case !ok:
-		return fmt.Errorf("found address %s, allowed: one of a family that the node's Pod network has", a)
+		return fmt.Errorf("found address %s, but the node has no Pod CIDR of that IP family", a)
 	case a == gw || p.view.Addresses.Has(a):
-		return fmt.Errorf("found address %s, which is the node's own", a)
+		return fmt.Errorf("found address %s, which belongs to this node", a)
 	case p.env.Cfg.Encryption == config.EncryptionRequired && p.env.Cfg.Exposes(a):
-		return fmt.Errorf("found address %s, allowed with encryption required: one in the setting clusterCIDRs", a)
+		return fmt.Errorf("found address %s, which must be within clusterCIDRs when encryption is required", a)
 	case p.view.NodesAt.Has(a):
-		return fmt.Errorf("found address %s, which Node %s has", a, p.view.NodesAt.Get(a)[0])
+		return fmt.Errorf("found address %s, which belongs to Node %s", a, p.view.NodesAt.Get(a)[0])
 	}
 	if n := p.view.NodeOfPods(a); n != "" && n != p.env.Cfg.NodeName {
-		return fmt.Errorf("found address %s, which is one for Pods of %s", a, n)
+		return fmt.Errorf("found address %s, which is reserved for Pods of Node %s", a, n)
 	}
 	return p.checkNotTaken(a, pod)
 }
@@ -67,7 +67,7 @@ func (p *Pods) checkNotTaken(a netip.Addr, pod string) error {
 		}
 		if s.First() && s.PodKey() != pod &&
 			slices.ContainsFunc(s.IPs, func(x netip.Prefix) bool { return x.Addr() == a }) {
-			return fmt.Errorf("found address %s, which Pod %s has", a, s.PodKey())
+			return fmt.Errorf("found address %s, which is in use by Pod %s", a, s.PodKey())
 		}
 	}
 	return nil

@@ -133,7 +133,7 @@ func (k *pendingAllocation) tryNextPool() {
 				v1beta1.AnnotationPodIPs, k.missing()[0]))
 		}
 		if len(k.errs) == 0 {
-			err := errors.New("its IPPools have no address of a family that the node's Pod network has")
+			err := errors.New("the Pod's IPPools have no address in an IP family of the node's Pod CIDRs")
 			k.errs = append(k.errs, err)
 		}
 		k.done(nil, errors.Join(k.errs...))
@@ -269,7 +269,7 @@ func (k *pendingAllocation) ifPodIsCurrent(then func()) {
 	k.p.env.Cluster.Get(boundary.KindPod, k.req.PodNamespace, k.req.PodName, func(o runtime.Object, err error) {
 		if pod, ok := o.(*corev1.Pod); err == nil && (!ok || pod.Spec.NodeName != k.owner.Pod.Node ||
 			(k.req.PodUID != "" && k.req.PodUID != uidOnNode(pod))) {
-			err = errors.New("another Pod has the name now")
+			err = errors.New("the Pod was replaced by another Pod with the same name")
 		}
 		if err != nil {
 			k.done(nil, err)
@@ -292,7 +292,7 @@ func uidOnNode(pod *corev1.Pod) string {
 // a must be outside every node's Pod network.
 func (p *Pods) checkPoolAddress(a netip.Addr, pod string) error {
 	if n := p.view.NodeOfPods(a); n != "" {
-		return fmt.Errorf("found address %s, which is one for Pods of %s", a, n)
+		return fmt.Errorf("found address %s, which is reserved for Pods of Node %s", a, n)
 	}
 	return p.checkAddress(a, pod)
 }

@@ -54,7 +54,7 @@ func (c *call) fetchOnce(asked *bool, kind, namespace, name string, known func()
 		p.env.Wake()
 	}
 	limit := p.env.Clock.AfterFunc(podTimeout, boundary.Work, func() {
-		finish(fmt.Sprintf("not known after %s", podTimeout))
+		finish(fmt.Sprintf("lookup timed out after %s", podTimeout))
 	})
 	p.env.Cluster.Get(kind, namespace, name, func(_ runtime.Object, err error) {
 		limit.Stop()
@@ -62,7 +62,7 @@ func (c *call) fetchOnce(asked *bool, kind, namespace, name string, known func()
 		case err != nil:
 			finish(err.Error())
 		case kind == boundary.KindPod:
-			finish("it was deleted or is not on this node, or another Pod has the name now")
+			finish("it was deleted, is not on this node, or was replaced by another Pod with the same name")
 		default:
 			finish("it was deleted")
 		}

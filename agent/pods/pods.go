@@ -163,7 +163,7 @@ func (p *Pods) finishRemovals() {
 		}
 		p.terminating.Delete(name)
 		if len(p.calls[s.Attachment]) == 0 && s.First() {
-			p.env.IPAM.Del(s.Attachment, p.logError("Freeing the address of a Pod that is gone failed", name))
+			p.env.IPAM.Del(s.Attachment, p.logError("Failed to release the IP address of a deleted Pod", name))
 		}
 		if s.Pooled {
 			p.delayRelease(name)

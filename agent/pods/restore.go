@@ -95,7 +95,7 @@ func (p *Pods) cleanUpAtStart() {
 	slices.SortFunc(keep, func(a, b boundary.Attachment) int {
 		return strings.Compare(tables.SandboxUnit(a), tables.SandboxUnit(b))
 	})
-	p.env.IPAM.GC(keep, p.statusIPs(), p.logError("Freeing unused addresses failed", ""))
+	p.env.IPAM.GC(keep, p.statusIPs(), p.logError("Failed to release unused IP addresses", ""))
 }
 
 // removeIfPodGone removes s if the API server confirms that its Pod is not on this node. The cache is not enough,

@@ -62,7 +62,7 @@ func (f *Freeing) written(name string, w *freeingWrite, err error) {
 		f.Again()
 		return
 	}
-	f.Log.Error(err, "Freeing addresses failed", "ippool", name)
+	f.Log.Error(err, "Failed to release IP addresses", "ippool", name)
 	w.delay = boundary.Backoff(w.delay, err)
 	f.Clock.AfterFunc(w.delay, boundary.Work, func() {
 		w.pending = false

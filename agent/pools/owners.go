@@ -147,7 +147,7 @@ func (s liveOwnerCheck) check(owners []owner, then func(error)) {
 		case apierrors.IsNotFound(err):
 			s.check(owners[1:], then)
 		case err == nil:
-			then(fmt.Errorf("%s %s still exists: its addresses are kept until the watch has brought it",
+			then(fmt.Errorf("%s %s still exists: keeping its addresses until the watch delivers the object",
 				o.kind, o.key()))
 		default:
 			then(err)

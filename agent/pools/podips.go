@@ -49,7 +49,7 @@ func WishOf(pod *corev1.Pod, ns *corev1.Namespace) (w Wish, err error) {
 		w.IPs = append(w.IPs, ip)
 	}
 	if len(w.IPs) > 0 && len(w.Pools) == 0 {
-		return w, fmt.Errorf("annotation %s: found %s without a pool, allowed: beside %s of the Pod or its Namespace",
+		return w, fmt.Errorf("annotation %s: found %s without a pool; also set %s on the Pod or its Namespace",
 			v1beta1.AnnotationPodIPs, w.IPs[0], v1beta1.AnnotationIPPools)
 	}
 	return w, nil
@@ -101,7 +101,7 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	}
 	if s := p.Spec.SubnetInfo; s != nil && s.VLAN != 0 {
 		return nil, netip.Addr{}, fmt.Errorf(
-			"IPPool %s: spec.subnetInfo.vlan: found %d, allowed: none, as nodes route to Pods",
+			"IPPool %s: spec.subnetInfo.vlan: found %d, but VLANs are not supported because nodes route to Pods",
 			p.Name, s.VLAN)
 	}
 	used := map[netip.Addr]v1beta1.IPAddressOwner{}
@@ -245,7 +245,7 @@ func Before(p *v1beta1.IPPool, others []*v1beta1.IPPool, ip netip.Addr) error {
 			continue
 		}
 		if all, err := rangesOf(o); err == nil && all.contains(ip) {
-			return errors.New("address " + ip.String() + " is given by the older IPPool " + o.Name)
+			return errors.New("address " + ip.String() + " belongs to the older IPPool " + o.Name)
 		}
 	}
 	return nil

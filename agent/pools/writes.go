@@ -66,7 +66,7 @@ func (c *Controller) send(key, kind, name string, o runtime.Object,
 				c.retryLater(w, err)
 			})
 		default:
-			c.s.Log.Error(err, "Writing failed", "object", key)
+			c.s.Log.Error(err, "Failed to write to the API server", "object", key)
 			if kind == boundary.KindEgress && (apierrors.IsInvalid(err) || apierrors.IsForbidden(err)) {
 				c.reportRejection(name, err)
 			}

@@ -187,7 +187,7 @@ func (c Cluster) updateServiceStatus(eg *v1beta1.Egress, done func(runtime.Objec
 		}
 		if svc.UID != eg.UID || svc.ResourceVersion != eg.ResourceVersion {
 			done(nil, apierrors.NewConflict(corev1.Resource("services"), name,
-				fmt.Errorf("it is at version %s, not %s", svc.ResourceVersion, eg.ResourceVersion)))
+				fmt.Errorf("the Service has resourceVersion %s, expected %s", svc.ResourceVersion, eg.ResourceVersion)))
 			return
 		}
 		next := svc.DeepCopy()

@@ -142,7 +142,7 @@ func (r *renderer) winsClaim(l *pipeline.List, svc *corev1.Service, cl claim) bo
 	why := "is needed by %s"
 	if node := r.NodeOfPods(cl.Addr()); node != "" {
 		winner = node
-		why = "is an address for Pods of %s"
+		why = "is reserved for Pods of %s"
 	}
 	if node := r.NodeOfPooled(cl.Addr()); node != "" {
 		winner = node

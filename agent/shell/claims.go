@@ -62,7 +62,7 @@ func encodeClaims(claims []boundary.Claim) string {
 func (m *Members) receiveClaims(text string) {
 	var claims []boundary.Claim
 	if err := json.Unmarshal([]byte(text), &claims); err != nil {
-		m.log.Error(err, "The claims of another agent could not be read")
+		m.log.Error(err, "Failed to decode the claims of another agent")
 		return
 	}
 	m.mergeClaims(m.claims.Merge, claims)

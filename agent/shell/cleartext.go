@@ -24,7 +24,7 @@ type singleNodeFilter string
 
 func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
 	if n.Name != string(name) {
-		return errors.New("clear text is not believed")
+		return errors.New("unencrypted gossip is not trusted")
 	}
 	return nil
 }

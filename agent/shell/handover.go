@@ -41,7 +41,7 @@ func (m *Members) SendHandover(node string, h boundary.Handover) {
 			err = m.list.SendReliable(to, b)
 		}
 		if err != nil {
-			m.log.Error(err, "A message about the connections of Egress IPs was not sent", "peer", node)
+			m.log.Error(err, "Failed to send an Egress IP connection handover message", "peer", node)
 		}
 	}()
 }

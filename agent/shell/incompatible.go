@@ -42,12 +42,11 @@ const (
 
 var peerKindMessages = map[peerKind]string{
 	// The greeting is not encrypted, so it does not show whether the keys differ.
-	greetingPeer: "An agent answers over TCP but not by gossip, and counts as alive. " +
-		"This is normal for a moment after a stall; if it lasts, compare the agents' gossip keys",
-	cleartextPeer: "An agent gossips in clear text: " +
-		"it is told that this node is alive, and nothing it says is believed",
-	legacyKeyPeer: "An agent of an earlier release does not share a gossip key with this one, " +
-		"and takes this node for dead: this node holds no addresses of pools until the keys agree",
+	greetingPeer: "A peer agent answers over TCP but not over gossip, and is treated as alive. This is normal for a " +
+		"moment after a stall; if it lasts, compare the agents' gossip keys",
+	cleartextPeer: "A peer agent gossips in clear text; reporting this node as alive to it, but ignoring its messages",
+	legacyKeyPeer: "An agent of an earlier release does not share a gossip key with this agent, and treats this node " +
+		"as dead; this node will hold no pool addresses until the keys match",
 }
 
 const (

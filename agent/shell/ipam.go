@@ -106,7 +106,7 @@ func (i *IPAM) allocate(
 	}
 	ip, ok := netip.AddrFromSlice(got.Address.IP)
 	if !ok {
-		return netip.Addr{}, fmt.Errorf("host-local gave %v, which is no address", got.Address)
+		return netip.Addr{}, fmt.Errorf("host-local returned %v, which is not an IP address", got.Address)
 	}
 	return ip.Unmap(), nil
 }

@@ -199,7 +199,7 @@ func (m *Members) joinMissing() bool {
 func (m *Members) joinPeer(addr netip.Addr) bool {
 	_, err := m.list.Join([]string{m.gossipAddress(addr)})
 	if err != nil {
-		m.log.V(2).Info("A member could not be joined", "address", addr, "err", err)
+		m.log.V(2).Info("Failed to join gossip peer", "address", addr, "err", err)
 	}
 	return err == nil
 }

@@ -50,7 +50,7 @@ func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error)
 		k.ring, err = memberlist.NewKeyring(nil, key)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("a key for the gossip: %w", err)
+		return nil, fmt.Errorf("gossip key: %w", err)
 	}
 	if dir != "" {
 		k.reload()
@@ -64,7 +64,7 @@ func (k *gossipKeys) reload() bool {
 	current, err := readKeys(k.dir)
 	errText := fmt.Sprint(err)
 	if err != nil && errText != k.lastError {
-		k.log.Error(err, "Gossip keys that cannot be used are passed over", "directory", k.dir, "usable", len(current))
+		k.log.Error(err, "Ignoring unusable gossip keys", "directory", k.dir, "usable", len(current))
 	}
 	k.lastError = errText
 	if len(current) == 0 {
@@ -72,7 +72,7 @@ func (k *gossipKeys) reload() bool {
 	}
 	for _, key := range current {
 		if err := k.ring.AddKey(key); err != nil {
-			k.log.Error(err, "A key of the gossip cannot be used")
+			k.log.Error(err, "Failed to use gossip key")
 			return false
 		}
 	}
@@ -91,7 +91,7 @@ func (k *gossipKeys) reload() bool {
 	}
 	before := k.ring.GetPrimaryKey()
 	if err := k.ring.UseKey(current[0]); err != nil {
-		k.log.Error(err, "A key of the gossip cannot be used")
+		k.log.Error(err, "Failed to use gossip key")
 		return false
 	}
 	return !bytes.Equal(before, current[0])
@@ -103,7 +103,7 @@ func (k *gossipKeys) removeIfUnused(key []byte) {
 		return
 	}
 	if err := k.ring.RemoveKey(key); err != nil {
-		k.log.Error(err, "A key of the gossip was not removed")
+		k.log.Error(err, "Failed to remove gossip key")
 	}
 }
 
@@ -133,7 +133,7 @@ func readKeys(dir string) (keys [][]byte, problems error) {
 		keys = append(keys, key)
 	}
 	if len(keys) == 0 && problems == nil {
-		problems = errors.New("no key is there yet")
+		problems = errors.New("no gossip key found yet")
 	}
 	return keys, problems
 }

@@ -384,7 +384,7 @@ func (m *Members) Leave() {
 		m.leaving = true
 		m.mu.Unlock()
 		if err := errors.Join(m.list.UpdateNode(leaveTimeout), m.list.Leave(leaveTimeout), m.shutdown()); err != nil {
-			m.log.Error(err, "Leaving the membership failed")
+			m.log.Error(err, "Failed to leave the gossip cluster")
 		}
 	})
 }
@@ -395,7 +395,7 @@ func (m *Members) Close() {
 	m.stopOnce.Do(func() {
 		close(m.stop)
 		if err := m.shutdown(); err != nil {
-			m.log.Error(err, "Ending the membership failed")
+			m.log.Error(err, "Failed to shut down gossip")
 		}
 	})
 }

@@ -53,7 +53,7 @@ func (o *outageTracker) markDown(kind string, err error) (recovered <-chan struc
 		return o.recovered
 	}
 	if len(o.byKind) == 0 {
-		o.log.Error(err, "The API server does not answer: working with what is known of the cluster")
+		o.log.Error(err, "The API server does not answer; continuing with cached cluster state")
 	}
 	if o.byKind == nil {
 		o.byKind = map[string]Outage{}

@@ -49,7 +49,7 @@ func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry 
 			return
 		}
 		if !logged {
-			log.Error(err, "Load balancers that check kube-proxy's port do not hear of this agent yet")
+			log.Error(err, "Failed to listen on kube-proxy's health port; load balancers cannot check this agent yet")
 		}
 		select {
 		case <-ctx.Done():

@@ -98,7 +98,7 @@ type Inspector struct {
 const queryTimeout = 5 * time.Second
 
 // errBusy is returned if the loop does not run a query within queryTimeout.
-var errBusy = fmt.Errorf("the loop has not answered within %s", queryTimeout)
+var errBusy = fmt.Errorf("the event loop did not respond within %s", queryTimeout)
 
 // runOnLoop runs f on the loop's goroutine and waits for it. It returns errBusy if ctx ends or queryTimeout passes
 // first.

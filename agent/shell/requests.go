@@ -43,7 +43,7 @@ func (r *Requests) Close() error { return r.server.Close() }
 func (r *Requests) serve(w http.ResponseWriter, req *http.Request) {
 	var call cnicall.Request
 	if err := json.NewDecoder(http.MaxBytesReader(w, req.Body, maxCallBytes)).Decode(&call); err != nil {
-		http.Error(w, "the call is not understood: "+err.Error(), http.StatusBadRequest)
+		http.Error(w, "failed to decode the CNI request: "+err.Error(), http.StatusBadRequest)
 		return
 	}
 	answer := make(chan boundary.CNIReply, 1)

@@ -30,7 +30,8 @@ func resumeIfCurrent(list cache.ListWithContextFunc, start cache.WatchFuncWithCo
 		}
 		text, _ := meta.NewAccessor().ResourceVersion(page)
 		if now, err := strconv.ParseUint(text, 10, 64); err == nil && now < from {
-			return nil, apierrors.NewResourceExpired(fmt.Sprintf("the server is at version %d, before %d", now, from))
+			return nil, apierrors.NewResourceExpired(fmt.Sprintf("the API server's resourceVersion %d is older than %d",
+				now, from))
 		}
 		return start(ctx, o)
 	}

@@ -111,7 +111,7 @@ func TestIncompletePrevResult(t *testing.T) {
 	if _, failure := call(""); !strings.Contains(failure, "found eth0 of type bridge, allowed: veth") {
 		t.Errorf("an interface without an end on the node is taken: %s", failure)
 	}
-	if _, failure := call(`, "ipam": {"type": "static"}`); !strings.Contains(failure, "behind another plugin") {
+	if _, failure := call(`, "ipam": {"type": "static"}`); !strings.Contains(failure, "chained after another plugin") {
 		t.Errorf("addresses are given twice: %s", failure)
 	}
 }

@@ -383,7 +383,7 @@ func inspectVeth(args *skel.CmdArgs) (podEnd, hostEnd *netlink.LinkAttrs, hops [
 	}
 	if l.Type() != "veth" {
 		return nil, nil, nil, fmt.Errorf(
-			"found %s of type %s, allowed: veth, whose other end is a device of its own on the node",
+			"found %s of type %s, allowed: veth, with a dedicated peer device on the node",
 			args.IfName, l.Type())
 	}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
@@ -404,11 +404,12 @@ func inspectVeth(args *skel.CmdArgs) (podEnd, hostEnd *netlink.LinkAttrs, hops [
 	}
 	hostEnd = other.Attrs()
 	if other.Type() != "veth" || hostEnd.ParentIndex != podEnd.Index {
-		return nil, nil, nil, fmt.Errorf("the other end of %s is not on the node", args.IfName)
+		return nil, nil, nil, fmt.Errorf("the veth peer of %s is not on the node", args.IfName)
 	}
 	if hostEnd.MasterIndex != 0 {
 		if m, err := netlink.LinkByIndex(hostEnd.MasterIndex); err == nil && m.Type() == "bridge" {
-			return nil, nil, nil, fmt.Errorf("found %s, the host's end of %s, in bridge %s, allowed: in none",
+			return nil, nil, nil, fmt.Errorf(
+				"found %s, the host's end of %s, in bridge %s; it must not be attached to a bridge",
 				hostEnd.Name, args.IfName, m.Attrs().Name)
 		}
 	}

@@ -75,7 +75,7 @@ func namespace() string {
 
 func run(ctx context.Context, f flags) error {
 	if f.elect && f.namespace == "" {
-		return errors.New("--leader-elect-namespace: no name")
+		return errors.New("--leader-elect-namespace must not be empty")
 	}
 	if f.membership != config.MembershipLocal && f.membership != config.MembershipGroups {
 		return fmt.Errorf("--membership: found %q, allowed: %s, %s", f.membership, config.MembershipLocal,
@@ -83,7 +83,7 @@ func run(ctx context.Context, f flags) error {
 	}
 	host, err := os.Hostname()
 	if err != nil {
-		return fmt.Errorf("name of this machine: %w", err)
+		return fmt.Errorf("get hostname: %w", err)
 	}
 	api, err := shell.Connect(f.kubeconfig, "towtank-controller", host)
 	if err != nil {

@@ -152,7 +152,7 @@ func (c *Conn) read() {
 		var m message
 		if err := d.Decode(&m); err != nil {
 			if errors.Is(err, io.EOF) {
-				err = errors.New("the other side closed the connection")
+				err = errors.New("the peer closed the connection")
 			}
 			c.closeWithError(err)
 			return

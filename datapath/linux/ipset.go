@@ -71,7 +71,8 @@ func applySets(ops []datapath.Op, errs []error) {
 				continue
 			case have != nil:
 				if err := have.replace(o); err != nil {
-					errs[i] = fmt.Errorf("a set of this name is there and cannot be replaced: %s: %w", have.text, err)
+					errs[i] = fmt.Errorf("an ipset with this name already exists and cannot be replaced: %s: %w",
+						have.text, err)
 					continue
 				}
 				live[o.Name] = &liveSet{text: o.String(), set: o}
@@ -85,7 +86,7 @@ func applySets(ops []datapath.Op, errs []error) {
 			case op.Delete() && (have == nil || have.foreign):
 				continue
 			case have != nil && have.foreign:
-				errs[i] = fmt.Errorf("the set is not ours: %s", have.text)
+				errs[i] = fmt.Errorf("the ipset is not owned by Towtank: %s", have.text)
 				continue
 			}
 		}

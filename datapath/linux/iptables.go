@@ -262,7 +262,7 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 				continue
 			}
 			if o.Spec() == nil || o.Priority == host.Unmarked || o.Behind != "" {
-				errs[i] = errors.New("not a rule that can be desired")
+				errs[i] = errors.New("this rule can only be deleted, not installed")
 				continue
 			}
 			c.add = append(c.add, o)

@@ -101,7 +101,8 @@ func (h *Host) putLink(o host.Link) error {
 		return h.putDevice(l, o, peer)
 	}
 	if l != nil && (!isOurAlias(aliasOf(l)) || strings.HasSuffix(l.Attrs().Alias, deviceSuffix)) {
-		return fmt.Errorf("a %s is there that is not ours (alias %q)", l.Type(), l.Attrs().Alias)
+		return fmt.Errorf("a %s link with this name already exists and is not owned by Towtank (alias %q)",
+			l.Type(), l.Attrs().Alias)
 	}
 	if l != nil {
 		same, err := h.canReuseLink(l, o, peer)
@@ -205,9 +206,10 @@ func (h *Host) checkPair(l netlink.Link, peer host.Peer) error {
 	case err != nil:
 		return err
 	case other == "":
-		return fmt.Errorf("%s in %s is not the other side", peer.Name, peer.Netns)
+		return fmt.Errorf("veth peer %s not found in network namespace %s", peer.Name, peer.Netns)
 	case other != peer.Name:
-		return fmt.Errorf("%s in %s is named %s", peer.Name, peer.Netns, other)
+		return fmt.Errorf("expected veth peer %s in network namespace %s, but it is named %s",
+			peer.Name, peer.Netns, other)
 	}
 	return nil
 }
@@ -252,7 +254,7 @@ func addLink(o host.Link, peer host.Peer) error {
 	switch o.Type {
 	case host.LinkVeth:
 		if o.Peer == "" {
-			return errors.New("a veth that does not exist needs a peer to be made")
+			return errors.New("creating a veth needs a peer")
 		}
 		ns, err := openNetns(peer.Netns)
 		if err != nil {

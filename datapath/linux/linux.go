@@ -378,7 +378,7 @@ func (h *Host) applyOne(op datapath.Op) error {
 			_, err := runShell(o.Command)
 			return err
 		}
-		return errors.New("it is only ever deleted")
+		return errors.New("a leftover can only be deleted, not created")
 	}
 	return fmt.Errorf("kind %s is not a host object", objectOf(op).Kind())
 }

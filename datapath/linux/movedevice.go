@@ -67,7 +67,7 @@ func (h *Host) move(l netlink.Link, link string, p host.Peer) error {
 func checkMoved(p host.Peer) error {
 	l, err := findMoved(p.Device)
 	if err == nil && (l == nil || l.Attrs().Name != p.Name) {
-		err = fmt.Errorf("check %s in %s: it is not %s of the node", p.Name, p.Netns, p.Device)
+		err = fmt.Errorf("check %s in %s: it is not the node's device %s", p.Name, p.Netns, p.Device)
 	}
 	return err
 }

@@ -249,7 +249,7 @@ func checkPeer(want host.Peer) error {
 	if tx, err := txOffload(want.Name); err != nil {
 		bad("%w", err)
 	} else if tx && !want.TxOffload {
-		bad("transmit checksum offload is on: Open vSwitch in userspace takes such packets for invalid")
+		bad("transmit checksum offload is on: the userspace datapath of Open vSwitch treats such packets as invalid")
 	}
 	have, err := peerAddresses(l)
 	if err != nil {

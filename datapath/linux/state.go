@@ -56,7 +56,8 @@ func openState(path string) (*state, error) {
 		return nil, fmt.Errorf("state file: %w", err)
 	}
 	if err := json.Unmarshal(data, s); err != nil {
-		return nil, fmt.Errorf("state file %s: %w; it can be removed, former values of sysctls are then not restored",
+		return nil, fmt.Errorf("state file %s: %w; you can remove the file, but the original sysctl values will then "+
+			"not be restored",
 			path, err)
 	}
 	if s.Sysctls == nil {

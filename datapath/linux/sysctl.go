@@ -54,7 +54,7 @@ func (h *Host) putSysctl(o host.Sysctl) error {
 		return err
 	}
 	if now, err := readSysctl(o.Name); err != nil || now != o.Value {
-		return fmt.Errorf("wrote %q, it is %q: %w", o.Value, now, err)
+		return fmt.Errorf("wrote %q, but read back %q: %w", o.Value, now, err)
 	}
 	return nil
 }

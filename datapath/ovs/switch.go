@@ -330,8 +330,8 @@ func (s *Switch) Features() datapath.Features {
 	}
 	f := datapath.Features{Datapath: "netdev", KeepsPorts: s.version.KeepsPorts()}
 	if link := s.cfg.NeighbourBridge; link != "" && !s.hasUnderlay {
-		f.NoTunnels = "with the userspace datapath tunnels leave by bridges of Open vSwitch only, and " + link +
-			", which has the node's address, is none"
+		f.NoTunnels = "the userspace datapath sends tunnel traffic only through Open vSwitch bridges, and " + link +
+			", which has the node's address, is not an OVS bridge"
 	}
 	return f
 }
@@ -509,7 +509,7 @@ func (s *Switch) PacketOut(inPort uint32, actions []openflow.Action, frame []byt
 		return err
 	}
 	if n := of.out.Queued(); n > maxPacketOutBacklog {
-		return fmt.Errorf("packet-out: %d bytes wait until the switch reads them", n)
+		return fmt.Errorf("packet-out: the switch has a backlog of %d unread bytes", n)
 	}
 	xid := of.newXIDs(1)
 	return of.send(func(b []byte) ([]byte, error) { return openflow.AppendPacketOut(b, xid, inPort, actions, frame) })

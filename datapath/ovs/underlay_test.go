@@ -13,7 +13,9 @@ func TestTunnelsNeedABridge(t *testing.T) {
 	if err := l.server.AddPlainBridge("uplink0", nil); err != nil {
 		t.Fatal(err)
 	}
-	wantByLink := map[string]string{"": "", "uplink0": "", "eth0": "eth0, which has the node's address, is none"}
+	wantByLink := map[string]string{
+		"": "", "uplink0": "", "eth0": "eth0, which has the node's address, is not an OVS bridge",
+	}
 	for link, want := range wantByLink {
 		cfg := l.cfg
 		cfg.NeighbourBridge = link

@@ -40,7 +40,7 @@ func (c *Client) Call(command string, args ...string) (string, error) {
 	}
 	var s string
 	if err := json.Unmarshal(r, &s); err != nil {
-		return "", fmt.Errorf("unixctl %s: answer %s is not a text", command, r)
+		return "", fmt.Errorf("unixctl %s: reply %s is not a string", command, r)
 	}
 	return s, nil
 }

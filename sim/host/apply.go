@@ -102,7 +102,7 @@ func (n *Netns) apply(op datapath.Op) error {
 		return n.applyEntry(o, del)
 	case host.Leftover:
 		if !del {
-			return fmt.Errorf("it is only ever deleted")
+			return fmt.Errorf("a leftover can only be deleted, not created")
 		}
 		_, err := n.exec(o.Command)
 		return err
@@ -226,7 +226,7 @@ func (n *Netns) createLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, e
 	switch o.Type {
 	case host.LinkVeth:
 		if peerNS == nil {
-			return nil, fmt.Errorf("a veth that does not exist needs a peer to be made")
+			return nil, fmt.Errorf("creating a veth needs a peer")
 		}
 		l, _, err := Veth(
 			VethSide{Netns: n, Name: o.Name, MAC: packet.MAC(o.MAC), MTU: o.MTU},

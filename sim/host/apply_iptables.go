@@ -117,7 +117,7 @@ func (n *Netns) bindOp(e *chainEdit, t *nfTable, o host.IPTables) (*rule, error)
 	}
 	spec := o.Spec()
 	if spec == nil || o.Priority == host.Unmarked || o.Behind != "" {
-		return nil, fmt.Errorf("not a rule that can be desired")
+		return nil, fmt.Errorf("this rule can only be deleted, not installed")
 	}
 	if to := spec.JumpsTo(); to != "" && !e.exists(to) {
 		return nil, fmt.Errorf("chain %s: %w", to, errNoChain)

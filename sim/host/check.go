@@ -71,7 +71,7 @@ func (l *Link) check(want host.Peer) error {
 		bad("MAC: want %s, found %s", want.MAC, l.mac)
 	}
 	if !want.TxOffload && !l.txOffloadOff {
-		bad("transmit checksum offload is on: Open vSwitch in userspace takes such packets for invalid")
+		bad("transmit checksum offload is on: the userspace datapath of Open vSwitch treats such packets as invalid")
 	}
 	for _, p := range want.Addresses {
 		if !slices.ContainsFunc(l.addrs[famIndex(p.Addr())], func(a *address) bool { return a.Prefix == p }) {

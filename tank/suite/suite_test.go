@@ -77,8 +77,8 @@ func TestFailures(t *testing.T) {
 	const wrong = "# seed=7\nnodes n1 n2\nsettle\nprobe node/n1 -> node/n2 expect drop\n"
 	g.Expect(os.WriteFile(filepath.Join(dir, "wrong.scenario"), []byte(wrong), 0o600)).To(Succeed())
 	for focus, want := range map[string]string{
-		"assertion": `(?s)\[FAILED\] test.scenario:\d+ FAIL probe.*agents logged.*refused.*To replay.*nodes n1 n2` +
-			`.*In \[It\] at: [^\n]*suite_test.go`,
+		"assertion": `(?s)\[FAILED\] test.scenario:\d+ FAIL probe.*agents logged.*Failed to apply datapath object` +
+			`.*To replay.*nodes n1 n2.*In \[It\] at: [^\n]*suite_test.go`,
 		"call":    `(?s)\[FAILED\] [^\n]*n9.*To replay.*In \[It\] at: [^\n]*suite_test.go`,
 		"matcher": `(?s)\[FAILED\] Eventually and Consistently.*In \[It\] at: [^\n]*suite_test.go`,
 		"status":  `\[FAILED\] .*suite_test.go:\d+: Eventually and Consistently`,

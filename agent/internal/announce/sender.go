@@ -87,7 +87,7 @@ func (s *Sender) send(keys []datapath.Key) {
 	s.env.Decide("egress/announce")
 	s.env.Host.Announce(announcements, func(err error) {
 		if err != nil {
-			s.env.Log.Error(err, "A gratuitous ARP was not sent: it is repeated", "addresses", announcements)
+			s.env.Log.Error(err, "Failed to send gratuitous ARP; will retry", "addresses", announcements)
 		}
 	})
 }

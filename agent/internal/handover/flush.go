@@ -109,7 +109,8 @@ func (h *Handovers) flush(m boundary.Handover) {
 	}
 	done := func(err error) {
 		if err != nil {
-			h.env.Log.Error(err, "The connections of Pods that have left an Egress IP were not flushed", "node", m.From)
+			h.env.Log.Error(err, "Failed to flush the connections of Pods that no longer use an Egress IP",
+				"node", m.From)
 			return
 		}
 		h.send(m.From, boundary.Handover{Step: boundary.Answer, ID: m.ID})

@@ -120,7 +120,7 @@ type filteredConnections interface {
 func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
 	done := func(all []datapath.OpenConnection, err error) {
 		if err != nil {
-			h.env.Log.Error(err, "The connections of Egress IPs could not be read")
+			h.env.Log.Error(err, "Failed to read Egress IP connections for handover")
 		}
 		then(all, err == nil)
 	}
@@ -133,7 +133,7 @@ func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConn
 
 func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.EgressConnection) {
 	if len(list) > boundary.MaxHandoverConnections {
-		h.env.Log.Info("Only some connections of Egress IPs are handed over", "addresses", to.IPs,
+		h.env.Log.Info("Too many Egress IP connections; handing over only up to the limit", "addresses", to.IPs,
 			"connections", len(list), "limit", boundary.MaxHandoverConnections)
 		list = list[:boundary.MaxHandoverConnections]
 	}

@@ -222,7 +222,7 @@ func (h *Handovers) restore(answer boundary.Handover) {
 	}
 	write(list, func(err error) {
 		if err != nil {
-			h.env.Log.Error(err, "Connections of Egress IPs were not restored", "addresses", m.ips)
+			h.env.Log.Error(err, "Failed to restore Egress IP connections", "addresses", m.ips)
 		}
 		for _, node := range wake {
 			h.send(node, boundary.Handover{Step: boundary.Wake, ID: m.id})

@@ -146,7 +146,7 @@ func (w *Writer[T]) handleResult(key string, wr *writeState[T], err error) {
 			}
 		}))
 	default:
-		w.env.Log.Error(err, "A status was not written", "kind", w.Kind, "name", key)
+		w.env.Log.Error(err, "Failed to update status; will retry", "kind", w.Kind, "name", key)
 		w.requeueWithBackoff(key, wr, err, boundary.Work)
 	}
 }

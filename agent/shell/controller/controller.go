@@ -118,7 +118,7 @@ func Run(ctx context.Context, o Options) error {
 	go func() {
 		select {
 		case <-c.q.Overflow():
-			stop(fmt.Errorf("%d events wait: start again from what is there", shell.MaxQueued))
+			stop(fmt.Errorf("event queue overflowed with %d events; restart needed to resync", shell.MaxQueued))
 		case <-work.Done():
 		}
 	}()
@@ -139,7 +139,7 @@ func Run(ctx context.Context, o Options) error {
 // calls stop if the Lease is lost. Without Options.Elect, it starts the watches at once.
 func (c *controller) elect(election, work context.Context, stop context.CancelCauseFunc) {
 	begin := func() {
-		c.o.Log.Info("Allocating addresses of pools", "identity", c.o.Identity)
+		c.o.Log.Info("Starting to allocate addresses from pools", "identity", c.o.Identity)
 		c.q.Post(func() { c.leading = true })
 		go c.ensureGossipKeyLoop(work)
 		if err := c.cluster.WatchController(work, c.o.Groups); err != nil {
@@ -165,7 +165,7 @@ func (c *controller) elect(election, work context.Context, stop context.CancelCa
 				begin()
 			},
 			OnStoppedLeading: func() {},
-			OnNewLeader:      func(id string) { c.o.Log.Info("There is a leader", "identity", id) },
+			OnNewLeader:      func(id string) { c.o.Log.Info("New leader elected", "identity", id) },
 		},
 	})
 	if err != nil {
@@ -241,5 +241,5 @@ func (c *controller) Unready() string {
 	if c.Ready() {
 		return ""
 	}
-	return "waiting for the watches of the API to sync"
+	return "waiting for API watches to sync"
 }

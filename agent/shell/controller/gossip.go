@@ -23,7 +23,7 @@ func (c *controller) ensureGossipKeyLoop(ctx context.Context) {
 			lastError = ""
 		case ctx.Err() == nil && err.Error() != lastError:
 			lastError = err.Error()
-			c.o.Log.Error(err, "The Secret with the agents' gossip keys could not be read or written", "secret",
+			c.o.Log.Error(err, "Failed to read or write the Secret with the agents' gossip keys", "secret",
 				c.o.Namespace+"/"+GossipSecret)
 		}
 	}, c.o.GossipPeriod)

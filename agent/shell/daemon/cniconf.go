@@ -24,8 +24,8 @@ func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks)
 	defer t.Stop()
 	for found := false; ; {
 		if file := otherPluginConfig(o.CNIConfDir); file != "" {
-			lacks.Say("OtherCNIPlugin", "Pods of this node are wired by another plugin: the container runtime takes "+
-				"the first file of its directory, and that is "+file)
+			lacks.Say("OtherCNIPlugin", "Pods on this node use another CNI plugin, because the container runtime "+
+				"loads the first file in its configuration directory: "+file)
 		}
 		select {
 		case <-t.C:
@@ -43,9 +43,9 @@ func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks)
 		var message string
 		found, message = runtimeFoundConfig(node)
 		if message != "" {
-			lacks.Say("CNIConfigNotFound", "The container runtime does not find the network configuration of Towtank: "+
-				"it looks into another directory. Write that into the DaemonSet towtank-agent, as the hostPath of the "+
-				"volume cni-conf. The kubelet says: "+message)
+			lacks.Say("CNIConfigNotFound", "The container runtime cannot find Towtank's CNI configuration because it "+
+				"reads another directory. Set the hostPath of the volume cni-conf in the DaemonSet towtank-agent to "+
+				"that directory. The kubelet reports: "+message)
 		}
 	}
 }

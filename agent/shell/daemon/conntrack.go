@@ -22,7 +22,7 @@ func tuneConntrack(o Options) {
 	const files = sysctlFiles("/proc/sys/net/netfilter")
 	err := inNamespace(o.Netns, func() error { return conntrack.Tune(files, countCPUs("/sys/devices/system/cpu")) })
 	if err != nil {
-		o.Log.Info("Some conntrack sysctls keep their values; set them on the machine if you need them", "err", err)
+		o.Log.Info("Failed to set some conntrack sysctls; set them on the host if you need them", "err", err)
 	}
 }
 

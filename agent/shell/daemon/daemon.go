@@ -138,7 +138,7 @@ func Run(ctx context.Context, o Options) error {
 	go func() {
 		select {
 		case <-n.q.Overflow():
-			cancel(fmt.Errorf("%d events wait: start again from what is there", shell.MaxQueued))
+			cancel(fmt.Errorf("event queue overflowed with %d events; restart needed to resync", shell.MaxQueued))
 		case <-ctx.Done():
 		}
 	}()
@@ -271,7 +271,7 @@ func (n *node) openKernel() (err error) {
 			n.handle(e)
 		},
 		Foreign: func(what string) {
-			n.o.Log.Info("An ipset has a name of ours and is not ours: it is left alone", "ipset", what)
+			n.o.Log.Info("Ignoring an ipset that has a Towtank name but was not created by Towtank", "ipset", what)
 		},
 	})
 	if err != nil {
@@ -406,8 +406,8 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 			Disconnect: func(e datapath.DisconnectEvent) { n.handle(e) },
 			PacketIn:   n.packetIn,
 			Strange: func(err error) {
-				o.Log.Error(err, "Entries of conntrack are not understood: connections of UDP and SCTP among them "+
-					"are not flushed")
+				o.Log.Error(err, "Failed to parse some conntrack entries; UDP and SCTP connections among them will "+
+					"not be flushed")
 			},
 			LearnedTables: []uint8{pipeline.TableAffinity}, MostLearned: n.maxLearnedFlows,
 			// Tunnel traffic leaves through a bridge whose local port has the node's address, so the bridge has the

@@ -45,7 +45,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 		} else if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
 			return nil, 0, err
 		}
-		o.Log.Error(err, "The node is not ready to be configured", "node", o.Node)
+		o.Log.Error(err, "Cannot configure the node's network yet", "node", o.Node)
 		lacks.Say("NodeNotReady", "The node's network cannot be configured: "+err.Error())
 		if status := apierrors.APIStatus(nil); errors.As(err, &status) && status.Status().Code >= 500 {
 			failures = min(failures+1, 5) // back off from a failing server, up to 32 s

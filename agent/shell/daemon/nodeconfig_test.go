@@ -77,7 +77,7 @@ func TestUplinkAndMTU(t *testing.T) {
 		{name: "the other family on another link", cidrs: v4, ips: "172.18.0.11 fd00:99::11", v4: "172.18.0.11/16",
 			uplink: "eth0", mtu: 1450},
 		{name: "the other family of Pods on another link", cidrs: v4 + " " + v6, ips: "172.18.0.11 fd00:99::11",
-			err: "InternalIP fd00:99::11: it is on eth1, not on eth0"},
+			err: "InternalIP fd00:99::11: the address is on link eth1, but the first InternalIP is on eth0"},
 		{name: "none on the machine", cidrs: v4, ips: "172.18.0.99", err: "InternalIP 172.18.0.99: no link"},
 		{name: "no Pod CIDR", ips: "172.18.0.11", err: "no spec.podCIDRs"},
 	} {
@@ -127,9 +127,9 @@ func TestOutdated(t *testing.T) {
 		{"nothing yet", event(nodeOf("", "")), ""},
 		{"deleted", boundary.ObjectEvent{Kind: boundary.KindNode, Key: "n1"}, ""},
 		{"another node", event(other), ""},
-		{"another Pod CIDR", event(nodeOf("10.10.7.0/24", "172.18.0.11")), "spec.podCIDRs are [10.10.7.0/24] now"},
+		{"another Pod CIDR", event(nodeOf("10.10.7.0/24", "172.18.0.11")), "spec.podCIDRs changed to [10.10.7.0/24]"},
 		{"one more Pod CIDR", event(nodeOf(v4+" "+v6, "172.18.0.11")), "spec.podCIDRs"},
-		{"another address", event(nodeOf(v4, "172.18.0.17")), "not 172.18.0.11 any more"},
+		{"another address", event(nodeOf(v4, "172.18.0.17")), "no longer include 172.18.0.11"},
 	} {
 		err := outdated(c, x.ev, nil)
 		if (err == nil) != (x.want == "") || (err != nil && !strings.Contains(err.Error(), x.want)) {

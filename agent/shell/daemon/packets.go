@@ -15,14 +15,14 @@ func (n *node) packetIn(in *openflow.PacketIn) {
 		return n.send(port, actions, frame)
 	})
 	if err != nil {
-		n.o.Log.Error(err, "A packet was not answered", "port", port)
+		n.o.Log.Error(err, "Failed to reply to packet-in", "port", port)
 	}
 }
 
 // packetOut sends frame through the switch. A failure is only logged, because a retransmission makes up for the loss.
 func (n *node) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	if err := n.send(port, actions, frame); err != nil {
-		n.o.Log.V(2).Info("A packet that the agent sent was lost", "port", port, "err", err)
+		n.o.Log.V(2).Info("Failed to send packet-out", "port", port, "err", err)
 	}
 }
 

@@ -37,7 +37,7 @@ func serviceCIDRs(ctx context.Context, o Options, nodeIPs []netip.Addr) ([]netip
 			switch p, err := boundary.ParsePrefix(text); {
 			case err != nil || slices.Contains(found, p.Masked()):
 			case slices.ContainsFunc(nodeIPs, p.Contains):
-				o.Log.Info("A Service CIDR has this node's address, and is left out", "cidr", p)
+				o.Log.Info("Ignoring a Service CIDR that contains this node's address", "cidr", p)
 			default:
 				found = append(found, p.Masked())
 			}

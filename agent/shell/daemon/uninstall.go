@@ -36,7 +36,7 @@ func Uninstall(ctx context.Context, o Options) error {
 		if _, statErr := os.Stat(o.Database); !errors.Is(statErr, fs.ErrNotExist) {
 			return fmt.Errorf("connect to Open vSwitch: %w", err)
 		}
-		o.Log.Info("Open vSwitch does not run: what its database has stays there", "bridge", o.Bridge)
+		o.Log.Info("Open vSwitch is not running; skipping the cleanup of its database", "bridge", o.Bridge)
 	}
 	if err := n.openKernel(); err != nil {
 		return err
@@ -53,7 +53,7 @@ func Uninstall(ctx context.Context, o Options) error {
 		if len(objs) == 0 {
 			return errors.Join(emptyDir(o.StateDir), emptyDir(o.AddressDir))
 		}
-		o.Log.Info("Removing what is on the node", "objects", len(objs))
+		o.Log.Info("Removing Towtank's datapath objects from the node", "objects", len(objs))
 		failed = n.remove(ctx, objs)
 		if failed != nil && !waitToRetry(ctx) {
 			break
@@ -62,7 +62,7 @@ func Uninstall(ctx context.Context, o Options) error {
 	if failed == nil {
 		failed = errors.New("something keeps recreating it; is an agent still running?")
 	}
-	return fmt.Errorf("what is on the node was not removed: %w", failed)
+	return fmt.Errorf("failed to remove Towtank's datapath objects from the node: %w", failed)
 }
 
 // emptyDir removes the contents of dir, but not dir itself, which may be a mount point.

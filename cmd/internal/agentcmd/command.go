@@ -104,7 +104,8 @@ func (f *flags) addLocationFlags(p *pflag.FlagSet) {
 	p.StringVar(&f.runDir, "ovs-run-dir", "/run/openvswitch", "directory of Open vSwitch's sockets")
 	p.StringVar(&f.bridge, "bridge", "br-int", "bridge of the Pods")
 	p.StringVar(&f.stateDir, "state-dir", "/run/towtank", "directory for state that need not survive a reboot")
-	p.StringVar(&f.addressDir, "address-dir", "/var/lib/towtank/addresses", "directory of the addresses given to Pods")
+	p.StringVar(&f.addressDir, "address-dir", "/var/lib/towtank/addresses",
+		"directory that stores the IP addresses allocated to Pods")
 }
 
 // daemonOptions returns daemon options with the logger, and with the bridge and paths that the location flags select.
@@ -191,7 +192,7 @@ func readGossipKey(file string) ([]byte, error) {
 func run(ctx context.Context, f flags, inject Injector) error {
 	reduceStartupGC()
 	if f.node == "" {
-		return errors.New("--node: no name, and NODE_NAME is not set")
+		return errors.New("--node is required if NODE_NAME is not set")
 	}
 	if f.gossipPort == 0 {
 		return errors.New("--gossip-port 0: allowed are 1 to 65535")
@@ -235,6 +236,6 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	o.CRD = api.CRD
 	o.Dynamic = api.Dynamic
 	o.Recorder = api.Recorder
-	o.Ready = func() { log.Info("Ready for calls", "node", f.node, "socket", f.socket) }
+	o.Ready = func() { log.Info("Ready for CNI requests", "node", f.node, "socket", f.socket) }
 	return daemon.Run(ctx, o)
 }

@@ -24,7 +24,7 @@ func inspectCommands() []*cobra.Command {
 	var asJSON, ready bool
 	withCommonFlags := func(c *cobra.Command) *cobra.Command {
 		c.Args = cobra.NoArgs
-		c.Flags().StringVar(&socket, "status-socket", shell.DefaultStatusSocket, "socket on which the agent answers")
+		c.Flags().StringVar(&socket, "status-socket", shell.DefaultStatusSocket, "path of the agent's status socket")
 		c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 		return c
 	}
@@ -75,7 +75,7 @@ func inspectCommands() []*cobra.Command {
 				return err
 			}
 			if len(s.Objects) == 0 {
-				return fmt.Errorf("no Service here is %s", args[0])
+				return fmt.Errorf("no Service on this node matches %s", args[0])
 			}
 			return printResult(c.OutOrStdout(), asJSON, s, func(w io.Writer) error { s.Print(w); return nil })
 		},

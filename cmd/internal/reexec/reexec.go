@@ -26,7 +26,7 @@ func IfNeeded(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	klog.InfoS("Starting again", "reason", err)
+	klog.InfoS("Restarting", "reason", err)
 	klog.Flush()
 	return fmt.Errorf("%w: %w", err, execSelf())
 }

@@ -35,8 +35,8 @@ func Learn(c *config.Config, node *corev1.Node, find Find) error {
 		cidrs = []string{node.Spec.PodCIDR}
 	}
 	if len(cidrs) == 0 {
-		return fmt.Errorf("node %s has no spec.podCIDRs, which the agent needs even if others give Pods their "+
-			"addresses: the node's gateway has the first one, and other nodes know the node by it", node.Name)
+		return fmt.Errorf("node %s has no spec.podCIDRs, which the agent needs even if another IPAM allocates Pod "+
+			"addresses: the node's gateway uses the first address, and other nodes identify the node by it", node.Name)
 	}
 	for _, s := range cidrs {
 		p, err := boundary.ParsePrefix(s)
@@ -75,11 +75,11 @@ func useAddress(c *config.Config, ip netip.Addr, find Find) error {
 		return err
 	}
 	if len(places) == 0 {
-		return errors.New("no link of this machine has it")
+		return errors.New("no link on this node has this address")
 	}
 	at := places[0]
 	if c.UplinkMTU != 0 && at.Link != c.Uplink {
-		return fmt.Errorf("it is on %s, not on %s as the first", at.Link, c.Uplink)
+		return fmt.Errorf("the address is on link %s, but the first InternalIP is on %s", at.Link, c.Uplink)
 	}
 	c.Uplink = at.Link
 	c.UplinkMTU = at.MTU

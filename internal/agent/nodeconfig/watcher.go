@@ -91,7 +91,7 @@ func (w *Watcher) checkUplink() {
 // both.
 func (w *Watcher) uplinkChange() (string, error) {
 	c := w.Config
-	change := "no link has its address any more"
+	change := "the node's address is no longer on any link"
 	for _, own := range []netip.Prefix{c.TransportV4, c.TransportV6} {
 		if !own.IsValid() {
 			continue
@@ -104,7 +104,7 @@ func (w *Watcher) uplinkChange() (string, error) {
 			change = ""
 		default:
 			now := places[0]
-			return fmt.Sprintf("it has %s on %s with MTU %d now, and had %s on %s with MTU %d",
+			return fmt.Sprintf("the uplink changed to %s on %s with MTU %d, from %s on %s with MTU %d",
 				now.Subnet, now.Link, now.MTU, own, c.Uplink, c.UplinkMTU), nil
 		}
 	}
@@ -120,12 +120,12 @@ func (w *Watcher) nodeChange(node *corev1.Node) string {
 		was = append(was, p.Masked())
 	}
 	if now := tables.NodePodCIDRs(node); len(now) > 0 && !slices.Equal(now, was) {
-		return fmt.Sprintf("spec.podCIDRs are %v now, and were %v", now, was)
+		return fmt.Sprintf("spec.podCIDRs changed to %v from %v", now, was)
 	}
 	ips := InternalIPs(node)
 	for _, v6 := range []bool{false, true} {
 		if ip, has := c.Transport(v6); has && hasFamily(ips, v6) && !slices.Contains(ips, ip) {
-			return fmt.Sprintf("its InternalIPs are %v now, and not %s any more", ips, ip)
+			return fmt.Sprintf("the node's InternalIPs changed to %v and no longer include %s", ips, ip)
 		}
 	}
 	// A cloud's controller may add the address of the second family after the agent has started.
@@ -135,7 +135,7 @@ func (w *Watcher) nodeChange(node *corev1.Node) string {
 			continue
 		}
 		if places, _ := w.Find(ip); len(places) > 0 && places[0].Link == c.Uplink {
-			return fmt.Sprintf("it has the InternalIP %s now, for its Pod CIDRs %v", ip, c.PodCIDRs)
+			return fmt.Sprintf("the node gained the InternalIP %s for its Pod CIDRs %v", ip, c.PodCIDRs)
 		}
 	}
 	return ""
