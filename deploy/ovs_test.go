@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/onsi/gomega"
+
+	"towtank/internal/e2e/namespace"
 )
 
 // script returns a command that runs towtank-ovs in a new network namespace, with its files in dir.
@@ -138,8 +140,8 @@ func vsctl(dir string, args ...string) error {
 }
 
 func ovsAvailable() error {
-	if os.Geteuid() != 0 {
-		return errors.New("needs root")
+	if err := namespace.Available(); err != nil {
+		return err
 	}
 	for _, p := range []string{"unshare", "ovsdb-server", "ovs-vswitchd", "ovs-vsctl", "ovsdb-tool"} {
 		if _, err := exec.LookPath(p); err != nil {

@@ -24,11 +24,11 @@ import (
 // Some plugins omit the MAC address, the host's end of the interface and the next hops from their result. towtank-cni
 // looks them up, passes them to the agent, and completes the result.
 func TestIncompletePrevResult(t *testing.T) {
-	if os.Geteuid() != 0 {
+	if err := namespace.Available(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
-			t.Fatal("needs root")
+			t.Fatal(err)
 		}
-		t.Skip("needs root") // a developer's machine; CI fails above
+		t.Skip(err) // a developer's machine; CI fails above
 	}
 	node := fmt.Sprintf("towtank-cni-%d-node", os.Getpid())
 	pod := fmt.Sprintf("towtank-cni-%d-pod", os.Getpid())

@@ -24,11 +24,11 @@ func TestThreadThatCannotReturnEndsTheProcess(t *testing.T) {
 		fmt.Println("went on with", err)
 		return
 	}
-	if os.Geteuid() != 0 {
+	if err := namespace.Available(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
-			t.Fatal("needs root")
+			t.Fatal(err)
 		}
-		t.Skip("needs root") // a developer's machine; CI fails above
+		t.Skip(err) // a developer's machine; CI fails above
 	}
 	name := fmt.Sprintf("towtank-lost-%d", os.Getpid())
 	if err := namespace.Add(name); err != nil {

@@ -53,8 +53,8 @@ func requireRootAndTools(t *testing.T) {
 		t.Skip("part of make test-nodes")
 	}
 	missing := ""
-	if os.Geteuid() != 0 {
-		missing = "root"
+	if namespace.Available() != nil {
+		missing = "root with the right to create network namespaces"
 	}
 	for _, tool := range []string{"iptables-restore", "ip6tables-restore", "ipset", "nft", "ethtool"} {
 		if _, err := exec.LookPath(tool); err != nil {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"towtank/internal/e2e/namespace"
 	"towtank/sim/packet"
 )
 
@@ -87,8 +88,8 @@ func needRoot(t *testing.T) {
 
 // checkRootAndTools returns an error unless the test runs as root and the required network tools are installed.
 func checkRootAndTools() error {
-	if os.Getuid() != 0 {
-		return fmt.Errorf("not root")
+	if err := namespace.Available(); err != nil {
+		return err
 	}
 	for _, tool := range []string{"ip", "iptables", "ip6tables", "ipset", "ethtool", "sysctl"} {
 		if _, err := exec.LookPath(tool); err != nil {

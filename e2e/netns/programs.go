@@ -3,13 +3,12 @@
 package netns
 
 import (
-	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 
 	"towtank/e2e/vswitchd"
+	"towtank/internal/e2e/namespace"
 	"towtank/internal/e2e/prereq"
 	ours "towtank/internal/e2e/programs"
 )
@@ -45,8 +44,8 @@ func programsIn(dir string) *programs {
 // Available returns an error if this machine cannot run real nodes, because the process is not root or a tool is
 // missing.
 func Available() error {
-	if os.Geteuid() != 0 {
-		return errors.New("it needs root")
+	if err := namespace.Available(); err != nil {
+		return err
 	}
 	for _, p := range prereq.NodePrograms {
 		if _, err := exec.LookPath(p.Name); err != nil {

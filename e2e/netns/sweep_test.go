@@ -111,11 +111,11 @@ func TestOnlyMarkedDirectoriesAreSwept(t *testing.T) {
 }
 
 func TestOnlyMarkedNamespacesAreSwept(t *testing.T) {
-	if os.Geteuid() != 0 {
+	if err := namespace.Available(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
-			t.Fatal("needs root")
+			t.Fatal(err)
 		}
-		t.Skip("needs root") // a developer's machine; CI fails above
+		t.Skip(err) // a developer's machine; CI fails above
 	}
 	for name, sweeper := range sweepers {
 		t.Run(name, func(t *testing.T) {

@@ -476,8 +476,8 @@ func clients(t testing.TB, c *rest.Config) (kubernetes.Interface, clientset.Inte
 }
 
 func available() error {
-	if os.Geteuid() != 0 {
-		return errors.New("needs root")
+	if err := namespace.Available(); err != nil {
+		return err
 	}
 	for _, p := range []string{"ip", "ovs-vsctl", "iptables-restore", "ipset", "nft", "ethtool"} {
 		if _, err := exec.LookPath(p); err != nil {

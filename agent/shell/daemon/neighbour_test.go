@@ -13,16 +13,17 @@ import (
 	"github.com/onsi/gomega"
 
 	"towtank/e2e/space"
+	"towtank/internal/e2e/namespace"
 )
 
 // A node in another subnet is reached through a router, so find resolves the router's MAC address.
 func TestNeighbourBehindARouter(t *testing.T) {
-	if os.Getuid() != 0 {
+	if err := namespace.Available(); err != nil {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
-			t.Fatal("it needs root: network namespaces")
+			t.Fatal(err)
 		}
 		// Skip where a developer has no root. In CI the test has failed above.
-		t.Skip("it needs root: network namespaces")
+		t.Skip(err)
 	}
 	name := fmt.Sprintf("towtank-hop-%d", os.Getpid())
 	s, err := space.New(name)
