@@ -74,13 +74,10 @@ func TestFiles(t *testing.T) {
 	wanted.check(t)
 }
 
-// variants returns a copy of f for each of its otherOptions, or f itself if there are none.
+// variants returns f itself, and a copy for each other option with which it must also pass.
 func variants(f *lang.File) []*lang.File {
 	options := otherOptions(f)
-	if len(options) == 0 {
-		return []*lang.File{f}
-	}
-	var out []*lang.File
+	out := []*lang.File{f}
 	for _, s := range options {
 		out = append(out, withOption(f, s))
 	}

@@ -27,10 +27,14 @@ var tunnelOnly = []string{
 // two nodes serve the address, and packets between their two Changes are lost (docs/reference/services.md).
 const handoverScenario = "S-036-two-services-one-address"
 
+// keepsClientAddress lists the scenarios that expect what fastPath gives up.
+var keepsClientAddress = []string{"host-keeps-the-client-address", "host-port-keeps-a-local-client"}
+
 // otherOptions returns the additional options with which f must also pass, except those that f sets itself.
 //
 // The behaviour of a Service must not depend on the traffic mode, the tunnel type, a second IP family or the load
 // balancer mode. The behaviour of an Egress must not depend on whether the agents or the controller select its Pods.
+// Almost no behaviour may depend on fastPath.
 func otherOptions(f *lang.File) []lang.Setting {
 	name := strings.TrimSuffix(path.Base(f.Name), ".scenario")
 	var out []lang.Setting
@@ -51,6 +55,9 @@ func otherOptions(f *lang.File) []lang.Setting {
 		default:
 			out = append(out, lang.Setting{Key: "membership", Value: "egressgroup"})
 		}
+	}
+	if !slices.Contains(keepsClientAddress, name) {
+		out = append(out, lang.Setting{Key: "fastPath", Value: "true"})
 	}
 	return slices.DeleteFunc(out, func(s lang.Setting) bool { return f.Sets(s.Key) })
 }

@@ -19,6 +19,9 @@ import (
 	"towtank/sim/kube"
 )
 
+// withFastPath starts a scenario whose nodes forward as those of the recommended installation do.
+const withFastPath = "option fastPath=true\n"
+
 // testbed is a network under load: Towtank's cluster, or a baseline with the same names and addresses.
 //
 //	n1 172.18.0.11                    n2 172.18.0.12               ext 172.18.0.101
@@ -144,7 +147,7 @@ spec:
 // newTestbed starts Towtank's cluster. Audits are off, because their work would count for whichever network is measured
 // at that moment.
 func newTestbed(tb testing.TB) *testbed {
-	text := "option auditEvery=1h fastPath=true\n" +
+	text := withFastPath + "option auditEvery=1h\n" +
 		"nodes n1 n2\nlabel node/n1 index=1\nlabel node/n2 index=2\nexternal ext\n"
 	for _, p := range testbedPods {
 		text += fmt.Sprintf("pod default/%s node=n%d ip=%s name=%[1]s app=%[4]s\n", p.name, p.node, p.address, p.app)

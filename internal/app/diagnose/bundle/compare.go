@@ -102,6 +102,7 @@ func parseNode(data []byte) (*parsedNode, error) {
 	if err := json.Unmarshal(data, &n.Node); err != nil {
 		return nil, err
 	}
+	n.applyReleaseDefaults()
 	for _, text := range n.Objects {
 		o, err := text.Parse()
 		if err != nil {

@@ -53,6 +53,8 @@ func scenarioSettings(c *config.Config) (list []lang.Setting, assumed []string) 
 	set("maxEgressIPsPerNode", fmt.Sprint(c.MaxEgressIPsPerNode), "255")
 	set("failback", fmt.Sprint(!c.NoFailback), "true")
 	set("strictEgress", fmt.Sprint(c.StrictEgress), "false")
+	set("fastPath", fmt.Sprint(c.FastPath), "false")
+	set("untrackedGossip", fmt.Sprint(c.UntrackedGossip), "false")
 	set("exceptCIDRs", joinPrefixes(c.ExceptCIDRs), "")
 	set("nodePortAddresses", joinPrefixes(c.NodePortAddresses), "")
 	if c.Encrypts() {

@@ -2,6 +2,7 @@ package bundle
 
 import (
 	"regexp"
+	"strings"
 
 	"towtank/agent/boundary"
 	"towtank/agent/tables"
@@ -12,6 +13,14 @@ var (
 	hashOnlyRelease      = regexp.MustCompile(`^0\.[0-3]\.`)
 	releaseWithoutClaims = regexp.MustCompile(`^0\.[0-4]\.`)
 )
+
+// applyReleaseDefaults sets what the node's version did without having a setting for it.
+func (n *parsedNode) applyReleaseDefaults() {
+	if strings.HasPrefix(n.Version, "0.5.") {
+		n.Config.FastPath = true
+		n.Config.UntrackedGossip = true
+	}
+}
 
 // members returns the cluster membership that the node's agent saw, including the flags that older agents do not
 // report.
