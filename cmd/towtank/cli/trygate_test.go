@@ -191,11 +191,13 @@ func TestTryEvaluatesTheRulesOfAnIngress(t *testing.T) {
 		{"another host", rules, rule("b.example", b), rule("c.example", b), 1, `LOST .* at b.example/b`},
 		{"another backend", paths, a, path("/a", "db"), 1, `REROUTED .* at a.example/a`},
 		{"a prefix becomes exact", paths, a, strings.Replace(a, "Prefix", "Exact", 1), 1, `LOST .* at a.example/a`},
-		{"a path to a resource", paths, a, a + bucket, 1, `spec.rules\[0\].*1 not checked`},
+		{"a path to a resource", paths, a, a + bucket, 1, `spec.rules\[a.example/b Prefix\].*1 not checked`},
 		{"the host of a resource", rules, rule("b.example", bucket), rule("c.example", bucket), 1,
-			`spec.rules\[1\].host.*1 not checked`},
-		{"a path to an action", paths, a, a + action, 1, `spec.rules\[0\].*1 not checked`},
-		{"a host without paths", rules, "", "{host: b.example}", 1, `spec.rules\[1\].*1 not checked`},
+			`spec.rules\[b.example/b Prefix\].*1 not checked`},
+		{"a path to an action", paths, a, a + action, 1, `spec.rules\[a.example/b Prefix\].*1 not checked`},
+		{"a path is inserted before an action", paths, a + action, a + path("/c", "db") + action, 0,
+			`GAINED .* at a.example/c`},
+		{"a host without paths", rules, "", "{host: b.example}", 1, `spec.rules\[b.example\].*1 not checked`},
 	})
 }
 

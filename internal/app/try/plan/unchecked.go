@@ -84,9 +84,8 @@ const operatorOnlyFields = `spec.resources spec.interval spec.retryInterval spec
 // The fields that are evaluated, or have no effect, in kinds whose other fields are unchecked.
 var (
 	knownWorkloadFields = setOf("spec.template spec.replicas spec.selector spec.workloadRef spec.revisionHistoryLimit")
-	knownIngressFields  = setOf(`spec.defaultBackend.service spec.rules.host spec.rules.http.paths.path
-		spec.rules.http.paths.pathType spec.rules.http.paths.backend.service`)
-	knownRouteFields = setOf(
+	knownIngressFields  = setOf("spec.defaultBackend.service spec.rules")
+	knownRouteFields    = setOf(
 		"spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
 	knownGatewayFields = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
 		spec.listeners.allowedRoutes`)
@@ -266,15 +265,18 @@ func uncheckedInIngress(body Fields) Fields {
 	if backend := body.Map("spec", "defaultBackend"); backend != nil && serviceOfIngress(backend) == nil {
 		out.ensureMap("spec")["defaultBackend"] = map[string]any(backend)
 	}
-	for i, rule := range body.Maps("spec", "rules") {
+	for _, rule := range body.Maps("spec", "rules") {
+		// The keys have no indexes, so that an entry stays the same when another is inserted before it.
+		host := cmp.Or(rule.Text("host"), "*")
 		paths := rule.Maps("http", "paths")
 		if len(paths) == 0 {
-			out.ensureMap("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
+			out.ensureMap("spec")["rules["+host+"]"] = map[string]any(rule)
 		}
-		for k, path := range paths {
+		for _, path := range paths {
 			if serviceOfIngress(path.Map("backend")) == nil {
-				out.ensureMap("spec")[fmt.Sprintf("rules[%d].host", i)] = rule.Text("host")
-				out.ensureMap("spec")[fmt.Sprintf("rules[%d].http.paths[%d]", i, k)] = map[string]any(path)
+				key := fmt.Sprintf("rules[%s%s %s]", host, path.Text("path"), path.Text("pathType"))
+				earlier := out.List("spec", key)
+				out.ensureMap("spec")[key] = append(earlier, path["backend"])
 			}
 		}
 	}
