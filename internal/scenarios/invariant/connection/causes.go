@@ -1,6 +1,7 @@
 package connection
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -274,7 +275,21 @@ func (a *Attempt) repliedToCapturedNode() bool {
 		return false
 	}
 	source := client.Netns().SourceTo(a.Flow.To)
-	return !history.AgentConfigured(client, source) && a.cluster.View(last).Serves(source)
+	return !history.AgentConfigured(client, source) && a.mayCapture(last, source)
+}
+
+// mayCapture reports whether n may intercept all ports of the address ip for a Service. Without direct server return, a
+// node captures no address in its own subnet.
+func (a *Attempt) mayCapture(n *sim.Node, ip netip.Addr) bool {
+	view := a.cluster.View(n)
+	inSubnet := slices.ContainsFunc(n.Netns().Link(sim.Uplink).Addresses(), func(p netip.Prefix) bool {
+		return p.Contains(ip)
+	})
+	usesDSR := false
+	for _, key := range slices.Sorted(maps.Keys(view.Services)) {
+		usesDSR = usesDSR || view.IsDirect(view.Services[key])
+	}
+	return view.Serves(ip) && (usesDSR || !inSubnet)
 }
 
 // wasChainedAtHolder reports whether a Pod dialled a Service whose endpoint is the address of another Service, and the

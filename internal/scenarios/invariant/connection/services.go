@@ -151,7 +151,7 @@ func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Di
 		return p, d, ""
 	}
 	byHand := p.decider.Netns().HasAddress(ip) && !history.AgentConfigured(p.decider, ip)
-	if !byHand || c.cluster.IsEgressIP(ip) {
+	if !byHand || c.cluster.IsEgressIP(ip) || history.AgentConfigured(entry, ip) {
 		return p, d, ""
 	}
 	p.decider = entry
