@@ -69,13 +69,14 @@ help: ## List the targets
 ##@ Test every change
 
 # The timeout only catches tests that hang. Some packages only wait for timers, so one more package than there are
-# processors runs at a time. make lint runs vet. test-all runs what this leaves out.
+# processors runs at a time. make lint runs vet. test-nodes runs the packages that these leave out.
+UNIT_TESTS = -vet=off -timeout 1h -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) \
+	$$($(GO) list ./... | grep -v ^towtank/e2e/ | grep -vxF "$$($(GO) list $(ON_NODES))")
 test: ## Run the unit tests and the scenarios, except the slow ones
-	$(QUICK_GO) test $(TAGS) -short -vet=off -timeout 1h -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) \
-		$$($(GO) list ./... | grep -v /e2e/ | grep -vxF "$$($(GO) list $(ON_NODES))")
+	$(QUICK_GO) test $(TAGS) -short $(UNIT_TESTS)
 
-test-all: ## Run go test ./..., which includes the slow tests
-	$(QUICK_GO) test ./...
+test-all: ## Run them with the slow ones
+	$(QUICK_GO) test $(TAGS) $(UNIT_TESTS)
 
 test-fresh: ## Run make run, make test and go test ./... as a new user does: without root or settings (Debian)
 	$(GO) run ./tools/fresh -installed 'go test ./...' 'make run' 'make test'

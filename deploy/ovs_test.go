@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/onsi/gomega"
-
-	"towtank/internal/e2e/namespace"
 )
 
 // script returns a command that runs towtank-ovs in a new network namespace, with its files in dir.
@@ -140,8 +138,8 @@ func vsctl(dir string, args ...string) error {
 }
 
 func ovsAvailable() error {
-	if err := namespace.Available(); err != nil {
-		return err
+	if os.Geteuid() != 0 || exec.Command("unshare", "--net", "true").Run() != nil {
+		return errors.New("needs root with the right to create network namespaces")
 	}
 	for _, p := range []string{"unshare", "ovsdb-server", "ovs-vswitchd", "ovs-vsctl", "ovsdb-tool"} {
 		if _, err := exec.LookPath(p); err != nil {

@@ -53,7 +53,7 @@ func requireRootAndTools(t *testing.T) {
 		t.Skip("part of make test-nodes")
 	}
 	missing := ""
-	if namespace.Available() != nil {
+	if testns.Available() != nil {
 		missing = "root with the right to create network namespaces"
 	}
 	for _, tool := range []string{"iptables-restore", "ip6tables-restore", "ipset", "nft", "ethtool"} {

@@ -476,7 +476,7 @@ func clients(t testing.TB, c *rest.Config) (kubernetes.Interface, clientset.Inte
 }
 
 func available() error {
-	if err := namespace.Available(); err != nil {
+	if err := testns.Available(); err != nil {
 		return err
 	}
 	for _, p := range []string{"ip", "ovs-vsctl", "iptables-restore", "ipset", "nft", "ethtool"} {

@@ -1,5 +1,5 @@
-// Package slow marks tests that take seconds, so that make test, which passes -short, skips them. go test ./... runs
-// them, and CI runs both commands.
+// Package slow marks tests that take seconds, so that make test, which passes -short, skips them. make test-all and
+// go test ./... run them, and CI runs the latter.
 package slow
 
 import "testing"
