@@ -112,7 +112,7 @@ func (s *pollTracker) attempt(site pollingSite, generation int) *poll {
 		if p != nil && p.vacuous {
 			s.vacuousPositions = append(s.vacuousPositions, p.position)
 		}
-		p = &poll{position: site.position, firstLine: site.line, firstGeneration: generation}
+		p = &poll{position: site.position, firstLine: site.line, firstGeneration: s.startOf(site, generation)}
 		s.byStack[site.stack] = p
 	} else if p.lastGeneration == generation {
 		p.idleAttempts++
@@ -122,6 +122,18 @@ func (s *pollTracker) attempt(site pollingSite, generation int) *poll {
 	p.attempts++
 	p.lastGeneration = generation
 	return p
+}
+
+// startOf returns the generation at which the assertion at site began. That is earlier than now if its function has
+// already made another read in the first attempt.
+func (s *pollTracker) startOf(site pollingSite, now int) int {
+	start := now
+	for stack, p := range s.byStack {
+		if stack != site.stack && p.position == site.position && p.attempts == 1 {
+			start = min(start, p.firstGeneration)
+		}
+	}
+	return start
 }
 
 // failVacuousPolls fails the test under StrictPolling if a poll through a client never saw the cluster change. It runs

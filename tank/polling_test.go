@@ -116,3 +116,19 @@ func TestStrictPollingThroughAClient(t *testing.T) {
 		})
 	}
 }
+
+// A controller may write between two reads of the first attempt. The second read then never sees a change.
+func TestStrictPollingAcceptsAChangeBetweenTwoReads(t *testing.T) {
+	g := NewWithT(t)
+	k := withEgress(t, tank.StrictPolling())
+	pods := k.Client().CoreV1().Pods("default")
+	g.Eventually(func(g Gomega) string {
+		pod, err := pods.Get(t.Context(), "a", metav1.GetOptions{})
+		g.Expect(err).NotTo(HaveOccurred())
+		if pod.Labels["changed"] == "" {
+			k.LabelPod("default/a", tank.Labels{"changed": "yes"})
+		}
+		g.Expect(errorOf(pods.List(t.Context(), metav1.ListOptions{}))).To(Succeed())
+		return pod.Labels["changed"]
+	}, time.Hour).Should(Equal("yes"))
+}
