@@ -41,7 +41,8 @@ func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
 	}
 	if t, is := st.(lang.Observe); is {
 		return r.forEachNode(t.Node, func(node string) error {
-			_, _ = tank.Connections(node, flowrecord.Query{Watch: true, Last: -1}) // an agent that is down is not observed
+			// An agent that is down is not observed.
+			_, _ = tank.Connections(node, flowrecord.Query{Watch: true, Last: -1})
 			return nil
 		})
 	}

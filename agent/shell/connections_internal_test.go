@@ -37,7 +37,8 @@ func TestFlowLogResumes(t *testing.T) {
 		pages := []flowrecord.Page{
 			{Next: 2, Records: []flowrecord.Record{record(1, flowrecord.Allowed), record(2, flowrecord.Audited)}},
 			{Next: 3, Records: []flowrecord.Record{record(3, flowrecord.Dropped)}},
-			{Next: 44, Records: []flowrecord.Record{record(4, flowrecord.Dropped)}, Overwritten: 40, Lost: 5, LostDenied: 2},
+			{Next: 44, Records: []flowrecord.Record{record(4, flowrecord.Dropped)},
+				Overwritten: 40, Lost: 5, LostDenied: 2},
 			{Next: 44, Lost: 5, LostDenied: 2},
 		}
 		out := &failingWriter{}

@@ -372,7 +372,8 @@ func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, sameCo
 	s := traffic.NewStream(every, sameConn, func() sim.Result {
 		began := time.Now()
 		r := send()
-		if r.Verdict == sim.Drop && (c.portsChangedSince(began) || c.routes.MayHaveDropped(began, began.Add(roundTrip))) {
+		if r.Verdict == sim.Drop &&
+			(c.portsChangedSince(began) || c.routes.MayHaveDropped(began, began.Add(roundTrip))) {
 			r = send()
 		}
 		return r

@@ -33,7 +33,12 @@ func (o *Observer) Record(r *pipeline.Report) {
 		r.Denied = false
 	}
 	now := o.env.Clock.Now()
-	x := flowrecord.Record{Time: now.UTC(), Node: o.env.Cfg.NodeName, ClientPort: r.Client.Port(), Masqueraded: r.Masqueraded}
+	x := flowrecord.Record{
+		Time:        now.UTC(),
+		Node:        o.env.Cfg.NodeName,
+		ClientPort:  r.Client.Port(),
+		Masqueraded: r.Masqueraded,
+	}
 	x.Verdict = o.verdict(r)
 	x.Protocol = protocolName(r.Proto)
 	x.Port = r.Server.Port()

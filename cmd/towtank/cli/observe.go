@@ -126,7 +126,8 @@ func (o *observeOptions) check(args []string) error {
 	}
 	if len(parts) == 2 {
 		if o.filter.Namespace != "" && o.filter.Namespace != parts[0] {
-			return invalidf("%s is not in the namespace of -n, %s", escape.Word(args[0]), escape.Word(o.filter.Namespace))
+			return invalidf("%s is not in the namespace of -n, %s",
+				escape.Word(args[0]), escape.Word(o.filter.Namespace))
 		}
 		o.filter.Namespace = parts[0]
 	}

@@ -157,8 +157,8 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		}
 		o.kubeconfig = file
 	}
-	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.besideRealNodes, OwnsControlPlane: own, LongRunning: true,
-		Volumes: o.volumes, LoadBalancers: o.balancers, Strict: o.strict,
+	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.besideRealNodes, OwnsControlPlane: own,
+		LongRunning: true, Volumes: o.volumes, LoadBalancers: o.balancers, Strict: o.strict,
 		Warn: func(text string) { fmt.Fprintln(t.err, escape.Text(text)) }}
 	for i := range o.nodes {
 		joining.Nodes = append(joining.Nodes, fmt.Sprint("n", i+1))

@@ -212,7 +212,8 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 		if before, err = t.buildEarlier(now.plan, o); err != nil {
 			return err
 		}
-		if now.plan != nil && before.plan != nil && before.plan.CheckTestable() != nil && now.plan.CheckTestable() != nil {
+		hasBothPlans := now.plan != nil && before.plan != nil
+		if hasBothPlans && before.plan.CheckTestable() != nil && now.plan.CheckTestable() != nil {
 			return &exitError{exitInvalid, now.plan.CheckTestable()}
 		}
 		if now.plan != nil {

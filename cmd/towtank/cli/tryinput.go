@@ -182,7 +182,8 @@ func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (
 		if err != nil {
 			return nil, &exitError{exitUnavailable, err}
 		}
-		found.Files, found.Skipped = slices.Concat(cluster.Files, found.Files), slices.Concat(cluster.Skipped, found.Skipped)
+		found.Files = slices.Concat(cluster.Files, found.Files)
+		found.Skipped = slices.Concat(cluster.Skipped, found.Skipped)
 		found.Unread = slices.Concat(cluster.Unread, found.Unread)
 		found.AllPolicies = true
 	}

@@ -48,8 +48,8 @@ func TestSuggestAndTrySeenOnABundle(t *testing.T) {
 	}
 	file := flowrecord.File{
 		Nodes: []flowrecord.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 80}, {Name: "n3", Seconds: 70}},
-		Connections: []flowrecord.Count{{Count: 2, Edge: flowrecord.Edge{Client: pod("client"), Server: pod("web"), Protocol: "TCP",
-			Port: 8080, Service: "default/web", ServicePort: 80, Verdict: flowrecord.Allowed}}}}
+		Connections: []flowrecord.Count{{Count: 2, Edge: flowrecord.Edge{Client: pod("client"), Server: pod("web"),
+			Protocol: "TCP", Port: 8080, Service: "default/web", ServicePort: 80, Verdict: flowrecord.Allowed}}}}
 	write("towtank-bundle/"+flowrecord.BundleFile, file.Encode())
 
 	var out, report bytes.Buffer

@@ -21,10 +21,12 @@ func pod(workload, address, node string) flowrecord.End {
 }
 
 // count returns n connections to port 80, in the given hour.
-func count(node string, client, server flowrecord.End, verdict flowrecord.Verdict, n uint64, hour int) flowrecord.Count {
+func count(
+	node string, client, server flowrecord.End, verdict flowrecord.Verdict, n uint64, hour int,
+) flowrecord.Count {
 	at := time.Date(2026, 1, 1, hour, 0, 0, 0, time.UTC)
-	return flowrecord.Count{Edge: flowrecord.Edge{Client: client, Server: server, Protocol: "TCP", Port: 80, Verdict: verdict},
-		Node: node, Count: n, First: at, Last: at}
+	edge := flowrecord.Edge{Client: client, Server: server, Protocol: "TCP", Port: 80, Verdict: verdict}
+	return flowrecord.Count{Edge: edge, Node: node, Count: n, First: at, Last: at}
 }
 
 func TestJoin(t *testing.T) {
@@ -60,10 +62,12 @@ func TestJoin(t *testing.T) {
 			[]flowrecord.Count{leaves(flowrecord.Audited, 3, 1), arrives(flowrecord.Allowed, 3, 1)},
 			[]string{"shop/web shop/db [shop/db] audited 3 false"}},
 		"a policy changes meanwhile": {
-			[]flowrecord.Count{leaves(flowrecord.Allowed, 5, 1), arrives(flowrecord.Allowed, 3, 1), arrives(flowrecord.Dropped, 2, 1)},
+			[]flowrecord.Count{leaves(flowrecord.Allowed, 5, 1), arrives(flowrecord.Allowed, 3, 1),
+				arrives(flowrecord.Dropped, 2, 1)},
 			[]string{"shop/web shop/db [shop/db] allowed 3 false", "shop/web shop/db [shop/db] dropped 2 false"}},
 		"the client's address is reused": {
-			[]flowrecord.Count{leaves(flowrecord.Allowed, 1, 1), arrives(flowrecord.Allowed, 1, 1), arrives(flowrecord.Dropped, 2, 5),
+			[]flowrecord.Count{leaves(flowrecord.Allowed, 1, 1), arrives(flowrecord.Allowed, 1, 1),
+				arrives(flowrecord.Dropped, 2, 5),
 				count("n1", pod("job", "10.0.1.2", "n1"), bare("10.0.2.2"), flowrecord.Allowed, 2, 5)},
 			[]string{"shop/job shop/db [] dropped 2 false", "shop/web shop/db [shop/db] allowed 1 false"}},
 		"the server's node is not read": {
@@ -74,7 +78,8 @@ func TestJoin(t *testing.T) {
 				count("n2", pod("web", "10.0.2.4", "n2"), db, flowrecord.Allowed, 2, 1)},
 			[]string{"shop/web shop/db [] allowed 3 false"}},
 		"a node dials its own Pod and another": {
-			[]flowrecord.Count{count("n2", gateway, db, flowrecord.Allowed, 1, 1), count("n1", gateway, web, flowrecord.Allowed, 2, 1)},
+			[]flowrecord.Count{count("n2", gateway, db, flowrecord.Allowed, 1, 1),
+				count("n1", gateway, web, flowrecord.Allowed, 2, 1)},
 			[]string{"node/n2 shop/db [] allowed 1 true", "node/n2 shop/web [] allowed 2 false"}},
 	} {
 		var got []string

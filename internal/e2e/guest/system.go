@@ -82,7 +82,8 @@ func (s System) Check() error {
 		return fmt.Errorf("--linux: found %q, allowed: %s", s.Linux, strings.Join(LinuxVersions(), ", "))
 	}
 	if _, ok := rootsByOVSVersion[s.OpenVSwitch]; !ok {
-		return fmt.Errorf("--openvswitch: found %q, allowed: %s", s.OpenVSwitch, strings.Join(OpenVSwitchVersions(), ", "))
+		allowed := strings.Join(OpenVSwitchVersions(), ", ")
+		return fmt.Errorf("--openvswitch: found %q, allowed: %s", s.OpenVSwitch, allowed)
 	}
 	return nil
 }

@@ -183,8 +183,8 @@ func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	var out []plan.Difference
 	for key, op := range last {
 		if !datapath.IsEffect(key.Kind) && !datapath.Equal(actual[key], op.New) {
-			out = append(out, plan.Difference{Node: name, Actual: actual[key], Desired: op.New, OwnerID: n.owner(op.Units),
-				Release: n.otherRelease()})
+			out = append(out, plan.Difference{Node: name, Actual: actual[key], Desired: op.New,
+				OwnerID: n.owner(op.Units), Release: n.otherRelease()})
 		}
 	}
 	slices.SortFunc(out, func(x, y plan.Difference) int { // groups before the flows that refer to them

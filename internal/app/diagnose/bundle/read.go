@@ -94,7 +94,8 @@ func ReadConnectionCounts(name string) ([]byte, error) {
 		return nil, err
 	}
 	if b.connectionCounts == nil {
-		return nil, fmt.Errorf("%s: the bundle has no %s, so it says nothing about connections", name, flowrecord.BundleFile)
+		return nil, fmt.Errorf("%s: the bundle has no %s, so it says nothing about connections",
+			name, flowrecord.BundleFile)
 	}
 	return b.connectionCounts, nil
 }
@@ -170,8 +171,8 @@ func (r *bundleReader) readDirectory(name string) error {
 // name, so a bundle that was repacked under another directory still opens.
 func (r *bundleReader) readFile(name string, size int64, from io.Reader) error {
 	base := path.Base(name)
-	if !slices.Contains([]string{headerFile, objectsFile, settingsFile, problemsFile, snapshotFile, flowrecord.BundleFile},
-		base) {
+	knownFiles := []string{headerFile, objectsFile, settingsFile, problemsFile, snapshotFile, flowrecord.BundleFile}
+	if !slices.Contains(knownFiles, base) {
 		return nil
 	}
 	if base != snapshotFile && size > manifest.MaxBytes {

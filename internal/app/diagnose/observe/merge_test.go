@@ -13,7 +13,8 @@ import (
 func TestLateRecordFromServerNode(t *testing.T) {
 	client := flowrecord.End{Address: netip.MustParseAddr("10.0.1.2")}
 	server := flowrecord.End{Address: netip.MustParseAddr("10.0.2.2")}
-	leaves := flowrecord.Record{Node: "n1", Edge: flowrecord.Edge{Client: client, Server: server, Verdict: flowrecord.Allowed}}
+	edge := flowrecord.Edge{Client: client, Server: server, Verdict: flowrecord.Allowed}
+	leaves := flowrecord.Record{Node: "n1", Edge: edge}
 	arrives := leaves
 	leaves.Client.Node = "n1"
 	arrives.Node = "n2"
@@ -45,7 +46,8 @@ func TestDuring(t *testing.T) {
 	end := start.Add(time.Hour)
 	var first []Answer
 	for _, node := range []string{"whole", "restarted", "paused"} {
-		first = append(first, Answer{Node: node, Page: &flowrecord.Page{Started: start, Now: start, Seconds: 500, Lost: 7}})
+		page := &flowrecord.Page{Started: start, Now: start, Seconds: 500, Lost: 7}
+		first = append(first, Answer{Node: node, Page: page})
 	}
 	last := []Answer{
 		{Node: "whole", Page: &flowrecord.Page{Started: start, Now: end, Seconds: 4099, Lost: 7}},

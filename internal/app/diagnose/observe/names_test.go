@@ -11,7 +11,8 @@ import (
 func TestDomainNamesAreKept(t *testing.T) {
 	server := flowrecord.End{Address: netip.MustParseAddr("52.1.1.1"), Name: "api.example.com"}
 	client := flowrecord.End{Address: netip.MustParseAddr("10.0.1.2"), Namespace: "shop", Pod: "web", Node: "n1"}
-	r := flowrecord.Record{Node: "n1", Edge: flowrecord.Edge{Client: client, Server: server, Protocol: "TCP", Port: 443}}
+	edge := flowrecord.Edge{Client: client, Server: server, Protocol: "TCP", Port: 443}
+	r := flowrecord.Record{Node: "n1", Edge: edge}
 	objects := &Objects{}
 	objects.Complete(&r)
 	joined := flowrecord.Join([]flowrecord.Count{{Edge: r.Edge, Node: "n1", Count: 1}}, objects.Name)

@@ -158,7 +158,9 @@ func (o *Objects) Complete(r *flowrecord.Record) {
 func (o *Objects) Has(f Filter) bool {
 	f.Verdicts = nil
 	if f.Service != "" {
-		return slices.ContainsFunc(o.services, func(name string) bool { return f.Selects(&flowrecord.Edge{Service: name}) })
+		return slices.ContainsFunc(o.services, func(name string) bool {
+			return f.Selects(&flowrecord.Edge{Service: name})
+		})
 	}
 	if f.Pod == "" {
 		_, has := o.labelsByNamespace[f.Namespace]
@@ -166,7 +168,8 @@ func (o *Objects) Has(f Filter) bool {
 	}
 	return slices.ContainsFunc(o.pods, func(p *corev1.Pod) bool {
 		_, workload := flowrecord.WorkloadOf(p)
-		return f.Selects(&flowrecord.Edge{Client: flowrecord.End{Namespace: p.Namespace, Pod: p.Name, Workload: workload}})
+		client := flowrecord.End{Namespace: p.Namespace, Pod: p.Name, Workload: workload}
+		return f.Selects(&flowrecord.Edge{Client: client})
 	})
 }
 
@@ -204,7 +207,8 @@ func (o *Objects) workloads(counts []flowrecord.Count) (list []flowrecord.Worklo
 			i = len(list)
 			index[key] = i
 			list = append(list, flowrecord.Workload{Namespace: p.Namespace, Kind: key.Kind, Name: key.Workload,
-				Labels: maps.Clone(p.Labels), NamespaceLabels: o.labelsByNamespace[p.Namespace], Ports: []flowrecord.Port{}})
+				Labels: maps.Clone(p.Labels), NamespaceLabels: o.labelsByNamespace[p.Namespace],
+				Ports: []flowrecord.Port{}})
 		}
 		w := &list[i]
 		maps.DeleteFunc(w.Labels, func(name, value string) bool {

@@ -79,7 +79,9 @@ func (r *Reader) Nodes() []string {
 
 // read sends q to a node, and calls each for every page. Unless q.Last is set, the query continues after the last page
 // read from that node.
-func (r *Reader) read(ctx context.Context, node string, q flowrecord.Query, length time.Duration, each func(Answer)) error {
+func (r *Reader) read(
+	ctx context.Context, node string, q flowrecord.Query, length time.Duration, each func(Answer),
+) error {
 	r.mu.Lock()
 	last, known := r.lastPageByNode[node]
 	r.mu.Unlock()

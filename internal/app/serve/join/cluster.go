@@ -53,7 +53,8 @@ func (n *Nodes) inspectCluster(ctx context.Context) ([]string, error) {
 	n.StandsIn = kube.Following{Now: time.Now, Scheduler: !scheduler, Controllers: !account && !manager,
 		Schedules: n.shouldSchedule, Holds: n.shouldHoldPod}
 	switch {
-	case n.options.Beside && !n.options.OwnsControlPlane: // a cluster that was scaled to zero will have real nodes again
+	case n.options.Beside && !n.options.OwnsControlPlane:
+		// A cluster that was scaled to zero will have real nodes again.
 		n.cluster = sharedCluster
 	case !n.options.OwnsControlPlane:
 		n.cluster = borrowedCluster

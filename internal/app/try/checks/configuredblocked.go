@@ -46,7 +46,8 @@ var configuredBlocked = &Check{
 				by = "which " + blocking[0] + " blocks"
 			}
 			target := configuredTarget(n)
-			p.Report(n.WorkloadID, n.Field, target, "%s is configured to dial %s (%s), %s", n.From.ID, target, n.Source, by)
+			p.Report(n.WorkloadID, n.Field, target, "%s is configured to dial %s (%s), %s",
+				n.From.ID, target, n.Source, by)
 		}
 	},
 }
@@ -80,8 +81,8 @@ func reportBlockedHosts(p *Pass) {
 			blocking = lists.Union(blocking, p.InputID(q.ID))
 		}
 		name := fmt.Sprint(n.Host, ":", n.Port)
-		p.Report(n.WorkloadID, n.Field, name, "%s is configured to dial %s (%s), which is blocked by %s", w.ID, name, n.Source,
-			strings.Join(blocking, " and "))
+		p.Report(n.WorkloadID, n.Field, name, "%s is configured to dial %s (%s), which is blocked by %s",
+			w.ID, name, n.Source, strings.Join(blocking, " and "))
 	}
 }
 

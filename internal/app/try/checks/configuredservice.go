@@ -26,9 +26,11 @@ var configuredServiceMissing = &Check{
 		for _, now := range p.Plan.Dangling {
 			for _, was := range p.earlier.Needs {
 				isSame := was.WorkloadID == now.WorkloadID && was.Source == now.Source
-				if isSame && p.TestsNamespace(now.Namespace) && !has(p.Plan.Needs, was) && !has(p.earlier.Dangling, now) {
-					p.Report(now.WorkloadID, now.Field, now.Source, "%s: %s named Service %s/%s, and now names no Service of "+
-						"the input", p.InputID(now.WorkloadID), now.Source, was.Namespace, was.Service)
+				if isSame && p.TestsNamespace(now.Namespace) &&
+					!has(p.Plan.Needs, was) && !has(p.earlier.Dangling, now) {
+					p.Report(now.WorkloadID, now.Field, now.Source,
+						"%s: %s named Service %s/%s, and now names no Service of the input",
+						p.InputID(now.WorkloadID), now.Source, was.Namespace, was.Service)
 				}
 			}
 		}

@@ -68,7 +68,9 @@ func (p *Pass) monitors() []plan.Monitor {
 	if p.Plan == nil {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(p.Plan.Monitors), func(m plan.Monitor) bool { return !p.TestsNamespace(m.Namespace) })
+	return slices.DeleteFunc(slices.Clone(p.Plan.Monitors), func(m plan.Monitor) bool {
+		return !p.TestsNamespace(m.Namespace)
+	})
 }
 
 // monitorTargets returns the IDs of the Services or workloads that m selects. For each of their ports that m names, it

@@ -34,8 +34,8 @@ var portClosed = &Check{
 					continue
 				}
 				p.Report(sp.ID, fmt.Sprintf("spec.ports[%d]", sp.Index), port, "no client can use port %s of %s: "+
-					"its Pods are selected by %s, and no rule admits %d/%s", port, sp.ID, lists.Summarize(by), to[0].Port,
-					to[0].Protocol)
+					"its Pods are selected by %s, and no rule admits %d/%s",
+					port, sp.ID, lists.Summarize(by), to[0].Port, to[0].Protocol)
 			}
 		}
 	},

@@ -60,7 +60,8 @@ func (e *Expectation) Requires(f *facts.Facts, from *model.Client, l *facts.Line
 // requiresWorkload reports whether an "allow" expectation whose pattern p matches w requires the connections of w to
 // work. Real workloads are always required, but assumed Pods only if p matches them by name.
 func (p Pattern) requiresWorkload(w *model.Workload) bool {
-	return w.Assumed == nil || p.Name == w.Name || (p.MatchesWorkloadName(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled))
+	return w.Assumed == nil || p.Name == w.Name ||
+		(p.MatchesWorkloadName(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled))
 }
 
 // requiresRegion is like requiresWorkload for the region r, which may be nil. A sampled file does not require a region

@@ -74,7 +74,8 @@ func (p Pattern) HasPort(port policy.PortRange) bool {
 func (e *Expectation) MatchesPart(l facts.Part) bool {
 	p := e.To
 	isService := func(s *facts.Line, port policy.PortRange) bool {
-		return strings.HasPrefix(p.Name, model.ServicePrefix) && p.MatchesName(model.ServicePrefix+s.Name) && p.HasPort(port)
+		return strings.HasPrefix(p.Name, model.ServicePrefix) &&
+			p.MatchesName(model.ServicePrefix+s.Name) && p.HasPort(port)
 	}
 	switch {
 	case p.Domain != "":

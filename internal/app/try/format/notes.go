@@ -60,7 +60,8 @@ func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
 		}
 	}
 	if len(others) > 0 {
-		n.LeftOut = append(n.LeftOut, "the Pods and Services of "+lists.Summarize(lists.SortedKeys(others))+" (not tested)")
+		untested := lists.Summarize(lists.SortedKeys(others))
+		n.LeftOut = append(n.LeftOut, "the Pods and Services of "+untested+" (not tested)")
 	}
 	return n
 }

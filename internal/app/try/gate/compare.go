@@ -61,7 +61,9 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 		c.nameClients(change)
 		key := func(l *facts.Line) string { return fmt.Sprint(l.ID, change.Label(), change.Who, change.Reasons) }
 		reported[key(change.Line)] = true
-		change.IsDuplicate = slices.ContainsFunc(change.Line.Services, func(s *facts.Line) bool { return reported[key(s)] })
+		change.IsDuplicate = slices.ContainsFunc(change.Line.Services, func(s *facts.Line) bool {
+			return reported[key(s)]
+		})
 		c.locateChange(change)
 	}
 	return c.out
@@ -500,7 +502,8 @@ func (c *comparison) nameClients(change *Change) {
 // locateChange sets the object and field to which the finding for change points: the first of its causes that the newer
 // input has, or else its target.
 func (c *comparison) locateChange(change *Change) {
-	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), MaxExplainedClients)]), change.Line.Object) {
+	edited := change.edited[:min(len(change.edited), MaxExplainedClients)]
+	for _, id := range append(slices.Clip(edited), change.Line.Object) {
 		change.object = id
 		change.field = c.field[id]
 		if c.after.Plan == nil || c.after.Plan.Where(id, c.field[id]) != "" {

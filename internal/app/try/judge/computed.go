@@ -25,7 +25,8 @@ func (c *Judge) computedCause(d policy.Direction, subject *model.Pod, access pol
 	case subject.Policies(d)[0].Tier == policy.Foreign:
 		return c.doubtCause(d, subject, model.End{}, nil, nil)
 	case subject.Of.IsAbsent():
-		why = facts.Because(facts.Unknown, "%s may or may not select a Pod that is not in the input", lists.Summarize(ids))
+		why = facts.Because(facts.Unknown, "%s may or may not select a Pod that is not in the input",
+			lists.Summarize(ids))
 	case !access.Possible.Has(to.Port, to.Protocol) && decisive != nil && decisive.Rule != nil:
 		why = facts.Because(facts.Blocked, "A rule of %s denies this %s (computed)", decisive.Rule.Policy.ID, d)
 	case !access.Possible.Has(to.Port, to.Protocol):
@@ -34,7 +35,8 @@ func (c *Judge) computedCause(d policy.Direction, subject *model.Pod, access pol
 		why = facts.Because(facts.Unknown, "An %s rule of %s may or may not match: it depends on addresses, nodes or "+
 			"a field that is not translated", d, open.Policy.ID)
 	default:
-		why = facts.Because(facts.Unknown, "Policies with the same order decide this differently: %s", lists.Summarize(ids))
+		why = facts.Because(facts.Unknown, "Policies with the same order decide this differently: %s",
+			lists.Summarize(ids))
 	}
 	why.Policies = ids
 	key := fmt.Sprint(why.Key, ids)

@@ -160,13 +160,14 @@ func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.En
 		if decisive != nil && decisive.Rule != nil {
 			id = decisive.Rule.Policy.ID
 		}
-		return c.CachedDoubt("%s has the same priority as another policy that decides this differently, so either may come "+
-			"first. Give them different priorities", id)
+		return c.CachedDoubt("%s has the same priority as another policy that decides this differently, "+
+			"so either may come first. Give them different priorities", id)
 	case d == policy.Ingress:
-		return c.CachedDoubt("%s admits clients by an ipBlock (%s), and the simulation has made up the addresses of Pods or "+
-			"nodes. %s", open.Policy.ID, open.Networks.Blocks[0].CIDR, AddNodes)
+		return c.CachedDoubt("%s admits clients by an ipBlock (%s), and the simulation has made up the addresses "+
+			"of Pods or nodes. %s", open.Policy.ID, open.Networks.Blocks[0].CIDR, AddNodes)
 	case peer.IsAPIServer:
-		return c.CachedDoubt("An egress rule names networks or nodes, and the input does not say where the API server is. " +
+		return c.CachedDoubt("An egress rule names networks or nodes, " +
+			"and the input does not say where the API server is. " +
 			"To settle this, add its address to the input: kubectl get endpointslices kubernetes -o yaml")
 	case peer.Pod == nil || peer.Pod.Network.HostNetwork:
 		return c.CachedDoubt(madeUpText, "nodes")

@@ -41,8 +41,11 @@ func (c *Cluster) findRealAddresses() {
 		anyPrivate := policy.AddrsOf(Private[family]...)
 		c.ofPods[family] = policy.Address{In: anyPrivate, Coarse: true}
 		c.ofNodes[family], c.ofGateways[family] = policy.Address{In: anyPrivate}, policy.Address{In: anyPrivate}
-		c.ofAPIServer[family] = policy.Address{In: anyPrivate.Union(policy.Exactly(DocumentationAddrs[family]).In), Coarse: true,
-			Beyond: policy.AddrsOf(policy.Everywhere[family]).Subtract(policy.AddrsOf(apiIPs...))}
+		c.ofAPIServer[family] = policy.Address{
+			In:     anyPrivate.Union(policy.Exactly(DocumentationAddrs[family]).In),
+			Coarse: true,
+			Beyond: policy.AddrsOf(policy.Everywhere[family]).Subtract(policy.AddrsOf(apiIPs...)),
+		}
 		var pods, gateways, nodes []netip.Prefix
 		for _, network := range c.Plan.PodNetworks {
 			if policy.Family(network.Addr()) == family {

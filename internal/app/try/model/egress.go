@@ -58,7 +58,9 @@ func (e AppliedEgress) Covers(to netip.Addr) bool { return e.To.IsEmpty() || e.T
 
 // EgressesOf returns the Egresses that apply to connections from p to the address to.
 func (c *Cluster) EgressesOf(p *Pod, to netip.Addr) []AppliedEgress {
-	return slices.DeleteFunc(slices.Clone(c.Egresses), func(e AppliedEgress) bool { return !e.Pods.Has(p.Index) || !e.Covers(to) })
+	return slices.DeleteFunc(slices.Clone(c.Egresses), func(e AppliedEgress) bool {
+		return !e.Pods.Has(p.Index) || !e.Covers(to)
+	})
 }
 
 // EgressNetworkRules returns the networks that decide whether an Egress applies, as rules: one for each network in

@@ -115,7 +115,8 @@ func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 				given = append(given, policy.Host(a))
 			}
 		}
-		inside, taken = inside.Union(policy.AddrsOf(c.internalPrefixes()...)), taken.Union(policy.AddrsOf(c.UsedAddresses()...))
+		inside = inside.Union(policy.AddrsOf(c.internalPrefixes()...))
+		taken = taken.Union(policy.AddrsOf(c.UsedAddresses()...))
 		machines = machines.Union(policy.AddrsOf(given...))
 		families[0], families[1] = families[0] || c.Families[0], families[1] || c.Families[1]
 	}

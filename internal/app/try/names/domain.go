@@ -125,7 +125,8 @@ func (s *addressPool) Take(family int) netip.Addr {
 		return netip.Addr{}
 	}
 	free := s.free.Intersect(policy.AddrsOf(policy.Everywhere[family]))
-	a := cmp.Or(free.Subtract(s.named).Pick(model.DocumentationAddrs[family]), free.Pick(model.DocumentationAddrs[family]))
+	preferred := model.DocumentationAddrs[family]
+	a := cmp.Or(free.Subtract(s.named).Pick(preferred), free.Pick(preferred))
 	s.free = s.free.Subtract(policy.Exactly(a).In)
 	return a
 }

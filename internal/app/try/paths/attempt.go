@@ -155,7 +155,8 @@ func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 		if !c.switchesMayDiffer(k) {
 			c.Facts.Disagreements = lists.Union(c.Facts.Disagreements,
 				fmt.Sprintf("%s -> %s", a.probe.From, a.probe.To))
-			return c.Judge.CachedDoubt("The simulated switch and the computed policies disagree. This is a bug in Towtank")
+			return c.Judge.CachedDoubt("The simulated switch and the computed policies disagree. " +
+				"This is a bug in Towtank")
 		}
 	case denied != (real.Blocked != nil):
 		c.overruled = true
@@ -183,8 +184,8 @@ func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decisio
 	a.Verdict = ""
 	switch {
 	case c.tracing:
-		return c.Judge.CachedDoubt("A policy of Cilium or Calico applies, which no simulated switch enforces. towtank try " +
-			"computes its verdict")
+		return c.Judge.CachedDoubt("A policy of Cilium or Calico applies, which no simulated switch enforces. " +
+			"towtank try computes its verdict")
 	case real == judge.Decision{} && c.Plan.RunsCilium && c.Judge.IsAllowedByNetwork(k):
 		return c.Judge.CachedDoubt("Only an ipBlock allows this, and Cilium does not match Pods by their addresses")
 	}
@@ -216,8 +217,9 @@ func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 	if asNode := c.Judge.Decide(k, c.Cluster.Real); asNode.Doubt == nil && (asNode.Blocked == nil) == (a.cause == nil) {
 		return nil
 	}
-	return c.Judge.CachedDoubt("The Pods of %s admit clients by their addresses, but kube-proxy hides the address of a client "+
-		"outside the cluster. To keep it, set externalTrafficPolicy: Local on the Service", k.To.Pod.Of.ID)
+	return c.Judge.CachedDoubt("The Pods of %s admit clients by their addresses, "+
+		"but kube-proxy hides the address of a client outside the cluster. "+
+		"To keep it, set externalTrafficPolicy: Local on the Service", k.To.Pod.Of.ID)
 }
 
 // retryFromOtherNode handles a connection from a hostNetwork client that succeeded only because a node can always reach

@@ -71,7 +71,8 @@ func (c *Dialler) aliasRules() (out []*policy.Rule) {
 		isAllowed := slices.ContainsFunc(full, func(name string) bool { return !c.Zones.PodsWithRuleFor(name).Empty() })
 		isTested := isAllowed || (hasRules && c.Cluster.TestsNamespace(svc.Namespace))
 		for _, e := range cmp.Or(c.Expect, &expect.Expectations{}).Lines {
-			matches := (hasRules && e.To.IsBehind(chain)) || (e.To.MatchesService(svc) && c.Cluster.TestsNamespace(svc.Namespace))
+			matches := (hasRules && e.To.IsBehind(chain)) ||
+				(e.To.MatchesService(svc) && c.Cluster.TestsNamespace(svc.Namespace))
 			isTested = isTested || (matches && e.Verb != expect.Keep)
 			if matches && e.To.Port.Protocol != "" {
 				out = append(out, &policy.Rule{Domains: full, Ports: []policy.PortRange{e.To.Port}})

@@ -86,8 +86,8 @@ func (c *Dialler) dialOutsideHost(l *facts.Line) {
 				if to := c.Outside.Addr(ip.Is6()); to.IsValid() &&
 					(l.Region == nil || l.Region.Addr.Is6() == ip.Is6()) {
 					host := model.End{Addr: to, StandsFor: c.unnamedAddress(policy.Family(to))}
-					c.DialOutside(o, p, model.Destination{End: host, Port: policy.UsualPort, Protocol: corev1.ProtocolTCP},
-						i == 0)
+					destination := model.Destination{End: host, Port: policy.UsualPort, Protocol: corev1.ProtocolTCP}
+					c.DialOutside(o, p, destination, i == 0)
 				}
 			}
 			if len(o.Seen) > 0 && o.Seen[0] == facts.NodesAddress && len(o.As) > 0 {
@@ -178,8 +178,8 @@ func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destinatio
 			continue
 		}
 		if isStoodIn {
-			o.Doubts = lists.Union(o.Doubts, c.Judge.CachedDoubt("The simulation itself uses %s, so it cannot test which "+
-				"Egress applies to that address. %s", d.StandsFor, judge.AddNodes))
+			o.Doubts = lists.Union(o.Doubts, c.Judge.CachedDoubt("The simulation itself uses %s, "+
+				"so it cannot test which Egress applies to that address. %s", d.StandsFor, judge.AddNodes))
 			continue
 		}
 		for _, source := range possibleSources(p, b.Source, applied) {

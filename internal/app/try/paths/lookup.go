@@ -131,8 +131,8 @@ func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRang
 		}
 		for _, a := range d.Addrs {
 			if p.HasFamily(a) {
-				c.DialOutside(o, p, model.Destination{End: model.End{Addr: a}, Port: port.First, Protocol: port.Protocol},
-					false)
+				destination := model.Destination{End: model.End{Addr: a}, Port: port.First, Protocol: port.Protocol}
+				c.DialOutside(o, p, destination, false)
 			}
 		}
 		if query := r.queries[p]; query.Level() == facts.AllPass && c.Cluster.HostAliases(p, d.Host) == nil &&
@@ -195,7 +195,10 @@ func (c *Dialler) hasNameRules(p *model.Pod) bool {
 // hasRuleFor reports whether p has an egress rule for the domain d and port, and resolves d through DNS rather than
 // hostAliases.
 func (c *Dialler) hasRuleFor(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
-	return c.Cluster.HostAliases(p, d.Host) == nil && slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.EgressRule) bool {
+	if c.Cluster.HostAliases(p, d.Host) != nil {
+		return false
+	}
+	return slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.EgressRule) bool {
 		return x.Subjects.Has(p.Index) && x.HasPort(port.First, port.Protocol, nil) && x.HasDomain(d.Host)
 	})
 }

@@ -40,7 +40,8 @@ func (c *Dialler) addRouteLines() {
 			o = c.fromControllers(route, sp)
 		}
 		if route.Doubt != "" && o.Passed {
-			addDoubt(o, c.Judge.CachedDoubt("It is not known whether a Gateway accepts %s: %s", b.ObjectID, route.Doubt))
+			doubt := c.Judge.CachedDoubt("It is not known whether a Gateway accepts %s: %s", b.ObjectID, route.Doubt)
+			addDoubt(o, doubt)
 		}
 		return o
 	})
@@ -129,8 +130,8 @@ func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend
 		l := lines[b.ObjectID]
 		if l == nil {
 			route := c.Plan.Routes[b.ObjectID]
-			l = &facts.Line{Kind: kind, Target: b.ObjectID, Object: b.ObjectID, ID: b.ObjectID, Name: name, Exposures: route.Listeners,
-				Related: append([]string{b.ObjectID}, route.Parents...)}
+			l = &facts.Line{Kind: kind, Target: b.ObjectID, Object: b.ObjectID, ID: b.ObjectID, Name: name,
+				Exposures: route.Listeners, Related: append([]string{b.ObjectID}, route.Parents...)}
 			lines[b.ObjectID], order = l, append(order, l)
 		}
 		l.Related = append(l.Related, "Service "+b.Namespace+"/"+b.Service)
@@ -197,9 +198,9 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 			why.Empty = true
 			return nil, why
 		}
-		return nil, facts.Because(facts.Unreached, "%s leads to %s, which is not in the input: change %s.name%s", b.ObjectID,
-			id, b.Field,
-			strings.TrimSuffix(strings.Replace(spelling.Hint(b.Service, names), "did you mean", "there is", 1), "?"))
+		hint := strings.TrimSuffix(strings.Replace(spelling.Hint(b.Service, names), "did you mean", "there is", 1), "?")
+		return nil, facts.Because(facts.Unreached, "%s leads to %s, which is not in the input: change %s.name%s",
+			b.ObjectID, id, b.Field, hint)
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 		return nil, nil
 	}
@@ -221,7 +222,6 @@ func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.Servi
 	if port == "" {
 		return nil, nil
 	}
-	return nil, facts.Because(facts.Unreached, "%s leads to port %s of %s, which has only %s: change %s.port", b.ObjectID,
-		port, id,
-		lists.SummarizeN(has, 8), b.Field)
+	return nil, facts.Because(facts.Unreached, "%s leads to port %s of %s, which has only %s: change %s.port",
+		b.ObjectID, port, id, lists.SummarizeN(has, 8), b.Field)
 }

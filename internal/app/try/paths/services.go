@@ -147,7 +147,8 @@ func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 // and how is the phrase that follows the Service's name in the text.
 func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, index int, how string) *facts.Cause {
 	if c.Plan != nil && c.Plan.UnknownEndpoints[model.Key(svc)] != "" && !c.selectsAny(svc) {
-		why := facts.Because(facts.Unknown, "%s has no endpoint here; %s", svc.ID, c.Plan.UnknownEndpoints[model.Key(svc)])
+		reason := c.Plan.UnknownEndpoints[model.Key(svc)]
+		why := facts.Because(facts.Unknown, "%s has no endpoint here; %s", svc.ID, reason)
 		why.Empty = true
 		return why
 	}
@@ -182,7 +183,8 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 					corev1.ProtocolTCP)))
 			}
 			return fmt.Sprintf("spec.ports[%d].name is %q (%s), and the ports of its endpoints are named %s: name and "+
-				"protocol have to be the same", index, port.Name, port.Protocol, cmp.Or(lists.Summarize(has), "nothing"))
+				"protocol have to be the same",
+				index, port.Name, port.Protocol, cmp.Or(lists.Summarize(has), "nothing"))
 		}
 		if p := c.Cluster.PodOf(&s.Endpoints[i]); p != nil {
 			for _, has := range kube.ServedPorts(p.Pod) {

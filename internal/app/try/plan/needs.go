@@ -90,7 +90,8 @@ func (f *needFinder) record(d dialTarget, field, source string) {
 		return
 	}
 	f.Needs = append(f.Needs, Need{
-		WorkloadID: f.workload.id(), Field: field, Namespace: d.service.namespace, Service: d.service.name, Port: d.port,
+		WorkloadID: f.workload.id(), Field: field,
+		Namespace: d.service.namespace, Service: d.service.name, Port: d.port,
 		Source: escape.Line(source),
 	})
 }

@@ -289,7 +289,8 @@ func (p *Plan) CheckTestable() error {
 			if failure := p.Real.Referred[o.id()]; failure != nil {
 				how = failure.Error()
 			}
-			advice[o.kind] = escape.Line(fmt.Sprintf("%s:%d: %s: %s", o.manifest.File, o.manifest.Line(""), o.id(), how))
+			text := fmt.Sprintf("%s:%d: %s: %s", o.manifest.File, o.manifest.Line(""), o.id(), how)
+			advice[o.kind] = escape.Line(text)
 		}
 	}
 	var found, lines []string

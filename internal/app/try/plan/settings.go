@@ -136,8 +136,8 @@ func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode string, 
 		return mode, where, nil
 	}
 	if len(found.missing) > 0 {
-		doubts = append(doubts, escape.Line(fmt.Sprintf("the input lacks %s, which Towtank's agents mount, so they may "+
-			"not enforce policies", strings.Join(found.missing, " and "))))
+		doubts = append(doubts, escape.Line(fmt.Sprintf("the input lacks %s, which Towtank's agents mount, "+
+			"so they may not enforce policies", strings.Join(found.missing, " and "))))
 	}
 	slices.Sort(doubts) // two versions are compared by this text
 	return config.PolicyEnforce, nil, doubts

@@ -31,7 +31,8 @@ func (p *Plan) findUnknownEndpoints() {
 		switch selects := len(selector) > 0; {
 		case !o.is(kube.KindService):
 		case !selects && o.live && !endpoints:
-			p.UnknownEndpoints[o.key()] = "it has no selector, and the dump has no endpoints: kubectl get endpointslices, too"
+			p.UnknownEndpoints[o.key()] = "it has no selector, and the dump has no endpoints: " +
+				"kubectl get endpointslices, too"
 		case selects && o.live && !pods:
 			p.UnknownEndpoints[o.key()] = "the dump has no Pods: kubectl get pods, too"
 		case selects && !o.live:

@@ -25,8 +25,8 @@ func seenAt(address string) flowrecord.End {
 }
 
 func used(from, to flowrecord.End, port uint16, service string) flowrecord.Count {
-	c := flowrecord.Count{Count: 3, Edge: flowrecord.Edge{Client: from, Server: to, Protocol: "TCP", Port: port, Service: service,
-		Verdict: flowrecord.Allowed}}
+	c := flowrecord.Count{Count: 3, Edge: flowrecord.Edge{Client: from, Server: to, Protocol: "TCP", Port: port,
+		Service: service, Verdict: flowrecord.Allowed}}
 	if service != "" {
 		c.ServicePort = 80
 	}
@@ -115,8 +115,8 @@ func TestReplay(t *testing.T) {
 			"has no node port 30080"},
 		{"it is removed", shop, with(nodePort), "", false, "has no node port 30080"},
 		{"only probes were seen", shop + only(app("job")), []flowrecord.Count{probe}, "", false, "concerns the input"},
-		{"a workload had only probes", shop, []flowrecord.Count{probe, used(seenPod("job"), seenPod("web"), 8080, "")}, "",
-			true, "Workloads without a seen connection: default/db"},
+		{"a workload had only probes", shop, []flowrecord.Count{probe, used(seenPod("job"), seenPod("web"), 8080, "")},
+			"", true, "Workloads without a seen connection: default/db"},
 		{"its node uses a port that is not probed", web + deployment("db", 1, "", port) + dbService + only(app("web")),
 			with(probe), "", false, "LOST node/n1"},
 		{"DNS was not seen, and is cut off", shop + exit("{to: ["+app("db")+"]}"), with(), "", false,
@@ -142,8 +142,8 @@ func TestReplay(t *testing.T) {
 			with(used(seenPod("web"), seenAt("192.168.7.1"), 6443, flowrecord.APIService)), "", false, "-> api-server"},
 		{"a namespace that the recording lacks", shop + strings.Replace(policy("db", "ingress: []"),
 			"name: db", "name: db, namespace: bank", 1), with(), "", false, "no connection in the namespace bank"},
-		{"a recording of something else", shop, []flowrecord.Count{used(seenPod("x/a"), seenPod("x/b"), 80, "")}, "", false,
-			"no connection of the recording concerns the input"},
+		{"a recording of something else", shop, []flowrecord.Count{used(seenPod("x/a"), seenPod("x/b"), 80, "")},
+			"", false, "no connection of the recording concerns the input"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			file := flowrecord.File{Connections: c.uses, Nodes: []flowrecord.Node{{Name: "n1", Seconds: 90}}}

@@ -103,7 +103,11 @@ func (h *hubbleState) rememberPod(e endpoint) error {
 
 // workload returns the workload of a Pod, with its Kubernetes labels.
 func (e *endpoint) workload() flowrecord.Workload {
-	w := flowrecord.Workload{Namespace: e.namespace(), Labels: map[string]string{}, NamespaceLabels: map[string]string{}}
+	w := flowrecord.Workload{
+		Namespace:       e.namespace(),
+		Labels:          map[string]string{},
+		NamespaceLabels: map[string]string{},
+	}
 	for _, label := range e.Labels {
 		label, ofKubernetes := strings.CutPrefix(label, "k8s:")
 		key, value, _ := strings.Cut(label, "=")

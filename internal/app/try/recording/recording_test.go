@@ -78,9 +78,10 @@ func TestRecordsOfOtherClients(t *testing.T) {
 
 func saved(change func(*flowrecord.File)) string {
 	f := flowrecord.File{Nodes: []flowrecord.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 90}},
-		Connections: []flowrecord.Count{{Count: 1, Edge: flowrecord.Edge{Protocol: "TCP", Port: 80, Verdict: flowrecord.Allowed,
-			Client: flowrecord.End{Namespace: "shop", Workload: "web"},
-			Server: flowrecord.End{Namespace: "shop", Workload: "db"}}}}}
+		Connections: []flowrecord.Count{{Count: 1, Edge: flowrecord.Edge{Protocol: "TCP", Port: 80,
+			Verdict: flowrecord.Allowed,
+			Client:  flowrecord.End{Namespace: "shop", Workload: "web"},
+			Server:  flowrecord.End{Namespace: "shop", Workload: "db"}}}}}
 	change(&f)
 	return string(f.Encode())
 }

@@ -128,7 +128,8 @@ func HasPorts(protocol string) bool {
 }
 
 func checkEdge(e flowrecord.Edge) error {
-	if !slices.Contains([]flowrecord.Verdict{flowrecord.Allowed, flowrecord.Audited, flowrecord.Dropped, flowrecord.Rejected}, e.Verdict) {
+	verdicts := []flowrecord.Verdict{flowrecord.Allowed, flowrecord.Audited, flowrecord.Dropped, flowrecord.Rejected}
+	if !slices.Contains(verdicts, e.Verdict) {
 		return fmt.Errorf("verdict: found %.40q, allowed: allowed, audited, dropped or rejected", e.Verdict)
 	}
 	if _, err := strconv.ParseUint(e.Protocol, 10, 8); err != nil && !HasPorts(e.Protocol) &&

@@ -204,7 +204,8 @@ func (r *replayer) gaps(namespaces []string) []string {
 	}
 	missing = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return hasConnection[name] })
 	if len(missing) > 0 {
-		out = append(out, "it has no connection in the namespace "+lists.SummarizeN(missing, 8)+"; -n selects one namespace")
+		summary := lists.SummarizeN(missing, 8)
+		out = append(out, "it has no connection in the namespace "+summary+"; -n selects one namespace")
 	}
 	return out
 }

@@ -241,7 +241,8 @@ func (n *Needs) existingPolicyWarnings() []string {
 	if ids == nil {
 		return nil
 	}
-	return []string{"The input already has " + lists.Summarize(ids) + ". What these allow stays open until you delete them."}
+	return []string{"The input already has " + lists.Summarize(ids) +
+		". What these allow stays open until you delete them."}
 }
 
 // closedCounts compares the connections that worked without the suggested policies with those that work with them.

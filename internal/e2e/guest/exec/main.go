@@ -35,7 +35,8 @@ func run() (int, error) {
 	var s guest.System
 	var job guest.Job
 	flag.StringVar(&s.Linux, "linux", guest.Default.Linux, strings.Join(guest.LinuxVersions(), ", "))
-	flag.StringVar(&s.OpenVSwitch, "openvswitch", guest.Default.OpenVSwitch, strings.Join(guest.OpenVSwitchVersions(), ", "))
+	flag.StringVar(&s.OpenVSwitch, "openvswitch", guest.Default.OpenVSwitch,
+		strings.Join(guest.OpenVSwitchVersions(), ", "))
 	flag.Func("with", "a `file` or directory to copy into the guest; may be repeated", func(name string) error {
 		abs, err := filepath.Abs(name)
 		job.Files = append(job.Files, abs)

@@ -318,7 +318,8 @@ func (a *Attempt) wasTooBigForPod() bool {
 // from the client's node.
 func (a *Attempt) leftWithFormerAddress() bool {
 	n, ip := a.Flow.From.Node, a.Journey.AwaitedNeighbour()
-	return n != nil && ip.IsValid() && ip == a.Result.Source && !n.Netns().HasAddress(ip) && a.cluster.MayUseRemovedAddress(n, ip)
+	return n != nil && ip.IsValid() && ip == a.Result.Source &&
+		!n.Netns().HasAddress(ip) && a.cluster.MayUseRemovedAddress(n, ip)
 }
 
 // wasUnrefusedFragment reports whether a fragmented datagram that should have been rejected was dropped instead. Only

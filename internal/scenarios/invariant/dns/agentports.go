@@ -31,7 +31,8 @@ func isReserved(port uint16) bool { return port >= firstAgentPort && port <= las
 func (c *Checker) CheckAgentPorts(f sim.Flow, r sim.Result) {
 	n, own := f.From.Node, f.From.AddrTo(f.To)
 	if !c.policies.InUse() || !ResemblesAgentFlow(f) ||
-		c.cluster.PodAt(own) != f.From.Pod || own == f.To || !c.cluster.SettledAndConnected(n) || !c.hasResolver(n, own.Is6()) {
+		c.cluster.PodAt(own) != f.From.Pod || own == f.To ||
+		!c.cluster.SettledAndConnected(n) || !c.hasResolver(n, own.Is6()) {
 		return
 	}
 	if len(c.policies.Domains(n, c.policies.Client(f.From, own))) == 0 {

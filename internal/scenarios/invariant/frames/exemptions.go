@@ -100,7 +100,8 @@ func (f frame) goesToDeletedPod() bool {
 // choose them (RFC 6724).
 func (f frame) hasKernelChosenSource() bool {
 	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == invariant.KernelDatapath &&
-		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) && !history.AgentConfigured(f.node, f.Src) &&
+		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) &&
+		!history.AgentConfigured(f.node, f.Src) &&
 		!(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
 }
 

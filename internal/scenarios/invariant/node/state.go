@@ -51,7 +51,8 @@ func (c *Checker) checkState(n *sim.Node) bool {
 	differences, unowned := compare(n.Store(), have)
 	c.judge.Decide(desiredRule, invariant.ListFailure(name, "the dump is not what is wanted", differences))
 	c.judge.Decide(ownerRule, invariant.ListFailure(name, "objects of ours without an owner", unowned))
-	c.judge.Decide(ownerRule, invariant.ListFailure(name, "flows and groups that name what is not there", dangling(n, have)))
+	c.judge.Decide(ownerRule,
+		invariant.ListFailure(name, "flows and groups that name what is not there", dangling(n, have)))
 	c.checkForeign(n)
 	return len(differences)+len(unowned) == 0
 }

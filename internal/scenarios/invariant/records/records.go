@@ -235,7 +235,9 @@ func (x *probeRecords) wrongNames(r *flowrecord.Record) string {
 // onlyRecord returns the single record of n for which match is true, or a message if there is not exactly one. A probe
 // can release packets of earlier probes that have waited for a neighbour. Records with another client port therefore
 // count only if none has the probe's port, as after NAT.
-func (x *probeRecords) onlyRecord(n *sim.Node, match func(*flowrecord.Record) bool) (found *flowrecord.Record, why string) {
+func (x *probeRecords) onlyRecord(
+	n *sim.Node, match func(*flowrecord.Record) bool,
+) (found *flowrecord.Record, why string) {
 	x.counted = true
 	list := slices.DeleteFunc(slices.Clone(x.byNode[n.Name()]), func(r flowrecord.Record) bool { return !match(&r) })
 	otherPort := func(r flowrecord.Record) bool { return r.ClientPort != x.result.SPort }
@@ -378,7 +380,9 @@ func (c *Checker) serviceWith(a netip.Addr) string {
 // translates Services, and describes each mismatch. Each entry needs exactly one record. Each record of a delivered
 // connection with a time after newer needs an entry. The dialled address is not compared if the host has replaced it
 // before the packet reached the switch.
-func AgainstConntrack(records []flowrecord.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
+func AgainstConntrack(
+	records []flowrecord.Record, entries []datapath.ConntrackEntry, newer time.Time,
+) (wrong []string) {
 	matches := func(r *flowrecord.Record, e *datapath.ConntrackEntry) bool {
 		server := netip.AddrPortFrom(r.Server.Address, r.Port)
 		dialled := cmp.Or(r.Dialled, server)

@@ -114,8 +114,8 @@ func tables() string {
 }
 
 func TestManualIsCurrent(t *testing.T) {
-	const mark = "<!-- The rest of this file is generated: go test ./internal/scenarios/invariant/simulator -run Manual " +
-		"-update -->\n\n"
+	const mark = "<!-- The rest of this file is generated: " +
+		"go test ./internal/scenarios/invariant/simulator -run Manual -update -->\n\n"
 	name := filepath.Join(root, "scenarios/check/README.md")
 	data, err := os.ReadFile(name)
 	if err != nil {
