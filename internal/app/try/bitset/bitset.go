@@ -105,8 +105,8 @@ func Of(i int) (s Set) {
 	return s
 }
 
-// Refine splits each of classes that has members both inside and outside by. The outside part replaces the class in
-// place, and the inside part is appended. It returns the updated slice.
+// Refine splits every set in classes that lies partly inside and partly outside the set by. The outside part replaces
+// the original set in the slice, and the inside part is appended. Refine returns the updated slice.
 func Refine(classes []Set, by Set) []Set {
 	for i, class := range classes {
 		var inside, outside uint64

@@ -1,5 +1,5 @@
-// Package finding defines Finding, the type in which every stage of towtank try reports a problem. Package checks
-// describes the checks that findings belong to.
+// Package finding defines Finding, the type in which every stage of towtank try reports a problem. Each finding names
+// the check that produced it. The checks are described in package checks.
 package finding
 
 import (
@@ -46,8 +46,8 @@ type Finding struct {
 // ID returns a string that identifies the finding across two versions of the input.
 func (f Finding) ID() string { return fmt.Sprintf("%s %q %q %q", f.Check, f.Object, f.Others, f.Key) }
 
-// String formats the finding as "FILE:LINE: TEXT [CHECK]". It omits the position if that is unknown or Text starts with
-// it.
+// String formats the finding as "FILE:LINE: TEXT [CHECK]". The prefix "FILE:LINE: " is omitted if the position is
+// unknown, or if Text already starts with the file name and a colon.
 func (f Finding) String() string {
 	place := ""
 	if f.File != "" && f.Line > 0 && !strings.HasPrefix(f.Text, f.File+":") {
@@ -56,7 +56,7 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s%s [%s]", place, f.Text, f.Check)
 }
 
-// The IDs of the checks that are used outside package checks.
+// These are values of Finding.Check. Only the check IDs that are used outside package checks have a constant here.
 const (
 	ConnectionFails    = "connection-fails"
 	ConnectionLost     = "connection-lost"

@@ -68,8 +68,9 @@ func (f *follower) applicationSources(r reference) (out []source, err error) {
 	return out, nil
 }
 
-// addArgoValues adds the Helm values, parameters and flags of s to the release to. s is one of all, the sources of the
-// Application r.
+// addArgoValues copies the Helm values, parameters and flags of the Argo CD source s into the given Release. The source
+// belongs to the Application r. The slice all has every source of that Application, because a values file may come from
+// another source.
 func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, all []plan.Fields) error {
 	helm := s.Map("helm")
 	for _, file := range helm.Texts("valueFiles") {
@@ -121,8 +122,8 @@ func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, all []
 	return nil
 }
 
-// applySourceOverrides returns the source s patched with the override files in its directory: .argocd-source.yaml, and
-// then .argocd-source-APPLICATION.yaml.
+// applySourceOverrides returns the Argo CD source s, patched with the override files in the source's directory. It
+// applies .argocd-source.yaml first, and then .argocd-source-APPLICATION.yaml. Missing files are skipped.
 func (f *follower) applySourceOverrides(s plan.Fields, application string) (plan.Fields, error) {
 	for _, name := range []string{".argocd-source.yaml", ".argocd-source-" + application + ".yaml"} {
 		file, err := f.locate("", filepath.Join(s.Text("path"), name))
@@ -160,8 +161,9 @@ func mergePatch(o, patch plan.Fields) map[string]any {
 	return out
 }
 
-// withBuildEnvironment expands Argo CD's build environment variables in text, for the Application r and its source s.
-// The commit is a fixed placeholder, so that it is the same in both versions of a comparison.
+// withBuildEnvironment expands Argo CD's build environment variables, such as $ARGOCD_APP_NAME, in text. The values
+// come from the Application r and its source s. The commit hash is a fixed placeholder, so that two versions of the
+// input get the same value. It fails on $KUBE_VERSION and $KUBE_API_VERSIONS, whose values are not known.
 func withBuildEnvironment(text string, r reference, s plan.Fields) (_ string, err error) {
 	commit := strings.Repeat("a", 40)
 	known := map[string]string{"NAME": r.Text("metadata", "name"), "PROJECT_NAME": r.Text("spec", "project"),
@@ -188,8 +190,8 @@ var (
 		"render its Applications with argocd appset generate")
 )
 
-// applicationSetSources generates the Applications of the ApplicationSet r, and returns them as one source. It supports
-// only list and git directory generators.
+// applicationSetSources generates the Applications of the ApplicationSet r. It returns a single source value that holds
+// the manifests of all these Applications. Only list and git directory generators are supported.
 func (f *follower) applicationSetSources(r reference) ([]source, error) {
 	from := source{namespace: r.namespace}
 	template, _ := json.Marshal(plan.Fields{"apiVersion": r.Text("apiVersion"), "kind": "Application",

@@ -16,8 +16,9 @@ import (
 
 // Flux builds from artifacts, which may contain only a part of a repository.
 
-// artifactOf returns the ArtifactGenerator that produces the ExternalArtifact in r's sourceRef, and the generator's
-// entry for that artifact. Both are nil if there is no such generator.
+// artifactOf looks up the ExternalArtifact that the Flux object r names in its sourceRef. It returns the
+// ArtifactGenerator that produces the artifact, and the artifact's entry in that generator's spec.artifacts. Both
+// results are nil if there is no such generator.
 func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
 	ref := r.Map("spec", "sourceRef")
 	for _, id := range lists.SortedKeys(f.objects) {
@@ -34,12 +35,15 @@ func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
 	return nil, nil
 }
 
-// copyOfDirectory matches the "from" of a copy step that takes a whole directory, such as @repo/apps/**.
+// copyOfDirectory matches the "from" field of a copy step in a Flux ArtifactGenerator, if the step copies a whole
+// directory. An example is @repo/apps/**.
 var copyOfDirectory = regexp.MustCompile(`^@([^/]+)/((?:[^*?[{]+/)?)\*\*$`)
 
-// resolveArtifactPath maps the path name in a generated artifact back to the repository. It returns the source, the
-// path inside that source, and the directories that the artifact contains. It fails unless the artifact only copies
-// whole directories of one source and keeps their relative positions, so that they can be read in place.
+// resolveArtifactPath maps name, a path in the artifact of a Flux ArtifactGenerator, back to the repository. It returns
+// a reference to the Flux source, the path inside that source, and the directories that the artifact copies.
+//
+// The artifact is never built; its files are read in the repository. So the function fails unless the artifact only
+// copies whole directories of one source, and keeps their relative positions.
 func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, name string) (
 	ref plan.Fields, inside string, dirs []string, err error,
 ) {
@@ -65,8 +69,8 @@ func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, name str
 		"with flux build kustomization")
 }
 
-// sourceIgnore returns a function that reports whether a GitRepository leaves a file out, by the patterns of the
-// repository's .sourceignore and of spec.ignore.
+// sourceIgnore returns a predicate that reports whether the given Flux GitRepository excludes a file. The predicate
+// uses the patterns in the .sourceignore file at the repository's root, and in spec.ignore.
 func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
 	var text []byte
 	if file, err := f.locate("", ".sourceignore"); err == nil {

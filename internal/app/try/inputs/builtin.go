@@ -11,13 +11,14 @@ import (
 	"towtank/internal/lib/manifest"
 )
 
-// Builtin is the prefix of files and directories that are embedded in the program, as in builtin:tour/first.scenario.
-// The prefix alone stands for all of them.
+// Builtin is the name prefix of the scenario files and directories that are embedded in the program, as in
+// builtin:tour/first.scenario. The bare prefix names the directory of all embedded scenarios.
 const Builtin = "builtin:"
 
 const builtinRoot = "scenarios/"
 
-// builtinPath returns the path of name in towtank.Scenarios, and reports whether name has the prefix Builtin.
+// builtinPath converts a name such as builtin:tour to a path in the embedded file system towtank.Scenarios. ok is false
+// if the name lacks the prefix "builtin:".
 func builtinPath(name string) (at string, ok bool) {
 	rest, ok := strings.CutPrefix(name, Builtin)
 	return path.Clean(builtinRoot + rest), ok
@@ -36,7 +37,8 @@ func ReadFile(name string) ([]byte, error) {
 	return data, nil
 }
 
-// BuiltinScenarios returns the sorted names of the embedded scenarios at or below name. It fails if there are none.
+// BuiltinScenarios returns the sorted names of the embedded scenarios in a file or directory such as builtin:tour. It
+// includes subdirectories, and fails if it finds no scenario.
 func BuiltinScenarios(name string) (names []string, err error) {
 	at, _ := builtinPath(name)
 	err = fs.WalkDir(towtank.Scenarios, at, func(file string, _ fs.DirEntry, err error) error {

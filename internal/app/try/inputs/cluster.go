@@ -23,7 +23,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Cluster is the argument that stands for the objects of a real cluster, and clusterName their name in messages.
+// Cluster is the command-line argument that selects a live cluster as the input. clusterName is the file name that
+// messages show for the objects of that cluster.
 const (
 	Cluster     = "cluster:"
 	clusterName = "cluster"
@@ -55,7 +56,8 @@ func inGroup(group, without string, names ...string) (out []resource) {
 	return out
 }
 
-// onlyWith sets dependsOn to other in each resource of list, and returns list.
+// onlyWith makes listing the given resources conditional. They are listed only if an earlier resource whose name ends
+// with the suffix other had objects. It modifies the slice in place, and returns it.
 func onlyWith(other string, list []resource) []resource {
 	for i := range list {
 		list[i].dependsOn = other
@@ -113,7 +115,8 @@ type clusterReader struct {
 	visit func(*unstructured.Unstructured) error
 }
 
-// FromCluster lists the objects that decide who can reach whom in a cluster. It sends only GET requests.
+// FromCluster reads from a live cluster the objects that affect connectivity, such as Pods, Services and policies. It
+// sends only GET requests.
 func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 	l := &clusterReader{Cluster: c, versions: map[string][]string{}, served: map[string][]metav1.APIResource{},
 		owners: map[string]bool{}, configMaps: map[string]bool{}}
@@ -128,8 +131,9 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 		AllPolicies: true}, nil
 }
 
-// Callers lists the cluster's Ingresses, routes, webhook configurations and APIServices, with the related classes,
-// Gateways and ReferenceGrants. It first passes each object to restore, which may modify it.
+// Callers lists the objects that make a proxy or the API server call a Service: Ingresses, Gateway API routes, webhook
+// configurations and APIServices. It also lists the related IngressClasses, GatewayClasses, Gateways and
+// ReferenceGrants. Each object is first passed to the callback restore, which may modify the object.
 func Callers(ctx context.Context, c *remote.Cluster, restore func(*unstructured.Unstructured)) (
 	all []runtime.Object, err error,
 ) {
@@ -196,8 +200,9 @@ func (l *clusterReader) discover(ctx context.Context, timeout time.Duration, pat
 	return json.Unmarshal(data, into)
 }
 
-// version uses discovery to find a version in which group serves the resource name. It returns "" if there is none. A
-// request for the resource itself cannot tell: a user with few rights gets Forbidden, whether it exists or not.
+// version uses API discovery to find a version in which the API group serves the named resource. It returns "" if there
+// is none. Requesting the resource directly would not work: a user with few rights gets Forbidden, whether the resource
+// exists or not.
 func (l *clusterReader) version(ctx context.Context, group, name string) (string, error) {
 	if group == "" || group == "networking.k8s.io" { // every cluster has them
 		return "v1", nil
@@ -218,8 +223,8 @@ func (l *clusterReader) version(ctx context.Context, group, name string) (string
 	return "", nil
 }
 
-// read lists r from the first of its groups that the cluster serves and the user may list. With an error, it returns
-// the resource's name as RBAC spells it.
+// read lists the objects of resource r. It uses the first API group in r.groups that the cluster serves and that the
+// user may list. The result name is the resource's name in the form RESOURCE.GROUP, for error messages.
 func (l *clusterReader) read(ctx context.Context, r resource) (name string, refused error) {
 	for _, group := range r.groups {
 		at := schema.GroupVersionResource{Group: group, Resource: r.name}
@@ -261,8 +266,8 @@ func (l *clusterReader) list(ctx context.Context, at schema.GroupVersionResource
 	}
 }
 
-// add appends o to l.objects, without large fields that do not affect the network. It skips ReplicaSets and Jobs that
-// own no Pod, and APIServices without a Service.
+// add appends the object o to l.objects as a line of JSON. It first removes large fields that do not affect the
+// network. It skips ReplicaSets and Jobs that own no Pod, and APIServices without a Service.
 func (l *clusterReader) add(o *unstructured.Unstructured) error {
 	switch o.GetKind() {
 	case "Pod":
@@ -292,7 +297,8 @@ func (l *clusterReader) add(o *unstructured.Unstructured) error {
 	return err
 }
 
-// recordReferences records the owners of a Pod, and the ConfigMaps that it uses.
+// recordReferences adds the owners of the Pod o to l.owners. Unless the Pod has finished, it also adds the ConfigMaps
+// that the Pod uses to l.configMaps.
 func (l *clusterReader) recordReferences(o *unstructured.Unstructured) error {
 	var pod corev1.Pod
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &pod); err != nil {

@@ -9,7 +9,7 @@ import (
 	"towtank/internal/app/try/plan"
 )
 
-// References may deploy to several clusters, and only one cluster is simulated.
+// Flux and Argo CD objects may deploy to several clusters, but only one cluster is simulated.
 
 // destination returns the name of the cluster to which the Flux or Argo CD object o deploys. It is "" for the cluster
 // in which Flux or Argo CD runs.
@@ -24,9 +24,12 @@ func destination(o plan.Fields) string {
 	return name
 }
 
-// keepOneCluster keeps only the manifests for one destination cluster: the first that gets a workload or a Service.
-// References that deploy anything but further references to another cluster are marked as not read. It also records the
-// labels that Argo CD adds to Namespaces in the chosen cluster.
+// keepOneCluster handles Flux and Argo CD objects that deploy to several clusters. It chooses the first cluster that
+// gets a workload or a Service, and drops the rendered manifests for the other clusters. The objects that produced the
+// dropped manifests are marked as not read. A manifest that contains only further Flux or Argo CD objects is never
+// dropped.
+//
+// It also records the labels that Argo CD adds to Namespaces in the chosen cluster.
 func (f *follower) keepOneCluster() {
 	chosen := ""
 	if slices.ContainsFunc(f.followed, func(r reference) bool { return r.cluster != "" }) {

@@ -16,7 +16,8 @@ import (
 	"towtank/internal/lib/manifest"
 )
 
-// fluxURL returns the URL of the Flux source that ref names, or "" if the input lacks that source.
+// fluxURL returns the spec.url of a Flux source, such as a GitRepository, or "" if the input lacks the source. ref is
+// the sourceRef field of the Flux object r.
 func (f *follower) fluxURL(r reference, ref plan.Fields) string {
 	return f.fluxSource(r, ref).Text("spec", "url")
 }
@@ -86,7 +87,8 @@ type variables struct {
 // variable matches ${NAME}, ${NAME:=DEFAULT}, other forms such as ${NAME/a/b}, and the escaped $${NAME}.
 var variable = regexp.MustCompile(`\$?\$\{(\w+)(?::?[=-]([^}]*)|([:/#%^,][^}]*))?\}`)
 
-// substitute replaces the variables in text, which is the YAML of o, unless o disables substitution.
+// substitute returns text with Flux's postBuild variables replaced by their values. text is the YAML of the object o.
+// The text is returned unchanged if a label or annotation of the object disables substitution.
 func (v *variables) substitute(o plan.Fields, text []byte) []byte {
 	const key = "kustomize.toolkit.fluxcd.io/substitute"
 	if cmp.Or(o.Text("metadata", "labels", key), o.Text("metadata", "annotations", key)) == "disabled" {

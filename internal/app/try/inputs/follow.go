@@ -28,7 +28,8 @@ import (
 //
 //	object ─▶ flux.go, argo.go ─▶ []source ─▶ source.go ─▶ manifests, which may have more such objects
 
-// maxReferences limits the number of references that are followed, because they may generate each other without end.
+// maxReferences limits how many Flux and Argo CD objects have their manifests rendered. The limit is needed because
+// those manifests may contain more such objects, without end.
 const maxReferences = 2000
 
 // reference is a Flux or Argo CD object that refers to manifests, such as a HelmRelease or an Application.
@@ -52,7 +53,7 @@ var sourcesByKind = map[string]func(*follower, reference) ([]source, error){
 	"ApplicationSet argoproj.io":                (*follower).applicationSetSources,
 }
 
-// appliedManifest is a manifest that the reference by has produced.
+// appliedManifest is a rendered manifest, together with the Flux or Argo CD object that applies it.
 type appliedManifest struct {
 	lang.Manifest
 	by reference
@@ -78,7 +79,8 @@ type follower struct {
 var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
 
 // followReferences renders the manifests that Flux and Argo CD objects refer to, and merges them into s.Files. It
-// returns the root of the repository, or "" if the input has no references or no argument is a path.
+// returns the root directory of the repository. The root is "" if the input has no such objects, or if none of the
+// command-line arguments is an existing path.
 func (s *Set) followReferences(args []string) (root string, _ error) {
 	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{},
 		owners: map[[4]string]string{}}
@@ -125,8 +127,9 @@ func (s *Set) followReferences(args []string) (root string, _ error) {
 	return f.root, nil
 }
 
-// findRoot sets f.root and f.remotes from the git repository of the first argument that is an existing path. Outside a
-// repository, the root is that argument's directory. It returns false if no argument is a path.
+// findRoot sets f.root and f.remotes from the git repository that contains the first existing path in args. If that
+// path is in no repository, the root is the path's directory. The temporary copy of a git revision, or else
+// Options.root, overrides the root. findRoot returns false if no argument is an existing path.
 func (f *follower) findRoot(args []string) bool {
 	for _, arg := range args {
 		info, err := os.Stat(arg)
@@ -169,7 +172,8 @@ func objectsIn(data []byte) (out []plan.Fields) {
 	return out
 }
 
-// index adds the objects in m to f.objects, and queues the references among them in f.pending.
+// index adds the objects in manifest m to f.objects. Flux and Argo CD objects that refer to further manifests are also
+// queued in f.pending.
 func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	for _, o := range objectsIn(m.Data) {
 		namespace := cmp.Or(o.Text("metadata", "namespace"), f.options.Release.Namespace, "default")
@@ -184,8 +188,9 @@ func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	}
 }
 
-// next returns the pending reference to follow next. It prefers one that no other pending reference may still patch.
-// HelmReleases come last, because any path may patch them.
+// next chooses the Flux or Argo CD object in f.pending to render next. It prefers an object whose file is outside the
+// paths that the other pending objects apply, because those objects may still patch it. HelmReleases are not preferred,
+// because a kustomization at any path may patch them.
 func (f *follower) next() reference {
 	i := slices.IndexFunc(f.pending, func(r reference) bool {
 		return r.Text("kind") != "HelmRelease" && !slices.ContainsFunc(f.pending, func(other reference) bool {
@@ -196,7 +201,8 @@ func (f *follower) next() reference {
 	return f.pending[max(i, 0)]
 }
 
-// renderReference renders all sources of r. If one of them fails, it returns only the error.
+// renderReference renders every directory and chart that the Flux or Argo CD object r refers to. If any of them fails,
+// it returns only the error. It also fails if another file defines the same object with a different spec.
 func (f *follower) renderReference(r reference) (parts []*renderedSource, err error) {
 	files := []string{r.file}
 	for _, other := range f.pending {
@@ -221,7 +227,9 @@ func (f *follower) renderReference(r reference) (parts []*renderedSource, err er
 	return parts, nil
 }
 
-// addPart adds p, a rendered source of r, to the input, and queues the references in it.
+// addPart records p, the output of one directory or chart that the Flux or Argo CD object r refers to. It appends the
+// rendered manifests to f.applied, and records any rendering problems. Flux and Argo CD objects in the output are
+// queued for rendering.
 func (f *follower) addPart(r reference, p *renderedSource) error {
 	name := f.shortPath(cmp.Or(p.dir, r.id))
 	for file := range p.Read {
@@ -267,8 +275,8 @@ func objectKey(o plan.Fields) [4]string {
 	return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"), o.Text("metadata", "name")}
 }
 
-// claimObjects records r as the creator of the workloads and Services in parts. It fails if another reference creates
-// one of them too, because each would hide the other's changes.
+// claimObjects records the Flux or Argo CD object r as the creator of the workloads and Services in the rendered parts.
+// It fails if another such object already creates one of them, because one copy would hide changes to the other.
 func (f *follower) claimObjects(r reference, parts []*renderedSource) error {
 	var all []byte
 	for _, p := range parts {
@@ -287,8 +295,8 @@ func (f *follower) claimObjects(r reference, parts []*renderedSource) error {
 	return nil
 }
 
-// isReferred reports whether a reference has read file, and file is inside a directory that a reference names. That
-// excludes the files of bases elsewhere.
+// isReferred reports whether file was read while rendering a Flux or Argo CD object, and lies inside a directory that
+// such an object names. It is false for the files of kustomize bases outside those directories.
 func (f *follower) isReferred(file string) bool {
 	return f.covered[file] && slices.ContainsFunc(f.dirs, func(dir string) bool {
 		_, isInside := relativeInside(dir, file)
@@ -296,7 +304,8 @@ func (f *follower) isReferred(file string) bool {
 	})
 }
 
-// shortPath makes path relative to the working directory. It leaves a path in the copy of a revision unchanged.
+// shortPath makes path relative to the working directory. A path in the temporary copy of a git revision is returned
+// unchanged.
 func (s *Set) shortPath(path string) string {
 	if relative, err := filepath.Rel(realPath("."), path); err == nil && s.workTreePath(path) == "" {
 		return relative
@@ -304,8 +313,9 @@ func (s *Set) shortPath(path string) string {
 	return path
 }
 
-// merge replaces the entries of f.Files that references have rendered again with the references' output. It also
-// removes those objects from the kustomizations that include them, such as one that lists all applications.
+// merge adds the manifests that were rendered for Flux and Argo CD objects to f.Files. They replace the entries that
+// were read directly from the same files. merge also removes duplicates of the rendered objects from the output of an
+// enclosing kustomization, such as one that lists all applications.
 func (f *follower) merge(args []string) {
 	applied := map[[4]string]bool{}
 	var manifests []lang.Manifest
@@ -346,8 +356,9 @@ func (f *follower) merge(args []string) {
 	f.Files = slices.Concat(stray, manifests, named)
 }
 
-// locate returns the real path of the file name in this repository. url is the repository that a reference names, or ""
-// if that is unknown. It fails if url is another repository, or if the file is missing or outside the root.
+// locate resolves name, a path relative to the repository's root, to an absolute path without symbolic links. url is
+// the repository URL that the Flux or Argo CD object gives, or "" if the URL is unknown. locate fails if the URL names
+// another repository, or if the file is missing or outside the root.
 func (f *follower) locate(url, name string) (string, error) {
 	if url != "" && f.remotes != nil && !slices.Contains(f.remotes, repositoryName(url)) {
 		return "", fmt.Errorf("its source is another repository, %s", repositoryName(url))

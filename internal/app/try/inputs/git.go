@@ -53,7 +53,8 @@ type treeEntry struct {
 	repository         string // the directory of the repository or submodule that has the object
 }
 
-// listTree returns all entries of a commit, with prefix before their paths.
+// listTree returns the files, symbolic links and submodules in a git commit, recursively. The directory prefix is
+// prepended to each path.
 func listTree(repository, commit, prefix string) ([]treeEntry, error) {
 	out, err := gitOutput(repository, "ls-tree", "-r", "-z", "--full-tree", commit)
 	if err != nil {

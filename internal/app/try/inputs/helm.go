@@ -28,7 +28,8 @@ func isChart(dir string) bool {
 	return err == nil
 }
 
-// isLibrary reports whether a chart has only templates for other charts. Helm refuses to render it.
+// isLibrary reports whether the Helm chart in dir is a library chart, which only has templates for other charts. Helm
+// refuses to render such a chart.
 func isLibrary(dir string) bool {
 	var chart struct{ Type string }
 	data, _ := manifest.ReadFile(filepath.Join(dir, chartFile)) // helm reports any error
@@ -56,8 +57,9 @@ func (s *Set) readChart(path string) error {
 	return s.add(path+Rendered, data)
 }
 
-// renderChart runs the user's helm template on the chart at path, and returns the output. It first supplies the missing
-// dependencies that it can find.
+// renderChart runs helm template on the chart at path, using the helm program in the user's PATH, and returns the
+// output. If the chart's charts/ directory lacks dependencies, it adds the ones that it can find to a temporary copy of
+// the chart.
 func (s *Set) renderChart(path string, r Release) ([]byte, error) {
 	helm, err := exec.LookPath("helm")
 	if err != nil {
@@ -125,7 +127,8 @@ func runHelm(helm string, args []string) (data []byte, messages string, err erro
 // dependency is a chart that another one depends on.
 type dependency struct{ Name, Version, Repository string }
 
-// directory returns the path of a local dependency, relative to the chart. It is "" for any other.
+// directory returns the path in the dependency's file:// repository URL, which is usually relative to the parent chart.
+// It returns "" if the dependency has no file:// URL.
 func (d dependency) directory() string {
 	if dir, ok := strings.CutPrefix(d.Repository, "file://"); ok {
 		return dir
@@ -150,9 +153,11 @@ func dependenciesOf(chart string, files ...string) (all []dependency) {
 }
 
 // findUnbuiltDependencies locates the dependencies that are missing from the chart's charts/ directory. It looks for
-// local charts, remote charts and, for a chart from a git revision, archives of the same version in the work tree.
-// found maps a name in charts/ to the dependency's path. missing is the error for the first dependency that was not
-// found.
+// file:// dependencies and for remote charts. For a chart from a git revision, it also looks for an archive of the same
+// version in the work tree.
+//
+// The result found maps the name that each dependency needs in charts/ to the dependency's path. The result missing is
+// the error for the first dependency that was not found.
 func (s *Set) findUnbuiltDependencies(chart string) (found map[string]string, missing error) {
 	found = map[string]string{}
 	built, _ := os.ReadDir(filepath.Join(chart, "charts")) // it is optional
@@ -197,8 +202,9 @@ var archiveVersion = regexp.MustCompile(`^v?\d+\.\d.*\.tgz$`)
 // maxUnbuilt limits the number of dependencies that are assembled for one chart, because they may form a cycle.
 const maxUnbuilt = 200
 
-// assembleChart imitates helm dependency build. It mirrors chart in the new directory to with symbolic links, and adds
-// the missing dependencies recursively. count is the number of charts assembled so far.
+// assembleChart imitates helm dependency build without modifying the chart. It creates a directory at the path given by
+// the parameter to, and fills it with symbolic links to the chart's files. It then adds the missing dependencies
+// recursively. count is the number of charts assembled so far.
 func (s *Set) assembleChart(chart, to string, count *int) error {
 	*count++
 	if *count > maxUnbuilt {

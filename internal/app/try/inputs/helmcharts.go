@@ -13,8 +13,8 @@ import (
 	"towtank/internal/app/try/plan"
 )
 
-// chartRequest asks the parent process to render one entry of a kustomization's helmCharts, because the renderer
-// process cannot run helm.
+// chartRequest is a message from the child process that runs kustomize to its parent. It requests rendering one entry
+// of a kustomization's helmCharts, because the child process cannot run helm.
 type chartRequest struct {
 	// Home is the directory that may have the chart.
 	Home string
@@ -31,8 +31,8 @@ type chartReply struct {
 	Broken bool
 }
 
-// newChartRequest builds the request for entry, an element of helmCharts in the kustomization k in dir. It reads the
-// values in the order in which kustomize passes them to helm.
+// newChartRequest builds the request to render one entry of helmCharts. k is the kustomization that contains the entry,
+// and dir is its directory. The values files are read in the order in which kustomize passes them to helm.
 func (r *renderer) newChartRequest(dir string, k, entry plan.Fields) (*chartRequest, error) {
 	request := &chartRequest{Home: cmp.Or(k.Text("helmGlobals", "chartHome"), "charts")}
 	if !filepath.IsAbs(request.Home) {
@@ -73,8 +73,8 @@ func (r *renderer) newChartRequest(dir string, k, entry plan.Fields) (*chartRequ
 	return request, refuseFields(entry, "nameTemplate")
 }
 
-// inflate asks the parent process to render entry, an element of helmCharts in the kustomization k, and returns the
-// objects.
+// inflate returns the rendered objects for one entry of helmCharts in the kustomization k. It delegates the rendering
+// to the parent process, because the process that runs kustomize cannot run helm.
 func (r *renderer) inflate(dir string, k, entry plan.Fields) ([]byte, error) {
 	request, err := r.newChartRequest(dir, k, entry)
 	if err != nil {
@@ -91,8 +91,8 @@ func (r *renderer) inflate(dir string, k, entry plan.Fields) ([]byte, error) {
 	return reply.YAML, r.budget.Spend(reply.YAML)
 }
 
-// handleChartRequest runs in the parent process. It finds and renders the chart that the renderer process has
-// requested.
+// handleChartRequest finds and renders a Helm chart on behalf of the child process that runs kustomize. It is called in
+// the parent process.
 func (s *Set) handleChartRequest(request *chartRequest) chartReply {
 	var entry plan.Fields
 	_ = json.Unmarshal(request.Entry, &entry) // the renderer has written it

@@ -1,6 +1,7 @@
 // Package inputs reads the manifests that a command's arguments name. An argument may be a file, a directory, a
-// kustomization or a Helm chart, either in the work tree or at a git revision, or it may be a live cluster. The package
-// can also follow the references of Flux and Argo CD. The web page does not link it.
+// kustomization or a Helm chart, either in the work tree or at a git revision. It may also be a live cluster. The
+// package can also render the manifests that Flux and Argo CD objects refer to. Towtank's browser build does not
+// include this package.
 //
 // Start with Find in inputs.go. AtRevision and FromCluster are the other main entry points.
 package inputs
@@ -26,7 +27,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Stdin is the argument that stands for the standard input, and StdinName its name in messages.
+// Stdin is the command-line argument that selects the standard input. StdinName is the file name that messages show for
+// the standard input.
 const (
 	Stdin     = "-"
 	StdinName = "stdin"
@@ -35,8 +37,8 @@ const (
 // Rendered is the suffix that is added to the path of a chart or a kustomization to name its rendered output.
 const Rendered = " (rendered)"
 
-// RenderedFrom returns the path of the chart or directory from which the manifest called name was rendered, or "" for a
-// plain file.
+// RenderedFrom takes the name of a rendered manifest, such as "charts/web (rendered)", and returns the path of its
+// chart or directory. It returns "" for the name of a plain file.
 func RenderedFrom(name string) string {
 	if i := strings.LastIndex(name, strings.TrimSuffix(Rendered, ")")); i > 0 {
 		return name[:i]
@@ -131,7 +133,7 @@ func newSet(o Options) *Set {
 		used: map[string]bool{}, unreadFiles: map[string]string{}, NamespaceLabels: map[string]plan.Fields{}}
 }
 
-// Failure is a part of the input that is missing from the result.
+// Failure describes a chart or kustomization that could not be fetched or rendered, or was rendered only in part.
 type Failure struct {
 	Name string
 	Err  error
@@ -149,8 +151,9 @@ func isBroken(err error) bool {
 	return is
 }
 
-// BrokenSince returns an error for each Flux or Argo CD reference that a mistake in the input breaks, if the reference
-// is new or could be rendered in earlier.
+// BrokenSince returns an error for each Flux or Argo CD object that has become unrenderable since an earlier version of
+// the input. The object must either be new, or have been rendered in the earlier version. Only mistakes in the input
+// count, not limitations of this program.
 func (s *Set) BrokenSince(earlier *Set) (errs []error) {
 	for _, id := range lists.SortedKeys(s.broken) {
 		switch err, had := earlier.Referred[id]; {
@@ -163,8 +166,8 @@ func (s *Set) BrokenSince(earlier *Set) (errs []error) {
 	return errs
 }
 
-// fail handles a part that could not be rendered. With Options.Repository it records the failure and returns nil;
-// otherwise it returns err.
+// fail handles the error err from rendering the chart or kustomization at path. If Options.Repository is set, it adds
+// the error to s.Failed and returns nil, so that reading continues. Otherwise it returns err.
 func (s *Set) fail(path string, err error) error {
 	if !s.options.Repository {
 		return err
@@ -173,8 +176,9 @@ func (s *Set) fail(path string, err error) error {
 	return nil
 }
 
-// finish completes s after all arguments were read. With Options.Repository it follows references and finds the
-// unchecked files. It fails if some part failed and no manifest was read.
+// finish completes the Set after all arguments were read. If Options.Repository is set, it renders the manifests that
+// Flux and Argo CD objects refer to, and lists the configuration files that were not read. It returns an error if some
+// rendering failed and no manifest was read at all.
 func (s *Set) finish(args []string) error {
 	if s.options.Repository {
 		root, err := s.followReferences(args)
@@ -203,14 +207,14 @@ func (s *Set) describeSkippedPaths() {
 	}
 }
 
-// unreadFinding returns a finding that says that what was not read, and why. The base name of key identifies the
-// finding across versions of the input.
+// unreadFinding returns a finding with the text "WHAT was not read: WHY". The base name of key identifies the finding
+// across versions of the input.
 func unreadFinding(what, key, why string) finding.Finding {
 	return finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(key),
 		Text: escape.Line(fmt.Sprintf("%s was not read: %s", filepath.ToSlash(what), why))}
 }
 
-// summarizeNames joins the first ten names, and adds the number of the remaining ones.
+// summarizeNames joins the first ten names with commas. A longer list ends with ", and N more".
 func summarizeNames(names []string) string {
 	const shown = 10
 	if len(names) > shown {
@@ -305,8 +309,8 @@ func hasObjects(data []byte) bool {
 		})
 }
 
-// readDirectory reads the manifests and charts in dir and its subdirectories. It does not render kustomizations, but
-// appends their directories to kustomized.
+// readDirectory reads the manifests and charts in dir and its subdirectories. It does not render kustomizations.
+// Instead, it appends their directories to the slice *kustomized.
 func (s *Set) readDirectory(dir string, kustomized *[]string) error {
 	real, err := filepath.EvalSymlinks(dir)
 	real, _ = filepath.Abs(real)

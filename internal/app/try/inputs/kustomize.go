@@ -49,9 +49,9 @@ func (s *Set) readKustomization(dir string) error {
 	return s.add(dir+Rendered, result.YAML)
 }
 
-// kustomize renders dir like kubectl kustomize, after merging edit, which may be nil, into its kustomization. It
-// fetches no resource and runs no plugin. If only some entries had to be skipped, it returns the partial result
-// together with an error.
+// kustomize renders the kustomization in dir, like kubectl kustomize. The fields in the optional map edit are first
+// merged into the kustomization. Remote resources are not fetched, and plugins are not run. If some entries of the
+// kustomization had to be skipped, it returns both the partial result and an error.
 func (s *Set) kustomize(dir string, edit plan.Fields) (*renderResult, error) {
 	absolute := realPath(dir) // kustomize treats some relative paths as git URLs
 	result := s.kustomized[absolute]
@@ -89,14 +89,14 @@ func includedBy(kustomization []byte) []string {
 	return slices.DeleteFunc(all, func(name string) bool { return strings.Contains(name, "\n") }) // inline objects
 }
 
-// maxIncluded limits the objects and kustomizations that a kustomization includes, each as often as it is included.
-// Kustomize's time grows with the square of this number.
+// maxIncluded limits the total number of objects and kustomizations that one kustomization includes. A file that is
+// included twice counts twice. Kustomize's running time grows with the square of this number.
 const maxIncluded = 10_000
 
 const nothingFetched = "nothing is fetched here"
 
-// remoteName matches the common forms of URLs. The renderer skips entries that match, and fails on any other URL,
-// because it cannot fetch.
+// remoteName matches the common forms of remote URLs in a kustomization. Entries that match are skipped, because
+// nothing is fetched. A URL that does not match makes rendering fail.
 var remoteName = regexp.MustCompile(`(?i)^(git::|[a-z][a-z0-9+]*://|[\w.-]+@[\w.-]+[:/]|github\.com[:/])`)
 
 // includeCounter counts the objects and kustomizations that a kustomization includes.
@@ -105,8 +105,9 @@ type includeCounter struct {
 	budget      manifest.Budget
 }
 
-// count returns the number of objects and kustomizations that path includes, without rendering it. It fails above
-// maxIncluded. It leaves missing files and cycles for kustomize to report.
+// count returns the number of objects and kustomizations that the file or kustomization at path includes, without
+// rendering anything. It fails if a kustomization includes more than maxIncluded. Missing files and cycles are left for
+// kustomize to report.
 func (c *includeCounter) count(path string) (int, error) {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real
@@ -146,8 +147,8 @@ func (c *includeCounter) count(path string) (int, error) {
 	return n, nil
 }
 
-// recordUnlisted records as skipped the manifests that are in or below a kustomization's directory, but are not in
-// read, the set of files that rendering has read.
+// recordUnlisted finds the manifest files that are in or below a kustomization's directory but that kustomize did not
+// read. It records them as skipped. The parameter is the set of files that kustomize did read.
 func (s *Set) recordUnlisted(read map[string]bool) {
 	here, _ := os.Getwd()
 	for _, file := range slices.Sorted(maps.Keys(read)) {
@@ -173,8 +174,9 @@ func (s *Set) recordUnlisted(read map[string]bool) {
 	}
 }
 
-// readOverlays renders the kustomizations in dirs, except for components and those that another one builds on. It fails
-// if two of them build on the same base, because they are then alternatives and the user must choose one.
+// readOverlays renders the top-level kustomizations among dirs. It skips components, and kustomizations that another
+// one in dirs includes. It fails if two kustomizations include the same base, because they are then alternatives and
+// the user must choose one.
 func (s *Set) readOverlays(dirs []string) error {
 	usedBy := map[string]string{}
 	var tops []string
@@ -229,7 +231,8 @@ func (s *Set) readOverlays(dirs []string) error {
 	return nil
 }
 
-// dropCharts removes the output and the failures that the directory walk recorded for the charts in paths.
+// dropCharts removes the charts at the given paths from s.Files and s.Failed. It is called for charts that a
+// kustomization has rendered with its own values.
 func (s *Set) dropCharts(paths map[string]bool) {
 	before := len(s.Files) + len(s.Failed)
 	isDropped := func(path string) bool { return paths[path] && isChart(path) }

@@ -17,7 +17,7 @@ import (
 // link a program, so users of package tank can leave it out. A program that imports internal/app/try/kustomize is its
 // own renderer. Any other program builds a renderer with the go command when it first meets a kustomization.
 
-// Kustomize is the part of the kustomize library that the renderer uses.
+// Kustomize is the part of the kustomize library that this package needs to render a kustomization.
 type Kustomize interface {
 	// Build renders the kustomization in dir. With an error, isMistake reports whether kubectl kustomize would fail
 	// too.
@@ -33,11 +33,12 @@ type Files interface {
 	IsVirtual(path string) bool
 }
 
-// linked is nil unless this program contains kustomize.
+// linked is the kustomize library that was registered with Link. It is nil if this program was built without kustomize.
 var linked Kustomize
 
-// Link registers k, so that this program can start itself as the renderer process. It must be called from an init
-// function. In a process that was started as the renderer, it renders and never returns.
+// Link registers the kustomize library k. The program can then render kustomizations in a child process of its own
+// executable. Link must be called from an init function. In such a child process, Link renders the kustomization and
+// exits instead of returning.
 func Link(k Kustomize) {
 	linked = k
 	if dir := os.Getenv(rendererVariable); dir != "" {
@@ -47,7 +48,8 @@ func Link(k Kustomize) {
 	}
 }
 
-// rendererPackage is the standalone renderer, for programs that do not link kustomize.
+// rendererPackage is the import path of a command that renders a kustomization. Programs that are built without
+// kustomize start this command with go run.
 const rendererPackage = "towtank/internal/app/try/kustomize/renderer"
 
 // These are captured at startup, because tests change the working directory and the environment.
@@ -70,8 +72,8 @@ func rendererCommand() (*exec.Cmd, error) {
 	return goCommand(dir, "run", "-tags", "kustomize_disable_go_plugin_support", rendererPackage), nil
 }
 
-// moduleDir returns a directory from which the go command can find rendererPackage: the initial working directory, or
-// else the directory of this source file.
+// moduleDir returns a directory from which the go command can find rendererPackage. It tries the initial working
+// directory, and then the directory of this source file.
 var moduleDir = sync.OnceValues(func() (string, error) {
 	dirs := []string{startDir}
 	if _, file, _, _ := runtime.Caller(0); filepath.IsAbs(file) {

@@ -10,10 +10,12 @@ import (
 	"towtank/internal/lib/manifest"
 )
 
-// LocateFindings returns a copy of findings in which those in a chart's rendered output, and those without a file,
-// point to source files that a reviewer can see. If revision is set, it uses the first line changed since then in the
-// template or else in a values file, because GitHub shows only findings on changed lines. Otherwise a finding in a
-// chart points to the start of its template.
+// LocateFindings returns a copy of findings with positions that a reviewer can open. It changes only the findings in a
+// Helm chart's rendered output, and the findings without a file.
+//
+// A finding in rendered output moves to line 1 of its template. If a git revision is given, a finding instead moves to
+// the first line that has changed since that revision, because GitHub shows only findings on changed lines. The
+// template is searched for such a line first, and then the values files.
 func (s *Set) LocateFindings(findings []finding.Finding, revision string) []finding.Finding {
 	findings = slices.Clone(findings)
 	changed := map[string]int{}
@@ -62,8 +64,8 @@ func templateAt(output []byte, line int) (template string) {
 	return template
 }
 
-// firstChange returns the number of the first line in file that differs from revision, or 0 if the file is unchanged or
-// unreadable.
+// firstChange returns the number of the first line in file that differs from the file's content at a git revision. It
+// returns 0 if the file is unchanged or unreadable.
 func firstChange(revision, file string) int {
 	now, err := manifest.ReadFile(file)
 	was, _ := git(filepath.Dir(file), "cat-file", "blob", revision+":./"+filepath.Base(file)).Output() // it may be new

@@ -50,8 +50,9 @@ var usualAPIs = []struct{ version, kinds string }{
 	{"discovery.k8s.io/v1", "EndpointSlice"},
 }
 
-// helmArguments returns the arguments for helm template that render chart as the release r, without the chart's tests.
-// It writes copies of the values into scratch, because helm would download a file whose name is a URL.
+// helmArguments returns the arguments for helm template that render the chart as release r, without the chart's tests.
+// It writes copies of the values files into the directory scratch, because helm would download a file whose name is a
+// URL.
 func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string, error) {
 	if strings.HasPrefix(chart, "-") {
 		chart = "./" + chart
@@ -88,9 +89,10 @@ func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string
 	return args, nil
 }
 
-// ForCheckout adapts o, the options for the path input, to checkout, which is another version of that path. It replaces
-// each values file by the file at the same relative position in checkout. missing lists the values files that checkout
-// lacks; they stay unchanged.
+// ForCheckout returns the options for reading another version of the input. The receiver has the options for the path
+// input, and checkout is the path of the other version. Each values file is replaced by the file at the same relative
+// position in the other version. Values files that do not exist there stay unchanged, and are listed in the result
+// missing.
 func (o Options) ForCheckout(checkout, input string) (_ Options, missing []string) {
 	checkout, input = realPath(checkout), realPath(input)
 	o.ValueFiles = slices.Clone(o.ValueFiles)

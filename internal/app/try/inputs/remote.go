@@ -36,8 +36,10 @@ func (c remoteChart) cachePath() string {
 }
 
 // findChart returns the local path of the remote chart c. It looks in Options.ChartDirectory, and downloads the chart
-// only with Options.Pull. It never returns one of wrappers, the paths of the chart that depends on c, which often has
-// the same name.
+// only if Options.Pull is set.
+//
+// wrappers are the paths of the parent chart that depends on c. These paths are never returned: a parent chart often
+// has the same name as its dependency, and could be mistaken for it.
 func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 	if dir, name := path.Split(c.name); dir != "" {
 		c.repository = strings.TrimSuffix(c.repository, "/") + "/" + strings.TrimSuffix(dir, "/")
@@ -81,7 +83,8 @@ func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 	return realPath(to), err
 }
 
-// pull runs the user's helm, with the user's credentials and proxy, to download c into the file to.
+// pull downloads the archive of chart c, and stores it at the given file path. It runs helm pull with the user's
+// credentials and proxy settings.
 func pull(c remoteChart, to string) error {
 	helm, err := exec.LookPath("helm")
 	if err != nil {

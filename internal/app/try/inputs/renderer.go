@@ -27,18 +27,20 @@ import (
 // fields may become a URL through a patch. It reaches the network in two ways: through http.DefaultTransport, and by
 // running git from the PATH. The renderer has neither. It can also be stopped when it needs too much memory.
 
-// rendererVariable is the environment variable that starts a process as the renderer. Its value is the directory to
-// render.
+// rendererVariable is the environment variable that makes this program run as the child process for kustomize. Its
+// value is the directory to render.
 const rendererVariable = "TOWTANK_INTERNAL_KUSTOMIZE"
 
-// The renderer may use baseMemory, and memoryPerByte for each byte of its files, up to maxMemory.
+// These constants limit the heap of the child process that runs kustomize. The limit is baseMemory plus memoryPerByte
+// for each byte of input, but at most maxMemory.
 const (
 	baseMemory    = 128 << 20
 	memoryPerByte = 200
 	maxMemory     = 2 << 30
 )
 
-// renderResult is the output of rendering a kustomization, which the renderer process sends to its parent.
+// renderResult is the output of rendering a kustomization. The child process that runs kustomize sends it to the parent
+// process.
 type renderResult struct {
 	YAML  []byte
 	Read  map[string]bool // the files that were read, by their absolute paths
@@ -57,8 +59,9 @@ func (r *renderResult) describeSkipped() string {
 	return "it is read without " + summarizeNames(r.Skipped)
 }
 
-// runRenderer renders the kustomization in the absolute path dir in a renderer process, and serves that process's chart
-// requests. edit is merged into the kustomization, and may be nil.
+// runRenderer starts a child process that renders the kustomization in dir, and returns the result. Meanwhile, it
+// renders any Helm charts that the child requests. dir must be absolute. The fields in the optional map edit are merged
+// into the kustomization.
 func (s *Set) runRenderer(dir string, edit plan.Fields) (*renderResult, error) {
 	command, err := rendererCommand()
 	if err != nil {
@@ -100,7 +103,8 @@ func (s *Set) runRenderer(dir string, edit plan.Fields) (*renderResult, error) {
 	return nil, err
 }
 
-// renderer holds the state of the renderer process. It serves as kustomize's file system and HTTP transport.
+// renderer holds the state of the child process that runs kustomize. It serves as kustomize's file system and HTTP
+// transport.
 type renderer struct {
 	read       map[string]bool
 	budget     manifest.Budget // counts a file each time that it is read
@@ -163,8 +167,8 @@ func (r *renderer) requestChart(request *chartRequest) chartReply {
 	return <-r.replies
 }
 
-// abort sends an error to the parent, and exits the renderer process. If the error were returned to kustomize instead,
-// kustomize would try a fallback or reword it.
+// abort sends an error to the parent process, and exits the current process. The error is not returned to kustomize,
+// because kustomize would try a fallback or reword the message.
 func (r *renderer) abort(format string, a ...any) {
 	r.exit(renderResult{Error: fmt.Sprintf(format, a...)})
 }
@@ -174,8 +178,8 @@ func (r *renderer) RoundTrip(request *http.Request) (*http.Response, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// readLimited reads path, and aborts the renderer if the file exceeds a limit of package reader. It checks every file,
-// because kustomize parses files of any name.
+// readLimited reads the file at path. If the file exceeds a limit of package manifest, such as the size limit, it sends
+// an error to the parent process and exits. It checks every file, because kustomize parses files of any name.
 func (r *renderer) readLimited(path string) ([]byte, error) {
 	data, err := manifest.ReadFile(path)
 	if errors.Is(err, manifest.ErrTooLarge) {
@@ -197,8 +201,9 @@ func (r *renderer) readLimited(path string) ([]byte, error) {
 	return data, nil
 }
 
-// watchMemory aborts the renderer when its heap exceeds the memory limit. That catches growth that reads no files, such
-// as aliases in an inline patch, or replacements that copy a field into itself.
+// watchMemory polls the heap size, and aborts the process when the heap exceeds the memory limit. This catches growth
+// that the limits on files miss, such as from aliases in an inline patch, or from replacements that copy a field into
+// itself.
 func (r *renderer) watchMemory() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for range time.Tick(10 * time.Millisecond) {

@@ -17,9 +17,10 @@ import (
 	"towtank/internal/lib/manifest"
 )
 
-// ReadFile reads a file for kustomize. It rewrites a kustomization so that as much as possible can be rendered: it
-// applies r.edit, replaces helmCharts by their objects, and removes the entries that are remote, outside the directory,
-// missing or malformed.
+// ReadFile reads a file for kustomize. A kustomization file is rewritten, so that as much as possible can be rendered:
+//   - The fields in r.edit are merged into the top-level kustomization.
+//   - Each entry of helmCharts is replaced by its rendered objects.
+//   - Entries are removed if they are remote, missing or malformed, or are files outside the kustomization's directory.
 func (r *renderer) ReadFile(path string) ([]byte, error) {
 	if data, ok := r.inflated[path]; ok {
 		return data, nil
@@ -84,8 +85,9 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	return yaml.Marshal(k)
 }
 
-// applyEdit returns the kustomization k with edit applied as Flux and Argo CD do it: lists are appended to, maps are
-// merged, and other fields are replaced. A later entry of replicas wins.
+// applyEdit merges the fields of edit into the kustomization k, as Flux and Argo CD do, and returns the result. Lists
+// are appended to, maps are merged, and other fields are replaced. If the list replicas then names a workload twice,
+// the later entry wins.
 func applyEdit(k, edit plan.Fields) plan.Fields {
 	out := plan.Fields{}
 	maps.Copy(out, k)
@@ -103,7 +105,7 @@ func applyEdit(k, edit plan.Fields) plan.Fields {
 	return out
 }
 
-// IsVirtual reports whether path is a virtual file with the rendered objects of a helmCharts entry.
+// IsVirtual reports whether path names an in-memory file that holds the rendered objects of a helmCharts entry.
 func (r *renderer) IsVirtual(path string) bool {
 	_, ok := r.inflated[path]
 	return ok
@@ -111,7 +113,8 @@ func (r *renderer) IsVirtual(path string) bool {
 
 var errRemote = errors.New(nothingFetched)
 
-// checkEntry returns the reason why the entry name of the kustomization in dir must be skipped, or nil if it can stay.
+// checkEntry checks one entry of the kustomization in dir, such as an element of its resources. It returns the reason
+// why the entry must be skipped, or nil if the entry can stay.
 func (r *renderer) checkEntry(dir, name string) error {
 	path := filepath.Join(dir, name)
 	switch info, err := os.Stat(path); {
@@ -137,8 +140,9 @@ func (r *renderer) checkEntry(dir, name string) error {
 	return brokenError{fmt.Errorf("%s:%d: %s", path, problems[0].Line, problems[0].Text)}
 }
 
-// namespaces returns the namespaces of the rendered objects. The skipped entries are assumed to belong to the same
-// ones. It returns nil if a workload or a Service has no namespace, or if no object has one.
+// namespaces returns the namespaces of the rendered objects. Callers assume that the kustomization entries which could
+// not be rendered use the same namespaces. The result is nil, meaning unknown, if a workload or a Service has no
+// namespace, or if no object has a namespace.
 func (r *renderResult) namespaces() (out []string) {
 	for _, o := range objectsIn(r.YAML) {
 		namespace := o.Text("metadata", "namespace")
@@ -164,8 +168,8 @@ func isFileOutside(dir, name string) bool {
 	return err == nil && !info.IsDir() && !isInside
 }
 
-// targetPatches returns the patches of the kustomization k, with an explicit target added to those that lack one.
-// Without a target, a patch for a skipped object would be an error.
+// targetPatches returns the patches of the kustomization k, and gives an explicit target to each patch that has none.
+// Without a target, kustomize would fail on a patch for an object that could not be rendered.
 func (r *renderer) targetPatches(dir string, k plan.Fields) (out []plan.Fields) {
 	for _, patch := range k.Maps("patches") {
 		text := []byte(patch.Text("patch"))

@@ -14,15 +14,18 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// maxRevisionBytes limits the total size of the files copied out of a revision. It exceeds the limit for the input,
-// because the copy has all files in the directory of a kustomization or chart, whether they are used or not.
+// maxRevisionBytes limits the total size of the files that are copied out of a git revision. This limit is higher than
+// the size limit for manifests, because the whole directory of a kustomization or chart is copied, including unused
+// files.
 const maxRevisionBytes = 512 << 20
 
-// emptyCluster is the manifest that is used if the paths had no manifests at the revision.
+// emptyCluster is a placeholder manifest. AtRevision uses it if none of the given paths had a manifest at the git
+// revision.
 const emptyCluster = "{apiVersion: v1, kind: Namespace, metadata: {name: default}}\n"
 
-// AtRevision is like Find, but reads paths as they were at a git revision. absent lists the paths that had no manifests
-// then. It copies the files that it needs to a temporary directory, and does not modify the repository.
+// AtRevision is like Find, but reads the paths as they were at a git revision. The result absent lists the paths that
+// had no manifests at that revision. The necessary files are copied to a temporary directory, and the repository is not
+// modified.
 func AtRevision(revision string, paths []string, o Options) (s *Set, absent []string, err error) {
 	if strings.HasPrefix(revision, "-") {
 		return nil, nil, fmt.Errorf("found %q, allowed: a file, a directory, or a git revision that does not start "+
@@ -68,8 +71,9 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 	return s, absent, nil
 }
 
-// addValuesAtRevision adds the values file name to the release, as it was at revision in the repository that contains
-// input. If the file is outside that repository, or the revision lacks it, the current file is used.
+// addValuesAtRevision adds the named Helm values file to Options.Release, with the content that the file had at a git
+// revision. The revision belongs to the repository that contains the path input. The current content is used if the
+// file is outside that repository, or did not exist at the revision.
 func (s *Set) addValuesAtRevision(revision, name, input string) error {
 	c, _, err := s.copyFor(revision, input)
 	if err != nil {
@@ -93,7 +97,8 @@ func realPath(name string) string {
 	return cmp.Or(real, name)
 }
 
-// relativeInside returns name relative to dir, and reports whether name is dir or is below it.
+// relativeInside returns the path name relative to dir. The second result is true if the path is dir itself or lies
+// below dir.
 func relativeInside(dir, name string) (string, bool) {
 	inside, err := filepath.Rel(dir, name)
 	return inside, err == nil && filepath.IsLocal(inside)
@@ -111,8 +116,8 @@ type revisionCopy struct {
 	size      int
 }
 
-// copyFor returns the revisionCopy for the git repository that contains the path name, and creates it on first use. It
-// also returns name relative to that repository.
+// copyFor finds the git repository that contains the given path, and returns that repository's revisionCopy. The copy
+// is created on first use. The result inside is the given path relative to the repository's root.
 func (s *Set) copyFor(revision, name string) (c *revisionCopy, inside string, err error) {
 	dir, err := filepath.Abs(name)
 	if err == nil {
@@ -181,8 +186,8 @@ func (s *Set) closeCopies() {
 	}
 }
 
-// displayPaths replaces the temporary directory of each revisionCopy in text by its revision, as in
-// origin/main:deploy/web.yaml.
+// displayPaths rewrites the paths in text that point into the temporary copy of a git revision. They get the form
+// REVISION:PATH, as in origin/main:deploy/web.yaml.
 func (s *Set) displayPaths(text string) string {
 	for _, c := range s.copies {
 		dir := c.root.Name()
@@ -195,7 +200,8 @@ func (s *Set) displayPaths(text string) string {
 
 func (s *Set) displayError(err error) error { return errors.New(s.displayPaths(err.Error())) }
 
-// workTreePath maps a path in a revisionCopy to the same path in the work tree. It returns "" if name is not in a copy.
+// workTreePath maps a path in the temporary copy of a git revision to the same path in the work tree. It returns "" for
+// any other path.
 func (s *Set) workTreePath(name string) string {
 	for _, c := range s.copies {
 		if rest, ok := strings.CutPrefix(name, c.root.Name()); ok {
@@ -205,8 +211,9 @@ func (s *Set) workTreePath(name string) string {
 	return ""
 }
 
-// pathAtRevision copies the work tree path name out of the revision, and returns its path in the copy. It returns "" if
-// no copy covers name, or if copying fails.
+// pathAtRevision takes a path in the work tree, and returns the same path in the temporary copy of the git revision. It
+// copies the files there if necessary. It returns "" if no revision of the path's repository is being read, or if
+// copying fails.
 func (s *Set) pathAtRevision(name string) string {
 	for _, c := range s.copies {
 		if inside, ok := relativeInside(c.workTree, realPath(name)); ok && c.ensure(filepath.ToSlash(inside)) == nil {
@@ -216,9 +223,12 @@ func (s *Set) pathAtRevision(name string) string {
 	return ""
 }
 
-// copyArgument copies the files that the command-line argument name needs. It returns the argument's path in the copy,
-// or "" if the revision lacks it. It tries name as the user wrote it before resolved, the repository path with symbolic
-// links resolved, because a link may have had another target at the revision.
+// copyArgument copies the files that a command-line argument needs out of the git revision. It returns the argument's
+// path in the copy, or "" if the revision lacks that path.
+//
+// The parameter name is the argument as the user wrote it. The parameter resolved is the same path relative to the
+// repository, with symbolic links resolved. The path as written is tried first, because a link may have had another
+// target at the revision.
 func (c *revisionCopy) copyArgument(name, resolved string) (string, error) {
 	candidates := []string{resolved}
 	here, _ := os.Getwd()
@@ -255,11 +265,13 @@ func isBelow(name, dir string) bool {
 	return dir == "." || (ok && (rest == "" || rest[0] == '/'))
 }
 
-// ensure copies the file or directory name out of the revision, with everything that its links, kustomizations and
-// charts refer to. Files that will not be read are created empty.
+// ensure copies the named file or directory out of the git revision into the temporary directory. It also copies
+// everything that the copied symbolic links, kustomizations and charts refer to. Files whose content is not needed are
+// created empty.
 func (c *revisionCopy) ensure(name string) error { return c.copy(name, false) }
 
-// copy implements ensure. If whole is set, it also copies hidden files, and leaves no file empty.
+// copy copies the named file or directory out of the git revision, with everything that it refers to. If whole is
+// false, hidden files are skipped, and files whose content is not needed are created empty.
 func (c *revisionCopy) copy(name string, whole bool) error {
 	if was, done := c.requested[name]; done && (was || !whole) {
 		return nil
@@ -303,7 +315,8 @@ func (c *revisionCopy) addSubmodule(e treeEntry) error {
 	return err
 }
 
-// copyLink recreates the symbolic link e, and copies the path rest below the link's target.
+// copyLink recreates the symbolic link e in the temporary directory, and copies the link's target. If the suffix rest
+// is not empty, only that subpath of the target is copied.
 func (c *revisionCopy) copyLink(e treeEntry, rest string, whole bool) error {
 	data, err := c.read(e)
 	if err != nil {
@@ -327,8 +340,9 @@ func (c *revisionCopy) copyLink(e treeEntry, rest string, whole bool) error {
 	return c.copy(path.Clean(target+rest), whole || isManifestName(e.path))
 }
 
-// resolve returns the repository path of reference, which is relative to the directory of the file from. It fails if
-// the result is outside the repository.
+// resolve converts a relative path to a path from the repository's root. The parameter reference is the relative path,
+// and the parameter from is the file that contains it. resolve fails if the path is absolute or leads out of the
+// repository.
 func (c *revisionCopy) resolve(from, reference string) (string, error) {
 	target := path.Join(path.Dir(from), reference)
 	if path.IsAbs(reference) || !filepath.IsLocal(target) {

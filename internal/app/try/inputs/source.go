@@ -20,8 +20,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// source is a directory or a chart that a reference names, together with the changes that Flux or Argo CD makes to its
-// objects.
+// source is a directory or a chart that a Flux or Argo CD object refers to. It includes the changes that Flux or Argo
+// CD makes to the rendered objects.
 type source struct {
 	dir string
 	// generated holds the objects of a source without a directory, such as the Applications of an ApplicationSet.
@@ -47,7 +47,7 @@ type source struct {
 	plugin string
 }
 
-// renderedSource is the result of rendering a source.
+// renderedSource is the result of rendering one directory or chart that a Flux or Argo CD object refers to.
 type renderedSource struct {
 	renderResult
 	dir        string
@@ -121,7 +121,8 @@ func (f *follower) render(from source) (p *renderedSource, err error) {
 	return p, nil
 }
 
-// addKustomization renders the kustomization in dir with edit merged into it, and adds the objects to p.
+// addKustomization renders the kustomization in dir, and adds the resulting objects to p. The fields in the map edit
+// are first merged into the kustomization.
 func (f *follower) addKustomization(p *renderedSource, dir string, edit plan.Fields) error {
 	inside, _ := relativeInside(f.root, dir)
 	for _, name := range edit.Texts("components") {
@@ -137,7 +138,8 @@ func (f *follower) addKustomization(p *renderedSource, dir string, edit plan.Fie
 	return nil
 }
 
-// addDirectory adds to p the objects in from.dir, which is neither a chart nor a kustomization.
+// addDirectory adds the objects in a plain directory of manifests to p. The directory is from.dir, and is neither a
+// chart nor a kustomization.
 func (f *follower) addDirectory(p *renderedSource, from source) error {
 	return filepath.WalkDir(from.dir, func(path string, e fs.DirEntry, err error) error {
 		switch {
@@ -178,8 +180,8 @@ func (p *renderedSource) add(more *renderResult) {
 	maps.Copy(p.Read, more.Read)
 }
 
-// applyOverlay replaces the objects of p by the result of applying the kustomization k to them. The components of k are
-// relative to p.dir.
+// applyOverlay runs the kustomization k with the objects of p as its resources, and replaces those objects with the
+// output. The paths in the kustomization's components are relative to p.dir.
 func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
 	scratch, err := newTempDir()
 	if err != nil {
@@ -214,8 +216,8 @@ func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
 	return nil
 }
 
-// overlayOf returns the fields of a Flux or Argo CD spec that have the same meaning in a kustomization, and that may
-// affect connections.
+// overlayOf builds a kustomization from the spec of a Flux or Argo CD object. It copies the fields that mean the same
+// in a kustomization and may affect connections, such as namespace and patches.
 func overlayOf(from plan.Fields) plan.Fields {
 	out := plan.Fields{}
 	for _, name := range []string{"namespace", "namePrefix", "nameSuffix", "commonLabels", "commonAnnotations",
@@ -227,7 +229,8 @@ func overlayOf(from plan.Fields) plan.Fields {
 	return out
 }
 
-// refuseFields returns an error if o has one of the unsupported fields in paths, which are separated by dots.
+// refuseFields returns an error if the object o sets any of the given unsupported fields. Each path has the dotted form
+// "helm.fileParameters".
 func refuseFields(o plan.Fields, paths ...string) error {
 	for _, path := range paths {
 		names := strings.Split(path, ".")
@@ -238,8 +241,8 @@ func refuseFields(o plan.Fields, paths ...string) error {
 	return nil
 }
 
-// addValuesFile adds the values file name in the repository url to the release to. If isOptional is set, a file that
-// cannot be located is no error.
+// addValuesFile adds a Helm values file to the given Release. name is the file's path in the repository, and url is the
+// repository's URL. If isOptional is set, a file that cannot be located is skipped without an error.
 func (f *follower) addValuesFile(to *Release, url, name string, isOptional bool) error {
 	path, err := f.locate(url, name)
 	if err == nil {

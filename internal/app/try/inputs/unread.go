@@ -31,8 +31,8 @@ func isConfigFile(name string) bool {
 		!otherToolFiles.MatchString(filepath.Base(name))
 }
 
-// walkConfiguration calls visit for each directory and each configuration file at or below root. It skips hidden
-// entries and node_modules.
+// walkConfiguration calls visit for each directory and configuration file at or below root. A configuration file is one
+// that may produce manifests, such as YAML, Jsonnet or a template. Hidden entries and node_modules are skipped.
 func walkConfiguration(root string, visit func(path string, isDir bool) error) {
 	_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error { // other stages report errors
 		name := filepath.Base(path)
@@ -48,8 +48,8 @@ func walkConfiguration(root string, visit func(path string, isDir bool) error) {
 	})
 }
 
-// findUnchecked fills in s.Unchecked with the configuration files that were not read. root is the root of the
-// repository, or "".
+// findUnchecked adds to s.Unchecked the files that may produce manifests but were not read. A comparison of two
+// versions can then report changes to those files. root is the repository's top directory, or "" if it is unknown.
 func (s *Set) findUnchecked(args []string, root string) {
 	var dirs []string
 	for _, arg := range args {
@@ -88,15 +88,16 @@ func (s *Set) findUnchecked(args []string, root string) {
 	}
 }
 
-// mayHaveValues matches the entries of a chart's directory that may hold values for other environments, except for
-// those that standardChartFiles matches.
+// mayHaveValues matches the names of files and directories in a Helm chart that may hold values for other environments.
+// standardChartFiles matches the chart's standard files, which the caller must exclude from those matches.
 var (
 	mayHaveValues      = regexp.MustCompile(`values|^(envs?|environments?|overrides|stages|clusters|[^.].*\.ya?ml)$`)
 	standardChartFiles = regexp.MustCompile(`^(values|Chart|requirements)\.yaml$`)
 )
 
-// recordIfUnused is a visitor for walkConfiguration that adds path to s.unreadFiles if nothing has read it. All files
-// of a rendered chart count as read, except for additional values files.
+// recordIfUnused is a callback for walkConfiguration. It adds the file at path to s.unreadFiles if nothing has read the
+// file. All files of a rendered chart count as read. The exception is a chart's additional values files, if the user
+// has passed no values file.
 func (s *Set) recordIfUnused(path string, isDir bool) error {
 	switch _, known := s.unreadFiles[path]; {
 	case isDir && s.used[path] && isChart(path):
@@ -114,8 +115,8 @@ func (s *Set) recordIfUnused(path string, isDir bool) error {
 	return nil
 }
 
-// recordUnreadFiles adds to f.unreadFiles the repository files that r may use. It is called if r was not rendered, or
-// only in part.
+// recordUnreadFiles adds to f.unreadFiles the repository files that the Flux or Argo CD object r may use. It is called
+// if the object's manifests were not rendered, or were rendered only in part.
 func (f *follower) recordUnreadFiles(r reference) {
 	seen := map[string]bool{f.root: true} // every repository has a root, so that path says nothing
 	var note func(name string)
@@ -154,8 +155,9 @@ func (f *follower) recordUnreadFiles(r reference) {
 	}
 }
 
-// eachPath calls note with every string in o that may be a path, both as written and joined to the enclosing source's
-// path, which starts as base.
+// eachPath searches the Flux or Argo CD spec o recursively for fields that may hold a path, such as path, chart and
+// valueFiles. It calls the callback note twice for each value: as written, and joined to the nearest enclosing "path"
+// field. The directory base is used if there is no such field.
 func eachPath(o plan.Fields, base string, note func(name string)) {
 	base = cmp.Or(o.Text("path"), base)
 	for _, key := range lists.SortedKeys(o) {

@@ -1,5 +1,5 @@
-// Package kustomize provides the kustomize library to package inputs. A program imports it for its side effect, and can
-// then act as its own renderer process; see inputs.Link.
+// Package kustomize provides the kustomize library to package inputs. A program imports this package for its side
+// effect. The program can then render kustomizations in a child process of its own executable; see inputs.Link.
 package kustomize
 
 import (
@@ -32,7 +32,8 @@ func (library) Parses(data []byte) bool {
 	return err == nil
 }
 
-// fileSystem is the file system on disk, except that file contents and virtual files come from files.
+// fileSystem is the file system that kustomize sees. It reads file contents through the field files, which can also
+// provide files that are not on disk. All other operations go to the disk.
 type fileSystem struct {
 	filesys.FileSystem
 	files inputs.Files

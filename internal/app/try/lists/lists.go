@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// Union appends to list the elements of more that it does not contain yet, and returns the result.
+// Union appends the elements of more to list, and returns the result. It skips each element that is already in the
+// list.
 func Union[T comparable](list []T, more ...T) []T {
 	for _, v := range more {
 		if !slices.Contains(list, v) {
@@ -22,10 +23,11 @@ func Union[T comparable](list []T, more ...T) []T {
 // SortedKeys returns the keys of m in ascending order.
 func SortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
 
-// Summarize joins the first three elements of list with commas, and adds the number of the remaining ones.
+// Summarize joins the first three elements of list with commas. A longer list ends with a count, as in "a, b, c and 2
+// more".
 func Summarize(list []string) string { return SummarizeN(list, 3) }
 
-// SummarizeN joins the first n elements of list with commas, and adds the number of the remaining ones.
+// SummarizeN joins the first n elements of list with commas. A longer list ends with a count, as in "a, b and 3 more".
 func SummarizeN(list []string, n int) string {
 	if len(list) <= n {
 		return strings.Join(list, ", ")

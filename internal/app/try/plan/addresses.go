@@ -31,8 +31,8 @@ var (
 	firstPodCIDR    = [2]netip.Prefix{netip.MustParsePrefix("10.10.1.0/24"), netip.MustParsePrefix("fd00:10:1::/64")}
 )
 
-// maxDefaultNodes is the number of nodes, by IP family, up to which the simulator's default node addresses equal the
-// consecutive ones that assignAddresses allocates.
+// maxDefaultNodes is the largest node count, by IP family, for which the simulator's default node addresses are
+// consecutive. With more nodes, the scenario must list the addresses explicitly.
 var maxDefaultNodes = [2]int{89, 9}
 
 // addrRange is an inclusive range of IP addresses.
@@ -59,7 +59,8 @@ func (s addrRange) coveringPrefix() netip.Prefix {
 // addrRanges is a list of address ranges, usually those that are in use.
 type addrRanges []addrRange
 
-// overlapEnd returns the last address of the first range that overlaps p, or an invalid address if no range does.
+// overlapEnd finds the first range in the list that overlaps the prefix p, and returns the last address of that range.
+// It returns an invalid address if no range overlaps.
 func (list addrRanges) overlapEnd(p netip.Prefix) netip.Addr {
 	want := rangeOfPrefix(p)
 	for _, s := range list {
@@ -70,8 +71,8 @@ func (list addrRanges) overlapEnd(p netip.Prefix) netip.Addr {
 	return netip.Addr{}
 }
 
-// allocate finds the first unused prefix that has the length of p and is not below p. It adds that prefix to the list
-// and returns it.
+// allocate returns the first prefix that overlaps no range in the list, and adds that prefix to the list. The search
+// starts at the prefix p, and moves upwards through prefixes of the same length.
 func (list *addrRanges) allocate(p netip.Prefix) netip.Prefix {
 	for end := list.overlapEnd(p); end.IsValid(); end = list.overlapEnd(p) {
 		next := rangeOfPrefix(netip.PrefixFrom(end, p.Bits())).last.Next()
@@ -102,8 +103,9 @@ func fieldOfEach(list []Fields, field string) (out []string) {
 	return out
 }
 
-// assignAddresses chooses the addresses of nodes and of the external host, the Pod CIDRs and the Service CIDRs. It
-// keeps the addresses that the input specifies, and allocates the others so that they do not conflict.
+// assignAddresses chooses the node IPs, the Pod CIDRs, the Service CIDRs, and the IPs of the simulated host outside the
+// cluster. It keeps the addresses that the input specifies where possible, and allocates the others so that they do not
+// conflict.
 func (p *Plan) assignAddresses() {
 	machines := p.readNodeAddresses()
 	for _, n := range p.nodes {
@@ -168,8 +170,8 @@ func (p *Plan) assignAddresses() {
 	p.widenNodePortRange()
 }
 
-// readNodeAddresses sets the IPs and Pod CIDRs of nodes from their Node objects, or else infers them from their Pods.
-// It returns the ranges that it assigned.
+// readNodeAddresses sets the IPs and Pod CIDRs of each node from its Node object. Missing values are inferred from the
+// status of the node's Pods. It returns the address ranges that it assigned.
 func (p *Plan) readNodeAddresses() (used addrRanges) {
 	for _, n := range p.nodes {
 		var texts []string
@@ -231,8 +233,8 @@ func podAddresses(pod *object) []netip.Addr {
 	return slices.DeleteFunc(slices.Compact(list), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 }
 
-// keepPodAddresses annotates the Pods on n so that they get their original IPs again, because endpoints may refer to
-// them. It skips an IP that is a duplicate, is reserved, or is outside the node's Pod CIDR.
+// keepPodAddresses annotates the Pods on node n so that the simulation gives them the IPs in their status. Endpoints
+// may refer to those IPs. It skips an IP that is a duplicate, is reserved, or is outside the node's Pod CIDR.
 func (p *Plan) keepPodAddresses(n *node) {
 	given := map[netip.Addr]bool{}
 	for _, pod := range n.pods {
@@ -250,9 +252,11 @@ func (p *Plan) keepPodAddresses(n *node) {
 	}
 }
 
-// chooseFamilies returns the IP families of the cluster, and sets the scenario's option "ip" to match. The cluster is
-// IPv6-only if no node has IPv4, and either a node has IPv6 or the agents' settings have only IPv6. It is dual-stack if
-// the settings, a Pod CIDR or an object such as a Service uses IPv6. Otherwise it is IPv4-only.
+// chooseFamilies returns the IP families of the simulated cluster, and sets the scenario's option "ip" to match. The
+// first matching rule applies:
+//   - IPv6 only, if no node has IPv4, and either a node has IPv6 or the agents' settings have only IPv6 networks.
+//   - Dual-stack, if the agents' settings, a Pod CIDR or an object such as a Service uses IPv6.
+//   - IPv4 only.
 func (p *Plan) chooseFamilies() []int {
 	has := func(family int) bool {
 		return slices.ContainsFunc(p.nodes,
@@ -277,7 +281,8 @@ func (p *Plan) chooseFamilies() []int {
 	return []int{v4}
 }
 
-// usesIPv6 reports whether the JSON value part contains an IPv6 address or CIDR, or requests IPv6 or dual-stack.
+// usesIPv6 reports whether a decoded JSON value contains, at any depth, an IPv6 address or CIDR, or the string "IPv6"
+// or "RequireDualStack".
 func usesIPv6(part any) bool {
 	switch v := part.(type) {
 	case map[string]any:
@@ -335,9 +340,10 @@ func (p *Plan) referencedAddresses() (out addrRanges) {
 	return out
 }
 
-// chooseServiceCIDRs chooses a Service CIDR for each family, and returns the ranges. It prefers a CIDR that contains
-// all ClusterIPs of the input and does not overlap used. If there is none, it removes the ClusterIPs from the Services.
-// A CIDR that need not contain given ClusterIPs avoids both used and referenced.
+// chooseServiceCIDRs chooses a Service CIDR for each IP family, and returns their address ranges. It prefers a CIDR
+// that contains all ClusterIPs of the input and avoids the ranges in the list used. If no such CIDR exists, it removes
+// the ClusterIPs from the Services. A family that has no ClusterIPs to keep gets a CIDR that avoids both lists of
+// ranges.
 func (p *Plan) chooseServiceCIDRs(families []int, used, referenced addrRanges) (out addrRanges) {
 	var given [2][]netip.Addr
 	for _, o := range p.kept {
@@ -394,9 +400,10 @@ func clusterIPs(o *object) []netip.Addr {
 	return parseAddrs(append(o.Texts("spec", "clusterIPs"), o.Text("spec", "clusterIP"))...)
 }
 
-// addPoolNetworks makes the addresses of ExternalIPPools reachable from all machines. A pool without subnetInfo is put
-// on the nodes' link. A pool with subnetInfo gets a VLAN with a router at its gateway, if the simulator supports that
-// layout.
+// addPoolNetworks configures the simulated network so that all machines can reach the addresses of ExternalIPPools. A
+// pool without subnetInfo is put on the nodes' link. A pool with subnetInfo gets a VLAN with a router at the pool's
+// gateway, if the simulator supports that layout. The slice outside has the IPs of the simulated host outside the
+// cluster.
 func (p *Plan) addPoolNetworks(outside []netip.Addr) {
 	var onLink []string
 	for _, o := range p.kept {

@@ -16,17 +16,18 @@ const (
 	kindBaseline = "BaselineAdminNetworkPolicy"
 )
 
-// maxActionRuns is the maximum number of runs of consecutive rules with the same action that an agent can keep in order
-// within one priority. Each run takes up to two of the 63 ranks in agent/internal/rule.
+// maxActionRuns limits the rules of one admin policy in one direction. A run is a sequence of consecutive rules with
+// the same action. An agent can keep at most this many runs in order within one policy priority. The reason is that
+// package agent/internal/rule has 63 sub-priorities (ranks), and each run takes up to two.
 const maxActionRuns = 31
 
 func (o *object) isAdminPolicy() bool {
 	return (o.kind == kindAdmin || o.kind == kindBaseline) && o.group() == policyAPI
 }
 
-// isTranslatable reports whether o is an AdminNetworkPolicy or BaselineAdminNetworkPolicy that can be enforced as a
-// ClusterNetworkPolicy. It must not exceed maxActionRuns, or use the peers that early releases of v1alpha1 had, such as
-// sameLabels.
+// isTranslatable reports whether o is a v1alpha1 AdminNetworkPolicy or BaselineAdminNetworkPolicy that can be enforced
+// as a ClusterNetworkPolicy. It is false if the policy uses a peer from early releases of v1alpha1, such as sameLabels.
+// It is also false if one direction has more than maxActionRuns sequences of consecutive rules with the same action.
 func (o *object) isTranslatable() bool {
 	if !o.isAdminPolicy() || o.Text("apiVersion") != policyAPI+"/v1alpha1" {
 		return false
@@ -49,8 +50,9 @@ func (o *object) isTranslatable() bool {
 }
 
 // translateAdminPolicy converts an AdminNetworkPolicy or BaselineAdminNetworkPolicy into a ClusterNetworkPolicy, and
-// adds that to p.kept. Rules and peers keep their indexes, so field paths also apply to the original. Fields that both
-// APIs share are copied unchecked, for the API server to validate.
+// adds the result to the simulated cluster's objects. Rules and peers keep their indexes, so their field paths also
+// apply to the original policy. Fields that both APIs share are copied as they are, and the simulated API server
+// validates them.
 func (p *Plan) translateAdminPolicy(o *object) {
 	spec := maps.Clone(o.ensureMap("spec"))
 	if spec["tier"] != nil {

@@ -22,10 +22,10 @@ type Backend struct {
 	Matches []Match
 }
 
-// Grant is the result of checking whether a route may use a Service.
+// Grant is the result of checking whether a Gateway API route may use a Service, which can require a ReferenceGrant.
 type Grant int
 
-// A route needs a ReferenceGrant for a Service in another namespace.
+// The values of Grant. A route needs a ReferenceGrant only for a Service in another namespace.
 const (
 	Granted Grant = iota
 	NotGranted
@@ -114,7 +114,7 @@ func (p *Plan) grantFor(route *object, namespace, service string) Grant {
 }
 
 // findRoutes fills in p.Routes and p.Backends from the Ingresses and Gateway API routes. It must run after
-// p.unreadReferences is complete.
+// p.unreadReferences is complete, because a missing Gateway may be in manifests that were not read.
 func (p *Plan) findRoutes() {
 	for _, o := range p.all {
 		first := len(p.Backends)
@@ -154,7 +154,7 @@ func (p *Plan) findIngressBackends(o *object) {
 	}
 }
 
-// serviceOfIngress returns the field service of an Ingress' backend, or nil if the backend is no Service.
+// serviceOfIngress returns the "service" field of an Ingress backend, or nil if the backend is not a Service.
 func serviceOfIngress(backend Fields) Fields {
 	service := backend.Map("service")
 	// With this port name, Amazon's ingress controller treats the Service name as the name of an action.

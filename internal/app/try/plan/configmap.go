@@ -19,8 +19,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// checkSettings validates the agents' ConfigMap o, and applies the settings that matter even without policies. Settings
-// with which an agent would not start are an error, or only a warning with Mode.Enforce or Mode.Earlier.
+// checkSettings validates the settings in the agents' ConfigMap o. It also applies the settings that do not concern
+// policies, such as the IP families and the Egress options. Settings that would keep an agent from starting are
+// recorded as an error. They cause only a warning if Mode.Enforce or Mode.Earlier is set.
 func (p *Plan) checkSettings(o *object) {
 	s, err := parseSettings(o)
 	if err == nil {
@@ -65,8 +66,8 @@ func (p *Plan) applyEgressSettings(s *settings.Settings, valid bool) {
 	}
 }
 
-// preferIPv6 makes IPv6 the primary family of Services that specify none, as the API server does if its first Service
-// CIDR is an IPv6 network. The simulated API server would choose IPv4.
+// preferIPv6 sets ipFamilies to IPv6 in the Services that specify neither a family nor a ClusterIP. A real API server
+// chooses IPv6 if its first Service CIDR is an IPv6 network, but the simulated API server would choose IPv4.
 func (p *Plan) preferIPv6() {
 	for _, o := range p.kept {
 		if o.is(kube.KindService) && len(o.List("spec", "ipFamilies")) == 0 && len(clusterIPs(o)) == 0 &&
@@ -76,8 +77,8 @@ func (p *Plan) preferIPv6() {
 	}
 }
 
-// parseSettings parses and validates the agents' settings in the ConfigMap o. Even with an error, it returns the
-// settings that it could read.
+// parseSettings parses and validates the agents' settings in the ConfigMap o. Even with an error, the result is not
+// nil, and has the settings that could still be read.
 func parseSettings(o *object) (*settings.Settings, error) {
 	text, found := o.Map("data")[settingsFile].(string)
 	if !found {
@@ -102,8 +103,9 @@ func parseSettings(o *object) (*settings.Settings, error) {
 	return s, err
 }
 
-// checkNodes validates the settings against the Service CIDRs, and against the addresses and Pod CIDRs of each Node in
-// the input, as that node's agent would.
+// checkNodes validates clusterCIDRs in the agents' settings s, as the agent of each Node in the input would. These
+// CIDRs matter only with encryption. They must then contain each node's Pod CIDRs, and must not overlap node addresses
+// or the Service CIDRs.
 func (p *Plan) checkNodes(s *settings.Settings) error {
 	c, err := s.Config()
 	if err != nil {

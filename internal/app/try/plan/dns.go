@@ -10,8 +10,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// observeDNS records the DNS configuration in spec, the Pod spec of o. If o is NodeLocal DNSCache, it also records the
-// cache's addresses.
+// observeDNS records the DNS configuration of the Pod or workload o, whose Pod spec is given. If o runs NodeLocal
+// DNSCache, it also records the cache's addresses.
 func (p *Plan) observeDNS(o *object, spec Fields) {
 	w := p.workloadOf(o)
 	w.Resolvers, w.OwnResolver = podResolvers(spec)
@@ -33,7 +33,8 @@ func (p *Plan) observeDNS(o *object, spec Fields) {
 	}
 }
 
-// cacheAddresses returns the addresses in the -localip flag of NodeLocal DNSCache, or the conventional 169.254.20.10.
+// cacheAddresses returns the addresses in the -localip flag in the Pod spec of NodeLocal DNSCache. If there are none,
+// it returns the conventional 169.254.20.10.
 func cacheAddresses(spec Fields) []netip.Addr {
 	for _, c := range spec.Maps("containers") {
 		_, rest, _ := strings.Cut(strings.Join(slices.Concat(c.Texts("command"), c.Texts("args")), " "), "-localip")

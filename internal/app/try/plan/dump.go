@@ -2,12 +2,13 @@ package plan
 
 import "towtank/sim/kube"
 
-// DumpCommand is the kubectl command that prints the cluster objects that a plan needs. It names only kinds that every
-// cluster has, because kubectl fails on an unknown kind.
+// DumpCommand is the kubectl command that prints the objects needed to simulate a cluster. It names only kinds that
+// every cluster has, because kubectl fails on an unknown kind.
 const DumpCommand = "kubectl get nodes,ns,pods,svc,endpointslices,ingress,netpol -A -o yaml"
 
-// assumeNoPolicies records an assumption if a cluster dump has Pods but no NetworkPolicy, because the user may have
-// forgotten to include policies in the dump.
+// assumeNoPolicies adds a note to p.Assumptions if the input has Pods from a live cluster, but no NetworkPolicy from
+// that cluster. The user may have forgotten to export the policies. No note is added if the input is known to have all
+// policies.
 func (p *Plan) assumeNoPolicies() {
 	dumps := map[string]bool{} // the files that contain live Pods
 	for _, o := range p.all {

@@ -34,7 +34,9 @@ const (
 	nodesPerKind = 3
 )
 
-// fold removes equivalent Pods and nodes if the cluster has more than maxPods Pods.
+// fold shrinks the simulated cluster if it has more than maxPods Pods. It keeps only a few of each group of equivalent
+// Pods and nodes. If that could change the result for any connection, it keeps everything and records the reason in
+// p.Assumptions.
 func (p *Plan) fold(maxPods int) {
 	all := p.podCount
 	for _, o := range p.kept {
@@ -75,8 +77,9 @@ func (p *Plan) fold(maxPods int) {
 	}
 }
 
-// mapNodes maps each node to the node that takes its Pods after folding. A node that is kept maps to itself, and with
-// keepAll every node is kept. It also sets s.nodesByKind.
+// mapNodes chooses which nodes stay in the shrunken cluster. The result maps each removed node to the equivalent node
+// that takes over its Pods, and maps each remaining node to itself. If keepAll is set, no node is removed. It also sets
+// s.nodesByKind.
 func (s *foldAnalysis) mapNodes(keepAll bool) map[*node]*node {
 	targets := map[*node]*node{}
 	kinds := map[string][]*node{}
@@ -93,8 +96,11 @@ func (s *foldAnalysis) mapNodes(keepAll bool) map[*node]*node {
 	return targets
 }
 
-// chooseAssignedPods chooses which of the Pods with a nodeName to keep. staying maps each kept Pod to its new node.
-// foldedPods maps the ID of the first kept Pod of a class to the number of omitted Pods.
+// chooseAssignedPods chooses which of the Pods with a nodeName stay in the shrunken cluster. targets maps each node to
+// the node that takes over its Pods.
+//
+// The result staying maps each remaining Pod to its new node. The result foldedPods has the number of Pods omitted from
+// each group of equivalent Pods. Its key is the ID of the group's first remaining Pod.
 func (s *foldAnalysis) chooseAssignedPods(
 	targets map[*node]*node,
 ) (staying map[*object]*node, foldedPods map[string]int) {
@@ -114,8 +120,9 @@ func (s *foldAnalysis) chooseAssignedPods(
 	return staying, foldedPods
 }
 
-// choosePerNode keeps up to podsPerClass Pods of c on each node that is kept, and adds them to staying. Nodes of the
-// same kind have the same number of these Pods.
+// choosePerNode chooses up to podsPerClass of the equivalent Pods in c on each node that stays in the cluster. It
+// returns the chosen Pods, and records their nodes in the map staying. Ignoring the removed nodes is safe, because
+// interchangeable nodes have the same number of these Pods.
 func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, staying map[*object]*node) []*object {
 	var chosen []*object
 	count := map[*node]int{}
@@ -129,8 +136,9 @@ func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, stayi
 	return chosen
 }
 
-// choosePair keeps the first Pod of c and, if there is one, a second Pod, and adds them to staying. The two are on
-// different nodes, unless all Pods of c share one node.
+// choosePair chooses two of the equivalent Pods in c to stay in the cluster, or one if c has only one. It returns the
+// chosen Pods, and records their new nodes in the map staying. The two Pods get different nodes, unless all Pods of c
+// were on one node.
 func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, staying map[*object]*node) []*object {
 	first := c.pods[0]
 	target := targets[s.nodeOf[first]]
@@ -158,9 +166,9 @@ func podCapacity(n *node) int {
 	return 1<<(32-max(n.podCIDRs[v4].Bits(), 8)) - reserved
 }
 
-// widenPodCIDRs returns larger IPv4 Pod CIDRs for the kept nodes that may run out of addresses. Policies treat each new
-// CIDR like the one that it replaces. It returns false if it cannot find such a CIDR, or if a node's addresses must not
-// change.
+// widenPodCIDRs returns larger IPv4 Pod CIDRs for the nodes that may run out of addresses after taking over the Pods of
+// removed nodes. If the input gave the old CIDR, the new CIDR matches the same ipBlocks of policies. The second result
+// is false if no such CIDR is found, or if the Pod addresses of such a node must not change.
 func (s *foldAnalysis) widenPodCIDRs(
 	targets map[*node]*node, staying map[*object]*node,
 ) (map[*node]netip.Prefix, bool) {
@@ -218,7 +226,8 @@ func (o *object) copyFields() Fields {
 	return o.Fields
 }
 
-// foldWorkloads lowers the replicas of workloads, and records in foldedPods how many Pods each workload loses.
+// foldWorkloads lowers the replica count of each workload to the number that the shrunken cluster needs. It records in
+// foldedPods how many Pods each workload loses, including a DaemonSet's Pods on removed nodes.
 func (s *foldAnalysis) foldWorkloads(targets map[*node]*node, foldedPods map[string]int) {
 	for _, w := range s.scheduled {
 		more := w.replicas() - w.keptReplicas
@@ -297,12 +306,16 @@ func (s *foldAnalysis) foldNodes(targets map[*node]*node, networks map[*node]net
 	}
 }
 
-// maxEnforcedPolicies is the number of policies above which a folded cluster may be built without enforcing them.
+// maxEnforcedPolicies is a threshold for speeding up large simulations. A cluster with more policies, whose equivalent
+// Pods were already omitted, may be built with agents that ignore policies; see Plan.WithoutEnforcement.
 const maxEnforcedPolicies = 100
 
 // WithoutEnforcement returns a variant of the scenario in which the agents ignore policies, which is faster to build.
-// It returns nil if the cluster is not folded, has at most 100 policies, or ignores them anyway. It also returns nil if
-// a namespace clearly exceeds BudgetPeers, because only the agents can determine which rules they reject.
+// It returns nil in these cases:
+//   - The cluster was not shrunk by omitting equivalent Pods (see NewFolded).
+//   - The cluster has at most 100 policies, or its agents ignore policies anyway.
+//   - The policies of a namespace clearly select more peers than BudgetPeers allows. Only enforcing agents can
+//     determine which rules they reject in that case.
 func (p *Plan) WithoutEnforcement() *lang.File {
 	count := 0
 	for _, o := range p.kept {
@@ -320,11 +333,13 @@ func (p *Plan) WithoutEnforcement() *lang.File {
 	return &f
 }
 
-// BudgetPeers is the maximum number of Pods that the peer selectors of one namespace may match, summed over its rules.
+// BudgetPeers is the maximum number of Pods that the policy rules of one namespace may select as peers, summed over all
+// those rules.
 const BudgetPeers = 1_000_000
 
-// isClearlyOverBudget reports whether a namespace exceeds BudgetPeers just with its peers that select every Pod. An
-// exact count would need a running cluster, which would then have to be built a second time.
+// isClearlyOverBudget reports whether the policies of some namespace certainly select more than BudgetPeers Pods as
+// peers. It counts only the peers that select every Pod in the cluster. An exact count would need a running cluster,
+// which would then have to be built a second time.
 func (p *Plan) isClearlyOverBudget() bool {
 	covered := map[string]int{}
 	for _, o := range p.kept {

@@ -16,7 +16,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// foldAnalysis determines which Pods and nodes of a plan are equivalent, so that fold can remove some of them.
+// foldAnalysis determines which Pods and nodes are equivalent, so that Plan.fold can omit most of them from the
+// simulation.
 type foldAnalysis struct {
 	*Plan
 	// obstacle is the reason why the cluster cannot be folded, or "". keepNodes is set if Pods can be folded, but nodes
@@ -43,7 +44,8 @@ type foldAnalysis struct {
 	podFacts map[string]string
 }
 
-// nodeTraits holds the keys by which nodes are compared. hostVerdictKey includes verdictKey, and kind includes both.
+// nodeTraits holds the facts that decide whether two nodes are interchangeable. It has three comparison keys of
+// increasing strictness: verdictKey, hostVerdictKey and kind. Each key contains the previous one.
 type nodeTraits struct {
 	// Two nodes have the same verdictKey if a Pod gets the same verdicts on both. hostVerdictKey is the equivalent for
 	// hostNetwork Pods.
@@ -56,14 +58,15 @@ type nodeTraits struct {
 	ready  bool
 }
 
-// podClass is a group of Pods with a nodeName that get the same verdicts. The Pods are sorted by name.
+// podClass is a group of equivalent Pods: policies and Services treat them all alike. Only Pods with a nodeName are
+// grouped. The Pods are sorted by name.
 type podClass struct {
 	pods []*object
 	// placementMatters is set if other Pods or external clients are affected by which nodes run these Pods.
 	placementMatters bool
 }
 
-// scheduledWorkload is a workload or a Pod whose nodes the simulated cluster chooses.
+// scheduledWorkload is a workload, or a Pod without a nodeName. The simulated cluster chooses the nodes for its Pods.
 type scheduledWorkload struct {
 	*object
 	fits         []*node
@@ -154,7 +157,8 @@ func (s *foldAnalysis) index() {
 	}
 }
 
-// usesPerPodLabel reports whether one of perPodLabels occurs as a key or a string anywhere in the JSON value part.
+// usesPerPodLabel reports whether a decoded JSON value mentions a label that differs between the Pods of one workload.
+// It looks for the entries of perPodLabels in map keys and strings, at any depth.
 func usesPerPodLabel(part any) bool {
 	switch v := part.(type) {
 	case map[string]any:
@@ -280,8 +284,9 @@ func (s *foldAnalysis) readServices() {
 	}
 }
 
-// findScheduled fills in s.scheduled with the nodes that each workload can run on, and the number of replicas to keep.
-// Nodes that accept different workloads get different kinds.
+// findScheduled fills in s.scheduled with the workloads whose Pods the simulated cluster places. For each workload, it
+// determines the eligible nodes and the number of replicas to simulate. Nodes that accept different workloads are
+// marked as not interchangeable.
 func (s *foldAnalysis) findScheduled() {
 	fitting := map[string][]*node{}
 	replicasByKey := map[string]int{}
@@ -324,8 +329,9 @@ func (s *foldAnalysis) findScheduled() {
 	s.checkPodCapacity(fitting, replicasByKey, total)
 }
 
-// fittingNodes returns the nodes on which a Pod with spec can run. It appends number, which identifies the scheduling
-// constraints of spec, to the kind of each of those nodes.
+// fittingNodes returns the nodes on which a Pod with the given spec can run. The parameter number identifies the spec's
+// scheduling constraints. It is appended to the comparison key nodeTraits.kind of each returned node, so that these
+// nodes are not considered interchangeable with the others.
 func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, number int) (out []*node) {
 	for _, n := range s.nodes {
 		t := s.traits[n]
@@ -338,7 +344,8 @@ func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, number in
 	return out
 }
 
-// checkPodCapacity prevents folding if nodes may run out of Pod addresses, because folding would hide that problem.
+// checkPodCapacity sets s.obstacle if nodes may run out of Pod addresses. The cluster is then simulated at full size,
+// because omitting Pods would hide that problem.
 func (s *foldAnalysis) checkPodCapacity(fitting map[string][]*node, replicasByKey map[string]int, total int) {
 	room := func(nodes []*node) (free int) {
 		for _, n := range nodes {
@@ -360,8 +367,9 @@ func (s *foldAnalysis) checkPodCapacity(fitting map[string][]*node, replicasByKe
 	}
 }
 
-// computeNodeKeys adds to each node's keys the properties that affect the verdicts of its Pods, such as readiness,
-// local endpoints and matching ipBlocks. It pins the nodes whose Pod addresses must not change.
+// computeNodeKeys builds the keys in nodeTraits by which nodes are compared. The keys cover the properties that affect
+// the connections of a node's Pods, such as readiness, local endpoints and matching ipBlocks. It also marks the nodes
+// whose Pod addresses must not change.
 func (s *foldAnalysis) computeNodeKeys() {
 	near := map[*node][]string{}
 	hinted := false
@@ -410,8 +418,9 @@ func (s *foldAnalysis) computeNodeKeys() {
 	}
 }
 
-// podKey returns a key that is equal for Pods of one owner that differ only in their names, their nodes, and addresses
-// that no ipBlock distinguishes. A Pod without an owner has a unique key.
+// podKey returns a key for grouping equivalent Pods. Two Pods get the same key if they have the same owner, and differ
+// only in name, node and IP addresses. Their addresses must match the same ipBlocks of policies. A Pod without an owner
+// has a unique key.
 func (s *foldAnalysis) podKey(pod *object) string {
 	id, owner := pod.id(), s.InputIDs[pod.id()]
 	podLabels := maps.Clone(pod.Map("metadata", "labels"))
@@ -473,8 +482,11 @@ func (s *foldAnalysis) findClasses() {
 	}
 }
 
-// checkScheduled prevents folding if verdicts depend on where the scheduler puts a Pod, or if its placement depends on
-// other workloads. It also gives different kinds to nodes in different anti-affinity topology domains.
+// checkScheduled sets s.obstacle, so that the cluster is simulated at full size, if scheduling could affect the result.
+// That is the case if a Pod can run on nodes that policies or Services treat differently. It is also the case with a
+// required podAffinity, or a required podAntiAffinity to other workloads.
+//
+// It also marks nodes in different anti-affinity topology domains as not interchangeable.
 func (s *foldAnalysis) checkScheduled() {
 	if len(s.scheduled) == 0 {
 		return
@@ -520,8 +532,9 @@ func (s *foldAnalysis) checkScheduled() {
 	}
 }
 
-// selectsOnlyOwnWorkload reports whether the affinity term of o requires a label that only o's own workload has. owners
-// is a cache that maps a label to the one workload that has it, or to "several".
+// selectsOnlyOwnWorkload reports whether an affinity term of the Pod or workload o can match only Pods of the same
+// workload. That is the case if the term stays in its own namespace, and requires a label that no other workload has.
+// The map owners caches, for each label, the only workload with that label, or "several".
 func (s *foldAnalysis) selectsOnlyOwnWorkload(o *object, term Fields, owners map[string]string) bool {
 	if term["namespaces"] != nil || term["namespaceSelector"] != nil {
 		return false

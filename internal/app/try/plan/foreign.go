@@ -68,7 +68,8 @@ func namespaceLabel(key string) labelReader {
 
 func namespaceName(s selectorSubject) (string, bool) { return s.namespace, true }
 
-// requirement returns the matcher for one entry of matchExpressions. If read is nil, it matches everything.
+// requirement returns the matcher for one entry of a label selector's matchExpressions. The function read looks up the
+// entry's label. If that function is nil, the label's value is unknown, and the matcher matches every Pod.
 func requirement(read labelReader, operator string, values []string) matcher {
 	if read == nil {
 		return matchAll
@@ -89,8 +90,8 @@ func requirement(read labelReader, operator string, values []string) matcher {
 	}
 }
 
-// labelSelector returns the matcher for a Kubernetes label selector. find returns the reader for a label key. A nil
-// selector matches everything.
+// labelSelector returns the matcher for a Kubernetes label selector. The callback find supplies the labelReader for
+// each label key in the selector. A nil selector matches everything.
 func labelSelector(selector Fields, find func(key string) labelReader) matcher {
 	var all []matcher
 	for key, value := range selector.Map("matchLabels") {
@@ -127,7 +128,9 @@ func isStaged(o *object) bool {
 	return strings.HasPrefix(o.kind, "Staged") && (o.group() == calicoAPI || o.group() == calicoCRDAPI)
 }
 
-// recordForeignPolicy adds the omitted object o to p.Foreign if it is a network policy and is not staged.
+// recordForeignPolicy adds the object o to p.Foreign if it is a network policy. It is called for objects that are left
+// out of the simulated cluster, such as Cilium's policies. Calico's staged policies are ignored, because they are never
+// enforced.
 func (p *Plan) recordForeignPolicy(o *object) {
 	if !strings.HasSuffix(o.kind, "NetworkPolicy") || isStaged(o) {
 		return
@@ -198,8 +201,8 @@ func ciliumScope(o *object) (selects matcher, ingress, egress bool) {
 	return anyOf(selectors), ingress, egress
 }
 
-// calicoScope returns a matcher for the Pods that the Calico policy o may select, and the directions that it may
-// affect. hostEndpoints is set if the input puts nodes under Calico's policies.
+// calicoScope returns a matcher for the Pods that the Calico policy o may select, and the directions that the policy
+// may affect. hostEndpoints is set if the input has a Calico HostEndpoint, so that policies may also apply to nodes.
 func calicoScope(o *object, hostEndpoints bool) (selects matcher, ingress, egress bool) {
 	spec := o.Map("spec")
 	maySelectNodes := hostEndpoints && spec.Text("namespaceSelector") == ""

@@ -13,8 +13,10 @@ import (
 )
 
 // translateForeignPolicies translates Cilium and Calico policies so that package policy can evaluate them. It
-// translates none for a rollout, or if the input does not show which plugin enforces policies. It also translates none
-// if the input has admin policies, whose precedence depends on the plugin's version.
+// translates nothing in these cases:
+//   - The plan is for testing a rollout.
+//   - It is unclear which plugin enforces policies: the input also has Towtank, or has both Cilium and Calico.
+//   - The input has admin policies, whose precedence depends on the plugin's version.
 func (p *Plan) translateForeignPolicies() {
 	isCalico := func(o *object) bool { return o.group() == calicoAPI || o.group() == calicoCRDAPI }
 	isAdmin := func(o *object) bool { return o.group() == policyAPI }
@@ -50,8 +52,9 @@ func (p *Plan) translateForeignPolicies() {
 	}
 }
 
-// checkNamedServices warns about Cilium and Calico rules that name a Service which the input lacks, although the input
-// has other Services in that namespace.
+// checkNamedServices warns about Cilium and Calico rules that name a Service which is not in the input. It warns only
+// if the input has other Services in the same namespace. It skips system Services, and Services that an operator or an
+// unrendered chart may create.
 func (p *Plan) checkNamedServices() {
 	for _, f := range p.Foreign {
 		o := p.customObjects[f.ID]

@@ -15,8 +15,9 @@ import (
 
 // A Gateway API route is served only by the listeners that its parentRefs select and that accept the route.
 
-// attachRoute records in r which listeners serve the route o, and returns the host names under which they serve it. If
-// no listener does, it returns the route's own host names.
+// attachRoute finds the Gateway listeners that serve the Gateway API route o, and records them in r. It returns the
+// host names under which the listeners serve the route. If no listener accepts the route, it returns the route's own
+// host names.
 func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 	var refusals []string
 	wanted := o.Texts("spec", "hostnames")
@@ -99,9 +100,9 @@ func isGateway(parent Fields) bool {
 	return cmp.Or(parent.Text("kind"), "Gateway") == "Gateway" && cmp.Or(parent.Text("group"), gatewayAPI) == gatewayAPI
 }
 
-// lacksGateway reports whether the absence of a parentRef's Gateway from the input is probably a mistake. Many inputs
-// leave their Gateway to another team, so this requires that the input has another Gateway with the same namespace or
-// name, and that no unread part of the input may create the Gateway.
+// lacksGateway reports whether a route's parentRef probably names a Gateway by mistake. The caller has not found that
+// Gateway in the input, which is normal if another team owns it. So the result is true only if the input has another
+// Gateway with the same namespace or name. It is false if manifests that were not rendered may create the Gateway.
 func (p *Plan) lacksGateway(route *object, parent Fields) bool {
 	namespace := cmp.Or(parent.Text("namespace"), route.namespace)
 	isNear := func(o *object) bool { return o.namespace == namespace || o.name == parent.Text("name") }
@@ -109,13 +110,13 @@ func (p *Plan) lacksGateway(route *object, parent Fields) bool {
 		p.UnreadIn(namespace, parent.Text("name")) == ""
 }
 
-// kindsByProtocol maps a listener's protocol to the route kinds that it can accept. For other protocols, that depends
-// on the controller.
+// kindsByProtocol maps the protocol of a Gateway listener to the route kinds that the listener can accept. For a
+// protocol that is not listed, the accepted kinds depend on the controller.
 var kindsByProtocol = map[string][]string{"HTTP": {"HTTPRoute", "GRPCRoute"}, "HTTPS": {"HTTPRoute", "GRPCRoute"},
 	"TLS": {"TLSRoute", "TCPRoute"}, "TCP": {"TCPRoute"}, "UDP": {"UDPRoute"}}
 
-// listenerAdmits checks whether the protocol and allowedRoutes of listener accept route. Unless the result is
-// policy.Yes, why gives the reason.
+// listenerAdmits checks whether a Gateway listener accepts the route, judging by the listener's protocol and
+// allowedRoutes. If the result is policy.No or policy.Maybe, the returned string gives the reason.
 func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (why string, _ policy.Match) {
 	allowed := listener.Map("allowedRoutes")
 	listedKinds := fieldOfEach(allowed.Maps("kinds"), "kind")

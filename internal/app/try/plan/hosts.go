@@ -77,12 +77,12 @@ func roleOf(name string) settingRole {
 	return anyValue
 }
 
-// hostSettingPattern matches a setting name such as DB_HOST or --db-host. It does not match a plain HOST, which is
-// usually the address on which the program itself listens.
+// hostSettingPattern matches the name of an environment variable or flag that holds a host, such as DB_HOST or
+// --db-host. It does not match a plain HOST, which is usually the address on which the program itself listens.
 var hostSettingPattern = regexp.MustCompile(`(?i)^(.*[a-z0-9].*?)(host|hostname|addr|address|server)$`)
 
-// portSetting returns the name of the port setting that goes with the host setting name, such as DB_PORT for DB_HOST.
-// It returns "" if name is not a host setting.
+// portSetting takes the name of a variable or flag that holds a host, and returns the name of the matching port
+// variable or flag. For example, DB_HOST gives DB_PORT. It returns "" if the name does not match hostSettingPattern.
 func portSetting(name string) string {
 	m := hostSettingPattern.FindStringSubmatch(name)
 	switch {
@@ -96,8 +96,8 @@ func portSetting(name string) string {
 	return m[1] + "Port"
 }
 
-// withPort returns d with the port parsed from text. It returns d unchanged if d has a port or text is not a port
-// number.
+// withPort returns a copy of the target with its port parsed from text. The target is returned unchanged if it already
+// has a port, or if text is not a port number.
 func (d dialTarget) withPort(text string) dialTarget {
 	if port, err := strconv.ParseUint(strings.TrimSpace(text), 10, 16); err == nil && d.port == 0 {
 		d.port = int(port)
@@ -113,8 +113,9 @@ func isHostnameChar(r rune) bool {
 
 func isWordSeparator(r rune) bool { return strings.ContainsRune(wordSeparators, r) }
 
-// find returns the distinct destinations that text names, as resolved for a Pod in namespace. text is the value of the
-// setting name, and may itself contain settings, as a file or a command line does.
+// find returns the distinct Services and hosts that text mentions. Host names are resolved as for a Pod in the given
+// namespace. text is the value of an environment variable, flag or ConfigMap key with the given name. The value may
+// itself contain key-value pairs, as a file or a command line does.
 func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 	seen := map[dialTarget]bool{}
 	outer := roleOf(name)
@@ -147,8 +148,9 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 // wordSeparators are the characters that separate a host or a URL from the surrounding text.
 const wordSeparators = " \t\r=\"'`;()[]{}<>|&"
 
-// parseTarget parses word as HOST, HOST:PORT or a URL, each with an optional user and path, and resolves the host for a
-// Pod in namespace. It reports whether a program is likely to dial the result.
+// parseTarget parses word as HOST, HOST:PORT or a URL, each with an optional user and path. It resolves the host as for
+// a Pod in the given namespace. The second result reports whether a program is likely to connect to the target. That
+// depends in part on setting, the role of the variable or flag that contains the word.
 func (h *hostFinder) parseTarget(namespace, word string, setting settingRole) (dialTarget, bool) {
 	scheme, rest, isURL := strings.Cut(word, "://")
 	if setting == notDialed || (isURL && slices.Contains(hostlessSchemes, scheme)) {
@@ -220,7 +222,9 @@ func looksLikeService(namespace, host string) bool {
 		!strings.Contains(domain, unknownValue)
 }
 
-// isExternalHost reports whether host has a dot, has no unknown part, and is not one of identifierHosts.
+// isExternalHost reports whether host may be a real host outside the cluster. The name must have a dot, and must not
+// contain the placeholder for an unknown variable. Hosts that only identify a schema or licence, such as www.w3.org, do
+// not count.
 func isExternalHost(host string) bool {
 	return strings.Contains(host, ".") && !strings.Contains(host, unknownValue) &&
 		!slices.Contains(identifierHosts, host)
@@ -232,8 +236,9 @@ func isDatabase(scheme string) bool {
 		func(name string) bool { return strings.Contains(scheme, name) })
 }
 
-// resolve returns the Service that the cluster's DNS would find for host from a Pod in namespace, or nil. qualified is
-// set if host is more than the Service's bare name.
+// resolve returns the Service that the cluster's DNS would find when a Pod in namespace looks up host. It returns nil
+// if there is no such Service. The result qualified is set if host has more than the Service's bare name, as in
+// "db.shop".
 func (h *hostFinder) resolve(namespace, host string) (svc *object, qualified bool) {
 	if !strings.Contains(host, ".") {
 		return h.services[namespace+"/"+host], false

@@ -39,7 +39,7 @@ func (b *ipBlocks) add(texts ...string) {
 	}
 }
 
-// longestMatch returns the smallest block that contains a, or an invalid prefix if there is none.
+// longestMatch returns the smallest CIDR in the set that contains address a, or an invalid prefix if there is none.
 func (b *ipBlocks) longestMatch(a netip.Addr) netip.Prefix {
 	for _, bits := range b.lengths {
 		if p, err := a.Prefix(bits); err == nil && b.prefixes[p] {
@@ -49,10 +49,11 @@ func (b *ipBlocks) longestMatch(a netip.Addr) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// splits reports whether some block contains a part of network, but not all of it.
+// splits reports whether some CIDR in the set covers a part of network, but not all of it.
 func (b *ipBlocks) splits(network netip.Prefix) bool { return b.enclosing[network] }
 
-// areEquivalent reports whether each block contains either all addresses of both x and y, or none of them.
+// areEquivalent reports whether the CIDRs in the set treat all addresses of the networks x and y alike. Each CIDR must
+// either contain both networks completely, or overlap neither.
 func (b *ipBlocks) areEquivalent(x, y netip.Prefix) bool {
 	return !b.splits(x) && !b.splits(y) && b.longestMatch(x.Addr()) == b.longestMatch(y.Addr())
 }

@@ -8,7 +8,7 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// AnyHost is the host of a rule that does not specify one, and so matches every host.
+// AnyHost is the value of Match.Host for an Ingress rule or a route that specifies no host. It matches every host.
 const AnyHost = "*"
 
 // Match describes the requests that a rule of an Ingress or a Gateway API route matches.
@@ -24,7 +24,7 @@ func (m Match) String() string {
 	return strings.Join(strings.Fields(m.Host+cmp.Or(m.Path, "/")+" "+m.Type+" "+m.Conditions), " ")
 }
 
-// Covers reports whether m is certain to match every request that other matches.
+// Covers reports whether every request that matches the argument is certain to match m too.
 func (m Match) Covers(other Match) bool {
 	coversPrefix := m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/")
 	hasSamePath := m.Type == other.Type && m.Path == other.Path
@@ -45,7 +45,8 @@ func newMatch(host, path, pathType string) Match {
 	return m
 }
 
-// matchesOf returns a Match for each combination of a host in hosts and an entry in the matches of a Gateway API rule.
+// matchesOf returns the Matches of a Gateway API route rule: one for each pair of a given host and an entry of the
+// rule's "matches" field. A rule without that field gets one Match for each host, which accepts every path.
 func matchesOf(rule Fields, hosts []string) (out []Match) {
 	all := rule.Maps("matches")
 	if all == nil {

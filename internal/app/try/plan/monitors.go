@@ -27,7 +27,7 @@ type Monitor struct {
 	namespaces []string
 }
 
-// Selects reports whether an object is a target of the monitor.
+// Selects reports whether the monitor targets an object with the given kind, namespace and labels.
 func (m Monitor) Selects(kind kube.Kind, namespace string, has labels.Set) bool {
 	return kind == m.Kind && m.looksIn(namespace) && m.Selector.Matches(has)
 }

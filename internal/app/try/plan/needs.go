@@ -11,7 +11,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// needFinder looks for the names of Services in the configuration of containers. It never reads a Secret.
+// needFinder finds the Services and hosts that containers are configured to connect to. It searches their environment
+// variables, command lines and ConfigMaps, but never reads a Secret.
 type needFinder struct {
 	*Plan
 	hosts *hostFinder
@@ -99,7 +100,8 @@ func (f *needFinder) configMap(name string) *object {
 	return f.byID["ConfigMap "+f.workload.namespace+"/"+name]
 }
 
-// scanConfigMap returns the distinct destinations that part names. It caches the result.
+// scanConfigMap returns the distinct Services and hosts that are mentioned in the given part of a ConfigMap. It caches
+// the result.
 func (f *needFinder) scanConfigMap(part configPart) []configMapTarget {
 	found, done := f.scanned[part]
 	if done || part.configMap == nil {
@@ -130,8 +132,8 @@ func (f *needFinder) recordConfigMapTarget(c configMapTarget, configMap *object,
 	f.record(c.dialTarget, field, "key "+c.key+" of "+configMap.id())
 }
 
-// scanContainer records the destinations named in the env, envFrom, command and args of container. field is the
-// container's path in the object.
+// scanContainer records the Services and hosts that a container mentions in its env, envFrom, command and args. field
+// is the container's field path, such as "spec.containers[0]".
 func (f *needFinder) scanContainer(field string, container Fields) {
 	env := environment{finder: f, envFrom: container.Maps("envFrom"), values: map[string]string{}}
 	var later []func() // a port may be set after its host
@@ -189,7 +191,8 @@ func (f *needFinder) scanContainer(field string, container Fields) {
 	}
 }
 
-// valueOfFlag returns the value that follows a flag, or "".
+// valueOfFlag returns the value of flag in the command line words, written as "FLAG=VALUE" or "FLAG VALUE". It returns
+// "" if the flag is absent.
 func valueOfFlag(words []string, flag string) string {
 	for i, word := range words {
 		if value, ok := strings.CutPrefix(word, flag+"="); ok && flag != "" {
@@ -201,7 +204,7 @@ func valueOfFlag(words []string, flag string) string {
 	return ""
 }
 
-// scanMounts records the destinations named in the ConfigMaps that container mounts.
+// scanMounts records the Services and hosts that are mentioned in the ConfigMaps which the container mounts.
 func (f *needFinder) scanMounts(field string, container Fields, volumes map[string]Fields) {
 	for i, mount := range container.Maps("volumeMounts") {
 		volume, subPath := volumes[mount.Text("name")], mount.Text("subPath")
@@ -230,7 +233,7 @@ func (f *needFinder) scanMounts(field string, container Fields, volumes map[stri
 	}
 }
 
-// environment has the variables of a container, as far as the input shows them.
+// environment holds the environment variables of a container, as far as the manifests show them.
 type environment struct {
 	finder  *needFinder
 	envFrom []Fields
@@ -248,7 +251,8 @@ const (
 	maxEnvFromSources = 32
 )
 
-// expand replaces the references of the form $(NAME), as a kubelet does.
+// expand replaces each $(NAME) in text with the value of that environment variable, much as a kubelet does. A variable
+// whose value is unknown or too long becomes the placeholder unknownValue.
 func (e environment) expand(text string) string {
 	var b strings.Builder
 	for {

@@ -31,9 +31,9 @@ type node struct {
 // defaultMaxPods is the kubelet's default limit of Pods per node.
 const defaultMaxPods = 110
 
-// findNodes fills in p.nodes from the Node objects and from the nodeNames of Pods and workloads. If the input has no
-// Node object, the list may be incomplete, so it generates as many nodes as the workloads need. It also enforces
-// MaxNodes and MaxPods.
+// findNodes fills in p.nodes from the Node objects, and from the nodeNames of Pods and workloads. If the input has no
+// Node object, it also generates as many nodes as the workloads need. It records an error if the cluster exceeds
+// MaxNodes or MaxPods.
 func (p *Plan) findNodes() {
 	byName := map[string]*node{}
 	add := func(name string) *node {
@@ -93,8 +93,9 @@ func (p *Plan) findNodes() {
 	}
 }
 
-// generateNodes creates enough nodes for the unplaced Pods and workloads, with the labels that they require. add
-// returns the node with a name, creating it if necessary; it chooses a new name if name is "".
+// generateNodes creates enough nodes for the given Pods and workloads, which have no nodeName. The nodes get the labels
+// that those Pods require. The callback add returns the named node, and creates it if necessary. Given an empty name,
+// the callback creates a node with a new name.
 func (p *Plan) generateNodes(unplaced []*object, add func(name string) *node) {
 	// need sums up the Pods that require one set of node labels. maxSpread and totalSpread are the largest and the
 	// total replica count of the workloads whose Pods must be on different nodes.
@@ -191,9 +192,9 @@ var defaultNodeLabels = labels.Set{
 	"beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
 }
 
-// requiredNodeLabels returns labels that make a node satisfy the nodeSelector and required node affinity in spec. It
-// returns only labels whose key has a prefix: Kubernetes or the cloud provider sets those, whereas an administrator
-// must remember to set the others.
+// requiredNodeLabels returns labels that make a node satisfy the nodeSelector and required node affinity of a Pod spec.
+// It returns only labels whose key has a prefix, such as topology.kubernetes.io/zone. Kubernetes or the cloud provider
+// sets such labels. Other labels are not assumed, because an administrator may forget to set them.
 func requiredNodeLabels(spec Fields) labels.Set {
 	require := func(set labels.Set, key string, values ...string) {
 		if len(values) == 0 || !strings.Contains(key, "/") {
@@ -231,8 +232,8 @@ func requiredNodeLabels(spec Fields) labels.Set {
 	return required
 }
 
-// writeNodeObject writes the addresses and Pod CIDRs of n into its Node object, or adds a new Node object to p.kept if
-// n has none. Of an existing status, it keeps only the external IPs and the Ready condition.
+// writeNodeObject writes the addresses and Pod CIDRs of node n into its Node object. If the node has no object, a new
+// one is added to p.kept. From the object's previous status, only the external IPs and the Ready condition are kept.
 func (p *Plan) writeNodeObject(n *node) {
 	o := n.object
 	if o == nil {

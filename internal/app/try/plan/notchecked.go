@@ -15,7 +15,9 @@ import (
 	"towtank/internal/lib/manifest"
 )
 
-// NotCheckedSince returns a finding for each unchecked part of the input that differs from an earlier version.
+// NotCheckedSince reports the changes that may affect the network but that the simulation does not evaluate. It
+// compares p.Unchecked with the same list in the plan of an earlier version, and returns a finding for each relevant
+// difference.
 func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 	parts := map[string][2][]Unchecked{}
 	for side, list := range [][]Unchecked{earlier.Unchecked, p.Unchecked} {
@@ -45,8 +47,8 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 	return out
 }
 
-// hasUnapplied reports whether the input has objects from dir although no Flux or Argo CD reference applies dir. Such
-// objects are in the simulated cluster, but the real cluster may lose them.
+// hasUnapplied reports whether the input has objects from the directory dir, although no Flux or Argo CD object applies
+// that directory. Such objects are in the simulated cluster, but may be deleted from the real cluster.
 func (p *Plan) hasUnapplied(dir string) bool {
 	isInside := func(o *object) bool {
 		return strings.Contains("/"+strings.ReplaceAll(filepath.ToSlash(o.manifest.File), " (", "/")+"/", "/"+dir+"/")
@@ -55,8 +57,9 @@ func (p *Plan) hasUnapplied(dir string) bool {
 		!slices.ContainsFunc(p.Unchecked, func(u Unchecked) bool { return slices.Contains(u.appliedDirs, dir) })
 }
 
-// compareUnchecked compares the first elements of was and is, the earlier and the current version of an unchecked part.
-// One of the lists may be empty. It returns a finding, and whether there is a difference to report.
+// compareUnchecked compares two versions of a part of the input that the simulation does not evaluate. The earlier
+// version is was[0], and the current version is is[0]. One of the slices is empty if the part was added or removed. The
+// returned finding should be reported only if the second result is true.
 func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 	u := slices.Concat(is, was)[0]
 	how := "is new"
@@ -90,8 +93,9 @@ func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 	return f, differs
 }
 
-// changedFields returns the paths at which a and b differ, ignoring images and comments. If merged is set, b is applied
-// on top of a, so a field that b lacks is unchanged.
+// changedFields returns the field paths at which the JSON values a and b differ. It ignores container images, and
+// comments in embedded files. If merged is set, b is treated as a patch on top of a, so a field that is missing from b
+// counts as unchanged.
 func changedFields(a, b any, merged bool) (out []string) {
 	if reflect.DeepEqual(a, b) {
 		return nil
@@ -120,8 +124,9 @@ var (
 	imageLine = regexp.MustCompile(`(?m)^\s*(#.*|//.*|(- )?(image|tag):.*)?\n`)
 )
 
-// withoutImages returns a copy of v without the fields that choose container images. parent is the key under which v is
-// stored. Multi-line strings are parsed, which removes their comments. A map that loses all its fields becomes nil.
+// withoutImages returns a copy of the JSON value v without the fields that choose container images. parent is the key
+// under which v is stored. Multi-line strings are parsed as YAML, which removes their comments. A map that loses all
+// its fields becomes nil.
 func withoutImages(parent string, v any) any {
 	switch v := v.(type) {
 	case Fields:
@@ -160,8 +165,9 @@ func withoutImages(parent string, v any) any {
 	return v
 }
 
-// nonImageEntries returns the entries of v, the value of a key "images", that do not describe an image, or nil if there
-// are none. Such a key may also configure an application that is called "images".
+// nonImageEntries takes the value of a key named "images", and returns the map entries that do not describe a container
+// image. It returns nil if there are none. Such entries can exist because the key may configure an application that is
+// called "images".
 func nonImageEntries(v any) any {
 	images, _ := v.(map[string]any)
 	rest := map[string]any{}
@@ -179,8 +185,9 @@ func nonImageEntries(v any) any {
 	return rest
 }
 
-// normalizeText parses text as YAML, and returns its documents without images. If text does not parse, it returns the
-// text without comment lines and image lines.
+// normalizeText prepares the text of a file for a comparison that ignores comments and container images. It parses the
+// text as YAML, and returns the documents without their image fields. If parsing fails, it returns the text without
+// blank lines, comment lines and image lines.
 func normalizeText(text string) any {
 	file := manifest.Read([]byte(text))
 	var documents []any

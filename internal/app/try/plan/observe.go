@@ -16,8 +16,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// observe fills in p.World and the Workloads. It must run before assignAddresses and clean, which overwrite or remove
-// the fields that it reads.
+// observe extracts facts from the input objects, such as DNS settings and the Services that containers connect to. It
+// stores them in p.World and in each Workload. It must run before assignAddresses and clean, because those methods
+// overwrite or remove the fields that it reads.
 func (p *Plan) observe() {
 	p.findAPIServer()
 	p.findNeeds()
@@ -68,8 +69,9 @@ func (p *Plan) boundAccounts() map[string]bool {
 	return out
 }
 
-// observeWorkload records the probed ports, the creation time and the controller's selector of o, whose Pod spec is
-// spec. The commands try --seen and suggest need them.
+// observeWorkload records facts about the Pod or workload o, whose Pod spec is given. The facts are the ports of probes
+// and lifecycle hooks, a Pod's creation time, and the controller's selector. The commands "towtank try --seen" and
+// "towtank suggest" need them.
 func (p *Plan) observeWorkload(o *object, spec Fields) {
 	w := p.workloadOf(o)
 	for _, c := range slices.Concat(spec.Maps("containers"), spec.Maps("initContainers")) {
@@ -103,8 +105,8 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 	}
 }
 
-// podResolvers reports whether a Pod with this spec bypasses the cluster's DNS. With dnsPolicy None, it also returns
-// the Pod's name servers.
+// podResolvers returns the DNS configuration of a Pod spec. The result own is true if the Pod bypasses the cluster's
+// DNS. The result servers has the Pod's name servers if its dnsPolicy is None, and is nil otherwise.
 func podResolvers(spec Fields) (servers []netip.Addr, own bool) {
 	switch corev1.DNSPolicy(spec.Text("dnsPolicy")) {
 	case corev1.DNSNone:
@@ -197,8 +199,8 @@ func (p *Plan) findAPIServer() {
 	p.APIServer, p.APIServerIPs = slices.Compact(p.APIServer), slices.Compact(p.APIServerIPs)
 }
 
-// findAPIServerBackends records the Services that the API server calls because of o, which may be a webhook
-// configuration, an APIService or a CRD with a conversion webhook. It reports whether it found any.
+// findAPIServerBackends records the Services that the object o makes the API server call, and reports whether there are
+// any. Such an object is a webhook configuration, an APIService, or a CRD with a conversion webhook.
 func (p *Plan) findAPIServerBackends(o *object) bool {
 	before := len(p.APIServerBackends)
 	call := func(field string, service Fields) {
@@ -237,8 +239,8 @@ func (p *Plan) findAPIServerBackends(o *object) bool {
 	return len(p.APIServerBackends) > before
 }
 
-// renderHints has, for each kind that only refers to manifests, advice on how to render them. The key is the kind, a
-// space and the API group.
+// renderHints lists the kinds that only refer to other manifests, such as HelmRelease. The key is the kind, a space and
+// the API group. The value is advice for the user on how to render those manifests.
 var renderHints = map[string]string{
 	"HelmRelease helm.toolkit.fluxcd.io":        "render its chart with helm template",
 	"HelmChart helm.cattle.io":                  "render its chart with helm template",
@@ -249,7 +251,7 @@ var renderHints = map[string]string{
 	"Template template.openshift.io":            "render it with oc process",
 }
 
-// HasPolicies reports whether the input has a policy that the simulator enforces.
+// HasPolicies reports whether the simulated cluster has a NetworkPolicy or a ClusterNetworkPolicy.
 func (p *Plan) HasPolicies() bool {
 	return slices.ContainsFunc(p.kept,
 		func(o *object) bool { return o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy) })

@@ -110,7 +110,8 @@ type Plan struct {
 	configuredFamilies [2]bool // whether the agents' ConfigMap has IPv4 and IPv6 networks
 }
 
-// object is one Kubernetes object of the input, or an object that the plan generates.
+// object is one Kubernetes object. It either comes from the user's manifests, or is generated for the simulated
+// cluster.
 type object struct {
 	Fields
 	manifest              *kube.Manifest
@@ -135,11 +136,12 @@ func (o *object) group() string { return group(o.Text("apiVersion")) }
 // group returns the API group of apiVersion, which is "" for the core group.
 func group(apiVersion string) string { return apiVersion[:max(0, strings.IndexByte(apiVersion, '/'))] }
 
-// Planner plans a fixed input, with the manifests in more applied after it.
+// Planner is a function that returns the Plan for a fixed set of manifests. Any manifests passed as arguments are
+// applied after that set.
 type Planner func(more ...lang.Manifest) (*Plan, error)
 
-// New plans the cluster that files describe. Objects without a namespace are put into namespace, or into "default" if
-// that is empty.
+// New returns the Plan of a simulated cluster with the objects in files. Objects without a namespace are put into the
+// given namespace, or into "default" if the argument is empty.
 func New(namespace string, files ...lang.Manifest) (*Plan, error) {
 	return NewForReal(Real{}, namespace, files...)
 }
@@ -149,15 +151,16 @@ func NewForReal(real Real, namespace string, files ...lang.Manifest) (*Plan, err
 	return buildPlan(real, math.MaxInt, false, namespace, files)
 }
 
-// NewFolded plans a cluster that gives the same verdicts as the full one, but may be smaller. If the input has more
-// than 100 Pods, it keeps two of each class of equivalent Pods, on a few nodes, except where placement matters. Each
-// Workload counts the Pods that were omitted in its favour.
+// NewFolded is like NewForReal, but shrinks a large cluster without changing which connections succeed. If the input
+// has more than 100 Pods, it keeps two Pods from each group of equivalent Pods, on a few nodes. It keeps more Pods
+// where their placement matters. Workload.Folded counts the omitted Pods that each remaining Pod or workload
+// represents.
 func NewFolded(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return buildPlan(real, smallInputLimit, false, namespace, files)
 }
 
-// buildPlan runs the stages of planning in order, and stops after the first stage that records an error. It folds the
-// cluster if that has more than foldAbove Pods.
+// buildPlan runs the stages of planning in order, and stops after the first stage that records an error. If the cluster
+// has more than foldAbove Pods, it is shrunk by omitting equivalent Pods and nodes.
 func buildPlan(real Real, foldAbove int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
 	p := &Plan{
 		rollout: rollout,
@@ -197,7 +200,8 @@ func buildPlan(real Real, foldAbove int, rollout bool, namespace string, files [
 	return p, nil
 }
 
-// joinFirstErrors joins the first lang.MaxErrors errors, and adds the number of the remaining ones.
+// joinFirstErrors joins the first lang.MaxErrors errors. If there are more, it adds a last error with the text "and N
+// more".
 func joinFirstErrors(errs []error) error {
 	if more := len(errs) - lang.MaxErrors; more > 0 {
 		errs = append(errs[:lang.MaxErrors:lang.MaxErrors], fmt.Errorf("and %d more", more))
@@ -240,7 +244,8 @@ func (p *Plan) read(namespace string, files []lang.Manifest) {
 	}
 }
 
-// labelNamespaces applies Real.NamespaceLabels.
+// labelNamespaces adds the labels in p.Real.NamespaceLabels to the Namespace objects, and creates any missing
+// Namespace. A label that a Namespace already has keeps its value.
 func (p *Plan) labelNamespaces() {
 	for _, name := range slices.Sorted(maps.Keys(p.Real.NamespaceLabels)) {
 		if p.byID["Namespace "+name] == nil {
@@ -310,15 +315,17 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 	}
 }
 
-// IgnoreAnnotation lists the checks that do not report an object, separated by commas.
+// IgnoreAnnotation is the annotation that suppresses findings about an object. Its value is a comma-separated list of
+// check IDs.
 const IgnoreAnnotation = "towtank/ignore"
 
-// Ignores reports whether an object has turned off a check. p may be nil.
+// Ignores reports whether the object with the given ID lists the check in its IgnoreAnnotation. p may be nil.
 func (p *Plan) Ignores(id, check string) bool {
 	return p != nil && slices.Contains(p.Ignored[id], check)
 }
 
-// warn adds a finding about a field of an object, which may be nil.
+// warn adds a finding of the given check to p.Findings. The finding points to the given field of the object o. If o is
+// nil, the finding has no position.
 func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	f := finding.Finding{Check: check, Field: field, Text: escape.Line(fmt.Sprintf(format, a...))}
 	if o != nil {
@@ -329,9 +336,9 @@ func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	p.Findings = append(p.Findings, f)
 }
 
-// applyOverLive imitates kubectl apply when the manifest o replaces the live object before: a Service keeps its
-// ClusterIP. It also drops the differences recorded for the object on real nodes, because the agents would rewrite its
-// flows.
+// applyOverLive imitates kubectl apply for an object that is in the input twice. It acts only if the earlier copy
+// (before) came from a live cluster, and the later copy (o) is a manifest. A Service then keeps its ClusterIP. The
+// object's entries in p.Real.Differences are dropped, because the agents would rewrite the object's flows.
 func (p *Plan) applyOverLive(o, before *object) {
 	if o.live || !before.live {
 		return
@@ -343,8 +350,8 @@ func (p *Plan) applyOverLive(o, before *object) {
 	}
 }
 
-// typeFieldProblem returns what is wrong with field, which is "apiVersion" or "kind". It returns "" if the value is
-// valid or may belong to a custom resource.
+// typeFieldProblem checks the "apiVersion" or "kind" field of the object o, and returns a description of the mistake.
+// It returns "" if the value is valid or may belong to a custom resource.
 func typeFieldProblem(o *object, field string) string {
 	switch {
 	case o.Text(field) == "":
@@ -373,15 +380,15 @@ func typeFieldProblem(o *object, field string) string {
 	return ""
 }
 
-// IsAPIServer reports whether a is the name or a ClusterIP of the Service default/kubernetes in the input. The
-// simulated cluster omits that Service.
+// IsAPIServer reports whether address a refers to the Service default/kubernetes, by name or by ClusterIP. It is false
+// if the input lacks that Service. The simulated cluster always omits the Service.
 func (p *Plan) IsAPIServer(a lang.Address) bool {
 	o := p.byID["Service default/kubernetes"]
 	return o != nil && (a.String() == "svc/default/kubernetes" || slices.Contains(clusterIPs(o), a.IP))
 }
 
-// Where returns the position of field in the object id as the prefix "FILE:LINE: ". It returns "" if the input lacks
-// the object.
+// Where returns the message prefix "FILE:LINE: " for a field of the object with the given ID. It returns "" if the
+// input lacks the object.
 func (p *Plan) Where(id, field string) string {
 	if file, line := p.Place(id, field); file != "" {
 		return fmt.Sprintf("%s:%d: ", file, line)
@@ -389,8 +396,8 @@ func (p *Plan) Where(id, field string) string {
 	return ""
 }
 
-// Place returns the file and line of field in the object id, or "" and 0 if the input lacks the object. If the plan
-// generated the object from an input object, Place returns the position in that input object.
+// Place returns the file and line of a field of the object with the given ID. It returns "" and 0 if the input lacks
+// the object. For an object that was generated from an input object, it returns the position in that input object.
 func (p *Plan) Place(id, field string) (file string, line int) {
 	for _, id := range []string{id, p.InputIDs[id]} {
 		if o := cmp.Or(p.byID[id], p.customObjects[id]); o != nil {
@@ -400,8 +407,8 @@ func (p *Plan) Place(id, field string) (file string, line int) {
 	return "", 0
 }
 
-// originalField translates a field path in the simulated object into the path in o, the input object from which it was
-// generated. The two differ for CronJobs and admin policies.
+// originalField translates a field path in a simulated object to the path in o, the input object from which the
+// simulated one was generated. The paths differ only for CronJobs and admin policies.
 func (o *object) originalField(field string) string {
 	if o.is(kindCronJob) && strings.HasPrefix(field, "spec.template") {
 		return "spec.jobTemplate." + field
@@ -426,8 +433,8 @@ func (p *Plan) assume(format string, a ...any) {
 	}
 }
 
-// Locate rewrites the validation errors in err, which refer to the scenario's generated files, so that they refer to
-// the files and lines of the input. It returns err unchanged if there are no validation errors in it.
+// Locate rewrites the validation errors in err so that they point to files and lines of the user's manifests, instead
+// of the scenario's generated files. It returns err unchanged if err contains no validation error.
 func (p *Plan) Locate(err error) error {
 	var found []error
 	for _, e := range InvalidObjects(err) {

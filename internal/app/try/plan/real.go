@@ -12,7 +12,8 @@ import (
 	"towtank/sim"
 )
 
-// Real holds what is known about a real cluster or a repository besides its objects.
+// Real holds the facts about a real cluster or a repository that are not Kubernetes objects. Examples are the agents'
+// settings and the datapath state in a support bundle.
 type Real struct {
 	// Settings are the agents' settings, as scenario options. Datapath is lang.Kernel or lang.Userspace.
 	Settings []lang.Setting
@@ -53,18 +54,20 @@ type Mode struct {
 	Earlier bool
 }
 
-// Simulation selects when the simulated agents enforce policies. Plan.Enforcement still reports if the real agents do
-// not.
+// Simulation selects when the simulated agents enforce policies. Whichever value is chosen, Plan.Enforcement reports if
+// the real agents do not enforce them.
 type Simulation int
 
-// The simulated agents enforce policies if any real agent may do so, only if all real agents do, or always.
+// The values of Simulation. With EnforceIfAnyDoes, the simulated agents enforce policies if any real agent may enforce
+// them. With EnforceIfAllDo, they enforce policies only if all real agents do. With EnforceAlways, the real agents do
+// not matter.
 const (
 	EnforceIfAnyDoes Simulation = iota
 	EnforceIfAllDo
 	EnforceAlways // the flows of a bundle are then recomputed
 )
 
-// DNSAnswer records that the Pod at Client has resolved the domain Name to the address Server.
+// DNSAnswer records that the Pod with the IP Client has resolved the domain Name to the IP Server.
 type DNSAnswer struct {
 	Client, Server netip.Addr
 	Name           string
@@ -73,7 +76,7 @@ type DNSAnswer struct {
 // IsSet reports whether r describes a real cluster, that is, whether it lists any nodes.
 func (r Real) IsSet() bool { return len(r.Compared)+len(r.Unread) > 0 }
 
-// Difference is a datapath object on a real node that is missing, changed or unexpected.
+// Difference describes a datapath object, such as a flow, that is missing, changed or unexpected on a real node.
 type Difference struct {
 	Node string
 	// These are the actual and the desired object. The first is nil if the object is missing, and the second is nil if

@@ -14,21 +14,24 @@ import (
 	"towtank/sim/kube"
 )
 
-// Fields that decide how Pods start and stop. Only a plan for a rollout keeps them.
+// The fields of Pods and containers that control how Pods are placed, started and stopped. They go into the simulated
+// cluster for testing a rollout; see ForRollout.
 var (
 	podLifecycleFields       = []string{"terminationGracePeriodSeconds", "topologySpreadConstraints"}
 	containerLifecycleFields = []string{"readinessProbe", "livenessProbe", "startupProbe", "lifecycle"}
 )
 
-// ForRollout plans a cluster in which to test restarting and moving the workloads. Pods keep the fields that control
-// their start and shutdown, and generated nodes have room for extra Pods. Policies, Egresses and Pods that run to
-// completion are omitted, and dumped Pods are recreated by their workloads.
+// ForRollout plans a simulated cluster for testing restarts and moves of the workloads. Pods keep the fields that
+// control their start and shutdown, and generated nodes have room for extra Pods. Policies, Egresses, Jobs, CronJobs
+// and Helm hook Pods are omitted. A Pod whose workload is in the input is also omitted, because the workload recreates
+// it.
 func ForRollout(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return buildPlan(real, math.MaxInt, true, namespace, files)
 }
 
-// filterForRollout prepares the objects if the plan is for a rollout. It scales workloads to their autoscalers'
-// minimum, moves PodDisruptionBudgets to p.Budgets, and removes the objects that ForRollout omits.
+// filterForRollout adapts the input objects for testing a rollout, and does nothing in other plans. It scales workloads
+// to their autoscalers' minimum, and moves PodDisruptionBudgets to p.Budgets. It removes policies, Egresses, Jobs,
+// CronJobs, Helm hook Pods, and Pods that a workload will recreate.
 func (p *Plan) filterForRollout() {
 	if !p.rollout {
 		return
@@ -60,8 +63,8 @@ func (p *Plan) filterForRollout() {
 	}
 }
 
-// scaleTarget returns the workload that o scales, and the minimum number of replicas, if o is a HorizontalPodAutoscaler
-// or a KEDA ScaledObject. w is nil for other kinds, and if the input lacks the workload.
+// scaleTarget returns the workload that the autoscaler o scales, and the autoscaler's minimum number of replicas. The
+// workload is nil if the input lacks it, or if o is neither a HorizontalPodAutoscaler nor a KEDA ScaledObject.
 func (p *Plan) scaleTarget(o *object) (w *object, fewest int) {
 	target := o.Map("spec", "scaleTargetRef")
 	w = p.byID[cmp.Or(target.Text("kind"), "Deployment")+" "+o.namespace+"/"+target.Text("name")]
@@ -76,8 +79,9 @@ func (p *Plan) scaleTarget(o *object) (w *object, fewest int) {
 	return w, o.Number("spec", "minReplicas")
 }
 
-// scaleUpFromZero gives replicas to the workloads that an autoscaler would scale up from zero. A
-// HorizontalPodAutoscaler does that only if its minimum is 0; otherwise replicas: 0 turns it off.
+// scaleUpFromZero gives at least one replica to each workload that an autoscaler would scale up from zero. A
+// HorizontalPodAutoscaler scales up from zero only if its minReplicas is 0. With a higher minimum, "replicas: 0"
+// disables the autoscaler.
 func (p *Plan) scaleUpFromZero() {
 	for _, o := range p.all {
 		w, fewest := p.scaleTarget(o)
@@ -92,8 +96,8 @@ func (p *Plan) scaleUpFromZero() {
 // Minimum identifies an autoscaler, and its field that sets the minimum number of replicas.
 type Minimum struct{ Object, Field string }
 
-// scaleToMinimum sets the replicas of the workload that the autoscaler o scales to o's minimum, but at least 1. It does
-// nothing if o is not an autoscaler.
+// scaleToMinimum scales the target workload of the autoscaler o to the autoscaler's minimum, but to at least one
+// replica. It does nothing if o is not an autoscaler.
 func (p *Plan) scaleToMinimum(o *object) {
 	w, fewest := p.scaleTarget(o)
 	if w == nil {
@@ -108,8 +112,9 @@ func (p *Plan) scaleToMinimum(o *object) {
 	p.assume("%s has the fewest replicas that %s allows: %d", w.id(), o.id(), fewest)
 }
 
-// recordRolloutAssumptions records an assumption for each feature of the workload o that affects a real rollout but is
-// not simulated. It also records a volume claim that only one node can mount.
+// recordRolloutAssumptions adds a note to p.Assumptions for each feature of the workload o that affects a real rollout
+// but is not simulated. It also sets Workload.Exclusive if the Pods use a PersistentVolumeClaim that only one node can
+// mount.
 func (p *Plan) recordRolloutAssumptions(o *object) {
 	pod := o.template().Map("spec")
 	if pod == nil {
@@ -143,7 +148,8 @@ func (p *Plan) recordRolloutAssumptions(o *object) {
 	}
 }
 
-// hardSpreadConstraints returns the topologySpreadConstraints with DoNotSchedule in the Pod spec pod.
+// hardSpreadConstraints returns the topologySpreadConstraints of a Pod spec that have whenUnsatisfiable set to
+// DoNotSchedule.
 func hardSpreadConstraints(pod Fields) []Fields {
 	isSoft := func(c Fields) bool { return c.Text("whenUnsatisfiable") != string(corev1.DoNotSchedule) }
 	return slices.DeleteFunc(pod.Maps("topologySpreadConstraints"), isSoft)
@@ -170,8 +176,8 @@ func (p *Plan) assignZones() {
 	p.assume("the input has no Nodes: the cluster has %d zones, each with several nodes", len(names))
 }
 
-// cleanPod removes the fields of a Pod spec that should not go into the simulated cluster. If the Pod is from a live
-// cluster, it keeps only a fixed list of fields.
+// cleanPod removes the fields of a Pod spec that should not go into the simulated cluster, such as volumes and env. If
+// live is set, the Pod came from a real cluster, and only a fixed list of fields is kept.
 func (p *Plan) cleanPod(pod Fields, live bool) {
 	keep := func(f Fields, lifecycle, removed, keptIfLive []string) {
 		if p.rollout {

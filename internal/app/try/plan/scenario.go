@@ -16,13 +16,17 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// smallInputLimit is the number of Pods up to which all objects are applied at once. In a larger cluster, Services are
-// applied after the Pods are running, because otherwise each Pod that starts causes an update on every node.
+// smallInputLimit is the largest number of Pods in a small cluster, whose workloads and Services are applied together.
+// In a larger cluster, Services are applied after the Pods are running. Otherwise each starting Pod would cause an
+// update on every node.
 const smallInputLimit = 100
 
-// verbatimText takes a snapshot of the objects, and returns a function to call after planning. That function returns
-// the original text of the input, with its comments, if the input is one small file, planning changed no object, and
-// the objects can be applied in their order. Otherwise it returns nil.
+// verbatimText lets the scenario reuse the user's original text, with its comments. It takes a snapshot of the objects,
+// and returns a function to call after planning. That function returns the original text if all of the following hold,
+// and nil otherwise:
+//   - The input is one small file, and reading it produced no finding.
+//   - Planning has changed no object.
+//   - The objects can be applied in the order of the file.
 func (p *Plan) verbatimText(files []lang.Manifest) func() []byte {
 	text := func(list []*object) []byte {
 		var all []Fields
@@ -56,8 +60,9 @@ func (o *object) requestsFixedAddress() bool {
 		o.Text("spec", "egressIP")+o.Text("spec", "loadBalancerIP") != "" || len(o.List("spec", "egressIPs")) > 0
 }
 
-// writeScenario generates p.File with the given name. If verbatim is not nil and the scenario has only one data file,
-// verbatim becomes the content of that file.
+// writeScenario generates the scenario that builds the cluster, and stores it in p.File under the given name. verbatim
+// is the original text of the input, or nil. If the scenario has only one manifest file, that text replaces the file's
+// generated content.
 func (p *Plan) writeScenario(name string, verbatim []byte) {
 	f := &lang.File{Name: name}
 	p.File = f
@@ -151,9 +156,14 @@ func (p *Plan) writeScenario(name string, verbatim []byte) {
 	}
 }
 
-// stages splits p.kept into four groups that are applied in order. addressed has the Pods that keep their IPs, so that
-// they get them before other Pods start, along with namespaces and pools. Objects that need no stage of their own go
-// into a later group.
+// stages splits the simulated cluster's objects into four groups, which are applied in this order:
+//   - nodes has the Nodes.
+//   - addressed has the Namespaces, the IP pools, and the Pods with fixed IPs. These Pods must get their IPs before
+//     other Pods start.
+//   - workloads has the other Pods and the workloads.
+//   - rest has everything else, such as Services and policies.
+//
+// A group is merged into the next group if it need not be applied separately, as in a small cluster.
 func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	rank := map[*object]int{}
 	for _, o := range p.kept {
@@ -186,8 +196,9 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	return nodes, addressed, workloads, rest
 }
 
-// waves splits list into batches that start one after the other. Only a folded cluster has more than one batch. An
-// agent revisits every starting Pod whenever one of them makes progress, and a folded node has hundreds of Pods.
+// waves splits the objects into batches that are started one after the other. There are several batches only in a
+// cluster that fold has shrunk, where a node may have hundreds of Pods. Starting all of them at once would be slow,
+// because an agent revisits every starting Pod whenever one of them makes progress.
 func (p *Plan) waves(list []*object) (out [][]*object) {
 	const podsPerNode = 16
 	room := 0

@@ -19,8 +19,8 @@ import (
 )
 
 // simulatedKinds are the kinds that go into the simulated cluster, in the order in which they are applied. Other kinds
-// are omitted. They have no effect here, and some, such as Secrets, are confidential: a shared link contains the
-// scenario's objects.
+// are translated or omitted, because the simulation does not act on them. Omitting them also protects confidential
+// objects such as Secrets, because a user may share a link that contains the scenario's objects.
 var simulatedKinds = []kube.Kind{
 	kube.KindNode, kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool, kube.KindPod, kube.KindStatefulSet,
 	kube.KindDaemonSet, kube.KindDeployment, kube.KindReplicaSet, kube.KindService, kube.KindEndpoints,
@@ -91,8 +91,8 @@ func (p *Plan) selectObjects() {
 	p.findUnknownEndpoints()
 }
 
-// ownersOf returns the IDs of pod's chain of owners, starting with the direct owner. If the input lacks a ReplicaSet,
-// it infers the Deployment from the ReplicaSet's name.
+// ownersOf returns the IDs in the Pod's chain of owners, starting with the direct owner. If the owning ReplicaSet is
+// not in the input, the Deployment is inferred from the ReplicaSet's name.
 func (p *Plan) ownersOf(pod *object) (out []string) {
 	for o := pod; o != nil && len(out) < 4; {
 		refs := o.Maps("metadata", "ownerReferences")
@@ -140,9 +140,9 @@ func (p *Plan) keepPod(o *object) {
 	}
 }
 
-// isDerived reports whether the Endpoints or EndpointSlice o can be omitted, because controllers derive it from other
-// objects. Nothing recreates the endpoints of a Service without a selector, so those are needed. If a controller's
-// slice is needed, isDerived removes its managed-by label.
+// isDerived reports whether the Endpoints or EndpointSlice o can be left out of the simulation, because controllers
+// derive it from other objects. The endpoints of a Service without a selector must stay, because nothing would recreate
+// them. As a side effect, isDerived removes the managed-by label from a controller's EndpointSlice that must stay.
 func (p *Plan) isDerived(o *object) bool {
 	labels := o.Map("metadata", "labels")
 	service := o.key()
@@ -164,7 +164,8 @@ func (p *Plan) isDerived(o *object) bool {
 	return false
 }
 
-// omit records that o does not go into the simulated cluster, and warns if o refers to manifests that were not read.
+// omit records that the object o is left out of the simulated cluster. It adds a warning if the object refers to
+// manifests that were not read, as a HelmRelease may.
 func (p *Plan) omit(o *object) {
 	failure, isReferred := p.Real.Referred[o.id()]
 	if isReferred && failure == nil {
@@ -179,7 +180,8 @@ func (p *Plan) omit(o *object) {
 	p.recordForeignPolicy(o)
 }
 
-// whyUnread returns a message saying that o refers to manifests that the input lacks, with the reason or with advice.
+// whyUnread returns the warning for an object, such as a HelmRelease, that refers to manifests which are not in the
+// input. The text ends with the reason why rendering failed, or with advice on how to render the manifests.
 func (p *Plan) whyUnread(o *object) string {
 	how := renderHints[o.kind+" "+o.group()]
 	if failure := p.Real.Referred[o.id()]; failure != nil {
@@ -188,8 +190,8 @@ func (p *Plan) whyUnread(o *object) string {
 	return o.id() + " only refers to manifests, which are not tested: " + how
 }
 
-// omittedAs returns the key under which o is counted in Plan.omittedCounts: usually its kind, plus the group of a
-// custom resource.
+// omittedAs returns the key under which the object is counted in Plan.omittedCounts. The key is usually the object's
+// kind, or "KIND of GROUP" for a custom resource.
 func (o *object) omittedAs() string {
 	what := o.kind
 	if o.group() != group(kube.Kind(o.kind).APIVersion()) &&
@@ -202,7 +204,8 @@ func (o *object) omittedAs() string {
 	return escape.Line(what)
 }
 
-// omissionEffect returns the consequence of omitting what, which is a key of Plan.omittedCounts.
+// omissionEffect returns a message about the consequence of leaving one kind of object out of the simulation. The
+// argument is a key of Plan.omittedCounts, such as "Ingress".
 func omissionEffect(what string) string {
 	switch {
 	case strings.Contains(what+" ", "NetworkPolicy "):
@@ -233,8 +236,9 @@ func (p *Plan) describeOmitted() {
 	}
 }
 
-// The fields that are always removed, because only a running cluster sets them, or because they do not affect packets
-// and may be confidential. A handwritten manifest keeps all other fields, so that validation finds misspelt ones.
+// These fields are removed from objects before they go into the simulated cluster. Some are set only by a running
+// cluster. The others do not affect packets, and may be confidential. A handwritten manifest keeps its unknown fields,
+// so that validation finds misspelt names.
 var (
 	removedMetaFields = []string{
 		"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields", "ownerReferences", "selfLink",
@@ -252,8 +256,8 @@ var (
 	}
 )
 
-// The only fields that are kept in Pods from a live cluster. That cluster may be newer than the simulated one, and have
-// unknown fields.
+// Pods and containers from a live cluster keep only these fields. The live cluster may be newer than the simulated one,
+// and so may use fields that the simulated API server does not know.
 var (
 	livePodFields = []string{
 		"containers", "initContainers", "nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork",
@@ -263,8 +267,8 @@ var (
 	liveContainerFields = []string{"name", "image", "ports", "restartPolicy"}
 )
 
-// clean removes the fields that should not go into the simulated cluster from the kept objects, and adds the objects to
-// p.Objects.
+// clean strips the objects in p.kept of the fields that should not go into the simulated cluster. It then adds the
+// objects to p.Objects, and fills in p.Omitted.
 func (p *Plan) clean() {
 	for _, o := range p.kept {
 		meta := o.Map("metadata")
@@ -327,8 +331,9 @@ func maskNetworks(o *object) {
 
 const ipPoolsAnnotation = "ipam.antrea.io/ippools"
 
-// cleanMeta removes removedMetaFields and irrelevant annotations from meta, and keeps all labels. If o already has an
-// address from a pool that the input lacks, it also removes the annotation that requests an address from that pool.
+// cleanMeta removes server-set fields and irrelevant annotations from meta, the metadata of the object o or of its Pod
+// template. It keeps all labels. It also removes an annotation that requests an address from a pool which is not in the
+// input, if the object already got its address in a real cluster.
 func (p *Plan) cleanMeta(o *object, meta Fields) {
 	meta.remove(removedMetaFields...)
 	annotations := meta.Map("annotations")

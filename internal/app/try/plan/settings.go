@@ -42,8 +42,9 @@ const (
 	NotEnforced
 )
 
-// readSettings decides whether the simulated agents enforce policies, and which resolvers they trust. Towtank's own
-// ConfigMap replaces the settings of a bundle, as it would if it were applied to that cluster.
+// readSettings reads the agents' settings from the input. From them, it decides whether the simulated agents enforce
+// policies, and which DNS resolvers they trust. If the input has both a support bundle and the agents' ConfigMap, the
+// ConfigMap wins, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
 	found := p.findSettings()
 	// selectObjects counted these ConfigMaps as omitted, but they have an effect.
@@ -109,9 +110,12 @@ func (p *Plan) readSettings() {
 	}
 }
 
-// chooseMode returns the policy mode to simulate. If any agent may enforce policies, the mode is enforce, and doubts
-// explain why other agents may not. Otherwise it is the agents' mode, and where is the ConfigMap that sets it, if any.
-// ofBundle is the mode in Real.Settings.
+// chooseMode returns the value of the agents' networkPolicy setting to simulate. ofBundle is the value from a support
+// bundle, or "enforce" if there is no bundle.
+//
+// If any real agent may enforce policies, the mode is "enforce". The result doubts then has messages that explain why
+// other agents may not enforce them. Otherwise the mode is the one that the real agents have, and the result where is
+// the ConfigMap that sets it, if any.
 func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode string, where *object, doubts []string) {
 	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
 	enforces := len(found.missing) > 0
@@ -155,9 +159,9 @@ type settingsSources struct {
 	bundle bool
 }
 
-// findSettings finds the ConfigMaps of Towtank's agents. Kustomize may have added a prefix or a hash to their names, so
-// it falls back to the default name only if the input does not show which ConfigMap the agents mount. A bundle never
-// shows that.
+// findSettings finds the ConfigMaps that hold the settings of Towtank's agents. It prefers the ConfigMaps that the
+// agents' Pods mount, because kustomize may have added a prefix or a hash to the name. It falls back to the default
+// name if the input does not show the mounts, as is always the case in a support bundle.
 func (p *Plan) findSettings() (found settingsSources) {
 	for _, o := range p.kept {
 		names := mountedSettings(o)
@@ -205,13 +209,16 @@ func isAgent(o *object) bool {
 	return o.pod().Text("metadata", "labels", "app.kubernetes.io/component") == "agent"
 }
 
-// NeedsBothModes reports whether the simulated agents ignore policies and a gate must also test with policies enforced.
-// It is false if a bundle shows that no node enforces policies.
+// NeedsBothModes reports whether the input should be simulated a second time, with policies enforced. That is the case
+// if the simulated agents ignore policies, but real agents may still enforce them. Either only a ConfigMap in the input
+// turns enforcement off, or the settings of some real nodes were not read. It is false if a support bundle shows that
+// no node enforces policies.
 func (p *Plan) NeedsBothModes() bool {
 	return p.Enforcement.disabledByConfigMap || (p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0)
 }
 
-// describeUnread returns a message saying that the policy mode of nodes is unknown. nodes must not be empty.
+// describeUnread returns a message saying that the settings of the given nodes were not read, so that they may not
+// enforce policies. The list must not be empty.
 func describeUnread(nodes []string) string {
 	names := nodes[0]
 	if len(nodes) > 1 {
@@ -233,8 +240,8 @@ func mountedSettings(o *object) (names []string) {
 	return names
 }
 
-// applySettings copies the resolvers from the agents' ConfigMap o into the scenario's options, and returns the
-// ConfigMap's policy mode.
+// applySettings copies the DNS resolvers from the agents' ConfigMap o into the scenario's options. It returns the
+// ConfigMap's networkPolicy setting: enforce, audit or off.
 func (p *Plan) applySettings(o *object) (mode string) {
 	s, _ := parseSettings(o) // checkSettings has reported the error
 	if (&settings.Settings{Resolvers: s.Resolvers}).Validate() == nil {
@@ -246,8 +253,8 @@ func (p *Plan) applySettings(o *object) (mode string) {
 	return config.PolicyOff
 }
 
-// setOption sets the scenario option key to value. It removes the option if value equals usual, the simulator's
-// default.
+// setOption sets the scenario option key to value. The parameter usual is the simulator's default for that option. If
+// the value equals the default, the option is removed instead.
 func (p *Plan) setOption(key, value, usual string) {
 	p.options = slices.DeleteFunc(p.options, func(s lang.Setting) bool { return s.Key == key })
 	if value != usual {

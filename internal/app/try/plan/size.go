@@ -17,8 +17,8 @@ import (
 // maxListEntries is the length above which package kube rejects a list.
 const maxListEntries = 20_000
 
-// refuseLongList returns the validation error for a list in f that has too many entries, or nil if it finds no such
-// list.
+// refuseLongList searches the manifest file f for a list with too many entries, without decoding those entries. It
+// returns the validation error for that list, or nil if it finds none.
 func refuseLongList(f lang.Manifest) error {
 	if len(f.Data) < 2*maxListEntries {
 		return nil

@@ -21,7 +21,8 @@ import (
 // fields are unchecked, and notchecked.go compares them between two versions. A kind that is not listed here is
 // unchecked as a whole, and so is each unlisted field of a custom resource.
 
-// Unchecked is a part of the input that may affect the network, and that no stage evaluates.
+// Unchecked is a part of the input, such as a file or some fields of an object, that may affect the network but is not
+// evaluated. A comparison of two versions reports changes to such parts.
 type Unchecked struct {
 	// Key identifies the part, and is the same in two versions of the input.
 	Key string
@@ -53,8 +54,8 @@ func setOf(words string) map[string]bool {
 	return out
 }
 
-// The groups and kinds that cannot affect the network, besides most of Kubernetes' own. Secrets and the sources of Flux
-// count as parts of the releases that use them.
+// The API groups and kinds that cannot affect the network. Most built-in kinds cannot either, but are not listed; see
+// isInert. Secrets and Flux sources, such as a GitRepository, are compared as parts of the Flux objects that use them.
 var (
 	inertGroups = setOf(`cert-manager.io external-secrets.io bitnami.com keda.sh autoscaling.k8s.io storage.k8s.io
 		snapshot.storage.k8s.io flowcontrol.apiserver.k8s.io velero.io volsync.backube grafana.integreatly.org
@@ -63,7 +64,8 @@ var (
 		ReferenceGrant ScheduledBackup SecretProviderClass`)
 )
 
-// The fields that are unchecked in kinds whose other fields are all evaluated, or have no effect.
+// These sets name fields that may affect the network but are not evaluated. All other fields of the same kinds are
+// either evaluated or have no effect.
 var (
 	uncheckedPodFields     = setOf("dnsPolicy dnsConfig hostAliases hostname subdomain runtimeClassName")
 	uncheckedServiceFields = setOf("loadBalancerClass appProtocol")
@@ -81,7 +83,8 @@ const operatorOnlyFields = `spec.resources spec.interval spec.retryInterval spec
 	spec.healthChecks spec.chart.spec.interval spec.syncPolicy.automated spec.syncPolicy.retry spec.info
 	spec.ignoreDifferences spec.revisionHistoryLimit spec.podMetadata.labels.app.kubernetes.io/version`
 
-// The fields that are evaluated, or have no effect, in kinds whose other fields are unchecked.
+// These sets name the fields that are evaluated, or that have no effect on the network. A change to any other field of
+// the same kinds is reported as not checked.
 var (
 	knownWorkloadFields = setOf("spec.template spec.replicas spec.selector spec.workloadRef spec.revisionHistoryLimit")
 	knownIngressFields  = setOf("spec.defaultBackend.service spec.rules")
@@ -107,8 +110,8 @@ var (
 		`/(topology-mode|external-ip-pool|description|owner|team|contact|version|commit|revision|change-cause)$`)
 )
 
-// findUnchecked adds the unchecked fields of each object to p.Unchecked. It must run before clean, which removes the
-// fields that it reads.
+// findUnchecked adds to p.Unchecked the fields of each object that may affect the network but are not evaluated. It
+// must run before the method clean, which removes some of those fields.
 func (p *Plan) findUnchecked() {
 	for _, o := range p.all {
 		u := Unchecked{Key: o.id() + " " + o.group(), Check: finding.ChangeNotChecked, Object: o.id(), live: o.live,
@@ -126,8 +129,9 @@ func (p *Plan) findUnchecked() {
 	}
 }
 
-// uncheckedFields returns the unchecked fields of an object, and adjusts u to its kind. It returns nil if the kind has
-// no such fields.
+// uncheckedFields returns the fields of the object o that may affect the network but are not evaluated. It returns nil
+// if changes to the object need no finding. Depending on the object's kind, it also updates the entry u, for example
+// its explanation.
 func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
 	body := maps.Clone(o.Fields)
 	body.remove("apiVersion", "kind", "metadata", "status")
@@ -195,9 +199,9 @@ func (p *Plan) isTranslatedForeign(o *object) bool {
 		slices.ContainsFunc(p.Foreign, func(f Foreign) bool { return f.Computed != nil && p.customObjects[f.ID] == o })
 }
 
-// untranslatedRules returns the parts of a Cilium or Calico policy that are not translated. A rule with any
-// untranslated field is returned whole. A rule that only lets Cilium inspect all DNS traffic counts only if the policy
-// has toFQDNs rules.
+// untranslatedRules returns the parts of a Cilium or Calico policy that package policy cannot evaluate. A rule with any
+// such field is returned whole. A Cilium rule that only turns on inspection of all DNS traffic is included only if the
+// policy also has toFQDNs rules.
 func untranslatedRules(body Fields) Fields {
 	hasNames := len(pickNames(body, setOf("toFQDNs"))) > 0
 	isUntranslated := func(_, name string, v any) (keep, drop bool) {
@@ -246,8 +250,8 @@ func networkMetadata(o Fields) Fields {
 	return out
 }
 
-// withAnnotations adds to fields the network-related labels of o, and the annotations that a controller may read. It
-// returns fields.
+// withAnnotations adds metadata of the object o to the map fields, and returns that map. It adds the labels that may
+// configure the network, and the annotations that a proxy or load balancer may read.
 func withAnnotations(o *object, fields Fields) Fields {
 	maps.Copy(fields, networkMetadata(o.Fields))
 	for key, value := range o.Map("metadata", "annotations") {
@@ -258,8 +262,8 @@ func withAnnotations(o *object, fields Fields) Fields {
 	return fields
 }
 
-// uncheckedInIngress returns the unchecked fields of an Ingress. They include each rule and path without a Service
-// backend, because it still matches requests.
+// uncheckedInIngress returns the fields of an Ingress that may affect the network but are not evaluated. These include
+// each rule and path without a Service backend, because such an entry still matches requests.
 func uncheckedInIngress(body Fields) Fields {
 	out := withoutPaths(body, knownIngressFields)
 	if backend := body.Map("spec", "defaultBackend"); backend != nil && serviceOfIngress(backend) == nil {
@@ -283,7 +287,8 @@ func uncheckedInIngress(body Fields) Fields {
 	return out
 }
 
-// uncheckedInRoute returns the unchecked fields of a route of the Gateway API.
+// uncheckedInRoute returns the fields of a Gateway API route that may affect the network but are not evaluated.
+// Examples are filters, and backends that are not Services.
 func uncheckedInRoute(body Fields, route Route) Fields {
 	out := withoutPaths(body, knownRouteFields)
 	if route.HasAbsentParent {
@@ -306,8 +311,8 @@ func uncheckedInRoute(body Fields, route Route) Fields {
 	return out
 }
 
-// uncheckedInReference returns the unchecked fields of a Flux or Argo CD object whose source was rendered. These fields
-// decide whether, where and from which revision the source is applied.
+// uncheckedInReference returns the fields of the Flux or Argo CD object o that are not evaluated, although its
+// manifests were rendered. These fields decide whether, where and from which revision the manifests are applied.
 func (p *Plan) uncheckedInReference(o *object) Fields {
 	spec := maps.Clone(o.Map("spec"))
 	spec.remove("values", "template") // the Applications of a set are objects of their own
@@ -326,7 +331,8 @@ func (p *Plan) uncheckedInReference(o *object) Fields {
 	return out
 }
 
-// directoriesOf returns the paths that a Kustomization or an Application names, apart from the repository's root.
+// directoriesOf returns the repository paths that a Flux Kustomization or an Argo CD Application names. It leaves out
+// the repository's root.
 func directoriesOf(o *object) (out []string) {
 	for _, source := range append(o.Maps("spec", "sources"), o.Map("spec", "source"), o.Map("spec")) {
 		if dir := strings.Trim(path.Clean("/"+source.Text("path")), "/"); dir != "" {
@@ -336,7 +342,8 @@ func directoriesOf(o *object) (out []string) {
 	return out
 }
 
-// withSources adds the contents of the repository and values objects that the release o refers to, and returns fields.
+// withSources adds the contents of the objects that the Flux object o refers to, such as its repository and its values
+// ConfigMaps, to the map fields. It returns that map. A change to one of those objects then counts as a change to o.
 func (p *Plan) withSources(o *object, fields Fields) Fields {
 	for i, source := range p.sourcesOf(o) {
 		fields[fmt.Sprintf("%s[%d]", source.kind, i)] = contentOf(source)
@@ -350,7 +357,7 @@ func (p *Plan) withSources(o *object, fields Fields) Fields {
 	return fields
 }
 
-// sourcesOf returns the objects of the input that an object of Flux takes its manifests, values or variables from.
+// sourcesOf returns the input objects from which the Flux object o takes its manifests, values or variables.
 func (p *Plan) sourcesOf(o *object) (out []*object) {
 	spec := o.Map("spec")
 	refs := slices.Concat(spec.Maps("valuesFrom"), spec.Maps("postBuild", "substituteFrom"),
@@ -364,8 +371,8 @@ func (p *Plan) sourcesOf(o *object) (out []*object) {
 	return out
 }
 
-// contentOf returns the spec and data of the source object o for comparison. For a Secret it returns only a hash, so
-// that not even the keys are printed.
+// contentOf returns the spec and data of the object o, for comparing two versions of the input. For a Secret it returns
+// only a hash, so that not even the keys are printed.
 func contentOf(o *object) any {
 	if o.kind == "Secret" {
 		return fmt.Sprintf("%x", sha256.Sum256([]byte(asJSON(o.Fields["data"], o.Fields["stringData"]))))
@@ -373,8 +380,9 @@ func contentOf(o *object) any {
 	return map[string]any(withoutPaths(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownReleaseFields))
 }
 
-// recordHiddenCopy records the object hidden as unchecked, because the later object by has the same ID and replaces it.
-// It skips live objects, and kinds that cannot affect the network.
+// recordHiddenCopy handles two input objects with the same ID. The second argument replaces the first, so the first is
+// never simulated and is added to p.Unchecked. Nothing is added if either object is from a live cluster, or if the kind
+// cannot affect the network.
 func (p *Plan) recordHiddenCopy(hidden, by *object) {
 	if hidden.live || by.live || (hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap")) {
 		return
@@ -406,8 +414,9 @@ func pickNames(f Fields, names map[string]bool) Fields {
 	return filter(f, func(_, name string, _ any) (keep, drop bool) { return names[name], false })
 }
 
-// filter returns a copy of f with the values that choose keeps. It descends into values that choose neither keeps nor
-// drops. A list that it descends into becomes a map keyed by "[index]", so that the remaining entries keep their paths.
+// filter returns a copy of f with only the values that the callback choose selects. The callback can keep a value
+// whole, or drop it. If it does neither, filter descends into the value. A list that filter descends into becomes a map
+// with keys such as "[2]", so that the remaining entries keep their indexes.
 func filter(f Fields, choose func(path, name string, v any) (keep, drop bool)) Fields {
 	var into func(out map[string]any, key, path, name string, v any)
 	into = func(out map[string]any, key, path, name string, v any) {

@@ -75,8 +75,9 @@ func (p *Plan) findOperatorSelectors() {
 	}
 }
 
-// possibleCreator describes something that may create objects of kind in namespace that match selector but are not in
-// the input: an operator, Kubernetes itself, or an unrendered release. It returns "" if there is no candidate.
+// possibleCreator looks for something that may create matching objects which are not in the input. The objects must
+// have the given kind and namespace, and match the label selector. It returns a description of the creator: an
+// operator, Kubernetes itself, or manifests that were not rendered. It returns "" if there is no candidate.
 func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields) string {
 	for _, o := range p.operatorResources {
 		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
@@ -98,8 +99,9 @@ func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields
 	return p.UnreadIn(namespace, values...)
 }
 
-// UnreadIn describes an unread part of the input that may create an object in namespace, or returns "" if there is
-// none. The optional names are the object's name or label values, and rule out unrelated charts.
+// UnreadIn looks for manifests that were not rendered, such as those of a HelmRelease, and that may create an object in
+// namespace. It returns a description of them, or "" if there are none. The optional names are the wanted object's name
+// or label values. They serve to rule out unrelated charts.
 func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	for _, o := range p.unreadReferences {
 		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
@@ -116,9 +118,9 @@ func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	return ""
 }
 
-// mayGenerateName reports whether release may use one of names for an object or a label. Charts build names from the
-// chart name, the release name and the values, so some word of a name must occur in those. It returns true if the chart
-// is unknown.
+// mayGenerateName reports whether the chart of a HelmRelease or Application may produce one of the given names, as an
+// object name or a label value. Charts build names from the chart name, the release name and the values. So the result
+// is true if a word of some name occurs in any of these three. It is also true if the chart is unknown.
 func mayGenerateName(release *object, names []string) bool {
 	spec := release.Map("spec")
 	chart := cmp.Or(spec.Text("chart", "spec", "chart"), spec.Text("chartRef", "name"), spec.Text("source", "chart"))
@@ -156,8 +158,8 @@ func mentions(selector Fields, resource *object) bool {
 	return false
 }
 
-// nearlySelects reports whether svc seems to be meant for Pods in the input: either a workload has the same name, or
-// the selector matches some Pods except for at most two typos.
+// nearlySelects reports whether the Service svc seems to be meant for Pods in the input. That is the case if a workload
+// has the same name as the Service, or if the selector matches some Pod's labels with at most two typos.
 func (p *Plan) nearlySelects(svc *object) bool {
 	selector := svc.Map("spec", "selector")
 	return slices.ContainsFunc(p.kept, func(o *object) bool {

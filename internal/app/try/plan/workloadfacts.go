@@ -56,8 +56,8 @@ type Workload struct {
 // ID returns the workload's ID in the input, such as "CronJob shop/backup".
 func (w *Workload) ID() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
 
-// Workload returns the Workload for the first of ids that the plan knows, or an empty Workload. Each ID may be from the
-// input or from the simulated cluster. p may be nil.
+// Workload looks up the given IDs in order, and returns the first Workload that it finds, or else an empty Workload.
+// Each ID may be from the input or from the simulated cluster. p may be nil.
 func (p *Plan) Workload(ids ...string) *Workload {
 	for _, id := range ids {
 		if p != nil && p.workloads[id] != nil {
@@ -75,8 +75,9 @@ func (p *Plan) workloadOf(o *object) *Workload {
 	return p.workloads[o.id()]
 }
 
-// Templates returns the workloads that may start Pods. It leaves out the IDs in skip, the Jobs that a cluster has
-// already run, and the workloads that belong to another one, such as the ReplicaSets of a Deployment.
+// Templates returns the workloads that may start Pods, each with its Pod template. It leaves out the workloads whose
+// IDs are in the set skip, and the Jobs that a real cluster has already started. It also leaves out workloads that
+// belong to another one, such as the ReplicaSets of a Deployment.
 func (p *Plan) Templates(skip map[string]bool) (out []*Workload) {
 	for _, o := range p.all {
 		hasRun := o.live && o.is(kindJob) && o.spec()["suspend"] != true
@@ -93,7 +94,8 @@ func (p *Plan) Templates(skip map[string]bool) (out []*Workload) {
 	return out
 }
 
-// labelJobs adds the labels that the Job controller gives to Pods.
+// labelJobs adds the labels that the Job controller would set, such as job-name, to the Pod templates of Jobs and
+// CronJobs.
 func (p *Plan) labelJobs() {
 	for _, o := range p.all {
 		if !o.is(kindJob, kindCronJob) || o.template() == nil || o.spec()["manualSelector"] == true {

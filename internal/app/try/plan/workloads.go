@@ -87,8 +87,9 @@ func (o *object) replicas() int {
 	return max(0, o.spec().Number(field))
 }
 
-// keepWorkload adds the workload o to the cluster, as a ReplicaSet if the simulator has no controller for its kind. It
-// omits Jobs and CronJobs that run no Pod. dumped is set if the input has the Pods of other workloads.
+// keepWorkload adds the workload o to the simulated cluster. If the simulator has no controller for the workload's
+// kind, a ReplicaSet is added instead. Jobs and CronJobs that run no Pod are omitted. The parameter dumped is set if
+// the input has the Pods of other workloads; a Job or CronJob from a live cluster then counts as running no Pod.
 func (p *Plan) keepWorkload(o *object, dumped bool) {
 	isInactiveJob := o.is(kindJob) && o.Number("status", "active") == 0
 	isIdle := o.Map("spec")["suspend"] == true || (o.live && (dumped || isInactiveJob))
@@ -136,8 +137,8 @@ func (p *Plan) keepWorkload(o *object, dumped bool) {
 	}
 }
 
-// nameTaken reports whether the Pods of the workload o would have the same names as other Pods. given is o's ID in the
-// input.
+// nameTaken reports whether the simulated Pods of the workload o would have the same names as other Pods. The parameter
+// given is the workload's original ID in the input.
 func (p *Plan) nameTaken(o *object, given string) bool {
 	if o.name == "" {
 		return false
@@ -157,9 +158,9 @@ func (p *Plan) nameTaken(o *object, given string) bool {
 	return false
 }
 
-// declareListeningPorts adds containerPorts for the ports on which containers listen without declaring them, following
-// the rule in sim/kube/listen.go. The simulated kubelet cannot do this itself, because clean removes fields that the
-// rule reads.
+// declareListeningPorts adds containerPorts for the ports on which containers probably listen without declaring them.
+// It infers the ports from probes and Services, as sim/kube/listen.go describes. The simulated kubelet cannot infer
+// them later, because the method clean removes the probes.
 func (p *Plan) declareListeningPorts() {
 	label := func(o *object, key string, value any) string { return fmt.Sprint(o.namespace, "/", key, "=", value) }
 	services := map[string][]*object{} // by one label of their selectors
@@ -234,8 +235,8 @@ func listeningSpec(containers []Fields) *corev1.PodSpec {
 	return spec
 }
 
-// convertFields converts the fields of from that are listed in names to the type T. It skips a malformed field, which
-// the API server reports later.
+// convertFields builds a value of type T from the named fields of a JSON object. It skips a malformed field, which the
+// API server reports later.
 func convertFields[T any](from Fields, names ...string) *T {
 	out := new(T)
 	fields := map[string]any{}
@@ -251,8 +252,9 @@ func convertFields[T any](from Fields, names ...string) *T {
 	return out
 }
 
-// checkReadiness records and reports a probe of c with an unknown port, which keeps the Pod from becoming ready. It
-// skips live Pods, whose status already shows their readiness.
+// checkReadiness warns if the readiness or startup probe of container c uses an unknown port name, which keeps the Pod
+// from becoming ready. It also sets Workload.NeverReady for o, the container's Pod or workload. It skips Pods from a
+// live cluster, whose status already shows their readiness.
 func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 	if why := kube.UnknownProbePort(c); why != "" && !(o.live && o.is(kube.KindPod)) {
 		p.workloadOf(o).NeverReady = why
@@ -260,8 +262,9 @@ func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 	}
 }
 
-// checkProbes warns about a probe whose port is not declared and does not occur in the container's command, args or
-// env, or in a ConfigMap of the namespace. It skips live objects, and containers that declare no ports.
+// checkProbes warns about probes that probably use the wrong port. It reports a port that the Pod does not declare,
+// unless the number occurs in the container's command, args or env, or in a ConfigMap of the namespace. It skips
+// objects from a live cluster, and containers that declare no ports.
 func (p *Plan) checkProbes(o *object, containers []Fields, declared map[kube.PodPort]bool) {
 	for _, c := range containers {
 		var ports []int

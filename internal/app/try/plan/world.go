@@ -6,8 +6,8 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// World holds the facts about connections that the plan extracts from the input, apart from the Workloads and the
-// simulated objects.
+// World holds facts from the input that affect connections, such as the API server's addresses and the policies of
+// other plugins. Most facts about a single Pod or workload are in Workload instead.
 type World struct {
 	// APIServerBackends are the Services that the API server calls: webhooks, APIServices and conversions of custom
 	// resources.
@@ -65,7 +65,8 @@ type Foreign struct {
 	MaySelect func(namespace string, namespaceLabels, podLabels map[string]string) bool
 }
 
-// Need is a Service or host that a container is configured to dial in its env, command, args or ConfigMaps.
+// Need is a Service or host that a container is configured to connect to. The name was found in the container's env,
+// command, args or ConfigMaps.
 type Need struct {
 	// These are the ID of the Pod or workload, and the path of the field that names the destination. Plan.Where accepts
 	// them.
