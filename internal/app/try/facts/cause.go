@@ -27,14 +27,15 @@ type Cause struct {
 	Of func(client *model.Pod) *Cause
 }
 
-// Because returns a cause with verdict v and a formatted text, which is also its Key.
+// Because returns a Cause with the given verdict and a text that is formatted as by fmt.Sprintf. The text is also the
+// Key of the Cause.
 func Because(v Verdict, format string, a ...any) *Cause {
 	text := fmt.Sprintf(format, a...)
 	return &Cause{Verdict: v, Key: text, Text: func() string { return text }}
 }
 
-// OfClients returns a cause that many clients share, although each has its own policies. text is the general wording,
-// and the function argument returns the specific cause for one client.
+// OfClients returns a Cause that many clients share, although different policies apply to each client. The argument
+// text is the general wording. The function argument returns the specific Cause for one client Pod.
 func OfClients(v Verdict, text string, of func(client *model.Pod) *Cause) *Cause {
 	why := Because(v, "%s", text)
 	why.Of = of
@@ -50,7 +51,8 @@ type Reasons struct {
 	named    map[[2]string]bool // the pairs of a text and a subject that were recorded
 }
 
-// Number registers why and returns its number, starting at 1. Causes with the same key or the same text share a number.
+// Number registers a cause and returns its footnote number, starting at 1. Causes with the same key or the same text
+// share a number.
 func (r *Reasons) Number(why *Cause) int {
 	if r.byKey == nil {
 		r.byKey = map[string]int{}
@@ -75,7 +77,8 @@ func (r *Reasons) Number(why *Cause) int {
 	return n
 }
 
-// Sentences returns the causes in the order of their numbers.
+// Sentences returns one sentence for each registered cause, in the order of the footnote numbers. If merged causes
+// concern several subjects, such as Pods, the sentence also lists the further subjects.
 func (r *Reasons) Sentences() []string {
 	out := []string{}
 	for i, text := range r.texts {
@@ -99,7 +102,8 @@ func Explain(causes []*Cause) []string {
 	return r.Sentences()
 }
 
-// Blockers returns the IDs of the policies that causes name, without duplicates.
+// Blockers returns the IDs of the policies that block, or may block, a connection according to the given causes. The
+// result has no duplicates.
 func Blockers(causes []*Cause) (out []string) {
 	for _, why := range causes {
 		out = lists.Union(out, why.Policies...)

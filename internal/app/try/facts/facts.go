@@ -14,8 +14,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Facts holds the outcome of the connections from each client to each port of each target in one cluster. All output is
-// derived from it, and the effect of a change is the difference between two Facts.
+// Facts holds the results for one cluster: the outcome of the connections from each client to each port of each target.
+// All output of towtank try is derived from Facts. The effect of a change to the manifests is the difference between
+// two Facts values.
 type Facts struct {
 	*model.Cluster
 	*names.Zones
@@ -71,7 +72,8 @@ type Lookups struct {
 	UpstreamDoubt *Cause
 }
 
-// AddLine appends l to f.Lines, and indexes it by its ID and its workload.
+// AddLine appends the given Line to f.Lines. It also indexes the Line by its ID and, if the target is a workload, by
+// that workload.
 func (f *Facts) AddLine(l *Line) {
 	f.Lines = append(f.Lines, l)
 	f.ByID[l.ID] = l
@@ -80,7 +82,8 @@ func (f *Facts) AddLine(l *Line) {
 	}
 }
 
-// AddClient appends c to f.Clients, sets its Index, and returns it.
+// AddClient appends client c to f.Clients and indexes it by ID. It sets c.Index to the position in f.Clients, and
+// returns c.
 func (f *Facts) AddClient(c *model.Client) *model.Client {
 	c.Index = len(f.Clients)
 	f.Clients = append(f.Clients, c)
@@ -88,7 +91,7 @@ func (f *Facts) AddClient(c *model.Client) *model.Client {
 	return c
 }
 
-// TargetKind classifies the target of a Line.
+// TargetKind tells what kind of target a connection goes to, such as a Service, a route or the Pods of a workload.
 type TargetKind int
 
 // The kinds of targets.
@@ -101,7 +104,8 @@ const (
 	ToOutside
 )
 
-// Line holds the outcomes of all clients for one port, or port range, of one target.
+// Line holds the results for one port, or port range, of one target: the outcome of the connections from each client. A
+// Line is usually shown as one row of the result table.
 type Line struct {
 	Kind TargetKind
 	// Target is the display name. Object is the ID of the Kubernetes object behind the target, if any. ID identifies
@@ -166,7 +170,8 @@ type Group struct {
 	*Outcome
 }
 
-// Add records o as the outcome of client c. It does nothing if o is nil or has no connections.
+// Add records the outcome o for the connections from client c to the Line's target. It does nothing if o is nil or
+// counts no connections.
 func (l *Line) Add(c *model.Client, o *Outcome) {
 	if o == nil || o.Tried == 0 {
 		return
@@ -180,10 +185,12 @@ func (l *Line) Add(c *model.Client, o *Outcome) {
 	l.Groups = append(l.Groups, Group{bitset.Of(c.Index), o})
 }
 
-// recentGroups is how many of the last groups Line.Add searches for the same outcome before it adds a new group.
+// recentGroups limits the search in Line.Add for a group of clients that already has the same outcome. Only this many
+// of the most recently added groups are searched. If none matches, Line.Add starts a new group.
 const recentGroups = 64
 
-// Of returns the outcome of client c, or nil if it has none. l and c may be nil.
+// Of returns the outcome of the connections from client c to the Line's target, or nil if none is recorded. Both the
+// receiver and c may be nil.
 func (l *Line) Of(c *model.Client) *Outcome {
 	if l != nil && c != nil {
 		for _, g := range l.Groups {
@@ -205,8 +212,9 @@ func (l *Line) Where(is func(*Outcome) bool) (out bitset.Set) {
 	return out
 }
 
-// OutcomesByClient returns the outcomes of l as a slice that is indexed by Client.Index, with nil for clients that have
-// none. It reuses the memory of into. l may be nil.
+// OutcomesByClient returns the outcome of each client for the target of Line l, as a slice that is indexed by
+// Client.Index. An entry is nil if the client has no outcome, and all entries are nil if l is nil. The result reuses
+// the memory of the given slice.
 func (f *Facts) OutcomesByClient(l *Line, into []*Outcome) []*Outcome {
 	into = slices.Grow(into[:0], len(f.Clients))[:len(f.Clients)]
 	clear(into)
@@ -220,22 +228,25 @@ func (f *Facts) OutcomesByClient(l *Line, into []*Outcome) []*Outcome {
 	return into
 }
 
-// IsTested reports whether the target is a Service or a tested workload of the input, as opposed to an assumed Pod, a
-// route or an outside address.
+// IsTested reports whether the Line's target is a Service, or a workload of the input manifests in a tested namespace.
+// It is false for all other targets, such as routes, outside addresses, and Pods that are only assumed to exist.
 func (l *Line) IsTested() bool {
 	return l.Kind == ToService || (l.Kind == ToPods && l.Workload.Rank() == 0)
 }
 
-// IsElsewhere reports whether the target is a workload outside the tested namespace.
+// IsElsewhere reports whether the Line's target is a workload outside the namespace to which the test is limited.
 func (l *Line) IsElsewhere() bool { return l.Workload != nil && l.Workload.Elsewhere }
 
-// IsEntryFor reports whether c is a client other than a Pod that can use the target without having a route to Pod IPs.
+// IsEntryFor reports whether client c is not a Pod, and needs no route to Pod IPs to use the Line's target. That holds
+// for the API server and for the client that represents arbitrary outside hosts. For an outside network that a rule
+// names, it holds only if the target is a Service.
 func (l *Line) IsEntryFor(c *model.Client) bool {
 	return c.Kind == model.FromOutside || c.Kind == model.FromAPIServer ||
 		(c.Kind == model.FromNetwork && l.Kind == ToService)
 }
 
-// Self returns the Client of the target workload itself, or nil.
+// Self returns the Line's target workload in its role as a client. It returns nil if the target is not a workload, or
+// if that workload is not a client.
 func (l *Line) Self() *model.Client {
 	if l.Workload == nil {
 		return nil
@@ -243,21 +254,22 @@ func (l *Line) Self() *model.Client {
 	return l.Workload.Client
 }
 
-// IsPortGuessed reports whether the port is only a guess, because nothing in the input shows that a process listens on
-// it.
+// IsPortGuessed reports whether the Line's port is only a guess, because nothing in the input manifests shows that a
+// process listens on that port.
 func (l *Line) IsPortGuessed() bool {
 	return l.Undeclared || (l.Workload != nil && l.Workload.Assumed == nil && l.Port.Protocol == "" &&
 		l.Dialled.Protocol != "")
 }
 
-// Part is the share of a Line that goes to one Backend of a Service, a route or a webhook. If Backend is nil, it is the
-// whole Line.
+// Part narrows a Line (the results for one port of a target) to one backend of a Service, a route or a webhook. If
+// Backend is nil, the Part stands for the whole Line.
 type Part struct {
 	*Line
 	Backend *Backend
 }
 
-// Parts returns one Part for each backend of l, or a single Part for the whole Line if it has no backends.
+// Parts splits the Line into one Part for each backend of its Service, route or webhook. If the Line has no backends,
+// Parts returns a single Part for the whole Line.
 func (l *Line) Parts() (out []Part) {
 	for i := range l.Backends {
 		out = append(out, Part{l, &l.Backends[i]})
@@ -268,7 +280,8 @@ func (l *Line) Parts() (out []Part) {
 	return out
 }
 
-// Display names of the outside, of the API server, and of the source address of a masqueraded Pod.
+// These texts name three things in the output: any target outside the cluster, the API server, and the source address
+// of a Pod whose traffic is masqueraded by its node.
 const (
 	OutsideTarget = "outside the cluster"
 	APITarget     = "API server"

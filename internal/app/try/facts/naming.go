@@ -37,11 +37,15 @@ type ClientGroup struct {
 	Others     []*model.Client
 }
 
-// maxListedWorkloads is the most workloads that are listed by name even if they make up a whole namespace or cluster.
+// maxListedWorkloads is the largest number of client workloads that the output lists by name although they make up a
+// whole namespace or cluster. A larger set is shortened to a phrase such as "every workload in shop".
 const maxListedWorkloads = 2
 
-// GroupOf summarises clients, collapsing whole namespaces or all workloads where possible. target, which may be nil, is
-// the workload that they connect to; it may be missing from a collapsed set.
+// GroupOf summarises a set of client indexes for output. Where the set covers all workloads, or all workloads of a
+// namespace, the result says so instead of listing more than maxListedWorkloads of them.
+//
+// The argument target is the workload that the clients connect to, and may be nil. The set counts as complete even if
+// it lacks that workload.
 func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGroup) {
 	with := clients
 	if target != nil {
@@ -63,8 +67,8 @@ func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGro
 	return out
 }
 
-// ShortName removes the prefix "namespace/" from name. If the input has only one namespace, it removes that namespace
-// instead.
+// ShortName shortens a name of the form "namespace/name" for output, by removing the given namespace from its start. If
+// all tested client workloads are in one namespace, ShortName removes that namespace instead of the given one.
 func (c *Facts) ShortName(name, namespace string) string {
 	if len(c.NamespaceOrder) == 1 {
 		namespace = c.NamespaceOrder[0]
@@ -72,8 +76,9 @@ func (c *Facts) ShortName(name, namespace string) string {
 	return strings.TrimPrefix(name, namespace+"/")
 }
 
-// Names returns display names for clients, which connect to the target of l. Every client is covered, but a whole
-// namespace, or all workloads, is collapsed into one phrase.
+// Names returns display names for the given clients, which connect to the target of Line l. A whole namespace, or the
+// set of all workloads, is shortened to one phrase, such as "every workload in shop". Pods that are only assumed to
+// exist are omitted if such phrases already cover every workload and the Pods of other namespaces.
 func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
 	if clients.Empty() {
 		return nil
@@ -136,8 +141,9 @@ func (l *Line) Heading() string {
 	}
 }
 
-// DomainHeading returns the row heading for a Line whose target is a domain name. It returns "" if nothing mentions the
-// port together with that name, in which case the Line gets no row.
+// DomainHeading returns the heading in the result table for a Line whose target is a domain name, such as
+// "example.com:443/tcp". The heading is the name alone if Domain.AnyPort is set. Otherwise, if nothing mentions the
+// Line's port together with the name, DomainHeading returns "" and the Line gets no row.
 func (l *Line) DomainHeading() string {
 	isNamed := func(p policy.PortRange) bool { return p.Has(l.Port.First, l.Port.Protocol) }
 	switch d := l.Domain; {
@@ -149,7 +155,8 @@ func (l *Line) DomainHeading() string {
 	return ""
 }
 
-// PatternName returns the name of a route or a webhook in a file of expectations.
+// PatternName returns the name by which a file of expectations refers to the Line's target, such as "ingress/shop/web".
+// The target must be a route or a webhook.
 func (l *Line) PatternName() string {
 	if l.Kind == ToWebhook {
 		return model.WebhookPrefix + l.Name[strings.LastIndexByte(l.Name, '/')+1:]
@@ -158,5 +165,5 @@ func (l *Line) PatternName() string {
 	return strings.ToLower(kind) + "/" + l.Name
 }
 
-// IsShown reports whether l has a row in the result table.
+// IsShown reports whether the Line has a row in the result table.
 func (l *Line) IsShown() bool { return !l.Undeclared && !l.IsElsewhere() && l.Heading() != "" }

@@ -41,13 +41,15 @@ type Outcome struct {
 	Dead int
 }
 
-// Source is the source address of a connection that leaves the cluster, as a file of expectations names it.
+// Source identifies the source address of a connection that leaves the cluster: either an Egress or the client's node
+// provides that address. Source uses the names that a file of expectations uses.
 type Source struct {
 	// Name is NodeSource, or EgressPrefix followed by the name of an Egress. Address is "" unless the input has it.
 	Name, Address string
 }
 
-// The names of sources.
+// These constants make up Source.Name, which tells whether the node or an Egress provides the source address of a
+// connection that leaves the cluster.
 const (
 	NodeSource   = "node"
 	EgressPrefix = "egress/"
@@ -65,7 +67,8 @@ type ReachedPort struct {
 	Server, client string
 }
 
-// containsPort reports whether an entry of list matches d. An empty Pod name on either side matches any Pod.
+// containsPort reports whether the list has an entry with the same workload, port and IP family as d. The names of the
+// server Pod and the client Pod must also agree, but an empty name matches any Pod.
 func containsPort(list []ReachedPort, d ReachedPort) bool {
 	same := func(a, b string) bool { return a == b || a == "" || b == "" }
 	return slices.ContainsFunc(list, func(e ReachedPort) bool {
@@ -74,15 +77,16 @@ func containsPort(list []ReachedPort, d ReachedPort) bool {
 	})
 }
 
-// Only returns an outcome of one connection with the cause why, for results that are known without sending a packet. A
-// nil cause means success.
+// Only returns an Outcome that counts a single connection with the given cause. A nil cause means success. Only is for
+// results that are known without sending a packet.
 func Only(why *Cause) *Outcome {
 	o := &Outcome{}
 	o.Add(why, lang.Probe{}, "")
 	return o
 }
 
-// Add counts one connection. why is nil if it succeeded. probe repeats the connection, and got is its simulated result.
+// Add counts one connection in the outcome. The cause explains the result, and is nil for a plain success. The argument
+// probe describes how a scenario can repeat the connection, and got is the simulated result.
 func (o *Outcome) Add(why *Cause, probe lang.Probe, got sim.Verdict) { o.Count(why, probe, got, 1) }
 
 // Count is like Add, but counts the connection n times.
@@ -106,8 +110,9 @@ func (o *Outcome) Count(why *Cause, probe lang.Probe, got sim.Verdict, n int) {
 	}
 }
 
-// From returns a copy of o for another Pod of the same class. The copy's probe starts at the given address, if any Pod
-// may send it. name, unless empty, is recorded as the client's StatefulSet Pod name.
+// From returns a copy of the outcome for another client Pod that gets the same result. If o.Anyone is set, the copy's
+// probe (the scenario step that repeats a connection) starts at the given address. If name is not empty, the copy
+// records it as the name of the client's StatefulSet Pod.
 func (o *Outcome) From(a lang.Address, name string) *Outcome {
 	same := *o
 	if o.Anyone {
@@ -124,8 +129,9 @@ func (o *Outcome) From(a lang.Address, name string) *Outcome {
 	return &same
 }
 
-// At returns o restricted to the connections that arrived at backend b of a Service or a route. It returns o itself if
-// b is nil or no connection got that far.
+// At narrows the outcome to the connections that arrived at backend b of a Service or a route. The result is a copy
+// that tells whether those connections passed or were stopped; it keeps the total o.Tried. At returns o itself if o or
+// b is nil, or if no connection arrived at the backend.
 func (o *Outcome) At(b *Backend) *Outcome {
 	if o == nil || b == nil {
 		return o
@@ -146,7 +152,8 @@ func (o *Outcome) At(b *Backend) *Outcome {
 	return &part
 }
 
-// Same reports whether o and p have equal counts, and causes and doubts with the same keys.
+// Same reports whether the outcomes o and p are equivalent. They must count the same numbers of tried and failed
+// connections, and their Causes and Doubts must have the same keys.
 func (o *Outcome) Same(p *Outcome) bool {
 	keys := func(list []*Cause) (out []string) {
 		for _, why := range list {
@@ -159,7 +166,8 @@ func (o *Outcome) Same(p *Outcome) bool {
 		slices.Equal(keys(o.Doubts), keys(p.Doubts))
 }
 
-// Sum returns one outcome that has all connections of the outcomes in list.
+// Sum adds up the outcomes in the list: the result counts all their connections and has all their causes. Nil and empty
+// outcomes are skipped. If only one outcome remains, Sum returns it without copying.
 func Sum(list []*Outcome) *Outcome {
 	list = slices.DeleteFunc(slices.Clone(list), func(o *Outcome) bool { return o == nil || o.Tried == 0 })
 	if len(list) == 0 {
@@ -196,8 +204,9 @@ func Sum(list []*Outcome) *Outcome {
 	return all
 }
 
-// Merge combines the outcomes of several clients, or of several paths to a target. If all have the same Tried and
-// Failed counts, the result keeps those counts. Otherwise it counts the outcomes, and how many of them had a failure.
+// Merge combines the outcomes of several clients, or of several paths to a target. If all outcomes have the same Tried
+// and Failed counts, the result keeps those counts. Otherwise Tried becomes the number of outcomes, and Failed the
+// number of outcomes with a failure. Outcomes without connections are skipped.
 func Merge(list []*Outcome) *Outcome {
 	list = slices.DeleteFunc(slices.Clone(list), func(o *Outcome) bool { return o.Tried == 0 })
 	all := *Sum(list)
@@ -217,8 +226,9 @@ func Merge(list []*Outcome) *Outcome {
 	return &all
 }
 
-// Simulated returns the worst verdict among the causes of o, ignoring its doubts. It returns None if o has no
-// connections.
+// Simulated returns the worst verdict among the causes of the outcome, or Reached if there are no causes. Unlike
+// Verdict, it ignores the reasons why a real cluster may behave differently (o.Doubts). It returns None if o is nil or
+// counts no connections.
 func (o *Outcome) Simulated() Verdict {
 	if o == nil || o.Tried == 0 {
 		return None
@@ -232,11 +242,12 @@ func (o *Outcome) Simulated() Verdict {
 	return verdict
 }
 
-// Doubtful reports whether a real cluster may give a different verdict. A broken outcome is never doubtful, because no
-// policy could make it work. o may be nil.
+// Doubtful reports whether a real cluster may give a different verdict than the simulation. It is false if a connection
+// failed for a reason other than a policy, because no policy could make that connection work. o may be nil.
 func (o *Outcome) Doubtful() bool { return o != nil && len(o.Doubts) > 0 && !o.Broken }
 
-// Verdict returns Unknown if o is doubtful, and otherwise the simulated verdict.
+// Verdict returns the verdict to report for the outcome. That is Unknown if a real cluster may behave differently (see
+// Doubtful), and otherwise the verdict of the simulation.
 func (o *Outcome) Verdict() Verdict {
 	if o.Doubtful() {
 		return Unknown
@@ -244,8 +255,9 @@ func (o *Outcome) Verdict() Verdict {
 	return o.Simulated()
 }
 
-// Why returns the causes and doubts that explain the verdict of o. If c is not nil, a general cause about the client's
-// own policies is replaced by causes that name the policies of c.
+// Why returns the entries of o.Doubts and o.Causes that explain the outcome's verdict. Some causes are worded
+// generally, because many clients share them. If client c is not nil, Why replaces such a cause with causes that name
+// the policies of that client.
 func (o *Outcome) Why(c *model.Client) (out []*Cause) {
 	if o == nil {
 		return nil
@@ -274,7 +286,7 @@ func (o *Outcome) Why(c *model.Client) (out []*Cause) {
 // accessLevel tells whether none, some or all of the connections of an outcome get through.
 type accessLevel int
 
-// The levels, in ascending order.
+// The access levels tell how many connections of an outcome get through. They are in ascending order.
 const (
 	Absent accessLevel = iota // there is no such connection
 	NonePass

@@ -67,7 +67,8 @@ func (sp *ServicePort) Backends() (out []Backend) {
 	return out
 }
 
-// Routing returns the backends of sp, and the addresses of its endpoints that are not Pods.
+// Routing returns where the Service port sends connections: to backend workloads, and to the addresses of endpoints
+// that are not Pods.
 func (sp *ServicePort) Routing() Routing {
 	lead := Routing{Backends: sp.Backends()}
 	for _, d := range sp.Destinations() {
@@ -78,17 +79,18 @@ func (sp *ServicePort) Routing() Routing {
 	return lead
 }
 
-// IsUsable reports whether e can receive traffic: it is ready, or it is terminating but still serving.
+// IsUsable reports whether endpoint e can receive traffic: it is ready, or it is terminating but still serving.
 func IsUsable(e discoveryv1.Endpoint) bool {
 	return ptr.Deref(e.Conditions.Ready, true) ||
 		(ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false))
 }
 
-// IsNameOnly reports whether a Service has no address that the simulated agents serve.
+// IsNameOnly reports whether the Service has no ClusterIP that the simulated agents serve. That is the case for a
+// headless Service, an ExternalName Service, and a Service that another proxy implements.
 func (svc *Service) IsNameOnly() bool { return len(svc.Lines) == 1 && svc.Lines[0].Port.Protocol == "" }
 
-// Needed returns the Lines that a client uses when it connects to port of svc. Port 0 means all declared ports. For a
-// headless Service, these are the Lines of its Pods.
+// Needed returns the results (Lines) that matter to a client which connects to the given port of Service svc. Port 0
+// means all declared ports. For a headless Service, Needed returns the Lines of the Pods behind the Service.
 func (f *Facts) Needed(svc *Service, port int) (out []*Line) {
 	lines := svc.Lines
 	if len(lines) == 1 && lines[0].Port.Protocol == "" {
@@ -111,8 +113,8 @@ func (sp *ServicePort) Local() bool {
 	return sp.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// NotLocal returns the cause for a connection that fails because the traffic policy is Local and node has no endpoint.
-// outside selects externalTrafficPolicy instead of internalTrafficPolicy.
+// NotLocal returns the cause for a connection that fails because the Service's traffic policy is Local, and the given
+// node has no endpoint. The text names externalTrafficPolicy if outside is true, and otherwise internalTrafficPolicy.
 func (sp *ServicePort) NotLocal(node string, outside bool) *Cause {
 	policy := "internalTrafficPolicy"
 	if outside {
@@ -125,8 +127,8 @@ func (sp *ServicePort) NotLocal(node string, outside bool) *Cause {
 	}}
 }
 
-// Target returns sp as the target of a scenario probe. kind selects the address, such as the ClusterIP or the node
-// port.
+// Target returns the Service port as the target of a probe (a test connection) in a scenario. The argument kind selects
+// the Service's address, such as the ClusterIP or the node port.
 func (sp *ServicePort) Target(kind lang.AddressKind) lang.Target {
 	return lang.Target{Address: lang.Address{Kind: kind, Namespace: sp.Namespace, Name: sp.Name},
 		Port: uint16(sp.Port.Port), Proto: strings.ToLower(string(sp.Port.Protocol))}

@@ -23,7 +23,8 @@ const (
 // Signs has the symbol that the result table shows for each verdict.
 var Signs = map[Verdict]string{Reached: "✓", Unreached: "✗", Blocked: "blocked", Unknown: "?", None: "-"}
 
-// Sign returns the text of the table cell for o, such as "✓" or "blocked 1 of 3", without reasons.
+// Sign returns the text that shows the outcome in a cell of the result table, such as "✓" or "blocked 1 of 3". The text
+// includes no reasons.
 func (o *Outcome) Sign() string {
 	switch verdict := o.Verdict(); {
 	case o.Level() == Absent:
@@ -46,22 +47,24 @@ func (o *Outcome) IsEmpty() bool {
 	return o != nil && slices.ContainsFunc(o.Causes, func(why *Cause) bool { return why.Empty })
 }
 
-// OnlyItself reports whether the only connection of o is a successful one from a Pod to itself.
+// OnlyItself reports whether the outcome consists only of successful connections from a Pod to itself.
 func (o *Outcome) OnlyItself() bool { return o.Itself && !o.Passed && !o.Stopped }
 
-// Closes reports whether other is more closed than o: it has more unreachable backends, or a port that is open in o is
-// blocked for more connections in other.
+// Closes reports whether access gets worse when the outcome changes from o to the given outcome. Access gets worse if
+// more backends are unreachable. It also gets worse if a workload's port goes from open to partly or fully closed, or
+// from partly open to fully closed.
 func (o *Outcome) Closes(other *Outcome) bool {
 	return other.Dead > o.Dead || slices.ContainsFunc(other.Shut, func(d ReachedPort) bool {
 		return containsPort(o.Open, d) && (!containsPort(o.Shut, d) || !containsPort(other.Open, d))
 	})
 }
 
-// HasVerdict reports whether o has a verdict other than None. It is false for a Service without an address, to which no
-// connection is attempted.
+// HasVerdict reports whether the outcome has a verdict other than None. It is false if no connection was attempted, as
+// for a headless or ExternalName Service.
 func (o *Outcome) HasVerdict() bool { return o.Simulated() != None }
 
-// AsSimulated returns o without the doubts that concern the real address of a domain name. It does not modify o.
+// AsSimulated returns the outcome as if each domain name really had the address that the simulation invented for it. It
+// removes the entries of o.Doubts that arise because the real address is unknown. It does not modify o.
 func (o *Outcome) AsSimulated() *Outcome {
 	ofAddress := func(why *Cause) bool { return why.OfAddress }
 	if o == nil || !slices.ContainsFunc(o.Doubts, ofAddress) {
@@ -72,10 +75,12 @@ func (o *Outcome) AsSimulated() *Outcome {
 	return &same
 }
 
-// MayPass reports whether at least one connection of o gets through, or the outcome is doubtful.
+// MayPass reports whether at least one connection of the outcome gets through, or a real cluster may give a different
+// verdict than the simulation.
 func (o *Outcome) MayPass() bool { return o.Level() >= SomePass || o.Doubtful() }
 
-// SeenAs returns the entries of o.Seen, sorted and joined by "or".
+// SeenAs describes the source addresses that the target sees for the client. It returns the entries of o.Seen, sorted
+// and joined by "or".
 func (o *Outcome) SeenAs() string { return strings.Join(slices.Sorted(slices.Values(o.Seen)), " or ") }
 
 // Address describes the source address that the target sees. For an Egress IP from a pool, it includes the simulated
@@ -87,8 +92,8 @@ func (o *Outcome) Address() string {
 	return fmt.Sprintf("%s (%s)", lists.Summarize(o.As), o.SeenAs())
 }
 
-// isKnown reports whether the input is enough to decide o. It ignores what happens at an endpoint outside the
-// simulation.
+// isKnown reports whether the input manifests are enough to decide the outcome. A connection to an endpoint outside the
+// simulation counts as decided, although that endpoint's answer is unknown.
 func (o *Outcome) isKnown() bool {
 	return !o.Doubtful() && !slices.ContainsFunc(o.Causes, func(why *Cause) bool {
 		return why.Verdict == Unknown && !why.Leaves

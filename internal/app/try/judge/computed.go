@@ -10,8 +10,8 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// computedCause explains why direction d of a connection is blocked or uncertain, for a subject that a Cilium or Calico
-// policy selects. access is the result of evaluating its policies.
+// computedCause explains why a connection is blocked, or why its verdict is uncertain, when a Cilium or Calico policy
+// selects the subject Pod. The argument access is the result of evaluating that Pod's policies for direction d.
 func (c *Judge) computedCause(d policy.Direction, subject *model.Pod, access policy.Access,
 	to model.Destination) *facts.Cause {
 	var ids []string

@@ -36,7 +36,7 @@ type Judge struct {
 	doubts         map[string]*facts.Cause
 }
 
-// New returns a Judge for of.Cluster.
+// New returns a Judge that evaluates the policies of the cluster which the given Zones describe.
 func New(of *names.Zones) *Judge {
 	c := &Judge{
 		Cluster:           of.Cluster,
@@ -67,13 +67,14 @@ type Link struct {
 	Local bool
 }
 
-// Decision is the verdict of the policies on a Link. The zero value means allowed. Blocked explains a denial, and Doubt
-// why the input does not decide the verdict. If both are set, Blocked holds only for the policies that could be
-// translated.
+// Decision is the verdict of the network policies on one connection. The zero value means that the connection is
+// allowed. Blocked explains a denial. Doubt explains why the input manifests are not enough to decide. If both are set,
+// the policies that could be evaluated deny the connection, but a real cluster may still allow it.
 type Decision struct{ Blocked, Doubt *facts.Cause }
 
-// Decide evaluates the client's egress policies and then the server's ingress policies for link. endpointOf chooses the
-// addresses that policies see, and is usually c.Real or c.Simulated.
+// Decide evaluates the client's egress policies and then the server's ingress policies for the given connection. The
+// function endpointOf determines which addresses the policies see. It is usually c.Real, for the addresses in the real
+// cluster, or c.Simulated, for those in the simulation.
 func (c *Judge) Decide(link Link, endpointOf func(model.End) policy.Endpoint) (out Decision) {
 	if link.Client != nil && link.Client == link.To.Pod {
 		return out
@@ -122,8 +123,9 @@ func (c *Judge) Decide(link Link, endpointOf func(model.End) policy.Endpoint) (o
 	return out
 }
 
-// denialCause returns the cause for a port that the translated policies of subject deny: the matching Deny rule, or
-// else default isolation.
+// denialCause explains why the policies of the subject Pod deny a connection in direction d. The cause names the Deny
+// rule that matches the destination port. If there is no such rule, the cause says that the Pod is isolated and no rule
+// allows the connection.
 func (c *Judge) denialCause(d policy.Direction, subject *model.Pod, access policy.Access,
 	to model.Destination) *facts.Cause {
 	direction := netpol.Direction(d.String())
@@ -138,15 +140,17 @@ func (c *Judge) denialCause(d policy.Direction, subject *model.Pod, access polic
 	return c.BlockedBy(c.Policies.Isolation(direction, subject.Pod))
 }
 
-// AddNodes is the advice for verdicts that depend on made-up addresses of nodes or Pods.
+// AddNodes is advice for the user. It is printed when a verdict depends on addresses of nodes or Pods that the
+// simulation had to invent.
 const AddNodes = "To settle this, add your Nodes to the input, or read them with --context"
 
 var clusterNameDoubt = facts.Because(facts.Unknown,
 	"A rule with domainNames has a name of the cluster itself. It allows the Pods "+
 		"whose addresses the client receives for that name, and such answers are not simulated")
 
-// doubtCause explains why the input does not decide direction d of a connection. open and decisive are the results of
-// Access.Why.
+// doubtCause explains why the input manifests are not enough to decide whether the subject Pod's policies allow a
+// connection in direction d. The last two arguments are the results of policy.Access.Why: the rule that may or may not
+// match, and the reason that decides otherwise.
 func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.End, open *policy.Rule,
 	decisive *policy.Reason) *facts.Cause {
 	const madeUpText = "An egress rule names networks, and the simulation has made up the addresses of %s. " + AddNodes
@@ -182,8 +186,8 @@ func (c *Judge) CachedDoubt(format string, a ...any) *facts.Cause {
 	return c.doubts[why.Key]
 }
 
-// foreignDoubt returns a cause that names the untranslated policies of other network plugins that restrict direction d
-// of p, or nil if there are none.
+// foreignDoubt returns a cause that names the policies of other network plugins which may restrict Pod p in direction
+// d, and which Towtank cannot evaluate. It returns nil if there are no such policies.
 func (c *Judge) foreignDoubt(p *model.Pod, d policy.Direction) *facts.Cause {
 	var ids []string
 	for _, f := range p.Policies(d) {
@@ -199,8 +203,9 @@ func (c *Judge) foreignDoubt(p *model.Pod, d policy.Direction) *facts.Cause {
 	return why
 }
 
-// BlockedBy converts block, a denial as the reference model describes it, into a cached Cause. The reference model only
-// provides the text. It returns nil for a nil block.
+// BlockedBy converts a denial from package netpol, the reference model of network policies, into a Cause with the
+// verdict Blocked. The denial provides only the text and the policy IDs. Results are cached. BlockedBy returns nil if
+// block is nil.
 func (c *Judge) BlockedBy(block *netpol.Block) *facts.Cause {
 	if block != nil && c.blocks[block] == nil {
 		why := facts.Because(facts.Blocked, "%s", block.Text)
@@ -223,8 +228,8 @@ func (c *Judge) LinkOf(from *model.Pod, to model.Destination) Link {
 	return Link{Client: from, From: model.End{Addr: model.OfFamily(from.Addresses, family), Pod: from}, To: to}
 }
 
-// decideAddress evaluates the policies for a connection from a Pod to the outside address to, which the Pod has
-// resolved from names.
+// decideAddress evaluates the policies for a connection from a Pod to the given address and port outside the cluster.
+// The last arguments are the domain names that the Pod has resolved to that address.
 func (c *Judge) decideAddress(from *model.Pod, to netip.Addr, port policy.PortRange, names ...string) Decision {
 	k := c.LinkOf(from, model.Destination{End: model.End{Addr: to, StandsFor: to}, Port: port.First,
 		Protocol: port.Protocol})
@@ -232,8 +237,8 @@ func (c *Judge) decideAddress(from *model.Pod, to netip.Addr, port policy.PortRa
 	return c.Decide(k, c.Real)
 }
 
-// IsAllowedByNetwork reports whether link, a connection between two Pods, would be blocked if rules could not match
-// Pods by their IP addresses.
+// IsAllowedByNetwork reports whether a connection between two Pods would be blocked if rules could not match Pods by
+// their IP addresses, as an ipBlock does. It is meant for connections that are known to be allowed.
 func (c *Judge) IsAllowedByNetwork(link Link) bool {
 	if link.From.Pod == nil || link.To.Pod == nil || link.To.Pod.View == nil {
 		return false

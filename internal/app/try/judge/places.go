@@ -13,9 +13,12 @@ import (
 // A domain name is dialled at a made-up address, but rules with networks see its real address. The policies are
 // therefore evaluated for each network that may contain the real address.
 
-// AddAddressDoubt adds a doubt to o, the outcome of p connecting to the domain d, if the real address of d may get a
-// different verdict than the made-up one. byName is true if p has a rule for the name and can resolve it. In that case,
-// AddAddressDoubt also fills in o.Opens.
+// AddAddressDoubt marks the outcome o as uncertain if its verdict may depend on the real address of domain d. The
+// outcome is for a connection from Pod p to an address that the simulation invented for the domain. Rules with CIDRs
+// may treat the real address differently.
+//
+// The argument byName is true if the Pod has an egress rule for the name and can resolve the name. In that case
+// AddAddressDoubt also records in o.Opens the networks that the Pod can reach only because of that rule.
 func (c *Judge) AddAddressDoubt(o *facts.Outcome, p *model.Pod, d *names.Domain, port policy.PortRange, byName bool) {
 	if !c.Restricted.Has(p.Index) {
 		return
@@ -57,7 +60,8 @@ func (c *Judge) AddAddressDoubt(o *facts.Outcome, p *model.Pod, d *names.Domain,
 	}
 }
 
-// explainAddress returns a text that names the policy or rule which decides a connection from p to the address to.
+// explainAddress returns a text that names the policy or rule which decides a connection from Pod p to the given
+// outside address and port.
 func (c *Judge) explainAddress(p *model.Pod, to netip.Addr, port policy.PortRange, names []string) string {
 	if why := c.decideAddress(p, to, port, names...).Blocked; why != nil && why.Of != nil {
 		return why.Of(p).Text()

@@ -10,8 +10,8 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// Splits returns sets of client Pods that partition them by verdict: two Pods that belong to exactly the same sets get
-// the same verdict for connections to d.
+// Splits returns sets of client Pods that policies may treat differently for connections to destination d. Two Pods
+// that belong to exactly the same sets get the same verdict, so only one of them needs to be tested.
 func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	if out, known := c.splitsAt[d]; known || len(c.Enforced) == 0 {
 		return out
@@ -64,8 +64,9 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	return c.splitsAt[d]
 }
 
-// matchedPods has the Pods that a group of rules matches: certainly or possibly with their real addresses, and with
-// their simulated addresses.
+// matchedPods holds the Pods that a group of policy rules matches, as three sets. The sets certain and possible have
+// the Pods that certainly match, and that may match, with their addresses in the real cluster. The set simulated has
+// the Pods that match with their addresses in the simulation.
 type matchedPods struct{ certain, possible, simulated bitset.Set }
 
 func (m *matchedPods) add(pods bitset.Set, real, simulated policy.Match) {
@@ -91,8 +92,8 @@ func (m *matchedPods) sets() []bitset.Set {
 	return []bitset.Set{m.certain, m.possible, m.simulated}
 }
 
-// matchNetworks returns the client Pods whose addresses the networks of the ingress rule r match. The address to only
-// selects the IP family.
+// matchNetworks returns the client Pods whose addresses lie in the CIDRs of the ingress rule r. The address argument
+// only selects the IP family.
 func (c *Judge) matchNetworks(r *policy.Rule, to netip.Addr) (m matchedPods) {
 	if r.Networks.IsEmpty() {
 		return m
@@ -122,8 +123,8 @@ func (c *Judge) matchNetworks(r *policy.Rule, to netip.Addr) (m matchedPods) {
 	return m
 }
 
-// AdmitsByAddress reports whether any of the destinations admits clients by their address: an ingress rule for its port
-// has networks, and no such rule matches all peers.
+// AdmitsByAddress reports whether any of the destinations admits clients by their IP address. That is the case if an
+// ingress rule for the destination's port has CIDRs, and no ingress rule for that port matches all peers.
 func AdmitsByAddress(to ...model.Destination) bool {
 	return slices.ContainsFunc(to, func(d model.Destination) bool {
 		found := false

@@ -20,8 +20,9 @@ import (
 // finds a few classes of such absent Pods, so that if policies allow any absent Pod, they also allow the example of one
 // of these classes.
 
-// AbsentClass is a set of Pods that are not in the input but that a selector could match. It is represented by an
-// example Pod that has only the required labels.
+// AbsentClass is a set of Pods that the input manifests do not contain, but that a policy's selector could match. An
+// example is "any Pod with app=web in another namespace". One example Pod, which has only the required labels,
+// represents the set.
 type AbsentClass struct {
 	ID, Title string
 	Example   policy.Pod
@@ -35,20 +36,23 @@ type AbsentClass struct {
 	Unbounded bool
 }
 
-// MaxClasses limits how many classes are added by splitting the classes of a set of rules along the selectors of Deny
-// and Pass rules and of cluster-wide policies.
+// MaxClasses limits the work for Pods that the input manifests do not contain. Such Pods are grouped into classes (see
+// AbsentClass), and Deny rules, Pass rules and cluster-wide policies split these classes further. For one set of rules,
+// the splitting stops once it has added more than MaxClasses classes.
 const MaxClasses = 512
 
-// anyNamespace is the placeholder namespace of classes that may be in any namespace that the input does not have.
+// anyNamespace is a placeholder for the name of an arbitrary namespace that the input manifests do not contain. It is
+// used for the example Pod of an AbsentClass.
 const anyNamespace = "any-namespace"
 
-// InAnyNamespace reports whether the class is outside the namespaces of the input, and requires no particular namespace
-// name or namespace labels.
+// InAnyNamespace reports whether the Pods of the class may be in any namespace that the input manifests do not contain.
+// Such a class requires no particular namespace name or namespace labels.
 func (a *AbsentClass) InAnyNamespace() bool {
 	return a.Selector != nil && a.Example.Namespace == anyNamespace && len(a.Example.NamespaceLabels) == 1
 }
 
-// classFinder derives the classes of absent Pods from the policy rules of one or more clusters.
+// classFinder groups the Pods that the input manifests do not contain into classes that policy rules treat alike (see
+// AbsentClass). It considers the rules of one or more clusters.
 type classFinder struct {
 	namespaces map[string]labels.Set
 	// clusterPolicies are the ClusterNetworkPolicies, and the Cilium and Calico policies that span namespaces.
@@ -61,7 +65,8 @@ type classFinder struct {
 	root, overflow *AbsentClass
 }
 
-// AbsentPods holds the classes of absent Pods that all compared clusters share.
+// AbsentPods describes the Pods that the input manifests do not contain but that policy rules could match, grouped into
+// classes (see AbsentClass). All clusters of a comparison share one AbsentPods value.
 type AbsentPods struct {
 	// Clients maps the name of a workload to the classes of clients that its ingress rules distinguish.
 	Clients map[string][]*AbsentClass
@@ -76,8 +81,9 @@ type AbsentPods struct {
 	AnyPorts []policy.PortRange
 }
 
-// FindAbsent returns the classes of absent Pods that the policy rules of clusters distinguish. It fills in Servers only
-// if servers is true.
+// FindAbsent considers the Pods that the input manifests do not contain, and groups them into classes that the policy
+// rules of the given clusters distinguish. It always finds the classes of clients. It finds the classes of servers
+// (AbsentPods.Servers) only if the argument servers is true.
 func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 	f := &classFinder{namespaces: map[string]labels.Set{}, assumed: map[string]bool{},
 		bySelector: map[string]*AbsentClass{}, byExample: map[string]*AbsentClass{}, ids: map[string]bool{}}
@@ -118,8 +124,8 @@ func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 	return out
 }
 
-// ExampleOf returns the example of class a as a Pod, with the policies of the cluster that select it. The Pod is not
-// added to the cluster.
+// ExampleOf returns a Pod that represents the given class of Pods which the input manifests do not contain. The Pod
+// lists the cluster's policies that select it, but is not added to the cluster.
 func (c *Cluster) ExampleOf(a *AbsentClass) *Pod {
 	view := a.Example
 	if has := c.Namespaces[view.Namespace]; has != nil && a.Selector == nil {
@@ -139,7 +145,8 @@ func (c *Cluster) ExampleOf(a *AbsentClass) *Pod {
 	return w.Pods[0]
 }
 
-// addCluster collects the assumed Pods, the namespaces and the cluster-wide policies of c.
+// addCluster records what the finder needs to know about cluster c: its namespaces, its cluster-wide policies, and the
+// Pods that were added to its simulation to test policies (see AssumedPod).
 func (f *classFinder) addCluster(c *Cluster) {
 	created := map[string]bool{}
 	for _, w := range c.Workloads {
@@ -167,8 +174,9 @@ func (f *classFinder) addCluster(c *Cluster) {
 	}
 }
 
-// requiredNamespaceLabels returns the labels that the namespace of example p must have, without the name label. It
-// returns nil if p is in a named namespace.
+// requiredNamespaceLabels returns the labels that the namespace of the example Pod p must have, apart from the label
+// with the namespace's name. It returns nil if the Pod is in a specific namespace, rather than in the placeholder
+// anyNamespace.
 func requiredNamespaceLabels(p *policy.Pod) labels.Set {
 	if p.Namespace != anyNamespace {
 		return nil
@@ -182,8 +190,9 @@ func exampleKey(p *policy.Pod) string {
 	return fmt.Sprint(p.Namespace, " ", requiredNamespaceLabels(p), " ", p.Labels)
 }
 
-// classOf returns the class of the Pods that s matches in namespaces that the input does not have, or nil if s cannot
-// match there. wider becomes the parent of a newly created class.
+// classOf returns the class of the Pods that selector s matches in namespaces which the input manifests do not contain.
+// It returns nil if the selector cannot match in such a namespace. If classOf creates a new class, the argument wider
+// becomes its enclosing class (AbsentClass.Wider).
 func (f *classFinder) classOf(s *policy.Selector, wider *AbsentClass) *AbsentClass {
 	a, known := f.bySelector[s.Key]
 	if !known && s.Namespaces != nil {
@@ -196,7 +205,8 @@ func (f *classFinder) classOf(s *policy.Selector, wider *AbsentClass) *AbsentCla
 	return a
 }
 
-// add returns the class that has example, and creates it with a unique ID if there is none yet.
+// add returns the class that the given example Pod represents. If there is no such class yet, add creates one with a
+// unique ID, the selector s and the given enclosing class.
 func (f *classFinder) add(example *policy.Pod, s *policy.Selector, wider *AbsentClass) *AbsentClass {
 	key := exampleKey(example)
 	if f.byExample[key] != nil {
@@ -225,8 +235,9 @@ func (f *classFinder) add(example *policy.Pod, s *policy.Selector, wider *Absent
 	return a
 }
 
-// classesOfRules returns the classes of absent Pods that rules, which have direction d, may allow. Each class comes
-// after its Wider class.
+// classesOfRules considers the Pods that the input manifests do not contain, and returns the classes of such Pods that
+// the given rules may allow as peers. All the rules must have direction d. The first result is always the class of all
+// Pods in other namespaces, and each class comes after its enclosing class (AbsentClass.Wider).
 func (f *classFinder) classesOfRules(d policy.Direction, rules []*policy.Rule) []*AbsentClass {
 	out := []*AbsentClass{f.root}
 	has := map[*AbsentClass]bool{nil: true, f.root: true}
@@ -303,8 +314,12 @@ func (f *classFinder) classesOfRules(d policy.Direction, rules []*policy.Rule) [
 	return out
 }
 
-// classesOfSelector returns the class of the Pods that s matches in namespaces that the input does not have. If s can
-// match only in namespaces of the input and requires no Pod label, it returns one class for each of these namespaces.
+// classesOfSelector returns the classes of Pods that selector s could match although the input manifests do not contain
+// them.
+//
+// If the selector can match in a namespace that the input lacks, the result is one class for such namespaces.
+// Otherwise, if the selector matches Pods without labels, the result has one class for each matching namespace of the
+// input. In all other cases the result is nil.
 func (f *classFinder) classesOfSelector(s *policy.Selector) (out []*AbsentClass) {
 	if a := f.classOf(s, f.root); a != nil {
 		return []*AbsentClass{a}
@@ -324,11 +339,13 @@ func (f *classFinder) classesOfSelector(s *policy.Selector) (out []*AbsentClass)
 	return out
 }
 
-// IsAbsent reports whether w, which may be nil, is the example of an AbsentClass.
+// IsAbsent reports whether the workload only represents a class of Pods that the input manifests do not contain (see
+// AbsentClass). Such a workload never runs in the simulation. w may be nil.
 func (w *Workload) IsAbsent() bool { return w != nil && w.Assumed != nil && w.Assumed.Class != nil }
 
-// ResolveNamedPorts assigns a container port of the absent Pod p to each named port in ports. It returns ports with the
-// names replaced by those numbers.
+// ResolveNamedPorts returns the given ports with each named port replaced by a number. Pod p must be the example of an
+// AbsentClass, that is, a Pod that the input manifests do not contain. For each name that the Pod lacks,
+// ResolveNamedPorts invents a number and adds it to the Pod's container ports.
 func (p *Pod) ResolveNamedPorts(ports []policy.PortRange) (out []policy.PortRange) {
 	for _, port := range ports {
 		if port.Name != "" {

@@ -13,18 +13,18 @@ import (
 // The simulation makes up the addresses of Pods and nodes. Verdicts must depend only on the real addresses, so this
 // file works out what the input reveals about them.
 
-// Private has, by IP family, the networks that are assumed to contain the Pods and nodes if the input has no addresses
-// for them.
+// Private lists the private address ranges of IPv4 (index 0) and IPv6 (index 1). If the input manifests give no
+// addresses for Pods or nodes, their real addresses are assumed to lie in these ranges.
 var Private = [2][]netip.Prefix{
 	policy.Prefixes("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"), policy.Prefixes("fc00::/7"),
 }
 
-// DocumentationAddrs has, by IP family, the address at which the search for an outside address that no policy names
-// begins. Both are in ranges that are reserved for documentation.
+// DocumentationAddrs has one IPv4 and one IPv6 address from the ranges that are reserved for documentation. When a test
+// needs an outside address that no policy names, the search starts at these addresses.
 var DocumentationAddrs = [2]netip.Addr{netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("2001:db8::1")}
 
-// realAddresses has, by IP family, the possible addresses of Pods, nodes, gateways and the API server in the real
-// cluster.
+// realAddresses describes which addresses the Pods, the nodes, the nodes' gateway interfaces and the API server may
+// have in the real cluster, as opposed to the simulation. Each array is indexed by IP family.
 type realAddresses struct {
 	ofPods, ofNodes, ofGateways, ofAPIServer [2]policy.Address
 }
@@ -74,8 +74,8 @@ func OfFamily(all []netip.Addr, family int) netip.Addr {
 	return netip.Addr{}
 }
 
-// APIServiceIPs returns the ClusterIPs of the Service "kubernetes". If the input has none, it returns kubeadm's
-// default.
+// APIServiceIPs returns the ClusterIPs of the Service "kubernetes". If the input manifests do not give them, it returns
+// kubeadm's default, 10.96.0.1.
 func (c *Cluster) APIServiceIPs() []netip.Addr {
 	if len(c.Plan.APIServerIPs) > 0 {
 		return c.Plan.APIServerIPs
@@ -83,8 +83,8 @@ func (c *Cluster) APIServiceIPs() []netip.Addr {
 	return []netip.Addr{netip.MustParseAddr("10.96.0.1")}
 }
 
-// IsServiceAddress reports whether a is in a Service CIDR or is a ClusterIP of the API server. Policies never see such
-// an address, because it is translated first.
+// IsServiceAddress reports whether the given address is in a Service CIDR or is a ClusterIP of the API server. Policies
+// never see such an address, because DNAT replaces it first.
 func (c *Cluster) IsServiceAddress(a netip.Addr) bool {
 	return slices.ContainsFunc(c.ServiceNetworks, func(p netip.Prefix) bool { return p.Contains(a) }) ||
 		slices.Contains(c.Plan.APIServerIPs, a)
@@ -101,7 +101,8 @@ type End struct {
 	IsAPIServer bool
 }
 
-// Simulated returns e as the simulated switches see it, with its simulated address.
+// Simulated returns the given end of a connection as the policies in the simulation see it, that is, with its simulated
+// address.
 func (c *Cluster) Simulated(e End) policy.Endpoint {
 	out := policy.Endpoint{Address: policy.Exactly(e.Addr)}
 	out.Node = c.nodeLabels[cmp.Or(c.NodeNameAt[e.Addr], c.GatewayOf[e.Addr])]
@@ -111,8 +112,9 @@ func (c *Cluster) Simulated(e End) policy.Endpoint {
 	return out
 }
 
-// Real returns e as policies may see it in the real cluster. A made-up address is replaced by the real one if the input
-// has it, and otherwise by the set of possible addresses.
+// Real returns the given end of a connection as policies may see it in the real cluster. The simulation invents the
+// addresses of Pods and nodes. Real replaces such an address with the real address if the input manifests give it, and
+// otherwise with the set of possible addresses.
 func (c *Cluster) Real(e End) policy.Endpoint {
 	out := c.Simulated(e)
 	family := policy.Family(e.Addr)
@@ -140,8 +142,8 @@ func (c *Cluster) Real(e End) policy.Endpoint {
 	return out
 }
 
-// Gateway returns the source address with which node connects to Pods: the first address of its Pod CIDR. It returns
-// the zero Addr if the node has no Pod CIDR of that family.
+// Gateway returns the source address with which the named node connects to Pods: the first host address of the node's
+// Pod CIDR. It returns the zero Addr if the node has no Pod CIDR of the given family (0 for IPv4, 1 for IPv6).
 func (c *Cluster) Gateway(node string, family int) netip.Addr {
 	for _, network := range c.machineOf[node].PodNetworks {
 		if policy.Family(network.Addr()) == family {
@@ -151,8 +153,9 @@ func (c *Cluster) Gateway(node string, family int) netip.Addr {
 	return netip.Addr{}
 }
 
-// Allows reports whether the egress policies of p may let it connect to port at the outside address to. names are the
-// domain names that p has resolved to that address. Untranslated policies of other network plugins are ignored.
+// Allows reports whether the Pod's egress policies may let it connect to the given address and port outside the
+// cluster. The last arguments are the domain names that the Pod has resolved to that address. Allows ignores the
+// policies of other network plugins that Towtank cannot evaluate.
 func (p *Pod) Allows(to netip.Addr, port policy.PortRange, names ...string) bool {
 	access := policy.Evaluate(policy.Egress, p.View, policy.Endpoint{Address: policy.Exactly(to), Names: names})
 	return access.Translated.Has(port.First, port.Protocol)
@@ -174,7 +177,8 @@ func (c *Cluster) DestinationAt(at netip.AddrPort, protocol corev1.Protocol) Des
 // At returns the address and port of d.
 func (d Destination) At() netip.AddrPort { return netip.AddrPortFrom(d.Addr, d.Port) }
 
-// At returns the Destination for the first port of port at ip, which is an address of p.
+// At returns the Destination for a connection to the Pod at the given IP, which must be one of the Pod's addresses. The
+// destination port is the first port of the given range.
 func (p *Pod) At(ip netip.Addr, port policy.PortRange) Destination {
 	return Destination{End{Addr: ip, Pod: p}, port.First, port.Protocol}
 }

@@ -21,7 +21,8 @@ import (
 // policies may affect: a Pod in another namespace, the cluster's DNS, and a Pod for each selector that matches nothing.
 // Two inputs that are compared get the same assumed Pods.
 
-// AssumedPod is a Pod that the input lacks, and that is assumed to exist so that policies can be tested against it.
+// AssumedPod is a Pod that the input manifests do not contain. It is assumed to exist so that policies can be tested
+// against it.
 type AssumedPod struct {
 	Namespace, Name         string
 	NamespaceLabels, Labels labels.Set
@@ -46,16 +47,17 @@ type AssumedPod struct {
 // Key returns "namespace/name" of the Pod.
 func (n *AssumedPod) Key() string { return n.Namespace + "/" + n.Name }
 
-// IsPlaceholder reports whether w is an assumed Pod for a selector that matches real Pods in the other input of a
-// comparison. w may be nil.
+// IsPlaceholder reports whether the workload is a Pod that was invented for a policy selector, although the selector
+// matches real Pods in the other cluster of a comparison. The comparison uses those real Pods instead. w may be nil.
 func (w *Workload) IsPlaceholder() bool {
 	return w != nil && w.Assumed != nil && w.Assumed.isPlaceholder
 }
 
-// IsReplica reports whether w is an assumed Pod that was added as a second replica of a workload. w may be nil.
+// IsReplica reports whether the workload is a Pod that the input manifests do not contain, and that was added to the
+// simulation as the second replica of another workload. w may be nil.
 func (w *Workload) IsReplica() bool { return w != nil && w.Assumed != nil && w.Assumed.IsReplica }
 
-// ID returns the name of the assumed Pod in a file of expectations.
+// ID returns the name by which a file of expectations refers to the Pod, such as "dns" or "assumed/shop/web".
 func (n *AssumedPod) ID() string {
 	if n.StandsFor != "" {
 		return n.StandsFor
@@ -69,7 +71,7 @@ func (n *AssumedPod) ID() string {
 	return AssumedPrefix + strings.TrimPrefix(n.Namespace, "assumed-") + "/" + strings.TrimPrefix(n.Name, "assumed-")
 }
 
-// Heading returns a short name of the assumed Pod for table headings.
+// Heading returns a short name of the Pod for the headings of the result table.
 func (n *AssumedPod) Heading() string {
 	switch n.Name {
 	case DNSName:
@@ -80,7 +82,8 @@ func (n *AssumedPod) Heading() string {
 	return n.ID()
 }
 
-// The namespaces and names of the assumed DNS Pod, and of the assumed Pod without labels in another namespace.
+// These are the namespaces and names of two Pods that the simulation adds to test policies: a Pod for the cluster's
+// DNS, and a Pod without labels in another namespace.
 const (
 	otherNamespace        = "other-namespace"
 	DNSNamespace          = "kube-system"
@@ -91,10 +94,12 @@ const (
 // DNSLabels are the labels by which the Pods of the cluster's DNS are recognised.
 var DNSLabels = labels.Set{"k8s-app": "kube-dns"}
 
-// maxAssumedPods limits the number of Pods that are assumed for selectors.
+// maxAssumedPods limits how many Pods are added to the simulation for policy selectors that match no Pod of the input
+// manifests.
 const maxAssumedPods = 500
 
-// assumedPodFinder collects the Pods to assume.
+// assumedPodFinder collects the Pods that the input manifests do not contain, but that the simulation needs in order to
+// test policies.
 type assumedPodFinder struct {
 	clusters []*Cluster
 	list     []*AssumedPod
@@ -106,9 +111,12 @@ type assumedPodFinder struct {
 	skipped int // the number of Pods that were left out because of maxAssumedPods
 }
 
-// FindAssumedPods returns the Pods to assume for clusters, and the number of Pods that were left out because of
-// maxAssumedPods. If servers is true, the DNS Pod and the Pod in another namespace become targets even if no policy
-// restricts egress.
+// FindAssumedPods returns the Pods that must be added to the simulations of the given clusters in order to test their
+// policies. These are a Pod in another namespace, a DNS Pod if one is needed, and a Pod for each selector that matches
+// nothing. The second result counts the Pods that were left out because of maxAssumedPods.
+//
+// The DNS Pod and the Pod in another namespace are tested as targets if a policy restricts egress, or if the argument
+// servers is true.
 func FindAssumedPods(clusters []*Cluster, servers bool) (list []*AssumedPod, beyond int) {
 	h := &assumedPodFinder{clusters: clusters, byLabels: map[string]*AssumedPod{}, usedKeys: map[string]bool{},
 		created: map[string]labels.Set{}}
@@ -150,7 +158,8 @@ func (c *Cluster) RestrictsEgress() bool {
 		!c.UnderForeign.Empty()
 }
 
-// assumeEach calls assume for s, and for s narrowed to each value of its "In" expressions.
+// assumeEach adds Pods to the finder's list so that selector s matches something in cluster c. It calls assume once for
+// the whole selector, and once for each single value of the selector's "In" expressions.
 func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
 	h.assume(c, s, server, rules)
 	for _, narrower := range s.ByValue() {
@@ -158,8 +167,11 @@ func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, server boo
 	}
 }
 
-// assume adds an assumed Pod that matches s, if s matches no Pod of c. If server is true, the Pod also becomes a
-// target. It declares the named ports of rules.
+// assume adds a Pod that matches selector s to the finder's list, if the selector matches no Pod of cluster c. The new
+// Pod declares the named ports of the given rules. If server is true, the Pod is tested as a target as well as a
+// client.
+//
+// assume adds nothing if the selector means the cluster's DNS or hostNetwork Pods, or if the list is full.
 func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
 	matches := func(namespace string, has labels.Set) bool {
 		return s.InNamespace(namespace, c.Namespaces[namespace]) && s.Pods.Matches(has)
@@ -201,7 +213,8 @@ func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, r
 	}
 }
 
-// onlyDNS reports whether rules is not empty, and each rule lists only port 53 or the named ports "dns" and "dns-tcp".
+// onlyDNS reports whether there is at least one rule, and every rule is limited to DNS ports: port 53 or the named
+// ports "dns" and "dns-tcp".
 func onlyDNS(rules []*policy.Rule) bool {
 	other := func(p policy.PortRange) bool {
 		return p != policy.Port(53, p.Protocol) && p.Name != "dns" && p.Name != "dns-tcp"
@@ -213,7 +226,8 @@ func onlyDNS(rules []*policy.Rule) bool {
 		})
 }
 
-// add creates an assumed Pod with the given labels. It appends a number to name if that is already in use.
+// add creates a Pod with the given namespace, labels and name, and appends it to the finder's list. If the name is
+// already in use, the Pod gets that name with a number appended.
 func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *AssumedPod {
 	n := &AssumedPod{Namespace: namespace, Name: name, Labels: has, NamespaceLabels: h.created[namespace]}
 	for i := 2; h.usedKeys[n.Key()] ||
@@ -238,9 +252,9 @@ func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *A
 	return n
 }
 
-// namespaceFor returns the namespace for an assumed Pod that must match s, or false if no namespace can match. It
-// prefers a namespace of the input that has the required labels, so that a change of those labels shows in a
-// comparison.
+// namespaceFor chooses the namespace for a new Pod that must match selector s. It reports false if no namespace can
+// match. It prefers a namespace of the input manifests that has the required labels, so that a change of those labels
+// shows when two clusters are compared.
 func (h *assumedPodFinder) namespaceFor(c *Cluster, s *policy.Selector) (string, bool) {
 	if s.Namespace != "" {
 		return s.Namespace, true
@@ -263,8 +277,8 @@ func (h *assumedPodFinder) namespaceFor(c *Cluster, s *policy.Selector) (string,
 	return h.newNamespace(has), true
 }
 
-// newNamespace returns the name of a namespace that has exactly the given labels and is in no input. It reuses a
-// namespace that it has created before.
+// newNamespace invents a namespace with exactly the given labels, and returns its name. No cluster has a namespace of
+// that name. Calls with the same labels return the same namespace.
 func (h *assumedPodFinder) newNamespace(has labels.Set) string {
 	base := otherNamespace
 	if len(has) > 0 {
@@ -297,10 +311,11 @@ func slug(has labels.Set) string {
 	return strings.TrimRight(text[:min(len(text), 40)], "-")
 }
 
-// firstNamedPort is the first port number that assumed and absent Pods use for the named ports of rules.
+// firstNamedPort is the first of the port numbers that are invented for the named ports of policy rules. They are used
+// for Pods that the input manifests do not contain.
 const firstNamedPort = 18080
 
-// Manifest returns the manifest of the assumed Pod, scheduled on node, as a value that can be encoded as JSON.
+// Manifest returns the Pod's manifest, with the Pod bound to the given node, as a value that can be encoded as JSON.
 func (n *AssumedPod) Manifest(node string) any {
 	var ports []kube.PodPort
 	for i, p := range n.portNames {
@@ -340,7 +355,8 @@ func (w *Workload) IsDNS() bool {
 		w.Pods[0].Labels["k8s-app"] == DNSLabels["k8s-app"]
 }
 
-// AssumedDNS returns a Pod to assume as the cluster's DNS, or nil if the cluster already has DNS Pods.
+// AssumedDNS returns a Pod that can be added to the simulation to act as the cluster's DNS. It returns nil if the
+// cluster already has DNS Pods.
 func (c *Cluster) AssumedDNS() *AssumedPod {
 	if !c.DNSPods().Empty() {
 		return nil
@@ -348,20 +364,22 @@ func (c *Cluster) AssumedDNS() *AssumedPod {
 	return &AssumedPod{Namespace: DNSNamespace, Name: DNSName, Labels: DNSLabels}
 }
 
-// DNSPods returns the Pods of the cluster's DNS.
+// DNSPods returns the indexes of the Pods of the cluster's DNS.
 func (c *Cluster) DNSPods() bitset.Set {
 	return c.selectedPods(policy.NewSelector(DNSNamespace, nil, DNSLabels.AsSelector()))
 }
 
-// IsOtherNamespacePod reports whether a workload, which may be nil, is the assumed Pod without labels in another
-// namespace.
+// IsOtherNamespacePod reports whether the workload is the Pod without labels that the simulation adds to represent
+// arbitrary Pods of other namespaces. w may be nil.
 func (w *Workload) IsOtherNamespacePod() bool {
 	return w != nil && w.Assumed != nil && w.Assumed.Name == OtherNamespacePodName
 }
 
-// WildcardNamespace returns the namespace whose wildcard, such as "shop/*", should also match the assumed or absent Pod
-// w. It returns "" for a workload with a name of its own, such as a real workload or the DNS, and for a Pod in a
-// made-up namespace.
+// WildcardNamespace is for a workload that represents Pods which the input manifests do not contain. It returns the
+// workload's namespace, so that a wildcard such as "shop/*" in a file of expectations also matches the workload.
+//
+// It returns "" for a workload that has a name of its own, such as a real workload or the cluster's DNS. It also
+// returns "" if the namespace is invented.
 func (w *Workload) WildcardNamespace() string {
 	n := w.Assumed
 	if n == nil || n.StandsFor != "" || n.Name == DNSName || n.IsReplica || n.NamespaceLabels != nil ||

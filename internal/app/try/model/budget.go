@@ -11,7 +11,8 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// The limits for the NetworkPolicies of one namespace on one node, as documented in docs/reference/policies.md.
+// These constants mirror the limits that an agent puts on the NetworkPolicies of one namespace on one node. See
+// docs/reference/policies.md.
 const (
 	budgetRules       = 10_000
 	budgetFlows       = 100_000
@@ -22,8 +23,8 @@ const (
 	flowsOfRange = 30 // the most flows that one port range needs
 )
 
-// findOverBudget records in c.OverBudget the namespaces whose NetworkPolicies may exceed the limits of a node. It
-// counts as if all Pods were on one node.
+// findOverBudget finds the namespaces whose NetworkPolicies may exceed an agent's limits on rules, flows and selected
+// Pods. It records the Pods of each such namespace in c.OverBudget. It counts as if all Pods were on one node.
 func (c *Cluster) findOverBudget() {
 	type use struct{ rules, flows, subjects, peers int }
 	used := map[string]use{}
@@ -70,7 +71,8 @@ func (c *Cluster) findOverBudget() {
 	}
 }
 
-// chargedPods returns an upper bound for the number of Pods that an agent counts against the budget for selector s.
+// chargedPods returns an upper bound for the number of Pods that the peer selector s counts toward an agent's limit on
+// the size of a namespace's NetworkPolicies.
 func (c *Cluster) chargedPods(s *policy.Selector) int {
 	n := c.selectedPods(policy.NewSelector(s.Namespace, s.Namespaces, labels.Everything())).Len()
 	needs, _ := s.Pods.Requirements() // sorted by key
@@ -86,8 +88,8 @@ func (c *Cluster) chargedPods(s *policy.Selector) int {
 	return n
 }
 
-// MayBeOverBudget reports whether p is in a namespace whose NetworkPolicies may exceed the limits of a node, which
-// would then refuse them. p may be nil.
+// MayBeOverBudget reports whether Pod p is in a namespace whose NetworkPolicies may exceed an agent's size limits. The
+// agent would then refuse those policies. p may be nil.
 func (c *Cluster) MayBeOverBudget(p *Pod) bool {
 	return p != nil && slices.ContainsFunc(c.OverBudget, func(pods bitset.Set) bool { return pods.Has(p.Index) })
 }

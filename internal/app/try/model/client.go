@@ -26,7 +26,8 @@ type Client struct {
 	Related   []string // the objects that affect what the client can reach
 }
 
-// The names and name prefixes of clients and targets that are not workloads of the input.
+// These are the names and name prefixes by which a file of expectations refers to clients and targets other than the
+// workloads of the input manifests.
 const (
 	OutsideID     = "outside"
 	APIServerID   = "api-server"
@@ -38,8 +39,9 @@ const (
 	Anything      = "*"
 )
 
-// IsElsewhere reports whether c is a class of absent Pods outside the namespaces of the input. The output omits the
-// other absent classes, because it lists the workloads of their namespaces instead.
+// IsElsewhere reports whether the client represents a class of Pods in namespaces that the input manifests do not
+// contain (see AbsentClass). The output shows only these classes. For a class in a namespace of the input, it lists the
+// workloads of that namespace instead.
 func (c *Client) IsElsewhere() bool {
 	return c.Kind == FromAbsent && c.Workload.Assumed.Class.Selector != nil
 }

@@ -27,7 +27,8 @@ type HostPort struct {
 	Protocol corev1.Protocol
 }
 
-// TestsNamespace reports whether namespace is tested. All namespaces are, unless Source.Namespace is set.
+// TestsNamespace reports whether the Pods and Services of the given namespace are tested. If Source.Namespace is set,
+// only that namespace is tested. Otherwise all namespaces are.
 func (c *Cluster) TestsNamespace(namespace string) bool {
 	return c.Namespace == "" || namespace == c.Namespace
 }
@@ -35,8 +36,8 @@ func (c *Cluster) TestsNamespace(namespace string) bool {
 // Key returns "namespace/name" for o.
 func Key(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }
 
-// InputID maps the ID of an object in the simulation to the ID of the input object that it represents. It returns id
-// itself if there is no such mapping.
+// InputID takes the ID of an object in the simulation, such as "Deployment shop/web". It returns the ID of the object
+// in the input manifests that the simulated object represents. If no such mapping is recorded, it returns the given ID.
 func (c *Cluster) InputID(id string) string {
 	if c.Plan == nil {
 		return id
@@ -87,8 +88,8 @@ type Machine struct {
 	Address lang.Address
 }
 
-// Cluster is an indexed snapshot of the nodes, workloads and policies of a simulation. Later stages only read it. It
-// must be rebuilt with Read after Pods are added.
+// Cluster is an indexed snapshot of the nodes, workloads and policies of a simulation. The code that tests connections
+// only reads it. After Pods are added to the simulation, Read must build a new Cluster.
 type Cluster struct {
 	Source
 	lists      map[kube.Kind][]runtime.Object
@@ -156,7 +157,8 @@ func Read(from Source) *Cluster {
 	return c
 }
 
-// List returns the objects of a kind, without the assumed Pods.
+// List returns the API objects of the given kind, and caches the result. It omits the Pods that were added to the
+// simulation only to test policies (see AssumedPod).
 func (c *Cluster) List(kind kube.Kind) []runtime.Object {
 	if _, known := c.lists[kind]; !known {
 		c.lists[kind] = c.API.List(kind)
@@ -251,7 +253,8 @@ func (c *Cluster) findSenders() {
 	}
 }
 
-// newClient sets w.Client to a new Client with the given index, and adds it to the client sets of c.
+// newClient creates the Client for workload w, with the given index, and stores it in w.Client. It also adds the index
+// to the cluster's sets of clients by kind and by namespace.
 func (c *Cluster) newClient(w *Workload, index int) {
 	w.Client = &Client{Index: index, ID: w.Name, Title: w.ID, Workload: w, Related: w.Objects()}
 	switch {
@@ -279,11 +282,12 @@ func (c *Cluster) newClient(w *Workload, index int) {
 	}
 }
 
-// HasFamily reports whether the external host on the network of the nodes has an address in the IP family of a.
+// HasFamily reports whether the simulated external host has an address in the same IP family as the given address. That
+// host is on the network of the nodes.
 func (c *Cluster) HasFamily(a netip.Addr) bool { return c.OutsideAddrs[policy.Family(a)].IsValid() }
 
-// ByObject returns the workloads that can open connections, keyed by the ID of each of their Pods and of its
-// controller, such as "Pod shop/web-0" and "StatefulSet shop/web".
+// ByObject returns the workloads that can open connections, keyed by object ID. A workload is listed under the ID of
+// each of its Pods, such as "Pod shop/web-0", and under the ID of their controller, such as "StatefulSet shop/web".
 func (c *Cluster) ByObject() map[string]*Workload {
 	of := map[string]*Workload{}
 	for _, w := range c.Dialling {

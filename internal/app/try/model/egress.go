@@ -53,16 +53,17 @@ func (c *Cluster) findEgresses() {
 	}
 }
 
-// Covers reports whether the Egress applies to the destination address to.
+// Covers reports whether the Egress applies to connections to the given destination address.
 func (e AppliedEgress) Covers(to netip.Addr) bool { return e.To.IsEmpty() || e.To.Contains(to) }
 
-// EgressesOf returns the Egresses that apply to connections from p to the address to.
+// EgressesOf returns the Egresses that apply to connections from Pod p to the given destination address.
 func (c *Cluster) EgressesOf(p *Pod, to netip.Addr) []AppliedEgress {
 	return slices.DeleteFunc(slices.Clone(c.Egresses), func(e AppliedEgress) bool { return !e.Pods.Has(p.Index) || !e.Covers(to) })
 }
 
-// EgressNetworkRules returns the networks that decide whether an Egress applies, as rules: one for each network in
-// ExceptCIDRs, and one for each Egress that limits its destinations. It returns nil if there is no Egress.
+// EgressNetworkRules returns the destination networks that decide whether an Egress applies to a connection. They are
+// wrapped in policy rules, so that they are tested like the networks of policies. There is one rule for each network in
+// c.ExceptCIDRs, and one for each Egress that limits its destinations. The result is nil if the cluster has no Egress.
 func (c *Cluster) EgressNetworkRules() (out []*policy.Rule) {
 	if len(c.Egresses) == 0 {
 		return nil
@@ -78,8 +79,9 @@ func (c *Cluster) EgressNetworkRules() (out []*policy.Rule) {
 	return out
 }
 
-// ZoneAddresses returns the Egress IPs of one family that have their own true condition in the status, which means that
-// each is held separately, as with one pool for each zone.
+// ZoneAddresses returns the Egress IPs of the given family (0 for IPv4, 1 for IPv6) that are assigned to nodes
+// separately, as when the Egress has one pool for each zone. Such an IP has a true condition of its own in the status
+// of the Egress.
 func (e AppliedEgress) ZoneAddresses(family int) (out []netip.Addr) {
 	for _, ip := range Addresses(e.IPs()) {
 		for _, c := range e.Status.Conditions {

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// IdlePods returns one Pod to assume for each tested workload of the input that has no Pods, such as a Deployment with
-// zero replicas or a CronJob between runs. Its policies apply as soon as it starts a Pod, so expectations must cover
-// it.
+// IdlePods returns one Pod to add to the simulation for each tested workload that has no Pods, such as a Deployment
+// with zero replicas or a CronJob between runs. Policies apply to such a workload as soon as it starts a Pod, so the
+// user's expectations must be checked for that workload too.
 func (c *Cluster) IdlePods() (out []*AssumedPod) {
 	running := map[string]bool{}
 	named := map[string]bool{}
@@ -30,8 +30,8 @@ func (c *Cluster) IdlePods() (out []*AssumedPod) {
 	return out
 }
 
-// IsIdle reports whether w is a workload of the input that has no real Pods, and is represented by an assumed Pod. w
-// may be nil.
+// IsIdle reports whether the workload has no Pods according to the input manifests, like a Deployment with zero
+// replicas, so that the simulation has added a Pod for it. w may be nil.
 func (w *Workload) IsIdle() bool {
 	return w != nil && w.Assumed != nil && w.Assumed.idleWorkload != nil
 }

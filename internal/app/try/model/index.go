@@ -46,8 +46,8 @@ type EgressRule struct {
 	Subjects bitset.Set
 }
 
-// selectedPods returns the indexes of the Pods that s matches. It omits hostNetwork Pods, which policies do not select.
-// It also sets c.SinglePods if s uses the name or index label of StatefulSet Pods.
+// selectedPods returns the indexes of the Pods that selector s matches. It omits hostNetwork Pods, which policies do
+// not select. As a side effect, it sets c.SinglePods if the selector uses the name or index label of StatefulSet Pods.
 func (c *Cluster) selectedPods(s *policy.Selector) bitset.Set {
 	if found, ok := c.podsBySelector[s.Key]; ok {
 		return found
@@ -75,7 +75,7 @@ func (c *Cluster) selectedPods(s *policy.Selector) bitset.Set {
 	return found
 }
 
-// SelectedBy returns the indexes of the Pods that the peer selectors of r match.
+// SelectedBy returns the indexes of the Pods that the peer selectors of rule r match.
 func (c *Cluster) SelectedBy(r *policy.Rule) (out bitset.Set) {
 	for _, s := range r.Pods {
 		out = out.Or(c.selectedPods(s))
@@ -83,8 +83,8 @@ func (c *Cluster) SelectedBy(r *policy.Rule) (out bitset.Set) {
 	return out
 }
 
-// indexPolicies builds the policyIndex. For each Pod, it records the policies that select it and the egress rules that
-// have it as a peer.
+// indexPolicies builds the cluster's policyIndex. For each Pod, it records the policies that select the Pod, and the
+// egress rules that have the Pod as a peer.
 func (c *Cluster) indexPolicies() {
 	c.policyIndex = policyIndex{
 		podsBySelector: map[string]bitset.Set{},
@@ -143,7 +143,9 @@ func (c *Cluster) indexPolicies() {
 	c.findOverBudget()
 }
 
-// translatePolicies fills in c.Enforced and c.ForeignPolicies.
+// translatePolicies converts the cluster's policies into policy.Policy values. It stores the policies that can be
+// evaluated in c.Enforced, in the order of evaluation. c.ForeignPolicies gets one entry without rules for each policy
+// of another network plugin.
 func (c *Cluster) translatePolicies() {
 	if c.Policies != nil {
 		for _, o := range List[*networkingv1.NetworkPolicy](c, kube.KindNetworkPolicy) {
@@ -163,7 +165,8 @@ func (c *Cluster) translatePolicies() {
 	slices.SortStableFunc(c.Enforced, policy.Compare)
 }
 
-// addForeign adds to view the untranslated policies of other network plugins that may select it.
+// addForeign records in the given Pod which policies of other network plugins may select that Pod. It covers only the
+// policies that Towtank cannot evaluate.
 func (c *Cluster) addForeign(view *policy.Pod) {
 	for i, p := range c.ForeignPolicies {
 		if f := c.Plan.Foreign[i]; f.Computed == nil && f.MaySelect(view.Namespace, view.NamespaceLabels, view.Labels) {
@@ -184,7 +187,8 @@ func ruleKey(r *policy.Rule) string {
 	return key
 }
 
-// addEgressRule indexes the egress rule r, which applies to the Pods in subjects, by the kinds of its peers.
+// addEgressRule adds the egress rule r to the cluster's indexes, according to the kinds of its peers: addresses, domain
+// names or Pods. The set subjects has the Pods to which the rule applies. The result pairs the rule with those Pods.
 func (c *Cluster) addEgressRule(r *policy.Rule, subjects bitset.Set) *EgressRule {
 	x := &EgressRule{r, subjects}
 	if r.Everybody || r.MayMatch > policy.Nobody || len(r.Nodes) > 0 || !r.Networks.IsEmpty() {
@@ -202,7 +206,7 @@ func (c *Cluster) addEgressRule(r *policy.Rule, subjects bitset.Set) *EgressRule
 	return x
 }
 
-// Rules returns the rules of direction d of all policies in c.Enforced.
+// Rules returns all ingress rules or all egress rules, as direction d selects, of the policies in c.Enforced.
 func (c *Cluster) Rules(d policy.Direction) (out []*policy.Rule) {
 	for _, p := range c.Enforced {
 		out = append(out, p.Rules[d]...)
@@ -219,8 +223,8 @@ func (p *Pod) Policies(d policy.Direction) []*policy.Policy {
 	return p.View.Policies[d]
 }
 
-// IsComputed reports whether a Cilium or Calico policy restricts direction d of p. The simulated switches do not
-// enforce such a policy, so its verdicts are only computed.
+// IsComputed reports whether a Cilium or Calico policy restricts the Pod in direction d. The simulated switches do not
+// enforce such a policy, so its verdicts are computed from the rules instead of observed with packets.
 func (p *Pod) IsComputed(d policy.Direction) bool {
 	return slices.ContainsFunc(p.Policies(d), func(q *policy.Policy) bool { return q.Computed })
 }

@@ -47,8 +47,9 @@ func acceptsAnyPod(n *corev1.Node) bool {
 		func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
 }
 
-// SharesNode reports whether a and b run on the same node because the input requires it, rather than by the choice of
-// the simulated scheduler.
+// SharesNode reports whether the two Pods run on the same node because the input manifests require it, rather than by
+// the choice of the simulated scheduler. That is the case if one Pod belongs to a DaemonSet, or if the input names the
+// node of both.
 func SharesNode(a, b *Pod) bool {
 	return a.Node == b.Node &&
 		(a.Placement == onEveryNode || b.Placement == onEveryNode || (a.Placement == Placed && b.Placement == Placed))

@@ -15,8 +15,8 @@ import (
 // The addresses outside the cluster are divided into regions by the networks that policies name. All addresses of a
 // region match the same rules, so one address represents the region, both as a target and as a client.
 
-// Region is a network outside the cluster that rules name, minus the narrower networks that rules also name. Addr is
-// the address that represents it.
+// Region is a range of addresses outside the cluster that all policy rules treat alike. It is a network that a rule
+// names, minus the narrower networks that rules also name. One address, Addr, is tested for the whole region.
 type Region struct {
 	// Network is 0.0.0.0/0 or ::/0 for the region of the addresses that are in no named network.
 	Network netip.Prefix
@@ -39,11 +39,12 @@ func (r *Region) String() string {
 	return r.Network.String()
 }
 
-// maxAlikeNetworks is the most networks of the same rules that get a region each. Above it, one region represents them
-// all.
+// maxAlikeNetworks limits how many networks are tested separately when exactly the same policy rules name them. If
+// there are more, one Region represents all of them.
 const maxAlikeNetworks = 20
 
-// unroutable are the networks to which a Pod cannot send packets outside the cluster, such as loopback and multicast.
+// unroutable lists the networks that cannot contain a host outside the cluster, such as the loopback, multicast and
+// IPv6 link-local ranges.
 var unroutable = policy.Prefixes("0.0.0.0/8", "127.0.0.0/8", "224.0.0.0/3", "::/8", "fe80::/10", "ff00::/8")
 
 // byStart orders prefixes by their first address, the wider one first.
@@ -52,8 +53,9 @@ func byStart(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), 
 // kubeadmDNS is the ClusterIP that kubeadm gives to the cluster's DNS.
 var kubeadmDNS = netip.MustParsePrefix("10.96.0.10/32")
 
-// internalPrefixes returns the addresses that cannot belong to an outside host: the addresses that the input gives to
-// Pods, Services and Egresses, and unroutable networks.
+// internalPrefixes returns the addresses that cannot belong to a host outside the cluster. These are the addresses that
+// the input manifests give to Pods, Services and Egresses, kubeadm's default ClusterIP for DNS, and unroutable networks
+// such as loopback.
 func (c *Cluster) internalPrefixes() []netip.Prefix {
 	out := slices.Concat(unroutable, c.Plan.PodNetworks, []netip.Prefix{kubeadmDNS})
 	for _, a := range c.APIServiceIPs() {
@@ -86,8 +88,8 @@ func (c *Cluster) internalPrefixes() []netip.Prefix {
 	return out
 }
 
-// UsedAddresses returns all addresses that the simulation uses, and that are therefore not available for made-up
-// outside hosts.
+// UsedAddresses returns the addresses that the simulation must not give to the outside hosts which it invents. These
+// are the addresses of Pods, Services, Egresses, nodes and the existing external host, and unroutable networks.
 func (c *Cluster) UsedAddresses() []netip.Prefix {
 	out := slices.Concat(c.internalPrefixes(), c.ServiceNetworks)
 	hosts := slices.Clone(c.OutsideAddrs[:])
@@ -103,8 +105,8 @@ func (c *Cluster) UsedAddresses() []netip.Prefix {
 	return out
 }
 
-// FindRegions divides the addresses outside the clusters into regions, by the networks that rules name. rules is
-// indexed by policy.Direction.
+// FindRegions divides the addresses outside the given clusters into regions, so that the given rules treat all
+// addresses of a region alike. The array of rules is indexed by policy.Direction.
 func FindRegions(clusters []*Cluster, rules [2][]*policy.Rule) (out []*Region) {
 	var inside, taken, machines policy.AddrSet
 	var families [2]bool

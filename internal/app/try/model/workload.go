@@ -117,8 +117,11 @@ func (c *Cluster) findPods() {
 	}
 }
 
-// newWorkload returns a workload without Pods. named has the names in use; on a clash, the kind is appended to the
-// name.
+// newWorkload returns a Workload, still without Pods, for an object ID such as "Deployment shop/web". For a Pod that
+// the input manifests do not contain, the AssumedPod argument provides the ID and the name instead.
+//
+// The map holds the workload names that are in use, and newWorkload adds the new name to it. If the object's name is
+// taken, its kind is appended, as in "shop/web.deployment".
 func newWorkload(id string, assumed *AssumedPod, named map[string]bool) *Workload {
 	kind, name, _ := strings.Cut(id, " ")
 	switch {
@@ -131,8 +134,9 @@ func newWorkload(id string, assumed *AssumedPod, named map[string]bool) *Workloa
 	return &Workload{ID: id, Name: name, Assumed: assumed}
 }
 
-// Rank is a sort key. It returns 0 for a tested workload of the input, and 1 for an assumed workload or one outside the
-// tested namespace.
+// Rank returns a sort key that puts the tested workloads of the input manifests first. It is 0 for those workloads. It
+// is 1 for a workload outside the tested namespace, and for a Pod that was added to the simulation only to test
+// policies.
 func (w *Workload) Rank() int {
 	if w.Assumed != nil || w.Elsewhere {
 		return 1
@@ -140,7 +144,8 @@ func (w *Workload) Rank() int {
 	return 0
 }
 
-// copyInputToPods sets the Placement, the input addresses and the Weight of each Pod from the plan.
+// copyInputToPods sets the fields of each Pod that come from the input manifests rather than from the simulation:
+// Placement, InputAddresses and Weight.
 func (c *Cluster) copyInputToPods() {
 	last := map[*plan.Workload]*Pod{}
 	for _, p := range c.EveryPod {
@@ -159,7 +164,8 @@ func (c *Cluster) copyInputToPods() {
 	}
 }
 
-// addAddress adds ip to the addresses of p, and updates p.Network. on is the Pod's node, and may be nil.
+// addAddress adds the given IP to the Pod's addresses, and updates p.Network. The Machine argument is the Pod's node,
+// and may be nil.
 func (p *Pod) addAddress(ip netip.Addr, on *Machine) {
 	p.Addresses = append(p.Addresses, ip)
 	p.Network.V4, p.Network.v6 = p.Network.V4 || ip.Is4(), p.Network.v6 || ip.Is6()
@@ -182,7 +188,8 @@ func (p *Pod) Object() string {
 	return "Pod " + p.Key
 }
 
-// Objects returns the IDs under which the input may describe w: its own ID and the IDs of its Pods.
+// Objects returns the object IDs under which the input manifests may describe the workload: its own ID, such as
+// "Deployment shop/web", and the IDs of its Pods.
 func (w *Workload) Objects() []string {
 	out := []string{w.ID}
 	for _, p := range w.Pods {
@@ -197,19 +204,20 @@ const (
 	PodIndexLabel = "apps.kubernetes.io/pod-index"
 )
 
-// OwnResolver reports whether the Pods of w use their own DNS servers instead of the cluster's DNS, and returns those
-// servers.
+// OwnResolver returns the DNS servers that the Pod spec of workload w configures. The second result reports whether the
+// workload uses its own DNS servers instead of the cluster's DNS. Only the first Pod in w.Clients is checked.
 func (c *Cluster) OwnResolver(w *Workload) (servers []netip.Addr, own bool) {
 	return w.Clients[0].Input.Resolvers, w.Clients[0].Input.OwnResolver
 }
 
-// Serves reports whether p is known to listen on port and protocol.
+// Serves reports whether Pod p is known to listen on the given port and protocol.
 func Serves(p *Pod, port uint16, protocol corev1.Protocol) bool {
 	return slices.ContainsFunc(p.Ports,
 		func(q kube.PodPort) bool { return q.Port == port && q.Protocol == protocol })
 }
 
-// PodOf returns the Pod behind the endpoint e, or nil. It uses the targetRef for an endpoint with a node's address.
+// PodOf returns the Pod behind the endpoint e, or nil. It normally finds the Pod by the endpoint's IP. If that IP
+// belongs to a node, as for a hostNetwork Pod, PodOf uses the endpoint's targetRef.
 func (c *Cluster) PodOf(e *discoveryv1.Endpoint) *Pod {
 	ips := Addresses(e.Addresses) // Kubernetes uses only the first address
 	if len(ips) == 0 {

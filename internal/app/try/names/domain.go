@@ -13,7 +13,8 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// Domain is a domain name outside the cluster that is tested, with the addresses that the simulation makes up for it.
+// Domain is a domain name outside the cluster to which connections are tested. The simulation invents addresses for the
+// name.
 type Domain struct {
 	// Entry is the name as it was given, possibly with a wildcard. Host is the concrete name that clients look up.
 	Entry, Host string
@@ -35,13 +36,14 @@ type Domain struct {
 	NeedsDot bool
 }
 
-// SeenName is a domain name and an address that a recording shows for it.
+// SeenName is a domain name together with an address that the name had in a recording of real traffic.
 type SeenName struct {
 	Name string
 	Addr netip.Addr
 }
 
-// NewDomain returns a Domain for entry, without addresses, places or ports.
+// NewDomain returns a Domain for the given name, which may start with a wildcard. The caller must still fill in the
+// addresses, and call FindPlaces and FindPorts.
 func (c *Zones) NewDomain(entry string) *Domain {
 	d := &Domain{Entry: entry, Host: HostFor(entry), Region: &model.Region{}, Alias: c.AliasNamed(entry)}
 	d.Chain = c.ChainOf(d.Alias)
@@ -54,14 +56,15 @@ func (c *Zones) NewDomain(entry string) *Domain {
 	return d
 }
 
-// MayMatch reports whether r may match d by address, either by a made-up address of d or by one of its possible real
-// addresses.
+// MayMatch reports whether rule r may match the domain by its IP address rather than by its name. It considers both the
+// addresses that the simulation invented for the domain and the possible real addresses.
 func (d *Domain) MayMatch(r *policy.Rule) bool {
 	return r.Everybody || r.MayMatch >= policy.NonPods || slices.ContainsFunc(d.Addrs, r.Networks.Contains) ||
 		slices.ContainsFunc(d.Places, func(at Place) bool { return r.Networks.Contains(at.Addr) })
 }
 
-// FindPorts sets d.Named, d.AnyPort and the ports of d.Region from the egress rules that may match d.
+// FindPorts determines which ports of the domain must be tested, from those of the given egress rules that may match
+// the domain. It stores the result in d.Named, d.AnyPort and the ports of d.Region.
 func (d *Domain) FindPorts(rules []*policy.Rule) {
 	var all, elsewhere []policy.PortRange
 	everyPort := false
@@ -96,8 +99,9 @@ type addressPool struct {
 	free, named policy.AddrSet
 }
 
-// NewAddressPool returns a pool of the addresses that neither clusters nor regions use. The pool avoids the networks
-// that rules name.
+// NewAddressPool returns a pool of addresses for the outside hosts that the simulation invents. The pool excludes the
+// addresses that the given clusters use, and the address that represents each given region. Where possible, the pool
+// also avoids the networks that the given rules name.
 func NewAddressPool(clusters []*model.Cluster, rules []*policy.Rule, regions []*model.Region) *addressPool {
 	s := &addressPool{}
 	var taken, named []netip.Prefix
@@ -130,8 +134,8 @@ func (s *addressPool) Take(family int) netip.Addr {
 	return a
 }
 
-// Place is a possible location of a domain name: a network that may contain its real address, or an address that it is
-// known to have.
+// Place describes where the real address of a domain name may be. It is either a network that may contain the address,
+// or a single address that the name is known to have.
 type Place struct {
 	network netip.Prefix
 	// Addr represents the whole place: policies treat all its addresses alike.
@@ -168,10 +172,12 @@ var (
 	localTLDs        = []string{"internal", "local", "corp", "lan"}
 )
 
-// FindPlaces sets d.Places to the regions that may contain the real addresses of d. In an IP family for which a
-// recording or a bundle has addresses of the name, those are the only places. A public name may have a private address,
-// as a cloud database often does, so private networks are included if isDenied, that is, if a "deny" expectation has
-// the name.
+// FindPlaces determines where the real addresses of domain d may be, and stores the result in d.Places. If recorded
+// traffic or a diagnostic bundle shows addresses for the name, those are the only places in their IP family. Otherwise
+// the places are those of the given regions (outside networks that rules name) that may contain a named host.
+//
+// For a public name, private networks are included only if isDenied is true, which means that the user expects
+// connections to the name to be denied. Such a name may still have a private address, as a cloud database often does.
 func (c *Zones) FindPlaces(d *Domain, regions []*model.Region, recorded []SeenName, isDenied bool) {
 	var known []netip.Addr
 	for _, s := range recorded {

@@ -31,16 +31,19 @@ const (
 
 func lastLabel(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
-// IsDomain reports whether a text in lower case is a domain name, which may start with a wildcard.
+// IsDomain reports whether a lower-case text is a valid domain name with at least two labels. The name may start with
+// the wildcard "*.".
 func IsDomain(text string) bool {
 	const longest = 253 - len(wildcardLabel)
 	return len(text) <= longest && domainSyntax.MatchString(text) && strings.Trim(lastLabel(text), "0123456789") != ""
 }
 
-// HostFor returns the name that clients look up to test entry: a wildcard is replaced by a fixed label.
+// HostFor returns the concrete name that clients look up in order to test the given domain name. It replaces a wildcard
+// with a fixed label, so "*.example.com" becomes "any-name.example.com".
 func HostFor(entry string) string { return strings.Replace(entry, "*", wildcardLabel, 1) }
 
-// PodsWithRuleFor returns the Pods that have an egress rule whose domain names match host, on any port.
+// PodsWithRuleFor returns the indexes of the Pods that have an egress rule, for any port, whose domain names match the
+// given host name.
 func (c *Zones) PodsWithRuleFor(host string) (out bitset.Set) {
 	for _, x := range c.ToDomains {
 		if x.HasDomain(host) {
@@ -95,7 +98,8 @@ func (c *Zones) IsOutsideName(name string) bool {
 	return c.looksOutside(name)
 }
 
-// statefulPodName matches a name that starts like that of a StatefulSet's Pod, such as db-0.postgres.prod.
+// statefulPodName matches a name of exactly three labels whose first label ends in a hyphen and a number. The short DNS
+// name of a StatefulSet's Pod has that form, as in db-0.postgres.prod.
 var statefulPodName = regexp.MustCompile(`^[^.]+-\d+\.[^.]+\.[^.]+$`)
 
 // looksOutside reports whether the form of a name suggests a host outside the cluster.
@@ -119,14 +123,15 @@ func (c *Zones) ServiceNamed(short string) *corev1.Service {
 	return c.services[namespace+"/"+name]
 }
 
-// AliasChain is an ExternalName Service, followed by those through which it leads to a host outside the cluster.
+// AliasChain is a sequence of ExternalName Services in which each Service points to the next one. The last Service
+// points to a host outside the cluster.
 type AliasChain []*corev1.Service
 
 // host returns the externalName of the last Service of the chain.
 func (a AliasChain) host() string { return dns.Key(a[len(a)-1].Spec.ExternalName) }
 
-// ChainOf follows svc through ExternalName Services to a host outside the cluster, and returns the Services on the way.
-// It returns nil if svc does not lead to such a host.
+// ChainOf follows the externalName of Service svc, through any further ExternalName Services, to a host outside the
+// cluster. It returns the Services on the way, starting with svc. It returns nil if svc does not lead to such a host.
 func (c *Zones) ChainOf(svc *corev1.Service) (chain AliasChain) {
 	for svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName {
 		if slices.ContainsFunc(chain,
@@ -142,7 +147,8 @@ func (c *Zones) ChainOf(svc *corev1.Service) (chain AliasChain) {
 	return nil
 }
 
-// ServiceBehind returns the Service that the externalName of alias refers to, or nil.
+// ServiceBehind returns the Service that the given ExternalName Service points to, or nil if its externalName is not
+// the name of a Service.
 func (c *Zones) ServiceBehind(alias *corev1.Service) *corev1.Service {
 	short, _, _ := strings.Cut(dns.Key(alias.Spec.ExternalName), ".svc.")
 	return c.ServiceNamed(short)
@@ -151,8 +157,8 @@ func (c *Zones) ServiceBehind(alias *corev1.Service) *corev1.Service {
 // IsAlias reports whether a Service is an ExternalName for a host outside the cluster.
 func (c *Zones) IsAlias(svc *corev1.Service) bool { return c.ChainOf(svc) != nil }
 
-// AliasNamed returns the Service with the fully qualified name, if it is an ExternalName for an outside host. Otherwise
-// it returns nil.
+// AliasNamed returns the Service that has the given fully qualified name, provided that it is an ExternalName Service
+// which leads to a host outside the cluster. Otherwise it returns nil.
 func (c *Zones) AliasNamed(name string) *corev1.Service {
 	if short, _, found := strings.Cut(name, ".svc."); found {
 		if svc := c.ServiceNamed(short); c.IsAlias(svc) {
@@ -168,12 +174,15 @@ func (c *Zones) Aliases() []*corev1.Service {
 		func(svc *corev1.Service) bool { return !c.IsAlias(svc) })
 }
 
-// FullName returns the name of a Service in a DNS query.
+// FullName returns the fully qualified DNS name that clients are assumed to look up for Service svc, such as
+// db.prod.svc.cluster.local.
 func (c *Zones) FullName(svc *corev1.Service) string { return c.FullNames(svc)[0] }
 
-// FullNames returns the fully qualified names that svc may have. Only a rule can reveal that the cluster domain is not
-// cluster.local, and rules may disagree about it. A name in a merely possible zone never replaces the default name, so
-// that no expectation passes because of a guess.
+// FullNames returns the fully qualified DNS names that Service svc may have. There may be several, because the cluster
+// domain need not be cluster.local. It is inferred from the domain names in egress rules, and those rules may disagree.
+//
+// A name in a domain that is only guessed to be the cluster domain comes last, and never replaces the name in
+// cluster.local. That way, none of the user's expectations passes because of a guess.
 func (c *Zones) FullNames(svc *corev1.Service) []string {
 	prefix := svc.Name + "." + svc.Namespace + ".svc."
 	allowedIn := func(zones []string) (names []string) {
@@ -227,7 +236,8 @@ func FindZones(of *model.Cluster) *Zones {
 	return c
 }
 
-// coversZone reports whether an entry of domainNames matches the names of all Services in a zone.
+// coversZone reports whether an entry of a rule's domainNames, such as "*.cluster.local", matches the names of all
+// Services in a DNS zone that may be the cluster domain.
 func (c *Zones) coversZone(entry string) bool {
 	zones := slices.Concat(c.knownZones, c.possibleZones, []string{clusterDomain})
 	return slices.ContainsFunc(zones, func(zone string) bool {

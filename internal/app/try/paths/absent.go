@@ -10,7 +10,8 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// absentPod returns the cached example Pod of class a.
+// absentPod returns the Pod that represents the given class of Pods which the input manifests do not contain. The
+// result is cached.
 func (c *Dialler) absentPod(a *model.AbsentClass) *model.Pod {
 	if c.examples[a] == nil {
 		c.examples[a] = c.Cluster.ExampleOf(a)
@@ -18,7 +19,9 @@ func (c *Dialler) absentPod(a *model.AbsentClass) *model.Pod {
 	return c.examples[a]
 }
 
-// absentOutcome computes the outcome of links, the connections of class a, from the policies, without sending packets.
+// absentOutcome evaluates the policies for the given connections, without sending packets. One end of each connection
+// is the given class of Pods, which the input manifests do not contain. The verdict is Unknown if the class stands for
+// all classes beyond model.MaxClasses.
 func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts.Outcome {
 	if a.Unbounded {
 		return facts.Only(c.Judge.CachedDoubt("ClusterNetworkPolicies tell more than %d kinds of Pods apart, "+
@@ -32,8 +35,11 @@ func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts
 	return o
 }
 
-// addAbsentClients adds outcomes to l for clients that are not in the input: the classes of Pods that the ingress rules
-// of its workload distinguish, and Pods without labels in the namespaces that a "deny" expectation names.
+// addAbsentClients computes whether Pods that the input manifests do not contain can reach the target of Line l, a port
+// of a workload. It adds their outcomes to l.
+//
+// These clients are the classes of Pods that the workload's ingress rules distinguish. They also include a Pod without
+// labels for each namespace from which the user expects connections to be denied.
 func (c *Dialler) addAbsentClients(l *facts.Line) {
 	add := func(a *model.AbsentClass) *facts.Outcome {
 		p := c.absentPod(a)
@@ -61,8 +67,8 @@ func (c *Dialler) addAbsentClients(l *facts.Line) {
 	}
 }
 
-// absentClient returns the Client for class a, and creates it on first use. It returns nil if an assumed Pod already
-// represents the class.
+// absentClient returns the Client for the given class of Pods that the input manifests do not contain, and creates the
+// Client on first use. It returns nil if the simulation already runs a Pod that represents the class.
 func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 	if a.IsAssumed {
 		return nil
@@ -74,8 +80,9 @@ func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 	return w.Client
 }
 
-// addAbsentServers adds Lines for the classes of absent Pods that egress rules distinguish as targets. Such Pods may
-// listen on any port.
+// addAbsentServers computes which clients can reach Pods that the input manifests do not contain. It adds Lines (the
+// results for one target port) to c.Facts for each class of such Pods that egress rules distinguish. The Lines cover
+// all ports, because such Pods may listen on any port.
 func (c *Dialler) addAbsentServers() {
 	for _, a := range c.scope.absent.Servers {
 		p := c.absentPod(a)
@@ -107,8 +114,9 @@ func (c *Dialler) addAbsentServers() {
 	}
 }
 
-// addAbsentLine adds l, whose target is a class of absent Pods, and computes its outcomes. A client that may already
-// reach a wider class gets no outcome.
+// addAbsentLine computes the outcome of each client for Line l, and adds l to c.Facts. The Line's target must be a port
+// of a class of Pods that the input manifests do not contain. A client gets no outcome if it may already reach a wider
+// class that includes those Pods.
 func (c *Dialler) addAbsentLine(l *facts.Line) {
 	w := l.Workload
 	a := w.Assumed.Class

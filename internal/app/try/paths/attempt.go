@@ -39,7 +39,8 @@ type attempt struct {
 	proxyNode string
 }
 
-// arrival returns the destination that b reached, or the destination that it had when a policy dropped it.
+// arrival returns the destination that a simulated connection reached on the path b. If a policy dropped the
+// connection, arrival returns the destination that the packet had at that moment.
 func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destination {
 	if b.Denied != nil {
 		return c.Cluster.DestinationAt(b.Denied.To, protocol)
@@ -47,8 +48,8 @@ func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destinat
 	return c.Cluster.DestinationAt(b.At, protocol)
 }
 
-// Record adds the simulated connection a to o. It first corrects results that depend on made-up addresses or on where
-// the simulated scheduler has placed Pods.
+// Record adds the given simulated connection to the outcome o. It first corrects a result that is an accident of the
+// simulation: one that depends on invented addresses, or on where the simulated scheduler has placed Pods.
 func (c *Dialler) Record(o *facts.Outcome, a attempt) {
 	doubt := c.retryFromOtherNode(&a)
 	if a.to.Addr.IsValid() && c.Plan != nil && len(c.Cluster.Enforced)+len(c.Cluster.ForeignPolicies) > 0 {
@@ -57,13 +58,13 @@ func (c *Dialler) Record(o *facts.Outcome, a attempt) {
 	c.tally(o, a.from, a.to, judge.Decision{Blocked: a.cause, Doubt: doubt}, a.probe, a.Verdict)
 }
 
-// Compute evaluates the policies for k and adds the result to o, without sending a packet.
+// Compute evaluates the policies for the connection k and adds the result to the outcome o, without sending a packet.
 func (c *Dialler) Compute(o *facts.Outcome, k judge.Link) {
 	c.tally(o, k.Client, k.To, c.Judge.Decide(k, c.Cluster.Real), lang.Probe{}, "")
 }
 
-// tally counts one connection in o, weighted by the number of Pods that the server represents, and records its port as
-// open or closed.
+// tally counts a connection in the outcome o, and records the destination port as open or closed. If the server Pod
+// represents several real Pods, the connection counts once for each of them.
 func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination, result judge.Decision,
 	probe lang.Probe, got sim.Verdict) {
 	why := result.Blocked
@@ -98,7 +99,8 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	}
 }
 
-// observedLink converts an attempt into a Link, with the source address that the policies in the simulation saw.
+// observedLink converts a simulated connection into a judge.Link, the form in which policies are evaluated. The Link
+// has the source address that the policies in the simulation saw.
 func (c *Dialler) observedLink(a *attempt) judge.Link {
 	f, family := a.flow, policy.Family(a.to.Addr)
 	own := cmp.Or(f.Bind, f.From.Addr(f.To.Is6()))
@@ -130,9 +132,9 @@ func (c *Dialler) observedLink(a *attempt) judge.Link {
 	return k
 }
 
-// reconcile compares the result of the simulated switches for an attempt with the computed verdict. If a made-up
-// address decided the result, it overwrites that result with the verdict for the real addresses. It returns a doubt
-// about the verdict, or nil.
+// reconcile checks the result of a simulated connection against the verdict that is computed from the policies. If an
+// address that the simulation invented decided the result, reconcile overwrites the result with the verdict for the
+// real addresses. It returns a reason why the verdict is uncertain, or nil.
 func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 	k := c.observedLink(a)
 	real := c.Judge.Decide(k, c.Cluster.Real)
@@ -172,8 +174,9 @@ func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// reconcileComputed is the part of reconcile for connections under a Cilium or Calico policy. The switches do not
-// enforce those, so the computed decision real replaces their verdict.
+// reconcileComputed handles a simulated connection to which a Cilium or Calico policy applies. The simulated switches
+// do not enforce such policies, so the given Decision, computed for the real addresses, replaces the switches' verdict
+// in the attempt. The result is a reason why the verdict is uncertain, or nil.
 func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decision) *facts.Cause {
 	if dropped := a.cause != nil && a.cause.Verdict == facts.Blocked; dropped {
 		a.cause = a.causeIfAllowed
@@ -191,8 +194,9 @@ func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decisio
 	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// switchesMayDiffer reports whether the simulated switches may legitimately disagree with the computed verdict for k.
-// In that case the result of the packet is used.
+// switchesMayDiffer reports whether the simulated switches may legitimately disagree with the verdict that is computed
+// from the policies for the connection k. In that case the caller trusts the simulated packet instead of reporting a
+// bug.
 func (c *Dialler) switchesMayDiffer(k judge.Link) bool {
 	// A trace has looked up its name earlier, and the answers are not known here.
 	if c.tracing && len(c.Cluster.ToDomains) > 0 {
@@ -206,8 +210,9 @@ func (c *Dialler) switchesMayDiffer(k judge.Link) bool {
 	return c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
 }
 
-// kubeProxyDoubt returns a doubt if the verdict for an outside client depends on keeping its address: the simulated
-// agent keeps it, but kube-proxy would masquerade it to a node's address. Otherwise it returns nil.
+// kubeProxyDoubt checks whether the verdict for a client outside the cluster depends on which Service proxy runs. The
+// simulated agent lets policies see the client's address, but kube-proxy would masquerade the client to a node's
+// address. If that may change the verdict, kubeProxyDoubt returns a cause that says so. Otherwise it returns nil.
 func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 	if a.proxyNode == "" || c.Cluster.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
 		return nil
@@ -220,9 +225,12 @@ func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 		"outside the cluster. To keep it, set externalTrafficPolicy: Local on the Service", k.To.Pod.Of.ID)
 }
 
-// retryFromOtherNode handles a connection from a hostNetwork client that succeeded only because a node can always reach
-// its own Pods, although nothing in the input puts client and server on one node. It replaces the attempt with the same
-// connection from another node. It returns a doubt if podAffinity might put both on one node.
+// retryFromOtherNode corrects a connection from a hostNetwork client that succeeded by chance. A node can always reach
+// its own Pods, and the simulated scheduler may have put the client and the server on one node although no manifest
+// requires it. In that case retryFromOtherNode replaces the given attempt with the same connection from another node.
+//
+// If podAffinity might really put both Pods on one node, the result explains that uncertainty. Otherwise the result is
+// nil.
 func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	from := a.from
 	server := a.to.Pod
@@ -247,7 +255,8 @@ func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	return nil
 }
 
-// fromAnotherNode dials the Pod of d from a node other than its own. It reports false if there is no such node.
+// fromAnotherNode simulates a connection to the destination Pod from a node on which that Pod does not run. It reports
+// false if there is no such node.
 func (c *Dialler) fromAnotherNode(d model.Destination) (a attempt, ok bool) {
 	i := slices.IndexFunc(c.Nodes, func(n *sim.Node) bool { return n.Name() != d.Pod.Node })
 	if i < 0 {
@@ -257,7 +266,8 @@ func (c *Dialler) fromAnotherNode(d model.Destination) (a attempt, ok bool) {
 	return c.dialPod(sim.Flow{From: c.World.NodeSource(c.Nodes[i])}, from, d), true
 }
 
-// policyDropCause returns the cause if a policy dropped b and the reference model agrees. Otherwise it returns nil.
+// policyDropCause returns the cause if a policy dropped the simulated connection b, and package netpol, the reference
+// model of policies, agrees with the drop. Otherwise it returns nil.
 func (c *Dialler) policyDropCause(b sim.Branch) *facts.Cause {
 	if b.Denied == nil || b.Verdict != sim.Drop {
 		return nil
@@ -269,8 +279,8 @@ func (c *Dialler) policyDropCause(b sim.Branch) *facts.Cause {
 	return c.Judge.BlockedBy(block)
 }
 
-// Doubt returns the reason why a real cluster may give a different verdict for the flow f than live, the simulation of
-// p. It returns "" if there is no such reason.
+// Doubt returns the reason why a real cluster may give the flow f a different verdict than the running simulation does.
+// It returns "" if there is no such reason. The simulation must have been built from the plan p.
 func Doubt(live *scenarios.Live, p *plan.Plan, f sim.Flow) string {
 	c := New(live, Options{Plan: p})
 	o := &facts.Outcome{}

@@ -13,9 +13,11 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// fromCiliumProxy computes the outcome of an outside client that reaches the endpoints of sp through Cilium's ingress
-// proxy. It returns nil unless Cilium serves route. The proxy is not a Pod. It is the endpoint reserved:ingress, which
-// has no other label and no namespace, and which cluster-wide policies may select.
+// fromCiliumProxy computes the outcome for an outside client that reaches the endpoints of Service port sp through
+// Cilium's ingress proxy. It returns nil unless Cilium serves the given route.
+//
+// The proxy is not a Pod. It is the Cilium endpoint reserved:ingress, which has no other label and no namespace.
+// Cluster-wide policies may select that endpoint.
 func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
 	isOther := func(class string) bool { return !slices.Contains(wordsOf(class), "cilium") }
 	if route.Classes == nil || slices.ContainsFunc(route.Classes, isOther) {
@@ -45,8 +47,8 @@ func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *fact
 	return facts.Merge(outcomes)
 }
 
-// toCiliumProxy decides whether the policies of proxy admit an outside client on at least one of ports. The default
-// ports are 80 and 443.
+// toCiliumProxy decides whether the policies that select Cilium's ingress proxy admit an outside client on at least one
+// of the given TCP ports. If the list is nil, ports 80 and 443 are checked.
 func (c *Dialler) toCiliumProxy(proxy *model.Pod, ports []uint16) (out judge.Decision) {
 	if ports == nil {
 		ports = []uint16{80, 443}

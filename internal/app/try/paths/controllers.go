@@ -19,8 +19,9 @@ import (
 	"towtank/sim"
 )
 
-// products identifies well-known ingress and gateway controllers. It maps the value that their Pods have in one of
-// nameLabels to the word that appears in the names of their IngressClasses and GatewayClasses.
+// products identifies well-known ingress and gateway controllers. A key is the value that a controller's Pods have in a
+// label such as app.kubernetes.io/name (see nameLabels). The value is the word that appears in the names of the
+// controller's IngressClasses and GatewayClasses.
 var products = map[string]string{
 	"ingress-nginx": "nginx", "nginx-ingress": "nginx", "rke2-ingress-nginx": "nginx", "traefik": "traefik",
 	"haproxy-ingress": "haproxy", "kubernetes-ingress": "haproxy", "istio-ingressgateway": "istio",
@@ -35,13 +36,14 @@ var (
 	gatewayLabels = []string{"gateway.networking.k8s.io/gateway-name", "gateway.envoyproxy.io/owning-gateway-name"}
 )
 
-// wordsOf splits names at everything but letters and digits.
+// wordsOf splits the given names into lower-case words. Every character other than a letter or a digit is a separator.
 func wordsOf(names ...string) []string {
 	return strings.FieldsFunc(strings.ToLower(strings.Join(names, " ")),
 		func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 }
 
-// productsIn returns the well-known ingress and gateway controllers that names mention.
+// productsIn returns the well-known ingress and gateway controllers, such as "nginx", that appear as a word in the
+// given names.
 func productsIn(names ...string) (out []string) {
 	for _, word := range wordsOf(names...) {
 		word = cmp.Or(vendors[word], word)
@@ -52,7 +54,7 @@ func productsIn(names ...string) (out []string) {
 	return out
 }
 
-// isController guesses from the labels of p, a Pod of the input, whether it is the ingress or gateway controller of
+// isController guesses from the labels of Pod p whether it is the ingress or gateway controller that serves the given
 // route.
 func isController(p *model.Pod, route plan.Route) policy.Match {
 	for _, key := range gatewayLabels {
@@ -78,7 +80,8 @@ func isController(p *model.Pod, route plan.Route) policy.Match {
 	return match
 }
 
-// Controllers returns one Pod of each workload of the input that may be the ingress or gateway controller of route.
+// Controllers returns the Pods of the input manifests that may be the ingress or gateway controller of the given route.
+// It returns only the likeliest candidates, and one Pod for each workload.
 func (c *Dialler) Controllers(route plan.Route) []*model.Pod {
 	var by [policy.Yes + 1][]*model.Pod
 	for _, p := range c.Cluster.EveryPod {
@@ -112,9 +115,12 @@ func (c *Dialler) isExposed(p *model.Pod) bool {
 	return p.Network.HostNetwork || len(portmap.Ports(p.Pod)) > 0
 }
 
-// looksLikeController guesses whether the assumed Pod n, which a policy names, is meant to be the controller of route.
-// A controller that the input lacks rarely shares a namespace with the input's workloads, so the result there is at
-// most Maybe: the rule has probably lost its namespaceSelector.
+// looksLikeController guesses whether Pod n is meant to be the ingress or gateway controller of the given route. The
+// input manifests do not contain this Pod; it was invented to match a policy's selector. The generic Pod in another
+// namespace always counts as the controller.
+//
+// The result is at most Maybe if the Pod shares a namespace with workloads of the input. A controller rarely runs
+// there, so the rule has probably lost its namespaceSelector.
 func (c *Dialler) looksLikeController(n *model.AssumedPod, route plan.Route) policy.Match {
 	if n.Name == model.OtherNamespacePodName {
 		return policy.Yes
@@ -148,8 +154,9 @@ func (c *Dialler) looksLikeController(n *model.AssumedPod, route plan.Route) pol
 	return policy.No
 }
 
-// fromControllers returns the outcome of the connections from the controller of route to the endpoints of sp. If
-// several Pods of the input may be the controller and their outcomes differ, the result gets a doubt.
+// fromControllers returns the outcome of the connections from the route's ingress or gateway controller to the
+// endpoints of Service port sp. The outcome is marked as uncertain if it depends on which Pod or proxy is the
+// controller, or on the controller's address.
 func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
 	if o := c.fromCiliumProxy(route, sp); o != nil {
 		return o
@@ -189,14 +196,16 @@ func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *fact
 	return o
 }
 
-// addDoubt adds why to the doubts of o, clears o.Certain, and returns o.
+// addDoubt marks the outcome o as uncertain for the given reason: it adds the reason to o.Doubts and clears o.Certain.
+// It returns o.
 func addDoubt(o *facts.Outcome, why *facts.Cause) *facts.Outcome {
 	o.Certain, o.Doubts = false, lists.Union(o.Doubts, why)
 	return o
 }
 
-// fromAssumedController tries each assumed Pod that may be the controller of route as a client of sp, and returns the
-// most successful outcome.
+// fromAssumedController handles a route whose ingress or gateway controller is not in the input manifests. The
+// candidates are the Pods that the simulation added to test policies. It connects to the endpoints of Service port sp
+// from each candidate that may be the controller, and returns the most successful outcome.
 func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
 	c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
 		"the input has no ingress or gateway controller for the class of a route: it is "+
@@ -231,8 +240,9 @@ func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort)
 	return best
 }
 
-// fromController dials the endpoints of sp from the given controller Pod. It ignores failures that no policy causes,
-// because the Line of the Service reports them.
+// fromController simulates connections from the given ingress or gateway controller Pod to the endpoints of Service
+// port sp, and returns their outcome. It ignores failures that no policy causes, because the results for the Service
+// itself report those.
 func (c *Dialler) fromController(from *model.Pod, sp *facts.ServicePort) *facts.Outcome {
 	o := &facts.Outcome{}
 	source := c.sourceOf(from)

@@ -13,7 +13,8 @@ import (
 	"towtank/sim"
 )
 
-// dialSpec describes how dialFromPods connects to one target.
+// dialSpec describes one target for dialFromPods: where connections arrive, which client Pods may get different
+// results, and how to connect from one Pod.
 type dialSpec struct {
 	to []model.Destination
 	// targetPods are the Pods at which the connections may arrive.
@@ -26,12 +27,13 @@ type dialSpec struct {
 	dial func(from *model.Pod) *facts.Outcome
 }
 
-// maxIndividualPods is the most Pods, of a scenario's cluster or of a class of target Pods, that are each tested
-// individually. Above it, one Pod for each node is tested.
+// maxIndividualPods is the largest number of client Pods that are tested one by one where Pods of the same node may get
+// different results. Above it, one Pod on each node is tested. The limit applies to all Pods of a cluster whose nodes
+// may behave differently, and to a group of equivalent Pods of the target itself.
 const maxIndividualPods = 50
 
-// clientClasses partitions the client Pods into classes, so that Pods of one class on the same node get the same
-// outcome for spec. near has the indexes of spec.targetPods.
+// clientClasses partitions the client Pods into classes for the target that spec describes. Pods of one class that run
+// on the same node get the same outcome. The second result has the indexes of the target's own Pods (spec.targetPods).
 func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bitset.Set) {
 	classes = bitset.Refine(bitset.Refine(slices.Clone(c.Cluster.Kinds), c.Cluster.UnderForeign),
 		c.Zones.UnderClusterNames)
@@ -63,9 +65,11 @@ func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bits
 	return classes, near
 }
 
-// representatives returns two Pods of class, which may be the same Pod. If near is true, the class consists of target
-// Pods, and the first and the last are returned. Otherwise, where possible, the first result is on home, the target's
-// node, and the second is on another node.
+// representatives picks two Pods to test for a class of equivalent client Pods. Both results may be the same Pod.
+//
+// The argument near is true if the class consists of the target's own Pods; the results are then the first and the last
+// Pod. Otherwise, where possible, the first result runs on the target's node (the argument home), and the second runs
+// on another node.
 func (c *Dialler) representatives(class bitset.Set, home string, near bool) (one, two *model.Pod) {
 	one = c.Cluster.SenderAt[class.First()]
 	for i := range class.All() {
@@ -82,8 +86,12 @@ func (c *Dialler) representatives(class bitset.Set, home string, near bool) (one
 	return one, cmp.Or(two, one)
 }
 
-// dialFromPods adds the outcome of every client workload to l. It tests one Pod of each class of equivalent clients. If
-// the node may matter, it tests two Pods on different nodes, and if their outcomes differ, one Pod on each node.
+// dialFromPods tests the connections from every client workload to the target that spec describes, and adds the
+// outcomes to Line l.
+//
+// To save time, it groups the client Pods into classes that policies treat alike, and normally tests one Pod of each
+// class. If the client's node may matter, it tests two Pods. If their outcomes differ, or if the node is known to
+// matter, it tests one Pod on each node.
 func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
 	l.To = spec.to
 	classes, near := c.clientClasses(&spec)
@@ -157,8 +165,9 @@ func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
 	c.addOutcomes(l, visited, usual)
 }
 
-// dialsIndividually reports whether p, a Pod of class, must be tested itself instead of sharing the outcome of another
-// Pod on its node. isTarget is true if the class consists of target Pods.
+// dialsIndividually reports whether the client Pod p needs a test of its own. If not, it shares the outcome of an
+// equivalent Pod on its node. The set class has the Pods that are equivalent to p, and isTarget is true if they are the
+// target's own Pods.
 func (c *Dialler) dialsIndividually(p *model.Pod, class bitset.Set, isTarget bool) bool {
 	if !c.nodesAreUniform() && len(c.Cluster.Pods) <= maxIndividualPods {
 		return true
@@ -169,8 +178,9 @@ func (c *Dialler) dialsIndividually(p *model.Pod, class bitset.Set, isTarget boo
 	return isTarget && len(c.Cluster.Enforced) > 0 && class.Len() <= maxIndividualPods
 }
 
-// addOutcomes adds the outcome of each client workload to l by merging the outcomes of its Pods. The Pods in visited
-// have theirs in c.scratch, and all others have the outcome usual.
+// addOutcomes adds one outcome for each client workload to Line l, by merging the outcomes of the workload's Pods. For
+// a Pod whose index is in the set visited, the outcome is read from c.scratch. All other Pods have the outcome that is
+// passed as the last argument.
 func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Outcome) {
 	clients := c.Cluster.Given
 	if !l.IsElsewhere() {
@@ -207,14 +217,16 @@ func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Ou
 	slices.SortFunc(l.Groups, func(a, b facts.Group) int { return a.Clients.First() - b.Clients.First() })
 }
 
-// sharedFlow is the key of Dialler.shared: the destination and protocol of a flow, without its client.
+// sharedFlow identifies a flow by its destination and protocol, without its client. It is the key of the cache
+// Dialler.shared, which lets several clients reuse one simulated connection.
 type sharedFlow struct {
 	to    netip.AddrPort
 	proto uint8
 }
 
-// dial simulates the flow f, and returns one branch for each path that it can take, such as each endpoint of a Service.
-// While c.shared is set, it reuses the branches of earlier clients.
+// dial simulates the flow f, and returns one branch for each path that the flow can take, such as each endpoint of a
+// Service. While the cache c.shared is not nil, dial reuses the branches of an earlier client with the same
+// destination.
 func (c *Dialler) dial(f sim.Flow) []sim.Branch {
 	key := sharedFlow{netip.AddrPortFrom(f.To, f.Port), f.Proto}
 	if branches, known := c.shared[key]; known {
@@ -231,8 +243,8 @@ func (c *Dialler) dial(f sim.Flow) []sim.Branch {
 	return branches
 }
 
-// statefulPodName returns the name of the StatefulSet Pod p if any policy selects such Pods individually, and otherwise
-// "".
+// statefulPodName returns the name of Pod p if p belongs to a StatefulSet, and some policy selects StatefulSet Pods
+// individually by their name or index label. Otherwise it returns "".
 func (c *Dialler) statefulPodName(p *model.Pod) string {
 	if p.Pod == nil || !c.scope.singlePods {
 		return ""
@@ -240,8 +252,8 @@ func (c *Dialler) statefulPodName(p *model.Pod) string {
 	return p.Labels[model.PodNameLabel]
 }
 
-// Ref returns a reference to n for scenario steps. It uses the node's address if the scenario language would not read
-// its name as a plain name.
+// Ref returns a reference to node n for use in scenario steps. The reference normally has the node's name. It has the
+// node's IP address instead if the scenario language would read the name as something else.
 func Ref(n *sim.Node) lang.NodeRef {
 	if a, err := lang.ParseAddress(n.Name()); err != nil || a.Kind != lang.AddrExternal {
 		return lang.NodeRef{Owner: cmp.Or(n.Transport(false), n.Transport(true))}

@@ -27,8 +27,12 @@ import (
 // cluster.
 const maxTraced = 100
 
-// tracedCause returns the cause for the failed branch b when the API objects do not explain the failure. Its text is
-// computed on first use, by tracing probe through the simulation. key groups equal failures.
+// tracedCause returns the cause for the failed connection b when the API objects do not explain the failure. The
+// cause's text is computed on first use, by tracing the given probe through the simulation. Failures with the same key
+// and verdict are reported together.
+//
+// If a policy denied the connection, and the namespace's NetworkPolicies may exceed an agent's size limits, the cause
+// says that instead.
 func (c *Dialler) tracedCause(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
 	got := b.Verdict
 	if d := b.Denied; d != nil {
@@ -134,8 +138,8 @@ func New(live *scenarios.Live, o Options) *Dialler {
 	return c
 }
 
-// Read rebuilds the model of the cluster from the given source. It must be called again after Pods or namespaces are
-// added.
+// Read rebuilds the Dialler's model of the cluster from the given source. It must be called again after Pods or
+// namespaces are added to the simulation.
 func (c *Dialler) Read(from model.Source) {
 	c.Cluster = model.Read(from)
 	c.Cluster.ExceptCIDRs = c.World.Options().ExceptCIDRs
@@ -177,8 +181,9 @@ type Listener struct {
 	Port     policy.PortRange
 }
 
-// NeedsSwitches reports whether the simulated switches must enforce the policies, because computing the verdicts is not
-// enough: a node may refuse rules that are over budget, or verdicts depend on DNS lookups.
+// NeedsSwitches reports whether the simulated switches must enforce the policies, because computing the verdicts from
+// the rules is not enough. That is the case if an agent may refuse NetworkPolicies that exceed its size limits, or if
+// verdicts depend on DNS lookups.
 func (c *Dialler) NeedsSwitches() bool {
 	return len(c.Cluster.OverBudget)+len(c.Cluster.ToDomains) > 0 || c.Plan.UsesTCPForDNS
 }

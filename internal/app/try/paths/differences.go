@@ -11,7 +11,8 @@ import (
 	"towtank/sim"
 )
 
-// simulatedDifferences returns the deviations of real nodes' flows and groups that the simulation of p reproduces.
+// simulatedDifferences returns the OpenFlow flows and groups in which real nodes differ from what their agents should
+// have written, as recorded in plan p. It returns only the differences that the simulation reproduces. p may be nil.
 func simulatedDifferences(p *plan.Plan) (out []*plan.Difference) {
 	if p == nil {
 		return nil
@@ -24,8 +25,9 @@ func simulatedDifferences(p *plan.Plan) (out []*plan.Difference) {
 	return out
 }
 
-// applyDifferences writes the flow or group of each given difference to its simulated switch: the correct version if
-// the difference is in repaired, and otherwise the version that the real node has.
+// applyDifferences writes OpenFlow flows and groups to the simulated switches. Each Difference describes a flow or
+// group in which a real node differs from what its agent should have written. If the Difference is in the set repaired,
+// the switch gets the correct version. Otherwise it gets the real node's version.
 func applyDifferences(w *sim.World, all []*plan.Difference, repaired map[*plan.Difference]bool) {
 	// Groups come first, because a flow needs its group, and is deleted with it.
 	for _, kind := range []datapath.Kind{datapath.KindGroup, datapath.KindFlow} {
@@ -41,9 +43,12 @@ func applyDifferences(w *sim.World, all []*plan.Difference, repaired map[*plan.D
 	}
 }
 
-// Decisive describes the deviations of real nodes' flows and groups that change the result of a connection, or returns
-// "" if none do. sameResult must retry the connection, and report whether its result is the same as with all deviations
-// in place.
+// Decisive finds out whether wrong OpenFlow flows or groups on real nodes explain the result of a connection. The plan
+// p lists how the real switches differ from what their agents should have written. Decisive describes the differences
+// that change the result, or returns "" if there are none.
+//
+// Decisive temporarily repairs differences in the simulated switches, and calls sameResult after each change. That
+// function must retry the connection, and report whether the result is still the original one.
 func Decisive(w *sim.World, p *plan.Plan, sameResult func() bool) string {
 	all := simulatedDifferences(p)
 	repaired := map[*plan.Difference]bool{}
@@ -75,8 +80,8 @@ func Decisive(w *sim.World, p *plan.Plan, sameResult func() bool) string {
 	return strings.Join(names, "; and ")
 }
 
-// dropCause returns the cause if a deviation of a real node or a policy stopped b, a branch of f. Otherwise it returns
-// nil.
+// dropCause explains why the simulated flow f was stopped on its path b. It considers two reasons: a wrong OpenFlow
+// flow or group that was copied from a real node, and a policy. It returns nil if neither applies.
 func (c *Dialler) dropCause(f sim.Flow, b sim.Branch) *facts.Cause {
 	if b.Verdict == sim.OK || len(c.differences) == 0 {
 		return c.policyDropCause(b)
@@ -94,15 +99,16 @@ func (c *Dialler) dropCause(f sim.Flow, b sim.Branch) *facts.Cause {
 	return facts.Because(facts.Unreached, "%s", why)
 }
 
-// nodesAreUniform reports whether all nodes can be assumed to behave alike: the cluster was built from a plan, and no
-// switch reproduces a deviation of a real node.
+// nodesAreUniform reports whether all simulated nodes can be assumed to behave alike. The cluster must have been built
+// from manifests (c.Plan) rather than by a scenario, and no switch may reproduce wrong flows or groups of a real node.
 func (c *Dialler) nodesAreUniform() bool { return c.Plan != nil && len(c.differences) == 0 }
 
-// hasDifferences reports whether the switch of node deviates from what its agent has written.
+// hasDifferences reports whether the simulated switch of the named node reproduces wrong flows or groups of the real
+// node, and so differs from what its agent has written.
 func (c *Dialler) hasDifferences(node string) bool {
 	return slices.ContainsFunc(c.differences, func(d *plan.Difference) bool { return d.Node == node })
 }
 
-// maxTestedDifferences is the most differences that Decisive tests individually. Above it, Decisive reports only their
-// number.
+// maxTestedDifferences limits how many wrong flows and groups of real nodes the function Decisive tests one by one for
+// their effect on a connection. If there are more, Decisive reports only their number.
 const maxTestedDifferences = 30

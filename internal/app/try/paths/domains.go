@@ -19,8 +19,9 @@ import (
 // share an address, so the DNS answer for one name allows nothing else. lookup.go simulates the lookups, and package
 // judge considers the real address of the name.
 
-// findDomains adds a Domain with made-up addresses to scope for each outside name that rules, containers or
-// ExternalName Services mention.
+// findDomains collects the domain names outside the cluster that must be tested, and appends them to scope.domains. The
+// names come from the given rules, from the configuration of containers, and from ExternalName Services. Each name gets
+// invented addresses that nothing else uses.
 func findDomains(scope *surveyScope, clusters []*Dialler, rules []*policy.Rule, regions []*model.Region) {
 	rules = slices.Clone(rules)
 	for _, c := range clusters {
@@ -60,9 +61,11 @@ func findDomains(scope *surveyScope, clusters []*Dialler, rules []*policy.Rule, 
 	}
 }
 
-// aliasRules returns the fully qualified names of ExternalName Services as rules, so that they get tested. If no policy
-// has domain names, these hosts are like any other outside address, so only the Services that an expectation names are
-// returned.
+// aliasRules returns rules that list the fully qualified names and the ports of ExternalName Services for outside
+// hosts. The rules enforce nothing; they only cause those names to be tested.
+//
+// If no policy has domain names, such a host is like any other outside address. The rules then cover only the Services
+// that the file of expectations names.
 func (c *Dialler) aliasRules() (out []*policy.Rule) {
 	hasRules := len(c.Cluster.ToDomains) > 0
 	for _, svc := range c.Zones.Aliases() {
@@ -84,8 +87,8 @@ func (c *Dialler) aliasRules() (out []*policy.Rule) {
 	return out
 }
 
-// dialDomains adds the Lines of each domain name: one for each port range that is mentioned, and one for all other
-// ports.
+// dialDomains tests the connections to each domain name in c.Facts.Domains. For each name, it adds one Line of results
+// for each port range that rules or expectations mention, and one Line for all other ports.
 func (c *Dialler) dialDomains() {
 	if len(c.Facts.Domains) == 0 || c.internet == nil {
 		return
@@ -103,7 +106,8 @@ func (c *Dialler) dialDomains() {
 	}
 }
 
-// addDomainLine adds l, whose Domain and ports are set, and tests the lookup and the connection from every Pod.
+// addDomainLine tests the DNS lookup and the connection from every client Pod to one port of a domain name. It stores
+// the outcomes in Line l, and adds l to c.Facts. The caller must set the Line's Domain and ports.
 func (c *Dialler) addDomainLine(l *facts.Line) {
 	d := l.Domain
 	l.Kind = facts.ToOutside

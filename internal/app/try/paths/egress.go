@@ -22,8 +22,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// addOutsideLines adds the Lines for targets outside the cluster. Each region gets one Line for each port range that
-// rules name, and one for all other ports.
+// addOutsideLines tests the connections from Pods to addresses outside the cluster, and adds the results to c.Facts.
+// Each region (an address range that rules treat alike) gets one Line for each port range that rules name, and one for
+// all other ports. If egress is not tested by region, a single Line covers the simulated external host.
 func (c *Dialler) addOutsideLines() {
 	if c.Outside == nil {
 		return
@@ -49,14 +50,16 @@ func (c *Dialler) addOutsideLines() {
 	}
 }
 
-// namesOutsideHost reports whether a rule may happen to name the made-up address of the external host c.Outside.
+// namesOutsideHost reports whether a network in some rule may, by chance, contain the address that the simulation
+// invented for the external host c.Outside.
 func (c *Dialler) namesOutsideHost() bool {
 	return slices.ContainsFunc(c.Facts.Regions, func(r *model.Region) bool {
 		return r.Network.Bits() > 0 && (len(r.Alike) > 0 || r.Network.Contains(c.Outside.Addr(r.Addr.Is6())))
 	})
 }
 
-// addOutsideLine sets the kind, target and ID of l for a target outside the cluster, and adds it to the facts.
+// addOutsideLine sets the Kind, Target and ID of Line l for a target outside the cluster, and adds l to c.Facts. It
+// tests no connections.
 func (c *Dialler) addOutsideLine(l *facts.Line) {
 	l.Kind = facts.ToOutside
 	l.Target = facts.OutsideTarget
@@ -67,8 +70,8 @@ func (c *Dialler) addOutsideLine(l *facts.Line) {
 	c.Facts.AddLine(l)
 }
 
-// dialOutsideHost adds l, and dials the external host c.Outside from every Pod to learn the source address with which
-// each one leaves the cluster.
+// dialOutsideHost connects from every client Pod to the external host c.Outside, to learn the source address with which
+// each Pod leaves the cluster. It stores the outcomes in Line l, and adds l to c.Facts.
 func (c *Dialler) dialOutsideHost(l *facts.Line) {
 	c.addOutsideLine(l)
 	if l.Region != nil {
@@ -104,7 +107,8 @@ func (c *Dialler) dialOutsideHost(l *facts.Line) {
 	}
 }
 
-// dialRegion adds l, and dials its port at the address that represents its region.
+// dialRegion tests the connections from all client Pods to one port of l.Region, an address range outside the cluster.
+// One address is tested for the whole range. dialRegion stores the outcomes in Line l, and adds l to c.Facts.
 func (c *Dialler) dialRegion(l *facts.Line) {
 	c.addOutsideLine(l)
 	at := netip.AddrPortFrom(l.Region.Addr, l.Dialled.First)
@@ -113,7 +117,8 @@ func (c *Dialler) dialRegion(l *facts.Line) {
 	c.dialOut(l, model.Destination{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol})
 }
 
-// dialOut adds to l the outcomes of the connections from all Pods to the given destinations, which are not Pods.
+// dialOut tests the connections from all client Pods to the given destinations, and adds the outcomes to Line l. The
+// destinations must not be Pods.
 func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 	spec := dialSpec{to: to, dial: func(p *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}
@@ -142,8 +147,9 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 	c.dialFromPods(l, spec)
 }
 
-// DialOutside dials the outside destination d from p, and adds the result and the source address to o. A node's own
-// address is added to o.As only if ofNode is true.
+// DialOutside simulates a connection from Pod p to the destination d outside the cluster. It adds the result, and the
+// source address that the destination sees, to the outcome o. If that address belongs to a node, the IP itself is added
+// to o.As only if ofNode is true.
 func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destination, ofNode bool) {
 	to, applied := d.Addr, c.Cluster.EgressesOf(p, d.Addr)
 	isSame := func(a, b model.AppliedEgress) bool { return a.Egress == b.Egress }
@@ -192,8 +198,9 @@ func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destinatio
 	}
 }
 
-// possibleSources returns the source addresses that p may have in a real cluster, given the simulated one. For an
-// Egress with one pool for each zone, these are the addresses of all zones, unless the input fixes the Pod's zone.
+// possibleSources returns the source addresses with which Pod p may leave a real cluster, given its source address in
+// the simulation and the Egresses that apply to it. Normally that is just the simulated address. For an Egress with one
+// pool for each zone, it is the addresses of all zones, unless the manifests fix the Pod's node or zone.
 func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.AppliedEgress) []netip.Addr {
 	for _, e := range applied {
 		all := e.ZoneAddresses(policy.Family(simulated))
@@ -205,8 +212,9 @@ func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Applied
 	return []netip.Addr{simulated}
 }
 
-// addAPIServerLine adds the Line for connections to the endpoints of the API server. If the input lacks them, an
-// address that no rule names is used instead, with the usual ports 6443 and 443.
+// addAPIServerLine tests the connections from Pods to the endpoints of the API server, and adds the results to c.Facts
+// as one Line. If the input manifests lack those endpoints, it tests an outside address that no rule names, on the
+// usual ports 6443 and 443. It does nothing unless egress is tested and there are policies or expectations.
 func (c *Dialler) addAPIServerLine() {
 	if !c.scope.testsEgress || (!c.scope.hasPolicies && c.Expect == nil) {
 		return
@@ -238,8 +246,8 @@ func (c *Dialler) addAPIServerLine() {
 	}
 }
 
-// findIdleEgresses adds a general cause for each Egress that has no node and, if all namespaces are tested, for each
-// Egress that selects no Pod.
+// findIdleEgresses adds a message to c.Facts.General for each Egress that is assigned to no node. If all namespaces are
+// tested, it also adds a message for each Egress that selects no Pod.
 func (c *Dialler) findIdleEgresses() {
 	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.explainer.StrictEgress}
 	withoutNode, withoutPod := tested.Egresses()
@@ -265,9 +273,9 @@ func (t testedPods) List(kind kube.Kind) []runtime.Object {
 		func(o runtime.Object) bool { return !t.TestsNamespace(o.(*corev1.Pod).Namespace) })
 }
 
-// describeSource returns a description of source, the address with which a Pod left the cluster, and the Egress or node
-// that provided it. An address that a pool allocated is described by its pool, because it would differ in another
-// cluster.
+// describeSource takes the source address with which a Pod left the cluster, and the Egresses that apply to the Pod. It
+// returns a description of the address, and the Egress or node that provided the address. An address that a pool
+// allocated is described by its pool, because the address itself would differ in another cluster.
 func (c *Dialler) describeSource(source netip.Addr, applied []model.AppliedEgress) (string, facts.Source) {
 	for _, e := range applied {
 		for i, a := range e.Spec.Addresses() {
@@ -296,8 +304,9 @@ func (c *Dialler) describeSource(source netip.Addr, applied []model.AppliedEgres
 	return source.String(), facts.Source{Name: facts.NodeSource}
 }
 
-// gatewayCause returns an Unknown cause if one of the applied Egresses sends its traffic through the gateway of its
-// pool, which the simulation does not have. Otherwise it returns nil.
+// gatewayCause checks whether one of the given Egresses sends its traffic through the gateway of its ExternalIPPool.
+// The simulation has no such gateway, so gatewayCause then returns a cause with the verdict Unknown. Otherwise it
+// returns nil.
 func (c *Dialler) gatewayCause(applied []model.AppliedEgress) *facts.Cause {
 	for _, e := range applied {
 		for _, a := range e.Spec.Addresses() {

@@ -8,8 +8,9 @@ import (
 	"towtank/internal/app/try/model"
 )
 
-// neverReady returns a cause if all endpoints of sp are ready only because the simulation ignores readiness probes and
-// readiness gates. Otherwise it returns nil.
+// neverReady returns a cause if Service port sp may have no ready endpoint in a real cluster. That is the case if every
+// endpoint Pod has a readiness probe that cannot succeed, or has readiness gates; the simulation ignores both.
+// Otherwise neverReady returns nil.
 func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 	if c.Plan == nil || sp.Spec.PublishNotReadyAddresses || len(sp.Pods) < len(sp.At) {
 		return nil
@@ -29,8 +30,9 @@ func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 	return why
 }
 
-// placementDoubt handles internalTrafficPolicy Local. It returns the client Pods for which it depends on the scheduler
-// whether their node has an endpoint of sp, and the doubt to report for them.
+// placementDoubt is for a Service port with internalTrafficPolicy Local. It returns the client Pods whose verdict is
+// uncertain, because the scheduler decides whether their node has an endpoint. The second result is the explanation to
+// report for those Pods.
 func (c *Dialler) placementDoubt(sp *facts.ServicePort) (clients bitset.Set, doubt *facts.Cause) {
 	if c.Plan == nil || len(sp.Pods) == 0 || len(c.Cluster.SchedulableNodes) < 2 {
 		return nil, nil

@@ -35,15 +35,15 @@ func (c *Dialler) hostPorts(p *model.Pod) (out []corev1.ContainerPort) {
 	})
 }
 
-// isMappedAt reports whether the hostIP of q covers the given node address. A port without a hostIP is mapped at every
-// address.
+// isMappedAt reports whether the container port q is exposed at the given node address, according to its hostIP. A port
+// without a hostIP is exposed at every address.
 func isMappedAt(q corev1.ContainerPort, of netip.Addr) bool {
 	ip, err := netip.ParseAddr(q.HostIP)
 	return err != nil || ip == of || (ip.IsUnspecified() && ip.Is6() == of.Is6())
 }
 
-// dialHostPorts dials, from outside the cluster, the host ports of pods that map to the port of l, and adds the outcome
-// to l.
+// dialHostPorts tests the connections from outside the cluster to the host ports of the given Pods, and adds the
+// outcome to Line l. It tests only the host ports that map to the container port l.Port.
 func (c *Dialler) dialHostPorts(l *facts.Line, pods []*model.Pod) {
 	o := &facts.Outcome{}
 	for _, p := range pods {

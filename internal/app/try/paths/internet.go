@@ -14,8 +14,9 @@ import (
 	"towtank/sim"
 )
 
-// connectInternet adds the host c.internet to the simulation. It has an address in each of regions, and the addresses
-// of the domain names and of the API server.
+// connectInternet adds a host that plays the internet to the simulation, and stores it in c.internet. The host has an
+// address in each of the given outside regions, unless the simulation already uses that address. It also has the
+// addresses of the tested domain names and of the API server.
 func (c *Dialler) connectInternet(regions []*model.Region) {
 	c.Facts.Regions = regions
 	var own []netip.Addr
@@ -68,8 +69,8 @@ func (c *Dialler) connectInternet(regions []*model.Region) {
 	c.internet = hosts[len(hosts)-1]
 }
 
-// RemoteHostSteps returns the scenario steps that add host, whose addresses may be in any network, to the simulation
-// live, and that give the nodes a default route to reach it.
+// RemoteHostSteps returns the scenario steps that add the given external host to a running simulation. The host's
+// addresses may be in any network, so the steps also give each running node a default route.
 func RemoteHostSteps(live *scenarios.Live, host lang.External) []lang.Step {
 	steps := []lang.Step{host}
 	for _, n := range live.World().Nodes() {
@@ -91,13 +92,15 @@ type outsideClient struct {
 	bind, real [2]netip.Addr
 }
 
-// source returns the real source address of o for connections to the address to.
+// source returns the real source address that the outside client represents, in the IP family of the given destination.
+// If it represents no particular address, source returns the address of its simulated host.
 func (o outsideClient) source(to netip.Addr) netip.Addr {
 	return cmp.Or(o.real[policy.Family(to)], o.host.Addr(to.Is6()))
 }
 
-// StandIn returns the End that represents the outside address a in the simulation. If no simulated host has that
-// address, it substitutes an address that no rule names, or else the address of c.Outside.
+// StandIn returns the end of a connection that represents the given outside address in the simulation. If the
+// simulation has a host with that address, the result uses the address itself. Otherwise the result uses an outside
+// address that no rule names or, as a last resort, the address of the external host c.Outside.
 func (c *Dialler) StandIn(a netip.Addr) model.End {
 	has := func(a netip.Addr) bool { return c.internet != nil && c.internet.Netns().HasAddress(a) }
 	if c.Cluster.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.Cluster.NodeNameAt[a]], a) {
@@ -111,8 +114,8 @@ func (c *Dialler) StandIn(a netip.Addr) model.End {
 	return model.End{Addr: cmp.Or(c.Outside.Addr(a.Is6()), c.Outside.Addr(!a.Is6())), StandsFor: a}
 }
 
-// unnamedAddress returns an outside address of the given family that no rule names. It returns the zero Addr if there
-// is none, or if the outside is not divided into regions.
+// unnamedAddress returns an address outside the cluster that no rule names, in the given family (0 for IPv4, 1 for
+// IPv6). It returns the zero Addr if there is no such address, or if c.Facts.Regions is empty.
 func (c *Dialler) unnamedAddress(family int) netip.Addr {
 	for _, r := range c.Facts.Regions[:min(len(c.Facts.Regions), len(model.DocumentationAddrs))] {
 		if r.Network == policy.Everywhere[family] {
@@ -122,7 +125,7 @@ func (c *Dialler) unnamedAddress(family int) netip.Addr {
 	return netip.Addr{}
 }
 
-// outsideClientAt returns an outside client with the given real address.
+// outsideClientAt returns a simulated client that represents a host outside the cluster with the given real address.
 func (c *Dialler) outsideClientAt(a netip.Addr) outsideClient {
 	at := c.StandIn(a).Addr
 	o := outsideClient{host: c.Outside}
@@ -133,8 +136,9 @@ func (c *Dialler) outsideClientAt(a netip.Addr) outsideClient {
 	return o
 }
 
-// flow returns a flow from o to the address to, and the address that identifies o in a probe. It reports false if o
-// cannot connect in that IP family.
+// flow returns a flow from the outside client to the given destination address. The second result names the client as
+// the source of a probe in a scenario. The last result is false if the client cannot connect in the destination's IP
+// family.
 func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Address, ok bool) {
 	f = sim.Flow{From: c.World.ExternalSource(o.host), To: to, Bind: o.bind[policy.Family(to)]}
 	if f.Bind.IsValid() {
@@ -145,8 +149,9 @@ func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Ad
 			(o.Client == c.Facts.OutsideClient || o.real[policy.Family(to)].IsValid())
 }
 
-// outsideClients returns the outside clients to test for a target whose rules name the given networks. The first
-// represents all hosts that no rule names, and each of the others represents one region.
+// outsideClients returns the clients outside the cluster from which to test a target. The argument lists the networks
+// that the target's rules name. The first client represents all hosts that no rule names. Each further client
+// represents one of the listed networks, or a part of one. The result is nil if the simulation has no external host.
 func (c *Dialler) outsideClients(named []netip.Prefix) []outsideClient {
 	if c.Outside == nil {
 		return nil
@@ -178,7 +183,8 @@ func (c *Dialler) hasRegion(p netip.Prefix) bool {
 	return slices.ContainsFunc(c.Facts.Regions, func(r *model.Region) bool { return r.Network == p })
 }
 
-// clientOf returns the Client for region r, and creates it on first use.
+// clientOf returns the Client that represents the hosts in r, an address range outside the cluster. It creates the
+// Client on first use.
 func (c *Dialler) clientOf(r *model.Region) *model.Client {
 	if known := c.Facts.ClientByID[r.Network.String()]; known != nil {
 		return known

@@ -30,7 +30,8 @@ import (
 // longTTL is the TTL of simulated DNS answers. It is longer than any test.
 const longTTL = 24 * time.Hour
 
-// publish adds the DNS record of d to the scenario, once, so that probes can use the name.
+// publish adds a DNS record for domain d to the simulation, so that probes in a scenario can use the name. Further
+// calls for the same Domain do nothing.
 func (c *Dialler) publish(d *names.Domain) {
 	if r := c.resolver(); !r.published[d] && len(d.Addrs) > 0 {
 		r.published[d] = true
@@ -42,8 +43,8 @@ func (c *Dialler) publish(d *names.Domain) {
 	}
 }
 
-// queryOf returns the UDP flow from p to the cluster's DNS Service. It reports false if there is no such Service in an
-// IP family of p.
+// queryOf returns the UDP flow of a DNS query from Pod p to the cluster's DNS Service. It reports false if there is no
+// such Service in an IP family of the Pod.
 func (c *Dialler) queryOf(p *model.Pod) (sim.Flow, bool) {
 	r := c.resolver()
 	if r.service != nil {
@@ -56,8 +57,8 @@ func (c *Dialler) queryOf(p *model.Pod) (sim.Flow, bool) {
 	return sim.Flow{}, false
 }
 
-// query returns the cached outcome of the DNS queries of p to all endpoints of the cluster's DNS. If they cannot be
-// simulated, the outcome has only a doubt.
+// query returns the outcome of DNS queries from Pod p to all endpoints of the cluster's DNS, and caches it. If the
+// queries cannot be simulated, the outcome counts no connection, and its Doubts field gives the reason.
 func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	r := c.resolver()
 	if r.queries[p] != nil {
@@ -95,7 +96,7 @@ func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	return o
 }
 
-// lookUp simulates a DNS lookup of d by p, and lets the agent process the answer.
+// lookUp simulates Pod p looking up the domain d in DNS, and lets the node's agent process the answer.
 func (c *Dialler) lookUp(p *model.Pod, d *names.Domain) {
 	r := c.resolver()
 	f, _ := c.queryOf(p)
@@ -121,7 +122,8 @@ func (c *Dialler) lookUp(p *model.Pod, d *names.Domain) {
 	applyDifferences(c.World, c.differences, nil) // time has passed, so an agent may have undone them
 }
 
-// dialDomain looks up d from p, and then dials port at each address of d for which p has the IP family.
+// dialDomain tests a connection from Pod p to the given port of domain d, including the DNS lookup before it. It
+// connects to each address of the domain whose IP family the Pod has, and returns the combined outcome.
 func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRange) *facts.Outcome {
 	r := c.resolver()
 	return c.WithLookup(p, d, port, func(o *facts.Outcome, answered bool) {
@@ -145,9 +147,9 @@ func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRang
 	})
 }
 
-// WithLookup returns the outcome of a connection from p to the domain d, taking its DNS lookup into account. connect
-// must add the connection itself to o. Its argument answered is true if p gets an answer from a resolver that the agent
-// trusts.
+// WithLookup returns the outcome of a connection from Pod p to the domain d, adjusted for whether the Pod's DNS lookup
+// works. It calls the function connect, which must add the connection itself to the outcome o. That function's argument
+// answered is true if the Pod gets an answer from a DNS server that the agent trusts.
 func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRange,
 	connect func(o *facts.Outcome, answered bool)) *facts.Outcome {
 	r := c.resolver()
@@ -192,21 +194,22 @@ func (c *Dialler) hasNameRules(p *model.Pod) bool {
 	return slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.EgressRule) bool { return x.Subjects.Has(p.Index) })
 }
 
-// hasRuleFor reports whether p has an egress rule for the domain d and port, and resolves d through DNS rather than
-// hostAliases.
+// hasRuleFor reports whether Pod p has an egress rule for the domain d and the given port. It is false if the Pod
+// resolves the name through hostAliases instead of DNS.
 func (c *Dialler) hasRuleFor(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
 	return c.Cluster.HostAliases(p, d.Host) == nil && slices.ContainsFunc(c.Cluster.ToDomains, func(x *model.EgressRule) bool {
 		return x.Subjects.Has(p.Index) && x.HasPort(port.First, port.Protocol, nil) && x.HasDomain(d.Host)
 	})
 }
 
-// mayUseName reports whether p has an egress rule for the domain d and port, and its DNS queries may succeed.
+// mayUseName reports whether Pod p has an egress rule for the domain d and the given port, and the Pod's DNS queries
+// may succeed.
 func (c *Dialler) mayUseName(p *model.Pod, d *names.Domain, port policy.PortRange) bool {
 	return c.hasRuleFor(p, d, port) && (c.query(p).Passed || len(c.query(p).Doubts) > 0)
 }
 
-// withoutAnswer returns the cause for a connection that a rule for a domain name would allow, but that fails because
-// query, the DNS lookup of p, gets no answer.
+// withoutAnswer returns the cause for a connection from Pod p that fails because the Pod gets no DNS answer, although a
+// rule for the domain name would allow the connection. The argument query is the outcome of the Pod's failed DNS query.
 func (c *Dialler) withoutAnswer(p *model.Pod, query *facts.Outcome) *facts.Cause {
 	first := query.Causes[0]
 	if first.Of != nil {
@@ -218,7 +221,8 @@ func (c *Dialler) withoutAnswer(p *model.Pod, query *facts.Outcome) *facts.Cause
 	return why
 }
 
-// Lookup is the result of the DNS lookup that precedes a traced connection to a domain name.
+// Lookup is the result of a simulated DNS lookup. Such a lookup runs before a single connection to a domain name is
+// traced.
 type Lookup struct {
 	// Address is the address that the name resolves to.
 	Address netip.Addr
@@ -239,8 +243,8 @@ type Lookup struct {
 	doubtAddress func(*facts.Outcome, policy.PortRange)
 }
 
-// Doubt returns the reason why the name's real address may get a different verdict for f than the made-up address, or
-// "".
+// Doubt is for a name that resolved to an address which the simulation invented. It returns the reason why the name's
+// real address may get a different verdict for the flow f. It returns "" if there is no such reason.
 func (l Lookup) Doubt(f sim.Flow) string {
 	o := &facts.Outcome{}
 	if l.doubtAddress != nil {
@@ -252,8 +256,11 @@ func (l Lookup) Doubt(f sim.Flow) string {
 	return o.Doubts[0].Text()
 }
 
-// LookUp simulates a DNS lookup of name by client, if that is a Pod with its own network namespace. The name resolves
-// to the given address or, if that is invalid, to a made-up address in the family that v6 selects.
+// LookUp simulates a DNS lookup of the given name by the client, which is given as "namespace/name". No query is sent
+// unless the client is a Pod with its own network namespace.
+//
+// The name resolves to the given address. If that address is invalid, the name resolves to an entry of the Pod's
+// hostAliases or else to an invented address. The argument v6 selects its IP family.
 func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Addr, v6 bool) (Lookup, error) {
 	c := New(live, Options{Plan: p})
 	out := Lookup{Address: at}

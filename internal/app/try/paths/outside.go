@@ -41,9 +41,9 @@ type serviceEntry struct {
 	outsideClient
 }
 
-// fromOutside dials a Service port from an outside client, at its load balancer IPs, its external IPs and its node
-// port, and records these exposures in l. The port is unreachable, as in a real cluster, if the Service lacks an
-// address that it requests, or if no node holds that address.
+// fromOutside tests the connections from an outside client to a Service port; e holds both. It tries the Service's load
+// balancer IPs, external IPs and node port, and lists them in l.Exposures. As in a real cluster, the port is
+// unreachable if the Service has not been given an address that it requests, or if no node holds that address.
 func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	sp := e.ServicePort
 	if len(c.Nodes) == 0 {
@@ -136,7 +136,8 @@ func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	return o
 }
 
-// addExposures records the external IPs and the load balancer of sp in l.
+// addExposures adds the external IPs and the load balancer of Service port sp to l.Exposures, the list of ways in which
+// the target is exposed outside the cluster.
 func addExposures(l *facts.Line, sp *facts.ServicePort) {
 	for _, ip := range model.Addresses(sp.Spec.ExternalIPs) {
 		l.Exposures = lists.Union(l.Exposures, ip.String())
@@ -155,7 +156,8 @@ func (c *Dialler) HasExplicitNodePort(sp *facts.ServicePort) bool {
 	return c.givenPort(sp)["nodePort"] != nil
 }
 
-// givenPort returns the fields of sp as the manifests have them, without defaults, or nil.
+// givenPort returns the fields of Service port sp as they are written in the input manifests, without defaults. It
+// returns nil if the manifests do not contain the port.
 func (c *Dialler) givenPort(sp *facts.ServicePort) plan.Fields {
 	if c.Plan == nil {
 		return nil
@@ -179,21 +181,26 @@ func sourceRanges(svc *corev1.Service) policy.Networks {
 	return policy.NetworksOf(blocks...)
 }
 
-// isAdmitted reports whether the loadBalancerSourceRanges admit the real address of the client, in the IP family of to.
+// isAdmitted reports whether the Service's loadBalancerSourceRanges admit the real address that the outside client
+// represents. The address argument only selects the IP family.
 func (e serviceEntry) isAdmitted(to netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
 	return ranges.IsEmpty() || ranges.Contains(e.source(to))
 }
 
-// isSimulatedSourceAdmitted is like isAdmitted, but checks the source address that the client has in the simulation.
+// isSimulatedSourceAdmitted reports whether the Service's loadBalancerSourceRanges admit the source address that the
+// outside client has in the simulation. The address argument only selects the IP family.
 func (e serviceEntry) isSimulatedSourceAdmitted(to netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
 	return ranges.IsEmpty() || ranges.Contains(cmp.Or(e.bind[policy.Family(to)], e.host.Addr(to.Is6())))
 }
 
-// enterEach calls enter for each node through which an outside client may reach sp, and merges the outcomes. checked
-// means that a load balancer with health checks picks the node, so that externalTrafficPolicy Local uses only nodes
-// with an endpoint. If nodes cannot differ, one node with an endpoint and one without represent all.
+// enterEach calls the function enter for the nodes through which an outside client may reach Service port sp, and
+// merges the outcomes.
+//
+// The argument checked is true if a load balancer with health checks picks the node. With externalTrafficPolicy Local,
+// only nodes with an endpoint are then used. Where the choice of node should not matter, enterEach tries one node with
+// an endpoint and one without, and skips the other nodes if these two agree.
 func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim.Node) *facts.Outcome) *facts.Outcome {
 	var with, without []*sim.Node
 	for _, n := range c.Nodes {
@@ -222,7 +229,9 @@ func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim
 	return facts.Merge(all(c.Nodes))
 }
 
-// enter dials the Service address ip from the outside client of e, through node n. to names that target in the probe.
+// enter simulates a connection from the outside client of e to the given IP of the Service, entering the cluster
+// through node n. The last argument names the same target in the scenario language, so that a probe can repeat the
+// connection.
 func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, to lang.Target) *facts.Outcome {
 	sp := e.ServicePort
 	f, from, ok := e.flow(c, ip)

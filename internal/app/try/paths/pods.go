@@ -37,8 +37,9 @@ func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
 
 const gossipPort = 10351
 
-// addWorkloadLines adds a Line for each port of w that its Pods declare, for each port range that rules name, and for
-// the remaining ports.
+// addWorkloadLines tests the connections to the Pods of workload w, and adds the results to c.Facts. It adds one Line
+// for each declared port. It also adds Lines for undeclared port ranges that rules or expectations name. The remaining
+// ports get Lines if the workload's real ports are unknown, or if every port must be covered (surveyScope.everyPort).
 func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	var declared []policy.PortRange
 	having := map[policy.PortRange][]*model.Pod{}
@@ -106,8 +107,9 @@ func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	}
 }
 
-// servesWithin reports whether w declares piece, or whether every named range that contains piece also contains a
-// declared port of w. The undeclared rest of such a range is not worth reporting.
+// servesWithin reports whether the given port range needs no mention as an undeclared port of workload w. That is the
+// case if the workload declares exactly that range. It is also the case if every enclosing range that a rule or an
+// expectation names contains a declared port, because the unused rest of such a range is not worth reporting.
 func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
 	declared := c.scope.declaredPorts[w.Name]
 	if slices.Contains(declared, piece) {
@@ -119,7 +121,8 @@ func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
 	})
 }
 
-// addPodLine adds l, a port of a workload, and tests the connections from all clients to that port of pods.
+// addPodLine tests the connections from all clients to one port of the given Pods. Line l names the workload and the
+// port. addPodLine stores the outcomes in l, and adds l to c.Facts unless none of the Pods can be tested or reported.
 func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	w := l.Workload
 	l.Kind = facts.ToPods
@@ -191,7 +194,8 @@ func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	c.fromNetworks(l)
 }
 
-// fromNetworks adds to l the outcomes of outside clients that have a route to its Pod IPs.
+// fromNetworks tests the connections from outside clients that have a route to Pod IPs. The target is the workload port
+// of Line l, and the outcomes are added to l.
 func (c *Dialler) fromNetworks(l *facts.Line) {
 	if l.Workload.Pods[0].Network.HostNetwork {
 		c.copyOutsideOutcome(l)
@@ -206,8 +210,9 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 	}
 }
 
-// copyOutsideOutcome gives each network that expectations name as a client of l the outcome of the generic outside
-// client. It is for targets that treat all outside clients alike.
+// copyOutsideOutcome is for a target that treats all clients outside the cluster alike. Line l already has an outcome
+// for arbitrary outside hosts. copyOutsideOutcome copies that outcome to each network that the file of expectations
+// names as a client of the target.
 func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
 	for _, x := range c.outsideClients(c.Expect.NetworksTo(l)) {
 		if x.Client != c.Facts.OutsideClient {
@@ -216,14 +221,15 @@ func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
 	}
 }
 
-// isComputed reports whether the outcomes of l are computed from the policies, without packets. That is so for
-// protocols without ports, and for undeclared ports, where a packet would show nothing more, unless the switches may
-// have been changed.
+// isComputed reports whether the outcomes of Line l are computed from the policies instead of simulated with packets.
+// They are computed for protocols without ports. They are also computed for undeclared ports, where a packet would show
+// nothing more, unless the switches may differ from what their agents wrote.
 func (c *Dialler) isComputed(l *facts.Line) bool {
 	return (l.Undeclared && c.nodesAreUniform()) || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
 }
 
-// Connect adds to o the connections from one Pod to the port of l at another Pod, in each IP family that both have.
+// Connect tests the connections from the first Pod to the port l.Dialled of the second Pod, and adds them to the
+// outcome o. It tests each IP family that both Pods have. If they have none in common, it adds a failure.
 func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) {
 	before := o.Tried
 	for _, ip := range to.Addresses {
@@ -243,8 +249,9 @@ func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) 
 	}
 }
 
-// dialPod simulates one connection to the Pod of d. If the Pod does not declare the port, a refusal by the Pod counts
-// as success, because the network has let the connection through.
+// dialPod simulates one connection from the source of flow f to the destination Pod. The lang.Address argument names
+// that source in the scenario language. If the Pod does not declare the port, a refusal by the Pod counts as success,
+// because the network has let the connection through.
 func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) attempt {
 	to := d.Pod
 	f.To = d.Addr

@@ -40,8 +40,8 @@ type resolver struct {
 	received   netpol.Answers
 }
 
-// resolver returns the cluster's DNS. The first call finds it, and adds its Service to the simulation if the input has
-// DNS Pods but no such Service.
+// resolver returns the description of the cluster's DNS, and builds it on the first call. If the simulation has DNS
+// Pods but no DNS Service, that call also adds a Service, provided that all nodes behave alike (see nodesAreUniform).
 func (c *Dialler) resolver() *resolver {
 	if c.dns != nil {
 		return c.dns
@@ -104,7 +104,8 @@ func (c *Dialler) resolver() *resolver {
 	return r
 }
 
-// findDNSService returns the Service that Pods most likely use for DNS, whether or not the agents trust it, or nil.
+// findDNSService returns the Service that Pods most likely use for DNS, or nil if there is none. The agents do not
+// necessarily trust the answers of that Service.
 func (c *Dialler) findDNSService() (found *corev1.Service) {
 	best := 0
 	for _, o := range c.World.Kube.List(kube.KindService) {
@@ -132,7 +133,8 @@ func (c *Dialler) findDNSService() (found *corev1.Service) {
 	return found
 }
 
-// hasResolverName reports whether text, an entry of the setting "resolvers", is the name or a ClusterIP of svc.
+// hasResolverName reports whether the given entry of the agents' setting "resolvers" refers to Service svc, either by
+// "namespace/name" or by a ClusterIP. svc may be nil.
 func hasResolverName(svc *corev1.Service, text string) bool {
 	return svc != nil && (text == model.Key(svc) || slices.Contains(svc.Spec.ClusterIPs, text))
 }
@@ -141,8 +143,8 @@ func (r *resolver) trusts(svc *corev1.Service) bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return hasResolverName(svc, text) })
 }
 
-// trustsOtherServers reports whether the agents trust a server other than the cluster's DNS Service. Pods may use that
-// server instead.
+// trustsOtherServers reports whether the agents trust the DNS answers of a server other than the cluster's DNS Service.
+// Pods may use that server instead.
 func (r *resolver) trustsOtherServers() bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return !hasResolverName(r.service, text) })
 }
@@ -174,8 +176,9 @@ func (c *Dialler) untrustedDoubt(p *model.Pod) *facts.Cause {
 	return nil
 }
 
-// blockedCacheDoubt returns a doubt if the input has NodeLocal DNSCache and policies keep p from reaching it. Otherwise
-// it returns nil.
+// blockedCacheDoubt checks whether the input manifests have NodeLocal DNSCache, and policies keep Pod p from reaching
+// that cache. If so, the Pod's lookups may fail, and the result is a cause with the verdict Unknown. Otherwise the
+// result is nil.
 func (c *Dialler) blockedCacheDoubt(p *model.Pod) *facts.Cause {
 	cache := c.Plan.DNSCache
 	if !cache.IsValid() || c.Cluster.IsServiceAddress(cache) || p.Allows(cache, model.DNSPorts[0]) {
@@ -186,8 +189,9 @@ func (c *Dialler) blockedCacheDoubt(p *model.Pod) *facts.Cause {
 			"address with networks, and add it to the agents' setting resolvers", cache)
 }
 
-// assumeDNSService adds a DNS Service with servers as its endpoints. The Service is not tested as a target. It needs an
-// explicit EndpointSlice, because Service selectors do not match assumed Pods.
+// assumeDNSService adds a DNS Service to the simulation, with the given Pods as its endpoints. The Service is not
+// tested as a target. It gets an explicit EndpointSlice, because Service selectors do not match the Pods that were
+// added only to test policies.
 func (c *Dialler) assumeDNSService(servers []*model.Pod) {
 	type object = map[string]any
 	family := []string{"IPv4", "IPv6"}[policy.Family(servers[0].Addresses[0])]

@@ -15,8 +15,9 @@ import (
 	"towtank/internal/lib/spelling"
 )
 
-// addRouteLines adds a Line for each Ingress and each Gateway API route. No controller runs in the simulation, so a
-// route works if its Services have the ports that it names, and policies let a controller reach their Pods.
+// addRouteLines tests each Ingress and each Gateway API route, and adds one Line of results for each to c.Facts. No
+// controller runs in the simulation. A route therefore counts as working if it is accepted, its Services have the
+// referenced ports and working endpoints, and policies let a controller reach those endpoints.
 func (c *Dialler) addRouteLines() {
 	if c.Plan == nil || c.Facts.OutsideClient == nil {
 		return
@@ -79,8 +80,9 @@ func (c *Dialler) UnreachableCause(sp *facts.ServicePort) *facts.Cause {
 	return c.closedPortCause(sp, all[0].Pod, all[0].Port, true)
 }
 
-// addWebhookLines adds a Line for each webhook and APIService whose Service is in the input. The API server is not a
-// Pod, and is assumed to connect from a different machine than the Pod's node.
+// addWebhookLines tests the connections from the API server to each webhook and APIService whose Service is in the
+// input manifests. It adds one Line of results for each to c.Facts. The API server is not a Pod, and is assumed to
+// connect from a different machine than the node of the webhook's Pod.
 func (c *Dialler) addWebhookLines() {
 	if c.Plan == nil {
 		return
@@ -114,8 +116,9 @@ func (c *Dialler) addWebhookLines() {
 	})
 }
 
-// addBackendLines adds a Line of the given kind for each route or webhook that owns some of backends. The outcome of
-// the given client merges the results of dial for all backends of that object.
+// addBackendLines groups the given backends by the route or webhook that refers to them, and adds one Line of results
+// for each such object to c.Facts. It calls the function dial for each backend. The merged results of an object's
+// backends become the outcome of the given client.
 func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
 	dial func(plan.Backend) *facts.Outcome) {
 	var order []*facts.Line
@@ -158,8 +161,8 @@ func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend
 	}
 }
 
-// addRouting records in l that the requests which satisfy matches go to the given destinations. matches is nil for a
-// webhook.
+// addRouting records in l.Routings that a route sends certain requests to the given destinations. The argument matches
+// describes those requests, for example by host and path. It is nil for a webhook, which sends all requests there.
 func addRouting(l *facts.Line, matches []plan.Match, to facts.Routing) {
 	if matches == nil {
 		matches = []plan.Match{{}}
@@ -175,8 +178,9 @@ func addRouting(l *facts.Line, matches []plan.Match, to facts.Routing) {
 	}
 }
 
-// portOf returns the Service port that b refers to, or the reason why the input lacks it. Both results are nil if the
-// reference is valid but leads to no Pod here, as for an ExternalName. An empty protocol matches any protocol.
+// portOf returns the Service port that the backend b of a route or webhook refers to. If the input manifests lack the
+// Service or the port, it returns a cause that says so. Both results are nil if the reference is valid but leads to no
+// simulated Pod, as for an ExternalName Service. An empty protocol matches any protocol.
 func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.ServicePort, *facts.Cause) {
 	id := "Service " + b.Namespace + "/" + b.Service
 	svc := c.Facts.ServiceAt[b.Namespace+"/"+b.Service]

@@ -24,13 +24,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// endpointSet is the endpoints of a slice, at one of its ports.
+// endpointSet pairs an EndpointSlice with one of its port numbers. It stands for all endpoints of the slice at that
+// port.
 type endpointSet struct {
 	slice *discoveryv1.EndpointSlice
 	port  uint16
 }
 
-// dialServices builds c.Facts.ServiceAt, and adds the Lines of each Service in a tested namespace.
+// dialServices indexes all Services and their endpoints in c.Facts.ServiceAt. It then tests the connections to each
+// Service in a tested namespace, and adds the results to c.Facts.
 func (c *Dialler) dialServices() {
 	slicesOf := map[string][]*discoveryv1.EndpointSlice{}
 	c.Facts.ServiceAt = map[string]*facts.Service{}
@@ -72,7 +74,8 @@ func (c *Dialler) dialServices() {
 	}
 }
 
-// addServiceLines adds a Line for each port of svc, or a single Line if svc has no address that the agents serve.
+// addServiceLines tests each port of Service svc, and adds one Line of results for each port to c.Facts. If the Service
+// has no ClusterIP that the agents serve, as when it is headless, a single Line explains that instead.
 func (c *Dialler) addServiceLines(svc *facts.Service) {
 	related := c.relatedObjects(svc)
 	why := c.withoutAddress(svc)
@@ -143,8 +146,9 @@ func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 	return c.withoutEndpoint(svc, &corev1.ServicePort{}, 0, "is headless, and has no endpoints")
 }
 
-// withoutEndpoint returns the cause for a port of svc that has no usable endpoint. index is its position in spec.ports,
-// and how is the phrase that follows the Service's name in the text.
+// withoutEndpoint returns the cause for a port of Service svc that has no usable endpoint. The argument index is the
+// port's position in spec.ports. The last argument is the phrase that follows the Service's name in the text, such as
+// "has no ready endpoint".
 func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, index int, how string) *facts.Cause {
 	if c.Plan != nil && c.Plan.UnknownEndpoints[model.Key(svc)] != "" && !c.selectsAny(svc) {
 		why := facts.Because(facts.Unknown, "%s has no endpoint here; %s", svc.ID, c.Plan.UnknownEndpoints[model.Key(svc)])
@@ -217,7 +221,9 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 	return ""
 }
 
-// findEndpoints fills in the endpoints of sp from sets. others has the simulated addresses that are not Pods or nodes.
+// findEndpoints fills in the endpoints of Service port sp from the given EndpointSlices, and notes which of them can be
+// simulated. The map has the addresses of external hosts and Services in the simulation; an endpoint at such an address
+// can be simulated although it is not a Pod.
 func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, others map[netip.Addr]bool) {
 	sp.At = map[netip.AddrPort]*model.Pod{}
 	sp.On = map[string]bool{}
@@ -262,8 +268,9 @@ func (c *Dialler) onUnknownNode(p *model.Pod) *facts.Cause {
 	return why
 }
 
-// familyOption returns "v4" or "v6" if a probe needs that option to dial ip, because the target's first address,
-// all[0], is in the other family. Otherwise it returns "".
+// familyOption returns the option with which a probe in a scenario selects the IP family of the given IP. The list has
+// all addresses of the target, and a probe uses the first one by default. The result is "" if the IP is in the family
+// of that first address, and otherwise "v4" or "v6".
 func familyOption(ip netip.Addr, all []netip.Addr) string {
 	if len(all) == 0 || all[0].Is6() == ip.Is6() {
 		return ""
@@ -271,7 +278,8 @@ func familyOption(ip netip.Addr, all []netip.Addr) string {
 	return map[bool]string{false: "v4", true: "v6"}[ip.Is6()]
 }
 
-// servicePortLine returns the Line of sp, with the outcomes of all clients inside and outside the cluster.
+// servicePortLine tests Service port sp from all clients inside and outside the cluster, and returns a Line with their
+// outcomes. The second argument lists the IDs of the objects that affect the Service, for Line.Related.
 func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *facts.Line {
 	to := sp.Target(lang.AddrService)
 	port := policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
@@ -317,8 +325,9 @@ func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *fact
 	return l
 }
 
-// dialService dials sp through node, and returns the outcome over all endpoints that the node can choose. The attempt
-// is a template with the client, flow and probe, but without a result.
+// dialService simulates a connection to Service port sp that the named node load-balances. The outcome covers all
+// endpoints that the node can choose. The given attempt is a template: it has the client, the flow and the probe, but
+// no result yet.
 func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *facts.Outcome {
 	if sp.Foreign != nil && sp.Within == 0 && !c.Facts.HasPolicies {
 		return facts.Only(sp.Foreign)
@@ -361,8 +370,9 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 	return o
 }
 
-// isAnswered reports whether a process behind sp has answered the branch b. A simulated node listens on a port for
-// scenarios, which does not count as an answer unless a hostNetwork Pod declares that port.
+// isAnswered reports whether a process behind Service port sp has answered the simulated connection b. Simulated nodes
+// listen on a port of their own for use in scenarios. In a cluster that was built from manifests, an answer from a node
+// therefore counts only if a hostNetwork Pod declares the port.
 func (c *Dialler) isAnswered(sp *facts.ServicePort, b sim.Branch) bool {
 	if b.Verdict != sim.OK {
 		return false
@@ -371,9 +381,12 @@ func (c *Dialler) isAnswered(sp *facts.ServicePort, b sim.Branch) bool {
 		c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}]
 }
 
-// branchCause explains the result of an attempt to connect to sp through node that no policy has dropped. The cause is
-// nil if the connection works. It also returns the probe that best repeats the result. hasOtherBranches is true if the
-// same connection can also take other paths.
+// branchCause explains the result of a simulated connection to Service port sp through the named node. It is for
+// connections that no policy has dropped. The cause is nil if the connection works. The second result is the scenario
+// probe that best repeats the result.
+//
+// The argument hasOtherBranches is true if the same connection can also take other paths, for example to other
+// endpoints.
 func (c *Dialler) branchCause(sp *facts.ServicePort, a attempt, node string,
 	hasOtherBranches bool) (why *facts.Cause, probe lang.Probe) {
 	f := a.flow
@@ -426,8 +439,8 @@ func (c *Dialler) branchCause(sp *facts.ServicePort, a attempt, node string,
 	return why, probe
 }
 
-// closedPortCause returns the cause for a connection that sp forwards to a port of p on which no process listens. Its
-// text names the field to change.
+// closedPortCause returns the cause for a connection that Service port sp forwards to a port of Pod p on which no
+// process listens. The cause's text tells the user which field to change.
 func (c *Dialler) closedPortCause(sp *facts.ServicePort, p *model.Pod, port uint16, isEndpoint bool) *facts.Cause {
 	return &facts.Cause{Verdict: facts.Unreached, Key: fmt.Sprint(sp.ID, sp.Index, " closed at ", p.Of.ID),
 		Subject: p.Key,

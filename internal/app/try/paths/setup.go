@@ -12,8 +12,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// StartPods starts the assumed Pods in the simulation, each on the node with the fewest Pods, and rebuilds the model.
-// It creates their namespaces if necessary.
+// StartPods adds the given Pods, which the input manifests do not contain, to the simulation. Each Pod goes to the node
+// with the fewest Pods, and missing namespaces are created. StartPods then rebuilds c.Cluster.
 func (c *Dialler) StartPods(pods ...*model.AssumedPod) {
 	count := map[string]int{}
 	for _, p := range c.Cluster.EveryPod {
@@ -46,7 +46,8 @@ func (c *Dialler) StartPods(pods ...*model.AssumedPod) {
 	}
 }
 
-// Do runs step in the simulation, and appends it to c.Facts.Setup. The first error is kept in c.Err.
+// Do runs a scenario step in the simulation, and appends the step to c.Facts.Setup. The given files are the manifests
+// that the step may apply. The first error is kept in c.Err.
 func (c *Dialler) Do(step lang.Step, files ...lang.Manifest) {
 	var err error
 	if host, ok := step.(lang.Host); ok && c.World.Node(host.Node.Name) != nil {

@@ -16,8 +16,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Survey tests all connections in each of clusters, and fills in their Facts. The newest cluster must come first. All
-// get the same assumed Pods, and are dialled at the same addresses and ports, so that their facts can be compared.
+// Survey tests all connections in each of the given clusters, and fills in the Facts of each. When versions of a
+// cluster are compared, the newest must come first. All clusters get the same additional test Pods, and are tested at
+// the same addresses and ports, so that their Facts can be compared.
 func Survey(clusters ...*Dialler) error {
 	if len(clusters) == 2 {
 		pairBarePods(clusters[0], clusters[1])
@@ -77,8 +78,9 @@ func Survey(clusters ...*Dialler) error {
 	return nil
 }
 
-// startAssumedPods starts the same assumed Pods in each of clusters. A cluster with expectations also gets a Pod for
-// each workload that has none.
+// startAssumedPods adds the Pods that are needed to test the policies, but that the input manifests do not contain.
+// Every cluster gets the same Pods. A cluster with a file of expectations also gets one Pod for each workload without
+// Pods, such as a Deployment with zero replicas.
 func startAssumedPods(clusters []*Dialler, scope *surveyScope) {
 	pods, skipped := model.FindAssumedPods(modelsOf(clusters), clusters[0].Expect != nil)
 	for _, c := range clusters {
@@ -92,8 +94,10 @@ func startAssumedPods(clusters []*Dialler, scope *surveyScope) {
 	}
 }
 
-// collectRules returns, by direction, the rules of the expectations, Egresses, load balancers and policies of all
-// clusters. It also adds their ports and networks to scope.
+// collectRules returns the rules that determine which networks, names and ports must be tested, indexed by
+// policy.Direction. Besides the policy rules of all clusters, it returns rules that stand for the file of expectations,
+// the destinations of Egresses, and loadBalancerSourceRanges. It also records in the given scope the ports and networks
+// to test for each target.
 func collectRules(clusters []*Dialler, scope *surveyScope) [2][]*policy.Rule {
 	rules := clusters[0].Expect.Rules()
 	for _, c := range clusters {
@@ -135,7 +139,8 @@ type surveyScope struct {
 	absent    model.AbsentPods
 }
 
-// extendScope adds the ports and networks that matter for the workloads of c to scope.
+// extendScope records in the given scope which ports and client networks must be tested for each workload of the
+// Dialler's cluster. They come from policy rules, from the Pods' declared ports, and from the file of expectations.
 func (c *Dialler) extendScope(scope *surveyScope) {
 	scope.singlePods = scope.singlePods || c.Cluster.SinglePods
 	for _, w := range c.Cluster.Workloads {
@@ -172,8 +177,8 @@ func (c *Dialler) extendScope(scope *surveyScope) {
 	}
 }
 
-// portsByAddress returns the ports of the egress rules that may match p by one of its addresses. It skips the rules in
-// seen, and adds the matching rules to seen.
+// portsByAddress returns the ports of the egress rules that may match Pod p as a destination by one of its IP
+// addresses. It skips the rules that are in the given set, and adds the matching rules to that set.
 func (c *Dialler) portsByAddress(p *model.Pod, seen map[*model.EgressRule]bool) (out []policy.PortRange) {
 	for _, ip := range p.Addresses {
 		peer := c.Cluster.Real(model.End{Addr: ip, Pod: p})
@@ -241,8 +246,8 @@ func (c *Dialler) findFacts() {
 	c.noteOnlyIPv4()
 }
 
-// pairBarePods makes a and b group their Pods without an owner into the same workloads, by giving each the Pod labels
-// of the other.
+// pairBarePods makes two compared clusters group their Pods without an owner into the same workloads. Such Pods are
+// grouped by their labels, so each cluster is given the labels that these Pods have in the other cluster.
 func pairBarePods(a, b *Dialler) {
 	labelsOf := func(c *Dialler) map[string]labels.Set {
 		out := map[string]labels.Set{}
@@ -260,8 +265,8 @@ func pairBarePods(a, b *Dialler) {
 	}
 }
 
-// findNeeds fills in c.Facts.Needs with the Services and hosts that containers are configured to dial, and marks those
-// clients in the matching Lines.
+// findNeeds fills in c.Facts.Needs with the Services and hosts that containers are configured to connect to. Where the
+// port is unambiguous, it also adds the client to Line.Needing in the results for that port.
 func (c *Dialler) findNeeds() {
 	if c.Plan == nil {
 		return

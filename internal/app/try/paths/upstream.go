@@ -18,9 +18,9 @@ import (
 
 var dnsOverTLS = policy.Port(853, corev1.ProtocolTCP)
 
-// checkUpstream returns a doubt if policies keep one of servers, the DNS Pods, from reaching any upstream server
-// outside the cluster, and otherwise nil. If they allow only some networks, it records the assumption that the upstream
-// server is in one of them.
+// checkUpstream checks whether policies let the given DNS Pods reach upstream servers outside the cluster. If one of
+// the Pods can reach no such server, it returns a cause with the verdict Unknown. Otherwise it returns nil. If policies
+// allow only some networks, it records the assumption that the upstream server is in one of those networks.
 func (c *Dialler) checkUpstream(servers []*model.Pod) *facts.Cause {
 	servers = slices.DeleteFunc(servers, func(p *model.Pod) bool { return !c.Cluster.Restricted.Has(p.Index) })
 	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache queries the upstream servers itself

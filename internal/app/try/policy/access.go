@@ -13,7 +13,8 @@ type Access struct {
 	Reasons []Reason
 }
 
-// Reason records that a rule matches, or may match, ports that no earlier rule has decided.
+// Reason is one step in the evaluation of a Pod's policies. It records that a rule matches, or may match, ports that no
+// earlier rule has decided. A Reason without a rule records the ports that are denied by default.
 type Reason struct {
 	Ports PortSet
 	// Rule is nil if the Namespaced policies deny the ports because none of them allows them.
@@ -21,8 +22,9 @@ type Reason struct {
 	Match Match
 }
 
-// Why explains the verdict for one port. decisive is the first reason that certainly allows or denies it, and open is
-// the first rule before that which may or may not match. Both are nil if no policy applies to the port.
+// Why explains the verdict for one port. The second result is the first Reason that certainly allows or denies the
+// port. The first result is the earliest rule before that Reason which may or may not match the peer. Either result is
+// nil if there is no such Reason or rule.
 func (a Access) Why(number uint16, protocol corev1.Protocol) (open *Rule, decisive *Reason) {
 	for i, r := range a.Reasons {
 		switch {
@@ -36,8 +38,9 @@ func (a Access) Why(number uint16, protocol corev1.Protocol) (open *Rule, decisi
 	return open, nil
 }
 
-// Evaluate returns the ports on which the policies of subject allow connections from peer (Ingress) or to peer
-// (Egress). A nil subject has no policies, so all ports are allowed.
+// Evaluate returns the ports on which the policies of the subject Pod allow connections with the given peer. The peer
+// is the client if d is Ingress, and the server if d is Egress. A nil subject has no policies, so all ports are
+// allowed.
 func Evaluate(d Direction, subject *Pod, peer Endpoint) Access {
 	if subject == nil || len(subject.Policies[d]) == 0 {
 		return Access{Certain: AllPorts, Possible: AllPorts, Translated: AllPorts}

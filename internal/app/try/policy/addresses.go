@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// bound is a boundary of an address range. It lies just before addr or, if after is set, just after addr, which is
-// needed for the last address of a family.
+// bound is a boundary of an address range. It lies just before the address in the field addr, or just after that
+// address if the field after is set. The second form is needed to end a range at the last address of an IP family.
 type bound struct {
 	addr  netip.Addr
 	after bool
@@ -26,7 +26,7 @@ func (b bound) compare(c bound) int {
 // AddrSet is a set of IPv4 and IPv6 addresses. The zero value is empty.
 type AddrSet struct{ spans spans[bound] }
 
-// AddrsOf returns the set of all addresses in networks.
+// AddrsOf returns the set of all addresses in the given networks.
 func AddrsOf(networks ...netip.Prefix) AddrSet {
 	list := make([]spans[bound], len(networks))
 	for i, p := range networks {
@@ -40,7 +40,7 @@ func AddrsOf(networks ...netip.Prefix) AddrSet {
 	return AddrSet{unionOf(list)}
 }
 
-// Contains reports whether a is in s.
+// Contains reports whether the set contains the given address.
 func (s AddrSet) Contains(a netip.Addr) bool { return s.spans.contains(bound{addr: a}) }
 
 // IsEmpty reports whether the set has no address.
@@ -55,8 +55,8 @@ func (s AddrSet) Intersect(t AddrSet) AddrSet { return AddrSet{s.spans.intersect
 // Subtract returns the addresses of s that are not in t.
 func (s AddrSet) Subtract(t AddrSet) AddrSet { return AddrSet{s.spans.subtract(t.spans)} }
 
-// Pick returns the lowest address of s that is not below start or, if there is none, the lowest address of s. It
-// returns the zero Addr if s is empty.
+// Pick returns the lowest address of the set that is not below the given start address. If there is none, it returns
+// the lowest address of the whole set. It returns the zero Addr if the set is empty.
 func (s AddrSet) Pick(start netip.Addr) netip.Addr {
 	if s.Contains(start) {
 		return start
@@ -78,10 +78,10 @@ func Prefixes(texts ...string) (out []netip.Prefix) {
 	return out
 }
 
-// Host returns the /32 or /128 prefix of a.
+// Host returns the /32 or /128 prefix that contains only the given address.
 func Host(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-// Within reports whether outer has every address of inner.
+// Within reports whether the first prefix lies entirely within the second prefix.
 func Within(inner, outer netip.Prefix) bool {
 	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 }
@@ -103,7 +103,8 @@ type Block struct {
 	Except []netip.Prefix
 }
 
-// Networks is the union of the addresses of several blocks. The zero value is empty.
+// Networks is a set of addresses that is given as a list of CIDRs with exceptions, like the ipBlocks of a NetworkPolicy
+// rule. The zero value is empty.
 type Networks struct {
 	Blocks []Block
 	// exact has the addresses of Blocks. coarse ignores the prefixes that are too small to be the Pod network of a
@@ -111,10 +112,11 @@ type Networks struct {
 	exact, coarse AddrSet
 }
 
-// minHostPrefixLen is, by family, the shortest prefix length that is assumed to name machines and not a Pod network.
+// minHostPrefixLen has a prefix length for IPv4 and one for IPv6. A CIDR with at least this prefix length is assumed to
+// name individual machines, because it is too small to be the Pod network of a cluster.
 var minHostPrefixLen = [2]int{21, 64}
 
-// NetworksOf returns the union of blocks.
+// NetworksOf returns the set of the addresses that lie in at least one of the given blocks.
 func NetworksOf(blocks ...Block) Networks {
 	var exact, coarse []spans[bound]
 	isNarrow := func(p netip.Prefix) bool { return p.Bits() >= minHostPrefixLen[Family(p.Addr())] }
@@ -128,13 +130,15 @@ func NetworksOf(blocks ...Block) Networks {
 	return Networks{blocks, AddrSet{unionOf(exact)}, AddrSet{unionOf(coarse)}}
 }
 
-// IsEmpty reports whether there is no block.
+// IsEmpty reports whether n lists no CIDR at all.
 func (n Networks) IsEmpty() bool { return len(n.Blocks) == 0 }
 
-// Contains reports whether a is in one of the blocks, and not in its exceptions.
+// Contains reports whether the given address is in the CIDR of one of the blocks, and not in the exceptions of that
+// block.
 func (n Networks) Contains(a netip.Addr) bool { return n.exact.Contains(a) }
 
-// Prefixes returns the CIDRs and exceptions of all blocks, except the CIDRs 0.0.0.0/0 and ::/0.
+// Prefixes returns all prefixes that the blocks mention, whether as a CIDR or as an exception. It omits the CIDRs
+// 0.0.0.0/0 and ::/0.
 func (n Networks) Prefixes() (out []netip.Prefix) {
 	for _, b := range n.Blocks {
 		out = append(out, b.Except...)
@@ -156,7 +160,8 @@ type Address struct {
 	Beyond AddrSet
 }
 
-// Exactly returns an Address that is known to be a. If a is invalid, no network matches the result.
+// Exactly returns an Address whose only possible value is the given IP. If the IP is invalid, no network matches the
+// result.
 func Exactly(a netip.Addr) Address {
 	if !a.IsValid() {
 		return Address{}
@@ -174,8 +179,9 @@ const (
 	Yes
 )
 
-// Match returns Yes if n contains all of a.In, Maybe if it contains only some possible addresses of a, and otherwise
-// No.
+// Match tells whether the networks contain an address that may be known only roughly. It returns Yes if they contain
+// every address in a.In, Maybe if they contain only some of the possible addresses, and otherwise No. If a.Coarse is
+// set, prefixes that name only a few machines are ignored for a.In.
 func (n Networks) Match(a Address) Match {
 	have := n.exact
 	if a.Coarse {

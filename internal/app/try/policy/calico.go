@@ -13,12 +13,13 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 )
 
-// orderOfNetworkPolicies is the order that Calico gives to the NetworkPolicies of Kubernetes.
+// orderOfNetworkPolicies is the value of spec.order at which Calico evaluates Kubernetes NetworkPolicies among its own
+// policies.
 const orderOfNetworkPolicies = 1000
 
-// OfCalico translates data, the JSON spec of a Calico policy in the default tier, for the directions that are set in
-// restricts. It returns one policy for each "||" alternative of the selector, or nil if the policy cannot be
-// translated.
+// OfCalico translates the JSON spec of a Calico policy. It translates only the rules of the directions that are true in
+// the array restricts, which is indexed by Direction. It returns one Policy for each "||" alternative of the policy's
+// selector. It returns nil if the policy cannot be translated, for example because it is not in the default tier.
 func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 	var spec struct {
 		Selector, NamespaceSelector, Tier string
@@ -116,8 +117,10 @@ func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	return r, blocks
 }
 
-// calicoSelectors combines the Calico selector expressions pods and namespaces, which must both match, into a list of
-// alternative Selectors. It returns nil if they cannot be translated, or if there are more than 64 alternatives.
+// calicoSelectors translates two Calico selector expressions, one for Pods and one for their namespaces, into a list of
+// alternative Selectors. A Pod matches both expressions if it matches any Selector of the list. A non-empty first
+// argument also limits the Selectors to that namespace. The result is nil if an expression cannot be translated, or if
+// there are more than 64 alternatives.
 func (o Origin) calicoSelectors(namespace, pods, namespaces string) (out []*Selector) {
 	const maxSelectors = 64
 	for _, ofPod := range calicoTerms(pods, false) {
@@ -132,8 +135,8 @@ func (o Origin) calicoSelectors(namespace, pods, namespaces string) (out []*Sele
 	return out
 }
 
-// CalicoMaySelect returns a function that reports whether the Calico selector expressions pods and namespaces may both
-// match a Pod. An expression that cannot be translated is treated as matching.
+// CalicoMaySelect takes two Calico selector expressions, one for Pods and one for their namespaces. It returns a
+// function that reports whether a Pod may match both. An expression that cannot be translated is treated as matching.
 func CalicoMaySelect(o Origin, pods, namespaces string) func(*Pod) bool {
 	each := [][]*Selector{o.calicoSelectors("", pods, ""), o.calicoSelectors("", "", namespaces)}
 	return func(p *Pod) bool {
@@ -156,8 +159,12 @@ var (
 		`^` + calicoKey + `\s+(in|not\s+in)\s*\{\s*(` + calicoValue + `(?:\s*,\s*` + calicoValue + `)*)\s*\}$`)
 )
 
-// calicoTerms parses a Calico selector expression, and returns the terms of each "||" alternative. It supports all,
-// has, ==, !=, in and not in, joined by && and || without parentheses, and returns nil for anything else.
+// calicoTerms parses a Calico selector expression, and returns the label conditions of each "||" alternative. The
+// argument ofNamespace is true for a namespaceSelector.
+//
+// The supported conditions are all(), has(), !has(), "==", "!=", "in" and "not in". They may be joined by "&&" and
+// "||", without parentheses. The result is nil for any other syntax, and for Calico's own labels other than the
+// namespace name.
 func calicoTerms(text string, ofNamespace bool) (out [][]labelTerm) {
 	for alternative := range strings.SplitSeq(cmp.Or(text, "all()"), "||") {
 		var all []labelTerm

@@ -13,8 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 )
 
-// OfCilium translates data, the JSON spec of a Cilium policy. The deny rules become a separate policy, which is
-// evaluated before all allow rules. OfCilium returns nil if it cannot tell which Pods the policy isolates.
+// OfCilium translates the JSON spec of a Cilium policy. The deny rules become a separate Policy, which is evaluated
+// before all allow rules. OfCilium returns nil if the policy as a whole cannot be translated, for example because it is
+// unclear which Pods the policy isolates.
 func OfCilium(o Origin, data []byte) []*Policy {
 	var spec struct {
 		EndpointSelector                         *metav1.LabelSelector
@@ -81,8 +82,8 @@ var operators = map[metav1.LabelSelectorOperator]selection.Operator{
 	"In": selection.In, "NotIn": selection.NotIn, "Exists": selection.Exists, "DoesNotExist": selection.DoesNotExist,
 }
 
-// ciliumSelector translates a Cilium endpoint selector. The result is limited to the namespace of the policy, unless s
-// has a condition on namespaces. It is nil if s cannot be translated.
+// ciliumSelector translates a Cilium endpoint selector. The result is limited to the namespace of the policy, unless
+// the selector has a condition on namespaces. The result is nil if the selector cannot be translated.
 func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
 	var terms []labelTerm
 	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
@@ -113,7 +114,8 @@ func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
 	return o.selector(namespace, terms)
 }
 
-// ciliumLabel matches the labels of Pods that Cilium adds or hides.
+// ciliumLabel matches the keys of the Pod labels that Cilium adds or hides. A selector that uses such a key cannot be
+// translated.
 var ciliumLabel = regexp.MustCompile(
 	`^(io\.cilium|io\.kubernetes|k8s|any|reserved|annotation)\.|^(\w*beta\.|topology\.)?kubernetes\.io`)
 
@@ -199,8 +201,8 @@ func (o Origin) addEntity(r *Rule, entity string) []netip.Prefix {
 	return nil
 }
 
-// addCiliumPorts adds the ports in data, the JSON of a toPorts field, to r. It reports whether the field could be
-// translated.
+// addCiliumPorts parses the JSON of a Cilium rule's toPorts field, and adds the ports to r. It reports whether the
+// field could be translated.
 func (r *Rule) addCiliumPorts(data []byte) bool {
 	var list []struct {
 		Ports []struct {

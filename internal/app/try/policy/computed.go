@@ -53,8 +53,9 @@ type labelTerm struct {
 	values      []string
 }
 
-// selector returns a Selector for the Pods in namespace that meet all terms. An empty namespace means any namespace. It
-// returns nil if a term is invalid or uses one of o.UnknownLabels.
+// selector returns a Selector for the Pods in the given namespace that meet all the given label conditions. An empty
+// namespace means any namespace. It returns nil if a condition is invalid, or uses a label whose real value is unknown
+// (o.UnknownLabels).
 func (o Origin) selector(namespace string, terms []labelTerm) *Selector {
 	namespaces := labels.NewSelector()
 	pods := labels.NewSelector()
@@ -77,8 +78,9 @@ func (o Origin) selector(namespace string, terms []labelTerm) *Selector {
 	return NewSelector("", namespaces, pods)
 }
 
-// addPorts adds a named port, a port number or the range first to last to r, and reports whether the port and protocol
-// are valid. last may be "".
+// addPorts adds one port or one port range to the rule, and reports whether the ports and the protocol are valid. For a
+// range, the arguments first and last are its bounds. For a single port, first is a port number or a port name, and
+// last is "".
 func (r *Rule) addPorts(protocol, first, last string) bool {
 	from, err := strconv.ParseUint(first, 10, 16)
 	to, otherErr := strconv.ParseUint(cmp.Or(last, first), 10, 16)
@@ -94,8 +96,9 @@ func (r *Rule) addPorts(protocol, first, last string) bool {
 
 var protocolsWithPorts = []string{"TCP", "UDP", "SCTP"}
 
-// addComputed appends a translated Cilium or Calico rule to p. A nil r represents a rule that could not be translated,
-// and that may therefore match any connection.
+// addComputed appends rule r, translated from Cilium or Calico, to the policy's rules for direction d. The rule gets
+// the given action and CIDR blocks. A nil r represents a rule that could not be translated, and that may therefore
+// match any connection.
 func (p *Policy) addComputed(d Direction, action Action, r *Rule, blocks []Block) {
 	if r == nil {
 		r = &Rule{MayMatch: Anybody}

@@ -26,7 +26,8 @@ const (
 
 func (d Direction) String() string { return [...]string{"ingress", "egress"}[d] }
 
-// Tier orders policies. A connection that a tier does not decide goes on to the next one.
+// Tier is a stage in the evaluation of policies. A connection that the policies of one tier do not decide goes on to
+// the next tier.
 type Tier int
 
 // The tiers.
@@ -77,7 +78,8 @@ func (p *Policy) Isolates(d Direction) bool {
 	return p.Tier == Namespaced && p.Restricts[d] && !p.noDefaultDeny[d]
 }
 
-// Compare orders policies as they are evaluated. The name only makes the order stable.
+// Compare orders policies as they are evaluated: by tier, then by priority. Ties are broken by name, only to make the
+// order deterministic.
 func Compare(a, b *Policy) int {
 	return cmp.Or(cmp.Compare(a.Tier, b.Tier), cmp.Compare(a.Priority, b.Priority), strings.Compare(a.Name, b.Name))
 }
@@ -118,7 +120,7 @@ type Rule struct {
 // Peers is a broad category of peers. Each category includes the ones before it.
 type Peers int
 
-// The kinds.
+// The categories of peers, from the narrowest to the widest.
 const (
 	Nobody   Peers = iota
 	Machines       // nodes and the API server
@@ -126,7 +128,8 @@ const (
 	Anybody
 )
 
-// kind returns the narrowest category of Peers that includes e.
+// kind returns the narrowest category of peers that includes the endpoint. That is Machines for a node or the API
+// server, Anybody for a Pod or Cilium's ingress proxy, and otherwise NonPods.
 func (e Endpoint) kind() Peers {
 	switch {
 	case e.Pod != nil, e.IsProxy: // only a peer that is not understood may match these
@@ -142,8 +145,8 @@ func (r *Rule) HasDomain(name string) bool {
 	return slices.ContainsFunc(r.Domains, func(entry string) bool { return DomainMatches(entry, name) })
 }
 
-// DomainMatches reports whether an entry, which may start with a wildcard, matches a name. Both must be in lower case,
-// without a final dot.
+// DomainMatches reports whether an entry of a rule's domainNames matches the given name. The entry may start with the
+// wildcard "*.", which stands for one or more labels. Both arguments must be in lower case, without a final dot.
 func DomainMatches(entry, name string) bool {
 	if suffix, ok := strings.CutPrefix(entry, "*."); ok {
 		return strings.HasSuffix(name, "."+suffix)
@@ -151,8 +154,8 @@ func DomainMatches(entry, name string) bool {
 	return entry == name
 }
 
-// PortsAt returns the ports that r matches, with named ports resolved against server. server is nil if the destination
-// is not a Pod.
+// PortsAt returns the ports that the rule matches at the given server Pod. Named ports are resolved against that Pod's
+// container ports. The server is nil if the destination is not a Pod; named ports then match nothing.
 func (r *Rule) PortsAt(server *Pod) PortSet {
 	if len(r.Ports) == 0 {
 		return AllPorts
@@ -171,13 +174,14 @@ func (r *Rule) PortsAt(server *Pod) PortSet {
 	return ports
 }
 
-// HasPort reports whether r matches a port of server. server is nil if the destination is not a Pod.
+// HasPort reports whether the rule matches the given port number and protocol. Named ports are resolved against the
+// given server Pod, which is nil if the destination is not a Pod.
 func (r *Rule) HasPort(number uint16, protocol corev1.Protocol, server *Pod) bool {
 	return r.PortsAt(server).Has(number, protocol)
 }
 
-// Pod has the properties of a Pod that policies depend on. hostNetwork Pods have no such value, because policies do not
-// select them.
+// Pod has the properties of a Pod that policies depend on. A hostNetwork Pod is never represented by this type, because
+// policies do not select it.
 type Pod struct {
 	Namespace               string
 	NamespaceLabels, Labels labels.Set
@@ -188,7 +192,8 @@ type Pod struct {
 	Policies [2][]*Policy
 }
 
-// Add records that policy selects p. Policies must be added in the order of Compare.
+// Add records that the given policy selects the Pod. Policies must be added in the order in which they are evaluated
+// (see Compare).
 func (p *Pod) Add(policy *Policy) {
 	for d, restricts := range policy.Restricts {
 		if restricts {
@@ -214,7 +219,8 @@ type Endpoint struct {
 	KeepsAddress bool
 }
 
-// Matches returns whether peer is among the peers of r: Yes, No, or Maybe if the input does not decide it.
+// Matches tells whether the given endpoint is among the peers of the rule. It returns Maybe if the available facts do
+// not decide that, for example because the endpoint's real address is unknown.
 func (r *Rule) Matches(peer Endpoint) Match {
 	if r.skipsPods && peer.Pod != nil {
 		peer.Address = Address{}

@@ -42,7 +42,7 @@ func (p PortRange) String() string {
 	return fmt.Sprint(p.First, "-", p.Last, "/", protocol)
 }
 
-// Short is String without the protocol if that is TCP.
+// Short formats the port range like String, but omits the protocol if it is TCP, as in "443" and "53/udp".
 func (p PortRange) Short() string { return strings.TrimSuffix(p.String(), "/tcp") }
 
 // port encodes a protocol and a port number: the index into Protocols in the upper bits, and the number in the lower 16
@@ -98,9 +98,9 @@ func (s PortSet) Subtract(t PortSet) PortSet { return PortSet{s.spans.subtract(t
 // UsualPort is the default port on which simulated Pods and hosts listen.
 const UsualPort = 8080
 
-// Partition splits ranges into disjoint pieces, so that each input range contains a piece either completely or not at
-// all. other is one port that is in no range, or the zero value if there is none. Testing one port of each piece, and
-// other, therefore covers every port.
+// Partition splits the given port ranges into disjoint pieces, so that each input range contains a piece either
+// completely or not at all. The second result is one port that is in none of the ranges, or the zero value if there is
+// no such port. Testing that port and one port of each piece therefore covers every port.
 func Partition(ranges []PortRange) (pieces []PortRange, other PortRange) {
 	named := PortsOf(ranges...)
 	cuts := slices.Clone(AllPorts.spans[:len(AllPorts.spans)-1])

@@ -19,8 +19,8 @@ type Selector struct {
 	Key string
 }
 
-// NewSelector returns a selector for the Pods that match pods, either in namespace or, if that is "", in the namespaces
-// that match namespaces.
+// NewSelector returns a Selector that matches Pods by the label selector pods. If the argument namespace is not empty,
+// the Pods must be in that namespace. Otherwise their namespace must match the label selector namespaces.
 func NewSelector(namespace string, namespaces, pods labels.Selector) *Selector {
 	s := &Selector{namespace, namespaces, pods, namespace + "|" + pods.String()}
 	if namespaces != nil {
@@ -29,13 +29,14 @@ func NewSelector(namespace string, namespaces, pods labels.Selector) *Selector {
 	return s
 }
 
-// PodsIn returns a selector for the Pods in namespace that match pods. A nil pods matches all Pods.
+// PodsIn returns a Selector for the Pods in the given namespace that match the given label selector. A nil label
+// selector matches all Pods of the namespace.
 func PodsIn(namespace string, pods *metav1.LabelSelector) *Selector {
 	return NewSelector(namespace, nil, parseSelector(pods))
 }
 
-// PodsOf returns a selector for the Pods that match pods, in the namespaces that match namespaces. A nil argument
-// matches everything.
+// PodsOf combines a label selector for namespaces and a label selector for Pods into a Selector that requires both. A
+// nil argument matches everything.
 func PodsOf(namespaces, pods *metav1.LabelSelector) *Selector {
 	return NewSelector("", parseSelector(namespaces), parseSelector(pods))
 }
@@ -61,12 +62,13 @@ func (s *Selector) InNamespace(name string, has labels.Set) bool {
 	return s.Namespaces.Matches(has)
 }
 
-// IsPositive reports whether r can only be met if its label is present.
+// IsPositive reports whether the label requirement r can be met only if its label is present.
 func IsPositive(r labels.Requirement) bool {
 	return r.Operator() == selection.Equals || r.Operator() == selection.In || r.Operator() == selection.Exists
 }
 
-// anyValue is the label value that example Pods use when a selector accepts any value.
+// anyValue is the value that an invented Pod or namespace gets for a label if a selector requires the label but no
+// particular value.
 const anyValue = "assumed"
 
 // Satisfy returns a minimal set of labels that s matches. It reports false if s cannot match any labels.
@@ -100,8 +102,8 @@ func Satisfy(s labels.Selector) (labels.Set, bool) {
 	return has, s.Matches(has)
 }
 
-// ByValue returns copies of s that are narrowed to a single value, one for each value of each "In" expression that
-// lists several.
+// ByValue returns narrower copies of the selector: one copy for each value of each "In" expression that lists several
+// values. For example, "app in (a, b)" yields "app=a" and "app=b". The result is nil if there is no such expression.
 func (s *Selector) ByValue() (out []*Selector) {
 	narrowed := func(s labels.Selector) (out []labels.Selector) {
 		needs, _ := s.Requirements()
@@ -136,8 +138,9 @@ var opposite = map[selection.Operator]selection.Operator{
 	selection.Exists: selection.DoesNotExist, selection.DoesNotExist: selection.Exists,
 }
 
-// Example returns a Pod that s matches, in a namespace for which isTaken returns false, or nil if there is none. The
-// Pod's Namespace is "" if any new name will do. s.Namespaces must not be nil.
+// Example invents a Pod that the selector matches, in a namespace whose name the function isTaken does not report as
+// taken. It returns nil if no such Pod is possible. The Pod's Namespace is "" if any unused name will do. s.Namespaces
+// must not be nil.
 func (s *Selector) Example(isTaken func(namespace string) bool) *Pod {
 	has, ok := Satisfy(s.Pods)
 	namespaces := s.Namespaces.Add(requirement(corev1.LabelMetadataName, selection.Exists))
@@ -156,9 +159,11 @@ func (s *Selector) Example(isTaken func(namespace string) bool) *Pod {
 	return nil
 }
 
-// Split divides the Pods of s into disjoint parts, so that the other selector matches either all Pods of a part or
-// none. Parts may be empty. s must select namespaces by label, and is meant for namespaces that the input does not
-// have.
+// Split divides the Pods that s selects into disjoint parts, and returns a Selector for each part. The selector in the
+// argument matches either all Pods of a part or none. Parts may be empty.
+//
+// The receiver must select namespaces by label. Split is meant for namespaces that the input manifests do not contain,
+// so it returns s undivided if the argument is limited to one named namespace.
 func (s *Selector) Split(by *Selector) (parts []*Selector) {
 	if by.Namespaces == nil {
 		return []*Selector{s}

@@ -14,7 +14,9 @@ func (s spans[T]) contains(p T) bool {
 	return found == (i%2 == 0)
 }
 
-// combine returns the points for which keep is true. keep must be false for a point that is in neither set.
+// combine returns a set that is built from the sets s and t. It has the points for which the function keep returns
+// true, given whether the point is in s and whether it is in t. keep must return false for a point that is in neither
+// set.
 func (s spans[T]) combine(t spans[T], keep func(inS, inT bool) bool) (out spans[T]) {
 	for i, k := 0, 0; i < len(s) || k < len(t); {
 		var at T
@@ -58,7 +60,8 @@ func (s spans[T]) subtract(t spans[T]) spans[T] {
 	return s.combine(t, func(a, b bool) bool { return a && !b })
 }
 
-// relation reports whether s has all points of t, and whether it has some. Both are false if t is empty.
+// relation reports whether set s contains every point of set t, and whether s contains at least one point of t. Both
+// results are false if t is empty.
 func (s spans[T]) relation(t spans[T]) (all, some bool) {
 	all = len(t) > 0
 	for k := 0; k < len(t); k += 2 {

@@ -24,7 +24,8 @@ func (p *Policy) add(d Direction, r *Rule, blocks []Block) {
 	p.Rules[d] = append(p.Rules[d], r)
 }
 
-// OfNetworkPolicy translates a NetworkPolicy that has the API server's defaults.
+// OfNetworkPolicy translates a NetworkPolicy into a Policy. The API server's defaults, such as policyTypes and port
+// protocols, must already be filled in.
 func OfNetworkPolicy(o *networkingv1.NetworkPolicy) *Policy {
 	p := &Policy{ID: "NetworkPolicy " + o.Namespace + "/" + o.Name, Name: o.Name, Tier: Namespaced,
 		Subject: PodsIn(o.Namespace, &o.Spec.PodSelector)}
