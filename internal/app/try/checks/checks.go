@@ -20,7 +20,7 @@ import (
 	"towtank/internal/lib/spelling"
 )
 
-// Check describes one kind of finding.
+// Check describes one named check of towtank try: the problem that it finds, its severity, and the remedy.
 type Check struct {
 	ID    string
 	Level finding.Level
@@ -59,8 +59,9 @@ var checksByID = sync.OnceValue(func() map[string]*Check {
 // Of returns the check that a finding belongs to.
 func Of(f finding.Finding) *Check { return checksByID()[f.Check] }
 
-// IsListed reports whether f belongs in the Warnings or Notes section of a result. That is the case if its check has no
-// SARIF rule of its own, or if f is an accepted error. Other findings have their own place in the output.
+// IsListed reports whether the finding f is printed in the Warnings or Notes section of a result. This is true if its
+// check has no SARIF rule of its own, or if f is an error that a towtank/ignore annotation has turned into a note.
+// Other findings have their own place in the output.
 func IsListed(f finding.Finding) bool {
 	return Of(f).Rule == "" || (Of(f).Acceptable && f.Level == finding.Note)
 }
@@ -90,7 +91,8 @@ type Options struct {
 	Incomplete bool
 }
 
-// Passes reports whether findings contains no error and, with Strict, no new warning.
+// Passes reports whether a run with the given findings succeeds. Any error fails the run. With o.Strict, so does any
+// warning that the earlier version of the manifests does not have.
 func (o Options) Passes(findings []finding.Finding) bool {
 	return !slices.ContainsFunc(findings, func(f finding.Finding) bool {
 		return f.Level == finding.Error || (f.Level == finding.Warning && o.Strict && !f.Old)
@@ -105,9 +107,12 @@ type Input struct {
 	Found []finding.Finding
 }
 
-// Run checks the input now, and returns the findings of all stages that are not turned off. It removes duplicates, and
-// merges findings that differ only in their workloads. It sets Old on the warnings and notes that the input earlier
-// also has. If no versions are compared, earlier is the zero value.
+// Run runs all checks on the current version of the manifests, which is the parameter now. It returns their findings
+// together with those that other packages have reported, except the ones that are turned off. It removes duplicates,
+// and merges findings that differ only in their workloads.
+//
+// The parameter earlier is the previous version, or the zero value if there is none. Run sets Old on the warnings and
+// notes that the previous version also has.
 func Run(now, earlier Input, o Options) []finding.Finding {
 	old := map[string]bool{}
 	for _, f := range earlier.findings(Options{Disabled: o.Disabled, OnlyWarnings: true}, nil) {
@@ -151,8 +156,10 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 	return out
 }
 
-// findings runs the checks on in, and returns the findings of all stages with their level, file and line filled in. A
-// finding that is turned off is dropped, or becomes a note if it must stay visible.
+// findings runs the checks on this version of the manifests. It returns their findings and those of other packages,
+// with the level, file and line filled in. A warning or note that is turned off is dropped. An accepted error, or a
+// change that was not checked, becomes a note instead, so that it stays visible. The parameter earlier describes the
+// previous version, and may be nil.
 func (in Input) findings(o Options, earlier *plan.Plan) (out []finding.Finding) {
 	p := &Pass{Facts: in.Facts, earlier: earlier}
 	var ignored map[string][]string

@@ -51,9 +51,9 @@ var configuredBlocked = &Check{
 	},
 }
 
-// reportBlockedHosts reports each outside host that a workload is configured to dial, if policies block the port for
-// every outside address. It skips the hosts in p.Needs, which were dialled because their workloads have rules with
-// domain names; the caller checks those.
+// reportBlockedHosts reports each outside host that a workload is configured to dial, if policies block the host's port
+// for every outside address. It skips the hosts in p.Needs, because the caller checks them. Those hosts were tested by
+// name, since their workloads have rules with domain names.
 func reportBlockedHosts(p *Pass) {
 	if p.Plan == nil || len(p.Plan.Hosts) == 0 || len(p.Regions) == 0 {
 		return
@@ -85,9 +85,9 @@ func reportBlockedHosts(p *Pass) {
 	}
 }
 
-// policiesBlockingAbsentPods returns the IDs of the policies that would block from at the Pods of svc, which are not in
-// the input. It assumes that these Pods have the labels of the Service's selector, and possibly any others. It returns
-// nil if some policy may admit the client.
+// policiesBlockingAbsentPods returns the IDs of the ingress policies that would block the given client Pod from the
+// Pods behind svc. It is for a Service whose Pods are not in the manifests. It assumes that these Pods have the labels
+// of the Service's selector, and possibly any others. It returns nil if some policy may admit the client.
 func policiesBlockingAbsentPods(p *Pass, from *model.Pod, svc *facts.Service) (ids []string) {
 	if from.View == nil || len(p.Plan.Foreign) > 0 || len(svc.Spec.Selector) == 0 {
 		return nil

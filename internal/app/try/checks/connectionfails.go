@@ -27,8 +27,9 @@ var connectionFails = &Check{
 	},
 }
 
-// reportFailures reports the connections in lines that fail for a reason other than a policy, and the failures in
-// general, which belong to no line. Each cause is reported once, for the first target that has it.
+// reportFailures adds findings for the connections to the given target ports that fail for a reason other than a
+// policy. The slice general has further failures that belong to no target. Each cause is reported once, for the first
+// target that has it.
 func reportFailures(p *Pass, lines []*facts.Line, general []*facts.Cause) {
 	var reasons facts.Reasons
 	var objects []string
@@ -54,8 +55,8 @@ func reportFailures(p *Pass, lines []*facts.Line, general []*facts.Cause) {
 	}
 }
 
-// hasRequiredClient reports whether g contains a client whose connections to l must work: a workload of the input, or a
-// client outside the cluster that does not need a route to the Pods.
+// hasRequiredClient reports whether the group g has a client whose connections to the target port l must work. Such a
+// client is a tested workload of the manifests, or a client outside the cluster that needs no route to Pod IPs.
 func hasRequiredClient(p *Pass, l *facts.Line, g facts.Group) bool {
 	for i := range g.Clients.All() {
 		if from := p.Clients[i]; from.Kind == model.FromWorkload || l.IsEntryFor(from) {

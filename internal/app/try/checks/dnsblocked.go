@@ -42,8 +42,8 @@ var dnsBlocked = &Check{
 	},
 }
 
-// nameServerBlock returns the reason why egress policies block the DNS queries of from to all of servers. It returns
-// nil if any server may be reachable.
+// nameServerBlock checks whether egress policies keep the given Pod from all the given name servers. If so, it returns
+// the reason for the last server. It returns nil if any server may be reachable.
 func nameServerBlock(p *Pass, from *model.Pod, servers []netip.Addr) (block *netpol.Block) {
 	for _, server := range servers {
 		if from.View == nil || server.IsLoopback() || p.IsServiceAddress(server) {
@@ -59,8 +59,8 @@ func nameServerBlock(p *Pass, from *model.Pod, servers []netip.Addr) (block *net
 	return block
 }
 
-// reportComputedDNS reports blocked DNS for the workloads under egress policies of Cilium or Calico. It reads the
-// facts, because the reference model does not support those policies.
+// reportComputedDNS reports the workloads whose DNS queries are blocked and to which an egress policy of Cilium or
+// Calico applies. It uses the connection results in p.Facts, because package netpol does not support those policies.
 func reportComputedDNS(p *Pass) {
 	for _, l := range p.Lines {
 		if !l.Workload.IsDNS() || l.Port != model.DNSPorts[0] {

@@ -15,8 +15,11 @@ var ignoreUnused = &Check{
 }
 
 // reportUnusedIgnores reports the entries of towtank/ignore annotations that are invalid or match no finding. It must
-// run after all checks. It never reports a check of another stage as unused, because those findings depend on the
-// options. ignored maps objects to check IDs. withoutErrors is set if the error-level checks did not run.
+// run after all checks. A check whose findings come from another package is never reported as unused, because those
+// findings depend on the command's options.
+//
+// The map ignored has the check IDs in the annotation of each object. withoutErrors is set if the checks with the level
+// Error did not run.
 func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bool) {
 	used := map[[2]string]bool{}
 	for _, f := range p.findings {

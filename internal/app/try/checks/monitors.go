@@ -71,8 +71,9 @@ func (p *Pass) monitors() []plan.Monitor {
 	return slices.DeleteFunc(slices.Clone(p.Plan.Monitors), func(m plan.Monitor) bool { return !p.TestsNamespace(m.Namespace) })
 }
 
-// monitorTargets returns the IDs of the Services or workloads that m selects. For each of their ports that m names, it
-// also returns the endpoints of that port.
+// monitorTargets returns the IDs of the Services or workloads that the ServiceMonitor or PodMonitor m selects. The
+// second result has an entry for each port of these targets that the monitor names. The entry lists the endpoints of
+// that port.
 func (p *Pass) monitorTargets(m plan.Monitor) (targets []string, ports [][]model.Destination) {
 	for _, name := range lists.SortedKeys(p.ServiceAt) {
 		if svc := p.ServiceAt[name]; m.Selects(kube.KindService, svc.Namespace, svc.Labels) {

@@ -12,7 +12,8 @@ import (
 	"towtank/internal/sim/netpol"
 )
 
-// Pass gives a check the facts of one cluster, and collects its findings.
+// Pass is the argument of a check's Run function. It gives the check the connection results of one cluster, and
+// collects the findings.
 type Pass struct {
 	*facts.Facts
 	// earlier is the plan of the earlier version. It is nil unless two versions are compared.
@@ -35,8 +36,9 @@ func (p *Pass) Report(object, field, key, format string, a ...any) {
 	})
 }
 
-// ReportFor adds a finding about a problem that affects the workload w. object is the cause, and may be "". Findings
-// that differ only in w are merged into one, whose text is before, the list of workloads, and after.
+// ReportFor adds a finding of the current check about a problem that affects the workload w. The parameter object is
+// the ID of the object that causes the problem, and may be "". Run later merges the findings that differ only in their
+// workload. The merged text is the list of workloads between the strings before and after.
 func (p *Pass) ReportFor(w *model.Workload, object, before, after string) {
 	p.findings = append(p.findings, finding.Finding{
 		Check:   p.check.ID,
@@ -46,8 +48,8 @@ func (p *Pass) ReportFor(w *model.Workload, object, before, after string) {
 	})
 }
 
-// Tested returns the workloads under test that have a Pod that can open connections. It omits workloads that are
-// present only as neighbours, such as assumed ones.
+// Tested returns the workloads under test that have a Pod that can open connections. It omits workloads outside the
+// tested namespace, and Pods that are only assumed to exist.
 func (p *Pass) Tested() (out []*model.Workload) {
 	for _, w := range p.Dialling {
 		if w.Rank() == 0 && w.Clients[0].Pod != nil {
@@ -57,7 +59,8 @@ func (p *Pass) Tested() (out []*model.Workload) {
 	return out
 }
 
-// reportMistakes adds a finding for each mistake of the given kind that the reference model finds in the policies.
+// reportMistakes adds a finding for each mistake of the given kind that package netpol finds in the network policies.
+// It skips selectors that match nothing only because an operator creates their Pods.
 func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 	if p.Policies == nil {
 		return
@@ -87,8 +90,8 @@ func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 	}
 }
 
-// configuredTarget formats the host or Service that n names, as in "db.shop:5432". It omits the namespace if the client
-// is in the same one, and the port if n has none.
+// configuredTarget formats the host or Service that a container is configured to dial, as in "db.shop:5432". It omits a
+// Service's namespace if the client is in the same namespace. It omits the port if the configuration has none.
 func configuredTarget(n facts.Need) string {
 	name := n.Host
 	if n.To != nil {

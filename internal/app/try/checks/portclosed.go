@@ -41,8 +41,9 @@ var portClosed = &Check{
 	},
 }
 
-// policiesClosing returns the IDs of the policies that isolate the Pod of d for ingress. It returns nil if any rule
-// allows the port of d, or if a policy of another network plugin applies.
+// policiesClosing returns the IDs of the ingress policies that close the destination d, a port of a Pod, to all
+// clients. It returns nil if no policy isolates the Pod, if any rule allows the port, or if a policy of another network
+// plugin applies to the Pod.
 func policiesClosing(d model.Destination) (ids []string) {
 	admits := func(r *policy.Rule) bool {
 		return r.Action == policy.Allow && r.HasPort(d.Port, d.Protocol, d.Pod.View)

@@ -23,9 +23,9 @@ var selectorMatchesNothing = &Check{
 	Run: func(p *Pass) { p.reportMistakes(netpol.MatchesNothing) },
 }
 
-// selectsAbsentNamespace reports whether the peer in m, which matches nothing, probably refers to Pods that are
-// deployed separately. It returns false if the selectors suggest a namespace or a Pod of the input, for example through
-// a misspelled name.
+// selectsAbsentNamespace reports whether a policy peer that matches no Pod probably refers to a namespace that is
+// deployed separately. The mistake m describes the peer. The result is false if the peer's selectors seem meant for a
+// namespace or a Pod in the manifests, for example through a misspelled name.
 func (p *Pass) selectsAbsentNamespace(m netpol.Mistake) bool {
 	if m.Namespaces == nil || p.Plan == nil {
 		return false

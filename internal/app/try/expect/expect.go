@@ -36,8 +36,8 @@ type Expectations struct {
 	Sampled bool
 }
 
-// Header is the first line of the files that --format expect writes. sampledHeader identifies the files of version
-// 0.3.0 and earlier.
+// Header is the first line of the files that --format expect writes. sampledHeader is the first line that version 0.3.0
+// and earlier wrote instead.
 const (
 	Header = "# Connections that must work (allow) and must not (deny), on all ports. " +
 		"The first matching line decides."
@@ -48,7 +48,7 @@ const (
 // Verb is the first word of a line in a file of expectations.
 type Verb string
 
-// The verbs.
+// These are the verbs with which a line of the file may start.
 const (
 	Allow  Verb = "allow"
 	Deny   Verb = "deny"
@@ -59,8 +59,8 @@ const (
 	Keep    Verb = "keep"
 )
 
-// AcceptsLoss reports whether a comparison accepts the loss of a connection whose first matching expectation has verb
-// v.
+// AcceptsLoss reports whether a connection may stop working if the first expectation that matches it has the verb v.
+// This is true for "deny" and "ignore". It matters when two versions of a cluster are compared.
 func (v Verb) AcceptsLoss() bool { return v == Deny || v == Ignore }
 
 // Expectation is one pair of a client and a target from a line of the file. A line with several clients or targets
@@ -108,7 +108,8 @@ func (p Pattern) String() string {
 // maxExpectations is how many pairs of a client and a target a file may have.
 const maxExpectations = 50_000
 
-// Parse parses data, a file of expectations, which may be empty. file is its name in error messages.
+// Parse parses the contents of an expectations file, which may be empty. The parameter file is the file name for error
+// messages. The returned error lists the invalid lines, up to lang.MaxErrors of them.
 func Parse(file string, data []byte) (*Expectations, error) {
 	x := &Expectations{File: file}
 	var errs []error
@@ -125,7 +126,7 @@ func Parse(file string, data []byte) (*Expectations, error) {
 	return x, errors.Join(errs...)
 }
 
-// Empty reports whether the file has no line.
+// Empty reports whether the file has no expectations. Comments and blank lines do not count.
 func (x *Expectations) Empty() bool { return len(x.Lines) == 0 }
 
 // HasAllow reports whether the file has an allow line. x may be nil.
@@ -231,8 +232,8 @@ func parsePattern(text string) (p Pattern, err error) {
 	return p, nil
 }
 
-// parsePorts parses a port or a range with an optional protocol, such as "53/udp", into p. It reports whether text is
-// valid.
+// parsePorts parses a port or a port range with an optional protocol, such as "53/udp" or "8000-8100", and stores the
+// result in *p. The default protocol is TCP. It reports whether the text is valid.
 func parsePorts(text string, p *policy.PortRange) bool {
 	numbers, protocol, _ := strings.Cut(text, "/")
 	low, high, isRange := strings.Cut(numbers, "-")
@@ -247,7 +248,9 @@ func parsePorts(text string, p *policy.PortRange) bool {
 		slices.Contains(policy.Protocols, p.Protocol)
 }
 
-// IsMetBy reports whether the outcome o certainly satisfies v. Ignore and Keep accept any outcome.
+// IsMetBy reports whether the connections with the outcome o satisfy the verb v. Allow needs them to work for certain,
+// and Deny needs them to fail for certain. Partial is met unless they certainly work, and also if a Pod reaches only
+// itself. Ignore and Keep accept any outcome.
 func (v Verb) IsMetBy(o *facts.Outcome) bool {
 	return v == Ignore || v == Keep || (v == Allow && o.IsOpen()) || (v == Deny && o.IsClosed()) ||
 		(v == Partial && (!o.IsOpen() || o.OnlyItself()))

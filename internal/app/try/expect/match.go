@@ -24,14 +24,16 @@ func (p Pattern) MatchesName(name string) bool {
 	return matches
 }
 
-// MatchesWorkload reports whether p matches w. A pattern such as "shop/*" also matches the assumed and absent Pods of
-// that namespace.
+// MatchesWorkload reports whether the pattern p matches the workload w, by its name or by its namespace. A pattern such
+// as "shop/*" also matches Pods that the manifests do not contain, but that are assumed to exist in that namespace. In
+// a file of version 0.3.0 or earlier, that applies only to the Pods for which IsAbsent is true.
 func (p Pattern) MatchesWorkload(w *model.Workload) bool {
 	return p.MatchesWorkloadName(w) || ((w.IsAbsent() || !p.sampled) && p.coversNamespace(w.WildcardNamespace()))
 }
 
-// MatchesWorkloadName reports whether p matches the name of w, as opposed to matching w only as a member of a
-// namespace.
+// MatchesWorkloadName reports whether the pattern p matches the name of the workload w. The pattern "*" matches every
+// workload, and "dns" matches the cluster's DNS server. Unlike MatchesWorkload, it does not look at the namespace in
+// which a Pod is assumed to exist.
 func (p Pattern) MatchesWorkloadName(w *model.Workload) bool {
 	if p.Name == model.DNSID {
 		return w.IsDNS() && !w.IsAbsent() && !w.IsIdle()
@@ -39,7 +41,7 @@ func (p Pattern) MatchesWorkloadName(w *model.Workload) bool {
 	return p.Name == model.Anything || p.MatchesName(w.Name)
 }
 
-// coversNamespace reports whether p ends in "/*" and matches namespace.
+// coversNamespace reports whether the pattern p, such as "shop/*", stands for all workloads of the given namespace.
 func (p Pattern) coversNamespace(namespace string) bool {
 	const all = "/" + model.Anything
 	return namespace != "" && strings.HasSuffix(p.Name, all) && p.MatchesName(namespace+all)
@@ -64,13 +66,17 @@ func (p Pattern) MatchesService(svc *corev1.Service) bool {
 	return strings.HasPrefix(p.Name, model.ServicePrefix) && p.MatchesName(model.ServicePrefix+model.Key(svc))
 }
 
-// HasPort reports whether p has no port, or its range contains the first port of port.
+// HasPort reports whether the port range of the pattern p contains the first port of the given range, with the same
+// protocol. A pattern without a port matches every range.
 func (p Pattern) HasPort(port policy.PortRange) bool {
 	return p.Port.Protocol == "" || (port.Protocol != "" && p.Port.Has(port.First, port.Protocol))
 }
 
-// MatchesPart reports whether the target of e matches l. A workload's name also matches the Services and routes that
-// lead to it, and a Service's name also matches its Pods, so that one expectation covers all paths to those Pods.
+// MatchesPart reports whether the target of the expectation e matches l, which is one port of a target or one backend
+// behind that port.
+//
+// A workload's name also matches the Services and routes that lead to the workload. In an "allow" or a "deny", a
+// Service's name also matches the Pods behind the Service. One expectation thus covers all paths to those Pods.
 func (e *Expectation) MatchesPart(l facts.Part) bool {
 	p := e.To
 	isService := func(s *facts.Line, port policy.PortRange) bool {
@@ -106,13 +112,15 @@ func (e *Expectation) MatchesPart(l facts.Part) bool {
 	return isService(l.Line, l.Port) || (p.Name == model.Anything && l.Backend == nil && p.HasPort(l.Port))
 }
 
-// MatchesLine reports whether the target of e matches l or any of its backends.
+// MatchesLine reports whether the target of the expectation e matches the target port l, or any backend behind that
+// port.
 func (e *Expectation) MatchesLine(l *facts.Line) bool {
 	return slices.ContainsFunc(l.Parts(), e.MatchesPart)
 }
 
-// Rules returns the outside networks, domain names and ports that the file mentions, as rules indexed by
-// policy.Direction, so that they get tested. x may be nil.
+// Rules converts the outside networks, domain names and ports in the expectations to policy rules, so that these
+// addresses and ports get tested. The result is indexed by policy.Direction: networks that are clients become ingress
+// rules, and outside targets become egress rules. x may be nil.
 func (x *Expectations) Rules() (out [2][]*policy.Rule) {
 	if x == nil {
 		return out
@@ -140,7 +148,7 @@ func (x *Expectations) Rules() (out [2][]*policy.Rule) {
 	return out
 }
 
-// PortsTo returns the ports of the expectations whose target matches w. x may be nil.
+// PortsTo returns the port ranges that the expectations name for the workload w as a target. x may be nil.
 func (x *Expectations) PortsTo(w *model.Workload) (out []policy.PortRange) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
 		if e.To.Port.Protocol != "" && e.To.MatchesWorkload(w) {
@@ -150,7 +158,8 @@ func (x *Expectations) PortsTo(w *model.Workload) (out []policy.PortRange) {
 	return out
 }
 
-// NetworksTo returns the networks that the file names as clients of l, except 0.0.0.0/0 and ::/0. x may be nil.
+// NetworksTo returns the networks that are the client in an expectation for the target port l. It omits 0.0.0.0/0 and
+// ::/0. x may be nil.
 func (x *Expectations) NetworksTo(l *facts.Line) (out []netip.Prefix) {
 	if x != nil {
 		for _, e := range x.Lines {
@@ -162,7 +171,8 @@ func (x *Expectations) NetworksTo(l *facts.Line) (out []netip.Prefix) {
 	return out
 }
 
-// Matching returns the given expectations whose target matches the Part l, in their original order.
+// Matching returns the expectations whose target matches l, in their original order. l is one port of a target, or one
+// backend behind that port.
 func Matching(all []*Expectation, l facts.Part) (out []*Expectation) {
 	for _, e := range all {
 		if e.MatchesPart(l) {
@@ -172,9 +182,11 @@ func Matching(all []*Expectation, l facts.Part) (out []*Expectation) {
 	return out
 }
 
-// Shadows reports whether the "allow" expectation e shadows later, a "deny" for a domain name, instead of being a
-// narrower exception to it. Both must match that name, so if e has a network, the network contains the name's made-up
-// address.
+// Shadows reports whether the expectation e is an "allow" that overrides a later "deny" for a domain name completely.
+// It returns false if e is only a narrower exception to that "deny". It compares only the targets, and not the clients.
+//
+// The caller must have checked that both expectations match the same tested domain name. If the target of e is a
+// network, that network therefore contains the address that the simulation has given the name.
 func (e *Expectation) Shadows(later *Expectation) bool {
 	if e.Verb != Allow || later.Verb != Deny || later.To.Domain == "" {
 		return false
@@ -185,10 +197,14 @@ func (e *Expectation) Shadows(later *Expectation) bool {
 	return e.To.coversDomain(later.To.Domain) || e.To.Network.IsValid()
 }
 
-// LossAcceptor returns a function that reports whether the file accepts that a client, whose new outcome is given,
-// loses access to a target. The arguments are the target's Lines before and after the change, and the second may be
-// nil. Expectations that match the older Line also count, because a Service that has lost its Pods is no longer matched
-// by their name. The result is nil if x or the older Line is nil.
+// LossAcceptor returns a function that reports whether the expectations accept that a client loses access to one port
+// of a target. The function takes the client and its outcome after the change.
+//
+// The parameter was holds the results for that port before the change. The parameter is holds the results after the
+// change, and may be nil. Expectations that match either version count, because the name of a workload no longer
+// matches a Service that has lost the workload's Pods.
+//
+// LossAcceptor returns nil if the receiver or the older version is nil.
 func (x *Expectations) LossAcceptor(was, is *facts.Line) func(*model.Client, *facts.Outcome) bool {
 	if x == nil || was == nil {
 		return nil
@@ -216,8 +232,10 @@ func (x *Expectations) LossAcceptor(was, is *facts.Line) func(*model.Client, *fa
 	}
 }
 
-// IsMetBy reports whether the outcome o meets e. If the target is a network or "outside", doubts about the real address
-// of a domain name are ignored, because each network is tested separately, and package gate checks the names.
+// IsMetBy reports whether the outcome o satisfies the verb of the expectation e, and its "as" clause if it has one.
+//
+// If the target of e is a network, "outside" or "*", it ignores that a domain name may have another address in reality
+// than in the simulation. Each network is tested separately, and package gate checks the domain names.
 func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
 	if e.To.OutsideNetworks() != nil {
 		o = o.AsSimulated()
@@ -225,22 +243,24 @@ func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
 	return e.Verb.IsMetBy(o) && e.HasSources(o)
 }
 
-// IsMetAt is like IsMetBy, but considers only the connections to backend b, which may be nil. "partial" is also met by
-// the whole outcome, because a load balancer blocks connections before they have a backend.
+// IsMetAt is like IsMetBy, but considers only the connections of the outcome o that arrive at backend b. If b is nil,
+// it considers all connections. A "partial" expectation is also met if the whole outcome meets it, because a load
+// balancer can block a connection before a backend is chosen.
 func (e *Expectation) IsMetAt(o *facts.Outcome, b *facts.Backend) bool {
 	return e.IsMetBy(o.At(b)) || (e.Verb == Partial && e.IsMetBy(o))
 }
 
-// HasSources reports whether all sources with which the client of o leaves the cluster are listed in the "as" clause of
-// e. It is true if there is no such clause.
+// HasSources reports whether the "as" clause of the expectation e lists every source in the outcome o. A source is the
+// Egress or node whose address the client uses outside the cluster. The result is true if e has no "as" clause.
 func (e *Expectation) HasSources(o *facts.Outcome) bool {
 	return e.As == nil || !slices.ContainsFunc(o.Sources, func(s facts.Source) bool {
 		return !slices.Contains(e.As, s.Name) && !slices.Contains(e.As, s.Address)
 	})
 }
 
-// IsBehind reports whether the target p matches a domain name or a further Service to which the first ExternalName
-// Service of chain leads.
+// IsBehind reports whether the pattern p matches something that an ExternalName Service points to, directly or through
+// other ExternalName Services. The chain starts with that Service. The pattern may match the externalName of any
+// Service in the chain, or any Service in the chain after the first.
 func (p Pattern) IsBehind(chain names.AliasChain) bool {
 	if p.Domain != "" {
 		return slices.ContainsFunc(chain,
@@ -249,7 +269,8 @@ func (p Pattern) IsBehind(chain names.AliasChain) bool {
 	return slices.ContainsFunc(chain[1:], p.MatchesService)
 }
 
-// IsServiceWildcard reports whether a target can match more than one Service.
+// IsServiceWildcard reports whether the pattern p starts with "svc/" and has a wildcard, so that it can match several
+// Services.
 func (p Pattern) IsServiceWildcard() bool {
 	return strings.HasPrefix(p.Name, model.ServicePrefix) && strings.ContainsAny(p.Name, "*?")
 }
@@ -266,20 +287,22 @@ func (p Pattern) OutsideNetworks() []netip.Prefix {
 	return nil
 }
 
-// IsWithin reports whether the target other covers the domain name of p and all its ports.
+// IsWithin reports whether the pattern other matches everything that the pattern p matches: the domain name of p, and
+// its whole port range. p must be a pattern for a domain name.
 func (p Pattern) IsWithin(other Pattern) bool {
 	return other.coversDomain(p.Domain) && other.HasPort(p.Port) &&
 		other.HasPort(policy.Port(p.Port.Last, p.Port.Protocol))
 }
 
-// coversDomain reports whether the target p matches the domain name entry, which may have a wildcard. It ignores ports.
+// coversDomain reports whether the pattern p matches the given domain name, which may have a wildcard. The patterns
+// "outside" and "*" match every name. Ports are ignored.
 func (p Pattern) coversDomain(entry string) bool {
 	return p.Name == model.OutsideID || p.Name == model.Anything ||
 		(p.Domain != "" && policy.DomainMatches(p.Domain, names.HostFor(entry)))
 }
 
-// DeniesName reports whether a "deny" expectation has the domain d, or its ExternalName Service, as its target. x may
-// be nil.
+// DeniesName reports whether the target of some "deny" expectation is a domain name that matches d. If d is the name of
+// an ExternalName Service, a "deny" for that Service also counts. x may be nil.
 func (x *Expectations) DeniesName(d *names.Domain) bool {
 	return slices.ContainsFunc(cmp.Or(x, &Expectations{}).Lines, func(e *Expectation) bool {
 		isName := e.To.Domain != "" && policy.DomainMatches(e.To.Domain, d.Host)
@@ -287,8 +310,9 @@ func (x *Expectations) DeniesName(d *names.Domain) bool {
 	})
 }
 
-// DeniedTo returns the entries of namespaces for which a "deny" expectation, such as "deny shop/* -> …", keeps every
-// Pod from the target of l. x may be nil.
+// DeniedTo filters the given namespaces. It keeps a namespace if an expectation such as "deny shop/* -> …" forbids all
+// its Pods to reach the target port l. A namespace appears once for each such expectation. The result is nil for a file
+// of version 0.3.0 or earlier. x may be nil.
 func (x *Expectations) DeniedTo(l *facts.Line, namespaces []string) (out []string) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
 		if e.Verb == Deny && !x.Sampled && strings.HasSuffix(e.From.Name, "/"+model.Anything) && e.MatchesLine(l) {
@@ -302,8 +326,8 @@ func (x *Expectations) DeniedTo(l *facts.Line, namespaces []string) (out []strin
 	return out
 }
 
-// ClientsOf returns a function that returns the indexes of the clients in f that a pattern matches. It caches its
-// results.
+// ClientsOf returns a function that finds the clients that match a pattern, as a set of indexes into f.Clients. The
+// function caches its results.
 func ClientsOf(f *facts.Facts) func(Pattern) bitset.Set {
 	known := map[Pattern]bitset.Set{}
 	return func(p Pattern) bitset.Set {

@@ -23,8 +23,9 @@ type Changes struct {
 	earlier *facts.Facts
 }
 
-// NewChanges returns the result of comparing earlier with the cluster of t. It also replaces t.Map with a map that
-// marks the changes.
+// NewChanges returns the printable result of comparing two clusters. The table t describes the newer cluster, and the
+// facts in earlier describe the older one. The parameter ok becomes Changes.OK. NewChanges also replaces t.Map with a
+// map that marks the changes.
 func NewChanges(t *Table, earlier *facts.Facts, changes []gate.Change, found []finding.Finding, ok bool) *Changes {
 	asTested := slices.DeleteFunc(slices.Clone(changes), func(c gate.Change) bool { return c.IfEnforced })
 	t.Map = t.view.graph(t.view.arrows(), asTested)
@@ -34,13 +35,13 @@ func NewChanges(t *Table, earlier *facts.Facts, changes []gate.Change, found []f
 	return &Changes{OK: ok, Changes: append([]gate.Change{}, changes...), Notes: notes, table: t, earlier: earlier}
 }
 
-// maxUngrouped is the most similar items that are listed individually: changes that differ only in their targets, or
-// networks in a label.
+// maxUngrouped is the largest number of similar items that are listed individually. It applies to changes that differ
+// only in their targets, and to the networks in a label such as "other than 10.0.0.0/8".
 const maxUngrouped = 5
 
 // Grouped returns the changes in groups for printing. Changes that differ only in their targets form one group if there
-// are more than maxUngrouped of them; every other change is a group of one. It omits changes marked as Echo, which
-// repeat the change of a Service.
+// are more than maxUngrouped of them. Every other change is a group of one. Grouped omits the changes with IsDuplicate
+// set, which repeat a change at a Service.
 func (c *Changes) Grouped() (out [][]*gate.Change) {
 	key := func(change *gate.Change) string {
 		return fmt.Sprint(change.Label(), change.Who, change.Before, change.Result(), change.Reasons,
@@ -66,7 +67,8 @@ func (c *Changes) Grouped() (out [][]*gate.Change) {
 	return out
 }
 
-// explainChange returns sentences with at most MaxCited reasons and MaxCited causes of c.
+// explainChange returns the sentences that explain the change c: up to MaxCited of its reasons, and then one sentence
+// with up to MaxCited of the edited objects that caused it.
 func explainChange(c *gate.Change) []string {
 	out := slices.Clone(c.Reasons[:min(len(c.Reasons), MaxCited)])
 	if len(c.Causes) > 0 {
@@ -114,8 +116,9 @@ func (c *Changes) Summary() string {
 	return conclusion + text + "."
 }
 
-// newNotes returns the notes for a reviewer of the change: everything that was left out, and only those assumptions and
-// findings that the earlier input does not have. Old warnings are reduced to a count.
+// newNotes returns the notes that a reviewer of the change needs. They have only the findings and assumptions that the
+// earlier manifests do not have, and the whole LeftOut section. The old warnings are replaced by one line with their
+// number.
 func (c *Changes) newNotes() Notes {
 	n := NewNotes(slices.DeleteFunc(slices.Clone(c.Findings), func(f finding.Finding) bool { return f.Old }))
 	old := NotesOf(c.earlier, nil).Assumed

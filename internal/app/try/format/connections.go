@@ -32,7 +32,7 @@ type Connection struct {
 	open bool
 }
 
-// String returns a connection as in "cart:7070 ← checkout, frontend".
+// String formats the target and its clients, as in "cart:7070 ← checkout, frontend".
 func (c Connection) String() string {
 	parts := []string{strings.Join(c.From, ", ")}
 	if len(c.Partly) > 0 {
@@ -48,11 +48,12 @@ func (c Connection) String() string {
 	return text + " ← " + cmp.Or(strings.TrimPrefix(strings.Join(parts, "; "), "; "), "nobody")
 }
 
-// maxOpenLines is the most targets open to every workload that allowedLines prints on separate lines.
+// maxOpenLines limits the output of allowedLines. If more than this number of targets are open to every workload, they
+// share one line of text.
 const maxOpenLines = 20
 
 // allowedLines returns a line of text for each connection. If more than maxOpenLines targets are open to every
-// workload, they share one line, so that they do not hide the others.
+// workload, these targets share one line, so that they do not hide the restricted targets.
 func allowedLines(all []Connection) (lines []string) {
 	var open []string
 	for _, c := range all {
@@ -72,8 +73,9 @@ func allowedLines(all []Connection) (lines []string) {
 	return lines
 }
 
-// isOpen reports whether the target of a has no ingress policy, is fully reached by all other workloads of the input,
-// and is not exposed to outside clients.
+// isOpen reports whether the target of the given arrow is open to all workloads, and only inside the cluster. The
+// target must have no ingress policy, must be fully reached by all other tested workloads, and must not be exposed to
+// outside clients.
 func (c *view) isOpen(a arrow) bool {
 	others := c.Given
 	if self := a.line.Self(); self != nil {
@@ -95,8 +97,8 @@ const (
 	numReachabilities
 )
 
-// reachabilityOf classifies o. The second result is false if there is no arrow to draw, because policies block all
-// connections or none was tested.
+// reachabilityOf returns how many connections of the outcome o reach their target. The second result is false if
+// policies block all the connections, or if none was tested. The output then does not list the client for that target.
 func reachabilityOf(o *facts.Outcome) (reachability, bool) {
 	switch verdict := o.Verdict(); verdict {
 	case facts.Unreached:
@@ -110,8 +112,8 @@ func reachabilityOf(o *facts.Outcome) (reachability, bool) {
 	}
 }
 
-// arrow holds the clients of one target, grouped by reachability. The target is a port in the cluster, or a set of
-// outside addresses and ports. The list of connections and the map are both built from arrows.
+// arrow holds the clients of one target, grouped by how well they reach it. The target is a port in the cluster, or a
+// set of outside addresses and ports. Table.Connections and Table.Map are both built from arrows.
 type arrow struct {
 	line *facts.Line
 	// label names the port, and the network if the target is outside.
@@ -139,9 +141,11 @@ func (a *arrow) empty() bool {
 	return !slices.ContainsFunc(a.clients[:], func(s bitset.Set) bool { return !s.Empty() })
 }
 
-// arrows summarises the facts as arrows. Connections from Pods to a Service with backends appear at the backend
-// workloads, and at the Service only if they fail there. Assumed Pods appear as clients only of the input's workloads,
-// and of assumed workloads that have an ingress policy.
+// arrows returns an arrow for each target to show, with the clients that reach the target. Connections from Pods to a
+// Service with backends are listed at the backend workloads. They are listed at the Service only if they fail there.
+//
+// A Pod that is only assumed to exist is listed as a client of two kinds of targets: workloads of the manifests, and
+// other assumed Pods that have an ingress policy.
 func (c *view) arrows() (out []arrow) {
 	var pods, everybody bitset.Set
 	for _, from := range c.Clients {
@@ -186,8 +190,9 @@ func (c *view) arrows() (out []arrow) {
 	return slices.Concat(out, c.arrowsToDomains(), c.outsideArrows(outside))
 }
 
-// outsideArrows summarises lines whose targets are outside the cluster. Each client is listed under the most general
-// target that applies: the whole outside, one port of every address, all ports of a network, or one port of a network.
+// outsideArrows summarises the results for the given target ports, which are all outside the cluster. Each client is
+// listed under the most general target that applies: the whole outside, one port of every address, all ports of a
+// network, or one port of a network.
 func (c *view) outsideArrows(lines []*facts.Line) (out []arrow) {
 	if len(lines) == 0 {
 		return nil
@@ -251,8 +256,8 @@ func (c *view) outsideArrows(lines []*facts.Line) (out []arrow) {
 	return out
 }
 
-// remainderName returns a label for r, the region that holds the addresses of one IP family that no rule names, as in
-// "other than 10.0.0.0/8".
+// remainderName returns a label for the region r, as in "other than 10.0.0.0/8". The region must be the one for all
+// outside addresses of an IP family that no rule names.
 func (c *view) remainderName(r *model.Region) string {
 	var named []string
 	var last netip.Prefix
@@ -272,8 +277,9 @@ func (c *view) remainderName(r *model.Region) string {
 	return "other than " + strings.Join(named, " and ")
 }
 
-// connections converts arrows to Connections, and appends the entries of sourceAddresses. An arrow without a possible
-// client is omitted if its target is a Service or a route, or if its connections fail.
+// connections converts the arrows, each a target with its clients, to the list for Table.Connections. A target that no
+// client may reach is omitted if it is a Service or a route, or if its connections fail for a reason other than a
+// policy. The entries from sourceAddresses come last.
 func (c *view) connections(arrows []arrow) []Connection {
 	out := []Connection{}
 	for _, a := range arrows {
@@ -314,8 +320,9 @@ func (c *view) connections(arrows []arrow) []Connection {
 	return append(out, c.sourceAddresses()...)
 }
 
-// sourceAddresses lists the Egress IPs that workloads use as their source address outside the cluster. If an Egress
-// names destinations, it lists the source address for each region, even where that is the node's address.
+// sourceAddresses returns an entry for each Egress IP that workloads use as their source address outside the cluster.
+// The entry lists these workloads. If any Egress is limited to certain destinations, there are separate entries for
+// each destination network, including those for which the source is the node's address.
 func (c *view) sourceAddresses() (out []Connection) {
 	leaving := map[string]bitset.Set{}
 	byRegion := c.EgressNetworkRules() != nil
@@ -347,7 +354,8 @@ func (c *view) sourceAddresses() (out []Connection) {
 	return out
 }
 
-// arrowsToDomains summarises the lines of each domain name with outsideArrows.
+// arrowsToDomains returns the arrows, each a target with its clients, for the domain names that were tested.
+// outsideArrows summarises the ports of each name.
 func (c *view) arrowsToDomains() (out []arrow) {
 	of := map[*names.Domain][]*facts.Line{}
 	for _, l := range c.Lines {

@@ -40,7 +40,8 @@ type Node struct {
 	Change string `json:"change,omitempty"`
 }
 
-// Edge represents the connections from one node to another that no policy blocks, or that a change has lost.
+// Edge is an edge of a Map. It represents the connections from one Node to another that no policy blocks. In a
+// comparison of two clusters, it may also represent connections that were lost.
 type Edge struct {
 	// From is the ID of a node. It is "*" for every workload of the input, and "NAMESPACE/*" for those of a namespace.
 	From  string   `json:"from"`
@@ -55,8 +56,7 @@ type Edge struct {
 	Probe *Probe `json:"probe,omitempty"`
 }
 
-// workloadNode is the Kind of a workload's node. ingressID is both the ID and the Kind of the ingress controller's
-// node.
+// These constants are values of Node.Kind. ingressID is also the Node.ID of the ingress controller.
 const (
 	workloadNode = "workload"
 	ingressID    = "ingress"
@@ -78,7 +78,9 @@ type arrowKey struct {
 	routed bool
 }
 
-// graph builds a Map from arrows. The connections that changes marks as lost, gained or unknown get separate edges.
+// graph builds the Map of connections from the arrows, each of which is a target with its clients. In a comparison of
+// two clusters, connections that are lost, gained or now unknown get edges of their own. Otherwise the list of changes
+// is nil.
 func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
 	m := &mapBuilder{view: c, Map: Map{Nodes: []Node{}, Edges: []Edge{}}, hasNode: map[string]bool{},
 		arrowsByKey: map[arrowKey][]arrow{}}
@@ -119,7 +121,8 @@ func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
 	return &m.Map
 }
 
-// labelOf returns the edge label for l: its port, preceded by its network if the target is an outside network.
+// labelOf returns the label for an edge to the target port l. The label is the port, or a text such as "10.0.0.0/8 on
+// 443" if the target is an outside network.
 func labelOf(l *facts.Line) string {
 	if l.Region != nil && l.Region.Network.Bits() > 0 {
 		return strings.TrimSuffix(l.Region.String()+" on "+l.Port.Short(), " on ")
@@ -134,7 +137,8 @@ func (m *mapBuilder) addNode(n Node) string {
 	return n.ID
 }
 
-// addWorkload adds the node of w unless it exists, and returns its ID. w may belong to the earlier input.
+// addWorkload adds a Node for the workload w to the map, unless the map already has one, and returns the Node's ID. The
+// workload may belong to the older of two compared clusters.
 func (m *mapBuilder) addWorkload(w *model.Workload) string {
 	if m.hasNode[w.Name] {
 		return w.Name
@@ -166,8 +170,11 @@ func (m *mapBuilder) apiNode() string {
 	return m.addNode(Node{ID: model.APIServerID, Name: facts.APITarget, Kind: model.APIServerID})
 }
 
-// addArrow adds the target nodes of a, and stores a copy of a for each in arrowsByKey. The targets of a Service or a
-// route are its backend workloads, if it has any. adjust may modify each copy before it is stored.
+// addArrow adds the target of the given arrow to the map as a Node, and stores a copy of the arrow in m.arrowsByKey for
+// addEdges. If the target is a Service or a route with backends, each backend workload gets a Node and a copy instead.
+//
+// The parameter change is the kind of change, such as gate.Lost, or "". The function adjust may modify each copy before
+// it is stored.
 func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arrow)) {
 	l := a.line
 	file := func(to, label string) {
@@ -201,8 +208,8 @@ func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arr
 	}
 }
 
-// addEdges adds the edges for the arrows stored under key. Clients with the same reachability on the same ports are
-// handled as one group.
+// addEdges adds the edges that lead to one Node of the map, from the clients in m.arrowsByKey[key]. Clients that reach
+// the same ports equally well are handled as one group.
 func (m *mapBuilder) addEdges(key arrowKey) {
 	arrows := m.arrowsByKey[key]
 	verdicts := [numReachabilities]facts.Verdict{
@@ -239,11 +246,14 @@ func (m *mapBuilder) addEdges(key arrowKey) {
 	}
 }
 
-// currentLine returns the line of the newer cluster that has the same ID as l, or nil.
+// currentLine returns the newer cluster's results for the target port l, which may come from either compared cluster.
+// It returns nil if the newer cluster has no such port.
 func (m *mapBuilder) currentLine(l *facts.Line) *facts.Line { return m.ByID[l.ID] }
 
-// addClientEdges adds a copy of e for each of clients. If clients covers all workloads of a namespace or of the
-// cluster, a single edge stands for them.
+// addClientEdges adds a copy of the edge e for each of the given clients. If the clients include all workloads of a
+// namespace or of the cluster, a single edge stands for these workloads. The target port l provides each edge's example
+// connection and reasons. The flag routed is set if the target is a route, whose outside clients are drawn as the
+// ingress controller.
 func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
 	self := m.ClientByID[e.To]
 	if self != nil && self.Workload != nil {
@@ -296,7 +306,8 @@ func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, r
 	}
 }
 
-// markNodes sets Change on the workload nodes that exist in only one of before and after.
+// markNodes marks the workloads on the map that only one of two compared clusters has. It sets Node.Change to Gained
+// for a new workload, and to Lost for a removed one.
 func (m *Map) markNodes(before, after *facts.Facts) {
 	idsOf := func(f *facts.Facts) map[string]bool {
 		ids := map[string]bool{}

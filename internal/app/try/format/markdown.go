@@ -12,8 +12,8 @@ import (
 	"towtank/internal/lib/escape"
 )
 
-// maxCommentBytes is the size at which a comment accepts no more entries. GitHub rejects a comment of more than 65,536
-// characters.
+// maxCommentBytes is the size beyond which a pull request comment gets no more entries. GitHub rejects a comment of
+// more than 65,536 characters.
 const maxCommentBytes = 60_000
 
 // comment builds a pull request comment in Markdown, and counts the entries that do not fit.

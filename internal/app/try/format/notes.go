@@ -28,7 +28,8 @@ type Notes struct {
 	Findings []finding.Finding `json:"checks,omitempty"`
 }
 
-// NewNotes distributes findings over the sections of a Notes.
+// NewNotes returns Notes that hold the given findings. It sorts their texts into the sections Unmet, NotChecked,
+// Warnings and Remarks. A finding that the output shows elsewhere, such as a lost connection, is in no section.
 func NewNotes(findings []finding.Finding) Notes {
 	n := Notes{Findings: findings}
 	for _, f := range findings {
@@ -46,7 +47,8 @@ func NewNotes(findings []finding.Finding) Notes {
 	return n
 }
 
-// NotesOf is like NewNotes, but also adds the assumptions of f and the parts that it leaves out.
+// NotesOf is like NewNotes, but also fills the sections Assumed and LeftOut from the facts f. These list what the test
+// has assumed about the cluster, and which parts of the manifests it has not tested.
 func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
 	n := NewNotes(findings)
 	if f.Plan != nil {
@@ -65,7 +67,8 @@ func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
 	return n
 }
 
-// Write writes the non-empty sections to out. realNodes holds the lines of the section about the nodes of a bundle.
+// Write writes the sections that are not empty to out. realNodes is the text of an extra section, which describes how
+// the real nodes of a support bundle differ from their expected state. It may be nil.
 func (n Notes) Write(out *Text, realNodes []string) {
 	out.Section("Expectations that are not met", n.Unmet)
 	out.Section("Real nodes", realNodes)
@@ -76,9 +79,11 @@ func (n Notes) Write(out *Text, realNodes []string) {
 	out.Section("Left out", n.LeftOut)
 }
 
-// Conclusion returns a sentence to put before the summary of a result, or "". The sentence explains a failure that the
-// connections do not show, or warns that no target was reached. Otherwise, with hasExpectations, it states that all
-// expectations are met. It ends with a space.
+// Conclusion returns a sentence to put before the summary of a result, followed by a space. The parameter ok is set if
+// the run passes.
+//
+// The sentence explains a failure that the list of connections does not show, or warns that no target was reached. If
+// neither applies and hasExpectations is set, it states that all expectations are met. Otherwise the result is "".
 func (n Notes) Conclusion(ok, hasExpectations bool) string {
 	switch {
 	case slices.ContainsFunc(n.Findings, func(f finding.Finding) bool { return f.Check == finding.InputInvalid }):

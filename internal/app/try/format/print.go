@@ -10,7 +10,8 @@ import (
 	"towtank/internal/app/try/lists"
 )
 
-// maxMatrixRows is the most rows that are printed as a matrix. A larger table is printed as lists.
+// maxMatrixRows is the largest number of rows with which a Table is printed as a matrix. A larger Table is printed as
+// lists.
 const maxMatrixRows = 60
 
 // String formats the table as text, in lines of at most 120 columns: as a matrix if that fits, and otherwise as lists.
@@ -24,8 +25,8 @@ func (t *Table) String() string {
 	return out.String()
 }
 
-// writeMatrix writes the output for a small cluster: its objects, the matrix in rows, the numbered reasons, and the
-// remaining sections.
+// writeMatrix writes the text output for a small cluster: its Pods, Services and Egresses, the matrix of clients and
+// targets, the numbered reasons, and the remaining sections. The rows come from Table.matrix.
 func (t *Table) writeMatrix(out *Text, rows [][]string) {
 	for line := range strings.Lines(t.view.objects()) {
 		if r := []rune(strings.TrimSuffix(line, "\n")); len(r) > maxColumns {
@@ -115,8 +116,8 @@ type Problem struct {
 	Connections, Reasons []string
 }
 
-// Problems groups the failing and unknown cells by their reasons, and adds the reasons that belong to no cell. The most
-// severe problems come first.
+// Problems returns the connections that fail or whose result is unknown, grouped by their reasons. A reason that
+// concerns no particular connection becomes a Problem without connections. The most severe problems come first.
 func (t *Table) Problems() (out []Problem) {
 	indexByReasons := map[string]int{}
 	note := func(cell Cell, to string, from []string) {
@@ -208,8 +209,8 @@ func (t *Table) worstVerdict(r *Row) facts.Verdict {
 	return verdictSeverity[worst]
 }
 
-// shortText returns the text of c, but writes "as its node" for a node's source address, so that the text is the same
-// for all nodes.
+// shortText returns the text of the cell. If the client reaches the target with its node's address as the source, the
+// text says "as its node" in place of the address. The text is then the same for all nodes.
 func (c Cell) shortText() string {
 	if c.seenAs == facts.NodesAddress && c.Verdict == facts.Reached {
 		return facts.Signs[facts.Reached] + " as its node"

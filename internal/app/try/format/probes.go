@@ -8,11 +8,11 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// maxProbes is the most probe steps that are generated from the cells of a table.
+// maxProbes limits how many probe steps Table.WithProbes adds to a scenario for the cells of the table.
 const maxProbes = 10_000
 
-// Scenario returns the text of f, the scenario that built the cluster, followed by the setup steps that the probes of
-// the cells need.
+// Scenario returns the text of a scenario in which the table's connections can be probed. The text is the scenario f,
+// which built the cluster, followed by the steps in t.Setup.
 func (t *Table) Scenario(f *lang.File) string { return string(t.withSetup(f).Format()) }
 
 func (t *Table) withSetup(f *lang.File) *lang.File {
@@ -24,11 +24,12 @@ func (t *Table) withSetup(f *lang.File) *lang.File {
 	return &g
 }
 
-// WithProbes returns a copy of f, the scenario that built the cluster, followed by the setup steps and a probe step for
-// each cell. In a large table, only cells that differ within their row get a probe. Each probe expects the verdict that
-// was found.
+// WithProbes returns a scenario that repeats the table's connections. It is a copy of the scenario f, which built the
+// cluster, followed by the steps in t.Setup and by a probe step for each cell. A table that is too large for a matrix
+// gets only one probe for each distinct result in a row. Each probe expects the verdict in the table.
 //
-// With forReport, the probes of failing connections expect success instead, and the edges of the map get probes too.
+// If forReport is set, the probes of connections that fail for a reason other than a policy expect success instead. The
+// edges of t.Map then get probes too.
 func (t *Table) WithProbes(f *lang.File, forReport bool) *lang.File {
 	g := t.withSetup(f)
 	g.Lines = append(g.Lines, t.probes(forReport)...)
@@ -38,11 +39,12 @@ func (t *Table) WithProbes(f *lang.File, forReport bool) *lang.File {
 	return g
 }
 
-// maxArrowProbes is the most probe steps that a report gets for the edges of the map, in addition to those for cells.
+// maxArrowProbes limits how many probe steps Table.WithProbes adds to a scenario for the edges of the Map, in addition
+// to the steps for the table's cells.
 const maxArrowProbes = 200
 
-// probes returns a probe step for each edge whose probe is not yet in lines, up to maxArrowProbes. Changed edges come
-// first.
+// probes returns scenario steps that probe the example connection of each edge, at most maxArrowProbes of them. It
+// skips the probes that the given scenario lines already have. The edges that a comparison marks as changed come first.
 func (m *Map) probes(lines []lang.Line) (out []lang.Line) {
 	has := map[string]bool{}
 	for _, line := range lines {

@@ -8,8 +8,9 @@ import (
 	"towtank/internal/app/try/plan"
 )
 
-// Differences returns lines of text that describe how the real nodes of a bundle differ from the state that their
-// agents should have written. It covers the given nodes, or all nodes if none is given.
+// Differences returns lines of text that describe how the real nodes in a support bundle differ from the state that
+// their agents should have written. The data comes from p.Real. It covers the given nodes, or all nodes if none is
+// given.
 func Differences(p *plan.Plan, nodes ...string) (out []string) {
 	compared := slices.DeleteFunc(slices.Clone(p.Real.Compared),
 		func(n string) bool { return nodes != nil && !slices.Contains(nodes, n) })
@@ -52,5 +53,6 @@ func Unread(p *plan.Plan, nodes ...string) string {
 		"the verdict may be wrong"
 }
 
-// maxListedDifferences is the most differences of real nodes that are printed.
+// maxListedDifferences limits how many differences between real nodes and their expected state the function Differences
+// lists. Further differences are only counted.
 const maxListedDifferences = 50

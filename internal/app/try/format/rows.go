@@ -18,19 +18,21 @@ import (
 	"towtank/sim/kube"
 )
 
-// maxDetailedClients is the most clients for which each cell cites the client's own policies. In a larger table, that
-// would give every client a separate cell in every row.
+// maxDetailedClients is the largest number of clients for which each cell of a Table cites the client's own policies.
+// In a larger table, clients with the same outcome share a cell. Citing their own policies would need a separate cell
+// for every client in every row.
 const maxDetailedClients = 40
 
-// view holds the facts that a Table is built from, and numbers the reasons that its cells cite.
+// view holds the connection results from which a Table is built. It also numbers the reasons that the table's cells
+// refer to.
 type view struct {
 	*facts.Facts
 	table   *Table
 	reasons facts.Reasons
 }
 
-// NewTable builds the rows, the list of connections and the map from f, and attaches findings. ok becomes Table.OK.
-// hasExpectations is set if expectations were checked.
+// NewTable builds a Table from the connection results f, including its list of connections and its map. The findings go
+// into the table's Notes, and ok becomes Table.OK. hasExpectations is set if an expectations file was checked.
 func NewTable(f *facts.Facts, findings []finding.Finding, ok, hasExpectations bool) *Table {
 	t := &Table{OK: ok, Clients: []Client{}, Rows: []Row{}, Outside: f.OutsideName, hasExpectations: hasExpectations}
 	c := &view{Facts: f, table: t}
@@ -72,7 +74,8 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, hasExpectations bo
 	return t
 }
 
-// maxListedObjects is the most objects of one kind for which the text output lists the cluster's objects.
+// maxListedObjects limits the list of Pods, Services and Egresses in the text output. If any of these kinds has more
+// objects, the whole list is omitted.
 const maxListedObjects = 60
 
 // objects returns the Pods, Services and Egresses as kubectl prints them. It returns "" if any kind has more than
@@ -93,7 +96,7 @@ func (c *view) objects() (text string) {
 	return text
 }
 
-// targets groups the lines that the table shows by target. Each group is the input for one row.
+// targets returns the target ports that the table shows, grouped by target. Each group becomes one row of the table.
 func (c *view) targets() (out [][]*facts.Line) {
 	for _, l := range c.Lines {
 		switch last := len(out) - 1; {
@@ -108,7 +111,7 @@ func (c *view) targets() (out [][]*facts.Line) {
 	return out
 }
 
-// sumOf combines the outcomes of client c in all of lines.
+// sumOf returns one outcome for the connections from client c to all the given target ports.
 func sumOf(lines []*facts.Line, c *model.Client) *facts.Outcome {
 	each := make([]*facts.Outcome, len(lines))
 	for i, l := range lines {
@@ -117,7 +120,8 @@ func sumOf(lines []*facts.Line, c *model.Client) *facts.Outcome {
 	return facts.Sum(each)
 }
 
-// row builds the row for one target from its lines. Clients with equal cells share a cellGroup.
+// row builds the table row for one target from the results for the target's ports. Clients with equal cells share a
+// cellGroup.
 func (c *view) row(lines []*facts.Line) Row {
 	r := Row{To: lines[0].Heading(), Object: lines[0].Object, Inside: emptyCell, table: c.table, line: lines[0],
 		title: lines[0].Target}
@@ -186,8 +190,9 @@ func (c *view) row(lines []*facts.Line) Row {
 	return r
 }
 
-// cell converts o to a Cell. If client is not nil, the reasons are specific to that client. The text omits the reason
-// numbers in alreadyCited, unless the cell has no others.
+// cell converts the outcome o to a table cell. If a client is given, the reasons name that client's own policies. The
+// cell's text refers to its reasons by number. It omits the numbers in alreadyCited, unless the cell has no other
+// reasons.
 func (c *view) cell(o *facts.Outcome, client *model.Client, alreadyCited []int) Cell {
 	if o.Tried == 0 {
 		return emptyCell
@@ -226,8 +231,9 @@ func probeOf(o *facts.Outcome) *Probe {
 	return &Probe{From: from, To: strings.TrimPrefix(o.Probe.String(), "probe "+from+" -> "), Verdict: string(o.Got)}
 }
 
-// describeNeighbours adds a sentence to the table for each client that has no column, such as an assumed Pod or an
-// outside network. The sentence lists the input's workloads that the client reaches or is blocked from.
+// describeNeighbours describes the clients that have no column in the table: Pods that the manifests do not contain,
+// and outside networks that rules name. For each such client, it appends a sentence to Table.neighbours. The sentence
+// lists the workloads that the client reaches, may reach, or is blocked from.
 func (c *view) describeNeighbours(targets [][]*facts.Line) {
 	for _, from := range c.Clients {
 		if from.Kind != model.FromAssumed && from.Kind != model.FromNetwork && !from.IsElsewhere() {
@@ -271,8 +277,8 @@ func (c *view) describeNeighbours(targets [][]*facts.Line) {
 	}
 }
 
-// openPorts returns a phrase that lists the ports in lines that from fully reaches, as in " only on 80/tcp". It returns
-// " in part" if there is no such port.
+// openPorts returns a phrase such as " only on 80/tcp". The phrase lists the given target ports on which all
+// connections of the client get through. If there is no such port, the phrase is " in part".
 func openPorts(lines []*facts.Line, from *model.Client) string {
 	var open []string
 	for _, l := range lines {

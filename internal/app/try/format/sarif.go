@@ -30,8 +30,9 @@ func rules() []object {
 
 type object = map[string]any
 
-// SARIF formats findings as SARIF 2.1.0, and omits those that the earlier version also has. GitHub code scanning needs
-// a location for each result, so a finding without one is put on line 1 of file.
+// SARIF formats the findings as SARIF 2.1.0. It omits the findings that the earlier version of the manifests also has.
+// GitHub code scanning needs a location for each result, so a finding without a location is put on line 1 of the given
+// file.
 func SARIF(findings []finding.Finding, file string) string {
 	// In a SARIF message, brackets start a link and braces start a placeholder.
 	literal := strings.NewReplacer(`\`, `\\`, "[", `\[`, "]", `\]`, "{", "{{", "}", "}}")

@@ -159,7 +159,7 @@ type Probe struct {
 
 var emptyCell = Cell{Verdict: facts.None, Text: facts.Signs[facts.None]}
 
-// MaxCited is the most reasons that are cited for one cell, change or connection.
+// MaxCited limits how many reasons the output shows for one table cell, change or connection.
 const MaxCited = 3
 
 func (c *Cell) setText(cited []int) {
@@ -182,6 +182,6 @@ func (c *Cell) setText(cited []int) {
 	}
 }
 
-// Expectations returns the text of an expectations file that matches the table's results. The table must have been
-// built with expectations, which may be empty.
+// Expectations returns the text of an expectations file that describes the table's results. The results must have been
+// collected with expectations, even if empty ones; see gate.Write.
 func (t *Table) Expectations() string { return gate.Write(t.view.Facts) }

@@ -16,7 +16,7 @@ const maxColumns = 120
 // Text builds text output whose lines are wrapped at maxColumns.
 type Text struct{ strings.Builder }
 
-// Paragraph writes words, wrapped at maxColumns. Each line after the first starts with indent.
+// Paragraph writes the given text and a newline, wrapped at maxColumns. Each line after the first starts with indent.
 func (t *Text) Paragraph(indent, words string) {
 	line := []rune(escape.Line(words))
 	for len(line) > maxColumns {
@@ -59,7 +59,8 @@ func columnWidths(rows [][]string) (out []int, all int) {
 	return out, all - columnGap
 }
 
-// columns writes rows as aligned columns. If a first cell would make the table too wide, it gets a line of its own.
+// columns writes the rows as aligned columns. If the first cell of a row would make the table wider than maxColumns,
+// that cell gets a line of its own.
 func (t *Text) columns(rows [][]string) {
 	w, all := columnWidths(rows)
 	w[0] = max(0, w[0]-max(0, all-maxColumns))
@@ -88,7 +89,8 @@ func (t *Text) Section(title string, lines []string) {
 
 func (t *Text) reason(n int, why string) { t.Paragraph("    ", fmt.Sprintf("(%d) %s", n, why)) }
 
-// List writes a section that lists at most gate.MostExplained of names. It writes nothing if names is empty.
+// List writes a section with the given title that lists the names. It shows at most gate.MaxExplainedClients names. It
+// writes nothing if there are no names.
 func (t *Text) List(title string, names []string) {
 	if len(names) > 0 {
 		t.Section(title, []string{lists.SummarizeN(names, gate.MaxExplainedClients)})

@@ -59,7 +59,8 @@ type Change struct {
 	object, field string
 }
 
-// fails reports whether a change makes the comparison fail.
+// fails reports whether the change is a lost connection that was not expected. Such a change makes the comparison of
+// two clusters fail.
 func (c *Change) fails() bool { return c.What == Lost && !c.Expected }
 
 // Label returns the kind of the change in upper case, or "EXPECTED" for an expected change.
@@ -82,12 +83,13 @@ func (c *Change) Result() string {
 	return c.After
 }
 
-// sentences describes a change with all its reasons.
+// sentences returns the change as text: the result of String, followed by all of c.Reasons.
 func (c *Change) sentences() string {
 	return strings.Join(append([]string{c.String() + "."}, c.Reasons...), " ")
 }
 
-// ChangeFindings converts changes into findings. It skips changes at Pods that repeat a change at their Service.
+// ChangeFindings returns a finding for each change. It skips a change at a workload's Pods if the same change is
+// already reported for their Service (see Change.IsDuplicate).
 func ChangeFindings(changes []Change) (out []finding.Finding) {
 	for _, c := range changes {
 		f := finding.Finding{Check: finding.ConnectionChanged, Object: c.object, Field: c.field,

@@ -33,7 +33,8 @@ type checker struct {
 	accepted map[*model.Workload]bitset.Set
 }
 
-// Recorded has the results of checking recorded connections against the expectations.
+// Recorded holds the results of matching the connections that were recorded in a real cluster (--seen) against the
+// expectations. Check takes them into account.
 type Recorded struct {
 	// Matched has the expectations that accept the loss of a recorded connection. Their client and target need not be
 	// in the input.
@@ -49,9 +50,12 @@ type Violation struct {
 	why string
 }
 
-// Check tests the facts f against the expectations x, and returns the violations and warnings. An expectation that
-// matches nothing is a violation, because a misspelt name would otherwise pass. A "deny" may also name a client or
-// target that only earlier, the facts before a change, has. earlier and x may be nil.
+// Check tests the connection results f against the expectations x, and returns the violations and warnings. x may be
+// nil.
+//
+// An expectation that matches nothing is a violation, because a misspelt name would otherwise pass. The parameter
+// earlier holds the results before a change, and may be nil. Any expectation other than "allow" may name a client or
+// target that existed only before the change.
 func Check(x *expect.Expectations, f, earlier *facts.Facts, used Recorded) (unmet []Violation,
 	warnings []finding.Finding) {
 	if x == nil {
@@ -89,8 +93,9 @@ func (c *checker) fail(e *expect.Expectation, why ...string) {
 	c.unmet[e] = lists.Union(c.unmet[e], why...)
 }
 
-// checkPart checks each client of p against the first expectation that matches it. It records violations in c, and
-// returns warnings.
+// checkPart checks the connections to p, which is one port of a target or one backend behind that port. Each client is
+// checked against the first expectation that matches both the client and p. checkPart records the violations in
+// c.unmet, and returns the warnings.
 func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 	all := p.Where((*facts.Outcome).HasVerdict)
 	left, lines := all, expect.Matching(c.Expect.Lines, p)
@@ -138,7 +143,8 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 	return warnings
 }
 
-// describe returns the message for the clients in wrong, whose outcome g at the target p violates e.
+// describe returns the message for a violation of the expectation e at the target p. The set named wrong has the
+// clients that violate e, and the group g has their outcome.
 func (c *checker) describe(e *expect.Expectation, p facts.Part, g facts.Group, wrong bitset.Set) string {
 	text := fmt.Sprintf("%s -> %s%s is %s.", strings.Join(c.Names(wrong, p.Line), ", "), p.Target, p.Detail(), g.Sign())
 	why := facts.Explain(g.At(p.Backend).Why(c.Clients[wrong.First()]))
@@ -162,8 +168,12 @@ func (c *checker) undeclaredIsOpen(e *expect.Expectation, from *model.Client, l 
 		}}
 }
 
-// checkNames records a violation if the client or the target of e does not exist, or if e needs a connection between
-// them and none was tested.
+// checkNames records a violation if the expectation e matches nothing: its client or its target does not exist, or e
+// needs a connection between them and none was tested. Otherwise it reports the untested ExternalName Services that e
+// denies.
+//
+// The parameter earlier holds the results before a change, and may be nil. Unless e is an "allow", a client or target
+// that existed before the change also counts.
 func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
 	clients := c.clientsOf(e.From)
 	hasTarget := c.hasTarget[e]
@@ -191,7 +201,8 @@ func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
 // IfEnforced is the phrase that marks a failure which would occur only if the cluster enforced its policies.
 const IfEnforced = "if policies were enforced"
 
-// ViolationFindings converts list into findings that point to lines of the file x.
+// ViolationFindings returns a finding for each violation. The finding points to the violated line in the expectations
+// file x.
 func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.Finding) {
 	for _, v := range list {
 		out = append(out, finding.Finding{Check: finding.ExpectationNotMet, Key: v.String(), File: x.File,
@@ -200,7 +211,9 @@ func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.
 	return out
 }
 
-// checkedClients returns the clients whose outcomes in l can make e fail. clients are the clients that e matches.
+// checkedClients returns the clients whose connections to the target port l can violate the expectation e. The caller
+// passes the clients that e matches. An "allow" checks only the clients that it requires to connect. A "deny" for Pods
+// that the manifests lack may be checked with an unlabelled Pod of another namespace instead.
 func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients bitset.Set) bitset.Set {
 	switch named := c.ClientByID[e.From.Name]; {
 	case !e.CanFailAt(c.Facts, l):
@@ -220,7 +233,8 @@ func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients b
 	return clients
 }
 
-// foreignNamespaceClients returns the assumed clients that represent a Pod without labels in another namespace.
+// foreignNamespaceClients returns the clients that represent an unrelated Pod: a Pod without labels, in a namespace
+// that the manifests do not contain.
 func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 	for _, from := range c.Clients {
 		if from.Workload.IsOtherNamespacePod() {
@@ -230,8 +244,12 @@ func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 	return out
 }
 
-// BlockedDNS returns the outcome of the DNS queries of a client, if policies block them. It returns nil if they are not
-// blocked, or if the first expectation that matches them has one of the verbs in accepting.
+// BlockedDNS returns the outcome of the given client's queries to the cluster's DNS, if policies block these queries.
+// It returns nil in these cases:
+//
+//   - The queries are not blocked.
+//   - The first expectation that matches the queries has one of the accepting verbs.
+//   - The client has its own name servers, or is not a workload of the manifests or of a recording.
 func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, accepting ...expect.Verb) *facts.Outcome {
 	if from == nil || from.Workload == nil || from.Kind == model.FromAbsent ||
 		(from.Kind == model.FromAssumed && from.Workload.Assumed.StandsFor == "") {
@@ -258,8 +276,8 @@ func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, acce
 	return blocked
 }
 
-// cannotLookUp returns a message for each of clients whose DNS queries are blocked although no expectation mentions
-// them.
+// cannotLookUp returns an error message for each given client that cannot look up a Service, because policies block its
+// DNS queries. It skips a client if any expectation matches its DNS queries.
 func (c *checker) cannotLookUp(clients bitset.Set) (out []string) {
 	for i := range clients.All() {
 		if BlockedDNS(c.Expect, c.Facts, c.Clients[i], expect.Allow, expect.Deny, expect.Partial, expect.Keep,

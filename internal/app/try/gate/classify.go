@@ -8,8 +8,9 @@ import (
 
 // This file classifies how connections have changed, from their outcomes in two clusters.
 
-// classify returns the kind of change, such as Lost or Gained, for the outcomes p at the target l, or "" if nothing has
-// changed. It weakens a change to Unsure if the client, the target or the port may not really be in use.
+// classify returns how a client's connections to the target port l have changed, such as Lost or Gained. The pair p
+// holds the outcomes before and after the change. The result is "" if nothing has changed. It is Unsure instead of Lost
+// or Gained if the client, the target or the port may not really be in use.
 func (c *comparison) classify(p outcomePair, l *facts.Line) string {
 	what := c.difference(p)
 	if what == Unsure && l.Domain != nil {
@@ -34,7 +35,8 @@ func (c *comparison) classify(p outcomePair, l *facts.Line) string {
 	return what
 }
 
-// difference returns the kind of change between the two outcomes of p, or "" if they are equivalent.
+// difference compares the older and the newer outcome in the pair p. It returns the kind of change, such as Lost or
+// Gained, or "" if the outcomes are equivalent.
 func (c *comparison) difference(p outcomePair) string {
 	was := p.was
 	is := p.is
@@ -71,7 +73,8 @@ func (c *comparison) difference(p outcomePair) string {
 	return ""
 }
 
-// oneSidedDifference is the part of difference for connections that at least one of the two clusters does not have.
+// oneSidedDifference returns the kind of change for a connection that is missing from at least one of the two compared
+// clusters, for example because its target is new. It returns "" if there is nothing to report.
 func oneSidedDifference(p outcomePair) string {
 	before := p.was.Level()
 	after := p.is.Level()
@@ -92,8 +95,9 @@ func oneSidedDifference(p outcomePair) string {
 	return ""
 }
 
-// doubtfulDifference is the part of difference for outcomes of which at least one is doubtful. worse and better
-// describe how the simulated result has changed.
+// doubtfulDifference returns the kind of change if at least one outcome in the pair p is uncertain, which means that a
+// real cluster may give another verdict. The flags worse and better are set if fewer or more connections get through in
+// the newer simulation. The result is Lost, Unsure, or "" for no change.
 func (c *comparison) doubtfulDifference(p outcomePair, worse, better bool) string {
 	hasChangedPolicy := func(why *facts.Cause) bool {
 		return (why.Of != nil && p.foreignChanged) || len(c.changedAmong(why.Policies)) > 0

@@ -33,8 +33,8 @@ type comparison struct {
 	merged   map[string]int // the index in out, by the content of the change
 }
 
-// Compare returns the connections that are lost, gained or otherwise changed from before to after, with unexpected
-// losses first. The expectations x, which may be nil, decide which losses are intended.
+// Compare returns the connections that are lost, gained or otherwise changed between the older and the newer cluster.
+// Unexpected losses come first. The expectations x decide which losses are intended, and may be nil.
 func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 	c := &comparison{before: before, after: after, expect: x, edits: findEdits(before, after),
 		merged: map[string]int{}, changed: map[string]bitset.Set{}, replaced: findReplacements(before, after)}
@@ -67,7 +67,8 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 	return c.out
 }
 
-// pairClients finds each client of the newer cluster in the older one.
+// pairClients finds the counterpart in the older cluster for each client of the newer cluster, and stores it in
+// c.earlier. It also fills c.inBoth and c.foreignChanged.
 func (c *comparison) pairClients() {
 	for _, from := range c.after.Clients {
 		old := runningClient(c.before, from.ID)
@@ -101,7 +102,8 @@ func (c *comparison) pairClients() {
 	}
 }
 
-// runningClient returns the client of f with the given ID, or nil if there is none or it is a workload without Pods.
+// runningClient returns the client with the given ID. It returns nil if the facts have no such client, or if the client
+// is a workload without real Pods.
 func runningClient(f *facts.Facts, id string) *model.Client {
 	if c := f.ClientByID[id]; c != nil && !c.Workload.IsIdle() {
 		return c
@@ -122,8 +124,8 @@ type outcomePair struct {
 	replaced bool
 }
 
-// compareLine records the changes at one port of a target, given its Line in the older (was) and the newer (is)
-// cluster. One of the Lines may be nil.
+// compareLine records the changes at one port of one target. The parameters was and is hold the results for that port
+// in the older and the newer cluster. One of them is nil if only one cluster has the port.
 func (c *comparison) compareLine(was, is *facts.Line) {
 	l := cmp.Or(is, was)
 	alone := was == nil || is == nil
@@ -178,9 +180,11 @@ func (c *comparison) compareLine(was, is *facts.Line) {
 	}
 }
 
-// commonService handles Pods whose Line only one cluster has, so that one argument is nil. It returns the Line of a
-// Service that leads to those Pods and that both clusters have, and the Line of the Pods that the Service leads to in
-// the other cluster. Either result may be nil.
+// commonService finds the Service in front of a workload port that only one of the two compared clusters has. The
+// parameters are that port in the older and the newer cluster. If neither is nil, both results are nil.
+//
+// The result service is a Service port that leads to the workload and exists in both clusters. The result successor is
+// the workload port to which that Service port leads in the other cluster. Either result may be nil.
 func (c *comparison) commonService(was, is *facts.Line) (service, successor *facts.Line) {
 	if was != nil && is != nil {
 		return nil, nil
@@ -200,7 +204,8 @@ func (c *comparison) commonService(was, is *facts.Line) (service, successor *fac
 	return service, successor
 }
 
-// comparePair records a change for clients, which share the outcomes p, if those outcomes differ.
+// comparePair records a change if the older and the newer outcome in the pair p differ. All the given clients have
+// these outcomes. The parameters was and is are the target port in the older and the newer cluster.
 func (c *comparison) comparePair(p outcomePair, clients bitset.Set, was, is *facts.Line) {
 	l := cmp.Or(is, was)
 	what := c.classify(p, l)
@@ -216,7 +221,8 @@ func (c *comparison) comparePair(p outcomePair, clients bitset.Set, was, is *fac
 	c.recordChange(what, p, clients, was, is)
 }
 
-// newPair returns the outcomes of one client at the older and the newer Line. They are read from c.was and c.is.
+// newPair returns the outcomes of one client at one target port, in the older and the newer cluster. The parameters was
+// and is are that port in each cluster. The caller must have loaded the outcomes of all clients into c.was and c.is.
 func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePair {
 	l := cmp.Or(is, was)
 	old := c.earlier[from.Index]
@@ -248,8 +254,9 @@ func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePai
 	return p
 }
 
-// pairOf returns the outcomes of one client at the older and the newer Line, and reports whether they should be
-// compared.
+// pairOf returns the outcomes of one client at one target port, in the older and the newer cluster. The parameters was
+// and is are that port in each cluster. The second result is false if the outcomes should not be compared, for example
+// because the client has no real Pods.
 func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePair, bool) {
 	l := cmp.Or(is, was)
 	old := c.earlier[from.Index]
@@ -279,15 +286,20 @@ func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePai
 	return p, true
 }
 
-// wasBroken reports whether a line of the older cluster failed for every workload.
+// wasBroken reports whether the target port l of the older cluster was broken for all workloads. Broken means that
+// connections fail for a reason other than a policy.
 func (c *comparison) wasBroken(l *facts.Line) bool {
 	return !l.Where((*facts.Outcome).IsBroken).Empty() &&
 		l.Where(func(o *facts.Outcome) bool { return !o.Broken }).And(c.before.Given).Empty()
 }
 
-// agreesWithoutFamily reports whether l, a Line of the other cluster, is missing from c only because c lacks its IP
-// family: the outcome o is fully open, and the policies of c would also allow the client to connect. A simulation gets
-// IPv6 as soon as a policy names an IPv6 network, which must not show as a change.
+// agreesWithoutFamily reports whether a connection to an outside network is missing from one compared cluster only
+// because that cluster lacks the network's IP family. A simulation gets IPv6 as soon as a policy names an IPv6 network,
+// and this must not show as a change.
+//
+// The facts c and the client belong to the cluster that lacks the connection. The target port l and the outcome o
+// belong to the other cluster. The result is true only if all connections of o get through, and the policies in c would
+// allow them too.
 func agreesWithoutFamily(c *facts.Facts, from *model.Client, l *facts.Line, o *facts.Outcome) bool {
 	if l.Region == nil || l.Domain != nil || from == nil || from.Workload == nil || o.Level() != facts.AllPass ||
 		c.HasFamily(l.Region.Addr) {
@@ -297,7 +309,8 @@ func agreesWithoutFamily(c *facts.Facts, from *model.Client, l *facts.Line, o *f
 		func(p *model.Pod) bool { return !p.Allows(l.Region.Addr, l.Dialled) })
 }
 
-// podsLine returns the Line for direct connections to the first backend of the Service l that has such a Line, or nil.
+// podsLine returns the results for direct connections to the Pods behind the Service port l. It uses the first backend
+// whose port has such results, and returns nil if there is none.
 func podsLine(f *facts.Facts, l *facts.Line) *facts.Line {
 	for _, b := range l.Backends {
 		for _, direct := range f.LinesOf[b.Of] {
@@ -309,8 +322,9 @@ func podsLine(f *facts.Facts, l *facts.Line) *facts.Line {
 	return nil
 }
 
-// changesKind reports whether the Service of the older Line still exists and works, but has gained or lost its
-// ClusterIP. Clients that use its name then dial another address, and perhaps another port.
+// changesKind reports whether a Service has gained or lost its ClusterIP, and still works in the newer cluster. The
+// parameter is a target port of the older cluster. After such a change, clients that use the Service's name dial
+// another address, and perhaps another port.
 func (c *comparison) changesKind(was *facts.Line) bool {
 	now := c.after.ServiceAt[was.Name]
 	return was.Kind == facts.ToService && now != nil && len(now.Lines) > 0 &&
@@ -318,12 +332,13 @@ func (c *comparison) changesKind(was *facts.Line) bool {
 		!now.Lines[0].Where(func(o *facts.Outcome) bool { return o.Level() >= facts.SomePass }).Empty()
 }
 
-// MaxExplainedClients is the maximum number of clients of one change whose policies and objects are examined for
-// reasons and causes.
+// MaxExplainedClients limits how many clients of one change are examined to find the policies and objects that caused
+// the change. It also limits the length of several lists in the output.
 const MaxExplainedClients = 20
 
-// recordChange records a change of kind what for clients, which share the outcomes p, with its reasons and the objects
-// that probably caused it.
+// recordChange records a Change for the given clients, with its reasons and the objects that probably caused it. The
+// parameter what is the kind of change, such as Lost. The pair p holds the outcomes that the clients share. The
+// parameters was and is are the target port in the older and the newer cluster.
 func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set, was, is *facts.Line) {
 	target := cmp.Or(is, was)
 	change := Change{What: what, To: target.Target, Before: p.was.Sign(), After: p.is.Sign(), Line: target,
@@ -385,7 +400,8 @@ func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set
 	c.add(change, p.outside || p.absent)
 }
 
-// unsureReasons returns the reasons for an Unsure change that the newer outcome does not give by itself.
+// unsureReasons returns extra sentences that explain why a change is classified as Unsure, for example that the port
+// may be unused. They add to the reasons in the newer outcome of the pair p. The result may be nil.
 func (c *comparison) unsureReasons(p outcomePair, clients bitset.Set, was, is *facts.Line) []string {
 	switch {
 	case !p.is.Doubtful() && p.was.Doubtful():
@@ -401,8 +417,11 @@ func (c *comparison) unsureReasons(p outcomePair, clients bitset.Set, was, is *f
 	return nil
 }
 
-// add appends change to c.out, or merges its clients into an equal change. apart marks clients that must not be merged
-// with workloads, such as outside hosts.
+// add appends the change to c.out. If c.out already has the same change for other clients, add merges the two sets of
+// clients instead. A change with the flag apart is never merged with a change without it; this keeps outside hosts
+// apart from workloads.
+//
+// add also fills in Causes, and marks the change as expected if the target object ignores the corresponding check.
 func (c *comparison) add(change Change, apart bool) {
 	accepts := map[string]string{Lost: finding.ConnectionLost, Broken: finding.ConnectionFails,
 		Rerouted: finding.ConnectionRerouted}
@@ -420,8 +439,9 @@ func (c *comparison) add(change Change, apart bool) {
 	c.merged[key], c.out = len(c.out), append(c.out, change)
 }
 
-// compareExposures records the outside addresses and ports that a target gains or loses in the manifests, while outside
-// clients can still reach it.
+// compareExposures records a change for each outside address and port at which the manifests newly expose a target, or
+// no longer expose it. The parameters are the target port in the older and the newer cluster. It considers only the
+// clients that are not Pods and that reach the target in both clusters.
 func (c *comparison) compareExposures(was, is *facts.Line) {
 	if len(was.Exposures)+len(is.Exposures) == 0 {
 		return
@@ -451,7 +471,8 @@ func (c *comparison) compareExposures(was, is *facts.Line) {
 	}
 }
 
-// acceptsLossOfAll reports whether the expectations accept that every one of clients loses access to the target.
+// acceptsLossOfAll reports whether the expectations accept that all the given clients lose access to a target port. The
+// parameters was and is are that port in the older and the newer cluster.
 func (c *comparison) acceptsLossOfAll(clients bitset.Set, was, is *facts.Line) bool {
 	acceptsLoss := c.expect.LossAcceptor(was, is)
 	for i := range clients.All() {
@@ -464,8 +485,8 @@ func (c *comparison) acceptsLossOfAll(clients bitset.Set, was, is *facts.Line) b
 
 func unionOf(a, b []string) []string { return lists.Union(slices.Clone(a), b...) }
 
-// nameClients sets the From, All and Who fields of change. Who collapses a whole namespace, or all workloads, into one
-// phrase.
+// nameClients sets the fields From, All and Who of the change from its Clients. From lists every client. Who is
+// shorter: it has one phrase for all workloads of a namespace, or of the cluster.
 func (c *comparison) nameClients(change *Change) {
 	with := change.Clients
 	if self := change.Line.Workload; self != nil && c.after.ClientByID[self.Name] != nil {
@@ -497,8 +518,8 @@ func (c *comparison) nameClients(change *Change) {
 	change.Who = strings.Join(names, ", ")
 }
 
-// locateChange sets the object and field to which the finding for change points: the first of its causes that the newer
-// input has, or else its target.
+// locateChange chooses the object and field that the finding for a change points to. It takes the first object that
+// caused the change and that is in the newer manifests. If there is none, it takes the target's object.
 func (c *comparison) locateChange(change *Change) {
 	for _, id := range append(slices.Clip(change.edited[:min(len(change.edited), MaxExplainedClients)]), change.Line.Object) {
 		change.object = id

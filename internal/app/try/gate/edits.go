@@ -13,7 +13,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// edits lists the objects that differ between two inputs. They are the candidates for the cause of a change.
+// edits lists the Kubernetes objects that differ between two versions of the manifests. They are the possible causes of
+// a changed connection.
 type edits struct {
 	// summary maps the ID of each changed object to a description of its change, and field to the first field that
 	// differs.
@@ -24,7 +25,8 @@ type edits struct {
 	all, nodes, policies []string
 }
 
-// objectsOf returns the objects in the manifests of c, by their ID in the input.
+// objectsOf returns the fields of each object in the manifests from which the cluster was built. The keys are IDs such
+// as "Deployment shop/web".
 func objectsOf(c *facts.Facts) map[string]plan.Fields {
 	out := map[string]plan.Fields{}
 	if c.Plan != nil {
@@ -68,7 +70,8 @@ func findEdits(before, after *facts.Facts) *edits {
 	return e
 }
 
-// changedAmong returns the IDs in ids whose objects have changed, sorted and without duplicates.
+// changedAmong filters the given object IDs. It returns the IDs of the objects that have changed, sorted and without
+// duplicates.
 func (e *edits) changedAmong(ids []string) []string {
 	found := map[string]bool{}
 	for _, id := range ids {
@@ -79,10 +82,12 @@ func (e *edits) changedAmong(ids []string) []string {
 	return lists.SortedKeys(found)
 }
 
-// causes returns the changed objects that most likely caused a change: the first of several candidate lists that has
-// any. If byPolicy is true, the order is the involved policies, the objects and Namespaces of both ends, and all
-// policies. Otherwise it is the objects of the target, and then those of the client. The fallback is the changed Nodes,
-// and then all changed objects.
+// causes returns the IDs of the edited objects that most likely caused a connection to change. It tries several lists
+// of candidates in order, and returns the edited objects of the first list that has any.
+//
+// If byPolicy is true, the lists are: the given policies; the objects of the target and the client, with their
+// Namespaces; all policies. Otherwise the lists are ofTarget and then ofClient. In both cases, the fallbacks are the
+// Nodes and then all objects.
 func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []string {
 	candidates := [][]string{ofTarget, ofClient}
 	if byPolicy {
@@ -110,8 +115,8 @@ func sortedKeys[T any](a, b map[string]T) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b)))))
 }
 
-// differences returns the paths of the fields in which the JSON values a and b differ, each prefixed with path. It
-// ignores container images and the annotation for simulated addresses.
+// differences compares two decoded JSON values, and returns the paths of the fields that differ. Each result starts
+// with the given path. It ignores container images, and the annotation that holds simulated addresses.
 func differences(path string, a, b any) (out []string) {
 	am, isMap := a.(map[string]any)
 	bm, bothMaps := b.(map[string]any)

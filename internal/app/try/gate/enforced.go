@@ -9,8 +9,10 @@ import (
 // In a cluster that does not enforce policies, no policy can break a connection, so a gate would accept any policy.
 // Such a cluster is therefore tested a second time with enforced policies, and with the same Expectations.
 
-// WithEnforced appends to violations the "allow" expectations that fail only in enforced, the violations of a run with
-// enforced policies. It ignores "deny" expectations, which must be met in the cluster as it is.
+// WithEnforced merges the violations of two runs. The first list comes from the cluster as it is, and the second from
+// the same cluster with its policies enforced. A violation that only the second list has is appended, with the prefix
+// IfEnforced, if it concerns an "allow" expectation. Other expectations, such as "deny", must be met in the cluster as
+// it is.
 func WithEnforced(violations, enforced []Violation) []Violation {
 	for _, v := range enforced {
 		if v.Verb == expect.Allow && !slices.Contains(violations, v) {
@@ -20,8 +22,9 @@ func WithEnforced(violations, enforced []Violation) []Violation {
 	return violations
 }
 
-// WithEnforcedLosses adds to changes the unexpected losses that appear only in enforced, the same comparison with
-// enforced policies, and marks them with IfEnforced.
+// WithEnforcedLosses merges the changes of two comparisons. The first list comes from the clusters as they are, and the
+// second from the same clusters with their policies enforced. An unexpected loss that only the second list has is
+// inserted after the other losses, with Change.IfEnforced set.
 func WithEnforcedLosses(changes, enforced []Change) []Change {
 	type connection struct{ from, line, to string }
 	known := map[connection]bool{}

@@ -19,10 +19,12 @@ import (
 // A rule for a domain name can open a target that an expectation denies under another name: a network that may have
 // the name's address, or the host behind an ExternalName Service. This file finds such openings.
 
-// untestedAliases returns a message for each ExternalName Service that the "deny" expectation e matches, but that is
-// not tested because it points into the cluster. If e has other, tested targets (hasFact), it skips the aliases that
-// the file already covers: e also matches the Service behind the alias, or earlier expectations match the alias for all
-// workloads among the clients of e.
+// untestedAliases returns error messages for the ExternalName Services that the "deny" expectation e matches but cannot
+// check. Such a Service points to another Service in the cluster, and is not tested itself.
+//
+// hasFact is set if e also matches some tested connection. In that case, an ExternalName Service gets no message if e
+// also matches the Service that it points to. It also gets none if earlier expectations match it for all client
+// workloads of e.
 func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 	clientsOf func(expect.Pattern) bitset.Set) (out []string) {
 	if e.Verb != expect.Deny || !strings.HasPrefix(e.To.Name, model.ServicePrefix) ||
@@ -46,7 +48,9 @@ func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 	return out
 }
 
-// decidesForPods reports whether, for at least one client workload, e is the first expectation that matches svc.
+// decidesForPods reports whether the expectation e is the deciding one for the connections from some workload to the
+// Service svc. It returns false if earlier expectations match svc for all client workloads of e. The caller must have
+// checked that e matches svc.
 func (c *checker) decidesForPods(e *expect.Expectation, svc *corev1.Service,
 	clientsOf func(expect.Pattern) bitset.Set) bool {
 	left := clientsOf(e.From)
@@ -59,7 +63,8 @@ func (c *checker) decidesForPods(e *expect.Expectation, svc *corev1.Service,
 	return slices.ContainsFunc(c.Clients, isLeft)
 }
 
-// nameBypass is a "deny" expectation whose target some clients may reach anyway, through a rule for a domain name.
+// nameBypass describes a way around a "deny" expectation: some clients may reach the denied network or host by using a
+// domain name that policies allow.
 type nameBypass struct {
 	*expect.Expectation
 	clients bitset.Set
@@ -67,7 +72,8 @@ type nameBypass struct {
 	at names.Place
 }
 
-// describeBypass returns the message that explains how the domain name of l gives access to the target that o denies.
+// describeBypass returns the error message for a "deny" expectation that clients can get around with a domain name. The
+// bypass o has the expectation and the clients. The target l is the domain name that they can use.
 func (c *checker) describeBypass(o nameBypass, l *facts.Line) string {
 	clients := strings.Join(c.Names(o.clients, l), ", ")
 	if !o.at.Addr.IsValid() {
@@ -78,15 +84,19 @@ func (c *checker) describeBypass(o nameBypass, l *facts.Line) string {
 		"above this line.", clients, l.Target, o.at)
 }
 
-// openedByName returns the "deny" expectations in lines whose targets clients may reach through the domain name of l.
-// It skips the clients for which an earlier expectation matches that name.
+// openedByName returns the "deny" expectations that clients can get around by connecting to the domain name that is the
+// target of l. The name may resolve into a denied network, or may be an ExternalName Service for a denied host. A
+// client is skipped if an earlier expectation matches the name for that client.
 func openedByName(lines []*expect.Expectation, l *facts.Line, clientsOf func(expect.Pattern) bitset.Set) []nameBypass {
 	return append(openedNetworks(lines, l, clientsOf), openedHosts(lines, l, clientsOf)...)
 }
 
-// openedHosts returns the "deny" expectations for the host behind an ExternalName Service that clients may reach by the
-// Service's name. An "allow" with a wildcard for Services makes no exception to a "deny" for a domain name, because
-// anyone who can create a Service could then reach that host.
+// openedHosts returns the "deny" expectations that clients can get around through an ExternalName Service. The target
+// of l is the name of that Service, and the expectations deny the host that the Service points to. The result is nil
+// for other targets.
+//
+// An earlier "allow" with a wildcard for Services is no exception to a "deny" for a domain name. Otherwise anyone who
+// can create a Service could reach the denied host.
 func openedHosts(lines []*expect.Expectation, l *facts.Line,
 	clientsOf func(expect.Pattern) bitset.Set) (out []nameBypass) {
 	if l.Domain == nil || l.Domain.Alias == nil {
@@ -119,8 +129,9 @@ func openedHosts(lines []*expect.Expectation, l *facts.Line,
 	return out
 }
 
-// openedNetworks returns the "deny" expectations for networks that clients may reach because the domain name of l may
-// have an address there.
+// openedNetworks returns the "deny" expectations for outside networks that clients can get around with a domain name.
+// The target of l is that name. A policy rule allows the name, and the name may resolve to an address in the denied
+// network.
 func openedNetworks(lines []*expect.Expectation, l *facts.Line,
 	clientsOf func(expect.Pattern) bitset.Set) (out []nameBypass) {
 	left := l.Where(func(o *facts.Outcome) bool { return len(o.Opens) > 0 })

@@ -11,8 +11,9 @@ import (
 // A Pod is assumed for each selector that matches nothing. If a change makes the rule select a real workload instead,
 // the selector was wrong, and the assumed Pod's loss of access is not a real loss.
 
-// replacement identifies an assumed Pod that a rule of a policy allowed before a change, and that a real workload has
-// replaced in that rule.
+// replacement identifies a policy rule whose selector a change has corrected. Before the change, the selector matched
+// no Pod of the manifests, so a matching Pod was assumed to exist. After the change, the rule selects a real workload.
+// The field assumed is the name of the assumed Pod.
 type replacement struct {
 	assumed, policy string
 	direction       policy.Direction
@@ -43,7 +44,8 @@ func findReplacements(before, after *facts.Facts) map[replacement]bool {
 	return out
 }
 
-// assumedIn returns the names of the assumed Pods that a rule allows by a selector that matches no real Pod.
+// assumedIn returns the names of the Pods that are assumed to exist because a selector of the allow rule r matches no
+// Pod of the manifests.
 func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
 	for _, s := range r.Pods {
 		var found []string
@@ -60,9 +62,12 @@ func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
 	return names
 }
 
-// selectsNewRealPod reports whether the new rule (is) is a later version of the old rule (was), and selects a real Pod
-// that the old rule did not. Rules have no names, so both must have the same index or the same ports. A Pod that any
-// rule in earlier selected for these ports does not count, because that rule may only have moved.
+// selectsNewRealPod reports whether a policy rule has been edited to select a Pod of the manifests that it did not
+// select before. The parameters was and is are the old and the new rule. Rules have no names, so the two count as the
+// same rule if they have the same action, and the same index or the same ports.
+//
+// The slice earlier has the old rules of the policy. A Pod does not count if one of these rules selected it for the
+// same ports, because that rule may only have moved.
 func selectsNewRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *policy.Rule) bool {
 	hasSamePorts := len(is.Ports) > 0 && slices.Equal(is.Ports, was.Ports)
 	if is.Action != was.Action || (is.Index != was.Index && !hasSamePorts) {
@@ -81,7 +86,8 @@ func selectsNewRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *poli
 	return false
 }
 
-// isReplaced reports whether the client or the target of l is an assumed Pod that a real workload has replaced in a
+// isReplaced reports whether one end of a connection was assumed to exist only because of a selector that the change
+// has corrected. The connection goes from the given client to the target port l. The corrected selector must be in a
 // policy of the other end.
 func (c *comparison) isReplaced(from *model.Client, l *facts.Line) bool {
 	has := func(assumed, subject *model.Workload, d policy.Direction) bool {

@@ -10,8 +10,9 @@ import (
 	"towtank/internal/app/try/plan"
 )
 
-// compareRouting records the requests of a Service or a route that go to different backends, and the hosts and paths
-// that are added or removed.
+// compareRouting records how the routing of a Service or a route has changed: requests that go to other backends, and
+// hosts and paths that are added or removed. The parameters are the Service or route in the older and the newer
+// cluster.
 func (c *comparison) compareRouting(was, is *facts.Line) {
 	if len(is.Routings) == 0 {
 		return
@@ -57,8 +58,11 @@ func (c *comparison) compareRouting(was, is *facts.Line) {
 	}
 }
 
-// routingFor returns the most specific routing entry of the newer cluster that handles the requests m of the Line l, or
-// nil. Another route counts only if it names the same host, because a route for any host may belong to another
+// routingFor finds the routing rule of the newer cluster that handles the requests described by m. It prefers an exact
+// match in the Service or route l. Otherwise it returns the most specific rule that covers the requests, or nil if
+// there is none.
+//
+// A rule of another route counts only if it names the same host, because a route for any host may belong to another
 // controller.
 func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Routing) {
 	if i := slices.IndexFunc(l.Routings, func(lead facts.Routing) bool { return lead.Match == m }); i >= 0 {
@@ -75,9 +79,9 @@ func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Routin
 	return best
 }
 
-// isRerouted reports whether the new routing (is) sends requests to a different program than the old one (was). A
-// workload that is renamed, or whose port changes, counts as the same program, because its old port no longer exists
-// and its new port did not exist before.
+// isRerouted reports whether requests now go to a different program. The parameters are the old and the new routing
+// rule for these requests. A workload that is renamed, or whose port changes, still counts as the same program. In
+// those cases the old backend no longer exists, and the new backend did not exist before.
 func (c *comparison) isRerouted(was, is facts.Routing) bool {
 	// movesTo reports whether lead has a backend that other lacks, although the backend exists in the cluster of other.
 	movesTo := func(lead, other facts.Routing, of *facts.Facts) bool {

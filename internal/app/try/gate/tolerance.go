@@ -9,9 +9,12 @@ import (
 	"towtank/internal/app/try/model"
 )
 
-// toleratedClients returns the subset of clients whose open connections to l cause only a warning, and not a violation
-// of the "deny" expectation e. If e has no port, a client that may use a declared port of the target is tolerated on
-// its undeclared ports. The wildcards of a sampled file also tolerate connections that sampling could not have shown.
+// toleratedClients returns the clients that get only a warning, although the "deny" expectation e forbids their
+// connections to the target port l. The given clients are the candidates, and o is their outcome. There are two cases:
+//
+//   - The expectation has no port, the target does not declare the port l, and an expectation lets the client use a
+//     declared port of the target.
+//   - The file is from version 0.3.0 or earlier, and those versions did not test such a connection.
 func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *facts.Outcome,
 	clients bitset.Set) bitset.Set {
 	if e.Verb != expect.Deny {
@@ -37,8 +40,9 @@ func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *fact
 	return out
 }
 
-// isUnsampledTarget reports whether l is a target that a sampled file (see Expectations.Sampled) could not have
-// covered. An undeclared port that the target's own policies certainly open is not such a target.
+// isUnsampledTarget reports whether Towtank 0.3.0 and earlier did not test the target port l, so that the expectations
+// files of those versions cannot mention it. An example is a port that its workload does not declare. Such a port does
+// not count if the workload's own ingress policies certainly open it, according to the outcome o.
 func isUnsampledTarget(l *facts.Line, o *facts.Outcome) bool {
 	if l.Undeclared && (!l.Workload.HasIngressPolicy() || l.Workload.IsAbsent() || o.Doubtful()) {
 		return true
@@ -46,8 +50,9 @@ func isUnsampledTarget(l *facts.Line, o *facts.Outcome) bool {
 	return l.Workload.IsIdle() || (l.Region != nil && l.Region.IsTaken) || (l.Kind == facts.ToAPIServer && o.Doubtful())
 }
 
-// isUnsampledClient reports whether a client is one that a sampled file could not have covered. The class of Pods in
-// any other namespace is not such a client.
+// isUnsampledClient reports whether Towtank 0.3.0 and earlier did not test the given client, so that the expectations
+// files of those versions cannot mention it. An example is a workload without Pods. The result is false for the client
+// that represents the Pods of any other namespace.
 func isUnsampledClient(from *model.Client) bool {
 	if from.Kind == model.FromAbsent {
 		return !from.Workload.Assumed.Class.InAnyNamespace()

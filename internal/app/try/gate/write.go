@@ -15,11 +15,12 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// Write returns a file of expectations that matches the facts c: it allows what works, marks uncertain and partly
-// working connections, and denies the rest. It writes no "ignore" lines, because those would accept a later loss.
+// Write returns the text of an expectations file that describes the given connection results. The file allows the
+// connections that work, marks uncertain and partly working connections as "partial", and denies all others. It has no
+// "ignore" lines, because those would accept a later loss.
 //
-// The facts must have been collected with expectations, even if empty ones, so that they have the assumed Pods and the
-// ports that a check of the file uses.
+// The results must have been collected with expectations, even if empty ones. Only then do they cover all the Pods and
+// ports that a later check of the file uses.
 func Write(c *facts.Facts) string {
 	w := &fileWriter{Facts: c, clientsOf: expect.ClientsOf(c), sets: judge.New(c.Zones),
 		newPods: map[string]*model.Pod{}}
@@ -66,8 +67,8 @@ func Write(c *facts.Facts) string {
 	return out
 }
 
-// narrowness returns a sort key for Lines with outside targets, so that each comes after the Lines whose patterns also
-// match it.
+// narrowness returns a sort key for a target l outside the cluster. Wide networks sort first, then narrower networks,
+// and then domain names from general to specific.
 func narrowness(l *facts.Line) int {
 	const afterNetworks = 200
 	if l.Domain != nil {
@@ -76,7 +77,8 @@ func narrowness(l *facts.Line) int {
 	return l.Region.Network.Bits()
 }
 
-// fileWriter holds the state of one call of Write. rules are the expectations so far, from the top of the file.
+// fileWriter holds the state of one call of Write. Its field rules has the expectations generated so far, in the order
+// of the file.
 type fileWriter struct {
 	*facts.Facts
 	rules     []*expect.Expectation
@@ -87,8 +89,9 @@ type fileWriter struct {
 	newPods map[string]*model.Pod
 }
 
-// cover adds expectations for the clients whose outcome at l the file does not describe correctly yet. If giveUp is
-// true, it adds only a "keep" for the clients that still violate the file.
+// cover adds expectations for the target port l. It adds them only for the clients whose outcome the file does not yet
+// describe correctly. If giveUp is true, it adds only a "keep" line, which checks nothing, for the clients that still
+// violate the file.
 func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
 	all := l.Where((*facts.Outcome).HasVerdict)
 	var wrong bitset.Set
@@ -132,7 +135,9 @@ func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
 	w.add(expect.Expectation{Verb: expect.Deny}, closed, l)
 }
 
-// understates reports whether e, although o meets it, is weaker than a separate expectation for l would be.
+// understates reports whether the expectation e is too weak to describe the outcome o at the target port l, even if o
+// meets it. The port then needs a line of its own. Examples are a "partial" for connections that all fail, and an
+// "allow" without an "as" clause for a client that uses an Egress.
 func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
 	if e.Verb == expect.Partial {
 		return o.IsClosed() && len(l.Backends) == 0
@@ -141,7 +146,8 @@ func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
 	return e.Verb == expect.Allow && (isIndirect || (e.As == nil && egressSources(o) != nil))
 }
 
-// egressSources returns the sorted sources of o if at least one of them is an Egress, and otherwise nil.
+// egressSources returns the sorted sources (Egresses or "node") with which the connections of the outcome o leave the
+// cluster. It returns nil if none of the sources is an Egress.
 func egressSources(o *facts.Outcome) []string {
 	if !slices.ContainsFunc(o.Sources, func(s facts.Source) bool { return s.Name != facts.NodeSource }) {
 		return nil
@@ -157,8 +163,8 @@ func sourcesOf(o *facts.Outcome) (out []string) {
 	return out
 }
 
-// add puts expectations for the connections from clients to the target of l at the top of the file. e provides their
-// verb and sources.
+// add puts expectations for the connections from the given clients to the target port l at the top of the file. It
+// takes their verb and their "as" clause from e. It does nothing if there are no clients.
 func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line) {
 	if clients.Empty() {
 		return
@@ -174,7 +180,8 @@ func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line
 	w.put(e, from...)
 }
 
-// put adds one line to the top of the file, with the verb, target and sources of e, for the given clients.
+// put adds one line for the given clients at the top of the file. It takes the line's verb, target and "as" clause from
+// e.
 func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
 	w.written++
 	var added []*expect.Expectation
@@ -184,8 +191,9 @@ func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
 	w.rules = append(added, w.rules...)
 }
 
-// patternsFor returns patterns that match clients, for an expectation with verb v and the target l. A wildcard also
-// accepts Pods that are added later, so it is used only where the policies already admit such Pods.
+// patternsFor returns the patterns that name the given clients in a line with the verb v and the target port l. A
+// wildcard such as "shop/*" also accepts Pods that are added later. It is therefore used only if the policies already
+// admit such Pods, and never in a "deny" line.
 func (w *fileWriter) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) (out []expect.Pattern) {
 	others := l.Where((*facts.Outcome).HasVerdict).Without(clients)
 	left := clients
@@ -217,10 +225,12 @@ func (w *fileWriter) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Lin
 	return out
 }
 
-// maxListedClients is the most clients that are listed by name even if a wildcard would match them.
+// maxListedClients is the largest number of clients that a generated line names individually although a wildcard could
+// replace them.
 const maxListedClients = 2
 
-// admitsNewPod reports whether policies may let a new Pod without labels in namespace reach all endpoints of l.
+// admitsNewPod reports whether the policies may let a new Pod reach all endpoints of the target port l. The Pod is in
+// the given namespace and has no labels. An uncertain verdict counts as admitted.
 func (w *fileWriter) admitsNewPod(namespace string, l *facts.Line) bool {
 	if w.newPods[namespace] == nil {
 		w.newPods[namespace] = w.ExampleOf(&model.AbsentClass{Example: policy.Pod{Namespace: namespace}})
@@ -236,7 +246,7 @@ func (w *fileWriter) admitsNewPod(namespace string, l *facts.Line) bool {
 	})
 }
 
-// patternOf returns the pattern that names the target and the port of l in a file of expectations.
+// patternOf returns the pattern by which an expectations file names the target and the port that l describes.
 func patternOf(l *facts.Line) expect.Pattern {
 	switch l.Kind {
 	case facts.ToService:

@@ -14,11 +14,11 @@ import (
 	"towtank/sim"
 )
 
-// Build starts the simulated cluster that p describes. An error that wraps scenarios.ErrCall is a mistake in the
-// manifests, and includes its location. Any other error is a failure of the simulator.
+// Build starts the simulated cluster that the plan p describes. If the error matches scenarios.ErrCall, it is a mistake
+// in the user's manifests, and its text includes the location. Any other error is a failure of the simulator.
 func Build(p *plan.Plan, seed uint64) (*scenarios.Live, error) { return BuildLogged(p, seed, nil) }
 
-// BuildLogged is Build with a writer for the event log.
+// BuildLogged is like Build, but also writes the simulator's event log to the given writer, which may be nil.
 func BuildLogged(p *plan.Plan, seed uint64, log io.Writer) (*scenarios.Live, error) {
 	if f := p.WithoutEnforcement(); f != nil {
 		p.SwitchesIgnorePolicies = true
@@ -68,9 +68,12 @@ func (*failureCollector) Invariant(scenarios.Invariant) {}
 
 func (*failureCollector) End(scenarios.End) {}
 
-// SimulateRealDifferences reproduces in the simulation the differences that were found on the real switches
-// (p.Real.Differences). It appends one command for each to the scenario of p, and marks the difference as Simulated. No
-// time passes after these commands, so no agent repairs anything.
+// SimulateRealDifferences makes the simulated switches differ from their expected state in the same ways as the real
+// switches do (p.Real.Differences). For each difference, it appends a command to the scenario p.File, and marks the
+// difference as Simulated. No time passes after these commands, so no agent repairs anything.
+//
+// It skips a difference that has no command, or whose command the simulator rejects. It stops after
+// maxSimulatedDifferences.
 func SimulateRealDifferences(p *plan.Plan) error {
 	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Command() != "" }) {
 		return nil
@@ -101,5 +104,6 @@ func SimulateRealDifferences(p *plan.Plan) error {
 	return nil
 }
 
-// maxSimulatedDifferences is the most differences of real nodes that Imitate reproduces.
+// maxSimulatedDifferences limits how many differences of real switches SimulateRealDifferences reproduces in the
+// simulation.
 const maxSimulatedDifferences = 200

@@ -33,22 +33,27 @@ type Options struct {
 	Enforced func() (before, after Cluster, err error)
 }
 
-// Cluster is a simulation, with its plan if it has one.
+// Cluster is a running simulation of a cluster. Plan describes the manifests from which it was built, and is nil if it
+// was built from a scenario.
 type Cluster struct {
 	Live *scenarios.Live
 	Plan *plan.Plan
 }
 
-// Find tests which clients reach which targets in live, and returns the table of results. It modifies the simulation:
-// it adds host port rules to the nodes, and Pods that stand in for clients and servers outside the input.
+// Find tests which clients reach which targets in the given simulation, and returns the table of results. It modifies
+// the simulation: it adds host port rules to the nodes, and Pods that stand in for clients and servers that the
+// manifests do not contain.
 func Find(live *scenarios.Live, o Options) (*format.Table, error) {
 	table, _, err := Compare(nil, live, nil, o)
 	return table, err
 }
 
-// Compare tests two simulations with the same assumed neighbours, addresses and ports. It returns the table of after,
-// whose map shows the changes, and the connections that were lost or gained. earlier is the plan of before. If before
-// is nil, Compare tests only after, and returns nil changes.
+// Compare tests the simulations of a cluster before and after a change. Both are tested with the same addresses and
+// ports, and with the same stand-ins for Pods that the manifests lack. The parameter earlier is the plan from which the
+// older simulation was built.
+//
+// Compare returns the table of the newer cluster and the changed connections. The table's map also shows the changes.
+// If the older simulation is nil, Compare tests only the newer one, and the changes are nil.
 func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*format.Table, *format.Changes, error) {
 	r, err := survey(Cluster{before, earlier}, Cluster{after, o.Plan}, o)
 	if err != nil {
@@ -82,7 +87,8 @@ func Show(live *scenarios.Live, p *plan.Plan) (*format.Table, error) {
 	return table, nil
 }
 
-// Diff builds the clusters of two plans, and compares them.
+// Diff builds a simulated cluster from each of the two plans, and compares them as Compare does, but without
+// expectations. If a namespace is given, only that namespace is tested.
 func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Table, *format.Changes, error) {
 	was, err := Build(before, seed)
 	if err != nil {
@@ -100,7 +106,8 @@ func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Tabl
 	return table, changes, nil
 }
 
-// format runs the checks, and builds the table and the changes. The changes are nil unless two clusters are compared.
+// format runs the named checks of package checks, and returns the result table and the changed connections. The changes
+// are nil unless two clusters are compared.
 func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
 	stageFindings := append(gate.ChangeFindings(r.changes), r.findings...)
 	now := checks.Input{Plan: r.after.Plan, Facts: r.after, Found: stageFindings}
@@ -124,8 +131,8 @@ func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
 	return table, format.NewChanges(table, r.before, r.changes, changeFindings, o.Checks.Passes(changeFindings))
 }
 
-// surveyResult holds the results of the stages that run before the checks. before is nil unless two clusters are
-// compared.
+// surveyResult holds the connection results of one or two clusters, and the changes between them. The named checks and
+// the output are based on it. The field before is nil unless two clusters are compared.
 type surveyResult struct {
 	before, after *facts.Facts
 	changes       []gate.Change
@@ -133,8 +140,8 @@ type surveyResult struct {
 	findings, findingsBefore []finding.Finding
 }
 
-// survey collects the facts of after. If before has a simulation, it also collects the facts of before, and the changes
-// between the two.
+// survey tests the connections of the newer cluster. If the older cluster has a simulation (before.Live), survey tests
+// that cluster too, and lists the changes between the two.
 func survey(before, after Cluster, o Options) (*surveyResult, error) {
 	var diallers []*paths.Dialler
 	for _, c := range []Cluster{after, before} {

@@ -26,8 +26,8 @@ func (e *endpoint) hasReservedLabel(reserved string) bool {
 	return slices.Contains(e.Labels, "reserved:"+reserved)
 }
 
-// hasLabels reports whether the labels of a Pod are known. They are not if Cilium does not manage the Pod, or does not
-// have its identity yet.
+// hasLabels reports whether Hubble has given the endpoint any Kubernetes labels. A Pod has none if Cilium does not
+// manage it, or has not assigned its identity yet.
 func (e *endpoint) hasLabels() bool {
 	return slices.ContainsFunc(e.Labels, func(label string) bool { return strings.HasPrefix(label, "k8s:") })
 }
@@ -58,7 +58,8 @@ const (
 	rankLocalPod
 )
 
-// rank returns how informative e is. If flows describe the same endpoint differently, the highest rank wins.
+// rank returns how much information Hubble's description of the endpoint has, from rankNothing to rankLocalPod. If
+// flows describe the same endpoint differently, the description with the highest rank is kept.
 func (e *endpoint) rank() int {
 	switch {
 	case e.Pod != "" && e.ID != 0:
@@ -77,8 +78,8 @@ func (e *endpoint) rank() int {
 	return rankNothing
 }
 
-// rememberPod merges e into h.pods, which keeps the most complete description of each Pod. It returns an error if the
-// Pod's names or labels are invalid.
+// rememberPod merges the endpoint e into h.pods, which keeps the most complete description of each Pod. It ignores an
+// endpoint without a namespace. It returns an error if the namespace or the name of the Pod's workload is invalid.
 func (h *hubbleState) rememberPod(e endpoint) error {
 	key := [2]string{e.namespace(), e.Pod}
 	old, known := h.pods[key]
@@ -101,7 +102,9 @@ func (h *hubbleState) rememberPod(e endpoint) error {
 	return nil
 }
 
-// workload returns the workload of a Pod, with its Kubernetes labels.
+// workload returns the workload to which the endpoint's Pod belongs, with the Kubernetes labels of the Pod and its
+// namespace. If Hubble names no workload, the workload is guessed from the Pod's name, or is named after the Cilium
+// identity.
 func (e *endpoint) workload() flowrecord.Workload {
 	w := flowrecord.Workload{Namespace: e.namespace(), Labels: map[string]string{}, NamespaceLabels: map[string]string{}}
 	for _, label := range e.Labels {
@@ -147,8 +150,9 @@ func ownerByName(pod string) (kind, name string) {
 	return "Pod", pod
 }
 
-// end converts one side of a conversation to a seen.End, and records the workload of a Pod whose labels are known.
-// Hubble does not report which node has an address, so a node's address is also used as its name.
+// end converts one end of a connection that Hubble has seen to a flowrecord.End. If the end is a Pod with known labels,
+// it also adds the Pod's workload to the recording. Hubble does not report which node has an address, so a node's
+// address is also used as its name.
 func (r *parser) end(s *side) flowrecord.End {
 	e, address := s.endpoint, s.at.Addr()
 	switch {

@@ -55,10 +55,12 @@ type service struct{ Namespace, Name string }
 
 func (s service) String() string { return strings.TrimPrefix(s.Namespace+"/"+s.Name, "/") }
 
-// policyVerdict is the type of the event that Cilium sends for the first packet of a connection.
+// policyVerdict is the event type of Cilium's policy verdict notification. Cilium sends that event for the first packet
+// of a connection.
 const policyVerdict = 5
 
-// maxConversations limits the memory that a recording needs.
+// maxConversations limits how many connections are read from Hubble's output, to bound the memory use. A recording with
+// more is an error.
 const maxConversations = 1_000_000
 
 // socket is one end of a connection. The port is 0 for ICMP.
@@ -67,7 +69,7 @@ type socket struct {
 	protocol string
 }
 
-// side accumulates the information that the flows of a connection give about one of its ends.
+// side accumulates what Hubble's flows show about one end of a connection.
 type side struct {
 	endpoint
 	at      netip.AddrPort
@@ -82,7 +84,7 @@ type side struct {
 	translated bool
 }
 
-// certainty ranks the evidence that an end is the client, from weakest to strongest.
+// certainty is the strength of the evidence that one end of a connection is the client. A higher value is stronger.
 type certainty int
 
 const (
@@ -91,7 +93,8 @@ const (
 	byHandshake
 )
 
-// conversation aggregates all flows between two sockets. sides[0] is the socket with the lower address and port.
+// conversation aggregates all Hubble flows between two sockets, in both directions. sides[0] is the socket with the
+// lower address and port.
 type conversation struct {
 	sides       [2]side
 	protocol    string
@@ -105,7 +108,8 @@ type servicePort struct {
 	port    uint16
 }
 
-// translation identifies a client's address and the endpoint that socket-level load balancing chose for it.
+// translation identifies one decision of Cilium's socket-level load balancing: the client's address, and the Service
+// endpoint that was chosen for the client.
 type translation struct {
 	client   netip.Addr
 	endpoint socket
@@ -154,7 +158,8 @@ func (r *parser) readHubbleResponse(data []byte) error {
 	return r.addFlow(line.Flow)
 }
 
-// readBareFlow reads a line of older versions of hubble observe -o json.
+// readBareFlow reads a line that is a Hubble flow without an enclosing response object. Older versions of hubble
+// observe -o json print such lines.
 func (r *parser) readBareFlow(data []byte) error {
 	var f flow
 	if err := json.Unmarshal(data, &f); err != nil {
@@ -215,8 +220,8 @@ func (r *parser) addFlow(f *flow) error {
 	return nil
 }
 
-// transport returns the protocol and the ports of f. known is false if the flow belongs to no connection. For ICMP,
-// only echo requests and replies count, and they are given the flags of a TCP handshake.
+// transport returns the protocol and the ports of the flow. The result known is false if the flow belongs to no
+// connection. Of ICMP, only echo messages count: a request is given the TCP flag SYN, and a reply SYN and ACK.
 func (f *flow) transport() (protocol string, ports transport, known bool) {
 	echo := func(protocol string, kind, request, reply int) (string, transport, bool) {
 		ports.Flags.SYN = true
@@ -307,8 +312,8 @@ func (s *side) update(at netip.AddrPort, e endpoint, svc service, names []string
 	}
 }
 
-// ends returns the client and the server. If the flows do not show which is which, the server is the end with the lower
-// port.
+// ends returns the client and the server of the conversation. If the flows do not show which end is the client, the end
+// with the lower port is taken as the server.
 func (c *conversation) ends() (client, server *side) {
 	a := &c.sides[0]
 	b := &c.sides[1]
@@ -328,7 +333,8 @@ func (c *conversation) verdict() flowrecord.Verdict {
 	return flowrecord.Allowed
 }
 
-// joinFlows converts Hubble's conversations to entries of r.Connections and r.OtherNames.
+// joinFlows converts the Hubble flows that have been read into connections, and appends these to r.Connections. If a
+// server has several domain names, the further names go to r.OtherNames. Cilium's health checks are skipped.
 func (r *parser) joinFlows() {
 	h := &r.hubble
 	if h.skipped > 0 {
@@ -378,8 +384,9 @@ func (r *parser) joinFlows() {
 	}
 }
 
-// dropReplyOnly removes the conversations that consist only of the replies of another conversation. They arise because
-// Hubble shows a reply through a Service with the address of the backend and the port of the Service.
+// dropReplyOnly removes each conversation (the flows between two sockets) that has only the replies of another
+// conversation. Hubble shows a reply through a Service with the address of the backend and the port of the Service, so
+// the replies look like a separate connection.
 func (h *hubbleState) dropReplyOnly() {
 	type request struct {
 		client socket
@@ -404,9 +411,12 @@ func (c *conversation) isToService() bool {
 	return server.service != "" && server.namespace() == ""
 }
 
-// pairWithServices maps each conversation with an endpoint to the conversation with the Service that led to it. Without
-// socket-level load balancing, a client's packets appear with both destination addresses at the same time. A
-// conversation with a Service maps to itself if its endpoint was not seen, and otherwise to nil.
+// pairWithServices finds the connections that Hubble shows twice: with the address of a Service, and with the address
+// of the Service's endpoint. This happens without socket-level load balancing. Two conversations form a pair if they
+// have the same client socket and start within a second.
+//
+// In the result, the conversation with the endpoint maps to the conversation with the Service, and the conversation
+// with the Service maps to nil. A conversation with a Service maps to itself if its endpoint was not seen.
 func (h *hubbleState) pairWithServices() map[*conversation]*conversation {
 	serviceConversation := map[*conversation]*conversation{}
 	open := map[socket][]*conversation{}
@@ -429,8 +439,9 @@ func (h *hubbleState) pairWithServices() map[*conversation]*conversation {
 	return serviceConversation
 }
 
-// reportMissingNodes adds a gap if some Pod's packets were seen only by other nodes, which means that the Pod's own
-// node did not record. Hubble sets an endpoint's ID only on the Pod's own node.
+// reportMissingNodes adds an entry to r.Gaps if the recording seems to lack a node. This is the case if only other
+// nodes have seen the packets of some Pod. Hubble sets an endpoint's ID only on the Pod's own node, which shows who saw
+// a packet.
 func (r *parser) reportMissingNodes() {
 	seenOnOwnNode := map[string]bool{}
 	hasIDs := false

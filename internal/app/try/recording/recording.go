@@ -61,8 +61,9 @@ type parser struct {
 	hubble      hubbleState
 }
 
-// Read parses files and merges them into one Recording. It returns an error if a file is invalid or has no records. It
-// also returns an error if no connection was delivered, because every change would pass against such a recording.
+// Read parses the files and merges them into one Recording. It returns an error if a file is invalid or has no records.
+// It also returns an error if all recorded connections were dropped or rejected, because every change would pass
+// against such a recording.
 func Read(files ...File) (*Recording, error) {
 	r := &parser{nodes: map[string]*flowrecord.Node{}, workloads: map[[3]string]flowrecord.Workload{},
 		records: map[recordKey]*flowrecord.Count{}}
@@ -106,8 +107,8 @@ type offsetError struct {
 	error
 }
 
-// withPosition prefixes err with the file name and the line of the error. err comes from parsing object, which starts
-// on the given line.
+// withPosition prefixes a parse error with the file name and the line number of the error. The error comes from parsing
+// the given JSON object, which starts on the given line of the file.
 func withPosition(name string, line int, object []byte, err error) error {
 	offset := 0
 	if part, ok := errors.AsType[offsetError](err); ok {
@@ -138,7 +139,8 @@ func jsonType(wrong *json.UnmarshalTypeError) string {
 	return "an object, or a string for an address or a time"
 }
 
-// readObject detects the format of one JSON object and parses it. known is false if the format is not recognised.
+// readObject detects the format of one JSON object, and adds its contents to the recording. The result known is false
+// if the format is not recognised.
 func (r *parser) readObject(data []byte) (known bool, err error) {
 	var keys map[string]json.RawMessage
 	if err := json.Unmarshal(data, &keys); err != nil {
@@ -169,7 +171,8 @@ func (r *parser) node(name string) *flowrecord.Node {
 	return r.nodes[name]
 }
 
-// markRecording extends the recording period of the named node to include the time at.
+// markRecording notes that the named node was recording at the given time. It extends the node's recording period, from
+// Since to Until, to include that time.
 func (r *parser) markRecording(name string, at time.Time) {
 	n := r.node(cmp.Or(name, "unknown"))
 	if n.Since.IsZero() || at.Before(n.Since) {
@@ -181,7 +184,8 @@ func (r *parser) markRecording(name string, at time.Time) {
 	n.Seconds = n.Until.Sub(n.Since).Seconds()
 }
 
-// finish copies the nodes and workloads into the Recording in sorted order, and adds the gaps that they reveal.
+// finish copies the nodes and workloads into the Recording in sorted order. It also adds to r.Gaps the reasons why
+// connections may be missing, such as a node that has lost records or has recorded for less than a minute.
 func (r *parser) finish() {
 	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
 		n := r.nodes[name]
@@ -213,9 +217,9 @@ func (r *parser) finish() {
 	r.APIServer = slices.Compact(r.APIServer)
 }
 
-// resolvePodOwners attributes the connections of a bare Pod to the workload that the Pod's name suggests, if the
-// recording has that workload. An agent no longer knows the owner of a Pod that was deleted while its container still
-// runs.
+// resolvePodOwners reassigns the connections of each Pod that was recorded without an owner. It guesses the workload
+// from the Pod's name, and uses the guess if other connections have that workload. This is needed because an agent no
+// longer knows the owner of a deleted Pod whose container still runs.
 func (r *parser) resolvePodOwners() {
 	owners := map[[2]string]flowrecord.End{}
 	for _, c := range r.Connections {
@@ -240,7 +244,8 @@ func (r *parser) resolvePodOwners() {
 	r.Connections, r.OtherNames = adopt(r.Connections), adopt(r.OtherNames)
 }
 
-// addWorkload records w. If the workload is already known, only the labels common to both descriptions are kept.
+// addWorkload adds the workload w to r.workloads. If the workload is already there, only the labels that both
+// descriptions share are kept.
 func (r *parser) addWorkload(w flowrecord.Workload) {
 	key := [3]string{w.Namespace, w.Name, w.Kind}
 	if old, known := r.workloads[key]; known {

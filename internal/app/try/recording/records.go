@@ -12,13 +12,15 @@ import (
 	"towtank/internal/lib/escape"
 )
 
-// recordKey identifies the flowLog records that are added up in one seen.Count.
+// recordKey identifies the records of the agents' flow log that are added up in one flowrecord.Count. These records
+// have the same Edge and come from the same node.
 type recordKey struct {
 	flowrecord.Edge
 	node string
 }
 
-// readRecord reads a line of flowLog or of towtank observe --json.
+// readRecord reads one JSON line that describes a connection, from an agent's flow log or from towtank observe --json.
+// It counts the connection in r.records.
 func (r *parser) readRecord(data []byte) error {
 	var line flowrecord.Record
 	if err := json.Unmarshal(data, &line); err != nil {
@@ -48,7 +50,8 @@ func (r *parser) readRecord(data []byte) error {
 	return nil
 }
 
-// readLoss reads a line that reports lost records, or that the recording is partial.
+// readLoss reads a JSON line that reports missing records. If the line says that the recording is partial, the reason
+// goes to r.Gaps. Otherwise its number of lost records is added to its node.
 func (r *parser) readLoss(data []byte) error {
 	var line flowrecord.Loss
 	if err := json.Unmarshal(data, &line); err != nil {
@@ -68,9 +71,9 @@ func (r *parser) readLoss(data []byte) error {
 	return nil
 }
 
-// joinRecords merges the flowLog records of all nodes into r.Connections. Records do not include the Pod CIDRs, so it
-// assumes that the addresses near those of known Pods also belong to Pods. Otherwise a Pod on a node without records
-// would look like an outside host.
+// joinRecords merges the flow log records of all nodes into r.Connections. The records do not include the Pod CIDRs, so
+// joinRecords adds the /16 or /48 around each known Pod address to r.PodNetworks. Otherwise a Pod on a node without
+// records would look like an outside host.
 func (r *parser) joinRecords() {
 	type holder struct {
 		flowrecord.End
@@ -103,8 +106,8 @@ func (r *parser) joinRecords() {
 	})...)
 }
 
-// assumedPodNetwork returns the /16 or, for IPv6, the /48 that contains a. These are the usual sizes of a cluster's Pod
-// network.
+// assumedPodNetwork returns the /16 that contains the given address, or the /48 for IPv6. These are the usual sizes of
+// a cluster's Pod network.
 func assumedPodNetwork(a netip.Addr) netip.Prefix {
 	if a.Is6() {
 		return netip.PrefixFrom(a, 48).Masked()

@@ -55,8 +55,9 @@ func (r *parser) readSaved(data []byte) error {
 	})
 }
 
-// decodeEach decodes each of entries, the elements of the named list field, and passes it to take. An error carries the
-// offset of its entry in whole, the enclosing object.
+// decodeEach decodes each element of a JSON list, and calls the function take with the value. The parameter field is
+// the list's name for error messages, and whole is the JSON object that contains the list. It stops at the first error,
+// which it returns with the element's offset in that object.
 func decodeEach[T any](whole []byte, field string, entries []json.RawMessage, take func(T) error) error {
 	offset := 0
 	for i, entry := range entries {
@@ -72,8 +73,9 @@ func decodeEach[T any](whole []byte, field string, entries []json.RawMessage, ta
 	return nil
 }
 
-// addSavedNode merges n with the same node from other files. The node counts as unread only if it is unread in every
-// file.
+// addSavedNode adds the node n from a file of towtank observe --save. If another file has the same node, the longer
+// recording counts, and the node is unread only if it is unread in every file. A pause in the node's recording is added
+// to r.Gaps.
 func (r *parser) addSavedNode(n flowrecord.Node) error {
 	if n.Name == "" {
 		return errors.New("name: is required")
@@ -103,7 +105,8 @@ func (r *parser) addSavedWorkload(w flowrecord.Workload) error {
 	return nil
 }
 
-// checkWorkload validates the names and labels of w, which are later written into manifests and policies.
+// checkWorkload returns an error if the name, the namespace or a label of the workload is not valid in Kubernetes.
+// These values are later written into manifests and policies.
 func checkWorkload(w flowrecord.Workload) error {
 	if err := checkEnd(flowrecord.End{Namespace: w.Namespace, Workload: w.Name}); err != nil || w.Namespace == "" {
 		return fmt.Errorf("name: found %.80q in the namespace %.80q, allowed: Kubernetes names", w.Name, w.Namespace)

@@ -18,7 +18,8 @@ import (
 // chunkBytes is how much of a file is read at once, unless one object is larger.
 const chunkBytes = 1 << 20
 
-// fileProgress holds the current line number of a file, and counts the records (known) and the skipped lines (other).
+// fileProgress tracks the reading of one file. The field line is the current line number, known counts the recognised
+// JSON objects, and other counts the skipped lines and objects.
 type fileProgress struct {
 	name               string
 	line, known, other int
@@ -37,7 +38,8 @@ func (f File) open() (io.Reader, error) {
 	return in, nil
 }
 
-// readFile reads a file in chunks of whole lines.
+// readFile adds the records of one file to the recording. It reads the file in chunks of whole lines, and returns an
+// error if the file has no records.
 func (r *parser) readFile(f File) error {
 	in, err := f.open()
 	if err != nil {
@@ -78,8 +80,9 @@ func (r *parser) readFile(f File) error {
 	return nil
 }
 
-// readChunk parses the JSON objects in text. An object may follow a prefix on its line, such as that of kubectl logs
-// --prefix. If the last object continues in the next chunk, readChunk returns the unparsed text as rest.
+// readChunk parses the JSON objects in one chunk of a file. An object may follow a prefix on its line, such as the
+// prefix that kubectl logs --prefix adds. isLast is set for the last chunk. If an object continues in the next chunk,
+// readChunk returns the unparsed text, which the caller must put before that chunk.
 func (r *parser) readChunk(p *fileProgress, text []byte, isLast bool) (rest []byte, err error) {
 	for len(text) > 0 {
 		first, _, _ := bytes.Cut(text, []byte("\n"))

@@ -21,7 +21,8 @@ import (
 	"towtank/sim/dns"
 )
 
-// recordedConnection is a connection from the recording, with its ends matched to simulated workloads.
+// recordedConnection is a connection that was recorded in a real cluster, with its client and server matched to
+// simulated workloads.
 type recordedConnection struct {
 	flowrecord.Count
 	from, to *workloadMatch // nil for an end that is not a Pod
@@ -32,7 +33,8 @@ type recordedConnection struct {
 	reportByName bool
 }
 
-// shownName returns the domain name to print for the server of u, or "" if its address is printed.
+// shownName returns the domain name by which the output names the server of the connection. It returns "" if the output
+// does not use a domain name for this server.
 func (u *recordedConnection) shownName() string {
 	if !u.reportByName {
 		return ""
@@ -40,14 +42,14 @@ func (u *recordedConnection) shownName() string {
 	return u.domainName()
 }
 
-// isDNS reports whether u goes to port 53.
+// isDNS reports whether the connection goes to port 53 of a server or of a Service.
 func (u *recordedConnection) isDNS() bool { return u.Port == 53 || u.ServicePort == 53 }
 
 func (u *recordedConnection) port() policy.PortRange {
 	return policy.Port(u.Port, corev1.Protocol(u.Protocol))
 }
 
-// targetName formats the server of u for output, as in "svc/shop/db:80 (shop/db:8080)".
+// targetName formats the server of the connection for output, as in "svc/shop/db:80 (shop/db:8080)".
 func (u *recordedConnection) targetName() string {
 	port := u.port().Short()
 	if !recording.HasPorts(u.Protocol) {
@@ -75,8 +77,8 @@ func (u *recordedConnection) targetName() string {
 	return service + " (" + server + ")"
 }
 
-// verbFor returns the verb of the first expectation that matches u, if that is deny or ignore. Otherwise it returns
-// allow.
+// verbFor returns expect.Deny or expect.Ignore if the first expectation that matches the recorded connection u has that
+// verb. In all other cases it returns expect.Allow, which means that the connection must keep working.
 func (r *replayer) verbFor(u *recordedConnection) expect.Verb {
 	if e := r.expectationFor(u); e != nil && e.Verb.AcceptsLoss() {
 		return e.Verb
@@ -84,8 +86,9 @@ func (r *replayer) verbFor(u *recordedConnection) expect.Verb {
 	return expect.Allow
 }
 
-// checkExpectations checks the expectations against the facts. The facts test outside networks without a domain name,
-// so it also replays each recorded connection to a domain name that a deny line covers.
+// checkExpectations checks the expectations against the simulated cluster, and returns the violations and warnings. The
+// general test dials outside networks by address only. checkExpectations therefore also replays each recorded
+// connection to a domain name that a "deny" expectation covers. It is a violation if such a connection may still work.
 func (r *replayer) checkExpectations() ([]gate.Violation, []finding.Finding) {
 	for _, u := range r.connections {
 		if u.domainName() == "" || r.verbFor(u) != expect.Deny {
@@ -101,7 +104,8 @@ func (r *replayer) checkExpectations() ([]gate.Violation, []finding.Finding) {
 	return gate.Check(r.Expect, r.Facts, nil, r.recorded)
 }
 
-// expectationFor returns the first expectation that matches u, or nil. It records the match in r.recorded.
+// expectationFor returns the first expectation that matches the recorded connection u, or nil. It notes in
+// r.recorded.Matched whether that expectation accepts the loss of the connection.
 func (r *replayer) expectationFor(u *recordedConnection) *expect.Expectation {
 	isEnd := func(p expect.Pattern, e flowrecord.End, m *workloadMatch) bool {
 		switch {
@@ -138,7 +142,8 @@ func (r *replayer) expectationFor(u *recordedConnection) *expect.Expectation {
 	return nil
 }
 
-// domainName returns the domain name by which the client of u dialled an outside host, or "" if there is none.
+// domainName returns the domain name by which the client dialled an outside host. It returns "" if the server is a Pod
+// or a node, or if no valid name was recorded.
 func (u *recordedConnection) domainName() string {
 	name := dns.Key(u.Server.Name)
 	if u.to != nil || u.Server.IsNode() || !names.IsDomain(name) || name[0] == '*' {
@@ -147,8 +152,9 @@ func (u *recordedConnection) domainName() string {
 	return name
 }
 
-// portOf returns the port of svc that u has dialled, or nil. If the Service port was not recorded, it returns the port
-// that leads to the recorded server port, or the Service's only port.
+// portOf returns the port of the Service svc that the recorded connection used, or nil if svc has no such port. If the
+// recording lacks the Service port, it returns the port that leads to the recorded server port, or the Service's only
+// port.
 func (u *recordedConnection) portOf(svc *facts.Service) *facts.ServicePort {
 	for _, sp := range svc.Ports {
 		leads := slices.ContainsFunc(sp.Backends(), func(b facts.Backend) bool { return b.Port == u.port() })

@@ -21,7 +21,8 @@ import (
 	"towtank/internal/app/try/recording"
 )
 
-// lostOutcome returns the outcome of a connection that fails for the given reason, without dialling it.
+// lostOutcome returns the outcome of one failed connection. The arguments format the reason, as in fmt.Sprintf. No
+// packet is sent.
 func lostOutcome(format string, a ...any) *facts.Outcome {
 	return facts.Only(facts.Because(facts.Unreached, format, a...))
 }
@@ -31,8 +32,8 @@ func unknownOutcome(format string, a ...any) *facts.Outcome {
 	return facts.Only(facts.Because(facts.Unknown, format, a...))
 }
 
-// dialRecorded replays u in the simulation and returns its outcome. It also returns the client, if that is a simulated
-// workload.
+// dialRecorded replays the recorded connection u in the simulation, and returns its outcome. It also returns the
+// simulated client, or nil if the client is not a simulated workload.
 func (r *replayer) dialRecorded(u *recordedConnection) (*facts.Outcome, *model.Client) {
 	var from *model.Client
 	if u.from != nil {
@@ -80,8 +81,9 @@ func (r *replayer) unknownPodOutcome(e flowrecord.End) *facts.Outcome {
 	return unknownOutcome("%s is in the network of the Pods, and the recording does not say which Pod had it", e)
 }
 
-// dialService replays u through svc. It tests every endpoint of the Service port, because the next connection may go to
-// any of them. from is nil if the client is not a Pod.
+// dialService replays the recorded connection u through the Service svc, and returns its outcome. It tests every
+// endpoint of the Service port, because the next connection may go to any of them. The client is nil if it is not a
+// Pod.
 func (r *replayer) dialService(u *recordedConnection, from *model.Client, svc *facts.Service) *facts.Outcome {
 	sp := u.portOf(svc)
 	switch {
@@ -121,8 +123,8 @@ func (r *replayer) dialService(u *recordedConnection, from *model.Client, svc *f
 	return lostOutcome("%s has no node port, load balancer or external IP for clients outside the cluster", svc.ID)
 }
 
-// checkBackendChanged returns an unknown outcome if sp may no longer lead to the workload and port that served u.
-// Otherwise it returns nil.
+// checkBackendChanged checks whether the Service port sp still leads to the workload and port that served the recorded
+// connection u. If that may have changed, it returns an outcome with the verdict Unknown. Otherwise it returns nil.
 func (r *replayer) checkBackendChanged(u *recordedConnection, sp *facts.ServicePort) *facts.Outcome {
 	backends := sp.Backends()
 	if r.inputIsCurrent || u.to == nil || u.to.name == "" || len(backends) == 0 {
@@ -139,8 +141,8 @@ func (r *replayer) checkBackendChanged(u *recordedConnection, sp *facts.ServiceP
 	return nil
 }
 
-// checkEntryPoint returns a failure if sp no longer has the node port, load balancer or external IP through which the
-// client of u connected. Otherwise it returns nil.
+// checkEntryPoint checks whether the Service port sp still has the node port, load balancer or external IP that the
+// recorded connection u used. If not, it returns a failed outcome. Otherwise it returns nil.
 func (r *replayer) checkEntryPoint(u *recordedConnection, sp *facts.ServicePort) *facts.Outcome {
 	switch number := int32(u.Entry.Port()); {
 	case !u.Entry.IsValid(), slices.Contains(model.Addresses(sp.Spec.ClusterIPs), u.Entry.Addr()):
@@ -155,7 +157,8 @@ func (r *replayer) checkEntryPoint(u *recordedConnection, sp *facts.ServicePort)
 	return nil
 }
 
-// dialDirect replays u straight to its recorded server, without a Service. from is nil if the client is not a Pod.
+// dialDirect replays the recorded connection u straight to its recorded server, without a Service, and returns its
+// outcome. The client is nil if it is not a Pod.
 func (r *replayer) dialDirect(u *recordedConnection, from *model.Client) *facts.Outcome {
 	if u.to == nil {
 		switch {
@@ -195,8 +198,9 @@ func (r *replayer) runningPods(w *model.Workload) []*model.Pod {
 		func(p *model.Pod) bool { return len(p.Addresses) == 0 || r.Cluster.Unknown[p.Node] != "" })
 }
 
-// checkListening returns an unknown outcome if w declares ports, port is not among them, and nothing else shows that w
-// listens on it. Otherwise it returns nil.
+// checkListening checks whether the workload w still listens on the given port. It returns an outcome with the verdict
+// Unknown if the workload declares only other ports, and nothing else shows that it listens on this one. Otherwise it
+// returns nil.
 func (r *replayer) checkListening(w *model.Workload, port policy.PortRange) *facts.Outcome {
 	p := w.Pods[0]
 	if r.inputIsCurrent || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || p.Input.HasAssumedPorts ||
@@ -207,8 +211,9 @@ func (r *replayer) checkListening(w *model.Workload, port policy.PortRange) *fac
 		w.ID, port)
 }
 
-// checkHiddenService handles recordings that may omit the Service of a connection. It returns an unknown outcome if the
-// client of u probably used a Service that fails in the simulation. Otherwise it returns nil.
+// checkHiddenService is for recordings that may omit the Service through which a connection went, such as Hubble's. If
+// the recorded connection u probably used a Service that fails in the simulation, it returns an outcome with the
+// verdict Unknown. Otherwise it returns nil.
 func (r *replayer) checkHiddenService(u *recordedConnection, from *model.Client) *facts.Outcome {
 	if !r.rec.HidesServices || u.Service != "" || r.inputIsCurrent {
 		return nil
@@ -230,8 +235,8 @@ func (r *replayer) checkHiddenService(u *recordedConnection, from *model.Client)
 	return nil
 }
 
-// dialWorkload returns the outcome of the connections from the client from to a port of w. It reuses the facts if they
-// already cover that port.
+// dialWorkload returns the outcome of the connections from the given client to one port of the workload w. If that port
+// has already been tested, it reuses the result in r.Facts.
 func (r *replayer) dialWorkload(from *model.Client, w *model.Workload, port policy.PortRange) *facts.Outcome {
 	pods := r.runningPods(w)
 	o := &facts.Outcome{}
@@ -250,8 +255,8 @@ func (r *replayer) dialWorkload(from *model.Client, w *model.Workload, port poli
 	return o
 }
 
-// fromAddress evaluates the policies for connections from client, a node or an outside host, to a port of each running
-// Pod of w.
+// fromAddress returns the outcome of the connections from a node or an outside host to one port of each running Pod of
+// the workload w. It computes the outcome from the policies, and sends no packet.
 func (r *replayer) fromAddress(client flowrecord.End, w *model.Workload, port policy.PortRange) *facts.Outcome {
 	o := &facts.Outcome{}
 	for _, p := range r.runningPods(w) {
@@ -262,9 +267,9 @@ func (r *replayer) fromAddress(client flowrecord.End, w *model.Workload, port po
 	return o
 }
 
-// dialHost returns the outcome of u, whose server is a node or an outside host. It simulates the DNS lookup of the
-// recorded domain name only if the client has a rule for that name. Otherwise the DNS response would not affect the
-// verdict, and blockedDNSClients tests the lookup.
+// dialHost replays the recorded connection u to a node or an outside host, and returns its outcome. It simulates the
+// DNS lookup of the recorded domain name only if a policy of the client has a rule for that name. Without such a rule,
+// the DNS response does not affect the verdict, and blockedDNSClients tests the lookup.
 func (r *replayer) dialHost(from *model.Client, u *recordedConnection) *facts.Outcome {
 	to := model.Destination{End: r.StandIn(u.Server.Address), Port: u.Port, Protocol: corev1.Protocol(u.Protocol)}
 	if r.isGateway(u.Server.Address) && r.Cluster.GatewayOf[u.Server.Address] != "" {

@@ -67,8 +67,9 @@ type replayer struct {
 	serverAddresses map[flowrecord.Edge]map[netip.Addr]bool
 }
 
-// newReplayer matches the workloads of rec to the cluster in live, starts the stand-ins, and collects the cluster's
-// facts. rec may be nil.
+// newReplayer prepares the given simulation for replaying the recording rec, which may be nil. It matches the recorded
+// workloads to the simulated ones, and starts stand-in Pods for workloads that the manifests lack. It then tests the
+// cluster's connections, which fills the replayer's Facts. The two flags set the replayer's fields of the same names.
 func newReplayer(
 	live *scenarios.Live, o paths.Options, rec *recording.Recording, inputIsCurrent, suggestsNames bool,
 ) (*replayer, error) {
@@ -124,8 +125,9 @@ func (r *replayer) isSelectedNamespace(namespace string) bool {
 	return r.onlyNamespace == "" || namespace == r.onlyNamespace
 }
 
-// selectConnections fills r.connections with the recorded connections that were delivered and that the input may
-// affect.
+// selectConnections fills r.connections with the recorded connections to replay. It omits connections that were dropped
+// or rejected. It also omits connections in namespaces that the manifests cannot affect or that the -n flag excludes,
+// and counts these in r.skipped.
 func (r *replayer) selectConnections() {
 	governed := maps.Clone(r.namespaceHasWorkloads)
 	for _, svc := range model.List[*corev1.Service](r.Cluster, kube.KindService) {
@@ -186,8 +188,9 @@ func (r *replayer) matchOf(e flowrecord.End) *workloadMatch {
 	return r.matches[e]
 }
 
-// matchAll finds the counterpart of each recorded workload in the input: by name, by labels, or as the backend of the
-// same Service.
+// matchAll finds the counterpart of each recorded workload in the manifests: by name, by labels, or as the backend of
+// the same Service. If the manifests are a proposed change, a workload without a counterpart gets a list of the
+// workloads to which it may have been renamed.
 func (r *replayer) matchAll() {
 	for i, w := range r.rec.Workloads {
 		if m := r.matches[flowrecord.End{Namespace: w.Namespace, Kind: w.Kind, Workload: w.Name}]; m != nil {
@@ -247,8 +250,8 @@ func (r *replayer) isFromCluster(w *model.Workload) bool {
 }
 
 // successor returns the candidate that is probably the recorded workload m under a new name, judging by labels and
-// Services. It returns nil if none fits, or if the choice is ambiguous. taken holds the names of the workloads that are
-// already matched.
+// Services. It returns nil if no candidate fits, or if the choice is ambiguous. The map taken has the names of the
+// candidates that are already matched. Such a candidate is chosen only if its stable labels equal those of m.
 func (r *replayer) successor(m *workloadMatch, candidates []*model.Workload, taken map[string]bool) *model.Workload {
 	var had labels.Set
 	if m.recorded != nil {
@@ -285,7 +288,8 @@ func (r *replayer) successor(m *workloadMatch, candidates []*model.Workload, tak
 	return likely[0]
 }
 
-// stableLabels returns a copy of all without the labels that differ between Pods or change with each release.
+// stableLabels returns a copy of the given labels without the ones that differ between the Pods of a workload or change
+// with each release, such as pod-template-hash.
 func stableLabels(all map[string]string) labels.Set {
 	out := labels.Merge(all, nil)
 	maps.DeleteFunc(out, func(key, _ string) bool {
@@ -302,7 +306,8 @@ func stableLabels(all map[string]string) labels.Set {
 	return out
 }
 
-// labelNamespaces applies the recorded labels of each namespace for which the input has no Namespace object.
+// labelNamespaces gives simulated namespaces the labels that they have in the recording. It skips a namespace if the
+// manifests have a Namespace object for it.
 func (r *replayer) labelNamespaces() {
 	var objects []any
 	done := map[string]bool{}
@@ -322,7 +327,9 @@ func (r *replayer) labelNamespaces() {
 	}
 }
 
-// startStandIns starts a stand-in Pod for each recorded workload that the input lacks and whose labels are known.
+// startStandIns starts a Pod for each recorded workload that the manifests lack. The Pod has the workload's recorded
+// labels, and stands in for the workload. A workload without recorded labels gets no Pod, unless it is the cluster's
+// DNS.
 func (r *replayer) startStandIns() {
 	var pods []*model.AssumedPod
 	for i, m := range r.matchOrder {
@@ -350,8 +357,9 @@ func (r *replayer) startStandIns() {
 	}
 }
 
-// addReplicas starts a second Pod for each workload that dials itself and has only one, because policies never block a
-// Pod from itself. A workload that uses its own Service gets none if it is known to have just one Pod.
+// addReplicas starts a second Pod for each workload that connects to itself in the recording and has only one Pod in
+// the simulation. Policies never block a Pod from itself, so one Pod would hide a block between replicas. No Pod is
+// added for a connection through a Service if the workload is known to have just one Pod.
 func (r *replayer) addReplicas() {
 	var pods []*model.AssumedPod
 	for _, u := range r.connections {
@@ -381,8 +389,9 @@ func (r *replayer) addReplicas() {
 	}
 }
 
-// findListeners fills r.Listening with the recorded server ports that still count as listening, even if the manifests
-// do not declare them.
+// findListeners marks in r.Listening the recorded server ports that are assumed to be open even if the manifests do not
+// declare them. A port is marked if the workload did not declare it during the recording either. It is also marked if
+// the manifests do not propose a new version of the workload.
 func (r *replayer) findListeners() {
 	running := map[string]bool{}
 	for _, w := range r.Cluster.Workloads {
@@ -399,8 +408,9 @@ func (r *replayer) findListeners() {
 	}
 }
 
-// findProbes marks the connections from a Pod's own node as kubelet probes. The exception is a connection to a port
-// that the Pod declares and does not probe: its client may be a hostNetwork Pod that shares the node only by chance.
+// findProbes sets isKubeletProbe on the recorded connections that go from a node straight to one of its own Pods. It
+// makes an exception for a port that the Pod declares and that no probe uses. The client of such a port may be a
+// hostNetwork Pod that shares the node only by chance.
 func (r *replayer) findProbes() {
 	for _, u := range r.connections {
 		u.isKubeletProbe = u.Local && u.Service == ""
@@ -415,14 +425,15 @@ func (r *replayer) findProbes() {
 	}
 }
 
-// isPodAddress reports whether a is in a Pod network, and is not a node's gateway address.
+// isPodAddress reports whether the given address is in a Pod network, and is not a node's gateway address.
 func (r *replayer) isPodAddress(a netip.Addr) bool {
 	has := func(p netip.Prefix) bool { return p.Contains(a) }
 	return !r.isGateway(a) &&
 		(slices.ContainsFunc(r.rec.PodNetworks, has) || slices.ContainsFunc(r.Plan.PodNetworks, has))
 }
 
-// isGateway reports whether a is the first address of a Pod network, which belongs to the node.
+// isGateway reports whether the given address is a node's gateway address: the first host address of a Pod network,
+// such as 10.244.1.1.
 func (r *replayer) isGateway(a netip.Addr) bool {
 	is := func(p netip.Prefix) bool { return p.Addr().Next() == a }
 	return slices.ContainsFunc(r.Plan.PodNetworks, is) ||

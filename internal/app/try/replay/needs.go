@@ -23,7 +23,8 @@ import (
 	"towtank/scenarios"
 )
 
-// Sources selects where the needed connections come from.
+// Sources selects how FindNeeds learns which connections the suggested policies must allow: from a recording, from
+// expectations, from the manifests, or from several of these.
 type Sources struct {
 	// Seen may be nil. Connections that Expect denies or ignores are not needed, even if they were seen.
 	Seen   *recording.Recording
@@ -34,8 +35,8 @@ type Sources struct {
 	DomainNames bool
 }
 
-// Needs holds the connections that suggested policies must allow, as policies see them: with Pods and their ports,
-// instead of Services.
+// Needs holds the connections that suggested policies must allow. It describes them as a policy does: with Pods and
+// their ports instead of Services.
 type Needs struct {
 	// Namespaces lists the namespaces that get policies. These and their workloads are called covered.
 	Namespaces []string
@@ -65,7 +66,8 @@ type Workload struct {
 
 func (w *Workload) String() string { return w.Namespace + "/" + w.Name }
 
-// Peer is the client or the server of a needed connection. The zero value matches every Pod and every address.
+// Peer is the client or the server of a connection that suggested policies must allow. The zero value matches every Pod
+// and every address.
 type Peer struct {
 	Workload *Workload
 	// Namespace, if set, stands for every Pod in that namespace.
@@ -96,7 +98,7 @@ func (p Peer) String() string {
 // Port is a range of ports, or the name of a port. The zero value is all ports of all protocols.
 type Port = policy.PortRange
 
-// Need is a connection that must be allowed.
+// Need is a connection that the suggested policies must allow.
 type Need struct {
 	From, To Peer
 	Port     Port
@@ -104,9 +106,9 @@ type Need struct {
 	Why string
 }
 
-// FindNeeds lists the connections that policies must allow in the cluster live. If o.Namespace is set, only that
-// namespace gets policies. Otherwise, the namespaces of the workloads in the manifests get them. If all workloads were
-// read from a real cluster, every namespace except kube-* gets them.
+// FindNeeds lists the connections that suggested policies must allow in the given simulated cluster. If o.Namespace is
+// set, only that namespace gets policies. Otherwise the namespaces of the workloads in the manifests get policies. If
+// all workloads were read from a real cluster, every namespace with workloads gets policies, except those named kube-*.
 func FindNeeds(live *scenarios.Live, o paths.Options, sources Sources) (*Needs, error) {
 	o.Expect = sources.Expect
 	r, err := newReplayer(live, o, sources.Seen, true, sources.DomainNames)
@@ -134,16 +136,18 @@ func FindNeeds(live *scenarios.Live, o paths.Options, sources Sources) (*Needs, 
 	return n, r.Err
 }
 
-// covers reports whether namespace gets policies.
+// covers reports whether policies are suggested for the given namespace.
 func (n *Needs) covers(namespace string) bool { return slices.Contains(n.Namespaces, namespace) }
 
-// isCovered reports whether a workload gets policies.
+// isCovered reports whether policies are suggested for the workload w, which may be nil. It must be one of n.Workloads,
+// and be in one of n.Namespaces.
 func (n *Needs) isCovered(w *model.Workload) bool {
 	return w != nil && n.workloadsByName[w.Name] != nil && n.covers(w.Pods[0].Namespace)
 }
 
-// dropReleaseLabels removes the labels that have Helm's placeholder for the name of a release. A selector with such a
-// label would miss the real Pods.
+// dropReleaseLabels removes from w.Labels the labels whose value contains "release-name", Helm's placeholder for the
+// name of a release. A selector with such a label would miss the real Pods. It returns an error if this removes all
+// labels.
 func (n *Needs) dropReleaseLabels(w *Workload) error {
 	had := len(w.Labels)
 	maps.DeleteFunc(w.Labels, func(_, value string) bool { return strings.Contains(value, "release-name") })
@@ -208,7 +212,8 @@ func (n *Needs) findWorkloads() error {
 	return nil
 }
 
-// add appends a need to n.List, unless it is a duplicate or neither end is in a covered namespace.
+// add appends a Need with the given fields to n.List. It skips duplicates, and connections of which neither end is in a
+// namespace that gets policies.
 func (n *Needs) add(from, to Peer, port policy.PortRange, why string) {
 	covered := func(p Peer) bool {
 		return n.covers(p.Namespace) || (p.Workload != nil && n.covers(p.Workload.Namespace))
@@ -253,16 +258,17 @@ func (n *Needs) addDNS() {
 	}
 }
 
-// isClusterDNSLookup reports whether u goes to the cluster's DNS Service, to OpenShift's DNS Service, or to a DNS cache
-// on a link-local address.
+// isClusterDNSLookup reports whether the recorded connection goes to port 53 of the cluster's DNS Service, of
+// OpenShift's DNS Service, or of a DNS cache on a link-local address.
 func (u *recordedConnection) isClusterDNSLookup() bool {
 	isNodeCache := u.Port == 53 && u.Server.Address.IsLinkLocalUnicast()
 	isDNSService := u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS)
 	return isNodeCache || isDNSService
 }
 
-// usingAPIServer returns the covered workloads that no expectation denies the API server. all is false if any workload
-// is denied.
+// usingAPIServer returns the workloads whose suggested policies must allow the API server. These are all workloads that
+// get policies, except those that an expectation denies the API server. The second result is true if there is no such
+// exception.
 func (n *Needs) usingAPIServer(r *replayer) (out []*model.Workload, all bool) {
 	all = true
 	rules := expect.Matching(r.Expect.Lines, facts.Part{Line: &facts.Line{Kind: facts.ToAPIServer}})
@@ -312,8 +318,8 @@ func (n *Needs) addAPIServer() {
 	}
 }
 
-// wantedConnections returns the recorded connections that involve a covered namespace, and that the expectations do not
-// deny or ignore.
+// wantedConnections returns the recorded connections that the suggested policies must allow. Their client, server or
+// Service is in a namespace that gets policies, and the expectations do not deny or ignore them.
 func (n *Needs) wantedConnections(r *replayer) []*recordedConnection {
 	return slices.DeleteFunc(slices.Clone(r.connections), func(u *recordedConnection) bool {
 		return !n.involvesCovered(u) || r.verbFor(u) != expect.Allow
@@ -330,8 +336,9 @@ const (
 	whyHost  = "its target uses the network of a node, and the addresses of the nodes are many or not known"
 )
 
-// peerFor returns the policy peer that matches w. If no selector can describe w, it returns the peer "anyone" and the
-// reason.
+// peerFor returns the policy peer that matches the workload w. If no selector can describe the workload, as with
+// hostNetwork Pods, it returns the zero Peer, which matches anyone. The second result then explains why, and is
+// otherwise "".
 func (n *Needs) peerFor(w *model.Workload) (Peer, string) {
 	switch {
 	case n.workloadsByName[w.Name] != nil:
@@ -345,8 +352,8 @@ func (n *Needs) peerFor(w *model.Workload) (Peer, string) {
 	return n.selectorPeer(w.Assumed.Namespace, w.Assumed.Name, w.Assumed.Labels), ""
 }
 
-// selectorPeer returns the peer for Pods that the input lacks, and that are known only by a namespace and a selector.
-// Equal selectors share one Workload.
+// selectorPeer returns the policy peer for Pods that the manifests do not contain, and that are known only by a
+// namespace and a selector. Calls with the same namespace and selector return the same Workload.
 func (n *Needs) selectorPeer(namespace, name string, selector labels.Set) Peer {
 	key := namespace + " " + selector.String()
 	if n.workloadsByName[key] == nil {
@@ -355,8 +362,8 @@ func (n *Needs) selectorPeer(namespace, name string, selector labels.Set) Peer {
 	return Peer{Workload: n.workloadsByName[key]}
 }
 
-// maxAddressesPerRule is the most individual addresses that a workload's rule for one port lists. With more, the rule
-// allows any address.
+// maxAddressesPerRule limits how many individual addresses a suggested rule lists for one workload and port. If more
+// are needed, the rule allows any address.
 const maxAddressesPerRule = 16
 
 func (n *Needs) addToWorkload(from Peer, w *model.Workload, port policy.PortRange, why string) {
@@ -374,8 +381,9 @@ func (n *Needs) addToWorkload(from Peer, w *model.Workload, port policy.PortRang
 	n.addToNodes(from, port)
 }
 
-// addToNodes adds needs for port on the addresses of all nodes and on the addresses in used, because a hostNetwork
-// server may move to any node. If the node addresses are unknown or too many, it allows any address.
+// addToNodes records that the given client must reach a port of a hostNetwork server. The server may move to any node,
+// so this adds a Need for each node address, and for each address in the list used. If the node addresses are unknown,
+// or more than maxAddressesPerRule, it adds one Need for any address instead.
 func (n *Needs) addToNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	var nodes []netip.Addr
 	for _, node := range n.before.rec.Nodes {
@@ -394,8 +402,8 @@ func (n *Needs) addToNodes(from Peer, port policy.PortRange, used ...netip.Addr)
 	}
 }
 
-// addToService adds a need for every endpoint of sp, because the next connection may go to any of them. If the Service
-// has no ready Pod, the need uses its selector.
+// addToService records that the given client must reach the Service port sp. It adds a Need for every endpoint, because
+// the next connection may go to any of them. If the Service has no ready Pod, the Need uses the Service's selector.
 func (n *Needs) addToService(from Peer, sp *facts.ServicePort, why string) {
 	for _, b := range sp.Backends() {
 		n.addToWorkload(from, b.Of, b.Port, why)
@@ -416,7 +424,9 @@ func (n *Needs) addToService(from Peer, sp *facts.ServicePort, why string) {
 		cmp.Or(why, sp.ID+" has no ready Pod in the input, so the rule uses its selector"))
 }
 
-// addRecorded adds the needs for the recorded connection u. It appends u to n.unnamed if no policy can select an end.
+// addRecorded adds to n.List the Needs that allow the recorded connection u. If no policy can select the connection's
+// client or server, it appends the connection to n.unnamed instead. It skips kubelet probes, and connections to the API
+// server.
 func (n *Needs) addRecorded(u *recordedConnection) {
 	if u.isClusterDNSLookup() && u.Protocol == "UDP" { // a client retries a truncated DNS response over TCP
 		again := *u
@@ -485,7 +495,8 @@ func (n *Needs) addRecorded(u *recordedConnection) {
 	}
 }
 
-// usesDomainRule reports whether the suggested rule for u names the server by its domain name instead of its address.
+// usesDomainRule reports whether the suggested rule for the recorded connection u names the server by its domain name
+// instead of its address.
 func (n *Needs) usesDomainRule(u *recordedConnection) bool {
 	name := u.domainName()
 	return n.sources.DomainNames && name != "" && u.Service == "" && !n.before.Zones.IsClusterName(name)
@@ -505,8 +516,9 @@ func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why str
 	}
 }
 
-// addAlias adds a need for the full DNS name of the ExternalName Service svc. If port is the zero value, it uses the
-// Service's ports, or all ports if the Service has none.
+// addAlias records that the given client must reach the ExternalName Service svc, by the Service's full DNS name. If
+// the given port is the zero value, it adds a Need for each port of the Service, or for all ports if the Service has
+// none.
 func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) {
 	name := n.before.Zones.FullName(svc)
 	switch {
@@ -521,8 +533,9 @@ func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) 
 	}
 }
 
-// bypassed returns the workloads whose domain name rules can be bypassed. This happens if the policies cannot name the
-// API server's address, so that its rule allows any address on the API server's ports.
+// bypassed returns the workloads that the suggested rules for domain names do not restrict on the API server's ports.
+// This happens if the API server's address is unknown, or if the cluster runs Cilium. The rule for the API server then
+// allows any address on these ports.
 func (n *Needs) bypassed() (out []string) {
 	if len(n.before.Plan.APIServer) > 0 && !n.before.Plan.RunsCilium {
 		return nil
@@ -538,8 +551,9 @@ func (n *Needs) bypassed() (out []string) {
 	return out
 }
 
-// addressesUsed returns how many distinct non-Pod addresses the client of u has connected to on the same port. It does
-// not count the API server, or hosts that get a domain name rule.
+// addressesUsed returns how many different addresses, other than Pods, a client has dialled on one port in the
+// recording. The client and the port are those of the connection u. It does not count the API server, or hosts that are
+// allowed by their domain name.
 func (n *Needs) addressesUsed(u *recordedConnection) int {
 	r := n.before
 	key := func(u *recordedConnection) flowrecord.Edge {

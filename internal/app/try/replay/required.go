@@ -16,8 +16,8 @@ import (
 )
 
 // requiredConnection is a connection that must work according to the expectations or the manifests. These connections
-// are listed twice: in the cluster without the suggested policies, to generate them, and in the cluster with the
-// policies, to test them.
+// are collected twice. The list from the cluster without the suggested policies is used to generate the policies. The
+// list from the cluster with the policies is used to test them.
 type requiredConnection struct {
 	from *model.Client
 	facts.Part
@@ -57,7 +57,8 @@ func (n *Needs) requiredConnections(r *replayer) []requiredConnection {
 	return out
 }
 
-// isRejected reports whether, for any backend of p, the first matching expectation is a deny or ignore line.
+// isRejected reports whether the expectations x deny or ignore the connection. Only the first matching expectation
+// counts. If the target has several backends, one such backend is enough.
 func (p requiredConnection) isRejected(x *expect.Expectations) bool {
 	return slices.ContainsFunc(p.Parts(), func(part facts.Part) bool {
 		rules := expect.Matching(x.Lines, part)
@@ -66,15 +67,17 @@ func (p requiredConnection) isRejected(x *expect.Expectations) bool {
 	})
 }
 
-// leadsToCovered reports whether the target of l, or one of its backends, is in a namespace that gets policies.
+// leadsToCovered reports whether policies are suggested for the target of l: for the workload itself, for the namespace
+// of a Service, or for one of the target's backends.
 func (n *Needs) leadsToCovered(l *facts.Line) bool {
 	namespace, _, _ := strings.Cut(l.Name, "/")
 	return n.isCovered(l.Workload) || (l.Kind == facts.ToService && n.covers(namespace)) ||
 		slices.ContainsFunc(l.Backends, func(b facts.Backend) bool { return n.isCovered(b.Of) })
 }
 
-// configured returns the connections to the Services that containers are configured to use, and those among the
-// replicas of a StatefulSet behind a headless Service.
+// configured returns the connections inside the cluster that the manifests show to be needed. They go from workloads to
+// the Services that their containers are configured to use, and between the replicas of a StatefulSet behind a headless
+// Service. At least one end of each connection gets suggested policies.
 func (n *Needs) configured(r *replayer) (out []requiredConnection) {
 	add := func(w *model.Workload, lines []*facts.Line, why string) {
 		for _, l := range lines {
@@ -117,8 +120,8 @@ func (n *Needs) configured(r *replayer) (out []requiredConnection) {
 	return out
 }
 
-// servedLines filters lines, which belong to svc or its Pods, down to the ports on which a process is known to listen.
-// If there is no such port, it returns lines unchanged.
+// servedLines filters the given target ports, which belong to the Service svc or to its Pods. It keeps the ports on
+// which a process is known to listen. If there is no such port, it returns all the given ports.
 func (r *replayer) servedLines(svc *facts.Service, lines []*facts.Line) []*facts.Line {
 	out := slices.DeleteFunc(slices.Clone(lines), func(l *facts.Line) bool {
 		i := slices.Index(svc.Lines, l)
@@ -130,8 +133,8 @@ func (r *replayer) servedLines(svc *facts.Service, lines []*facts.Line) []*facts
 	return out
 }
 
-// exposed returns the connections from outside clients and from the API server to the covered namespaces: through load
-// balancers, node ports, host ports, routes and webhooks.
+// exposed returns the connections from outside clients and from the API server to the namespaces that get suggested
+// policies. They go through load balancers, node ports, host ports, routes and webhooks.
 func (n *Needs) exposed(r *replayer) (out []requiredConnection) {
 	for _, l := range r.Facts.Lines {
 		for _, from := range []*model.Client{r.Facts.OutsideClient, r.Facts.ClientByID[model.APIServerID]} {
@@ -143,8 +146,8 @@ func (n *Needs) exposed(r *replayer) (out []requiredConnection) {
 	return out
 }
 
-// addRequired adds the needs for p. Connections to the outside and to the API server are left to addExpectedEgress and
-// addAPIServer.
+// addRequired adds to n.List the Needs that allow the required connection p. Connections to the outside and to the API
+// server are left to addExpectedEgress and addAPIServer.
 func (n *Needs) addRequired(p requiredConnection) {
 	r := n.before
 	switch from := p.from; {
@@ -196,8 +199,9 @@ func (n *Needs) addToPart(from Peer, p facts.Part, why string) {
 	}
 }
 
-// addExpectedEgress adds needs for the domain names and outside networks that allow lines name. It omits the parts that
-// an earlier line denies or ignores.
+// addExpectedEgress adds a Need for each domain name, ExternalName Service and outside network that an "allow"
+// expectation lets a workload reach. It omits the names and networks that an earlier expectation with another verb,
+// such as "deny", covers.
 func (n *Needs) addExpectedEgress() {
 	r := n.before
 	aliases := r.Zones.Aliases()
@@ -237,8 +241,9 @@ func (n *Needs) addExpectedEgress() {
 	}
 }
 
-// networkExcept returns a peer for network, with an exception for each network in targets that covers the whole range
-// port. It returns false if such a target covers all of network.
+// networkExcept returns a policy peer for the given network, without the outside networks that the target patterns
+// match. A pattern counts only if it covers the whole given port range. The second result is false if one pattern
+// removes the whole network.
 func networkExcept(network netip.Prefix, port policy.PortRange, targets []expect.Pattern) (Peer, bool) {
 	out := Peer{Network: network}
 	for _, t := range targets {

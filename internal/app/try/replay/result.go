@@ -64,8 +64,9 @@ func (u ConnectionResult) String() string {
 
 func (u ConnectionResult) fails() bool { return u.Verdict == gate.Lost || u.Verdict == gate.Unsure }
 
-// Replay tests, in the cluster live, each delivered connection of rec that the input may affect. With allowGaps, an
-// incomplete recording does not fail the run.
+// Replay tests whether the connections of the recording rec still work in the given simulated cluster. It skips
+// connections that were dropped or rejected in the recording, and those that the manifests cannot affect. If allowGaps
+// is set, an incomplete recording does not fail the run.
 func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, allowGaps bool,
 	checkOptions checks.Options) (*Result, error) {
 	r, err := newReplayer(live, o, rec, false, false)
@@ -103,15 +104,16 @@ func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, all
 	return out, r.Err
 }
 
-// notes returns the Notes for found, with the assumptions and omissions of both the recording and the cluster.
+// notes returns the Notes for the given findings. Their sections Assumed and LeftOut cover both the recording and the
+// simulated cluster.
 func (r *replayer) notes(found []finding.Finding) format.Notes {
 	n := format.NotesOf(r.Facts, found)
 	n.Assumed, n.LeftOut = slices.Concat(r.recordingAssumptions(), n.Assumed), slices.Concat(r.leftOut(), n.LeftOut)
 	return n
 }
 
-// checkOverlap returns an error if the input affects no recorded connection other than kubelet probes. Any input would
-// pass such a test.
+// checkOverlap returns an error if the manifests can affect none of the recorded connections, apart from kubelet
+// probes. Any manifests would pass such a test.
 func (r *replayer) checkOverlap() error {
 	if slices.ContainsFunc(r.connections, func(u *recordedConnection) bool { return !u.isKubeletProbe }) {
 		return nil
@@ -123,7 +125,8 @@ func (r *replayer) checkOverlap() error {
 		"%s. If your manifests name no namespace, give it with -n", lists.SummarizeN(lists.SortedKeys(r.skipped), 8))
 }
 
-// dialAll replays uses, and merges the results that have the same verdict, client and target. Failures come first.
+// dialAll replays the given recorded connections, and returns their results with failures first. Results with the same
+// verdict, client and target are merged.
 func (r *replayer) dialAll(uses []*recordedConnection) []ConnectionResult {
 	out := []ConnectionResult{}
 	at := map[[3]string]int{}
@@ -154,8 +157,9 @@ func sortUsed(list []ConnectionResult) {
 	})
 }
 
-// newResult converts o, the outcome of a connection that must work, to a result. from and to are the names to print. c
-// is the client, and may be nil.
+// newResult converts the outcome o of a connection that must work to a result with the verdict Kept, Lost or Unsure.
+// The two strings are the printed names of the client and the target. The client c is used to name its policies in the
+// reasons, and may be nil.
 func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client) ConnectionResult {
 	result := ConnectionResult{Verdict: Kept, From: from, To: to}
 	switch {
@@ -178,8 +182,9 @@ func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client)
 	return result
 }
 
-// gaps returns the reasons why the recording may be incomplete. It extends the recording's own gaps with the nodes that
-// run Pods of the input but have no records, and with those of namespaces that have no connection.
+// gaps returns the reasons why the recording may be incomplete. It starts with Recording.Gaps. It adds a reason if a
+// node runs Pods of the input but has no records, and another if one of the given namespaces has no recorded
+// connection. It returns nil if there is no recording.
 func (r *replayer) gaps(namespaces []string) []string {
 	if len(r.rec.Connections) == 0 {
 		return nil
@@ -209,7 +214,8 @@ func (r *replayer) gaps(namespaces []string) []string {
 	return out
 }
 
-// unseen returns the workloads that have no connection in the recording, other than kubelet probes and DNS lookups.
+// unseen returns the names of the tested workloads that have no connection in the recording. Their own DNS lookups and
+// the kubelet's probes do not count as connections.
 func (r *replayer) unseen() (out []string) {
 	active := map[string]bool{}
 	for _, u := range r.connections {
@@ -252,9 +258,11 @@ func (r *replayer) olderPods() []finding.Finding {
 	return []finding.Finding{{Check: finding.RecordingIsLate, Text: text}}
 }
 
-// blockedDNSClients returns a failure for each client of a Service or a domain name whose DNS lookups policies block.
-// Such a client needs DNS even if no lookup was recorded. It returns nil if the cluster uses a node-local cache or
-// OpenShift's DNS.
+// blockedDNSClients returns a failed result for each workload that needs DNS, but whose DNS lookups the policies block.
+// A workload needs DNS if it has connected to a Service or a domain name, even if no lookup was recorded. Workloads
+// with recorded lookups are skipped, because those lookups are replayed.
+//
+// It returns nil if the recording shows a node-local DNS cache or OpenShift's DNS.
 func (r *replayer) blockedDNSClients() (out []ConnectionResult) {
 	done := map[*workloadMatch]bool{nil: true}
 	for _, u := range r.connections {
@@ -278,8 +286,8 @@ func (r *replayer) blockedDNSClients() (out []ConnectionResult) {
 	return out
 }
 
-// changedNamespaces returns the namespaces that have workloads or policies from manifests, as opposed to a real
-// cluster. With the -n flag, it returns only that namespace.
+// changedNamespaces returns the namespaces that the manifest files may change: those with a workload or a NetworkPolicy
+// that was read from a file, and not from a real cluster. If the -n flag is set, it returns only that namespace.
 func (r *replayer) changedNamespaces() (out []string) {
 	if r.onlyNamespace != "" {
 		return []string{r.onlyNamespace}
@@ -333,7 +341,7 @@ func (r *replayer) leftOut() []string {
 	return out
 }
 
-// maxListedNodes is the most nodes that describeNodes lists individually.
+// maxListedNodes is the largest number of nodes for which describeNodes gives every node a line of its own.
 const maxListedNodes = 10
 
 func duration(n flowrecord.Node) time.Duration {
@@ -384,7 +392,7 @@ func (r *Result) Summary() string {
 	return text
 }
 
-// writeUsed writes the connections that are not Kept, with their reasons. list must be sorted by sortUsed.
+// writeUsed writes the results whose verdict is not Kept, with their reasons. The list must be sorted by sortUsed.
 func writeUsed(t *format.Text, list []ConnectionResult) {
 	const indent = "          "
 	for i, u := range list {

@@ -21,7 +21,7 @@ import (
 	"towtank/scenarios"
 )
 
-// SuggestedFile is the name under which suggested policies are added to the input.
+// SuggestedFile is the file name under which the suggested policies are added to the manifests, in order to test them.
 const SuggestedFile = "suggested"
 
 // Trial is the result of testing suggested policies in the simulation.
@@ -43,14 +43,17 @@ type Trial struct {
 	bypassed []string
 }
 
-// OK reports whether each needed connection is certain to work, and each expectation is met.
+// OK reports whether the suggested policies may be used, each needed connection is certain to work with them, and each
+// expectation is met.
 func (t *Trial) OK() bool {
 	return t.Refusal == "" && len(t.Unmet) == 0 && !slices.ContainsFunc(t.Connections, ConnectionResult.fails)
 }
 
-// Try tests the needed connections in live, the cluster that includes the suggested policies and was built from p. It
-// derives the connections from the sources again, and not from n.List, so it also detects a need that FindNeeds missed.
-// With allowGaps, an incomplete recording is accepted.
+// Try tests whether the needed connections work with the suggested policies. The given simulation must include these
+// policies, and p is the plan from which it was built. If allowGaps is set, an incomplete recording is accepted.
+//
+// Try does not use n.List for the test. It derives the connections again from the recording, the expectations and the
+// manifests, so it also detects a connection that FindNeeds has missed.
 func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial, error) {
 	before := n.before
 	o := paths.Options{Plan: p, Namespace: before.onlyNamespace, Expect: n.sources.Expect}
@@ -129,8 +132,9 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 	return t, r.Err
 }
 
-// outcome returns the outcome of p in the simulation. An outside client that only the Service itself rejects, as with
-// loadBalancerSourceRanges, counts as a success, because the Service does not require that connection.
+// outcome returns the simulated outcome of the required connection. A client outside the cluster counts as successful
+// if only the Service itself rejects it, as with loadBalancerSourceRanges. The Service does not require such a
+// connection.
 func (p requiredConnection) outcome() *facts.Outcome {
 	o := p.Of(p.from).At(p.Backend)
 	if o == nil || p.from.Kind != model.FromOutside || p.Kind != facts.ToService || o.Doubtful() {
@@ -145,8 +149,9 @@ func (p requiredConnection) outcome() *facts.Outcome {
 	return o
 }
 
-// infrastructureConnections returns the required connections from the covered workloads to DNS and the API server. If
-// the simulation lacks one of the two, it adds an unknown result to t.Connections.
+// infrastructureConnections returns the connections to the cluster's DNS and to the API server that must work with the
+// suggested policies. Their clients are the workloads that get policies. If the simulation lacks DNS or the API server,
+// it adds a result with the verdict Unsure to t.Connections.
 func (n *Needs) infrastructureConnections(r *replayer, t *Trial) (out []requiredConnection) {
 	var dns []*facts.Line
 	for _, l := range r.Facts.Lines {
@@ -177,8 +182,8 @@ func (n *Needs) infrastructureConnections(r *replayer, t *Trial) (out []required
 	return out
 }
 
-// describeWidened returns sentences about the needs that are broader than the recorded or expected connections, with
-// their reasons.
+// describeWidened returns sentences about the entries of n.List that allow more than the recorded or expected
+// connections. Each sentence gives the reason (Need.Why). Similar entries share a sentence.
 func (n *Needs) describeWidened() (out []string) {
 	type statement struct{ from, to, ports, why string }
 	var list []statement
@@ -212,8 +217,8 @@ func (n *Needs) describeWidened() (out []string) {
 	return out
 }
 
-// servicesWithoutClient returns an unknown result for each Service with backends that no other workload may reach under
-// the policies. Such a Service probably has a client that the manifests do not show.
+// servicesWithoutClient returns a result with the verdict Unsure for each Service whose backends the suggested policies
+// close to all other workloads. Such a Service probably has a client that the manifests do not show.
 func (n *Needs) servicesWithoutClient() (out []ConnectionResult) {
 	reached := map[*Workload]bool{}
 	for _, need := range n.List {
@@ -230,7 +235,7 @@ func (n *Needs) servicesWithoutClient() (out []ConnectionResult) {
 	return out
 }
 
-// existingPolicyWarnings returns a warning if the covered namespaces already have NetworkPolicies.
+// existingPolicyWarnings returns a warning if the namespaces that get suggested policies already have NetworkPolicies.
 func (n *Needs) existingPolicyWarnings() []string {
 	var ids []string
 	for _, p := range n.before.Cluster.Enforced {
@@ -244,7 +249,8 @@ func (n *Needs) existingPolicyWarnings() []string {
 	return []string{"The input already has " + lists.Summarize(ids) + ". What these allow stays open until you delete them."}
 }
 
-// closedCounts compares the connections that worked without the suggested policies with those that work with them.
+// closedCounts counts the connections that worked without the suggested policies, and how many of them the policies
+// block.
 type closedCounts struct {
 	// between counts the connections between workloads that worked, and betweenBlocked those that are now blocked.
 	between, betweenBlocked int
@@ -262,7 +268,9 @@ type closedCounts struct {
 	closedPorts []string
 }
 
-// countClosed adds the connections of was, a line of the cluster without the policies, to c.
+// countClosed updates the counts c for one target port. The parameter was holds that port's results in the cluster
+// without the suggested policies. Each connection that worked there is looked up in the replayer after, whose cluster
+// has the policies.
 func (n *Needs) countClosed(c *closedCounts, was *facts.Line, after *replayer) {
 	is := after.Facts.ByID[was.ID]
 	stillUsed := false
@@ -283,8 +291,9 @@ func (n *Needs) countClosed(c *closedCounts, was *facts.Line, after *replayer) {
 	}
 }
 
-// countConnection adds to c one connection from w to the target of was that worked without the policies. w is nil if
-// the client is not a workload.
+// countConnection updates the counts c for one connection that worked without the suggested policies. The connection
+// goes from the workload w to the given target port. w is nil if the client is not a workload. isBlocked is set if the
+// policies block the connection.
 func (n *Needs) countConnection(c *closedCounts, was *facts.Line, w *model.Workload, isBlocked bool) {
 	switch {
 	case was.Kind == facts.ToOutside:
@@ -314,8 +323,8 @@ func (n *Needs) countConnection(c *closedCounts, was *facts.Line, w *model.Workl
 	}
 }
 
-// describeClosed returns sentences that summarise the connections of the covered namespaces that worked without the
-// suggested policies, and are blocked in after.
+// describeClosed returns sentences that summarise which connections the suggested policies block, among those that
+// worked without them. The given replayer has the cluster with the policies.
 func (n *Needs) describeClosed(after *replayer) (out []string) {
 	var c closedCounts
 	for _, was := range n.before.Facts.Lines {
@@ -352,8 +361,9 @@ func (n *Needs) describeClosed(after *replayer) (out []string) {
 	return out
 }
 
-// openToAnyAddress returns the ports on which some covered workload may reach any outside address. It ignores the
-// workloads named in skipped.
+// openToAnyAddress returns the ports on which the suggested policies let some workload reach any outside address. The
+// given replayer has the cluster with the policies. Only workloads that get policies count, except those in the list
+// skipped.
 func (n *Needs) openToAnyAddress(after *replayer, skipped []string) (out []string) {
 	for _, l := range after.Facts.Lines {
 		if l.Region == nil || l.Domain != nil || l.Region.Network.Bits() > 0 || l.Port.Protocol == "" {

@@ -67,7 +67,7 @@ func (r *runner) budgetsOf(pod *corev1.Pod) []budget {
 	return slices.DeleteFunc(slices.Clone(r.budgets), func(b budget) bool { return !b.covers(pod) })
 }
 
-// allowsEviction reports whether b allows the eviction of one more ready Pod.
+// allowsEviction reports whether the PodDisruptionBudget b allows the eviction of one more ready Pod.
 func (r *runner) allowsEviction(b budget) bool {
 	healthy := 0
 	expected := 0
@@ -106,8 +106,9 @@ func (r *runner) replicas(w *workload) int {
 	return len(r.podsOf(w))
 }
 
-// groups returns the workloads that a drain evicts, in groups that share no Service. Groups do not affect each other,
-// so they are evicted one after the other, and only one group's Services need traffic at a time.
+// groups returns the workloads that a drain evicts, which excludes DaemonSets. Workloads that share a Service, directly
+// or through other workloads, are in the same group. Groups do not affect each other, so they are evicted one after the
+// other. Only one group's Services then need traffic at a time.
 func (r *runner) groups() (groups [][]*workload) {
 	seen := map[*workload]bool{}
 	for _, first := range r.workloads {
@@ -132,8 +133,8 @@ func (r *runner) groups() (groups [][]*workload) {
 	return groups
 }
 
-// drainAll drains one node after the other. A real scheduler may put all replicas on one node, so an evicted Pod is
-// sent to the first of the nodes still to be drained on which it fits.
+// drainAll drains one node after the other. The replacement of an evicted Pod goes to the next node to be drained, if
+// it fits there. This tests the worst case, because a real scheduler may put all replicas on one node.
 func (r *runner) drainAll() error {
 	var nodes []string
 	for _, n := range r.world.Nodes() {
@@ -164,9 +165,9 @@ func (r *runner) cordon(shouldCordon func(node string) bool) error {
 	return nil
 }
 
-// drain evicts the Pods of group from node, as kubectl drain does: all at once, as far as their budgets allow. others
-// lists the nodes that may take the replacements, in order of preference. It adds findings for lost connections and
-// blocked evictions.
+// drain evicts the Pods of the given workloads from one node while traffic runs. Like kubectl drain, it evicts them all
+// at once, as far as their PodDisruptionBudgets allow. The list others has the nodes that may take the replacements, in
+// order of preference. drain adds findings for lost connections, lost endpoints and blocked evictions.
 func (r *runner) drain(group []*workload, node string, others []string) error {
 	var pods []*corev1.Pod
 	var services []*service
@@ -219,8 +220,8 @@ func (r *runner) waitsForNode(w *workload) bool {
 	return slices.ContainsFunc(r.podsOf(w), func(pod *corev1.Pod) bool { return pod.Spec.NodeName == "" })
 }
 
-// evict deletes pod if its PodDisruptionBudget allows that, and reports whether it did. As in Kubernetes, a Pod with
-// several budgets is never evicted.
+// evict deletes the Pod if its PodDisruptionBudget allows that, or if it has none. It reports whether the Pod was
+// deleted. As in Kubernetes, a Pod with several budgets is never evicted.
 func (r *runner) evict(pod *corev1.Pod) bool {
 	budgets := r.budgetsOf(pod)
 	if len(budgets) > 1 || (len(budgets) == 1 && !r.allowsEviction(budgets[0])) {
@@ -229,7 +230,8 @@ func (r *runner) evict(pod *corev1.Pod) bool {
 	return r.world.Kube.Delete(kube.KindPod, pod.Namespace, pod.Name) == nil
 }
 
-// reportEvictionBlocked adds a finding that explains why the budgets of pod prevent its eviction.
+// reportEvictionBlocked adds findings that explain why PodDisruptionBudgets prevent the eviction of the Pod, one for
+// each Service of the Pod's workload. The group has the workloads that are being evicted.
 func (r *runner) reportEvictionBlocked(pod *corev1.Pod, group []*workload) {
 	budgets := r.budgetsOf(pod)
 	i := slices.IndexFunc(group, func(w *workload) bool { return w.id() == ownerOf(pod).id() })
@@ -252,7 +254,8 @@ func (r *runner) reportEvictionBlocked(pod *corev1.Pod, group []*workload) {
 	r.addFindingPerService(group[i], f)
 }
 
-// drainAdvice returns the object, field and reason that explain why a drain left svc without endpoints.
+// drainAdvice explains why a drain left the Service svc without endpoints. It returns a Finding in which only Object,
+// Field and Reason are set. They name the setting to change.
 func (r *runner) drainAdvice(svc *service, evicted []*corev1.Pod) Finding {
 	w := svc.workloads[0]
 	replicas := 0

@@ -12,9 +12,12 @@ import (
 	"towtank/sim/kube"
 )
 
-// checkProbes adds a finding for a container that serves a Service's port and has no readiness or startup probe, so
-// that the Pod can be ready before the container listens. Traffic cannot reveal this if another container has a probe,
-// because all simulated containers of a Pod start equally fast, and real ones do not.
+// checkProbes adds a finding for a container of the workload w that serves a Service's port without a readiness or
+// startup probe. Its Pod can be ready before the container listens. There is no finding if another container probes
+// that port, or if an annotation says that the Pod starts at once.
+//
+// Simulated traffic cannot reveal the problem if another container has a probe. All simulated containers of a Pod start
+// equally fast, but real ones do not.
 func (r *runner) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 	if d, err := time.ParseDuration(template.Annotations[kube.StartAfterAnnotation]); err == nil && d == 0 {
 		return
@@ -49,8 +52,8 @@ func (r *runner) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 // minStopDelay is how long a deleted Pod should keep serving in a real cluster.
 const minStopDelay = 5 * time.Second
 
-// warnOfShortStops warns about containers that delay their stop, but by less than minStopDelay. Such a delay may be
-// enough for simulated nodes, and too short for real ones.
+// warnOfShortStops adds a warning for each container that keeps running after its Pod is deleted, but for less than
+// minStopDelay. Such a delay may be enough for simulated nodes, and too short for real ones.
 func (r *runner) warnOfShortStops(w *workload, template *corev1.PodTemplateSpec) {
 	for _, s := range kube.StopsOf(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}) {
 		if s.After > 0 && s.After < minStopDelay {

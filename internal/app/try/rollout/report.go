@@ -93,8 +93,8 @@ func (f Finding) hasSameCause(o Finding) bool {
 	return o.Service == f.Service && o.Kind == f.Kind && (sameField || sameReplicas)
 }
 
-// cause merges the findings that have the same kind, object and field, but different Services. Old is set only if all
-// of them are old.
+// cause is a Finding with the list of all Services that it affects. It merges the findings that have the same kind,
+// object and field. Old is set only if all the merged findings are old.
 type cause struct {
 	Finding
 	services []string // as in "Service shop/web"
@@ -114,7 +114,8 @@ func causesOf(findings []Finding) (out []*cause) {
 	return out
 }
 
-// Compare marks the findings that earlier also has as Old, and recomputes the result, so that only new findings fail.
+// Compare sets Old on each finding that the earlier report also has. It then recomputes r.OK and r.Checks, so that only
+// new findings fail the run.
 func (r *Report) Compare(earlier *Report, checkOptions checks.Options) {
 	for i, f := range r.Findings {
 		r.Findings[i].Old = slices.ContainsFunc(earlier.Findings,
@@ -123,7 +124,7 @@ func (r *Report) Compare(earlier *Report, checkOptions checks.Options) {
 	r.runChecks(earlier.input, checkOptions)
 }
 
-// checkIDByKind maps each kind of finding to the ID of its named check.
+// checkIDByKind maps each kind of finding to the ID of the corresponding check in package checks.
 var checkIDByKind = map[Kind]string{LosesConnections: finding.RolloutLoses, LosesEndpoints: finding.RolloutEmpties,
 	Stuck: finding.RolloutStuck, NotTested: finding.RolloutNotTested}
 
@@ -135,7 +136,9 @@ func (r *Report) finish(in checks.Input, checkOptions checks.Options) {
 	r.runChecks(checks.Input{}, checkOptions)
 }
 
-// runChecks passes the new findings through checks.Run, and sets Checks, OK, Warnings and Remarks from the result.
+// runChecks passes the findings that are not Old to checks.Run, which drops or downgrades the ones that the user has
+// turned off. It sets r.Checks, r.OK, r.Warnings and r.Remarks from the result. The parameter earlier is the previous
+// version of the manifests, or the zero value.
 func (r *Report) runChecks(earlier checks.Input, checkOptions checks.Options) {
 	in := r.input
 	for _, c := range causesOf(r.Findings) {

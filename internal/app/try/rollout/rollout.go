@@ -40,7 +40,8 @@ type workload struct {
 
 func (w *workload) id() string { return fmt.Sprintf("%s %s/%s", w.kind, w.namespace, w.name) }
 
-// field returns the path, within the workload's manifest, of the PodSpec field inPod.
+// field converts the path of a PodSpec field, such as "volumes", to its full path in the workload's manifest, such as
+// "spec.template.spec.volumes".
 func (w *workload) field(inPod string) string {
 	if w.kind == kube.KindPod {
 		return "spec." + inPod
@@ -58,8 +59,9 @@ type runner struct {
 	warnings  []finding.Finding
 }
 
-// Run restarts the workloads and drains the nodes of w, and reports the problems. p must come from plan.ForRollout, and
-// w must be built from p. If namespace is set, only its Services are tested. Run modifies w, so do not reuse it.
+// Run restarts the workloads and drains the nodes of the simulated cluster w, and reports the problems. The plan p must
+// come from plan.ForRollout, and the cluster must be built from that plan. If a namespace is given, only its Services
+// are tested. Run modifies the cluster, so do not reuse it.
 func Run(w *sim.World, p *plan.Plan, namespace string, checkOptions checks.Options) (*Report, error) {
 	r := &runner{world: w, plan: p, report: &Report{LeftOut: p.Omitted, workloadByService: map[string]string{}}}
 	r.report.Assumed = append(slices.Clone(p.Assumptions),
@@ -87,7 +89,8 @@ func Run(w *sim.World, p *plan.Plan, namespace string, checkOptions checks.Optio
 	return r.report, nil
 }
 
-// findWorkloads finds the workloads whose Pods are behind a Service.
+// findWorkloads fills r.workloads with the workloads whose Pods are behind a Service, and lists the Services in the
+// report. If a namespace is given, only its Services count.
 func (r *runner) findWorkloads(namespace string) {
 	byID := map[string]*workload{}
 	byNamespace := map[string][]*corev1.Pod{}
@@ -175,7 +178,8 @@ func (r *runner) checkReady(w *workload) bool {
 	return why == ""
 }
 
-// restart replaces the Pods of a workload, as kubectl rollout restart does.
+// restart replaces the Pods of a workload while traffic runs, as kubectl rollout restart does, and adds findings for
+// the problems. It skips a Pod without a controller.
 func (r *runner) restart(w *workload) error {
 	if w.kind == kube.KindPod {
 		return nil // a bare Pod cannot be restarted; the drain tests it
@@ -213,7 +217,8 @@ func (r *runner) restart(w *workload) error {
 	return nil
 }
 
-// checkClaim adds a finding if w runs two Pods at once and uses a volume claim that only one node or Pod can mount.
+// checkClaim adds a finding if the workload w runs two Pods at once, and uses a PersistentVolumeClaim that only one
+// node or Pod can mount. The second Pod may then never start.
 func (r *runner) checkClaim(w *workload) {
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
 	surges := isDeployment && d.Spec.Strategy.RollingUpdate != nil &&
@@ -258,7 +263,8 @@ func (r *runner) restartTemplate(w *workload) (*corev1.PodTemplateSpec, *Finding
 	return &corev1.PodTemplateSpec{}, skip("", "the simulator has no model of how this kind replaces its Pods")
 }
 
-// restartAdvice returns the object, field and reason that explain why a restart of w left a Service without endpoints.
+// restartAdvice explains why a restart of the workload w left a Service without endpoints. It returns a Finding in
+// which only Object, Field and Reason are set. They name the setting to change.
 func (r *runner) restartAdvice(w *workload) Finding {
 	f := Finding{Object: w.id()}
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
@@ -279,16 +285,19 @@ func (r *runner) restartAdvice(w *workload) Finding {
 	return f
 }
 
-// scaled resolves v, a number of Pods or a percentage of total. v must already be validated.
+// scaled converts v to a number of Pods. The value v is a number, or a percentage of the given total. It must already
+// be validated.
 func scaled(v *intstr.IntOrString, total int, roundUp bool) int {
 	n, _ := intstr.GetScaledValueFromIntOrPercent(v, total, roundUp)
 	return n
 }
 
-// inputName returns the ID of the object in the input that w was created for.
+// inputName returns the ID of the object in the user's manifests that the simulated workload w represents. This is
+// usually the workload's own ID.
 func (r *runner) inputName(w *workload) string { return cmp.Or(r.plan.InputIDs[w.id()], w.id()) }
 
-// addFindingPerService adds a copy of f for each Service of w. f.Object defaults to w.
+// addFindingPerService adds a copy of the finding f for each Service of the workload w. If f.Object is empty, it is set
+// to the workload's ID.
 func (r *runner) addFindingPerService(w *workload, f Finding) {
 	for _, svc := range w.services {
 		f.Service, f.Object = svc.key(), cmp.Or(f.Object, w.id())
@@ -296,8 +305,9 @@ func (r *runner) addFindingPerService(w *workload, f Finding) {
 	}
 }
 
-// addFinding adds f to the report, with the file and line of its field. It blames an exclusive volume claim or an
-// autoscaler instead, if that is the underlying cause.
+// addFinding adds the finding f to the report, with the file and line of the field to change. In two cases it points
+// the finding to the underlying cause. Lost endpoints are blamed on a volume claim that only one node can mount, if the
+// workload has one. Too few replicas are blamed on the workload's autoscaler, if it has one.
 func (r *runner) addFinding(f Finding) {
 	given := cmp.Or(r.plan.InputIDs[f.Object], f.Object)
 	if claim := r.plan.Workload(given).Exclusive; claim != "" && f.Kind == LosesEndpoints {

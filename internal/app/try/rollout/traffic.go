@@ -30,7 +30,7 @@ type service struct {
 
 func (s *service) key() string { return s.Namespace + "/" + s.Name }
 
-// hasClusterIP is false for a headless Service.
+// hasClusterIP reports whether the Service has a ClusterIP, which means that it is not headless.
 func (s *service) hasClusterIP() bool { return s.Spec.ClusterIP != corev1.ClusterIPNone }
 
 func (s *service) hasLocalPolicy() bool {
@@ -49,8 +49,9 @@ type traffic struct {
 	owners map[string]*workload
 }
 
-// startTraffic starts streams of connections from the nodes to every port of services. The node named drained is not
-// used as a client.
+// startTraffic starts streams of connections from up to maxClientNodes nodes to every port of the given Services, and
+// starts watching their endpoints. It skips a Service that has no ready endpoint. The parameter drained names the node
+// that is being drained, if any. That node is not used as a client.
 func (r *runner) startTraffic(services []*service, during Phase, drained string) *traffic {
 	t := &traffic{
 		r: r, during: during, streams: map[*service][]*sim.Stream{}, lostEndpoints: map[*service]bool{},
@@ -136,8 +137,8 @@ func (t *traffic) settle() error {
 	return err
 }
 
-// stop ends the traffic, and adds findings for lost connections and endpoints. advice explains why a Service had no
-// endpoint.
+// stop ends the traffic, and adds findings for lost connections and for Services that had no ready endpoint. It calls
+// the function advice to get the object, field and reason for a loss that no single Pod explains.
 func (t *traffic) stop(advice func(*service) Finding) {
 	t.r.world.AfterEffect = nil
 	for _, svc := range t.services {
@@ -182,7 +183,9 @@ func (t *traffic) stop(advice func(*service) Finding) {
 	}
 }
 
-// explain returns the object, field and reason for gap, a connection that reached a Pod whose port was closed.
+// explain describes why a connection through the Service svc reached a Pod whose port was closed. The gap describes
+// that connection. explain returns a Finding in which only Object, Field and Reason are set. They name the setting to
+// change.
 func (t *traffic) explain(gap *kubelet.Gap, svc *service) Finding {
 	w := t.owners[gap.Pod]
 	if w == nil {

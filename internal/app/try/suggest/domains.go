@@ -19,8 +19,9 @@ const (
 	lastPriority = 1000
 )
 
-// formatDomains returns the YAML of ClusterNetworkPolicies for the workloads that need domain names. A NetworkPolicy
-// cannot name a domain, and only an Accept rule of the Admin tier overrides the namespace's default deny.
+// formatDomains returns the YAML of ClusterNetworkPolicies for the workloads that must reach domain names. These
+// policies are needed because a NetworkPolicy cannot name a domain. They use Accept rules of the Admin tier, because
+// only those override the namespace's default-deny policy.
 func formatDomains(needs *replay.Needs, s *selectorChooser) (out []byte) {
 	var subjects []*replay.Workload
 	needsByWorkload := map[*replay.Workload][]replay.Need{}
@@ -56,8 +57,8 @@ func formatDomains(needs *replay.Needs, s *selectorChooser) (out []byte) {
 	return out
 }
 
-// domainRules returns the YAML of an Accept rule for each port in needs, with the domain names for that port. A port
-// with too many names gets several rules.
+// domainRules returns the YAML of the Accept rules that allow the given connections to domain names. Each port gets one
+// rule, which lists the names for that port. A port with more than maxClusterPolicyItems names gets several rules.
 func domainRules(needs []replay.Need) (out []string) {
 	var ports []replay.Port
 	names := map[replay.Port][]string{}

@@ -16,7 +16,8 @@ type policy struct {
 	rules   [2][]rule // ingress and egress
 }
 
-// rule allows each of its peers on each of its ports. Without peers it allows anyone, and without ports all ports.
+// rule is an ingress or egress rule of a suggested policy. It allows each of its peers, which are Pods and networks, on
+// each of its ports. A rule without peers allows anyone, and a rule without ports allows all ports.
 type rule struct {
 	pods     []selector
 	networks []replay.Peer
@@ -26,7 +27,7 @@ type rule struct {
 // String returns the rule's YAML on one line. It is used as a key to find equal rules.
 func (r rule) String() string { return strings.Join(r.yaml("", "peers"), " ") }
 
-// entry is one peer on one port.
+// entry is one peer and one port range that a suggested policy must allow. Entries are later combined into rules.
 type entry struct {
 	peer replay.Peer
 	port replay.Port
@@ -39,8 +40,9 @@ const (
 
 const namePrefix = "towtank-"
 
-// policiesFor returns the NetworkPolicies that allow needs. Each namespace gets a default-deny policy with the egress
-// rules that all its Pods need, and a policy for each workload that needs more.
+// policiesFor returns the NetworkPolicies that allow the needed connections, except those to domain names. Each
+// namespace gets a default-deny policy with the egress rules that all its Pods need. Each workload that needs more is
+// selected by a further policy.
 func policiesFor(needs *replay.Needs, s *selectorChooser) (out []policy) {
 	for _, namespace := range needs.Namespaces {
 		var common []entry
@@ -77,8 +79,9 @@ func policiesFor(needs *replay.Needs, s *selectorChooser) (out []policy) {
 	return out
 }
 
-// policies returns base followed by the policies for subjects, the workloads of one namespace. Workloads with the same
-// rules and the same selector share a policy, and a workload without rules gets none.
+// policies returns the policies of one namespace: the given base policy, followed by a policy for each workload in the
+// list subjects. The map has the ingress and egress rules of each workload. Workloads with the same rules and the same
+// selector share a policy. A workload without rules gets no policy.
 func (s *selectorChooser) policies(
 	base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule,
 ) []policy {
@@ -111,7 +114,8 @@ func (s *selectorChooser) policies(
 	return out
 }
 
-// covers reports whether e allows every connection that other allows.
+// covers reports whether the entry e allows every connection that the other entry allows. It may return false although
+// this is the case, for example for a namespace and a workload in that namespace.
 func (e entry) covers(other entry) bool {
 	a := e.peer
 	b := other.peer
@@ -126,8 +130,9 @@ func (e entry) covers(other entry) bool {
 	return coversPeer && (p.Protocol == "" || coversRange)
 }
 
-// rules returns a short list of rules that allows exactly entries. It skips an entry that another entry or
-// alreadyAllowed covers. Peers share a rule only if they have the same ports.
+// rules combines the given entries, each a peer and a port range, into a short list of policy rules. It drops an entry
+// that is covered by another entry, or by an entry in alreadyAllowed. Peers share a rule only if they have the same
+// ports, so the rules allow no extra pair of a peer and a port.
 func (s *selectorChooser) rules(entries, alreadyAllowed []entry) (out []rule) {
 	var kept []entry
 	for _, e := range entries {
@@ -166,8 +171,9 @@ func (s *selectorChooser) rules(entries, alreadyAllowed []entry) (out []rule) {
 	return out
 }
 
-// rule returns the rule that allows peers on ports. If the peer "anyone" occurs, it is the only peer, because rules has
-// removed the entries that it covers.
+// rule returns one policy rule that allows the given peers on the given ports. A peer that matches anyone must be the
+// only peer, and gives a rule without peers. The method rules ensures this, because it removes the entries that such a
+// peer covers.
 func (s *selectorChooser) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
 	if ports[0].Protocol != "" {
 		out.ports = ports

@@ -57,9 +57,9 @@ func newSelectorChooser(needs *replay.Needs) *selectorChooser {
 	return s
 }
 
-// selectorFor returns a short selector for w. The selector may also match the workloads in group, such as other
-// versions of the same application. others lists the workloads outside group that it still matches, because no label
-// distinguishes them from w.
+// selectorFor returns a short label selector for the workload w. The selector is allowed to match the workloads in the
+// given group too, such as other versions of the same application. The second result lists the workloads outside the
+// group that the selector also matches, because no label distinguishes them from w.
 func (s *selectorChooser) selectorFor(
 	w *replay.Workload, group []*replay.Workload,
 ) (out selector, others []*replay.Workload) {
@@ -84,8 +84,8 @@ func (s *selectorChooser) selectorFor(
 	return out, slices.DeleteFunc(others, func(other *replay.Workload) bool { return !out.matches(other) })
 }
 
-// exclude adds a requirement to s, the selector of w, so that it no longer matches other. It returns false if no label
-// distinguishes the two workloads.
+// exclude narrows the selector s, which selects the workload w, so that it no longer matches the other workload. It
+// adds one requirement to the maps of s. It returns false if no label distinguishes the two workloads.
 func (s selector) exclude(other, w *replay.Workload) bool {
 	someHave := func(of *replay.Workload, key, value string) bool {
 		return slices.ContainsFunc(of.Pods, func(pod labels.Set) bool { return pod.Has(key) && pod[key] == value })
@@ -131,8 +131,8 @@ func (o Overlap) String() string {
 		strings.Join(names, ", "))
 }
 
-// review checks the selector of each workload in needs.List. It returns the overlaps with other workloads, and warnings
-// about selector labels that a new release may change.
+// review checks the selector of each workload that the suggested policies name. It returns the cases in which a
+// selector also matches other Pods. It also returns warnings about selector labels that a new release may change.
 func (s *selectorChooser) review(needs *replay.Needs) (overlaps []Overlap, warnings []string) {
 	named := map[*replay.Workload]bool{}
 	for _, need := range needs.List {

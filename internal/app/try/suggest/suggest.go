@@ -31,11 +31,12 @@ type Suggestion struct {
 	*replay.Trial
 }
 
-// The seed does not affect any verdict.
+// seed is the random seed of the simulated clusters. It does not affect any verdict.
 const seed = 1
 
-// Policies generates policies for input. It builds the cluster twice: without the policies to find the needed
-// connections, and with them to test that these connections work.
+// Policies generates network policies for the manifests that the given planner reads. It builds the simulated cluster
+// twice: without the policies to find the needed connections, and with the policies to test that these connections
+// work.
 func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 	p, err := input()
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"towtank/internal/app/try/replay"
 )
 
-// format returns policies as compact YAML, with one line for each selector or ipBlock. A YAML library would need three
-// to six.
+// format returns the policies as compact YAML, with one line for each selector or ipBlock. A YAML library would need
+// three to six lines for each.
 func format(policies []policy) []byte {
 	var out []byte
 	line := func(format string, a ...any) { out = append(fmt.Appendf(out, format, a...), '\n') }
