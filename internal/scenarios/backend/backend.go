@@ -16,7 +16,8 @@ var Run func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, 
 // Variable is the environment variable that selects a backend.
 const Variable = "TOWTANK_BACKEND"
 
-// Requested returns the backend that Variable names, or "" for the simulator.
+// Requested returns the name of the backend that the environment variable TOWTANK_BACKEND selects, or "" for the
+// simulator.
 func Requested() string {
 	if name := os.Getenv(Variable); name != "sim" {
 		return name
@@ -24,7 +25,7 @@ func Requested() string {
 	return ""
 }
 
-// Check returns an error if a test would run in the simulator although Variable asks for another backend.
+// Check returns an error if a test would run in the simulator although TOWTANK_BACKEND selects another backend.
 func Check() error {
 	if Requested() == "" || Run != nil {
 		return nil

@@ -10,9 +10,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Cluster is the view of a cluster that every backend provides to the invariants: the objects that each node has
-// received, the nodes that hold an address, and the nodes that are quiet. If a backend cannot observe something, its
-// methods report that, and the invariants that depend on it are not checked.
+// Cluster is the view of a cluster that every backend provides to the invariants. It shows the objects that each node
+// has received, the nodes that hold an address, and the nodes that have a fault. If a backend cannot observe something,
+// its methods report that, and the invariants that depend on it are not checked.
 type Cluster interface {
 	// API calls f with exclusive access to the model of the API server.
 	API(f func(k *kube.Cluster))
@@ -30,7 +30,8 @@ type Cluster interface {
 	GroupsKept() bool
 }
 
-// NodeState describes whether a node is quiet, that is, whether it must have applied all objects that it has received.
+// NodeState describes whether a node is quiet. A quiet node is up, is connected and has no fault, so it must apply all
+// objects that it has received.
 type NodeState struct {
 	Name string
 	// Unquiet is the reason why the node may lag behind the objects that it has received, or "" if the node is quiet.
@@ -42,7 +43,7 @@ type NodeState struct {
 // KernelDatapath is the value of sim.Options.Datapath that selects the kernel datapath of Open vSwitch.
 const KernelDatapath = "system"
 
-// Quiet reports whether gossip has converged and every node is quiet.
+// Quiet reports whether gossip has converged and every node is quiet: up, connected and free of faults.
 func Quiet(c Cluster) bool {
 	return c.MembersSettled() && !slices.ContainsFunc(c.State(), func(n NodeState) bool { return n.Unquiet != "" })
 }
@@ -63,7 +64,7 @@ func Get(c Cluster, kind kube.Kind, namespace, name string) (o runtime.Object) {
 	return o
 }
 
-// InPrefixes reports whether any prefix in list contains a.
+// InPrefixes reports whether any prefix in list contains the address a.
 func InPrefixes(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
@@ -81,6 +82,6 @@ func ParseAddresses(texts []string) (out []netip.Addr) {
 // hostOnlyPrefixes contain the addresses that are used only between a node's bridge and its host network stack.
 var hostOnlyPrefixes = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fc01::/16")}
 
-// Unroutable reports whether a is in a range that is used only between a node's bridge and its host network stack, and
-// so must not appear on the network.
+// Unroutable reports whether the address a is in a range that is used only between a node's bridge and its host network
+// stack. Such an address must not appear on the network.
 func Unroutable(a netip.Addr) bool { return InPrefixes(hostOnlyPrefixes, a) }

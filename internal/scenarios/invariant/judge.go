@@ -44,7 +44,8 @@ func Failf(node, format string, args ...any) *Failure {
 	return &Failure{Node: node, Detail: fmt.Sprintf(format, args...)}
 }
 
-// Result converts f to a Result of the rule r. It appends the name of the rule, and f.Model if set, to the detail.
+// Result converts the failure to a Result of the rule r. It appends the name of the rule to the detail, followed by
+// f.Model if that is set.
 func (f *Failure) Result(r *Rule) Result {
 	detail := f.Detail + "\n  checked by " + r.Name
 	if f.Model != "" {
@@ -64,8 +65,8 @@ const (
 	NoExpectation Reason = "no-expectation"
 )
 
-// Judge counts the observations of one run, and collects its failures. It is safe for concurrent use, and its zero
-// value is ready.
+// Judge counts the outcomes of all checks in one run of a scenario, and collects the failures. It is safe for
+// concurrent use, and its zero value is ready.
 type Judge struct {
 	// Without lists the names of the exemptions that are disabled.
 	Without []string
@@ -108,7 +109,7 @@ func (j *Judge) countExempt(r *Rule, e *Exemption) {
 	j.countFor(r).Exempt.add(e.Name, 1)
 }
 
-// Decide counts an observation of the rule r without considering exemptions. The observation has passed if f is nil.
+// Decide counts one check of the rule r, without considering exemptions. The check has passed if the failure f is nil.
 // Otherwise Decide queues the failure for Take, unless it is a duplicate (see Failure.Cause).
 func (j *Judge) Decide(r *Rule, f *Failure) {
 	if f == nil {

@@ -18,7 +18,7 @@ import (
 	"towtank/internal/lib/spelling"
 )
 
-// Rule is one guarantee of the network plugin.
+// Rule is one guarantee of the network plugin that every scenario is checked against.
 type Rule struct {
 	// Number is the number of the invariant, which failures show. Several rules may share a number.
 	Number int
@@ -30,7 +30,7 @@ type Rule struct {
 // Kind classifies an exemption by the reason why it exists.
 type Kind string
 
-// The kinds of exemptions. A Limit or a Gap stands for work that remains to be done.
+// The kinds of exemptions. An exemption of the kind Limit or Gap marks a shortcoming that should be fixed eventually.
 const (
 	Fault Kind = "fault" // the scenario has injected a fault on the path of this packet
 	Limit Kind = "limit" // a documented shortcoming of the plugin
@@ -131,8 +131,8 @@ type Check[O any] struct {
 	excuses []Excuse[O]
 }
 
-// Allow returns a Check of the rule r with the given excuses, which are tried in order. It also adds r to the rules of
-// each exemption.
+// Allow returns a Check of the rule r. The Check tries the given excuses on a failure, in order. Allow also adds the
+// rule to the list of rules of each excuse's exemption.
 func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
 	for _, x := range excuses {
 		if !slices.Contains(x.exemption.rules, r) {
@@ -142,8 +142,9 @@ func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
 	return Check[O]{r, excuses}
 }
 
-// Decide counts an observation in j as passed if f is nil, as exempt if an enabled excuse applies, and otherwise as
-// failed. It reports whether the observation has passed strictly, that is, whether f is nil.
+// Decide counts the outcome of one observation in the Judge j. The observation has passed if the failure f is nil.
+// Otherwise it is exempt if one of the Check's enabled exemptions applies, and has failed if none does. Decide returns
+// true only if f is nil.
 func (c Check[O]) Decide(j *Judge, observation O, f *Failure) bool {
 	if f == nil {
 		j.Pass(c.Rule)

@@ -58,7 +58,8 @@ func (c Counts) String() string {
 // Judged returns the number of observations that have passed, failed or been exempted.
 func (c *Count) Judged() int { return c.Passed + c.Failed + c.Exempt.sum() }
 
-// observedOnSettledNodes returns the number of all observations, except the ones that were skipped as Unsettled.
+// observedOnSettledNodes returns the number of all observations, except those that were skipped because a node had a
+// fault or unfinished work.
 func (c *Count) observedOnSettledNodes() int {
 	return c.Judged() + c.Unjudged.sum() - c.Unjudged[string(Unsettled)]
 }
@@ -97,7 +98,7 @@ func (t Tally) Total() *Count {
 	return all
 }
 
-// Write prints a line for each rule, and how often each exemption was needed.
+// Write prints a table with one row of counts for each rule, followed by how often each exemption was needed.
 func (t Tally) Write(w io.Writer) {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "RULE\tOBSERVED\tPASSED\tEXEMPT\tFAILED\tNOT JUDGED")
@@ -132,8 +133,9 @@ const (
 	minStrictPercent = 50
 )
 
-// Shortfalls returns a message for each rule that has judged too few observations for the given number of seeds, and
-// for each exemption that no seed has needed, unless its NotGenerated is set.
+// Shortfalls describes the gaps in the coverage of a fuzzing campaign that has run the given number of seeds. It
+// returns a message for each rule that has judged too few observations. It also returns a message for each exemption
+// that no seed has needed, unless the exemption's NotGenerated field is set.
 func (t Tally) Shortfalls(seeds int) (out []string) {
 	for _, r := range Rules() {
 		c := cmp.Or(t[r.Name], &Count{})

@@ -20,7 +20,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// moment is a point in the API server's history: twice a resource version, or one more for the time just after it.
+// moment is a point in the API server's history. The value 2*v stands for resource version v, and 2*v+1 for the time
+// just after that version.
 type moment uint64
 
 func momentOf(o metav1.Object) moment {
@@ -34,8 +35,8 @@ type observation struct {
 	exists bool
 }
 
-// Record has the latest observation of each object of one kind that one process has received. The zero value is ready
-// to use.
+// Record tracks what one process has observed about the objects of one kind through watches, lists and direct GETs. For
+// each object, it keeps the observation with the latest resource version. The zero value is ready to use.
 type Record struct {
 	latest map[string]observation // by namespace/name, or name
 	// watched has the names that exist as far as the watch alone has reported.
@@ -44,8 +45,8 @@ type Record struct {
 	listed moment
 }
 
-// Watched records a watch event. It returns false if the event is stale, because a later moment has already been
-// observed for the same key.
+// Watched records a watch event. It returns false if the event is stale, because a later version of the same object, or
+// its later deletion, has already been observed.
 func (r *Record) Watched(e kube.Event) bool {
 	s := observation{at: momentOf(e.Object.(metav1.Object)), exists: e.Type != kube.Deleted}
 	if e.Tombstone {
@@ -66,8 +67,8 @@ func (r *Record) Watched(e kube.Event) bool {
 	return true
 }
 
-// Read records o, the result of a live read. It returns false if o is no newer than an earlier observation of key or
-// than the latest list.
+// Read records the object o, which a direct GET has returned for the given key. It returns false if the object is no
+// newer than an earlier observation of the key, or no newer than the latest list.
 func (r *Record) Read(key string, o metav1.Object) bool {
 	s := observation{at: momentOf(o), exists: true}
 	if s.at <= max(r.latest[key].at, r.listed) {
@@ -77,8 +78,8 @@ func (r *Record) Read(key string, o metav1.Object) bool {
 	return true
 }
 
-// Listed records the end of a list at a resource version. It returns the sorted keys of the objects that a live read
-// returned before the list was taken and that the list lacks; those objects have been deleted.
+// Listed records that a list at the given resource version has ended. It returns the sorted keys of the objects that
+// the list shows to be deleted. A direct GET returned these objects before the list was taken, but the list lacks them.
 func (r *Record) Listed(version uint64) (gone []string) {
 	r.listed = max(r.listed, moment(2*version))
 	maps.DeleteFunc(r.latest, func(key string, s observation) bool {

@@ -62,7 +62,7 @@ func (j *Journey) Endpoint() netip.AddrPort {
 	return j.Translations[len(j.Translations)-1].To
 }
 
-// EndedInSwitch reports whether the flows of a switch sent the last packet to no port.
+// EndedInSwitch reports whether a switch dropped the last packet because its flows sent the packet to no port.
 func (j *Journey) EndedInSwitch() bool {
 	switch j.End.(type) {
 	case packet.NoOutput, packet.Unreported:

@@ -2,7 +2,8 @@ package netpol
 
 import "net/netip"
 
-// The budget of a namespace's NetworkPolicies on a node, as the manual states it.
+// The documented limits on the size of one namespace's NetworkPolicies on a node (docs/reference/policies.md). Together
+// they are called the namespace's budget.
 const (
 	budgetRules       = 10_000
 	budgetFlows       = 100_000
@@ -13,8 +14,9 @@ const (
 	masksOfRange = 30 // a range of ports needs at most this many flows
 )
 
-// MayExceedBudget reports whether the NetworkPolicies in the namespace of the connection's subject are so large that
-// its node may refuse to install their rules. It overestimates, so false means that the node must enforce them.
+// MayExceedBudget reports whether a node may refuse to install the NetworkPolicies that apply to the connection c,
+// because they exceed the size limits of their namespace. That is the client's namespace for egress, and the server's
+// for ingress. The size is overestimated, so false means that the node must enforce the policies.
 func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 	subject, _ := c.ends(d)
 	if s == nil || s.Pods[subject.Pod] == nil {

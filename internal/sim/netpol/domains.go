@@ -7,17 +7,18 @@ import (
 	"strings"
 )
 
-// Names are the domain names for which a client has received an address from a trusted resolver.
+// Names lists the domain names that a trusted DNS resolver has resolved to one address for one client.
 type Names struct {
 	// Sure has the names whose DNS replies a node must honour now. Maybe has the names whose replies it may honour, for
 	// example because they may have expired.
 	Sure, Maybe []string
 }
 
-// Answers records the names for which clients have received addresses. The zero value is empty.
+// Answers records which domain names each client has resolved to each address. The zero value is empty and ready to
+// use.
 type Answers struct{ names map[[2]netip.Addr][]string }
 
-// Add records that client has received the address server in a DNS reply for name.
+// Add records that a DNS reply to the given client has resolved the domain name to the address server.
 func (a *Answers) Add(client, server netip.Addr, name string) {
 	if a.names == nil {
 		a.names = map[[2]netip.Addr][]string{}
@@ -27,17 +28,20 @@ func (a *Answers) Add(client, server netip.Addr, name string) {
 	}
 }
 
-// Maybe returns the recorded names as Names.Maybe. Use it as State.Names if some of the replies may no longer be valid.
+// Maybe returns the domain names that the client has resolved to the address server, in the field Names.Maybe. Use the
+// method as State.Names if some of the DNS replies may no longer be valid.
 func (a *Answers) Maybe(client, server netip.Addr) Names {
 	return Names{Maybe: a.names[[2]netip.Addr{client, server}]}
 }
 
-// Sure returns the recorded names as Names.Sure. Use it as State.Names if all replies are known to be valid.
+// Sure returns the domain names that the client has resolved to the address server, in the field Names.Sure. Use the
+// method as State.Names if all DNS replies are known to be valid.
 func (a *Answers) Sure(client, server netip.Addr) Names {
 	return Names{Sure: a.names[[2]netip.Addr{client, server}]}
 }
 
-// WithNames sets Names, unless the State is nil, and returns the State.
+// WithNames sets s.Names, the function that looks up a client's DNS answers, and returns s. It does nothing if s is
+// nil.
 func (s *State) WithNames(names func(client, server netip.Addr) Names) *State {
 	if s != nil {
 		s.Names = names
@@ -49,7 +53,8 @@ func labelsOf(name string) []string {
 	return strings.Split(strings.ToLower(strings.TrimRight(name, ".")), ".")
 }
 
-// DomainMatches reports whether an entry of domainNames matches a name.
+// DomainMatches reports whether an entry in the domainNames of a policy rule matches a domain name. A leading "*" in
+// the entry matches one or more labels. Case and trailing dots are ignored.
 func DomainMatches(entry, name string) bool {
 	want := labelsOf(entry)
 	has := labelsOf(name)
@@ -100,8 +105,8 @@ func (s *State) Domains(client End) (entries []string) {
 	return entries
 }
 
-// dnsExplanation returns a sentence to append to a denial, which explains why the client's rules with domain names do
-// not allow the connection. The sentence starts with ". ". It is "" if DNS is irrelevant.
+// dnsExplanation explains why the client's rules with domain names do not allow the connection. The text starts with ".
+// ", so that it can be appended to the message of a denial. It is "" if DNS is irrelevant.
 func (j *evaluation) dnsExplanation() string {
 	entries := j.s.Domains(j.c.From)
 	if j.d != Egress || len(entries) == 0 {

@@ -9,7 +9,7 @@ import (
 )
 
 // Drop is a connection that the policies on a simulated node have denied, with the addresses that the policies saw. Its
-// String appears in the trace and in the note of the probe.
+// String form appears in packet traces and in the Note of the connection's result.
 type Drop struct {
 	Node      string
 	Direction Direction
@@ -24,8 +24,8 @@ func (d Drop) String() string {
 	return strings.TrimSuffix(fmt.Sprintf(dropFormat, d.Node, d.Direction, d.From, d.To)+"/"+string(d.Proto), "/")
 }
 
-// Connection converts d to a Connection. It sets the subject's End.Pod to the Pod on d.Node that has the subject's
-// address, if there is one.
+// Connection converts the Drop d to a Connection. It fills in the name of the Pod whose policies applied: the client
+// for egress, and the server for ingress. The name stays empty if no Pod on d.Node has that address.
 func (s *State) Connection(d Drop) Connection {
 	c := Connection{From: End{Addr: d.From}, To: End{Addr: d.To.Addr()}, Proto: d.Proto, Port: d.To.Port()}
 	if s == nil {

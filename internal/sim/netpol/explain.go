@@ -16,10 +16,10 @@ type Reason struct {
 	Text string
 }
 
-// maxNamed is how many policies, rules, peers or ports a sentence names.
+// maxNamed is the maximum number of policies, rules, peers or ports that an explanation lists by name.
 const maxNamed = 3
 
-// Denial explains why c may be denied in direction d. It returns nil if c cannot be denied.
+// Denial explains why the connection c may be denied in direction d. It returns nil if the connection cannot be denied.
 func (s *State) Denial(d Direction, c Connection) *Reason {
 	j := s.judge(d, &c)
 	if !j.Deny {
@@ -61,8 +61,8 @@ type Block struct {
 	Isolated bool
 }
 
-// Isolation returns the Block for the connections of pod in direction d that no NetworkPolicy allows. It returns nil if
-// no NetworkPolicy isolates pod in that direction.
+// Isolation explains the default denial that NetworkPolicies impose on the given Pod in direction d. The Block covers
+// all connections that no rule allows. It is nil if no NetworkPolicy isolates the Pod in that direction.
 func (s *State) Isolation(d Direction, pod *corev1.Pod) *Block {
 	if s == nil || pod == nil {
 		return nil
@@ -74,14 +74,16 @@ func (s *State) Isolation(d Direction, pod *corev1.Pod) *Block {
 	return s.block(j)
 }
 
-// DenyRule returns the Block of the connections that a rule of a ClusterNetworkPolicy denies.
+// DenyRule returns the explanation for the connections that one rule of a ClusterNetworkPolicy denies. policy is the
+// name of the policy, and rule is an index into its rules for direction d.
 func (s *State) DenyRule(d Direction, policy string, rule int) *Block {
 	j := &evaluation{s: s, d: d}
 	j.deny(decidingRule{byClusterRule, policy, rule})
 	return s.block(j)
 }
 
-// Block returns the Block that explains why c may be denied in direction d, or nil if c cannot be denied.
+// Block explains why the connection c may be denied in direction d, in words that fit all connections that the same
+// rules deny. It returns nil if the connection cannot be denied.
 func (s *State) Block(d Direction, c Connection) *Block { return s.block(s.judge(d, &c)) }
 
 func (s *State) block(j *evaluation) *Block {
@@ -124,7 +126,8 @@ func (s *State) block(j *evaluation) *Block {
 	return b
 }
 
-// Permit explains why c may be allowed in direction d. It returns nil if c cannot be allowed.
+// Permit explains why the connection c may be allowed in direction d. It returns nil if the connection cannot be
+// allowed.
 func (s *State) Permit(d Direction, c Connection) *Reason {
 	j := s.judge(d, &c)
 	if !j.Allow {
@@ -176,7 +179,8 @@ func (j *evaluation) describeConnection() string {
 	return fmt.Sprintf("%s from %s to %s %s", j.d, j.s.describeEnd(j.c.From), j.s.describeEnd(j.c.To), on)
 }
 
-// describeEnd names the Pod at e. Without a Pod it returns the address, followed by the node that has it, if any.
+// describeEnd returns a name for the connection end e, such as "Pod shop/db". If no single Pod is known there, it
+// returns the address, followed by the name of the node that has the address, if any.
 func (s *State) describeEnd(e End) string {
 	if e.Pod == "" {
 		e = s.EndAt(e.Addr)
@@ -201,8 +205,8 @@ func (s *State) describeEnd(e End) string {
 	return e.Addr.String()
 }
 
-// describeMismatches lists what each rule of the NetworkPolicies in keys allows, to show why none matches the
-// connection. Rules that differ only in their ports come first, then rules that differ only in their peers.
+// describeMismatches lists what each rule of the given NetworkPolicies allows, to show why no rule matches the
+// connection. Rules that fail only on their ports come first, followed by rules that fail only on their peers.
 func (j *evaluation) describeMismatches(keys []string) string {
 	var pod *corev1.Pod
 	for _, p := range j.peerPods() {
@@ -280,8 +284,8 @@ func (p *peer) String() string {
 	return joinFirst(p.networks, " or ")
 }
 
-// withLabels describes the objects that s selects, as in "Pods with app=web". what is the plural noun, and the selector
-// is in kubectl's syntax.
+// withLabels describes the objects that the selector s matches, as in "Pods with app=web". The parameter what is the
+// plural noun for the objects. The selector is written in kubectl's syntax.
 func withLabels(what string, s *metav1.LabelSelector) string {
 	if s == nil || len(s.MatchLabels)+len(s.MatchExpressions) == 0 {
 		return "all " + what

@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// indexes keep queries on a State from Read fast when there are many policies and Pods. Each index is built when it is
-// first needed.
+// indexes holds the label indexes of a State that Read has returned. They keep queries fast when there are many
+// policies and Pods. Each index is built when it is first needed.
 type indexes struct {
 	policiesByLabel map[label][]string // by namespace and requiredLabel of the podSelector
 	podsByLabel     map[label][]*corev1.Pod
@@ -18,8 +18,8 @@ type indexes struct {
 
 type label struct{ namespace, key, value string }
 
-// requiredLabel returns the alphabetically first of the matchLabels of s, which every selected object must have. It
-// returns the zero label if there are none.
+// requiredLabel returns a label that every object matched by the selector s must have: the entry of matchLabels with
+// the alphabetically first key. It returns the zero label if matchLabels is empty.
 func requiredLabel(s *metav1.LabelSelector) (one label) {
 	if s != nil {
 		for key, value := range s.MatchLabels {

@@ -78,9 +78,13 @@ func (s *State) policySpecs(namespace string) (out []policySpec) {
 	return out
 }
 
-// Mistakes finds selectors that match nothing, rule ports that are a Service's port instead of its target port, and
-// domainNames outside Accept rules. It checks all ClusterNetworkPolicies, and the NetworkPolicies of namespace; ""
-// means all namespaces.
+// Mistakes finds three kinds of probable mistakes in policies:
+//   - selectors that match nothing
+//   - rule ports that are the port of one of the given Services instead of its target port
+//   - domainNames outside Accept rules
+//
+// It checks all ClusterNetworkPolicies, and the NetworkPolicies of the given namespace. An empty namespace means all
+// namespaces.
 func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistake) {
 	servicesAt := map[port][]ServicePort{} // by number and by name, without the protocol
 	for _, sp := range services {
@@ -126,8 +130,8 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 	return out
 }
 
-// describeEmptyPeer returns a message if p is a selector that matches no Pod or Node, with a hint if a Pod almost
-// matches. Otherwise it returns "".
+// describeEmptyPeer returns a message if the peer p is a selector that matches no Pod or Node, and "" otherwise. The
+// message includes a hint if a Pod almost matches.
 func (s *State) describeEmptyPeer(p *peer) string {
 	switch {
 	case p.nodes != nil:
@@ -161,8 +165,9 @@ func (s *State) describeEmptyPeer(p *peer) string {
 	return "matches nothing: there are no " + strings.TrimPrefix(p.String(), "all ") + hint
 }
 
-// describeServicePortMistake returns a message if port p of rule r is a port of one of services, the rule covers that
-// Service's Pods, and those Pods listen on a different port. Otherwise it returns "".
+// describeServicePortMistake detects a rule that names a Service's port instead of the target port. p is a port of the
+// rule r, and services lists the Service ports with the same number or name. The result is a message if the rule covers
+// the Pods of such a Service, and these Pods listen on a port that the rule does not match. Otherwise it is "".
 func (s *State) describeServicePortMistake(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
 	for _, sp := range services {
 		if p.proto != "" && p.proto != sp.Port.Protocol {
@@ -181,14 +186,14 @@ func (s *State) describeServicePortMistake(subject *peer, d Direction, r *rule, 
 	return ""
 }
 
-// The Pods of the cluster's DNS, as all common installations have them.
+// The namespace and the label of the cluster's DNS Pods in all common installations.
 const (
 	dnsNamespace = "kube-system"
 	dnsLabel     = "k8s-app"
 	dnsApp       = "kube-dns"
 )
 
-// assumedDNS returns a Pod that stands for the cluster's DNS in manifests that lack it.
+// assumedDNS returns a placeholder for the cluster's DNS Pod. It is used if the manifests contain no such Pod.
 func assumedDNS() *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: dnsNamespace, Name: dnsApp,
@@ -199,9 +204,9 @@ func assumedDNS() *corev1.Pod {
 	}
 }
 
-// WithoutDNS returns a function that explains why policies block a Pod from all of the cluster's DNS servers over UDP.
-// That function returns nil if the Pod can reach one. If the State has no DNS Pod, one is assumed at an address next to
-// the Pod's.
+// WithoutDNS returns a function that checks whether policies cut a Pod off from DNS. The function returns nil if the
+// Pod can reach one of the cluster's DNS servers over UDP, and otherwise an explanation. If the State has no DNS Pod,
+// the function assumes a DNS Pod at an address next to the client's.
 func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 	var servers []*corev1.Pod
 	for _, p := range s.Pods {
@@ -239,7 +244,7 @@ func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 	}
 }
 
-// neighbour returns a with its lowest bit flipped, which is the other address in the same /31 or /127.
+// neighbour returns the address a with its lowest bit flipped, which is the other address in the same /31 or /127.
 func neighbour(a netip.Addr) netip.Addr {
 	b := a.AsSlice()
 	b[len(b)-1] ^= 1

@@ -19,8 +19,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// State has the objects that policies are evaluated against: either those that one node has received, or all objects in
-// the API. The maps are keyed by namespace/name, or by name. The policies must have the API server's defaults applied.
+// State holds the objects that policies are evaluated against. These are either the objects that one node has received,
+// or all objects in the API server. The maps are keyed by namespace/name, or by name. The policies must have the API
+// server's defaults applied.
 type State struct {
 	Node            string // "" for the API
 	Policies        map[string]*networkingv1.NetworkPolicy
@@ -96,8 +97,8 @@ type End struct {
 
 func (e End) isHeldBy(node string) bool { return e.Holder != "" && e.Holder == node }
 
-// pod returns the Pod that e.Pod names. It returns nil if that Pod is unknown, or has another UID than e.UID and is not
-// a mirror Pod.
+// pod returns the Pod that e.Pod names, or nil if that Pod is unknown. It also returns nil if e.UID is set and differs
+// from the Pod's UID, unless the Pod is a mirror Pod.
 func (s *State) pod(e End) *corev1.Pod {
 	p := s.Pods[e.Pod]
 	if p == nil {
@@ -119,7 +120,7 @@ type Connection struct {
 	FromNode bool
 }
 
-// Direction is the direction of a connection from the subject Pod's point of view.
+// Direction is the direction of a connection, as seen by the Pod whose policies are evaluated.
 type Direction string
 
 // The directions.
@@ -136,8 +137,8 @@ func (c *Connection) ends(d Direction) (subject, peer End) {
 	return c.To, c.From
 }
 
-// Verdict has the permitted outcomes for a connection in one direction. If both Allow and Deny are set, either outcome
-// is correct. At least one is set.
+// Verdict holds the permitted outcomes for a connection in one direction. At least one of Allow and Deny is set. If
+// both are set, either outcome is correct.
 type Verdict struct {
 	Allow, Deny bool
 	// NeedsPeers is set if the verdict depends on Pods of other nodes, and State.Peers is nil.
@@ -195,13 +196,13 @@ type evaluation struct {
 	denials    []decidingRule // every reason for a denial
 }
 
-// Judge evaluates the policies for c in direction d. A nil State allows everything.
+// Judge evaluates the policies for the connection c in direction d. A nil State allows everything.
 func (s *State) Judge(d Direction, c Connection) Verdict { return s.judge(d, &c).Verdict }
 
 func (s *State) judge(d Direction, c *Connection) *evaluation { return s.judgeWith(d, c, nil) }
 
-// judgeWith evaluates the policies for c in direction d. If peers is not nil, it assumes that those Pods have the
-// peer's address, instead of looking the address up.
+// judgeWith evaluates the policies for the connection c in direction d. If the list peers is not nil, judgeWith assumes
+// that these Pods have the address of the remote end, instead of looking the address up.
 func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *evaluation {
 	subject, peer := c.ends(d)
 	j := &evaluation{s: s, c: c, d: d, peer: peer, peers: peers, peersFound: peers != nil}
@@ -230,7 +231,8 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *eval
 	return j
 }
 
-// policiesOf returns the keys of the NetworkPolicies in namespace. They are sorted only in a State from Read.
+// policiesOf returns the keys of the NetworkPolicies in the given namespace. The keys are sorted only if the State was
+// returned by Read.
 func (s *State) policiesOf(namespace string) []string {
 	if s.byNamespace != nil {
 		return s.byNamespace[namespace]
@@ -244,7 +246,8 @@ func (s *State) policiesOf(namespace string) []string {
 	return keys
 }
 
-// isolatingPolicies returns the sorted keys of the NetworkPolicies that isolate the subject.
+// isolatingPolicies returns the sorted keys of the NetworkPolicies that select the evaluated Pod, j.subject, and apply
+// to the evaluated direction.
 func (j *evaluation) isolatingPolicies() (keys []string) {
 	for _, key := range j.s.candidatePolicies(j.subject) {
 		if j.isolates(j.s.Policies[key]) {
@@ -259,8 +262,8 @@ func (j *evaluation) isolates(p *networkingv1.NetworkPolicy) bool {
 	return hasPolicyType(p, j.d) && selects(&p.Spec.PodSelector, j.subject.Labels) == yes
 }
 
-// evalNetworkPolicies evaluates the NetworkPolicies that isolate the subject, and updates the verdict. It returns true
-// if there are none, so that the next tier decides.
+// evalNetworkPolicies evaluates the NetworkPolicies that isolate the Pod j.subject, and updates the verdict. It returns
+// true if no policy isolates the Pod, which means that the next tier decides.
 func (j *evaluation) evalNetworkPolicies() (next bool) {
 	keys := j.isolatingPolicies()
 	blindBefore := j.NeedsPeers
@@ -277,7 +280,8 @@ func (j *evaluation) evalNetworkPolicies() (next bool) {
 	return len(keys) == 0
 }
 
-// evalNetworkPolicy allows the connection if a rule of p may match it. It reports whether a rule certainly matches.
+// evalNetworkPolicy sets Allow in the verdict if a rule of the policy p may match the connection. It reports whether a
+// rule certainly matches.
 func (j *evaluation) evalNetworkPolicy(key string, p *networkingv1.NetworkPolicy) bool {
 	for i, r := range rulesOf(p, j.d) {
 		m := j.matches(&r)
@@ -327,8 +331,8 @@ func (j *evaluation) evalTier(t policyv1beta1.Tier) (next bool) {
 	return next || decided == ""
 }
 
-// evalClusterPolicy evaluates the rules of p in order, and updates the verdict. passes is set if a Pass rule may match,
-// and decides if any rule certainly matches.
+// evalClusterPolicy evaluates the rules of the policy p in order, and updates the verdict. The result passes is true if
+// a Pass rule may match. The result decides is true if any rule certainly matches.
 func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPolicy) (passes, decides bool) {
 	applies := j.s.selectsPod(subjectOf(p), j.subject)
 	if applies == no {
@@ -354,8 +358,8 @@ func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetw
 	return passes, false
 }
 
-// peerPods returns the Pods that have the peer's address. The first call looks them up, and marks the verdict as
-// incomplete if the State lacks the Pods of other nodes.
+// peerPods returns the Pods that have the address of the connection's remote end. The first call looks them up. It sets
+// NeedsPeers in the verdict if the lookup needs the Pods of other nodes, and the State lacks them.
 func (j *evaluation) peerPods() []*corev1.Pod {
 	if !j.peersFound {
 		j.peersFound = true
@@ -365,8 +369,9 @@ func (j *evaluation) peerPods() []*corev1.Pod {
 	return j.peers
 }
 
-// podsAt returns the running Pod that e.Pod names or, if e.Pod is empty, the Pods whose status has e.Addr. In the
-// second case, terminating Pods are returned only if no other Pod has the address.
+// podsAt returns the Pods at the connection end e. If e.Pod is set, the result is that Pod. Otherwise it is the Pods
+// whose status has e.Addr, where terminating Pods count only if no other Pod has the address. Pods that have terminated
+// or use hostNetwork never count.
 func (s *State) podsAt(e End) []*corev1.Pod {
 	if e.Pod != "" {
 		if p := s.pod(e); p != nil && !hasEnded(p) && !p.Spec.HostNetwork {
@@ -397,7 +402,7 @@ func (s *State) podsAt(e End) []*corev1.Pod {
 	return all
 }
 
-// EndAt returns the End for address a. Its Pod field is set if exactly one Pod has the address.
+// EndAt returns the End for the address a. The Pod field of the result is set if exactly one Pod has the address.
 func (s *State) EndAt(a netip.Addr) End {
 	if s != nil {
 		if pods := s.podsAt(End{Addr: a}); len(pods) == 1 {
@@ -407,8 +412,8 @@ func (s *State) EndAt(a netip.Addr) End {
 	return End{Addr: a}
 }
 
-// Addresses returns the addresses by which policies recognise p as a peer. There are none if p has terminated or uses
-// hostNetwork.
+// Addresses returns the addresses by which policies recognise the Pod p as a peer. There are none if the Pod has
+// terminated or uses hostNetwork.
 func Addresses(p *corev1.Pod) (out []netip.Addr) {
 	for _, ip := range p.Status.PodIPs {
 		if a, err := netip.ParseAddr(ip.IP); err == nil && !hasEnded(p) && !p.Spec.HostNetwork {

@@ -36,7 +36,8 @@ type policyOutcome struct {
 	allow, deny, blind, passes, decided bool
 }
 
-// key encodes the outcome as a string. The policy that represents the group is stored under this name.
+// key encodes the outcome as a string. Past groups the policies with the same outcome, and stores one policy of each
+// group under this key.
 func (y policyOutcome) key() string {
 	key := []byte{byte(y.priority >> 8), byte(y.priority), 0}
 	for i, set := range [...]bool{y.allow, y.deny, y.blind, y.passes, y.decided} {
@@ -47,8 +48,8 @@ func (y policyOutcome) key() string {
 	return string(y.tier) + string(key)
 }
 
-// Past returns an incremental evaluator for c in direction d. It starts with the objects of s, a node's State, and
-// never modifies s.
+// Past returns an evaluator for the connection c in direction d, which updates its verdict as objects change one at a
+// time. The State s must be that of a node. The evaluator starts with the objects of s, and never modifies s.
 func (s *State) Past(d Direction, c Connection) *Past {
 	p := &Past{d: d, c: c, regroup: true, groups: map[policyOutcome]int{},
 		policies:        map[string]*networkingv1.NetworkPolicy{},
@@ -71,7 +72,8 @@ func (s *State) Past(d Direction, c Connection) *Past {
 	return p
 }
 
-// put stores an object, or deletes it if it is nil, and reports whether that is a change.
+// put stores the object o in the map m under the given key, or deletes the key if o is nil. It reports whether the map
+// has changed.
 func put[T any](m map[string]*T, key string, o *T) bool {
 	if m[key] == o {
 		return false
@@ -104,7 +106,7 @@ func (p *Past) SetClusterPolicy(name string, policy *policyv1beta1.ClusterNetwor
 	put(p.clusterPolicies, name, policy)
 }
 
-// SetPod replaces a Pod of the node.
+// SetPod replaces one of the node's own Pods, or deletes it if pod is nil.
 func (p *Past) SetPod(key string, pod *corev1.Pod) {
 	if key == p.c.From.Pod || key == p.c.To.Pod {
 		p.regroup = put(p.ends.Pods, key, pod) || p.regroup
@@ -123,7 +125,8 @@ func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
 	}
 }
 
-// SetPeer replaces one Pod in State.Peers. The peers must be known, that is, the last SetPeers must not have been nil.
+// SetPeer replaces one entry among the Pods of all nodes (State.Peers), or deletes it if pod is nil. These Pods must be
+// known: the last call of SetPeers must not have passed nil.
 func (p *Past) SetPeer(key string, pod *corev1.Pod) {
 	_, peer := p.c.ends(p.d)
 	has := func(ip corev1.PodIP) bool {
@@ -176,7 +179,7 @@ func (p *Past) Verdict() Verdict {
 }
 
 // newEvaluation returns an evaluation of the connection to which no policy has been applied yet. It returns nil if the
-// subject Pod is unknown.
+// Pod whose policies apply is unknown.
 func (p *Past) newEvaluation() *evaluation {
 	subject, peer := p.c.ends(p.d)
 	pod := p.ends.pod(subject)
@@ -186,7 +189,8 @@ func (p *Past) newEvaluation() *evaluation {
 	return &evaluation{s: &p.ends, c: &p.c, d: p.d, subject: pod, peer: peer}
 }
 
-// count adds a NetworkPolicy to the group for its outcome if delta is 1, and removes it if delta is -1.
+// count adds a NetworkPolicy to the group of policies that have the same outcome for the connection, if delta is 1. If
+// delta is -1, it removes the policy from that group.
 func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
 	if policy == nil {
 		return
@@ -201,7 +205,8 @@ func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
 	updateGroup(p, p.ends.Policies, y, policy, delta)
 }
 
-// countCluster is count for a ClusterNetworkPolicy.
+// countCluster adds a ClusterNetworkPolicy to the group of policies that have the same outcome for the connection, if
+// delta is 1. If delta is -1, it removes the policy from that group.
 func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta int) {
 	if policy == nil {
 		return
@@ -219,8 +224,8 @@ func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta in
 	updateGroup(p, p.ends.ClusterPolicies, y, policy, delta)
 }
 
-// updateGroup adds delta to the size of the group with outcome y. The first policy of a group stays in representatives
-// until the group is empty.
+// updateGroup adds delta to the number of policies that have the outcome y. The map representatives holds one policy
+// for each outcome. The first policy with an outcome is stored there, and stays until the number drops to zero.
 func updateGroup[T any](p *Past, representatives map[string]*T, y policyOutcome, policy *T, delta int) {
 	p.groups[y] += delta
 	switch {

@@ -6,8 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Path describes the route of a connection from its client to its endpoint, as far as that determines the addresses
-// that policies see.
+// Path describes the route of a connection from its client to its endpoint. It holds only the facts that determine
+// which addresses the policies see.
 type Path struct {
 	Client     End    // Client.Pod is set for a Pod without hostNetwork
 	ClientNode string // "" for an external client
@@ -90,7 +90,9 @@ func (s *State) Denials(w Path) *Reason {
 	return nil
 }
 
-// Blocks is like Denials, but returns a Block, and checks ingress only for the most likely source address.
+// Blocks explains why policies may deny the connection w, in words that fit all connections that the same rules deny.
+// It returns nil if they cannot deny it. It checks egress first, and then ingress for the most likely source address
+// only.
 func (s *State) Blocks(w Path) *Block {
 	if b := s.Block(Egress, w.Egress()); b != nil {
 		return b
@@ -121,8 +123,8 @@ func (s *State) Forbids(w Path) *Reason {
 	return s.Denial(Ingress, all[0])
 }
 
-// To returns a copy of w whose server is endpoint. It looks up the endpoint's Pod and node in s, which must be a State
-// from Read.
+// To returns a copy of the path w with the given endpoint as its server. It looks up the endpoint's Pod and node in the
+// State, which must have been returned by Read.
 func (s *State) To(w Path, endpoint netip.AddrPort) Path {
 	w.Server = s.EndAt(endpoint.Addr())
 	w.Port = endpoint.Port()
@@ -133,8 +135,8 @@ func (s *State) To(w Path, endpoint netip.AddrPort) Path {
 	return w
 }
 
-// Gateway returns the gateway address of n, which is the first host address of its Pod CIDR in the given IP family. The
-// result is invalid if there is no such CIDR.
+// Gateway returns the gateway address of the node n, which is the first host address of its Pod CIDR in the given IP
+// family. The result is invalid if there is no such CIDR.
 func Gateway(n *corev1.Node, v6 bool) netip.Addr {
 	if n != nil {
 		for _, text := range n.Spec.PodCIDRs {

@@ -173,8 +173,9 @@ func portsOf(protocols []policyv1beta1.ClusterNetworkPolicyProtocol) (out []port
 	return out
 }
 
-// match is a three-valued result, for which min acts as "and" and max as "or". The result is maybe for an invalid
-// selector, for the labels of an unknown Namespace, and for a DNS reply that may no longer be valid.
+// match is a three-valued result: no, maybe or yes. The built-in min acts as "and" on these values, and max as "or".
+// The result is maybe for an invalid selector, for the labels of an unknown Namespace, and for a DNS reply that may no
+// longer be valid.
 type match int
 
 const (
@@ -190,8 +191,8 @@ func matchIf(b bool) match {
 	return no
 }
 
-// matches returns whether r matches the connection. If several Pods have the peer's address, a Deny rule must match any
-// of them, and other rules must match all of them.
+// matches returns whether the rule r matches the connection. Several Pods may have the address of the remote end. A
+// Deny rule then matches if it matches at least one of them, and any other rule only if it matches all of them.
 func (j *evaluation) matches(r *rule) match {
 	if j.d == Ingress && j.portMatches(r, j.subject) == no {
 		return no
@@ -235,13 +236,13 @@ func (r *rule) needsPods(d Direction) bool {
 	return false
 }
 
-// matchesAs returns whether r matches the connection, assuming that the peer is pod. pod is nil if the peer is not a
-// Pod.
+// matchesAs returns whether the rule r matches the connection, assuming that the given Pod is the remote end. pod is
+// nil if the remote end is not a Pod.
 func (j *evaluation) matchesAs(r *rule, pod *corev1.Pod) match {
 	return min(j.peerMatches(r, pod), j.portMatches(r, j.server(pod)))
 }
 
-// server returns the destination Pod of the connection: the subject for ingress, and peer for egress.
+// server returns the destination Pod of the connection. That is j.subject for ingress, and the given peer for egress.
 func (j *evaluation) server(peer *corev1.Pod) *corev1.Pod {
 	if j.d == Ingress {
 		return j.subject
@@ -270,7 +271,7 @@ func (j *evaluation) peerMatches(r *rule, pod *corev1.Pod) match {
 	return m
 }
 
-// isAddressOf reports whether addr is in the status of n, or is the node's gateway address.
+// isAddressOf reports whether addr is listed in the status of the node n, or is that node's gateway address.
 func isAddressOf(n *corev1.Node, addr netip.Addr) bool {
 	for _, a := range n.Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && ip == addr {
@@ -344,7 +345,8 @@ func (s *State) selectsPod(p *peer, pod *corev1.Pod) match {
 	return min(in, selects(p.pods, pod.Labels))
 }
 
-// selects returns whether s matches labels. A nil selector matches everything, and an invalid one gives maybe.
+// selects returns whether the selector s matches the labels. A nil selector matches everything. For an invalid
+// selector, the result is the value maybe.
 func selects(s *metav1.LabelSelector, labels map[string]string) match {
 	if s == nil {
 		return yes

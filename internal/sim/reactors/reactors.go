@@ -29,11 +29,12 @@ type server struct {
 	watchers []*watcher
 }
 
-// watchBuffer is how many events can wait to be read. A watch with more is closed, as an API server does with slow
-// clients.
+// watchBuffer is the maximum number of unread events in a watch. If more arrive, the watch is closed, as an API server
+// does with slow clients.
 const watchBuffer = 16384
 
-// Add installs reactors on to that serve all its calls and watches from the cluster c.
+// Add installs reactors on the given fake client, so that the simulated cluster c serves all of the client's calls and
+// watches.
 func Add(to *testing.Fake, c *kube.Cluster) {
 	s := &server{c: c}
 	to.AddReactor("*", "*", s.react)
@@ -45,7 +46,7 @@ func Add(to *testing.Fake, c *kube.Cluster) {
 	})
 }
 
-// react serves every call except watches. The Fake holds its lock meanwhile.
+// react serves every call of the fake client except watches. The testing.Fake holds its lock during the call.
 func (s *server) react(action testing.Action) (handled bool, ret runtime.Object, err error) {
 	kind, err := kindOf(action.GetResource())
 	if err != nil {
@@ -173,8 +174,8 @@ func newList(gvk schema.GroupVersionKind) (runtime.Object, error) {
 	return scheme.Scheme.New(gvk)
 }
 
-// reactWatch opens a watch. It begins with the changes after the resource version that the client gives, or, without
-// one, with all objects.
+// reactWatch opens a watch. If the client gives a resource version, the watch begins with the changes after that
+// version. Otherwise it begins with all objects.
 func (s *server) reactWatch(action testing.Action) (handled bool, ret watch.Interface, err error) {
 	a, ok := action.(testing.WatchActionImpl)
 	if !ok {

@@ -27,9 +27,11 @@ var (
 		"A TCP connection through a healthy holder is never reset, whatever happens to other nodes.")
 )
 
-// Owners checks that an Egress IP stays on a healthy holder, and that the holder's TCP connections are not reset
-// (invariant 16). It does not compute a placement, so it stops checking when an object changes that could move an
-// address.
+// Owners checks that an Egress IP stays on the node that holds it while that node is healthy. It also checks that TCP
+// connections through the node are not reset (invariant 16).
+//
+// Owners does not compute where addresses belong. It therefore suspends its checks when an object changes that could
+// move an address.
 type Owners struct {
 	world   *sim.World
 	cluster *history.Cluster
@@ -49,7 +51,7 @@ type Owners struct {
 	lastActive   map[netip.AddrPort]time.Duration
 }
 
-// owner describes the node that held an address at the last settle.
+// owner describes the node that held an Egress IP when the cluster last settled.
 type owner struct {
 	node        *sim.Node
 	handVersion int
@@ -63,9 +65,9 @@ type owner struct {
 	open     []datapath.OpenConnection
 }
 
-// The limits for owner.maxDowntime, which are slightly shorter than the documented times. In general, the limit is the
-// member timeout minus agentMargin. soleCandidateDowntime applies with strictEgress if no other node can take the
-// address.
+// These constants limit how long an agent may be down while its node keeps an Egress IP (owner.maxDowntime). In
+// general, the limit is the gossip member timeout minus agentMargin. With strictEgress, it is soleCandidateDowntime if
+// no other node can take the address. Both limits are slightly shorter than the documented times.
 const (
 	agentMargin           = 2 * time.Second
 	soleCandidateDowntime = 4 * time.Minute
@@ -77,8 +79,8 @@ func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
 		configuredAt: map[netip.Addr]time.Duration{}, lastActive: map[netip.AddrPort]time.Duration{}}
 }
 
-// AfterSettle counts a pass for each address that has stayed on its holder, and records the current holders if the
-// cluster is stable.
+// AfterSettle must be called after the cluster has settled. It counts a passed check for each Egress IP that has stayed
+// on its node. If the cluster is stable, it then records which node holds each Egress IP.
 func (c *Owners) AfterSettle() {
 	c.forgetUnhealthy()
 	if !c.world.GossipSettled() || len(c.world.Nodes()) == 0 {
@@ -113,8 +115,9 @@ func (c *Owners) AfterSettle() {
 	}
 }
 
-// allArePreferred reports whether every address must be on its preferred node: the cluster is quiet, and each node has
-// room for all addresses, so that none can displace another.
+// allArePreferred reports whether every address from a pool must now be on the node that ranks first for it. This
+// requires that gossip has converged and no node has a fault. Each node must also have room for all addresses, so that
+// no address can displace another.
 func (c *Owners) allArePreferred() bool {
 	view := c.cluster.View(c.world.Nodes()[0])
 	addresses := len(view.Schedule())
@@ -122,8 +125,9 @@ func (c *Owners) allArePreferred() bool {
 	return invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), small)
 }
 
-// ownerOf returns a record of the holder of ip, ignoring nodes that are isolated or whose agent is down. It returns nil
-// unless there is exactly one holder, and that node is healthy, idle and not cordoned.
+// ownerOf returns a record of the node that holds ip, an address of the Egress eg. It ignores nodes that are cut off
+// from the network or whose agent is down. It returns nil unless exactly one node remains, and that node is healthy,
+// idle and not cordoned. It also returns nil if the node's agent did not configure the address.
 func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	holders := slices.DeleteFunc(c.world.Holders(ip), func(name string) bool {
 		n := c.world.Node(name)
@@ -157,8 +161,8 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	return t
 }
 
-// wouldLeaveAs reports whether e is a connection from a Pod to an external host, and a new connection between them
-// could also have the source ip.
+// wouldLeaveAs reports whether the connection e goes from a Pod to an external host, and a new connection between the
+// two could have ip as its source address.
 func (c *Owners) wouldLeaveAs(e datapath.OpenConnection, ip netip.Addr) bool {
 	pod := c.cluster.SourceAt(e.OrigSrc.Addr())
 	return pod != nil && c.cluster.ExternalAt(e.ReplySrc.Addr()) != nil &&
@@ -173,8 +177,8 @@ func (c *Owners) isIsolated(n *sim.Node) bool {
 		!slices.ContainsFunc(w.Externals(), func(x *sim.External) bool { return w.Reachable(n.Name(), x.Name()) })
 }
 
-// isSplit reports whether two nodes are partitioned from each other while neither is isolated, so that each may
-// consider itself the holder.
+// isSplit reports whether the network is partitioned between two nodes that both still reach another machine. Each of
+// the two may then consider itself the holder of an address.
 func (c *Owners) isSplit() bool {
 	nodes := c.world.Nodes()
 	for i, a := range nodes {
@@ -187,8 +191,8 @@ func (c *Owners) isSplit() bool {
 	return false
 }
 
-// AfterStep must be called after each step of a scenario. It stops the checks if the step has caused packet loss, an
-// API fault or a split cluster, and forgets the holders that are no longer healthy.
+// AfterStep must be called after each step of a scenario. It suspends the checks if there is packet loss, an API fault,
+// or a partition that splits the cluster. It also stops tracking the addresses whose node is no longer healthy.
 func (c *Owners) AfterStep() {
 	hasAPIFault := func(n *sim.Node) bool { return c.world.Kube.Faulted(n.Name()) }
 	if c.stable && (c.world.Lossy() || slices.ContainsFunc(c.world.Nodes(), hasAPIFault) || c.isSplit()) {
@@ -215,8 +219,9 @@ func (c *Owners) forgetUnhealthy() {
 	})
 }
 
-// ObjectChanged stops the checks if the API event e can change the placement of addresses. If e can change which Egress
-// applies to a Pod, it stops only the check for resets.
+// ObjectChanged must be called for each change in the API server. It suspends all checks if the change can move an
+// address to another node. If the change can only affect which Egress applies to a Pod, it suspends only the check for
+// TCP resets.
 func (c *Owners) ObjectChanged(e kube.Event) {
 	var inputs any
 	switch o := e.Object.(type) {
@@ -254,8 +259,9 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	}
 }
 
-// servicesChanged stops the checks when a Service with an address from a pool is created or edited, because the Service
-// may share an address.
+// servicesChanged handles the API event e for a Service that has an address from a pool. It suspends the checks if the
+// Service is new, or if its address, pool or spec has changed, because the Service may share an address. key is the
+// Service's kind and name.
 func (c *Owners) servicesChanged(e kube.Event, key string) {
 	svc := e.Object.(*corev1.Service)
 	ip, pool := reference.BalancerOf(svc)
@@ -268,8 +274,8 @@ func (c *Owners) servicesChanged(e kube.Event, key string) {
 	}
 }
 
-// BeforeTold must be called before the agent of n receives the event ev. It reports a failure if a healthy holder loses
-// its address, or if another node's agent takes it.
+// BeforeTold must be called before the agent of node n receives the event ev. It reports a failure if a healthy node
+// loses an Egress IP, or if another node's agent takes that IP.
 func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	switch e := ev.(type) {
 	case boundary.MembersEvent:
@@ -299,8 +305,9 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// Frame inspects the packet p that the machine from sends. It reports a failure if p resets a tracked TCP connection
-// because the connection's path has changed, although its holder is healthy.
+// Frame inspects the packet p. from is the name of the machine that sends it. Frame reports a failure if the packet
+// resets a tracked TCP connection whose path has changed, although the node that holds the connection's Egress IP is
+// healthy.
 func (c *Owners) Frame(from string, p *packet.Packet) {
 	if p.Proto != packet.ProtoTCP || p.Inner != nil {
 		return

@@ -27,8 +27,8 @@ var (
 	groupRule  = invariant.NewRule(3, "egress-group", "An EgressGroup has exactly the Pods that its Egress selects.")
 )
 
-// TwoHolders accepts that two nodes have the same address while one of them has a fault or is partitioned. Package
-// connection also uses it for the connections to such an address.
+// TwoHolders is the exemption for two nodes that have the same address while one of them has a fault or is partitioned.
+// Package connection also uses it for connections to such an address.
 var TwoHolders = invariant.NewExemption(invariant.Exemption{
 	Name: "two-holders", Kind: invariant.Limit, Doc: "plugin/egress.md#limits",
 	Scenario: "egress/agent-starts-without-its-switch", Mutant: 2808,
@@ -36,8 +36,8 @@ var TwoHolders = invariant.NewExemption(invariant.Exemption{
 		"userspace switch must follow within 10 s.",
 })
 
-// Removed accepts that a busy agent still uses a source address that was removed from its node. It applies to the
-// frames that the node sends, and to the connections whose replies are lost as a result.
+// Removed is the exemption for a busy agent that still uses a source address after the address was removed from its
+// node. It applies to the frames that the node sends, and to the connections whose replies are lost as a result.
 var Removed = invariant.NewExemption(invariant.Exemption{
 	Name: "address-removed-by-hand", Kind: invariant.Fault,
 	Scenario: "egress/bug-018-stale-status", Mutant: 2503,
@@ -45,7 +45,9 @@ var Removed = invariant.NewExemption(invariant.Exemption{
 	Accepts:      "The source address was removed from the node, and the agent has not finished following that.",
 })
 
-// oneHolderCheck takes the number of quiet holders as its observation. Only quiet nodes can know of each other.
+// oneHolderCheck checks that at most one node has an address. Its observation is the number of nodes that have the
+// address and have no fault or partition. Only such nodes can know of each other, so a conflict is accepted unless
+// there are at least two.
 var oneHolderCheck = invariant.Allow(holderRule, invariant.When(TwoHolders, func(quiet int) bool { return quiet <= 1 }))
 
 // Holders maps each Egress IP, and each load-balancer IP from a pool, to the nodes that hold it. It omits a node that
@@ -77,8 +79,9 @@ func Holders(c invariant.Cluster) map[netip.Addr][]string {
 	return out
 }
 
-// Check verifies invariant 3 after a settle: the holders and the placement of addresses, the statuses, and the
-// EgressGroups. It works on every backend.
+// Check verifies invariant 3 after the cluster has settled. Each address from a pool must be on at most one node, and
+// that node must be eligible. The statuses of Egresses and Services must name the node, and each EgressGroup must list
+// the right Pods. Check works on every backend.
 func Check(c invariant.Cluster, j *invariant.Judge) {
 	nodes := c.State()
 	if len(nodes) == 0 {
@@ -121,7 +124,8 @@ func Check(c invariant.Cluster, j *invariant.Judge) {
 	s.checkGroups()
 }
 
-// snapshot holds the actual holders of the addresses, and the placement that the reference model allows.
+// snapshot holds, for one call of Check, the nodes that actually have each address and the nodes that the reference
+// model allows for it.
 type snapshot struct {
 	cluster invariant.Cluster
 	judge   *invariant.Judge
@@ -146,15 +150,16 @@ func (s *snapshot) checkOneHolder(ip netip.Addr, nodes []invariant.NodeState) bo
 	return oneHolderCheck.Decide(s.judge, quiet, failure)
 }
 
-// placementFailure returns a failure whose expectation comes from reference.View.Schedule.
+// placementFailure returns a failure for an address that is on the wrong node, or on none. The failure names
+// reference.View.Schedule as the source of the expectation.
 func placementFailure(format string, args ...any) *invariant.Failure {
 	failure := invariant.Failf("", format, args...)
 	failure.Model = "reference.View.Schedule"
 	return failure
 }
 
-// misplaced returns a failure if ip is on a node that is not eligible, or is on no node although the reference model
-// places it. Otherwise it returns nil.
+// misplaced returns a failure if the address ip is on a node that is not eligible for it. It also returns a failure if
+// no node has the address, although the reference model expects a node to have it. Otherwise it returns nil.
 func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
 	p := s.places[ip]
 	held := s.holders[ip]
@@ -200,25 +205,26 @@ func (s *snapshot) checkCordoned() {
 	}
 }
 
-// isCordoned reports whether a Node is unschedulable, or an autoscaler has announced its removal.
+// isCordoned reports whether a Node is unschedulable, or has the taint with which an autoscaler announces its removal.
 func isCordoned(n *corev1.Node) bool {
 	return n.Spec.Unschedulable || slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == "ToBeDeletedByClusterAutoscaler" || strings.HasPrefix(t.Key, "karpenter.sh/disrupt")
 	})
 }
 
-// isNodeCondition reports whether c is a per-node condition, in which a node reports its own ability to hold the Egress
-// IP.
+// isNodeCondition reports whether c is a per-node condition of an Egress. A node uses such a condition to report
+// whether it can hold the Egress IP.
 func isNodeCondition(c v1beta1.EgressCondition) bool {
 	return strings.HasPrefix(string(c.Type), v1beta1.NodeCondition)
 }
 
-// minAddressesPerNode is the average number of addresses per eligible node from which an empty node can no longer be
-// explained by chance.
+// minAddressesPerNode is the threshold of checkSpread. With at least this many addresses for each eligible node, a node
+// that holds no address can no longer be explained by chance.
 const minAddressesPerNode = 10
 
-// checkSpread checks that every eligible node holds at least one address, if there are minAddressesPerNode for each. It
-// ignores cordoned nodes, which stay empty while others have room, unless all eligible nodes are cordoned.
+// checkSpread checks that every eligible node holds at least one address. The check applies only if there are at least
+// minAddressesPerNode addresses for each eligible node. Cordoned nodes stay empty while others have room, so they are
+// ignored unless all eligible nodes are cordoned.
 func (s *snapshot) checkSpread() {
 	view := s.view
 	places := s.places

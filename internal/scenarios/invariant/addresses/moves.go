@@ -25,8 +25,8 @@ var (
 			"fault.")
 )
 
-// Moves checks that a node without a switch gives up its addresses (invariant 15), and that open TCP connections move
-// to the next holder of an Egress IP (17).
+// Moves checks that a node gives up its addresses from pools while its Open vSwitch is down (invariant 15). It also
+// checks that open TCP connections move along with an Egress IP to the next node (invariant 17).
 type Moves struct {
 	world   *sim.World
 	cluster *history.Cluster
@@ -43,13 +43,15 @@ func NewMoves(c *history.Cluster, j *invariant.Judge) *Moves {
 	return &Moves{world: c.World, cluster: c, judge: j, switchLostAt: map[*sim.Node]time.Duration{}}
 }
 
-// AfterSettle checks the nodes whose switch is down, and records the current holders for later handovers.
+// AfterSettle must be called after the cluster has settled. It checks that nodes whose switch is down have given up
+// their addresses. It also records which node holds each Egress IP, so that a later move can be checked.
 func (c *Moves) AfterSettle() {
 	c.checkSwitchDown()
 	c.recordHoldings()
 }
 
-// holding describes the holder of an Egress IP, and the Egress, at the last settle.
+// holding describes an Egress IP when the cluster last settled: the node that held it, its Egress, and its open
+// connections.
 type holding struct {
 	holder            *sim.Node
 	life, handVersion int
@@ -83,7 +85,8 @@ func (c *Moves) checkSwitchDown() {
 	}
 }
 
-// recordHoldings records each Egress IP from a pool that has one quiet holder and open TCP connections to hand over.
+// recordHoldings records each Egress IP from a pool that is on exactly one node and has open TCP connections. That node
+// must be idle and free of faults. If the IP moves later, these connections must move with it.
 func (c *Moves) recordHoldings() {
 	c.forgetUncertain()
 	if !c.world.GossipSettled() || c.anyFault() {
@@ -128,8 +131,8 @@ func (c *Moves) anyFault() bool {
 	})
 }
 
-// forgetUncertain drops the holdings whose handover is no longer guaranteed because of a fault, a restart or a manual
-// change.
+// forgetUncertain stops tracking the Egress IPs whose connections need no longer survive a move to another node. The
+// causes are a fault, a restart of the agent, and a manual change of the node.
 func (c *Moves) forgetUncertain() {
 	if len(c.holdings) == 0 {
 		return
@@ -144,7 +147,8 @@ func (c *Moves) forgetUncertain() {
 	})
 }
 
-// ObjectChanged drops the holdings whose handover is no longer guaranteed after the API event e.
+// ObjectChanged stops tracking the Egress IPs whose connections need no longer survive a move to another node after the
+// API event e. For example, the event may delete a Node or edit the Egress.
 func (c *Moves) ObjectChanged(e kube.Event) {
 	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 		switch e.Kind {
@@ -159,8 +163,9 @@ func (c *Moves) ObjectChanged(e kube.Event) {
 	})
 }
 
-// BeforeTold must be called before the agent of n receives the event ev. It tracks switches and members, and checks the
-// handover when a holder loses its address.
+// BeforeTold must be called before the agent of node n receives the event ev. It tracks switch disconnections and
+// changes of gossip membership. If the node has lost an Egress IP, BeforeTold checks that the IP's connections have
+// moved to the next node.
 func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	c.forgetUncertain()
 	switch e := ev.(type) {
@@ -181,8 +186,8 @@ func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// judgeMove is called when the holder in t has lost ip. It checks that the next holder has conntrack entries for the
-// connections that are still open (invariant 17).
+// judgeMove is called when the node t.holder has lost the Egress IP ip. It checks that the node which now has the IP
+// also has conntrack entries for the connections that are still open (invariant 17).
 func (c *Moves) judgeMove(ip netip.Addr, t *holding) {
 	next := c.world.Holders(ip)
 	if len(next) != 1 {

@@ -42,11 +42,11 @@ type reset struct {
 	moved bool
 }
 
-// maxFollowDelay is how long the Pods of other nodes may take to switch to an address after a node has configured it.
+// maxFollowDelay is how long Pods on other nodes may take to start using an Egress IP after a node has configured it.
 const maxFollowDelay = 2 * time.Second
 
-// movedSince reports whether a node has configured ip since the connection from client last worked, or less than
-// maxFollowDelay before.
+// movedSince reports whether a node has configured the address ip after the connection from client last worked. A time
+// up to maxFollowDelay before the connection last worked also counts.
 func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
 	configured, known := c.configuredAt[ip]
 	active, seen := c.lastActive[client]
@@ -56,8 +56,8 @@ func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
 // addressChange records whether a Pod's old and new Egress IP are each held by a node in the Pod's zone.
 type addressChange struct{ fromOwnZone, toOwnZone bool }
 
-// change reports whether the connection's Pod has switched to another address of its Egress that has a holder. If so,
-// the addressChange describes the zones of both addresses.
+// change reports whether the Pod of the reset connection now uses another address of its Egress, and a node holds that
+// address. If so, the addressChange describes the zones of the old and the new address.
 func (r reset) change() (addressChange, bool) {
 	pod := r.cluster.SourceAt(r.OrigSrc.Addr())
 	if pod == nil {

@@ -54,8 +54,9 @@ func (s *snapshot) wrongStatus(eg *v1beta1.Egress, ips []netip.Addr) *invariant.
 	return nil
 }
 
-// wrongConditions returns a failure unless the status of eg has a condition for each of ips that names its holder. It
-// is for an Egress whose pools have no node in common.
+// wrongConditions checks the status of the Egress eg, whose pools have no node in common. For each address in ips, a
+// condition must name the node that holds the address, if any node does. wrongConditions returns the first failure, or
+// nil.
 func (s *snapshot) wrongConditions(eg *v1beta1.Egress, ips []netip.Addr) *invariant.Failure {
 	for _, ip := range ips {
 		named := ""

@@ -19,15 +19,15 @@ import (
 var tenantRule = invariant.NewRule(18, "same-tenant",
 	"An Egress or a Service keeps its address from a pool, or gets it back, unless it has given the address up.")
 
-// Tenants checks that an address from a pool stays allocated to its tenant, an Egress or a Service, until that tenant
-// gives it up (invariant 18).
+// Tenants checks that an address from a pool stays allocated to the same Egress or Service until that object gives it
+// up (invariant 18). The object is called the tenant of the address.
 type Tenants struct {
 	cluster *history.Cluster
 	judge   *invariant.Judge
 	leases  map[netip.Addr]lease
 }
 
-// lease records that an address was allocated to a tenant at a settle.
+// lease records the Egress or Service to which an address from a pool was allocated when the cluster settled.
 type lease struct {
 	uid        types.UID
 	name, pool string
@@ -83,8 +83,8 @@ func NewTenants(c *history.Cluster, j *invariant.Judge) *Tenants {
 	return &Tenants{cluster: c, judge: j, leases: map[netip.Addr]lease{}}
 }
 
-// ObjectChanged ends the leases that the API event e gives up, such as when a tenant is deleted or a pool no longer
-// contains the address.
+// ObjectChanged stops tracking the allocations that the API event e legitimately ends. For example, the Egress or
+// Service is deleted, or the pool no longer contains the address.
 func (c *Tenants) ObjectChanged(e kube.Event) {
 	t, isTenant := tenantOf(e.Object)
 	pool, isPool := e.Object.(*v1beta1.ExternalIPPool)
@@ -119,8 +119,10 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 	}
 }
 
-// endLease removes the lease of ip. If the tenant t has dropped that entry or moved it to another pool, ip may replace
-// the address of any other entry of t in the same pool that specifies no IP.
+// endLease stops tracking the allocation of the address ip. t is the Egress or Service that has changed.
+//
+// If t owned ip and has dropped that address entry or changed the entry's pool, t may still reuse ip. endLease then
+// allows ip as a replacement in each other entry of t that has the same pool and specifies no IP.
 func (c *Tenants) endLease(ip netip.Addr, t tenant) {
 	ended := c.leases[ip]
 	delete(c.leases, ip)
@@ -135,7 +137,8 @@ func (c *Tenants) endLease(ip netip.Addr, t tenant) {
 	}
 }
 
-// AfterSettle checks that each tenant still has its leased addresses, and records new leases.
+// AfterSettle checks that each Egress and Service still has the addresses that were allocated to it earlier, and
+// records new allocations. It must be called after the cluster has settled.
 func (c *Tenants) AfterSettle() {
 	w := c.cluster.World
 	if len(w.Nodes()) == 0 || len(w.Kube.List(kube.KindExternalIPPool)) == 0 || w.Controller().Unquiet() != "" {

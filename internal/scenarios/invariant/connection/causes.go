@@ -26,7 +26,8 @@ import (
 
 func (a *Attempt) failed() bool { return a.Result.Verdict != sim.OK }
 
-// neighbours returns the machines that have the next-hop address which the last packet was waiting to resolve.
+// neighbours returns the names of the machines that have the next-hop address of the connection's last packet. It
+// returns nil unless that packet was lost while it waited for ARP or NDP to resolve the address.
 func (a *Attempt) neighbours() []string {
 	if hop := a.Journey.AwaitedNeighbour(); hop.IsValid() {
 		return a.cluster.MachinesWith(hop)
@@ -41,9 +42,11 @@ func (a *Attempt) endedOnLossyLink() bool {
 	})
 }
 
-// endedBeforeUnreachable reports whether the last packet was sent to, or was waiting for, a machine that is off or
-// partitioned, or whether the network lacked a router. It does not accept a frame for a node's transport address that
-// was sent to the wrong machine.
+// endedBeforeUnreachable reports whether the connection's last packet was lost because the next machine is powered off
+// or partitioned, or because the network lacks a router. The packet may have been sent to that machine, or may have
+// waited for its MAC address.
+//
+// The result is false if a frame for a node's transport address was sent to the wrong machine.
 func (a *Attempt) endedBeforeUnreachable() bool {
 	w := a.cluster.World
 	switch a.Journey.End.(type) {
@@ -57,9 +60,10 @@ func (a *Attempt) endedBeforeUnreachable() bool {
 	}) || a.lackedRouter()
 }
 
-// lackedRouter reports whether the scenario's network cannot route for an Egress IP. Either the Pod's node has no route
-// to the Egress IP, or the packet waited for a neighbour in the subnet of a pool whose gateway is missing or on another
-// VLAN.
+// lackedRouter reports whether the connection failed because the scenario's network has no route for an Egress IP.
+// There are two cases:
+//   - The Pod's node has no route to the Egress IP.
+//   - The packet waited for a neighbour in the subnet of a pool, and the pool's gateway is missing or on another VLAN.
 func (a *Attempt) lackedRouter() bool {
 	unrouted := func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().SourceTo(ip).IsValid() }
 	if a.stayedOnNode() && !a.Journey.EndedInSwitch() && slices.ContainsFunc(a.leaving().IPs, unrouted) {
@@ -91,8 +95,9 @@ func (a *Attempt) leaving() (l reference.Leaving) {
 // stayedOnNode reports whether the connection failed before any packet left the client's machine.
 func (a *Attempt) stayedOnNode() bool { return a.failed() && len(a.Journey.Hops) == 0 }
 
-// nodes returns the nodes, other than the client's, that the connection's packets were sent to or waited for. If the
+// nodes returns the nodes to which the connection's packets were sent, or whose MAC address a packet waited for. If the
 // connection failed before it entered a tunnel, the result also has the nodes of its destination and of its Egress IPs.
+// The client's own node is never included.
 func (a *Attempt) nodes() (list []*sim.Node) {
 	names := a.neighbours()
 	for _, h := range a.Journey.Hops {
@@ -117,9 +122,9 @@ func (a *Attempt) metUnsettledNode() bool {
 	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Settled(n) })
 }
 
-// endedAtTypedCommand reports whether the connection failed, and the scenario has run a command in its client or server
-// Pod, or on the node where it ended. The last case counts only for handwritten scenarios, because the generator runs
-// no command on a node that could break a connection.
+// endedAtTypedCommand reports whether the connection failed and a command of the scenario may have caused that. The
+// command must have run in the client Pod, in the server Pod, or on the node where the last packet ended. Commands on a
+// node count only in handwritten scenarios, because generated scenarios run none that could break a connection.
 func (a *Attempt) endedAtTypedCommand() bool {
 	w := a.cluster.World
 	last := w.Node(a.Journey.At())
@@ -138,8 +143,8 @@ func (a *Attempt) metTypedCommand() bool {
 		slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Trusted(n) })
 }
 
-// endpointNotReceived reports whether the connection failed, and the client's node has not received the endpoint's
-// location or the WireGuard key of the endpoint's node.
+// endpointNotReceived reports whether the connection failed while the client's node lacked information about the
+// destination Pod. The client's node either does not know which node has that Pod, or lacks that node's WireGuard key.
 func (a *Attempt) endpointNotReceived() bool {
 	to := a.destination().Addr()
 	own := a.Flow.From.Node
@@ -147,7 +152,8 @@ func (a *Attempt) endpointNotReceived() bool {
 	return a.failed() && n != nil && n != own && (a.cluster.View(own).NodeOf(to) != n.Name() || lacksKey(own, n))
 }
 
-// lacksKey reports whether n requires encryption, but has not received the current WireGuard public key of peer.
+// lacksKey reports whether node n requires encryption, but has not received the current WireGuard public key of the
+// node peer.
 func lacksKey(n, peer *sim.Node) bool {
 	known := ""
 	if node := n.Told().Nodes[peer.Name()]; node != nil {
@@ -162,13 +168,16 @@ type tunnelHop struct {
 	journey.Hop
 }
 
-// maxRelearnDelay is how long a userspace switch may keep the MAC address of a holder that has left the gossip cluster.
-// The new holder's announcement and the agent's confirmation each come every 5 s.
+// maxRelearnDelay is how long a userspace switch may keep sending to the previous holder of an address after that node
+// has left the gossip cluster. The new holder announces the address every 5 s, and the agent confirms the cached MAC
+// address every 5 s.
 const maxRelearnDelay = 10 * time.Second
 
-// wentToSecondHolder reports whether the frame went to one of several nodes that hold its destination address, while
-// one of these nodes is not quiet and so cannot know of the conflict. The sender must reach the receiver, and must not
-// have cached its MAC address for longer than maxRelearnDelay.
+// wentToSecondHolder reports whether the frame went to one of several nodes that all have its destination address. It
+// also requires the following:
+//   - One of these nodes has a fault or is partitioned, so that it cannot know of the conflict.
+//   - The sender can reach the receiver.
+//   - The sender has cached the receiver's MAC address for at most maxRelearnDelay.
 func (h tunnelHop) wentToSecondHolder() bool {
 	holders := h.cluster.World.Holders(h.Dst)
 	cannotKnow := func(name string) bool { return h.cluster.World.Node(name).UnquietHost() != "" }
@@ -183,8 +192,9 @@ func (a *Attempt) metSecondHolder() bool {
 	})
 }
 
-// missedUnannounced reports whether the frame missed the only holder of its destination address, and that holder never
-// announced the address: other software has configured it, on a link other than the uplink.
+// missedUnannounced reports whether the frame missed the only node that has its destination address, and that node
+// never announced the address. An address is not announced if other software has configured it on a link other than the
+// uplink.
 func (h tunnelHop) missedUnannounced() bool {
 	holders := h.cluster.World.Holders(h.Dst)
 	if len(holders) != 1 || holders[0] == h.To {
@@ -200,8 +210,8 @@ func (a *Attempt) missedUnannounced() bool {
 	return slices.ContainsFunc(a.Journey.Hops, missed) || (awaited.IsValid() && missed(journey.Hop{Dst: awaited}))
 }
 
-// wasNotReported reports whether a meter kept the packet from reaching the agent, which could have rejected it or
-// recorded a denial by a policy.
+// wasNotReported reports whether an OpenFlow meter dropped the packet on its way to the agent, and the agent could have
+// had a reason to act on it. The agent would have sent a rejection, or recorded a denial by a network policy.
 func (a *Attempt) wasNotReported() bool {
 	if _, unreported := a.Journey.End.(packet.Unreported); !unreported {
 		return false
@@ -234,8 +244,9 @@ func (a *Attempt) lackedTunnel() bool {
 	return slices.ContainsFunc(a.leaving().IPs, func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().Holds(ip) })
 }
 
-// lackedPeer reports whether a connection failed because its static Egress has no WireGuard peer. Some node requires
-// encryption, but no node has all addresses of the Egress, so its status cannot name a node to encrypt for.
+// lackedPeer reports whether the connection failed because there is no WireGuard peer for its Egress with static
+// addresses. This happens if some node requires encryption, but no single node has all addresses of the Egress. The
+// status of the Egress then cannot name a node to encrypt for.
 func (a *Attempt) lackedPeer() bool {
 	eg, _ := invariant.Get(a.cluster, kube.KindEgress, "", a.leaving().Egress).(*v1beta1.Egress)
 	if eg == nil || len(eg.Spec.ExternalIPPools) > 0 {
@@ -255,8 +266,8 @@ func (a *Attempt) lackedPeer() bool {
 	return slices.ContainsFunc(nodes, requires) && !slices.ContainsFunc(nodes, hasAll)
 }
 
-// metCapturedHost reports whether the client or the server has a captured address: the address of a machine that the
-// nodes also serve for a Service.
+// metCapturedHost reports whether the client or the server has an address that is also the address of a Service. The
+// nodes intercept packets for such an address, so the packets do not reach the machine that has it.
 func (a *Attempt) metCapturedHost() bool {
 	captured := func(x *sim.External) bool { return x != nil && a.cluster.IsBalancer(x) }
 	return captured(a.Flow.From.Ext) || captured(a.cluster.ExternalAt(a.destination().Addr())) ||
@@ -264,9 +275,9 @@ func (a *Attempt) metCapturedHost() bool {
 		a.repliedToCapturedNode()
 }
 
-// repliedToCapturedNode reports whether another node's switch dropped the reply to a client node, because the request's
-// source was a Service address that other software had added to the client. In IPv6, the kernel may choose such a
-// source.
+// repliedToCapturedNode reports whether the client is a node, and another node's switch dropped the reply because it
+// was addressed to a Service. This happens if other software has added the Service's address to the client, and the
+// request used it as the source. In IPv6, the kernel may choose such a source.
 func (a *Attempt) repliedToCapturedNode() bool {
 	client, last := a.Flow.From.Node, a.cluster.World.Node(a.Journey.At())
 	fromNode := client != nil && a.Flow.From.Pod == ""
@@ -278,8 +289,8 @@ func (a *Attempt) repliedToCapturedNode() bool {
 	return !history.AgentConfigured(client, source) && a.mayCapture(last, source)
 }
 
-// mayCapture reports whether n may intercept all ports of the address ip for a Service. Without direct server return, a
-// node captures no address in its own subnet.
+// mayCapture reports whether node n may intercept all ports of the address ip for a Service. A node does not do so for
+// an address in its own subnet, unless a Service uses direct server return.
 func (a *Attempt) mayCapture(n *sim.Node, ip netip.Addr) bool {
 	view := a.cluster.View(n)
 	inSubnet := slices.ContainsFunc(n.Netns().Link(sim.Uplink).Addresses(), func(p netip.Prefix) bool {
@@ -292,8 +303,9 @@ func (a *Attempt) mayCapture(n *sim.Node, ip netip.Addr) bool {
 	return view.Serves(ip) && (usesDSR || !inSubnet)
 }
 
-// wasChainedAtHolder reports whether a Pod dialled a Service whose endpoint is the address of another Service, and the
-// Pod's Egress applies to that address as if it were outside the cluster.
+// wasChainedAtHolder reports whether a Pod dialled a Service whose endpoint is the address of a second Service, and the
+// Pod's Egress applies to that endpoint. The Egress then treats the second Service as a destination outside the
+// cluster.
 func (a *Attempt) wasChainedAtHolder() bool {
 	from := a.Flow.From
 	if a.dial == nil || !a.dial.Answer.Nested || from.Pod == "" || len(a.Journey.Translations) == 0 {
@@ -303,9 +315,9 @@ func (a *Attempt) wasChainedAtHolder() bool {
 	return l.Awaited || len(l.IPs) > 0
 }
 
-// wasMasqueradedBehindServices reports whether a connection left the cluster with the address of a node on its path,
-// after a second Service or another node had translated its destination. With strictEgress, this is accepted only if a
-// node on the path is not settled.
+// wasMasqueradedBehindServices reports whether the connection left the cluster with the address of the last node on its
+// path, after an indirect translation of its destination. Indirect means by more than one Service, or by a node other
+// than the client's. With strictEgress, the result is true only if a node on the path has a fault or unfinished work.
 func (a *Attempt) wasMasqueradedBehindServices() bool {
 	path := &a.Journey
 	mayNotKnow := !a.cluster.Settled(a.Flow.From.Node) || a.metUnsettledNode()

@@ -1,6 +1,6 @@
-// Package connection checks the results of new connections: to Services (invariant 5), to the outside (3 and 4), to
-// Pods (7), and between tenants (12). An exemption accepts a lost connection only on the basis of where its last packet
-// ended. Start with Checker.AfterSettle and Checker.Probed.
+// Package connection checks the results of new connections: to Services (invariant 5), to external hosts (3 and 4), to
+// Pods (7), and whether unrelated namespaces affect them (12). An exemption may excuse a lost connection, but only on
+// the basis of where its last packet ended. Start with Checker.AfterSettle and Checker.Probed.
 package connection
 
 import (
@@ -51,7 +51,8 @@ const (
 	moving       invariant.Reason = "addresses-may-move"
 )
 
-// Checker opens trial connections in one world, and judges them and the scenario's probes.
+// Checker checks the results of connections in one simulated cluster. It checks the probes that the scenario sends, and
+// also opens test connections of its own, called trials.
 type Checker struct {
 	// Thorough enables stricter checks for generated scenarios. The source address of every connection is checked, and
 	// replies from external hosts must arrive. A handwritten scenario may have removed the routes for these replies.
@@ -78,8 +79,8 @@ func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Che
 		exchanges: map[exchangeKey]exchange{}, lastReplies: map[exchangeKey]lastReply{}}
 }
 
-// AfterSettle checks the source addresses of open flows, and tries a sample of new connections: to the outside, to
-// Services, and between tenants.
+// AfterSettle must be called after the cluster has settled. It checks the source addresses of open flows. It then tests
+// a sample of new connections: to external hosts, to Services, and for the isolation of namespaces.
 func (c *Checker) AfterSettle() {
 	c.checkFlushedFlows()
 	c.tryEgress()
@@ -87,7 +88,8 @@ func (c *Checker) AfterSettle() {
 	c.CheckTenants()
 }
 
-// Attempt is an observed connection, together with the context that exemptions need to find the cause of a failure.
+// Attempt is a connection and its observed result, together with the cluster state that is needed to find the cause of
+// a failure.
 type Attempt struct {
 	trials.Observation
 	// retried marks an Attempt that stands for a lost first packet whose retransmission has passed. All other fields
@@ -110,14 +112,16 @@ func (c *Checker) attempt(o trials.Observation) *Attempt {
 // destination returns the Service endpoint that was chosen for the connection, or the dialled address if there is none.
 func (a *Attempt) destination() netip.AddrPort { return cmp.Or(a.Journey.Endpoint(), a.way.Dialled) }
 
-// String names the connection.
+// String describes the connection in the form "client -> address:port/protocol".
 func (a *Attempt) String() string {
 	return fmt.Sprintf("%s -> %s/%s", a.Flow.From.Name, a.way.Dialled, packet.ProtoName(a.Flow.Proto))
 }
 
-// decide passes the attempt a and its failure, which is nil for a correct result, to check. It reports whether the
-// result was correct without an exemption, apart from a first packet that was lost for lack of a tunnel neighbour. A
-// drop by a network policy counts as correct here, and is passed on to the rules for policies.
+// decide records the outcome of the attempt a under the given check. failure is nil if the result was correct. decide
+// reports whether the result was correct without an exemption. There are two special cases:
+//   - A drop by a network policy counts as correct here. The policy checker judges it instead.
+//   - If the result was correct only after a retransmission, the lost first packet needs an exemption, but decide
+//     returns true.
 func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *invariant.Failure) bool {
 	if a.Result.Verdict == sim.Drop && a.Result.Denied != nil {
 		c.policies.Denied(&a.Observation, &a.way)
@@ -134,8 +138,8 @@ func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *i
 	return check.Decide(c.judge, a, failure)
 }
 
-// judgeTunnelHops applies judgeHop to each tunnel packet of a. This check applies to any connection, whatever its
-// destination.
+// judgeTunnelHops checks that each tunnel packet of the attempt went to the node that has the packet's destination
+// address. This check applies to any connection, whatever its destination.
 func (c *Checker) judgeTunnelHops(a *Attempt) {
 	for _, hop := range a.Journey.Hops {
 		if hop.Tunnel {
@@ -144,7 +148,9 @@ func (c *Checker) judgeTunnelHops(a *Attempt) {
 	}
 }
 
-// judgeHop checks that a tunnel packet was sent to the one working node that has its destination address.
+// judgeHop checks that the tunnel packet hop was sent to the node that has its destination address. It skips the check
+// unless exactly one reachable node without a fault has that address. It also skips the check if the sender is busy or
+// faulty, or if the address may be moving.
 func (c *Checker) judgeHop(a *Attempt, hop journey.Hop) {
 	from := c.world.Node(hop.From)
 	if from == nil {

@@ -21,9 +21,9 @@ type Caller struct {
 	NodeAddr netip.Addr // the address of that node as other nodes see it
 }
 
-// Decider returns the node that chooses the endpoint for the caller's connection, and the client as that node sees it.
-// at is the node whose own address is dialled, and next is the node through which an external host routes. Either may
-// be "".
+// Decider returns the node that chooses the Service endpoint for the caller's connection, and the client as that node
+// sees it. The parameter at names the node whose own address is dialled. The parameter next names the node through
+// which an external host routes. Either may be "".
 func (c Caller) Decider(at, next string) (node string, client reference.Client) {
 	switch {
 	case c.Node == "":
@@ -52,9 +52,10 @@ type Dial struct {
 	alternative *Dial // a second expectation that is also acceptable, see ForPod
 }
 
-// Judge compares r, the actual result of the connection, with the expectation, and returns nil if it is correct. closed
-// is the chosen endpoint if the caller knows that nothing listens there, and otherwise invalid. A closed endpoint may
-// reject or drop the connection.
+// Judge compares the actual result r of the connection with the expected result. It returns nil if r is correct.
+//
+// If the caller knows that nothing listens at the chosen endpoint, it passes that endpoint as closed. A rejection or a
+// drop is then correct too. Otherwise closed is the zero value.
 func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 	a := d.Answer
 	why := ""
@@ -96,8 +97,8 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 	return failure
 }
 
-// isSourceKnown reports whether the reference model predicts the source address that the endpoint sees. Only a local
-// Pod keeps its address through a chain of Services.
+// isSourceKnown reports whether the reference model predicts the source address that the endpoint sees. If the endpoint
+// of one Service is another Service, the model predicts the source only for a local Pod that keeps its address.
 func (d *Dial) isSourceKnown() bool {
 	return !d.Answer.Nested || (d.Client.Kind == reference.LocalPod && !d.Answer.HidesClient)
 }

@@ -16,15 +16,15 @@ import (
 	"towtank/sim/packet"
 )
 
-// egressPerSettle is the number of trial connections from Pods to the outside after a settle. egressPerStep is their
-// number after a write that could change their source address.
+// egressPerSettle is the maximum number of test connections from Pods to external hosts after the cluster has settled.
+// egressPerStep is the maximum after a write by an agent that could change source addresses.
 const (
 	egressPerSettle = 12
 	egressPerStep   = 2
 )
 
-// egressFlows returns a TCP flow from each of pods to each external host that listens on a TCP port, in each IP family
-// that both have.
+// egressFlows returns a TCP flow from each of the given Pods to each external host that listens on a TCP port. There is
+// one flow for each IP family that the Pod and the host share.
 func (c *Checker) egressFlows(pods []string) (out []sim.Flow) {
 	for _, key := range pods {
 		src, err := c.world.PodSource(key)
@@ -45,9 +45,9 @@ func (c *Checker) egressFlows(pods []string) (out []sim.Flow) {
 	return out
 }
 
-// AtEffect is called after the write e of an agent. If the write can affect source addresses, AtEffect sends trial
-// connections to the outside and checks their source. They come from the Pods whose Egress the write concerns, or else
-// from an arbitrary Pod.
+// AtEffect must be called after an agent has made the write e to its node. If the write can affect source addresses,
+// AtEffect sends test connections to external hosts and checks their source. The clients are the Pods whose Egress the
+// write concerns. If there are none, the client is an arbitrary Pod.
 func (c *Checker) AtEffect(e effects.Entry) {
 	if len(c.world.Externals()) == 0 {
 		return
@@ -90,9 +90,9 @@ func servedPort(x *sim.External) uint16 {
 	return 0
 }
 
-// takeTrialCredit reports whether to send a trial after a write that concerns no Pod's Egress. The cost of a trial
-// grows with the size of the cluster, so a cluster with more than spacesPerTrial nodes and Pods gets a trial only for
-// some of these writes.
+// takeTrialCredit limits the rate of test connections after writes that concern no Pod's Egress. It reports whether to
+// send one now. A test connection costs more in a larger cluster. A cluster with more than 100 nodes and Pods in total
+// therefore gets one only after some of these writes.
 func (c *Checker) takeTrialCredit() bool {
 	const spacesPerTrial = 100
 	c.trialCredit += spacesPerTrial
@@ -157,8 +157,9 @@ func (c *Checker) tryEgress() {
 	})
 }
 
-// Arrived checks the source address of a Pod's connection f that the scenario has opened. The connection has reached a
-// socket on at, with the source seen. Trials are ignored.
+// Arrived checks the source address of the connection f, which the scenario has opened from a Pod. The parameter at is
+// the socket that the connection has reached, and seen is the source address that the socket saw. Arrived ignores the
+// checkers' own test connections.
 func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	if c.trials.Sending() || f.From.Pod == "" || f.Bind.IsValid() {
 		return
@@ -173,7 +174,8 @@ func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	c.judgeSource(c.attempt(o))
 }
 
-// judgeSource checks the source of a Pod's connection that has arrived outside the cluster, whatever was dialled.
+// judgeSource checks the source address of a Pod's connection that has arrived outside the cluster. It applies even if
+// the Pod dialled another address, such as that of a Service.
 func (c *Checker) judgeSource(a *Attempt) {
 	from := a.Flow.From
 	r := a.Result
@@ -225,9 +227,9 @@ func (c *Checker) judgeDelivery(a *Attempt) {
 	c.decide(egressCheck, a, failure)
 }
 
-// awaitsHolder reports whether a Pod's connection that did not arrive had to be dropped, because its Egress has no
-// address or group yet, or no node holds the address. If the Pod has several Egress IPs and the packet's path shows
-// which was chosen, only that address counts.
+// awaitsHolder reports whether a Pod's connection was rightly dropped because its Egress is not usable yet. The Egress
+// may lack an address or an EgressGroup, or no node may hold the address. If the Pod has several Egress IPs and the
+// packet's path shows which was chosen, only that address counts.
 func (c *Checker) awaitsHolder(a *Attempt) bool {
 	l := a.leaving()
 	if a.Result.Arrived || (!l.Awaited && len(l.IPs) == 0) {
@@ -245,7 +247,8 @@ func (c *Checker) awaitsHolder(a *Attempt) bool {
 	return l.Awaited || slices.ContainsFunc(l.IPs, unheld)
 }
 
-// egressFailure returns the failure for a Pod's connection to the external address to. what describes the wrong result.
+// egressFailure returns a failure for the attempt a, a connection from a Pod to an external host. The parameter to is
+// the host's address, and the parameter what describes the wrong result.
 func (c *Checker) egressFailure(a *Attempt, to netip.Addr, what string) *invariant.Failure {
 	from, server := a.Flow.From, to.String()
 	if x := c.cluster.ExternalAt(to); x != nil {

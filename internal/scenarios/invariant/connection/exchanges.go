@@ -21,15 +21,16 @@ import (
 // This file checks the parts of invariant 5 that need more than one connection or packet: parallel connections, ICMP
 // errors, and repeated requests. They are checked for the probes of generated scenarios.
 
-// exchangeKey identifies traffic that must stay with one endpoint: a UDP flow or, if the source port is 0, all
-// connections of a client under session affinity.
+// exchangeKey identifies traffic that must stay with one Service endpoint. This is normally one UDP flow. If the source
+// port is 0, it is all connections of a client under session affinity.
 type exchangeKey struct {
 	from  netip.AddrPort
 	to    netip.AddrPort
 	proto uint8
 }
 
-// exchange records the last successful probe with an exchangeKey.
+// exchange records the last successful connection that the scenario has sent for an exchangeKey, so that the next one
+// can be compared with it.
 type exchange struct {
 	*Attempt
 	at          time.Duration
@@ -88,12 +89,14 @@ type lastReply struct {
 	at       time.Duration
 }
 
-// maxFlowIdle is the longest time for which a node remembers an idle flow. Direct server return has this timeout.
+// maxFlowIdle is the longest time for which a node remembers the endpoint of an idle flow. It is the timeout of direct
+// server return.
 const maxFlowIdle = 300 * time.Second
 
-// allowFormerEndpoint handles a UDP or SCTP probe that continues an earlier flow. It adds that flow's endpoint to the
-// backends that d allows, if the endpoint is still serving, even though new connections may go elsewhere. A TCP probe
-// is always a new connection.
+// allowFormerEndpoint handles an observed UDP or SCTP probe o that continues an earlier flow. Such a probe may keep the
+// flow's endpoint, even though new connections go elsewhere. If that endpoint is still serving, allowFormerEndpoint
+// adds it to the backends that the expectation d allows. It ignores TCP, because a TCP probe is always a new
+// connection.
 func (c *Checker) allowFormerEndpoint(p *plan, d *Dial, o trials.Observation) {
 	f := o.Flow
 	if f.SPort == 0 || f.Proto == packet.ProtoTCP {
@@ -119,8 +122,9 @@ func (c *Checker) shortestAffinity() time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// endpointFingerprint returns a string that changes whenever something happens that may move a client away from the Pod
-// backend. It returns "" if the Pod is not ready, or if gossip has not converged, so that an address may be moving.
+// endpointFingerprint returns a string that changes whenever a client may legitimately be moved to another endpoint.
+// backend is the namespace/name of the Pod that is the client's current endpoint. The result is "" if that Pod is not
+// ready. It is also "" if gossip has not converged, because an address may then be moving.
 func (c *Checker) endpointFingerprint(p *plan, backend string) string {
 	namespace, name, _ := strings.Cut(backend, "/")
 	pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
@@ -146,12 +150,14 @@ func (c *Checker) endpointFingerprint(p *plan, backend string) string {
 	return fmt.Sprintln(facts...)
 }
 
-// parallelConnections is the number of connections that a browser opens at once.
+// parallelConnections is the number of simultaneous connections in checkParallelAffinity. A browser opens this many at
+// once.
 const parallelConnections = 6
 
-// checkParallelAffinity checks that simultaneous first connections of a client to t reach the same endpoint under
-// session affinity. Each connection is sent in its own Peek, so none sees the flows that the switch has learned from
-// another. The client is chosen at random, because the switch already knows the probe's client.
+// checkParallelAffinity checks session affinity for a client that opens its first connections to the target t
+// simultaneously. All of them must reach the same endpoint. To simulate this, each connection is rolled back before the
+// next, so none sees the flows that the switch has learned from another. The client is chosen at random, because the
+// switch already knows the client of the scenario's probe.
 func (c *Checker) checkParallelAffinity(t trials.Target) {
 	clients := c.trials.Clients()
 	src := clients[c.trials.Draw(len(clients))]
@@ -205,8 +211,8 @@ func (c *Checker) checkICMPError(p *plan, probe *Attempt) {
 }
 
 // checkDSRSource checks that, with direct server return, the endpoint sees the address of an external client. This is
-// stricter than the reference model, which also allows NAT because some addresses need it. It applies to a
-// load-balancer IP that no machine can have, and to an address from a pool in the nodes' subnet.
+// stricter than the reference model, which also allows NAT because some addresses need it. The check therefore covers
+// only load-balancer IPs that no machine can have, and addresses from a pool in the nodes' subnet.
 func (c *Checker) checkDSRSource(p *plan, a *Attempt) {
 	direct := a.dial.Answer.Direct && c.cluster.Options.Tunnelled && p.src.Ext != nil && p.Node == "" && !p.Each
 	if !direct || c.cluster.PodAt(a.Result.To) == "" || c.needsNAT(p) {
@@ -219,8 +225,9 @@ func (c *Checker) checkDSRSource(p *plan, a *Attempt) {
 	dsrSourceCheck.Decide(c.judge, a, failure)
 }
 
-// needsNAT reports whether the dialled address is an Egress IP, is from a pool with a subnet of its own, or was put on
-// the node by other software.
+// needsNAT reports whether the dialled address in plan p needs NAT even with direct server return. This holds for an
+// Egress IP, for an address from a pool with a subnet of its own, and for an address that other software has put on the
+// node.
 func (c *Checker) needsNAT(p *plan) bool {
 	ip := p.At.Addr()
 	copies := 0

@@ -109,13 +109,14 @@ var (
 	})
 )
 
-// excuse is like invariant.When, but never applies to an Attempt that only stands for a lost first packet.
+// excuse returns an Excuse that accepts a failure under the exemption e if the function applies returns true. Unlike
+// invariant.When, it never accepts the placeholder Attempt that stands for a lost first packet.
 func excuse(e *invariant.Exemption, applies func(*Attempt) bool) invariant.Excuse[*Attempt] {
 	return invariant.When(e, func(a *Attempt) bool { return !a.retried && applies(a) })
 }
 
-// Allow returns a Check of the rule r for connections. It tries the exemptions that any connection may need, and then
-// others.
+// Allow returns a Check of the rule r for connections. The Check first tries the exemptions that any connection may
+// need, such as a lossy link, and then the excuses in the parameter others.
 func Allow(r *invariant.Rule, others ...invariant.Excuse[*Attempt]) invariant.Check[*Attempt] {
 	return invariant.Allow(r, append([]invariant.Excuse[*Attempt]{
 		invariant.When(FirstPacket, func(a *Attempt) bool { return a.retried }),

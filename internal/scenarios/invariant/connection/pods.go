@@ -17,9 +17,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// JudgePod checks that o, a direct connection from a Pod or a node to pod, has reached that Pod with the right source.
-// It passes the outcome to check, and reports whether the result was correct. The message of a failure begins with
-// prefix.
+// JudgePod checks the observation o of a direct connection from a Pod or a node to the given Pod. The connection must
+// have reached that Pod with the right source address. JudgePod records the outcome under the given check, and reports
+// whether the result was correct. The message of a failure begins with prefix.
 func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o trials.Observation, prefix string) bool {
 	a := c.attempt(o)
 	f := o.Flow
@@ -48,8 +48,8 @@ func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o t
 	return c.decide(check, a, failure)
 }
 
-// hostPortOf returns the Pod whose hostPort f dials, and the Pod address and port to which it maps. The Pod is nil if f
-// dials no hostPort.
+// hostPortOf returns the Pod whose hostPort the flow f dials, and the Pod's address and port behind that hostPort. The
+// Pod is nil if the flow dials no hostPort.
 func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
 	protocols := map[uint8]corev1.Protocol{packet.ProtoTCP: corev1.ProtocolTCP, packet.ProtoUDP: corev1.ProtocolUDP}
 	for _, n := range c.world.Nodes() {
@@ -61,7 +61,8 @@ func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
 	return nil, netip.AddrPort{}
 }
 
-// judgeHostPortProbe checks that a probe to a hostPort reaches pod, unless a policy denies the real client.
+// judgeHostPortProbe checks that the observed connection o to a hostPort has reached the given Pod, unless a policy
+// denies the client. The parameter at is the Pod's address and port behind the hostPort.
 func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trials.Observation) {
 	a := c.attempt(o)
 	f := o.Flow
@@ -87,8 +88,8 @@ func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trial
 	c.decide(podCheck, a, failure)
 }
 
-// isExternalIPOf reports whether a Service in the namespace of pod has a as an external address. Such a Service may
-// take over the Pod's hostPorts on that address.
+// isExternalIPOf reports whether the address a is an external IP or load-balancer IP of a Service in the given Pod's
+// namespace. Such a Service may take over the Pod's hostPorts on that address.
 func (c *Checker) isExternalIPOf(pod string, a netip.Addr) bool {
 	return slices.ContainsFunc(c.world.Kube.List(kube.KindService), func(o runtime.Object) bool {
 		svc := o.(*corev1.Service)

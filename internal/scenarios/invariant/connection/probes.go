@@ -11,8 +11,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Probed compares the result of a scenario's probe with the reference model. The caller must ensure that nothing has
-// happened since the last settle.
+// Probed compares the result of a probe, a connection that the scenario has sent, with the reference model. The caller
+// must ensure that nothing has happened since the cluster last settled.
 func (c *Checker) Probed(o trials.Observation) {
 	f := o.Flow
 	rule, judge := c.ruleFor(o)
@@ -28,15 +28,16 @@ func (c *Checker) Probed(o trials.Observation) {
 	}
 }
 
-// ProbedTooEarly counts a probe that cannot be judged because something has happened since the last settle.
+// ProbedTooEarly counts a connection that the scenario has sent as not judged. It is called instead of Probed if
+// something has happened since the cluster last settled.
 func (c *Checker) ProbedTooEarly(o trials.Observation) {
 	if rule, _ := c.ruleFor(o); rule != nil {
 		c.judge.Skip(rule, invariant.Unsettled)
 	}
 }
 
-// ruleFor returns the rule that covers the destination of the probe o, and a function that applies the rule. Both are
-// nil if no rule covers the connection.
+// ruleFor returns the rule that covers the destination of the observed connection o, and a function that applies the
+// rule. Both are nil if no rule covers the connection.
 func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Observation)) {
 	f := o.Flow
 	if t, ok := c.targetOf(f); ok && !isPing(f) && c.canDial(f.From, t) {
@@ -68,7 +69,7 @@ func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Ob
 
 func isPing(f sim.Flow) bool { return f.Proto == packet.ProtoICMP || f.Proto == packet.ProtoICMPv6 }
 
-// fitsMTU reports whether the size of f is no obstacle: the packet fits the Pod MTU, or can be fragmented.
+// fitsMTU reports whether the packet of flow f fits the Pod MTU or can be fragmented.
 func (c *Checker) fitsMTU(f sim.Flow) bool {
 	// A datagram without DF is fragmented by its sender, and in IPv4 again by the node at which it enters the cluster.
 	mayFragment := !f.DF && f.Proto == packet.ProtoUDP && (f.From.Node != nil || f.To.Is4())
@@ -99,8 +100,8 @@ func podMTU(w *sim.World) int {
 	return longest
 }
 
-// targetOf returns the Target that f dials. found is false unless f goes to an address of a Service, a NodePort, or the
-// Service CIDR.
+// targetOf returns the Service address and port that the flow f dials. found is false unless the flow goes to an
+// address of a Service, to a NodePort, or into the Service CIDR.
 func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
 	at := netip.AddrPortFrom(f.To, f.Port)
 	for _, x := range c.trials.Targets() {

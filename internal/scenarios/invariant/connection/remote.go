@@ -10,8 +10,8 @@ import (
 	"towtank/sim"
 )
 
-// Remote is the result of a probe on real nodes that have all settled. Unlike the simulator, their backend cannot see
-// which endpoint a lost connection was sent to, or where it ended.
+// Remote is the result of a probe that a scenario has sent on real nodes, after all nodes have settled. On real nodes,
+// unlike in the simulator, the endpoint of a lost connection and the place of the loss are unknown.
 type Remote struct {
 	Result sim.Result
 	// Retried is set if an earlier packet of the probe was lost.
@@ -55,13 +55,14 @@ func (r *Remote) hasFailingEndpoint() bool {
 	return false
 }
 
-// Unexplained reports whether the probe went to a Service and has a wrong result that no closed or denied endpoint
-// explains.
+// Unexplained reports whether the probe went to a Service and has a wrong result without an explanation. An explanation
+// is an endpoint on which nothing listens, or which a network policy denies.
 func (r *Remote) Unexplained() bool {
 	return r.Dial != nil && r.failure() != nil && !r.hasFailingEndpoint()
 }
 
-// Judge applies the rules for policies and Services to the probe.
+// Judge checks the probe against the rules for network policies and Services, and records the outcomes in j. client is
+// the name of the probe's sender, for messages.
 func (r *Remote) Judge(j *invariant.Judge, client string) {
 	if r.Dial == nil || !r.Dial.Answer.Nested {
 		policy.ArrivedRemotely(j, r.Policies, r.Way, client, r.Result)

@@ -40,8 +40,9 @@ func segmentOf(s *secondaryInterface) (seg segment) {
 	return seg
 }
 
-// judgeSecondaryProbe checks a probe from one secondary interface to another. It must succeed if both are on the same
-// segment, and must not arrive otherwise.
+// judgeSecondaryProbe checks the observed connection o between the secondary interfaces of two Pods. The parameter to
+// is the destination interface. The connection must succeed if both interfaces are on the same layer 2 network, and
+// must not arrive otherwise.
 func (c *Checker) judgeSecondaryProbe(to *secondaryInterface, o trials.Observation) {
 	f := o.Flow
 	r := o.Result

@@ -13,8 +13,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// servicesPerSettle is the maximum number of trial connections to Services after a settle. Later settles continue with
-// the remaining combinations.
+// servicesPerSettle is the maximum number of test connections to Services each time that the cluster has settled. The
+// next round continues with the remaining pairs of client and destination.
 const servicesPerSettle = 32
 
 // plan describes a connection to a Service: its client, its target, and the decider, which is the node that chooses the
@@ -31,7 +31,8 @@ func (p *plan) flow() sim.Flow {
 	return sim.Flow{From: p.src, To: p.At.Addr(), Port: p.At.Port(), Proto: p.Proto, Next: p.next}
 }
 
-// canDial reports whether src can connect to t, and the rules for Services apply to that connection.
+// canDial reports whether the client src can connect to the target t, and the rules for Services apply to that
+// connection.
 func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
 	proxyAll := c.cluster.Options.ProxyAll
 	switch {
@@ -45,8 +46,9 @@ func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
 	return proxyAll || src.Node.Process() == nil // otherwise e2e/kubeproxy judges it by kube-proxy's rules
 }
 
-// planOf returns the plan for a connection from src to t, or a Reason if the deciding node is unknown. next is the node
-// through which an external client routes to an address that no node holds.
+// planOf determines which node chooses the endpoint for a connection from the client src to the target t. It returns a
+// non-empty Reason if that node is unknown. The parameter next is the node through which an external client routes to
+// an address that no node holds.
 func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan, invariant.Reason) {
 	to := t.At.Addr()
 	p := plan{Target: t, src: src}
@@ -95,7 +97,7 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan
 	return p, ""
 }
 
-// anyServiceUsesDSR reports whether n has received a Service that uses direct server return.
+// anyServiceUsesDSR reports whether node n has received a Service that uses direct server return.
 func (c *Checker) anyServiceUsesDSR(n *sim.Node) bool {
 	v := c.cluster.View(n)
 	for _, svc := range v.Services { //determinism:ignore it is an or
@@ -106,7 +108,8 @@ func (c *Checker) anyServiceUsesDSR(n *sim.Node) bool {
 	return false
 }
 
-// dialOf returns the reference model's expectation for p. v is a view of the deciding node.
+// dialOf returns the result that the reference model expects for the planned connection p. The view v holds the objects
+// that the node which chooses the endpoint has received.
 func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	a := v.Dial(p.client, p.At, p.Proto)
 	d := &Dial{From: p.src.Name, At: p.At, Proto: p.Proto, Client: p.client, View: v, Answer: &a,
@@ -117,7 +120,8 @@ func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	return d
 }
 
-// expect returns the plan and the expectation for a connection from src to t, or the reason why it cannot be judged.
+// expect returns the plan and the expected result for a connection from the client src to the target t. It returns a
+// non-empty Reason if the connection cannot be judged. For the parameter next, see planOf.
 func (c *Checker) expect(src *sim.Source, t trials.Target, next *sim.Node) (plan, *Dial, invariant.Reason) {
 	p, why := c.planOf(src, t, next)
 	if why != "" {
@@ -126,7 +130,9 @@ func (c *Checker) expect(src *sim.Source, t trials.Target, next *sim.Node) (plan
 	return c.expectAtDecider(p)
 }
 
-// expectAtDecider is expect for a plan whose deciding node is known.
+// expectAtDecider returns the plan p unchanged, and the expected result of its connection. p.decider must be the node
+// that chooses the endpoint. The Reason is not empty if that node has not settled, or if the reference model predicts
+// no result.
 func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
 	if !c.cluster.Settled(p.decider) {
 		return p, nil, invariant.Unsettled
@@ -138,9 +144,11 @@ func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
 	return p, d, ""
 }
 
-// followClient corrects p and d if an external client has sent its request to the former holder of an address. This is
-// acceptable only if other software has moved the address: agents do not announce such an address, so the client's
-// neighbour cache picks the node. That node then becomes the decider, and must serve the request as usual.
+// followClient corrects the plan p and the expectation d if an external client has sent its request to a node that no
+// longer has the dialled address. That node then chooses the endpoint, and must serve the request as usual.
+//
+// This is acceptable only if other software has moved the address. Agents do not announce such an address, so the
+// client's neighbour cache picks the node. In all other cases, followClient returns p and d unchanged.
 func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Dial, invariant.Reason) {
 	if p.src.Ext == nil || p.next != nil || len(o.Journey.Hops) == 0 {
 		return p, d, ""
@@ -204,7 +212,8 @@ func (c *Checker) tryServices() {
 	})
 }
 
-// serviceAttempt returns the Attempt for o, a connection to a Service with the plan p and the expectation d.
+// serviceAttempt returns the Attempt for the observation o of a connection to a Service. p is the connection's plan,
+// and d is its expected result.
 func (c *Checker) serviceAttempt(p *plan, d *Dial, o trials.Observation) *Attempt {
 	a := c.attempt(o)
 	a.dial = d
@@ -221,8 +230,9 @@ func (c *Checker) serviceAttempt(p *plan, d *Dial, o trials.Observation) *Attemp
 	return a
 }
 
-// judgeDial compares a, a connection to a Service, with its expectation. It passes the outcome to check, and reports
-// whether the result was correct. The message of a failure begins with prefix.
+// judgeDial compares the result of the attempt a, a connection to a Service, with the expected result. It records the
+// outcome under the given check, and reports whether the result was correct. The message of a failure begins with
+// prefix.
 func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix string) bool {
 	var closed netip.AddrPort
 	if to := a.destination(); a.failed() && (!c.cluster.Listens(to, a.Flow.Proto) || c.awaitsHolder(a)) {
@@ -240,8 +250,9 @@ func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix 
 	return c.decide(check, a, failure)
 }
 
-// choseIneligible reports whether a settled node has sent the connection to an address that is not an eligible
-// endpoint.
+// choseIneligible reports whether the node that chose the connection's endpoint picked an address that is not an
+// eligible endpoint of the Service. It returns false if that node has a fault or unfinished work, or if Services are
+// chained or direct server return is in use.
 func (a *Attempt) choseIneligible() bool {
 	chosen := a.Journey.Translations
 	decider := a.dial.View.Node
@@ -265,15 +276,16 @@ func (c *Checker) judgeSecond(first *Attempt, second trials.Observation, format 
 	stickyCheck.Decide(c.judge, &both, failure)
 }
 
-// failf returns a failure for a, a connection to a Service, on the node that chose its endpoint.
+// failf returns a failure with a formatted message for this connection to a Service. The failure names the node that
+// chose the endpoint.
 func (a *Attempt) failf(format string, args ...any) *invariant.Failure {
 	failure := invariant.Failf(a.way.Entry, "%s: %s", a, fmt.Sprintf(format, args...))
 	failure.Flow = &a.Flow
 	return failure
 }
 
-// TryClusterIP opens a connection from pod to the ClusterIP t, even if the Pod's node is not settled, and passes the
-// outcome to check. The message of a failure begins with prefix.
+// TryClusterIP opens a test connection from the given Pod to the ClusterIP t, and records the outcome under the given
+// check. It does so even if the Pod's node has a fault or unfinished work. The message of a failure begins with prefix.
 func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Prober, pod *sim.Source, t trials.Target,
 	prefix string,
 ) {

@@ -7,9 +7,10 @@ import (
 	"towtank/scenarios/reference"
 )
 
-// ForPod adjusts the expectation for strictEgress, if the client is a Pod with an Egress. addr is the Pod's address,
-// and own is the view of its node. If a Service leads outside the cluster, the Pod's node may serve another node's
-// NodePort itself. It may also drop a connection that would be masqueraded on every path.
+// ForPod widens the expected result for a client Pod that has an Egress, if strictEgress is set. addr is the Pod's
+// address, and the view own holds the objects that the Pod's node has received. Two more results become acceptable:
+//   - If a Service leads outside the cluster, the Pod's node may serve another node's NodePort itself.
+//   - The node may drop a connection that would be masqueraded on every path.
 func (d *Dial) ForPod(pod string, addr netip.Addr, own *reference.View) {
 	l := own.Leaves(pod, addr.Is6())
 	if !own.Options.StrictEgress || (len(l.IPs) == 0 && !l.Awaited) {

@@ -17,8 +17,9 @@ func (a *Attempt) endedAtSubnetMismatch() bool {
 	return a.failed() && (a.endedAtWrongVLAN() || a.endedOnPoolLink())
 }
 
-// endedAtWrongVLAN reports whether the last packet was for an address that the scenario has configured on a different
-// VLAN than the network uses for it. Either address resolution got no reply, or the holder did not accept the frame.
+// endedAtWrongVLAN reports whether the last packet was lost because its next address is on the wrong VLAN. The scenario
+// has configured the address on one VLAN, but the network has its subnet on another. Either address resolution got no
+// reply, or the node with the address did not accept the frame.
 func (a *Attempt) endedAtWrongVLAN() bool {
 	path := &a.Journey
 	ip := path.AwaitedNeighbour()
@@ -35,8 +36,9 @@ func (a *Attempt) endedAtWrongVLAN() bool {
 	})
 }
 
-// configuredVLAN returns the VLAN that the scenario has chosen for the address ip of n, through the address's pool or
-// by adding it to the uplink. It ignores where the agent has actually put the address.
+// configuredVLAN returns the VLAN that the scenario has chosen for the address ip of node n. The scenario chooses it
+// through the address's pool, or by adding the address to the uplink. known is false if it has done neither. The result
+// ignores where the agent has actually put the address.
 func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, known bool) {
 	pool := a.cluster.View(n).PoolOf(ip)
 	switch {
@@ -54,9 +56,10 @@ func isOnUplink(n *sim.Node, ip netip.Addr) bool {
 	})
 }
 
-// endedOnPoolLink reports whether the packet was lost because a holder followed a subnetInfo that does not match the
-// network. The holder has tried to resolve an address of another VLAN on the pool's VLAN, or has sent the packet to a
-// gateway that is not a router.
+// endedOnPoolLink reports whether the packet was lost because the subnetInfo of an ExternalIPPool does not match the
+// network. The node that holds an address of the pool has done one of two things:
+//   - It has tried to resolve an address of another VLAN on the pool's VLAN.
+//   - It has sent the packet to a gateway that is not a router.
 func (a *Attempt) endedOnPoolLink() bool {
 	w := a.cluster.World
 	path := &a.Journey

@@ -22,7 +22,7 @@ import (
 // namespaces. The API lets another namespace affect the result in only two cases: the address was allocated to Services
 // of both namespaces, or an endpoint is the address of another Service.
 
-// tenantTrials is the maximum number of trial connections for invariant 12 after a settle.
+// tenantTrials is the maximum number of test connections that one call of CheckTenants sends.
 const tenantTrials = 4
 
 // tenantTarget is the address and port of a Pod or a Service, with its namespace.
@@ -32,9 +32,9 @@ type tenantTarget struct {
 	pod       *sim.Source // nil for a Service
 }
 
-// CheckTenants checks invariant 12 with a few trial connections: objects in unrelated namespaces must not affect their
-// results. Every second trial goes to an address that a Service in another namespace lists as an external IP, if there
-// is one.
+// CheckTenants sends a few test connections, and checks that objects in unrelated namespaces do not affect their
+// results (invariant 12). Where possible, every second connection goes to an address that a Service in another
+// namespace lists as an external IP.
 func (c *Checker) CheckTenants() {
 	var active []string // the namespaces with Services or policies
 	for _, o := range slices.Concat(invariant.List(c.cluster, kube.KindService),
@@ -79,8 +79,9 @@ func namespaceOf(key string) string {
 	return namespace
 }
 
-// tenantTargets lists a port of each of pods, and the ports of all Services, except on addresses that are allocated in
-// several namespaces. contested is the subset whose address a Service in another namespace lists as an external IP.
+// tenantTargets lists the destinations for CheckTenants: one port of each of the given Pods, and the ports of all
+// Services. It omits addresses that are allocated in several namespaces. The result contested is the subset whose
+// address a Service in another namespace lists as an external IP.
 func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarget) {
 	givenTo := map[netip.Addr][]string{}
 	wantedBy := map[netip.Addr][]string{}
@@ -138,8 +139,8 @@ func listenedPort(pod *sim.Source) uint16 {
 	return 0
 }
 
-// tryTenant opens a connection from one Pod to a target, and compares its result with the reference model, which sees
-// only the Services in the namespaces own.
+// tryTenant opens a test connection from a Pod to a target, and compares its result with the reference model. The model
+// sees only the Services in the namespaces of the client and the target, which the parameter own lists.
 func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, own []string) {
 	p, why := c.planOf(from, to.Target, nil)
 	if !c.canDial(from, to.Target) || why != "" || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
@@ -171,8 +172,9 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTar
 	}
 }
 
-// leadsToOtherNamespace reports whether one of endpoints is an external address of a Service in a namespace other than
-// own. The reference model does not set Nested for such an endpoint if kube-proxy serves the address.
+// leadsToOtherNamespace reports whether one of the endpoints is an external address of a Service in an unrelated
+// namespace. The parameter own lists the related namespaces. This check is needed because the reference model does not
+// set Answer.Nested for such an endpoint if kube-proxy serves the address.
 func leadsToOtherNamespace(v *reference.View, endpoints []netip.AddrPort, own []string) bool {
 	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
 		svc := v.Services[key]

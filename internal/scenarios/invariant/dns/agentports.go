@@ -13,20 +13,21 @@ import (
 	"towtank/sim/packet"
 )
 
-// The agent repeats DNS queries from this range of source ports, on the Pod's address, to confirm their answers
-// (docs/reference/policies.md).
+// firstAgentPort and lastAgentPort bound the source ports that are reserved for the agent. The agent confirms a Pod's
+// DNS answer by repeating the query from the Pod's address and one of these ports (docs/reference/policies.md).
 const firstAgentPort, lastAgentPort = 224, 239
 
-// ResemblesAgentFlow reports whether f is a Pod's TCP flow that could be mistaken for a connection from the agent to a
-// resolver, because it uses one of the agent's source ports or is fragmented.
+// ResemblesAgentFlow reports whether f is a TCP flow from a Pod that could be mistaken for the agent's own connection
+// to a DNS resolver. This is so if the flow uses a source port that is reserved for the agent, or is fragmented.
 func ResemblesAgentFlow(f sim.Flow) bool {
 	return f.From.Pod != "" && f.Proto == packet.ProtoTCP && (isReserved(f.SPort) || f.Size > trials.WireMTU)
 }
 
 func isReserved(port uint16) bool { return port >= firstAgentPort && port <= lastAgentPort }
 
-// CheckAgentPorts checks that a Pod with rules for domain names cannot inject packets into the agent's connections to a
-// resolver (invariant 8). The probe f must not arrive if it uses one of the agent's ports, or is fragmented, because a
+// CheckAgentPorts checks that a Pod cannot inject packets into the agent's connections to a DNS resolver (invariant 8).
+// It applies to Pods that have policy rules for domain names. r is the result of the Pod's connection f. The connection
+// must not arrive if it uses one of the agent's source ports. It must not arrive in fragments either, because a
 // fragment may belong to any connection.
 func (c *Checker) CheckAgentPorts(f sim.Flow, r sim.Result) {
 	n, own := f.From.Node, f.From.AddrTo(f.To)
@@ -47,7 +48,7 @@ func (c *Checker) CheckAgentPorts(f sim.Flow, r sim.Result) {
 	c.judge.Decide(agentPortRule, failure)
 }
 
-// hasResolver reports whether n has received the Service of a trusted resolver in the given IP family.
+// hasResolver reports whether node n has received the Service of a trusted DNS resolver in the given IP family.
 func (c *Checker) hasResolver(n *sim.Node, v6 bool) bool {
 	isDNS := func(p corev1.ServicePort) bool { return p.Port == simdns.Port && p.Protocol != corev1.ProtocolSCTP }
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them

@@ -47,10 +47,12 @@ type answer struct {
 	delay *delay
 }
 
-// mustBeAllowed reports whether the answer is trusted, and nothing excuses the agent for missing it.
+// mustBeAllowed reports whether policies must allow the answer's addresses: the answer is from a trusted resolver, and
+// nothing excuses the agent for missing it.
 func (a *answer) mustBeAllowed() bool { return a.trusted && a.doubt == policy.NoDoubt }
 
-// doubtIf sets the answer's doubt to d if condition is true. It keeps an earlier doubt.
+// doubtIf records d as the reason why the agent may have missed the answer, if condition is true. It does not overwrite
+// an earlier reason.
 func (a *answer) doubtIf(condition bool, d policy.Doubt) {
 	if condition && a.doubt == policy.NoDoubt {
 		a.doubt = d
@@ -79,8 +81,9 @@ func (c *Checker) resolvers() []string {
 	return []string{config.DefaultResolver}
 }
 
-// isFallbackResolver reports whether svc is trusted by default because no resolvers are configured and the Service
-// kube-system/kube-dns does not exist.
+// isFallbackResolver reports whether the Service svc is trusted as a DNS resolver in place of kube-system/kube-dns.
+// This requires that no resolvers are configured and kube-dns does not exist. The Service must be in kube-system, and
+// be named coredns or have the label k8s-app=kube-dns.
 func (c *Checker) isFallbackResolver(svc *corev1.Service) bool {
 	isDNS := svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns"
 	if !isDNS || svc.Namespace != "kube-system" || len(c.world.Options().Resolvers) > 0 {
@@ -102,8 +105,8 @@ func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
 	return list
 }
 
-// trusts reports whether n may trust DNS answers from the server that f dials, and whether it must. r is the result of
-// f.
+// trusts reports whether node n may trust DNS answers from the server that the flow f dials, and whether it must trust
+// them. r is the flow's result.
 func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool) {
 	if slices.Contains(c.resolvers(), f.To.String()) && r.To == f.To {
 		return true, true
@@ -117,8 +120,8 @@ func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool)
 	return must || (c.everTrusted[f.To] && !c.cluster.SettledAndConnected(n)), must
 }
 
-// Queried records the answer to a query that the agent of n sends on behalf of a Pod. The reply may be lost, so its
-// addresses may be allowed, but need not be.
+// Queried records the DNS exchange x, in which the agent of node n has queried a resolver on behalf of the Pod with the
+// address client. The reply may be lost, so policies may allow its addresses, but need not.
 func (c *Checker) Queried(n *sim.Node, client, resolver netip.Addr, x simdns.Exchange) {
 	if c.cluster.PodAt(client) == "" || c.cluster.SourceAt(client).Node != n || !c.world.Options().ResolveNames {
 		return
@@ -127,8 +130,8 @@ func (c *Checker) Queried(n *sim.Node, client, resolver netip.Addr, x simdns.Exc
 	c.recordAnswer(f, x, sim.Result{To: resolver}, false)
 }
 
-// Answered records the DNS reply in x, which has reached the client of f. If the switch has copied the reply to its
-// agent, Answered also checks that the server is a trusted resolver.
+// Answered records the DNS exchange x, whose reply has reached the client. f is the flow of the query, and r is its
+// result. If the switch has copied the reply to the agent, Answered also checks that the server is a trusted resolver.
 func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 	if r.Copied && c.policies.Enforced() && f.From.Node != nil {
 		var failure *invariant.Failure
@@ -144,9 +147,9 @@ func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 	c.recordAnswer(f, x, r, true)
 }
 
-// mayCopy reports whether the client's switch may treat the server of f as a trusted resolver, and so copy its reply to
-// the agent. A configured resolver address does not count if the switch itself has redirected the query to a Service
-// that has taken that address.
+// mayCopy reports whether the client's switch may copy the reply to the DNS query f to the agent. Only replies from
+// trusted resolvers may be copied. A configured resolver address is not trusted if a Service has taken that address,
+// and the switch itself has redirected the query to the Service.
 func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
 	if c.everTrusted[f.To] {
 		return true
@@ -204,8 +207,8 @@ func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arri
 	}
 }
 
-// Follow implements policy.Answers. It updates the answers of the Pods on n for restarts, pauses and policy changes,
-// and removes the expired ones.
+// Follow implements policy.Answers. It updates the recorded DNS answers of the Pods on node n to reflect restarts and
+// pauses of the agent, and policy changes. It also removes expired answers.
 func (c *Checker) Follow(n *sim.Node) {
 	if len(c.answers) == 0 {
 		return
@@ -239,7 +242,8 @@ func (c *Checker) Follow(n *sim.Node) {
 	c.answers = slices.DeleteFunc(c.answers, func(a *answer) bool { return len(a.addresses) == 0 })
 }
 
-// expire removes the addresses of a that a settled node must have stopped allowing.
+// expire removes the expired addresses from the answer a. An address has expired when a node without faults or pending
+// work must have stopped allowing it.
 func (c *Checker) expire(a *answer) {
 	if a.ttlStart < 0 {
 		a.ttlStart = c.world.Now()
@@ -253,7 +257,8 @@ func (c *Checker) expire(a *answer) {
 	})
 }
 
-// isAnswerFor reports whether a was sent to the address client on n, and no other sandbox has taken that address since.
+// isAnswerFor reports whether the answer a was sent to a Pod on node n that had the address client. It returns false if
+// another sandbox has that address now.
 func (c *Checker) isAnswerFor(a *answer, n *sim.Node, client netip.Addr) bool {
 	if a.node != n || a.client.Addr != client {
 		return false
@@ -262,7 +267,8 @@ func (c *Checker) isAnswerFor(a *answer, n *sim.Node, client netip.Addr) bool {
 	return pod == nil || pod.NS == a.sandbox
 }
 
-// doubtOf returns the reason why the flows for a may be missing now, or policy.NoDoubt if they must exist.
+// doubtOf returns the reason why the switch may lack the flows that allow the addresses of the answer a. It returns
+// policy.NoDoubt if the flows must exist by now.
 func (c *Checker) doubtOf(a *answer) policy.Doubt {
 	dueAtOnce := c.judgingFirstPacket && a.delay == nil
 	due := a.written || (dueAtOnce && a.node.Unquiet() == "" && a.lastEpochs == epochsOf(a.node))
@@ -294,8 +300,9 @@ func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Na
 	}
 }
 
-// Doubt implements policy.Answers. It returns the doubt of the newest unexpired, trusted answer that gave server to
-// client and has a doubt.
+// Doubt implements policy.Answers. It returns the reason why node n may have missed a DNS answer that gave the address
+// server to the client, or policy.NoDoubt. Only unexpired answers from trusted resolvers count. If several have a
+// reason, the newest is used.
 func (c *Checker) Doubt(n *sim.Node, client, server netip.Addr) policy.Doubt {
 	for _, a := range slices.Backward(c.answers) {
 		lasts := func(x simdns.Address) bool { return x.Addr == server && c.world.Now() < a.at+x.TTL }
@@ -314,8 +321,9 @@ func (c *Checker) WithoutDoubt(f func()) {
 	c.ignoreDoubts = false
 }
 
-// Awaited judges the probe o, which has waited until the agent resent its first packet. An address from a DNS answer
-// must be allowed for that packet from the moment at which the Pod has the answer.
+// Awaited checks that a Pod can use an address as soon as it has received the address in a DNS answer. o is a
+// connection of the scenario that has waited until the agent resent its first packet. That packet must be neither
+// wrongly denied nor lost.
 func (c *Checker) Awaited(o trials.Observation) {
 	f := o.Flow
 	r := o.Result
@@ -343,9 +351,9 @@ func (c *Checker) Awaited(o trials.Observation) {
 	c.judge.Decide(firstPacketRule, failure)
 }
 
-// mustDeliverFirstPacket reports whether f goes to an external host whose address the Pod has just resolved, and only
-// the agent could lose its first packet. It returns false for a Pod with an Egress, because the tunnel to the Egress
-// node can also lose the packet.
+// mustDeliverFirstPacket reports whether the first packet of the flow f must arrive. This is so if the Pod has just
+// resolved the address of the destination, an external host, and only the agent could lose the packet. The result is
+// false for a Pod with an Egress, because the tunnel to the Egress node can also lose the packet.
 func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
 	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
 	if n == nil || x == nil || !c.world.CanPeek() {

@@ -29,7 +29,7 @@ var (
 		"A Pod with rules for domain names cannot send TCP from the ports 224 to 239, or in fragments.")
 )
 
-// Checker tracks the DNS answers that the Pods of one world receive. It implements policy.Answers.
+// Checker tracks the DNS answers that the Pods of one simulated cluster receive. It implements policy.Answers.
 type Checker struct {
 	world    *sim.World
 	cluster  *history.Cluster
@@ -73,8 +73,8 @@ func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Che
 	return checker
 }
 
-// BeforeTold must be called before the agent of n receives the event ev. It records when each agent starts, and the
-// ClusterIPs of trusted resolvers.
+// BeforeTold must be called before the agent of node n receives the event ev. It records when each agent starts, and
+// the ClusterIPs of trusted resolvers.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	if !c.policies.Enforced() || n == c.world.Controller() {
 		return
@@ -93,8 +93,8 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// AfterSettle updates the answers of all nodes, and records a baseline for each node that is settled and not
-// partitioned.
+// AfterSettle must be called after the cluster has settled. It updates the recorded DNS answers of all nodes. For each
+// node without a fault, partition or pending work, it also saves counters by which later disturbances are detected.
 func (c *Checker) AfterSettle() {
 	c.settledAt = c.world.Events()
 	hands := c.handVersionSum()

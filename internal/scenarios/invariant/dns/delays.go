@@ -41,8 +41,9 @@ const (
 	maxEarlyAnswers = 256
 )
 
-// baseline holds the counters of API changes, agent runs, effects and manual changes at the last settle after which a
-// node was settled and not partitioned.
+// baseline is a snapshot of counters, by which later disturbances of a node are detected. It counts API changes, starts
+// of the agent, writes by the agent, and manual changes. The snapshot is taken whenever the cluster settles and the
+// node has no fault, partition or pending work.
 type baseline struct{ edits, life, effects, handVersions int }
 
 // agentStart records when the first watch of an agent synced, and in which run of the agent.
@@ -51,7 +52,7 @@ type agentStart struct {
 	at           time.Duration
 }
 
-// delay tracks an answer that the agent may process late, until its node has settled.
+// delay tracks a DNS answer that the agent may process late. The tracking ends when the agent's node has settled.
 type delay struct {
 	baseline
 	query    sim.Flow
@@ -87,16 +88,18 @@ func (c *Checker) ObjectChanged(e kube.Event) {
 	}
 }
 
-// undisturbed reports whether nothing has happened since the baseline b that could keep the DNS answers of pod from the
-// agent of n, such as a relevant API change, a manual change or a failed write.
+// undisturbed reports whether nothing has happened since the baseline b that could make the agent of node n miss DNS
+// answers to the given Pod. Examples of such disturbances are a relevant API change, a manual change and a failed
+// write.
 func (c *Checker) undisturbed(n *sim.Node, pod string, b baseline) bool {
 	failed := func(e effects.Entry) bool { return e.Fault != "" }
 	unchanged := max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.handVersionSum() == b.handVersions
 	return unchanged && n.Up() && !n.TakenOver() && !slices.ContainsFunc(n.JournalSince(b.effects), failed)
 }
 
-// beginDelay clears the doubt of a and tracks it as delayed, if the switch has copied it to an agent that will read it
-// eventually. The addresses must then be allowed once the node has settled.
+// beginDelay starts tracking the answer a as delayed instead of possibly missed, if the switch has copied it to an
+// agent that will read it eventually. The answer's addresses must then be allowed once the node has settled. f, x and r
+// are the flow, the DNS exchange and the result of the query.
 func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Result) {
 	n := a.node
 	b, known := c.baselines[n]
@@ -113,8 +116,9 @@ func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Res
 	c.updateDelay(a, false)
 }
 
-// recordReplacedReply is called for each DNS reply over TCP. It marks as doubtful the delayed answers from the same
-// server to the same question that differ from x, because the server can no longer confirm them.
+// recordReplacedReply must be called for each DNS exchange x over TCP. It looks for different, earlier answers from the
+// same server to the same question that the agent may not have processed yet. The server can no longer confirm those
+// answers, so they are marked as possibly missed.
 func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
 	if len(x.Addresses) == 0 { // the reply may be forged, and may evict other answers
 		c.edits++
@@ -129,8 +133,10 @@ func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
 	}
 }
 
-// evictEarly marks answers as evicted if the sandbox of newest has received more answers since a restart than the agent
-// buffers. The agent must keep the newest answer to each question, as long as these fit into the buffer.
+// evictEarly models the limited buffer in which a restarted agent keeps DNS answers until it has read the policies. The
+// parameter newest is the answer that has just arrived. If its sandbox has received more answers than fit, evictEarly
+// marks answers as possibly evicted. The agent must keep the latest answer to each question, as long as these fit into
+// the buffer.
 func (c *Checker) evictEarly(newest *answer) {
 	type question struct {
 		name               string
@@ -161,8 +167,8 @@ func (c *Checker) evictEarly(newest *answer) {
 	}
 }
 
-// FollowDelays updates the answers that agents may not have processed yet. settled is true directly after a settle. It
-// may send packets, so it must not be called while an agent handles an event.
+// FollowDelays updates the DNS answers that agents may not have processed yet. The caller sets settled if the cluster
+// has just settled. FollowDelays may send packets, so it must not be called while an agent handles an event.
 func (c *Checker) FollowDelays(settled bool) {
 	if !slices.ContainsFunc(c.answers, func(a *answer) bool { return a.delay != nil }) {
 		return
@@ -209,7 +215,8 @@ func (c *Checker) updateDelay(a *answer, settled bool) {
 	c.Follow(n)
 }
 
-// updateConfirmation marks an answer over TCP as doubtful if all of the agent's attempts to confirm it may have failed.
+// updateConfirmation handles a DNS answer over TCP, which the agent must confirm by repeating the query. It marks the
+// answer as possibly missed if all of the agent's attempts may have failed.
 func (c *Checker) updateConfirmation(a *answer) {
 	d, now := a.delay, c.world.Now()
 	losing := c.world.Lossy()
@@ -227,8 +234,9 @@ func (c *Checker) cutOff(a, b *sim.Node) bool {
 	return b != nil && c.cluster.Loss(a.Name(), b.Name()) == 100
 }
 
-// updateEndpoint updates a delayed answer after the resolver's Pod has changed: the answer may become doubtful, or
-// invalid. The agent trusts an endpoint until it removes the endpoint from the switch.
+// updateEndpoint updates a DNS answer that the agent may process late, after the Pod of the resolver has changed. The
+// agent trusts a resolver's endpoint only until it removes the endpoint from the switch. The answer may therefore be
+// marked as possibly missed, or as one that the agent must discard.
 func (c *Checker) updateEndpoint(a *answer) {
 	d := a.delay
 	readAtOnce := d.lastStalledAt < 0 && d.cached == nil
@@ -245,7 +253,7 @@ func (c *Checker) updateEndpoint(a *answer) {
 	d.endpointRemoved = !c.sendsTo(overUDP, d.endpoint) && !c.sendsTo(overTCP, d.endpoint)
 }
 
-// sendsTo reports whether the switch may send the new connection f to endpoint.
+// sendsTo reports whether the switch may choose the given Service endpoint for the new connection f.
 func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	f.Patient = false
 	branches, err := c.world.Branches(f)
@@ -255,8 +263,8 @@ func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	return slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Endpoint.Addr() == endpoint })
 }
 
-// isServingEndpoint reports whether n has received an EndpointSlice of a trusted resolver that lists endpoint as ready
-// or serving.
+// isServingEndpoint reports whether the given endpoint is ready or serving in an EndpointSlice of a trusted DNS
+// resolver. Only the slices that node n has received count.
 func (c *Checker) isServingEndpoint(n *sim.Node, endpoint netip.Addr) bool {
 	isServing := func(e discoveryv1.Endpoint) bool {
 		is := func(condition *bool) bool { return condition == nil || *condition }

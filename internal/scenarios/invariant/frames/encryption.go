@@ -11,8 +11,8 @@ import (
 // This file checks invariant 14. On a node that requires encryption, no tunnel packet is readable on the network, no
 // tunnel packet that arrived unencrypted is delivered, and no packet for a Pod bypasses the tunnel.
 
-// readableTunnel returns p if it is an unencrypted tunnel packet, or the tunnel packet that p quotes in an ICMP error.
-// Otherwise it returns nil.
+// readableTunnel returns the packet p itself if it is an unencrypted tunnel packet. If p is an ICMP error that quotes
+// such a packet, it returns the quoted packet. Otherwise it returns nil.
 func readableTunnel(p *packet.Packet) *packet.Packet {
 	for ; p.Inner != nil; p = p.Inner {
 		if !p.IsICMPError() {
@@ -22,8 +22,9 @@ func readableTunnel(p *packet.Packet) *packet.Packet {
 	return nil
 }
 
-// checkEncryption checks a frame that the machine from sends on the network. A readable tunnel packet counts against
-// the node that created it, not against the sender, because the receiver may have decrypted and forwarded it.
+// checkEncryption checks that the frame p exposes no traffic of a node that enforces encryption. from is the name of
+// the machine that sends the frame. An unencrypted tunnel packet is blamed on the node that created it, not on the
+// sender, because the sender may have decrypted and forwarded it.
 func (c *Checker) checkEncryption(from string, p *packet.Packet) {
 	tunnel := readableTunnel(p)
 	if tunnel == nil {
@@ -38,8 +39,8 @@ func (c *Checker) checkEncryption(from string, p *packet.Packet) {
 	}
 }
 
-// checkTunnelBypass checks that p, which n sends outside a tunnel, is not addressed to a Pod. It uses the actual Pod
-// networks, not the setting clusterCIDRs.
+// checkTunnelBypass checks the packet p, which node n sends outside a tunnel. If the node enforces encryption, the
+// packet must not be addressed to a Pod. The check uses the actual Pod networks, not the setting clusterCIDRs.
 func (c *Checker) checkTunnelBypass(n *sim.Node, p *packet.Packet) {
 	if n == nil || !p.IsIP() || !n.EnforcesEncryption() {
 		return
@@ -51,8 +52,9 @@ func (c *Checker) checkTunnelBypass(n *sim.Node, p *packet.Packet) {
 	encryptionCheck.Decide(c.judge, frame{Packet: p, cluster: c.cluster, node: n}, failure)
 }
 
-// Unauthenticated is called when the switch of n delivers a packet that came from an unencrypted tunnel packet, or from
-// an external host that used a Pod's address. It reports a failure if n enforces encryption.
+// Unauthenticated reports a failure if node n enforces encryption. It must be called when the node's switch delivers an
+// unauthenticated packet p. Such a packet came in an unencrypted tunnel packet, or from an external host that used a
+// Pod's address.
 func (c *Checker) Unauthenticated(n *sim.Node, p *packet.Packet) {
 	const why = "the switch delivers what came unencrypted, in a tunnel packet or from a Pod's address"
 	if n.EnforcesEncryption() {
@@ -60,8 +62,8 @@ func (c *Checker) Unauthenticated(n *sim.Node, p *packet.Packet) {
 	}
 }
 
-// ClearTextFailure returns the failure for the unencrypted packet p. It is reported once for each node and value of
-// why.
+// ClearTextFailure returns the failure for the unencrypted packet p, with the description why. A Judge reports the
+// failure only once for each node and description.
 func ClearTextFailure(node, why string, p *packet.Packet) *invariant.Failure {
 	return &invariant.Failure{Node: node, Detail: fmt.Sprintf("%s: %s", why, p), Cause: why}
 }

@@ -44,7 +44,7 @@ type connection struct {
 
 // checkEstablished checks that a packet of a Pod's TCP connection leaves the cluster with the same source address as
 // the connection's SYN. It ignores UDP, SCTP and ICMP, because the agent flushes those flows on purpose. It reports
-// whether the caller should also apply SourceRule to the frame.
+// whether the caller should also apply the general check of source addresses, SourceRule, to the frame.
 func (c *Checker) checkEstablished(f frame) bool {
 	if f.Proto != packet.ProtoTCP {
 		return true
@@ -90,14 +90,15 @@ func (c *Checker) checkEstablished(f frame) bool {
 	return true
 }
 
-// isLosingEgressIP reports whether a change that the agent of n is still processing takes the Egress IP ip away from
-// the Pod f. A restart counts as such a change until the agent's watches have synced.
+// isLosingEgressIP reports whether the Pod f.Pod has just lost the Egress IP ip, through a change that the agent of
+// node n is still processing. A restart counts as such a change until the agent's watches have synced.
 func (c *Checker) isLosingEgressIP(n *sim.Node, f history.PodFamily, ip netip.Addr) bool {
 	uses := func(v *reference.View) bool { return slices.Contains(v.Leaves(f.Pod, f.V6).IPs, ip) }
 	return !uses(c.cluster.View(n)) && c.cluster.Ever(n, uses)
 }
 
-// egressKey returns a string that changes whenever new connections of the Pod f may get a different source address.
+// egressKey returns a string that changes whenever new connections of a Pod on node n may get a different source
+// address. f identifies the Pod and the IP family.
 func (c *Checker) egressKey(n *sim.Node, f history.PodFamily) string {
 	l := c.cluster.Leaving(n, f)
 	if v := c.cluster.View(n); l.Undecided || (len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress])) {
@@ -107,8 +108,8 @@ func (c *Checker) egressKey(n *sim.Node, f history.PodFamily) string {
 	return fmt.Sprint(l)
 }
 
-// markEgressChanged stops checking the tracked connections of the Pod f if its Egress has changed or its agent has
-// restarted.
+// markEgressChanged stops checking the connections in d if their Pod's Egress has changed, or if the agent of the Pod's
+// node has restarted. f identifies the Pod and the IP family.
 func (c *Checker) markEgressChanged(f history.PodFamily, d *podConnections) {
 	if len(d.firstSource) == 0 {
 		d.egress, d.life = c.egressKey(d.node, f), d.node.Life()
@@ -127,8 +128,8 @@ func (c *Checker) markEgressChanged(f history.PodFamily, d *podConnections) {
 	d.egress, d.life = now, d.node.Life()
 }
 
-// markEgressChangedOnNode calls markEgressChanged for all Pods of n. It runs before the agent receives an event that
-// can affect an Egress.
+// markEgressChangedOnNode stops checking the tracked connections of each Pod on node n whose Egress has changed or
+// whose agent has restarted. It runs before the agent receives an event that can affect an Egress.
 func (c *Checker) markEgressChangedOnNode(n *sim.Node) {
 	for _, f := range slices.SortedFunc(maps.Keys(c.connectionsByPod), compareFamilies) {
 		if d := c.connectionsByPod[f]; d.node == n && len(d.firstSource) > 0 {

@@ -69,15 +69,15 @@ func (f frame) isFromPod() bool {
 	return f.IsIP() && !f.isTunnel() && f.cluster.PodNetwork(f.Src) != nil
 }
 
-// hasMachineSource reports whether f is an IP packet outside a tunnel whose source is routable and is not a Pod's
-// address.
+// hasMachineSource reports whether the frame is an IP packet outside a tunnel, and its source is a routable address
+// that is not a Pod's.
 func (f frame) hasMachineSource() bool {
 	return f.IsIP() && !f.isTunnel() && !f.isFromPod() && !invariant.Unroutable(f.Src)
 }
 
-// hasRemovedSource reports whether the packet may have got its source from a stale NAT rule for an address that was
-// removed from the node. Such rules also translate the tunnel packets that the node forwards, but not the ones that it
-// creates.
+// hasRemovedSource reports whether the packet's source may come from a stale NAT rule for an address that was removed
+// from the node. Such rules also translate tunnel packets that the node forwards. They do not translate tunnel packets
+// that the node creates.
 func (f frame) hasRemovedSource() bool {
 	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
 		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))

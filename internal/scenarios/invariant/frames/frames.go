@@ -28,7 +28,7 @@ const (
 	egressChanged invariant.Reason = "egress-changed"
 )
 
-// Checker checks the frames of one world.
+// Checker checks the source address and the encryption of the frames that the nodes of one simulated cluster send.
 type Checker struct {
 	world   *sim.World
 	cluster *history.Cluster
@@ -46,7 +46,8 @@ func New(h *history.Cluster, j *invariant.Judge) *Checker {
 	return c
 }
 
-// Frame checks the encryption and the source address of the frame p, which the machine named from sends on the network.
+// Frame checks the encryption and the source address of the frame p. from is the name of the machine that sends the
+// frame on the network.
 func (c *Checker) Frame(from string, p *packet.Packet) {
 	c.checkEncryption(from, p)
 	p = p.Unsealed()
@@ -82,14 +83,16 @@ func (c *Checker) Frame(from string, p *packet.Packet) {
 	sourceCheck.Decide(c.judge, f, SourceFailure(from, why, p))
 }
 
-// sourceUse records which node first used a source address in the current exchange. node is nil for an external host.
+// sourceUse records which machine first used a source address during the current request and its reply. node is nil for
+// an external host.
 type sourceUse struct {
 	node *sim.Node
 	src  netip.Addr
 }
 
-// badPlainSource describes what is wrong with the source address of p, which n sends outside a tunnel, or returns "".
-// judged is false if the result depends on the packet's exchange, and that is unknown.
+// badPlainSource describes what is wrong with the source address of the packet p, which node n sends outside a tunnel.
+// It returns "" if nothing is wrong. judged is false if the answer depends on the connection to which the packet
+// belongs, and that connection is unknown.
 func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, judged bool) {
 	isPodSource := c.cluster.PodNetwork(p.Src) != nil
 	if !isPodSource && n.Netns().HasAddress(p.Src) {
@@ -118,9 +121,9 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, jud
 	return "", true
 }
 
-// isForwarded reports whether another machine than n has already sent a packet of the same exchange with the source of
-// p, so that n only forwards it. This happens when a client still sends to the previous holder of an address. The first
-// use of each source is recorded.
+// isForwarded reports whether node n only forwards the packet p, and so has not chosen its source address. This is so
+// if another machine has already used that source during the same request and reply. It happens when a client still
+// sends to the previous holder of an address. isForwarded also records the first use of each source.
 func (c *Checker) isForwarded(n *sim.Node, p *packet.Packet) bool {
 	if p.Trace == 0 {
 		return false
@@ -138,7 +141,8 @@ func (c *Checker) isForwarded(n *sim.Node, p *packet.Packet) bool {
 	return false
 }
 
-// badInnerSource describes what is wrong with the source address of p, which n sends inside a tunnel, or returns "".
+// badInnerSource describes what is wrong with the source address of the packet p, which node n sends inside a tunnel.
+// It returns "" if nothing is wrong.
 func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	e, known := c.world.Exchange(p)
 	if !known || e.Answered || isRejection(p) {

@@ -11,11 +11,12 @@ import (
 // sentTTL is the initial TTL of tunnel packets. A node that sends a tunnel packet with a lower TTL is forwarding it.
 const sentTTL = 64
 
-// BadSource describes what is wrong with the source address of the frame p that a node sends (invariant 4), or returns
-// "". It needs no knowledge of the connection.
+// BadSource describes what is wrong with the source address of the frame p that a node sends (invariant 4). It returns
+// "" if nothing is wrong. It needs no knowledge of the connection.
 //
-// has reports whether an address is a valid tunnel source for this node. isTransport reports whether it is one for any
-// node, because a node forwards the tunnel packets that still arrive for an address that it no longer holds.
+// The function has reports whether an address is a valid tunnel source for the sending node. The function isTransport
+// reports whether an address is a valid tunnel source for any node. Both are needed, because a node forwards the tunnel
+// packets that still arrive for an address that it no longer holds.
 func BadSource(p *packet.Packet, has, isTransport func(netip.Addr) bool) string {
 	switch {
 	case p.EthType == packet.EthARP:
@@ -33,8 +34,8 @@ func BadSource(p *packet.Packet, has, isTransport func(netip.Addr) bool) string 
 	return ""
 }
 
-// SourceFailure returns the failure for a frame with a wrong source, or nil if why is empty. It is reported once for
-// each node, reason and source address.
+// SourceFailure returns the failure for the frame p, whose source address is wrong for the reason why. It returns nil
+// if the reason is empty. A Judge reports the failure only once for each node, reason and source address.
 func SourceFailure(node, why string, p *packet.Packet) *invariant.Failure {
 	if why == "" {
 		return nil

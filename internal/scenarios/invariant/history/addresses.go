@@ -82,8 +82,8 @@ func (c *Cluster) NodeOfPodAt(a netip.Addr) *sim.Node {
 	return nil
 }
 
-// LastPodAt returns the last Pod on n that had the address a, as long as n may still have flows for that Pod. Otherwise
-// it returns nil.
+// LastPodAt returns the last Pod on node n that had the address a, as long as the node may still have flows for that
+// Pod. Otherwise it returns nil.
 func (c *Cluster) LastPodAt(n *sim.Node, a netip.Addr) *sim.Source { return c.pods.lastByNode[n][a] }
 
 // Intact reports whether pod is running, the scenario has run no command in it, and its node has received its Pod
@@ -92,8 +92,8 @@ func (c *Cluster) Intact(pod *sim.Source) bool {
 	return c.World.PodRuns(pod.Pod) && !c.World.Tampered(pod.Pod) && pod.Node.Told().Pods[pod.Pod] != nil
 }
 
-// InTransit reports whether a belongs to a sandbox on n, but to no running Pod. This happens while a sandbox is created
-// or removed, and after its Pod has replaced it.
+// InTransit reports whether the address a belongs to a sandbox on node n, but to no running Pod. This happens while a
+// sandbox is being created or removed, and after a Pod has got a new sandbox in its place.
 func (c *Cluster) InTransit(n *sim.Node, a netip.Addr) bool {
 	if c.PodAt(a) != "" || n.Netns().HasAddress(a) {
 		return false
@@ -108,8 +108,8 @@ func (c *Cluster) MachineWith(a netip.Addr) string {
 	return machine
 }
 
-// MachinesWith returns the names of the nodes and external hosts that would reply to an ARP request for a, including
-// those that are down.
+// MachinesWith returns the names of the nodes and external hosts that would reply to an ARP request for the address a.
+// It includes machines that are down.
 func (c *Cluster) MachinesWith(a netip.Addr) (out []string) {
 	for _, n := range c.World.Nodes() {
 		if n.Netns().Holds(a) {
@@ -128,8 +128,8 @@ func (c *Cluster) Listens(at netip.AddrPort, proto uint8) bool {
 	return ok
 }
 
-// PodNetwork returns the node whose Pod CIDR contains a, or else the node of the Pod to which an IPPool has allocated
-// a. It returns nil if a is not a Pod address.
+// PodNetwork returns the node whose Pod CIDR contains the address a. For an address that an IPPool has allocated to a
+// Pod, it returns that Pod's node. For any other address, it returns nil.
 func (c *Cluster) PodNetwork(a netip.Addr) *sim.Node {
 	for _, n := range c.World.Nodes() {
 		if invariant.InPrefixes(n.PodCIDRs(), a) {
@@ -146,10 +146,11 @@ func (c *Cluster) PodNetwork(a netip.Addr) *sim.Node {
 	return nil
 }
 
-// EverPooled reports whether any node has ever received an IPPool whose status lists a as allocated.
+// EverPooled reports whether any node has ever received an IPPool whose status lists the address a as allocated.
 func (c *Cluster) EverPooled(a netip.Addr) bool { return c.everPooled[a.String()] }
 
-// IsTransport reports whether a is the transport address of a node, at which the other nodes reach it.
+// IsTransport reports whether the address a is the transport address of a node. That is the address at which the other
+// nodes reach the node.
 func (c *Cluster) IsTransport(a netip.Addr) bool {
 	return slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Transport(a.Is6()) == a })
 }
@@ -174,7 +175,8 @@ func (c *Cluster) ExternalAt(a netip.Addr) *sim.External {
 	return nil
 }
 
-// Loss returns the largest share of frames that is lost between two machines in either direction, in percent.
+// Loss returns the percentage of frames that are lost between the machines named a and b. If the two directions differ,
+// it returns the larger value.
 func (c *Cluster) Loss(a, b string) (percent int) {
 	connects := func(l fabric.LossyLink) bool { return (l.A == a && l.B == b) || (l.A == b && l.B == a) }
 	for _, l := range c.World.Losses() {

@@ -16,7 +16,8 @@ import (
 // includes their replies to the host.
 
 // IsBalancer reports whether the external host x has an address that some node serves for a Service. It also returns
-// true if a Service has had the address since all nodes were last quiet, because switches may still have flows for it.
+// true if a Service has had the address since all nodes were last free of faults, because switches may still have flows
+// for it.
 func (c *Cluster) IsBalancer(x *sim.External) bool {
 	return c.balancers[x.Name()] || c.isBalancerNow(x)
 }
@@ -47,8 +48,8 @@ func (c *Cluster) ObjectChanged(e kube.Event) {
 	}
 }
 
-// recordBalancers records the external hosts that have an address of a Service in the API server. If all nodes are
-// quiet, it first forgets the earlier records.
+// recordBalancers records the external hosts that have an address of a Service in the API server. If no node has a
+// fault or is partitioned, it first forgets the earlier records.
 func (c *Cluster) recordBalancers() {
 	if !slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
 		clear(c.balancers)

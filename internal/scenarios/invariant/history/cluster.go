@@ -62,7 +62,7 @@ func optionsOf(w *sim.World) *reference.Options {
 	return r
 }
 
-// View returns the objects that n has received so far, in the form that the reference model reads.
+// View returns the objects that node n has received so far, in the form that the reference model reads.
 func (c *Cluster) View(n *sim.Node) *reference.View { return c.viewOf(n.Name(), n.Told()) }
 
 func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
@@ -98,7 +98,7 @@ const (
 	Settled
 )
 
-// StateOf returns the state of a node.
+// StateOf returns how far node n can be expected to have applied the objects that it has received.
 func (c *Cluster) StateOf(n *sim.Node) State {
 	switch {
 	case n.Faulty():
@@ -111,20 +111,24 @@ func (c *Cluster) StateOf(n *sim.Node) State {
 	return Settled
 }
 
-// Settled reports whether n has no fault, reaches the API server, and has no unfinished work.
+// Settled reports whether node n has no fault, reaches the API server, and has no unfinished work.
 func (c *Cluster) Settled(n *sim.Node) bool { return c.StateOf(n) == Settled }
 
-// SettledAndConnected reports whether n is settled and is not partitioned from any other node.
+// SettledAndConnected reports whether node n has no fault, has no unfinished work, and reaches the API server and all
+// other nodes.
 func (c *Cluster) SettledAndConnected(n *sim.Node) bool { return c.Settled(n) && n.Unquiet() == "" }
 
-// Trusted reports whether the scenario has run no command on n, or n has been seen to forward packets since the last
-// command. A command may have broken the node on purpose.
+// Trusted reports whether node n can be expected to forward packets, given that a command of the scenario may have
+// broken it on purpose. This is so if the scenario has run no command on the node, or if the node has been seen to
+// forward packets since the last command.
 func (c *Cluster) Trusted(n *sim.Node) bool { return c.trustedCommandCount[n] == n.Commands() }
 
-// Trust records that n has been seen to forward packets, so that Trusted returns true until the next command.
+// Trust records that node n has been seen to forward packets. Trusted then returns true until the scenario runs another
+// command on the node.
 func (c *Cluster) Trust(n *sim.Node) { c.trustedCommandCount[n] = n.Commands() }
 
-// announcementInterval is the interval at which the holder of an address repeats its announcement, plus a margin.
+// announcementInterval is the interval at which a node repeats the ARP or NDP announcement of an address that it holds,
+// plus a margin.
 const announcementInterval = 65 * time.Second
 
 // AfterStep must be called after each step of a scenario. It tracks lossy links for AnnouncementsArrived.
@@ -167,7 +171,8 @@ func (c *Cluster) GroupsKept() bool {
 	return c.usesEgressGroups() && c.World.Controller().Unquiet() == ""
 }
 
-// AgentConfigured reports whether n has the address a and its agent, rather than other software, has configured it.
+// AgentConfigured reports whether node n has the address a, and the node's agent has configured it. It returns false
+// for an address that other software has added.
 func AgentConfigured(n *sim.Node, a netip.Addr) bool {
 	return n.Netns().HasAddress(a) && slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {
 		address, ok := o.(host.Address)

@@ -47,8 +47,8 @@ type undoRecord struct {
 	readiness map[string]boundary.Readiness
 }
 
-// BeforeTold must be called before the agent of n receives the event ev. It saves the state that ev replaces, so that
-// Ever can examine it later.
+// BeforeTold must be called before the agent of node n receives the event ev. It saves the state that the event
+// replaces, so that the method Ever can examine that state later.
 func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	switch ev.(type) {
 	case boundary.SyncedEvent, *boundary.CNIRequest, runtime.Object:
@@ -100,9 +100,9 @@ type PodFamily struct {
 	V6  bool
 }
 
-// Leaving returns the source addresses with which the connections of a Pod on n may leave the cluster now. The
-// computation is linear in the number of Egress IPs and is needed for every frame, so the result is cached until n
-// receives an event that can change it.
+// Leaving returns the source addresses with which the connections of a Pod on node n may leave the cluster now. f
+// identifies the Pod and the IP family. The computation is linear in the number of Egress IPs and is needed for every
+// frame. The result is therefore cached until the node receives an event that can change it.
 func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
 	h := c.logOf(n)
 	l, ok := h.leavingCache[f]
@@ -120,7 +120,8 @@ func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
 // destinations of an Egress.
 func (c *Cluster) PlacementChanges(n *sim.Node) int { return c.logOf(n).placementChanges }
 
-// logOf returns the up-to-date log of n. If the agent has restarted, it moves the old log to earlierLives.
+// logOf returns the up-to-date log of the events that node n has received. If the agent has restarted, it starts a new
+// log and keeps the old one in earlierLives.
 func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	h := c.logs[n.Name()]
 	switch {
@@ -143,9 +144,11 @@ func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	return h
 }
 
-// MayUseRemovedAddress reports whether the agent of n may still use the address a after it was removed by hand, because
-// the agent has not received or not finished processing the removal. Egress IPs from pools do not count, because the
-// agent removes them itself, unless the node was also changed by hand.
+// MayUseRemovedAddress reports whether the agent of node n may still use the address a after the address was removed by
+// hand. The agent may not have received the removal yet, or may still be processing it.
+//
+// The agent itself removes Egress IPs that come from pools. They therefore count only if the node was also changed by
+// hand.
 func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
 	h := c.logOf(n)
 	if h.handVersion == n.HandVersion() {
@@ -159,8 +162,9 @@ func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
 	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a) || c.Ever(n, wasOwn)
 }
 
-// ReplacedObject returns the version in t of the object that the event e replaces, or nil if t has none. relevant
-// reports whether the object can affect an Egress.
+// ReplacedObject returns the previous version of the object in the event e, or nil if there is none. t holds the
+// objects that the node has received before the event. relevant reports whether the object can affect an Egress. For
+// kinds that never can, the returned object is always nil.
 func ReplacedObject(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant bool) {
 	key := e.Key
 	switch e.Kind {
@@ -189,7 +193,8 @@ func ReplacedObject(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relev
 	return nil, false
 }
 
-// serviceOf returns the namespace/name of the Service that owns the EndpointSlice of e, or "" for other kinds.
+// serviceOf returns the namespace/name of the Service that owns the EndpointSlice in the event e. It returns "" for
+// events of other kinds.
 func serviceOf(t sim.Told, e boundary.ObjectEvent) string {
 	if e.Kind != boundary.KindEndpointSlice {
 		return ""
@@ -229,8 +234,9 @@ func Lookup[T any, P interface {
 	return nil
 }
 
-// Ever reports whether condition is true for the current view of n, or for any view that n has had since its agent was
-// last idle. This includes the views of earlier runs of the agent.
+// Ever reports whether condition is true for the current view of node n, or for any view that the node has had since
+// its agent was last idle. A view is the set of objects that the node has received. Views from before a restart of the
+// agent count too.
 func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
 	if condition(c.View(n)) {
 		return true
@@ -248,8 +254,8 @@ func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
 	return false
 }
 
-// anyEarlierState applies the undo records to a copy of t, the newest first, and reports whether condition is true
-// after any of them.
+// anyEarlierState reports whether condition is true for any earlier state of the node. It starts with a copy of the
+// received objects t, and restores each earlier state by applying the undo records, the newest first.
 func (c *Cluster) anyEarlierState(
 	node string, t sim.Told, undo []undoRecord, condition func(*reference.View) bool,
 ) bool {

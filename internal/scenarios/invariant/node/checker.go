@@ -33,7 +33,8 @@ var (
 // meant to break the node.
 const typedCommand invariant.Reason = "typed-command"
 
-// Checker checks the state and the health reports of the nodes of one world.
+// Checker checks each node of one simulated cluster: the objects that are installed on it, and the readiness and CNI
+// STATUS that it reports.
 type Checker struct {
 	world       *sim.World
 	cluster     *history.Cluster
@@ -62,7 +63,8 @@ type nodeRecord struct {
 // changed.
 type nodeVersion struct{ life, effects, hand, facts, pending int }
 
-// restartVersion is a comparable value that changes whenever the result of a dry restart may have changed.
+// restartVersion is a comparable value that changes whenever a dry run of an agent's restart may have a different
+// result.
 type restartVersion struct {
 	nodeVersion
 	apiVersion uint64
@@ -84,7 +86,8 @@ func (c *Checker) recordOf(n *sim.Node) *nodeRecord {
 	return s
 }
 
-// BeforeTold must be called before the agent of n receives the event ev.
+// BeforeTold must be called before the agent of node n receives the event ev. It records the events that affect the
+// expected health or state of the node.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	c.recordHealthEvent(n, ev)
 	switch ev.(type) {
@@ -93,8 +96,11 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// AfterSettle checks the health of all nodes, and the state of those that have no fault and reach the API server. A dry
-// restart is the most expensive check, so it runs on at most maxRestarts nodes, starting at another node in each call.
+// AfterSettle must be called after the cluster has settled. It checks the readiness and CNI STATUS of all nodes. It
+// also checks the installed objects of the nodes that have no fault and reach the API server.
+//
+// The most expensive check is a dry run of an agent's restart. It runs on at most maxRestarts nodes, and each call
+// starts at another node.
 func (c *Checker) AfterSettle(maxRestarts int) {
 	nodes := c.world.Nodes()
 	c.rotation++

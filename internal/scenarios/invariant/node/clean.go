@@ -6,7 +6,7 @@ import (
 	"towtank/sim"
 )
 
-// Clean checks that n has converged, and returns the problems that it finds. The installed objects must equal the
+// Clean checks that node n has converged, and returns the problems that it finds. The installed objects must equal the
 // desired state, and nothing may be pending. Every object that Towtank has installed must belong to an existing
 // Service, Egress, Pod or Node, or to the node itself.
 func Clean(c invariant.Cluster, n *sim.Node) []string {

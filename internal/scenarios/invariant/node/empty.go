@@ -16,7 +16,7 @@ import (
 )
 
 // The durations used at the end of a scenario. endAdvance is the time that gossip needs to converge with the default
-// settings, and endSettleTimeout limits a settle.
+// settings. endSettleTimeout limits the wait for the cluster to settle.
 const (
 	endAdvance       = 90 * time.Second
 	endSettleTimeout = 30 * time.Second
@@ -46,11 +46,12 @@ func (c *Checker) EndFaults() error {
 	return nil
 }
 
-// Settle waits up to endSettleTimeout for the world to settle at the end of a scenario.
+// Settle waits up to endSettleTimeout for the simulated cluster to finish its pending work at the end of a scenario.
 func (c *Checker) Settle() error { return c.world.Settle(endSettleTimeout) }
 
-// CheckEmpty checks that nothing is left after all objects were deleted. It compares each node with its counterpart in
-// a fresh world without workloads, and checks that no group ID, mark or Pod address is still allocated.
+// CheckEmpty checks that nothing is left on the nodes after all Kubernetes objects were deleted. It compares each node
+// with its counterpart in a new simulated cluster without workloads. It also checks that no OpenFlow group ID, packet
+// mark or Pod address is still allocated.
 func (c *Checker) CheckEmpty() {
 	fresh, err := c.freshWorldDumps()
 	if err != nil {
@@ -69,8 +70,8 @@ func (c *Checker) CheckEmpty() {
 	}
 }
 
-// dumpWithoutKeys is like dump, but replaces each WireGuard public key by the name of its node, because the keys change
-// with every boot.
+// dumpWithoutKeys returns the objects that Towtank has installed on node n. It replaces each WireGuard public key by
+// the name of the node that has the key, because the keys change with every boot.
 func dumpWithoutKeys(n *sim.Node, nodes []*sim.Node) []keyedObject {
 	owner := func(key string) string {
 		i := slices.IndexFunc(nodes, func(o *sim.Node) bool { return o.Netns().WireGuard().PublicKey == key })
@@ -97,8 +98,9 @@ func dumpWithoutKeys(n *sim.Node, nodes []*sim.Node) []keyedObject {
 	return items
 }
 
-// freshDumps caches the results of freshWorldDumps by options and nodes, which many scenarios have in common. The
-// objects are immutable, so concurrent runs may share them.
+// freshDumps caches the objects that are installed on the nodes of a cluster without workloads (see freshWorldDumps).
+// The cache key consists of the cluster's options and nodes, which many scenarios have in common. The objects are
+// immutable, so concurrent runs may share them.
 var freshDumps = struct {
 	sync.Mutex
 	byConfig map[string][][]keyedObject
@@ -107,8 +109,8 @@ var freshDumps = struct {
 // maxFreshDumps is the maximum number of entries in freshDumps.
 const maxFreshDumps = 64
 
-// freshWorldDumps returns a dump of each node of a new, settled world that has the same options and nodes as c.world,
-// but no workloads. The dumps do not depend on the seed.
+// freshWorldDumps simulates a new cluster with the same options and nodes as c.world, but without workloads. It returns
+// the objects that are installed on each node once that cluster has settled. The result does not depend on the seed.
 func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	o := c.world.Options()
 	o.LogTo = nil
@@ -176,8 +178,9 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	return dumps, nil
 }
 
-// extraNodePortAddresses returns the addresses on the uplink of n other than its transport and link-local addresses, if
-// the setting nodePortAddresses is in use. The agent installs objects for such addresses even without a Service.
+// extraNodePortAddresses returns the addresses on the uplink of node n, except its transport and link-local addresses.
+// With the setting nodePortAddresses, the agent installs objects for such addresses even without a Service. Without
+// that setting, the result is nil.
 func (c *Checker) extraNodePortAddresses(n *sim.Node) []netip.Prefix {
 	if len(c.world.Options().NodePortAddresses) == 0 {
 		return nil
@@ -187,7 +190,8 @@ func (c *Checker) extraNodePortAddresses(n *sim.Node) []netip.Prefix {
 	})
 }
 
-// diffDumps returns a line for each object that is left over, changed or missing in have, compared with want.
+// diffDumps compares the installed objects, have, with the expected objects, want. It returns a message for each object
+// that is left over, changed or missing.
 func diffDumps(want, have []keyedObject) []string {
 	var out []string
 	in := func(list []keyedObject) map[datapath.Key]string {

@@ -24,8 +24,8 @@ type Ender interface {
 	Empty() []invariant.Result
 }
 
-// End checks invariant 6 at the end of a scenario: it clears all faults, deletes all objects, and returns the failures,
-// including any state that is left on the nodes. It does nothing if keep is set.
+// End checks that nothing is left on the nodes at the end of a scenario (invariant 6). It clears all faults, deletes
+// all Kubernetes objects, and returns the failures that it finds. It does nothing if keep is set.
 func End(c invariant.Cluster, e Ender, keep bool) []invariant.Result {
 	fail := func(what string, err error) []invariant.Result {
 		return []invariant.Result{{ID: 6, Detail: what + ": " + err.Error()}}

@@ -15,11 +15,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// Owners checks that the units of an agent belong to existing Kubernetes objects.
+// Owners checks that each unit of an agent belongs to an existing Kubernetes object. A unit is a piece of desired
+// state, such as the flows of one Service port.
 type Owners struct{ invariant.Cluster }
 
-// Orphaned returns "" if the unit u is permanent or belongs to an existing Kubernetes object. Otherwise it describes
-// the missing object. For a sandbox unit, pod is the namespace/name of its Pod, or "" if the agent knows none.
+// Orphaned checks the agent's unit u, a piece of desired state such as one Service port. It returns "" if the unit is
+// permanent or belongs to an existing Kubernetes object. Otherwise it describes the missing object. For the unit of a
+// sandbox, pod is the namespace/name of its Pod, or "" if the agent knows none.
 func (c Owners) Orphaned(u, pod string) string {
 	kind, rest := unit.Split(u)
 	if kind.Permanent || kind == unit.EgressLocal.Kind {
@@ -77,7 +79,8 @@ func (c Owners) missingObject(kind kube.Kind, key string) string {
 	return ""
 }
 
-// missingServiceAddress returns "" if a Service has a as an external IP or load-balancer IP, and a message otherwise.
+// missingServiceAddress returns "" if the address a is an external IP or load-balancer IP of a Service, and a message
+// otherwise.
 func (c Owners) missingServiceAddress(a netip.Addr) string {
 	for _, o := range invariant.List(c, kube.KindService) {
 		if reference.HasExternal(o.(*corev1.Service), a) {

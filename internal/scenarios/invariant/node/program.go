@@ -12,7 +12,7 @@ import (
 // program's objects. They are compared separately from the other foreign objects, so that the program's writes do not
 // hide other changes.
 
-// programState tracks the objects that the sim.Program of a node has written.
+// programState tracks the objects that another program on a node, such as kube-proxy, has written (see sim.Program).
 type programState struct {
 	objects     map[string]bool // lines of Node.Foreign
 	handVersion int             // the node's HandVersion when the objects were last checked
@@ -26,8 +26,8 @@ func setOf(lines []string) map[string]bool {
 	return set
 }
 
-// ProgramWrites calls write, which performs a write of the sim.Program on n, and records the objects that it adds and
-// removes. It returns the error of write.
+// ProgramWrites wraps one write by another program on node n, such as kube-proxy. It calls the function write, records
+// the objects that the call adds and removes, and returns the call's error.
 func (c *Checker) ProgramWrites(n *sim.Node, write func() error) error {
 	s := c.recordOf(n)
 	before := setOf(n.Foreign())
@@ -45,8 +45,9 @@ func (c *Checker) ProgramWrites(n *sim.Node, write func() error) error {
 	return err
 }
 
-// checkProgramObjects reports a failure if an object of the program is missing from now, the node's current foreign
-// objects, unless the node was changed by hand. It stops tracking the missing objects.
+// checkProgramObjects reports a failure if an object that another program, such as kube-proxy, has written on node n is
+// gone. The set now holds the node's current objects that are not Towtank's. There is no failure if the node was
+// changed by hand. In either case, the missing objects are no longer tracked.
 func (c *Checker) checkProgramObjects(n *sim.Node, now map[string]bool) {
 	p := &c.recordOf(n).program
 	var gone []string
@@ -63,8 +64,9 @@ func (c *Checker) checkProgramObjects(n *sim.Node, now map[string]bool) {
 	p.handVersion = n.HandVersion()
 }
 
-// withoutProgram removes the objects of the sim.Program from foreign, and returns the rest. It also checks that none of
-// the program's objects has disappeared.
+// withoutProgram returns the list foreign without the objects that the sim.Program of node n, such as kube-proxy, has
+// written. The list holds the node's objects that are not Towtank's, and is modified in place. withoutProgram also
+// checks that none of the program's objects has disappeared.
 func (c *Checker) withoutProgram(n *sim.Node, foreign []string) []string {
 	own := c.recordOf(n).program.objects
 	if len(own) == 0 {

@@ -29,7 +29,8 @@ const (
 // forwardingKinds are the kinds whose watches must have synced before an agent can forward correctly.
 var forwardingKinds = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, boundary.KindPod}
 
-// health is the state that the checker keeps for one run of a node's agent.
+// health is the state that the checker keeps to judge the readiness and CNI STATUS of a node's agent. It is reset when
+// the agent restarts.
 type health struct {
 	life          int
 	unsyncedKinds []string // the forwardingKinds that have not synced
@@ -50,7 +51,8 @@ func (c *Checker) healthOf(n *sim.Node) *health {
 	return h
 }
 
-// recordHealthEvent updates the health record of n for an event that its agent is about to receive.
+// recordHealthEvent records how the event ev affects the expected readiness and CNI STATUS of node n. The node's agent
+// is about to receive the event.
 func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
 	if c.world.Node(n.Name()) != n {
 		return // n is the machine of the pool controller, which may share its name with a node
@@ -74,16 +76,17 @@ func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
 	}
 }
 
-// BeforeEffect must be called before each write of the agent of n. If the agent has turned ready since the last check,
-// BeforeEffect checks its health now, because the write could hide that it turned ready too early.
+// BeforeEffect must be called before each write by the agent of node n. If the agent has become ready since the last
+// check, BeforeEffect checks its health now. Afterwards, the write could hide that the agent became ready too early.
 func (c *Checker) BeforeEffect(n *sim.Node) {
 	if c.world.AfterEffect != nil && c.world.Node(n.Name()) == n && !c.healthOf(n).ready && n.Unready() == "" {
 		c.CheckHealth(n, false)
 	}
 }
 
-// CheckHealth queries the readiness and the CNI STATUS of n. If settled is set, it checks both. Otherwise it checks
-// readiness only if the node has just turned ready, and CNI STATUS only if its result has changed.
+// CheckHealth checks the readiness and the CNI STATUS of node n. If the parameter settled is true, it always checks
+// both. Otherwise it checks readiness only if the node has just become ready, and CNI STATUS only if its result has
+// changed.
 func (c *Checker) CheckHealth(n *sim.Node, settled bool) {
 	if n.Life() == 0 || !n.Up() {
 		return
@@ -105,7 +108,8 @@ func (c *Checker) CheckHealth(n *sim.Node, settled bool) {
 	}
 }
 
-// healthFailure returns a failure that is reported once per run of the agent, or nil if why is empty.
+// healthFailure returns a failure on node n with the description why, or nil if the description is empty. A Judge
+// reports the failure only once until the agent restarts.
 func (c *Checker) healthFailure(n *sim.Node, why string) *invariant.Failure {
 	if why == "" {
 		return nil
@@ -113,7 +117,8 @@ func (c *Checker) healthFailure(n *sim.Node, why string) *invariant.Failure {
 	return &invariant.Failure{Node: n.Name(), Detail: why, Cause: fmt.Sprint("life ", n.Life())}
 }
 
-// judgeReadiness checks the result of /readyz. unready is the agent's reason for not being ready, or "" if it is ready.
+// judgeReadiness checks that /readyz on node n is truthful. unready is the agent's reason for not being ready, or "" if
+// it is ready. settled is true if the cluster has just settled, and turnedReady if the agent has just become ready.
 func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedReady bool) {
 	h := c.healthOf(n)
 	quiet := n.Unquiet() == "" && n.Idle()
@@ -142,7 +147,7 @@ func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedRea
 	c.judge.Decide(readyRule, c.healthFailure(n, why))
 }
 
-// hasReceivedAll reports whether n has no fault and has received everything that its agent needs to become ready.
+// hasReceivedAll reports whether node n has no fault and has received everything that its agent needs to become ready.
 // Unlike sim.Node.Idle, it does not rely on the agent's own state. It returns false while the switch has Antrea's
 // state, because the agent may then wait for an operator.
 func (c *Checker) hasReceivedAll(n *sim.Node) bool {
@@ -151,14 +156,15 @@ func (c *Checker) hasReceivedAll(n *sim.Node) bool {
 		c.cluster.Trusted(n) && c.cluster.MembersSettled() && !slices.ContainsFunc(n.Switch().Dump(), ofAntrea)
 }
 
-// intactPodsOf returns the running Pods of n whose network the scenario has not changed, see history.Cluster.Intact.
+// intactPodsOf returns the running Pods of node n in which the scenario has run no command, and whose Pod objects the
+// node has received.
 func (c *Checker) intactPodsOf(n *sim.Node) []*sim.Source {
 	return slices.DeleteFunc(slices.Clone(c.cluster.Running()),
 		func(p *sim.Source) bool { return p.Node != n || !c.cluster.Intact(p) })
 }
 
-// ping sends an echo request to pod from its own node, which no policy can deny. It sends nothing and returns false if
-// the Pod's address is from another IPAM plugin, because the node may have no route to it.
+// ping sends an echo request to the given Pod from the Pod's own node. No policy can deny such a request. If the Pod's
+// address is from another IPAM plugin, the node may have no route to it, so ping sends nothing and returns false.
 func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bool) {
 	to := cmp.Or(pod.Addr(false), pod.Addr(true))
 	if c.cluster.PodNetwork(to) == nil {
@@ -167,8 +173,8 @@ func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bo
 	return p.Send(trials.Ping(c.world.NodeSource(pod.Node), to))
 }
 
-// reachesItsPods reports whether n can ping a random sample of its Pods, or has no Pods. It returns false if the world
-// cannot send trials.
+// reachesItsPods reports whether node n can ping a random sample of its Pods, or has no Pods. It returns false with a
+// real switch, where test connections cannot be sent.
 func (c *Checker) reachesItsPods(n *sim.Node) bool {
 	pods := c.intactPodsOf(n)
 	reached := c.world.CanPeek()
@@ -214,8 +220,9 @@ func (c *Checker) tryForwarding(n *sim.Node) {
 	})
 }
 
-// serves reports whether n has received a Service with the ClusterIP of t, and must serve it by now. A restarted agent
-// may be ready before it has removed the flows of a deleted or skipped Service.
+// serves reports whether node n has received a Service with the ClusterIP of the target t, and must serve that Service
+// by now. A restarted agent may be ready before it has removed the old flows of a deleted Service, or of one that it
+// left to another proxy.
 func serves(n *sim.Node, t trials.Target) bool {
 	for key, svc := range n.Told().Services { //determinism:ignore it is an or
 		if slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) && !stillSkips(n, key) {
@@ -225,16 +232,16 @@ func serves(n *sim.Node, t trials.Target) bool {
 	return false
 }
 
-// stillSkips reports whether the agent of n is busy, and the switch still has the flows that leave service to another
-// proxy.
+// stillSkips reports whether the agent of node n is busy, and its switch still has the flows that leave the given
+// Service to another proxy.
 func stillSkips(n *sim.Node, service string) bool {
 	cookie := unit.CookieOf(unit.ServiceSkip.Of(service))
 	return !n.Idle() &&
 		slices.ContainsFunc(n.Switch().Flows(), func(f *openflow.Flow) bool { return f.Cookie() == cookie })
 }
 
-// WrongStatus describes how status, the result of CNI STATUS on n, contradicts the table in docs/reference/agent.md. It
-// returns "" if status is correct. A nil status means success.
+// WrongStatus checks status, the result of CNI STATUS on node n, against the table in docs/reference/agent.md. A nil
+// status means success. WrongStatus describes the contradiction, or returns "" if the status is correct.
 func (c *Checker) WrongStatus(n *sim.Node, status *boundary.CNIError) string {
 	h := c.healthOf(n)
 	down := n.AgentRuns() && n.Told().SwitchDown

@@ -15,14 +15,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// keyedObject is an object with its precomputed key. Some kinds would otherwise build the key on every use.
+// keyedObject is a datapath object with its precomputed key. Some kinds of objects would otherwise build the key on
+// every use.
 type keyedObject struct {
 	key datapath.Key
 	obj datapath.Object
 }
 
-// dump returns the objects that Towtank has installed on n: first the sorted objects of the switch, then the sorted
-// objects of the host.
+// dump returns the objects that Towtank has installed on node n: first the sorted objects of the switch, then the
+// sorted objects of the host.
 func dump(n *sim.Node) []keyedObject {
 	sw := n.Switch().Dump()
 	host := n.Netns().Dump()
@@ -35,9 +36,11 @@ func dump(n *sim.Node) []keyedObject {
 	return out
 }
 
-// checkState checks invariants 1 and 2 on n, unless nothing has happened to the node since the last check. It returns
-// false if it finds that the node differs from its desired state. A dry restart is pointless then, because it would
-// repair the difference.
+// checkState checks that node n has exactly its agent's desired state, and that the objects of other software are
+// unchanged (invariants 1 and 2). It skips the check if nothing has happened to the node since the last one.
+//
+// checkState returns false if it finds that the node differs from its desired state. The caller then need not check
+// that a restart would write nothing, because a restart would repair the difference.
 func (c *Checker) checkState(n *sim.Node) bool {
 	s := c.recordOf(n)
 	now := nodeVersion{life: n.Life(), effects: n.Effects(), hand: n.HandVersion(), facts: s.factEvents,
@@ -56,8 +59,9 @@ func (c *Checker) checkState(n *sim.Node) bool {
 	return len(differences)+len(unowned) == 0
 }
 
-// compare compares the installed objects, have, with the desired and the known state of s. It returns the differences,
-// and the installed objects that no unit wants. If both are empty, an audit would write nothing.
+// compare compares the installed objects, have, with the agent's Store s. It checks both the objects that the agent
+// wants and the ones that it believes to be installed. It returns the differences, and the installed objects that the
+// agent does not want. If both lists are empty, the agent's periodic audit would write nothing.
 func compare(s *datapath.Store, have []keyedObject) (differences, unowned []string) {
 	for _, h := range have {
 		want := s.Wanted(h.key)
@@ -90,7 +94,8 @@ func compare(s *datapath.Store, have []keyedObject) (differences, unowned []stri
 	return differences, unowned
 }
 
-// sameObject reports whether a and b have the same text. It tries == first, because formatting is slow.
+// sameObject reports whether the objects a and b have the same String form. It tries == first, because formatting is
+// slow.
 func sameObject(a, b datapath.Object) bool { return a == b || a.String() == b.String() }
 
 func describe(o datapath.Object) string { return string(o.Kind()) + " " + o.String() }
@@ -109,8 +114,8 @@ func dangling(n *sim.Node, have []keyedObject) []string {
 	return Dangling(objs, ports)
 }
 
-// checkForeign checks that the objects of other software on n have not changed since the last check, unless the node
-// was changed by hand in between.
+// checkForeign checks that the objects of other software on node n have not changed since the last check. It skips the
+// check if the node was changed by hand in between.
 func (c *Checker) checkForeign(n *sim.Node) {
 	s := c.recordOf(n)
 	now := c.withoutProgram(n, n.Foreign())
@@ -132,8 +137,8 @@ func (c *Checker) checkForeign(n *sim.Node) {
 	s.known = true
 }
 
-// checkRestart checks that a restart of the agent of n would write nothing. It skips the check if n is not quiet or
-// nothing has changed since the last one, and reports whether the check ran.
+// checkRestart checks by a dry run that a restart of the agent of node n would write nothing. It skips the check if the
+// node has a fault or is partitioned, or if nothing has changed since the last check. It reports whether the check ran.
 func (c *Checker) checkRestart(n *sim.Node) bool {
 	s := c.recordOf(n)
 	now := restartVersion{
@@ -164,9 +169,9 @@ func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
 	return invariant.ListFailure(n.Name(), "a restart would write", lines)
 }
 
-// diffReceivedAgainstAPI returns the differences between the Pods and Namespaces that the simulator has recorded as
-// received by n, and the API server's. The other invariants rely on that record, so they would miss a mistake that the
-// agent and the record share.
+// diffReceivedAgainstAPI compares the simulator's record of the Pods and Namespaces that node n has received with the
+// API server, and returns the differences. The other invariants rely on that record, so they would miss a mistake that
+// the agent and the record share.
 func (c *Checker) diffReceivedAgainstAPI(n *sim.Node) []string {
 	if !n.CaughtUp() {
 		return nil

@@ -8,8 +8,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Dangling describes each reference from a flow or group in objs to a group or meter that is not in objs, or to a port
-// that is not in ports.
+// Dangling returns a message for each broken reference in the flows and groups among objs. A reference is broken if its
+// group or meter is not in objs, or if its port is not in the set ports.
 func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 	groupExists := map[uint32]bool{}
 	meterExists := map[uint32]bool{}
@@ -64,7 +64,8 @@ func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 // portExists reports whether the OpenFlow port n is in ports or is a reserved port.
 func portExists(ports map[uint32]bool, n uint32) bool { return n >= openflow.PortMax || ports[n] }
 
-// portOf returns the port that a refers to, if a is an output action or sets the register that holds the output port.
+// portOf returns the OpenFlow port that the action a refers to. It returns false unless the action is an output, or
+// sets the register that holds the output port.
 func portOf(a openflow.Action) (uint32, bool) {
 	switch t := a.(type) {
 	case openflow.OutputAction:
@@ -77,8 +78,8 @@ func portOf(a openflow.Action) (uint32, bool) {
 	return 0, false
 }
 
-// Changes returns the lines that are only in before, prefixed with "gone:", and the lines that are only in now,
-// prefixed with "new:".
+// Changes compares two lists of lines. It returns the lines that only the list before has, prefixed with "gone:", and
+// the lines that only the list now has, prefixed with "new:".
 func Changes(before, now []string) (out []string) {
 	for _, l := range before {
 		if !slices.Contains(now, l) {

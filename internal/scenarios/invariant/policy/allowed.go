@@ -15,8 +15,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Arrived checks that policies allow the new connection f, which has reached a socket on at with the given source
-// address. It is called for every connection, including trials.
+// Arrived checks that network policies allow the new connection f, which has reached its server. The parameter at is
+// the server's socket, and source is the source address that the socket saw. Arrived is called for every connection,
+// including the checkers' own test connections.
 func (c *Checker) Arrived(f sim.Flow, source netip.Addr, at netip.AddrPort) {
 	if !c.inUse || f.Bind.IsValid() {
 		return
@@ -52,9 +53,9 @@ func receiver(path *journey.Journey) string {
 	return machine
 }
 
-// egressCandidates returns the forms in which the egress policies of the client's node may have seen f: with the
-// dialled address, with the endpoint at, or both. The node must allow at least one of them. own is the client's
-// address.
+// egressCandidates returns the forms in which the egress policies of the client's node may have seen the flow f. The
+// destination may have been the dialled address or the Service endpoint. The node must allow at least one of the forms.
+// The parameter own is the client's address, and at is the endpoint that the flow has reached.
 func (c *Checker) egressCandidates(
 	f sim.Flow, own netip.Addr, at netip.AddrPort, path *journey.Journey,
 ) []netpol.Connection {
@@ -90,7 +91,9 @@ func (c *Checker) egressCandidates(
 	return []netpol.Connection{endpoint, asDialled} // another node may have served the address
 }
 
-// mayServe reports whether n may serve t, a port on another node's address, as an external address of a Service.
+// mayServe reports whether node n may itself serve the target t, a port on another node's address. This is so if a
+// Service has that address and port as an external IP or load-balancer IP. On a node with a fault or unfinished work,
+// former Services count too.
 func (c *Checker) mayServe(n *sim.Node, t trials.Target) bool {
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
 		if slices.Contains(externalPorts(svc), t) {
@@ -115,8 +118,9 @@ func externalPorts(svc *corev1.Service) (list []trials.Target) {
 	return list
 }
 
-// ingressCandidates returns the forms in which the ingress policies of the server's node n may have seen f. They differ
-// in the client's address, because of source NAT. The node must allow at least one of them.
+// ingressCandidates returns the forms in which the ingress policies of the server's node n may have seen the flow f.
+// The forms differ in the client's address, because of source NAT. The node must allow at least one of them. The
+// parameter at is the server's socket, and source is the source address that the socket saw.
 func (c *Checker) ingressCandidates(f sim.Flow, n *sim.Node, source netip.Addr, at netip.AddrPort) []netpol.Connection {
 	if !n.Netns().HasAddress(source) && !invariant.Unroutable(source) {
 		return []netpol.Connection{connectionOf(source, at, f.Proto)}
@@ -133,8 +137,9 @@ func (c *Checker) ingressCandidates(f sim.Flow, n *sim.Node, source netip.Addr, 
 	return out
 }
 
-// judgePassage checks that a state of n allows at least one of candidates in the direction d. f is the connection that
-// has passed the node.
+// judgePassage checks that node n was right to let the connection f pass in direction d. candidates are the forms in
+// which the node may have seen the connection. At least one form must be allowed by a version of the policies that the
+// node may be enforcing.
 func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, candidates []netpol.Connection) {
 	var first supportResult
 	best := unsupported
@@ -162,8 +167,9 @@ func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, cand
 	allowCheck.Decide(c.judge, verdict{support: best}, failure)
 }
 
-// ArrivedRemotely checks that the policies s allow a probe that has arrived on settled real nodes, and reports the
-// outcome to j. s holds the policies in the API server, or is nil if none are enforced.
+// ArrivedRemotely checks that network policies allow a connection that has arrived on real nodes, and reports the
+// outcome to j. The nodes must have settled. w is the connection's path, and r is its result. s holds the policies in
+// the API server, or is nil if none are enforced.
 func ArrivedRemotely(j *invariant.Judge, s *netpol.State, w netpol.Path, client string, r sim.Result) {
 	if s == nil || !r.Arrived || !r.To.IsValid() || r.To == w.Client.Addr {
 		return

@@ -58,7 +58,7 @@ const (
 	Evicted          // the Pod has received more answers than the agent keeps
 )
 
-// Checker checks the enforcement of network policies in one world.
+// Checker checks the enforcement of network policies in one simulated cluster.
 type Checker struct {
 	// Answers must be set before the first event.
 	Answers Answers
@@ -88,11 +88,11 @@ func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge) *Checker {
 // Enforced reports whether the agents enforce policies.
 func (c *Checker) Enforced() bool { return c.enforced }
 
-// InUse reports whether the agents enforce policies, and a node has received one.
+// InUse reports whether the agents enforce network policies, and at least one node has received a policy.
 func (c *Checker) InUse() bool { return c.inUse }
 
-// Failure returns a failure of the connection f on n, with the description what. It is reported once for each node and
-// client.
+// Failure returns a failure of the connection f on node n. The parameter what describes the problem. A Judge reports
+// the failure only once for each node and client.
 func Failure(n *sim.Node, f sim.Flow, what string) *invariant.Failure {
 	f.SPort = 0
 	return &invariant.Failure{Node: n.Name(), Flow: &f, Cause: f.From.Name, Detail: fmt.Sprintf("%s -> %s/%s %s",

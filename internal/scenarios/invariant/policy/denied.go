@@ -15,7 +15,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// PathOf returns the path of f for policy evaluation: its client and the dialled address, but no endpoint.
+// PathOf returns the path of the flow f for policy evaluation. The path has the client and the dialled address, but no
+// endpoint.
 func PathOf(f sim.Flow) netpol.Path {
 	w := netpol.Path{Client: netpol.End{Addr: f.From.AddrTo(f.To), Pod: f.From.Pod},
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}
@@ -25,9 +26,11 @@ func PathOf(f sim.Flow) netpol.Path {
 	return w
 }
 
-// Denied checks the connection o, which a node's policies have dropped. One of the node's states must deny the
-// connection with the addresses that the node saw. If way is not nil, an ingress denial must also be correct for a
-// source address that the client should have had at that node.
+// Denied checks that a node's policies were right to drop the observed connection o. A version of the policies that the
+// node may be enforcing must deny the connection, with the addresses that the node saw.
+//
+// The parameter way is the connection's expected path, or nil. If it is set, an ingress denial must also be correct for
+// a source address that the client should have had on that path.
 func (c *Checker) Denied(o *trials.Observation, way *netpol.Path) {
 	f := o.Flow
 	d := o.Result.Denied
@@ -82,8 +85,8 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Path) {
 	}
 }
 
-// mayHideClient reports whether a chain of Services may replace the source address of f. A Pod on a settled node keeps
-// its address if that node can resolve the whole chain itself.
+// mayHideClient reports whether the source address of the flow f may be replaced when one Service leads to another. A
+// Pod keeps its address if its node has settled and can resolve the whole chain of Services itself.
 func (c *Checker) mayHideClient(f sim.Flow) bool {
 	if f.From.Pod == "" || !c.cluster.Settled(f.From.Node) {
 		return true
@@ -103,8 +106,8 @@ func CountServices(path *journey.Journey) (count int) {
 	return count
 }
 
-// deniesClient returns the best support for an ingress denial by n, the node of endpoint, over all source addresses
-// that the client of w may have there.
+// deniesClient returns the strongest justification that node n has for denying ingress to the given endpoint, which is
+// on that node. It considers every source address that the client of the path w may have on that node.
 func (c *Checker) deniesClient(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) (best support) {
 	w.Server.Addr = endpoint.Addr()
 	w.Port = endpoint.Port()
@@ -119,7 +122,7 @@ func (c *Checker) deniesClient(n *sim.Node, w netpol.Path, endpoint netip.AddrPo
 	return best
 }
 
-// MayDeny reports whether the policies of a node may drop a connection to an endpoint.
+// MayDeny reports whether the policies of node n may drop a connection on the path w to the given endpoint.
 func (c *Checker) MayDeny(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) bool {
 	if w.Client.Pod != "" && w.ClientNode == n.Name() {
 		x := netpol.Connection{From: w.Client, To: netpol.End{Addr: endpoint.Addr()}, Port: endpoint.Port(),
@@ -131,8 +134,8 @@ func (c *Checker) MayDeny(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) b
 	return c.cluster.NodeOfPodAt(endpoint.Addr()) == n && c.deniesClient(n, w, endpoint) != unsupported
 }
 
-// mayDenyHolder reports whether q goes to an Egress IP or a load-balancer IP, and q.node may deny it by a rule that
-// matches the node which holds that address.
+// mayDenyHolder reports whether q.node may deny the connection in q because of a policy rule that selects nodes. Such a
+// rule also matches an Egress IP or a load-balancer IP that a selected node holds.
 func (c *Checker) mayDenyHolder(q supportQuery) bool {
 	to := q.To.Addr
 	return c.cluster.PodAt(to) == "" && slices.ContainsFunc(c.world.Nodes(), func(holder *sim.Node) bool {

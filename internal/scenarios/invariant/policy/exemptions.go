@@ -4,7 +4,8 @@ import (
 	"towtank/internal/scenarios/invariant"
 )
 
-// verdict describes a node's decision that none of its states supports. The exemptions for policies examine it.
+// verdict describes a node's decision to allow or deny a connection, where the node's policies do not justify that
+// decision. The exemptions for policies examine it to find an acceptable cause.
 type verdict struct {
 	support support
 	doubt   Doubt

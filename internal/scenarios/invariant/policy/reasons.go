@@ -9,9 +9,12 @@ import (
 	"towtank/sim"
 )
 
-// checkExplanation checks that the agent of n explains the denial in r with the same Pod, policies and rule as the
-// reference model (invariant 11). It skips a node that is processing a change, because the flow that dropped the packet
-// and the explanation may then belong to different states.
+// checkExplanation checks how the agent of node n explains a policy denial (invariant 11). The agent must name the same
+// Pod, policies and rule as the reference model. r is the result of the denied flow f, and x is the connection as the
+// policies saw it.
+//
+// The check is skipped while the node processes a change. The drop and the explanation may then come from different
+// versions of the policies.
 func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
 	h := c.statesOf(n)
 	d := r.Denied.Direction

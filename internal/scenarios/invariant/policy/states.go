@@ -32,7 +32,8 @@ type stateHistory struct {
 	mayHaveOtherFlows bool
 }
 
-// sandbox records the Pod UID from a CNI ADD, and the number of states that had ended before the ADD.
+// sandbox records the Pod UID from a CNI ADD, and the position of the ADD in the node's stateHistory. The field after
+// is the number of states that had ended before the ADD.
 type sandbox struct {
 	uid   string
 	after int
@@ -46,8 +47,8 @@ func (h *stateHistory) sandboxOf(pod *sim.Source) sandbox {
 	return h.sandboxByNetns[pod.NS.Name()]
 }
 
-// agentLife holds the objects that one run of an agent has received, and the records that lead back to its earlier
-// states.
+// agentLife holds the objects that an agent has received between its start and its exit, and the undo records that
+// restore earlier versions of these objects.
 type agentLife struct {
 	readReceived  func() sim.Told
 	names         func(client, server netip.Addr) netpol.Names
@@ -65,12 +66,13 @@ type undoRecord struct {
 	end       int // the number of the state that the event ended
 }
 
-// policyKinds are the kinds that a verdict depends on, except for the Pods of other nodes.
+// policyKinds are the kinds of objects that a node needs in order to evaluate network policies. The Pods of other nodes
+// have a separate watch, which is not listed.
 var policyKinds = []string{boundary.KindNetworkPolicy, boundary.KindClusterNetworkPolicy, boundary.KindPod,
 	boundary.KindNamespace, boundary.KindNode}
 
-// statesOf returns the up-to-date history of n. It adds a run if the agent has restarted, and drops the earlier states
-// if the agent is idle.
+// statesOf returns the up-to-date history of the policy states that node n may be enforcing. It adds an entry to the
+// history if the agent has restarted, and drops all earlier states if the agent is idle.
 func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 	h := c.nodes[n]
 	if h == nil {
@@ -108,8 +110,9 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 // awaitsPeers reports whether the agent has started to watch the Pods of all nodes, and that watch has not synced yet.
 func awaitsPeers(l *agentLife) bool { return l.peers == nil && l.readReceived().Peers != nil }
 
-// endState ends the current state, and saves u to restore it. It does nothing before the agent's watches have synced,
-// or while there are no policies, because all states are equivalent then.
+// endState is called when the objects that the agent has received change. It saves the undo record u, which restores
+// the state before the change. It does nothing before the agent's watches have synced. It also does nothing while there
+// are no policies, because all states are equivalent then.
 func (h *stateHistory) endState(u undoRecord) {
 	l := h.lives[len(h.lives)-1]
 	if len(l.unsyncedKinds) > 0 {
@@ -126,8 +129,9 @@ func isPolicy(kind string) bool {
 	return kind == boundary.KindNetworkPolicy || kind == boundary.KindClusterNetworkPolicy
 }
 
-// BeforeTold must be called before the agent of n receives the event ev. It saves the state that ev ends, and records
-// CNI ADDs and the addresses of Services.
+// BeforeTold must be called before the agent of node n receives the event ev. It saves the policy-related objects that
+// the event replaces, because the node may still enforce the old versions. It also records CNI ADDs and the addresses
+// of Services.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	if !c.enforced || n == c.world.Controller() {
 		return
@@ -192,35 +196,40 @@ func (c *Checker) recordObjectChange(h *stateHistory, kind, key string) {
 	h.endState(u)
 }
 
-// state returns the latest state of this run of the agent.
+// state returns the latest objects that this run of the agent has received, in the form that the policy model
+// evaluates.
 func (l *agentLife) state(node string) *netpol.State {
 	t := l.readReceived()
 	return &netpol.State{Node: node, Policies: t.Policies, ClusterPolicies: t.ClusterPolicies, Namespaces: t.Namespaces,
 		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers, Names: l.names}
 }
 
-// changesSince returns the undo records of the states whose number is greater than after, the newest last.
+// changesSince returns the undo records that restore the states with a number greater than the parameter after. States
+// are numbered in the order in which they end, and the newest record is last.
 func (l *agentLife) changesSince(after int) []undoRecord {
 	first, _ := slices.BinarySearchFunc(l.undo, after+1, func(u undoRecord, end int) int { return u.end - end })
 	return l.undo[first:]
 }
 
-// Client returns the netpol.End for pod as the client of a connection from its address a.
+// Client returns the netpol.End that describes the given Pod as the client of a connection with the source address a.
 func (c *Checker) Client(pod *sim.Source, a netip.Addr) netpol.End {
 	return netpol.End{Addr: a, Pod: pod.Pod, UID: c.statesOf(pod.Node).sandboxOf(pod).uid}
 }
 
-// Domains returns the domain names in the rules that apply to client, according to the latest state of n.
+// Domains returns the domain names in the policy rules that apply to the client, according to the latest objects that
+// node n has received.
 func (c *Checker) Domains(n *sim.Node, client netpol.End) []string {
 	return c.statesOf(n).currentLife().state(n.Name()).Domains(client)
 }
 
-// UnsyncedKinds returns the policyKinds whose watches have not synced yet in the agent of n.
+// UnsyncedKinds returns the kinds of objects that policies depend on and whose watches have not synced yet in the agent
+// of node n.
 func (c *Checker) UnsyncedKinds(n *sim.Node) []string {
 	return c.statesOf(n).currentLife().unsyncedKinds
 }
 
-// EarlierStates returns the number of states, other than the latest, that n may still be enforcing.
+// EarlierStates returns the number of outdated versions of the policy-related objects that node n may still be
+// enforcing.
 func (c *Checker) EarlierStates(n *sim.Node) (count int) {
 	for _, l := range c.statesOf(n).lives {
 		count += len(l.undo) + 1

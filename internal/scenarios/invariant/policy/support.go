@@ -14,8 +14,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// rewind applies the records in undo to past, the newest first, and reports whether agrees accepts the verdict in any
-// of the restored states.
+// rewind steps the evaluator past back through earlier states by applying the undo records, the newest first. It
+// reports whether the function agrees returns true for the verdict in any restored state.
 func rewind(past *netpol.Past, undo []undoRecord, agrees func(netpol.Verdict) bool) bool {
 	for _, u := range slices.Backward(undo) {
 		switch u.kind {
@@ -46,8 +46,9 @@ func undoWith[T any](set func(key string, o T), u undoRecord) {
 	set(u.key, before)
 }
 
-// unionState returns a State with the NetworkPolicies and Pods of s, plus the ones that undo would restore. It needs at
-// least as much of a namespace's budget as any of the intermediate states.
+// unionState returns a State with the NetworkPolicies and Pods of s, plus all earlier ones in the undo records. The
+// result serves as an upper bound: it uses at least as much of a namespace's policy size budget as any of the earlier
+// states.
 func unionState(s *netpol.State, undo []undoRecord) *netpol.State {
 	if len(undo) == 0 {
 		return s
@@ -83,8 +84,8 @@ const (
 	byState
 )
 
-// supportQuery asks whether node may allow a connection in the given direction or, if allow is false, whether it may
-// deny the connection.
+// supportQuery asks whether a node's policies justify its decision on a connection in the given direction. The decision
+// is to allow the connection if the field allow is true, and to deny it otherwise.
 type supportQuery struct {
 	allow     bool
 	node      *sim.Node
@@ -92,16 +93,17 @@ type supportQuery struct {
 	netpol.Connection
 }
 
-// supportResult is the result of a supportQuery. newest is the node's latest usable state, and Connection is the
-// queried connection with its local Pods filled in.
+// supportResult is the answer to a supportQuery. support is the strongest justification that was found. newest is the
+// node's latest state with synced watches. Connection is the queried connection, with the names of the node's own Pods
+// filled in.
 type supportResult struct {
 	support support
 	newest  *netpol.State
 	netpol.Connection
 }
 
-// findSupport searches the states that q.node may be enforcing for one with the verdict in q, and returns the strongest
-// justification that it finds.
+// findSupport returns the strongest justification for the decision in the query q, to allow or to deny a connection. It
+// searches all versions of the policies that q.node may be enforcing for one with the same verdict.
 func (c *Checker) findSupport(q supportQuery) supportResult {
 	if !c.inUse {
 		if q.allow {
@@ -141,13 +143,15 @@ func (c *Checker) findSupport(q supportQuery) supportResult {
 	return found
 }
 
-// MayAllow reports whether a state that n may be enforcing allows the connection x in the direction d.
+// MayAllow reports whether any version of the policies that node n may be enforcing allows the connection x in
+// direction d.
 func (c *Checker) MayAllow(n *sim.Node, d netpol.Direction, x netpol.Connection) bool {
 	return c.findSupport(supportQuery{true, n, d, x}).support == byState
 }
 
-// searchStates does the work of findSupport once the Pods at both ends of q are filled in. It ignores the states whose
-// number is not greater than after.
+// searchStates searches the policy states of q.node for a justification of the decision in the query q. The caller must
+// have filled in the Pods at both ends of the connection. States are numbered in the order in which they end, and only
+// those with a number greater than the parameter after count.
 func (c *Checker) searchStates(q supportQuery, after int) supportResult {
 	n := q.node
 	d := q.direction

@@ -15,9 +15,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// The numbers of trial connections for invariant 8: after a settle, after a write to a switch, and for a Pod whose CNI
-// ADD has just returned. For each trial, up to drawsPerTrial random connections are generated, to find one that a
-// policy affects.
+// The numbers of test connections, or trials, for network policies: after the cluster has settled, after a write to a
+// switch, and for a Pod whose CNI ADD has just returned. For each trial, up to drawsPerTrial random connections are
+// generated, to find one that a policy affects.
 const (
 	trialsPerSettle = 24
 	trialsPerEffect = 6
@@ -28,8 +28,8 @@ const (
 // AfterSettle checks the policies with a random sample of connections from and to any Pod.
 func (c *Checker) AfterSettle() { c.Try(trialsPerSettle, nil) }
 
-// AtEffect checks the policies with a sample of connections from and to the Pods of n, if the write e has changed the
-// node's switch.
+// AtEffect must be called after the agent of node n has made the write e. If the write has changed the switch, AtEffect
+// checks the policies with a sample of connections from and to the node's Pods.
 func (c *Checker) AtEffect(n *sim.Node, e effects.Entry) {
 	if c.inUse && (e.Class == effects.Switch || e.Class == effects.Ports) {
 		c.Try(trialsPerEffect, func(s *sim.Source) bool { return s.Node == n })
@@ -48,9 +48,9 @@ func (c *Checker) AtPodStart() {
 	})
 }
 
-// Try sends up to count random trial connections from and to the Pods that wanted accepts, or any Pod if wanted is nil.
-// A dropped connection is sent again from the same port before it is judged, because its first packet may have left
-// state behind.
+// Try checks the policies with up to count random test connections. Each goes from or to a Pod for which the function
+// wanted returns true, or any Pod if wanted is nil. A dropped connection is sent again from the same port before it is
+// judged, because its first packet may have left state behind.
 func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 	if !c.inUse || !c.world.CanPeek() {
 		return
@@ -97,7 +97,8 @@ func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 	})
 }
 
-// DirectPath returns the path of f if f goes from a Pod or a node directly to a Pod's address, and nil otherwise.
+// DirectPath returns the path of the flow f if the flow goes from a Pod or a node directly to a Pod's address.
+// Otherwise it returns nil.
 func (c *Checker) DirectPath(f sim.Flow) *netpol.Path {
 	if f.From.Node == nil || c.cluster.PodAt(f.To) == "" {
 		return nil
@@ -106,8 +107,8 @@ func (c *Checker) DirectPath(f sim.Flow) *netpol.Path {
 	return &way
 }
 
-// drawFlow generates a random connection between pod and a Pod in all, a node or an external host, in either direction.
-// The flow's To is invalid if the chosen pair cannot connect.
+// drawFlow generates a random connection from or to the given Pod. The other end is a node, an external host, or a Pod
+// from the list all. The To field of the result is invalid if the chosen pair cannot connect.
 func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
 	other := all[c.trials.Draw(len(all))]
 	nodes := c.world.Nodes()
@@ -151,8 +152,9 @@ func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
 	return f
 }
 
-// isWorthTrying reports whether a policy may affect f, according to a current or earlier run of the agents. It also
-// accepts a small random share of the other flows.
+// isWorthTrying reports whether a network policy may affect the flow f. It considers the policies that the agents have
+// now, and those that they had before a recent restart. It also returns true for a small random share of the other
+// flows.
 func (c *Checker) isWorthTrying(f sim.Flow) bool {
 	x := connectionOf(f.From.AddrTo(f.To), netip.AddrPortFrom(f.To, f.Port), f.Proto)
 	x.From.Pod, x.To.Pod = f.From.Pod, c.cluster.PodAt(f.To)
@@ -170,8 +172,8 @@ func (c *Checker) isWorthTrying(f sim.Flow) bool {
 	return c.trials.Draw(2*drawsPerTrial) == 0
 }
 
-// maybeByService may redirect f, a flow to a Pod, to a ClusterIP or NodePort of a Service that selects the Pod. It
-// tries this for all flows from external hosts, and for a random third of the others.
+// maybeByService returns the flow f, possibly redirected from its destination Pod to a ClusterIP or NodePort of a
+// Service that selects the Pod. It tries to redirect all flows from external hosts, and a random third of the others.
 func (c *Checker) maybeByService(f sim.Flow) sim.Flow {
 	pod := c.cluster.PodAt(f.To)
 	if pod == "" || (f.From.Ext == nil && c.trials.Draw(3) != 0) {

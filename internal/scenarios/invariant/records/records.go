@@ -40,7 +40,7 @@ func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j}
 }
 
-// Checker checks the connection records of the agents in one world.
+// Checker checks the connection records (the flow log) of the agents in one simulated cluster.
 type Checker struct {
 	world   *sim.World
 	cluster *history.Cluster
@@ -56,8 +56,8 @@ type clientPort struct {
 	at    netip.AddrPort
 }
 
-// Recording must be called before the probe f is sent. The caller passes the probe's result to the returned function,
-// which checks the records that the nodes have created in between.
+// Recording must be called before the scenario sends the connection f. The caller passes the connection's result to the
+// returned function. That function checks the flow log records that the nodes have created in between.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	events := c.world.Events()
 	before := map[string]flowrecord.Page{}
@@ -115,15 +115,17 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	}
 }
 
-// shouldBeRecorded reports whether the probe needs a record: a policy has denied it, or it has arrived, involves a Pod,
-// and the flow log is set to record all connections.
+// shouldBeRecorded reports whether the flow log must have a record of the connection. A connection that a policy has
+// denied always needs one. A connection that has arrived needs one if it involves a Pod and the flow log is set to
+// record all connections.
 func (x *probeRecords) shouldBeRecorded() bool {
 	withPod := x.flow.From.Pod != "" || x.checker.cluster.PodAt(x.result.To) != ""
 	logsAll := x.checker.world.Options().FlowLog == config.FlowLogAll
 	return x.result.Denied != nil || (x.result.Arrived && withPod && logsAll)
 }
 
-// usePort records a use of p, and reports whether p is fresh: no node can still have an entry from an earlier use.
+// usePort records a use of the client address and port p. It reports whether the port is fresh, which means that no
+// node can still remember an earlier connection from it.
 func (c *Checker) usePort(p clientPort) bool {
 	const longerThanAnyEntry = 25 * time.Hour
 	if c.portLastUsed == nil {
@@ -142,7 +144,8 @@ func recordLines(list []flowrecord.Record) (text string) {
 	return text
 }
 
-// probeRecords holds a probe, its result, and the records that each node has created while it was sent.
+// probeRecords holds a connection that the scenario has sent, its result, and the flow log records that each node has
+// created meanwhile.
 type probeRecords struct {
 	checker *Checker
 	flow    sim.Flow
@@ -168,8 +171,8 @@ func (x *probeRecords) judge() (node, why string) {
 	return "", ""
 }
 
-// checkAnyNode checks that n has no duplicate record, and none that contradicts the probe. It describes the first
-// problem, or returns "".
+// checkAnyNode checks that node n has no duplicate flow log record, and no record that contradicts the connection. It
+// describes the first problem, or returns "".
 func (x *probeRecords) checkAnyNode(n *sim.Node) string {
 	list := x.byNode[n.Name()]
 	for i, r := range list {
@@ -194,8 +197,9 @@ func (x *probeRecords) checkAnyNode(n *sim.Node) string {
 	return ""
 }
 
-// wrongNames checks the workload and the policies that r names against the API server, and describes the first problem
-// or returns "". Each NetworkPolicy must select the Pod to which the record's direction applies.
+// wrongNames checks the names of the workload and the policies in the record r against the API server. Each named
+// NetworkPolicy must select the client Pod for egress, or the server Pod for ingress. wrongNames describes the first
+// problem, or returns "".
 func (x *probeRecords) wrongNames(r *flowrecord.Record) string {
 	end := r.Server
 	if r.Direction == "egress" {
@@ -232,9 +236,9 @@ func (x *probeRecords) wrongNames(r *flowrecord.Record) string {
 	return ""
 }
 
-// onlyRecord returns the single record of n for which match is true, or a message if there is not exactly one. A probe
-// can release packets of earlier probes that have waited for a neighbour. Records with another client port therefore
-// count only if none has the probe's port, as after NAT.
+// onlyRecord returns the single record of node n for which the function match returns true, or a message if there is
+// not exactly one. Records with another client port count only if no record has the connection's port, as happens after
+// NAT. The reason is that a connection can release packets of earlier connections that have waited for a neighbour.
 func (x *probeRecords) onlyRecord(n *sim.Node, match func(*flowrecord.Record) bool) (found *flowrecord.Record, why string) {
 	x.counted = true
 	list := slices.DeleteFunc(slices.Clone(x.byNode[n.Name()]), func(r flowrecord.Record) bool { return !match(&r) })
@@ -248,8 +252,8 @@ func (x *probeRecords) onlyRecord(n *sim.Node, match func(*flowrecord.Record) bo
 	return &list[0], ""
 }
 
-// checkClientNode checks the record on n if n is the node of the client Pod, and the connection has arrived or was
-// denied by another node. It describes the problem, or returns "".
+// checkClientNode checks the flow log record on the node of the client Pod. It applies only if n is that node, and the
+// connection has arrived or was denied by another node. It describes the problem, or returns "".
 func (x *probeRecords) checkClientNode(n *sim.Node) string {
 	f := x.flow
 	left := x.result.Arrived || (x.result.Denied != nil && x.result.Denied.Node != n.Name())
@@ -281,8 +285,8 @@ func (x *probeRecords) checkClientNode(n *sim.Node) string {
 	return x.checkArrival(n, r)
 }
 
-// checkArrival compares r, the record on the client's node n, with the destination and source address that the server
-// has seen. It describes the problem, or returns "".
+// checkArrival compares the flow log record r from the client's node n with the destination and source address that the
+// server has seen. It describes the problem, or returns "".
 func (x *probeRecords) checkArrival(n *sim.Node, r *flowrecord.Record) string {
 	// Another node, or the host, may translate the destination again.
 	mayTranslateAgain := x.checker.isMachineOrService(r.Server.Address)
@@ -298,8 +302,8 @@ func (x *probeRecords) checkArrival(n *sim.Node, r *flowrecord.Record) string {
 	return ""
 }
 
-// checkServerNode checks the record on n if the connection has arrived at a Pod on n. It describes the problem, or
-// returns "".
+// checkServerNode checks the flow log record on node n, if the connection has arrived at a Pod on that node. It
+// describes the problem, or returns "".
 func (x *probeRecords) checkServerNode(n *sim.Node) string {
 	if !x.recordsAll[n.Name()] || !x.fresh || !x.result.Arrived || !x.isFirstAddress(x.result.Backend, x.result.To) ||
 		(x.result.Backend == x.flow.From.Pod && x.flow.To == x.client) {
@@ -330,8 +334,8 @@ func (x *probeRecords) checkServerNode(n *sim.Node) string {
 	return ""
 }
 
-// checkDenyingNode checks the record on n if the policies of n have dropped the connection. A node records denials even
-// if it does not record allowed connections. It describes the problem, or returns "".
+// checkDenyingNode checks the flow log record on node n, if that node's policies have dropped the connection. It
+// describes the problem, or returns "". A node records denials even if it does not record allowed connections.
 func (x *probeRecords) checkDenyingNode(n *sim.Node) string {
 	d := x.result.Denied
 	if d == nil || d.Node != n.Name() || x.result.Arrived || !x.fresh || !x.recordsDenials[n.Name()] {
@@ -358,13 +362,13 @@ func (x *probeRecords) isFirstAddress(pod string, a netip.Addr) bool {
 	return err == nil && s.Pod == pod && s.Addr(a.Is6()) == a && !x.checker.world.Tampered(pod)
 }
 
-// isMachineOrService reports whether a belongs to a node or a Service, or is in the Service CIDR.
+// isMachineOrService reports whether the address a belongs to a node or a Service, or is in the Service CIDR.
 func (c *Checker) isMachineOrService(a netip.Addr) bool {
 	return len(c.world.Holders(a)) > 0 || invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, a) ||
 		slices.ContainsFunc(c.trials.Targets(), func(t trials.Target) bool { return t.At.Addr() == a })
 }
 
-// serviceWith returns the namespace/name of the Service that has the ClusterIP a, or "" if there is none.
+// serviceWith returns the namespace/name of the Service whose ClusterIP is the address a, or "" if there is none.
 func (c *Checker) serviceWith(a netip.Addr) string {
 	for _, o := range c.world.Kube.List(kube.KindService) {
 		if s := o.(*corev1.Service); slices.Contains(s.Spec.ClusterIPs, a.String()) {
@@ -374,10 +378,12 @@ func (c *Checker) serviceWith(a netip.Addr) string {
 	return ""
 }
 
-// AgainstConntrack compares a node's connection records with the conntrack entries of the zones in which its switch
-// translates Services, and describes each mismatch. Each entry needs exactly one record. Each record of a delivered
-// connection with a time after newer needs an entry. The dialled address is not compared if the host has replaced it
-// before the packet reached the switch.
+// AgainstConntrack compares a node's flow log records with its conntrack entries, and describes each mismatch. The
+// entries must be from the zones in which the switch translates Services.
+//
+// Each entry needs exactly one record. Each record of a delivered connection needs an entry, if the record's time is
+// later than the parameter newer. The dialled address is not compared if the host has replaced it before the packet
+// reached the switch.
 func AgainstConntrack(records []flowrecord.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
 	matches := func(r *flowrecord.Record, e *datapath.ConntrackEntry) bool {
 		server := netip.AddrPortFrom(r.Server.Address, r.Port)

@@ -20,7 +20,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Checker applies all rules to one world. Like the world, it is not safe for concurrent use.
+// Checker applies all rules to one simulated cluster, a sim.World. Like the World, it is not safe for concurrent use.
 type Checker struct {
 	Cluster     *history.Cluster
 	Judge       *invariant.Judge
@@ -41,7 +41,7 @@ type Checker struct {
 	lastChecked    worldVersion      // the version that the last AfterSettle has checked
 }
 
-// worldVersion is a comparable value that changes whenever anything happens in the world.
+// worldVersion is a comparable value that changes whenever anything happens in the simulated cluster.
 type worldVersion struct {
 	events       uint64
 	handVersions int
@@ -117,8 +117,8 @@ func (c *Checker) AtStep() []invariant.Result {
 	return c.takeWithoutWant()
 }
 
-// takeWithoutWant returns the collected failures with their Want cleared. These failures are not about a probe of the
-// scenario, so they must not suggest an expectation for one.
+// takeWithoutWant returns the collected failures with their Want field cleared. Want suggests the expected result for a
+// probe in the scenario, and these failures are not about such a probe.
 func (c *Checker) takeWithoutWant() []invariant.Result {
 	results := c.Judge.Take()
 	for i := range results {
@@ -135,8 +135,8 @@ func (c *Checker) AfterStep() {
 	c.answers.FollowDelays(false)
 }
 
-// AfterSettle checks the nodes, the addresses, and a sample of connections, unless nothing has happened since the last
-// call.
+// AfterSettle checks the nodes, the addresses from pools, and a sample of connections, and returns the failures. It
+// skips these checks if nothing has happened since the last call.
 func (c *Checker) AfterSettle() []invariant.Result {
 	c.answers.FollowDelays(true)
 	if now := c.worldVersion(); now != c.lastChecked {
@@ -164,24 +164,25 @@ func (c *Checker) worldVersion() worldVersion {
 	return now
 }
 
-// Recording must be called before the probe f is sent. The caller passes the probe's result to the returned function,
-// which checks the nodes' connection records (invariant 13).
+// Recording must be called before the scenario sends the connection f. The caller passes the connection's result to the
+// returned function, which checks the nodes' flow log records (invariant 13).
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.records.Recording(f) }
 
-// lastProbe returns the observation of the probe that the world has sent last.
+// lastProbe combines the flow f and its result r with the path of the connection that the simulator has sent last.
 func (c *Checker) lastProbe(f sim.Flow, r sim.Result) trials.Observation {
 	return trials.Observation{Flow: f, Result: r, Journey: c.world.LastJourney()}
 }
 
-// Awaited checks the rules for domain names against the last probe, f, with the result r. That probe has waited until
-// the agent resent its first packet.
+// Awaited checks the policy rules for domain names against the scenario's last connection f and its result r. It is for
+// a connection that has waited until the agent resent its first packet.
 func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
 	if c.world.AfterEffect != nil {
 		c.answers.Awaited(c.lastProbe(f, r))
 	}
 }
 
-// Probed compares the last probe with the reference model, if nothing has happened since the last AfterSettle.
+// Probed checks the scenario's last connection f and its result r, and returns the failures. It compares the result
+// with the reference model only if nothing has happened since the last call of AfterSettle.
 func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 	if f.Bind.IsValid() || !f.To.IsValid() || f.From.NS == nil {
 		return nil
@@ -198,8 +199,8 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 	return c.Judge.Take()
 }
 
-// End deletes all objects, checks that nothing is left on the nodes (invariant 6), and returns the failures. If keep is
-// set, it only returns the failures that are still pending.
+// End deletes all Kubernetes objects, checks that nothing is left on the nodes (invariant 6), and returns the failures.
+// If keep is set, it deletes nothing, and returns only the earlier failures that are still queued.
 func (c *Checker) End(keep bool) []invariant.Result {
 	return append(node.End(c.Cluster, c, keep), c.takeWithoutWant()...)
 }

@@ -25,7 +25,8 @@ type Observation struct {
 	Retries int
 }
 
-// Sender sends trial connections in one world, and provides the random numbers for choosing them.
+// Sender sends trials in one simulated cluster. A trial is a test connection whose effects are rolled back afterwards.
+// Sender also provides the random numbers for choosing trials.
 type Sender struct {
 	cluster     *history.Cluster
 	judge       *invariant.Judge
@@ -33,11 +34,11 @@ type Sender struct {
 	sending     bool
 }
 
-// NewSender returns a Sender that reports to j if a trial cannot be sent.
+// NewSender returns a Sender that reports a failure to j if a test connection cannot be sent.
 func NewSender(c *history.Cluster, j *invariant.Judge) *Sender { return &Sender{cluster: c, judge: j} }
 
-// Draw returns a pseudo-random number in [0, n), using SplitMix64. Trials do not use the world's random numbers,
-// because that would change the run.
+// Draw returns a pseudo-random number in [0, n), using SplitMix64. The Sender has its own generator, because taking
+// numbers from the simulator's generator would change the run.
 func (s *Sender) Draw(n int) int {
 	s.randomState += 0x9e3779b97f4a7c15
 	z := (s.randomState ^ s.randomState>>30) * 0xbf58476d1ce4e5b9
@@ -45,19 +46,20 @@ func (s *Sender) Draw(n int) int {
 	return int((z ^ z>>31) % uint64(n))
 }
 
-// Sending reports whether a call of Peek is in progress.
+// Sending reports whether test connections are being sent, that is, whether a call of Peek is in progress.
 func (s *Sender) Sending() bool { return s.sending }
 
-// Prober sends trial connections during one call of Sender.Peek. Each trial sees the state, such as conntrack entries,
-// that the earlier trials of that call have left.
+// Prober sends test connections during one call of Sender.Peek. Each connection sees the state, such as conntrack
+// entries, that the earlier connections of that call have left.
 type Prober struct {
 	world *sim.World
 	probe func(sim.Flow) (sim.Result, error)
 	fail  func(error)
 }
 
-// Peek calls f with a Prober, and then rolls back the effects of the trials that f has sent. An error in sending counts
-// as a failure of rule. With a real switch, which cannot roll back, Peek does not call f.
+// Peek calls the function f with a Prober, and then rolls back the effects of the test connections that f has sent. An
+// error in sending counts as a failure of the given rule. A real switch cannot roll back, so with a real switch Peek
+// does not call f.
 func (s *Sender) Peek(rule *invariant.Rule, f func(Prober)) {
 	w := s.cluster.World
 	if !w.CanPeek() {
@@ -82,9 +84,9 @@ func (p Prober) Send(f sim.Flow) (Observation, bool) {
 	return Observation{Flow: f, Result: r, Journey: p.world.LastJourney()}, err == nil
 }
 
-// SendWithRetry is like Send, but retransmits if a switch has dropped the packet to resolve a tunnel neighbour. It
-// retries once for each switch and neighbour. A retry keeps the source port, because another port may lead to another
-// endpoint.
+// SendWithRetry opens the connection f like Send. It retransmits if a switch has dropped the packet in order to resolve
+// the MAC address of a tunnel's next hop. It retries once for each switch and next hop. A retry keeps the source port,
+// because another port may lead to another endpoint.
 func (p Prober) SendWithRetry(f sim.Flow) (Observation, bool) {
 	type request struct {
 		node      string
@@ -111,8 +113,9 @@ func (p Prober) SendWithRetry(f sim.Flow) (Observation, bool) {
 }
 
 // SendAndRejectReply sends the datagram f from a client that responds to the reply with an ICMP error. delivered
-// reports whether the error reached the server, and o.Journey is the path of the error. ok is false if f could not be
-// sent. Refuse retries if a switch has dropped a packet to resolve a tunnel neighbour.
+// reports whether the error reached the server, and o.Journey is the path of the error. ok is false if the datagram
+// could not be sent. The method retries if a switch has dropped a packet in order to resolve the MAC address of a
+// tunnel's next hop.
 func (p Prober) SendAndRejectReply(f sim.Flow) (o Observation, delivered, ok bool) {
 	const maxAttempts = 4 // the request, the reply and the error may each lack a tunnel neighbour
 	for retries := range maxAttempts {
@@ -137,8 +140,9 @@ func (o *Observation) LacksNeighbour() bool {
 	return lacks && o.Result.Verdict == sim.Drop
 }
 
-// Retry returns o, unless the probe that o describes was dropped for lack of a tunnel neighbour. In that case it
-// repeats the probe as a trial, and returns the new observation.
+// Retry repeats the observed connection o if a switch dropped it in order to resolve the MAC address of a tunnel's next
+// hop. It rolls back the effects of the repetition, and returns the new observation. In all other cases it returns o
+// unchanged.
 func (s *Sender) Retry(rule *invariant.Rule, o Observation) Observation {
 	if !o.LacksNeighbour() {
 		return o
@@ -156,7 +160,7 @@ func (s *Sender) Retry(rule *invariant.Rule, o Observation) Observation {
 	return o
 }
 
-// Ping returns the flow of an ICMP or ICMPv6 echo request, according to the family of to.
+// Ping returns the flow of an echo request. It uses ICMPv6 if the destination is an IPv6 address, and ICMP otherwise.
 func Ping(from *sim.Source, to netip.Addr) sim.Flow {
 	if to.Is6() {
 		return sim.Flow{From: from, To: to, Proto: packet.ProtoICMPv6}

@@ -12,8 +12,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Target is a destination for a trial connection: an address and port of a Service, or a similar address and port that
-// no Service serves.
+// Target is a destination for a test connection. It is either an address and port of a Service, or a similar address
+// and port that no Service serves.
 type Target struct {
 	At    netip.AddrPort
 	Proto uint8
@@ -33,11 +33,11 @@ type Host struct {
 // Unserved is a port number that no Service in a scenario uses.
 const Unserved = 9
 
-// Targets lists the destinations for trial connections to Services:
+// Targets lists the destinations for test connections to Services:
 //   - every port of every Service, on each address of the Service
 //   - the port Unserved on each of these addresses
-//   - every NodePort, on each address of nodes
-//   - one unused address in each of the Service CIDRs cidrs
+//   - every NodePort, on each address of the given nodes
+//   - one unused address in each of the given Service CIDRs
 func Targets(c invariant.Cluster, nodes []Host, cidrs []netip.Prefix) []Target {
 	var out []Target
 	used := map[netip.Addr]bool{}
@@ -91,7 +91,8 @@ func Targets(c invariant.Cluster, nodes []Host, cidrs []netip.Prefix) []Target {
 	return out
 }
 
-// Targets returns the result of the function Targets for the current cluster, and adds each NodePort on 127.0.0.1.
+// Targets lists the destinations for test connections to the cluster's Services. These are the results of the
+// package-level function Targets, plus each NodePort on 127.0.0.1.
 func (s *Sender) Targets() []Target {
 	var nodes []Host
 	for _, n := range s.cluster.World.Nodes() {
@@ -114,8 +115,8 @@ func (s *Sender) Targets() []Target {
 	return out
 }
 
-// Clients lists the possible sources of trial connections: the settled nodes, their running Pods, and the external
-// hosts.
+// Clients lists the possible clients of test connections: the nodes without a fault or unfinished work, the running
+// Pods of these nodes, and the external hosts.
 func (s *Sender) Clients() (out []*sim.Source) {
 	w := s.cluster.World
 	for _, pod := range s.cluster.Running() {
