@@ -18,8 +18,8 @@ import (
 	"towtank/agent/apis/kubernetes"
 )
 
-// policyKind identifies an API resource for policies. Its versions are tried first, and then those that API discovery
-// reports.
+// policyKind identifies an API resource for policies. To list the policies, the API versions in the field versions are
+// tried first, and then the versions that API discovery reports.
 type policyKind struct {
 	title, group, resource string
 	versions               []string
@@ -47,8 +47,8 @@ type Options struct {
 	Limit int
 }
 
-// Protections returns a description of each policy and encryption setting that would stop working under Towtank. If it
-// also returns an error, the list may be incomplete.
+// Protections returns a description of each policy and encryption setting that Antrea enforces in the cluster, and that
+// would stop working under Towtank. If Protections also returns an error, the list may be incomplete.
 func Protections(ctx context.Context, kube kubernetes.Interface, o Options) ([]string, error) {
 	kinds := neverEnforced
 	if o.PoliciesOff {
@@ -70,8 +70,8 @@ func Protections(ctx context.Context, kube kubernetes.Interface, o Options) ([]s
 	return append(found, settings...), errors.Join(errs...)
 }
 
-// list returns the kind and name of up to limit objects of k, from the first version that the cluster serves. It
-// returns nothing if no version is served.
+// list returns the kind and name of each policy of this kind in the cluster, up to the given limit (0 means all). It
+// uses the first API version that the cluster serves, and returns nothing if no version is served.
 func (k policyKind) list(ctx context.Context, kube kubernetes.Interface, limit int) (names []string, err error) {
 	var group metav1.APIGroup
 	if err := get(ctx, kube, "/apis/"+k.group, 0, &group); err != nil && !apierrors.IsNotFound(err) {

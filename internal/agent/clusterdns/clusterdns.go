@@ -6,8 +6,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// IsDefaultResolver reports whether svc is trusted as the default resolver in a cluster without the Service kube-dns.
-// It must be in kube-system, and be named coredns or have the label k8s-app=kube-dns.
+// IsDefaultResolver reports whether the Service svc can be trusted as the cluster's DNS resolver when there is no
+// Service named kube-dns. To qualify, svc must be in kube-system, and must either be named coredns or have the label
+// k8s-app=kube-dns.
 func IsDefaultResolver(svc *corev1.Service) bool {
 	return svc.Namespace == metav1.NamespaceSystem && (svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns")
 }

@@ -53,8 +53,8 @@ func Tune(s Sysctls, cores int) error {
 	)
 }
 
-// update reads the sysctl net.netfilter.nf_conntrack_SUFFIX, and writes next(value) if that differs. It never changes
-// 0, which for nf_conntrack_max means no limit.
+// update reads the sysctl net.netfilter.nf_conntrack_SUFFIX, and passes its value to the function next. It writes the
+// result back if the result differs. A value of 0 is never changed, because for nf_conntrack_max it means no limit.
 func update(s Sysctls, suffix string, next func(now int) int) error {
 	name := "net.netfilter.nf_conntrack_" + suffix
 	text, err := s.Sysctl(name)

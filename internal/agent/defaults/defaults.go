@@ -2,10 +2,10 @@
 // defaults: "0.5". The agent, the scenario language and the tools that read a cluster's settings share it.
 package defaults
 
-// Latest is the version that new installations select.
+// Latest is the newest version of the recommended settings. New installations select it with the key defaults.
 const Latest = "0.5"
 
-// Setting is a setting that a version's defaults turn on or off.
+// Setting is a boolean agent setting with its recommended value.
 type Setting struct {
 	Name string
 	On   bool

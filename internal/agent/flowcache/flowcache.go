@@ -8,7 +8,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Key holds all inputs that determine an endpoint's flow and bucket actions.
+// Key identifies a cached Endpoint. It holds all inputs that determine the OpenFlow flow and the bucket actions for a
+// Service endpoint.
 type Key struct {
 	Cookie           uint64
 	Group            uint32

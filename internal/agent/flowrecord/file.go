@@ -33,7 +33,8 @@ type File struct {
 	Connections []Count `json:"connections"`
 }
 
-// Node describes one node in a File: when it recorded connections, how many it lost, and its addresses.
+// Node describes one node in a File of saved connection counts. It has the period in which the node recorded
+// connections, the number of connections that the node failed to count, and the node's addresses.
 type Node struct {
 	Name string `json:"name"`
 	// Unread is the error from reading the node's counts, or "" if they were read.
@@ -80,8 +81,8 @@ func (f File) Encode() []byte {
 	return append(data, '\n')
 }
 
-// Paused returns how long the node was not recording between Since and Until. It returns 0 for gaps of up to 5 seconds
-// in total, which a node may need to start recording.
+// Paused returns how long the node was not recording connections between n.Since and n.Until. It returns 0 if that
+// total is at most 5 seconds, because a node may need so long to start recording.
 func (n *Node) Paused() time.Duration {
 	const toBegin = 5 * time.Second
 	if d := n.Until.Sub(n.Since) - time.Duration(n.Seconds*float64(time.Second)); d > toBegin {

@@ -7,22 +7,25 @@ import (
 	"time"
 )
 
-// Namer is a function that returns the Pod or node that had address at the time at, or the zero End if that is unknown.
+// Namer is a function that looks up which Pod or node had an IP address at a given time. If that is unknown, the
+// returned End names neither a Pod nor a node.
 type Namer func(address netip.Addr, at time.Time) End
 
 // maxClockSkew is the tolerated difference between the clocks of two nodes.
 const maxClockSkew = time.Minute
 
-// overlap reports whether the time ranges of a and b overlap, allowing for maxClockSkew.
+// overlap reports whether the time ranges (First to Last) of two connection counts overlap, or are at most maxClockSkew
+// apart.
 func overlap(a, b *Count) bool {
 	return a.First.Sub(b.Last) <= maxClockSkew && b.First.Sub(a.Last) <= maxClockSkew
 }
 
-// Join merges the counts of all nodes into one count for each client workload, server workload, port and verdict.
+// Join merges the connection counts of all nodes into one count for each client workload, server workload, port,
+// Service and verdict. The result is sorted.
 //
 // A connection between two nodes is counted on both. The server's node determines the verdict and identifies the
-// server, while the client's node identifies the client and the Service. An address that no node has identified is
-// passed to namer, which may be nil. The result is sorted.
+// server, while the client's node identifies the client and the Service. If no node has identified the Pod or node
+// behind an address, Join looks the address up with namer, which may be nil.
 func Join(counts []Count, namer Namer) []Count {
 	type pair struct {
 		client, server netip.Addr
@@ -67,9 +70,11 @@ func Join(counts []Count, namer Namer) []Count {
 	return sum.list
 }
 
-// mergeCounts combines the counts that the client's node and the server's node have for the same connections. only is
-// true if no other client count matches server. Otherwise the share of each is unknown, and the smaller of the two
-// numbers is used.
+// mergeCounts combines the counts that the client's node and the server's node have for the same connections.
+//
+// The parameter only is true if no other client-side count matches the server-side count. The result then has the
+// server's number of connections. Otherwise this client's share is unknown, and the result has the smaller of the two
+// numbers.
 func mergeCounts(client, server *Count, only bool) Count {
 	both := *server
 	if client.Client.Node != "" || client.Client.IsPod() {
@@ -89,7 +94,7 @@ func mergeCounts(client, server *Count, only bool) Count {
 	return both
 }
 
-// totals adds up counts by workload.
+// totals adds up connection counts, treating all Pods of a workload as one client or server.
 type totals struct {
 	namer Namer
 	list  []Count
@@ -113,7 +118,9 @@ func (t *totals) add(c Count) {
 	t.list[i].Add(c.Count, c.First, c.Last)
 }
 
-// resolveEnd returns the Pod or node that the namer finds for e, if e is a bare address. Otherwise it returns e.
+// resolveEnd identifies a client or server e of which only the IP address is known. It returns the Pod or node that had
+// the address at the given time, according to t.namer. If e is already identified, or nothing is found, it returns e
+// unchanged.
 func (t *totals) resolveEnd(e End, at time.Time) End {
 	if e.IsPod() || e.IsNode() || !e.Address.IsValid() || t.namer == nil {
 		return e
@@ -126,8 +133,8 @@ func (t *totals) resolveEnd(e End, at time.Time) End {
 	return found
 }
 
-// workload returns e without the Pod's name, address and node, so that all Pods of a workload compare equal. It returns
-// other ends unchanged.
+// workload returns the client or server e without its Pod name, address and node, so that all Pods of a workload
+// compare equal. If e is not a Pod, it is returned unchanged.
 func (e End) workload() End {
 	switch {
 	case !e.IsPod():

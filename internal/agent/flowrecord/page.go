@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Lease is how long a node records allowed connections after a Query with Watch.
+// Lease is how long a node keeps recording allowed connections after it receives a Query that has Watch set.
 const Lease = time.Minute
 
 // Query is a request for the connections that an agent has recorded.
@@ -24,7 +24,8 @@ type Query struct {
 	Counts bool
 }
 
-// Page is an agent's response to a Query, served at GET /connections.
+// Page is an agent's response to a Query: a batch of connection records, and optionally the connection counts. The
+// agent serves it at GET /connections.
 type Page struct {
 	Node string `json:"node"`
 	// Started is when the agent started, and Now when it answered.
@@ -50,7 +51,7 @@ type Page struct {
 	Forgotten uint64  `json:"forgotten,omitempty"`
 }
 
-// Following returns a copy of q that requests the records after those in p.
+// Following returns a copy of the query that continues after the page p, so that it requests only newer records.
 func (q Query) Following(p *Page) Query {
 	q.Started = p.Started
 	q.After = p.Next
@@ -58,7 +59,8 @@ func (q Query) Following(p *Page) Query {
 	return q
 }
 
-// LostSince returns how many records are missing between an earlier page of the same node and this one.
+// LostSince returns how many connection records a node has lost between an earlier page and the page p. Both pages must
+// come from the same node.
 func (p *Page) LostSince(earlier *Page) uint64 {
 	lost := p.Overwritten + p.Lost + p.LostDenied
 	if earlier.Started.Equal(p.Started) {

@@ -73,8 +73,9 @@ func (e End) String() string {
 	return e.Address.String()
 }
 
-// WorkloadOf returns the kind and the name of the workload of a Pod, from the Pod alone. A Pod without a controller is
-// its own workload. The names of Deployments and CronJobs are derived from those of their ReplicaSets and Jobs.
+// WorkloadOf returns the kind and name of the workload that a Pod belongs to, using only the Pod's metadata. A static
+// Pod, or a Pod without a controller, is its own workload. The name of a Deployment or CronJob is derived from the name
+// of the ReplicaSet or Job that owns the Pod.
 func WorkloadOf(pod metav1.Object) (kind, name string) {
 	owner := metav1.GetControllerOfNoCopy(pod)
 	if owner == nil || owner.Kind == "Node" {
@@ -134,8 +135,9 @@ type Record struct {
 	Masqueraded netip.AddrPort `json:"masqueraded,omitzero"`
 }
 
-// Counted returns the Edge under which r is counted. If the client was masqueraded, the edge has this node as its
-// client, because that is the source that the server's policies see.
+// Counted returns the Edge (client, server, port and verdict) under which the connection r is counted. If the recording
+// node masqueraded the client to its gateway address, the Edge has that node as its client, because the server's
+// policies see that source.
 func (r *Record) Counted() Edge {
 	e := r.Edge
 	if e.Service != "" && !e.Client.IsPod() && !e.Client.IsNode() {
@@ -147,7 +149,8 @@ func (r *Record) Counted() Edge {
 	return e
 }
 
-// Loss is written between Records to report how many records a node has lost since its previous Loss.
+// Loss is an entry in a stream of connection Records. It reports how many records a node has lost since the node's
+// previous Loss.
 type Loss struct {
 	Time time.Time `json:"time"`
 	Node string    `json:"node"`
@@ -156,7 +159,8 @@ type Loss struct {
 	Partial string `json:"partial,omitempty"`
 }
 
-// Count is the number of connections on an Edge, with the times of the first and the last one.
+// Count is the number of connections that share one Edge (client, server, port and verdict). It also has the times of
+// the first and the last of these connections.
 type Count struct {
 	Edge
 	// Node is the node that counted. Join removes it.
@@ -168,7 +172,8 @@ type Count struct {
 	Last  time.Time `json:"last,omitzero"`
 }
 
-// Add adds n connections that happened between first and last, and extends the time range of c to include them.
+// Add adds n connections to the count. The parameters first and last are the times of the earliest and the latest of
+// these connections, and the count's time range is extended to include them.
 func (c *Count) Add(n uint64, first, last time.Time) {
 	if c.Count == 0 || first.Before(c.First) {
 		c.First = first

@@ -9,8 +9,9 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Claims stores the winning claim for each address. Every agent keeps all claims, so an agent that starts or reconnects
-// can get them from any other agent. The zero value is ready to use.
+// Claims stores which node has claimed each IP address, such as an Egress IP. Of several claims for one address, it
+// keeps the greatest according to boundary.Claim.Compare. Every agent keeps all claims, so an agent that starts or
+// reconnects can get them from any other agent. The zero value is ready to use.
 type Claims struct {
 	byIP map[netip.Addr]boundary.Claim
 	// releases has a tombstone for the last released claim of each address, so that a delayed message cannot restore
@@ -25,12 +26,13 @@ type release struct {
 	at time.Time
 }
 
-// releaseTTL is how long a tombstone is kept, which is much longer than gossip takes. If a released claim reappears
-// after that, its holder releases it again.
+// releaseTTL is how long Claims remembers that a claim for an address was released. This is much longer than gossip
+// takes to spread. If the claim reappears later still, the node that held it releases it again.
 const releaseTTL = 10 * time.Minute
 
-// Own is like Merge, but for claims that this node makes. It first raises each claim's term above that of the address's
-// last released claim, which the agent's loop does not know.
+// Own is like Merge, but for the address claims that this node makes itself. Before merging, it raises the Term of each
+// new claim above the Term of the last released claim for the same address. The agent's loop cannot do this, because it
+// does not see released claims.
 func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 	list = slices.Clone(list)
 	for i, claim := range list {
@@ -41,8 +43,11 @@ func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 	return c.Merge(list, now)
 }
 
-// Merge records the claims and releases in list, ignoring those that lose against a known one. It returns the entries
-// that the caller must gossip on: the new ones, and the release for each claim that was already released.
+// Merge records the given address claims and releases. It ignores an entry if a greater one (see
+// boundary.Claim.Compare) is already known for the same address.
+//
+// It returns the entries that the caller must pass on by gossip. These are the newly recorded entries and, for each
+// given claim that is known to be released, the release.
 func (c *Claims) Merge(list []boundary.Claim, now time.Time) (toGossip []boundary.Claim) {
 	if c.byIP == nil {
 		c.byIP = map[netip.Addr]boundary.Claim{}
@@ -72,7 +77,8 @@ func (c *Claims) Merge(list []boundary.Claim, now time.Time) (toGossip []boundar
 	return toGossip
 }
 
-// Forget drops all claims of node. It is for a node that has left the cluster, and so cannot release them itself.
+// Forget drops all address claims that the given node holds. Call it when a node has left the cluster, and so cannot
+// release its claims itself.
 func (c *Claims) Forget(node string) {
 	maps.DeleteFunc(c.byIP, func(_ netip.Addr, claim boundary.Claim) bool { return claim.Holder == node })
 	c.sorted = nil

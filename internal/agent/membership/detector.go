@@ -24,8 +24,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Seams holds the functions through which a Detector uses the clock and the network. They must not call back
-// synchronously, either into the Detector or through a callback argument.
+// Seams holds the functions through which a Detector uses the clock and the network. These functions must not call the
+// Detector, or a callback that they were given, before they return.
 type Seams struct {
 	Now   func() time.Time
 	After func(d time.Duration, f func())
@@ -47,7 +47,9 @@ type Seams struct {
 	Dead    func(node string)
 }
 
-// memberState is the state of another node, as in the diagram in the package comment.
+// memberState is a Detector's view of another node: alive, suspected, unattended or dead. A suspected node's agent has
+// stopped responding to gossip. An unattended node still replies to pings, but its agent has been silent for longer
+// than the timeout. The package comment shows the transitions.
 type memberState int
 
 const (
@@ -88,7 +90,7 @@ const (
 	targetPingers, targetJoiners = 10, 2
 )
 
-// Detector is the failure detector of one agent.
+// Detector is the failure detector of one agent. It decides which other nodes are alive, from gossip events and pings.
 type Detector struct {
 	seams   Seams
 	self    string
@@ -102,8 +104,8 @@ type Detector struct {
 	missed   bool
 }
 
-// NewDetector returns a Detector without members for the node self. timeout is how long an agent may be unresponsive
-// while its node replies to pings, before the node stops counting as alive.
+// NewDetector returns a Detector that knows no other nodes yet. The parameter self is the name of the local node. The
+// timeout is how long another node still counts as alive while it replies to pings but its agent is unresponsive.
 func NewDetector(self string, timeout time.Duration, seams Seams) *Detector {
 	return &Detector{seams: seams, self: self, timeout: timeout, members: map[string]*member{},
 		watched: map[string]*member{}}
@@ -112,7 +114,7 @@ func NewDetector(self string, timeout time.Duration, seams Seams) *Detector {
 // SetPeers sets the addresses of all Nodes, by name. The Detector keeps the map, so the caller must not modify it.
 func (d *Detector) SetPeers(peers map[string]netip.Addr) { d.peers = peers }
 
-// Heard records that the agent on the node name responds to gossip, and marks the member as alive.
+// Heard records that the agent on the named node responds to gossip, and marks that node as alive.
 func (d *Detector) Heard(name string) {
 	was := d.members[name]
 	if name == d.self || (was != nil && was.state == alive) {
@@ -131,8 +133,9 @@ func (d *Detector) Heard(name string) {
 	d.seams.Changed()
 }
 
-// checkPingable pings m to learn whether it replies to pings at all. It retries with a delay that doubles from
-// retryAfter until it reaches a minute, because a newly booted node may block pings until its agent has allowed them.
+// checkPingable pings the member m to learn whether its node replies to pings at all. Without a reply, it tries again
+// after retryAfter, because a newly booted node may block pings until its agent has allowed them. The delay doubles
+// each time. The retries stop when the delay reaches a minute, or when the member is no longer in the state alive.
 func (d *Detector) checkPingable(m *member, retryAfter time.Duration) {
 	d.seams.Ping(m.name, func(replied bool) {
 		m.pingable = m.pingable || replied
@@ -147,7 +150,8 @@ func (d *Detector) checkPingable(m *member, retryAfter time.Duration) {
 	})
 }
 
-// Left removes the member name, because its agent has announced that it is leaving or its Node was deleted.
+// Left removes the named node from the members. Call it when the node's agent has announced that it is leaving, or when
+// the Node object was deleted.
 func (d *Detector) Left(name string) {
 	if d.members[name] != nil {
 		delete(d.members, name)
@@ -156,8 +160,8 @@ func (d *Detector) Left(name string) {
 	}
 }
 
-// Lost records that the agent on the node name has stopped responding to gossip. An alive member becomes suspected, and
-// is probed at once.
+// Lost records that the agent on the named node has stopped responding to gossip. If the node was in the state alive,
+// it becomes suspected of having failed, and is probed at once.
 func (d *Detector) Lost(name string) {
 	if m := d.members[name]; m != nil && m.state == alive {
 		d.watch(m, suspected)
@@ -166,8 +170,9 @@ func (d *Detector) Lost(name string) {
 	}
 }
 
-// Adopt adds the member name as suspected, or as unattended, on the report of another agent. A starting agent uses it
-// to learn about members that are not gossiping. It does nothing if the member is already known.
+// Adopt adds the named node as a member whose agent does not respond, as reported by another agent. A starting agent
+// uses Adopt to learn about nodes that are not gossiping. The new member's state is unattended if isUnattended is true,
+// and otherwise suspected. Adopt does nothing if the member is already known.
 func (d *Detector) Adopt(name string, isUnattended bool) {
 	if d.members[name] != nil || name == d.self {
 		return
@@ -181,8 +186,11 @@ func (d *Detector) Adopt(name string, isUnattended bool) {
 }
 
 // Await initialises the members when a starting agent finds no other agent to learn them from. A lack of gossip does
-// not prove that a node is down, so each unknown peer counts as suspected until a ping shows that it is dead. Await
-// calls done once the first ping of each peer has been evaluated, which may be synchronously.
+// not prove that a node is down. Each Node that is not a member yet is therefore added as suspected, and counts as
+// alive until a ping shows that it is dead.
+//
+// Await calls the function done once the first ping of each such node has been evaluated. That call may happen before
+// Await returns.
 func (d *Detector) Await(done func()) {
 	pending := 1
 	finish := func() {
@@ -227,8 +235,8 @@ func (d *Detector) Await(done func()) {
 	finish()
 }
 
-// Warned probes the suspected member name now, because another agent got no ping reply from it. An agent never declares
-// a node dead on another agent's report alone.
+// Warned handles another agent's report that the named node did not reply to a ping. If this agent suspects the node
+// too, it probes the node at once. An agent never declares a node dead on another agent's report alone.
 func (d *Detector) Warned(name string) {
 	if m := d.watched[name]; m != nil && m.state == suspected && !d.network.isolated {
 		m.pingDue = true
@@ -236,14 +244,15 @@ func (d *Detector) Warned(name string) {
 	}
 }
 
-// IsWatched reports whether the member name is suspected, unattended or recently dead.
+// IsWatched reports whether the Detector is trying to regain contact with the agent on the named node. That is the case
+// if the node is suspected, unattended or recently declared dead.
 func (d *Detector) IsWatched(name string) bool { return d.watched[name] != nil }
 
 // IsIsolated reports whether this node has lost its network and has not resynchronised with another agent since.
 func (d *Detector) IsIsolated() bool { return d.network.needsResync }
 
-// Suspected returns the sorted names of the suspected members, whose agents do not respond but which still count as
-// alive.
+// Suspected returns the sorted names of the nodes that still count as alive, although their agents do not respond to
+// gossip.
 func (d *Detector) Suspected() []string { return d.namesIn(suspected) }
 
 // Unattended returns the sorted names of the nodes that reply to pings, but whose agents have been unresponsive for
@@ -259,8 +268,9 @@ func (d *Detector) namesIn(s memberState) (names []string) {
 	return names
 }
 
-// Describe sets the fields Isolated, Unattended and Missed of e. It then clears its own Missed flag, so that each
-// occurrence is reported once.
+// Describe sets the fields Isolated, Unattended and Missed of the event e from the Detector's state. Missed means that
+// this node may have been cut off, so that other nodes may have considered it dead. Describe reports each such
+// occurrence only once.
 func (d *Detector) Describe(e *boundary.MembersEvent) {
 	e.Isolated, e.Unattended = d.network.needsResync, d.Unattended()
 	e.Missed = d.missed
@@ -271,18 +281,21 @@ func (d *Detector) Describe(e *boundary.MembersEvent) {
 // returns true for about targetPingers of the members, and always in a smaller cluster.
 func (d *Detector) IsMyTurn() bool { return d.seams.Random(max(d.seams.Sharing(), 1)) < targetPingers }
 
-// MaybeJoin tries to join the known peer name with probability 3/(peers+1), so that few agents try at once. The others
-// learn the result by gossip.
+// MaybeJoin randomly decides whether to join, by gossip, the agent on the named node. The probability is 3/(N+1) for N
+// Nodes, so that few agents try at once. The other agents learn the result by gossip. MaybeJoin does nothing for a node
+// that was not passed to SetPeers.
 func (d *Detector) MaybeJoin(name string) {
 	if _, known := d.peers[name]; known && d.seams.Random(len(d.peers)+1) <= targetJoiners {
 		d.seams.Join(name)
 	}
 }
 
-// watches reports whether m is still the current, watched record of its node. Callbacks use it to ignore late replies.
+// watches reports whether the member record m is still the entry for its node in d.watched. Callbacks use this check to
+// ignore replies that arrive after the record was replaced or removed.
 func (d *Detector) watches(m *member) bool { return d.watched[m.name] == m }
 
-// watch puts m into the state s, which must not be alive, sets the deadline for that state, and schedules a tick.
+// watch puts the member m into the state s, and adds it to the members that each tick checks. It also sets the deadline
+// for that state, and schedules a tick. The state must be suspected, unattended or dead.
 func (d *Detector) watch(m *member, s memberState) {
 	length := map[memberState]time.Duration{suspected: d.timeout, unattended: maxUnattendedTime, dead: rejoinPeriod}[s]
 	m.state, m.deadline = s, d.seams.Now().Add(length)
@@ -299,7 +312,7 @@ func (d *Detector) tickFor(m *member) {
 	}
 }
 
-// tickIn schedules tick to run after wait, unless it is already scheduled to run earlier.
+// tickIn schedules the method tick to run after the given delay, unless a run is already scheduled by then.
 func (d *Detector) tickIn(wait time.Duration) {
 	at := d.seams.Now().Add(wait)
 	if !d.nextTick.IsZero() && !at.Before(d.nextTick) {
@@ -314,8 +327,9 @@ func (d *Detector) tickIn(wait time.Duration) {
 	})
 }
 
-// tick probes the watched members and tries to rejoin them. It removes the unattended and dead members whose deadline
-// has passed or whose Node is gone.
+// tick is the Detector's periodic step. It probes the members whose agents do not respond, and may try to rejoin them.
+// It removes each unattended or dead member whose deadline has passed or whose Node is gone. While this node has lost
+// its own network, tick only tries to reconnect.
 func (d *Detector) tick() {
 	if d.network.needsResync {
 		d.reconnect()
@@ -345,8 +359,11 @@ func (d *Detector) forget(m *member) {
 	}
 }
 
-// probe pings the watched member m, if a ping is due, and updates its state from the result. All agents ping when a
-// suspicion begins and when it expires. In between, a random few do, and an agent that gets no reply warns the others.
+// probe pings the node of m, a member whose agent does not respond, and updates the member's state from the result. It
+// does nothing if no ping is due.
+//
+// All agents ping a suspected node when the suspicion begins and when it expires. In between, only a random few agents
+// ping the node, and an agent that gets no reply warns the others.
 func (d *Detector) probe(m *member) {
 	if m.busy || m.state == dead || d.network.isolated {
 		return
@@ -374,9 +391,11 @@ func (d *Detector) probe(m *member) {
 	})
 }
 
-// handleNoReply runs a survey after m failed to reply to a ping. It declares m dead, unless the survey points to a
-// problem with this node's own network. expired is true if m's deadline has passed. If warn is true, the other agents
-// are warned before a suspected member is declared dead.
+// handleNoReply is called after the member m failed to reply to a ping. It tests this node's own connectivity, and
+// declares m dead unless the test points to a local network problem.
+//
+// The parameter expired is true if the deadline of m has passed. If the parameter warn is true, the other agents are
+// warned before a suspected member is declared dead.
 func (d *Detector) handleNoReply(m *member, expired, warn bool) {
 	m.busy = true
 	d.survey(m.name, expired, func(r reachability) {
@@ -396,7 +415,8 @@ func (d *Detector) handleNoReply(m *member, expired, warn bool) {
 	})
 }
 
-// declare moves m to the state s, dead or unattended, and reports that it no longer counts as alive.
+// declare moves the member m to the state s, which is dead or unattended. It then calls Seams.Dead and Seams.Changed,
+// because the member no longer counts as alive.
 func (d *Detector) declare(m *member, s memberState) {
 	d.watch(m, s)
 	d.seams.Dead(m.name)

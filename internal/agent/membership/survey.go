@@ -21,7 +21,7 @@ const (
 	WitnessReplied
 )
 
-// reachability is the result of a survey: how much of the network this node can reach.
+// reachability is how much of the network this node can reach, as measured by Detector.survey.
 type reachability int
 
 const (
@@ -51,18 +51,18 @@ type networkState struct {
 	surveying bool
 }
 
-// recoveryPeriod is how long some nodes may stay unreachable after an isolation has ended, because Linux retries ARP
-// only once a second for each neighbour.
+// recoveryPeriod is how long other nodes may stay unreachable after this node has regained its network. The delay
+// arises because Linux retries ARP only once a second for each neighbour.
 const recoveryPeriod = 3 * time.Second
 
-// sampleSize is the maximum number of other nodes that a survey pings.
+// sampleSize is the maximum number of other nodes that Detector.survey pings to test this node's connectivity.
 const sampleSize = 4
 
-// survey tests this node's own connectivity. It pings a random sample of members other than suspect, probes the router
-// and the API servers, and calls done once with the result.
+// survey tests this node's own connectivity. It pings a random sample of the members, excluding the node named by
+// suspect. It also probes the router and the API servers. It calls the function done once, with the result.
 //
-// Members that have never replied to a ping are sampled only if all is true. Such a member counts as reachable if it is
-// alive in the gossip, which is slow to notice that this node is cut off.
+// Members that have never replied to a ping are sampled only if the parameter all is true. Such a member counts as
+// reachable if gossip reports it as alive, although gossip is slow to notice that this node is cut off.
 func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
 	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
 		m := d.members[name]
@@ -103,7 +103,7 @@ func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
 	})
 }
 
-// surveyTally counts the replies to a survey.
+// surveyTally counts the replies that Detector.survey receives from other nodes, the router and the API servers.
 type surveyTally struct {
 	sampled, replies, pending int
 	hasSuspect                bool
@@ -130,7 +130,7 @@ func (t *surveyTally) reachability() reachability {
 	return isolated
 }
 
-// isolate records that this node has lost its network, and starts the ticks that try to reconnect.
+// isolate records that this node has lost its network, and starts the periodic attempts to reconnect.
 func (d *Detector) isolate() {
 	d.network.isolated = true
 	d.network.needsResync = true
@@ -138,8 +138,11 @@ func (d *Detector) isolate() {
 	d.seams.Changed()
 }
 
-// reconnect runs on each tick while needsResync is set. During an isolation it repeats the survey. Afterwards it tries
-// to join a member, until the state has been exchanged or resyncDeadline has passed.
+// reconnect makes one attempt to regain contact with the cluster after this node has lost its network. It runs on each
+// tick while needsResync is set.
+//
+// While the network is still down, it tests the connectivity again. Once the network is back, it tries to join a random
+// member, until the gossip state has been exchanged or resyncDeadline has passed.
 func (d *Detector) reconnect() {
 	n := &d.network
 	switch {
@@ -179,8 +182,8 @@ func (d *Detector) joinAny() {
 	}
 }
 
-// Exchanged records that this node has received the full gossip state of another agent, including its claims. After an
-// isolation, that completes the resynchronisation.
+// Exchanged records that this node has received the full gossip state of another agent, including the address claims.
+// If this node had lost its network and has regained it, the node now counts as resynchronised.
 func (d *Detector) Exchanged() {
 	if n := &d.network; n.needsResync && !n.isolated {
 		n.needsResync = false

@@ -25,9 +25,11 @@ type Place struct {
 // Find is a function that returns all links on which an address is configured, ordered by link index.
 type Find func(netip.Addr) ([]Place, error)
 
-// Learn fills in the node-specific fields of c from node: the name, Pod CIDRs, transport addresses, uplink and uplink
-// MTU. The link with the first usable InternalIP becomes the uplink, and the transport address of the other IP family
-// must be on the same link. After an error, the caller should wait and try again.
+// Learn fills in the node-specific fields of the configuration c from the given Node. These are the node name, the Pod
+// CIDRs, the transport addresses (used for traffic between nodes), the uplink and its MTU.
+//
+// The link with the first usable InternalIP becomes the uplink. The transport address of the other IP family must be on
+// the same link. After an error, the caller should wait and try again.
 func Learn(c *config.Config, node *corev1.Node, find Find) error {
 	c.NodeName = node.Name
 	cidrs := node.Spec.PodCIDRs
@@ -67,8 +69,9 @@ func Learn(c *config.Config, node *corev1.Node, find Find) error {
 	return nil
 }
 
-// useAddress sets ip as the transport address of its family in c, and its link as the uplink. It fails if no link has
-// ip, or if another link is already the uplink.
+// useAddress sets ip in the configuration c as the node's address for traffic between nodes, in the IP family of ip.
+// The link that has this address becomes the uplink. useAddress fails if no link has the address, or if another link is
+// already the uplink.
 func useAddress(c *config.Config, ip netip.Addr, find Find) error {
 	places, err := find(ip)
 	if err != nil {

@@ -19,11 +19,11 @@ import (
 // renews a lease may briefly remove the address or reset the MTU.
 const uplinkDebounce = 10 * time.Second
 
-// Watcher restarts the agent when the result of Learn becomes outdated, because Pods, routes, rules and the membership
-// all depend on it.
+// Watcher restarts the agent when the node's Pod CIDRs, addresses or uplink no longer match the configuration that
+// Learn filled in. A restart is needed because Pods, routes, rules and the membership all depend on these values.
 //
-// It watches the links as well as the Node, because the agent's connection to the API server does not survive the loss
-// of its source address.
+// Watcher checks the node's links as well as the Node object, because the agent's connection to the API server does not
+// survive the loss of its source address.
 type Watcher struct {
 	Config *config.Config
 	// Version is the resource version of the Node that Learn has read. The first list of a watch may be older.
@@ -36,8 +36,9 @@ type Watcher struct {
 	waiting bool // the uplinkDebounce timer is running
 }
 
-// Handle checks ev for a change of the node's configuration, and must be called before the agent handles ev. It returns
-// false if it has called Restart. A change of the uplink calls Restart only later, after uplinkDebounce.
+// Handle checks whether the event ev changes the node's configuration. Call it before the agent handles the event.
+// Handle returns false if it has called w.Restart. After a change of the uplink it returns true, because the restart
+// happens only if the change lasts for uplinkDebounce.
 func (w *Watcher) Handle(ev any) bool {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -58,8 +59,8 @@ func (w *Watcher) Handle(ev any) bool {
 	return true
 }
 
-// restartIfChanged calls Restart with the description change, unless that is empty. It returns true if there is no
-// change.
+// restartIfChanged restarts the agent, unless the string change is empty. That string describes how the node's
+// configuration has changed, and becomes the reason for the restart. The result is true if there is no restart.
 func (w *Watcher) restartIfChanged(change string) bool {
 	if change != "" {
 		w.Restart(fmt.Errorf("node %s: %s: %w", w.Config.NodeName, change, restart.ErrNeeded))
@@ -86,9 +87,11 @@ func (w *Watcher) checkUplink() {
 	})
 }
 
-// uplinkChange describes how the links differ from the configuration, or returns "" if they match. Losing one of two
-// transport addresses does not count: this agent still serves the other family, whereas a restarted one would wait for
-// both.
+// uplinkChange describes how the node's current address, uplink and MTU differ from the configuration. It returns "" if
+// they match.
+//
+// On a dual-stack node, losing one of the two addresses does not count as a change. The running agent still serves the
+// other IP family, whereas a restarted agent would wait for both addresses.
 func (w *Watcher) uplinkChange() (string, error) {
 	c := w.Config
 	change := "the node's address is no longer on any link"

@@ -14,7 +14,8 @@ import (
 // mark is the bit with which portmap marks the connections that it masquerades.
 const mark = "0x2000/0x2000"
 
-// Ports returns the ports of a Pod that portmap maps: those of its containers and sidecars that have a hostPort.
+// Ports returns the ports of a Pod that the CNI plugin portmap maps. These are the ports of its containers and sidecars
+// that have a hostPort. A Pod on the host network has none.
 func Ports(pod *corev1.Pod) (out []corev1.ContainerPort) {
 	if pod.Spec.HostNetwork {
 		return nil
@@ -70,8 +71,9 @@ func Rules(ports []corev1.ContainerPort, ip netip.Prefix) (out []Rule) {
 	return out
 }
 
-// matchOf returns the iptables match for connections to the host port p in the IP family that v6 selects. It returns
-// false if p's hostIP is a loopback address or belongs to the other family.
+// matchOf returns the iptables match for connections to the host port p. The match is for IPv6 if v6 is true, and
+// otherwise for IPv4. The second result is false if the port's hostIP is a loopback address or belongs to the other IP
+// family.
 func matchOf(p corev1.ContainerPort, v6 bool) (string, bool) {
 	proto := strings.ToLower(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)))
 	match := fmt.Sprintf("-p %s --dport %d -m addrtype --dst-type LOCAL", proto, p.HostPort)

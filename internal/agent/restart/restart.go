@@ -15,9 +15,11 @@ import (
 // ErrNeeded is wrapped by any error that should make the program stop and restart immediately.
 var ErrNeeded = errors.New("restarting")
 
-// Versions detects that the API server was restored from a backup, by noticing that resource versions have decreased. A
-// process caches the responses to its reads and writes, and prefers them to watch events with a lower resource version.
-// Without a restart, it would keep objects that no longer exist. The zero value is ready to use.
+// Versions detects that the API server was restored from a backup, by noticing that resource versions have decreased.
+// The zero value is ready to use.
+//
+// The agent and the controller must restart after a restore. They cache the API server's responses, and prefer them to
+// watch events with a lower resource version. Without a restart, they would keep objects that no longer exist.
 type Versions struct{ kinds map[string]*kindVersions }
 
 // kindVersions holds the resource versions that the watch for one kind has reported.
@@ -46,8 +48,9 @@ func (v *Versions) Check(ev any) error {
 	return nil
 }
 
-// checkObject returns an error if the object in e has a lower resource version than before. This detects a restore even
-// if the cluster's overall version has already passed its former value.
+// checkObject returns an error if the object in the event e has a lower resource version than in its previous event.
+// This detects a restore from a backup even if the cluster's overall version has already passed its former value.
+// EndpointSlices and objects of KindPeerPod are not checked.
 func (k *kindVersions) checkObject(e boundary.ObjectEvent) error {
 	k.highest = max(k.highest, e.Version)
 	if e.Kind == boundary.KindPeerPod || e.Kind == boundary.KindEndpointSlice {

@@ -8,9 +8,11 @@ import (
 	"towtank/internal/agent/defaults"
 )
 
-// Preset fills the struct that into points to with the recommended settings that the key defaults in the YAML file data
-// selects. The caller then decodes data into the same struct, so that explicit settings win. Preset ignores errors,
-// because that second decoding reports them.
+// Preset applies the recommended settings that a configuration file selects with its key "defaults". The parameter data
+// is the file's YAML, and the parameter into points to the settings struct to fill.
+//
+// The caller then decodes the file into the same struct, so that explicit settings win. Preset ignores errors, because
+// that second decoding reports them.
 func Preset(data []byte, into any) {
 	var file struct {
 		Defaults string `json:"defaults"`

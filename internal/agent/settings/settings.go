@@ -18,7 +18,8 @@ import (
 	"towtank/internal/lib/spelling"
 )
 
-// Settings is the configuration file with Mode as its mode type. The command-line tools use it.
+// Settings is the agents' configuration file as the command-line tools use it: a File in which the settings that can be
+// "off" have the type Mode.
 type Settings = File[Mode]
 
 // File is the agents' configuration file, which is the same for all nodes. Omitted settings get the defaults of
@@ -101,8 +102,8 @@ func (m *Mode) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// Parse decodes the YAML configuration file data, on top of the recommended settings that its key defaults selects. An
-// unknown key is an error.
+// Parse decodes the YAML of an agent configuration file. If the file has the key "defaults", the recommended settings
+// of that version are applied first, and explicit settings override them. An unknown key is an error.
 func Parse[M ~string](data []byte) (*File[M], error) {
 	s := &File[M]{}
 	Preset(data, s)
@@ -179,7 +180,8 @@ func (s *File[M]) Config() (*config.Config, error) {
 	return c, err
 }
 
-// parseDuration parses text, the value of the setting name, as a duration of at least a second. It returns 0 for "".
+// parseDuration parses text as a duration, which must be at least a second. It returns 0 if text is empty. The
+// parameter name is the setting's name, for error messages.
 func parseDuration(name, text string) (time.Duration, error) {
 	if text == "" {
 		return 0, nil

@@ -20,7 +20,8 @@ import (
 	"towtank/internal/lib/version"
 )
 
-// Node is a snapshot of one node: the agent's configuration, the facts that it observed, and the installed objects.
+// Node is a snapshot of one node. It has the agent's configuration, the state that the agent observed (such as ports,
+// links and addresses), and the installed datapath objects.
 type Node struct {
 	Version  string            `json:"version"` // the agent's version
 	Config   config.Config     `json:"config"`
@@ -41,14 +42,14 @@ type Node struct {
 	Unreadable []string `json:"unreadable,omitempty"`
 }
 
-// Object is a datapath object in its canonical text form.
+// Object is a datapath object, such as a flow, an OVS port or a route, in its canonical text form.
 type Object struct {
 	Kind datapath.Kind `json:"kind"`
 	Text string        `json:"text"`
 }
 
-// Of builds a snapshot from the agent's tables t and the node's dumped objects. It omits ports that are not Towtank's
-// or that have an IPsec key.
+// Of builds a snapshot of a node from the agent's in-memory state t and from the datapath objects read from the node.
+// Among these objects, it omits OVS ports that are not Towtank's or that have an IPsec key.
 func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.Features, Members: t.Members()}
 	for _, name := range slices.Sorted(maps.Keys(t.Ports)) {
@@ -71,8 +72,8 @@ func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	return n
 }
 
-// Facts replays the snapshot's ports, links, addresses, local routes and WireGuard state as events to handle, followed
-// by their SyncedEvents.
+// Facts replays the snapshot as events, and calls the function handle for each event. The events describe the ports,
+// links, addresses, local routes and WireGuard state. A SyncedEvent each for ports, links and addresses comes last.
 func (n *Node) Facts(handle func(any)) {
 	for _, e := range n.Ports {
 		handle(e)
@@ -107,7 +108,8 @@ func (o Object) Parse() (datapath.Object, error) {
 	return host.Parse(o.Kind, o.Text)
 }
 
-// Print writes the objects of n to w, one per line, followed by the unreadable ones.
+// Print writes the snapshot's datapath objects to w, one per line. The flows and groups that Towtank could not decode
+// come last.
 func (n *Node) Print(w io.Writer) error {
 	for _, o := range n.Objects {
 		if _, err := fmt.Fprintf(w, "%-8s %s\n", o.Kind, o.Text); err != nil {

@@ -11,7 +11,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Kind describes how the agent treats all units of one kind.
+// Kind describes how the agent treats all units of one kind. A unit is a set of datapath objects that the agent
+// computes, applies and retries together, such as the flows of one Service port.
 type Kind struct {
 	Name string
 	// Owner is the kind of the Kubernetes object that owns such a unit, or "" if there is none.
@@ -40,8 +41,8 @@ type Kind struct {
 	V6 func(key string) bool
 }
 
-// Refusal determines which of a unit's objects are held back when the kernel rejects one of its host objects, such as a
-// route.
+// Refusal determines what the agent holds back when the kernel rejects a host object, such as a route. The agent holds
+// back the whole unit (the objects that it applies together), the unit's flows, or only the rejected object.
 type Refusal int
 
 // The values of Kind.Host.
@@ -51,7 +52,8 @@ const (
 	HoldsNothing                // only the rejected object
 )
 
-// The cookie kinds, which form the high bits of a flow's cookie; see Cookie.
+// The cookie kinds. The high bits of an OpenFlow cookie hold one of these values, to show which kind of unit the flow
+// belongs to; see Cookie.
 const (
 	CookieHost = 1 + iota
 	CookieSandbox
@@ -65,7 +67,7 @@ const (
 	cookieDomains
 )
 
-// The kinds of units.
+// The kinds of units. A unit is a set of datapath objects that the agent computes, applies and retries together.
 var (
 	// Host is the node's basic setup, which depends on no API object. Its only key is Only.
 	Host = keyed(text, Kind{Name: "host", Cookie: CookieHost, Permanent: true, Vital: true, Host: HoldsFlows})
@@ -135,10 +137,10 @@ func ofFirstInterface(a boundary.Attachment, pod string) string {
 	return ""
 }
 
-// Only is the key for kinds that have just one unit per node.
+// Only is the key in the name (KIND/KEY) of a unit whose kind has just one unit per node.
 const Only = "node"
 
-// Port is the key of a ServicePort.
+// Port identifies one port of a Service in one IP family. It is the key for units of the kind ServicePort.
 type Port struct {
 	Service string // namespace/name
 	Name    string // the port's name or, if it has none, its protocol in lower case

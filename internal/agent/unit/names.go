@@ -9,7 +9,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Keyed is a Kind whose units have keys of type K. It converts between keys and unit names.
+// Keyed is a kind of unit whose units are identified by keys of type K. It converts between keys and unit names, which
+// have the form KIND/KEY.
 type Keyed[K comparable] struct {
 	*Kind
 	syntax keySyntax[K]
@@ -23,16 +24,17 @@ type keySyntax[K any] struct {
 
 var kinds = map[string]*Kind{}
 
-// keyed registers the kind k, and returns it together with the syntax s of its keys.
+// keyed registers k as a kind of unit. It returns the kind together with s, which formats and parses the keys in the
+// kind's unit names.
 func keyed[K comparable](s keySyntax[K], k Kind) Keyed[K] {
 	kinds[k.Name] = &k
 	return Keyed[K]{&k, s}
 }
 
-// Of returns the name, KIND/KEY, of the unit of this kind that has key.
+// Of returns the name of the unit with this kind and the given key. The name has the form KIND/KEY.
 func (k Keyed[K]) Of(key K) string { return k.Name + "/" + k.syntax.format(key) }
 
-// Key parses the key from name, the name of a unit of this kind.
+// Key parses a unit name of the form KIND/KEY, and returns the key. The unit must be of this kind.
 func (k Keyed[K]) Key(name string) K { return k.syntax.parse(strings.TrimPrefix(name, k.Name+"/")) }
 
 // Split splits a unit's name into its kind and the text of its key. For an unknown kind, it returns a Kind with only
@@ -46,19 +48,20 @@ func Split(name string) (kind *Kind, key string) {
 	return kind, key
 }
 
-// KindOf returns the kind of the unit name. For an unknown kind, it returns a Kind with only Name set.
+// KindOf returns the kind of a unit, given the unit's name (KIND/KEY). For an unknown kind, it returns a Kind with only
+// Name set.
 func KindOf(name string) *Kind {
 	kind, _ := Split(name)
 	return kind
 }
 
-// Kinds returns all kinds, sorted by name.
+// Kinds returns all kinds of units, sorted by name.
 func Kinds() []*Kind {
 	return slices.SortedFunc(maps.Values(kinds), func(a, b *Kind) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// Awaited returns the names of the units that must be realised before the CNI ADD for the attachment a of pod
-// (namespace/name) is answered.
+// Awaited returns the names of the units (sets of datapath objects) that must be installed before the agent answers a
+// CNI ADD. The attachment a is the container interface that is being added, and pod is the Pod's namespace/name.
 func Awaited(a boundary.Attachment, pod string) (names []string) {
 	for _, k := range Kinds() {
 		if k.Awaited != nil && k.Awaited(a, pod) != "" {
@@ -68,8 +71,8 @@ func Awaited(a boundary.Attachment, pod string) (names []string) {
 	return names
 }
 
-// LastCookie is the highest allowed cookie kind. Cookies of the next kind would have the same high 16 bits as the host
-// unit's cookie.
+// LastCookie is the highest value that may be passed to Cookie as the kind. The next value would give cookies with the
+// same high 16 bits as the cookie of the Host unit.
 const LastCookie = 0x76
 
 // Cookie returns the OpenFlow cookie for a cookie kind and a name. The layout is:
@@ -89,13 +92,15 @@ func Cookie(kind uint64, name string) uint64 {
 	return kind<<56 | h.Sum64()&(1<<56-1)
 }
 
-// IsGuardCookie reports whether cookie belongs to a guard, that is, to a unit for network policies.
+// IsGuardCookie reports whether an OpenFlow cookie belongs to a kind of unit that has Guard set. These are the units
+// that enforce network policies.
 func IsGuardCookie(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookiePolicy }
 
 // IsDomainsCookie reports whether cookie belongs to a PodDomains or Answers unit, which copy DNS replies to the agent.
 func IsDomainsCookie(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookieDomains }
 
-// CookieOf returns the cookie of the flows of the unit name, or 0 if its kind has no cookie.
+// CookieOf returns the OpenFlow cookie for the flows of the unit with the given name (KIND/KEY). It returns 0 if the
+// unit's kind has no flows.
 func CookieOf(name string) uint64 {
 	switch kind := KindOf(name); kind.Cookie {
 	case 0:

@@ -15,18 +15,18 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Command is the towtank subcommand that runs inside a guest and calls Serve.
+// Command is the towtank subcommand that runs inside a guest VM and calls Serve.
 const Command = "guest"
 
-// backendName is the name of this backend in scenarios and reports.
+// backendName is the name by which scenario files and reports refer to the Backend of this package.
 const backendName = "kernel"
 
-// replyTimeout is how long the host waits for the next message from a guest. Scenario steps have their own timeouts, so
-// this one is for a guest kernel that hangs.
+// replyTimeout is how long the host waits for the next message from a guest VM. Scenario steps have their own timeouts,
+// so this limit only catches a guest kernel that hangs.
 const replyTimeout = time.Hour
 
-// Backend runs scenario files in guests. It boots one guest for each file that runs concurrently, and reuses idle
-// guests for later files.
+// Backend runs scenario files in virtual machines (guests). It boots one guest for each file that runs concurrently,
+// and reuses idle guests for later files.
 type Backend struct {
 	// System selects the versions of Linux and Open vSwitch.
 	System System
@@ -94,8 +94,8 @@ func (b *Backend) acquire() (*server, error) {
 	return &server{g, gob.NewEncoder(g.Port), gob.NewDecoder(g.Port)}, nil
 }
 
-// release adds s to the idle guests. It pauses qemu with SIGSTOP, because an emulated guest skips idle time and would
-// use a whole CPU to do so.
+// release returns the guest VM s to the pool of idle guests. It pauses qemu with SIGSTOP. Otherwise an emulated guest
+// would keep fast-forwarding its clock while idle, and use a whole CPU.
 func (b *Backend) release(s *server) {
 	s.qemu.signal(syscall.SIGSTOP)
 	b.mu.Lock()
@@ -143,8 +143,9 @@ func (b *Backend) replayFlags() (out string) {
 	return out
 }
 
-// run sends r to the guest and forwards the guest's messages to obs, passing the End through complete first. It returns
-// the final message, which has the return values of the run.
+// run sends the scenario request r to the guest VM, and forwards the guest's progress messages to the observer obs. The
+// function complete is applied to the scenarios.End before the observer receives it. run returns the guest's final
+// message, which has the return values of the scenario run.
 func (s *server) run(r request, obs scenarios.Observer, complete func(scenarios.End) scenarios.End) (message, error) {
 	_ = s.Port.SetDeadline(time.Now().Add(replyTimeout))
 	if err := s.requests.Encode(r); err != nil {

@@ -43,7 +43,8 @@ func (a *archive) add(name string, mode uint32, size int64, data io.Reader) {
 	a.pad(size)
 }
 
-// pad writes the zeros that round length up to a multiple of four. Flush reports any write error.
+// pad aligns the archive after an item of the given length, by writing zeros up to the next multiple of four bytes. A
+// write error is reported later, by close.
 func (a *archive) pad(length int64) { _, _ = a.w.Write(make([]byte, -length&3)) }
 
 func (a *archive) addDir(name string) {
@@ -59,8 +60,9 @@ func (a *archive) addText(name string, mode uint32, text string) {
 
 func (a *archive) addSymlink(name, to string) { a.addText(name, unix.S_IFLNK|0o777, to) }
 
-// addTree copies the host file or directory tree at from into the archive under name. It includes a regular file or
-// symlink only if keep returns true for its path in the archive.
+// addTree copies a file or directory tree of the host into the archive. The parameter from is the path on the host, and
+// name is the path in the archive. A regular file or symlink is included only if the function keep returns true for its
+// path in the archive.
 func (a *archive) addTree(name, from string, keep func(name string) bool) {
 	err := filepath.WalkDir(from, func(p string, d fs.DirEntry, err error) error {
 		in := path.Join(name, strings.TrimPrefix(p, from))
@@ -82,9 +84,11 @@ func (a *archive) addTree(name, from string, keep func(name string) bool) {
 	}
 }
 
-// addFile copies the regular file at from into the archive under name. It truncates an ELF executable after its last
-// segment, which drops the debug information (a third of a Towtank binary). If TOWTANK_PROFILE is set, it copies the
-// whole file, because profiling needs that information.
+// addFile copies a regular file of the host into the archive. The parameter from is the path on the host, and name is
+// the path in the archive.
+//
+// An ELF executable is truncated after its last segment, which drops the debug information (a third of a Towtank
+// binary). If TOWTANK_PROFILE is set, the whole file is copied, because profiling needs that information.
 func (a *archive) addFile(name, from string) error {
 	f, err := os.Open(from)
 	if err != nil {

@@ -30,8 +30,8 @@ const diskInit = `#!/busybox sh
 exec /busybox switch_root /root /sbin/init
 `
 
-// NewDiskLinux returns Debian's cloud kernel from the cache. If the kernel is not cached, it downloads it and reports
-// that to log.
+// NewDiskLinux returns the paths of Debian's cloud kernel, with an initrd and modules, for a virtual machine that boots
+// from a disk. If the kernel is not cached yet, NewDiskLinux downloads it and writes a progress message to log.
 func NewDiskLinux(log io.Writer) (DiskLinux, error) {
 	linux := packageSet{
 		suite: DiskSuite, packages: "linux-image-cloud-amd64,busybox-static",
@@ -45,7 +45,8 @@ func NewDiskLinux(log io.Writer) (DiskLinux, error) {
 	}, err
 }
 
-// packDiskLinux writes the kernel, a minimal initrd and the modules directory into the directory to.
+// packDiskLinux is the packFunc for a virtual machine that boots from a disk. From the extracted Debian packages, it
+// writes the kernel, a minimal initrd and the modules directory into the destination directory.
 func packDiskLinux(p packageSet, unpacked, to string) error {
 	if err := os.Symlink("usr/lib", filepath.Join(unpacked, "lib")); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
@@ -68,8 +69,9 @@ func packDiskLinux(p packageSet, unpacked, to string) error {
 	return errors.Join(err, missing, os.Rename(filepath.Join(unpacked, moduleDir), filepath.Join(to, "modules")))
 }
 
-// UnpackPackages returns a cached directory with the extracted files of Debian packages from DiskSuite, and of their
-// dependencies. name names the cache entry, and packages is a comma-separated list. A download is reported to log.
+// UnpackPackages returns a cached directory with the extracted files of some Debian packages and their dependencies.
+// The packages are given as a comma-separated list, and come from the release DiskSuite. The parameter name identifies
+// the cache entry. If a download is needed, a progress message is written to log.
 func UnpackPackages(name, packages string, log io.Writer) (string, error) {
 	set := packageSet{suite: DiskSuite, packages: packages}
 	dir, err := set.cached(name, log, func(_ packageSet, unpacked, to string) error {

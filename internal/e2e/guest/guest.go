@@ -48,8 +48,9 @@ type Image struct {
 	initrd       *os.File
 }
 
-// NewImage builds an image that boots the system s and runs job. It downloads packages that are not cached, and reports
-// each download to log.
+// NewImage builds a boot image for a virtual machine that runs the given job. The System s selects the versions of
+// Linux and Open vSwitch. NewImage downloads the Debian packages that are not cached, and writes a message to log for
+// each download.
 func NewImage(s System, job Job, log io.Writer) (*Image, error) {
 	if runtime.GOARCH != "amd64" {
 		return nil, fmt.Errorf("guests are amd64, and run the programs of this machine, which is %s", runtime.GOARCH)

@@ -6,9 +6,9 @@ import (
 	"os"
 )
 
-// unpackKernel extracts the ELF kernel from the bzImage at from, and writes it to the path to. qemu boots either form,
-// but under emulation decompression takes as long as the rest of the boot. An image that is not compressed with xz is
-// copied unchanged.
+// unpackKernel extracts the ELF kernel from a bzImage. Its parameters are the paths of the bzImage and of the output
+// file. qemu boots either form, but under emulation decompression takes as long as the rest of the boot. A bzImage that
+// is not compressed with xz is copied unchanged.
 func unpackKernel(from, to string) error {
 	image, err := os.ReadFile(from)
 	if err != nil {

@@ -31,7 +31,8 @@ func newRequest(f *lang.File, o scenarios.Options) request {
 	return r
 }
 
-// eachLine calls visit for each command and loop in source order, including the lines inside loops.
+// eachLine calls the function visit for each step and each loop of a scenario, in source order. It includes the lines
+// inside loops.
 func eachLine(lines []lang.Line, visit func(*lang.Line)) {
 	for i := range lines {
 		if l := &lines[i]; l.Step != nil {
@@ -46,7 +47,7 @@ func eachLine(lines []lang.Line, visit func(*lang.Line)) {
 // RunFunc is a function that runs a scenario file, such as scenarios.Run.
 type RunFunc func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
-// run parses the request's scenario, restores its line numbers, and passes it to run.
+// run parses the request's scenario, restores the original line numbers, and runs the scenario with the given RunFunc.
 func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error) {
 	f, err := lang.Parse(r.Name, r.Text)
 	if err != nil {
@@ -79,8 +80,9 @@ const (
 	kindReturn
 )
 
-// newEndMessage returns a message that carries e and err. It moves e.Err to EndErr, because gob cannot encode arbitrary
-// errors.
+// newEndMessage returns a message to the host that carries the scenario result e and the error err. Both err and e.Err
+// are converted to wireErrors, because gob cannot encode arbitrary errors. The converted e.Err is stored in the field
+// EndErr.
 func newEndMessage(kind int, e scenarios.End, err error) message {
 	r := message{Kind: kind, End: e, EndErr: newWireError(e.Err), Err: newWireError(err)}
 	r.End.Err = nil
@@ -155,8 +157,8 @@ func (f *wireError) Unwrap() (out []error) {
 	return out
 }
 
-// Serve runs inside a guest. It reads a Backend's requests from in, runs each scenario with run, and writes the results
-// to out. It returns nil when in reaches EOF.
+// Serve runs inside a guest VM. It reads a Backend's requests from the reader, runs each scenario with the given
+// RunFunc, and sends the results to the writer. It returns nil when the reader reaches EOF.
 func Serve(in io.Reader, out io.Writer, run RunFunc) error {
 	requests := gob.NewDecoder(in)
 	to := &sender{out: gob.NewEncoder(out)}
@@ -197,7 +199,8 @@ func (s *sender) End(e scenarios.End)             { s.send(newEndMessage(kindEnd
 // Reports need the Delivered event to split a trace into request and reply.
 func init() { gob.Register(packet.Delivered{}) }
 
-// withoutEvents removes the typed events that reports do not need, because gob cannot encode all of them.
+// withoutEvents returns a copy of a packet trace in which the Event field of each line is cleared, because gob cannot
+// encode all event types. It keeps packet.Delivered events, which reports need.
 func withoutEvents(trace []scenarios.TraceLine) []scenarios.TraceLine {
 	trace = slices.Clone(trace)
 	for i := range trace {

@@ -23,7 +23,7 @@ import (
 // System selects a guest's versions of Linux and Open vSwitch.
 type System struct{ Linux, OpenVSwitch string }
 
-// Default has the versions that Debian 12 ships.
+// Default has the versions of Linux and Open vSwitch that Debian 12 ships.
 var Default = System{Linux: "6.1", OpenVSwitch: "3.1"}
 
 // packageSet names Debian packages that provide some of a guest's files. The packages are extracted but not installed,
@@ -60,8 +60,8 @@ const (
 		`^/usr/lib/cni/(dhcp|dummy|firewall|ipvlan|sbr|tap|vrf)`
 )
 
-// alternatives are the symlinks in /usr/sbin, as name and target, that stand in for the links that installing the
-// packages would create.
+// alternatives lists symlinks to create in a guest's /usr/sbin, each as a name and a target. Installing the Debian
+// packages would create such links, but the packages are only extracted.
 var alternatives = [][2]string{
 	{"awk", "/usr/bin/mawk"}, {"ovs-vswitchd", "/usr/lib/openvswitch-switch/ovs-vswitchd"},
 	{"iptables", nft}, {"iptables-save", nft}, {"iptables-restore", nft},
@@ -108,7 +108,8 @@ func cacheDir() (string, error) {
 	return filepath.Join(dir, "kernel"), nil
 }
 
-// packFunc fills the cache directory to from the files of p, which have been extracted into the directory unpacked.
+// packFunc fills a cache directory from the Debian packages p. The parameter unpacked is the directory with the
+// extracted files, and the parameter to is the directory to fill.
 type packFunc func(p packageSet, unpacked, to string) error
 
 // cached returns the cache directory for p. On a cache miss it extracts the packages with mmdebstrap, and calls pack to
@@ -131,9 +132,12 @@ func (p packageSet) cached(name string, log io.Writer, pack packFunc) (string, e
 	})
 }
 
-// CachedDir returns the cache directory whose name consists of name and a hash of recipe. If the directory does not
-// exist, it calls fill, which must write the contents into dest and may use work for temporary files. It then renames
-// dest into place, so a cache directory is never incomplete.
+// CachedDir returns the path of a directory in the cache, and creates the directory if necessary. The directory's name
+// consists of the given name and a hash of the string recipe, which should describe the contents.
+//
+// To create the directory, CachedDir calls the function fill. That function must write the contents into the directory
+// dest, and may use the directory work for temporary files. CachedDir then renames dest into place, so a cache
+// directory is never incomplete.
 func CachedDir(name, recipe string, fill func(work, dest string) error) (string, error) {
 	cache, err := cacheDir()
 	if err != nil {
@@ -215,8 +219,8 @@ func findProgram(name, debianPackage string) (string, error) {
 // /usr/lib, so packRoot adds one for /lib/modules.
 const moduleDir = "/usr/lib/modules"
 
-// packRoot writes the archive of a guest's root file system into the directory to. It takes the files in unpacked that
-// do not match p.drop.
+// packRoot is the packFunc that writes the cpio archive of a guest's root file system. The archive has the files of the
+// extracted Debian packages, except the files that match p.drop.
 func packRoot(p packageSet, unpacked, to string) error {
 	drop := regexp.MustCompile(p.drop)
 	return writeArchive(to, func(a *archive) {
@@ -231,8 +235,9 @@ func packRoot(p packageSet, unpacked, to string) error {
 	})
 }
 
-// packLinux writes the kernel, and an archive of the modules that match p.keep, into the directory to. It decompresses
-// both, which is cheaper to do once on the host than in each guest.
+// packLinux is the packFunc for a guest's kernel. It writes the kernel, and a cpio archive of the modules that match
+// p.keep, into the destination directory. It decompresses the kernel and the modules, which is cheaper to do once on
+// the host than in each guest.
 func packLinux(p packageSet, unpacked, to string) error {
 	kernels, _ := filepath.Glob(filepath.Join(unpacked, "boot", "vmlinuz-*"))
 	if len(kernels) != 1 {

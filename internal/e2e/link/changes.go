@@ -57,8 +57,9 @@ func record[T any](c *Changes, updates <-chan T) {
 	}
 }
 
-// MayHaveDropped reports whether a recorded change may have dropped a packet that was in flight between from and to.
-// Changes up to switchDelay before from also count.
+// MayHaveDropped reports whether a recorded link or route change may have made Open vSwitch drop a packet. The two
+// parameters are the start and the end of the period in which the packet was in flight. Changes up to switchDelay
+// before the start also count.
 func (c *Changes) MayHaveDropped(from, to time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -20,7 +20,8 @@ const (
 	NamespaceDir = "/run/towtank-test-netns"
 )
 
-// MkdirTemp creates a marked directory in os.TempDir(), whose name begins with prefix.
+// MkdirTemp creates a directory in os.TempDir() whose name begins with prefix. The directory contains a marker file,
+// which shows the cleanup code that a test created it.
 func MkdirTemp(prefix string) (string, error) {
 	// The directory has a hidden name until the marker is written, so it never appears under its final name unmarked.
 	hidden, err := os.MkdirTemp("", "."+prefix)
@@ -53,7 +54,8 @@ func IsMarkedDir(path string) bool {
 	return err == nil && string(name) == filepath.Base(path)
 }
 
-// MarkNamespace marks a network namespace. Call it before the namespace is created.
+// MarkNamespace records in NamespaceDir that a test created the named network namespace, so that the cleanup code may
+// delete the namespace. Call it before the namespace is created.
 func MarkNamespace(name string) error {
 	if err := os.MkdirAll(NamespaceDir, 0o755); err != nil {
 		return err
@@ -61,7 +63,7 @@ func MarkNamespace(name string) error {
 	return os.WriteFile(filepath.Join(NamespaceDir, name), nil, 0o644)
 }
 
-// UnmarkNamespace removes the marker of a network namespace, if it has one.
+// UnmarkNamespace removes the marker file that MarkNamespace wrote for a network namespace, if the file exists.
 func UnmarkNamespace(name string) error {
 	if err := os.Remove(filepath.Join(NamespaceDir, name)); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -69,7 +71,7 @@ func UnmarkNamespace(name string) error {
 	return nil
 }
 
-// Namespaces returns the names of the marked network namespaces.
+// Namespaces returns the names of the network namespaces that MarkNamespace has recorded as created by tests.
 func Namespaces() (names []string) {
 	entries, _ := os.ReadDir(NamespaceDir) // it does not exist before the first namespace
 	for _, e := range entries {

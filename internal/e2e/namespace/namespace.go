@@ -24,8 +24,9 @@ import (
 // mountDir is where named namespaces are mounted, as in ip-netns(8).
 const mountDir = "/run/netns"
 
-// prepareMountDir makes mountDir a mount point, as the first ip netns add on a machine does. That command copies the
-// mounts below mountDir, so a namespace that was created before it could never be deleted completely.
+// prepareMountDir makes mountDir a mount point, by running ip netns add once if necessary. This must happen before this
+// package creates a namespace. The first ip netns add on a machine duplicates the mounts below mountDir, so an older
+// namespace could never be deleted completely.
 var prepareMountDir = sync.OnceValue(func() error {
 	if mounts, _ := os.ReadFile("/proc/self/mountinfo"); bytes.Contains(mounts, []byte(" "+mountDir+" ")) {
 		return nil
@@ -73,7 +74,8 @@ func AddAndEnter(name string) error {
 	return nil
 }
 
-// Delete deletes a namespace and its marker. A namespace that does not exist is no error.
+// Delete deletes a named network namespace, and the marker file that records it as created by a test. It is not an
+// error if the namespace does not exist.
 func Delete(name string) error {
 	if err := netns.DeleteNamed(name); err != nil {
 		// A process that was killed while it created the namespace may have left a file without a mount, or no file.

@@ -37,7 +37,8 @@ func resetSysctls() error {
 
 func sysctlPath(name string) string { return "/proc/sys/" + strings.ReplaceAll(name, ".", "/") }
 
-// writeIfDifferent avoids needless writes, because many of them take a lock that all namespaces share.
+// writeIfDifferent writes value to the sysctl file at path, unless the file already has that value. Many sysctl writes
+// take a lock that all namespaces share, so needless writes are slow.
 func writeIfDifferent(path, value string) error {
 	current, err := os.ReadFile(path)
 	if err != nil {

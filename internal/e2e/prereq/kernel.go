@@ -54,8 +54,9 @@ func MissingFeatures() []Missing {
 	return missing
 }
 
-// newFeature returns a feature that exists if the commands succeed. Trying them also finds a feature that is built
-// into the kernel, or whose module is not loaded yet.
+// newFeature returns a kernel Feature whose probe runs the given commands in a scratch network namespace. The kernel
+// has the feature if all commands succeed. This also detects a feature that is built into the kernel, or whose module
+// is not loaded yet.
 func newFeature(name string, commands ...string) Feature {
 	return Feature{Name: name, Probe: sync.OnceValue(func() error { return tryInNamespace(commands) })}
 }

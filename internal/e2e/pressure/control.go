@@ -63,7 +63,8 @@ func StartMonitor(ctx context.Context) *Monitor {
 	return c
 }
 
-// observe adds the sample b, and records a stall if b is late or the run queue has stayed too long.
+// observe adds the load sample b. It records a stall if the sample was taken late, or if too many threads were runnable
+// in each of the last runQueueSamples samples.
 func (c *Monitor) observe(b sample) {
 	if n := len(c.recent); n > 0 {
 		if due := c.recent[n-1].at.Add(sampleInterval); b.at.Sub(due) >= maxTimerDelay {
@@ -84,7 +85,7 @@ func (c *Monitor) add(s Stall) {
 	c.stalls = append(c.stalls, s)
 }
 
-// During returns the recorded stalls that overlap the period between from and to.
+// During returns the recorded stalls that overlap the period between the two given times.
 func (c *Monitor) During(from, to time.Time) (stalls []Stall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// A test starts at once if fewer than ungatedPerProcessor tests per processor are running. Otherwise CPU utilization
-// must be below maxBusy, both in the latest gateWindow and over the last gateWindows windows, because tests use the CPU
-// in bursts.
+// These constants control when a Gate lets a test start. A test starts at once if fewer than ungatedPerProcessor tests
+// per processor are running. Otherwise the CPU utilization must be below maxBusy. Because tests use the CPU in bursts,
+// this must hold both for the latest measurement, which lasts gateWindow, and over the last gateWindows measurements.
 const (
 	ungatedPerProcessor = 2
 	gateWindow          = 400 * time.Millisecond

@@ -31,9 +31,9 @@ func readTicks() ticks {
 // normalPriority is what the system call getpriority returns for a nice value of 0.
 const normalPriority = 20
 
-// parseTicks parses the first line of /proc/stat (proc_stat(5)). Niced programs yield to the tests, so their time
-// counts as spare, unless isNiced reports that the tests are niced too. The kernel's pressure stall information does
-// not make this distinction.
+// parseTicks parses the CPU time counters in the first line of /proc/stat (proc_stat(5)). The time of niced programs
+// counts as spare, because they yield to the tests. If isNiced is true, the tests are niced too, and that time counts
+// as busy. The kernel's pressure stall information is not used, because it does not make this distinction.
 func parseTicks(text string, isNiced bool) ticks {
 	var user, nice, system, idle, iowait, irq, softirq, steal int64
 	_, err := fmt.Sscan(text, new(string), &user, &nice, &system, &idle, &iowait, &irq, &softirq, &steal)
@@ -49,8 +49,8 @@ func parseTicks(text string, isNiced bool) ticks {
 	return t
 }
 
-// busySince returns the CPU utilization between before and t, from 0 to 1. It returns 1 if the counters did not
-// advance.
+// busySince returns the CPU utilization, from 0 to 1, between an earlier reading of the counters and the reading t. It
+// returns 1 if the counters did not advance.
 func (t ticks) busySince(before ticks) float64 {
 	busy := t.busy - before.busy
 	spare := t.spare - before.spare

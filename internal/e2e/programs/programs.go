@@ -14,16 +14,16 @@ import (
 	"towtank/internal/e2e/marker"
 )
 
-// Names lists the file names of the binaries.
+// Names lists the file names of the Towtank binaries that tests on real nodes run.
 var Names = []string{"towtank-agent", "towtank-agent-faults", "towtank-controller", "towtank-cni", "towtank-peer"}
 
 // DirVariable is the environment variable that names the directory of the binaries. It is for callers that are not
 // installed in that directory, such as tests.
 const DirVariable = "TOWTANK_PROGRAMS"
 
-// Dir returns the directory that contains all binaries in Names. It uses the directory in the environment variable if
-// that is set, and otherwise the directory of the running executable. If the binaries are not next to the executable,
-// it builds them from the source tree, once per process.
+// Dir returns the directory that contains all binaries in Names. It uses the directory in the environment variable
+// TOWTANK_PROGRAMS if that is set, and otherwise the directory of the running executable. If the binaries are not next
+// to the executable, Dir builds them from the source tree, once per process.
 var Dir = sync.OnceValues(func() (string, error) {
 	if dir := os.Getenv(DirVariable); dir != "" {
 		if !hasAllPrograms(dir) {

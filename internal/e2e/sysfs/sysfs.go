@@ -24,7 +24,8 @@ type Function struct {
 	Representor string // the representor's network device; empty if there is none
 }
 
-// Write creates the sysfs files of cards, and of a loopback device, in dir, which stands in for /sys.
+// Write creates the sysfs files for the given network cards, and for a loopback device. The directory dir stands in for
+// /sys.
 func Write(dir string, cards ...Card) error {
 	w := &writer{dir: dir}
 	w.dirs("class/net", "bus/pci/devices")
@@ -85,8 +86,8 @@ func (w *writer) pci(device string) {
 	w.link(filepath.Join("bus/pci/devices", filepath.Base(device)), filepath.Join("../../..", device))
 }
 
-// netdev creates the network interface name below the directory device, with one file for each attribute, and its
-// symlink in class/net.
+// netdev creates the sysfs directory DEVICE/net/NAME for a network interface, with one file for each attribute. It also
+// creates the interface's symlink in class/net.
 func (w *writer) netdev(device, name string, attributes map[string]string) {
 	at := filepath.Join(device, "net", name)
 	w.dirs(at)

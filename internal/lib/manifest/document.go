@@ -62,11 +62,12 @@ func (f *File) warnDuplicateKeys(d *document, n *yaml.Node) {
 	}
 }
 
-// Of wraps JSON data that does not come from a file in an Object.
+// Of returns an Object for JSON data that does not come from a file.
 func Of(data []byte) Object { return Object{JSON: data, doc: &document{text: data}} }
 
-// Find returns the line in the file of the field at path, such as spec.ports[0].name. For a scalar, it also returns the
-// value as written. If the field is missing, line is the line of its nearest existing parent.
+// Find returns the line number, in the manifest file, of the object's field with the given path, such as
+// spec.ports[0].name. For a scalar field, it also returns the value as written. If the field is missing, the line is
+// that of the field's nearest existing parent.
 func (o Object) Find(path string) (line int, value string) {
 	n := o.doc.tree()
 	if n == nil {

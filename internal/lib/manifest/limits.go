@@ -29,8 +29,8 @@ type Budget struct{ size, aliased int }
 // maxAllAliasBytes limits the expanded size of the YAML aliases in all files of a Budget.
 const maxAllAliasBytes = 2 * MaxAliasBytes
 
-// Spend adds the size of the file data, and of its expanded aliases, to the totals. It returns an error if a total
-// exceeds its limit.
+// Spend counts one input file against the budget. It adds the file's size, and the expanded size of the file's YAML
+// aliases, to the two totals. It returns an error if a total exceeds its limit.
 func (b *Budget) Spend(data []byte) error {
 	b.size += len(data)
 	if b.size > MaxBytes {
@@ -79,7 +79,8 @@ func ReadFile(path string) ([]byte, error) {
 
 const tooDeepFormat = "found values nested more than %d deep, allowed: %[1]d"
 
-// exceedsDepth reports whether the JSON in data is nested deeper than MaxDepth. If so, it records an error for d.
+// exceedsDepth reports whether the JSON in data is nested deeper than MaxDepth. If so, it records an error for the
+// document d.
 func (f *File) exceedsDepth(d *document, data []byte) bool {
 	depth := 0
 	quoted := false
@@ -103,8 +104,9 @@ func (f *File) exceedsDepth(d *document, data []byte) bool {
 	return false
 }
 
-// exceedsAliasLimit reports whether the aliases in d bring the file's expanded size above MaxAliasBytes, without
-// expanding them. If so, it records an error. It does the same if d seems to have aliases but is not valid YAML.
+// exceedsAliasLimit adds the expanded size of the YAML aliases in the document d to the file's total, without expanding
+// them. If the total exceeds MaxAliasBytes, it records an error and returns true. It also records an error and returns
+// true if the document seems to have aliases but is not valid YAML.
 func (f *File) exceedsAliasLimit(d *document) bool {
 	if !beginsWord(d.text, '&') || !beginsWord(d.text, '*') {
 		return false
@@ -145,8 +147,8 @@ func (f *File) exceedsAliasLimit(d *document) bool {
 	return line > 0
 }
 
-// Aliased returns the size in bytes that the YAML aliases in the file data would have when expanded, without expanding
-// them. It returns 0 if that exceeds MaxAliasBytes, because Read rejects such a file anyway.
+// Aliased returns the total size, in bytes, that the YAML aliases in a file would have when expanded. It does not
+// expand them. It returns 0 if the size exceeds MaxAliasBytes, because Read rejects such a file anyway.
 func Aliased(data []byte) int {
 	f := &File{}
 	if bytes.IndexByte(data, '&') < 0 {
@@ -161,8 +163,8 @@ func Aliased(data []byte) int {
 	return f.aliased
 }
 
-// beginsWord reports whether sign starts a word anywhere in text. It is a cheap test for a possible YAML anchor ('&')
-// or alias ('*').
+// beginsWord reports whether text has a word that starts with the given character. It is a cheap test for a possible
+// YAML anchor ('&') or alias ('*').
 func beginsWord(text []byte, sign byte) bool {
 	alphanumeric := func(c byte) bool { return (c >= '0' && c <= '9') || (c|' ' >= 'a' && c|' ' <= 'z') }
 	for at := 0; ; at++ {

@@ -81,8 +81,9 @@ func (f *File) warn(d *document, line int, format string, a ...any) {
 	f.Warnings = append(f.Warnings, Problem{Document: d.number, Line: d.line + line, Text: fmt.Sprintf(format, a...)})
 }
 
-// readJSON parses d as a stream of JSON values. It returns false if d does not start with a valid JSON object or array,
-// so that the caller can try YAML, whose flow style begins in the same way.
+// readJSON parses the document d as a stream of JSON values, and adds its objects and errors to f. It returns false if
+// the document does not start with a valid JSON object or array. The caller then tries YAML, whose flow style also
+// starts with a bracket.
 func (f *File) readJSON(d *document) bool {
 	start := contentOffset(d.text)
 	if c := d.text[start]; c != '{' && c != '[' {
@@ -118,8 +119,8 @@ func (f *File) readJSON(d *document) bool {
 	return true
 }
 
-// addJSON adds the objects in d, which is one JSON value. If a key is duplicated, it warns and keeps the last value, as
-// for YAML. It also rewrites numbers such as 80.0 as integers.
+// addJSON adds the objects in the document d, which is one JSON value, to f. If a key is duplicated, addJSON warns and
+// keeps the last value, as is done for YAML. It also rewrites numbers such as 80.0 as integers.
 func (f *File) addJSON(d *document) {
 	if f.exceedsDepth(d, d.text) {
 		return
@@ -182,8 +183,8 @@ func (f *File) readYAML(d *document) {
 	}
 }
 
-// startsBracketedOrIndented reports whether the first value in text, which must have content, starts with a bracket or
-// is not at the start of its line.
+// startsBracketedOrIndented reports whether the first YAML value in text starts with a bracket or is not at the start
+// of its line. The text must contain more than white space and comments.
 func startsBracketedOrIndented(text []byte) bool {
 	start := contentOffset(text)
 	bracketed := text[start] == '{' || text[start] == '['
@@ -193,8 +194,8 @@ func startsBracketedOrIndented(text []byte) bool {
 
 var yamlLine = regexp.MustCompile(`line (\d+)`)
 
-// addYAMLError records the parser error err for d. It converts the line number from the document to the file, and adds
-// a hint for common mistakes.
+// addYAMLError records an error of the YAML parser for the document d. It makes the error's line number relative to the
+// file instead of the document, and adds a hint for common mistakes.
 func (f *File) addYAMLError(d *document, err error) {
 	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "error converting YAML to JSON: "), "yaml: ")
 	line := 1

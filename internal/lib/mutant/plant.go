@@ -13,7 +13,8 @@ import (
 	"strings"
 )
 
-// Variable is the environment variable that enables a planted bug. Its value is the bug's number.
+// Variable is the environment variable that enables one deliberate bug in a program that Build has built. Its value is
+// the bug's number.
 const Variable = "TOWTANK_BUG"
 
 // Assertion is the name of the Ginkgo report entry which marks that a spec failed in one of its own assertions.
@@ -34,14 +35,15 @@ func plantedValue[T any](bug string, mutated, original T) T {
 }
 `
 
-// insertion is a text to insert at an offset of a file.
+// insertion is a piece of text to insert at a byte offset in a source file.
 type insertion struct {
 	offset int
 	text   string
 }
 
-// Plant inserts the mutants in all into copies of their source files, and adds a switchFile to their packages. It
-// returns the contents of these files by path relative to root, and writes nothing to disk.
+// Plant inserts the given mutants into copies of their source files. It also adds a file to each affected package that
+// reads the environment variable that enables a mutant. Plant returns the contents of all these files, keyed by their
+// path relative to the directory root. It writes nothing to disk.
 func Plant(root string, all []*Mutant) (map[string]string, error) {
 	files := map[string]string{}
 	insertions := map[string][]insertion{}
@@ -66,9 +68,11 @@ func Plant(root string, all []*Mutant) (map[string]string, error) {
 	return files, nil
 }
 
-// insertions returns the edits that add m to the source file text, and the file's package name. In a function, they
-// prepend a mutated copy of the body, which runs instead of the original if the bug is enabled. In a variable
-// declaration, both the mutated and the original value are computed, and one is selected.
+// insertions returns the package name of a source file, and the edits that add the mutant m to that file. The parameter
+// text is the file's content.
+//
+// In a function, the edits prepend a mutated copy of the body, which runs instead of the original if the bug is
+// enabled. In a variable declaration, both the mutated and the original value are computed, and one is selected.
 func (m *Mutant) insertions(text string) (pkg string, list []insertion, err error) {
 	if n := strings.Count(text, m.Old); n != 1 {
 		return "", nil, fmt.Errorf("the old text is in %s %d times, not once: adapt the mutant", m.File, n)
@@ -109,8 +113,9 @@ func (m *Mutant) insertions(text string) (pkg string, list []insertion, err erro
 	return "", nil, fmt.Errorf("want the old text inside one function's body or one variable's value in %s", m.File)
 }
 
-// Build builds the package pkg of the module at root with all mutants planted. It writes the executable to program,
-// which must be an absolute path.
+// Build builds the package pkg with all given mutants compiled in, so that the environment variable TOWTANK_BUG can
+// enable any one of them. The parameter root is the module's directory. The parameter program is the path of the
+// executable to write, and must be absolute.
 func Build(root string, all []*Mutant, pkg, program string) error {
 	return compile(root, all, pkg, program, "build")
 }

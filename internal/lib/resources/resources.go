@@ -109,8 +109,8 @@ func untyped(r Resource) Resource {
 // Word returns the kind in lower case, as scenarios write it.
 func (r *Resource) Word() string { return strings.ToLower(r.Kind) }
 
-// Named returns the Resource whose kind, plural or short name is word, ignoring case as kubectl does. It returns nil if
-// there is none.
+// Named returns the Resource whose kind, plural or short name equals the given word. Like kubectl, it ignores case. It
+// returns nil if there is no such Resource.
 func Named(word string) *Resource {
 	w := strings.ToLower(word)
 	i := slices.IndexFunc(All,
@@ -121,7 +121,7 @@ func Named(word string) *Resource {
 	return &All[i]
 }
 
-// Words returns the sorted, lower-case kinds of the resources for which take returns true.
+// Words returns the sorted, lower-case kinds of the resources in All that the given function accepts.
 func Words(take func(*Resource) bool) []string {
 	var words []string
 	for i := range All {

@@ -4,8 +4,8 @@ package spelling
 
 import "strings"
 
-// Closest returns the word in allowed with the smallest edit distance to word, ignoring case. The first wins a tie. It
-// returns "" if no word is within max(1, len(word)/3) edits.
+// Closest returns the entry of the list allowed that has the smallest edit distance to the given word, ignoring case.
+// Of equally close entries, the first is returned. Closest returns "" if no entry is within max(1, len(word)/3) edits.
 func Closest(word string, allowed []string) string {
 	best := ""
 	bestDistance := max(1, len(word)/3) + 1

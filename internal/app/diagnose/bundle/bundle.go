@@ -20,8 +20,8 @@ import (
 // formatVersion is the version of the archive layout. Adding files or JSON keys does not need a new version.
 const formatVersion = 1
 
-// Names of the files that Read loads from a bundle. Apart from seen.BundleFile, the other files are only for people to
-// read.
+// Names of the files that Read loads from a bundle. Read also loads flowrecord.BundleFile. All other files of a bundle
+// are only for people to read.
 const (
 	headerFile   = "bundle.json"
 	objectsFile  = "objects.json"
@@ -50,6 +50,6 @@ type Bundle struct {
 	objects          []byte            // the API objects, as a JSON List
 	settings         []byte            // settings.yaml of the agents' ConfigMap; nil if it was not read
 	snapshotByNode   map[string][]byte // the JSON of each snapshot.Node
-	connectionCounts []byte            // the content of seen.BundleFile; nil if the bundle has none
+	connectionCounts []byte            // the content of flowrecord.BundleFile; nil if the bundle has none
 	problems         []string          // a message for each node that could not be read
 }

@@ -64,7 +64,8 @@ func Open(ctx context.Context, c *remote.Cluster) (*Source, error) {
 // Nodes returns the sorted names of the nodes that have an agent.
 func (s *Source) Nodes() []string { return slices.Sorted(maps.Keys(s.agentByNode)) }
 
-// namespace returns the namespace that Towtank is installed in. Objects with its labels elsewhere may be a tenant's.
+// namespace returns the namespace that Towtank is installed in, taken from an agent Pod. Objects in other namespaces
+// may belong to a tenant, even if they have Towtank's labels.
 func (s *Source) namespace() string { return s.agentByNode[s.Nodes()[0]].Namespace }
 
 // isAccessDenied reports whether err means that the API server did not authenticate or authorize the user.
@@ -92,8 +93,8 @@ func (s *Source) exec(ctx context.Context, agent *corev1.Pod, command ...string)
 	return out.Bytes(), err
 }
 
-// stream runs a command in an agent's container, and copies its standard output to out as it arrives. If the command
-// fails, the error is its standard error, unless that is empty.
+// stream runs a command in an agent's container, and copies the command's standard output to the writer out as it
+// arrives. If the command fails and has written to standard error, that text becomes the returned error.
 func (s *Source) stream(ctx context.Context, agent *corev1.Pod, out io.Writer, command ...string) error {
 	execOptions := &corev1.PodExecOptions{Container: "agent", Command: command, Stdout: true, Stderr: true}
 	url := s.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(agent.Namespace).Name(agent.Name).
@@ -169,13 +170,15 @@ func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
 	return data, err
 }
 
-// readProblem formats a line of problems.txt: the item named by what could not be read because of err.
+// readProblem formats a line of the bundle's problems.txt, such as "Node n1 was not read: ...". The parameter what
+// names the item, and err is the reason.
 func readProblem(what string, err error) string {
 	return escape.Line(what + " was not read: " + err.Error())
 }
 
-// list returns the redacted objects of the given resources as a JSON List, with one object per line. If wanted is not
-// nil, it selects the objects. Resources that the API server does not serve are skipped.
+// list reads all objects of the given resources from the API server, and removes the fields that may hold secrets. It
+// returns a JSON List with one object per line. If the function wanted is not nil, only the objects that it accepts are
+// included. Resources that the API server does not serve are skipped.
 func (s *Source) list(ctx context.Context, kinds []resource, o metav1.ListOptions,
 	wanted func(*unstructured.Unstructured) bool) ([]byte, error) {
 	var items [][]byte
@@ -228,8 +231,8 @@ func (s *Source) Read(ctx context.Context) (*Bundle, error) {
 	return b, nil
 }
 
-// ReadNodes adds the snapshots of the given nodes to b. A node that cannot be read is recorded as a problem in b.
-// ReadNodes returns an error only if the user may not exec into the agent Pods.
+// ReadNodes adds the snapshots of the given nodes to the bundle b. A node that cannot be read is recorded as a problem
+// in the bundle. ReadNodes returns an error only if the user may not exec into the agent Pods.
 func (s *Source) ReadNodes(ctx context.Context, b *Bundle, nodes []string) error {
 	var mu sync.Mutex
 	return forEachNode(nodes, func(node string) error {
@@ -248,8 +251,8 @@ func (s *Source) ReadNodes(ctx context.Context, b *Bundle, nodes []string) error
 	})
 }
 
-// forEachNode calls do for each node, for at most maxConcurrentNodes at a time. After a call fails, it skips the
-// remaining nodes, and returns the first error.
+// forEachNode calls the given function for each node, with at most maxConcurrentNodes calls at a time. After a call
+// fails, it skips the remaining nodes, and returns the first error.
 func forEachNode(nodes []string, do func(node string) error) error {
 	var firstErr atomic.Pointer[error]
 	var all sync.WaitGroup

@@ -63,8 +63,8 @@ func (a *apiObjects) add(kind string, data []byte) error {
 	return nil
 }
 
-// decodeInto decodes the JSON of an object, and stores it in the map under "namespace/name", or "name" if it is
-// cluster-scoped.
+// decodeInto decodes the JSON of a Kubernetes object, and stores the object in the given map. The key is
+// "namespace/name", or "name" for a cluster-scoped object.
 func decodeInto[T any, P interface {
 	*T
 	metav1.Object
@@ -86,8 +86,8 @@ type parsedNode struct {
 	sandboxes        []*ovsdb.Port
 }
 
-// External IDs on the OVS port of a sandbox that identify its container, interface and Pod. Agents of all releases
-// write them.
+// These are keys in the external_ids of a Pod's OVS port. They identify the container, the interface and the Pod.
+// Agents of all releases write them.
 const (
 	idContainer = "towtank-container-id"
 	idIfname    = "towtank-ifname"
@@ -131,8 +131,11 @@ func isLearnedFlow(f *openflow.Flow) bool {
 	return f.Table() == pipeline.TableAffinity && f.IdleTimeout()|f.HardTimeout() != 0
 }
 
-// Compare returns the differences between a node's snapshot and the state that its agent should install for the given
-// API objects. It redacts the objects in place first, so the result is the same as for a bundle.
+// Compare returns the differences between a node's actual state and the state that its agent should install for the
+// given API objects. The parameter snapshot is the JSON of a snapshot.Node.
+//
+// Compare first removes the fields that may hold secrets from the objects, in place. The result is therefore the same
+// as for a support bundle.
 func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Difference, error) {
 	cluster := &apiObjects{}
 	for _, o := range objects {
@@ -147,9 +150,9 @@ func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Diff
 	return n.compare(cluster)
 }
 
-// compare returns the differences between the node and a dry run of an agent that restarts on it with the API objects
-// in a. A restarted agent reads port numbers, addresses and marks from the node, so these values do not cause
-// differences.
+// compare returns the differences between the node's installed objects and the objects that its agent should install.
+// It computes the latter with a dry run of an agent restart, using the given API objects. A restarted agent reads port
+// numbers, addresses and marks from the node, so these values do not cause differences.
 func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	name := n.Config.NodeName
 	cfg := n.Config
@@ -204,8 +207,11 @@ func (n *parsedNode) otherRelease() string {
 	return ""
 }
 
-// owner returns the Kubernetes object that the first of units belongs to, such as "Service default/web". It returns ""
-// if units is empty or starts with the host unit.
+// owner describes the Kubernetes object that a datapath object was installed for, such as "Service default/web". It
+// takes the names of the agent's units that contain the datapath object, and uses only the first name.
+//
+// The result is "" if there is no name, or if the unit is the node's basic setup (unit.Host). If no Kubernetes object
+// is known for the unit, the result is the unit's name.
 func (n *parsedNode) owner(units []string) string {
 	if len(units) == 0 {
 		return ""

@@ -63,7 +63,8 @@ func (f fieldAllowlist) merge(more fieldAllowlist) fieldAllowlist {
 	return f
 }
 
-// prune deletes from the decoded JSON value v, in place, the fields that f does not allow.
+// prune deletes, in place, the fields of the decoded JSON value v that are not in the allowlist. A nil allowlist keeps
+// all fields.
 func (f fieldAllowlist) prune(v any) {
 	if f == nil {
 		return
@@ -130,8 +131,8 @@ var (
 	}
 )
 
-// redactedJSON removes from o, in place, the fields and annotations that do not affect networking and may hold secrets.
-// It returns the JSON of the result.
+// redactedJSON removes from the object o, in place, the fields and annotations that do not affect networking and may
+// hold secrets. It returns the JSON of the result.
 func redactedJSON(o *unstructured.Unstructured) []byte {
 	object := o.Object
 	meta, _ := object["metadata"].(map[string]any)

@@ -108,8 +108,8 @@ func (a *observedCluster) readPages(ctx context.Context, pod *corev1.Pod, q flow
 	}
 }
 
-// writeConnectionCounts adds the file seen.BundleFile to the archive, with the connection counts that the agents on the
-// given nodes have recorded.
+// writeConnectionCounts adds the file flowrecord.BundleFile to the archive. The file has the connection counts that the
+// agents on the given nodes have recorded.
 func (s *Source) writeConnectionCounts(ctx context.Context, a *archive, b *Bundle, nodes []string) error {
 	objects, err := observe.ParseObjects(b.objects)
 	if err != nil {

@@ -23,9 +23,11 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// Plan returns the plan for simulating the bundle's cluster, with the manifests in more applied on top. The simulated
-// Pods get the container IDs and OVS port numbers of the real Pods, so a flow from a real switch has the same meaning
-// in the simulated switch.
+// Plan returns a plan.Plan, which describes how to rebuild the bundle's cluster in the simulator. Any given manifests
+// are applied on top of the bundle's objects.
+//
+// The simulated Pods get the container IDs and OVS port numbers of the real Pods, so a flow from a real switch has the
+// same meaning in the simulated switch.
 func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, error) {
 	objects, cluster, err := b.parse()
 	if err != nil {
@@ -136,8 +138,8 @@ func idOf(o *unstructured.Unstructured) string {
 	return o.GetKind() + " " + strings.TrimPrefix(o.GetNamespace()+"/"+o.GetName(), "/")
 }
 
-// addIdentityAnnotations adds to annotationsByObject the Pod and Node annotations that give the simulated node the
-// container IDs and OVS port numbers of the real node n.
+// addIdentityAnnotations adds annotations for the real node n and its Pods to the given map. The annotations make the
+// simulator use the same container IDs and OVS port numbers as the real node.
 func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[string]string) {
 	var numbers []string
 	for _, p := range n.sandboxes {
@@ -152,9 +154,11 @@ func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[s
 	annotationsByObject["Node "+n.Config.NodeName] = map[string]string{sim.PortsAnnotation: strings.Join(numbers, ",")}
 }
 
-// simulationManifest returns objects as a JSON List for the simulator. It adds the annotations in annotationsByObject,
-// omits EgressGroups, and removes the selector of each Service in stale, so that the Service keeps its real
-// EndpointSlices.
+// simulationManifest returns the given objects as a JSON List for the simulator. It adds the annotations in
+// annotationsByObject, and omits EgressGroups.
+//
+// The map stale is keyed by the Services whose EndpointSlices are out of date. These Services lose their selector, so
+// that the simulator keeps their real EndpointSlices.
 func simulationManifest(objects []unstructured.Unstructured, annotationsByObject map[string]map[string]string,
 	stale map[string]string) []byte {
 	var items [][]byte

@@ -30,9 +30,12 @@ const (
 	maxRatio     = 200
 )
 
-// Is reports whether the path name looks like a bundle: a directory with bundle.json and objects.json, a file named
-// *.tar.gz, or a gzipped tar file that starts with the bundle's root directory. Helm charts are gzipped tar files too,
-// but are named *.tgz.
+// Is reports whether the given path looks like a support bundle. It accepts:
+//   - a directory that contains bundle.json and objects.json;
+//   - a file named *.tar.gz;
+//   - any other gzipped tar file whose first entry has a name that begins with archiveRoot.
+//
+// Helm charts (*.tgz) are gzipped tar files too, which is why the first entry is checked.
 func Is(name string) bool {
 	info, err := os.Stat(name)
 	switch {
@@ -86,8 +89,8 @@ func Read(name string) (*Bundle, error) {
 	return &r.Bundle, nil
 }
 
-// ReadConnectionCounts returns the file of connection counts from the bundle at the path name. It fails if the bundle
-// has no such file.
+// ReadConnectionCounts opens the bundle at the given path, and returns its connection counts as the JSON of a
+// flowrecord.File. It fails if the bundle has no such file.
 func ReadConnectionCounts(name string) ([]byte, error) {
 	b, err := Read(name)
 	if err != nil {

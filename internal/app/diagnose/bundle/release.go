@@ -8,13 +8,15 @@ import (
 	"towtank/agent/tables"
 )
 
-// These match the versions of agents that lack a feature. Their snapshots have no field that reports its absence.
+// These patterns match the versions of old agents whose snapshots lack a flag of boundary.MembersEvent. hashOnlyRelease
+// implies the flag HashOnly, and releaseWithoutClaims implies the flag WithoutClaims.
 var (
 	hashOnlyRelease      = regexp.MustCompile(`^0\.[0-3]\.`)
 	releaseWithoutClaims = regexp.MustCompile(`^0\.[0-4]\.`)
 )
 
-// applyReleaseDefaults sets what the node's version did without having a setting for it.
+// applyReleaseDefaults turns on FastPath and UntrackedGossip in the node's configuration if its agent is of release
+// 0.5. That release used both features without having settings for them.
 func (n *parsedNode) applyReleaseDefaults() {
 	if strings.HasPrefix(n.Version, "0.5.") {
 		n.Config.FastPath = true
@@ -22,8 +24,8 @@ func (n *parsedNode) applyReleaseDefaults() {
 	}
 }
 
-// members returns the cluster membership that the node's agent saw, including the flags that older agents do not
-// report.
+// members returns the cluster membership that the node's agent saw. Older agents do not report the flags HashOnly and
+// WithoutClaims, so these are derived from the agent's version.
 func (n *parsedNode) members() boundary.MembersEvent {
 	e := n.Members
 	e.HashOnly = e.HashOnly || hashOnlyRelease.MatchString(n.Version)
@@ -31,7 +33,7 @@ func (n *parsedNode) members() boundary.MembersEvent {
 	return e
 }
 
-// setMembers stores the membership e in t. It is the inverse of t.Members.
+// setMembers stores the cluster membership from the event e in the agent's tables t. It is the inverse of t.Members.
 func setMembers(t *tables.Tables, e boundary.MembersEvent) {
 	t.Alive = e.Alive
 	t.MembersKnown = e.Joined

@@ -36,8 +36,9 @@ func (b *Bundle) configFromConfigMap() *config.Config {
 	return c
 }
 
-// scenarioSettings converts an agent's configuration to scenario settings, omitting default values. assumed has a
-// message for each feature that the simulation only approximates, such as WireGuard or kube-proxy.
+// scenarioSettings converts an agent's configuration to the settings of a simulator scenario, omitting default values.
+// The second result has a message for each feature that the simulation only approximates, such as WireGuard or
+// kube-proxy.
 func scenarioSettings(c *config.Config) (list []lang.Setting, assumed []string) {
 	set := func(key, value, defaultValue string) {
 		if value != defaultValue && value != "" {

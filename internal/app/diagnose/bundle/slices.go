@@ -15,9 +15,11 @@ import (
 	"towtank/internal/lib/escape"
 )
 
-// staleSlices returns a warning, by "namespace/name", for each Service whose EndpointSlices do not list exactly the
-// ready Pods that its selector matches. The simulated controller would regenerate such slices, and so hide the stale
-// data that the real agents received.
+// staleSlices finds the Services whose EndpointSlices do not list exactly the ready Pods that the Service selects. It
+// returns a warning for each such Service, keyed by "namespace/name".
+//
+// These Services need special treatment in a simulation. The simulated controller would regenerate their slices, and so
+// hide the stale data that the real agents received.
 func (a *apiObjects) staleSlices() map[string]string {
 	listed := map[string][]string{}
 	pods := map[string][]*corev1.Pod{}

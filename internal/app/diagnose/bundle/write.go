@@ -49,7 +49,8 @@ var nodeTextFiles = []struct {
 	{"host.txt", []string{"sh", "-c", hostScript}},
 }
 
-// archive writes the tar file of a bundle, and collects the problems. It is safe for concurrent use.
+// archive writes the tar file of a bundle, and collects a message for each item that could not be read. It is safe for
+// concurrent use.
 type archive struct {
 	now time.Time
 
@@ -58,9 +59,12 @@ type archive struct {
 	problems []string
 }
 
-// add writes data to the archive as the file name. If err, the error from reading data, is not nil, add instead records
-// a problem for the item named by what. It returns an error, which aborts the bundle, only on cancellation or if the
-// write fails.
+// add writes data to the archive, as a file with the given name.
+//
+// The parameter err is the caller's error from reading the data. If it is not nil, add writes no file, and instead
+// records that the item could not be read. The parameter what names the item in that message.
+//
+// add itself returns an error only on cancellation or if the write fails. Such an error aborts the bundle.
 func (a *archive) add(name, what string, data []byte, err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -79,8 +83,8 @@ func (a *archive) add(name, what string, data []byte, err error) error {
 	return err
 }
 
-// addText is like add, but keeps partial output: if some data was read before err, it writes the data and records that
-// the end is missing.
+// addText is like add, but keeps partial output. If reading failed with err after some data had arrived, addText writes
+// that data, and records that the end of the file is missing.
 func (a *archive) addText(name string, data []byte, err error) error {
 	if err == nil || len(data) == 0 || errors.Is(err, context.Canceled) {
 		return a.add(name, name, data, err)
@@ -130,7 +134,8 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 		a.tar.Close(), packed.Close())
 }
 
-// runStage calls do for each node, and reports the progress to s.Progress under the given stage name.
+// runStage calls the given function for each node, concurrently. It reports the number of finished nodes to s.Progress,
+// under the given stage name.
 func (s *Source) runStage(name string, nodes []string, do func(node string) error) error {
 	var mu sync.Mutex
 	done := 0
@@ -187,7 +192,8 @@ func (s *Source) writeTexts(ctx context.Context, a *archive, node string) error 
 	return runConcurrently(requests)
 }
 
-// writeInstallation adds Towtank's own objects, Events and logs.
+// writeInstallation adds Towtank's DaemonSets, Deployments and agent ConfigMap to the archive, and the Events about
+// networking. It also adds the logs of the controller, and of Towtank's Pods on the given nodes.
 func (s *Source) writeInstallation(ctx context.Context, a *archive, nodes []string) error {
 	ours := metav1.ListOptions{LabelSelector: towtankSelector}
 	own, err := s.list(ctx, installationResources, ours, func(o *unstructured.Unstructured) bool {

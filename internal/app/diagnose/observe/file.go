@@ -9,8 +9,8 @@ import (
 	"towtank/internal/lib/escape"
 )
 
-// File merges the connection counts that the nodes returned into a seen.File, keeping the connections that f selects.
-// The file lists every node of the cluster, and gives the reason for each node that was not read.
+// File merges the connection counts that the nodes returned into a flowrecord.File. It keeps only the connections that
+// match the filter f. The file lists every node of the cluster, and gives the reason for each node that was not read.
 func File(o *Objects, answers []Answer, f *Filter) flowrecord.File {
 	file := flowrecord.File{Filter: f.String(), APIServer: o.apiServer}
 	for _, n := range o.nodes {
@@ -45,9 +45,11 @@ func File(o *Objects, answers []Answer, f *Filter) flowrecord.File {
 	return file
 }
 
-// During returns last, the nodes' results at the end of a watch, minus the counters in first, their results at its
-// start. length is the duration of the watch. If an agent restarted or paused during the watch, its result has a
-// recording time shorter than length.
+// During returns each node's connection counts for one period of observation, whose duration is the given length. The
+// slices first and last hold the nodes' results at the start and at the end of the period. During subtracts the start
+// counters from the end counters.
+//
+// If an agent restarted or paused during the period, its result has a recording time shorter than the period.
 func During(first, last []Answer, length time.Duration) []Answer {
 	last = slices.Clone(last)
 	for i, a := range last {

@@ -11,7 +11,7 @@ import (
 	"towtank/internal/agent/flowrecord"
 )
 
-// Limits of a Graph. A port scan must not make the page unusable.
+// These constants limit the size of a Graph, so that a port scan cannot make the web page unusable.
 const (
 	maxEdges      = 2000
 	maxEdgeLabels = 32 // ports of one edge, and likewise its reasons
@@ -64,8 +64,8 @@ func (g *Graph) AddRecord(r *flowrecord.Record) {
 	g.Add(flowrecord.Count{Edge: r.Edge, Count: 1}, why)
 }
 
-// Add adds c.Count connections to the edge between their client and server. policy describes the policy that decided
-// the verdict, and may be empty.
+// Add adds c.Count connections to the graph's edge for their client, server and verdict. The parameter policy describes
+// the policy that decided the verdict, and may be empty.
 func (g *Graph) Add(c flowrecord.Count, policy string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -133,8 +133,8 @@ func vertexOf(e flowrecord.End) vertex {
 	return vertex{ID: "outside", Name: "outside", Kind: "outside"}
 }
 
-// AddNodeStatus records whether the node of a could be read, and adds the records that the node lost to the graph's
-// total.
+// AddNodeStatus updates the graph from the result of reading one node. It records whether the node could be read, and
+// adds the node's lost connection records to the graph's total.
 func (g *Graph) AddNodeStatus(a Answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

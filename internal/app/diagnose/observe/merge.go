@@ -43,8 +43,9 @@ type halfRecord struct {
 	taken   bool
 }
 
-// Add queues the record r, which arrived at the time now, or merges it with the other node's record of the same
-// connection. If Take has already returned that other record, the merged record is queued only if its verdict differs.
+// Add queues one node's record of a connection. The parameter now is the record's arrival time. If the other node's
+// record of the same connection is already known, Add merges the two instead. If Take has already returned that other
+// record, the merged record is queued only if its verdict differs.
 func (m *Merger) Add(r flowrecord.Record, now time.Time) {
 	key := tuple{r.Protocol, cmp.Or(r.Masqueraded, netip.AddrPortFrom(r.Client.Address, r.ClientPort)),
 		netip.AddrPortFrom(r.Server.Address, r.Port)}
@@ -82,8 +83,8 @@ func (m *Merger) removeUnmatched(h *halfRecord) {
 	}
 }
 
-// Take returns the records that arrived at or before until and have not been returned yet, sorted by their timestamps.
-// It also forgets old records.
+// Take returns the queued connection records that arrived no later than the given time, sorted by their timestamps.
+// Each record is returned only once. Take also forgets old records that were kept for merging.
 func (m *Merger) Take(until time.Time) (list []flowrecord.Record) {
 	for ; m.taken < len(m.queue) && !m.queue[m.taken].arrived.After(until); m.taken++ {
 		m.queue[m.taken].taken = true
@@ -99,7 +100,8 @@ func (m *Merger) Take(until time.Time) (list []flowrecord.Record) {
 	return list
 }
 
-// inPathOrder orders two records of one connection: first is from the node that the packet passed first.
+// inPathOrder orders two nodes' records of one connection. The first result is from the node that the connection's
+// first packet passed first.
 func inPathOrder(a, b *flowrecord.Record) (first, second *flowrecord.Record) {
 	begins := func(r *flowrecord.Record) bool { return r.Client.Node == r.Node || r.Masqueraded.IsValid() }
 	if (begins(b) && !begins(a)) || (begins(a) == begins(b) && a.Server.Node == a.Node) {
@@ -108,8 +110,9 @@ func inPathOrder(a, b *flowrecord.Record) (first, second *flowrecord.Record) {
 	return a, b
 }
 
-// mergeRecords returns the first node's record, completed with the server and Egress IP that the second node knows. The
-// second node's record may also override the verdict.
+// mergeRecords combines two nodes' records of one connection, given in the order in which the packet passed the nodes.
+// The result is the first record, completed with the server and Egress IP from the second record. The second verdict
+// wins if it is not Allowed. If both verdicts are Allowed, a policy named by the second record wins.
 func mergeRecords(first, second *flowrecord.Record) flowrecord.Record {
 	r := *first
 	if second.Server.Node != "" {

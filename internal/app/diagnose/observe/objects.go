@@ -105,8 +105,8 @@ func (o *Objects) addAPIServer(s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// Name returns the Pod or node that had the address a at the time at; it is a seen.Namer. It returns a Pod only if the
-// Pod's network was ready by that time, because the address may have belonged to another Pod before.
+// Name returns the Pod or node that had an IP address at a given time. It can be used as a flowrecord.Namer. It returns
+// a Pod only if the Pod's network was ready by that time, because the address may have belonged to another Pod before.
 func (o *Objects) Name(a netip.Addr, at time.Time) flowrecord.End {
 	e := flowrecord.End{Address: a, Node: o.nodeByIP[a]}
 	if pods := o.podsByIP[a]; len(pods) == 1 && !networkReadyTime(pods[0]).After(at) {
@@ -127,8 +127,9 @@ func networkReadyTime(p *corev1.Pod) time.Time {
 	return p.CreationTimestamp.Time
 }
 
-// NeedsPods reports whether the client or server of r has a Pod address that no agent has identified. Looking up such
-// an address in outdated Objects may give the wrong Pod.
+// NeedsPods reports whether the connection record r needs an up-to-date list of Pods. That is the case if its client or
+// server has a Pod address that no agent has identified. Looking up such an address in outdated Objects may give the
+// wrong Pod.
 func (o *Objects) NeedsPods(r *flowrecord.Record) bool {
 	return slices.ContainsFunc([]flowrecord.End{r.Client, r.Server}, func(e flowrecord.End) bool {
 		if e.Node != "" || o.nodeByIP[e.Address] != "" {
@@ -138,7 +139,8 @@ func (o *Objects) NeedsPods(r *flowrecord.Record) bool {
 	})
 }
 
-// Complete fills in the Pod or node for the client and the server of r, where no agent has identified them.
+// Complete fills in the Pod or node for the client and the server of the connection record r, by looking up their IP
+// addresses. It does not change a client or server that an agent has already identified.
 func (o *Objects) Complete(r *flowrecord.Record) {
 	for _, e := range []*flowrecord.End{&r.Client, &r.Server} {
 		if e.Node != "" || !e.Address.IsValid() {
@@ -154,7 +156,8 @@ func (o *Objects) Complete(r *flowrecord.Record) {
 	}
 }
 
-// Has reports whether the Service, the Pod or workload, or else the namespace that f names exists in the cluster.
+// Has reports whether the object that the filter f names exists in the cluster. It checks the Service if the filter
+// names one, otherwise the Pod or workload, and otherwise the namespace. It returns true if the filter names nothing.
 func (o *Objects) Has(f Filter) bool {
 	f.Verdicts = nil
 	if f.Service != "" {
@@ -184,8 +187,8 @@ func (o *Objects) inPodNetwork(a netip.Addr) bool {
 	})
 }
 
-// workloads returns each workload that is a client or server in counts, with its container ports and the labels that
-// all its Pods share.
+// workloads returns each workload that appears as a client or server in the given connection counts, and that still has
+// Pods. Each result has the workload's container ports, and the labels that all its Pods share.
 func (o *Objects) workloads(counts []flowrecord.Count) (list []flowrecord.Workload) {
 	named := map[flowrecord.End]bool{}
 	for i := range counts {

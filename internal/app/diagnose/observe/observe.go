@@ -2,7 +2,7 @@
 // bundles. Start with Reader.
 //
 //	agents ─▶ Reader ─┬─ records ─▶ Merger: one for each connection ─▶ Filter ─▶ lines, or a Graph for the page
-//	                  └─ counts ──▶ seen.Join ─▶ seen.File
+//	                  └─ counts ──▶ flowrecord.Join ─▶ flowrecord.File
 //
 // An agent identifies only the Pods on its own node. Other addresses are looked up in the API objects; see Objects.
 package observe
@@ -43,7 +43,7 @@ const (
 	retryInterval = 2 * time.Second
 )
 
-// Answer is the result of reading one node: either a page of records or counts, or an error.
+// Answer is the result of querying one node's agent for connections: either a page of records or counts, or an error.
 type Answer struct {
 	Node string
 	Page *flowrecord.Page
@@ -77,8 +77,9 @@ func (r *Reader) Nodes() []string {
 	return slices.Clone(r.nodes)
 }
 
-// read sends q to a node, and calls each for every page. Unless q.Last is set, the query continues after the last page
-// read from that node.
+// read sends the query q to a node's agent, and calls the given function for every page of the response. If length is
+// positive, pages keep streaming for that long. Unless q.Last is set, the query continues after the last page read from
+// that node.
 func (r *Reader) read(ctx context.Context, node string, q flowrecord.Query, length time.Duration, each func(Answer)) error {
 	r.mu.Lock()
 	last, known := r.lastPageByNode[node]
@@ -124,8 +125,9 @@ func (r *Reader) Query(ctx context.Context, nodes []string, q flowrecord.Query) 
 	return answers
 }
 
-// Follow streams pages from all nodes, including nodes that appear later. A failing node is retried, and only the first
-// of consecutive errors is sent. The caller must read the channel until it is closed, which happens after ctx is done.
+// Follow streams pages of connection records from all nodes, including nodes that appear later. A failing node is
+// retried, and only the first of its consecutive errors is sent. The caller must read the channel until it is closed,
+// which happens after ctx is done.
 func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 	answers := make(chan Answer)
 	go func() {

@@ -14,8 +14,8 @@ import (
 	"towtank/sim/dns"
 )
 
-// isDomain reports whether name is the DNS name of a host outside the cluster. In a scenario, only names that a dns
-// step has defined count.
+// isDomain reports whether name is the DNS name of a host outside the cluster. If the cluster comes from a scenario
+// file, only names that the file defines with a dns step count.
 func (x *preparation) isDomain(name string) bool {
 	if x.plan != nil {
 		return paths.IsOutsideName(x.live, x.plan, name)
@@ -42,8 +42,9 @@ func (x *preparation) storedDNSAnswers(client *sim.Source) []plan.DNSAnswer {
 		func(a plan.DNSAnswer) bool { return !slices.Contains(own, a.Client) })
 }
 
-// lookUpTarget simulates the DNS lookups that precede the connection. If the target is a domain name, the client looks
-// it up. If it is an address, the client repeats each lookup that returned this address to the real Pod.
+// lookUpTarget simulates the DNS lookups that precede the traced connection. If the target is a domain name, the client
+// looks that name up. If the target is an address, the simulated client repeats each lookup that returned this address
+// to the real Pod.
 func (x *preparation) lookUpTarget() error {
 	client := x.client()
 	switch {
@@ -93,8 +94,8 @@ func (x *preparation) lookUpDomain(client *sim.Source, name string, answer netip
 	return l, err
 }
 
-// targetDomain looks up x.domain from the client, and makes the resulting address the target. If the lookup fails, the
-// target becomes the DNS Service, so that the trace shows the query.
+// targetDomain simulates the client's DNS lookup of x.domain, and makes the resulting address the target of the trace.
+// If the lookup fails, the target becomes the DNS Service, so that the trace shows the query.
 func (x *preparation) targetDomain(client *sim.Source) error {
 	if client == nil {
 		client = &sim.Source{}

@@ -22,7 +22,8 @@ const (
 	loadBalancerIP
 )
 
-// frontend is the Service port that a connection targets. Its service is nil if the target is not a Service.
+// frontend is the Service port that a connection targets, with the type of address that was dialled. The field service
+// is nil if the target is not a Service.
 type frontend struct {
 	service *corev1.Service
 	port    corev1.ServicePort
@@ -63,7 +64,7 @@ func frontendAt(w *sim.World, f sim.Flow) frontend {
 	return frontend{}
 }
 
-// nodeAt returns the node that has the destination address of f, or nil.
+// nodeAt returns the simulated node that has the destination address of the connection f, or nil if there is none.
 func nodeAt(w *sim.World, f sim.Flow) *sim.Node {
 	if f.To.IsLoopback() && f.From.Pod == "" {
 		return f.From.Node
@@ -76,8 +77,9 @@ func nodeAt(w *sim.World, f sim.Flow) *sim.Node {
 	return nil
 }
 
-// endpoints returns the frontend's ready endpoints in one IP family, sorted. If none is ready, it returns the
-// terminating endpoints that are still serving. If node is not "", only endpoints on that node count.
+// endpoints returns the sorted, ready endpoints of the Service port, for IPv6 if v6 is true and otherwise for IPv4. If
+// none is ready, it returns the terminating endpoints that are still serving. If a node name is given, only endpoints
+// on that node count.
 func (at frontend) endpoints(w *sim.World, v6 bool, node string) []netip.AddrPort {
 	var ready, serving []netip.AddrPort
 	for _, s := range slicesOf(w, at.service) {

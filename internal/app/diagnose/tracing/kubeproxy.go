@@ -45,8 +45,8 @@ func (m masquerading) String() string {
 	return [...]string{"has clusterCIDR set", "has no clusterCIDR", "has masqueradeAll set"}[m]
 }
 
-// proxyConfig is a guess at the parts of kube-proxy's configuration that towtank trace cannot read, and at the endpoint
-// that kube-proxy picks. The zero value is the configuration of kubeadm and k3s.
+// proxyConfig is one guess at how a real cluster's kube-proxy handles a connection. It covers the settings that towtank
+// trace cannot read, and the endpoint that kube-proxy picks. The zero value is the configuration of kubeadm and k3s.
 type proxyConfig struct {
 	masquerading masquerading
 	// chainsFirst is set if kube-proxy's chains come before Towtank's. In nftables mode they take effect in any case.
@@ -130,8 +130,9 @@ func (s *ruleset) rules(p proxyConfig) []rule {
 	return out
 }
 
-// clientSubnet returns the only part of clusterCIDR from which the connection can come: the Pod CIDR of the client's
-// node. It is "" for an outside client.
+// clientSubnet returns the Pod CIDR of the client's node, in the connection's IP family. It returns "" for a client
+// outside the cluster. The generated rules use this CIDR in place of kube-proxy's clusterCIDR, because the connection
+// cannot come from any other part of clusterCIDR.
 func (s *ruleset) clientSubnet() string {
 	if n := s.flow.From.Node; n != nil {
 		for _, cidr := range n.PodCIDRs() {
@@ -160,7 +161,8 @@ func (s *ruleset) inSourceRanges() bool {
 		slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(client) })
 }
 
-// steps returns the commands that install the rules, and those that remove them again.
+// steps returns the iptables commands that install kube-proxy's rules for the configuration p on the node, and the
+// commands that remove the rules again.
 func (s *ruleset) steps(p proxyConfig) (install, remove []lang.Host) {
 	tool := "iptables"
 	if s.flow.To.Is6() {

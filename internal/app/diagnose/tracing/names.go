@@ -20,8 +20,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// resolve rewrites From and To as addresses of the scenario language, by adding namespaces and resolving the names of
-// workloads and Services. IP addresses and complete scenario addresses are left unchanged.
+// resolve rewrites the user's client and target (x.From and x.To) in the address syntax of scenario files, such as
+// shop/web-0 or svc/shop/db. It adds namespaces, and resolves the names of workloads and Services. IP addresses, and
+// addresses that are already complete, are left unchanged.
 func (x *preparation) resolve() error {
 	x.From = x.inNamespace(x.From, cmp.Or(x.Namespace, "default"))
 	namespace := x.Namespace
@@ -85,9 +86,9 @@ func (x *preparation) isMachine(name string) bool {
 	return x.world.External(name) != nil || x.world.Node(name) != nil
 }
 
-// inNamespace qualifies word with namespace if it refers to a Pod (NAME or pod/NAME) or a Service (svc/NAME, lb/NAME or
-// nodeport/NODE/NAME). It replaces the name of a workload by the workload's first Pod, and returns any other word
-// unchanged.
+// inNamespace adds the given namespace to word, the name of a client or target as the user wrote it. This applies to a
+// Pod (NAME or pod/NAME) and to a Service (svc/NAME, lb/NAME or nodeport/NODE/NAME). The name of a workload is replaced
+// by the workload's first Pod. Any other word is returned unchanged.
 func (x *preparation) inNamespace(word, namespace string) string {
 	isPod := func(namespace, name string) bool {
 		return get[*corev1.Pod](x.world, kube.KindPod, namespace, name) != nil
@@ -128,9 +129,9 @@ func (x *preparation) podOfWorkload(namespace, name string) string {
 	return ""
 }
 
-// lookUpService returns the Service that a DNS name refers to from namespace, or nil. If the name refers to one
-// endpoint of a headless Service, host is the endpoint's hostname. It tries the suffixes in the order of a Pod's search
-// list, and accepts any cluster domain after "svc".
+// lookUpService returns the Service that a DNS name refers to for a Pod in the given namespace, or nil. If the name
+// refers to one endpoint of a headless Service, the second result is the endpoint's hostname. lookUpService tries the
+// suffixes in the order of a Pod's DNS search list, and accepts any cluster domain after "svc".
 func (x *preparation) lookUpService(name, namespace string) (svc *corev1.Service, host string) {
 	parts := strings.Split(strings.TrimSuffix(name, "."), ".")
 	candidates := [][]string{append(slices.Clone(parts), namespace), parts}
@@ -154,8 +155,11 @@ func (x *preparation) lookUpService(name, namespace string) (svc *corev1.Service
 	return nil, ""
 }
 
-// targetExternalName sets the target to the full DNS name of svc if svc is an ExternalName Service for a host outside
-// the cluster, and reports whether it did. Rules with domainNames match the Service's name, not the host's.
+// targetExternalName handles an ExternalName Service that points to a host outside the cluster. For such a Service, it
+// makes the Service's full DNS name the target of the trace, and returns true. It uses that name because policy rules
+// with domainNames match the Service's name, not the external host's.
+//
+// It returns false for any other Service, and if the cluster comes from a scenario file.
 func (x *preparation) targetExternalName(svc *corev1.Service, port string) bool {
 	if svc.Spec.Type != corev1.ServiceTypeExternalName || x.plan == nil {
 		return false
@@ -173,8 +177,9 @@ func (x *preparation) targetExternalName(svc *corev1.Service, port string) bool 
 	return true
 }
 
-// targetService sets the target to the address that cluster DNS returns for svc: its ClusterIP or, for a headless
-// Service, the first ready endpoint. If host is not "", the endpoint must have that hostname.
+// targetService sets the target of the trace to the address that cluster DNS returns for the Service svc. That is the
+// ClusterIP or, for a headless Service, the first ready endpoint. If host is not "", the endpoint must have that
+// hostname. ExternalName Services are passed to targetExternalName.
 func (x *preparation) targetService(svc *corev1.Service, host, port string) error {
 	id := svc.Namespace + "/" + svc.Name
 	if x.targetExternalName(svc, port) {

@@ -47,8 +47,8 @@ func (x *preparation) addHost(host lang.External) error {
 	return x.runSetup(paths.RemoteHostSteps(x.live, host)...)
 }
 
-// addRoutesTo gives the simulated nodes a route to ip without adding a host that has this address. Real nodes have a
-// default route for it.
+// addRoutesTo gives the simulated nodes a route to the address ip, without adding a host that has this address. This
+// stands in for the default route of real nodes.
 func (x *preparation) addRoutesTo(ip netip.Addr) error {
 	steps := paths.RemoteHostSteps(x.live, lang.External{IPs: []netip.Addr{ip}})
 	return x.runSetup(steps[1:]...) // the first step would add the host
@@ -75,8 +75,8 @@ func (x *preparation) isOutside(ip netip.Addr) bool {
 		!slices.ContainsFunc(list[*corev1.Service](w, kube.KindService), ofService)
 }
 
-// ownerOf returns the Node or Pod that has the address ip in the user's input, such as "Node n1", or "" if there is
-// none.
+// ownerOf returns the Node or Pod that has the address ip in the user's manifests or real cluster, such as "Node n1".
+// It returns "" if there is none.
 func (x *preparation) ownerOf(ip netip.Addr) string {
 	for _, name := range slices.Sorted(maps.Keys(x.plan.NodeAddresses)) {
 		if slices.Contains(x.plan.NodeAddresses[name], ip) {

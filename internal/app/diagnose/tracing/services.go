@@ -11,9 +11,10 @@ import (
 	"towtank/sim"
 )
 
-// AsInstalled returns a copy of p in which the agents have the real cluster's proxyAll and skipServices settings, and
-// so leave the same traffic to kube-proxy. In p itself, the agents also do the work of kube-proxy. If no traffic is
-// left to kube-proxy, AsInstalled returns p.
+// AsInstalled returns a copy of the simulation plan p in which the agents have the real cluster's proxyAll and
+// skipServices settings. These agents leave the same traffic to kube-proxy as the real agents do. In the original plan,
+// the agents also do the work of kube-proxy. If the real cluster leaves no traffic to kube-proxy, AsInstalled returns p
+// itself.
 func AsInstalled(p *plan.Plan) *plan.Plan {
 	var settings []lang.Setting
 	if p.Real.KubeProxy {
@@ -37,13 +38,14 @@ func AsInstalled(p *plan.Plan) *plan.Plan {
 	return &copied
 }
 
-// maxPaths limits the combinations of entry node and endpoint that are tried for a connection with several possible
-// entry nodes. Above it, the verdict is reported as unknown.
+// maxPaths limits how many combinations of receiving node and Service endpoint are tried for one connection. It applies
+// only if the connection may arrive at several nodes. Above the limit, the verdict is reported as unknown.
 const maxPaths = 500
 
-// checkService checks whether a connection to a Service of a real cluster has a predictable verdict. It tries each
-// entry node, endpoint and kube-proxy configuration that may apply, and sets Unknown if the verdicts differ. If
-// kube-proxy handles the connection, its rules are added to the setup.
+// checkService checks whether the simulation can predict the verdict of the connection f to a Service of a real
+// cluster. It tries each receiving node, endpoint and kube-proxy configuration that may apply, and sets x.Unknown if
+// the verdicts differ. If kube-proxy handles the connection, checkService also installs kube-proxy's rules in the
+// simulation.
 func (x *preparation) checkService(f sim.Flow) error {
 	target := frontendAt(x.world, f)
 	if !x.plan.Real.IsSet() || target.service == nil {
@@ -125,8 +127,8 @@ func (x *preparation) ruleset(f sim.Flow, target frontend, n *sim.Node) *ruleset
 		all: target.endpoints(x.world, f.To.Is6(), ""), local: target.endpoints(x.world, f.To.Is6(), n.Name())}
 }
 
-// tryWithRules installs the kube-proxy rules s for the configuration p, attempts the connection, and removes the rules
-// again.
+// tryWithRules installs the kube-proxy rules that s generates for the configuration p. It then attempts the connection
+// in the simulation, removes the rules again, and returns the result of the attempt.
 func (x *preparation) tryWithRules(s *ruleset, p proxyConfig) (sent scenarios.Sent, err error) {
 	install, remove := s.steps(p)
 	run := func(steps []lang.Host) error {
@@ -171,8 +173,9 @@ func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *s
 	}), err
 }
 
-// tryAgents tries each entry node and each endpoint that the agents may pick, and sets Unknown if the verdicts differ.
-// All endpoints matter, because a real switch uses a different hash than the simulator.
+// tryAgents simulates a connection to a Service that Towtank's agents load-balance. It tries every endpoint at each of
+// the given receiving nodes, and sets x.Unknown if the verdicts differ. All endpoints matter, because a real switch
+// picks one with a different hash than the simulator.
 func (x *preparation) tryAgents(f sim.Flow, entries []*sim.Node) error {
 	var first sim.Result
 	for _, n := range entries {
@@ -200,8 +203,9 @@ func (x *preparation) tryAgents(f sim.Flow, entries []*sim.Node) error {
 	return nil
 }
 
-// tryKubeProxy tries each kube-proxy configuration with each entry node and endpoint. It sets Unknown if the verdicts
-// differ, or if the case is not simulated.
+// tryKubeProxy simulates a connection to a Service that kube-proxy handles. It tries every kube-proxy configuration and
+// endpoint at each of the given receiving nodes. It sets x.Unknown if the verdicts differ, or if the case is not
+// simulated, as with IPVS mode.
 func (x *preparation) tryKubeProxy(f sim.Flow, target frontend, entries []*sim.Node) error {
 	entry := entries[0]
 	switch {
@@ -248,7 +252,8 @@ var proxyConfigs = []proxyConfig{
 }
 
 // dependsOnProxy returns the message for a verdict that depends on kube-proxy's configuration or choice of endpoint.
-// usual is the result of the first attempt, and other is the differing result with the configuration p.
+// The parameter usual is the result with the most common configuration. The parameter other is the differing result
+// with the configuration p.
 func dependsOnProxy(usual, other sim.Result, p proxyConfig) string {
 	switch {
 	case p.masquerading != withClusterCIDR:

@@ -23,8 +23,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// FirstPort is the source port of a trace that does not specify a port, provided that the cluster has had no connection
-// yet.
+// FirstPort is the client port that a trace uses by default, if it is the first connection in the simulated cluster.
 const FirstPort = 40000
 
 // Request is the connection to trace, as the user wrote it.
@@ -42,7 +41,7 @@ func (r Request) Command() string {
 }
 
 // IsPlain reports whether the request goes from a Pod to a Pod or a ClusterIP, and both names include their namespace.
-// Such a request needs no preparation in a scenario.
+// If the cluster comes from a scenario file, such a request can be traced without calling Prepare.
 func (r Request) IsPlain() bool {
 	from, _ := lang.ParseAddress(r.From)
 	to, _ := lang.ParseTarget(r.To)
@@ -80,9 +79,12 @@ type preparation struct {
 	lookup paths.Lookup
 }
 
-// Prepare resolves the request r, and changes the running simulation live so that the connection can be traced. p is
-// nil if the cluster comes from a scenario; then Prepare only resolves names. A malformed request is returned without
-// an error, so that the trace itself reports the mistake.
+// Prepare resolves the names in the request r, and changes the running simulation so that the connection can be traced.
+// For example, it may add an outside host or the rules of kube-proxy.
+//
+// The plan p describes the manifests or the real cluster that the simulation was built from. It is nil if the cluster
+// comes from a scenario file, and then Prepare only resolves names. A malformed request is returned without an error,
+// so that the trace itself reports the mistake.
 func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	x := &preparation{Prepared: Prepared{Request: r}, live: live, world: live.World(), plan: p}
 	if err := x.resolve(); err != nil {
@@ -136,8 +138,8 @@ func (x *preparation) note(format string, a ...any) {
 	x.Notes = append(x.Notes, fmt.Sprintf(format, a...))
 }
 
-// checkLoopbackHostPort sets Unknown if f goes from a node to a Pod's hostPort on the loopback address, which is not
-// simulated.
+// checkLoopbackHostPort sets x.Unknown if the connection f goes from a node to a Pod's hostPort on the node's loopback
+// address. The simulator does not support such connections.
 func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
 	dialled := func(p corev1.ContainerPort) bool { return uint16(p.HostPort) == f.Port }
 	for _, pod := range list[*corev1.Pod](x.world, kube.KindPod) {
@@ -151,11 +153,15 @@ func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
 	}
 }
 
-// maxUnreadyNodes limits the number of nodes that Nodes adds because they run a Pod that is not ready.
+// maxUnreadyNodes is the maximum number of nodes that the function Nodes adds to its result because they run a Pod that
+// is not ready.
 const maxUnreadyNodes = 8
 
-// Nodes returns the sorted names of the nodes whose switches processed a packet in the trace way. If answered is false,
-// it adds the nodes of client and target Pods that are not ready, because their switches may be the cause.
+// Nodes returns the sorted names of the nodes whose switches processed a packet of the traced connection p. The
+// parameter way holds the lines of the trace.
+//
+// The parameter answered is false if the connection got no reply. The result then also includes the nodes of client and
+// target Pods that are not ready, because their switches may be the cause.
 func Nodes(live *scenarios.Live, p lang.Probe, way []scenarios.TraceLine, answered bool) []string {
 	visited := map[string]bool{}
 	unready := map[string]bool{}
@@ -176,7 +182,8 @@ func Nodes(live *scenarios.Live, p lang.Probe, way []scenarios.TraceLine, answer
 	return append([]string{}, slices.Sorted(maps.Keys(visited))...)
 }
 
-// podsAtEnds returns the client Pod of p, its target Pod, and the Pods that its target Service selects.
+// podsAtEnds returns the Pods at both ends of the connection p: the client Pod, and the target Pod or the Pods that the
+// target Service selects.
 func podsAtEnds(live *scenarios.Live, p lang.Probe) []*corev1.Pod {
 	var svc *corev1.Service
 	f, err := live.Flow(p)

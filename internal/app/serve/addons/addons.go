@@ -36,7 +36,8 @@ type Options struct {
 	Warn      func(format string, args ...any)
 }
 
-// Addons runs the add-on controllers for one cluster.
+// Addons runs controllers that stand in for cluster add-ons that cannot run on simulated nodes. They bypass webhooks
+// and APIServices, and provision simulated volumes.
 type Addons struct {
 	client  dynamic.Interface
 	options Options
@@ -63,8 +64,8 @@ const fieldManager = "towtank-serve"
 // New returns add-ons that do nothing until Start.
 func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: client, options: o} }
 
-// Start starts the controllers, which run until lifetime is done. ctx applies only to the requests that Start itself
-// makes.
+// Start starts the add-on controllers, which run until the context lifetime is done. The context ctx applies only to
+// the requests that Start itself makes.
 func (a *Addons) Start(ctx, lifetime context.Context) error {
 	a.startController(lifetime, jobs, a.warnIfTestNotSimulated, nil)
 	if a.options.Webhooks {
@@ -145,9 +146,11 @@ func ignoreNotFound(err error) error {
 // errRetryLater is returned by a controller that waits for another object. The reconcile is retried without a warning.
 var errRetryLater = errors.New("waiting for another object")
 
-// startController watches resource, and calls reconcile with a copy of each object that is added or changed. For a
-// deleted object it calls deleted, if that is not nil. Errors are retried with backoff. The returned function queues
-// all objects for another reconcile.
+// startController watches an API resource until the context lifetime is done. It calls the function reconcile with a
+// copy of each object that is added or changed. If the function deleted is not nil, it is called with the key of each
+// deleted object. Failed calls are retried with backoff.
+//
+// The returned function queues all objects for another reconcile.
 func (a *Addons) startController(lifetime context.Context, resource schema.GroupVersionResource,
 	reconcile func(context.Context, object) error, deleted func(ctx context.Context, key string) error,
 ) (resync func()) {

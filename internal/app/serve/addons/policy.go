@@ -21,16 +21,16 @@ const disableWebhooksCEL = `object.webhooks.transformList(i, w,
 		? JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions/-", value: ` + falseConditionCEL + `}
 		: JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions", value: [` + falseConditionCEL + `]})`
 
-// notFromControllerCEL exempts this package's own writes from the policy, so that it can remove the match condition
-// again.
+// notFromControllerCEL is a CEL expression that exempts this package's own writes from the MutatingAdmissionPolicy that
+// disables webhooks. Without it, this package could not enable a webhook again.
 const notFromControllerCEL = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` +
 	fieldManager + `"`
 
 const falseConditionCEL = `{"name": "` + bypassMarker + `", "expression": "false"}`
 
-// createPolicy creates a MutatingAdmissionPolicy that makes the API server disable webhooks before it stores them. The
-// controller alone would be too late for a request that directly follows the creation of a webhook. createPolicy does
-// nothing if the API server does not serve such policies.
+// createPolicy creates a MutatingAdmissionPolicy that makes the API server disable each webhook behind a Service before
+// storing it. This package's controller disables such webhooks too, but too late for a request that directly follows
+// the creation of a webhook. createPolicy does nothing if the API server does not serve such policies.
 func (a *Addons) createPolicy(ctx context.Context) error {
 	for _, version := range []string{"v1", "v1beta1"} {
 		served := schema.GroupVersion{Group: admission.Group, Version: version}
@@ -61,7 +61,8 @@ func (a *Addons) createPolicy(ctx context.Context) error {
 }
 
 // Ready waits until the API server applies the MutatingAdmissionPolicy that disables webhooks, which usually takes up
-// to a second. After 20 seconds it only warns. It returns at once if Start has created no policy.
+// to a second. After 20 seconds, Ready gives up with a warning and returns nil. It returns at once if Start has created
+// no policy.
 func (a *Addons) Ready(ctx context.Context) error {
 	if a.policy == nil {
 		return nil

@@ -91,8 +91,8 @@ func (a *Addons) provision(ctx context.Context, claim object) error {
 	return a.bind(ctx, claim, name, capacity)
 }
 
-// bind binds claim to the PersistentVolume name immediately. The controller manager, if it runs, would do so only at
-// its next resync.
+// bind binds a PersistentVolumeClaim to the PersistentVolume with the given name immediately. The controller manager,
+// if it runs, would bind them only at its next resync.
 func (a *Addons) bind(ctx context.Context, claim object, name string, capacity fields) error {
 	volume, err := a.client.Resource(volumes).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -112,8 +112,8 @@ func (a *Addons) bind(ctx context.Context, claim object, name string, capacity f
 	return err
 }
 
-// reclaim deletes the simulated volumes of the deleted claim with the given "namespace/name" key, if their reclaim
-// policy is Delete.
+// reclaim deletes the simulated PersistentVolumes of a deleted claim, if their reclaim policy is Delete. The key is the
+// claim's "namespace/name".
 func (a *Addons) reclaim(ctx context.Context, key string) error {
 	list, err := a.client.Resource(volumes).List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -138,8 +138,8 @@ func (a *Addons) reclaim(ctx context.Context, key string) error {
 	return nil
 }
 
-// removeProtection removes a protection finalizer from a terminating object. It does nothing if the controller manager
-// runs, because that removes the finalizer itself.
+// removeProtection removes the given finalizer, such as kubernetes.io/pvc-protection, from an object that is being
+// deleted. It does nothing if kube-controller-manager runs, because the controller manager then removes the finalizer.
 func (a *Addons) removeProtection(ctx context.Context, resource schema.GroupVersionResource, o object,
 	finalizer string,
 ) error {

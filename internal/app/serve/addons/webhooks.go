@@ -19,9 +19,11 @@ import (
 	"k8s.io/client-go/util/retry"
 )
 
-// bypassMarker marks the objects that this package has bypassed. It is the name of the match condition that disables a
-// webhook, of the annotation that saves the fields removed from a CustomResourceDefinition or an APIService, and of the
-// finalizer on such an APIService.
+// bypassMarker marks the objects that this package has changed so that the API server does not call their Service. It
+// is the name of:
+//   - the match condition that disables a webhook;
+//   - the annotation that saves the fields removed from a CustomResourceDefinition or an APIService;
+//   - the finalizer on such an APIService.
 const bypassMarker = "towtank.io/passed-over"
 
 var (
@@ -69,8 +71,8 @@ func setFinalizer(o object, wanted bool) {
 	}
 }
 
-// AsWritten restores, in place, the fields that were removed from an APIService to bypass it. Objects of other kinds
-// are left unchanged.
+// AsWritten restores an APIService, in place, to the form in which the user wrote it. It puts back the fields that this
+// package removed to keep the API server from calling the Service. Objects of other kinds are left unchanged.
 func AsWritten(o *unstructured.Unstructured) {
 	for _, c := range serviceCallers {
 		if c.resource == apiServices && o.GetKind() == "APIService" {
@@ -95,9 +97,9 @@ func adjustWebhooks(o object, skip func(service fields) bool) {
 	}
 }
 
-// withoutFields returns an adjust function for a serviceCaller. To bypass a Service, the function moves the named
-// fields of the spec into an annotation; otherwise it moves them back. servicePath is the path of the Service reference
-// within the spec.
+// withoutFields returns a function for serviceCaller.adjust. To keep the API server from calling an object's Service,
+// that function moves the named fields of the object's spec into an annotation. If the Service should be called, the
+// function moves the fields back. servicePath is the path of the Service reference within the spec.
 func withoutFields(servicePath []string, names ...string) func(object, func(fields) bool) {
 	return func(o object, skip func(service fields) bool) {
 		spec := nestedMap(o.Object, "spec")
@@ -183,8 +185,9 @@ func (a *Addons) watchExternalNames(lifetime context.Context, resyncs []func()) 
 	}, func(_ context.Context, key string) error { return set(key, false) })
 }
 
-// isSimulatedService reports whether a Service reference leads to simulated Pods, where no server runs. That holds for
-// every Service, even a missing one, except default/kubernetes and ExternalName Services, which name real hosts.
+// isSimulatedService reports whether a Service reference leads to simulated Pods, where no server runs. It returns
+// false for default/kubernetes and for ExternalName Services, because they lead to real hosts. It returns true for
+// every other Service, even one that does not exist.
 func (a *Addons) isSimulatedService(ctx context.Context, service fields) (bool, error) {
 	namespace := nestedString(service, "namespace")
 	name := nestedString(service, "name")
@@ -198,8 +201,8 @@ func (a *Addons) isSimulatedService(ctx context.Context, service fields) (bool, 
 	return nestedString(o.Object, "spec", "type") != "ExternalName", nil
 }
 
-// bypass reconciles one object of c's resource, so that the API server does not call the simulated Services that it
-// names.
+// bypass updates a webhook configuration, CustomResourceDefinition or APIService o, so that the API server does not
+// call a Service whose Pods are simulated. The serviceCaller c describes the object's resource.
 func (a *Addons) bypass(ctx context.Context, c serviceCaller, o object) (err error) {
 	if a.preexistingConversions[o.GetUID()] {
 		return nil
@@ -236,8 +239,9 @@ func (a *Addons) bypass(ctx context.Context, c serviceCaller, o object) (err err
 	return nil
 }
 
-// save writes adjusted if it differs from o, and then removes this package from the object's managedFields. Otherwise
-// the next server-side apply, such as a helm upgrade, would fail with a conflict.
+// save writes the adjusted version of the object o to the API server, if the two differ. It then removes this package's
+// entry from the object's managedFields. With that entry, the next server-side apply, such as a helm upgrade, would
+// fail with a conflict.
 func (a *Addons) save(ctx context.Context, c serviceCaller, o, adjusted object) (err error) {
 	if !reflect.DeepEqual(o.Object, adjusted.Object) {
 		if o, err = a.update(ctx, c.resource, adjusted); err != nil {
@@ -293,8 +297,9 @@ func (a *Addons) restore(ctx context.Context, c serviceCaller, o object) error {
 	})
 }
 
-// addPlaceholder creates a dummy CustomResourceDefinition in the group and version of a bypassed APIService. Without
-// any resource there, discovery fails, which makes kubectl print errors and keeps Namespaces from being deleted.
+// addPlaceholder creates a dummy CustomResourceDefinition in the group and version of an APIService whose Service
+// reference this package has removed. API discovery fails if that group and version have no resource. kubectl would
+// then print errors, and Namespaces could not be deleted.
 func (a *Addons) addPlaceholder(ctx context.Context, apiService object) error {
 	version, group, _ := strings.Cut(apiService.GetName(), ".")
 	o := newObject(crds, "CustomResourceDefinition", placeholderOf(apiService.GetName()), fields{"spec": fields{
@@ -316,9 +321,11 @@ func (a *Addons) removePlaceholder(ctx context.Context, apiService string) error
 	return err
 }
 
-// finalize deletes the placeholder of a terminating APIService, and removes the finalizer once the placeholder is gone.
-// Otherwise the API server would create an APIService of the same name for the placeholder, and helm uninstall --wait
-// would report that the APIService still exists.
+// finalize handles an APIService that is being deleted. It deletes the dummy CustomResourceDefinition that
+// addPlaceholder created, and removes this package's finalizer once that definition is gone.
+//
+// If the definition outlived the APIService, the API server would create a new APIService with the same name for it.
+// helm uninstall --wait would then report that the APIService still exists.
 func (a *Addons) finalize(ctx context.Context, apiService object) error {
 	if !slices.Contains(apiService.GetFinalizers(), bypassMarker) {
 		return nil

@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// runChild runs c so that the kernel kills it when this process exits, even after SIGKILL. The child has its own
-// process group, so Ctrl-C does not reach it before Stop does.
+// runChild runs the command c and waits for it. The kernel kills the child when this process exits, even after SIGKILL.
+// The child has its own process group, so that Ctrl-C does not end it before Plane.Stop does.
 func runChild(c *exec.Cmd) error {
 	runtime.LockOSThread() // Pdeathsig is sent when the thread that started the child exits
 	defer runtime.UnlockOSThread()

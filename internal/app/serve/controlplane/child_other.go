@@ -4,5 +4,5 @@ package controlplane
 
 import "os/exec"
 
-// runChild runs c. Unlike on Linux, the child survives if this process is killed.
+// runChild runs the command c and waits for it. Unlike on Linux, the child survives if this process is killed.
 func runChild(c *exec.Cmd) error { return c.Run() }

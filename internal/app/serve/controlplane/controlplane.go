@@ -142,8 +142,9 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	})
 }
 
-// policyFlags returns the flags that enable MutatingAdmissionPolicy, if the kube-apiserver at the path server has it as
-// a beta feature. Package addons uses such a policy.
+// policyFlags returns the kube-apiserver flags that enable MutatingAdmissionPolicy, which package addons uses. The
+// parameter server is the path of the kube-apiserver binary. The result is nil except for versions 1.34 and 1.35, where
+// the feature is in beta.
 func policyFlags(ctx context.Context, server string) []string {
 	version, _ := exec.CommandContext(ctx, server, "--version").Output() // Start reports a broken program
 	if bytes.Contains(version, []byte(" v1.34.")) || bytes.Contains(version, []byte(" v1.35.")) {

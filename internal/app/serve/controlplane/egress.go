@@ -66,8 +66,9 @@ func (p *Plane) serveEgress() error {
 	return nil
 }
 
-// isRealHost reports whether host is outside the simulator, so that the proxy may dial it. The real hosts are 127.0.0.1
-// and ::1, for the simulated kubelet, and DNS names outside the cluster, as in an ExternalName Service.
+// isRealHost reports whether host is outside the simulator, so that the API server's egress proxy may dial it. The real
+// hosts are 127.0.0.1 and ::1, where the simulated kubelet listens, and DNS names outside the cluster, as in an
+// ExternalName Service.
 func isRealHost(host string) bool {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return a == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || a == netip.IPv6Loopback()
@@ -78,8 +79,9 @@ func isRealHost(host string) bool {
 	return !numeric && last != "svc" && !strings.HasSuffix(host, ".cluster.local")
 }
 
-// handleConnect serves an HTTP CONNECT request: it tunnels to a real host, and refuses any other. The reason for a
-// refusal is in the status line, which the API server passes on to its client.
+// handleConnect serves an HTTP CONNECT request from the API server. It opens a tunnel if the target is a real host (see
+// isRealHost), and refuses simulated targets. The reason for a refusal is in the status line, which the API server
+// passes on to its client.
 func handleConnect(w http.ResponseWriter, r *http.Request) {
 	client, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {

@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// clockMapper converts virtual time to wall-clock time. Both run at the same speed, except that virtual time jumps
-// ahead while agents have work. The mapper keeps a clockMark for the end of each jump.
+// clockMapper converts the simulator's virtual time to wall-clock time. Both clocks run at the same speed, except that
+// virtual time jumps ahead while agents have work. The mapper therefore stores a reading of both clocks after each
+// jump.
 type clockMapper struct{ marks []clockMark }
 
-// clockMark is a reading of both clocks at the same moment.
+// clockMark is a reading of the simulator's virtual clock and the wall clock at the same moment.
 type clockMark struct {
 	virtual time.Duration
 	// unixNanos is the wall clock. Unlike the monotonic clock, it keeps running while a laptop sleeps.
@@ -24,12 +25,14 @@ const (
 	maxMarks = 4096
 )
 
-// project returns the wall-clock time, in Unix nanoseconds, for a virtual time. It assumes that no jump followed m.
+// project converts a virtual time to wall-clock time, in Unix nanoseconds. It assumes that both clocks have run at the
+// same speed since the reading m.
 func (m clockMark) project(virtual time.Duration) int64 {
 	return m.unixNanos + int64(virtual-m.virtual)
 }
 
-// record adds a mark for the current readings of both clocks, unless the last mark predicts them to within maxDrift.
+// record stores the current readings of the virtual clock and the wall clock. It stores nothing if the last stored
+// readings predict them to within maxDrift.
 func (c *clockMapper) record(virtual time.Duration, now time.Time) {
 	if n := len(c.marks); n > 0 && time.Duration(c.marks[n-1].project(virtual)-now.UnixNano()).Abs() < maxDrift {
 		return

@@ -17,7 +17,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// simulatedLabel is the label on simulated Nodes. In a cluster with real workloads, it is also the key of their taint.
+// simulatedLabel is the label on simulated Nodes. In a cluster with real workloads, it is also the key of the taint on
+// simulated Nodes.
 const simulatedLabel = "towtank.io/simulated"
 
 // ErrRealNodes is returned by Start if the cluster has real nodes and Options.Beside is not set.

@@ -18,7 +18,8 @@ func (n *Nodes) Names() (names []string) {
 }
 
 // Connections queries the connection records of the agent on the named node. It converts the times in the result from
-// virtual time to wall-clock time, except Started, which identifies the agent.
+// virtual time to wall-clock time. Page.Started is not converted, because callers use it to detect a restart of the
+// agent.
 func (n *Nodes) Connections(name string, q flowrecord.Query) (flowrecord.Page, error) {
 	n.Lock()
 	defer n.Unlock()

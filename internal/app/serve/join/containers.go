@@ -38,16 +38,19 @@ func isShell(command []string) bool {
 	return len(command) == 1 && slices.Contains([]string{"sh", "bash", "ash"}, path.Base(command[0]))
 }
 
-// runsOnce reports whether pod is a running one-shot Pod with a command that can be simulated. One-shot Pods belong to
-// a Job, or have no owner and restartPolicy Never, as with kubectl run --restart=Never and helm test. The command's
-// exit status decides the outcome of such a Pod.
+// runsOnce reports whether pod is a running one-shot Pod whose command can be simulated. The command's exit status
+// decides the outcome of such a Pod.
+//
+// A Pod is one-shot if it belongs to a Job. It is also one-shot if it has no owner and restartPolicy Never, as with
+// kubectl run --restart=Never and helm test.
 func runsOnce(pod *corev1.Pod) bool {
 	once := isJobPod(pod) || (pod.Spec.RestartPolicy == corev1.RestartPolicyNever && len(pod.OwnerReferences) == 0)
 	return once && pod.Status.Phase == corev1.PodRunning && canRunCommand(&pod.Spec, pod.Annotations)
 }
 
-// canRunCommand reports whether the simulator can run the command of a Pod. The Pod must have one container, no host
-// network, and no annotation that sets its exit code instead.
+// canRunCommand reports whether the simulator can run the command of a Pod. Package podexec must support the command,
+// and the Pod must have exactly one container. The Pod must not use the host network, or have the annotation that sets
+// a fixed exit code.
 func canRunCommand(pod *corev1.PodSpec, annotations map[string]string) bool {
 	return len(pod.Containers) == 1 && !pod.HostNetwork && annotations[kube.ExitCodeAnnotation] == "" &&
 		podexec.Simulates(commandOf(pod))
@@ -83,8 +86,8 @@ func (n *Nodes) pod(key string) *corev1.Pod {
 	return pod
 }
 
-// handleExit stores the result of a Pod's command, and terminates the Pod unless its restartPolicy would restart the
-// container. The Pod of a Job is always terminated.
+// handleExit stores the result of a Pod's simulated command, and terminates the Pod unless its restartPolicy would
+// restart the container. The Pod of a Job is always terminated. The key is the Pod's "namespace/name".
 func (n *Nodes) handleExit(key string, result podexec.Result) {
 	pod := n.pod(key)
 	if pod == nil {

@@ -10,8 +10,9 @@ import (
 	"towtank/sim"
 )
 
-// Do runs text, which has one scenario step per line, and returns the steps' output. Only steps that inject or repair a
-// fault, change a Pod or delete an object are allowed. If any line is invalid, no step runs.
+// Do runs scenario steps, such as "node-down n1", on the simulated cluster, and returns their output. The text has one
+// step per line. Only steps that inject or repair a fault, change a Pod or delete an object are allowed. If any line is
+// invalid, no step runs.
 func (n *Nodes) Do(text string) (output string, err error) {
 	var steps []lang.Step
 	for line := range strings.Lines(text) {

@@ -49,8 +49,8 @@ func (n *Nodes) monitorNodes() {
 	n.markReady(recovered)
 }
 
-// heartbeat renews the simulator's Lease. If a real controller manager runs, it also marks the online nodes Ready and
-// renews their Leases.
+// heartbeat renews the Lease that keeps other simulators from joining the cluster. If a real controller manager runs,
+// heartbeat also marks the online simulated nodes Ready, and renews their node Leases.
 func (n *Nodes) heartbeat(ctx context.Context) {
 	n.renewLease(ctx, metav1.NamespaceSystem, tankLease)
 	if n.StandsIn.Controllers {

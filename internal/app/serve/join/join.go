@@ -158,8 +158,8 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 	return n, nil
 }
 
-// start starts the background goroutines, which run until lifetime is done. It waits, within ctx, until the nodes are
-// registered and the add-ons are ready.
+// start starts the background goroutines, which run until the context lifetime is done. It then waits until the Nodes
+// are registered and the add-ons are ready. The context ctx limits this wait.
 func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
 	n.running.Go(func() { every(lifetime, leaseRenewSeconds*time.Second, func() { n.heartbeat(lifetime) }) })
 	if err := n.serveKubelet(lifetime); err != nil {
@@ -188,8 +188,8 @@ func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
 	return n.addons.Ready(ctx)
 }
 
-// createWorld creates the simulated world and its nodes. settings are the scenario options detected in the cluster;
-// Options.Settings override them.
+// createWorld creates the simulator and its nodes. The given settings are the scenario options (key=value) that were
+// detected in the real cluster. Options.Settings override them.
 func (n *Nodes) createWorld(settings []string) error {
 	settings = slices.DeleteFunc(settings, func(found string) bool {
 		key, _, _ := strings.Cut(found, "=")
@@ -224,7 +224,7 @@ func (n *Nodes) createWorld(settings []string) error {
 	return err
 }
 
-// Lock takes exclusive access to the simulator, and then lets it process all changes that it has received.
+// Lock takes exclusive access to the simulator. It then runs the simulator until all pending changes are processed.
 func (n *Nodes) Lock() {
 	n.mu.Lock()
 	n.settle()
@@ -250,7 +250,8 @@ func (n *Nodes) settle() {
 	}
 }
 
-// run settles the simulator after each change, and advances virtual time every second, until ctx is done.
+// run drives the simulator until ctx is done. After each change of an object, it runs the simulator until it is idle.
+// Once a second, it also updates the readiness of the Nodes and advances virtual time.
 func (n *Nodes) run(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

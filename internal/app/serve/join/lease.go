@@ -31,7 +31,8 @@ func newLease(name string) *coordinationv1.Lease {
 	}}
 }
 
-// acquireLease takes the simulator's Lease. It returns errLeaseHeld if another simulator holds it.
+// acquireLease takes the Lease that allows only one simulator to join the cluster. It returns errLeaseHeld if another
+// simulator holds the Lease.
 func (n *Nodes) acquireLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -11,9 +11,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// createPatch returns the patch that turns from into to, ignoring the metadata that the API server sets. For a Pod it
-// is a strategic merge patch, which preserves the conditions of other writers. For other kinds it is a JSON merge
-// patch.
+// createPatch returns the patch that turns the first object into the second, ignoring the metadata that the API server
+// sets. For a Pod, the result is a strategic merge patch, which preserves the conditions of other writers. For other
+// kinds, the result is a JSON merge patch.
 func createPatch(from, to object) ([]byte, error) {
 	to = to.DeepCopyObject().(object)
 	to.SetUID(from.GetUID())
@@ -34,7 +34,8 @@ func createPatch(from, to object) ([]byte, error) {
 	return jsonpatch.CreateMergePatch(a, b)
 }
 
-// rebase returns a copy of onto with the changes from base to local applied to it.
+// rebase performs a three-way merge of an API object. It computes the changes between the versions base and local, and
+// applies them to a copy of the version onto.
 func rebase(kind kube.Kind, base, local, onto object) (object, error) {
 	patch, err := createPatch(base, local)
 	if err != nil {
@@ -56,7 +57,7 @@ func rebase(kind kube.Kind, base, local, onto object) (object, error) {
 	return merged, json.Unmarshal(data, merged)
 }
 
-// withStatusOf returns a copy of o that has the status of other.
+// withStatusOf returns a copy of the first object that has the status of the second object.
 func withStatusOf(kind kube.Kind, o, other object) (object, error) {
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o)
 	if err != nil {

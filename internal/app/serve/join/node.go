@@ -45,9 +45,12 @@ func (n *Nodes) chooseView(ctx context.Context) (nodeView, error) {
 	return view, nil
 }
 
-// prefersHostname reports whether the API server reaches a kubelet at its Hostname even if it has an InternalIP. No API
-// shows that setting, so this requests the proxy of a temporary Node, and reads from the error which address was
-// chosen. Neither address leaves the machine: the name is invalid, so no resolver looks it up.
+// prefersHostname reports whether the API server dials a kubelet at the Node's Hostname address, even if the Node has
+// an InternalIP.
+//
+// No API shows this preference. prefersHostname therefore creates a temporary Node with both addresses, sends a proxy
+// request for it, and reads from the error which address was dialled. No traffic leaves the machine: the InternalIP is
+// 127.0.0.1, and the Hostname is invalid, so no resolver looks it up.
 func (n *Nodes) prefersHostname(ctx context.Context) bool {
 	const invalidName = "towtank..invalid"
 	nodes := n.typedClient.CoreV1().Nodes()
@@ -80,8 +83,8 @@ func (n *Nodes) requiresToleration() bool {
 	return n.cluster == sharedCluster && !n.StandsIn.Controllers
 }
 
-// prepareNodeForServer changes the simulator's Node, in place, to the form in which it is written to the real API
-// server. real is the API server's existing Node, or nil.
+// prepareNodeForServer changes a simulated Node, in place, to the form in which it is written to the real API server.
+// The parameter real is the API server's existing version of the Node, or nil.
 func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
 	metav1.SetMetaDataLabel(&node.ObjectMeta, simulatedLabel, "true")
 	taint := corev1.Taint{Key: simulatedLabel, Effect: corev1.TaintEffectNoSchedule}
@@ -114,8 +117,8 @@ func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
 	status.Allocatable = status.Capacity
 }
 
-// setSimulatedAddresses replaces the Pod CIDRs and InternalIPs of node, which came from the real API server, with the
-// values of its simulated machine.
+// setSimulatedAddresses changes a Node that came from the real API server, in place. It replaces the Pod CIDRs and
+// InternalIPs with the values that this node has in the simulator.
 func (n *Nodes) setSimulatedAddresses(node *corev1.Node) {
 	machine := n.world.Node(node.Name)
 	node.Spec.PodCIDRs = nil

@@ -55,7 +55,8 @@ func parseVersion(version string) uint64 {
 
 func versionOf(o metav1.Object) uint64 { return parseVersion(o.GetResourceVersion()) }
 
-// pair returns the objectPair for id, and creates it if necessary.
+// pair returns the objectPair that links the real and the simulated version of the given object. It creates the pair if
+// necessary.
 func (n *Nodes) pair(id objectID) *objectPair {
 	if n.pairs[id] == nil {
 		n.pairs[id] = &objectPair{}
@@ -63,7 +64,7 @@ func (n *Nodes) pair(id objectID) *objectPair {
 	return n.pairs[id]
 }
 
-// local returns the simulator's copy of the object id, or nil if there is none.
+// local returns the simulator's copy of the given API object, or nil if there is none.
 func (n *Nodes) local(id objectID) object {
 	namespace, objectName, namespaced := strings.Cut(id.key, "/")
 	if !namespaced {
@@ -75,9 +76,11 @@ func (n *Nodes) local(id objectID) object {
 	return found
 }
 
-// observeSimulator subscribes to the changes in sim/kube, so that the simulator's own writes are queued for the real
-// API server. It also notes Services and Pods that need further work, and queues the simulated Nodes for their first
-// write.
+// observeSimulator subscribes to the changes in the simulated API server (sim/kube), so that the simulator's own writes
+// are queued for the real API server. The subscription also notes Services that need a load balancer address, and Pods
+// whose command must run or whose Secrets and ConfigMaps must be checked.
+//
+// Finally, observeSimulator queues the simulated Nodes for their first write.
 func (n *Nodes) observeSimulator() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -131,8 +134,8 @@ func (n *Nodes) enqueuePush(id objectID) {
 	n.pushQueue.Add(id)
 }
 
-// shouldMirror reports whether o should be copied into the simulator. All objects are, except real Nodes and the Pods
-// bound to them.
+// shouldMirror reports whether an object of the real API server should be copied into the simulator. It returns false
+// only for real Nodes and for the Pods bound to them.
 func (n *Nodes) shouldMirror(o object) bool {
 	switch o := o.(type) {
 	case *corev1.Node:
@@ -191,8 +194,10 @@ func (n *Nodes) handleWatchEvent(id objectID, event watchEvent) {
 	}
 }
 
-// mergeFromServer records real as the API server's latest version of id, and updates the simulator's copy from it. If
-// the copy has unwritten changes, its differences from base are reapplied on top of real.
+// mergeFromServer updates the simulator's copy of an object from the real API server. The parameter real is the API
+// server's latest version, and is also stored in the object's pair. If the copy has changes that the API server lacks,
+// they are reapplied on top of the latest version. These changes are the differences between the version base and the
+// copy.
 func (n *Nodes) mergeFromServer(id objectID, base, real object) {
 	p := n.pair(id)
 	merged := real.DeepCopyObject().(object)
@@ -243,15 +248,16 @@ func (n *Nodes) mergeFromServer(id objectID, base, real object) {
 
 func isNotReadyTaint(t corev1.Taint) bool { return t.Key == corev1.TaintNodeNotReady }
 
-// storeLocal stores o in the simulator, or deletes the copy if o is nil, without pushing the change back to the real
-// API server.
+// storeLocal stores o as the simulator's copy of the object id, or deletes the copy if o is nil. The change is not
+// written back to the real API server.
 func (n *Nodes) storeLocal(id objectID, o object) {
 	n.writer = apiServer
 	defer func() { n.writer = simulator }()
 	n.world.Kube.Put(id.kind, id.key, o)
 }
 
-// dropIfUnused removes the pair for id if the real object is gone, and no write or deletion event is outstanding.
+// dropIfUnused removes the entry for an object from n.pairs once the object no longer exists in the real API server. It
+// keeps the entry while a write is pending, or while the watch event for the deletion has not arrived.
 func (n *Nodes) dropIfUnused(id objectID) {
 	if p := n.pairs[id]; p.real == nil && p.state == inSync && p.deletedUID == "" {
 		delete(n.pairs, id)

@@ -39,8 +39,8 @@ func (n *Nodes) runPushWorker(ctx context.Context) {
 	}
 }
 
-// quietRetries is the number of times that a rejected write is retried before a warning is reported. A watch event that
-// resolves the rejection may be about to arrive.
+// quietRetries is how many times a write that the API server rejects is retried before a warning is reported. The
+// warning is delayed because a watch event that resolves the rejection may be about to arrive.
 const quietRetries = 5
 
 // pushOp is one attempt to write the simulator's copy of an object to the real API server. It runs without the lock.
@@ -58,8 +58,9 @@ type pushOp struct {
 	createdUID, deletedUID types.UID
 }
 
-// pushOne writes the unwritten changes of id to the real API server, merges the response into the copy, and handles the
-// watch events that arrived meanwhile. It releases the lock during the requests.
+// pushOne writes the simulator's pending changes of one object to the real API server. It then merges the response into
+// the simulator's copy, and handles the watch events that arrived meanwhile. It takes the lock itself, and releases it
+// during the requests.
 func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 	n.mu.Lock()
 	p := n.pairs[id]
@@ -110,8 +111,8 @@ func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 	return err
 }
 
-// do makes the real object match w.local. As needed, it deletes, creates, binds and patches the object, and patches its
-// status.
+// do makes the object in the real API server match the simulator's copy, w.local. As needed, it deletes or creates the
+// object, binds a Pod to its node, and patches the object and its status.
 func (w *pushOp) do(ctx context.Context) error {
 	if w.real != nil && (w.local == nil || w.local.GetUID() != w.copyUID) {
 		if err := forceDelete(ctx, w.client, w.real); err != nil {
@@ -202,9 +203,9 @@ func (w *pushOp) bind(ctx context.Context, pod *corev1.Pod) error {
 	}, metav1.CreateOptions{})
 }
 
-// patch patches the real object, or its subresource sub, with a precondition. For a Pod, the precondition is the UID,
-// so that a later Pod with the same name is not changed. For other kinds it is the resourceVersion, because a JSON
-// merge patch replaces whole lists.
+// patch applies a patch to the object in the real API server, or to the given subresource. It adds a precondition to
+// the patch. For a Pod, the precondition is the UID, so that a later Pod with the same name is not changed. For other
+// kinds it is the resourceVersion, because a JSON merge patch replaces whole lists.
 func (w *pushOp) patch(ctx context.Context, client dynamic.ResourceInterface, patch map[string]any,
 	sub ...string) error {
 	patchType := types.MergePatchType

@@ -99,17 +99,17 @@ func (n *Nodes) trackReferences(e kube.Event, pod *corev1.Pod) {
 	}
 }
 
-// shouldHoldPod reports whether the simulated kubelet must delay starting pod. With Options.Strict, a Pod waits until
-// checkReferences has found all its references.
+// shouldHoldPod reports whether the simulated kubelet must delay starting a Pod. With Options.Strict, a Pod waits until
+// checkReferences has found all the Secrets and ConfigMaps that the Pod needs.
 func (n *Nodes) shouldHoldPod(pod *corev1.Pod) bool {
 	return n.options.Strict && n.uncheckedRefs[idOf(kube.KindPod, pod).key] != nil
 }
 
 const referenceCheckInterval = 500 * time.Millisecond
 
-// checkReferences records an Event and a warning for each scheduled Pod that lacks a Secret, a ConfigMap or a key. With
-// Options.Strict, such a Pod stays queued for the next check. Like a kubelet, it reads only the objects that the Pods
-// refer to.
+// checkReferences checks that the Secrets, ConfigMaps and keys that newly scheduled Pods need exist. It records an
+// Event and a warning for each Pod that lacks one. With Options.Strict, such a Pod stays queued for the next check.
+// Like a kubelet, checkReferences reads only the objects that the Pods refer to.
 func (n *Nodes) checkReferences(ctx context.Context) {
 	n.mu.Lock()
 	pods := maps.Clone(n.uncheckedRefs)
@@ -141,9 +141,9 @@ func (n *Nodes) checkReferences(ctx context.Context) {
 	}
 }
 
-// firstMissing returns the first reference in all whose object or key does not exist, and a message that describes it.
-// The message is "" if nothing is missing. cache holds the objects already fetched, with nil for objects that do not
-// exist.
+// firstMissing returns the first of the given references whose Secret, ConfigMap or key does not exist, and a message
+// that describes it. The message is "" if nothing is missing. The map cache holds the objects already fetched, with nil
+// for objects that do not exist.
 func (n *Nodes) firstMissing(ctx context.Context, all []reference, cache map[dataSource]*unstructured.Unstructured) (
 	_ reference, text string, err error,
 ) {

@@ -17,8 +17,8 @@ const apiPort = 6443
 
 var apiSlice = objectID{kube.KindEndpointSlice, "default/kubernetes"}
 
-// setAPIServerEndpoint makes the simulated API server host the only endpoint of slice, because the real API server is
-// not on the simulated network.
+// setAPIServerEndpoint replaces the endpoints of the given EndpointSlice with the simulated host that stands in for the
+// API server. This is needed because the real API server is not on the simulated network.
 func (n *Nodes) setAPIServerEndpoint(slice *discoveryv1.EndpointSlice) {
 	address := n.apiServerHost.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6)
 	if !address.IsValid() {
@@ -49,7 +49,8 @@ func (n *Nodes) ensureAPIServerSlice() {
 	}
 }
 
-// loadBalancerNetworks are reserved for benchmarks (RFC 2544, RFC 5180), so manifests are unlikely to use them.
+// loadBalancerNetworks are the ranges from which Services of type LoadBalancer get their addresses. The ranges are
+// reserved for benchmarks (RFC 2544, RFC 5180), so manifests are unlikely to use them.
 var loadBalancerNetworks = map[corev1.IPFamily]netip.Prefix{
 	corev1.IPv4Protocol: netip.MustParsePrefix("198.18.0.0/15"),
 	corev1.IPv6Protocol: netip.MustParsePrefix("2001:2::/48"),

@@ -21,7 +21,7 @@ const (
 	outdated
 )
 
-// afterChange returns the state after the simulator has changed the copy.
+// afterChange returns the next state after the simulator has changed its copy of the object.
 func (s syncState) afterChange() syncState {
 	if s.inFlight() {
 		return outdated
@@ -29,7 +29,7 @@ func (s syncState) afterChange() syncState {
 	return unwritten
 }
 
-// afterWrite returns the state after the request in flight has returned err.
+// afterWrite returns the next state after a write to the real API server has finished with the result err.
 func (s syncState) afterWrite(err error) syncState {
 	if s == writing && err == nil {
 		return inSync
@@ -51,10 +51,10 @@ const (
 type ownership uint8
 
 const (
-	// ours: package controlplane runs the API server, which cannot dial a simulated address.
+	// ownedCluster: package controlplane runs the API server, which cannot dial a simulated address.
 	ownedCluster ownership = iota
-	// borrowed: another program runs the API server, and there are no real nodes.
+	// borrowedCluster: another program runs the API server, and there are no real nodes.
 	borrowedCluster
-	// shared: the cluster has real nodes.
+	// sharedCluster: the cluster has real nodes, or may get them (Options.Beside).
 	sharedCluster
 )

@@ -8,8 +8,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// prepareForServer adds to o, in place, the fields that real kubelets and controllers report but the simulated ones
-// omit, and returns o. real is the API server's current version of the object, or nil.
+// prepareForServer prepares an object o from the simulator for writing to the real API server. It adds the fields that
+// real kubelets and controllers report but the simulated ones omit. It changes o in place, and returns o. The parameter
+// real is the API server's current version of the object, or nil.
 func (n *Nodes) prepareForServer(o, real object) object {
 	switch o := o.(type) {
 	case *corev1.Node:

@@ -18,8 +18,10 @@ import (
 const maxSyncRounds = 20
 
 // Sync waits until the simulator has received the API server's current objects, and has written back all resulting
-// changes. It returns an error if the API server keeps rejecting a write, unless a controller owns the object: a real
-// controller would also keep retrying. The caller must not hold the lock.
+// changes. The caller must not hold the lock.
+//
+// Sync returns an error if the API server keeps rejecting a write. It ignores conflicts. It also ignores rejected
+// objects that a controller owns, because a real controller would keep retrying too.
 func (n *Nodes) Sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -66,7 +68,8 @@ func (n *Nodes) rejectedWrites() error {
 	return errors.Join(errs...)
 }
 
-// allWritten reports whether every change has been written, or has failed more than quietRetries times.
+// allWritten reports whether each of the simulator's changes has been written to the real API server, or has failed
+// more than quietRetries times.
 func (n *Nodes) allWritten() bool {
 	for id, p := range n.pairs {
 		if p.state != inSync && n.pushQueue.NumRequeues(id) <= quietRetries {
@@ -76,7 +79,8 @@ func (n *Nodes) allWritten() bool {
 	return true
 }
 
-// catchUp lists kind from the real API server, and waits until the watch has delivered all changes up to that list.
+// catchUp lists the objects of one kind from the real API server. It then waits until the simulator's watch has
+// delivered all changes up to that list.
 func (n *Nodes) catchUp(ctx context.Context, kind kube.Kind) error {
 	list, _, err := n.list(ctx, kind, metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {

@@ -20,8 +20,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// networkKinds are always mirrored, and include all kinds that affect networking. controllerKinds are mirrored only if
-// the simulator's built-in controllers run, because nothing else reads them.
+// These are the kinds of objects that are copied from the real API server into the simulator. networkKinds are always
+// copied, and include all kinds that affect networking. controllerKinds are copied only if the simulator's built-in
+// controllers run, because nothing else reads them.
 var (
 	networkKinds = []kube.Kind{
 		kube.KindNamespace, kube.KindNode, kube.KindPod, kube.KindService, kube.KindEndpointSlice,
@@ -43,8 +44,9 @@ func (n *Nodes) kinds() []kube.Kind {
 	return networkKinds
 }
 
-// watch starts a reflector for each mirrored kind, which runs until lifetime is done. It returns once every kind has
-// been listed or has turned out not to be installed.
+// watch starts a client-go reflector for each kind of object that the simulator copies from the real API server. The
+// reflectors run until the context lifetime is done. watch returns once every kind has been listed or has turned out
+// not to be installed.
 func (n *Nodes) watch(ctx, lifetime context.Context) error {
 	first := make(chan error, len(n.kinds()))
 	for _, kind := range n.kinds() {
@@ -89,8 +91,8 @@ type kindWatcher struct {
 	reportFirstList func(error)
 }
 
-// list lists kind from the real API server, trying each API version in turn. It also returns the client for the version
-// that is served.
+// list lists the objects of one kind from the real API server, trying each API version in turn. It also returns the
+// client for the version that is served.
 func (n *Nodes) list(ctx context.Context, kind kube.Kind, o metav1.ListOptions) (
 	list *unstructured.UnstructuredList, client dynamic.NamespaceableResourceInterface, err error,
 ) {

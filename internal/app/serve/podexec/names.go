@@ -35,8 +35,9 @@ func (p *process) resolve(host string) (netip.Addr, error) {
 	return netip.Addr{}, errNoSuchHost
 }
 
-// matchesDomainRule reports whether a policy rule with domainNames applies to this Pod and matches host. Such a rule
-// cannot be simulated: this package resolves names without sending DNS replies, so the agent never learns the address.
+// matchesDomainRule reports whether a policy rule with domainNames applies to this Pod and matches the given host name.
+// Such a rule cannot be simulated here. This package resolves names without sending DNS replies, so the agent never
+// learns the address.
 func (p *process) matchesDomainRule(host string) bool {
 	policies := netpol.Read(p.w.Kube)
 	name, a, found := p.search(host)

@@ -34,8 +34,8 @@ func failed(status int, format string, args ...any) Result {
 // "command not found".
 const NotSimulated = 127
 
-// supportedFlags lists, by program, the flags that are either simulated or have no effect on packets. The flags in
-// valued take a value, and the flags in plain do not.
+// supportedFlags lists, by program, the flags that are either simulated or have no effect on packets. The field valued
+// lists the flags that take a value, and the field plain lists the other flags.
 var supportedFlags = map[string]struct{ valued, plain []string }{
 	"curl": {
 		strings.Fields("m max-time connect-timeout o output w write-out H header X request d data u user A " +
@@ -60,8 +60,8 @@ func unwrapShell(command []string) []string {
 	return command
 }
 
-// Simulates reports whether Run supports the program in command. A listening nc is not supported. Other flags are not
-// checked.
+// Simulates reports whether Run supports the program that a command line starts. It returns false for nc -l, because
+// listening is not simulated. Other flags are not checked.
 func Simulates(command []string) bool {
 	command = unwrapShell(command)
 	if len(command) == 0 {
@@ -85,7 +85,8 @@ func hasListenFlag(args []string) bool {
 	return hasFlag(set, "l")
 }
 
-// Run simulates command in the Pod whose key, "namespace/name", is pod.
+// Run simulates a command in a Pod, and returns the command's output and exit status. The parameter pod is the Pod's
+// "namespace/name".
 func Run(w *sim.World, pod string, command []string) Result {
 	from, err := w.PodSource(pod)
 	if err != nil || from.NS == nil {
@@ -170,8 +171,8 @@ func (p *process) dial(host, port string, proto uint8) (netip.Addr, string, erro
 	return to, path.Base(r.Backend), nil
 }
 
-// parseFlags splits args into operands and a map from flag name to value. valued names the short and long flags that
-// take a value.
+// parseFlags splits command-line arguments into operands and a map from flag name to value. The parameter valued lists
+// the names of the short and long flags that take a value.
 func parseFlags(args []string, valued ...string) (operands []string, set map[string]string) {
 	set = map[string]string{}
 	for len(args) > 0 {
