@@ -11,13 +11,15 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// isOutdated reports whether this node should delete the condition c, which its writer will not delete. This applies
-// to:
-//   - TunnelAvailable, if there is no holder, or if this node is the holder and has tunnels;
-//   - the condition of an address that is not, or no longer, a pool address of a split Egress;
+// isOutdated reports whether this node should delete the condition c from the status st of an Egress, because the
+// condition's author will not. These conditions are outdated:
+//   - TunnelAvailable, if no node holds the Egress IP, or if this node holds it and has tunnels;
+//   - the condition of a single address, unless the Egress still has that pool address and places its addresses on
+//     separate nodes (see isSplit);
 //   - the condition of a node that was deleted.
 //
-// Only one node deletes each condition: the holder or the reporter.
+// A node that holds the Egress IP deletes TunnelAvailable itself. In all other cases, only the node that is elected to
+// report on the Egress deletes the condition.
 func (w *statusUpdater) isOutdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus, c v1beta1.EgressCondition) bool {
 	me := w.Cfg.NodeName
 	isReporter := func() bool { return w.Spokesman(eg.Name) == me }
@@ -32,8 +34,9 @@ func (w *statusUpdater) isOutdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus,
 	return ofNode && !w.Nodes.Has(node) && !w.IsAlive(node) && isReporter()
 }
 
-// assignmentStatus returns the status of base, updated with this node's view of where the addresses of eg are, and the
-// state that it found. It also records the corresponding Kubernetes Events.
+// assignmentStatus returns the status of an Egress as this node would write it, and this node's view of where the
+// Egress's addresses are. It also records Kubernetes Events about the assignment. The argument eg is the Egress from
+// the watch. The argument base is its newest known version, whose status is the starting point.
 func (w *statusUpdater) assignmentStatus(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, assignmentState) {
 	me := w.Cfg.NodeName
 	a := w.statusInputOf(eg, base)
@@ -135,8 +138,8 @@ func (w *statusUpdater) assignmentStatus(eg, base *v1beta1.Egress) (v1beta1.Egre
 	return st, where
 }
 
-// whyMoved returns a message suffix that explains why the addresses moved from the previous holder to this node. It
-// returns "" if they did not move.
+// whyMoved returns a message suffix, such as "; node n1 was deleted", that explains why the addresses of an Egress
+// moved to this node. It returns "" if the status of the Egress base names no other node as their previous holder.
 func (w *statusUpdater) whyMoved(eg, base *v1beta1.Egress) string {
 	t := w.View
 	was := base.Status.EgressNode

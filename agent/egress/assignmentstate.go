@@ -16,7 +16,7 @@ import (
 // node should write the status as a result. If an Egress has several addresses, they are all on one node, or nowhere.
 //
 //	state            meaning for this node                               what this node writes
-//	heldHere         it has the address, fully realised                  its name and the address
+//	heldHere         it has the address, fully configured                its name and the address
 //	blockedHere      it should hold the address, but cannot              the error
 //	comingHere       it has the address, but is still setting it up      nothing yet
 //	refusedHere      it could not hold it, and another node is assigned  nothing: the other node will
@@ -36,9 +36,9 @@ import (
 // server. Each treats the other as dead and holds 172.18.0.50:
 //
 //  1. n1 writes "on n1".
-//  2. n2 reads that, has the address itself, and writes "on n2".
-//  3. n1 reads that. It has already written in this epoch, so it leaves the status alone. Without this rule the
-//     two would write in a tight loop. n1 writes again after a minute, because n2 may be gone by then.
+//  2. n2 reads that status, has the address itself, and writes "on n2".
+//  3. n1 reads that status and leaves it alone, because nothing else has changed since its own write. Without this
+//     rule the two would write in a tight loop. n1 writes again after a minute, because n2 may be gone by then.
 //  4. The partition heals. The membership changes for both nodes, so each may write once more, and only one of
 //     them should hold the address now.
 type assignmentState int
@@ -83,8 +83,9 @@ type statusInput struct {
 	blockedElsewhere bool
 }
 
-// statusInputOf gathers the input for classify. eg is the Egress as the watch delivered it. base is the newest known
-// version, which may be the response to this node's last write.
+// statusInputOf gathers the information from which this node decides what to write into the status of an Egress. The
+// argument eg is the Egress as the watch delivered it. The argument base is the newest known version, which may be the
+// response to this node's last write.
 func (w *statusUpdater) statusInputOf(eg, base *v1beta1.Egress) statusInput {
 	me := w.Cfg.NodeName
 	s := statusInput{eg: eg, base: base, blockedNode: blockedNodeOf(base)}
@@ -110,7 +111,8 @@ func (w *statusUpdater) statusInputOf(eg, base *v1beta1.Egress) statusInput {
 	return s
 }
 
-// classify returns the first state that applies, in the order of the table in the comment of assignmentState.
+// classify returns this node's view of where the address of an Egress is. If several states apply, it returns the first
+// one in the table that documents assignmentState.
 func (w *statusUpdater) classify(s *statusInput) assignmentState {
 	me := w.Cfg.NodeName
 	named := s.base.Status.EgressNode
@@ -164,11 +166,12 @@ func mentionsAddress(eg *v1beta1.Egress) bool {
 		(hasAssignedCondition(eg) && assignedCondition(&eg.Status).Message != noAddressMessage)
 }
 
-// isGone reports whether a node has left the cluster for good.
+// isGone reports whether a node has left the cluster for good: it has no Node object, and is not a live gossip member.
 func (w *statusUpdater) isGone(node string) bool { return !w.Nodes.Has(node) && !w.IsAlive(node) }
 
-// holds reports whether ips is not empty and all its addresses are fully realised on this node. That includes copying
-// the last connections from the old holder, which removes an address as soon as the status names this node.
+// holds reports whether all the given addresses are fully configured on this node. It is false for an empty list. It is
+// also false while the last connections of an address are being copied from the previous node. That node removes the
+// address as soon as the Egress status names this node.
 func (w *statusUpdater) holds(ips []netip.Addr) bool {
 	lacks := func(ip netip.Addr) bool { return !w.isUp(ip) || w.handovers.Phase(ip) == handover.Completing }
 	return len(ips) > 0 && !slices.ContainsFunc(ips, lacks)
@@ -178,8 +181,9 @@ func (w *statusUpdater) isUp(ip netip.Addr) bool {
 	return w.isLocal(ip) && w.marks.of(ip) != 0 && concern.Settled(w.env, unit.EgressIP.Of(ip))
 }
 
-// shouldSkipWrite reports whether this node leaves the status unchanged in the state where. It does so while it is
-// waiting, and to avoid overwriting another node's report repeatedly.
+// shouldSkipWrite reports whether this node should leave the status of the Egress unchanged in the given state. It
+// skips the write while this node is still setting the address up, or has left the address to another node. It also
+// skips a write that would repeat its own failure report, or would start a fight over another node's report.
 func (s *statusInput) shouldSkipWrite(where assignmentState) bool {
 	switch where {
 	case comingHere, refusedHere:
@@ -192,14 +196,16 @@ func (s *statusInput) shouldSkipWrite(where assignmentState) bool {
 	return where.isWrittenByReporter() && (s.contradicted || s.blockedElsewhere || s.alreadyReported(where))
 }
 
-// alreadyReported reports whether this node has written the same state in this epoch, and the status still has a
-// failure condition, from this node or from another reporter.
+// alreadyReported reports whether this node's last status write was for the given state, and the condition IPAssigned
+// is still False. The condition may be another node's by now. Only a write in the current epoch counts, that is, since
+// the last event that may have moved an address.
 func (s *statusInput) alreadyReported(where assignmentState) bool {
 	return s.wroteThisEpoch && s.lastWritten == where &&
 		assignedCondition(&s.base.Status).Status == corev1.ConditionFalse
 }
 
-// isWrittenByReporter reports whether, in this state, the reporter explains why the address is not assigned.
+// isWrittenByReporter reports whether, in this state, the explanation why the address is not assigned comes from the
+// node that is elected to report on the Egress.
 func (where assignmentState) isWrittenByReporter() bool {
 	switch where {
 	case noNode, otherFamily, nowhere, unreachableNode:

@@ -8,8 +8,9 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// bandwidth returns the rate (kbit/s) and the burst (kbit) for ip. An address has only one meter, so the oldest Egress
-// with a valid limit decides. ok is false if there is no limit.
+// bandwidth returns the rate limit (kbit/s) and the burst (kbit) of an Egress IP. An address has only one meter. If
+// several Egresses share the address, the oldest with a valid limit decides. The result ok is false if there is no
+// limit.
 func (v *view) bandwidth(ip netip.Addr) (rate, burst uint32, ok bool) {
 	for _, name := range v.placedEgresses.Get(ip) {
 		eg := v.Egresses.Get(name)
@@ -29,8 +30,9 @@ func (v *view) bandwidth(ip netip.Addr) (rate, burst uint32, ok bool) {
 	return 0, 0, false
 }
 
-// minBurst returns the smallest bucket, in kbit, with which a meter reaches rate. Meters refill in whole milliseconds,
-// and not at all if one millisecond's worth overfills the bucket. A packet that is larger than the bucket never passes.
+// minBurst returns the smallest bucket size, in kbit, with which an Open vSwitch meter reaches the given rate in
+// kbit/s. Meters refill in whole milliseconds, and not at all if one millisecond's worth overfills the bucket. A packet
+// that is larger than the bucket never passes.
 func (v *view) minBurst(rate uint32) uint32 {
 	tenMilliseconds := rate / 100
 	if v.InKernel() {
@@ -39,8 +41,9 @@ func (v *view) minBurst(rate uint32) uint32 {
 	return max(tenMilliseconds, uint32(v.Cfg.UplinkMTU)*8/1000+1)
 }
 
-// With TCP segmentation offload, the kernel meters up to 64 KB as one packet. TCP needs several such packets in flight
-// to recover from a drop without a timeout.
+// These constants give the smallest meter bucket on the kernel datapath: offloadedPackets packets of offloadedPacket
+// kbit each. With TCP segmentation offload, the kernel meters up to 64 KB as one packet. TCP needs several such packets
+// in flight to recover from a drop without a timeout.
 const (
 	offloadedPacket  = 64*1024*8/1000 + 1 // kbit
 	offloadedPackets = 4

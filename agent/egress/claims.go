@@ -16,7 +16,9 @@ import (
 // server. If there is no claim, the status is used instead: all agents may have restarted, or some may run an earlier
 // release.
 
-// deriveHolders registers the rules that maintain the tables claimHolder and observedHolder.
+// deriveHolders registers the rules that track which node holds each Egress IP. The table claimHolder has the live node
+// that claims the address by gossip. The table observedHolder has the same node, or else the node that an Egress status
+// names.
 func (v *view) deriveHolders() {
 	update := func(ip netip.Addr) {
 		holder := v.Claims.Get(ip).Holder
@@ -31,11 +33,12 @@ func (v *view) deriveHolders() {
 	reads.Each(v.statusHolder, netip.Addr.Compare, update)
 }
 
-// reclaimAfter is how long a holder waits before it replaces the claim of another node. Two nodes whose views differ
-// would otherwise raise the term without a pause.
+// reclaimAfter is how long a node that holds an Egress IP waits before it overrides another node's gossip claim to that
+// address. Without the wait, two nodes that disagree would override each other in a tight loop.
 const reclaimAfter = 5 * time.Second
 
-// claimManager makes and releases the claims of this node.
+// claimManager makes and releases this node's claims. A claim is a gossip message that says which node holds an Egress
+// IP from a pool.
 type claimManager struct {
 	*view
 	env   *tables.Env
@@ -46,7 +49,8 @@ type claimManager struct {
 	unsent []boundary.Claim
 }
 
-// heldClaim is this node's latest claim for an address, and the state that decides when to claim it again.
+// heldClaim is this node's latest gossip claim that it holds an Egress IP. It also has the state that decides when to
+// claim the address again.
 type heldClaim struct {
 	claim boundary.Claim
 	// waiting is set once the reclaimAfter timer has started. due is set if the next check may raise the term.
@@ -92,9 +96,12 @@ func (c *claimManager) claim(ip netip.Addr) {
 	}
 }
 
-// raise queues a claim for ip with a higher term than known. The term is at least the current time in milliseconds, so
-// that it also beats claims that this node has not received. The exception is the first claim for an unclaimed address
-// that was on the node at the start: its holder has not changed, so it gets the lowest term.
+// raise queues a gossip claim that this node holds the address ip. The claim with the highest term wins, so the new
+// term exceeds the term of the known claim. It is also at least the current time in milliseconds, to beat claims that
+// this node has not received.
+//
+// The time is not used for the first claim to an unclaimed address that was on this node when the agent started. Such
+// an address has not moved, so it gets the lowest term.
 func (c *claimManager) raise(ip netip.Addr, known boundary.Claim) {
 	claim := boundary.Claim{IP: ip, Holder: c.Cfg.NodeName, Term: known.Term + 1}
 	if known.Holder != "" || !c.foundAtStart.Holds(ip) || c.held[ip] != nil {
@@ -104,7 +111,9 @@ func (c *claimManager) raise(ip netip.Addr, known boundary.Claim) {
 	c.unsent = append(c.unsent, claim)
 }
 
-// renew makes this node claim ip again as soon as it has fetched the connections of another holder.
+// renew makes this node gossip a new claim that it holds the address ip, if another node's claim has replaced its own.
+// The new claim waits until the connections of the address are copied from the other node. renew does nothing if this
+// node has not claimed the address.
 func (c *claimManager) renew(ip netip.Addr) {
 	if h := c.held[ip]; h != nil {
 		h.due = true
@@ -121,7 +130,8 @@ func (c *claimManager) release(ip netip.Addr) {
 	}
 }
 
-// send publishes the queued claims. It is called at the end of each turn of the loop.
+// send passes this node's queued claims to Egress IPs to the gossip layer. It is called at the end of each iteration of
+// the agent's event loop.
 func (c *claimManager) send() {
 	if len(c.unsent) > 0 {
 		state.Of(c.env).Claim(c.unsent)

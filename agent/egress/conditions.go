@@ -14,16 +14,18 @@ import (
 // Agents read each other's conditions. The data that they need is in the fields node and address, and is repeated in
 // the message: released agents parse the message, and the conditions of a Service have no such fields.
 
-// holderPrefix starts the message of a condition that names the holder. The node's name follows, and then the reason
-// why the address left the previous holder.
+// holderPrefix starts the message of a condition that names the node that holds an Egress IP. The node's name follows.
+// If the address has moved, the reason for the move comes after the name.
 const holderPrefix = "the address is on node "
 
-// notUsedPrefix starts the last part of the message, which lists the addresses that are not used.
+// notUsedPrefix starts the optional last part of an IPAssigned message. That part lists the Egress's addresses in an IP
+// family that Pods do not have.
 const notUsedPrefix = "; not used: "
 
-// setAssigned sets the IPAssigned condition of st to name this node as the holder. The transition time and the
-// explanation of the last move are kept until the holder changes. why explains a new move, and rest describes the
-// unused addresses.
+// setAssigned sets the IPAssigned condition in the status st to say that this node holds the Egress's addresses. Two
+// suffixes are appended to the message: the string why explains a new move, and the string rest describes unused
+// addresses. If the existing Egress base already names this node, the transition time and the explanation of the last
+// move are kept.
 func (w *statusUpdater) setAssigned(st *v1beta1.EgressStatus, base *v1beta1.Egress, why, rest string) {
 	message, was := holderPrefix+w.Cfg.NodeName, assignedCondition(&base.Status)
 	if base.Status.EgressNode == st.EgressNode && holderOf(was) == st.EgressNode {
@@ -38,13 +40,14 @@ func (w *statusUpdater) setAssigned(st *v1beta1.EgressStatus, base *v1beta1.Egre
 	}
 }
 
-// holderOf returns the holder that the condition c names, or "" if it names none.
+// holderOf returns the node that holds the Egress IP according to the condition c. It returns "" if the condition is
+// not True or names no node.
 func holderOf(c v1beta1.EgressCondition) string {
 	return nodeOf(c, corev1.ConditionTrue, holderPrefix, "; ")
 }
 
-// nodeOf returns the node that c refers to, or "" if c does not have the given status. It uses the Node field if that
-// is set, and otherwise the part of the message between prefix and end.
+// nodeOf returns the node that the condition c names, or "" if the condition does not have the given status. It uses
+// the Node field if that is set. Otherwise it takes the part of the message between the strings prefix and end.
 func nodeOf(c v1beta1.EgressCondition, status corev1.ConditionStatus, prefix, end string) string {
 	rest, ok := strings.CutPrefix(c.Message, prefix)
 	switch {
@@ -71,12 +74,12 @@ func setIPs(st *v1beta1.EgressStatus, ips []netip.Addr) {
 	}
 }
 
-// blockedPrefix starts the message of a condition that explains why a node cannot realise an address. The node's name
-// and a colon follow.
+// blockedPrefix starts the message of a condition that explains why a node cannot configure an Egress IP. The node's
+// name and a colon follow.
 const blockedPrefix = "on node "
 
-// blockedNodeOf returns the node that cannot realise the address according to the IPAssigned condition of eg, or "" if
-// there is none.
+// blockedNodeOf returns the node that cannot configure the Egress's address, according to the IPAssigned condition. It
+// returns "" if there is no such node.
 func blockedNodeOf(eg *v1beta1.Egress) string {
 	return nodeOf(assignedCondition(&eg.Status), corev1.ConditionFalse, blockedPrefix, ": ")
 }
@@ -101,8 +104,9 @@ func (w *statusUpdater) setCondition(st *v1beta1.EgressStatus, c v1beta1.EgressC
 	st.Conditions = append(st.Conditions, c)
 }
 
-// sameStatus reports whether a and b agree on the holder, the addresses, and the conditions IPAssigned, TunnelAvailable
-// and those of single addresses. It ignores transition times and all other conditions.
+// sameStatus reports whether two Egress statuses agree on the node, the addresses, and these conditions: IPAssigned,
+// TunnelAvailable, and the conditions that describe a single address. It ignores transition times and all other
+// conditions.
 func sameStatus(a, b *v1beta1.EgressStatus) bool {
 	same := func(kind v1beta1.EgressConditionType) bool {
 		ca := conditionOf(a, kind)

@@ -11,8 +11,8 @@ import (
 	"towtank/agent/tables"
 )
 
-// conflictState summarises the membership changes that may have made other nodes take this node's addresses. It decides
-// when addresses are announced again (see notice.Announcement).
+// conflictState summarises the gossip membership changes that may have made other nodes take this node's Egress IPs. It
+// decides when the addresses are announced to the neighbours again (see announce.Announcement).
 type conflictState struct {
 	round     int
 	contested bool
@@ -20,7 +20,8 @@ type conflictState struct {
 	isolated bool
 }
 
-// conflictTracker derives the conflictState from the members that join and leave.
+// conflictTracker watches gossip members join and leave, to detect when another node may have taken this node's Egress
+// IPs. It publishes the result as a conflictState.
 type conflictTracker struct {
 	env       *tables.Env
 	conflicts *reads.Value[conflictState]
@@ -49,13 +50,14 @@ func (r *conflictTracker) otherNodes() []string {
 	})
 }
 
-// joinGrace is how long after the start a join triggers no gratuitous ARP, unless that node was lost.
+// joinGrace is the time after the agent's start in which a joining gossip member triggers no gratuitous ARP for Egress
+// IPs. The grace does not apply to a member that was already noted as missing.
 const joinGrace = 5 * time.Second
 
-// membersChanged updates the conflictState. It starts a new round of announcements if another node may have taken this
-// node's addresses:
-//   - a lost member is back, and may have been partitioned;
-//   - a member joins after joinGrace, so this node may have been partitioned when its agent started;
+// membersChanged updates the conflictState after a change of the gossip members. It starts a new round of ARP or NDP
+// announcements if another node may have taken this node's Egress IPs:
+//   - a missing member is back, and may have been partitioned;
+//   - a member joins more than joinGrace after the agent's start, so this node may have been partitioned at the start;
 //   - the other members treated this node as dead.
 func (r *conflictTracker) membersChanged(alive []string, e boundary.MembersEvent) {
 	back := e.Missed

@@ -13,7 +13,7 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// selection is how an Egress applies to a Pod.
+// selection says whether an Egress applies to a Pod: not at all, now, or only after a wait.
 type selection int
 
 const (
@@ -24,21 +24,24 @@ const (
 	awaited
 )
 
-// exit is how some packets of a Pod leave the cluster. The zero exit uses the node's address.
+// exit says with which Egress and source address a Pod's packets leave the cluster. The zero value means that they
+// leave with the node's address.
 type exit struct {
 	egress string
 	ip     netip.Addr // valid only if selected
 	how    selection
 }
 
-// route assigns an exit to the destination network to, excluding the networks in except.
+// route says how a Pod's packets for one destination network leave the cluster. It applies to the network in the field
+// to, without the networks in the field except.
 type route struct {
 	exit
 	to     netip.Prefix
 	except []netip.Prefix
 }
 
-// routes are ordered by their precedence: the longest prefix first, and then the oldest Egress.
+// routes lists how a Pod's packets leave the cluster, by destination. It is ordered by precedence: the longest prefix
+// first, and then the oldest Egress.
 type routes []route
 
 func everywhere(v6 bool) netip.Prefix {
@@ -48,8 +51,10 @@ func everywhere(v6 bool) netip.Prefix {
 	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 }
 
-// routesOf returns the routes of a Pod in one IP family. If membership is read from groups, an Egress applies once its
-// group lists the Pod. Otherwise it applies if its selectors match.
+// routesOf returns the destination networks of all Egresses that apply to a Pod in one IP family, each with its source
+// address. The list is ordered by precedence. An Egress applies if its selectors match the Pod. If the agent is
+// configured to read EgressGroups, the Egress applies only once its group lists the Pod. Until then, its routes drop
+// the traffic.
 func (v *view) routesOf(pod string, v6 bool) (list routes) {
 	add := func(eg *v1beta1.Egress, how selection) {
 		x := exit{egress: eg.Name, ip: sourceFor(pod, v.nearestIPs.Get(eg.Name), v6), how: how}
@@ -82,14 +87,16 @@ func (v *view) routesOf(pod string, v6 bool) (list routes) {
 	return list
 }
 
-// awaitsAddress reports whether the Pods of an Egress wait until the controller has allocated its addresses.
+// awaitsAddress reports whether strictEgress is on and the controller has not yet allocated all addresses of the
+// Egress. Pods for which the Egress has no address then have their outbound traffic dropped.
 func (v *view) awaitsAddress(eg *v1beta1.Egress) bool {
 	missing := func(a v1beta1.EgressAddress) bool { return a.IP == "" }
 	return v.Cfg.StrictEgress && slices.ContainsFunc(eg.Spec.Addresses(), missing)
 }
 
-// destinationsOf returns a route with exit x for each network of the IP family in spec.to, or a default route if
-// spec.to is empty. It skips networks that cannot be parsed, which the API server rejects anyway.
+// destinationsOf returns a route for each network of one IP family in the Egress's spec.to, or a default route if
+// spec.to is empty. All routes leave the cluster as the argument x describes. Networks that cannot be parsed are
+// skipped; the API server rejects them anyway.
 func destinationsOf(eg *v1beta1.Egress, x exit, v6 bool) (list routes) {
 	if len(eg.Spec.To) == 0 {
 		return routes{{exit: x, to: everywhere(v6)}}
@@ -110,8 +117,9 @@ func destinationsOf(eg *v1beta1.Egress, x exit, v6 bool) (list routes) {
 	return list
 }
 
-// flatten returns the default exit, and the disjoint networks that use a different exit. This way two flow priorities
-// are enough, however deeply the networks are nested.
+// flatten turns a Pod's overlapping routes into a default and its exceptions. The result usual says how traffic leaves
+// the cluster by default. The result others lists the disjoint networks whose traffic leaves differently. Two flow
+// priorities are then enough, however deeply the networks are nested.
 func (list routes) flatten(v6 bool) (usual exit, others routes) {
 	if i := slices.IndexFunc(list, func(r route) bool { return r.to.Bits() == 0 }); i >= 0 {
 		usual = list[i].exit
@@ -119,7 +127,9 @@ func (list routes) flatten(v6 bool) (usual exit, others routes) {
 	return usual, slices.DeleteFunc(list.partition(everywhere(v6)), func(r route) bool { return r.exit == usual })
 }
 
-// partition divides network into the largest prefixes that each have a single exit.
+// partition divides the given network into disjoint prefixes, so that all traffic for one prefix leaves the cluster in
+// the same way. The prefixes are as large as possible. It returns a route for each prefix, with the zero exit where no
+// route in the list applies.
 func (list routes) partition(network netip.Prefix) routes {
 	covers := func(p netip.Prefix) bool { return p.Bits() <= network.Bits() && p.Overlaps(network) }
 	list = slices.DeleteFunc(slices.Clone(list), func(r route) bool {
@@ -144,7 +154,8 @@ func (list routes) partition(network netip.Prefix) routes {
 	return parts
 }
 
-// exitsOf returns the distinct exits through Egresses that any of the Pod's traffic uses, in both IP families.
+// exitsOf returns each distinct pair of Egress and source address that applies to some of the Pod's traffic, in both IP
+// families.
 func (v *view) exitsOf(pod string) (exits []exit) {
 	for _, v6 := range []bool{false, true} {
 		for _, r := range v.routesOf(pod, v6).partition(everywhere(v6)) {
@@ -164,8 +175,10 @@ func (v *view) decidingEgresses(pod string) (names []string) {
 	return names
 }
 
-// renderLocal adds the flows that exempt traffic for this node's own addresses from Egress, if any Egress exists. It
-// omits the addresses that the pipeline exempts anyway, and pool addresses, which move between nodes.
+// renderLocal adds the flows that exempt traffic for this node's own addresses from Egresses. It omits the addresses
+// that the pipeline exempts anyway, and the pool addresses that the agent installed, which move between nodes. It also
+// adds the flows that apply Egresses to connections whose conntrack entries this node has lost. It adds nothing if no
+// Egress exists.
 func (v *view) renderLocal(l *pipeline.List, key string) (rank datapath.Precedence) {
 	if v.Egresses.Len() == 0 {
 		return rank
@@ -179,8 +192,8 @@ func (v *view) renderLocal(l *pipeline.List, key string) (rank datapath.Preceden
 	return rank
 }
 
-// isExempt reports whether Egresses never apply to the destination to. This is true of node addresses, link-local
-// addresses, the Service CIDRs and the configured ExceptCIDRs.
+// isExempt reports whether Egresses never apply to the given destination address. This is true of node addresses,
+// link-local addresses, the Service CIDRs and the configured ExceptCIDRs.
 func (v *view) isExempt(to netip.Addr) bool {
 	cfg := v.Cfg
 	in := func(p netip.Prefix) bool { return p.Contains(to) }

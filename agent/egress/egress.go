@@ -24,8 +24,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Egress is the concern that places Egress IPs on nodes, configures this node's Egress IPs, and directs the traffic of
-// Pods to them.
+// Egress is the part of the agent that implements Egress objects. It places Egress IPs on nodes, configures this node's
+// Egress IPs, and directs the traffic of Pods to them.
 type Egress struct {
 	*base
 	env       *tables.Env
@@ -54,7 +54,7 @@ type Egress struct {
 
 type base = concern.Concern
 
-// New creates the Egress concern, and registers its rules and units in env.
+// New creates the part of the agent that implements Egress objects, and registers it with the agent's environment env.
 func New(env *tables.Env) *Egress {
 	g, v := state.Of(env).Graph, newView(env)
 	e := &Egress{
@@ -118,7 +118,8 @@ func objectsOf(names []string) (out []string) {
 	return out
 }
 
-// About returns the sorted names of the Egresses that the named unit belongs to.
+// About returns the sorted names of the Egresses that the named unit belongs to. A unit is a set of datapath objects
+// that are rendered together, such as those of one Egress IP.
 //
 // Deprecated: use agent.Loop.About.
 func (e *Egress) About(name string) (out []string) {
@@ -208,7 +209,9 @@ func (e *Egress) membersChanged(members boundary.MembersEvent) {
 	}
 }
 
-// addressChanged tracks whether an address was installed by the agent, and whether it was already present at the start.
+// addressChanged handles an address that appeared on this node or disappeared from it. It updates the records of which
+// addresses the agent installed, and which were present when the agent started. If an Egress uses the address, this
+// node may also write Egress statuses again.
 func (e *Egress) addressChanged(t datapath.AddressEvent) {
 	v := e.view
 	if t.Present && host.IsAntreaLink(t.Link) {
@@ -234,8 +237,9 @@ func (e *Egress) addressChanged(t datapath.AddressEvent) {
 	}
 }
 
-// Holds reports whether this node still has an address that the agent installed and that is not assigned to this node.
-// While rules are waiting to run, the assignment may be stale, so any installed address counts.
+// Holds reports whether this node still has an address that the agent installed, although the address is no longer
+// assigned to this node. While the agent has input changes left to process, the assignment may be stale, so any
+// installed address counts.
 func (e *Egress) Holds() bool {
 	v := e.view
 	return slices.ContainsFunc(reads.Keys(v.installed.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {

@@ -22,7 +22,8 @@ const (
 	numTopics
 )
 
-// recordEventOnce records a Kubernetes Event on the named Egress, unless the last Event of the topic had the same key.
+// recordEventOnce records a Kubernetes Event on the named Egress. It skips the Event as a duplicate if the Egress's
+// last Event on the given topic had the same key.
 func (w *statusUpdater) recordEventOnce(name string, topic eventTopic, key, eventType, reason, message string) {
 	if m := w.historyOf(name); m.lastEventKey[topic] != key {
 		m.lastEventKey[topic] = key
@@ -30,12 +31,15 @@ func (w *statusUpdater) recordEventOnce(name string, topic eventTopic, key, even
 	}
 }
 
-// recordEvent records an Event about the assignment of the named Egress, unless it repeats the previous one.
+// recordEvent records a Kubernetes Event about the address assignment of the named Egress, unless the previous such
+// Event had the same reason and message.
 func (w *statusUpdater) recordEvent(name, eventType, reason, message string) {
 	w.recordEventOnce(name, topicAssignment, reason+message, eventType, reason, message)
 }
 
-// recordAssigned records an Event that ips are assigned to this node. It records another if their links change.
+// recordAssigned records a Kubernetes Event on the named Egress, which says that the given addresses are assigned to
+// this node. The string why is appended to the message. The Event is not repeated, unless the addresses or their
+// network interfaces change.
 func (w *statusUpdater) recordAssigned(name string, ips []netip.Addr, why string) {
 	message := "Assigned address " + join(ips) + " to Node " + w.Cfg.NodeName
 	key := message
@@ -55,8 +59,8 @@ const (
 	noTunnel       = "with trafficMode noEncap there are no tunnels"
 )
 
-// recordNoTunnel records a warning if pod, which is on this node, cannot reach its Egress IP because another node holds
-// the address and there are no tunnels. Only the first affected Pod of each Egress is reported.
+// recordNoTunnel records a warning Event on an Egress if the given local Pod cannot reach its Egress IP. That happens
+// when another node holds the address and there are no tunnels. Only the first affected Pod of each Egress is reported.
 func (w *statusUpdater) recordNoTunnel(pod string) {
 	if w.Cfg.HasTunnel() || !w.Synced(w.placementSources...) || !w.SandboxesOf.Has(pod) {
 		return

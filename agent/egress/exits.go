@@ -9,15 +9,15 @@ import (
 	"towtank/datapath"
 )
 
-// remoteExits notifies holders when a Pod of this node stops using their addresses. A holder keeps the translation that
-// a connection started with. It cannot know that the Pod now has another Egress, or that another Pod has taken over the
-// Pod's address.
+// remoteExits notifies the node that holds an Egress IP when a Pod of this node stops using that address. The holding
+// node keeps the SNAT with which a connection started. It cannot know that the Pod now has another Egress, or that
+// another Pod has taken over the Pod's address.
 type remoteExits struct {
 	*view
 	byPod map[string][]handover.Exit // by Pod, as last realised
 }
 
-// restore reads the exits of a Pod from the flows that an earlier agent has left.
+// restore recovers which Egress IPs on other nodes a Pod uses, from the flows that an earlier agent process has left.
 func (r *remoteExits) restore(pod string, flows []datapath.Object) {
 	for _, o := range flows {
 		if from, as, ok := pipeline.ByHolder(o); ok {
@@ -26,8 +26,8 @@ func (r *remoteExits) restore(pod string, flows []datapath.Object) {
 	}
 }
 
-// update compares the Pod's exits with its previous ones, and requests that remote holders forget the connections of
-// the old exits. It is called once the Pod's flows are realised, so that no new connection takes an old exit.
+// update finds the Egress IPs that a Pod has stopped using, and asks the other nodes that hold them to flush the Pod's
+// connections. It is called once the Pod's flows are installed, so that no new connection uses an old address.
 func (r *remoteExits) update(pod string) {
 	if r.restoredFlows.Has(pod) {
 		return

@@ -8,8 +8,8 @@ import (
 	"towtank/datapath"
 )
 
-// renderHop routes the tunnel traffic for an Egress IP through the WireGuard peer of its holder. Without encryption,
-// ARP finds the holder, but WireGuard must be configured with it.
+// renderHop routes the tunnel traffic for an Egress IP to the WireGuard peer of the node that holds the address.
+// Without encryption, ARP finds that node, but WireGuard needs it configured.
 func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
 	if !v.egressesByIP.Has(ip) || v.NodeAtTransport(ip) != "" { // The unit of that Node already covers the address.
 		return rank
@@ -21,9 +21,10 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 	return rank
 }
 
-// likelyHolder returns the node that most likely holds ip, or "" if none is known. It prefers a live node that a claim
-// or a status names, because that node has the address already. Otherwise the placement decides, so that a failover
-// does not wait for the API server.
+// likelyHolder returns the node that most likely holds an Egress IP, or "" if none is known. It prefers a live node
+// that claims the address by gossip or is named in an Egress status, because that node has the address already. Next
+// comes the node to which the address is assigned, so that a failover does not wait for the API server. The last resort
+// is a named node that is down or cannot forward.
 func (v *view) likelyHolder(ip netip.Addr) string {
 	named, placed := v.reportedHolders(ip), v.assignedNode.Get(ip)
 	// Any agent can name its own node in a status, but only the nodes of the pool can hold the address.

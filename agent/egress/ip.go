@@ -12,8 +12,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// allocateIP allocates the route table and the packet mark for ip, if this node is responsible for the address. If none
-// is free, it records the problem for the status.
+// allocateIP allocates the route table and the packet mark for an Egress IP, if this node is responsible for the
+// address. If no table or no mark is free, it records the problem for the Egress's status.
 func (e *Egress) allocateIP(ip netip.Addr) {
 	v := e.view
 	if !v.isOurs(ip) {
@@ -41,13 +41,13 @@ func (e *Egress) allocateIP(ip netip.Addr) {
 	}
 }
 
-// shouldRender reports whether ip needs objects on this node: the node is responsible for it, and an Egress uses it.
-// Addresses on other nodes get no route table.
+// shouldRender reports whether the address ip needs datapath objects on this node: the node is responsible for the
+// address, and an Egress uses it. Addresses on other nodes get no objects, and so use up no route table.
 func (v *view) shouldRender(ip netip.Addr) bool { return v.isOurs(ip) && v.placedEgresses.Has(ip) }
 
-// renderIP renders the unit of an Egress IP. For an address that left while no agent was running, it adds the conntrack
-// effect, so that the connections are flushed when the unit is removed. Otherwise they would keep a mark that may
-// belong to another address by the time ip returns.
+// renderIP renders the datapath objects of an Egress IP. If the address left this node while no agent was running, it
+// also adds an object whose later removal flushes the address's conntrack entries. Otherwise those entries would keep
+// their packet mark, which may belong to another address by the time this address returns.
 func (e *Egress) renderIP(l *pipeline.List, ip netip.Addr) datapath.Precedence {
 	if e.adopted.Has(ip) && !e.view.isLocal(ip) {
 		pipeline.Add(l, e.view.conntrackEffect(ip), nil)
@@ -114,8 +114,8 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	return rank
 }
 
-// announcement returns the effect that announces ip to the neighbours. Unmanaged addresses are announced too, because
-// an administrator who moved one by hand may not have done so.
+// announcement returns the object that announces an Egress IP to the neighbours by ARP or NDP. An address that the
+// agent did not install is announced too, because an administrator may have moved it without an announcement.
 func (v *view) announcement(ip netip.Addr) announce.Announcement {
 	link := v.linkOf(ip)
 	r := v.conflicts.Get()

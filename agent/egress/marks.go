@@ -12,7 +12,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// marks wraps the packet mark allocator so that reads are tracked, as with a table.
+// marks wraps the allocator of the packet marks of Egress IPs. It records who reads an address's mark, so that the
+// reader runs again when the mark changes.
 type marks struct {
 	all   *tables.Marks
 	watch *reads.Watch[netip.Addr]
@@ -41,8 +42,9 @@ func (m marks) free(ip netip.Addr) {
 	}
 }
 
-// adoptMarks restores the allocated marks from the iptables rules in dump, and reserves the marks that old rules would
-// also match.
+// adoptMarks restores the packet marks of Egress IPs from the iptables rules in a dump of the node. Rules of an earlier
+// agent or of Antrea may compare fewer bits, and so match other marks too. Those marks are withheld from allocation
+// until the rules are gone.
 func (e *Egress) adoptMarks(dump []datapath.Object) {
 	for _, o := range dump {
 		rule, ok := o.(host.IPTables)
@@ -64,16 +66,16 @@ func (e *Egress) adoptMarks(dump []datapath.Object) {
 	}
 }
 
-// isLeftover reports whether o was left by Antrea's agent. Until Antrea's rules are removed, they translate marked
-// packets to the address that had the mark under Antrea.
+// isLeftover reports whether the object o was left by Antrea's agent. Until Antrea's rules are removed, they translate
+// marked packets to the address that had the mark under Antrea.
 func isLeftover(o datapath.Object) bool { return o.Kind() == datapath.KindLeftover }
 
 // isAntreaMark reports whether one of Antrea's rules, which compare only the lower eight bits, may match mark.
 func isAntreaMark(mark uint16) bool { return mark&0xff != 0 }
 
-// settleMarks makes freed marks available again once no object on the node uses them. A Pod's flow, or an object of an
-// earlier agent, may still have a freed mark because it could not be changed or removed yet. If the mark were reused,
-// such an object would send packets out with the wrong address.
+// settleMarks makes freed packet marks available again once no object on the node uses them. A Pod's flow, or an object
+// of an earlier agent, may still have a freed mark because the object could not be changed or removed yet. If the mark
+// were reused, such an object would send packets out with the wrong address.
 func (e *Egress) settleMarks() {
 	now := e.env.Store.Answers()
 	if now == e.marksSeen || !e.env.Marks.Cooling() {

@@ -22,7 +22,8 @@ func (a handoverAdapter) IsUp(ip netip.Addr) bool   { return a.e.status.isUp(ip)
 
 func (a handoverAdapter) HolderOf(ip netip.Addr) string { return a.e.view.likelyHolder(ip) }
 
-// moveHistory is the state that followMoves keeps between runs.
+// moveHistory remembers where Egress IPs were before, so that followMoves can copy their connections from the right
+// node.
 type moveHistory struct {
 	// assignedNode and nearestIPs are copies of the view's tables from the previous run.
 	assignedNode map[netip.Addr]string
@@ -44,8 +45,9 @@ type rival struct {
 	earlier bool
 }
 
-// noteRivalStatus records a rival when the egressNode of a status changes. If a holder has cleared egressNode, the
-// IPAssigned condition still names it.
+// noteRivalStatus handles an update of an Egress whose status.egressNode changed. If the status names another node for
+// an address that is assigned to this node, both nodes may have held the address. The other node is then recorded, so
+// that its connections can be copied. If egressNode was cleared, the node comes from the IPAssigned condition.
 func (e *Egress) noteRivalStatus(_ string, was, is *v1beta1.Egress, had, has bool) {
 	if !had || !has || was.Status.EgressNode == is.Status.EgressNode {
 		return
@@ -69,8 +71,10 @@ func (e *Egress) noteRival(ip netip.Addr, node string) {
 	}
 }
 
-// fetchConnections starts a handover of the connections of ip to this node, if another node may have some. If ip is
-// newly placed here, they come from the previous holder. Otherwise they come from a rival, once that node is alive.
+// fetchConnections starts to copy the conntrack entries of an Egress IP to this node, if another node may have some.
+// The argument newly is true if the address has just been assigned to this node. The entries then come from the
+// previous holder. Otherwise they come from a node that may have held the address during a partition, once that node is
+// alive.
 func (e *Egress) fetchConnections(ip netip.Addr, newly bool) {
 	v := e.view
 	me := e.env.Cfg.NodeName
@@ -112,7 +116,9 @@ func (e *Egress) fetchConnections(ip netip.Addr, newly bool) {
 	}
 }
 
-// followMoves starts, cancels and abandons connection handovers when the placement changes.
+// followMoves reacts to changes in the assignment of Egress IPs to nodes. It starts to copy the connections of an
+// address that moves to this node, and cancels the copy if the address moves away. If this node's Pods switch away from
+// a pool address, it has their TCP connections through that address reset, so that they do not hang.
 func (e *Egress) followMoves() {
 	v := e.view
 	me := e.env.Cfg.NodeName
@@ -152,15 +158,16 @@ func (e *Egress) followMoves() {
 	}
 }
 
-// isUsedByEgress reports whether a real Egress uses ip, and not only Services.
+// isUsedByEgress reports whether an Egress object uses the address ip. It is false if only Services use the address,
+// although this package represents them as Egresses too.
 func (v *view) isUsedByEgress(ip netip.Addr) bool {
 	return slices.ContainsFunc(v.placedEgresses.Get(ip), func(name string) bool {
 		return !serviceip.IsService(v.Egresses.Get(name))
 	})
 }
 
-// isMoving reports whether the connections of ip are being handed over to or from this node. It is false for an
-// unmanaged address, because the node itself may be reached through that address.
+// isMoving reports whether the connections of an Egress IP are being copied to or from this node. It is false for an
+// address that the agent did not install, because the node itself may be reached through that address.
 func (v *view) isMoving(ip netip.Addr) bool {
 	return !v.isUnmanaged(ip) &&
 		(v.handovers.Phase(ip) != handover.None || (v.isRetained(ip) && v.isUsedByEgress(ip) && v.handovers.Possible()))

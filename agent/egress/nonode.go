@@ -12,8 +12,8 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// whyNoNode explains why schedule finds no node for the pool addresses of eg. It describes the first filter that leaves
-// no candidate.
+// whyNoNode returns a message that explains why no node can hold the pool addresses of an Egress. It checks the
+// requirements for a node one by one, and describes the first that leaves no candidate.
 func whyNoNode(t *state.View, eg *v1beta1.Egress) string {
 	all := reads.Keys(t.NodeTraits.Keyed, strings.Compare)
 	var pools []string

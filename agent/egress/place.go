@@ -12,8 +12,10 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// followHolders reruns the placement when a claim or a status contradicts it. Most updates only confirm the placement,
-// and must not each cause all addresses to be scheduled again.
+// followHolders requeues the given placement rule when a gossip claim or an Egress status disagrees with the node to
+// which an address is assigned. It does so only while the current holder can influence the placement, such as when
+// failback is off. Most updates only confirm the placement, and must not each cause all addresses to be scheduled
+// again.
 func (e *Egress) followHolders(placement *reads.Rules[struct{}]) {
 	v := e.view
 	v.observedHolder.Follow(func(ip netip.Addr, was, is string, _, _ bool) {
@@ -26,7 +28,7 @@ func (e *Egress) followHolders(placement *reads.Rules[struct{}]) {
 	})
 }
 
-// place schedules all pool addresses, and updates the tables that depend on the result.
+// place assigns all pool addresses to nodes, and updates the tables that depend on the result.
 func (e *Egress) place() {
 	v := e.view
 	if !v.Synced(v.placementSources...) {
@@ -69,9 +71,10 @@ func (e *Egress) place() {
 	reads.Replace(v.serviceIPs, held)
 }
 
-// awaitsHolder reports whether the Pods of eg keep using an address that is placed on no node. Their packets reach a
-// node that still has the address, and are dropped otherwise. With strictEgress this is true of every real Egress.
-// Otherwise it is true only while a node of the pool runs its agent, but cannot forward or lacks the gossip key.
+// awaitsHolder reports whether the Pods of an Egress keep using a pool address while it is assigned to no node. Their
+// packets then reach a node that still has the address, or are dropped. The result is true in two cases:
+//   - strictEgress is on, and the Egress does not represent a Service;
+//   - a node of the pool runs its agent but cannot forward, or this node is in the pool and lacks the gossip key.
 func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {
 	me, members := v.Cfg.NodeName, v.Members()
 	hindered := slices.DeleteFunc(slices.Sorted(maps.Keys(members.Readiness)),
@@ -84,22 +87,22 @@ func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {
 	return (v.Cfg.StrictEgress && !serviceip.IsService(eg)) || slices.ContainsFunc(partsOf(v.View, eg), selectsOne)
 }
 
-// maxRetention is how long a node retains an address while the new holder has not confirmed it. It exceeds the time
-// after which an unresponsive agent is declared dead (15 s by default), so if the new holder died, the address is
-// assigned to another node first.
+// maxRetention is the longest time that a node keeps a moved Egress IP while it waits for the new node to confirm the
+// takeover. It exceeds the time after which an unresponsive agent is declared dead (15 s by default). So if the new
+// node died, the address is reassigned before the wait ends.
 const maxRetention = 20 * time.Second
 
-// retention records whether this node retains an installed address for its next holder. Only a change of the placement
-// activates it.
+// retention records whether this node keeps an Egress IP until the address's next node has taken it over. A retention
+// starts only when the address is assigned to a different node.
 type retention struct {
 	to     string // the node that should hold the address
 	active bool
 }
 
-// updateRetention decides whether this node retains ip for its new holder. An address that moves between two live nodes
-// stays in use on the old node until the new holder has claimed it or is named in the status. In the meantime both
-// nodes have the address, and only the new holder announces it. A node that is leaving, is isolated or cannot forward
-// retains nothing.
+// updateRetention decides whether this node keeps an Egress IP that is now assigned to another node. The address stays
+// in use here until the new node claims it by gossip or is named in the Egress status, or until maxRetention has
+// passed. In the meantime both nodes have the address, and only the new node announces it. A node that is leaving, is
+// isolated or cannot forward keeps nothing.
 func (e *Egress) updateRetention(ip netip.Addr) {
 	v := e.view
 	me := e.env.Cfg.NodeName

@@ -19,8 +19,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// allocatePod adds a Pod to e.pods. It drops the Pod's restored flows once the Pod and its namespace are known, or its
-// sandboxes are gone.
+// allocatePod records that a Pod may have Egress flows on this node. After a restart of the agent, the Pod keeps the
+// flows found on the switch. allocatePod ends that state once the watches have delivered the Pod and its namespace, or
+// the Pod's sandboxes are gone.
 func (e *Egress) allocatePod(key string) {
 	v := e.view
 	e.pods[key] = true
@@ -42,7 +43,8 @@ func (e *Egress) realisedPod(key string) {
 	}
 }
 
-// noteStrict updates the Pod's row in state.View.StrictPods, which lists its addresses that an Egress applies to.
+// noteStrict records in state.View.StrictPods which addresses of a Pod must not leave the cluster with a node's
+// address, because an Egress applies to them. It does nothing unless strictEgress is on.
 func (e *Egress) noteStrict(key string) {
 	v := e.view
 	if !v.Cfg.StrictEgress || v.restoredFlows.Has(key) {
@@ -64,7 +66,8 @@ func (e *Egress) noteStrict(key string) {
 	}
 }
 
-// isSelected reports whether an Egress applies to any destination of a Pod.
+// isSelected reports whether an Egress applies to any destination of a Pod. The arguments are the Pod's default way out
+// of the cluster and the exceptions to it, as routes.flatten returns them.
 func isSelected(usual exit, others routes) bool {
 	return usual.how != notSelected || slices.ContainsFunc(others, func(r route) bool { return r.how != notSelected })
 }
@@ -99,7 +102,8 @@ func (v *view) renderPod(l *pipeline.List, key string) (rank datapath.Precedence
 	return rank
 }
 
-// renderFamily adds the flows and the conntrack effects of a Pod's addresses in one family.
+// renderFamily adds the Egress flows for a Pod's addresses in one IP family. It also adds the objects that flush the
+// Pod's connections if they have the wrong source address.
 func (v *view) renderFamily(l *pipeline.List, key string, sandboxes []*state.Sandbox, v6 bool) {
 	usual, others := v.routesOf(key, v6).flatten(v6)
 	all := others
@@ -133,8 +137,9 @@ func (v *view) renderFamily(l *pipeline.List, key string, sandboxes []*state.San
 	}
 }
 
-// renderOrphan renders a sandbox whose Pod is gone. The Pod's labels are no longer known. If any Egress could have
-// selected the Pod, its traffic out of the cluster is dropped, because it would leave with the node's address.
+// renderOrphan adds the Egress objects for a sandbox whose Pod is gone, so that the Pod's labels are no longer known.
+// If any Egress could have selected the Pod, the sandbox's traffic out of the cluster is dropped. It would otherwise
+// leave with the node's address.
 func (v *view) renderOrphan(l *pipeline.List, name string, s *state.Sandbox) {
 	mac, err := openflow.ParseMAC(s.MAC)
 	closed := err == nil && v.OFPorts.Has(s.HostIf) && v.mayBeSelected(s.PodNamespace)
@@ -160,8 +165,9 @@ func (v *view) mayBeSelected(namespace string) bool {
 	})
 }
 
-// renderExit adds the flow that sends a Pod's traffic through exit x: with the node's address, with a local Egress IP,
-// through the tunnel to the holder, or nowhere.
+// renderExit adds the flow for a Pod's traffic out of the cluster. Depending on the exit x, the traffic leaves with the
+// node's address, leaves with an Egress IP of this node, is tunnelled to the node that holds the Egress IP, or is
+// dropped.
 func (v *view) renderExit(l *pipeline.List, from pipeline.Leaving, x exit) {
 	p := v.pipeline()
 	switch {
@@ -183,8 +189,8 @@ func (v *view) renderExit(l *pipeline.List, from pipeline.Leaving, x exit) {
 	}
 }
 
-// resolveNeighbour adds the effect that resolves the MAC address of a remote Egress IP in advance. Only tunnels on the
-// userspace datapath need it.
+// resolveNeighbour adds an object that makes the agent resolve the MAC address of an Egress IP on another node, before
+// any traffic needs it. Only tunnels on the userspace datapath need this.
 func (v *view) resolveNeighbour(l *pipeline.List, ip netip.Addr) {
 	if v.InKernel() || !v.Cfg.HasTunnel() || v.isLocal(ip) {
 		return
@@ -202,8 +208,9 @@ func (v *view) resolveNeighbour(l *pipeline.List, ip netip.Addr) {
 	pipeline.Add(l, n, nil)
 }
 
-// sourceFor picks the source address for the Pod key from ips. It uses a rendezvous hash, so the Pod keeps its address
-// as long as ips is unchanged. It returns the zero Addr if ips has no address of the IP family.
+// sourceFor picks one of the given addresses as the source address of the Pod with the given key. It uses a rendezvous
+// hash, so the Pod keeps its address as long as the list is unchanged. It returns the zero Addr if the list has no
+// address of the IP family.
 func sourceFor(key string, ips []netip.Addr, v6 bool) (best netip.Addr) {
 	most := uint64(0)
 	for _, ip := range ips {
@@ -218,8 +225,9 @@ func sourceFor(key string, ips []netip.Addr, v6 bool) (best netip.Addr) {
 	return best
 }
 
-// renderSource adds the conntrack effect that declares which source address the connections from the Pod address ip
-// must have.
+// renderSource adds an object that declares which source address the connections from the Pod address ip must leave
+// with. Conntrack entries that disagree are flushed. The argument usual gives the default source, and the argument
+// others the exceptions by destination.
 func (v *view) renderSource(l *pipeline.List, ip netip.Addr, usual exit, others routes) {
 	s := &conntrack.Source{
 		From: ip, As: usual.ip, Mark: pipeline.MarkMask, Answered: v.Cfg.Traffic == config.Hybrid, Except: v.isExempt,

@@ -19,9 +19,13 @@ import (
 // isService reports whether an Egress name represents a Service. Such names have the form namespace/name.
 func isService(name string) bool { return strings.Contains(name, "/") }
 
-// usesProxyEntry reports whether this node would hold ip with a proxy entry. That requires proxyAll, and that only
-// Services use ip, at least one with direct server return. A pool with its own subnet rules it out, because the other
-// nodes have no route for their replies. So does a local copy of the address, which makes Linux ignore the entry.
+// usesProxyEntry reports whether this node would hold the address ip with a proxy neighbour entry, instead of adding it
+// to an interface. All of the following must be true:
+//   - proxyAll is on;
+//   - only Services use the address, and at least one of them uses direct server return;
+//   - the pool has no subnet of its own, from which the other nodes could not route their replies;
+//   - the node has no local route for the address and no copy on another link than the uplink, because Linux would then
+//     ignore the entry.
 func (v *view) usesProxyEntry(ip netip.Addr) bool {
 	names := v.placedEgresses.Get(ip)
 	isEgress := func(name string) bool { return !isService(name) }
@@ -32,8 +36,8 @@ func (v *view) usesProxyEntry(ip netip.Addr) bool {
 	return v.subnetInfo(ip) == nil && !slices.ContainsFunc(v.View.Addresses.Get(ip), isCopy) && !v.HasLocalRoute(ip)
 }
 
-// deriveHeld registers the rule that maintains state.View.Held: the Service addresses that are placed on this node and
-// do not use a proxy entry.
+// deriveHeld registers the rule that maintains state.View.Held. That table has the Service addresses that are assigned
+// to this node, except those that the node holds with a proxy neighbour entry.
 func (e *Egress) deriveHeld() {
 	v, held := e.view, state.Of(e.env).Held
 	reads.Each(v.serviceIPs.Table, netip.Addr.Compare, func(ip netip.Addr) {
@@ -41,7 +45,8 @@ func (e *Egress) deriveHeld() {
 	})
 }
 
-// syncAddress recomputes the row of ip in v.Addresses from the node's addresses and proxy entries.
+// syncAddress updates the list of links that have the address ip in v.Addresses. It ignores kube-proxy's IPVS link. If
+// no link has the address, a proxy neighbour entry counts as an address on the uplink.
 func (v *view) syncAddress(ip netip.Addr) {
 	links := slices.DeleteFunc(slices.Clone(v.View.Addresses.Peek(ip)), func(l string) bool { return l == ipvsLink })
 	if len(links) == 0 && v.hasProxyEntry[ip] {
@@ -50,7 +55,8 @@ func (v *view) syncAddress(ip netip.Addr) {
 	v.Addresses.Put(ip, links, len(links) > 0)
 }
 
-// restoreProxy adopts n if it is a proxy entry that an earlier agent process created on the uplink.
+// restoreProxy adopts the neighbour entry n as an address that an earlier agent process installed, if it is a proxy
+// entry on the uplink.
 func (v *view) restoreProxy(n host.Neighbour) {
 	if n.Proxy && n.Link == v.Cfg.Uplink {
 		v.hasProxyEntry[n.IP] = true
@@ -60,8 +66,8 @@ func (v *view) restoreProxy(n host.Neighbour) {
 	}
 }
 
-// followProxies reads from the Store which proxy entries were added or removed, and handles each change like an address
-// event.
+// followProxies handles each added or removed proxy neighbour entry like an address that appeared on or left the
+// uplink. The kernel does not report such changes, so it reads them from the agent's record of installed objects.
 func (e *Egress) followProxies() {
 	v := e.view
 	store := e.env.Store

@@ -15,8 +15,8 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// nodeCondition is the type prefix of the conditions with which nodes influence the placement. In the condition
-// Node/NAME of an Egress, a node reports that it should be preferred or avoided for the address.
+// nodeCondition is the prefix of the Egress condition type Node/NAME. With that condition, the named node reports that
+// it should be preferred or avoided for the Egress's address.
 const nodeCondition = v1beta1.NodeCondition
 
 // The ranks of a node for an address, best first.
@@ -28,8 +28,9 @@ const (
 	rankRefused    // the node tried to hold the address and could not
 )
 
-// nodeRank returns the rank that the node's own condition gives it for ips: rankPresent, rankRefused or rankNeutral.
-// For rankRefused, it also returns when the node last reported the failure.
+// nodeRank ranks a node as a candidate to hold the given addresses, by the node's own Node/NAME condition. The rank is
+// rankPresent if an address was added to the node by hand, rankRefused if the node failed to configure one, and
+// otherwise rankNeutral. For rankRefused, it also returns when the node last reported the failure.
 func nodeRank(conditions []v1beta1.EgressCondition, ips []netip.Addr, node string) (rank int, refused time.Time) {
 	for _, c := range conditions {
 		of := func(ip netip.Addr) bool {
@@ -46,9 +47,14 @@ func nodeRank(conditions []v1beta1.EgressCondition, ips []netip.Addr, node strin
 	return rankNeutral, time.Time{}
 }
 
-// ranked returns the candidate nodes of c, best rank first. Within a rank, a node comes first if an older Egress has
-// one of the addresses placed there, and then the current holder, if placement is sticky. Among the nodes that could
-// not hold the addresses, the one with the oldest failure comes first, because it may have recovered.
+// ranked returns the candidate nodes for the request c, best rank first (see rankPresent). Ties are broken in this
+// order:
+//   - among nodes that failed to hold the addresses, the oldest failure, because that node may have recovered;
+//   - a node to which the map placed already assigns one of the addresses, for an older Egress;
+//   - the current holder, if failback is off (see isSticky);
+//   - the order of the candidates in the request.
+//
+// Ranks and failures are ignored while an agent of the first release is a gossip member.
 func ranked(t *state.View, c placementRequest, placed map[netip.Addr]string) []string {
 	nodes := slices.Clone(c.nodes)
 	prefer := func(node string) {
@@ -85,8 +91,8 @@ func ranked(t *state.View, c placementRequest, placed map[netip.Addr]string) []s
 	return nodes
 }
 
-// sameNodeConditions reports whether a and b have the same Node/NAME conditions. It ignores the field address, because
-// the installed CRD may prune it.
+// sameNodeConditions reports whether two Egresses have the same Node/NAME conditions. It ignores the conditions'
+// Address field, because the installed CRD may prune it.
 func sameNodeConditions(a, b *v1beta1.Egress) bool {
 	return slices.EqualFunc(state.NodeConditions(a), state.NodeConditions(b), func(x, y v1beta1.EgressCondition) bool {
 		x.Address = y.Address
@@ -103,8 +109,9 @@ const (
 	refusalRefreshInterval = 5 * time.Minute
 )
 
-// withOwnCondition returns list with this node's Node/NAME condition added, updated or removed. The condition reports
-// that a pool address of eg failed on this node, or was added here by hand (see nodeRank).
+// withOwnCondition adds, updates or removes this node's Node/NAME condition in the given list, and returns the list.
+// The condition reports that a pool address of the Egress failed on this node, or was added here by hand (see
+// nodeRank). For an address added by hand, it also records an Event.
 func (w *statusUpdater) withOwnCondition(eg *v1beta1.Egress, list []v1beta1.EgressCondition) []v1beta1.EgressCondition {
 	me := w.Cfg.NodeName
 	own := v1beta1.EgressCondition{Type: nodeCondition + v1beta1.EgressConditionType(me),
@@ -151,7 +158,8 @@ func (w *statusUpdater) withOwnCondition(eg *v1beta1.Egress, list []v1beta1.Egre
 	return list
 }
 
-// refusedSince reports whether a Node/NAME condition other than own has reported a failure for ips at time t or later.
+// refusedSince reports whether another node's Node/NAME condition reports a failure to hold one of the given addresses,
+// at time t or later. The argument own is the type of this node's condition, which is ignored.
 func refusedSince(list []v1beta1.EgressCondition, own v1beta1.EgressConditionType, ips []netip.Addr,
 	t time.Time) bool {
 	return slices.ContainsFunc(list, func(c v1beta1.EgressCondition) bool {

@@ -27,9 +27,11 @@ type placementRequest struct {
 }
 
 // schedule maps each pool address to a node, or to "" if no node can take it. Every agent computes the same result from
-// the same input: in order of creation, each Egress takes the best-ranked node that still has capacity. A rendezvous
-// hash (highest random weight: Thaler and Ravishankar 1998) breaks ties, so when a node dies, only its own addresses
-// move.
+// the same input. If failback is off, addresses that can stay on their current node are placed first. Then each Egress,
+// oldest first, takes the best-ranked node that still has capacity.
+//
+// A rendezvous hash (highest random weight: Thaler and Ravishankar 1998) breaks ties, so when a node dies, only its own
+// addresses move.
 func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) map[netip.Addr]string {
 	out := map[netip.Addr]string{}
 	used := map[string]int{}
@@ -64,11 +66,13 @@ func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr)
 	return out
 }
 
-// isSticky reports whether an address stays on its holder as long as no other node has a better rank.
+// isSticky reports whether an Egress IP stays on its current node as long as no other node has a better rank. That
+// requires failback to be off, and all agents to be known to run version 0.4 or later.
 func isSticky(t *state.View) bool { return t.Cfg.NoFailback && !t.Members().HashOnly }
 
-// placementRequests returns the requests for the pool addresses of the sorted Egresses, in the same order. A shared
-// address is placed by the request of the oldest Egress.
+// placementRequests groups the pool addresses of the given Egresses into requests, each of which must be placed on one
+// node. The Egresses must be sorted oldest first, and the requests keep that order. An address that several Egresses
+// share is placed by the request of the oldest.
 func placementRequests(t *state.View, sorted []*v1beta1.Egress,
 	holderOf func(netip.Addr) string) (requests []placementRequest) {
 	services := map[string][]string{} // by address, the oldest first
@@ -100,9 +104,9 @@ func placementRequests(t *state.View, sorted []*v1beta1.Egress,
 	return requests
 }
 
-// balancing returns the subset of nodes that may hold the address that services share. Each Service narrows the set by
-// its traffic policy, oldest first. A Service that would leave no node is ignored, so that it cannot take the address
-// from the other Services.
+// balancing returns those of the given nodes that may hold an address that the given Services share. Each Service,
+// oldest first, narrows the set by its traffic policy. A Service that would leave no node is ignored, so that it cannot
+// take the address from the other Services. If all Services are ignored, the result is empty.
 func balancing(t *state.View, services, nodes []string) []string {
 	if t.Members().EarlierRelease {
 		services = services[:1]
@@ -117,8 +121,8 @@ func balancing(t *state.View, services, nodes []string) []string {
 	return out
 }
 
-// mayHold returns the subset of nodes that may hold ips. An address that belongs to another node, or to the Pod or
-// Service network, must not be taken away from there.
+// mayHold returns those of the given nodes that may hold all the given addresses. A node may not take an address that
+// belongs to another node, or to the Pod or Service network.
 func mayHold(t *state.View, ips []netip.Addr, nodes []string) []string {
 	for _, ip := range ips {
 		if t.OwnAddress(ip, "") != "" {
@@ -140,7 +144,8 @@ func compareAge(a, b *v1beta1.Egress) int {
 	return cmp.Compare(a.Name, b.Name)
 }
 
-// eligible returns the result of membersOf without the nodes that cannot forward.
+// eligible returns the sorted live nodes that the Egress's pools select and that can forward traffic. It omits Windows
+// nodes.
 func eligible(t *state.View, e *v1beta1.Egress) []string {
 	return slices.DeleteFunc(membersOf(t, e), func(n string) bool { return cannotForward(t, n) })
 }
@@ -149,15 +154,16 @@ func cannotForward(t *state.View, node string) bool {
 	return t.Members().Readiness[node] == boundary.Unable
 }
 
-// membersOf returns the sorted live nodes, other than Windows nodes, that match the node selectors of all pools from
-// which e has addresses. An unset selector matches every node, like an empty one.
+// membersOf returns the sorted live nodes that match the node selectors of all pools from which the Egress has
+// addresses. It omits Windows nodes. An unset selector matches every node, like an empty one.
 func membersOf(t *state.View, e *v1beta1.Egress) []string {
 	names := slices.DeleteFunc(slices.Clone(t.Members().Alive),
 		func(n string) bool { return t.NodeTraits.Get(n) == nil || t.NodeTraits.Get(n).Windows() })
 	return selectedOf(t, e, names)
 }
 
-// selectedOf returns the nodes in names that match the node selectors of all pools from which e has addresses.
+// selectedOf returns those of the named nodes that match the node selectors of all pools from which the Egress has
+// addresses. It returns nil if a pool does not exist or has an invalid selector.
 func selectedOf(t *state.View, e *v1beta1.Egress, names []string) []string {
 	names = slices.Clone(names)
 	for _, s := range sourcesOf(t, e) {
@@ -178,7 +184,7 @@ func selectedOf(t *state.View, e *v1beta1.Egress, names []string) []string {
 	return names
 }
 
-// preference orders nodes for an address, the most preferred first.
+// preference returns the nodes in the rendezvous hash order for an address, the most preferred first.
 func preference(ip netip.Addr, nodes []string) []string {
 	out := slices.Clone(nodes)
 	weights := make(map[string]uint64, len(out))
@@ -194,8 +200,8 @@ func preference(ip netip.Addr, nodes []string) []string {
 	return out
 }
 
-// capacity returns how many Egress IPs a node takes. An annotation that is not a number from 0 to config.MaxMarks
-// is ignored.
+// capacity returns the maximum number of Egress IPs on the named node. An annotation on the Node overrides the
+// configured MaxEgressIPsPerNode, if it is a number from 0 to config.MaxMarks.
 func capacity(t *state.View, name string) int {
 	if i, err := strconv.Atoi(t.NodeTraits.Get(name).MaxEgressIPs); err == nil && i >= 0 && i <= config.MaxMarks {
 		return i

@@ -16,8 +16,9 @@ type source struct {
 	pool string // "" if it is static
 }
 
-// sourcesOf returns the addresses of e, whether set by the user or allocated from pools. It omits addresses of an IP
-// family that Pods do not have: these are placed on no node, and do not keep the other addresses from being used.
+// sourcesOf returns the addresses of an Egress, whether set by the user or allocated from pools. It omits addresses of
+// an IP family that Pods do not have. Such addresses are placed on no node, and do not keep the other addresses from
+// being used.
 func sourcesOf(t *state.View, e *v1beta1.Egress) []source {
 	return slices.DeleteFunc(allSourcesOf(e), func(s source) bool {
 		_, family := t.Cfg.Gateway(s.ip.Is6())
@@ -36,7 +37,8 @@ func allSourcesOf(e *v1beta1.Egress) []source {
 	return out
 }
 
-// notUsed returns a message that lists the addresses of e whose IP family Pods do not have, or "" if there are none.
+// notUsed returns a message that lists the Egress's addresses in an IP family that Pods do not have. It returns "" if
+// there are none.
 func notUsed(t *state.View, e *v1beta1.Egress) string {
 	var out []netip.Addr
 	for _, s := range allSourcesOf(e) {
@@ -53,7 +55,8 @@ func notUsed(t *state.View, e *v1beta1.Egress) string {
 	return join(out) + ": Pods have no IPv4 addresses"
 }
 
-// poolIPs returns the addresses of e that come from pools. Only these are placed by schedule.
+// poolIPs returns the Egress's addresses that come from pools and are in an IP family that Pods have. The agents assign
+// only such addresses to nodes.
 func poolIPs(t *state.View, e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
 	for _, s := range sourcesOf(t, e) {

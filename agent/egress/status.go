@@ -43,7 +43,8 @@ type statusHistory struct {
 	rewriteBackoff   time.Duration
 }
 
-// statusWrite records the epoch in which this node wrote a status, and the state that it wrote.
+// statusWrite records one write of an Egress status by this node: the assignment state that it reported, and the value
+// of statusUpdater.epoch at the time.
 type statusWrite struct {
 	epoch int
 	state assignmentState
@@ -51,7 +52,8 @@ type statusWrite struct {
 	changes []conditionsChange
 }
 
-// conditionsChange identifies a write by the conditionsKey of the conditions before and after it.
+// conditionsChange identifies a change to the conditions of an Egress. Its fields are the results of conditionsKey
+// before and after the change.
 type conditionsChange struct{ from, to string }
 
 func newStatusUpdater(env *tables.Env, v *view) *statusUpdater {
@@ -83,23 +85,25 @@ func (w *statusUpdater) newEpoch() {
 	w.epoch++
 }
 
-// wroteThisEpoch reports whether this node has written the status of the named Egress in the current epoch.
+// wroteThisEpoch reports whether this node has written the status of the named Egress in the current epoch. A new epoch
+// starts with each event that may move an address, such as a change of the gossip members. The timer of scheduleRewrite
+// also resets the result.
 func (w *statusUpdater) wroteThisEpoch(name string) bool {
 	said := w.historyOf(name).lastWrite
 	w.epochEnds.Read(said.epoch)
 	return said.epoch == w.epoch
 }
 
-// setProblem records why ip cannot be realised on this node. It ignores errors for an address that this node is not
-// responsible for.
+// setProblem records why an Egress IP cannot be configured on this node. It ignores errors for an address that this
+// node is not responsible for.
 func (w *statusUpdater) setProblem(ip netip.Addr, err error) {
 	if w.isOurs(ip) {
 		w.problems.Set(ip, err.Error())
 	}
 }
 
-// desiredStatus returns a copy of base with the status that this node should write, and a function to call once the
-// write has succeeded. It returns nil if this node has nothing to write.
+// desiredStatus returns a copy of the given Egress with the status that this node should write, and a function to call
+// once the write has succeeded. It returns nil if this node has nothing to write.
 func (w *statusUpdater) desiredStatus(base *v1beta1.Egress) (next *v1beta1.Egress, written func()) {
 	if !w.Synced(w.placementSources...) || (w.conflicts.Get().isolated && len(poolIPs(w.View, base)) > 0) {
 		return nil, nil
@@ -139,14 +143,17 @@ func (w *statusUpdater) desiredStatus(base *v1beta1.Egress) (next *v1beta1.Egres
 	return next, func() { m.lastWrite = now }
 }
 
-// lagsBehind reports whether placement is sticky and the newest status names another live node as the holder, which the
-// watch has not delivered yet. This node is then about to give way, and must not take the address back.
+// lagsBehind reports whether another live node has just taken over an Egress IP, and this node's watch does not show
+// that yet. The arguments are the nodes named in the newest known status and in the status from the watch. This node is
+// then about to give way, and must not take the address back. The result is always false unless failback is off (see
+// isSticky).
 func (w *statusUpdater) lagsBehind(newest, watched string) bool {
 	return isSticky(w.View) && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
 }
 
-// mayStillForward reports whether the status should keep naming a holder whose agent is down, when no node can take
-// over. With strictEgress, the other nodes keep sending to that holder, and WireGuard needs its name to do so.
+// mayStillForward reports whether the given holder of an Egress IP still gets traffic although its agent is down. This
+// is so with strictEgress, if the Node still exists and the Egress does not represent a Service. While no node can take
+// over, the status should then keep naming the holder, because WireGuard needs the name to reach it.
 func (w *statusUpdater) mayStillForward(eg *v1beta1.Egress, holder string) bool {
 	return w.Cfg.StrictEgress && !serviceip.IsService(eg) && w.NodeTraits.Has(holder) && !w.IsAlive(holder)
 }
@@ -183,8 +190,8 @@ const (
 	maxRewriteBackoff = time.Hour
 )
 
-// scheduleRewrite starts the backoff timer of the named Egress, unless it is running. When the timer expires, this node
-// checks the status and may write it again.
+// scheduleRewrite lets this node write the status of the named Egress again after an exponential backoff, even over
+// another node's write. It does nothing if the backoff timer is already running.
 func (w *statusUpdater) scheduleRewrite(name string) {
 	m := w.historyOf(name)
 	if m.rewriteScheduled {

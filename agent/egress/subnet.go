@@ -35,8 +35,8 @@ func newSubnets(g *reads.Graph) *subnets {
 		map[netip.Addr]uint32{}}
 }
 
-// of returns the subnet of ip, or nil if its pool has no subnet with a valid gateway. ok is false if the subnet has no
-// route table yet.
+// of returns the subnet of an Egress IP, or nil if the address's pool has no subnet with a valid gateway. The result ok
+// is false if the subnet has no route table yet.
 func (s *subnets) of(v *view, ip netip.Addr) (sub *pipeline.Subnet, ok bool) {
 	info := v.subnetInfo(ip)
 	if info == nil {
@@ -51,8 +51,9 @@ func (s *subnets) of(v *view, ip netip.Addr) (sub *pipeline.Subnet, ok bool) {
 		Table: table}, table != 0
 }
 
-// allocate gives the subnet of ip a route table, if it has none. There are as many tables as a node may have addresses,
-// but they can run out, because an address that is being removed keeps its table until it is gone.
+// allocate gives the subnet of an Egress IP a route table, if the subnet has none. It returns errNoTable if no table is
+// free. There are as many tables as a node may have addresses. They can still run out, because an address that is being
+// removed keeps its table until the address is gone.
 func (s *subnets) allocate(v *view, ip netip.Addr) error {
 	if sub, _ := s.of(v, ip); sub == nil {
 		s.free(ip)
@@ -78,8 +79,8 @@ func (s *subnets) allocate(v *view, ip netip.Addr) error {
 // errNoTable is returned when no route table is left for a subnet.
 var errNoTable = errors.New("all route tables for Egress subnets are in use on this node")
 
-// adoptedTable returns the route table that addresses of the subnet own had under the previous agent process. It
-// returns the lowest if there were several, and 0 if there was none.
+// adoptedTable returns the route table that addresses of the given subnet had under the previous agent process. It
+// returns the lowest table if there were several, and 0 if there was none.
 func (s *subnets) adoptedTable(v *view, own subnet) uint32 {
 	table := uint32(0)
 	//determinism:ignore the lowest is the same in any order
@@ -91,8 +92,8 @@ func (s *subnets) adoptedTable(v *view, own subnet) uint32 {
 	return table
 }
 
-// pick returns a free route table, or 0 if there is none. It prefers want, then the lowest table that was not adopted
-// from the previous process, and then the lowest adopted table.
+// pick returns a free route table, or 0 if there is none. Its first choice is the table in the argument want. Next is
+// the lowest free table that the previous agent process did not use, and then the lowest free table of all.
 func (s *subnets) pick(want uint32) uint32 {
 	used := s.used
 	had := map[uint32]bool{}

@@ -15,7 +15,8 @@ import (
 	"towtank/datapath"
 )
 
-// view extends state.View with the tables of this concern. Rendering reads them through its methods.
+// view extends state.View with this package's own state, such as which node holds each Egress IP. The code that renders
+// datapath objects reads that state through the view's methods.
 type view struct {
 	*state.View
 	pipeline func() *pipeline.Node
@@ -99,8 +100,9 @@ func newView(env *tables.Env) *view {
 	return own
 }
 
-// placedOn returns the node that should currently hold ip. That is this node while it retains ip during a move. The
-// result is "" if ip is not from a pool, or if no node can hold it.
+// placedOn returns the node that should currently hold the address ip. During a move away from this node, that is still
+// this node, until the new node has taken over. The result is "" if the address is not from a pool, or if no node can
+// hold it.
 func (v *view) placedOn(ip netip.Addr) string {
 	if v.isRetained(ip) {
 		return v.Cfg.NodeName
@@ -111,8 +113,9 @@ func (v *view) placedOn(ip netip.Addr) string {
 // isRetained reports whether this node keeps ip only until the new holder has taken it over.
 func (v *view) isRetained(ip netip.Addr) bool { return v.retained.Get(ip).active }
 
-// isLocal reports whether ip is an active Egress IP on this node: the node has the address, and an Egress uses it. In
-// addition, ip must be placed on this node, or be placed nowhere and not be reserved (see state.View.OwnAddress).
+// isLocal reports whether the address ip is an active Egress IP on this node: the node has the address, and an Egress
+// uses it. A pool address must also be placed on this node. A static address must not belong to another node or to the
+// cluster's own networks (see state.View.OwnAddress).
 func (v *view) isLocal(ip netip.Addr) bool {
 	if !v.Addresses.Has(ip) || !v.placedEgresses.Has(ip) {
 		return false
@@ -121,15 +124,17 @@ func (v *view) isLocal(ip netip.Addr) bool {
 	return (node == "" && v.OwnAddress(ip, v.Cfg.NodeName) == "") || node == v.Cfg.NodeName
 }
 
-// isOurs reports whether this node is responsible for ip: the address is placed on this node, or is already local.
+// isOurs reports whether this node is responsible for an Egress IP. That is so if this node should hold the address, or
+// if the address is already in use here.
 func (v *view) isOurs(ip netip.Addr) bool { return v.placedOn(ip) == v.Cfg.NodeName || v.isLocal(ip) }
 
 // isUnmanaged reports whether ip is on the node but was not installed by the agent. The agent uses such an address as
 // it is, and never removes it.
 func (v *view) isUnmanaged(ip netip.Addr) bool { return v.Addresses.Has(ip) && !v.installed.Has(ip) }
 
-// shouldInstall reports whether the agent should configure ip on this node now. A Service IP waits for its host rules.
-// An Egress IP waits until conntrack entries are copied from the previous holder.
+// shouldInstall reports whether the agent should configure the address ip on this node now. The address must be
+// assigned to this node, and must not have been added by hand. A Service IP waits for its host rules. An Egress IP
+// waits until conntrack entries are copied from the previous holder.
 func (v *view) shouldInstall(ip netip.Addr) bool {
 	return v.placedOn(ip) == v.Cfg.NodeName && !v.isUnmanaged(ip) && v.handovers.Phase(ip) != handover.Copying &&
 		(!v.Held.Has(ip) || v.Served.Has(ip) || v.installed.Has(ip))
@@ -143,7 +148,9 @@ func (v *view) linkOf(ip netip.Addr) string {
 	return v.Cfg.Uplink
 }
 
-// reportedHolders returns the node that has claimed the pool address ip, or else the holders that the statuses name.
+// reportedHolders returns the nodes that are reported to hold the address ip. For a pool address, that is the live node
+// that claims it by gossip. Without such a claim, or for a static address, it returns the nodes that the Egress
+// statuses name.
 func (v *view) reportedHolders(ip netip.Addr) []string {
 	if node := v.claimHolder.Get(ip); node != "" && v.assignedNode.Has(ip) {
 		return []string{node}
@@ -151,10 +158,12 @@ func (v *view) reportedHolders(ip netip.Addr) []string {
 	return v.holdersInStatuses(ip)
 }
 
-// successor returns the newly assigned node of ip if a status already names that node while the last known claim is
-// still the old holder's. Otherwise it returns "". The old holder drops the address as soon as it sees the new status
-// or the new claim. The status may also be stale, so the result is only a reason to resolve the address again, and must
-// not decide where traffic goes.
+// successor returns the node that is just taking over an Egress IP, or "" if there is none. Such a node is assigned the
+// address and is named in an Egress status, while the last known gossip claim is still the old node's. The old node
+// drops the address as soon as it sees the new status or the new claim.
+//
+// The status may be stale. So the result is only a reason to resolve the address's MAC again, and must not decide where
+// traffic goes.
 func (v *view) successor(ip netip.Addr) string {
 	claimed := v.claimHolder.Get(ip)
 	placed := v.assignedNode.Get(ip)
@@ -164,7 +173,7 @@ func (v *view) successor(ip netip.Addr) string {
 	return placed
 }
 
-// holdersInStatuses returns the holders named in the statuses of the Egresses that use ip.
+// holdersInStatuses returns the nodes that hold the address ip according to the statuses of the Egresses that use it.
 func (v *view) holdersInStatuses(ip netip.Addr) (nodes []string) {
 	for _, name := range v.egressesByIP.Get(ip) {
 		if node := cmp.Or(v.EgressNodes.Get(name), v.statusHolder.Get(ip)); node != "" {

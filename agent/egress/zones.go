@@ -13,15 +13,17 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// isSplit reports whether the addresses of e are placed separately. This is the case if its pools have no node in
-// common, for example with one pool for each zone.
+// isSplit reports whether the addresses of an Egress are placed on separate nodes, instead of all on one. This is the
+// case if the Egress's pools select no node in common, for example with one pool for each zone. The result is false
+// while any agent may be older than version 0.4.
 func isSplit(t *state.View, e *v1beta1.Egress) bool {
 	pools := e.Spec.ExternalIPPools
 	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !t.Members().HashOnly &&
 		len(poolIPs(t, e)) > 1 && len(selectedOf(t, e, reads.Keys(t.NodeTraits.Keyed, strings.Compare))) == 0
 }
 
-// partsOf returns the Egress itself, or if it is split, a copy for each address.
+// partsOf divides an Egress into parts that are each placed on one node. Normally the only part is the Egress itself.
+// If its pools have no node in common (see isSplit), there is one copy of the Egress for each address.
 func partsOf(t *state.View, e *v1beta1.Egress) (parts []*v1beta1.Egress) {
 	if !isSplit(t, e) {
 		return []*v1beta1.Egress{e}
@@ -38,8 +40,9 @@ func partOf(e *v1beta1.Egress, s source) *v1beta1.Egress {
 	return &part
 }
 
-// nearest returns the subset of ips that the Pods of this node use for e. In each IP family, it prefers addresses that
-// have a holder and, if e is split, among those the ones held in this node's zone.
+// nearest returns those of the given addresses of an Egress that the Pods of this node should use. In each IP family,
+// it prefers addresses that some node holds. If the addresses are on separate nodes (see isSplit), it further prefers
+// those in this node's zone. The map nodes gives the node of each pool address.
 func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr]string) []netip.Addr {
 	const sameZone, otherZone, noHolder = 0, 1, 2
 	t, split := v.View, isSplit(v.View, e)
@@ -62,8 +65,8 @@ func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr
 	})
 }
 
-// unattendedHolder returns the last holder of ip if strictEgress is on and only that node's agent is down. Otherwise it
-// returns "". Pods keep using such a node as long as no other node can take the address.
+// unattendedHolder returns the node that last held an Egress IP, if strictEgress is on and that node is up but its
+// agent is down. Otherwise it returns "". Pods keep using such a node as long as no other node can take the address.
 func (v *view) unattendedHolder(ip netip.Addr) string {
 	// Peek avoids a direct dependency of the placement on the status (see followHolders). Otherwise every write by
 	// another node would let this node overwrite the status again.
@@ -82,8 +85,8 @@ func isAddressCondition(c v1beta1.EgressCondition) bool {
 	return strings.HasPrefix(string(c.Type), v1beta1.AddressCondition)
 }
 
-// addsHolders reports whether the address conditions of next name all the holders that base names, and at least one
-// more.
+// addsHolders reports whether the status next only adds holders to the status base. A holder is the node that a True
+// per-address condition names. Every holder in base must be unchanged, and there must be at least one more.
 func addsHolders(next, base *v1beta1.EgressStatus) bool {
 	holders := func(st *v1beta1.EgressStatus) []v1beta1.EgressCondition {
 		return slices.DeleteFunc(slices.Clone(st.Conditions),
@@ -98,9 +101,10 @@ func addsHolders(next, base *v1beta1.EgressStatus) bool {
 	return len(holders(next)) > len(holders(base)) && !slices.ContainsFunc(holders(base), replaced)
 }
 
-// splitStatus is the counterpart of assignmentStatus for a split Egress. Each holder writes the condition of its
-// address, and the reporter writes the conditions of addresses without a holder. The rest of the status summarises
-// these conditions.
+// splitStatus returns the status that this node would write for an Egress whose addresses are on separate nodes. Each
+// address has its own condition, which the node that holds the address writes. For an address without a node, an
+// elected node writes the condition. The addresses in the status and the condition IPAssigned summarise these
+// conditions.
 func (w *statusUpdater) splitStatus(eg, base *v1beta1.Egress) v1beta1.EgressStatus {
 	st := *base.Status.DeepCopy()
 	me := w.Cfg.NodeName
@@ -132,8 +136,9 @@ func (w *statusUpdater) splitStatus(eg, base *v1beta1.Egress) v1beta1.EgressStat
 	return st
 }
 
-// desiredAddressCondition returns the condition for the address ip of a split Egress, and whether this node should
-// write it. was is the current condition.
+// desiredAddressCondition returns the status condition for one address of an Egress whose addresses are on separate
+// nodes. It also reports whether this node should write that condition. The argument part is the Egress reduced to that
+// address, and the argument was is the current condition.
 func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.Addr,
 	was v1beta1.EgressCondition) (v1beta1.EgressCondition, bool) {
 	me := w.Cfg.NodeName

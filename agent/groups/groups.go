@@ -77,8 +77,8 @@ func (c *Controller) Ready() bool {
 	return !slices.ContainsFunc(Kinds, func(k string) bool { return !c.synced[k] })
 }
 
-// Writing lists the groups that wait to be reconciled, are being written, or wait for a retry. Each has the form
-// group/NAME, and the list is sorted.
+// Writing lists the EgressGroups that wait to be reconciled, are being written, or wait for a retry. Each entry has the
+// form group/NAME, and the list is sorted.
 func (c *Controller) Writing() []string {
 	out := slices.Concat(slices.Sorted(maps.Keys(c.dirty)), slices.Sorted(maps.Keys(c.inFlight)),
 		slices.Sorted(maps.Keys(c.backoff)))
@@ -122,8 +122,8 @@ func (c *Controller) handleObject(e boundary.ObjectEvent) {
 	}
 }
 
-// turn reconciles the groups of all dirty Egresses. It does not delete the group of a deleted Egress: garbage
-// collection does that through the owner reference.
+// turn reconciles the EgressGroups that are marked dirty, except those with a write in flight. It does not delete the
+// group of a deleted Egress: garbage collection does that through the owner reference.
 func (c *Controller) turn() {
 	if !c.Ready() {
 		return
@@ -141,7 +141,7 @@ func (c *Controller) turn() {
 	}
 }
 
-// write creates or updates the EgressGroup of e, unless it is already correct.
+// write creates or updates the EgressGroup of an Egress, unless the group is already correct.
 func (c *Controller) write(name string, e *v1beta1.Egress) {
 	want := groupOf(e, c.members.Pods(name))
 	old := c.groups[name]
@@ -159,7 +159,8 @@ func (c *Controller) write(name string, e *v1beta1.Egress) {
 	c.send(name, func(done func(runtime.Object, error)) { c.s.Cluster.Update(next, done) })
 }
 
-// groupOf returns the desired EgressGroup for e, whose members are pods (namespace/name).
+// groupOf returns the desired EgressGroup for an Egress. Its members are the given Pods, each in the form
+// namespace/name.
 func groupOf(e *v1beta1.Egress, pods []string) *v1beta1.EgressGroup {
 	g := &v1beta1.EgressGroup{ObjectMeta: metav1.ObjectMeta{
 		Name:            e.Name,
@@ -176,9 +177,9 @@ func groupOf(e *v1beta1.Egress, pods []string) *v1beta1.EgressGroup {
 	return g
 }
 
-// send runs the API write call for the group name, and marks the group as in flight until it completes. It caches the
-// returned group, so that the next reconciliation need not wait for the watch. A failed write is retried with a
-// backoff.
+// send runs the given API write for the named EgressGroup, and marks the group as in flight until the write completes.
+// It caches the returned group, so that the next reconciliation need not wait for the watch. A failed write is retried
+// with a backoff.
 func (c *Controller) send(name string, call func(done func(runtime.Object, error))) {
 	c.inFlight[name] = true
 	call(func(o runtime.Object, err error) {
@@ -209,14 +210,15 @@ func (c *Controller) send(name string, call func(done func(runtime.Object, error
 	})
 }
 
-// isNewer reports whether a should replace the cached group b: b is nil, has another UID, or has a lower resource
-// version.
+// isNewer reports whether group a should replace the cached group b. That is so if b is nil, has another UID, or has a
+// lower resource version.
 func isNewer(a, b *v1beta1.EgressGroup) bool {
 	return b == nil || a.UID != b.UID || len(a.ResourceVersion) > len(b.ResourceVersion) ||
 		(len(a.ResourceVersion) == len(b.ResourceVersion) && a.ResourceVersion > b.ResourceVersion)
 }
 
-// retryLater marks the group name dirty again after an exponential backoff, whose limit depends on err.
+// retryLater reconciles the named EgressGroup again after an exponential backoff. The error determines the longest
+// delay.
 func (c *Controller) retryLater(name string, err error) {
 	d := boundary.Backoff(c.backoff[name], err)
 	c.backoff[name] = d

@@ -18,9 +18,11 @@ import (
 const reasonNoRoute = "NoRouteCreated"
 
 // clearUnavailable registers a status writer that sets this Node's condition NetworkUnavailable to False once the
-// node's network is set up. Cloud providers set the condition on new Nodes, and Calico sets it on shutdown; no Pod is
-// scheduled while it is true. Without tunnels the cloud's routes are needed, so the reason NoRouteCreated is then left
-// for the cloud to clear.
+// node's network is set up. Cloud providers set the condition on new Nodes, and Calico sets it on shutdown. No Pod is
+// scheduled while it is true.
+//
+// Without tunnels, Pods need the cloud's routes. A condition with the reason NoRouteCreated is then left for the cloud
+// to clear.
 func clearUnavailable(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 	s := state.Of(env)
 	want := func(node *corev1.Node) (*corev1.Node, func()) {

@@ -1,6 +1,6 @@
-// Package nodes is the concern for node-level networking. It renders the node's basic setup (gateway port, tunnel port,
-// static flows and rules), and the flows and routes to other nodes and to their Pods with IPPool addresses. Start with
-// [New].
+// Package nodes is the part of the agent that handles node-level networking. It renders the node's basic setup: the
+// gateway port, the tunnel port, and static flows and rules. It also renders the flows and routes to other nodes, and
+// to their Pods with IPPool addresses. Start with [New].
 package nodes
 
 import (
@@ -17,13 +17,13 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Nodes is the concern that sets up this node and its connectivity to other nodes.
+// Nodes is the part of the agent that sets up this node and its connectivity to other nodes.
 type Nodes struct{ *base }
 
 type base = concern.Concern
 
-// New creates the concern. It also starts passing the Nodes to the membership, and maintaining this Node's
-// NetworkUnavailable condition and WireGuard key annotation.
+// New creates the part of the agent that handles node-level networking. It also starts passing the Nodes' addresses to
+// the gossip layer, and maintaining this Node's NetworkUnavailable condition and WireGuard key annotation.
 func New(env *tables.Env) *Nodes {
 	c := concern.New(env, concern.Hooks{})
 	v := state.Of(env).View
@@ -47,8 +47,8 @@ func New(env *tables.Env) *Nodes {
 	return &Nodes{c}
 }
 
-// syncGossipPeers registers a rule that passes the gossip addresses of all Nodes that run an agent to Members.SetPeers,
-// after the Nodes have synced and whenever the addresses change.
+// syncGossipPeers registers a rule that passes the gossip addresses of all Nodes that can run an agent to
+// Members.SetPeers. The rule runs once the Nodes have synced, and again whenever the addresses change.
 func syncGossipPeers(env *tables.Env) {
 	s := state.Of(env)
 	peers := reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (netip.Addr, bool) {

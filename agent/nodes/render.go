@@ -51,8 +51,8 @@ func (r renderer) host(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	return rank
 }
 
-// remoteNode returns the Node name if flows to it can be rendered. It returns nil for this node, for an unknown node,
-// and until the pipeline's ports have their numbers.
+// remoteNode returns the named node if flows to it can be rendered. It returns nil for this node and for an unknown
+// node. It also returns nil until the bridge's own ports have OpenFlow port numbers.
 func (r renderer) remoteNode(name string) *state.Node {
 	if name == r.Cfg.NodeName || !r.pipeline().Ready() {
 		return nil
@@ -60,7 +60,7 @@ func (r renderer) remoteNode(name string) *state.Node {
 	return r.Nodes.Get(name)
 }
 
-// peer renders the flows, routes, WireGuard peer and tunnel neighbours that lead to the node name and its Pod CIDRs.
+// peer renders the flows, routes, WireGuard peer and tunnel neighbours that lead to the named node and its Pod CIDRs.
 func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence) {
 	r.encryptTo(l, name)
 	node := r.remoteNode(name)
@@ -87,7 +87,7 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 	return datapath.Precedence{Age: node.Created}
 }
 
-// podIP renders the flows and routes to a, an IPPool address of a Pod on another node.
+// podIP renders the flows and routes to a Pod on another node that has the given address from an IPPool.
 func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
 	if node := r.remoteNode(r.NodeOfPooled(a)); node != nil {
 		r.addPodRoute(l, unit.PodIP.Of(a), netip.PrefixFrom(a, a.BitLen()), node)
@@ -95,8 +95,9 @@ func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedenc
 	return rank
 }
 
-// addPodRoute adds the flows and host routes that send the prefix to towards node, on behalf of the unit name. It
-// returns the transport address that they use, or the zero Addr if node is unreachable; see state.View.WayTo.
+// addPodRoute adds the flows and host routes that send traffic for the given prefix to the given node. The argument
+// name identifies the owner of the flows. It returns the node's address that the flows use, or the zero Addr if the
+// node is unreachable (see state.View.WayTo).
 func (r renderer) addPodRoute(l *pipeline.List, name string, to netip.Prefix, node *state.Node) netip.Addr {
 	peer := r.WayTo(node, to.Addr().Is6())
 	if !peer.IsValid() {

@@ -13,7 +13,7 @@ import (
 	"towtank/agent/tables"
 )
 
-// encryptTo adds the objects that send traffic for each transport address of the node name through WireGuard. It adds
+// encryptTo adds the objects that send traffic for each transport address of the named node through WireGuard. It adds
 // nothing if that node is not a WireGuard peer.
 func (r renderer) encryptTo(l *pipeline.List, name string) {
 	peer, ok := r.WireGuardPeer(name)
@@ -27,9 +27,9 @@ func (r renderer) encryptTo(l *pipeline.List, name string) {
 	}
 }
 
-// publishKey registers a writer that keeps the node's WireGuard public key in an annotation of its Node, and removes
-// the annotation if encryption is off. It waits until the host unit is realised, so that a key appears only when the
-// node can decrypt with it, and disappears only when the node has stopped using it.
+// publishKey registers a writer that keeps this node's WireGuard public key in an annotation of its Node. The writer
+// removes the annotation if encryption is off. It waits until the node's basic network setup is installed. So a key
+// appears only when the node can decrypt with it, and disappears only when the node has stopped using it.
 func publishKey(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 	v := state.Of(env).View
 	want := func(node *corev1.Node) (*corev1.Node, func()) {

@@ -8,9 +8,10 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// antreaSandbox returns the sandbox for a port that Antrea's agent created for a Pod's primary interface, or nil for
-// any other port. It is treated like a chained interface: it keeps its addresses and routes, and the runtime removes it
-// with the Pod. Once the port has Towtank's external IDs, it is restored like any other.
+// antreaSandbox returns the sandbox for an OVS port that Antrea's agent created for a Pod's primary interface, or nil
+// for any other port. The interface is treated as if an earlier CNI plugin had created it: it keeps its addresses and
+// routes, and the runtime removes it with the Pod. Once the port has Towtank's external IDs, later restarts restore it
+// like Towtank's own ports.
 func (p *Pods) antreaSandbox(port *ovsdb.Port) *state.Sandbox {
 	pod, ok := port.AntreaPod()
 	if !ok || port.Role() == typeSandbox || !p.view.Links.Has(port.Name()) {

@@ -19,7 +19,7 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// The timeouts of an ADD.
+// The timeouts of a CNI ADD.
 const (
 	addTimeout = 30 * time.Second // after this, the runtime gets a "try again later" error
 	podTimeout = 5 * time.Second  // for reading the Pod or its Namespace from the API server
@@ -128,7 +128,8 @@ func (p *Pods) isDeviceBeingAdded(req *boundary.CNIRequest) bool {
 	})
 }
 
-// mayHaveSandbox reports whether a has a sandbox, or the existing sandboxes have not been restored yet.
+// mayHaveSandbox reports whether the given attachment has a sandbox. It is also true until the agent has restored the
+// sandboxes that existed at its start.
 func (p *Pods) mayHaveSandbox(a boundary.Attachment) bool {
 	return !p.isRestored() || p.wanted.Get(tables.SandboxUnit(a)) != nil
 }
@@ -137,7 +138,8 @@ func failed(code int, format string, args ...any) boundary.CNIReply {
 	return boundary.CNIReply{Err: &boundary.CNIError{Code: code, Msg: fmt.Sprintf(format, args...)}}
 }
 
-// activeAttachments returns the attachments that have calls, in the order in which their running calls arrived.
+// activeAttachments returns the attachments that have CNI calls in progress. They are sorted by the arrival of each
+// attachment's oldest call.
 func (p *Pods) activeAttachments() []boundary.Attachment {
 	running := make([]*call, 0, len(p.calls))
 	for _, calls := range p.calls {
@@ -151,7 +153,7 @@ func (p *Pods) activeAttachments() []boundary.Attachment {
 	return list
 }
 
-// advanceAll advances every call as far as possible, and removes the calls that have been answered.
+// advanceAll advances every CNI call in progress as far as possible, and removes the calls that have been answered.
 func (p *Pods) advanceAll() {
 	p.runDeferredGCs()
 	for _, a := range p.activeAttachments() {
@@ -193,7 +195,8 @@ func (c *call) answer(r boundary.CNIReply) {
 	c.req.Reply(r)
 }
 
-// fail starts to roll back an ADD. The error is returned once the sandbox and its addresses are gone.
+// fail starts to roll back a CNI ADD. The runtime gets the given error once the sandbox and its addresses are gone. If
+// the ADD has already failed, the first error is kept.
 func (c *call) fail(code int, format string, args ...any) {
 	if c.failure == nil {
 		c.failure = failed(code, format, args...).Err
@@ -265,8 +268,8 @@ func (c *call) refused(err error) {
 	}
 }
 
-// advanceAdd advances an ADD. It allocates addresses, creates the sandbox, and answers once the sandbox is realised or
-// rolled back.
+// advanceAdd advances a CNI ADD as far as possible. It allocates addresses and creates the sandbox. It answers once the
+// sandbox's link, port and flows are installed, or once a failed ADD is rolled back.
 func (c *call) advanceAdd() {
 	p := c.p
 	if c.phase == waiting {
@@ -324,13 +327,15 @@ func (c *call) advanceAdd() {
 	}
 }
 
-// isRealised reports whether all units that the ADD of s waits for are rendered and realised.
+// isRealised reports whether everything that the CNI ADD of a sandbox waits for is up to date and installed on the
+// node. See unit.Awaited for the list.
 func (p *Pods) isRealised(s *state.Sandbox) bool {
 	return !p.state.Graph.Due() && !slices.ContainsFunc(unit.Awaited(s.Attachment, s.PodKey()),
 		func(name string) bool { return !concern.Settled(p.env, name) })
 }
 
-// newSandbox returns the sandbox for an interface that the agent sets up itself, as opposed to a chained one.
+// newSandbox returns the sandbox for a Pod interface that the agent sets up itself. For an interface that an earlier
+// CNI plugin created, see chainedSandbox.
 func (p *Pods) newSandbox(req *boundary.CNIRequest, ips []netip.Prefix, routes []boundary.Route) *state.Sandbox {
 	s := &state.Sandbox{
 		HostIf: HostInterface(req.PodName, req.Attachment), MAC: pipeline.PodMAC(req.ContainerID, req.Ifname).String(),
@@ -344,8 +349,9 @@ func (p *Pods) newSandbox(req *boundary.CNIRequest, ips []netip.Prefix, routes [
 	return s
 }
 
-// addSandbox completes s from the request and adds it to the wanted sandboxes. It fails the ADD instead if the address
-// allocation returned err, the call was aborted, or the host interface's name is in use.
+// addSandbox completes the sandbox s from the CNI request, and adds it to the sandboxes that the node should have. The
+// argument err is the result of the address allocation. The ADD fails instead if err is not nil, the call was aborted,
+// or the host interface's name is in use.
 func (c *call) addSandbox(s *state.Sandbox, err error) {
 	p := c.p
 	switch {
@@ -373,14 +379,16 @@ func (c *call) addSandbox(s *state.Sandbox, err error) {
 	}
 }
 
-// nameTaken reports whether another attachment uses the host interface name of s. Names contain only a short hash, so
-// they can collide.
+// nameTaken reports whether an attachment other than the given one already uses the sandbox's host interface name.
+// Generated names contain only a short hash, so they can collide. The result is false for an interface that the agent
+// does not create.
 func (p *Pods) nameTaken(s *state.Sandbox, a boundary.Attachment) bool {
 	return s.Device == "" && !s.Chained && slices.ContainsFunc(p.byHostIf.Get(s.HostIf),
 		func(name string) bool { return p.wanted.Get(name).Attachment != a })
 }
 
-// nextAge returns a number that is larger than that of every earlier ADD of this node.
+// nextAge returns a timestamp for a new sandbox, in Unix milliseconds. The value is raised if necessary, so that it is
+// larger than that of every earlier sandbox of this node.
 func (p *Pods) nextAge() int64 {
 	p.lastAge = max(p.lastAge+1, p.env.Clock.Now().UnixMilli())
 	return p.lastAge
@@ -402,8 +410,8 @@ func (p *Pods) result(s *state.Sandbox) *boundary.CNIResult {
 		Gateways: s.Gateways(), Routes: s.Routes}
 }
 
-// advanceDel advances a DEL. An unknown container counts as removed. Its address is still released, because an agent
-// process that was killed may have allocated it.
+// advanceDel advances a CNI DEL: it removes the sandbox, releases the addresses, and answers. An unknown container
+// counts as removed. Its address is still released, because an agent process that was killed may have allocated it.
 func (c *call) advanceDel() {
 	p := c.p
 	unit := c.unit

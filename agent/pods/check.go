@@ -14,17 +14,17 @@ import (
 	"towtank/datapath"
 )
 
-// limitedConnectivity is the STATUS error code which means that running containers are affected too (CNI 1.1.0,
-// "STATUS"). It is the only code that the plugin passes on while the node has Pods. It is returned once Open vSwitch
-// has been unreachable for switchGracePeriod, which is longer than a restart takes.
+// limitedConnectivity is the CNI STATUS error code which means that running containers are affected too (CNI 1.1.0,
+// "STATUS"). It is the only code that the plugin passes on to the runtime while the node has Pods. The agent returns it
+// once Open vSwitch has been unreachable for switchGracePeriod, which is longer than a restart takes.
 const (
 	limitedConnectivity = 51
 	switchGracePeriod   = 10 * time.Second
 )
 
-// handleStatus answers a STATUS request. Success means that an ADD would be processed. Running out of addresses is
-// reported only by ADD: if STATUS failed, Kubernetes would treat the node as having no network, and evict the Pods that
-// have the addresses.
+// handleStatus answers a CNI STATUS request. Success means that an ADD would be processed. STATUS does not fail when
+// the addresses run out; only ADD does. Otherwise Kubernetes would treat the node as having no network, and evict the
+// Pods that have the addresses.
 func (p *Pods) handleStatus(req *boundary.CNIRequest) {
 	switch {
 	case p.noSwitch && p.wanted.Len() > 0 && p.env.Clock.Now().Sub(p.noSwitchSince) >= switchGracePeriod:
@@ -38,13 +38,14 @@ func (p *Pods) handleStatus(req *boundary.CNIRequest) {
 	}
 }
 
-// deferredGC is a GC request that arrived before the existing sandboxes were restored.
+// deferredGC is a CNI GC request that waits until the agent has restored the sandboxes that existed at its start.
 type deferredGC struct {
 	req   *boundary.CNIRequest
 	timer boundary.Timer
 }
 
-// runDeferredGCs handles the deferred GC requests once the sandboxes are restored.
+// runDeferredGCs handles the CNI GC requests that arrived early, once the agent has restored the sandboxes that existed
+// at its start.
 func (p *Pods) runDeferredGCs() {
 	if len(p.deferredGCs) == 0 || !p.isRestored() {
 		return
@@ -57,13 +58,13 @@ func (p *Pods) runDeferredGCs() {
 	}
 }
 
-// defaultNetwork is the name in Towtank's own network configuration. It is assumed for sandboxes of earlier versions,
-// which did not record a network name.
+// defaultNetwork is the network name in Towtank's own CNI configuration. It is assumed for sandboxes of earlier
+// versions, which did not record a network name.
 const defaultNetwork = "towtank"
 
-// handleGC issues a DEL for every sandbox of the request's network that is not a valid attachment, and frees unused
-// addresses. It answers only when all that is done, because an IPAM plugin may then give the addresses to other
-// containers.
+// handleGC answers a CNI GC request. It issues a DEL for every sandbox of the request's network that the request does
+// not list as valid, unless an ADD or CHECK for it is in progress. It also frees unused addresses. It answers only when
+// all that is done, because an IPAM plugin may then give the addresses to other containers.
 func (p *Pods) handleGC(req *boundary.CNIRequest) {
 	if !p.isRestored() {
 		w := &deferredGC{req: req}
@@ -105,7 +106,8 @@ func (p *Pods) handleGC(req *boundary.CNIRequest) {
 	}
 }
 
-// afterAll returns a function that collects n replies, and then calls reply with the first error, or with success.
+// afterAll returns a function that collects n CNI replies. After the last one, that function passes the first error, or
+// else success, to the given callback.
 func afterAll(n int, reply func(boundary.CNIReply)) func(boundary.CNIReply) {
 	var err *boundary.CNIError
 	return func(r boundary.CNIReply) {

@@ -11,8 +11,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// conntrackEffect declares that a Pod on this node has an address. When no sandbox wants the effect any more, the
-// address's conntrack entries are flushed, so that the next Pod with the address does not inherit them.
+// conntrackEffect is a datapath object that declares that a Pod on this node has an address. When no sandbox renders
+// the object any more, the address's conntrack entries are flushed. The next Pod with the address then does not inherit
+// them.
 type conntrackEffect struct {
 	from netip.Addr
 	zone uint16 // 0 for the kernel; the Service zone stands for all zones of the switch
@@ -23,8 +24,8 @@ type conntrackEffect struct {
 	flushInbound bool
 }
 
-// conntrackEffects returns the conntrack effects for the addresses of s. Secondary interfaces have none, because their
-// connections are not tracked.
+// conntrackEffects returns the objects whose removal flushes the conntrack entries of a sandbox's addresses. Secondary
+// interfaces have none, because their connections are not tracked.
 func (r *renderer) conntrackEffects(s *state.Sandbox) (list []datapath.Object) {
 	elsewhere := func(a netip.Addr) bool {
 		node := r.NodeOfPooled(a)

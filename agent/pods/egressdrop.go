@@ -14,7 +14,10 @@ import (
 // node's address until its Egress is known, which may take a long time. If the flows of an earlier agent process are
 // still installed, they include the Pod's Egress. Nothing is added then, so that a restart writes nothing.
 
-// dropUntilEgressKnown adds those drop flows for s to l, if the sandbox needs them.
+// dropUntilEgressKnown adds flows that drop a sandbox's traffic out of the cluster until the Egresses have synced.
+// Otherwise the Pod could leave with its node's address. It adds nothing if the flows of an earlier agent process are
+// still installed without such a drop, because those flows include the Pod's Egress. The list l must already contain
+// the sandbox's other flows.
 func (r *renderer) dropUntilEgressKnown(l *pipeline.List, s *state.Sandbox, mac openflow.MAC) {
 	unit := s.Unit()
 	if r.Synced(r.EgressSources()...) {

@@ -37,8 +37,8 @@ func (p *Pods) checkPrimaryIPAM(g *boundary.Given, pod string) ([]netip.Prefix, 
 	return ips, routes, nil
 }
 
-// checkAddress returns an error if pod cannot use the address a, for example because it belongs to a node or another
-// Pod.
+// checkAddress returns an error if the named Pod cannot use the given address, for example because the address belongs
+// to a node or another Pod.
 func (p *Pods) checkAddress(a netip.Addr, pod string) error {
 	gw, ok := p.env.Cfg.Gateway(a.Is6())
 	switch {
@@ -57,8 +57,9 @@ func (p *Pods) checkAddress(a netip.Addr, pod string) error {
 	return p.checkNotTaken(a, pod)
 }
 
-// checkNotTaken returns an error if a is the address of another Pod on this node, or is any local Pod's next hop. For a
-// chained interface, the next hop can be the address of the host end of its link.
+// checkNotTaken returns an error if the given address belongs to a Pod on this node other than the named one, or is any
+// local Pod's next hop. If another CNI plugin created a Pod's interface, the next hop can be the address of the link's
+// host end.
 func (p *Pods) checkNotTaken(a netip.Addr, pod string) error {
 	for _, name := range p.byAddress.Get(a) {
 		s := p.wanted.Get(name)

@@ -41,8 +41,8 @@ type pendingAllocation struct {
 	currentPool string
 }
 
-// poolsKnown reports whether the allocation of the Pod's addresses can start. If the Pod requests IPPools, the ADD
-// waits until their watch has synced.
+// poolsKnown reports whether the allocation of the Pod's addresses can start. It is false only if the Pod requests
+// IPPools and the watch of IPPools has not synced.
 func (c *call) poolsKnown() bool {
 	wish, err := c.wish()
 	return err != nil || len(wish.Pools) == 0 || c.p.view.Synced(boundary.KindIPPool)
@@ -52,8 +52,8 @@ func (c *call) wish() (pools.Wish, error) {
 	return pools.WishOf(c.pod(), c.namespace())
 }
 
-// allocateAddresses allocates the Pod's addresses and passes them to done. They come from IPPools if the Pod requests
-// that, and otherwise from the node's Pod network.
+// allocateAddresses allocates the Pod's addresses, and passes them to the callback done. The addresses come from
+// IPPools if the Pod requests that, and otherwise from the node's Pod network.
 func (c *call) allocateAddresses(done func(ips []netip.Prefix, pooled bool, err error)) {
 	wish, err := c.wish()
 	if err == nil && len(wish.Pools) == 0 {
@@ -75,9 +75,12 @@ func (c *call) allocateAddresses(done func(ips []netip.Prefix, pooled bool, err 
 	k.tryNextPool()
 }
 
-// allocateFromNode requests addresses of the node's Pod network from IPAM. A Pod that another plugin or Antrea's agent
-// set up may already use an address that IPAM considers free. In that case it releases the addresses and tries the next
-// ones. It gives up when IPAM returns an address in use from the first attempt, which is passed in first.
+// allocateFromNode requests addresses of the node's Pod network from IPAM, and passes them to the callback done. A Pod
+// that another plugin or Antrea's agent set up may already use an address that IPAM considers free. In that case
+// allocateFromNode releases the addresses and tries again.
+//
+// The slice first has the addresses of the first attempt, and is nil in the initial call. The allocation fails if IPAM
+// offers one of those again and it is still in use.
 func (c *call) allocateFromNode(first []netip.Prefix, done func([]netip.Prefix, error)) {
 	ipam := c.p.env.IPAM
 	ipam.Add(c.req.Attachment, func(ips []netip.Prefix, err error) {
@@ -116,8 +119,8 @@ func (k *pendingAllocation) countInPool(pool string) int {
 	return 0
 }
 
-// tryNextPool queues the allocation at the next pool if an IP family still lacks an address. Otherwise, or if no pool
-// is left, it calls done with the result.
+// tryNextPool queues the allocation at the Pod's next IPPool if an IP family still lacks an address. If no family lacks
+// one, no pool is left or the ADD was aborted, it passes the result to the callback k.done.
 func (k *pendingAllocation) tryNextPool() {
 	k.endTurn()
 	switch {
@@ -143,9 +146,9 @@ func (k *pendingAllocation) tryNextPool() {
 	}
 }
 
-// readPool starts the allocation's turn at the named pool by reading the pool from the API server. The allocations of a
-// node take turns so that they do not conflict with each other. A node then repeats at most one write for each write by
-// another node.
+// readPool reads the named IPPool from the API server, and then allocates from it. The allocations of a node use a pool
+// one at a time, so that their writes do not conflict with each other. A node then repeats at most one write for each
+// write by another node.
 func (k *pendingAllocation) readPool(name string) {
 	k.currentPool = name
 	if k.failure != nil { // The ADD was aborted while it waited.
@@ -164,7 +167,8 @@ func (k *pendingAllocation) readPool(name string) {
 	})
 }
 
-// endTurn ends this allocation's turn at its pool, if it has one, and starts the next queued allocation.
+// endTurn ends this allocation's exclusive use of its current IPPool, and starts the next allocation that is queued for
+// that pool. It does nothing if the allocation is using no pool.
 func (k *pendingAllocation) endTurn() {
 	name := k.currentPool
 	if name == "" {
@@ -187,8 +191,9 @@ func (k *pendingAllocation) missing() []netip.Addr {
 	})
 }
 
-// allocateFrom picks addresses from p for the remaining IP families, and writes them into the pool's status. After a
-// conflict it reads the pool again and retries. One of several concurrent writers always succeeds.
+// allocateFrom picks addresses from the given IPPool for the IP families that still lack one, and writes them into the
+// pool's status. After a conflict it waits, reads the pool again and retries. One of several concurrent writers always
+// succeeds.
 func (k *pendingAllocation) allocateFrom(p *v1beta1.IPPool) {
 	next := p
 	left := []bool{}
@@ -249,22 +254,27 @@ func (k *pendingAllocation) allocateFrom(p *v1beta1.IPPool) {
 	}
 }
 
-// backoff returns the delay after a conflict. Its upper bound doubles with each conflict, up to one second. The delay
-// is a hash of the node and the container, so that competing writers do not retry at the same time.
+// backoff returns the delay before a conflicting write to an IPPool is retried. The upper bound doubles with each
+// conflict, up to one second. The delay is derived from a hash of the node and the container, so that competing writers
+// do not retry at the same time.
 func (k *pendingAllocation) backoff() time.Duration {
 	h := fnv.New32a()
 	fmt.Fprint(h, k.owner.Pod.Node, k.owner.Pod.ContainerID, k.conflicts)
 	return time.Duration(h.Sum32()) % min(10*time.Millisecond<<min(k.conflicts, 10), time.Second)
 }
 
-// isOtherContainer reports whether the entry a belongs to a different container of a Pod with the same name.
+// isOtherContainer reports whether the given IPPool status entry belongs to a Pod with the same name as this
+// allocation's Pod, but to a different container.
 func (k *pendingAllocation) isOtherContainer(a v1beta1.IPAddressState) bool {
 	return pools.Same(a.Owner, k.owner) && a.Owner.Pod != nil && a.Owner.Pod.ContainerID != k.owner.Pod.ContainerID
 }
 
-// ifPodIsCurrent calls then if the API server confirms that the ADD's Pod exists on this node, and otherwise fails the
-// allocation. A late ADD for a deleted Pod must not take the address of a running Pod with the same name. The pool was
-// read before this check, so if such a Pod appears afterwards, either its write or this one conflicts.
+// ifPodIsCurrent runs the given callback if the API server confirms that the Pod of the CNI ADD exists on this node.
+// Otherwise it fails the allocation. A late ADD for a deleted Pod must not take the address of a running Pod with the
+// same name.
+//
+// The pool was read before this check. So if a Pod with the same name appears afterwards, one of the two writes to the
+// pool gets a conflict.
 func (k *pendingAllocation) ifPodIsCurrent(then func()) {
 	k.p.env.Cluster.Get(boundary.KindPod, k.req.PodNamespace, k.req.PodName, func(o runtime.Object, err error) {
 		if pod, ok := o.(*corev1.Pod); err == nil && (!ok || pod.Spec.NodeName != k.owner.Pod.Node ||
@@ -288,8 +298,8 @@ func uidOnNode(pod *corev1.Pod) string {
 	return string(pod.UID)
 }
 
-// checkPoolAddress returns an error if pod cannot use the IPPool address a. In addition to the checks of checkAddress,
-// a must be outside every node's Pod network.
+// checkPoolAddress returns an error if the named Pod cannot use the given IPPool address. The address must pass
+// checkAddress, and must be outside every node's Pod network.
 func (p *Pods) checkPoolAddress(a netip.Addr, pod string) error {
 	if n := p.view.NodeOfPods(a); n != "" {
 		return fmt.Errorf("found address %s, which is reserved for Pods of Node %s", a, n)
@@ -313,14 +323,15 @@ func (p *Pods) releaseUnused() {
 // nodes keep using the address until they learn of the deletion, and would otherwise reach another Pod.
 const releaseDelay = 10 * time.Second
 
-// delayRelease keeps the IPPool addresses of the sandbox unit allocated for releaseDelay.
+// delayRelease keeps the IPPool addresses of a removed sandbox allocated for releaseDelay. The argument is the
+// sandbox's name (see tables.SandboxUnit).
 func (p *Pods) delayRelease(unit string) {
 	p.coolingDown.Set(unit, true)
 	p.env.Clock.AfterFunc(releaseDelay, boundary.Work, func() { p.coolingDown.Delete(unit) })
 }
 
-// delayReleaseAtStart calls delayRelease for all containers that were already gone when the agent started, because the
-// time of their removal is unknown.
+// delayReleaseAtStart keeps the IPPool addresses of containers that were already gone when the agent started allocated
+// for the whole releaseDelay. The time of their removal is unknown.
 func (p *Pods) delayReleaseAtStart() {
 	for _, name := range reads.Keys(p.state.IPPools.Keyed, strings.Compare) {
 		for _, a := range p.state.IPPools.Get(name).Status.IPAddresses {
@@ -331,7 +342,7 @@ func (p *Pods) delayReleaseAtStart() {
 	}
 }
 
-// unitOf returns the name of the sandbox unit for the owner of an IPPool address.
+// unitOf returns the name of the sandbox that owns an IPPool address (see tables.SandboxUnit).
 func unitOf(o *v1beta1.PodOwner) string {
 	return tables.SandboxUnit(boundary.Attachment{ContainerID: o.ContainerID, Ifname: o.IFName})
 }

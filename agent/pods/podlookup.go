@@ -9,8 +9,9 @@ import (
 	"towtank/agent/boundary"
 )
 
-// pod returns the Pod of an ADD, or nil if it is not in the cache. The watch may lag, and have only an earlier Pod with
-// the same name. A static Pod is accepted with an outdated mirror, because it must start while the API server is down.
+// pod returns the Pod of a CNI ADD from the cache. It returns nil if the Pod is missing, or has another UID than the
+// request names. The watch may lag, and have only an earlier Pod with the same name. The UID of a static Pod's mirror
+// is not compared, because a static Pod must start while the API server is down.
 func (c *call) pod() *corev1.Pod {
 	pod := c.p.state.Pods.Get(c.req.PodNamespace + "/" + c.req.PodName)
 	if pod == nil || c.req.PodUID == "" || pod.Annotations[corev1.MirrorPodAnnotationKey] != "" ||
@@ -38,8 +39,9 @@ func (c *call) podKnown() bool {
 	return false
 }
 
-// fetchOnce requests an object from the API server, unless *asked is already set. If known is still false after the
-// response or after podTimeout, the ADD fails with "try again later".
+// fetchOnce requests an object for a CNI ADD from the API server. The flag *asked prevents a second request. The
+// callback known reports whether the object is in the cache. If the object is still missing after the response or after
+// podTimeout, the ADD fails with "try again later".
 func (c *call) fetchOnce(asked *bool, kind, namespace, name string, known func() bool) {
 	if *asked {
 		return

@@ -1,6 +1,6 @@
 // Package pods handles CNI requests. An ADD creates a sandbox, which is one network interface of a Pod. The sandbox is
-// rendered into a link, an OVS port and flows, and the request is answered once they are realised. Start with HandleCNI
-// in calls.go, and with renderSandbox in render.go.
+// rendered into a link, an OVS port and flows, and the request is answered once they are installed. Start with
+// HandleCNI in calls.go, and with renderSandbox in render.go.
 package pods
 
 import (
@@ -22,7 +22,7 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Pods is the concern that answers CNI requests and renders the sandboxes of this node.
+// Pods is the part of the agent that answers CNI requests and sets up the network interfaces of this node's Pods.
 type Pods struct {
 	*base
 	env      *tables.Env
@@ -60,11 +60,11 @@ type Pods struct {
 
 type base = concern.Concern
 
-// needs lists the sources that must have synced before sandboxes are rendered. An ADD also waits for its own Pod and
-// for the Pod's Egress.
+// needs lists the inputs that must have synced before sandboxes are rendered: the Pods, the OVS ports and the links. A
+// CNI ADD also waits for its own Pod and for the Pod's Egress.
 var needs = []string{boundary.KindPod, state.Ports, state.Links}
 
-// New creates the Pods concern, and registers its rules and units in env.
+// New creates the part of the agent that handles CNI requests, and registers it with the agent's environment env.
 func New(env *tables.Env) *Pods {
 	s := state.Of(env)
 	p := &Pods{
@@ -113,7 +113,7 @@ func addressesOf(name string, s *state.Sandbox, add func(netip.Addr, string)) {
 	}
 }
 
-// sandboxes returns all wanted sandboxes, sorted by unit name.
+// sandboxes returns all sandboxes that this node should have, sorted by name. It omits those that are being removed.
 func (p *Pods) sandboxes() []*state.Sandbox {
 	return slices.SortedFunc(maps.Values(p.wanted.All()), func(a, b *state.Sandbox) int {
 		return strings.Compare(a.Unit(), b.Unit())
@@ -132,7 +132,8 @@ func (p *Pods) event(ev any, _ runtime.Object) {
 	}
 }
 
-// advance runs at the end of every turn of the loop. It cleans up removed sandboxes and advances the CNI calls.
+// advance runs at the end of every iteration of the agent's event loop. It cleans up removed sandboxes and advances the
+// CNI calls.
 func (p *Pods) advance() {
 	p.cleanUpAtStart()
 	p.finishRemovals()
@@ -147,7 +148,8 @@ func (p *Pods) logError(msg, unit string) func(error) {
 	}
 }
 
-// removeSandbox starts the removal of s. The sandbox renders no more objects, and is terminating until they are gone.
+// removeSandbox starts the removal of a sandbox. The sandbox counts as terminating until its link, port and flows are
+// gone from the node.
 func (p *Pods) removeSandbox(s *state.Sandbox) {
 	p.terminating.Set(s.Unit(), s)
 	p.wanted.Delete(s.Unit())
@@ -184,8 +186,8 @@ func (p *Pods) about(a boundary.Attachment) []string {
 	return nil
 }
 
-// networkReady reports whether the node can accept Pods: the sources have synced, and the shared host objects and ports
-// are in place.
+// networkReady reports whether the node can accept Pods. The Pods, OVS ports and links must have synced, and the node's
+// basic network setup must be installed.
 func (p *Pods) networkReady() bool {
 	return p.Ready("") && p.env.Store.Has(tables.HostUnit) && p.env.Store.Realised(tables.HostUnit) &&
 		p.view.Synced(state.OwnPorts)

@@ -97,7 +97,8 @@ func sandboxOf(port *ovsdb.Port) *state.Sandbox {
 	return s
 }
 
-// addPort adds the OVS port of s to l, with the external_ids that sandboxOf reads.
+// addPort adds the OVS port of a sandbox to the list l. The port's external_ids record the sandbox, so that sandboxOf
+// can rebuild it after a restart.
 func addPort(l *pipeline.List, s *state.Sandbox) {
 	ids := map[string]string{
 		idType: typeSandbox, idContainer: s.ContainerID, idIfname: s.Ifname, idPod: s.PodName,

@@ -15,7 +15,8 @@ type portWait struct {
 	timer boundary.Timer
 }
 
-// watchPort starts or stops the portTimeout timer of a sandbox, depending on whether its port has a number.
+// watchPort starts the portTimeout timer of the named sandbox if its OVS port has no OpenFlow port number. It stops the
+// timer once the port has a number, or the sandbox is gone.
 func (p *Pods) watchPort(unit string) {
 	v := p.renderer.View
 	switch s := v.Sandboxes.Get(unit); {
@@ -29,7 +30,8 @@ func (p *Pods) watchPort(unit string) {
 	}
 }
 
-// startPortTimer starts the timer that records a NetworkNotReady Event for a sandbox, unless it has already started.
+// startPortTimer starts a timer for the named sandbox, unless one was already started. After portTimeout, the timer
+// records a NetworkNotReady Event on the sandbox's Pod.
 func (p *Pods) startPortTimer(unit string) {
 	if p.portWaits[unit] != nil {
 		return
@@ -50,8 +52,9 @@ func (p *Pods) startPortTimer(unit string) {
 	})
 }
 
-// portReady stops the timer of a sandbox whose port has a number. If the Pod got a NetworkNotReady Event, it now gets
-// NetworkReady. That warning may have been for another sandbox, because an ADD that takes too long is rolled back.
+// portReady stops the portTimeout timer of a sandbox whose port has got an OpenFlow port number. If the Pod got a
+// NetworkNotReady Event, it now gets a NetworkReady Event. The warning may have been for an earlier sandbox of the Pod,
+// because an ADD that takes too long is rolled back.
 func (p *Pods) portReady(unit string) {
 	p.stopPortTimer(unit)
 	s := p.wanted.Get(unit)

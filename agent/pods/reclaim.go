@@ -42,9 +42,9 @@ func (p *Pods) removeIfVanished(unit string) {
 	}
 }
 
-// keepRecorded registers a writer that restores the addresses of running Pods to the status of an IPPool that has lost
-// them, for example after a restore of etcd. Without the entry, no other node can reach the Pod, and another Pod could
-// get its address.
+// keepRecorded registers a writer that adds the addresses of this node's running Pods back to an IPPool's status if
+// they are missing, for example after a restore of etcd. Without its entry, no other node can reach a Pod, and another
+// Pod could get its address.
 func (p *Pods) keepRecorded() {
 	status.NewWriter(p.env, status.Statuses[*v1beta1.IPPool]{
 		Kind: boundary.KindIPPool, Objects: p.state.IPPools.Table,
@@ -52,7 +52,8 @@ func (p *Pods) keepRecorded() {
 	})
 }
 
-// withRunning returns a copy of pool with the missing addresses of this node's Pods added, or nil if none is missing.
+// withRunning returns a copy of the IPPool whose status also lists the missing addresses of this node's running Pods.
+// It returns nil if there is nothing to add.
 func (p *Pods) withRunning(pool *v1beta1.IPPool) (next *v1beta1.IPPool) {
 	if !p.view.Synced(needs...) || !p.view.Synced(state.Restored, boundary.KindIPPool) {
 		return nil
@@ -73,14 +74,15 @@ func (p *Pods) withRunning(pool *v1beta1.IPPool) (next *v1beta1.IPPool) {
 	return next
 }
 
-// isNewest reports whether s is the newest sandbox of its Pod, whose addresses the Pod uses.
+// isNewest reports whether the given sandbox is the newest of its Pod. A Pod uses the addresses of its newest sandbox.
 func (p *Pods) isNewest(s *state.Sandbox) bool {
 	all := p.view.SandboxesOf.Get(s.PodKey())
 	return len(all) > 0 && all[0].Attachment == s.Attachment
 }
 
-// withAddress returns a copy of pool whose status allocates ip to s. It returns nil if a Pod already has ip in the
-// status, or if the pool cannot allocate it to s.
+// withAddress returns a copy of the IPPool whose status allocates the given address to the given sandbox. It returns
+// nil if the pool cannot allocate the address. It also returns nil if the status already gives the address to a Pod, or
+// lists a Pod of the same name on another node.
 func (p *Pods) withAddress(pool *v1beta1.IPPool, s *state.Sandbox, ip netip.Addr) *v1beta1.IPPool {
 	if slices.ContainsFunc(pool.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
 		return a.IPAddress == ip.String() && a.Owner.Pod != nil

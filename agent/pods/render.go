@@ -36,7 +36,8 @@ func newRenderer(env *tables.Env) *renderer {
 	return &renderer{v, concern.Pipeline(env), concern.OnNode(env), segments}
 }
 
-// renderSandbox renders the link and the port of a sandbox and, once the port has a number, its flows.
+// renderSandbox renders the link and the OVS port of a sandbox. Once the port has an OpenFlow port number, it also
+// renders the sandbox's flows.
 func (r *renderer) renderSandbox(l *pipeline.List, a boundary.Attachment) (rank datapath.Precedence) {
 	name := unit.Sandbox.Of(a)
 	s := r.Sandboxes.Get(name)
@@ -76,7 +77,8 @@ func (r *renderer) renderSandbox(l *pipeline.List, a boundary.Attachment) (rank 
 	return precedence(s)
 }
 
-// precedence ranks s so that the newer of two sandboxes with the same address wins.
+// precedence returns the rank of a sandbox's objects in conflicts. If two sandboxes have the same address, the newer
+// one wins.
 func precedence(s *state.Sandbox) datapath.Precedence { return datapath.Precedence{Age: -s.Age} }
 
 func (r *renderer) renderLink(l *pipeline.List, s *state.Sandbox, mac host.MAC) {

@@ -67,16 +67,16 @@ func (p *Pods) restore(dump []datapath.Object) {
 	}
 }
 
-// lostAlias reports whether the link of s exists although the dump lacks it. The dump includes a device that the agent
-// did not create only if the device still has the agent's alias. A virtual function that is back in the host's
-// namespace does not count, because its container is gone.
+// lostAlias reports whether a sandbox's link still exists, although the dump of the node at the agent's start omits it.
+// That happens to a device that the agent did not create, if the device has lost the link alias that the agent set. The
+// result is false for a virtual function that is back in the host's namespace, because its container is gone.
 func (p *Pods) lostAlias(s *state.Sandbox) bool {
 	return p.view.Links.Has(s.HostIf) && (s.Chained || s.Device != "") && !p.view.Links.Has(s.Device)
 }
 
-// cleanUpAtStart runs once, when the node's Pods have synced. It removes the sandboxes whose Pod is gone, and frees
-// unused addresses in IPAM. Addresses in a Pod's status are kept too, because the ADD may have been answered by an
-// agent process that was killed before it wrote the port.
+// cleanUpAtStart removes the sandboxes whose Pod is gone, and frees unused addresses in IPAM. It acts only once, when
+// the node's Pods have synced. An address in a Pod's status counts as used even without a sandbox. An agent process may
+// have answered that Pod's ADD, and been killed before it wrote the OVS port.
 func (p *Pods) cleanUpAtStart() {
 	if p.cleanedUp || !p.Ready("") || !p.isRestored() {
 		return
@@ -98,8 +98,8 @@ func (p *Pods) cleanUpAtStart() {
 	p.env.IPAM.GC(keep, p.statusIPs(), p.logError("Failed to release unused IP addresses", ""))
 }
 
-// removeIfPodGone removes s if the API server confirms that its Pod is not on this node. The cache is not enough,
-// because the first list of Pods may have come from a partitioned API server. While the request fails, the sandbox
+// removeIfPodGone removes a sandbox if the API server confirms that its Pod is not on this node. The cache is not
+// enough, because the first list of Pods may have come from a partitioned API server. If the request fails, the sandbox
 // stays and the request is retried.
 func (p *Pods) removeIfPodGone(s *state.Sandbox) {
 	p.env.Cluster.Get(boundary.KindPod, s.PodNamespace, s.PodName, func(o runtime.Object, err error) {

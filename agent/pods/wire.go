@@ -16,10 +16,12 @@ import (
 // The secondary interfaces of Pods are attached to segments (see pipeline.Segment). Each sandbox records its own
 // segment, so a segment exists as long as it has a member, and needs no other state.
 
-// noVLAN is the OVS tag of ports on segments without a VLAN. It isolates them from the traffic of primary interfaces.
+// noVLAN is the OVS tag for the ports of secondary interfaces that request no VLAN. It isolates them from the traffic
+// of primary interfaces.
 const noVLAN = 4094
 
-// typeUplink is the type, in external_ids, of a port that connects segments to the physical network.
+// typeUplink is the type, in external_ids, of an OVS port that connects Pods' secondary interfaces to the physical
+// network.
 const typeUplink = "uplink"
 
 // checkWire validates the VLAN, the MTU and the uplink that are requested for a secondary interface.
@@ -45,7 +47,8 @@ func (p *Pods) checkWire(w boundary.Wire) error {
 	return nil
 }
 
-// segmentOf returns the key of the segment of w, which consists of its VLAN and its uplink.
+// segmentOf returns a copy of the argument with only the VLAN and the uplink. The copy identifies a segment: the
+// network of all secondary interfaces with that VLAN and uplink.
 func segmentOf(w boundary.Wire) boundary.Wire { return boundary.Wire{VLAN: w.VLAN, Uplink: w.Uplink} }
 
 func (r *renderer) segment(w boundary.Wire) *pipeline.Segment {
@@ -59,8 +62,8 @@ func (r *renderer) segment(w boundary.Wire) *pipeline.Segment {
 	return seg
 }
 
-// renderUplink adds the link and the port of the uplink of the segment of s, if it has one. All sandboxes on the
-// segment render the same objects.
+// renderUplink adds the link and the OVS port of the device that connects a secondary interface to the physical
+// network, if there is one. All sandboxes with the same uplink render the same objects.
 func (r *renderer) renderUplink(l *pipeline.List, s *state.Sandbox) {
 	if s.Wire.Uplink == "" {
 		return
@@ -79,8 +82,8 @@ func (r *renderer) uplinkReady(s *state.Sandbox) bool {
 	return s.Wire.Uplink == "" || r.OFPorts.Get(s.Wire.Uplink) != 0
 }
 
-// mtu returns the MTU of the interface of s. Traffic on a segment is not encapsulated, so a secondary interface
-// defaults to the uplink's MTU.
+// mtu returns the MTU of a sandbox's interface. A primary interface gets the configured Pod MTU. A secondary interface
+// gets the MTU that it requested. Its default is the MTU of the node's uplink, because its traffic is not encapsulated.
 func (r *renderer) mtu(s *state.Sandbox) int {
 	if s.First() {
 		return r.Cfg.MTU

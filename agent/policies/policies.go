@@ -1,6 +1,6 @@
-// Package policies is the concern for NetworkPolicies and ClusterNetworkPolicies. It records warning Events for
-// policies that are not enforced or that use unsupported features. The enforcement itself is in agent/internal/policy,
-// which [New] attaches to the concern.
+// Package policies is the part of the agent that handles NetworkPolicies and ClusterNetworkPolicies. It records warning
+// Events for policies that are not enforced or that use unsupported features. The enforcement itself is in
+// agent/internal/policy, which [New] starts.
 package policies
 
 import (
@@ -20,7 +20,8 @@ import (
 	"towtank/datapath"
 )
 
-// Policies is the concern that enforces or audits network policies, and warns about policies that have no effect.
+// Policies is the part of the agent that enforces or audits network policies, and warns about policies that have no
+// effect.
 type Policies struct {
 	*base
 	env *tables.Env
@@ -32,7 +33,8 @@ type Policies struct {
 
 type base = concern.Concern
 
-// New creates the concern. It renders policy flows only if the configuration enforces or audits policies.
+// New creates the part of the agent that handles network policies. That part renders policy flows only if the
+// configuration enforces or audits policies.
 func New(env *tables.Env) *Policies {
 	p := &Policies{env: env, pendingWarnings: map[string]*boundary.Event{}}
 	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.handleEvent})
@@ -48,8 +50,9 @@ func (p *Policies) restore(dump []datapath.Object) {
 	}
 }
 
-// warning returns the warning Event for the policy o: a ClusterNetworkPolicy with unsupported parts, or a NetworkPolicy
-// while policies are off. It returns nil if o is nil or needs no warning.
+// warning returns the warning Event for the policy o, or nil if the policy is nil or needs no warning. A
+// ClusterNetworkPolicy gets a warning if it has unsupported parts. A NetworkPolicy gets one if the agent neither
+// enforces nor audits policies.
 func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
 	if cnp, is := o.(*policyv1beta1.ClusterNetworkPolicy); is {
 		if faults := rule.FromClusterPolicy(cnp).Faults; len(faults) > 0 {
@@ -65,8 +68,8 @@ func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
 		Message: "this network plugin does not enforce NetworkPolicies: every Pod can be reached as if there were none"}
 }
 
-// handleEvent queues a warning when a policy gets a new one, and records the queued warnings after warningDelay. Each
-// new warning or change of the members restarts that delay.
+// handleEvent queues a warning Event when a policy is created or changed so that it needs a new warning. The queued
+// warnings are recorded after warningDelay. Each new warning or change of the gossip members restarts that delay.
 func (p *Policies) handleEvent(ev any, old runtime.Object) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -102,11 +105,12 @@ func (p *Policies) handleEvent(ev any, old runtime.Object) {
 	})
 }
 
-// warningDelay is how long the members must be stable before warnings are recorded. Agents that start together find
-// each other in that time, and so elect the same reporter.
+// warningDelay is how long the gossip members must be stable before warnings about policies are recorded. Agents that
+// start together find each other in that time, and so elect the same agent to record each warning.
 const warningDelay = 3 * time.Second
 
-// recordWarning records the pending warning for the policy key, if this node is the elected reporter for it.
+// recordWarning records the queued warning Event for the policy with the given key, if this node is elected to report
+// on that policy.
 func (p *Policies) recordWarning(key string) {
 	if p.env.Spokesman(key) != p.env.Cfg.NodeName {
 		return

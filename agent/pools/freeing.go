@@ -29,8 +29,9 @@ type freeingWrite struct {
 	delay   time.Duration
 }
 
-// Free applies Release to each pool, and writes the statuses that change. gone reports whether a container no longer
-// exists, and over whether a StatefulSet was deleted.
+// Free removes unused addresses from each pool's status (see Release), and writes the statuses that change. The
+// callback gone reports whether a container no longer exists. The callback over reports whether a StatefulSet was
+// deleted.
 func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	over func(*v1beta1.StatefulSetOwner) bool) {
 	if f.writes == nil {

@@ -57,8 +57,9 @@ func clusterIPs(s *corev1.Service) []netip.Addr {
 	return out
 }
 
-// owner describes the Node, Pod network or Service that ip belongs to, or returns "" if there is none. If given is set,
-// ip is already allocated to an Egress, which keeps it even if a Node lists it as an additional address.
+// owner describes the Node, Pod network or Service that the address ip belongs to, or returns "" if there is none. The
+// argument given is true if the address is already allocated to an Egress. A Node that only lists it as an additional
+// address then does not count as its owner.
 func (n *network) owner(ip netip.Addr, given bool) string {
 	if svc := n.clusterIPs[ip]; svc != "" {
 		return "the ClusterIP of Service " + svc
@@ -92,7 +93,8 @@ func (n *network) lastOwned(ip netip.Addr) netip.Addr {
 	return ip
 }
 
-// overlap describes the lowest address of p that belongs to a Node or a Pod network, or returns "" if there is none.
+// overlap describes the lowest address in the pool that belongs to a Node or a Pod network, or returns "" if there is
+// none.
 func (n *network) overlap(p *pool) string {
 	var lowest netip.Addr
 	look := func(ip netip.Addr) {

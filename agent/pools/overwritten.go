@@ -10,9 +10,11 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// lostAddress returns the address that was allocated to a Service if its status no longer has it, and otherwise "".
-// Another load-balancer controller replaces status.loadBalancer and leaves the conditions, so the condition is the only
-// stored record of the address. lostAddress parses the output of allocationText.
+// lostAddress returns the pool address that was allocated to a Service, if the Service's status no longer has that
+// address. Otherwise it returns "". The argument is the Egress that represents the Service.
+//
+// Another load-balancer controller may replace status.loadBalancer, but leaves the conditions. So lostAddress reads the
+// address from the message of the allocation condition (see allocationText).
 func lostAddress(eg *v1beta1.Egress) string {
 	if eg == nil || !serviceip.IsService(eg) || !isAllocated(eg) {
 		return ""
@@ -25,8 +27,8 @@ func lostAddress(eg *v1beta1.Egress) string {
 	return ip
 }
 
-// warnOfSecondWriter records an Event if the status of svc has a different address than the one allocated from its
-// pool.
+// warnOfSecondWriter records a warning Event if a Service's status has a different address than the one allocated from
+// its pool. That means that another load-balancer controller writes the status too.
 func (c *Controller) warnOfSecondWriter(svc *corev1.Service) {
 	eg := serviceip.Egress(svc, serviceip.Agent)
 	if ip := lostAddress(eg); ip != "" && eg.Spec.EgressIP != "" {

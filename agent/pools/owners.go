@@ -102,7 +102,8 @@ func (o owner) key() string {
 
 func (c *Owners) has(o owner) bool { return c.existing[o.kind][o.key()] }
 
-// missing returns the owners that the status of pool refers to, and that are not in the controller's cache.
+// missing returns the Nodes and StatefulSets that the named IPPool's status refers to, and that are not in the
+// controller's cache.
 func (c *Owners) missing(pool string) []owner {
 	var out []owner
 	for _, a := range c.pools[pool].Status.IPAddresses {
@@ -117,8 +118,9 @@ func (c *Owners) missing(pool string) []owner {
 	return slices.Compact(out)
 }
 
-// liveOwnerCheck wraps a Cluster so that it frees addresses only after the API server has confirmed that their owners
-// do not exist. The cache is not enough: the watch may deliver a new Node only after its first Pod has an address.
+// liveOwnerCheck wraps a Cluster, and guards the status writes that free IPPool addresses. A write goes through only
+// after the API server has confirmed that the addresses' Nodes or StatefulSets do not exist. The cache is not enough:
+// the watch may deliver a new Node only after its first Pod has an address.
 type liveOwnerCheck struct {
 	boundary.Cluster
 	missing func(pool string) []owner
@@ -134,8 +136,8 @@ func (s liveOwnerCheck) UpdateStatus(o runtime.Object, done func(runtime.Object,
 	})
 }
 
-// check gets the owners from the API server one by one. It calls then with nil if none exists, and otherwise with an
-// error.
+// check reads the given Nodes and StatefulSets from the API server one by one. It passes nil to the callback if none of
+// them exists. It passes an error if one exists or a request fails.
 func (s liveOwnerCheck) check(owners []owner, then func(error)) {
 	if len(owners) == 0 {
 		then(nil)

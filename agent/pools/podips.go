@@ -25,8 +25,9 @@ type Wish struct {
 	IPs   []netip.Addr // the requested addresses; if empty, any address will do
 }
 
-// WishOf parses the IPPool annotations of pod, and falls back to the pools of ns, which may be nil. If the result has
-// no pools, the Pod gets its addresses from the node's Pod network.
+// WishOf returns the IPPools and addresses that a Pod requests in its annotations. If the Pod names no pools, those of
+// its Namespace apply. The Namespace may be nil. If the result has no pools, the Pod gets its addresses from the node's
+// Pod network.
 func WishOf(pod *corev1.Pod, ns *corev1.Namespace) (w Wish, err error) {
 	names := pod.Annotations[v1beta1.AnnotationIPPools]
 	if names == "" && ns != nil {
@@ -57,8 +58,8 @@ func WishOf(pod *corev1.Pod, ns *corev1.Namespace) (w Wish, err error) {
 
 func isSeparator(r rune) bool { return r == ',' || r == ' ' }
 
-// OwnerOf returns the owner to record in an IPPool for the attachment a of pod on node. If the Pod belongs to a
-// StatefulSet, the owner includes the set and the Pod's index.
+// OwnerOf returns the owner to record in an IPPool's status for an address of the given Pod, attachment and node. If
+// the Pod belongs to a StatefulSet, the owner includes the StatefulSet and the Pod's index.
 func OwnerOf(pod *corev1.Pod, a boundary.Attachment, node string) v1beta1.IPAddressOwner {
 	o := v1beta1.IPAddressOwner{Pod: &v1beta1.PodOwner{
 		Name: pod.Name, Namespace: pod.Namespace, ContainerID: a.ContainerID, IFName: a.Ifname, Node: node,
@@ -73,8 +74,9 @@ func OwnerOf(pod *corev1.Pod, a boundary.Attachment, node string) v1beta1.IPAddr
 	return o
 }
 
-// Same reports whether a and b refer to the same Pod, by StatefulSet and index or else by namespace and name. A
-// recreated Pod counts as the same, because only one Pod of a name exists at a time.
+// Same reports whether two address owners refer to the same Pod. If both have a StatefulSet, it compares the
+// StatefulSet and the index, and otherwise the Pod's namespace and name. A recreated Pod counts as the same, because
+// only one Pod of a name exists at a time.
 func Same(a, b v1beta1.IPAddressOwner) bool {
 	if a.StatefulSet != nil && b.StatefulSet != nil {
 		return *a.StatefulSet == *b.StatefulSet
@@ -91,9 +93,10 @@ type Claim struct {
 	Usable func(netip.Addr) error
 }
 
-// Take returns a copy of p whose status allocates an address to c.Owner, and that address. Unless c.IP is set, it
-// prefers the address that the owner already has. If the pool has no range of the IP family, or does not contain c.IP,
-// Take returns a nil pool, an invalid address and no error.
+// Take allocates an address from an IPPool to the claim's owner. It returns a copy of the pool with the updated status,
+// and the address. Unless the claim requires a specific address, Take prefers the one that the owner already has. If
+// the pool has no range of the IP family, or does not contain the required address, Take returns a nil pool, an invalid
+// address and no error.
 func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	all, err := rangesOf(p)
 	if err != nil {
@@ -151,8 +154,9 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 // to search completely.
 const maxTried = 1 << 16
 
-// firstUsable returns the first address that is not in used and that c.Usable accepts. If there is none, the error's
-// text is a possibly empty suffix for the caller's message.
+// firstUsable returns the pool's first address in the claim's IP family that is not in the map used, and that c.Usable
+// accepts. If there is none, it returns an error whose text is meant to be appended to the caller's message. That text
+// gives the last rejection by c.Usable, and is empty if there was none.
 func (p *pool) firstUsable(c Claim, used map[netip.Addr]v1beta1.IPAddressOwner) (netip.Addr, error) {
 	why := errors.New("")
 	for _, s := range p.spans {
@@ -196,14 +200,15 @@ func ownerText(o v1beta1.IPAddressOwner) string {
 	return "somebody"
 }
 
-// setUsage sets the total and the used number of addresses in the status of the IPPool of.
+// setUsage sets the total and the used number of addresses in the status of the given IPPool.
 func (p *pool) setUsage(of *v1beta1.IPPool) {
 	of.Status.Usage = v1beta1.IPPoolUsage{Total: int(p.total()), Used: len(of.Status.IPAddresses)}
 }
 
-// Release returns a copy of p without the addresses of the containers for which gone is true, and with updated usage
-// counts. It returns nil if nothing changes. The address of a StatefulSet's Pod becomes reserved instead, and is
-// removed once over reports that the StatefulSet was deleted.
+// Release returns a copy of the IPPool without the addresses of removed containers, and with updated usage counts. It
+// returns nil if nothing changes. The callback gone reports whether a container was removed. The address of a
+// StatefulSet's Pod becomes reserved instead. A reserved address is removed once the callback over reports that its
+// StatefulSet was deleted.
 func Release(p *v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	over func(*v1beta1.StatefulSetOwner) bool) *v1beta1.IPPool {
 	next := p.DeepCopy()
@@ -237,8 +242,8 @@ func ByAge(a, b *v1beta1.IPPool) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
 }
 
-// Before returns an error if a pool in others is older than p and also contains ip. Where pools overlap, only the
-// oldest allocates the address.
+// Before returns an error if one of the other IPPools is older than pool p and also contains the address ip. Where
+// pools overlap, only the oldest allocates the address.
 func Before(p *v1beta1.IPPool, others []*v1beta1.IPPool, ip netip.Addr) error {
 	for _, o := range others {
 		if ByAge(o, p) >= 0 {

@@ -20,7 +20,8 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// Seams holds the interfaces through which a controller reaches the outside. Post queues a function on its loop.
+// Seams holds the interfaces through which a controller reaches the API server, the clock and the log. Post queues a
+// function on the controller's event loop.
 type Seams struct {
 	Cluster boundary.Cluster
 	Clock   boundary.Clock
@@ -107,7 +108,8 @@ func (c *Controller) Handle(ev any) {
 	c.turns.Wake()
 }
 
-// sameRequest reports whether a and b are the same Egress, with the same spec and IPAllocated condition.
+// sameRequest reports whether two Egresses have the same UID, spec and IPAllocated condition. It is false if either is
+// nil.
 func sameRequest(a, b *v1beta1.Egress) bool {
 	return a != nil && b != nil && a.UID == b.UID && condition(a) == condition(b) && reflect.DeepEqual(a.Spec, b.Spec)
 }

@@ -35,8 +35,8 @@ type pool struct {
 	gateway  netip.Addr     // the subnet's gateway, which is never allocated
 }
 
-// parsePool parses the ranges and the gateway of p. A CIDR excludes its network address and, for IPv4, its broadcast
-// address. A CIDR of one or two addresses has neither (RFC 3021, RFC 6164), so all its addresses are usable.
+// parsePool parses the ranges and the gateway of an ExternalIPPool. A CIDR excludes its network address and, for IPv4,
+// its broadcast address. A CIDR of one or two addresses excludes nothing (RFC 3021, RFC 6164).
 func parsePool(p *v1beta1.ExternalIPPool) (*pool, error) {
 	out := &pool{}
 	for i, r := range p.Spec.IPRanges {
@@ -114,14 +114,16 @@ func (p *pool) total() int64 {
 	return n
 }
 
-// hasFamily reports whether the pool has a range in any of the IP families.
+// hasFamily reports whether the pool has a range in any of the given IP families, where false is IPv4 and true is IPv6.
 func (p *pool) hasFamily(families []bool) bool {
 	return slices.ContainsFunc(p.spans, func(s span) bool { return slices.Contains(families, s.first.Is6()) })
 }
 
-// firstFree returns the first address, in range order, that is in one of the IP families, is not taken, and is not used
-// by the cluster itself. If there is none, free is invalid, and own is a message suffix that describes the first
-// address that was skipped because the cluster uses it.
+// firstFree returns the pool's first free address in one of the given IP families, in the order of the ranges. An
+// address is free if the callback taken returns false for it, and no Node, Pod network or Service has it.
+//
+// If no address is free, it returns the zero Addr and a suffix for an error message. The suffix describes the first
+// address that was skipped because the cluster uses it, and is empty if there was none.
 func (p *pool) firstFree(families []bool, n *network, taken func(netip.Addr) bool) (free netip.Addr, own string) {
 	for _, s := range p.spans {
 		if !slices.Contains(families, s.first.Is6()) {

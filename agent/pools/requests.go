@@ -31,8 +31,8 @@ type allocRequest struct {
 	last      []v1beta1.EgressAddress // see Controller.lastAddressesOf
 }
 
-// newRequest returns the request for the addresses want of eg. families are the IP families of the Pod networks. For a
-// Service, the Service's own families replace them.
+// newRequest returns the working state for allocating the wanted addresses of an Egress. The argument families has the
+// IP families of the Pod networks. If the Egress represents a Service, the Service's own families are used instead.
 func (c *Controller) newRequest(eg *v1beta1.Egress, want []v1beta1.EgressAddress, families []bool) *allocRequest {
 	k := &allocRequest{eg: eg, want: want, families: families, last: c.lastAddressesOf(eg)}
 	k.previous, k.known = c.assignedIPs[eg.Name]
@@ -56,7 +56,8 @@ func ipFamily(v6 bool) corev1.IPFamily {
 	return corev1.IPv4Protocol
 }
 
-// familyReason explains why an address of the other IP family cannot be used.
+// familyReason returns a message such as "Pods have IPv4 addresses only". It explains why the request cannot use an
+// address of the other IP family.
 func (k *allocRequest) familyReason() string {
 	who := "Pods have"
 	if serviceip.IsService(k.eg) {
@@ -83,9 +84,11 @@ func (k *allocRequest) fail(format string, args ...any) {
 	k.problems = append(k.problems, fmt.Sprintf(format, args...))
 }
 
-// wasAssigned reports whether a controller has allocated or confirmed a before, as opposed to a user having just
-// written it into the Egress. This process remembers its own allocations. For earlier ones it reads the condition,
-// which either names the address or reports problems only with other addresses.
+// wasAssigned reports whether a controller has already allocated or confirmed the given address for the Egress. It is
+// false for an address that a user has just written into the Egress.
+//
+// This process remembers its own allocations. For those of an earlier process, it reads the IPAllocated condition. An
+// address counts as assigned if the condition names it as allocated, or reports problems only with other addresses.
 func (k *allocRequest) wasAssigned(a v1beta1.EgressAddress) bool {
 	last := condition(k.eg)
 	return slices.Contains(k.previous, a.IP) || strings.Contains(last.Message, allocationText(a)) ||
@@ -93,14 +96,16 @@ func (k *allocRequest) wasAssigned(a v1beta1.EgressAddress) bool {
 			!strings.Contains(last.Message, fieldPath(k.eg, a)+" "))
 }
 
-// allocationText returns the text with which the IPAllocated condition names a, up to the name of the pool.
+// allocationText returns the text "address IP of pool " for the given address. The message of the IPAllocated condition
+// has this text, followed by the pool's name.
 func allocationText(a v1beta1.EgressAddress) string { return allocationPrefix + a.IP + " of pool " }
 
 const allocationPrefix = "address "
 
-// confirmAddresses validates the addresses that the Egress already names, and marks the valid ones in used. If had is
-// set, it handles the addresses that were assigned before, and otherwise those that a user has newly requested. An
-// invalid address is cleared if the controller chose it, and is otherwise reported as a problem.
+// confirmAddresses validates the pool addresses that an Egress already names, and adds the valid ones to the map used.
+// If the argument had is true, it handles the addresses that a controller assigned before. Otherwise it handles those
+// that a user has newly requested. An address that has become unusable is cleared if the controller chose it. Other
+// invalid addresses are reported as problems.
 func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[string]*pool,
 	used map[netip.Addr]addressUser) {
 	for i, a := range k.want {
@@ -150,7 +155,8 @@ func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[strin
 // sharedAnnotation lets several Services share an address if each of them sets it to "true". The name is Antrea's.
 const sharedAnnotation = "service.antrea.io/allow-shared-load-balancer-ip"
 
-// mayShare reports whether a and b may use the same address: it is from the same pool, and both allow sharing.
+// mayShare reports whether two users may have the same address. Both must request it from the same pool, and both must
+// be Services that allow sharing.
 func (c *Controller) mayShare(a, b addressUser) bool {
 	return a.pool == b.pool && c.allowsSharing(a.egress) && c.allowsSharing(b.egress)
 }
@@ -161,7 +167,8 @@ func (c *Controller) allowsSharing(egress string) bool {
 	return svc != nil && svc.Annotations[sharedAnnotation] == "true"
 }
 
-// allocateMissing allocates a free address for each pool entry of k that has none, or records why it cannot.
+// allocateMissing allocates a free address wherever the request names a pool but has no address yet. If it cannot, it
+// records the reason in the request.
 func (c *Controller) allocateMissing(k *allocRequest, pools map[string]*pool, broken map[string]error,
 	used map[netip.Addr]addressUser) {
 	for i, a := range k.want {
@@ -183,7 +190,8 @@ func (c *Controller) allocateMissing(k *allocRequest, pools map[string]*pool, br
 	}
 }
 
-// fieldPath returns the path of the spec field in which a user requests the address a, for messages.
+// fieldPath returns the path of the spec field in which a user requests the given address, such as "spec.egressIP". It
+// is used in messages.
 func fieldPath(eg *v1beta1.Egress, a v1beta1.EgressAddress) string {
 	if serviceip.IsService(eg) {
 		return "spec.loadBalancerIP"

@@ -19,7 +19,7 @@ import (
 // External firewalls identify a tenant by its address. So an Egress or a Service that has lost its address gets the
 // same address back if possible, and a released address goes to another tenant only if no other address is free.
 
-// releasedAddress is an address that is no longer in use, with its last user.
+// releasedAddress is a pool address that is no longer in use, with the Egress or Service that had it last.
 type releasedAddress struct {
 	ip netip.Addr
 	addressUser
@@ -28,7 +28,9 @@ type releasedAddress struct {
 // maxReleased is the number of released addresses that the controller remembers for each pool.
 const maxReleased = 256
 
-// noteReleases compares used with the addresses at the previous call, and updates the list of released addresses.
+// noteReleases updates the list of released addresses, given the addresses that are in use now. An address counts as
+// released if it was in use at the previous call and no longer is. If an address has a new user, it is also removed
+// from the last addresses remembered for earlier users.
 func (c *Controller) noteReleases(used map[netip.Addr]addressUser) {
 	if c.used == nil {
 		c.readStatuses()
@@ -100,14 +102,15 @@ func (c *Controller) lastAddressesOf(eg *v1beta1.Egress) (list []v1beta1.EgressA
 	return list
 }
 
-// lastAddresses records the most recent addresses of the object with the given UID (see lastAddressesOf).
+// lastAddresses records the pool addresses that an Egress or Service had most recently, and the object's UID (see
+// lastAddressesOf).
 type lastAddresses struct {
 	uid       types.UID
 	addresses []v1beta1.EgressAddress
 }
 
-// rememberAddresses records the current addresses of k's Egress and, for each pool that gives it no address now, its
-// last address from that pool.
+// rememberAddresses records the current pool addresses of the request's Egress, so that the Egress can get them back
+// later. For a pool that gives the Egress no address now, the last address from that pool stays recorded.
 func (c *Controller) rememberAddresses(k *allocRequest) {
 	var list []v1beta1.EgressAddress
 	for _, a := range k.want {
@@ -126,8 +129,8 @@ func (c *Controller) rememberAddresses(k *allocRequest) {
 	k.last, c.last[k.eg.Name] = list, lastAddresses{k.eg.UID, list}
 }
 
-// releasedByName returns the addresses that were released under the name of eg, for example by a deleted object of that
-// name. The most recent comes first.
+// releasedByName returns the released addresses whose last user had the same name as the given Egress, such as a
+// deleted object of that name. The most recently released comes first.
 func (c *Controller) releasedByName(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
 	for _, r := range slices.Backward(c.released) {
 		if r.egress == eg.Name {
@@ -137,7 +140,8 @@ func (c *Controller) releasedByName(eg *v1beta1.Egress) (list []v1beta1.EgressAd
 	return list
 }
 
-// reassign fills the missing addresses of k with addresses from earlier that are still free and usable.
+// reassign gives an Egress its former addresses back. It fills the addresses that the request lacks from the slice
+// earlier, using only those that are still free and usable.
 func (c *Controller) reassign(k *allocRequest, earlier []v1beta1.EgressAddress, pools map[string]*pool,
 	used map[netip.Addr]addressUser) {
 	for i := range k.want {
@@ -156,8 +160,9 @@ func (c *Controller) reassign(k *allocRequest, earlier []v1beta1.EgressAddress, 
 	}
 }
 
-// nextFree returns the first free address that was not released recently, or else the address that was released longest
-// ago. If there is none, own is as for firstFree.
+// nextFree returns the pool's first free address that was not released recently, or else the address that was released
+// longest ago. If there is none, it returns the zero Addr and a suffix for an error message. The suffix describes an
+// address that was skipped because the cluster uses it, and is empty if there was none.
 func (c *Controller) nextFree(name string, p *pool, families []bool, used map[netip.Addr]addressUser) (free netip.Addr,
 	own string) {
 	released := make(map[netip.Addr]bool, len(c.released))
@@ -187,7 +192,8 @@ func chosenAddresses(eg *v1beta1.Egress) []string {
 	return strings.FieldsFunc(eg.Annotations[v1beta1.AnnotationAllocated], isSeparator)
 }
 
-// mayErase reports whether the controller may remove the address a. It may not remove an address that the user wrote.
+// mayErase reports whether the controller may remove the given address from the request's Egress or Service. It may not
+// remove an address that the user wrote.
 func (k *allocRequest) mayErase(a v1beta1.EgressAddress) bool {
 	if serviceip.IsService(k.eg) {
 		return a.IP != k.requested
@@ -196,7 +202,8 @@ func (k *allocRequest) mayErase(a v1beta1.EgressAddress) bool {
 	return slices.Contains(chosenAddresses(k.eg), a.IP) && !pinned
 }
 
-// annotate records in eg, which is a copy of k's Egress, which addresses of k.want the controller chose.
+// annotate sets the annotation that lists which of the request's addresses the controller chose, as opposed to the
+// user. The argument must be a copy of the request's Egress.
 func (k *allocRequest) annotate(eg *v1beta1.Egress) {
 	var ours []string
 	for i, a := range k.eg.Spec.Addresses() {
@@ -213,8 +220,9 @@ func (k *allocRequest) annotate(eg *v1beta1.Egress) {
 // maxAllocatedRanges is the CRD's limit on the length of status.addresses.allocated in an ExternalIPPool.
 const maxAllocatedRanges = 32
 
-// addressesOf computes status.addresses for the named pool: its released addresses, and the sorted addresses in used as
-// ranges.
+// addressesOf computes status.addresses for the named ExternalIPPool. The result lists the pool's released addresses,
+// and the addresses in use as ranges. The slice used must be sorted. If there are more than maxAllocatedRanges ranges,
+// some are merged, and then include free addresses too.
 func (c *Controller) addressesOf(name string, p *pool, used []netip.Addr) *v1beta1.ExternalIPPoolAddresses {
 	status := &v1beta1.ExternalIPPoolAddresses{}
 	for _, r := range c.released {

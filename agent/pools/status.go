@@ -14,8 +14,9 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// writeResult writes the addresses of k into the Egress's spec if they changed, and otherwise writes the IPAllocated
-// condition. For a Service both are in the status, and are written together.
+// writeResult writes the outcome of an allocation request to the API server. If the addresses changed, it writes them
+// into the Egress's spec. Otherwise it writes the IPAllocated condition. A Service has both the address and the
+// condition in its status, so they are written together.
 func (c *Controller) writeResult(k *allocRequest) {
 	if w := c.writes["egress/"+k.eg.Name]; w != nil && w.pending {
 		return // The reconcile after the write tries again.
@@ -102,8 +103,8 @@ func (c *Controller) report(eg *v1beta1.Egress, status corev1.ConditionStatus, r
 	c.send("egress/"+eg.Name, boundary.KindEgress, eg.Name, next, c.s.Cluster.UpdateStatus)
 }
 
-// reportOverlap records a warning Event if the pool contains addresses that the cluster itself uses, unless it has
-// already reported the same overlap.
+// reportOverlap records a warning Event if the pool contains addresses of Nodes or Pod networks. It does not report the
+// same overlap twice in a row.
 func (c *Controller) reportOverlap(name string, p *pool) {
 	found := c.network.overlap(p)
 	if found != "" && c.overlaps[name] != found {
@@ -113,7 +114,8 @@ func (c *Controller) reportOverlap(name string, p *pool) {
 	c.overlaps[name] = found
 }
 
-// updatePoolStatus writes the usage counts and the address lists of p if they have changed. used must be sorted.
+// updatePoolStatus writes the usage counts and the address lists of an ExternalIPPool if they have changed. The slice
+// used has the pool's allocated addresses, and must be sorted.
 func (c *Controller) updatePoolStatus(p *v1beta1.ExternalIPPool, pl *pool, used []netip.Addr) {
 	if w := c.writes["pool/"+p.Name]; w != nil {
 		if l, ok := w.latest.(*v1beta1.ExternalIPPool); ok && l.UID == p.UID &&
@@ -135,8 +137,8 @@ func (c *Controller) updatePoolStatus(p *v1beta1.ExternalIPPool, pl *pool, used 
 	c.send("pool/"+p.Name, boundary.KindExternalIPPool, p.Name, next, c.s.Cluster.UpdateStatus)
 }
 
-// dropsAddresses reports whether the API server pruned status.addresses from the last write. That happens with an
-// earlier CRD for ExternalIPPools, or with Antrea's.
+// dropsAddresses reports whether the API server pruned status.addresses from the controller's last write to the given
+// pool. That happens with an earlier CRD for ExternalIPPools, or with Antrea's.
 func (c *Controller) dropsAddresses(p *v1beta1.ExternalIPPool) bool {
 	w := c.writes["pool/"+p.Name]
 	if w == nil {

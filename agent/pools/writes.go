@@ -26,8 +26,9 @@ const (
 	conflictTries = 5
 )
 
-// send writes o with put, unless a write for key is pending. The outcome triggers another reconcile: at once after a
-// success, after rereading the object for a conflict, and otherwise after a backoff.
+// send writes the object o to the API server with the function put, unless a write with the same key is pending. The
+// outcome triggers another reconcile. That happens at once after a success, after rereading the object if there was a
+// conflict, and otherwise after a backoff.
 func (c *Controller) send(key, kind, name string, o runtime.Object,
 	put func(runtime.Object, func(runtime.Object, error))) {
 

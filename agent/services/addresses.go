@@ -16,8 +16,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// addFrontends adds to sp every address on which this node serves the port: the ClusterIP, the node port, and the
-// external addresses with their stand-ins.
+// addFrontends adds every address on which this node serves a Service port to sp.Frontends: the ClusterIP, the node
+// port and the external addresses. It also adds the virtual addresses to which the host may translate the external ones
+// (see virtualIPs). The last two arguments say whether the internal and the external traffic policy are Local.
 func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.Service, port *corev1.ServicePort,
 	internalLocal, externalLocal bool) {
 	n := uint16(port.Port)
@@ -80,7 +81,8 @@ func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.S
 	}
 }
 
-// classifyAddress determines whether ip belongs to this node (perPort) and whether any Node lists it (shared).
+// classifyAddress returns an externalAddress for the address ip. Its field perPort is set if the address belongs to
+// this node, and its field shared is set if any Node lists the address.
 func (r *renderer) classifyAddress(ip netip.Addr) externalAddress {
 	nodes := r.NodesAt.Get(ip)
 	return externalAddress{
@@ -90,8 +92,9 @@ func (r *renderer) classifyAddress(ip netip.Addr) externalAddress {
 	}
 }
 
-// withGateway adds the gateway's address to the allowed source ranges if they contain one of the node's addresses. The
-// node's own traffic to an external address enters the Pod network with the gateway's address as its source.
+// withGateway adds the address of the node's Pod gateway to a Service's allowed source ranges, if the ranges contain
+// one of the node's addresses. The node's own traffic to an external address enters the Pod network with the gateway's
+// address as its source.
 func (r *renderer) withGateway(ranges []netip.Prefix, v6 bool) []netip.Prefix {
 	gateway, ok := r.Cfg.Gateway(v6)
 	if !ok {
@@ -129,9 +132,9 @@ func sourceRanges(svc *corev1.Service, v6 bool) []netip.Prefix {
 	return out
 }
 
-// mayRoute reports whether the external address ip may be routed into the bridge. It must not be if another node holds
-// it for an Egress, because tunnels to that node end at the address. Until the holder is known, an existing route is
-// kept and no new route is added.
+// mayRoute reports whether the host may route a Service's external address into the bridge. It may not if another node
+// holds the address as an Egress IP, because tunnels to that node end at the address. Until the holder is known, the
+// result is true only if the route is already installed.
 func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 	known := r.Synced(boundary.KindEgress)
 	for _, e := range r.EgressesAt.Get(ip) {
@@ -152,8 +155,9 @@ func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 	return slices.ContainsFunc(l.Objects(), r.onNode)
 }
 
-// keepStandInRoute keeps the host's route to standIn if it is already installed. Connections that the host has
-// translated need the route for as long as they are open.
+// keepStandInRoute keeps the host's route to the address standIn, but only if the route is already installed. A
+// stand-in is a virtual address to which the host translates a Service's external address. Translated connections need
+// the route for as long as they are open.
 func (r *renderer) keepStandInRoute(l *pipeline.List, p *pipeline.Node, standIn netip.Addr) {
 	way := &pipeline.List{}
 	p.StandInRoute(way, standIn)
@@ -175,8 +179,8 @@ func (r *renderer) inServiceNetwork(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.Cfg.ServiceCIDRs, func(c netip.Prefix) bool { return c.Contains(ip) })
 }
 
-// renderAddresses adds the objects that the addresses of sp need apart from load balancing: flows that reject other
-// ports, host routes and rules, and NodePort set entries.
+// renderAddresses adds the objects that the addresses of a Service port need apart from load balancing: flows that
+// reject other ports, host routes and rules, and ipset entries for the node port.
 func (r *renderer) renderAddresses(l *pipeline.List, p *pipeline.Node, sp *servicePort) {
 	p.ServiceAddress(l, sp.Frontends[0].Addr)
 	for _, f := range sp.Frontends {

@@ -21,8 +21,8 @@ import (
 // A manually written endpoint can be an address of another Service, or be outside the cluster. This file follows such
 // endpoints, so that policies and Egresses still see which Pod opened a connection.
 
-// maxChainLength is the maximum number of Service addresses that are followed from one port. It bounds the work that a
-// tenant can cause.
+// maxChainLength limits how many Service addresses are followed when the endpoints of a Service port are addresses of
+// other Services. It bounds the work that a tenant can cause.
 const maxChainLength = 16
 
 // hasManualEndpoints reports whether a Service has an endpoint that is not a Pod. The address decides, because the
@@ -71,7 +71,8 @@ type nextService struct {
 	plain bool
 }
 
-// serviceBehind returns the Service port that is reached at the address and port of the endpoint e, if there is one.
+// serviceBehind returns the Service port that is reached at the given endpoint's address and port, if there is one. A
+// manually written endpoint can point to another Service in this way.
 func (r *renderer) serviceBehind(e Endpoint, proto uint8) (h nextService, found bool) {
 	ip := e.Addr()
 	if r.isPod(ip) {
@@ -128,8 +129,9 @@ func (r *renderer) servicePortAt(at netip.AddrPort, key string, svc *corev1.Serv
 	return h, true
 }
 
-// chain is the result of following endpoints through other Services.
-// ends are the endpoints that Pods finally pick from. serving are the serving endpoints of the followed Services.
+// chain is the result of replacing the endpoints that point to other Services with those Services' endpoints. The field
+// ends has the endpoints that Pods finally pick from. The field serving has the serving endpoints of the other
+// Services.
 type chain struct {
 	ends, serving []Endpoint
 	// opaque is the subset of ends that are Service addresses which could not be followed.
@@ -138,8 +140,12 @@ type chain struct {
 	differs bool
 }
 
-// follow recursively replaces each endpoint that is the address of a plain Service port (see nextService) with that
-// port's endpoints. from is the port at which the chain starts.
+// follow recursively replaces each endpoint that points to another Service port with that port's endpoints. The
+// argument from is the port that has the given endpoints.
+//
+// An endpoint is not replaced if the other port has session affinity, source ranges or no endpoints, or if another node
+// or proxy serves it. Neither is it replaced if it points back to the starting port, or once maxChainLength addresses
+// have been followed.
 func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c chain) {
 	followed := map[netip.AddrPort]bool{}
 	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
@@ -162,8 +168,8 @@ func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c 
 	return c
 }
 
-// leadsOutside reports whether a connection to any of the endpoints may end, directly or through other Services, at an
-// address to which Egresses apply.
+// leadsOutside reports whether a connection to any of the endpoints may end at an address outside the cluster, to which
+// Egresses apply. It follows endpoints that point to other Services. It returns true if there are too many to follow.
 func (r *renderer) leadsOutside(proto uint8, endpoints ...Endpoint) bool {
 	seen := map[netip.AddrPort]bool{}
 	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
@@ -180,7 +186,8 @@ func (r *renderer) leadsOutside(proto uint8, endpoints ...Endpoint) bool {
 	return false
 }
 
-// isOutside reports whether Egresses apply to traffic for the endpoint e.
+// isOutside reports whether the endpoint is outside the cluster, so that Egresses apply to its traffic. It is false for
+// Pod, node, Service and link-local addresses, and for the configured ExceptCIDRs.
 func (r *renderer) isOutside(e Endpoint) bool {
 	ip := e.Addr()
 	if r.NodeOfPods(ip) != "" || r.NodeOfPooled(ip) != "" {
@@ -190,9 +197,11 @@ func (r *renderer) isOutside(e Endpoint) bool {
 	return !excepted && !r.isNodeAddress(ip) && !ip.IsLinkLocalUnicast() && !r.inServiceNetwork(ip)
 }
 
-// podGroups returns the OpenFlow groups that Pods use instead of the port's usual group for endpoints. There is one
-// group if any endpoint was followed to another Service, and one for Pods with a strict Egress if some endpoints must
-// be excluded for them. The groups have no IDs yet.
+// podGroups returns up to two OpenFlow groups that Pods use instead of a Service port's usual group. The groups have no
+// IDs yet.
+//   - If some endpoints point to other Services, one group has those Services' endpoints in their place.
+//   - With strictEgress, one group is for the Pods that have an Egress. It omits the endpoints through which they could
+//     leave the cluster with a node's address, and exists only if there are such endpoints.
 func (r *renderer) podGroups(key unit.Port, proto uint8, local bool, endpoints []Endpoint) (list []pipeline.PodGroup) {
 	c := r.follow(key, proto, endpoints)
 	if c.differs {
@@ -212,8 +221,9 @@ func (r *renderer) podGroups(key unit.Port, proto uint8, local bool, endpoints [
 	return list
 }
 
-// addChains fills in the Pod groups, the chained endpoints and the masquerading endpoints of a Service port that has
-// manual endpoints.
+// addChains completes a Service port whose endpoints may point to other Services. It sets the OpenFlow groups that Pods
+// use (see podGroups). For UDP and SCTP, it also collects the other Services' endpoints. With strictEgress, it further
+// notes the UDP and SCTP endpoints through which a Pod could leave the cluster with a node's address.
 func (r *renderer) addChains(sp *servicePort, key unit.Port, sel Selection) {
 	if sp.ClusterGroup != 0 {
 		sp.PodGroups = r.podGroups(key, sp.Proto, false, sel.Cluster)
@@ -238,8 +248,9 @@ func (r *renderer) addChains(sp *servicePort, key unit.Port, sel Selection) {
 	}
 }
 
-// strictNodePorts returns the node addresses, with the node port, through which a Pod with a strict Egress could reach
-// an endpoint outside the cluster. Another node or kube-proxy would forward such a connection with a node's address.
+// strictNodePorts returns each node address and node port through which a Pod could reach an endpoint of the Service
+// port outside the cluster. Another node or kube-proxy would forward such a connection with a node's address, bypassing
+// the Pod's Egress. It returns nil unless strictEgress is on.
 func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Selection) (list []netip.AddrPort) {
 	if !r.Cfg.StrictEgress || port.NodePort == 0 || !r.leadsOutside(rule.Protocol(port.Protocol), sel.Serving...) {
 		return nil
@@ -261,8 +272,9 @@ func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Select
 	return list
 }
 
-// serveStrictPods adds frontends for the strictNodePorts that this node does not serve otherwise. For a Pod with a
-// strict Egress, its own node's switch then picks the endpoint.
+// serveStrictPods keeps Pods from bypassing their Egress through a node port, if strictEgress is on. For the node
+// addresses from strictNodePorts that this node does not already serve, it adds frontends that only Pods with an Egress
+// use. The switch on the Pod's own node then picks the endpoint.
 func (r *renderer) serveStrictPods(sp *servicePort, port *corev1.ServicePort, sel Selection) {
 	for _, at := range r.strictNodePorts(port, sp.V6, sel) {
 		if !r.Cfg.ProxyAll || (sp.nodePort != 0 && !slices.Contains(r.NodePortAddresses(), at.Addr())) {
@@ -272,8 +284,9 @@ func (r *renderer) serveStrictPods(sp *servicePort, port *corev1.ServicePort, se
 	}
 }
 
-// refuseStrictPods blocks Pods with a strict Egress from the ports of a skipped Service that may lead out of the
-// cluster.
+// refuseStrictPods handles a Service that the agent leaves to another proxy, when strictEgress is on. It blocks Pods
+// that have an Egress from those ports of the Service that may lead out of the cluster. The argument ip is the
+// Service's ClusterIP.
 func (r *renderer) refuseStrictPods(l *pipeline.List, key string, svc *corev1.Service, ip netip.Addr) {
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]

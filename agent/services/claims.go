@@ -18,8 +18,8 @@ import (
 // claim, because users and cloud controllers write external and load-balancer addresses. The best claimPriority wins,
 // and then the oldest Service; the other Services wait.
 //
-// A node port is never lost to another Service, because the API server allocates it only once. It is claimed on the
-// unspecified address, and the claim covers every Node address on which node ports are served.
+// A node port is never lost to another Service, because the API server allocates it only once. Its claim has the
+// address 0.0.0.0 or ::, and covers every Node address on which node ports are served.
 type claim struct {
 	netip.AddrPort
 	proto uint8
@@ -46,7 +46,8 @@ type claimIndex struct {
 	nodePorts *reads.Table[claim, []string]
 }
 
-// claimPriority ranks the claims for one address by their origin. The lowest value wins.
+// claimPriority decides between Services that want the same address and port, by how each Service got the address. The
+// lowest value wins.
 type claimPriority int
 
 const (
@@ -55,7 +56,8 @@ const (
 	byExternalIPs                      // an external IP
 )
 
-// claimant is a Service that makes a claim, with the fields that rank it against other Services.
+// claimant is a Service that wants an address and port, with the fields that rank it against other Services that want
+// the same.
 type claimant struct {
 	priority claimPriority
 	created  int64 // in nanoseconds
@@ -97,8 +99,9 @@ func newClaimIndex(cfg *config.Config, services *reads.Table[string, *corev1.Ser
 	}
 }
 
-// claimsOf calls add for each claim of svc: each of its ports on each of its addresses, and its node ports. A Service
-// that another proxy serves still claims its node ports, so that no external IP takes them.
+// claimsOf calls the function add for each address, port and protocol on which a Service wants to be reached. These are
+// all its ports on all its addresses, and its node ports. For a Service that another proxy serves, only the node ports
+// are included, so that no external IP takes them.
 func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, claimPriority)) {
 	if !hasClusterIP(svc) {
 		return
@@ -135,8 +138,8 @@ func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, claimPrio
 	}
 }
 
-// winsClaim reports whether svc wins the claim cl on an external address, against the cluster's own uses of the address
-// and against other Services. If it loses, an Event is added to l.
+// winsClaim reports whether a Service may serve the external address and port in the claim cl. It may not if a cluster
+// component, a Pod or a higher-ranked Service has them. In that case an AddressInUse Event is added to the list l.
 func (r *renderer) winsClaim(l *pipeline.List, svc *corev1.Service, cl claim) bool {
 	winner := r.reservedFor(cl)
 	why := "is needed by %s"
@@ -159,8 +162,9 @@ func (r *renderer) winsClaim(l *pipeline.List, svc *corev1.Service, cl claim) bo
 	return checkWinner(l, svc, cl, winner, why)
 }
 
-// checkWinner reports whether winner is empty or is svc itself. Otherwise it adds an AddressInUse Event to l, in which
-// the format why describes the winner.
+// checkWinner reports whether a Service may use the address and port in the claim cl. That is so if the argument winner
+// is empty or is the Service's own key. Otherwise it adds an AddressInUse Event to the list l. The argument why is the
+// format of the Event's explanation, with one %s for the winner.
 func checkWinner(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) bool {
 	if winner == "" || winner == svc.Namespace+"/"+svc.Name {
 		return true
@@ -169,8 +173,9 @@ func checkWinner(l *pipeline.List, svc *corev1.Service, cl claim, winner, why st
 	return false
 }
 
-// winner returns the key of the Service that wins the claim cl, or "" if no Service is eligible. Until the owners of
-// addresses are known, it ignores external IPs, and mayUse decides among them.
+// winner returns the key of the Service that gets the address and port in the claim cl, or "" if no Service is
+// eligible. Until the watches show who owns each address, it ignores Services that have the address only in
+// spec.externalIPs. In the meantime, mayUse decides among those.
 func (r *renderer) winner(cl claim) string {
 	for _, c := range r.claims.claimants.Get(cl) {
 		if c.priority != byExternalIPs || (!r.awaitsOwners() && r.otherOwner(namespaceOf(c.key), cl) == "") {

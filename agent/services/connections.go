@@ -12,9 +12,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// renderConntrack adds the conntrack effects that list the valid backends of a UDP or SCTP Service port, in the
-// switch's zone and in the kernel's. Entries with other backends are flushed. TCP connections are left for their peers
-// to close.
+// renderConntrack adds objects that list the valid backends of a UDP or SCTP Service port, for the switch's conntrack
+// zone and for the kernel's. Conntrack entries with other backends are flushed. It adds nothing for TCP, whose
+// connections are left for their peers to close.
 func (r *renderer) renderConntrack(l *pipeline.List, sp *servicePort) {
 	if sp.Proto == openflow.ProtoTCP {
 		return
@@ -56,9 +56,11 @@ func (r *renderer) renderConntrack(l *pipeline.List, sp *servicePort) {
 	}
 }
 
-// addDestination adds the conntrack effect that allows connections to the address to only if they lead to one of
-// backends. Connections from Pods with a strict Egress must also not lead to a masquerading backend, or an open
-// connection would leave the cluster with a node's address.
+// addDestination adds an object that lists the valid backends for connections to the given destination. Conntrack
+// entries with other backends are flushed.
+//
+// The slice masquerading has the backends through which traffic would leave the cluster with a node's address. With
+// strictEgress, connections to those are flushed too if they come from a Pod that has an Egress.
 func (r *renderer) addDestination(l *pipeline.List, zone uint16, proto uint8, to netip.AddrPort,
 	backends, masquerading []netip.AddrPort) {
 	d, err := conntrack.NewDestination(zone, proto, to, backends)
@@ -73,8 +75,8 @@ func (r *renderer) addDestination(l *pipeline.List, zone uint16, proto uint8, to
 	pipeline.Add(l, d, err)
 }
 
-// renderRest adds the conntrack effects that flush all entries that were translated for a Service and that no other
-// effect allows.
+// renderRest adds the objects that flush the conntrack entries of Service ports that no longer exist. They match every
+// entry that was translated for a Service and that no other object allows.
 func (r *renderer) renderRest(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	ours := []netip.Prefix{virtualNet4, virtualNet6}
 	for _, v6 := range r.Cfg.Families() {

@@ -13,7 +13,7 @@ import (
 )
 
 // nodeOf returns the Pod CIDR and the transport address of the remote node that runs the endpoint. Both are invalid if
-// the endpoint is not a Pod on another node.
+// the endpoint is not a Pod on another node, or if that node cannot be reached.
 func (r *renderer) nodeOf(endpoint netip.Addr) (via netip.Prefix, peer netip.Addr) {
 	name := cmp.Or(r.NodeOfPooled(endpoint), r.NodeOfPods(endpoint))
 	if name == "" || name == r.Cfg.NodeName {
@@ -31,8 +31,8 @@ func (r *renderer) nodeOf(endpoint netip.Addr) (via netip.Prefix, peer netip.Add
 	return node.PodCIDRs[i], way
 }
 
-// dsrNodeOf is like nodeOf, but returns valid results only if the node is reached through a tunnel, which direct server
-// return requires.
+// dsrNodeOf returns the Pod CIDR and the transport address of the remote node that runs the endpoint. Both are invalid
+// unless that node is reached through a tunnel, which direct server return requires.
 func (r *renderer) dsrNodeOf(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
 	if via, peer := r.nodeOf(endpoint); peer.IsValid() && r.Cfg.NeedsTunnel(peer) {
 		return via, peer
@@ -40,18 +40,20 @@ func (r *renderer) dsrNodeOf(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
 	return netip.Prefix{}, netip.Addr{}
 }
 
-// isDown reports whether gossip shows that node does not forward traffic. It is false while this node is itself cut off
-// from the gossip.
+// isDown reports whether gossip shows that the given node does not forward traffic. It is false if only the node's
+// agent is down, and while this node is itself cut off from the gossip.
 func (r *renderer) isDown(node string) bool {
 	members := r.Members()
 	hears := r.Synced(state.Gossip) && r.IsAlive(r.Cfg.NodeName) && !members.Isolated && !members.Keyless
 	return hears && !r.IsAlive(node) && !slices.Contains(members.Unattended, node)
 }
 
-// searchRing returns this node's position in the ring along which a packet of an unknown TCP connection is passed. The
-// ring consists of the nodes that may have connections of the port, ordered by Pod CIDR. An endpoint that is not
-// serving keeps its TCP connections, so its node stays in the ring unless it is down. Without gossip that cannot be
-// known, and a node without serving endpoints is left out.
+// searchRing returns this node's position in a ring of nodes, for direct server return. A packet of an unknown TCP
+// connection is passed along the ring to find the node that has the connection. The ring consists of the nodes of the
+// given endpoints, ordered by Pod CIDR.
+//
+// An endpoint that is not serving keeps its TCP connections. So a node with only such endpoints stays in the ring
+// unless gossip shows that it is down. If gossip is disabled, such a node is left out.
 func (r *renderer) searchRing(all []Endpoint, v6 bool) (s pipeline.Search) {
 	serves := map[string]bool{}
 	home := func(e Endpoint) string { return cmp.Or(r.NodeOfPooled(e.Addr()), r.NodeOfPods(e.Addr())) }
@@ -107,8 +109,9 @@ func (r *renderer) setVia(backends []pipeline.Backend) {
 	}
 }
 
-// renderRelay adds the flows that copy ICMP errors for the external address ip to the nodes of all its endpoints. The
-// endpoints' conditions are ignored, because an endpoint that is not ready keeps its TCP connections.
+// renderRelay adds the flows that copy ICMP errors for a Service's external address to the other nodes that run its
+// endpoints. Only Services with direct server return need this. Endpoints that are not ready count too, because they
+// keep their TCP connections.
 func (r *renderer) renderRelay(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
 	if r.NodesAt.Has(ip) || r.withPorts().TUN == 0 { // a Node's address is always translated
 		return rank

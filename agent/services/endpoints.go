@@ -22,8 +22,8 @@ type Endpoint struct {
 	hints       *discoveryv1.EndpointHints // nil: none
 }
 
-// isBetterThan reports whether e is preferred to o, another entry for the same address. While a Pod is being replaced,
-// EndpointSlices can list the address twice, and the ready entry wins.
+// isBetterThan reports whether the endpoint e is preferred to the endpoint o, which has the same address. While a Pod
+// is being replaced, EndpointSlices can list the address twice. A ready entry wins, and then a serving one.
 func (e *Endpoint) isBetterThan(o *Endpoint) bool {
 	if e.Ready != o.Ready {
 		return e.Ready
@@ -81,7 +81,8 @@ func collectEndpoints(v *state.View, svcKey, portName string, proto corev1.Proto
 	return dedupEndpoints(all)
 }
 
-// dedupEndpoints sorts all in place, and keeps only the best entry for each address and port.
+// dedupEndpoints sorts the endpoints in place, and returns them with only the best entry for each address and port (see
+// isBetterThan).
 func dedupEndpoints(all []Endpoint) []Endpoint {
 	slices.SortStableFunc(all, func(a, b Endpoint) int {
 		if c := a.AddrPort.Compare(b.AddrPort); c != 0 {
@@ -98,7 +99,8 @@ func dedupEndpoints(all []Endpoint) []Endpoint {
 	return slices.CompactFunc(all, func(a, b Endpoint) bool { return a.AddrPort == b.AddrPort })
 }
 
-// addEndpoint appends an endpoint, unless it has no address.
+// addEndpoint converts an entry of an EndpointSlice, and returns the given list with the entry appended. It skips an
+// entry without a valid address. The argument node is this node's name.
 func addEndpoint(node string, all []Endpoint, in *discoveryv1.Endpoint, port uint16) []Endpoint {
 	if len(in.Addresses) == 0 {
 		return all
@@ -121,8 +123,8 @@ func addEndpoint(node string, all []Endpoint, in *discoveryv1.Endpoint, port uin
 	return append(all, e)
 }
 
-// choose selects the ready endpoints or, if there are none, the endpoints that are serving and terminating (KEP-1669).
-// Topology hints apply only to the Cluster policy.
+// choose selects the endpoints that this node uses for each traffic policy. It takes the ready endpoints or, if there
+// are none, those that are serving and terminating (KEP-1669). Topology hints apply only to the Cluster policy.
 func choose(all []Endpoint, nodeName, zone string, onNode func(netip.Addr) bool) Selection {
 	ready := filter(all, func(e *Endpoint) bool { return e.Ready })
 	draining := filter(all, func(e *Endpoint) bool { return !e.Ready && e.Serving && e.Terminating })
@@ -173,8 +175,8 @@ func applyHints(ready []Endpoint, nodeName, zone string) []Endpoint {
 	return ready
 }
 
-// filter returns the endpoints for which keep is true. In the common case that all are kept, it returns in itself, so
-// callers must not modify the result.
+// filter returns the endpoints for which the function keep returns true. If all are kept, it returns the input slice
+// without copying, so callers must not modify the result.
 func filter(in []Endpoint, keep func(*Endpoint) bool) []Endpoint {
 	n := 0
 	for i := range in {

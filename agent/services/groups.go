@@ -14,9 +14,11 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// The roles of the OpenFlow groups of a Service port. roleCluster has the endpoints for the Cluster policy, and
-// roleLocal those for the Local policy. With direct server return, roleNode has the local endpoints that reply for
-// another node, and roleDSR chooses the node.
+// These roles distinguish the OpenFlow groups of one Service port.
+//   - roleCluster has the endpoints for the Cluster traffic policy.
+//   - roleLocal has the endpoints for the Local traffic policy.
+//   - roleNode has the local endpoints that answer another node's clients by direct server return.
+//   - roleDSR chooses the node that answers by direct server return.
 const (
 	roleCluster = "cluster"
 	roleLocal   = "local"
@@ -24,15 +26,18 @@ const (
 	roleDSR     = "dsr"
 )
 
-// roleOf returns the role under which the ID of the Pod group g is allocated.
+// roleOf returns the name under which the ID of the given OpenFlow group is allocated. The name distinguishes the group
+// from the other groups of its Service port.
 func roleOf(g pipeline.PodGroup) string {
 	return fmt.Sprintf("pods local=%t strict=%t", g.Local, g.Strict)
 }
 
-// subgroupRole returns the role of subgroup i of a large group (see pipeline.Parts).
+// subgroupRole returns the name under which the ID of subgroup i of the given OpenFlow group is allocated. A group with
+// many endpoints is divided into subgroups (see pipeline.Node.Parts).
 func subgroupRole(group uint32, i int) string { return fmt.Sprintf("%d/%d", group, i) }
 
-// allocate reserves IDs for the groups that a Service port may need. The port keeps them until it is deleted.
+// allocate reserves IDs for the OpenFlow groups that a Service port may need. The port keeps the IDs until it is
+// deleted.
 func (s *Services) allocate(key unit.Port) {
 	svc, port := findPort(s.view, key)
 	if svc == nil {
@@ -75,7 +80,8 @@ func (s *Services) allocate(key unit.Port) {
 	}
 }
 
-// realised frees the group IDs of a Service port once the port is deleted and has no objects left.
+// realised is called when the node has acknowledged all changes to a Service port's objects. If the port is deleted and
+// has no objects left, it frees the port's OpenFlow group IDs.
 func (s *Services) realised(key unit.Port) {
 	name := unit.ServicePort.Of(key)
 	if !s.env.Store.Has(name) && s.renderer.endpointCache[key] == nil {
@@ -84,7 +90,8 @@ func (s *Services) realised(key unit.Port) {
 	s.env.Groups.Settled(name)
 }
 
-// restoreGroups reserves each group ID that a Service flow in dump uses, for the unit that owns the flow.
+// restoreGroups reserves each OpenFlow group ID that a Service flow in a dump of the node uses. The ID is kept for the
+// Service port that owns the flow.
 func restoreGroups(g *tables.Groups, dump []datapath.Object) {
 	var ids []uint32
 	for _, o := range dump {

@@ -18,9 +18,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// healthChecks derives the responses of the healthCheckNodePort listeners. The listeners are units of their own,
-// because a node must not attract traffic before it can serve it. A listener starts once all ports of its Service are
-// realised, or one of them was rejected.
+// healthChecks derives the responses that this node gives on each Service's healthCheckNodePort. A node must not
+// attract traffic before it can serve it, so the listeners are installed separately from the Service's flows. A
+// listener starts once all ports of its Service are installed, or the node has rejected one of them.
 type healthChecks struct {
 	env       *tables.Env
 	listeners reads.Mutable[string, listener]

@@ -44,8 +44,8 @@ func ownedBy(svc *corev1.Service) (list []netip.Addr) {
 	return list
 }
 
-// otherOwner describes the owner of the external IP and port in cl. It returns "" if the Services of namespace may use
-// them.
+// otherOwner checks whether Services of the given namespace may use the external IP and port in the claim cl. It
+// returns "" if they may. Otherwise it describes the owner, such as "Service ns/name" or "Egress name".
 func (r *renderer) otherOwner(namespace string, cl claim) string {
 	ip := cl.Addr()
 	if virtualNet4.Contains(ip) || virtualNet6.Contains(ip) || ip == pipeline.ServiceVIP(ip.Is6()) ||
@@ -85,8 +85,8 @@ func (r *renderer) otherOwner(namespace string, cl claim) string {
 	return owner
 }
 
-// hostPortOwner describes the Pod of another namespace that uses cl as a host port on this node, or returns "" if there
-// is none.
+// hostPortOwner returns "Pod KEY" if a Pod on this node uses the address and port in the claim cl as a host port. Only
+// Pods outside the given namespace count. It returns "" if there is no such Pod.
 func (r *renderer) hostPortOwner(namespace string, cl claim) string {
 	unlisted := r.Addresses.Has(cl.Addr()) && !r.EgressesAt.Has(cl.Addr())
 	if !slices.Contains(r.NodesAt.Get(cl.Addr()), r.Cfg.NodeName) && !unlisted {
@@ -102,8 +102,9 @@ func (r *renderer) hostPortOwner(namespace string, cl claim) string {
 	return ""
 }
 
-// portOwner describes the Service of another namespace whose load balancer uses the Node address and port in cl, or
-// returns "" if there is none. The Service owns the port even if the agent leaves it to the load balancer.
+// portOwner returns "Service KEY" if a Service's load balancer uses the Node address and port in the claim cl. Only
+// Services outside the given namespace count. It returns "" if there is no such Service. A Service owns the port even
+// if the agent does not serve its load-balancer address.
 func (r *renderer) portOwner(namespace string, cl claim) string {
 	uses := func(p corev1.ServicePort) bool {
 		return uint16(p.Port) == cl.Port() && rule.Protocol(p.Protocol) == cl.proto
@@ -121,8 +122,9 @@ func namespaceOf(key string) string {
 	return namespace
 }
 
-// belongsToNode reports whether ip is a Node's own address, although a load balancer or an Egress may use it too. Some
-// cloud providers also list in a Node the addresses that it holds for an Egress or a pool. Those do not count.
+// belongsToNode reports whether the address ip is a Node's own address. Some cloud providers also list in a Node the
+// addresses that it holds for an Egress or a pool. So an address that an Egress or a pool's Service uses counts only if
+// it is the Node's transport address.
 func (r *renderer) belongsToNode(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.NodesAt.Get(ip), func(name string) bool {
 		transport, _ := r.Nodes.Get(name).Transport(ip.Is6())
@@ -130,7 +132,8 @@ func (r *renderer) belongsToNode(ip netip.Addr) bool {
 	})
 }
 
-// isEgressIP reports whether an Egress, and not only a Service, uses ip. Tunnels may end at such an address.
+// isEgressIP reports whether an Egress object uses the address ip. A Service's pool address does not count. Tunnels
+// between nodes may end at an Egress IP.
 func (r *renderer) isEgressIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.EgressesAt.Get(ip), func(e state.EgressAt) bool { return !e.OfService })
 }
@@ -146,14 +149,17 @@ func (r *renderer) appliesTo(egress, namespace string) bool {
 	return err == nil && known && selector.Matches(labels.Set(set))
 }
 
-// awaitsOwners reports whether the watches that determine the owners of addresses have yet to sync. It is always false
-// in a query (see At), which has no datapath.
+// awaitsOwners reports whether the watches of Egresses, Namespaces and Pods have yet to sync. Until they have, it is
+// unknown who may use an external IP. The result is always false for the temporary renderer of the function At, which
+// has no datapath.
 func (r *renderer) awaitsOwners() bool {
 	return r.installed != nil && !r.Synced(boundary.KindEgress, boundary.KindNamespace, boundary.KindPod)
 }
 
-// mayUse reports whether the ownership of an external IP allows svc to use the address and port in cl. If not, it adds
-// an Event to l. Until the owners are known, the port stays with the unit whose flow is installed on the switch.
+// mayUse reports whether a Service may use the external IP and port in the claim cl. It may not if they belong to
+// another namespace or to the cluster, and an Event is then added to the list l. Until the owners are known, the result
+// is true only if the switch already has the flow for the address and port. That flow must belong to the Service port
+// named by the argument unit.
 func (r *renderer) mayUse(l *pipeline.List, svc *corev1.Service, unit string, cl claim) bool {
 	if r.awaitsOwners() {
 		f, ok := r.installed(pipeline.EntryKey(cl.proto, cl.AddrPort)).(*openflow.Flow)

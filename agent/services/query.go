@@ -54,9 +54,10 @@ func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool
 	return Port{}, false
 }
 
-// Dialled implements state.Frontends. It returns the Service and port that own an OpenFlow group, and the address that
-// the client connected to, given the address entered that the bridge saw. For a node port the host has already replaced
-// that address, so Dialled returns the node's transport address instead.
+// Dialled implements state.Frontends. It returns the Service and the port that own an OpenFlow group, and the address
+// that the client connected to. The argument entered is the destination address that the bridge saw, which the host may
+// have translated. For a node port, the original address is lost, so Dialled returns this node's transport address. If
+// the group is unknown, it returns "", 0 and the entered address.
 func (s *Services) Dialled(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr) {
 	name := s.env.Groups.Unit(group)
 	if name == "" {
@@ -92,9 +93,10 @@ type Choice struct {
 	Why string `json:"why,omitempty"`
 }
 
-// Choices returns the endpoints of the Service of.Service, and marks the ones that this node may pick for client. Among
-// those, a hash of the connection decides. If one is set, only the port of.Name is listed. The client may be inside or
-// outside the cluster, and the zero address stands for a Pod.
+// Choices returns the endpoints of the Service named in of.Service, and marks those that this node may pick for the
+// given client. Among the marked endpoints, a hash of the connection decides. If the argument one is true, only the
+// port named in of.Name is listed. The client may be inside or outside the cluster, and the zero address stands for a
+// Pod.
 func Choices(t *tables.Tables, of Port, one bool, client netip.Addr) []Choice {
 	svc := t.Services[of.Service]
 	if svc == nil {
@@ -143,7 +145,9 @@ func Choices(t *tables.Tables, of Port, one bool, client netip.Addr) []Choice {
 	return out
 }
 
-// Affinity returns the session affinity timeout of the Service key in seconds, or 0 if it has none.
+// Affinity returns the session affinity timeout, in seconds, of the Service with the given namespace/name key. It
+// returns 0 if the Service has no affinity or does not exist. The result is capped at 65535, which is the switch's
+// limit.
 func Affinity(t *tables.Tables, key string) int32 {
 	if svc := t.Services[key]; svc != nil {
 		return int32(affinity(svc))

@@ -51,7 +51,7 @@ func (r *renderer) renderSkipped(l *pipeline.List, key string) (rank datapath.Pr
 	return oldestFirst(svc)
 }
 
-// renderPort renders the unit of one Service port in one IP family.
+// renderPort renders the flows, groups and host rules of one Service port in one IP family.
 func (r *renderer) renderPort(l *pipeline.List, key unit.Port) (rank datapath.Precedence) {
 	svc, port := findPort(r.View, key)
 	if svc == nil {
@@ -67,7 +67,8 @@ func (r *renderer) renderPort(l *pipeline.List, key unit.Port) (rank datapath.Pr
 	return oldestFirst(svc)
 }
 
-// servicePort extends pipeline.Service with the data needed for host rules and conntrack effects.
+// servicePort extends pipeline.Service with the data that is needed to render host rules and to flush stale conntrack
+// entries.
 type servicePort struct {
 	pipeline.Service
 	direct   bool // see state.View.Direct
@@ -159,7 +160,8 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 	return sp
 }
 
-// selectEndpoints returns all endpoints of a Service port in one IP family, and the selection that this node uses.
+// selectEndpoints returns all endpoints of a Service port in one IP family, and the subsets that this node uses for
+// each traffic policy.
 func selectEndpoints(v *state.View, svc *corev1.Service, port *corev1.ServicePort, v6 bool,
 	onNode func(netip.Addr) bool) ([]Endpoint, Selection) {
 	all := collectEndpoints(v, svc.Namespace+"/"+svc.Name, port.Name, protocolOf(port), v6)
@@ -173,9 +175,9 @@ func onlyLocal(svc *corev1.Service) (internal, external bool) {
 		svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// canAnswerByDSR reports whether the endpoint address a belongs to a Pod on this node, which can reply to the clients
-// of another node by direct server return. A host-network endpoint cannot: it replies through the node's network, with
-// the node's address.
+// canAnswerByDSR reports whether the given endpoint address belongs to a Pod on this node. Such a Pod can reply to the
+// clients of another node by direct server return. A host-network endpoint cannot: it replies through the node's
+// network, with the node's address.
 func (r *renderer) canAnswerByDSR(a netip.Addr) bool {
 	return r.Cfg.IsPodAddress(a) || r.NodeOfPooled(a) == r.Cfg.NodeName
 }

@@ -20,9 +20,9 @@ const kubeletPort = 10250
 // agent if it replaces kube-proxy.
 const proxyHealthPort = 10256
 
-// reservedFor describes the cluster component that uses the address and port of cl, or returns "" if none does. No
-// Service may take such a port, even if it lists node addresses: the nodes would lose contact with each other or with
-// the API server.
+// reservedFor describes the cluster component, such as "the kubelet", that uses the address and port in the claim cl.
+// It returns "" if none does. No Service may take such a port, even by listing a node's address as its own. The nodes
+// would lose contact with each other or with the API server.
 func (r *renderer) reservedFor(cl claim) string {
 	listens := func(a state.APIServer) bool { return a.Port == cl.Port() }
 	if cl.proto == openflow.ProtoTCP && slices.ContainsFunc(r.APIServers.Get(cl.Addr()), listens) {
@@ -53,8 +53,9 @@ func (r *renderer) reservedFor(cl claim) string {
 	return ""
 }
 
-// nodePortFree reports whether the node port is not reserved for a cluster component, and adds an Event to l if it is.
-// Such a conflict is possible because the node port range is configurable.
+// nodePortFree reports whether the node port of a Service port is free of cluster components such as the kubelet. If a
+// component uses the port, it adds an Event to the list l. Such a conflict is possible because the node port range is
+// configurable.
 func (r *renderer) nodePortFree(l *pipeline.List, svc *corev1.Service, port *corev1.ServicePort, v6 bool) bool {
 	return !slices.ContainsFunc(r.NodePortAddresses(), func(a netip.Addr) bool {
 		cl := claim{netip.AddrPortFrom(a, uint16(port.NodePort)), rule.Protocol(port.Protocol)}
@@ -67,7 +68,8 @@ func hasNodePort(cfg *config.Config, svc *corev1.Service, port *corev1.ServicePo
 	return cfg.ProxyAll && port.NodePort != 0 && svc.Spec.Type != corev1.ServiceTypeClusterIP
 }
 
-// servesNodePortsAt reports whether a is an address of any node on which the agents serve node ports.
+// servesNodePortsAt reports whether the given address belongs to some node, and that node's agent is configured to
+// accept node port traffic at the address.
 func (r *renderer) servesNodePortsAt(a netip.Addr) bool {
 	nets := r.Cfg.NodePortAddresses
 	if len(nets) > 0 && slices.Contains(r.NodePortAddresses(), a) { // The Node object need not list it.

@@ -10,8 +10,10 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// markServed adds a held pool address (see state.View.Held) to state.View.Served once the host has the rules of all its
-// Service ports. It does not wait for flows: they are in the same Change, or the switch is disconnected. It does not
+// markServed records which Service pool addresses this node may now configure, by copying them from state.View.Held to
+// state.View.Served. An address qualifies once the host has the routes and netfilter rules for all its Service ports.
+//
+// markServed does not wait for flows: they are written in the same batch, or the switch is disconnected. It does not
 // wait for a port that the node rejected either, because other ports need the address.
 func (s *Services) markServed() {
 	if s.view.Held.Len() == s.view.Served.Len() {

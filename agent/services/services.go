@@ -1,5 +1,5 @@
-// Package services implements Kubernetes Services on a node. Each Service port has one unit per IP family, which
-// selects the endpoints and renders the flows and host rules for the port's addresses. Start with New, and with
+// Package services implements Kubernetes Services on a node. Each Service port is handled separately in each IP family:
+// the package selects its endpoints, and renders the flows and host rules for its addresses. Start with New, and with
 // renderPort in render.go.
 package services
 
@@ -21,7 +21,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Services is the concern that renders the flows, host rules and health check listeners of Kubernetes Services.
+// Services is the part of the agent that renders the flows, host rules and health check listeners of Kubernetes
+// Services.
 type Services struct {
 	*base
 	env        *tables.Env
@@ -41,7 +42,7 @@ type base = concern.Concern
 var needs = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, state.Ports, state.Links,
 	state.Addresses, state.OwnPorts}
 
-// New creates the Services concern, and registers its rules and units in env.
+// New creates the part of the agent that implements Services, and registers it with the agent's environment env.
 func New(env *tables.Env) *Services {
 	g, v := state.Of(env).Graph, state.Of(env).View
 	claims := newClaimIndex(v.Cfg, v.Services)
@@ -112,8 +113,9 @@ func New(env *tables.Env) *Services {
 	return s
 }
 
-// restore reads the group IDs of Service ports and the stand-ins of external addresses from a dump of the node, so that
-// they survive a restart of the agent.
+// restore reads two kinds of allocations from a dump of the node, so that they survive a restart of the agent. These
+// are the OpenFlow group IDs of Service ports, and the virtual addresses to which the host translates external
+// addresses.
 func (s *Services) restore(dump []datapath.Object) {
 	restoreGroups(s.env.Groups, dump)
 	s.virtualIPs.restore(dump)

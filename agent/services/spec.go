@@ -13,7 +13,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// portsOf returns the unit keys of the ports of svc that this agent serves: one for each port and IP family.
+// portsOf returns a key for each port and IP family of a Service that this agent serves. The argument key is the
+// Service's namespace/name.
 func portsOf(cfg *config.Config, key string, svc *corev1.Service) (list []unit.Port) {
 	for _, v6 := range cfg.Families() {
 		if isServed(cfg, svc, v6) {
@@ -42,7 +43,8 @@ func findPort(v *state.View, key unit.Port) (svc *corev1.Service, port *corev1.S
 	return nil, nil
 }
 
-// portName returns the name of a port in its unit's key: the port's name, or else its protocol in lower case.
+// portName returns the name that identifies a Service port within its Service: the port's own name, or else its
+// protocol in lower case.
 func portName(port string, proto corev1.Protocol) string {
 	switch {
 	case port != "":
@@ -59,7 +61,8 @@ func hasClusterIP(svc *corev1.Service) bool {
 		svc.Spec.ClusterIP != ""
 }
 
-// maxAffinitySeconds is what a flow's hard timeout can hold (16 bits, OpenFlow 1.5, 7.3.4.2).
+// maxAffinitySeconds is the longest session affinity. It is the largest hard timeout of a flow (16 bits, OpenFlow 1.5,
+// 7.3.4.2).
 const maxAffinitySeconds = 65535
 
 // affinity returns how long the switch remembers a client's endpoint, or 0 if svc has no session affinity.
@@ -74,7 +77,7 @@ func affinity(svc *corev1.Service) (seconds uint16) {
 	return uint16(min(max(want, 1), maxAffinitySeconds))
 }
 
-// clusterIP returns the ClusterIP of the family, invalid if the Service has none.
+// clusterIP returns the Service's ClusterIP in the given IP family, or the zero Addr if there is none.
 func clusterIP(svc *corev1.Service, v6 bool) netip.Addr {
 	ips := svc.Spec.ClusterIPs
 	if len(ips) == 0 {

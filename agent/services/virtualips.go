@@ -15,9 +15,10 @@ import (
 	"towtank/datapath/host"
 )
 
-// virtualIPs allocates stand-ins. A stand-in is a virtual address to which the host translates an external address that
-// belongs to a machine, before it routes the packet to the bridge. Stand-ins are derived from a hash of the address.
-// They are kept across restarts, because the host's rules refer to them.
+// virtualIPs allocates a virtual address, called a stand-in, for each external address of a Service. If the external
+// address belongs to a machine, the host translates it to the stand-in before it routes a packet to the bridge.
+// Stand-ins are derived from a hash of the external address. They are kept across restarts, because the host's rules
+// refer to them.
 type virtualIPs struct {
 	standIns reads.Mutable[netip.Addr, netip.Addr]
 	taken    map[netip.Addr]bool
@@ -36,19 +37,22 @@ func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *v
 	}
 }
 
-// IPv4 stand-ins are link-local addresses (RFC 3927), from a range in which no cloud has its metadata server. IPv6
-// stand-ins are unique local addresses, from a range that Towtank uses for nothing else.
+// These networks provide the virtual addresses to which the host translates the external addresses of Services. The
+// IPv4 network is link-local (RFC 3927), and no cloud has its metadata server there. The IPv6 network has unique local
+// addresses that Towtank uses for nothing else.
 var (
 	virtualNet4 = netip.MustParsePrefix("169.254.64.0/18")
 	virtualNet6 = netip.MustParsePrefix("fc01:0:0:1::/64")
 )
 
-// maxVirtualIPs is the number of IPv4 stand-ins. IPv6 has enough for all addresses.
+// maxVirtualIPs is the number of virtual IPv4 addresses to which the host can translate the external addresses of
+// Services. IPv6 has enough for all addresses.
 const maxVirtualIPs = 1 << 14
 
-// applyQuotas divides the IPv4 stand-ins among the namespaces if there are too few, and revokes the stand-ins that
-// exceed a share. It deals them out round-robin, and each namespace serves its oldest Services first. So the namespaces
-// that want the most go short first, and all nodes agree on which addresses they serve.
+// applyQuotas divides the virtual IPv4 addresses among the namespaces if Services have too many external addresses. The
+// namespaces take turns, and each serves its oldest Services first. An external address that is left over loses its
+// virtual address. So the namespaces that want the most go short first, and all nodes agree on which addresses they
+// serve.
 func (s *virtualIPs) applyQuotas(services *reads.Table[string, *corev1.Service]) {
 	if s.wanted.Len() <= s.limit {
 		reads.Replace(s.overQuota, nil)
@@ -95,7 +99,8 @@ func (s *virtualIPs) applyQuotas(services *reads.Table[string, *corev1.Service])
 	}
 }
 
-// allocate gives the external address ip a stand-in, unless it has one, is over quota, or none is free.
+// allocate gives a virtual address to a Service's external address ip. It does nothing if the external address already
+// has one, is not in use, or exceeds its namespace's quota, or if no virtual address is free.
 func (s *virtualIPs) allocate(ip netip.Addr) {
 	for !s.standIns.Has(ip) && s.wanted.Has(ip) && !s.overQuota.Has(ip) {
 		for n, first := uint64(0), hashOf(ip); n < maxVirtualIPs; n++ {
@@ -115,7 +120,8 @@ func (s *virtualIPs) assign(ip, standIn netip.Addr) {
 	s.taken[standIn] = true
 }
 
-// freeUnused frees the stand-ins of addresses that no Service uses any more, and reports whether it freed any.
+// freeUnused frees the virtual addresses of external addresses that no Service uses any more, and reports whether it
+// freed any.
 func (s *virtualIPs) freeUnused() (some bool) {
 	s.wanted.Len() // This tracked read causes a retry when an address is removed.
 	//determinism:ignore each is looked at by itself
@@ -147,7 +153,7 @@ func nthStandIn(v6 bool, n uint64) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// restore adopts the stand-ins that the iptables rules in dump refer to.
+// restore recovers the virtual address of each external address from the iptables rules in a dump of the node.
 func (s *virtualIPs) restore(dump []datapath.Object) {
 	for _, o := range dump {
 		r, ok := o.(host.IPTables)
