@@ -27,9 +27,10 @@ func matchAgentPort(f of.Field) of.Term {
 	return f.IsMasked(of.Num(FirstAgentPort), of.Num(0xffff&^(AgentPorts-1)))
 }
 
-// reserveAgentPorts adds the flows that drop a Pod's TCP packets from the agent's ports. They match every destination,
-// because the Pod can reach a resolver's endpoint directly or through any Service. They also drop all TCP fragments,
-// because flows cannot match the ports of a fragment.
+// reserveAgentPorts adds the flows that drop a Pod's TCP packets from the source ports that are reserved for the
+// agent's DNS queries (see FirstAgentPort). The flows match every destination, because the Pod can reach a resolver's
+// endpoint directly or through any Service. They also drop all of the Pod's TCP fragments, because flows cannot match
+// the ports of a fragment.
 func reserveAgentPorts(l *List, c uint64, pod netip.Addr) {
 	for _, reserved := range []of.Term{matchAgentPort(of.TCPSrc), anyFragment} {
 		flow(l, c, TableUnSNAT, 210,
@@ -37,7 +38,9 @@ func reserveAgentPorts(l *List, c uint64, pod netip.Addr) {
 	}
 }
 
-// divertReplies adds the flow that sends the replies of r for the agent's ports to the agent instead of to the Pod.
+// divertReplies adds the flow that sends DNS replies from the resolver r to the agent instead of to the Pod, if they
+// answer the agent's own queries. The agent sends these queries from the Pod's address, with reserved source ports (see
+// FirstAgentPort).
 func divertReplies(l *List, c uint64, r Resolver, toAgent of.Action, pod netip.Addr) {
 	port := of.TCPDst
 	if r.Proto == of.ProtoUDP {
@@ -57,9 +60,9 @@ type Route struct {
 	Endpoint netip.AddrPort
 }
 
-// AsPod returns the actions and the frame of a packet-out that sends the TCP segment s from the Pod's address to the
-// resolver endpoint in r. Policies check the connection as if it were the Pod's. A denied connection may leave a
-// conntrack entry, but the Pod cannot use that entry.
+// AsPod returns the actions and the frame of a packet-out that sends the TCP segment s from the Pod address r.Pod to
+// the resolver endpoint r.Endpoint. Policies check the connection as if it were the Pod's. A denied connection may
+// leave a conntrack entry, but the Pod cannot use that entry.
 func (n *Node) AsPod(r Route, s dns.Segment) (actions []of.Action, frame []byte) {
 	ct := of.CT{Zone: zoneMain(r.Pod.Is6()), Table: of.ToTable(TableL3Forwarding), NAT: of.StoredNAT()}
 	if r.Endpoint.Addr() != r.Resolver {
@@ -78,7 +81,8 @@ func (n *Node) QueryAsPod(r Route, port uint16, query []byte) (actions []of.Acti
 	return []of.Action{of.Resubmit(TableRoot)}, buildFrame(r.MAC, n.GWMAC, p)
 }
 
-// buildFrame returns an Ethernet frame that carries p as an unfragmented IPv4 or IPv6 packet.
+// buildFrame returns an Ethernet frame between the given MAC addresses that carries the packet p as unfragmented IPv4
+// or IPv6.
 func buildFrame(from, to of.MAC, p dns.Packet) []byte {
 	const hops, dontFragment = 64, 0x40
 	be, addresses := binary.BigEndian, slices.Concat(p.From.AsSlice(), p.To.AsSlice())

@@ -11,8 +11,9 @@ import (
 // but is no longer recognised as a Pod's: it gets the gateway's address towards other nodes, and the node's address
 // towards the outside. So Pods pick from separate groups, which contain the endpoints at the end of such a chain.
 
-// A PodGroup is an OpenFlow group from which local Pods pick an endpoint instead of from the Service's ClusterGroup or
-// LocalGroup.
+// A PodGroup is an OpenFlow group from which local Pods pick a Service endpoint, instead of from the Service's
+// ClusterGroup or LocalGroup. For example, if an endpoint is the address of another Service, the PodGroup has that
+// Service's endpoints in its place.
 type PodGroup struct {
 	ID       uint32
 	Backends []Backend
@@ -22,7 +23,8 @@ type PodGroup struct {
 	Strict bool
 }
 
-// clientMatch returns the match for the Pods that use g, and a priority offset that puts the narrower match first.
+// clientMatch returns the match for the Pods that use the group, and an offset for the flow's priority. The offset is 1
+// for a Strict group, whose match is narrower, and otherwise 0.
 func (g *PodGroup) clientMatch() (match of.Term, rank uint16) {
 	if g.Strict {
 		return regStrict.Is(1), 1
@@ -56,8 +58,8 @@ func (s *Service) addPodGroups(l *List, c uint64) {
 	}
 }
 
-// addPodEntryFlows adds the flows that send Pods from the frontend f to their PodGroup. The function to returns the
-// actions that pick from a group.
+// addPodEntryFlows adds the flows that make local Pods pick their endpoint from a PodGroup when they connect to the
+// Service address and port f. The callback returns the actions that pick from the group with a given ID.
 func (s *Service) addPodEntryFlows(l *List, c uint64, f *Frontend, match []of.Term, to func(group uint32) []of.Action) {
 	for _, g := range s.PodGroups {
 		if g.Local != (f.Local && !f.External) {
@@ -85,8 +87,8 @@ func (n *Node) addStrictSourceFlow(l *List, cookie uint64, priority uint16, mac 
 	}
 }
 
-// NotForStrictSources adds the flow that drops the packets which Pods marked by StrictSource send to the given address
-// and port. It is for a port that another proxy forwards out of the cluster.
+// NotForStrictSources adds the flow that drops packets to the given address and port from Pods that must not leave the
+// cluster with a node's address (see StrictSource). It is for a port that another proxy forwards out of the cluster.
 func (n *Node) NotForStrictSources(l *List, unit string, proto uint8, to netip.AddrPort) {
 	c := Cookie(CookieService, unit)
 	v6 := to.Addr().Is6()
@@ -95,8 +97,9 @@ func (n *Node) NotForStrictSources(l *List, unit string, proto uint8, to netip.A
 	n.excludeGatewayPort(l, c, proto, to)
 }
 
-// excludeGatewayPort disables the shortcuts for packets to the given port, if its address is in a node's Pod CIDR, as a
-// gateway's address is. A shortcut would bypass the flows of Services.
+// excludeGatewayPort keeps packets to the given address and port off the fast paths (see Shortcuts), which would bypass
+// the flows of Services. That is needed only if the address is in a node's Pod CIDR, as a gateway's address is. For
+// other addresses it adds nothing.
 func (n *Node) excludeGatewayPort(l *List, c uint64, proto uint8, to netip.AddrPort) {
 	if n.view != nil && n.view.NodeOfPods(to.Addr()) != "" {
 		n.noShortcutFor(l, c, of.L4(to.Addr().Is6(), proto), of.DstPort(proto, to.Port()), of.DstAddr(to.Addr()))

@@ -47,9 +47,12 @@ func (n *Node) addClientRules(l *List, v6 bool) {
 	}
 }
 
-// ClientMarks adds the mangle rules that mark the node's own packets and preserve the source addresses of Pods, on the
-// kernel datapath with policies and fastPath. These rules slow every packet through the host, so such a node has them
-// only while policies select one of its Pods, or while it is observed. Without fastPath, Netfilter adds them.
+// ClientMarks adds the mangle rules that let policies tell the node's own connections from those of Pods that pass
+// through the host. The rules mark the node's own packets, and preserve the source addresses of Pods.
+//
+// It adds nothing unless the node has the kernel datapath, policies and the setting fastPath. The rules slow every
+// packet through the host, so it is called only while policies select a local Pod or connections are being recorded.
+// Without fastPath, Node.Netfilter adds the same rules permanently.
 func (n *Node) ClientMarks(l *List) {
 	if n.nodeMark() == 0 || !n.Cfg.FastPath {
 		return
@@ -65,10 +68,12 @@ func (n *Node) addClientMarkRules(l *List, v6 bool) {
 	n.preserveClientIPs(l, v6, fmt.Sprintf("-m set --match-set %s src ", setName(setPods, v6)))
 }
 
-// preserveClientIPs adds the rule that stops other programs from masquerading the non-local clients that match selects,
-// on their way to the bridge. portmap and kube-proxy masquerade the packets that they have marked, and may insert their
-// nat chains before ours. So the rule clears their marks in the mangle table, which always comes first. Masquerading is
-// unnecessary because the bridge returns the replies to the host.
+// preserveClientIPs adds the iptables rule that stops other programs from masquerading non-local clients on their way
+// to the bridge. The parameter match is iptables match text that restricts the clients, or "" for all.
+//
+// portmap and kube-proxy masquerade the packets that they have marked, and may insert their nat chains before ours. So
+// the rule clears their marks in the mangle table, which always comes first. Masquerading is unnecessary because the
+// bridge returns the replies to the host.
 func (n *Node) preserveClientIPs(l *List, v6 bool, match string) {
 	hook(l, family(v6), "mangle", "POSTROUTING", chainPostrouting)
 	rule(l, v6, "mangle", chainPostrouting, bandOurs+10,
@@ -76,8 +81,9 @@ func (n *Node) preserveClientIPs(l *List, v6 bool, match string) {
 		n.Cfg.ToHost.Name, match, ^uint32(MarkMask))
 }
 
-// addClientSNATFlows adds the flows that SNAT a client to the gateway's address after policies have checked it. This is
-// needed for the source addresses to which a local Pod cannot reply: its own address, and NodePortVIP.
+// addClientSNATFlows adds the flows that SNAT a connection from the host to the gateway's address, after policies have
+// checked it. This is needed if the source is an address to which a local Pod cannot reply: the Pod's own address, or
+// NodePortVIP. It adds nothing if policies are off.
 func (n *Node) addClientSNATFlows(l *List, c uint64, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return
@@ -94,9 +100,9 @@ func (n *Node) addClientSNATFlows(l *List, c uint64, v6 bool) {
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
 }
 
-// snatToLocalPod adds the flow that SNATs a connection from the host to a local Pod to the gateway's address, if it is
-// marked with ctSNAT. The node's own connections to its Pods are not in the SNAT zone, so the flow avoids their
-// ephemeral source ports.
+// snatToLocalPod adds the flow that SNATs connections to the gateway's address. It applies to the connections from the
+// host to a local Pod that are marked with ctSNAT. The flow picks source ports below the ephemeral range. Higher ports
+// could collide with the node's own connections to its Pods, which are not in the SNAT zone.
 func (n *Node) snatToLocalPod(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)

@@ -44,8 +44,9 @@ type Resolver struct {
 // back after a restart.
 const tableAnswers = 99
 
-// Each Pod to which a rule with domain names applies has two meters. DNS answers use meterSubjects + 2*ofport, and
-// denied packets use the next ID.
+// The IDs of the meters for DNS answers, and for the denied packets that the agent delays. Each Pod to which a policy
+// rule with domain names applies has two meters. Its DNS answers use meterSubjects + 2*ofport, and its denied packets
+// use the next ID.
 const (
 	meterAnswers  = MeterObserved + 1 // DNS answers for all other Pods, while the node is observed
 	meterSubjects = meterPods + 256
@@ -67,7 +68,8 @@ func meteredPacketIn(l *List, meter uint32, userdata byte, perSecond, burst uint
 	return of.Controller{Userdata: []byte{userdata}, MeterID: meter}
 }
 
-// matchReplies matches the replies of r on connections that a local Pod has opened, plus the terms in more.
+// matchReplies matches the replies from the resolver's address on connections that a local Pod has opened. The given
+// terms are added to the match.
 func (r Resolver) matchReplies(more ...of.Term) []of.Term {
 	match := terms(of.IPFamily(r.Address.Is6()), of.CTStateText("-rel+rpl+trk"), ctSource.Is(fromPod),
 		of.SrcAddr(r.Address))
@@ -77,7 +79,8 @@ func (r Resolver) matchReplies(more ...of.Term) []of.Term {
 	return append(match, more...)
 }
 
-// matchDNSReplies is matchReplies restricted to the resolver's protocol and the DNS source port.
+// matchDNSReplies matches the DNS replies from the resolver to local Pods. It is like matchReplies, but also requires
+// the resolver's protocol and the source port 53.
 func (r Resolver) matchDNSReplies(more ...of.Term) []of.Term {
 	return append(r.matchReplies(of.L4(r.Address.Is6(), r.Proto), of.SrcPort(r.Proto, dns.Port)), more...)
 }
@@ -93,8 +96,10 @@ func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr
 	}
 }
 
-// saveSender returns actions for TableZone that save the packet's source address, and port, before conntrack translates
-// the packet. They use the endpoint registers, which a reply does not need.
+// saveSender returns the actions for TableZone that save a packet's source address and the given source port in
+// registers, and then send the packet through conntrack. The agent thus learns the real sender of a DNS reply, which
+// conntrack replaces by the Service's address. The actions use the registers for a Service endpoint, which a reply does
+// not need.
 func saveSender(v6 bool, port uint16) []of.Action {
 	source := of.IPSrc
 	if v6 {
@@ -104,8 +109,9 @@ func saveSender(v6 bool, port uint16) []of.Action {
 		of.CT{Zone: zoneMain(v6), NAT: of.StoredNAT(), Table: of.ToTable(TableState)}}
 }
 
-// saveResolverEndpoints adds the flows that save the source of packets from the endpoint ports of r, so that the agent
-// learns which endpoint has answered.
+// saveResolverEndpoints adds the flows that save the source address and port of packets from the ports on which the
+// resolver's endpoints listen (r.Ports). The agent thus learns which endpoint has sent a DNS reply. The given terms are
+// added to each match.
 func saveResolverEndpoints(l *List, c uint64, r Resolver, priority uint16, more ...of.Term) {
 	v6 := r.Address.Is6()
 	for _, port := range r.Ports {
@@ -114,9 +120,10 @@ func saveResolverEndpoints(l *List, c uint64, r Resolver, priority uint16, more 
 	}
 }
 
-// DomainSubject adds the flows and meters for a sandbox to which a rule with domain names applies. They copy the
-// sandbox's DNS answers to the agent and reserve the agent's source ports. If policies are enforced, they also send the
-// sandbox's denied egress packets to the agent, which holds them.
+// DomainSubject adds the flows and meters for a sandbox to which a policy rule with domain names applies. They copy the
+// sandbox's DNS answers to the agent, and reserve source ports for the agent's own DNS queries. If policies are
+// enforced, they also send the sandbox's denied egress packets to the agent. The agent delays these packets in case a
+// pending DNS answer allows them.
 func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefix, resolvers []Resolver) {
 	// The limit includes empty answers. A DNS search path causes many, and flows cannot tell them from the others.
 	replies := uint32(n.Cfg.DomainReplies())
@@ -150,8 +157,8 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 }
 
 // AllAnswers adds the flows that copy the DNS answers for all Pods to the agent, so that connection records can show
-// names. Such an answer also counts if a rule applies to the Pod later. So TCP segments and fragments are not copied:
-// only the flows of DomainSubject keep a Pod from forging an answer with them.
+// domain names. Only unfragmented UDP answers are copied. A policy rule that later applies to the Pod trusts these
+// answers too, and without the flows of DomainSubject a Pod could forge an answer with TCP segments or fragments.
 func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 	answer := meteredPacketIn(l, meterAnswers, userdataAnswer, heldPerSecond, heldBurst)
 	for _, r := range resolvers {
@@ -162,9 +169,9 @@ func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 	}
 }
 
-// Release returns the packet-out actions that re-inject a held packet into the pipeline. The caller must change
-// generation whenever an address has been allowed, because the datapath may still have cached the denial of an earlier
-// packet with the same registers.
+// Release returns the packet-out actions that re-inject a denied packet which the agent has delayed, so that policies
+// check it again. The caller must pass a new generation whenever an address has been allowed. Otherwise the datapath
+// may use the cached denial of an earlier packet with the same registers.
 func Release(generation uint64) []of.Action {
 	return []of.Action{regReleased.Set(1 + generation%255), of.Resubmit(TableRoot)}
 }
@@ -193,8 +200,8 @@ func AnswerIn(in *of.PacketIn) (a Answer, ok bool) {
 	return a, true
 }
 
-// EndpointIn returns the endpoint address to which o translates, if o is the DNAT flow of a Service endpoint. For any
-// other object it returns the invalid address.
+// EndpointIn returns the address of the Service endpoint to which the object o DNATs, if the object is the DNAT flow of
+// an endpoint. For any other object it returns the invalid address.
 func EndpointIn(o datapath.Object) (endpoint netip.Addr) {
 	if f, isFlow := o.(*of.Flow); isFlow && f.Table() == TableEndpointDNAT {
 		for _, action := range f.Actions() {
@@ -206,16 +213,19 @@ func EndpointIn(o datapath.Object) (endpoint netip.Addr) {
 	return endpoint
 }
 
-// IsHeld reports whether a packet-in with this userdata is a denied packet that the agent must hold and re-inject.
+// IsHeld reports whether a packet-in with this userdata is a denied packet that the agent must delay and then
+// re-inject, in case a pending DNS answer allows it.
 func IsHeld(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataHeld }
 
-// DomainClause adds the conjunctive flow that matches packets from way.Client to way.Server as a peer of policy rules.
-// The actions in rules are the conjunctions of these rules, which are all at place p.
+// DomainClause adds the conjunctive match flow that makes the address way.Server a peer of some policy rules, for
+// packets from the Pod address way.Client only. The parameter rules has the conjunction actions of these rules. The
+// parameter p is their common position in the order of evaluation, which gives the table and the priority.
 func (n *Node) DomainClause(l *List, c uint64, p policy.Place, way unit.Way, rules []of.Action) {
 	n.addClauseFlows(l, c, p, append(matchNetwork(hostPrefix(way.Server), true), of.SrcAddr(way.Client)), rules)
 }
 
-// Remembered records that a Pod (Client) has received an address (Server) for Name, and may use it for Seconds.
+// Remembered is a DNS answer in the form that the agent stores in a flow, so that it survives a restart. It records
+// that the Pod address Client has received the address Server for the domain name Name, and may use it for Seconds.
 type Remembered struct {
 	unit.Way
 	Name    string

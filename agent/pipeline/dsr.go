@@ -42,9 +42,11 @@ func (n *Node) HasDSR() bool {
 	return n.Cfg.LoadBalancerMode == "dsr" || (n.view != nil && n.view.AnyDirect())
 }
 
-// addDSRLearning adds the flows that record which node serves each connection to the frontend f, whose match is base.
-// Like session affinity, the learned flows are deleted when the frontend's address, policy or source ranges change. For
-// TCP, they are deleted only with the address.
+// addDSRLearning adds the flows that learn which node serves each direct server return connection to the Service
+// address and port f. The parameter base matches the packets for that address and port.
+//
+// As with session affinity, the learned flows are deleted when the address, its traffic policy or its source ranges
+// change. For TCP, they are deleted only with the address.
 func (s *Service) addDSRLearning(l *List, c uint64, base []of.Term, f *Frontend) {
 	eth := uint64(of.EthTypeIPv4)
 	src := of.IPSrc
@@ -95,9 +97,10 @@ var (
 	ctInvalid = of.CTStateText("+inv+trk")
 )
 
-// addDSREntryFlows adds the flows by which clients outside the cluster enter a frontend. For a packet from the gateway,
-// they pick the endpoint's node. For a packet from the tunnel, another node has done that already, so they pick a local
-// endpoint.
+// addDSREntryFlows adds the flows that load-balance clients outside the cluster for a Service address with direct
+// server return. For a packet from the gateway, the flows pick the endpoint's node. For a packet from the tunnel,
+// another node has done that already, so they pick a local endpoint. The callback returns the actions that pick from
+// the group with a given ID.
 func (s *Service) addDSREntryFlows(l *List, c uint64, match []of.Term, to func(group uint32) []of.Action) {
 	with := func(t ...of.Term) []of.Term { return append(match[:len(match):len(match)], t...) }
 	outside := with(regSource.Is(fromGateway), regFromLocal.Is(0))
@@ -126,8 +129,8 @@ func (s *Service) addDSREntryFlows(l *List, c uint64, match []of.Term, to func(g
 // the choice of the node independent of the choice of the endpoint on that node.
 const firstDSRBucketID = 1 << 20
 
-// addDSRGroup adds the group that picks a node for clients outside the cluster. cluster has the endpoints of
-// ClusterGroup.
+// addDSRGroup adds the OpenFlow group that picks the endpoint's node for clients outside the cluster, with direct
+// server return. The parameter cluster has the endpoints of ClusterGroup.
 //
 // The group hashes header fields, so OVS looks for a learned flow, picks and learns in one pass. With dp_hash, the pick
 // would be a separate cached flow. OVS would run that flow again when the group changes, and overwrite the learned
@@ -147,8 +150,9 @@ func (s *Service) addDSRGroup(l *List, cluster []endpoint) {
 	s.addHashGroup(l, s.DSRGroup, buckets, fields)
 }
 
-// pickNodeActions returns the actions that select the node of the i-th endpoint of ClusterGroup. They load the
-// endpoint's address or, if that is outside the node's Pod CIDR, the first address of the CIDR.
+// pickNodeActions returns the actions that select the node of the endpoint cluster[i], for direct server return. They
+// identify the node by loading an address into the endpoint register. That is the endpoint's address or, if the
+// endpoint is outside its node's Pod CIDR, the first address of that CIDR.
 func (s *Service) pickNodeActions(i int, cluster []endpoint) []of.Action {
 	actions := cluster[i].actions
 	if b := s.Cluster[i]; b.Via.IsValid() && !b.Via.Contains(b.Addr()) { // an IPPool address may move to another node
@@ -157,9 +161,9 @@ func (s *Service) pickNodeActions(i int, cluster []endpoint) []of.Action {
 	return actions
 }
 
-// addDSRNodeFlows adds the flows that send a packet to TableDSR if its endpoint is on another node. New connections go
-// to the nodes of ClusterGroup. Open connections stay with any node that has a serving endpoint; for TCP,
-// addDSRStaticFlows keeps them on their node in any case.
+// addDSRNodeFlows adds the flows that send a direct server return packet to TableDSR if its endpoint is on another
+// node. New connections go to the nodes of the endpoints in ClusterGroup. Open connections stay with any node that has
+// a serving endpoint. For TCP, addDSRStaticFlows keeps them on their node in any case.
 func (s *Service) addDSRNodeFlows(l *List, c uint64) {
 	added := map[netip.Prefix]bool{}
 	add := func(to netip.Prefix, more ...of.Term) {
@@ -208,8 +212,8 @@ func (n *Node) addDSRStaticFlows(l *List, c uint64, v6 bool) {
 	}
 }
 
-// addDSRPeerFlow adds the flow that tunnels direct server return packets to peer if their endpoint is in cidr. It does
-// not decrement the TTL, because the host has done so already.
+// addDSRPeerFlow adds the flow that tunnels direct server return packets to the node with the address peer, if their
+// endpoint is in the Pod network cidr. The flow does not decrement the TTL, because the host has done so already.
 func (n *Node) addDSRPeerFlow(l *List, c uint64, cidr netip.Prefix, peer netip.Addr) {
 	if !n.HasDSR() {
 		return

@@ -10,12 +10,13 @@ import (
 // only. See dsr.go.
 const setDirect = "TOWTANK-DIRECT"
 
-// addDSRHostRules adds the rules that exempt direct server return connections from the host's conntrack. It would treat
-// all packets after the SYN as invalid, and many firewalls drop invalid packets.
+// addDSRHostRules adds the iptables rules that exempt direct server return connections from the host's conntrack. The
+// host sees only one direction, so conntrack would treat all packets after the SYN as invalid, and many firewalls drop
+// invalid packets.
 //
 // UDP has no such problem, and stays tracked. So do clients on links other than the uplink, because the node may
-// masquerade them. The node's own connections also stay tracked, as do those that a Service sends to such an address,
-// which come from a Pod or a virtual address.
+// masquerade them. The node's own connections also stay tracked. So do connections from a Pod or a virtual address that
+// a Service sends to a direct server return address.
 func (n *Node) addDSRHostRules(l *List, v6 bool) {
 	if !n.Cfg.ProxyAll || !n.HasDSR() {
 		return
@@ -44,14 +45,14 @@ func (n *Node) DirectAddress(l *List, ip netip.Addr) {
 }
 
 // ProxyNeighbour returns the proxy neighbour entry with which the node answers ARP requests or neighbour solicitations
-// for the pool address ip on the uplink.
+// for the address ip on the uplink. The address is a Service's address from an ExternalIPPool.
 func (n *Node) ProxyNeighbour(ip netip.Addr) host.Neighbour {
 	return host.Neighbour{IP: ip, Link: n.Cfg.Uplink, Proxy: true, Proto: host.ProtoTowtank}
 }
 
-// ProxyAddress adds the proxy neighbour entry and the sysctls that attract the traffic for the pool address ip, without
-// assigning ip to a link. If ip were assigned, the host would deliver its packets locally unless it translated them,
-// and translation needs to see the replies.
+// ProxyAddress adds the proxy neighbour entry and the sysctls that attract the traffic for a Service's address ip to
+// this node, without assigning the address to a link. Direct server return needs that. The host would deliver packets
+// for an assigned address locally unless it translated them, and translation needs to see the replies.
 func (n *Node) ProxyAddress(l *List, ip netip.Addr) {
 	proxy, err := host.NewNeighbour(n.ProxyNeighbour(ip))
 	Add(l, proxy, err)

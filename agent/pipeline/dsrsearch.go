@@ -28,8 +28,9 @@ type Search struct {
 	Down []netip.Prefix
 }
 
-// searchMACPrefix is the first two bytes of the source MAC address of a packet that travels along the ring. The rest
-// encodes the regSource with which the search began, and a hash of the name of the node that began it.
+// searchMACPrefix is the first two bytes of the source MAC address of a packet that is passed from node to node to find
+// its direct server return connection (see Search). The other bytes encode the regSource with which the search began,
+// and a hash of the name of the node that began it.
 const searchMACPrefix = 0x0e_02
 
 func (n *Node) searchOriginMAC(source byte) of.MAC {
@@ -41,8 +42,9 @@ func (n *Node) searchOriginMAC(source byte) of.MAC {
 
 var matchSearchMAC = of.EthSrc.IsMasked(of.Num(searchMACPrefix<<32), of.Num(0xffff<<32))
 
-// addSearchStaticFlows adds the flows that send a packet to the next node of the ring, and the flows that end a search
-// when the packet returns to this node.
+// addSearchStaticFlows adds the Service-independent flows that pass a TCP packet from node to node, to find the node
+// that has its direct server return connection (see Search). Some flows tunnel the packet to the next node. The others
+// end the search when the packet returns to the node that began it.
 func (n *Node) addSearchStaticFlows(l *List, c uint64, v6 bool) {
 	tcp := of.L4(v6, of.ProtoTCP)
 	for source, output := range []of.Action{fromTunnel: of.OutputInPort(), fromGateway: of.Output(n.TUN)} {
@@ -57,9 +59,10 @@ func (n *Node) addSearchStaticFlows(l *List, c uint64, v6 bool) {
 	}
 }
 
-// addSearchFlows adds the flows that pass TCP packets of unknown connections to the next node of the ring, for the
-// frontend whose match is base. They apply to packets from a tunnel, and to packets from outside for which this node
-// has picked itself. Connections that were sent to a node in s.Down pick again.
+// addSearchFlows adds the flows that pass TCP packets of unknown direct server return connections to the node s.Next,
+// which may have the connection (see Search). The parameter base matches the Service address and port. The flows apply
+// to packets from a tunnel, and to packets from outside for which this node has picked itself. Further flows pick a new
+// node for connections that were sent to a node in s.Down.
 func (n *Node) addSearchFlows(l *List, c uint64, s Search, base []of.Term) {
 	// A connection may have been sent to a node before it was known to be down. Retransmissions would keep that choice
 	// from expiring.

@@ -17,15 +17,17 @@ import (
 // Both packets must pick the same node, which dp_hash does not guarantee, and a group that hashes fields needs a
 // megaflow for each connection. So some bits of the client's port select a slot, and each slot has a flow.
 
-// maxSlottedEndpoints is the largest number of endpoints for which slot flows pick the node. Above it, a hashing group
-// picks, because the slots already need 4,096 flows.
+// maxSlottedEndpoints is the largest number of endpoints for which direct server return picks a node by flows that
+// match bits of the client's port (see addDSRSlotFlows). That many endpoints already need 4,096 flows, so for more
+// endpoints an OpenFlow group picks the node.
 const maxSlottedEndpoints = 400
 
-// ctHasNode is the ct_mark bit that is set in an entry of zoneDSR if its label identifies a node.
+// ctHasNode is the ct_mark bit that is set in a conntrack entry of zoneDSR if the entry's ct_label identifies the node
+// that serves the connection.
 var ctHasNode = of.CTMark.Range(0, 0)
 
-// addDSRConntrackFlows adds the flows that read and write the entries of zoneDSR, which record the node of each TCP
-// connection.
+// addDSRConntrackFlows adds the flows that read and write the conntrack entries of zoneDSR. These entries record which
+// node serves each TCP connection with direct server return.
 func (n *Node) addDSRConntrackFlows(l *List, c uint64, v6 bool) {
 	tcp := of.L4(v6, of.ProtoTCP)
 	endpoint := regDestination(v6).All()
@@ -49,8 +51,9 @@ func (n *Node) addDSRConntrackFlows(l *List, c uint64, v6 bool) {
 		write(ctHasNode.Set(1), of.Move(endpoint, label)))
 }
 
-// addDSRLookupFlows adds the flows that look up a connection to a frontend in zoneDSR. They are in two tables, because
-// the ports of fragments are visible only after the main zone has reassembled them.
+// addDSRLookupFlows adds the flows that look up a direct server return connection in the conntrack zone zoneDSR, to
+// find its node. The parameter base matches the Service address and port. The flows are in two tables, because the
+// ports of fragments are visible only after the main conntrack zone has reassembled them.
 func (s *Service) addDSRLookupFlows(l *List, c uint64, base []of.Term) {
 	match := append(terms(regSource.Is(fromGateway), regFromLocal.Is(0), regDSRZone.Is(0)), base...)
 	for _, table := range []uint8{TableUnSNAT, TableState} {
@@ -59,14 +62,15 @@ func (s *Service) addDSRLookupFlows(l *List, c uint64, base []of.Term) {
 	}
 }
 
-// hasSlots reports whether the node for direct server return is picked by slot flows (addDSRSlotFlows) instead of by a
-// group.
+// hasSlots reports whether direct server return picks the node by flows that match bits of the client's port (see
+// addDSRSlotFlows), instead of by an OpenFlow group.
 func (s *Service) hasSlots() bool {
 	return s.tracksDSR && !s.ByClient && len(s.Cluster) > 0 && len(s.Cluster) <= maxSlottedEndpoints
 }
 
-// addDSRSlotFlows adds the flows that pick a node by bits of the client's source port. cluster has the endpoints of
-// ClusterGroup. The flows ignore the lowest bit of the port, because Linux gives even ports to clients.
+// addDSRSlotFlows adds the flows that pick the node for direct server return by some bits of the client's source port,
+// with one flow for each value of these bits. The parameter cluster has the endpoints of ClusterGroup. The flows ignore
+// the lowest bit of the port, because Linux gives even ports to clients.
 func (s *Service) addDSRSlotFlows(l *List, c uint64, cluster []endpoint) {
 	const minSlots = 64
 	count := max(slotCount(len(cluster)), minSlots)
@@ -80,9 +84,9 @@ func (s *Service) addDSRSlotFlows(l *List, c uint64, cluster []endpoint) {
 	}
 }
 
-// assignSlots returns the index of a backend for each of count slots, by Maglev hashing. count must be a power of two.
-// The backends take turns, each with its own order of preference, so their shares are equal and most slots keep their
-// backend when another one is added.
+// assignSlots builds a Maglev hash table with count slots, and returns the index of the backend for each slot. count
+// must be a power of two. The backends take turns, each with its own order of preference. So their shares differ by at
+// most one slot, and most slots keep their backend when another backend is added.
 func assignSlots(backends []Backend, count int) []int {
 	type preference struct{ next, step int }
 	preferences := make([]preference, len(backends))

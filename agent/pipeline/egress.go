@@ -10,8 +10,9 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// EgressIP adds the flows for an Egress IP that this node holds. They set its mark on the packets that other nodes
-// tunnel to ip. In hybrid mode, it also adds the rules that return the replies through the tunnel.
+// EgressIP adds the flow for the Egress IP ip, which this node holds. The flow sets the given packet mark on the
+// packets that other nodes tunnel to that address. In hybrid mode, EgressIP also adds the rules that return the replies
+// through the tunnel. It adds nothing if the node has no tunnel.
 func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	if !n.Cfg.HasTunnel() {
 		return
@@ -27,10 +28,12 @@ func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	}
 }
 
-// replyMark and replyTable route the replies to an Egress IP back through the tunnel in hybrid mode, although the host
-// has a direct route to the Pod. Otherwise the host of the Pod's node would see only one direction, and treat it as a
-// new connection. That entry would clash with the host's own if the node holds the Egress IP before or afterwards. The
-// mark and the table are borrowed from encryption, which hybrid mode does not support.
+// replyMark and replyTable are the packet mark and the route table that send the replies to an Egress IP back through
+// the tunnel in hybrid mode, although the host has a direct route to the Pod. Both are borrowed from encryption, which
+// hybrid mode does not support.
+//
+// Without them, the host of the Pod's node would see only the replies, and would track them as a new connection. That
+// conntrack entry would clash with the SNAT entry if the Pod's node holds the Egress IP earlier or later.
 const (
 	replyMark  = 1 << encryptedBit
 	replyTable = host.WireGuardTable
@@ -45,7 +48,8 @@ func (n *Node) repliesByTunnel(l *List, ip netip.Addr) {
 	Add(l, r, err)
 }
 
-// ByHolder returns the Pod's address and the Egress IP if o is a flow that LeaveByHolder has built.
+// ByHolder recognises the flows that LeaveByHolder builds, which tunnel a Pod's traffic to the node that holds its
+// Egress IP. If the object o is such a flow, it returns the Pod's address, the Egress IP and true.
 func ByHolder(o datapath.Object) (pod, as netip.Addr, ok bool) {
 	if f, isFlow := o.(*of.Flow); isFlow && f.Table() == TableEgressMark {
 		for _, a := range f.Actions() {
@@ -60,7 +64,8 @@ func ByHolder(o datapath.Object) (pod, as netip.Addr, ok bool) {
 	return pod, as, false
 }
 
-// EgressMeter adds the rate limit of an Egress IP; rate in kbit/s, burst in kbit.
+// EgressMeter adds the meter and the flow that limit the bandwidth of the Egress IP with the given packet mark. The
+// rate is in kbit/s, and the burst in kbit.
 func (n *Node) EgressMeter(l *List, unit string, mark uint16, rate, burst uint32) {
 	m, err := of.NewMeter(of.Meter{ID: meterOf(mark), Burst: burst > 0, Rate: rate, BurstSize: burst})
 	Add(l, m, err)
@@ -86,7 +91,8 @@ func matchPod(mac of.MAC, pod netip.Addr) []of.Term {
 	return terms(of.IPFamily(pod.Is6()), of.EthSrc.IsMAC(mac), of.SrcAddr(pod))
 }
 
-// Leaving selects the traffic from one address of a Pod to destinations outside the cluster.
+// Leaving describes the traffic from one address of a Pod to destinations outside the cluster. Methods such as
+// Node.LeaveHere add the flow that decides how this traffic leaves.
 type Leaving struct {
 	Unit string
 	MAC  of.MAC
@@ -105,8 +111,9 @@ func (v Leaving) addFlow(l *List, actions ...of.Action) {
 	flow(l, Cookie(CookiePodEgress, v.Unit), TableEgressMark, priority, match, actions...)
 }
 
-// LeaveHere adds the flow that sends the traffic v to this node's host with mark, which selects its Egress IP. On the
-// kernel datapath, it also adds the rules that drop connections with an unknown mark.
+// LeaveHere adds the flow that makes the Pod traffic v leave the cluster with an Egress IP of this node. The flow sends
+// the traffic to the host with the given packet mark, which selects the Egress IP. On the kernel datapath, LeaveHere
+// also adds the iptables rules that drop connections with an unknown mark.
 func (n *Node) LeaveHere(l *List, v Leaving, mark uint16) {
 	if !n.MarkInMAC {
 		n.dropUnknownMarks(l, v.Pod.Is6())
@@ -114,26 +121,27 @@ func (n *Node) LeaveHere(l *List, v Leaving, mark uint16) {
 	v.addFlow(l, n.markActions(mark)...)
 }
 
-// LeaveByHolder adds the flow that tunnels the traffic v to the node that holds the Egress IP ip. The tunnel
-// destination is ip itself, so the agent need not know which node that is. If other nodes have no route to the Pod's
-// address, the traffic gets the gateway's address first (see snatUnroutablePod).
+// LeaveByHolder adds the flow that tunnels the Pod traffic v to the node that holds the Egress IP ip. The tunnel
+// destination is the Egress IP itself, so the agent need not know which node that is. If other nodes have no route to
+// the Pod's address, the traffic gets the gateway's address first (see snatUnroutablePod).
 func (n *Node) LeaveByHolder(l *List, v Leaving, ip netip.Addr) {
 	v.addFlow(l, append(n.toTunnel(ip), of.Goto(TableSNATMark))...)
 }
 
-// LeaveAsNode adds the flow that sends the traffic v to the host without a mark, as for a Pod without an Egress.
+// LeaveAsNode adds the flow that sends the Pod traffic v to the host without an Egress mark. The traffic then leaves
+// with the node's address, as for a Pod without an Egress.
 func (n *Node) LeaveAsNode(l *List, v Leaving) {
 	v.addFlow(l, regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 }
 
-// LeaveNowhere adds the flow that drops the traffic v. It is for traffic whose Egress IP is unavailable, and which must
-// not leave with another address.
+// LeaveNowhere adds the flow that drops the Pod traffic v. It is for traffic whose Egress IP is unavailable, and which
+// must not leave the cluster with another address.
 func (n *Node) LeaveNowhere(l *List, v Leaving) { v.addFlow(l) }
 
 var linkLocal = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
 
 // StayOnNode adds the flows that exempt Pod traffic from all Egresses if it goes to a link-local address, or to one of
-// the node's addresses in own.
+// the given addresses of this node.
 func (n *Node) StayOnNode(l *List, unit string, own []netip.Addr) {
 	networks := slices.Clone(linkLocal)
 	for _, a := range own {
@@ -147,9 +155,10 @@ func (n *Node) StayOnNode(l *List, unit string, own []netip.Addr) {
 	}
 }
 
-// RepliesByEgress adds the flows that apply Egresses to a connection whose conntrack entry this node has lost, while
-// the holder of the Egress IP still has it. The server's next packet then looks like a new connection from the tunnel,
-// and the Pod's packets look like replies to it.
+// RepliesByEgress adds the flows that apply Egresses to packets of local Pods that conntrack considers replies to a
+// connection from the tunnel. They are needed if this node has lost the conntrack entry of an Egress connection, while
+// the node with the Egress IP still has its entry. The server's next packet then looks like a new connection from the
+// tunnel, and the Pod's packets look like replies.
 func (n *Node) RepliesByEgress(l *List, unit string) {
 	for _, v6 := range n.Cfg.Families() {
 		sources := []uint64{fromTunnel}
@@ -163,12 +172,14 @@ func (n *Node) RepliesByEgress(l *List, unit string) {
 	}
 }
 
-// PodEgressLocal calls LeaveHere for all destinations of the Pod.
+// PodEgressLocal makes a Pod's traffic leave the cluster with the Egress IP of this node that has the given packet
+// mark. It calls LeaveHere without a destination network.
 func (n *Node) PodEgressLocal(l *List, unit string, mac of.MAC, pod netip.Addr, mark uint16) {
 	n.LeaveHere(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, mark)
 }
 
-// PodEgressRemote calls LeaveByHolder for all destinations of the Pod.
+// PodEgressRemote tunnels a Pod's traffic for the outside to the node that holds the Egress IP ip. It calls
+// LeaveByHolder without a destination network.
 func (n *Node) PodEgressRemote(l *List, unit string, mac of.MAC, pod, ip netip.Addr) {
 	n.LeaveByHolder(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, ip)
 }
@@ -180,7 +191,8 @@ func (n *Node) PodEgressUnknown(l *List, unit string, mac of.MAC, pod netip.Addr
 	n.addStrictSourceFlow(l, Cookie(CookieSandbox, unit), 200, mac, pod)
 }
 
-// PodEgressNone calls LeaveNowhere for all destinations of the Pod.
+// PodEgressNone drops a Pod's traffic to destinations outside the cluster. It calls LeaveNowhere without a destination
+// network.
 func (n *Node) PodEgressNone(l *List, unit string, mac of.MAC, pod netip.Addr) {
 	n.LeaveNowhere(l, Leaving{Unit: unit, MAC: mac, Pod: pod})
 }
@@ -193,14 +205,14 @@ const (
 	oldMarkMask = 0xff
 )
 
-// Mark is a packet mark with the mask under which an object matches or sets it.
+// Mark is a packet mark together with the bit mask under which a flow or a host rule matches or sets it.
 type Mark struct{ Value, Mask uint16 }
 
-// Matches reports whether mark equals m.Value under m.Mask, so that an object with m would apply to it.
+// Matches reports whether the given packet mark equals m.Value in the bits of m.Mask.
 func (m Mark) Matches(mark uint16) bool { return mark&m.Mask == m.Value }
 
-// MarkOf returns the Egress mark that o sets or matches. It recognises SNAT rules, routing policy rules, meters and
-// flows, and returns false if o has no such mark.
+// MarkOf returns the packet mark of an Egress IP that the object o sets or matches. It recognises SNAT rules, routing
+// policy rules, meters and flows. It returns false if the object has no such mark.
 func MarkOf(o datapath.Object) (m Mark, ok bool) {
 	switch t := o.(type) {
 	case host.IPTables:

@@ -32,8 +32,8 @@ const (
 	priorityUnknownMark = bandFailClosed + 40
 )
 
-// EgressRules adds the iptables rules for an Egress IP that this node holds: the mangle rules that recognise mark, and
-// the nat rules that SNAT the marked connections to ip.
+// EgressRules adds the iptables rules for the Egress IP ip, which this node holds. The mangle rules recognise the given
+// packet mark, and the nat rules SNAT the marked connections to the Egress IP.
 func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 	v6 := ip.Is6()
 	gateway := n.Cfg.ToHost.Name
@@ -56,12 +56,12 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 	rule(l, v6, "nat", chainEgress, bandEgress, "! -o %s -m mark --mark %s -j SNAT --to-source %s", gateway, value, ip)
 }
 
-// dropUnknownMarks adds the rules that drop a new connection if the SNAT rules for its mark are missing, so that it
-// does not leave with the node's address. That happens if the host has rejected these rules, or if the mark is
-// Antrea's.
+// dropUnknownMarks adds the iptables rules that drop a new connection whose Egress mark has no SNAT rules, so that the
+// connection does not leave with the node's address. SNAT rules are missing if the host has rejected them, or if Antrea
+// set the mark.
 //
-// It is for the kernel datapath. Each unit whose flows set a mark adds these rules. As static rules of the node, they
-// would be installed before the Egresses are known, and would cut off their traffic during an upgrade.
+// It is for the kernel datapath. Each unit whose flows set a mark adds these drop rules. As static rules of the node,
+// they would be installed before the Egresses are known, and would cut off Egress traffic during an upgrade.
 func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 	n.saveMark(l, v6)
 	markRule(l, v6, prioritySkipNotNew, "-m conntrack ! --ctstate NEW -j RETURN")
@@ -69,8 +69,8 @@ func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 		"-i %s -m mark ! --mark 0x0/%#x -m connmark ! --mark 0x0/%#[2]x -j DROP", n.Cfg.ToHost.Name, MarkMask)
 }
 
-// DropsUnknownMarks reports whether o is one of the rules that drop connections with an unknown Egress mark, or their
-// chain, or the jump to it. These objects must outlive every flow that sets a mark.
+// DropsUnknownMarks reports whether the object o is one of the iptables rules that drop connections with an unknown
+// Egress mark, or their chain, or the jump to that chain. These objects must outlive every flow that sets a mark.
 func DropsUnknownMarks(o datapath.Object) bool {
 	t, ok := o.(host.IPTables)
 	if !ok || t.Table != "mangle" {

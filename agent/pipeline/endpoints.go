@@ -26,7 +26,8 @@ type Endpoints struct {
 	setPort  of.Action
 }
 
-// endpoint is the cache entry for one endpoint in one group.
+// endpoint is an entry of the Endpoints cache: the DNAT flow and the bucket actions of one Service endpoint in one
+// OpenFlow group.
 type endpoint struct {
 	group   uint32
 	backend netip.AddrPort
@@ -41,8 +42,9 @@ func (e *endpoint) compare(o endpoint) int {
 	return e.backend.Compare(o.backend)
 }
 
-// begin starts a rendering of about n endpoints, counted over all groups. It discards the cached entries if the
-// protocol or the next table has changed.
+// begin prepares the cache for a new rendering of the Service port. The parameter n is the expected number of
+// endpoints, counted over all groups. The cached entries are discarded if the protocol has changed, or the table in
+// which packets continue after a group (next).
 func (e *Endpoints) begin(cookie uint64, proto, next uint8, n int) {
 	e.previous = e.current
 	e.current = nil
@@ -61,8 +63,8 @@ func (e *Endpoints) end() {
 	slices.SortFunc(e.current, func(a, b endpoint) int { return a.compare(b) })
 }
 
-// lookup returns the entry for b in group from the previous rendering, or else from the shared cache. If neither has
-// it, the entry has no flow and no actions.
+// lookup returns the cached entry for the endpoint b in the given group. It searches the previous rendering first, and
+// then the shared cache. If neither has the endpoint, the returned entry has no flow and no actions.
 func (e *Endpoints) lookup(group uint32, b Backend) endpoint {
 	want := endpoint{group: group, backend: b.AddrPort}
 	if i, ok := slices.BinarySearchFunc(e.previous, want, func(x, y endpoint) int { return x.compare(y) }); ok {
@@ -78,7 +80,8 @@ func (e *Endpoints) key(x *endpoint) flowcache.Key {
 	return flowcache.Key{Cookie: e.cookie, Group: x.group, Proto: e.proto, NextTable: e.nextTable, Backend: x.backend}
 }
 
-// bucketActions returns the actions of the bucket for b in group, and appends the endpoint to the current rendering.
+// bucketActions returns the actions of the bucket for the endpoint b in the given OpenFlow group. It also appends the
+// endpoint's cache entry to e.current.
 func (e *Endpoints) bucketActions(s *Service, group uint32, b Backend) []of.Action {
 	x := e.lookup(group, b)
 	if x.actions == nil {
@@ -91,8 +94,8 @@ func (e *Endpoints) bucketActions(s *Service, group uint32, b Backend) []of.Acti
 	return x.actions
 }
 
-// addDNATFlow adds the DNAT flow of b to l, and builds it only if it is not cached. i is the index at which
-// bucketActions has appended b in this rendering.
+// addDNATFlow adds the DNAT flow of the endpoint b to the list, and builds the flow only if it is not cached. The
+// parameter i is the index in e.current of the entry that bucketActions has appended for this endpoint.
 func (e *Endpoints) addDNATFlow(l *List, s *Service, cookie uint64, i int, b Backend) {
 	x := &e.current[i]
 	if x.flow != nil {

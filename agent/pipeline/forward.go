@@ -2,7 +2,8 @@ package pipeline
 
 import "towtank/datapath/host"
 
-// chainAccept has the rules that accept Pod traffic if the setting hostRulesFirst puts the host's rules before them.
+// chainAccept is the iptables chain that accepts forwarded Pod traffic after the host's own rules have run. It is used
+// only with the setting hostRulesFirst.
 const chainAccept = "TOWTANK-ACCEPT" // filter
 
 // addForwardRules adds the rules that let the host forward Pod traffic, whatever the policy of its FORWARD chain. Our

@@ -15,8 +15,9 @@ import (
 //
 // Packets from the agent have regHandled set. If such a packet finds no endpoint either, it is dropped.
 
-// BeginConnection returns the packet-out actions for an empty datagram that stands in for a fragmented one. The
-// datagram creates the conntrack entry of the connection, and is dropped instead of being output.
+// BeginConnection returns the packet-out actions for an empty UDP datagram that the agent sends in place of a
+// fragmented one, because flows cannot match the ports of a fragment. The empty datagram creates the conntrack entry of
+// the connection, and is then dropped.
 func BeginConnection() []of.Action {
 	return []of.Action{regHandled.Set(1), regStandIn.Set(1), of.Resubmit(TableRoot)}
 }
@@ -25,8 +26,9 @@ func BeginConnection() []of.Action {
 // entry.
 func SendAgain() []of.Action { return []of.Action{regHandled.Set(1), of.Resubmit(TableRoot)} }
 
-// Refuse returns the packet-out actions that send a refusal back through the port on which the refused packet arrived.
-// If peer is valid, it is the tunnel destination. A node that encrypts must use RefuseOn.
+// Refuse returns the packet-out actions that send a TCP reset or an ICMP error back through the port on which the
+// refused packet arrived. If the address peer is valid, it is the tunnel destination. A node that encrypts must use
+// RefuseOn.
 func Refuse(peer netip.Addr) []of.Action {
 	if !peer.IsValid() {
 		return []of.Action{of.OutputInPort()}
@@ -34,9 +36,11 @@ func Refuse(peer netip.Addr) []of.Action {
 	return []of.Action{tunDst(peer).SetAddr(peer), of.OutputInPort()}
 }
 
-// FragmentsTo adds the flows that send fragments for a to the agent. It is for an address at which Services use only
-// some ports. The host could reassemble and translate such fragments, but does not see them if they come from a Pod
-// whose Egress IP is on another node, or from another node by direct server return.
+// FragmentsTo adds the flows that send IP fragments for the address a to the agent, which helps to open their
+// connection. It is for an address at which Services use only some ports.
+//
+// The host could reassemble and translate such fragments, but it does not always see them. They bypass the host if they
+// come from a Pod whose Egress IP is on another node, or from another node by direct server return.
 func (n *Node) FragmentsTo(l *List, a netip.Addr) {
 	sources := []uint64{fromPod}
 	if n.HasDSR() {
@@ -93,9 +97,9 @@ func (n *Node) addDSRFragmentFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TableDSR, 230, fragment(regNoEndpoint.Is(1)), of.Resubmit(TableEndpointDNAT))
 }
 
-// acceptDSRFragments adds the flows that send fragments for the frontend f to the node that zoneDSR has recorded. These
-// entries are never flushed, so an entry counts only while its Service still has the address and still admits the
-// client.
+// acceptDSRFragments adds the flows that send UDP fragments for the Service address f.Addr to the node that conntrack
+// has recorded for their direct server return connection. The conntrack entries, in zoneDSR, are never flushed. So the
+// flows use an entry only while its Service still has the address and still admits the client.
 func (s *Service) acceptDSRFragments(l *List, c uint64, f *Frontend) {
 	endpoint := regDestination(s.V6).All()
 	label := of.CTLabel.Range(0, uint8(endpoint.Bits()-1))

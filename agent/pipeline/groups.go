@@ -32,15 +32,16 @@ const (
 // message has at most 65,535 bytes.
 const maxBuckets = 600
 
-// slotCount returns the smallest power of two that gives each of n endpoints minSlotsPerEndpoint slots.
+// slotCount returns the number of hash values (slots) to distribute among n endpoints. It is the smallest power of two
+// that gives each endpoint at least minSlotsPerEndpoint of them.
 func slotCount(n int) int { return 1 << bits.Len(uint(n*minSlotsPerEndpoint-1)) }
 
-// Parts returns the maximum number of subgroups into which a group of up to n endpoints is split, or 0 if it is not
-// split. It uses the default thresholds.
+// Parts returns the maximum number of subgroups into which an OpenFlow group of up to n Service endpoints is split, or
+// 0 if it is not split. It uses the default limits on the size of a group.
 func Parts(n int) int { return limitsOf(nil).parts(n) }
 
-// Parts returns the maximum number of subgroups into which a group of that many endpoints is split, or 0 if it is not
-// split. It uses the thresholds in the node's configuration.
+// Parts returns the maximum number of subgroups into which an OpenFlow group with the given number of Service endpoints
+// is split, or 0 if it is not split. It uses the limits on the size of a group from the node's configuration.
 func (n *Node) Parts(endpoints int) int { return limitsOf(n.Cfg).parts(endpoints) }
 
 // groupLimits limits the size of a group. The values are groupBits and maxBuckets, unless config.Thresholds lowers them
@@ -67,8 +68,8 @@ func (g groupLimits) parts(n int) int {
 	return max(slotCount(n)/g.maxSlots(), (n+g.buckets-1)/g.buckets)
 }
 
-// addEndpointGroup adds the select group id, which picks one of backends, and any subgroups that it needs. A group
-// without backends refuses connections.
+// addEndpointGroup adds the OpenFlow select group with the given ID, which picks one of the backends. It also adds any
+// subgroups that a large group needs. A group without backends refuses connections.
 func (s *Service) addEndpointGroup(l *List, cookie uint64, id uint32, backends []Backend) {
 	buckets := make([]of.Bucket, len(backends))
 	for i, b := range backends {
@@ -86,7 +87,7 @@ func (s *Service) addEndpointGroup(l *List, cookie uint64, id uint32, backends [
 	}
 }
 
-// singleBucket returns the buckets of a group that always runs actions.
+// singleBucket returns the bucket list of an OpenFlow group that always runs the given actions.
 func singleBucket(actions ...of.Action) []of.Bucket {
 	return []of.Bucket{{Weight: 100, Actions: actions}}
 }
@@ -96,8 +97,9 @@ func refuseBucket() []of.Bucket {
 	return singleBucket(regNoEndpoint.Set(1), of.Resubmit(TableEndpointDNAT))
 }
 
-// addWeightedGroup adds the group id, and distributes its dp_hash slots evenly among endpoints by bucket weights. If
-// the slots do not fit in one group, it also adds subgroups and the flows that choose among them.
+// addWeightedGroup adds the OpenFlow select group with the given ID. It sets the bucket weights so that the values of
+// dp_hash are distributed evenly among the endpoints. If that needs more hash values than one group can have, it also
+// adds subgroups and the flows that choose among them.
 func (s *Service) addWeightedGroup(l *List, cookie uint64, id uint32, endpoints []of.Bucket) {
 	n := len(endpoints)
 	total := slotCount(n)
@@ -132,8 +134,8 @@ func (s *Service) addWeightedGroup(l *List, cookie uint64, id uint32, endpoints 
 	}
 }
 
-// addHashGroup adds a group that picks by a hash of the given header fields. It has two levels if one OpenFlow message
-// cannot hold all its buckets.
+// addHashGroup adds an OpenFlow select group that picks an endpoint by a hash of the given header fields. If one
+// OpenFlow message cannot hold all buckets, the group picks a subgroup instead, which picks the endpoint.
 func (s *Service) addHashGroup(l *List, id uint32, endpoints []of.Bucket, fields []of.Field) {
 	if len(endpoints) <= s.limits.buckets {
 		s.addGroup(l, id, endpoints, fields...)

@@ -31,8 +31,9 @@ func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 	Add(l, midStream, err)
 }
 
-// HolderEntries returns the two conntrack entries that the holder of an Egress IP needs for the connection c. ofHost is
-// the host's SNAT entry. ofSwitch is the switch's entry, which is needed only if the Pod is on another node.
+// HolderEntries returns the two conntrack entries that the node with an Egress IP needs in order to forward the
+// connection c. The result ofHost is the host's SNAT entry. The result ofSwitch is the switch's entry, which is needed
+// only if the Pod is on another node.
 func HolderEntries(c boundary.EgressConnection, mark uint16) (ofHost, ofSwitch datapath.OpenConnection) {
 	ofHost = datapath.OpenConnection{Replied: c.Replied, Closing: c.Closing, Seconds: max(c.Seconds, 1)}
 	ofHost.ConntrackEntry = datapath.ConntrackEntry{
@@ -45,13 +46,15 @@ func HolderEntries(c boundary.EgressConnection, mark uint16) (ofHost, ofSwitch d
 	return ofHost, ofSwitch
 }
 
-// IsFromPod reports whether e is the switch's main-zone entry for a connection that a local Pod has opened.
+// IsFromPod reports whether the conntrack entry e is in the switch's main zone, and belongs to a connection that a
+// local Pod has opened.
 func IsFromPod(e datapath.ConntrackEntry) bool {
 	return e.Zone == zoneMain(e.OrigSrc.Addr().Is6()) && uint64(e.Mark)&ctSource.Mask().Lo == fromPod
 }
 
-// StrayAck returns a frame with a TCP ACK from server to pod. If seq is outside the Pod's receive window, the Pod's
-// kernel replies with a valid ACK (RFC 9293, section 3.10.7.4).
+// StrayAck returns an Ethernet frame with a TCP ACK from the server to the Pod, whose MAC address is mac. If the
+// sequence number seq is outside the Pod's receive window, the Pod's kernel replies with a valid ACK (RFC 9293, section
+// 3.10.7.4).
 func (n *Node) StrayAck(mac of.MAC, pod, server netip.AddrPort, seq uint32) []byte {
 	const ack = 0x10
 	s := dns.Segment{From: server.Port(), To: pod.Port(), Seq: seq, Flags: ack}

@@ -63,8 +63,8 @@ func setName(base string, v6 bool) string {
 // rule adds an iptables rule whose text is given by format and args.
 //
 // The rule must survive a save and restore by the host's own iptables. Version 1.8.7 and older silently drop the
-// matches tcp, udp and mark that later versions wrote, and keep the rest of the rule. So match ports with toPort, and
-// make sure that a rule with -m mark allows nothing more without that match (TestRulesSurviveOldIPTables).
+// matches tcp, udp and mark that later versions wrote, and keep the rest of the rule. So match ports with the function
+// toPort. Also make sure that a rule with -m mark allows nothing more without that match (TestRulesSurviveOldIPTables).
 func rule(l *List, v6 bool, table, chain string, priority int, format string, args ...any) {
 	r, err := host.NewIPTables(host.IPTables{
 		Family: family(v6), Table: table, Chain: chain, Priority: priority, Rule: fmt.Sprintf(format, args...),
@@ -91,7 +91,8 @@ func fromPort(proto string, port uint16) string {
 	return fmt.Sprintf("-p %s -m multiport --sports %d", proto, port)
 }
 
-// hook adds the chain name to an iptables table, and the jump to it from the chain builtin.
+// hook adds the named chain to an iptables table, together with a jump to it from the given built-in chain, such as
+// PREROUTING.
 func hook(l *List, f host.Family, table, builtin, name string) { hookAt(l, f, table, builtin, name, 0) }
 
 func hookAt(l *List, f host.Family, table, builtin, name string, priority int) {
@@ -170,7 +171,7 @@ const (
 	priorityFallback = 32768 // the kernel's own last rule has 32767
 )
 
-// route adds r to hostTable.
+// route adds the route r to the list, in Towtank's own route table (hostTable).
 func (n *Node) route(l *List, r host.Route) {
 	r.Table = hostTable
 	o, err := host.NewRoute(r)
@@ -279,8 +280,8 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	n.masquerade(l, v6, podCIDR)
 }
 
-// saveMark adds the rule that copies the Egress mark of a connection's first packet to the connection mark. That mark
-// identifies the connections that were opened through an Egress.
+// saveMark adds the iptables rule that copies the Egress mark of a connection's first packet to the connection mark.
+// The connection mark then identifies the connections that were opened through an Egress.
 func (n *Node) saveMark(l *List, v6 bool) {
 	markRule(l, v6, bandSave,
 		"-i %s -m conntrack --ctstate NEW -m mark ! --mark 0x0/%#x -j CONNMARK --save-mark --nfmask %#x --ctmask %#x",
@@ -288,7 +289,7 @@ func (n *Node) saveMark(l *List, v6 bool) {
 }
 
 // podSourceMatches returns the iptables matches for the source addresses that Pod traffic has on the host: Pod
-// addresses and virtual addresses. Replies by direct server return have other sources.
+// addresses, and virtual addresses such as ServiceVIP. Replies by direct server return have other sources.
 func podSourceMatches(v6 bool) []string {
 	return []string{"-m set --match-set " + setName(setPods, v6) + " src", "-s " + virtualNet(v6).String()}
 }
@@ -326,9 +327,9 @@ func (n *Node) protectNodeOnlyPorts(l *List, v6 bool) {
 	}
 }
 
-// untrackTunnels adds the rules that exempt the kernel's tunnel packets from conntrack. Each Pod connection has its own
-// outer source port, and would take two more entries. Packets that pass through the gateway port are not tunnel
-// packets, and stay tracked.
+// untrackTunnels adds the iptables rules that exempt the tunnel packets of the kernel datapath from conntrack. Each Pod
+// connection has its own outer source port, and would otherwise take two more entries. Packets that pass through the
+// gateway port are not tunnel packets, and stay tracked.
 func (n *Node) untrackTunnels(l *List, v6 bool) {
 	if !n.Cfg.HasTunnel() || n.MarkInMAC {
 		return
@@ -344,8 +345,9 @@ func (n *Node) untrackTunnels(l *List, v6 bool) {
 	rule(l, v6, "filter", chainFilterOut, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
 }
 
-// dropTranslatedGossip adds the rules that drop gossip for this node if another nftables table, such as kube-proxy's,
-// has redirected it. Gossip stays tracked, because the host's firewall may accept it by its connection state.
+// dropTranslatedGossip adds the iptables rules that drop gossip packets for this node if another nftables table, such
+// as kube-proxy's, has DNATed them to another destination. Gossip stays tracked by conntrack, because the host's
+// firewall may accept it by its connection state.
 func (n *Node) dropTranslatedGossip(l *List, v6 bool) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok || n.Cfg.GossipPort == 0 {
@@ -358,9 +360,9 @@ func (n *Node) dropTranslatedGossip(l *List, v6 bool) {
 	}
 }
 
-// untrackGossip adds the rules that exempt this node's gossip port from conntrack, and thereby from all NAT. The rules
-// of protectNodeOnlyPorts cannot do that for other nftables tables, such as kube-proxy's. The TCP connections that the
-// agent opens stay tracked, because a firewall would otherwise drop their replies.
+// untrackGossip adds the iptables rules that exempt this node's gossip port from conntrack, and thereby from all NAT.
+// The rules of protectNodeOnlyPorts cannot prevent NAT by other nftables tables, such as kube-proxy's. The TCP
+// connections that the agent opens stay tracked, because a firewall would otherwise drop their replies.
 func (n *Node) untrackGossip(l *List, v6 bool) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok || n.Cfg.GossipPort == 0 {
@@ -378,9 +380,12 @@ func (n *Node) untrackGossip(l *List, v6 bool) {
 	}
 }
 
-// snatRelayedTunnels adds the rule that SNATs to this node's address the tunnel packets that it forwards because an
-// Egress IP has just moved away. The userspace datapath learns the MAC address of a tunnel peer from its packets.
-// Without the rule, the new holder would reach their sender through this node, even after this node is switched off.
+// snatRelayedTunnels adds the iptables rule that SNATs forwarded tunnel packets to this node's address. The node
+// forwards such packets when they are addressed to an Egress IP that has just moved to another node.
+//
+// The rule exists only on the userspace datapath, which learns the MAC address of a tunnel peer from that peer's
+// packets. Without it, the Egress IP's new node would reach the original sender through this node, even after this node
+// is switched off.
 func (n *Node) snatRelayedTunnels(l *List, v6 bool) {
 	if own, ok := n.Cfg.Transport(v6); ok && n.Cfg.HasTunnel() && n.MarkInMAC {
 		rule(l, v6, "nat", chainPostrouting, bandNodes, "-o %s %s -m set --match-set %s src -j SNAT --to-source %s",
@@ -388,8 +393,8 @@ func (n *Node) snatRelayedTunnels(l *List, v6 bool) {
 	}
 }
 
-// masquerade adds the rules that SNAT packets to an address of the node if their source is not routable at the
-// destination. On the uplink, they use the node's transport address, and towards the bridge the gateway's address.
+// masquerade adds the iptables rules that SNAT packets to an address of the node if their source is not routable at the
+// destination. On the uplink, the rules use the node's transport address, and towards the bridge the gateway's address.
 // Plain MASQUERADE would let the kernel choose any address that is closer to the destination, even an Egress IP.
 func (n *Node) masquerade(l *List, v6 bool, podCIDR netip.Prefix) {
 	n.masqueradePods(l, podCIDR)
@@ -412,9 +417,9 @@ func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 		notToPods)
 }
 
-// snatOnUplink adds the rules that SNAT packets which leave by the uplink to the node's transport address. The
-// parameter from is their source address or prefix, match is further iptables match text, and order is added to the
-// rules' priorities. Packets from the tunnel or gossip port also get another source port.
+// snatOnUplink adds the iptables rules that SNAT packets on the uplink to the node's transport address. The parameter
+// from is the source address or prefix to translate, and match is further iptables match text. The parameter order is
+// added to the rules' priorities. Packets whose source port is the tunnel or gossip port also get another source port.
 func (n *Node) snatOnUplink(l *List, v6 bool, order int, from any, match string) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok {
@@ -454,12 +459,12 @@ func (n *Node) fromTunnelPort() string {
 	return fromPort("udp", n.Cfg.TunnelPort())
 }
 
-// withEphemeralPorts returns a SNAT target for the address a with the ports that Linux gives to clients by default
-// (net.ipv4.ip_local_port_range).
+// withEphemeralPorts returns the iptables --to-source argument for the address a and the ports 32768 to 60999. Linux
+// gives these ports to clients by default (net.ipv4.ip_local_port_range).
 func withEphemeralPorts(a netip.Addr) string { return netip.AddrPortFrom(a, 32768).String() + "-60999" }
 
-// PeerRoutes adds the host's routes and ipset entries for the Pod CIDR of another node, whose transport address is
-// peer.
+// PeerRoutes adds the host's routes and ipset entries for the Pod CIDR of another node. The parameter peer is that
+// node's transport address.
 func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 	v6 := cidr.Addr().Is6()
 	pods, err := host.NetEntry(setName(setPods, v6), cidr)
@@ -491,14 +496,16 @@ func (n *Node) ExternalAddress(l *List, ip netip.Addr) {
 	n.addToServiceSet(l, hostPrefix(ip))
 }
 
-// addToServiceSet adds addrs to the ipset of addresses that the bridge serves, which other programs must not translate.
+// addToServiceSet adds the given prefix to the ipset of Service addresses that the bridge serves, which other programs
+// must not translate.
 func (n *Node) addToServiceSet(l *List, addrs netip.Prefix) {
 	e, err := host.NetEntry(setName(setServices, addrs.Addr().Is6()), addrs)
 	Add(l, e, err)
 }
 
-// HealthPort adds the rules that accept a Service's health checks on the TCP port. Checks that are sent to one of the
-// load-balancer addresses in balancers, which the node need not have, are DNATed to the node's transport address.
+// HealthPort adds the iptables rules that accept a Service's health checks on the given TCP port. Checks that are sent
+// to one of the given load-balancer addresses are DNATed to the node's transport address, so the node need not have
+// these addresses.
 func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 	for _, v6 := range n.Cfg.Families() {
 		rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", toPort("tcp", port))
@@ -518,17 +525,19 @@ func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 	}
 }
 
-// NodePort adds the ipset entry that makes the host send traffic for a NodePort to the bridge. node is the local
-// address at which the port is served.
+// NodePort adds the ipset entry that makes the host send traffic for a NodePort to the bridge. The parameter node is
+// the local address at which the port is served.
 func (n *Node) NodePort(l *List, node netip.Addr, proto uint8, port uint16) {
 	e, err := host.PortEntry(setName(setNodePorts, node.Is6()), node, proto, port)
 	Add(l, e, err)
 }
 
-// OwnExternal adds the rules and routes that make the host DNAT one port of the external address ip to the stand-in
-// address virtual, which is routed to the bridge. A plain route is not enough: the kernel would deliver its own address
-// locally, and the other ports may belong to a real machine. The bridge tells NodePorts apart by port number, but these
-// ports by address, so each external address has its own stand-in.
+// OwnExternal adds the rules and routes that send one port of a Service's external address ip to the bridge. The host
+// DNATs that port to the given virtual address, which is routed to the bridge.
+//
+// A plain route is not enough: the kernel would deliver an address of the node locally, and the other ports may belong
+// to a real machine. Unlike NodePorts, which the bridge tells apart by port number, these ports are told apart by
+// address. So each external address has its own virtual address.
 func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port uint16) {
 	v6 := ip.Is6()
 	e, err := host.PortEntry(setName(setExternals, v6), ip, proto, port)
@@ -546,10 +555,12 @@ func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port ui
 	Add(l, last, err)
 }
 
-// StandInRoute adds the host's route to the bridge for the stand-in of an external address. See OwnExternal.
+// StandInRoute adds the host's route to the bridge for a virtual address, to which the host DNATs the ports of a
+// Service's external address. See OwnExternal.
 func (n *Node) StandInRoute(l *List, virtual netip.Addr) { n.routeViaBridge(l, hostPrefix(virtual)) }
 
-// VirtualIPOf returns the external address and its stand-in if t is a DNAT rule that OwnExternal has built.
+// VirtualIPOf recognises the DNAT rules that OwnExternal builds. If the iptables rule t is such a rule, it returns the
+// Service's external address, the virtual address to which the rule translates, and true.
 func VirtualIPOf(t host.IPTables) (ip, virtual netip.Addr, ok bool) {
 	if t.Table != "nat" || t.Chain != chainPrerouting || t.Priority != bandExternal {
 		return netip.Addr{}, netip.Addr{}, false
@@ -564,7 +575,7 @@ func VirtualIPOf(t host.IPTables) (ip, virtual netip.Addr, ok bool) {
 	return p.Addr(), a, err1 == nil && err2 == nil
 }
 
-// EgressAddress adds ip as an address of the uplink.
+// EgressAddress adds the Egress IP ip as an address of the uplink.
 func (n *Node) EgressAddress(l *List, ip netip.Addr) {
 	// The kernel does not choose a deprecated IPv6 address as a source, so the node's own address remains the default
 	// source on the link (RFC 6724, rule 3 before rule 8).

@@ -141,13 +141,13 @@ const (
 	toGateway = 2
 )
 
-// MostLearned is the maximum number of flows in TableAffinity. The table has a flow for each client of a Service with
-// session affinity, and for each direct server return connection that is not recorded in conntrack. The limit allows a
-// new client every 0.2 s for Kubernetes' default affinity of three hours, and needs at most about 200 MB of memory. If
-// a client's flow is evicted, its endpoint is picked again.
+// MostLearned is the maximum number of learned flows in TableAffinity. The table has a flow for each client of a
+// Service with session affinity, and for each direct server return connection that is not recorded in conntrack. The
+// limit allows a new client every 0.22 s for Kubernetes' default affinity of three hours, and needs at most about 200
+// MB of memory. If a client's flow is evicted, its endpoint is picked again.
 const MostLearned = 50_000
 
-// Values of regLB.
+// Values of the register regLB, which tracks the load balancing of a packet to a Service.
 const (
 	lbSelect   = 1 // no endpoint has been picked yet
 	lbSelected = 2 // the registers hold the endpoint
@@ -203,7 +203,8 @@ const userdataDenied = 2
 // userdataObserved marks the packet-ins that copy the first packet of a forwarded connection.
 const userdataObserved = 3
 
-// The userdata of copies of DNS answers, of denied packets that the agent holds, and of flows that store answers.
+// Further values for the userdata of a controller action. They mark copies of DNS answers, denied packets that the
+// agent delays, and the flows that store DNS answers across a restart.
 const (
 	userdataAnswer = 4 + iota
 	userdataHeld

@@ -18,8 +18,8 @@ type List struct {
 	errs    []error
 }
 
-// Add appends the object o to l or, if err is not nil, records err instead. Pass it the results of a constructor such
-// as host.NewRoute.
+// Add appends the datapath object o to the list l. If err is not nil, it records the error instead. Pass it the results
+// of a constructor such as host.NewRoute.
 func Add[T datapath.Object](l *List, o T, err error) {
 	if err != nil {
 		l.errs = append(l.errs, err)

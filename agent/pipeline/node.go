@@ -52,7 +52,8 @@ func NodePortVIP(v6 bool) netip.Addr {
 	return nodePortVIP4
 }
 
-// virtualNet returns the network that contains ServiceVIP, NodePortVIP and the stand-in addresses of OwnExternal.
+// virtualNet returns the network of the addresses that exist only between the host and the bridge: ServiceVIP,
+// NodePortVIP and the virtual addresses of OwnExternal.
 func virtualNet(v6 bool) netip.Prefix {
 	if v6 {
 		return netip.MustParsePrefix("fc01::/16")
@@ -79,7 +80,8 @@ type Node struct {
 	view         *state.View // nil if the Node was not created by Of
 }
 
-// Of returns a Node with the current configuration, port numbers and datapath features from t.
+// Of returns a Node with the current configuration, OpenFlow port numbers and datapath features from the agent's
+// tables.
 func Of(t *tables.Tables) *Node {
 	features := t.Features
 	var view *state.View
@@ -121,8 +123,8 @@ func PodMAC(containerID, ifname string) openflow.MAC {
 	return localMAC(0x0a, "pod/"+containerID+"/"+ifname)
 }
 
-// localMAC returns a MAC address that consists of the byte first and a hash of seed. The caller chooses first so that
-// the address is a locally administered unicast address.
+// localMAC returns a MAC address that consists of the given first byte and a hash of the seed. The caller chooses the
+// first byte so that the result is a locally administered unicast address.
 func localMAC(first byte, seed string) openflow.MAC {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(seed))

@@ -30,8 +30,8 @@ const (
 // headerBytes is enough of a frame for Ethernet, IP with options, and the beginning of TCP.
 const headerBytes = 128
 
-// Observe adds the flows and the meter that copy the first packet of each connection to the agent. It disables the
-// shortcuts. If audit is set, the copies also show whether policies would have dropped the connection.
+// Observe adds the flows and the meter that copy the first packet of each connection to the agent. It also disables the
+// fast paths (see Shortcuts). If audit is set, the copies show whether policies would have dropped the connection.
 func (n *Node) Observe(l *List, c uint64, audit bool) {
 	rate := uint32(cmp.Or(n.Cfg.RecordsPerSecond, observedPerSecond))
 	m, err := of.NewMeter(of.Meter{ID: MeterObserved, PktPS: true, Burst: true, Rate: rate, BurstSize: observedBurst})
@@ -64,8 +64,8 @@ func (n *Node) Observe(l *List, c uint64, audit bool) {
 	}
 }
 
-// ObservedRule replaces PolicyRule on an observed node. If the rule allows a connection, its flow also saves id in a
-// register, for Report.AllowedBy.
+// ObservedRule is used instead of PolicyRule while the node records its connections. It adds the flow that applies a
+// policy rule's verdict. For an Allow rule, the flow also saves the rule's ID in a register, for Report.AllowedBy.
 func (n *Node) ObservedRule(l *List, c uint64, p policy.Place, id uint32) {
 	if p.Verdict != policy.Allow {
 		n.PolicyRule(l, c, p, id)
@@ -112,8 +112,8 @@ func (r *Report) Drop() policy.Drop {
 		Proto: r.Proto, Port: r.Server.Port()}
 }
 
-// IsOwn reports whether a process of the node has sent the packet in r. Policies always allow such packets. The test
-// corresponds to matchNodeTraffic.
+// IsOwn reports whether a process of the node itself has sent the packet in the report r. Policies always allow such
+// packets. The test corresponds to the flow match of matchNodeTraffic.
 func (n *Node) IsOwn(r *Report) bool {
 	gw, _ := n.Cfg.Gateway(r.Client.Addr().Is6())
 	return r.fromGateway && r.Client.Addr() == gw && r.packetMark&n.nodeMark() == n.nodeMark()
@@ -123,8 +123,8 @@ func (n *Node) IsOwn(r *Report) bool {
 // Observe.
 func IsCopy(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataObserved }
 
-// Reported parses a packet-in about an observed, denied or refused connection. It returns false if the packet-in should
-// not be recorded.
+// Reported parses a packet-in about an allowed, denied or refused connection. It returns false if the packet-in is of
+// another kind or should not be recorded.
 func Reported(in *of.PacketIn) (r Report, ok bool) {
 	if len(in.Userdata) == 0 {
 		return r, false
@@ -154,7 +154,8 @@ func Reported(in *of.PacketIn) (r Report, ok bool) {
 	return r, false
 }
 
-// readCopy fills in the fields of r that are available only in the copy of a forwarded packet.
+// readCopy fills in the fields of the report that are available only if the packet-in is the copy of a forwarded
+// packet.
 func (r *Report) readCopy(in *of.PacketIn, h headers) {
 	v6 := h.src.Addr().Is6()
 	client := in.Get(of.CTNwSrc).Addr4()
@@ -194,7 +195,7 @@ func readBits(in *of.PacketIn, r of.Range) uint64 {
 	return in.Get(r.Field).Shr(uint(r.Lo)).And(of.Ones(uint(r.Hi - r.Lo + 1))).Lo
 }
 
-// readDestination returns the address that the packet-in has in the endpoint register (see regDestination).
+// readDestination returns the IP address in the packet-in's register for the Service endpoint (see regDestination).
 func readDestination(in *of.PacketIn, v6 bool) netip.Addr {
 	if !v6 {
 		return in.Get(regEndpoint4.Field).Addr4()
@@ -203,8 +204,8 @@ func readDestination(in *of.PacketIn, v6 bool) netip.Addr {
 	return of.Value{Hi: reg(12)<<32 | reg(13), Lo: reg(14)<<32 | reg(15)}.Addr6()
 }
 
-// IsVirtual reports whether a is in the network of virtual addresses that are used between the host and the bridge,
-// such as ServiceVIP.
+// IsVirtual reports whether the address a is in the network of virtual addresses that are used between the host and the
+// bridge, such as ServiceVIP.
 func IsVirtual(a netip.Addr) bool { return virtualNet(a.Is6()).Contains(a) }
 
 // ReportMeters returns the IDs of the meters that limit the packet-ins for denied and for refused connections.

@@ -10,11 +10,12 @@ import (
 
 var linkLocal6 = netip.MustParsePrefix("fe80::/10")
 
-// Sandbox adds the spoof guard and forwarding flows for one interface of a Pod, and the host objects for any of its
-// addresses that are outside the node's Pod CIDRs.
+// Sandbox adds the spoof guard and forwarding flows for one interface of a Pod. For each of the Pod's addresses that is
+// outside the node's Pod CIDRs, it also adds the host objects of PodAddress.
 //
-// routed means that the Pod sends everything to a next hop other than the gateway, whose MAC address it may still have
-// cached (see StandIn). known means that all nodes have a route to the Pod, even outside the Pod CIDRs.
+// The flag routed means that the Pod sends everything to a next hop other than the gateway, and may still have cached
+// that next hop's MAC address (see StandIn). The flag known means that all nodes have a route to the Pod, even outside
+// the Pod CIDRs.
 func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []netip.Prefix, routed, known bool) {
 	c := Cookie(CookieSandbox, unit)
 	flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(mac)), regOut.Set(uint64(ofport)), regToPort.Set(1),
@@ -83,8 +84,9 @@ func matchND(icmpType uint64, more ...of.Term) []of.Term {
 	return append(terms(of.ICMP6, of.ICMPv6Type.Is(icmpType), of.ICMPv6Code.Is(0)), more...)
 }
 
-// addNeighbourFlows adds the flows that send ARP packets or neighbour solicitations for a only to ofport. On a node
-// with 100 Pods, flooding one request stalls Open vSwitch for about 20 ms, and every starting Pod sends several.
+// addNeighbourFlows adds the flows that send ARP packets or neighbour solicitations for the address a only to the given
+// OpenFlow port, instead of flooding them. On a node with 100 Pods, flooding one request stalls Open vSwitch for about
+// 20 ms, and every starting Pod sends several.
 func (n *Node) addNeighbourFlows(l *List, c uint64, ofport uint32, mac of.MAC, a netip.Addr) {
 	if a.Is4() {
 		flow(l, c, TableNeighbours, 200, terms(of.ARP, of.ARPTPA.IsAddr(a)), of.Output(ofport))
@@ -95,8 +97,9 @@ func (n *Node) addNeighbourFlows(l *List, c uint64, ofport uint32, mac of.MAC, a
 	flow(l, c, TableNeighbours, 190, terms(of.ICMP6, of.EthDst.IsMAC(mac)), of.Output(ofport))
 }
 
-// addNDGuardFlows adds the flows that let a Pod send neighbour discovery only for its own address a and for link-local
-// addresses. Solicitations may also come from the unspecified address, for duplicate address detection.
+// addNDGuardFlows adds the flows that let a Pod send neighbour discovery messages only for the given address, which is
+// its own, and for link-local addresses. Solicitations may also come from the unspecified address, for duplicate
+// address detection.
 func (n *Node) addNDGuardFlows(l *List, c uint64, in of.Term, mac of.MAC, a netip.Addr) {
 	src := of.EthSrc.IsMAC(mac)
 	for _, p := range []netip.Prefix{hostPrefix(a), linkLocal6, netip.PrefixFrom(netip.IPv6Unspecified(), 128)} {
@@ -108,10 +111,12 @@ func (n *Node) addNDGuardFlows(l *List, c uint64, in of.Term, mac of.MAC, a neti
 	}
 }
 
-// StandIn makes the gateway answer a Pod's neighbour requests for addresses that are not on this node. It is for a Pod
-// whose routes use other next hops, for example because another CNI plugin created them. The node then forwards the
-// packets by its own routes. Flows answer ARP for any such address. For IPv6, the host answers by proxy entries for the
-// next hops in hops.
+// StandIn makes the gateway answer a Pod's ARP requests and neighbour solicitations for addresses that are not on this
+// node. It is for a Pod whose routes have other next hops than the gateway, for example because another CNI plugin
+// created them. The node then forwards the Pod's packets by its own routes.
+//
+// For IPv4, flows answer ARP for any such address. For IPv6, the host answers by proxy entries, and only for the given
+// next hops.
 func (n *Node) StandIn(l *List, unit string, ofport uint32, mac of.MAC, ips []netip.Prefix, hops []netip.Addr) {
 	c := Cookie(CookieSandbox, unit)
 	in := of.InPortIs(ofport)
@@ -135,8 +140,8 @@ func (n *Node) StandIn(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 	}
 }
 
-// PeerFlows adds the flows that forward packets to cidr, the Pod network of another node whose transport address is
-// peer. The packets go through the tunnel if peer needs one, and otherwise to the host.
+// PeerFlows adds the flows that forward packets to the Pod network cidr of another node. The parameter peer is that
+// node's transport address. The packets go through the tunnel if that node needs one, and otherwise to the host.
 func (n *Node) PeerFlows(l *List, unit string, cidr netip.Prefix, peer netip.Addr) {
 	c := Cookie(CookieNode, unit)
 	ip := of.IPFamily(cidr.Addr().Is6())
@@ -155,14 +160,16 @@ func (n *Node) PeerFlows(l *List, unit string, cidr netip.Prefix, peer netip.Add
 		of.Goto(TableDecTTL))
 }
 
-// PeerAddress adds the flow that exempts Pod traffic to a, an address of another node, from Egress.
+// PeerAddress adds the flow that exempts the traffic of local Pods from Egresses if it goes to the given address of
+// another node.
 func (n *Node) PeerAddress(l *List, unit string, a netip.Addr) {
 	flow(l, Cookie(CookieNode, unit), TableEgressMark, 210,
 		terms(of.IPFamily(a.Is6()), regSource.Is(fromPod), of.DstAddr(a)),
 		regDest.Set(toGateway), of.Goto(TableL2Forwarding))
 }
 
-// toTunnel returns the actions that prepare a packet to be tunnelled to peer. They do not output it.
+// toTunnel returns the actions that prepare a packet to be tunnelled to the address peer. They do not output the
+// packet.
 func (n *Node) toTunnel(peer netip.Addr) []of.Action {
 	return []of.Action{of.EthSrc.SetMAC(n.GWMAC), of.EthDst.SetMAC(VirtualMAC), tunDst(peer).SetAddr(peer),
 		regDest.Set(toTunnel)}
@@ -176,9 +183,9 @@ func tunDst(peer netip.Addr) of.Field {
 	return of.TunDst
 }
 
-// snatUnroutablePod adds the flows that SNAT a Pod's tunnelled traffic to the gateway's address, because other nodes
-// have no route to its address a. This lets the Pod reach their Pods and use their Egress IPs. It also applies to
-// connections that began before the Pod had such an Egress.
+// snatUnroutablePod adds the flows that SNAT tunnelled traffic from the Pod address a to the gateway's address. It is
+// for a Pod address to which other nodes have no route. The SNAT lets the Pod reach the Pods of other nodes, and use
+// Egress IPs on other nodes. It also applies to connections that began before the Pod had such an Egress.
 func (n *Node) snatUnroutablePod(l *List, c uint64, a netip.Addr) {
 	v6 := a.Is6()
 	tunnelled := func(state string) []of.Term {

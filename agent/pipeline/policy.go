@@ -43,8 +43,8 @@ func tableOf(d policy.Direction, t policy.Tier) uint8 {
 
 func priorityOf(p policy.Place) uint16 { return priorityLastRank + policy.LastRank - p.Rank }
 
-// allowAction returns the action for a connection that is allowed in direction d. After egress it continues with the
-// ingress tables, and after ingress with tablePolicyAllowed.
+// allowAction returns the action for a connection that policies allow in direction d. After egress, the packet
+// continues with the ingress tables. After ingress, it continues with tablePolicyAllowed.
 func allowAction(d policy.Direction) of.Action { return of.Goto(tableOf(d+1, policy.Admin)) }
 
 func denyActions(d policy.Direction, by uint32) []of.Action {
@@ -58,7 +58,8 @@ func regDestination(v6 bool) of.Field {
 	return regEndpoint4.Field
 }
 
-// matchNetwork matches packets whose source is in p or, if destination is set, whose destination is in p.
+// matchNetwork matches packets whose source address is in the network p. If the flag destination is set, it matches the
+// destination address instead.
 func matchNetwork(p netip.Prefix, destination bool) []of.Term {
 	if destination {
 		return terms(of.IPFamily(p.Addr().Is6()), of.Dst(p))
@@ -118,8 +119,9 @@ func (n *Node) PolicyTables(l *List, c uint64, audit bool) {
 	flow(l, c, tablePolicyDenied, 0, nil, report)
 }
 
-// addPolicyStartFlows adds the flows that prepare a packet for the rules. They load its protocol and destination port
-// into registers, and write the address of a picked endpoint into the header.
+// addPolicyStartFlows adds the flows that prepare a packet for matching by policy rules. They load the packet's
+// protocol and destination port into registers. If a Service endpoint has been picked, they write its address into the
+// header as the destination.
 func addPolicyStartFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	next := of.Goto(tableEgressAdmin)
@@ -136,7 +138,8 @@ func addPolicyStartFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, tablePolicyStart, 210, terms(ip, of.IPFrag.IsMasked(later, later)), of.Goto(tablePolicyAllowed))
 }
 
-// matchNewToEndpoint matches the new connections for which an endpoint has been picked.
+// matchNewToEndpoint matches the new connections for which a Service endpoint has been picked. The given terms are
+// added to the match.
 func matchNewToEndpoint(more ...of.Term) []of.Term {
 	return append(more, of.CTStateText("+new+trk"), regLB.Is(lbSelected))
 }
@@ -152,13 +155,13 @@ func endpointToHeader(v6 bool) of.Action {
 	return of.Move(regDestination(v6).All(), headerDestination(v6))
 }
 
-// addPolicyEndFlows adds the flows that restore a packet's destination after the verdict, and prepare the report of a
-// denied packet.
+// addPolicyEndFlows adds the flows that restore a packet's destination after the policies' verdict, and that prepare a
+// denied packet for its report to the agent.
 //
-// Rules match the destination in the header, so that one megaflow serves a whole network; a copy in a register would
-// make the megaflow match one address. A Service's endpoint is therefore written to the header, and replaced by the
-// original address afterwards, which the datapath does not notice. The destination is copied to a register only for a
-// report.
+// Policy rules match the destination in the header, so that one megaflow serves a whole network. A copy in a register
+// would make the megaflow match one address. A Service's endpoint is therefore written to the header, and replaced by
+// the original address afterwards, which the datapath does not notice. The destination is copied to a register only for
+// a report.
 func addPolicyEndFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	dialled := of.CTNwDst
@@ -173,9 +176,9 @@ func addPolicyEndFlows(l *List, c uint64, v6 bool) {
 		of.Move(headerDestination(v6), regDestination(v6).All()), regReportable.Set(1), of.Resubmit(tablePolicyDenied))
 }
 
-// PolicySubject adds the flows that send the new connections of the Pod address a through the policy tables, for
-// direction d. If isolated is set, connections that no rule decides are denied. If closed is set, they are denied
-// whatever the rules say. The Pod can always reach itself.
+// PolicySubject adds the flows that send a Pod's new connections in direction d through the policy tables. The
+// parameter a is the Pod's address. If isolated is set, connections that no rule decides are denied. If closed is set,
+// all connections are denied, whatever the rules say. The Pod can always reach itself.
 func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction, isolated, closed bool) {
 	unchecked := terms(of.IPFamily(a.Is6()), of.CTStateText("+new+trk"), regPolicyChecked.Is(0), of.DstAddr(a))
 	if d == policy.Egress {
@@ -216,14 +219,15 @@ func PolicyMatches(a netip.Addr) func(datapath.Object) bool {
 	}
 }
 
-// OnlyItsAddresses adds the flow that drops packets which have a Pod's MAC address, but none of its IP addresses, as
-// their destination. Policies identify the Pod by its IP addresses, but Linux would also accept broadcast and multicast
+// OnlyItsAddresses adds the flow that drops packets which are sent to a Pod's MAC address, but to none of the Pod's IP
+// addresses. Policies identify the Pod by its IP addresses, but Linux would also accept broadcast and multicast
 // destinations.
 func (n *Node) OnlyItsAddresses(l *List, c uint64, mac of.MAC) {
 	flow(l, c, TableL2Forwarding, 205, terms(regDest.Is(toGateway), of.EthDst.IsMAC(mac)))
 }
 
-// PolicyRule adds the flow that applies the verdict in p when all clauses of the conjunction id match.
+// PolicyRule adds the flow that applies a policy rule's verdict, p.Verdict, when all clauses of the rule's OpenFlow
+// conjunction match. The parameter id is the conjunction's ID.
 func (n *Node) PolicyRule(l *List, c uint64, p policy.Place, id uint32) {
 	table := tableOf(p.Direction, p.Tier)
 	actions := [...][]of.Action{
@@ -234,9 +238,12 @@ func (n *Node) PolicyRule(l *List, c uint64, p policy.Place, id uint32) {
 	flow(l, c, table, priorityOf(p), terms(of.ConjID.Is(uint64(id))), actions...)
 }
 
-// PolicyClause adds the flows that make one match a clause of the conjunctions in rules. If network is valid, the match
-// includes it as the source or, if destination is set, as the destination. If ports.Proto is not 0, the match includes
-// ports, which must be a range that a value and a mask can express.
+// PolicyClause adds the conjunctive match flows for one match that several policy rules may share. The parameter rules
+// has the conjunction actions of these rules, and p is their position in the order of evaluation.
+//
+// If network is valid, it must contain the packet's source address, or the destination address if the flag destination
+// is set. If ports.Proto is not 0, the packet must also have that protocol and a destination port in the range. A value
+// and a mask must be able to express the range.
 func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Prefix, destination bool,
 	ports policy.Ports,
 	rules []of.Action,

@@ -16,11 +16,12 @@ import (
 //	router ──▶ n1 (no conntrack entry) ─┬─tunnel─▶ n2 (has the connection) ──▶ Pod
 //	                                    └─tunnel─▶ n3 (drops it)
 
-// relayedPerSecond limits the ICMP errors that a node relays, because each of them becomes a packet for many nodes.
+// relayedPerSecond limits the ICMP errors that a node copies to other nodes for direct server return (see RelayErrors),
+// because each error becomes a packet for many nodes.
 const relayedPerSecond = 1000
 
-// peersPerFlow is the maximum number of peers in one flow of RelayErrors. A peer takes at most 56 bytes, so the flow
-// stays far below the 65,535 bytes of an OpenFlow message.
+// peersPerFlow is the maximum number of nodes to which one flow of RelayErrors copies an ICMP error. The actions for
+// one node take at most 56 bytes, so the flow stays far below the 65,535 bytes of an OpenFlow message.
 const peersPerFlow = 500
 
 // icmpErrors returns the matches of the ICMP errors that conntrack relates to a connection (RFC 792, RFC 4443).
@@ -48,8 +49,9 @@ func icmp(v6 bool) of.Term {
 	return of.ICMP
 }
 
-// addRelayStaticFlows adds the meter and the flows that pass ICMP errors from outside to the flows of RelayErrors, if
-// this node does not track their connection. Errors from a tunnel are never relayed again.
+// addRelayStaticFlows adds the meter and the flows that pass ICMP errors from outside the cluster to the flows of
+// RelayErrors, which copy them to other nodes. They apply only to errors about a connection that this node's conntrack
+// does not know. Errors from a tunnel are never copied again.
 func addRelayStaticFlows(l *List, c uint64, v6 bool) {
 	m, err := of.NewMeter(of.Meter{
 		ID: meterRelay, PktPS: true, Burst: true, Rate: relayedPerSecond, BurstSize: 2 * relayedPerSecond,
@@ -62,8 +64,8 @@ func addRelayStaticFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TableDSR, 220, terms(icmp(v6)))
 }
 
-// RelayErrors adds the flows that tunnel a copy of each ICMP error for the load-balancer or external address a to all
-// peers.
+// RelayErrors adds the flows that tunnel a copy of each ICMP error for the Service address a to all the given nodes
+// (peers). With direct server return, any of these nodes may have the connection that the error is about.
 func (n *Node) RelayErrors(l *List, unit string, a netip.Addr, peers []netip.Addr) {
 	part := uint64(0)
 	perFlow := cmp.Or(n.Cfg.Thresholds.RelayPeers, peersPerFlow)

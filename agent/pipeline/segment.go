@@ -31,8 +31,8 @@ func (s *Segment) toUplink() []of.Action {
 // multicastBit is the bit that is set in multicast and broadcast MAC addresses.
 var multicastBit = of.MAC{0x01}
 
-// Interface adds the flows for a Pod's secondary interface on the segment s. Every interface also adds the flows that
-// the whole segment shares, so these exist as long as any interface does.
+// Interface adds the flows for a Pod's secondary interface on the layer 2 network s. Every interface also adds the
+// flows that the whole network shares, so the shared flows exist as long as any interface does.
 func (n *Node) Interface(l *List, unit string, ofport uint32, mac of.MAC, s *Segment) {
 	own := Cookie(CookieSandbox, unit)
 	shared := Cookie(CookieHost, "host")

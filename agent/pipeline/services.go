@@ -77,7 +77,7 @@ type Service struct {
 	tracksDSR          bool // conntrack records the DSR node, see addDSRConntrackFlows
 }
 
-// ServiceFlows adds the groups and flows of a Service port.
+// ServiceFlows adds the OpenFlow groups and flows that load-balance one Service port in one IP family.
 func (n *Node) ServiceFlows(l *List, s *Service) {
 	c := Cookie(CookieService, s.Unit)
 	s.limits = limitsOf(n.Cfg)
@@ -114,7 +114,8 @@ func (n *Node) ServiceFlows(l *List, s *Service) {
 	}
 }
 
-// addGroupAndDNAT adds the group id and the DNAT flows of its backends. It adds nothing if id is 0.
+// addGroupAndDNAT adds the OpenFlow group with the given ID, and the DNAT flows of its backends. It adds nothing if the
+// ID is 0.
 func (s *Service) addGroupAndDNAT(l *List, c uint64, id uint32, backends []Backend) {
 	if id == 0 {
 		return
@@ -135,8 +136,9 @@ func (s *Service) nextTable() uint8 {
 	return TableEndpointDNAT
 }
 
-// dnatFlow returns the flow that DNATs to the endpoint b. It matches the group id, so a stale learned flow cannot reach
-// an endpoint that has left this group, even if another Service or the other traffic policy still has it.
+// dnatFlow returns the flow that DNATs to the endpoint b, with the cookie c. The flow also matches the ID of the group
+// that picked the endpoint. So a stale learned flow cannot reach an endpoint that has left this group, even if another
+// Service or the other traffic policy still has the endpoint.
 func (s *Service) dnatFlow(c, id uint64, b Backend) (*of.Flow, error) {
 	match := s.matchPicked(id, b)
 	return of.NewFlow(TableEndpointDNAT, 200, c).Match(match[:]...).Actions(
@@ -151,7 +153,7 @@ var (
 	setSelected = regLB.Set(lbSelected)
 )
 
-// matchPicked matches the packets for which the endpoint b was picked from group.
+// matchPicked matches the packets for which the given OpenFlow group has picked the endpoint b.
 func (s *Service) matchPicked(group uint64, b Backend) [4]of.Term {
 	return [...]of.Term{of.L4(s.V6, s.Proto), regService.Is(group), regPortLB.Is(lbSelected<<16 | uint64(b.Port())),
 		s.regEndpoint().IsAddr(b.Addr())}
@@ -164,7 +166,7 @@ func (s *Service) regEndpoint() of.Field {
 	return regEndpoint4.Field
 }
 
-// matchFrontend matches the packets that are addressed to f.
+// matchFrontend matches the packets that are addressed to the Service address and port f.
 func (s *Service) matchFrontend(f *Frontend) []of.Term {
 	match := terms(of.L4(s.V6, s.Proto), of.DstPort(s.Proto, f.Port))
 	if f.OnlyStrict {
@@ -176,8 +178,9 @@ func (s *Service) matchFrontend(f *Frontend) []of.Term {
 	return append(match, of.DstAddr(f.Addr))
 }
 
-// addFrontendFlows adds the flows for the frontend f. They filter clients by source range, select the group, and learn
-// the choice for session affinity or direct server return.
+// addFrontendFlows adds the flows for one address and port f of the Service. They filter clients by source range, and
+// select the OpenFlow group that picks the endpoint. With session affinity or direct server return, they also learn the
+// choice.
 func (s *Service) addFrontendFlows(l *List, c uint64, f *Frontend) {
 	base := s.matchFrontend(f)
 	load := []of.Action{setRouted, setSelected}
@@ -245,12 +248,12 @@ func EntryKey(proto uint8, at netip.AddrPort) datapath.Key {
 	return f.Key()
 }
 
-// learnAffinity returns the learn action that stores a client's endpoint for the frontend f. The timeout is a hard
-// timeout: new connections do not restart it.
+// learnAffinity returns the learn action that stores a client's endpoint for session affinity at the Service address
+// and port f. The timeout is a hard timeout: new connections do not restart it.
 //
-// The learned flows have a separate cookie for each frontend and traffic policy. The switch deletes them together with
-// the last flow that learns with this cookie. So they disappear when the address is removed, and when the policy or the
-// source ranges change.
+// The learned flows have a separate cookie for each address, port, traffic policy and set of source ranges. The switch
+// deletes them together with the last flow that learns with this cookie. So they disappear when the address is removed,
+// and when the policy or the source ranges change.
 func (s *Service) learnAffinity(f *Frontend) of.Action {
 	eth := uint64(of.EthTypeIPv4)
 	src := of.IPSrc
@@ -286,7 +289,8 @@ func (s *Service) learnAffinity(f *Frontend) of.Action {
 	}
 }
 
-// learnCookie returns the cookie of the flows that are learned for f. what is their purpose, "affinity" or "dsr".
+// learnCookie returns the cookie of the flows that the switch learns for the Service address and port f. The first
+// argument names their purpose: "affinity" or "dsr".
 func (s *Service) learnCookie(what string, f *Frontend) uint64 {
 	return Cookie(CookieService, fmt.Sprintf("%s %s %s:%d %t %v", what, s.Unit, f.Addr, f.Port, f.Local, f.Sources))
 }
@@ -299,15 +303,16 @@ func (n *Node) ServiceAddress(l *List, a netip.Addr) {
 			regLB.Is(lbSelect)), regNoEndpoint.Set(1), of.Goto(TableEndpointDNAT))
 }
 
-// RefuseOtherPorts adds the flow that refuses connections from the host to those ports of the external address a that
-// no Service uses. Such packets reach the bridge only if the host has no other route to a.
+// RefuseOtherPorts adds the flow that refuses connections from the host to the unused ports of a Service's external
+// address a. Such packets reach the bridge only if the host has no other route to the address.
 func (n *Node) RefuseOtherPorts(l *List, a netip.Addr) {
 	flow(l, Cookie(CookieAddress, a.String()), TableServiceLB, 140, terms(of.IPFamily(a.Is6()), of.DstAddr(a),
 		regSource.Is(fromGateway), regLB.Is(lbSelect)), regNoEndpoint.Set(1), of.Goto(TableEndpointDNAT))
 }
 
-// SkippedAddress adds the flow that forwards packets for the Service address a without load balancing, so that another
-// proxy on the host can serve them. With proxyAll, it also adds the rules that leave a to that proxy.
+// SkippedAddress adds the flow that forwards packets for the given Service address without load balancing, so that
+// another proxy on the host can serve them. With the setting proxyAll, it also adds the iptables rules that leave the
+// address to that proxy.
 func (n *Node) SkippedAddress(l *List, unit string, a netip.Addr) {
 	flow(l, Cookie(CookieService, unit), TableServiceLB, 220,
 		terms(of.IPFamily(a.Is6()), of.DstAddr(a), regLB.Is(lbSelect)), of.Goto(TableL3Forwarding))

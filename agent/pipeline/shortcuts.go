@@ -20,14 +20,15 @@ import (
 // switch's connections, so a late reply of an endpoint is valid. A reset takes no shortcut, so a client's reaction to
 // any other invalid packet is dropped.
 
-// Values of regTrackLater, which select the ct actions that TableCommit runs for a packet that has taken a shortcut.
+// Values of regTrackLater. A packet on a fast path (see Shortcuts) is routed before conntrack has seen it, and the
+// value selects the ct actions that TableCommit runs afterwards.
 const (
 	laterCommit = 1 // track it in the main zone
 	laterReply  = 2 // undo the translations of both zones
 	laterSNAT   = 3 // apply the translation of the SNAT zone
 )
 
-// Priorities in tableShortcut.
+// The priorities of the flows in tableShortcut that keep packets off the fast paths (see Shortcuts).
 const (
 	priorityViaHost  = 210
 	priorityExcluded = 200
@@ -42,16 +43,20 @@ var (
 
 func (n *Node) hasShortcuts() bool { return !n.MarkInMAC && !n.recirculates }
 
-// noShortcutFor adds the flow that excludes the packets in match from all shortcuts, if the node has shortcuts.
+// noShortcutFor adds the flow that keeps the matching packets off the fast paths (see Shortcuts), so that conntrack
+// sees them before they are routed. It adds nothing if the node has no fast paths.
 func (n *Node) noShortcutFor(l *List, c uint64, match ...of.Term) {
 	if n.hasShortcuts() {
 		flow(l, c, tableShortcut, priorityExcluded, match, noShortcut)
 	}
 }
 
-// Shortcuts adds the flows that let packets skip recirculation after conntrack, if the datapath allows that. On a node
-// that enforces policies, a guard must render them. They must never be in the switch without the flows by which
-// PolicySubject excludes a Pod, not even during an upgrade or a rollback.
+// Shortcuts adds the flows of the fast paths. A packet on a fast path is routed by its header and passes through
+// conntrack only as it leaves, which saves a recirculation. Shortcuts adds nothing if the datapath does not allow that.
+//
+// On a node with policies, these flows must be written together with the policy flows, so a policy unit must render
+// them. They must never be in the switch without the flows by which PolicySubject excludes a Pod, not even during an
+// upgrade or a rollback.
 func (n *Node) Shortcuts(l *List, c uint64) {
 	if !n.hasShortcuts() {
 		return
@@ -65,15 +70,17 @@ func (n *Node) Shortcuts(l *List, c uint64) {
 	}
 }
 
-// unfragmented matches the packets of a protocol that are not fragments, plus the terms in more.
+// unfragmented matches the packets of the given IP protocol that are not fragments. The given terms are added to the
+// match.
 func unfragmented(v6 bool, proto uint8, more ...of.Term) []of.Term {
 	return append(terms(of.L4(v6, proto), of.IPFrag.IsMasked(of.Num(0), of.Num(of.FragAny))), more...)
 }
 
-// addPodShortcuts adds the shortcuts between local Pods and the Pods of other nodes. Two local Pods have none, because
-// the host may have translated their connection, for example for a host port, and must then see its replies. The same
-// can happen to a client behind a tunnel, so packets from local Pods take a shortcut only with fastPath (see
-// addViaHostFlow).
+// addPodShortcuts adds the fast paths (see Shortcuts) between the local Pod network and the Pods of other nodes.
+//
+// Traffic between two local Pods has no fast path. The host may have translated their connection, for example for a
+// host port, and must then see the replies. The same can happen to a client behind a tunnel, so packets from local Pods
+// take a fast path only with the setting fastPath (see addViaHostFlow).
 func (n *Node) addPodShortcuts(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
 	ip := of.IPFamily(v6)
@@ -91,9 +98,9 @@ func (n *Node) addPodShortcuts(l *List, c uint64, pods netip.Prefix) {
 		of.CT{Commit: true, Zone: zoneMain(v6), NAT: of.FreePort()}, of.Goto(TableOutput))
 }
 
-// addHostShortcut adds the shortcut for open TCP connections from the host to a Pod. It runs the ct action at once, not
-// in TableCommit, because that also clears the state that the packets bring from the host's conntrack. It also adds the
-// SNAT flows for the clients that addViaHostFlow marks.
+// addHostShortcut adds the fast path (see Shortcuts) for open TCP connections from the host to a local Pod. This path
+// runs the ct action at once, not in TableCommit, because the action also clears the state that the packets bring from
+// the host's conntrack. addHostShortcut also adds the SNAT flows for the clients that addViaHostFlow marks.
 func (n *Node) addHostShortcut(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
 	ip := of.IPFamily(v6)
@@ -106,11 +113,11 @@ func (n *Node) addHostShortcut(l *List, c uint64, pods netip.Prefix) {
 	n.snatToLocalPod(l, c, v6)
 }
 
-// addViaHostFlow adds the flow that disables shortcuts for packets from the remote Pod network pods that arrive from
-// the host. That happens if the host has translated their connection to a local Pod, because they connected to a port
-// of the gateway's address or used an Egress.
+// addViaHostFlow adds the flow that keeps packets off the fast paths (see Shortcuts) if they come from the given Pod
+// network of another node, but arrive from the host. That happens if the host has translated their connection to a
+// local Pod, because the client connected to a port of the gateway's address or used an Egress.
 //
-// With fastPath, the replies would take a shortcut past the host, so these clients get the gateway's address after
+// With the setting fastPath, the replies would bypass the host, so these clients get the gateway's address after
 // policies have checked them. Without fastPath they keep their own address, but a connection that was opened with
 // fastPath still needs the SNAT zone.
 func (n *Node) addViaHostFlow(l *List, c uint64, pods netip.Prefix) {
@@ -125,8 +132,8 @@ func (n *Node) addViaHostFlow(l *List, c uint64, pods netip.Prefix) {
 	}
 }
 
-// addSNATShortcuts adds the shortcuts for open connections that the switch SNATs from the host into the tunnel, such as
-// those to a NodePort, and for their replies.
+// addSNATShortcuts adds the fast paths (see Shortcuts) for open connections from the host that the switch SNATs and
+// sends into the tunnel, such as those to a NodePort. It also adds the fast path for their TCP replies.
 func (n *Node) addSNATShortcuts(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	ip := of.IPFamily(v6)

@@ -15,9 +15,11 @@ func flow(l *List, cookie uint64, table uint8, priority uint16, match []of.Term,
 
 func terms(t ...of.Term) []of.Term { return t }
 
-// track returns the ct action that commits a connection in the main zone and continues in table next. It runs marks,
-// and records regSource in ct_mark. Unless KeepsPorts is set, the connection gets another source port if its reply
-// tuple is already in use. That can happen if a client connects to an endpoint both directly and through a Service.
+// track returns the ct action that commits a connection in the main conntrack zone, and continues in the table next.
+// The commit runs the given actions, which set bits of ct_mark, and also records regSource in ct_mark.
+//
+// Unless n.KeepsPorts is set, the connection gets another source port if its reply tuple is already in use. That can
+// happen if a client connects to an endpoint both directly and through a Service.
 func (n *Node) track(v6 bool, next uint8, marks ...of.Action) of.CT {
 	exec := append(marks, of.Move(regSource, ctSource))
 	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(next), Exec: exec}
@@ -27,9 +29,9 @@ func (n *Node) track(v6 bool, next uint8, marks ...of.Action) of.CT {
 	return ct
 }
 
-// asGateway returns the SNAT to the gateway's address. With KeepsPorts, the node's own connections, which already have
-// that address, keep their source ports. The SNAT then uses ports below the ephemeral range, because two connections
-// with the same reply tuple would both fail.
+// asGateway returns the NAT specification that SNATs to the gateway's address. If n.KeepsPorts is set, it uses source
+// ports below the ephemeral range. The node's own connections already have that address and then keep their ephemeral
+// ports, and two connections with the same reply tuple would both fail.
 func (n *Node) asGateway(v6 bool) *of.NAT {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)
@@ -50,10 +52,12 @@ func (n *Node) fromHost(then ...of.Action) []of.Action {
 	return append(a, then...)
 }
 
-// addRefuseFlows adds the flows and meters that send packets without an endpoint to the agent, which refuses them. Each
-// meter allows 1,000 packets a second. Pods share meters by the lowest bits of their addresses, which are allocated in
-// sequence, so a Pod that exceeds the limit affects few others. A meter for each Pod would add one more write to the
-// start of a Pod.
+// addRefuseFlows adds the flows and meters that send a packet to the agent if its Service has no endpoint. The agent
+// then refuses the connection.
+//
+// Each meter allows 1,000 packets a second. Pods share meters by the lowest bits of their addresses, which are
+// allocated in sequence, so a Pod that exceeds the limit affects few others. A meter for each Pod would add one more
+// write to the start of a Pod.
 func (n *Node) addRefuseFlows(l *List, c uint64) {
 	packetIn := func(id uint32) of.Action {
 		m, err := of.NewMeter(of.Meter{ID: id, PktPS: true, Burst: true, Rate: 1000, BurstSize: 2000})
@@ -92,7 +96,8 @@ func (n *Node) nodeOnlyPorts(v6 bool) (list [][]of.Term) {
 	return list
 }
 
-// Static adds the flows that every node has, whatever Kubernetes objects exist. It adds nothing until n is Ready.
+// Static adds the flows and meters that every node has, whatever Kubernetes objects exist. It adds nothing until the
+// OpenFlow port numbers of the gateway and the tunnel are known (see Node.Ready).
 func (n *Node) Static(l *List) {
 	if !n.Ready() {
 		return
@@ -265,9 +270,9 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TableOutput, 210, terms(ip, regToPort.Is(1), ctHairpin.Is(1)), of.OutputInPort())
 }
 
-// translateLate adds the flows for packets that the kernel's ct(nat) does not translate, although their connection has
-// a NAT: further packets to an endpoint before the first reply, and ICMP errors about replies. The userspace datapath
-// translates them by itself.
+// translateLate adds the flows that apply a connection's existing NAT to the packets that the kernel's ct(nat) leaves
+// untranslated. These are further packets to a Service endpoint before its first reply, and ICMP errors about replies.
+// The userspace datapath translates these packets by itself, so there a single flow only forwards them.
 func (n *Node) translateLate(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	forward := of.ToTable(TableL3Forwarding)
@@ -285,7 +290,7 @@ func (n *Node) translateLate(l *List, c uint64, v6 bool) {
 		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: of.StoredNAT()})
 }
 
-// NodePortAddress adds the flow that marks packets to a, an address of this node, as possible NodePort traffic.
+// NodePortAddress adds the flow that marks packets to the given address of this node as possible NodePort traffic.
 func (n *Node) NodePortAddress(l *List, a netip.Addr) {
 	c := Cookie(CookieHost, "host")
 	flow(l, c, TableNodePortMark, 200, terms(of.IPFamily(a.Is6()), of.DstAddr(a)), regNodePort.Set(1))

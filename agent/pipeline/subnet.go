@@ -23,7 +23,7 @@ const (
 	LastSubnetTable  = host.LastTable - 1
 )
 
-// IsSubnetTable reports whether t is in the range of route tables for Egress subnets.
+// IsSubnetTable reports whether the route table ID t is in the range that is reserved for the subnets of Egress IPs.
 func IsSubnetTable(t uint32) bool {
 	return t >= FirstSubnetTable && t <= LastSubnetTable
 }
@@ -32,7 +32,8 @@ func IsSubnetTable(t uint32) bool {
 // because they select by the Egress mark, which replies to Pods have too.
 const prioritySubnet = priorityHost + 1
 
-// subnetLink returns the device that leads to the subnet.
+// subnetLink returns the name of the network device that leads to the Egress subnet s: s.Link if that is set, or else
+// the VLAN device or the uplink.
 func (n *Node) subnetLink(s *Subnet) string {
 	if s.Link != "" {
 		return s.Link
@@ -46,8 +47,9 @@ func (n *Node) subnetLink(s *Subnet) string {
 // VLANLink returns the name of the VLAN device that Egress subnets with this VLAN ID use.
 func VLANLink(vlan uint16) string { return fmt.Sprintf("ext.%d", vlan) }
 
-// SubnetAddress adds ip as an address on the device of the subnet s, and adds that device if it is a VLAN. The address
-// has no prefix route, which would send all traffic for the subnet, even the node's own, from this address.
+// SubnetAddress adds the Egress IP ip as an address on the device of the subnet s. If that device is Towtank's own VLAN
+// device, it adds the device too. The address has no prefix route. Such a route would send all traffic for the subnet,
+// even the node's own, from this address.
 //
 // An IPv4 address gets the subnet's prefix length only on Towtank's own VLAN device. On other devices it is a /32,
 // because without promote_secondaries the kernel removes all addresses of a subnet together with the first one.
@@ -63,9 +65,9 @@ func (n *Node) SubnetAddress(l *List, ip netip.Addr, s *Subnet) {
 	Add(l, a, err)
 }
 
-// SubnetDevice adds the VLAN device of the subnet s. For IPv4, it also adds the settings that accept replies on this
-// device, and that keep the other addresses when one is removed. It adds nothing if s has no VLAN, or uses a device
-// that someone else manages.
+// SubnetDevice adds the VLAN device of the Egress subnet s. For IPv4, it also adds the sysctls and the rule that accept
+// replies on this device, and the sysctl that keeps the device's other addresses when one is removed. It adds nothing
+// if the subnet has no VLAN, or uses an existing device (s.Link).
 func (n *Node) SubnetDevice(l *List, v6 bool, s *Subnet) {
 	if s.VLAN == 0 || s.Link != "" {
 		return
@@ -89,8 +91,8 @@ func (n *Node) SubnetDevice(l *List, v6 bool, s *Subnet) {
 	}
 }
 
-// SubnetRoutes adds the routes in the route table of s, and the policy rules that select this table for packets with
-// the Egress mark or with the source address ip.
+// SubnetRoutes adds the routes of the Egress subnet s to the subnet's own route table. It also adds the routing policy
+// rules that select this table for packets with the given Egress mark or with the source address ip.
 func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	dev := n.subnetLink(s)
 	v6 := ip.Is6()
@@ -112,10 +114,12 @@ func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	Add(l, rule, err)
 }
 
-// SubnetService adds the rules that make the replies of the load-balancer address ip leave by the subnet s, if the
-// request arrived that way. The policy rule for the source address is not enough, because a reply still has the
-// translated address when the host routes it. Requests carry the mark only while they are routed, for a strict
-// rp_filter; later it would select a SNAT rule.
+// SubnetService adds the iptables rules that make replies from the load-balancer address ip leave by the subnet s, if
+// the request arrived that way. They mark the connection with the given Egress mark.
+//
+// The routing policy rule for the source address is not enough, because a reply still has the translated address when
+// the host routes it. Requests carry the mark only while they are routed, for a strict rp_filter. Afterwards the mark
+// would select a SNAT rule.
 func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	v6 := ip.Is6()
 	dev := n.subnetLink(s)

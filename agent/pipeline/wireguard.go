@@ -52,8 +52,8 @@ var wireGuardAddress = netip.MustParsePrefix("169.254.0.251/32")
 
 var encryptedMark = of.PktMark.Range(encryptedBit, encryptedBit)
 
-// withEncryptionMark prepends an action that sets the encryption bit of the packet mark to value, if the node encrypts.
-// Otherwise it returns the given actions unchanged.
+// withEncryptionMark returns the given actions. If the node encrypts, it first prepends an action that sets the
+// encryption bit of the packet mark to the given value. The host routes tunnel packets with that bit through WireGuard.
 func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
 	if !cfg.Encrypts() {
 		return then
@@ -61,8 +61,8 @@ func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []o
 	return append([]of.Action{encryptedMark.Set(value)}, then...)
 }
 
-// RefuseOn returns the actions of Refuse. If cfg enables encryption and peer is valid, they also mark the refusal for
-// encryption.
+// RefuseOn returns the packet-out actions that send a TCP reset or an ICMP error back to the sender, as Refuse does. If
+// the response goes into a tunnel (peer is valid) and cfg enables encryption, the actions also mark it for WireGuard.
 func RefuseOn(cfg *config.Config, peer netip.Addr) []of.Action {
 	if !peer.IsValid() {
 		return Refuse(peer)
@@ -204,9 +204,9 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 		n.Cfg.ToHost.Name, tunnel)
 }
 
-// EncryptTo adds a WireGuard peer and allows the address a for it, so that the node accepts the peer's packets from
-// that address. It also adds the route that encrypts tunnel packets to the address: always if encryption is required,
-// and only while the peer has a live session if it is preferred.
+// EncryptTo adds a WireGuard peer, and makes the address a one of its allowed IPs, so that the node accepts the peer's
+// packets from that address. It also adds the route that encrypts tunnel packets to the address. With required
+// encryption, the route always exists. With preferred encryption, it exists only while the peer has a live session.
 func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 	own, ok := n.Cfg.Transport(a.Is6())
 	if !ok {

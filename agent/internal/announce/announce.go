@@ -37,14 +37,16 @@ type Announcement struct {
 	Contested bool
 }
 
-// repeatAfter is the delay before an address is announced a second time. By then the previous holder has released it;
-// that node may have replied to an ARP request after the first announcement.
+// repeatAfter is the delay before a second gratuitous ARP is sent for an address that has moved to this node. By then
+// the previous node has released the address. That node may have replied to an ARP request after the first gratuitous
+// ARP.
 const repeatAfter = 2 * time.Second
 
-// contestedEvery is how often a notice is repeated while two nodes may answer for its address.
+// contestedEvery is how often a gratuitous ARP or a neighbour lookup is repeated while two nodes may answer ARP
+// requests for the same address.
 const contestedEvery = 5 * time.Second
 
-// Kind implements datapath.Object.
+// Kind returns datapath.KindAnnouncement. It implements datapath.Object.
 func (a Announcement) Kind() datapath.Kind { return datapath.KindAnnouncement }
 
 // Key identifies the announcement by its IP address.
@@ -62,7 +64,9 @@ func textIf(text string, is bool) string {
 	return ""
 }
 
-// Plan implements Notice.
+// Plan returns the delays after which the announcement should be sent when it replaces the notice last. A new address
+// is announced at once and again after repeatAfter, unless Found is set. The same happens when Link or Round changes,
+// or when Found is cleared. When Named becomes true, the address is announced once, after repeatAfter.
 func (a Announcement) Plan(last Notice) []time.Duration {
 	was, known := last.(Announcement)
 	switch {
@@ -76,8 +80,9 @@ func (a Announcement) Plan(last Notice) []time.Duration {
 	return nil
 }
 
-// Every implements Notice. An announcement is always repeated, because the previous holder may release the address
-// late, and send packets from it until then.
+// Every returns the interval at which the announcement is repeated: a minute, or contestedEvery while Contested is set.
+// It is always repeated, because the node that held the address before may release it late, and send packets from it
+// until then.
 func (a Announcement) Every() time.Duration {
 	if a.Contested {
 		return contestedEvery
@@ -107,7 +112,7 @@ type TunnelNeighbour struct {
 // then, both nodes may reply to an ARP request.
 const releaseDelay = 500 * time.Millisecond
 
-// Kind implements datapath.Object.
+// Kind returns datapath.KindTunnelNeighbour. It implements datapath.Object.
 func (n TunnelNeighbour) Kind() datapath.Kind { return datapath.KindTunnelNeighbour }
 
 // Key identifies the tunnel neighbour by its IP address.
@@ -122,7 +127,12 @@ func (n TunnelNeighbour) String() string {
 		textIf(" contested", n.Contested)
 }
 
-// Plan implements Notice. The switch may miss the gratuitous ARP of a node that has taken the address.
+// Plan returns the delays after which the tunnel peer's MAC address should be resolved when n replaces the notice last.
+// Usually it is resolved once, immediately. If the IP address has moved to another node, it is resolved again after
+// releaseDelay, because the switch may miss that node's gratuitous ARP.
+//
+// Nothing is planned if the node is unknown. If the node has just left the gossip, the address is resolved only if it
+// is Contested, after releaseDelay.
 func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 	was, known := last.(TunnelNeighbour)
 	holderChanged := was.Node != n.Node || was.Successor != n.Successor || (was.Term != 0 && was.Term < n.Term)
@@ -140,7 +150,8 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 	return []time.Duration{0}
 }
 
-// Every implements Notice. The interval is well below the 15 minutes after which OVS expires an unused neighbour.
+// Every returns the interval at which the tunnel peer's MAC address is resolved again, or 0 if the peer's node is
+// unknown. The interval is well below the 15 minutes after which OVS expires an unused neighbour.
 func (n TunnelNeighbour) Every() time.Duration {
 	if n.Node == "" {
 		return 0

@@ -11,8 +11,8 @@ import (
 	"towtank/datapath"
 )
 
-// Sender sends the notices in the Store according to their schedules. Notices that are due at the same time share one
-// timer.
+// Sender sends gratuitous ARPs and resolves tunnel neighbours. The Store has one Notice for each of these jobs, and the
+// Notice gives the schedule. Notices that are added together and are due at the same time share one timer.
 type Sender struct {
 	env  *tables.Env
 	last map[datapath.Key]*Notice // Timers compare the pointers to detect that their notice was replaced.
@@ -70,7 +70,8 @@ func (s *Sender) repeat(every time.Duration, list []*Notice) {
 	})
 }
 
-// send sends the notices that the Store currently wants for keys.
+// send sends the gratuitous ARP, or resolves the tunnel neighbour, for each of the given keys. It skips a key for which
+// the Store no longer wants such an object.
 func (s *Sender) send(keys []datapath.Key) {
 	var announcements []datapath.Announcement
 	for _, k := range keys {
@@ -92,8 +93,9 @@ func (s *Sender) send(keys []datapath.Key) {
 	})
 }
 
-// These control the retries for a neighbour that does not reply. Together the retries last longer than the kernel's
-// three ARP requests, one per second, so an address that came up in the meantime gets a new request.
+// resolveTries and resolveRetry are the number of attempts to resolve a tunnel neighbour that does not reply, and the
+// delay between them. Together the attempts last longer than the kernel's three ARP requests, one per second. So an
+// address that came up in the meantime gets a new request.
 const (
 	resolveTries = 9
 	resolveRetry = 500 * time.Millisecond

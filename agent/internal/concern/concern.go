@@ -90,13 +90,13 @@ func New(env *tables.Env, hooks Hooks) *Concern {
 	return &Concern{env: env, state: state.Of(env), hooks: hooks, readers: map[string]*reads.Reader{}}
 }
 
-// Of returns the Concern of a public type that embeds one.
+// Of returns the *Concern that is embedded in the value c. It panics if c embeds none.
 func Of(c tables.Concern) *Concern { return c.(interface{ concern() *Concern }).concern() }
 
 func (c *Concern) concern() *Concern { return c }
 
-// Bind registers a kind of unit with c. From then on, a unit becomes dirty when its key is added to or removed from one
-// of the tables in u.Keys.
+// Bind registers a kind of unit with the concern c. From then on, a unit is scheduled for rendering when its key is
+// added to or removed from one of the tables in u.Keys.
 func Bind[K comparable](c *Concern, kind unit.Keyed[K], u Units[K]) {
 	optional := func(f func(K)) func(string) {
 		return func(name string) {
@@ -146,8 +146,9 @@ func Only(env *tables.Env) []reads.Keyed[string] {
 	return In(keys.Keyed)
 }
 
-// Settled reports whether the named unit is not dirty and the node has all its objects. The calling unit or rule runs
-// again the next time that the named unit is realised or refused.
+// Settled reports whether the named unit needs no new rendering, and the node has all of that unit's objects. If
+// Settled is called while rendering or from a reads.Graph rule, the caller runs again when the node next acknowledges
+// or rejects the named unit.
 func Settled(env *tables.Env, name string) bool {
 	state.Of(env).Units.Read(name)
 	return env.IsClean(name) && env.Store.Realised(name)
@@ -159,7 +160,8 @@ func OnNode(env *tables.Env) func(datapath.Object) bool {
 	return func(o datapath.Object) bool { return env.Store.Known(o.Key()) != nil }
 }
 
-// Pipeline returns a getter for the pipeline.Node, which is recomputed when the tables that it is built from change.
+// Pipeline returns a getter for the current pipeline.Node. The Node is cached, and is recomputed when the port numbers
+// or the datapath features change.
 func Pipeline(env *tables.Env) func() *pipeline.Node {
 	return reads.Derive(state.Of(env).Graph, func() *pipeline.Node { return pipeline.Of(env.Tables) })
 }
@@ -183,7 +185,8 @@ func (c *Concern) Kinds() (names []string) {
 	return names
 }
 
-// Waits returns the additional source that the units of kind are waiting for, or "". See Units.Waits.
+// Waits calls the Units.Waits function of the given kind of unit. The result names an optional input, such as a watch,
+// that these units currently need and that has not synced. It is "" if there is no such input.
 func Waits(c *Concern, kind string) string {
 	if b := c.binding(kind); b.waits != nil {
 		return b.waits()
@@ -191,21 +194,22 @@ func Waits(c *Concern, kind string) string {
 	return ""
 }
 
-// Spares reports whether the unit named guarded may get its flows while the guards of kind wait for a source. See
-// Units.Spares.
+// Spares reports whether a unit may get its flows although the network policy units of the given kind are still waiting
+// for an input to sync. The parameter guarded is the name of that unit, such as a sandbox. See Units.Spares.
 func Spares(c *Concern, kind, guarded string) bool {
 	b := c.binding(kind)
 	return b.spares != nil && b.spares(guarded)
 }
 
-// Urgent reports whether the dirty units of a paced kind must be rendered without delay. See Units.Urgent.
+// Urgent reports whether the changed units of the given kind must be rendered now, although the rendering of that kind
+// is rate-limited. See Units.Urgent.
 func Urgent(c *Concern, kind string) bool {
 	b := c.binding(kind)
 	return b.urgent != nil && b.urgent()
 }
 
-// Restore passes the objects found on the node at start-up to the Restore hook, and marks the source state.Restored as
-// synced.
+// Restore passes dump, the objects found on the node at start-up, to Hooks.Restore. It then records that the node's
+// existing objects have been read (state.Restored).
 func (c *Concern) Restore(dump []datapath.Object) {
 	if c.hooks.Restore != nil {
 		c.hooks.Restore(dump)
@@ -277,7 +281,8 @@ func (c *Concern) Advance() {
 	}
 }
 
-// Holds reports whether this node still has something of c, such as an Egress IP, that another node should take over.
+// Holds reports whether this node still has a resource that another node should take over, such as an Egress IP. It
+// calls the Holds hook of the concern c, and returns false if there is no such hook.
 func Holds(c *Concern) bool { return c.hooks.Holds != nil && c.hooks.Holds() }
 
 // About returns the Kubernetes objects that the named unit belongs to. See Units.About.
@@ -288,10 +293,10 @@ func About(c *Concern, name string) []string {
 	return nil
 }
 
-// Prepare runs all pending rules, so that derived tables are up to date.
+// Prepare brings the derived tables up to date, by running all pending functions of the reads.Graph.
 func (c *Concern) Prepare() { c.state.Graph.Settle() }
 
-// Provide allocates the identifiers of the named unit.
+// Provide allocates the identifiers of the named unit, by calling Units.Allocate.
 //
 // Deprecated: Render allocates them.
 func (c *Concern) Provide(name string) {

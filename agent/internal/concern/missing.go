@@ -2,7 +2,8 @@ package concern
 
 import "towtank/agent/internal/reads"
 
-// missingCache caches the result of Missing for one kind, because the loop calls Missing several times per iteration.
+// missingCache caches the result of the function Missing for one kind of unit, because the agent's loop calls Missing
+// several times per iteration.
 type missingCache struct {
 	source string
 	valid  bool
@@ -12,8 +13,9 @@ type missingCache struct {
 	ports [2]string
 }
 
-// Missing returns the first source in the kind's Units.Needs that has not synced, or "" if all have. It is meant for
-// the loop: a unit or rule that calls it does not run again when the result changes.
+// Missing returns the first input, such as a watch, that the given kind of unit needs (Units.Needs) and that has not
+// synced. It returns "" if all have synced. Missing is meant for the agent's loop: it records no dependency, so a
+// rendering that calls it is not repeated when the result changes.
 func Missing(c *Concern, kind string) string {
 	b := c.bindingOrFirst(kind)
 	v := c.state.View
@@ -32,14 +34,14 @@ func Missing(c *Concern, kind string) string {
 	return m.source
 }
 
-// Ready reports whether the sources of a kind are synced.
+// Ready reports whether all inputs that the given kind of unit needs (Units.Needs), such as watches, have synced.
 func (c *Concern) Ready(kind string) bool {
 	b := c.bindingOrFirst(kind)
 	return b == nil || c.state.View.Synced(b.needs...)
 }
 
-// bindingOrFirst returns the binding of kind. For an unknown kind it returns the concern's first binding, or nil if the
-// concern has none.
+// bindingOrFirst returns the functions that Bind has registered for the given kind of unit. For an unknown kind, it
+// returns the binding that was registered first, or nil if there is none.
 func (c *Concern) bindingOrFirst(kind string) *binding {
 	if b := c.binding(kind); b != nil || len(c.kinds) == 0 {
 		return b

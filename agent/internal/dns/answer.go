@@ -36,8 +36,9 @@ const (
 	maxTTLSeconds = 7 * 24 * 60 * 60
 )
 
-// Read returns the addresses that a message gives for its question. It follows CNAME records within the answer section,
-// and ignores the records of all other names. It returns false for an error, a query or a malformed message.
+// Read parses a DNS reply, and returns the queried name with its addresses. It follows CNAME records within the answer
+// section, and ignores the records of all other names. It returns false for an error reply, a query, a malformed
+// message, or a name that is not a host name.
 func Read(message []byte) (Answer, bool) {
 	var p dnsmessage.Parser
 	header, err := p.Start(message)
@@ -144,8 +145,8 @@ func (all records) readBody(p *dnsmessage.Parser, h dnsmessage.ResourceHeader) e
 	return nil
 }
 
-// canonical returns n in lower case and without the final dot. It converts only ASCII letters, as DNS does; Unicode
-// case folding would turn the Kelvin sign into a k.
+// canonical returns the DNS name n in lower case and without the final dot. It converts only ASCII letters, as DNS
+// does; Unicode case folding would turn the Kelvin sign into a k.
 func canonical(n dnsmessage.Name) string {
 	text := n.Data[:n.Length]
 	for i, c := range text {

@@ -23,7 +23,8 @@ func NewCall(port uint16, start uint32, query []byte) (*Call, Segment) {
 // Port returns the client's port.
 func (c *Call) Port() uint16 { return c.port }
 
-// Owns reports whether a segment belongs to the connection.
+// Owns reports whether the received TCP segment s belongs to this Call. The segment must be addressed to the Call's
+// port, and must acknowledge the Call's SYN or its query.
 func (c *Call) Owns(s Segment) bool {
 	acksSYN := s.Ack == c.initialSeq+1
 	acksQuery := c.reply != nil && s.Ack == c.nextSeq()
@@ -65,11 +66,11 @@ func (c *Call) Take(s Segment) (send []Segment, message []byte) {
 	return []Segment{out}, nil
 }
 
-// Abort returns the RST segment that closes the connection, so that its port can be reused immediately.
+// Abort returns the RST segment that closes the connection, so that the client port can be reused immediately.
 func (c *Call) Abort() Segment { return Segment{From: c.port, To: Port, Seq: c.nextSeq(), Flags: rst} }
 
-// Refuse returns the RST for a segment that belongs to no Call (RFC 9293, section 3.10.7.1). It returns nil if s is
-// itself a RST or has no ACK flag.
+// Refuse returns the RST to send in response to the TCP segment s, which belongs to no known connection (RFC 9293,
+// section 3.10.7.1). It returns nil if s is itself a RST or has no ACK flag.
 func Refuse(s Segment) []Segment {
 	if s.Flags&(ack|rst) != ack {
 		return nil

@@ -26,7 +26,7 @@ const (
 	tcpHeader, udpHeader = 20, 8
 )
 
-// The limits of one Joiner.
+// These constants limit the memory of one Joiner, and how long it keeps reading a TCP connection.
 const (
 	maxBuffers    = 64        // incomplete datagrams and open connections
 	maxPieces     = 128       // out-of-order pieces in one buffer
@@ -136,8 +136,8 @@ func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
 	return x.messages()
 }
 
-// add stores a piece that starts at position at. If last is set, the piece ends the datagram or connection. Contiguous
-// bytes that were already received are not overwritten.
+// add stores the bytes in piece, which belong at the position at of the datagram or TCP stream. If last is set, these
+// bytes end the datagram or stream. Contiguous bytes that were already received are not overwritten.
 func (x *reassemblyBuffer) add(at uint32, piece []byte, last bool) {
 	if last {
 		x.end = at + uint32(len(piece))
@@ -165,8 +165,9 @@ func (x *reassemblyBuffer) appendByte(b byte) {
 	x.bytes++
 }
 
-// mergeOutOfOrder appends to data the out-of-order pieces that start between from and x.next. Each piece advances
-// x.next, which may make further pieces contiguous.
+// mergeOutOfOrder moves buffered out-of-order pieces to the end of x.data once the gap before them has closed. It looks
+// at the pieces that start between the position from and x.next. Each piece advances x.next, which may make further
+// pieces contiguous.
 func (x *reassemblyBuffer) mergeOutOfOrder(from uint32) {
 	for at := from; len(x.outOfOrder) > 0 && at != x.next+1; at++ {
 		piece := x.outOfOrder[at]
@@ -187,7 +188,7 @@ func (j *Joiner) find(k bufferKey) *reassemblyBuffer {
 	return nil
 }
 
-// finish reports whether all bytes of x have arrived, and if so removes x from the Joiner.
+// finish reports whether all bytes of the buffer x have arrived, and if so removes the buffer from the Joiner.
 func (j *Joiner) finish(x *reassemblyBuffer) bool {
 	if !x.hasEnd || x.next != x.end {
 		return false

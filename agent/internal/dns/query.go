@@ -32,7 +32,8 @@ func Query(id uint16, name string, v6 bool) ([]byte, error) {
 	return m.Pack()
 }
 
-// Datagram returns the packet that carries a query over UDP.
+// Datagram returns the UDP packet that carries a DNS query from the given client address and port to port 53 of the
+// given server.
 func Datagram(from netip.AddrPort, to netip.Addr, query []byte) Packet {
 	be := binary.BigEndian
 	udp := append(make([]byte, udpHeader), query...)

@@ -40,7 +40,7 @@ func (p Packet) Segment() (Segment, bool) {
 		Flags: tcp[13], Data: tcp[header:]}, true
 }
 
-// Packet returns the packet that carries a segment.
+// Packet returns the IP packet that carries the TCP segment s between the given source and destination addresses.
 func (s Segment) Packet(from, to netip.Addr) Packet {
 	be := binary.BigEndian
 	tcp := append(make([]byte, tcpHeader), s.Data...)

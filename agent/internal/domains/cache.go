@@ -17,9 +17,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// maxAddresses is the default number of (address, name) entries that a sandbox can cache for names that its rules
-// match. It can cache a quarter as many entries for other names. One name may use at most a quarter of maxAddresses in
-// each IP family. The oldest entries are evicted first.
+// maxAddresses is the default size of one sandbox's DNS cache, in pairs of an address and a name. The limit applies to
+// the names that the Pod's policy rules match. All other names share a separate limit of a quarter of that. A single
+// name may also use at most a quarter of maxAddresses in each IP family. The oldest entries are evicted first.
 const maxAddresses = 1024
 
 const (
@@ -34,7 +34,8 @@ const (
 	freshFor = 2 * time.Second
 )
 
-// podCache is the DNS state of one sandbox: the addresses that it has received, and the agent's queries for it.
+// podCache is the DNS state of one sandbox: the addresses that the sandbox has received from DNS, and the queries that
+// the agent is sending on its behalf.
 type podCache struct {
 	sandbox, pod string
 	addresses    []netip.Addr
@@ -74,8 +75,8 @@ type entry struct {
 
 func (e *entry) nameKey() nameKey { return nameKey{e.Name, e.Server.Is6()} }
 
-// cacheFor returns the cache of the newest sandbox with address a, and creates it if necessary. It returns nil if no
-// sandbox has the address.
+// cacheFor returns the DNS cache of the newest sandbox that has the address a. It creates the cache if necessary. It
+// returns nil if no sandbox has the address.
 func (d *Domains) cacheFor(a netip.Addr) *podCache {
 	at := d.state.View.SandboxesAt
 	if x := d.caches[a]; x != nil || !at.Holds(a) {
@@ -92,8 +93,9 @@ func (d *Domains) cacheFor(a netip.Addr) *podCache {
 	return x
 }
 
-// tryConsume reports whether the sandbox's rate limit allows it to learn this many addresses now. If so, it counts them
-// against the limit.
+// tryConsume applies the sandbox's rate limit on caching addresses from DNS. It reports whether the given number of
+// addresses is allowed now, and if so counts them against the limit. The limit is perSecond addresses a second, with a
+// burst of twice that.
 func (x *podCache) tryConsume(addresses int, perSecond float64, now time.Time) bool {
 	x.spent = max(0, x.spent-now.Sub(x.spentAt).Abs().Seconds()*perSecond)
 	x.spentAt = now
@@ -110,14 +112,15 @@ func matchesAny(patterns []string, name string) bool {
 
 func (d *Domains) capacity() int { return cmp.Or(d.env.Cfg.Thresholds.DomainAddresses, maxAddresses) }
 
-// preferred truncates the addresses of answer to the number that one name may cache. It keeps the first addresses,
-// because clients prefer them.
+// preferred returns the first addresses of the DNS answer, up to the number that the cache keeps for one name. It keeps
+// the first ones because clients prefer them.
 func (d *Domains) preferred(answer dns.Answer) []dns.Address {
 	return answer.Addresses[:min(len(answer.Addresses), d.capacity()/4)]
 }
 
-// learn adds the addresses of answer to the cache x, and evicts old entries that exceed a limit. It drops the whole
-// answer if the sandbox is over its rate limit.
+// learn adds the addresses of the DNS answer to the sandbox's cache x, and evicts old entries that exceed a limit. It
+// skips addresses of an IP family that the sandbox lacks. It drops the whole answer if the sandbox is over its rate
+// limit.
 func (d *Domains) learn(x *podCache, answer dns.Answer) {
 	total := d.capacity()
 	lru := &x.others
@@ -154,8 +157,9 @@ func (d *Domains) learn(x *podCache, answer dns.Answer) {
 	}
 }
 
-// promote moves the Pod's cache entries that match its new patterns from the others list to the matching list, so that
-// unrelated names can no longer evict them.
+// promote is called when the domain name patterns in a Pod's policy rules change. It moves the Pod's cached DNS entries
+// that match the new patterns from podCache.others to podCache.matching, up to maxAddresses. Names that no rule matches
+// can then no longer evict these entries.
 func (d *Domains) promote(pod string, patterns []string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {
@@ -175,8 +179,9 @@ func (d *Domains) promote(pod string, patterns []string) {
 	}
 }
 
-// remember adds or refreshes the cache entry for r, makes it the newest entry of lru, and keeps it for at least
-// lifetime.
+// remember adds the address and name in r to the sandbox's cache x, or refreshes their existing entry. The entry
+// becomes the newest in the eviction list lru, and does not expire before the given lifetime has passed. remember
+// returns the entry.
 func (d *Domains) remember(x *podCache, lru *list.List, r pipeline.Remembered, lifetime time.Duration) *entry {
 	e := &entry{Remembered: r, learnedAt: d.env.Clock.Now()}
 	if i := slices.IndexFunc(x.byWay[r.Way], func(e *entry) bool { return e.Name == r.Name }); i >= 0 {
@@ -245,7 +250,8 @@ func (d *Domains) removeCache(x *podCache) {
 	}
 }
 
-// publish writes the cached names of one client and server address to State.Answers, which package policy reads.
+// publish writes to State.Answers the cached domain names for which the Pod address way.Client has received the address
+// way.Server. Package policy reads that table.
 func (d *Domains) publish(x *podCache, way unit.Way) {
 	var row []state.Answer
 	for _, e := range x.byWay[way] {
@@ -272,8 +278,8 @@ func (d *Domains) restore(dump []datapath.Object) {
 	}
 }
 
-// NameOf returns the domain name for which way.Client most recently received the address way.Server. If none is cached,
-// it returns the name of an unconfirmed reply, or "".
+// NameOf returns the domain name for which the Pod address way.Client most recently received the address way.Server
+// from DNS. If no name is cached, it falls back to UnconfirmedName, which may return "".
 func (d *Domains) NameOf(way unit.Way) string {
 	x := d.caches[way.Client]
 	if x == nil || len(x.byWay[way]) == 0 {
@@ -282,8 +288,8 @@ func (d *Domains) NameOf(way unit.Way) string {
 	return x.byWay[way][len(x.byWay[way])-1].Name
 }
 
-// IsFresh reports whether way.Client has received the address way.Server for a new name within the last two seconds
-// (freshFor).
+// IsFresh reports whether the Pod address way.Client has received the address way.Server from DNS within the last two
+// seconds (freshFor). A reply that only refreshes a cached name does not count.
 func (d *Domains) IsFresh(way unit.Way) bool {
 	x, now := d.caches[way.Client], d.env.Clock.Now()
 	fresh := func(e *entry) bool { return now.Sub(e.learnedAt).Abs() < freshFor }

@@ -35,7 +35,8 @@ type Caller struct {
 	Random func() uint32
 }
 
-// unconfirmedReply is a DNS reply that a Pod received over TCP, and that the resolver has not yet confirmed.
+// unconfirmedReply is a DNS reply that a Pod received over TCP. A Pod can forge such a reply, so the agent does not
+// trust it until the agent has repeated the query and received the same addresses.
 type unconfirmedReply struct {
 	receivedReply
 	// urgent is set if a policy rule matches the name. Other names are needed only for display, and may use at most
@@ -47,7 +48,8 @@ type unconfirmedReply struct {
 	tries int
 }
 
-// confirmationQueue has the unconfirmed replies of one sandbox, oldest first.
+// confirmationQueue has the DNS replies that one sandbox received over TCP, and that the agent has yet to confirm by
+// repeating the query. The oldest reply comes first.
 type confirmationQueue struct {
 	unconfirmed          []*unconfirmedReply
 	unconfirmedByAddress map[netip.Addr][]*unconfirmedReply
@@ -57,8 +59,9 @@ type confirmationQueue struct {
 	lastPort    uint16
 }
 
-// queueConfirmation queues a reply received over TCP, and starts a call to confirm it if one is free. It drops the
-// reply if the Pod has no rules with domain names, the agent cannot make calls, or the queue is full.
+// queueConfirmation queues a DNS reply that a Pod received over TCP. The agent then confirms the reply by repeating the
+// query on a TCP connection of its own, as soon as the limit on such connections allows. The reply is dropped if the
+// Pod has no policy rules with domain names, if the agent cannot open connections, or if the queue is full.
 func (d *Domains) queueConfirmation(x *podCache, r receivedReply) {
 	patterns := d.state.Domains.Peek(x.pod)
 	switch {
@@ -133,8 +136,9 @@ func (d *Domains) send(r pipeline.Route, segments ...dns.Segment) {
 	}
 }
 
-// handleCallSegment processes a TCP segment that a resolver has sent to one of the ports reserved for the agent. A
-// segment that belongs to no current call is refused with a RST.
+// handleCallSegment processes a TCP segment from a resolver on a connection that the agent opened to confirm a Pod's
+// DNS reply. When the resolver's reply is complete, it caches the confirmed addresses. A segment that belongs to no
+// current connection of the agent is refused with a RST.
 func (d *Domains) handleCallSegment(x *podCache, s dns.Segment, route pipeline.Route) {
 	c := x.callsByPort[s.To]
 	// If conntrack still had an earlier connection from the port, the call went to the endpoint of that connection.
@@ -155,8 +159,9 @@ func (d *Domains) handleCallSegment(x *podCache, s dns.Segment, route pipeline.R
 	}
 }
 
-// commonAddresses returns the addresses in the Pod's reply (claimed) that are also in the reply to the agent's query
-// (own). Each TTL is capped at the TTL in own plus one second, because a cache counts TTLs down.
+// commonAddresses returns the addresses that two DNS replies for the same name have in common. The parameter claimed is
+// the reply that the Pod received, and own is the reply to the agent's repeated query. Each TTL is the Pod's, but at
+// most one second more than the agent's; the extra second allows for a cache that counts TTLs down.
 func commonAddresses(claimed, own dns.Answer) (list []dns.Address) {
 	seconds := map[netip.Addr]uint32{}
 	for _, a := range own.Addresses {
@@ -170,7 +175,8 @@ func commonAddresses(claimed, own dns.Answer) (list []dns.Address) {
 	return list
 }
 
-// finishConfirmation removes c from the queue, caches its confirmed addresses, and starts the next pending call.
+// finishConfirmation ends the check of the DNS reply c, which a Pod received over TCP. It removes the reply from the
+// queue, caches the addresses in confirmed, and starts to check the next queued replies.
 func (d *Domains) finishConfirmation(x *podCache, c *unconfirmedReply, confirmed []dns.Address) {
 	x.endCall(c)
 	x.unconfirmed = slices.DeleteFunc(x.unconfirmed, func(other *unconfirmedReply) bool { return other == c })
@@ -192,8 +198,8 @@ func (x *confirmationQueue) dropUnconfirmed() {
 	x.unconfirmedByAddress = nil
 }
 
-// cancelQueries drops the pending confirmations and lookups of a Pod that no longer has rules with domain names. The
-// switch no longer hides the agent's connections from such a Pod.
+// cancelQueries drops all DNS queries that the agent has queued or started on behalf of a Pod. It is called when the
+// Pod no longer has policy rules with domain names, because the switch then stops hiding these queries from the Pod.
 func (d *Domains) cancelQueries(pod string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {
@@ -205,8 +211,8 @@ func (d *Domains) cancelQueries(pod string) {
 	}
 }
 
-// UnconfirmedName returns the domain name of the newest unconfirmed TCP reply in which way.Client received the address
-// way.Server. It returns "" if there is no such reply.
+// UnconfirmedName returns the domain name for which the Pod address way.Client has received the address way.Server in a
+// DNS reply over TCP that the agent has yet to confirm. It uses the newest such reply, and returns "" if there is none.
 func (d *Domains) UnconfirmedName(way unit.Way) string {
 	x := d.caches[way.Client]
 	if x == nil || len(x.unconfirmedByAddress[way.Server]) == 0 {

@@ -69,11 +69,13 @@ type Counts struct {
 	Unconfirmed uint64
 }
 
-// sources must have synced before the agent knows which Pods' replies to copy, and from which resolvers.
+// sources lists the inputs, such as watches, that must have synced before the agent knows which Pods' DNS replies to
+// copy, and from which resolvers.
 var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindClusterNetworkPolicy,
 	boundary.KindService, boundary.KindEndpointSlice, state.Ports, state.Restored}
 
-// New returns the concern. It must be registered after the Pods concern, which restores the sandboxes.
+// New returns the concern that caches the DNS replies to local Pods. It must be registered after the Pods concern,
+// which restores the sandboxes.
 func New(env *tables.Env, caller Caller) *Domains {
 	s := state.Of(env)
 	d := &Domains{env: env, state: s, caller: caller, resolvers: deriveResolvers(s), caches: map[netip.Addr]*podCache{},
@@ -141,7 +143,7 @@ func (d *Domains) renderPod(l *pipeline.List, pod string) (rank datapath.Precede
 	return rank
 }
 
-// ownAddresses returns the addresses of s, except those that a newer sandbox also has.
+// ownAddresses returns the addresses of the sandbox s, except those that a newer sandbox also has.
 func (d *Domains) ownAddresses(s *state.Sandbox) (own []netip.Prefix) {
 	for _, ip := range s.IPs {
 		if d.state.View.SandboxesAt.Get(ip.Addr())[0] == s {

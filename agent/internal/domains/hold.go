@@ -23,7 +23,8 @@ const (
 	maxHeldPackets, maxHeldBytes = 512, 1 << 20
 )
 
-// heldPacket is a packet that policies have denied, but that a rule with domain names may be about to allow.
+// heldPacket is a denied packet that the agent keeps for a short time, because a DNS reply that is still being
+// processed may make a policy rule allow it.
 type heldPacket struct {
 	way   unit.Way
 	drop  rule.Drop
@@ -32,12 +33,14 @@ type heldPacket struct {
 	timer boundary.Timer
 }
 
-// holdUsage is the number and total size of the held packets from one client address.
+// holdUsage is the number and total size of the denied packets from one Pod address that the agent is delaying (see
+// Domains.Hold).
 type holdUsage struct{ packets, bytes int }
 
-// Hold delays a denied packet until the flows that allow it are installed or a timeout expires. It then calls p.Release
-// exactly once, which sends the packet through the policies again. If too many packets from the same client are held,
-// the packet is released immediately.
+// Hold delays a packet that policies have denied, because a DNS reply that is still being processed may allow it. The
+// packet waits until flows that allow it are installed, or until a timeout expires. Hold then calls p.Release exactly
+// once, which sends the packet through the policies again. If too many packets from the same client are waiting, the
+// packet is released immediately.
 func (d *Domains) Hold(p packetin.Held) {
 	drop := p.Drop
 	send := p.Release
@@ -69,8 +72,8 @@ func (d *Domains) scheduleRelease(h *heldPacket, waited time.Duration) {
 	})
 }
 
-// mayBeAllowedSoon reports whether flows, a confirmation or a lookup are pending that may allow way.Client to reach
-// way.Server.
+// mayBeAllowedSoon reports whether pending work may soon allow the Pod address way.Client to reach way.Server. The work
+// is the installation of flows, the confirmation of a DNS reply over TCP, or any DNS lookup of the agent for that Pod.
 func (d *Domains) mayBeAllowedSoon(way unit.Way) bool {
 	return d.awaitsFlows(way) || d.UnconfirmedName(way) != "" || d.isLookingUp(way.Client)
 }
@@ -82,8 +85,8 @@ func (d *Domains) awaitsFlows(way unit.Way) bool {
 	return d.state.Opened.Holds(way) && !(d.env.IsClean(name) && d.env.Store.Realised(name))
 }
 
-// Opened is called when the flows that allow way.Client to reach way.Server have been installed, updated or removed. It
-// schedules a check of the packets that are held for this pair.
+// Opened is called when the flows that allow the Pod address way.Client to reach way.Server have been installed,
+// updated or removed. It schedules a new check of the denied packets between these addresses that Hold is delaying.
 func (d *Domains) Opened(way unit.Way) {
 	d.generation++
 	if len(d.held[way]) > 0 {
@@ -96,8 +99,8 @@ func (d *Domains) markDue(way unit.Way) {
 	d.env.Wake()
 }
 
-// releaseAllowed releases the held packets that installed flows now allow. It runs at the end of a loop iteration, when
-// all new DNS replies have been rendered.
+// releaseAllowed re-injects the denied packets that Hold is delaying and that the installed flows now allow. It runs at
+// the end of a loop iteration, after the flows for all new DNS replies have been rendered.
 func (d *Domains) releaseAllowed() {
 	due := d.due
 	d.due = nil

@@ -51,8 +51,8 @@ type lookupQueue struct {
 	expired map[nameKey][]netip.Addr
 }
 
-// markRestoredForLookup schedules lookups for the Pods whose sandboxes existed before the agent started, because no
-// agent saw their DNS replies during the restart.
+// markRestoredForLookup schedules DNS lookups of the names in the policy rules of all Pods whose sandboxes existed
+// before the agent started. No agent saw the DNS replies that these Pods received during the restart.
 func (d *Domains) markRestoredForLookup() {
 	for _, name := range reads.Keys(d.state.Sandboxes.Keyed, strings.Compare) {
 		s := d.state.Sandboxes.Peek(name)
@@ -61,8 +61,9 @@ func (d *Domains) markRestoredForLookup() {
 	}
 }
 
-// markForLookup schedules lookups for a Pod whose domain patterns have changed; before has the previous patterns. It
-// skips a Pod that is not running yet, because such a Pod cannot have received any replies.
+// markForLookup schedules DNS lookups for a Pod whose policy rules have new domain name patterns. The slice before has
+// the previous patterns, whose names need no lookup. A Pod that is not running yet is skipped, because it cannot have
+// cached any DNS replies.
 func (d *Domains) markForLookup(pod string, before []string) {
 	isRunning := slices.ContainsFunc(d.state.View.SandboxesOf.Peek(pod), func(s *state.Sandbox) bool {
 		return d.restored[s.Unit()] || d.hasFlows(s)
@@ -83,8 +84,9 @@ func (d *Domains) hasFlows(s *state.Sandbox) bool {
 	})
 }
 
-// startNeededLookups starts the lookups of the Pods in needsLookup. A Pod stays in that map until the switch has the
-// flows that copy its DNS replies to the agent.
+// startNeededLookups resolves the non-wildcard domain names in the policy rules of the Pods in d.needsLookup, whose DNS
+// replies the agent may have missed. A Pod stays in that map until the switch has the flows that copy the Pod's DNS
+// replies to the agent.
 func (d *Domains) startNeededLookups() {
 	if len(d.needsLookup) == 0 || !d.hasSynced() {
 		return
@@ -110,8 +112,9 @@ func (d *Domains) startNeededLookups() {
 	}
 }
 
-// recordExpiry remembers the address of an expired cache entry, so that Denied can resolve its name again. It does so
-// only if lookups are enabled and a rule of the Pod has exactly that name.
+// recordExpiry remembers the address of the expired DNS cache entry e. If the Pod later connects to that address,
+// Domains.Denied resolves the entry's name again. recordExpiry does nothing unless the setting resolveNames is on and a
+// policy rule of the Pod has exactly that name.
 func (d *Domains) recordExpiry(x *podCache, e *entry) {
 	if !d.lookupsEnabled() || !slices.Contains(d.state.Domains.Peek(x.pod), e.Name) {
 		return
@@ -125,8 +128,9 @@ func (d *Domains) recordExpiry(x *podCache, e *entry) {
 	}
 }
 
-// Denied handles a denied egress connection. If the destination is an address that has expired from the Pod's cache, it
-// resolves the corresponding names again, once per expiry.
+// Denied is called for a connection that policies have denied. If it is an egress connection to an address that has
+// expired from the Pod's DNS cache, the agent resolves the names of that address again. That happens only once for each
+// expiry.
 func (d *Domains) Denied(drop rule.Drop) {
 	x := d.caches[drop.From]
 	if x == nil || len(x.expired) == 0 || drop.Direction != rule.Egress {
@@ -150,8 +154,8 @@ func (d *Domains) lookUp(x *podCache, f nameKey) {
 	}
 }
 
-// sendPendingQueries sends queued queries until maxLookups are in progress. It drops the lookups that cannot be sent,
-// for example because they have no retries left.
+// sendPendingQueries sends the DNS queries that are queued for one sandbox, until maxLookups are in progress. It drops
+// the lookups that cannot be sent, for example because they have no retries left.
 func (d *Domains) sendPendingQueries(x *podCache) {
 	for i := 0; i < min(len(x.lookups), maxLookups); {
 		if l := x.lookups[i]; l.port != 0 || d.sendQuery(x, l) {
@@ -162,8 +166,9 @@ func (d *Domains) sendPendingQueries(x *podCache) {
 	}
 }
 
-// sendQuery sends the query of l and starts its timeout. Each retry uses the next route to a resolver. It returns false
-// if there is no route, no retries are left, or the name is invalid.
+// sendQuery sends the DNS query of the lookup l from the sandbox's address, and starts its timeout. Each retry goes to
+// the next trusted resolver. It returns false if there is no usable resolver, no retries are left, or the name is
+// invalid.
 func (d *Domains) sendQuery(x *podCache, l *lookup) bool {
 	routes := d.routesOf(x)
 	if len(routes) == 0 || l.tries >= max(maxTries, len(routes)) {
@@ -200,7 +205,8 @@ func (x *lookupQueue) nextPort() uint16 {
 	}
 }
 
-// routesOf returns a route from the sandbox to each trusted UDP resolver in one of the sandbox's IP families.
+// routesOf returns the parameters for sending a DNS query from the sandbox to each trusted UDP resolver in one of the
+// sandbox's IP families. It returns none while the sandbox has no OpenFlow port.
 func (d *Domains) routesOf(x *podCache) (routes []pipeline.Route) {
 	for _, r := range d.resolvers() {
 		for _, own := range x.addresses {
@@ -215,7 +221,8 @@ func (d *Domains) routesOf(x *podCache) (routes []pipeline.Route) {
 	return routes
 }
 
-// finishLookup ends the lookup that p is the reply to, if there is one, and sends the next queued query.
+// finishLookup checks whether the packet p is addressed to the client port of one of the agent's own DNS lookups for
+// the sandbox. If so, it ends that lookup and sends the next queued query.
 func (d *Domains) finishLookup(x *podCache, p dns.Packet) {
 	if len(x.lookups) == 0 {
 		return

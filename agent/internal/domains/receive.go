@@ -68,7 +68,8 @@ func (d *Domains) hasSynced() bool {
 	return d.state.View.Synced(boundary.KindService, boundary.KindEndpointSlice)
 }
 
-// deferReply queues a reply until hasSynced is true. If the sandbox's queue is full, one older reply is dropped.
+// deferReply queues a DNS reply until the watches that are needed to verify it have synced. If the sandbox's queue is
+// full, one older reply is dropped.
 func (d *Domains) deferReply(x *podCache, r receivedReply) {
 	if len(x.deferred) == 0 {
 		d.deferredCaches = append(d.deferredCaches, x)
@@ -81,8 +82,9 @@ func (d *Domains) deferReply(x *podCache, r receivedReply) {
 	}
 }
 
-// evictionIndex chooses the deferred reply to drop: the oldest reply that a later reply to the same question
-// supersedes, or else the oldest reply. That way, a name that the Pod looks up all the time does not evict the others.
+// evictionIndex returns the index of the DNS reply to drop from a full queue. It chooses the oldest reply for which the
+// queue has a later reply to the same question, or else the oldest reply of all. That way, a name that the Pod looks up
+// all the time does not evict the other names.
 func evictionIndex(answers []receivedReply) (index int) {
 	type question struct {
 		name     string

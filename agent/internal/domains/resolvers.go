@@ -23,8 +23,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// targetPorts returns the source ports that replies from the named Service port can have. Port 53 is always included,
-// because the switch sees the ClusterIP and its port if the host proxies the Service.
+// targetPorts returns the source ports that DNS replies from the named Service port can have, sorted. These are the
+// target ports in the EndpointSlices, and port 53. Port 53 is always included, because the switch sees the ClusterIP
+// and the Service port if the host proxies the Service.
 func targetPorts(endpoints []*discoveryv1.EndpointSlice, name string) []uint16 {
 	ports := []uint16{dns.Port}
 	for _, slice := range endpoints {
@@ -114,8 +115,9 @@ func (d *Domains) endpointsOf(service string) map[netip.Addr]bool {
 	return all
 }
 
-// leadsToResolver reports whether the endpoint of route is a trusted resolver or one of its current endpoints. The
-// check is needed because a conntrack entry may outlive its endpoint, and any Pod may get that endpoint's address.
+// leadsToResolver reports whether the actual sender of a DNS reply, route.Endpoint, can be trusted. The sender must be
+// the trusted resolver route.Resolver itself, or an endpoint that the resolver's Service still uses. The check is
+// needed because a conntrack entry may outlive its endpoint, and any Pod may get that endpoint's address.
 func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	server := route.Endpoint.Addr()
 	return slices.ContainsFunc(d.resolvers(), func(r pipeline.Resolver) bool {
@@ -129,9 +131,9 @@ func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	})
 }
 
-// stillSendsTo reports whether the switch still has the flow for a former endpoint of r, because the update of the
-// Service is rate-limited or was rejected. It returns false while the update is being written, because the state of the
-// flow is then unknown.
+// stillSendsTo reports whether the switch still has the DNAT flow for a removed endpoint of the resolver r. That
+// happens if the update of the resolver's Service is rate-limited or was rejected. It returns false while the update is
+// being written, because the state of the flow is then unknown.
 func (d *Domains) stillSendsTo(r pipeline.Resolver, endpoint netip.Addr) bool {
 	name := cmp.Or(r.PortName, strings.ToLower(rule.ProtocolName(r.Proto)))
 	port := unit.ServicePort.Of(unit.Port{Service: r.Service, Name: name, V6: r.Address.Is6()})

@@ -16,7 +16,8 @@ import (
 // An Exit is a Pod's address together with the Egress IP (As) that its traffic is translated to.
 type Exit struct{ Pod, As netip.Addr }
 
-// flushRequest is an unacknowledged request that the holder of an Egress IP flush a Pod's conntrack entries.
+// flushRequest is a request to the node that holds an Egress IP to delete the conntrack entries of one Pod. It is kept
+// until that node acknowledges it.
 type flushRequest struct {
 	id      uint32 // ID of the last message sent; 0 if the request should be sent now
 	withTCP bool
@@ -29,8 +30,9 @@ const (
 	maxFlushTries      = 150
 )
 
-// RequestFlush requests that the holder of the Egress IP x.As flush the conntrack entries of the Pod x.Pod. TCP entries
-// are flushed only if podIsGone is set; otherwise those connections keep their source address.
+// RequestFlush asks the node that holds the Egress IP x.As to delete the conntrack entries of the Pod address x.Pod.
+// TCP entries are deleted only if podIsGone is set; otherwise those connections keep their source address. RequestFlush
+// does nothing if the node has no tunnel, or the agent has no HandoverSeams.
 func (h *Handovers) RequestFlush(x Exit, podIsGone bool) {
 	if h.seams != nil && h.view.Cfg.HasTunnel() {
 		h.flushRequests[x] = &flushRequest{withTCP: podIsGone}
@@ -38,10 +40,12 @@ func (h *Handovers) RequestFlush(x Exit, podIsGone bool) {
 	}
 }
 
-// CancelFlush cancels the pending flush request for x, because a Pod with that address uses the Egress IP again.
+// CancelFlush cancels the pending RequestFlush for x. It is called when a Pod with the address x.Pod uses the Egress IP
+// x.As again.
 func (h *Handovers) CancelFlush(x Exit) { delete(h.flushRequests, x) }
 
-// sendFlushRequests sends the flush requests that are due, in one message per holder, and schedules their retry.
+// sendFlushRequests sends the due requests to delete conntrack entries (see RequestFlush), and schedules their retry.
+// It sends one message to each node that holds one of the Egress IPs.
 func (h *Handovers) sendFlushRequests() {
 	var due []Exit
 	for x, f := range h.flushRequests {
@@ -90,8 +94,9 @@ func (h *Handovers) sendFlushRequests() {
 	})
 }
 
-// flush handles a Forget message from another node: it flushes the requested conntrack entries and acknowledges the
-// message. It ignores Pod addresses that are known to belong to a node other than the sender.
+// flush handles a Forget message, in which another node requests that the Egress conntrack entries of some of its Pods
+// be deleted. It deletes the entries and acknowledges the message. It ignores Pod addresses that are known to belong to
+// a node other than the sender.
 func (h *Handovers) flush(m boundary.Handover) {
 	var tuples []datapath.Tuple
 	for _, c := range m.Connections {

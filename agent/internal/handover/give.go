@@ -15,13 +15,15 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// moveKey identifies a move by the node that takes over the addresses, and by the ID that this node chose.
+// moveKey identifies one handover of Egress IPs, by the node that takes over the addresses and by the ID that this node
+// chose.
 type moveKey struct {
 	node string
 	id   uint32
 }
 
-// replyState records what this node has sent in reply to the requests of one move.
+// replyState records the connections that this node has sent to another node during one handover of Egress IPs to that
+// node.
 type replyState struct {
 	step boundary.HandoverStep // the step of the last request
 	// reading is set while conntrack is being listed for the last request. sent is the reply, once it has been sent.
@@ -43,13 +45,13 @@ type sentReply struct {
 // partSize is the maximum number of connections in one message. The receiver must get each message within 2 s.
 const partSize = 8192
 
-// replyRetention is how long a replyState is kept. By then the move has certainly ended, and the old holder has removed
-// the addresses.
+// replyRetention is how long this node remembers its replies for one handover of Egress IPs. By then the handover has
+// certainly ended, and the previous node has removed the addresses.
 const replyRetention = 30 * time.Second
 
-// prepareReply returns the replyState for the request m if the caller should list conntrack and reply. It returns nil
-// if the request is outdated, is being processed, or has been answered. In the last case it resends the earlier reply
-// if that is due.
+// prepareReply decides whether the handover request m needs a new reply. If so, it returns the state of that handover,
+// and the caller must list conntrack and reply. It returns nil if the request is outdated, is being processed, or has
+// been answered. For an answered request, it resends the earlier reply unless that reply was sent very recently.
 func (h *Handovers) prepareReply(m boundary.Handover) *replyState {
 	key := moveKey{m.From, m.ID}
 	a := h.replies[key]
@@ -76,9 +78,9 @@ func (h *Handovers) prepareReply(m boundary.Handover) *replyState {
 	return a
 }
 
-// expire sets a timeout of one second on the TCP entries in given whose Egress IP has left this node. This node does
-// not see those connections close, so it would keep their entries for days, and hand them over again if the address
-// returned.
+// expire makes the conntrack entries of handed-over TCP connections expire in one second, if their Egress IP has left
+// this node. The slice given has the connections that were handed over. This node does not see these connections close.
+// It would otherwise keep their entries for days, and hand them over again if the address returned.
 func (h *Handovers) expire(given []boundary.EgressConnection) {
 	var list []boundary.EgressConnection
 	for _, c := range given {
@@ -95,9 +97,12 @@ func aboutToExpire(c boundary.EgressConnection) boundary.EgressConnection {
 	return c
 }
 
-// connectionOf converts the conntrack entry e to its form in a handover message. The kernel shortens the timeout of an
-// established TCP entry while data is unacknowledged, and the new holder may see no further packet that resets it. Such
-// an entry therefore gets a timeout of one day, which is kube-proxy's setting.
+// connectionOf converts the conntrack entry e to its form in a handover message. The parameter pod is the connection's
+// source before SNAT, and as is the source afterwards.
+//
+// An established TCP entry with at most five minutes left gets a timeout of one day, which is kube-proxy's setting. The
+// kernel shortens the timeout while data is unacknowledged, and the node that takes over the connection may see no
+// further packet that resets it.
 func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.EgressConnection {
 	const day, unacknowledged = 86400, 300
 	if e.Proto == openflow.ProtoTCP && e.Replied && !e.Closing && e.Seconds <= unacknowledged {
@@ -107,16 +112,17 @@ func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.Eg
 		Closing: e.Closing, Seconds: e.Seconds}
 }
 
-// filteredConnections is an optional extension of datapath.KernelConnections.
+// filteredConnections is an optional extension of datapath.KernelConnections, which can list conntrack entries by their
+// SNAT address.
 type filteredConnections interface {
 	// OpenConnectionsAs lists the entries whose source is translated to one of the addresses in as. It may list other
 	// entries too.
 	OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error))
 }
 
-// listConntrack lists the conntrack entries and passes them to then. If as is not empty, entries that are not
-// translated to one of those addresses may be left out. After an error, then receives false; this node then sends no
-// reply, and the other node retries.
+// listConntrack lists the node's conntrack entries, and passes them to the callback together with a flag that is true
+// on success. An error is logged. If any SNAT addresses are given, entries that are not translated to one of them may
+// be left out.
 func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
 	done := func(all []datapath.OpenConnection, err error) {
 		if err != nil {
@@ -149,8 +155,9 @@ func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.E
 	}
 }
 
-// replyAsHolder replies to AskAll or AskRest with the connections that the host translates to m.IPs. After the first
-// reply of a move, it sends only the changes.
+// replyAsHolder replies to the request m (AskAll or AskRest) of a node that is taking over the Egress IPs m.IPs from
+// this node. The first reply has all connections that the host SNATs to these addresses. A later reply in the same
+// handover has only the changes.
 func (h *Handovers) replyAsHolder(m boundary.Handover) {
 	a := h.prepareReply(m)
 	if a == nil {
@@ -170,7 +177,8 @@ func (h *Handovers) replyAsHolder(m boundary.Handover) {
 	})
 }
 
-// translatedTo returns the Egress connections in all whose source the host translates to one of ips.
+// translatedTo returns the Egress connections among the given conntrack entries that the host SNATs to one of the
+// addresses in ips.
 func translatedTo(ips []netip.Addr, all []datapath.OpenConnection) []boundary.EgressConnection {
 	list := make([]boundary.EgressConnection, 0, len(all))
 	for _, e := range all {
@@ -182,9 +190,10 @@ func translatedTo(ips []netip.Addr, all []datapath.OpenConnection) []boundary.Eg
 	return list
 }
 
-// connectionDelta returns the updates that turn the list before into the list now. First come the TCP connections that
-// have ended, marked to expire. Then come the connections that are new, have changed state, or were about to expire and
-// have been used since. No two updates share a tuple, so they can be restored in any order.
+// connectionDelta compares two listings of Egress connections, and returns the conntrack updates that lead from the
+// earlier listing (before) to the later one (now). First come the TCP connections that have ended, marked to expire.
+// Then come the connections that are new, have changed state, or whose remaining timeout has more than doubled. No two
+// updates share a tuple, so they can be written in any order.
 func connectionDelta(before, now []boundary.EgressConnection) []boundary.EgressConnection {
 	if len(before) == 0 {
 		return now
@@ -217,8 +226,8 @@ func connectionDelta(before, now []boundary.EgressConnection) []boundary.EgressC
 	return append(gone, changed...)
 }
 
-// packedTuple packs the protocol, the translated source and the server of c into an array. As the key of a large map,
-// that is several times faster than natTuple, which contains pointers.
+// packedTuple packs the protocol, the SNAT source and the server of the connection c into an array. As the key of a
+// large map, the array is several times faster than natTuple, which contains pointers.
 func packedTuple(c *boundary.EgressConnection) (b [37]byte) {
 	*(*[16]byte)(b[:]), *(*[16]byte)(b[16:]) = c.As.Addr().As16(), c.Server.Addr().As16()
 	binary.BigEndian.PutUint32(b[32:], uint32(c.As.Port())<<16|uint32(c.Server.Port()))
@@ -226,8 +235,8 @@ func packedTuple(c *boundary.EgressConnection) (b [37]byte) {
 	return b
 }
 
-// replyForPods replies to AskPods with the connections of this node's Pods that use the Egress IPs m.IPs. If the agent
-// does not know the Egresses of all its Pods yet, it sends nothing, and the other node retries.
+// replyForPods replies to the AskPods request m with the connections of this node's Pods that use the Egress IPs m.IPs.
+// If the agent does not know the Egresses of all its Pods yet, it sends nothing, and the requesting node retries.
 func (h *Handovers) replyForPods(m boundary.Handover) {
 	unknown := func(pod netip.Addr) bool { return h.env.Store.Wanted(datapath.SourceKey(pod)) == nil }
 	if !h.view.Synced(state.Restored) ||
@@ -247,9 +256,10 @@ func (h *Handovers) replyForPods(m boundary.Handover) {
 	})
 }
 
-// listPodConnections finds the connections of this node's Pods that use one of the Egress IPs in ips. It passes them to
-// then in two forms: as the switch's conntrack entries, and as connections for the holder, assuming that source ports
-// were preserved. It uses the Egresses that apply to the Pods at the time of the call.
+// listPodConnections finds the connections of this node's Pods that use one of the Egress IPs in ips, according to the
+// Egresses that apply at the time of the call. The callback receives the connections in two forms, and a flag that is
+// true on success. The first form is the switch's conntrack entries. The second is for a handover message, and assumes
+// that SNAT has preserved the source ports.
 func (h *Handovers) listPodConnections(ips []netip.Addr,
 	then func([]datapath.OpenConnection, []boundary.EgressConnection, bool)) {
 	moves := func(r conntrack.Route) bool { return slices.Contains(ips, r.As) }

@@ -34,7 +34,8 @@ import (
 	"towtank/agent/tables"
 )
 
-// Phase is the current step in the handover of an Egress IP to this node.
+// Phase is the current step in the handover of an Egress IP to this node. A handover copies the conntrack entries of
+// the address's open connections.
 type Phase int
 
 // The phases. The package comment shows them.
@@ -45,7 +46,7 @@ const (
 	Recovering
 )
 
-// Addresses provides the Egress concern's view of where Egress IPs are placed.
+// Addresses tells a Handovers which node has each Egress IP. The Egress concern implements it.
 type Addresses interface {
 	// IsOurs reports whether this node holds an address or has been chosen to hold it.
 	IsOurs(netip.Addr) bool
@@ -55,8 +56,8 @@ type Addresses interface {
 	HolderOf(netip.Addr) string
 }
 
-// Handovers manages the handovers in which this node takes part, whether as the new holder, the old holder or the node
-// of a Pod.
+// Handovers copies conntrack entries between nodes when an Egress IP moves, so that open connections survive. It plays
+// all three roles: the node that takes the address, the node that gives it up, and the node of a Pod that uses it.
 type Handovers struct {
 	env       *tables.Env
 	view      *state.View
@@ -72,7 +73,7 @@ type Handovers struct {
 	flushRequests map[Exit]*flushRequest
 }
 
-// New returns a Handovers with no move in progress.
+// New returns a Handovers with no handover in progress.
 func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *Handovers {
 	s := state.Of(env)
 	return &Handovers{
@@ -82,7 +83,8 @@ func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *
 	}
 }
 
-// Possible reports whether connections can be handed over in this cluster.
+// Possible reports whether this node can hand over or take over the connections of an Egress IP. That needs the
+// HandoverSeams, the kernel datapath and a tunnel, and Members.HashOnly must not be set.
 func (h *Handovers) Possible() bool {
 	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !h.view.Members().HashOnly
 }
@@ -118,7 +120,7 @@ func (h *Handovers) send(to string, m boundary.Handover) {
 	h.seams.Send(to, m)
 }
 
-// isPod reports whether an address is that of a Pod on any node.
+// isPod reports whether the address a is in a node's Pod CIDR, or belongs to a Pod on any node.
 func (h *Handovers) isPod(a netip.Addr) bool {
 	return h.view.NodeOfPods(a) != "" || h.view.Pooled.Has(a) || h.view.SandboxesAt.Has(a)
 }

@@ -23,7 +23,8 @@ const (
 	announceDelay = 20 * time.Millisecond
 )
 
-// move is the handover of a batch of addresses from one previous holder to this node.
+// move is the handover of a batch of Egress IPs from one other node to this node. It copies the conntrack entries of
+// their connections.
 type move struct {
 	id    uint32
 	ips   []netip.Addr
@@ -36,7 +37,7 @@ type move struct {
 	round *round
 }
 
-// round is the state of one phase of a move: a request to one or more nodes, and their replies.
+// round is the state of one phase of a handover: this node's request to one or more nodes, and their replies.
 type round struct {
 	requested bool
 	// firstAttempt is the attempt number of the round's first request. awaited has the nodes whose reply is incomplete,
@@ -51,21 +52,25 @@ type round struct {
 	lastPort map[natTuple]uint16
 }
 
-// natTuple identifies a connection as its server sees it: by protocol, source (as) and server.
+// natTuple identifies a connection by its protocol, its source and its server. The source, in the field as, is usually
+// the address and port after SNAT, as the server sees them.
 type natTuple struct {
 	proto      uint8
 	as, server netip.AddrPort
 }
 
-// recoveredConnection is a connection together with the node that reported it.
+// recoveredConnection is an Egress connection together with the node that reported it, which is the node of its Pod.
 type recoveredConnection struct {
 	boundary.EgressConnection
 	node string
 }
 
-// Take starts the handover of ip, which has just been assigned to this node. from is the previous holder, or "" if
-// there was none. onNode means that this node already has the address, which skips the phase Copying. Addresses that
-// are taken in the same loop iteration share their messages and conntrack listings.
+// Take starts to copy the open connections of the Egress IP ip, which has just been assigned to this node. The
+// parameter from names the node that held the address before, or is "" if there was none. If that node is not alive,
+// the connections are recovered from the nodes of the Pods. Otherwise, onNode skips the phase Copying; it means that
+// this node already has the address.
+//
+// Addresses that are taken in the same loop iteration share their messages and conntrack listings.
 func (h *Handovers) Take(ip netip.Addr, from string, onNode bool) {
 	phase := Copying
 	switch {
@@ -77,8 +82,9 @@ func (h *Handovers) Take(ip netip.Addr, from string, onNode bool) {
 	h.begin(ip, from, phase, false)
 }
 
-// TakeMissing fetches the connections of ip that the node from forwarded while it was partitioned from the cluster. It
-// adds only those that do not conflict with this node's conntrack entries.
+// TakeMissing fetches the connections of the Egress IP ip from the named node, which also forwarded traffic for that
+// address during a network partition. It adds only the connections that do not conflict with this node's conntrack
+// entries.
 func (h *Handovers) TakeMissing(ip netip.Addr, from string) { h.begin(ip, from, Completing, true) }
 
 func (h *Handovers) begin(ip netip.Addr, from string, phase Phase, onlyMissing bool) {
@@ -102,7 +108,7 @@ func (h *Handovers) Cancel(ip netip.Addr) {
 	}
 }
 
-// enter starts the given phase of m and its timeout. The phase None ends the move.
+// enter starts the given phase of the handover m, and the timeout of that phase. The phase None ends the handover.
 func (h *Handovers) enter(m *move, phase Phase) {
 	if m.round != nil {
 		m.round.timeout.Stop()
@@ -135,8 +141,8 @@ func (h *Handovers) enter(m *move, phase Phase) {
 	})
 }
 
-// giveUp ends the current phase of m although replies are missing. Copying falls back to Recovering; in any other
-// phase, the move ends.
+// giveUp ends the current phase of the handover m although replies are missing. The phase Copying falls back to
+// Recovering; in any other phase, the handover ends.
 func (h *Handovers) giveUp(m *move) {
 	h.env.Log.Info("Not all connections of Egress IPs were handed over", "addresses", m.ips, "from", m.from)
 	if m.phase == Copying {
@@ -146,8 +152,8 @@ func (h *Handovers) giveUp(m *move) {
 	}
 }
 
-// Advance sends the requests that are due, and abandons phases whose previous holder has died. It is called at the end
-// of each loop iteration.
+// Advance sends the handover and flush requests that are due. It also gives up on any phase that waits for a node that
+// has died, if the Egress IP is moving from that node. It is called at the end of each loop iteration.
 func (h *Handovers) Advance() {
 	h.sendFlushRequests()
 	for _, m := range slices.Clone(h.moves) {
@@ -192,8 +198,9 @@ func (h *Handovers) sendRequest(m *move, step boundary.HandoverStep, nodes ...st
 	})
 }
 
-// restore writes the connections in answer to conntrack, and advances the move when all replies have been written. It
-// ignores duplicate, outdated and unrequested replies.
+// restore writes the connections in another node's handover reply to conntrack. When all replies of the current phase
+// have been written, the handover enters its next phase or ends. restore ignores duplicate, outdated and unrequested
+// replies.
 func (h *Handovers) restore(answer boundary.Handover) {
 	i := slices.IndexFunc(h.moves, func(m *move) bool {
 		parts := m.round.awaited[answer.From]
@@ -238,7 +245,8 @@ func (h *Handovers) restore(answer boundary.Handover) {
 	})
 }
 
-// writeMissing writes to conntrack the connections in list that conflict with none of this node's entries for ips.
+// writeMissing writes the given connections to conntrack, and then calls done. It skips each connection that conflicts
+// with an entry which this node already has for one of the Egress IPs in ips.
 func (h *Handovers) writeMissing(ips []netip.Addr, list []boundary.EgressConnection, done func(error)) {
 	if len(list) == 0 {
 		done(nil)
@@ -256,9 +264,9 @@ func (h *Handovers) writeMissing(ips []netip.Addr, list []boundary.EgressConnect
 	})
 }
 
-// write queues list to be written to conntrack, and calls done afterwards. One write runs at a time, because a later
-// write may correct an earlier one. An empty list is queued too, so that no phase ends before the writes of the
-// previous phase.
+// write queues the given connections to be written to conntrack, and calls done after the write. One write runs at a
+// time, because a later write may correct an earlier one. An empty list is queued too, so that no phase of a handover
+// ends before the writes of the previous phase.
 func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
 	next := func(err error) {
 		h.writes = slices.Delete(h.writes, 0, 1)
@@ -279,8 +287,9 @@ func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
 	}
 }
 
-// filterValid keeps only the TCP and UDP connections that go from a Pod to an external server, and are translated to
-// one of m.ips. Restoring any other entry could let packets bypass a policy.
+// filterValid returns the given connections that are safe to write to conntrack: TCP and UDP connections from a Pod to
+// an external server, which are SNATed to one of the Egress IPs in m.ips. Any other entry could let packets bypass a
+// policy.
 func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []boundary.EgressConnection {
 	isPod := memoize(h.isPod)
 	isOutside := memoize(func(a netip.Addr) bool { return !h.isPod(a) && !h.view.Addresses.Has(a) })
@@ -295,7 +304,8 @@ func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []bou
 	})
 }
 
-// memoize returns a version of test that caches its result for each address. Many connections share their addresses.
+// memoize returns a version of the predicate test that caches its result for each address. That pays off because many
+// connections share their addresses.
 func memoize(test func(netip.Addr) bool) func(netip.Addr) bool {
 	results := map[netip.Addr]bool{}
 	return func(a netip.Addr) bool {
@@ -320,12 +330,13 @@ func (h *Handovers) entriesOf(list []boundary.EgressConnection) []datapath.OpenC
 	return entries
 }
 
-// resolvePortConflicts handles Pods that use the same source port towards the same server. The old holder preserved the
-// port of only one of them, and no node knows which. A wrong guess would make a Pod hang, because the server ignores
-// its packets. So all conflicting TCP connections get ports that the server does not know, which makes the server reset
-// them. For UDP, the first connection wins.
+// resolvePortConflicts checks the connections that the named node has reported for its Pods, after the node that held
+// their Egress IP has failed. It returns the connections to write to conntrack, and the nodes that need a Wake message.
 //
-// It returns the connections to restore, and the nodes that need a Wake message.
+// Two connections conflict if their Pods use the same source port towards the same server. The failed node's SNAT
+// preserved the port of only one of them, and no node knows which. A wrong guess would make a Pod hang, because the
+// server ignores its packets. So all conflicting TCP connections get ports that the server does not know, which makes
+// the server reset them. For UDP, the first connection wins.
 func (r *round) resolvePortConflicts(list []boundary.EgressConnection, node string) (out []boundary.EgressConnection,
 	wake []string) {
 	wake = []string{node}
@@ -349,9 +360,10 @@ func (r *round) resolvePortConflicts(list []boundary.EgressConnection, node stri
 	return out, slices.Compact(wake)
 }
 
-// withUnusedPort returns c with the lowest translated source port that no other connection to its server has. Low ports
-// are best: the dead holder may have used any port from 1024 on, and the server would not reset a connection on a port
-// that it knows.
+// withUnusedPort returns the connection c with a new SNAT source port: the lowest port that no other recovered
+// connection from the same Egress IP to the same server has. The aim is that the server does not know the port, and
+// resets the connection. Low ports are best, because the node that held the Egress IP before may have used any port
+// from 1024 on.
 func (r *round) withUnusedPort(c boundary.EgressConnection) boundary.EgressConnection {
 	server := natTuple{c.Proto, netip.AddrPortFrom(c.As.Addr(), 0), c.Server}
 	for r.lastPort[server] < math.MaxUint16 {

@@ -17,17 +17,20 @@ const (
 	wakeBatch, wakeGap = 200, 10 * time.Millisecond
 )
 
-// Abandon makes local Pods send an ACK on their TCP connections that use the Egress IPs in ips. It is called when the
-// Pods are about to stop using those addresses, because they have no holder or a nearer holder has appeared. The ACKs
-// leave with another source address, so the servers reset the connections and the Pods do not hang.
+// Abandon gets the servers to reset the TCP connections of local Pods that use the Egress IPs in ips, so that the Pods
+// do not hang. It makes each Pod send an ACK, which leaves the cluster with another source address than before.
+//
+// Abandon is called when the Pods are about to stop using these Egress IPs, because no node holds the addresses or a
+// nearer node holds another Egress IP for the Pods.
 func (h *Handovers) Abandon(ips []netip.Addr) {
 	h.listPodConnections(ips, func(entries []datapath.OpenConnection, _ []boundary.EgressConnection, _ bool) {
 		h.wake(entries)
 	})
 }
 
-// wake makes local Pods send an ACK on the TCP connections in entries, by sending them an out-of-window segment. It
-// does so twice, in case a packet is lost or the first sequence number happens to be in the window.
+// wake makes local Pods send an ACK on the TCP connections of the given conntrack entries, by sending the Pods an
+// out-of-window segment. It does so twice, in case a packet is lost or the first sequence number happens to be in the
+// window.
 func (h *Handovers) wake(entries []datapath.OpenConnection) {
 	if len(entries) > 0 {
 		h.sendStrayAcks(entries, 0)

@@ -7,9 +7,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// lossCounters counts the connection reports that did not reach the agent. Besides the meter, a queue in the kernel, in
-// ovs-vswitchd or in the agent can drop a report. So the number of packet copies that entered the meter is compared
-// with the number that arrived.
+// lossCounters counts the packet-ins about new connections that did not reach the agent. An OpenFlow meter can drop
+// such a packet-in, and so can a queue in the kernel, in ovs-vswitchd or in the agent. To find the losses in queues,
+// the number of packets that entered the meter is compared with the number that arrived.
 type lossCounters struct {
 	allowed, denied uint64
 	// received is how many copies have arrived. offered and dropped are the meter's counts since the agent started.
@@ -18,8 +18,9 @@ type lossCounters struct {
 	last map[uint32]openflow.MeterCount
 }
 
-// Metered updates the counts of lost reports from the current counters of all meters. A packet copy counts as lost if a
-// meter dropped it, or if it had entered the meter by the previous call and has still not arrived.
+// Metered takes the current counters of all OpenFlow meters, and updates the counts of connection reports that did not
+// reach the agent. A report counts as lost if a meter dropped it. The report of an allowed connection also counts as
+// lost if it had entered the meter by the previous call, and has still not arrived.
 func (o *Observer) Metered(meters []openflow.MeterCount) {
 	l := &o.losses
 	due := l.offered

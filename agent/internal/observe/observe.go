@@ -1,6 +1,6 @@
 // Package observe records each new connection that the switch reports. Start with Observer.Record.
 //
-//	switch ─▶ pipeline.Report ─▶ record.go: deduplicate, name ─┬─▶ ring: the latest records ─┬─▶ seen.Page
+//	switch ─▶ pipeline.Report ─▶ record.go: deduplicate, name ─┬─▶ ring: the latest records ─┬─▶ flowrecord.Page
 //	                                                           └─▶ counts, by edge ──────────┘
 //
 // Denied and refused connections are always reported. Allowed connections are reported only while this concern's single
@@ -53,7 +53,7 @@ type base = concern.Concern
 
 var onlyUnit = unit.Observe.Of(unit.Only)
 
-// New returns the concern.
+// New returns an Observer that has recorded no connections yet.
 func New(env *tables.Env) *Observer {
 	s := state.Of(env)
 	o := &Observer{
@@ -78,7 +78,8 @@ func (o *Observer) render(l *pipeline.List, key string) (rank datapath.Precedenc
 	return rank
 }
 
-// Observed reports whether the agent wants the switch to copy allowed connections.
+// Observed reports whether the agent wants the switch to report allowed connections too, by sending the agent a copy of
+// their first packet.
 func (o *Observer) Observed() bool { return o.state.Observed.Holds(unit.Only) }
 
 func (o *Observer) event(ev any, _ runtime.Object) {
@@ -90,8 +91,9 @@ func (o *Observer) event(ev any, _ runtime.Object) {
 	}
 }
 
-// updateRecordingTime starts or ends a recording period. The node is recording while the switch has the flows that copy
-// allowed connections, and is connected to the agent.
+// updateRecordingTime keeps track of the time during which allowed connections are recorded, by starting or ending the
+// current period. The node is recording while the switch is connected to the agent and has the flows that report
+// allowed connections.
 func (o *Observer) updateRecordingTime() {
 	recording := o.Observed() && !o.switchDown && o.env.IsClean(onlyUnit) && o.env.Store.Realised(onlyUnit)
 	switch was := !o.recordingSince.IsZero(); {
@@ -106,7 +108,8 @@ func (o *Observer) updateRecordingTime() {
 	}
 }
 
-// renewLease turns on the recording of allowed connections for the duration seen.Lease, or extends it.
+// renewLease turns on the recording of allowed connections for the duration flowrecord.Lease from now, and replaces any
+// earlier deadline.
 func (o *Observer) renewLease() {
 	if o.leased.Get() {
 		o.lease.Stop()
@@ -120,8 +123,8 @@ func (o *Observer) renewLease() {
 	})
 }
 
-// Answer returns the records and counts that q requests. If q.Watch is set, it also starts or extends the recording of
-// allowed connections.
+// Answer returns the connection records and counts that the query q requests. If q.Watch is set, it also starts or
+// extends the recording of allowed connections.
 func (o *Observer) Answer(q flowrecord.Query) flowrecord.Page {
 	if q.Watch {
 		o.renewLease()

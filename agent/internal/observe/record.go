@@ -17,8 +17,8 @@ import (
 // firstEphemeral is the lowest port that Linux gives to clients (net.ipv4.ip_local_port_range).
 const firstEphemeral = 32768
 
-// Record stores and counts the connection that r reports. It ignores packets that do not open a connection, and
-// connections that are already recorded.
+// Record stores and counts the connection in the switch's report r. It ignores packets that do not open a connection,
+// and connections that are already recorded.
 func (o *Observer) Record(r *pipeline.Report) {
 	if r.Copied {
 		o.losses.received++
@@ -80,10 +80,12 @@ func (o *Observer) verdict(r *pipeline.Report) flowrecord.Verdict {
 	return flowrecord.Dropped
 }
 
-// isDuplicate reports whether r belongs to a connection that is already recorded, and remembers r for later calls.
-// There are two causes of duplicates. The switch copies only the first packet of an allowed connection, but reports
-// every packet that it does not forward. And a UDP reply that arrives after the conntrack entry has expired looks like
-// a new connection to the client's port.
+// isDuplicate reports whether the switch's report r belongs to a connection that is already recorded. It remembers the
+// connection for later calls. The parameter x is the record that is being built for the report.
+//
+// Duplicates have two causes. First, the switch reports every packet that it does not forward, including
+// retransmissions. Second, a UDP reply that arrives after the conntrack entry has expired looks like a new connection
+// to the client's port.
 func (o *Observer) isDuplicate(r *pipeline.Report, x *flowrecord.Record, now time.Time) bool {
 	if r.Proto == openflow.ProtoUDP && !r.Refused {
 		if o.recent.has(connectionKey{proto: r.Proto, from: r.Server, to: r.Client, pod: x.Server.Pod}, now) {
@@ -102,7 +104,8 @@ func (o *Observer) isDuplicate(r *pipeline.Report, x *flowrecord.Record, now tim
 	return old
 }
 
-// describeEnd returns a, together with the local Pod or the node that currently has this address, if any.
+// describeEnd describes one end of a connection, given its address a. The result names the local Pod or the node that
+// currently has this address, if there is one.
 func (o *Observer) describeEnd(a netip.Addr) flowrecord.End {
 	e := flowrecord.End{Address: a}
 	v := o.state.View
@@ -135,8 +138,9 @@ func (o *Observer) isInCluster(a netip.Addr) bool {
 	return !a.IsValid() || o.state.View.NodeOfPods(a) != "" || o.state.View.NodeOfPooled(a) != ""
 }
 
-// decidingPolicies returns the comma-separated policies that denied the connection, or else the policy that allowed it
-// last, and the direction in which they apply. Both results are "" if no policy decided.
+// decidingPolicies returns the comma-separated names of the policies that denied the reported connection, and the
+// direction in which they apply. For an allowed connection, it returns the policy of the last rule that allowed the
+// connection. Both results are "" if the connection was refused, or was allowed without a rule.
 func (o *Observer) decidingPolicies(r *pipeline.Report) (policies, direction string) {
 	if o.state.Judge == nil || r.Refused {
 		return "", ""
@@ -154,7 +158,8 @@ func (o *Observer) decidingPolicies(r *pipeline.Report) (policies, direction str
 	return "", ""
 }
 
-// egressIP returns the Egress IP with which a connection leaves the cluster, from this node or from another one.
+// egressIP returns the Egress IP with which the reported connection leaves the cluster, from this node or from another
+// one. It returns the invalid address if the connection uses no Egress IP.
 func (o *Observer) egressIP(r *pipeline.Report) netip.Addr {
 	v, server := o.state.View, r.Server.Addr()
 	if r.Tunnel.IsValid() && v.NodeOfPods(server) == "" && v.NodeOfPooled(server) == "" &&

@@ -8,7 +8,8 @@ import (
 	"towtank/internal/agent/flowrecord"
 )
 
-// Size limits of the stores. They grow on demand, to about 20 MB together.
+// These constants limit the in-memory stores of connection records and counts. The stores grow on demand, to about 20
+// MB together.
 const (
 	maxRecords = 8192
 	// edgeCounts and recentConnections each keep two generations of these sizes.
@@ -36,8 +37,8 @@ func (r *ring) add(x flowrecord.Record) {
 	r.total++
 }
 
-// after returns the records that follow the first n ever added. overwritten is the number of those records that are no
-// longer in the buffer.
+// after skips the first n records that were ever added, and returns the later ones that are still in the buffer. The
+// result overwritten is the number of later records that the buffer has already overwritten.
 func (r *ring) after(n uint64) (list []flowrecord.Record, overwritten uint64) {
 	first := max(n, r.total-uint64(len(r.records)))
 	for i := first; i < r.total; i++ {
@@ -46,17 +47,18 @@ func (r *ring) after(n uint64) (list []flowrecord.Record, overwritten uint64) {
 	return list, first - n
 }
 
-// edgeCounts counts connections per seen.Edge in bounded memory. When the recent generation is full, it replaces the
-// older one, which drops the edges that had no connection during the recent generation. So there is always room for a
-// new edge.
+// edgeCounts counts connections in bounded memory, with one counter for each flowrecord.Edge (roughly, a client, a
+// server and a port). It keeps two generations of counters. When the recent generation is full, it replaces the older
+// one. That drops the edges that had no connection during the recent generation, so there is always room for a new
+// edge.
 type edgeCounts struct {
 	capacity      int
 	recent, older generation
 	forgotten     uint64 // connections counted on edges that were dropped
 }
 
-// generation has counts in the order in which their edges were added. An entry with a count of 0 has been moved to the
-// next generation.
+// generation is one of the two sets of connection counters in edgeCounts. The counters are in the order in which they
+// were added. A counter with the value 0 has been moved to the newer generation.
 type generation struct {
 	list  []flowrecord.Count
 	index map[flowrecord.Edge]int
@@ -103,7 +105,8 @@ type connectionKey struct {
 	verdict  flowrecord.Verdict
 }
 
-// recentConnections maps recent connections to the time of their last report. Two generations bound its size.
+// recentConnections maps recent connections to the time at which the switch last reported them. To bound its size, the
+// map recent replaces the map older whenever recent is full.
 type recentConnections struct{ recent, older map[connectionKey]time.Time }
 
 func (m *recentConnections) has(c connectionKey, now time.Time) bool {

@@ -14,9 +14,9 @@ const (
 	protoFragment, fragmentHeader = 44, 8
 )
 
-// Fragment reports whether frame carries a fragment of an IP packet. For the first fragment of a UDP datagram, it also
-// returns opener: a frame with an empty datagram that has the same addresses and ports, and can open the connection in
-// its place.
+// Fragment reports whether the Ethernet frame carries a fragment of an IP packet. For the first fragment of a UDP
+// datagram, it also returns opener, a frame with an empty datagram that has the same addresses and ports. The switch
+// cannot match the ports of a fragment, so the agent sends opener to create the conntrack entry.
 func Fragment(frame []byte) (opener []byte, is bool) {
 	if len(frame) < ethHeader {
 		return nil, false
@@ -62,8 +62,9 @@ func Fragment(frame []byte) (opener []byte, is bool) {
 	return nil, false
 }
 
-// withUDP builds a frame from the Ethernet header of frame, the IP header ip, and an empty UDP datagram with the ports
-// of udp.
+// withUDP builds an Ethernet frame that carries an empty UDP datagram. It copies the Ethernet header from frame, uses
+// ip as the IP header, and takes the ports from the UDP header udp. The addresses src and dst are needed for the
+// checksum.
 func withUDP(frame, ip, udp []byte, src, dst netip.Addr) []byte {
 	b := append(append([]byte{}, udp[:4]...), 0, udpHeader, 0, 0)
 	sum := checksum.Pseudo(src, dst, protoUDP, len(b)).Add(b).Fold()

@@ -55,8 +55,8 @@ const (
 var maxQueued = [numKinds]int{answers: 4000, held: 4000, copies: 4000, reports: 4000, denials: 1000}
 
 // Inbox turns packets from the switch into events for the agent's loop. All events share one queue, so that the loop
-// sees a DNS reply before the first connection to its address. The methods may be called on any goroutine, except for
-// Drain and CountLosses, which must run on the loop.
+// sees a DNS reply before the first connection to an address in that reply. The methods may be called on any goroutine,
+// except for Drain and CountLosses, which must run on the loop.
 type Inbox struct {
 	// Post runs a function on the loop. Handle is called there with each event.
 	Post   func(func())
@@ -74,8 +74,9 @@ type Inbox struct {
 	reported  bool
 }
 
-// Take processes a packet from the switch: it queues the resulting events, and sends a refusal if the pipeline requests
-// one. It keeps no reference to in. The error comes from send.
+// Take processes a packet-in from the switch, and queues the resulting events. If the pipeline has marked the packet
+// for refusal, Take responds at once through the function send (see Reply), and returns the error of that function.
+// Take keeps no reference to the packet-in.
 func (b *Inbox) Take(in *openflow.PacketIn, send Send) error {
 	if pipeline.IsHeld(in.Userdata) {
 		frame := bytes.Clone(in.Packet)
@@ -93,7 +94,8 @@ func (b *Inbox) Take(in *openflow.PacketIn, send Send) error {
 	return err
 }
 
-// Note queues an event if in is the copy of a DNS reply or the report of a connection. It ignores other packets.
+// Note queues an event if the packet-in is the copy of a DNS reply or the report of a connection. It ignores other
+// packet-ins.
 func (b *Inbox) Note(in *openflow.PacketIn) {
 	if pipeline.IsAnswer(in.Userdata) {
 		if a, ok := pipeline.AnswerIn(in); ok {
@@ -109,13 +111,15 @@ func (b *Inbox) Note(in *openflow.PacketIn) {
 	}
 }
 
-// HeldIn returns the Held event for the denied packet in.
+// HeldIn builds the Held event for a packet-in that carries a denied packet. The function release sends that packet
+// through the switch again.
 func HeldIn(in *openflow.PacketIn, release func([]openflow.Action)) Held {
 	drop, _ := pipeline.Denied(in)
 	return Held{Drop: drop, Bytes: len(in.Packet), Release: release}
 }
 
-// Hold queues a Held event for a denied packet. If the queue is full, it releases the packet immediately.
+// Hold queues a Held event for a denied packet, which the agent delays in case a pending DNS reply allows it. If the
+// queue is full, Hold calls release immediately, which sends the packet through the switch again.
 func (b *Inbox) Hold(in *openflow.PacketIn, release func([]openflow.Action)) {
 	if !b.add(held, HeldIn(in, release)) {
 		release(pipeline.Release(0))
@@ -123,8 +127,10 @@ func (b *Inbox) Hold(in *openflow.PacketIn, release func([]openflow.Action)) {
 }
 
 // Reply sends a TCP reset or an ICMP error for a packet that the pipeline has marked for refusal, and reports whether
-// it did. A fragment is not refused, but sent through the switch again; before the first fragment of a UDP datagram,
-// Reply sends an empty datagram that creates the conntrack entry. Reply does not modify the Inbox.
+// it sent one. It does not modify the Inbox.
+//
+// An IP fragment is not refused, but sent through the switch again. Before the first fragment of a UDP datagram, Reply
+// also sends an empty datagram that creates the conntrack entry.
 func (b *Inbox) Reply(in *openflow.PacketIn, send Send) (refused bool, err error) {
 	if len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
 		return false, nil
@@ -143,8 +149,8 @@ func (b *Inbox) Reply(in *openflow.PacketIn, send Send) (refused bool, err error
 	return err == nil, err
 }
 
-// add queues event, or returns false if the limit for its kind is reached. It posts Drain to the loop only when the
-// queue was empty, so that one task handles all queued events.
+// add queues the event and returns true, unless the queue already has the maximum number of events of kind k. It posts
+// Drain to the agent's loop only when the queue was empty, so that one task handles all queued events.
 func (b *Inbox) add(k eventKind, event any) bool {
 	b.mu.Lock()
 	b.reported = true
@@ -175,8 +181,9 @@ func (b *Inbox) Drain() {
 	}
 }
 
-// CountLosses drains the queue and then passes a Losses event to Handle. Losses.Missed does not include discarded
-// copies of allowed connections, because the meters' counters already account for them.
+// CountLosses drains the queue, and then calls Handle with a Losses event for the given meter counters. The event also
+// counts the reports of denied or refused packets that the Inbox has discarded. Discarded reports of allowed
+// connections are not included, because the meters' counters already account for them.
 func (b *Inbox) CountLosses(meters []openflow.MeterCount) {
 	b.Drain()
 	b.mu.Lock()

@@ -20,11 +20,11 @@ const (
 // ethHeader is the length of an Ethernet header without VLAN tag.
 const ethHeader = 14
 
-// refusalTTL is the time to live of a refusal.
+// refusalTTL is the IP time to live of the TCP resets and ICMP errors that Refuse builds.
 const refusalTTL = 128
 
-// Refuse returns the frame that rejects frame on behalf of its destination: a RST for TCP, and ICMP port unreachable
-// for other protocols. mac is the source MAC address of the result.
+// Refuse builds the response that rejects the given Ethernet frame on behalf of its destination: a RST for TCP, and
+// ICMP port unreachable for other protocols. mac is the source MAC address of the response.
 //
 // It returns nil for frames that must not be answered: non-IP and truncated frames, RSTs, ICMP errors (RFC 1122,
 // section 3.2.2; RFC 9293, section 3.10.7.1), other ICMPv4 messages except echo requests, and fragments (see Fragment).
@@ -93,8 +93,8 @@ func ethernet(frame []byte, mac [6]byte, parts ...[]byte) []byte {
 	return out
 }
 
-// refusalPayload returns the IP protocol and payload of the refusal for a packet from src to dst. The payload is nil if
-// the packet must not be answered.
+// refusalPayload returns the IP protocol and the IP payload of the TCP reset or ICMP error that rejects a packet from
+// src to dst. The returned payload is nil if the packet must not be answered.
 func refusalPayload(packet []byte, proto byte, payload []byte, src, dst netip.Addr) (byte, []byte) {
 	switch {
 	case proto == protoTCP:

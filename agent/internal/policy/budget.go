@@ -12,10 +12,11 @@ import (
 	"towtank/agent/internal/selection"
 )
 
-// The budget of one namespace on one node. It covers the NetworkPolicies that select a Pod on that node. Package rule
-// has a further limit, on the number of flows. If a namespace exceeds a limit, its Pods stay isolated but its rules are
-// not installed, so that it cannot exhaust the memory of the agent or the switch. ClusterNetworkPolicies are written by
-// administrators and have no budget.
+// These limits are the budget for the NetworkPolicies of one namespace on one node. Only the policies that select a Pod
+// on that node count. rule.MaxFlows is a further limit, on the number of flows.
+//
+// If a namespace exceeds a limit, its Pods stay isolated but its rules are not installed. So a namespace cannot exhaust
+// the memory of the agent or the switch. ClusterNetworkPolicies are written by administrators and have no budget.
 const (
 	maxRules    = 10_000
 	maxSubjects = 500_000
@@ -25,7 +26,8 @@ const (
 	peersPerPod = 50
 )
 
-// policyCost is the amount that one NetworkPolicy counts against its namespace's budget.
+// policyCost is the size of one NetworkPolicy, as counted against its namespace's limits on rules, flows and selected
+// Pods.
 type policyCost struct {
 	rules, flows int
 	portNames    int // named ports in ingress rules; each needs a flow for every subject
@@ -33,7 +35,8 @@ type policyCost struct {
 	peers        []peerCost
 }
 
-// peerCost describes a peer selector: the Pods that it may select, and how many times each of them counts.
+// peerCost is the cost of one peer selector in a NetworkPolicy. It has the set of Pods that the selector may match, and
+// how many times each of these Pods counts against the namespace's limit.
 type peerCost struct {
 	scope selection.Scope
 	times int
@@ -67,7 +70,7 @@ func costOf(p *rule.Policy) *policyCost {
 	return c
 }
 
-// budgetExcess describes the limit that a namespace exceeds.
+// budgetExcess describes the size limit that the NetworkPolicies of a namespace exceed.
 type budgetExcess struct {
 	namespace string
 	limit     string
@@ -80,7 +83,8 @@ func (x budgetExcess) String() string {
 	return fmt.Sprintf(format, x.namespace, x.limit, x.largest)
 }
 
-// budgetUsage is the sum of the costs of a namespace's policies.
+// budgetUsage is the total size of a namespace's NetworkPolicies on this node, which is compared with the per-namespace
+// limits.
 type budgetUsage struct {
 	policies, rules, flows, subjects, selectorUses int
 	// changes counts the writes, so that readers are also notified when a policy's peers change but the sums do not.
@@ -97,12 +101,13 @@ func (u *budgetUsage) add(c *policyCost, selected, sign int) {
 	}
 }
 
-// coverageBound is an upper bound on the Pods that a namespace's peer selectors covered, and the value of
-// enforcer.podChanges at that time.
+// coverageBound is a cached upper bound on the number of Pods that the peer selectors of a namespace may match, summed
+// over the selectors. It also has the value of enforcer.podChanges at the time when the bound was computed.
 type coverageBound struct{ pods, podChanges int }
 
-// currentBound extrapolates n to the present without counting Pods. Each Pod change since n was computed adds at most
-// one Pod for each of the uses of a selector.
+// currentBound returns an upper bound on the number of Pods that a namespace's peer selectors may match now, without
+// counting the Pods. It starts from the cached bound n. Each Pod change since then adds at most one Pod for each use of
+// a selector; the parameter uses is the number of such uses.
 func (e *enforcer) currentBound(n coverageBound, uses int) int {
 	return n.pods + (e.podChanges-n.podChanges)*uses
 }
@@ -111,8 +116,8 @@ func namespaceOfPolicy(name string) string {
 	return namespaceOf(strings.TrimPrefix(name, namespacedPrefix))
 }
 
-// deriveUsage returns a table with the budget usage of each namespace. The table is updated incrementally when a policy
-// or its subjects change.
+// deriveUsage returns a table with the total size of the NetworkPolicies of each namespace. The table is updated
+// incrementally when a policy changes, or the number of local Pods that it applies to.
 func (e *enforcer) deriveUsage(costs *reads.Table[string, *policyCost]) *reads.Table[string, budgetUsage] {
 	used := reads.Over(e.Graph, map[string]budgetUsage{}, reads.Identical)
 	replace := func(name string, was, is *policyCost, wasSelected, isSelected int) {
@@ -140,7 +145,8 @@ func (e *enforcer) deriveUsage(costs *reads.Table[string, *policyCost]) *reads.T
 	return used.Table
 }
 
-// deriveBudgets keeps e.overBudget up to date with the namespaces that exceed their budget.
+// deriveBudgets keeps e.overBudget up to date with the namespaces whose NetworkPolicies exceed a size limit, such as
+// maxRules.
 func (e *enforcer) deriveBudgets(costs *reads.Table[string, *policyCost]) {
 	used := e.deriveUsage(costs)
 	policiesIn := reads.Index(costs, strings.Compare, func(name string, _ *policyCost, add func(string, string)) {
@@ -165,9 +171,9 @@ func (e *enforcer) deriveBudgets(costs *reads.Table[string, *policyCost]) {
 	})
 }
 
-// exceededLimit describes the limit that the policies of namespace exceed, or returns "" if they are within budget. It
-// reads as few tables as possible, so that an ordinary namespace is not checked again when a Pod on another node
-// changes.
+// exceededLimit returns a description of the size limit that the NetworkPolicies of the namespace exceed, or "" if they
+// exceed none. It reads as few tables as possible, so that an ordinary namespace is not checked again when a Pod on
+// another node changes.
 func (e *enforcer) exceededLimit(
 	namespace string, u budgetUsage, policies []string, costs *reads.Table[string, *policyCost],
 ) string {
@@ -197,7 +203,8 @@ func (e *enforcer) exceededLimit(
 	return ""
 }
 
-// coveredBy returns how many Pods the peer selectors of a policy cover.
+// coveredBy returns an upper bound on the number of Pods that the peer selectors of one policy match, summed over all
+// uses of the selectors. The parameter c is that policy's cost, and may be nil.
 func (e *enforcer) coveredBy(c *policyCost) (pods int) {
 	if c == nil {
 		return 0
@@ -209,8 +216,9 @@ func (e *enforcer) coveredBy(c *policyCost) (pods int) {
 }
 
 // isAdmitted reports whether the rules of the named policy should be enforced. That is always true for a
-// ClusterNetworkPolicy. A NetworkPolicy must be within its namespace's budget. If it selects Pods as peers, the list of
-// all Pods must also have synced, because its cost is unknown until then.
+// ClusterNetworkPolicy. For a NetworkPolicy, the policies of its namespace must not exceed their size limits. If the
+// NetworkPolicy selects Pods as peers, the watch on all Pods must also have synced, because the policy's size is
+// unknown until then.
 func (e *enforcer) isAdmitted(name string) bool {
 	key, isNamespaced := strings.CutPrefix(name, namespacedPrefix)
 	if !isNamespaced {

@@ -13,16 +13,16 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// policySummary has the facts that are kept about every policy with a subject on this node, even if its rules are not
-// enforced. The compiled rules are not part of it, because they can be a hundred times larger than the API object.
+// policySummary has the facts that are kept about every policy that applies to a Pod on this node, even if the policy's
+// rules are not enforced. It omits the compiled rules, because they can be a hundred times larger than the API object.
 type policySummary struct {
 	scope       policyScope
 	hasPodPeers bool
 	cost        *policyCost // nil for a ClusterNetworkPolicy
 }
 
-// deriveCompiled keeps e.compiled up to date with the rules of the policies that have a subject on this node and are
-// within their budget.
+// deriveCompiled keeps e.compiled up to date with the rules of the policies that apply to a Pod on this node. It leaves
+// out the NetworkPolicies that isAdmitted rejects, such as those of a namespace that exceeds its size limits.
 func (e *enforcer) deriveCompiled() {
 	summaries := reads.NewTable[string, *policySummary](e.Graph)
 	reads.Each(e.applied.Table, strings.Compare, func(name string) {
@@ -100,16 +100,17 @@ func (e *enforcer) addressesOfNodes(nodes []string) (list []netip.Prefix) {
 	return list
 }
 
-// onLink has the broadcast, multicast and link-local destinations. They name no particular host, and Linux accepts them
-// on the gateway interface.
+// onLink has the broadcast, multicast and link-local destinations. They name no particular host, but a Pod can reach
+// its node through them, because Linux accepts them on the gateway interface.
 var onLink = []netip.Prefix{
 	netip.MustParsePrefix("255.255.255.255/32"), netip.MustParsePrefix("224.0.0.0/4"),
 	netip.MustParsePrefix("fe80::/10"),
 }
 
-// extraNodeDestinations returns the additional destinations at which a Pod can reach processes on the nodes in sorted:
-// the Egress and Service IPs that they hold and, if this node is among them, broadcast and link-local addresses. Only
-// Deny rules match these destinations.
+// extraNodeDestinations returns the destinations, besides the nodes' own addresses, at which a Pod can reach processes
+// on the given nodes. The node names must be sorted. The result has the Egress and Service IPs that these nodes hold.
+// If this node is among them, it also has broadcast, multicast and link-local addresses. Only Deny rules match these
+// destinations.
 func (e *enforcer) extraNodeDestinations(sorted []string) (list []netip.Prefix) {
 	selected := func(node string) bool {
 		_, found := slices.BinarySearch(sorted, node)

@@ -15,15 +15,15 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// domainMatch describes an address that a Pod has received from DNS: the rules that allow it, and the DNS answers that
-// those rules match.
+// domainMatch explains why a Pod may reach an address that it has received from DNS. It has the policy rules whose
+// domain names match, and the DNS answers that these rules match.
 type domainMatch struct {
 	rules   []*numberedRule // sorted by Place
 	answers []state.Answer
 }
 
-// deriveDomains maintains State.Domains, the domain patterns that apply to each local Pod. It also maintains
-// e.domainMatches and State.Opened, the addresses from DNS that those patterns allow.
+// deriveDomains keeps three tables up to date. State.Domains has the domain name patterns in the policy rules of each
+// local Pod. e.domainMatches and State.Opened have the addresses from DNS that these patterns allow for each Pod.
 func (e *enforcer) deriveDomains(policies *reads.Table[string, []*numberedRule]) {
 	ofPolicy := reads.Project(policies, func(_ string, rules []*numberedRule) ([]*numberedRule, bool) {
 		rules = slices.DeleteFunc(slices.Clone(rules), func(r *numberedRule) bool { return len(r.Domains) == 0 })
@@ -55,7 +55,8 @@ func (e *enforcer) deriveDomains(policies *reads.Table[string, []*numberedRule])
 	})
 }
 
-// matchAnswers returns the rules that match at least one of answers, and the answers that match at least one rule.
+// matchAnswers compares policy rules with DNS answers by domain name. It returns the rules that match at least one
+// answer, and the answers that match at least one rule.
 func matchAnswers(rules []*numberedRule, answers []state.Answer) (o domainMatch) {
 	matches := func(r *numberedRule, a state.Answer) bool {
 		return slices.ContainsFunc(r.Domains, func(pattern string) bool { return dns.Matches(pattern, a.Name) })
@@ -73,8 +74,9 @@ func matchAnswers(rules []*numberedRule, answers []state.Answer) (o domainMatch)
 	return o
 }
 
-// renderDomain renders the flows that make way.Server a peer of the matching rules, for the Pod way.Client only. It
-// also renders flows that store the matching DNS answers for the next agent.
+// renderDomain renders the flows for the address way.Server, which the Pod address way.Client has received from DNS.
+// The flows make the address a peer of the policy rules whose domain names match, for that Pod only. Further flows
+// store the matching DNS answers in the switch, so that they survive a restart of the agent.
 func (e *enforcer) renderDomain(l *pipeline.List, way unit.Way) (rank datapath.Precedence) {
 	o := e.domainMatches.Get(way)
 	cookie := unit.CookieOf(unit.PolicyDomain.Of(way))
@@ -93,7 +95,8 @@ func (e *enforcer) renderDomain(l *pipeline.List, way unit.Way) (rank datapath.P
 	return rank
 }
 
-// IsPrematureDenial implements state.Judge.
+// IsPrematureDenial reports whether policies are in audit mode, and the connection d was denied only because the flows
+// for a recent DNS reply were not yet in effect. It implements state.Judge.
 func (e *enforcer) IsPrematureDenial(d rule.Drop) bool {
 	if e.env.Cfg.NetworkPolicy != config.PolicyAudit {
 		return false
@@ -121,8 +124,8 @@ func (e *enforcer) AllowedByDomain(d rule.Drop) bool {
 	})
 }
 
-// dnsExplanation returns a clause to append to the reason for the drop d, which explains why no rule with domain names
-// allowed it. It returns "" if DNS is irrelevant.
+// dnsExplanation explains why no policy rule with domain names has allowed the denied connection d. The text starts
+// with "; ", and is meant to be appended to r.Why. It is "" if DNS is irrelevant to the denial.
 func (e *enforcer) dnsExplanation(d rule.Drop, r rule.Reason) string {
 	claimed := e.Names.UnconfirmedName(unit.Way{Client: d.From, Server: d.To})
 	matches := func(pattern string) bool { return dns.Matches(pattern, claimed) }

@@ -10,7 +10,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Explain returns the reason for a recent drop, based on the current policies.
+// Explain returns the reason why policies have recently denied the connection d. It uses the current policies, which
+// may have changed since.
 func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 	r := rule.Reason{From: e.podAt(d.From), To: e.podAt(d.To), Why: "the policies have changed since"}
 	subject := [...]string{r.From, r.To}[d.Direction]
@@ -49,9 +50,10 @@ func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 	return r
 }
 
-// DecidingPolicies returns the policies behind a recent verdict on the Pod with the address subject. by is the ID of a
-// rule, or rule.Isolated. A rule ID may have been reassigned since the verdict, so a policy is returned only if it
-// applies to the Pod in direction d.
+// DecidingPolicies returns the names of the policies that recently allowed or denied a connection of a Pod in direction
+// d. The parameter subject is the Pod's address. The parameter by is the ID of the deciding rule, or rule.Isolated if
+// no rule matched. A rule ID may have been reassigned since the verdict, so a policy is returned only if it still
+// applies to the Pod in that direction.
 func (e *enforcer) DecidingPolicies(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
 	owners := e.ownersOf(subject)
 	if len(owners) == 0 {
@@ -85,7 +87,7 @@ func describeRules(name string, p *rule.Policy, d rule.Direction) (texts []strin
 	return texts
 }
 
-// podAt returns the namespace/name of the Pod with address a, or "" if it is unknown.
+// podAt returns the namespace/name of the Pod that has the address a, or "" if no such Pod is known.
 func (e *enforcer) podAt(a netip.Addr) string {
 	owners := e.ownersOf(a)
 	if len(owners) == 0 {

@@ -37,8 +37,9 @@ func newPeerFlusher(e *enforcer) *peerFlusher {
 	return d
 }
 
-// track starts to track the addresses of the named member, if it is on another node and a selector matches it. Only
-// tracked addresses are flushed.
+// track starts to track the addresses of the named Pod (a key of enforcer.members), if the Pod is on another node and a
+// policy's selector matches it. Only tracked addresses have their conntrack entries flushed when they are released or
+// reused.
 func (d *peerFlusher) track(name string) {
 	for _, a := range d.members.Peek(name).addresses() {
 		if !isLocal(name) && d.selectedBy.Holds(name) && !d.generations.Holds(a) {
@@ -94,8 +95,9 @@ func (d *peerFlusher) render(l *pipeline.List, a netip.Addr) (rank datapath.Prec
 	return rank
 }
 
-// peerConnections is an effect which declares that all conntrack entries of an address belong to one Pod. The entries
-// are flushed when generation changes or the effect is removed.
+// peerConnections is a datapath object that stands for the conntrack entries of one Pod on another node, identified by
+// its address. The entries are flushed when the object is removed, or when its generation changes because a new Pod has
+// the address.
 type peerConnections struct {
 	address    netip.Addr
 	generation int
@@ -125,8 +127,8 @@ func (c *peerConnections) Outdated(old datapath.Object) []datapath.Tuple {
 
 func (c *peerConnections) Allows(datapath.ConntrackEntry) bool { return true }
 
-// Ended returns the tuples to flush when the effect is removed. It returns none if the agent has merely stopped
-// watching the Pods of other nodes.
+// Ended returns the conntrack tuples to flush when the Pod no longer has the address: TCP, UDP and SCTP connections
+// from and to that address. It returns none if the agent has merely stopped watching the Pods of other nodes.
 func (c *peerConnections) Ended() (tuples []datapath.Tuple) {
 	if !c.e.Synced.Holds(boundary.KindPeerPod) {
 		return nil

@@ -56,7 +56,8 @@ func newRuleIDs(g *reads.Graph, policies *reads.Table[string, *rule.Policy], t c
 	return ids
 }
 
-// of returns the conjunction ID of a rule. name is the policy's name, a slash, and the rule's path such as ingress[0].
+// of returns the OpenFlow conjunction ID of the named policy rule. The name consists of the policy's name, a slash, and
+// the rule's path, such as ingress[0].
 func (ids *ruleIDs) of(name string) uint32 {
 	hash := ids.hashOf(name)
 	if at, _ := slices.BinarySearch(ids.namesByHash.Get(hash), name); at < ids.perHash {

@@ -21,7 +21,7 @@ type member struct {
 	macs    []string // of its sandboxes on this node
 }
 
-// add adds the MAC and IP addresses of sandbox s to m. Callers must add the newest sandbox first.
+// add adds the MAC and IP addresses of the sandbox s to the Pod m. Callers must add the newest sandbox first.
 func (m *member) add(s *state.Sandbox) {
 	m.macs = append(m.macs, s.MAC)
 	for _, ip := range s.IPs {
@@ -40,9 +40,9 @@ func (m *member) addresses() []netip.Addr {
 	return m.Addresses
 }
 
-// The name of a local member is the Pod's namespace/name plus a suffix, because a Pod on another node may have the same
-// name. Sandboxes whose Pod is deleted or has terminated form a second member, because a new Pod may have taken the
-// name.
+// These suffixes are appended to the namespace/name of a local Pod to form its key in enforcer.members, because a Pod
+// on another node may have the same name. Sandboxes whose Pod is deleted or has terminated get orphanSuffix, because a
+// new Pod may have taken the name.
 const (
 	localSuffix  = "/here"
 	orphanSuffix = "/orphan"
@@ -50,13 +50,14 @@ const (
 
 func localMember(pod string) string { return pod + localSuffix }
 
-// localMembers returns the two member names that local sandboxes of pod can have: one for the current Pod, and one for
-// sandboxes whose Pod is gone.
+// localMembers returns the two keys in enforcer.members that local sandboxes of the named Pod can have. The first is
+// for the current Pod, and the second for sandboxes whose Pod is deleted or has terminated.
 func localMembers(pod string) [2]string { return [2]string{pod + localSuffix, pod + orphanSuffix} }
 
 func isLocal(name string) bool { return strings.Count(name, "/") == 2 }
 
-// podOf returns the namespace/name of a member's Pod.
+// podOf returns the namespace/name of the Pod for a key of enforcer.members, by removing the suffix that local Pods
+// have.
 func podOf(name string) string {
 	if isLocal(name) {
 		return name[:strings.LastIndexByte(name, '/')]
@@ -69,9 +70,10 @@ func namespaceOf(key string) string {
 	return ns
 }
 
-// addressOwner is a member that may have an address. If there are several, the highest rank wins: first the newest
-// local sandbox, then Pods on other nodes, and last terminating Pods on other nodes. Remote Pods rank lower because
-// their status may be stale, for example after a reboot.
+// addressOwner is a Pod that may currently have a particular address, named by its key in enforcer.members. If several
+// Pods have the address, the highest rank wins: first the newest local sandbox, then Pods on other nodes, and last
+// terminating Pods on other nodes. Remote Pods rank lower because their status may be stale, for example after a
+// reboot.
 type addressOwner struct {
 	name string
 	rank int64
@@ -117,8 +119,8 @@ func (e *enforcer) deriveMembers() {
 	})
 }
 
-// ownersOf returns the highest-ranking members with address a. It returns several only if Pods on other nodes tie, in
-// which case the true owner is unknown.
+// ownersOf returns the Pods that most likely have the address a now (see addressOwner for the ranking). It returns
+// several only if Pods on other nodes tie, in which case the true owner is unknown.
 func (e *enforcer) ownersOf(a netip.Addr) []addressOwner {
 	list := e.owners.Get(a)
 	n := min(len(list), 1)
@@ -128,8 +130,9 @@ func (e *enforcer) ownersOf(a netip.Addr) []addressOwner {
 	return list[:n]
 }
 
-// newIndex returns a selector index over the members for which include is true. Whenever a selector starts or stops
-// matching a member, the index updates e.selectedBy and calls changed.
+// newIndex returns a label selector index over the Pods in e.members whose keys the function include accepts. Whenever
+// a selector starts or stops matching a Pod, the index updates e.selectedBy. It then calls the function changed with
+// the selector's ID, and with whether the selector matches now.
 func (e *enforcer) newIndex(include func(name string) bool, changed func(id string, is bool)) *selection.Index[string] {
 	x := selection.New(func(id, name string, is bool) {
 		list := e.selectedBy.Peek(name)

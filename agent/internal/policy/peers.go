@@ -17,8 +17,8 @@ import (
 // gone. Listing all Pods is expensive, and the local Pod that needed them may be replaced soon.
 const peerWatchLinger = 5 * time.Minute
 
-// derivePeers keeps the index e.peers up to date with the peer selectors of all rules. It returns a table whose keys
-// are the addresses of all members that a subject or peer selector matches.
+// derivePeers keeps the index e.peers up to date with the peer selectors of all policy rules. It returns a table whose
+// keys are the addresses of all Pods that a policy applies to or selects as peers.
 func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	e.selectors.OnKey(func(text string) {
 		if list := e.selectors.Peek(text); len(list) > 0 {
@@ -43,8 +43,8 @@ func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	}).Keyed
 }
 
-// watchPeers requests the watch on the Pods of all nodes while any rule selects Pods as peers, and for peerWatchLinger
-// afterwards.
+// watchPeers requests the watch on the Pods of all nodes while any policy rule selects Pods as peers. It keeps the
+// watch for the duration peerWatchLinger after the last such rule is gone.
 func (e *enforcer) watchPeers() {
 	watching := false
 	var end boundary.Timer
@@ -68,8 +68,8 @@ func (e *enforcer) watchPeers() {
 	})
 }
 
-// missingPeerSource returns boundary.KindPeerPod if rules need the Pods of all nodes and that watch has not synced.
-// Otherwise it returns "".
+// missingPeerSource returns boundary.KindPeerPod if policy rules need the watch on the Pods of all nodes, and that
+// watch has not synced. Otherwise it returns "".
 func (e *enforcer) missingPeerSource() string {
 	if e.withPodPeers.Len() == 0 {
 		return ""
@@ -77,9 +77,14 @@ func (e *enforcer) missingPeerSource() string {
 	return e.View.Missing(boundary.KindPeerPod)
 }
 
-// canStartWithoutPeers reports whether the named sandbox may start while the policy flows wait for the list of all
-// Pods. It may if those flows would neither restrict it nor protect another Pod from it, and if the current flows do
-// not treat its address as an earlier Pod's. Rules that allow it as a peer are installed when the list arrives.
+// canStartWithoutPeers reports whether the named sandbox may get its flows while the policy flows still wait for the
+// watch on all Pods to sync. That is safe if three conditions hold:
+//
+//   - No policy applies to the sandbox's Pod.
+//   - No Deny or Pass rule selects the Pod as a peer.
+//   - The current policy flows do not treat its address as an earlier Pod's.
+//
+// Rules that allow the Pod as a peer are installed when the watch has synced. Secondary interfaces may always start.
 func (e *enforcer) canStartWithoutPeers(name string) bool {
 	s := e.View.Sandboxes.Get(name)
 	switch {
@@ -96,8 +101,8 @@ func (e *enforcer) canStartWithoutPeers(name string) bool {
 	return !slices.ContainsFunc(s.IPs, func(ip netip.Prefix) bool { return e.isInFlows(ip.Addr()) })
 }
 
-// isInFlows reports whether the most recently rendered policy flows treat a as the address of a Pod. In the flows of an
-// earlier agent, an ipBlock of one address looks the same, and so counts too.
+// isInFlows reports whether the most recently rendered policy flows treat the address a as a Pod's address. In the
+// flows that an earlier agent left, an ipBlock of one address looks the same, and so counts too.
 func (e *enforcer) isInFlows(a netip.Addr) bool {
 	if e.podMatched[hostPrefix(a)] {
 		return true

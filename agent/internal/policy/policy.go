@@ -29,7 +29,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// enforcer has the derived tables from which the policy flows are rendered. It implements state.Judge.
+// enforcer turns network policies into flows. It holds the derived tables from which these flows are rendered, and
+// implements state.Judge.
 type enforcer struct {
 	*state.State
 	env      *tables.Env
@@ -78,13 +79,15 @@ type enforcer struct {
 	podMatched map[netip.Prefix]bool
 }
 
-// sources must have synced before the agent knows which policies apply to the Pods of this node.
+// sources lists the inputs, such as watches, that must have synced before the agent knows which policies apply to the
+// Pods of this node.
 var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindNode, boundary.KindNetworkPolicy,
 	boundary.KindClusterNetworkPolicy, state.Restored}
 
-// Restore adopts the policy flows that the previous agent left, by marking them as wanted until the policies have
-// synced. If the switch restarts before then, they are reinstalled together with the Pods' flows. The first rendering
-// replaces them in one bundle.
+// Restore keeps the policy flows that the previous agent left in the switch, by marking them as wanted until the
+// policies have synced. The parameter dump has all objects found on the node. If the switch restarts before the
+// policies have synced, the old flows are reinstalled together with the Pods' flows. The first rendering replaces them
+// in one bundle.
 func Restore(env *tables.Env, dump []datapath.Object) {
 	env.Store.Set(unit.PolicyTables.Of(unit.Only), datapath.Precedence{},
 		slices.DeleteFunc(slices.Clone(dump), func(o datapath.Object) bool {
@@ -93,7 +96,8 @@ func Restore(env *tables.Env, dump []datapath.Object) {
 		}))
 }
 
-// Bind sets up the tables of the enforcer, and registers all kinds of policy units with c.
+// Bind sets up the enforcement of network policies. It creates the derived tables, and registers all kinds of policy
+// units with the concern c.
 func Bind(c *concern.Concern, env *tables.Env) {
 	s := state.Of(env)
 	e := &enforcer{

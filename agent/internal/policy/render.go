@@ -33,7 +33,7 @@ func (e *enforcer) renderShortcuts(l *pipeline.List, key string) (rank datapath.
 }
 
 // renderPod renders the flows that send a Pod's connections through the policy tables, in each direction in which a
-// policy applies to it. It also emits an Event if the Pod's namespace is over its budget.
+// policy applies to the Pod. It also emits an Event if the NetworkPolicies of the Pod's namespace exceed a size limit.
 func (e *enforcer) renderPod(l *pipeline.List, pod string) (rank datapath.Precedence) {
 	for _, name := range localMembers(pod) {
 		if e.members.Has(name) {
@@ -94,8 +94,8 @@ func (e *enforcer) renderPorts(l *pipeline.List, key string) (rank datapath.Prec
 	return rank
 }
 
-// renderAddress renders the clauses of all rules that match the network p. If p is a single address, that includes the
-// rules that select the Pod with this address.
+// renderAddress renders the conjunctive match flows of all policy rules that name the network p. If p is a single
+// address, it includes the rules that select the Pod with this address.
 func (e *enforcer) renderAddress(l *pipeline.List, p netip.Prefix) (rank datapath.Precedence) {
 	if _, has := e.View.Cfg.Gateway(p.Addr().Is6()); !has {
 		return rank
@@ -109,8 +109,9 @@ func (e *enforcer) renderAddress(l *pipeline.List, p netip.Prefix) (rank datapat
 	return rank
 }
 
-// clausesOfAddress returns the rule clauses that match the Pod with address a. If several Pods may have the address, a
-// Deny clause is included if it matches any of them, and other clauses only if they match all of them.
+// clausesOfAddress returns the conjunction clauses of the policy rules that select the Pod with the address a. Several
+// Pods may appear to have the address. A Deny rule's clause is then included if it selects any of these Pods, and
+// another rule's clause only if it selects all of them.
 func (e *enforcer) clausesOfAddress(a netip.Addr) (result []ruleClause) {
 	owners := e.ownersOf(a)
 	if len(owners) == 1 {
@@ -130,8 +131,8 @@ func (e *enforcer) clausesOfAddress(a netip.Addr) (result []ruleClause) {
 	return result
 }
 
-// clausesOfMember returns the rule clauses of all selectors that match the named member. Named ports are resolved to
-// the member's port numbers.
+// clausesOfMember returns the conjunction clauses of all policy rules that select the named Pod (a key of
+// enforcer.members). Named ports are resolved to that Pod's port numbers.
 func (e *enforcer) clausesOfMember(name string) (uses []ruleClause) {
 	for _, selector := range e.selectedBy.Get(name) {
 		for _, u := range e.bySelector.Get(selector) {
@@ -163,8 +164,9 @@ func portsNamed(ports []state.NamedPort, name string) []state.NamedPort {
 	return ports[first:end]
 }
 
-// renderClauses adds one flow for each distinct match in uses, with a conjunction action for each clause that has this
-// match. uses must be sorted by compareClauses, and name is the unit that owns the flows.
+// renderClauses adds the conjunctive match flows for the given rule clauses, which must be sorted by compareClauses.
+// Clauses with the same match share a flow, which has a conjunction action for each of them. If network is valid, every
+// flow also matches it. The parameter name is the unit that owns the flows.
 func (e *enforcer) renderClauses(l *pipeline.List, name string, network netip.Prefix, uses []ruleClause) {
 	var rules []openflow.Action
 	for i, u := range uses {

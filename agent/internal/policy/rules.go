@@ -10,8 +10,9 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// policyScope describes how a policy affects its subjects, indexed by rule.Direction. checks is set if their
-// connections must go through the policy tables, and isolates if connections that no rule allows are denied.
+// policyScope describes how a policy affects the Pods that it applies to. Both arrays are indexed by rule.Direction.
+// The field checks is set if the Pods' connections must go through the policy tables. The field isolates is set if
+// connections that no rule allows are denied.
 type policyScope struct{ checks, isolates [2]bool }
 
 // numberedRule is a rule together with its policy's name and its OpenFlow conjunction ID.
@@ -21,7 +22,8 @@ type numberedRule struct {
 	id     uint32
 }
 
-// ruleClause is a match in one clause of a rule's OpenFlow conjunction: the clause for subjects, peers or ports.
+// ruleClause is one alternative in one clause of a policy rule's OpenFlow conjunction. A conjunction has a clause for
+// the Pods that the policy applies to, and may have clauses for peers and for ports.
 type ruleClause struct {
 	place rule.Place
 	// destination is set if the address is matched as the destination instead of the source. name is a named port that
@@ -51,7 +53,8 @@ func compareMatches(a, b ruleClause) int {
 	return cmp.Or(a.place.Compare(b.place), cmp.Compare(number(a), number(b)))
 }
 
-// anyPort is the key in byPorts for the clause that matches every connection.
+// anyPort is the key in enforcer.byPorts for the conjunction clause that matches every connection. Rules without peers
+// and ports use it, because a conjunction needs two clauses.
 const anyPort = "any"
 
 // deriveRules assigns conjunction IDs to the compiled rules, and indexes their clauses.
@@ -126,7 +129,8 @@ type peerSelector struct {
 	policy string // see ruleClause.policy
 }
 
-// index is reads.Index over the rules of the policies.
+// index builds a secondary index over all rules of the given policies. The function entries adds the index entries of
+// one rule. See reads.Index.
 func index[I, E comparable](policies *reads.Table[string, []*numberedRule], order func(a, b E) int,
 	entries func(*numberedRule, func(I, E)),
 ) *reads.Table[I, []E] {
@@ -137,7 +141,7 @@ func index[I, E comparable](policies *reads.Table[string, []*numberedRule], orde
 	})
 }
 
-// selectorsOf returns the Pod selectors that r needs, for its peers and for resolving named ports.
+// selectorsOf returns the Pod selectors that the rule r needs, for its peers and for resolving named ports.
 func selectorsOf(r *rule.Rule) []rule.Selector { return slices.Concat(r.Pods, namedPortSelectors(r)) }
 
 // namedPortSelectors returns selectors for the destination Pods in which an egress rule's named ports are resolved. It

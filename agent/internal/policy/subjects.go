@@ -83,7 +83,8 @@ func (e *enforcer) deriveSubjects() {
 	})
 }
 
-// isPolicy reports whether an entry of enforcer.selectedBy is a policy's name, as opposed to a peer selector.
+// isPolicy reports whether an entry of enforcer.selectedBy is the name of a policy that applies to the Pod. The other
+// entries are peer selectors that match the Pod.
 func isPolicy(selector string) bool {
 	return strings.HasPrefix(selector, namespacedPrefix) || strings.HasPrefix(selector, clusterPrefix)
 }

@@ -2,8 +2,9 @@ package reads
 
 import "slices"
 
-// Project returns a table that is kept up to date with the result of part for each row of from. A row is left out if
-// part returns false. Readers of the new table are notified only when the projected value changes.
+// Project returns a derived table with the same keys as the source table. Each value is the result of the function part
+// for the source row, and is kept up to date. A row is left out if part returns false. Readers of the new table are
+// notified only when the derived value changes.
 func Project[K comparable, V, P any](from *Table[K, V], part func(K, V) (P, bool)) *Table[K, P] {
 	t := NewTable[K, P](from.g)
 	from.Follow(func(k K, _, is V, _, has bool) {
@@ -16,9 +17,12 @@ func Project[K comparable, V, P any](from *Table[K, V], part func(K, V) (P, bool
 	return t.Table
 }
 
-// Index returns a secondary index of from. For each row, entries calls add with index keys and entries; the index maps
-// each key to its entries, sorted by order. entries must depend only on the row, and two rows must not add the same
-// entry under the same key. A list read from the index is valid only until the next write.
+// Index returns a secondary index of the source table, which is kept up to date. The index maps each index key to a
+// list of entries, sorted by the function order.
+//
+// The callback entries is called for each source row, and calls add once for each index key and entry of that row. The
+// callback must depend only on the row, and two rows must not add the same entry under the same key. A list read from
+// the index is valid only until the next write.
 func Index[K, I, E comparable, V any](
 	from *Table[K, V], order func(a, b E) int, entries func(k K, v V, add func(I, E)),
 ) *Table[I, []E] {
@@ -67,8 +71,9 @@ func Index[K, I, E comparable, V any](
 	return t.Table
 }
 
-// Derive returns a getter for the cached result of compute, which runs again when a table that it read has changed.
-// compute must not read tables that rules write. Callers of the getter are notified only if the result changes.
+// Derive returns a getter for the cached result of the function compute. The function runs again when a table that it
+// read has changed. It must not read tables that are written by functions registered with Each or Graph.Rule. A Reader
+// that has called the getter is notified only if the result changes.
 func Derive[V any](g *Graph, compute func() V) func() V {
 	value := NewValue(g, new(V))
 	rule := g.Rule(func() { value.Set(compute()) })

@@ -22,7 +22,8 @@ type Graph struct {
 	due     int // number of pending pairs of a rule and a key
 }
 
-// Reader has the dependencies of one function: the cells that it read during its last run.
+// Reader records the dependencies of one function: the table rows and other values that the function read during its
+// last run.
 type Reader struct {
 	notify func()
 	edges  *edge
@@ -48,7 +49,8 @@ type edge struct {
 	prev, next, sibling *edge
 }
 
-// Run calls f and replaces the dependencies of r with whatever f reads. Writes made by f itself do not notify r.
+// Run calls f, and replaces the dependencies of the reader r with everything that f reads. Writes made by f itself do
+// not notify r.
 func (g *Graph) Run(r *Reader, f func()) {
 	r.Forget()
 	g.runs++
@@ -71,7 +73,7 @@ func (g *Graph) Pure(f func()) {
 	g.pure = was
 }
 
-// Forget removes all dependencies of r, so that it gets no notifications until its next run.
+// Forget removes all dependencies of the reader, so that it gets no notifications until its next run.
 func (r *Reader) Forget() {
 	for e := r.edges; e != nil; e = e.sibling {
 		if e.next != nil {
@@ -133,10 +135,10 @@ type keyCell[K comparable] struct {
 
 func (c *keyCell[K]) drop() { delete(c.watch.cells, c.key) }
 
-// NewWatch returns a Watch without readers.
+// NewWatch returns a Watch in the graph g, on which no Reader depends yet.
 func NewWatch[K comparable](g *Graph) *Watch[K] { return &Watch[K]{g: g, cells: map[K]*keyCell[K]{}} }
 
-// Read records that the running reader depends on a key.
+// Read records that the currently running Reader depends on the key k. It does nothing if no Reader is running.
 func (w *Watch[K]) Read(k K) {
 	if w.g.current == nil {
 		return

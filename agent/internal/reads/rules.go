@@ -13,8 +13,9 @@ type Rules[K comparable] struct {
 	due     map[K]bool
 }
 
-// Each schedules f for every key that is in t or is added later, and once more after a key is removed. f also runs
-// again for a key when anything that it read has changed. Pending keys run during Settle, sorted by order.
+// Each registers the function f to run for every key that is in the table t or is added later, and once more after a
+// key is removed. f also runs again for a key when anything that it read for that key has changed. The pending runs
+// happen during Graph.Settle, with the keys sorted by the function order.
 func Each[K comparable, V any](t *Table[K, V], order func(a, b K) int, f func(K)) *Rules[K] {
 	r := newRules(t.g, order, t.Holds, f)
 	t.OnKey(r.Requeue)
@@ -34,8 +35,8 @@ func newRules[K comparable](g *Graph, order func(a, b K) int, has func(K) bool, 
 	return r
 }
 
-// Requeue schedules the rule to run for key k. Use it for triggers that are not in any table, such as a timer or an API
-// response.
+// Requeue schedules the registered function to run for the key k during the next Graph.Settle. Use it for triggers that
+// are not in any table, such as a timer or an API response.
 func (r *Rules[K]) Requeue(k K) {
 	if r.due[k] {
 		return
@@ -70,8 +71,9 @@ func (r *Rules[K]) runDue() bool {
 	return true
 }
 
-// Settle runs pending rules until none is left. It always picks the pending rule that was created first, so that each
-// rule sees the results of the rules created before it.
+// Settle runs the pending rules until none is left. A rule is a function that was registered with Each or Graph.Rule.
+// Settle always picks the pending rule that was created first, so that each rule sees the results of the rules created
+// before it.
 func (g *Graph) Settle() {
 	for g.due > 0 {
 		for _, r := range g.rules {
@@ -82,5 +84,5 @@ func (g *Graph) Settle() {
 	}
 }
 
-// Due reports whether any rule is waiting for Settle to run it.
+// Due reports whether any function registered with Each or Graph.Rule is waiting for Settle to run it.
 func (g *Graph) Due() bool { return g.due > 0 }

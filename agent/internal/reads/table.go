@@ -46,7 +46,8 @@ type Keyed[K comparable] struct {
 	keys func() []K // in any order
 }
 
-// Keys returns the keys of t, sorted by order. The reader then depends on the set of keys, but not on the values.
+// Keys returns the keys of the table t, sorted by the function order. The running Reader then depends on the set of
+// keys, but not on the values.
 //
 // Keys and Replace are functions instead of fields, so that they are compiled only for the tables that use them.
 func Keys[K comparable](t Keyed[K], order func(a, b K) int) []K {
@@ -67,7 +68,8 @@ type Mutable[K comparable, V any] struct {
 	Put func(k K, v V, there bool)
 }
 
-// Replace makes the contents of t equal to rows: it sets every row in rows, and deletes all others.
+// Replace makes the contents of the table t equal to the given map: it sets every row in the map, and deletes all other
+// rows.
 func Replace[K comparable, V any](t Mutable[K, V], rows map[K]V) {
 	//determinism:ignore readers run in the order of their keys, whatever order they were told in
 	for k := range t.rows {
@@ -86,18 +88,18 @@ func NewTable[K comparable, V any](g *Graph) Mutable[K, V] {
 	return newMutable(&store[K, V]{rows: map[K]V{}, watch: NewWatch[K](g), same: equal[V], keepsEqualRows: true})
 }
 
-// Over returns a table that uses the map rows as its storage. If same reports that a written row equals the existing
-// row, the new value is stored, but readers and followers are not notified.
+// Over returns a table that uses the given map as its storage. The function same compares a written row with the
+// existing row. If it returns true, the new value is stored, but no Reader or Follow callback is notified.
 func Over[K comparable, V any](g *Graph, rows map[K]V, same func(a, b V) bool) Mutable[K, V] {
 	return newMutable(&store[K, V]{rows: rows, watch: NewWatch[K](g), same: same})
 }
 
 func equal[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
 
-// Identical compares with ==. Pass it to Over for rows such as pointers to immutable objects.
+// Identical reports whether a == b. Pass it to Over as the comparison for rows such as pointers to immutable objects.
 func Identical[V comparable](a, b V) bool { return a == b }
 
-// store is the state behind a table.
+// store holds the rows of a table and the dependencies on them. The function fields of Table and Mutable operate on it.
 type store[K comparable, V any] struct {
 	rows      map[K]V
 	watch     *Watch[K]
@@ -168,7 +170,8 @@ func newReadOnly[K comparable, V any](s *store[K, V]) *Table[K, V] {
 	return t
 }
 
-// keysOf returns the keys in any order. It does without iterators, which take long to compile for each type of table.
+// keysOf returns the keys of the map in any order. It avoids iterators, which take long to compile for each type of
+// table.
 func keysOf[K comparable, V any](rows map[K]V) (keys []K) {
 	if len(rows) > 0 {
 		keys = make([]K, 0, len(rows))
@@ -180,7 +183,8 @@ func keysOf[K comparable, V any](rows map[K]V) (keys []K) {
 	return keys
 }
 
-// write sets a row if has is true, and otherwise removes it.
+// write sets the row with the key k to the given value, or deletes the row if the flag has is false. If that changes
+// the table, it notifies the dependent readers and calls the Follow callbacks.
 func write[K comparable, V any](s *store[K, V], k K, is V, has bool) {
 	g := s.watch.g
 	g.checkWritable()
@@ -216,16 +220,18 @@ type Value[V any] struct {
 	at   *V
 }
 
-// NewValue returns a Value that is stored in *at. Setting a deeply equal value does not notify readers.
+// NewValue returns a Value that uses the given pointer as its storage. Setting a deeply equal value does not notify
+// readers.
 func NewValue[V any](g *Graph, at *V) *Value[V] { return &Value[V]{g: g, at: at} }
 
-// Get returns the value.
+// Get returns the value, and records it as a dependency of the running Reader.
 func (v *Value[V]) Get() V {
 	v.g.read(&v.cell)
 	return *v.at
 }
 
-// Set writes the value.
+// Set stores a new value and notifies the dependent readers. It does nothing if the new value is deeply equal to the
+// old one.
 func (v *Value[V]) Set(to V) {
 	v.g.checkWritable()
 	if !equal(*v.at, to) {

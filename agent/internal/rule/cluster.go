@@ -12,9 +12,12 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Each of the 1,001 policy priorities has its own range of ranks, whose verdicts cycle through Deny, Pass and Allow. A
-// rule takes the first rank that has its verdict and is not lower than the previous rule's rank. Each rule advances by
-// at most two ranks, so the API's maximum of 25 rules needs 51. A rule's rank thus never depends on another policy.
+// These constants map the rules of ClusterNetworkPolicies to ranks, which give their order of evaluation (see Place).
+// Each of the 1,001 policy priorities has its own range of ranks. Within a range, the ranks stand for Deny, Pass and
+// Allow in turn.
+//
+// A rule takes the first rank that has its verdict and is not lower than the previous rule's rank. Each rule advances
+// by at most two ranks, so the API's maximum of 25 rules needs 51. A rule's rank thus never depends on another policy.
 const (
 	ranksPerPriority = 63
 	maxPriority      = 1000
@@ -68,8 +71,9 @@ func FromClusterPolicy(cnp *api.ClusterNetworkPolicy) *Policy {
 	return p
 }
 
-// parseClusterRule converts rule i of direction d, and reports whether it can match any connection. The result has no
-// tier or rank yet. Errors are appended to p.Faults.
+// parseClusterRule converts one rule of a ClusterNetworkPolicy, and reports whether the rule can match any connection.
+// The parameter i is the rule's index among the rules of direction d. The result has no tier or rank yet. Errors are
+// appended to p.Faults.
 func (p *Policy) parseClusterRule(d Direction, i int, action api.ClusterNetworkPolicyRuleAction,
 	peers []api.ClusterNetworkPolicyEgressPeer, protocols []api.ClusterNetworkPolicyProtocol,
 ) (Rule, bool) {
@@ -149,7 +153,8 @@ func (r *Rule) addDomains(names []api.DomainName) error {
 	return nil
 }
 
-// addProtocol adds the ports of p to the rule. It returns false if p has no known protocol or an invalid port.
+// addProtocol adds the ports of the protocol entry p to the rule. It returns false if the entry has no known protocol
+// or an invalid port.
 func (r *Rule) addProtocol(p api.ClusterNetworkPolicyProtocol) bool {
 	add := func(proto uint8, port *api.Port) bool {
 		switch {

@@ -19,7 +19,7 @@ type Drop struct {
 	Port      uint16
 }
 
-// Reason explains a Drop.
+// Reason explains to a user why policies have denied a connection (see Drop).
 type Reason struct {
 	// From and To are the namespace/name of the client and server Pods, or "" if unknown.
 	From, To string

@@ -13,7 +13,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// MaxFlows is how many networks, ports and selectors the NetworkPolicies of one namespace may have on a node.
+// MaxFlows limits the flows that the NetworkPolicies of one namespace may need on a node. Their networks, ports and
+// selectors count against the limit.
 const MaxFlows = 100_000
 
 // FromNetworkPolicy converts a NetworkPolicy to a Policy. An invalid peer or port allows nothing. Rules with the same
@@ -79,7 +80,8 @@ func peersKey(d Direction, peers []networkingv1.NetworkPolicyPeer) string {
 	return strings.Join(slices.Compact(texts), "\n")
 }
 
-// merge adds the ports of a rule with the same peers.
+// merge adds the ports of another rule, which has the same peers, to the rule r. If either rule matches all ports, so
+// does the result.
 func (r *Rule) merge(other *Rule) {
 	r.Merged++
 	if r.AnyPort() || other.AnyPort() {
@@ -91,7 +93,8 @@ func (r *Rule) merge(other *Rule) {
 	r.Names = append(r.Names, other.Names...)
 }
 
-// distinct removes the items whose key an earlier item has.
+// distinct removes duplicates from the list in place, and keeps the first of each. Two items are duplicates if the
+// function key returns the same value for them.
 func distinct[T any, K comparable](list []T, key func(T) K) []T {
 	seen := make(map[K]bool, len(list))
 	return slices.DeleteFunc(list, func(item T) bool {

@@ -17,7 +17,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Direction is the direction of a connection from the subject Pod's point of view. A node checks egress first.
+// Direction is the direction of a connection, as seen from the Pod that a policy applies to. A node checks egress
+// first.
 type Direction uint8
 
 // The directions.
@@ -126,7 +127,7 @@ func (r *Rule) String() string {
 		cmp.Or(joinAlternatives(peers), "anywhere"), cmp.Or(joinAlternatives(ports), "any port"))
 }
 
-// joinAlternatives joins the first four items with " or ", and replaces the rest by their number.
+// joinAlternatives joins up to four items with " or ". Further items are summarised, as in "or 3 more".
 func joinAlternatives(list []string) string {
 	const maxShown = 4
 	if len(list) > maxShown {
@@ -147,8 +148,9 @@ type Selector struct {
 // AllPods selects every Pod in the cluster.
 var AllPods = Selector{Text: "Pods", Labels: &metav1.LabelSelector{}}
 
-// podSelector returns a Selector for the Pods that match labels; nil matches all Pods. If namespaces is nil, it selects
-// only in namespace, and otherwise in the namespaces that match.
+// podSelector returns a Selector for the Pods that match the given labels; nil matches all Pods. If the selector
+// namespaces is nil, only Pods in the named namespace are selected. Otherwise, Pods in all Namespaces that match that
+// selector are.
 func podSelector(namespace string, labels, namespaces *metav1.LabelSelector) (Selector, error) {
 	s, err := newSelector("Pods", labels)
 	if err != nil {
@@ -237,8 +239,8 @@ func ProtocolName(number uint8) string {
 	return ""
 }
 
-// appendExcluding appends to list the fewest prefixes that cover p without the networks in except. It stops when list
-// exceeds a namespace's limit on flows, because one exception can need 128 prefixes.
+// appendExcluding appends to the list the fewest prefixes that cover the network p without the excepted networks. It
+// stops once the list is longer than MaxFlows, because one exception can need 128 prefixes.
 func appendExcluding(list []netip.Prefix, p netip.Prefix, except []netip.Prefix) []netip.Prefix {
 	except = slices.DeleteFunc(slices.Clone(except), func(e netip.Prefix) bool { return !e.Overlaps(p) })
 	switch {

@@ -31,7 +31,8 @@ type Index[ID comparable] struct {
 	selectorsOf       sets[string, ID]
 }
 
-// label is a label key and value. The index treats every Pod as having the zero label.
+// label is a label key and value. The index treats every Pod as also having the label with an empty key and value, so
+// that looking up this label finds all Pods.
 type label struct{ key, value string }
 
 // anchor is the key under which a selector is indexed: a label that a matching Pod must have, optionally within one
@@ -48,8 +49,9 @@ type selector struct {
 	anchors          []anchor        // every matching Pod has at least one of these
 }
 
-// New returns an empty index. Whenever a selector starts or stops matching a Pod, the index calls changed
-// synchronously. The order of the calls within one update is unspecified.
+// New returns an empty index. Whenever a selector starts or stops matching a Pod, the index synchronously calls the
+// function changed, with picked set if the selector matches now. The order of the calls within one update is
+// unspecified.
 func New[ID comparable](changed func(id ID, pod string, picked bool)) *Index[ID] {
 	return &Index[ID]{
 		changed: changed, pods: map[string]labels.Set{}, namespaces: map[string]labels.Set{},
@@ -74,8 +76,8 @@ func (x *Index[ID]) SetPod(key string, pod *corev1.Pod) {
 	}
 }
 
-// SetLabels adds or updates a Pod with the labels in set, or removes it if has is false. key must start with the Pod's
-// namespace and a slash.
+// SetLabels adds or updates a Pod with the given labels. If the flag has is false, it removes the Pod instead. The key
+// must start with the Pod's namespace and a slash.
 func (x *Index[ID]) SetLabels(key string, set labels.Set, has bool) {
 	was, had := x.pods[key]
 	if had == has && maps.Equal(was, set) {
@@ -119,13 +121,14 @@ func (x *Index[ID]) FollowNamespace(name string, _, ns *corev1.Namespace, _, _ b
 	x.SetNamespace(name, ns)
 }
 
-// SetSelector adds or replaces the selector id, which matches the Pods that satisfy both pods and namespaces. A nil
-// argument imposes no condition, but if both are nil, the selector is removed.
+// SetSelector adds or replaces the selector with the given ID. It matches the Pods that satisfy the Pod selector and
+// whose Namespace satisfies the namespace selector. A nil selector imposes no condition, but if both are nil, the ID is
+// removed from the index.
 func (x *Index[ID]) SetSelector(id ID, pods, namespaces *metav1.LabelSelector) {
 	x.SetSelectorIn(id, "", pods, namespaces)
 }
 
-// SetSelectorIn is like SetSelector, but matches only Pods in namespace. "" means all namespaces.
+// SetSelectorIn is like SetSelector, but matches only Pods in the named namespace. The name "" means all namespaces.
 func (x *Index[ID]) SetSelectorIn(id ID, namespace string, pods, namespaces *metav1.LabelSelector) {
 	if was := x.selectors[id]; was != nil {
 		for _, a := range was.anchors {
@@ -153,20 +156,25 @@ func (x *Index[ID]) SetSelectorIn(id ID, namespace string, pods, namespaces *met
 	x.podsOf.each(id, match)
 }
 
-// Scope is a superset of the Pods that a selector matches, whose size can be computed without evaluating the selector.
-// It is the smallest of three sets: the Pods in the selector's namespace, the Pods with the first label for which the
-// Pod selector lists values, and the Pods in Namespaces with the first such label of the namespace selector.
+// Scope describes a superset of the Pods that a selector matches. Index.Size computes its size without evaluating the
+// selector. The superset is the smallest of three sets:
+//
+//   - the Pods in the selector's namespace,
+//   - the Pods that satisfy the first "=" or "in" requirement of the Pod selector, and
+//   - the Pods in the Namespaces that satisfy the first such requirement of the namespace selector.
 type Scope struct {
 	namespace        string
 	pods, namespaces []label
 }
 
-// ScopeOf returns the scope of the selector that SetSelectorIn would record.
+// ScopeOf returns a Scope, which is a cheaply counted superset of the Pods that a selector matches. The arguments
+// describe the selector, as they do for SetSelectorIn.
 func ScopeOf(namespace string, pods, namespaces *metav1.LabelSelector) Scope {
 	return Scope{namespace, requiredLabels(parse(pods)), requiredLabels(parse(namespaces))}
 }
 
-// Size returns how many Pods are in a scope.
+// Size returns how many Pods of the index are in the scope s. That is an upper bound on the number of Pods that the
+// scope's selector matches.
 func (x *Index[ID]) Size(s Scope) int {
 	size := len(x.pods)
 	if s.namespace != "" {
@@ -192,8 +200,8 @@ func (x *Index[ID]) Size(s Scope) int {
 // Pods returns the sorted keys of the Pods that the selector id matches.
 func (x *Index[ID]) Pods(id ID) []string { return slices.Sorted(maps.Keys(x.podsOf[id])) }
 
-// rematchPod evaluates a Pod again against the selectors that currently match it, and against those that are anchored
-// at a label of the Pod or its Namespace.
+// rematchPod updates the set of selectors that match the Pod. It evaluates the selectors that matched the Pod so far,
+// and the selectors that are indexed under a label of the Pod or of its Namespace.
 func (x *Index[ID]) rematchPod(pod string) {
 	match := func(id ID) { x.match(id, pod) }
 	x.selectorsOf.each(pod, match)
@@ -233,7 +241,8 @@ func labelsOf(set labels.Set) []label {
 	return list
 }
 
-// parse converts a label selector. It returns nil for nil, and a selector that matches nothing if in is invalid.
+// parse converts a label selector from its API form. It returns nil for nil. For an invalid selector, it returns a
+// selector that matches nothing.
 func parse(in *metav1.LabelSelector) labels.Selector {
 	if in == nil {
 		return nil
@@ -245,8 +254,9 @@ func parse(in *metav1.LabelSelector) labels.Selector {
 	return s
 }
 
-// anchorsOf returns the anchors under which s is indexed: the label values that it requires of Pods, or else of
-// Namespaces, or else the zero label.
+// anchorsOf returns the keys under which the selector is indexed. These are the label values that it requires of Pods
+// or, failing that, of Namespaces. A selector that requires no label value is indexed under the empty label, which
+// every Pod has.
 func (s *selector) anchorsOf() (list []anchor) {
 	for _, l := range requiredLabels(s.pods) {
 		list = append(list, anchor{label: l, namespace: s.namespace})
@@ -262,8 +272,8 @@ func (s *selector) anchorsOf() (list []anchor) {
 	return list
 }
 
-// requiredLabels returns one label for each distinct value in the first "=" or "in" requirement of s. Every matching
-// object has one of these labels. It returns nil if s has no such requirement.
+// requiredLabels returns one label for each distinct value in the first "=" or "in" requirement of the selector s.
+// Every matching object has one of these labels. It returns nil if the selector has no such requirement.
 func requiredLabels(s labels.Selector) (list []label) {
 	var all labels.Requirements
 	if s != nil {

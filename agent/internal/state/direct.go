@@ -34,8 +34,9 @@ func (s *State) deriveDirect() {
 // AnyDirect reports whether any Service uses direct server return.
 func (v *View) AnyDirect() bool { return v.anyDirect() }
 
-// IsSkipped reports whether the agent should not proxy svc. That is the case if the Service has a label for which
-// kube-proxy also skips it, or if cfg.SkipServices lists its namespace/name or a ClusterIP.
+// IsSkipped reports whether the agent should not proxy the Service svc. That is the case if the Service has a label for
+// which kube-proxy also skips it. It is also the case if cfg.SkipServices lists the Service's namespace/name or one of
+// its ClusterIPs.
 func IsSkipped(cfg *config.Config, svc *corev1.Service) bool {
 	_, proxied := svc.Labels["service.kubernetes.io/service-proxy-name"]
 	_, headless := svc.Labels[corev1.IsHeadlessService]

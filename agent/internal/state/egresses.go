@@ -77,7 +77,7 @@ func (s *State) indexEgresses() {
 	})
 }
 
-// NodeConditions returns the conditions in the status of e that individual nodes write about themselves.
+// NodeConditions returns the status conditions of the Egress e that individual nodes write about themselves.
 func NodeConditions(e *v1beta1.Egress) (list []v1beta1.EgressCondition) {
 	for _, c := range e.Status.Conditions {
 		if strings.HasPrefix(string(c.Type), v1beta1.NodeCondition) {
@@ -87,7 +87,7 @@ func NodeConditions(e *v1beta1.Egress) (list []v1beta1.EgressCondition) {
 	return list
 }
 
-// EgressAddresses returns the distinct addresses in the spec and status of e. It returns nil if e is nil.
+// EgressAddresses returns the distinct addresses in the spec and status of the Egress e. It returns nil if e is nil.
 func EgressAddresses(e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
 	if e == nil {

@@ -26,7 +26,8 @@ type liveTable[P interface {
 	complete uint64
 }
 
-// applyWatch applies a watch event unless a live read has returned a newer version. It returns the previous row.
+// applyWatch applies a watch event to the table, and returns the object that the table had before, or nil. It ignores
+// the event if a direct GET request has already returned a newer version.
 func (l *liveTable[P]) applyWatch(e boundary.ObjectEvent) runtime.Object {
 	version := e.Version
 	if o, exists := e.Object.(metav1.Object); exists {
@@ -50,7 +51,8 @@ func (l *liveTable[P]) applyWatch(e boundary.ObjectEvent) runtime.Object {
 	return old
 }
 
-// applyRead stores the result of a live read, unless the table already reflects that version or a later one.
+// applyRead stores the object o, which a direct GET request has returned. It does nothing if the table already reflects
+// that resource version or a later one.
 func (l *liveTable[P]) applyRead(key string, o P) {
 	var none P
 	version := boundary.VersionOf(o)
@@ -70,8 +72,9 @@ func (l *liveTable[P]) applyRead(key string, o P) {
 	l.table.Set(key, o)
 }
 
-// applyList handles the end of a list at the given resource version. It removes the objects that a live read returned
-// before that version and that the list did not contain, because they have been deleted.
+// applyList is called when a LIST request has completed at the given resource version. It removes the objects that only
+// a direct GET request has returned, at that version or an earlier one. The list did not contain these objects, so they
+// have been deleted.
 func (l *liveTable[P]) applyList(version uint64) {
 	l.complete = max(l.complete, version)
 	for _, key := range slices.Sorted(maps.Keys(l.ahead)) {

@@ -31,8 +31,8 @@ type Traits struct {
 	Doomed bool
 }
 
-// GossipAddress returns the address that the agent on n uses for gossip: its first InternalIP, preferably IPv4. It
-// returns false if n has no InternalIP or runs Windows.
+// GossipAddress returns the address that the agent on the Node n uses for gossip: the first InternalIP, preferably
+// IPv4. It returns false if the Node has no InternalIP or runs Windows.
 func GossipAddress(n *corev1.Node) (netip.Addr, bool) {
 	node := NodeOf(n)
 	a, ok := node.Transport(false)
@@ -49,9 +49,9 @@ func announcesRemoval(t corev1.Taint) bool {
 		(t.Key == "karpenter.sh/disruption" && t.Value == "disrupting")
 }
 
-// IsCordoned reports whether Egress IPs should move away from node, because it is cordoned or an autoscaler is about to
-// remove it. The autoscaler's taint is ignored while any member may be older than 0.5, because those agents ignore it
-// and all agents must agree.
+// IsCordoned reports whether Egress IPs should move away from the named node, because the node is cordoned or an
+// autoscaler is about to remove it. The autoscaler's taint is ignored while any agent in the cluster may be older than
+// 0.5. Those agents ignore the taint, and all agents must agree.
 func (v *View) IsCordoned(node string) bool {
 	t := v.NodeTraits.Get(node)
 	return t.Cordoned || (t.Doomed && !v.Members().WithoutClaims)
@@ -147,7 +147,7 @@ func (v *View) OwnAddresses() []netip.Addr {
 	return nil
 }
 
-// NodeOfPods returns the name of the Node whose Pod CIDR contains a, or "" if there is none.
+// NodeOfPods returns the name of the Node whose Pod CIDR contains the address a, or "" if there is none.
 func (v *View) NodeOfPods(a netip.Addr) string {
 	if p, ok := v.PodNetworkOf(a); ok {
 		return v.podNets.Get(p)[0]
@@ -155,7 +155,7 @@ func (v *View) NodeOfPods(a netip.Addr) string {
 	return ""
 }
 
-// PodNetworkOf returns the Pod CIDR of a Node that contains an address.
+// PodNetworkOf returns the Pod CIDR, of any Node, that contains the address a. It returns false if there is none.
 func (v *View) PodNetworkOf(a netip.Addr) (netip.Prefix, bool) {
 	for _, bits := range reads.Keys(v.podNetBits.Keyed, cmp.Compare) {
 		if p, err := a.Prefix(bits); err == nil && v.podNets.Has(p) {
@@ -165,9 +165,10 @@ func (v *View) PodNetworkOf(a netip.Addr) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// WayTo returns the transport address of node to which traffic for its Pods of the given IP family is sent. It prefers
-// the Pods' family if both nodes have an address in it. Otherwise it uses the other family, because a tunnel carries
-// both. The result is invalid if the nodes share no family, or if this node has no Pod network in the given family.
+// WayTo returns the InternalIP of the given Node to which this node sends the traffic for that Node's Pods. The
+// parameter v6 gives the Pods' IP family. WayTo prefers an address of that family, if both nodes have one. Otherwise it
+// uses the other family, because a tunnel carries both. The result is invalid if the nodes share no family, or if this
+// node has no Pod network in the Pods' family.
 func (v *View) WayTo(node *Node, v6 bool) netip.Addr {
 	_, family := v.Cfg.Gateway(v6)
 	for _, f := range []bool{v6, !v6} {
@@ -182,10 +183,11 @@ func (v *View) WayTo(node *Node, v6 bool) netip.Addr {
 // CutOff reports whether tunnels do not work on this node, although some other node is reachable only by tunnel.
 func (v *View) CutOff() bool { return v.Features().NoTunnels != "" && v.tunnelled.Len() > 0 }
 
-// OwnAddress checks whether the cluster itself uses ip: as the transport address of another Node, in a Pod CIDR or in a
-// Service CIDR. If so, it returns a description such as "the address of Node n2". It returns "" if node may hold ip for
-// an Egress or a load balancer. A Node's secondary addresses do not count as used, because some cloud providers list
-// the node's Egress IPs there.
+// OwnAddress checks whether the named node may hold the address ip for an Egress or a load balancer, and returns "" if
+// so. Otherwise it describes how the cluster already uses the address, as in "the address of Node n2".
+//
+// An address is in use if it is the first InternalIP of another Node in its IP family, or lies in a Pod CIDR or a
+// Service CIDR. A Node's other addresses do not count, because some cloud providers list the node's Egress IPs there.
 func (v *View) OwnAddress(ip netip.Addr, node string) string {
 	other := ""
 	for _, n := range v.NodesAt.Get(ip) {
@@ -211,12 +213,12 @@ func (v *View) OwnAddress(ip netip.Addr, node string) string {
 	return ""
 }
 
-// Spokesman elects one live node to report on the named object, for objects that belong to no particular node. All
-// agents that see the same members elect the same node.
+// Spokesman elects the one live node that writes the Events and status of the named object. It is for objects that
+// belong to no particular node. All agents that see the same gossip members elect the same node.
 func (v *View) Spokesman(name string) string { return ElectReporter(name, v.Members().Alive) }
 
-// ElectReporter returns the node with the highest Weight for name, or "" if nodes is empty. Agents use it to agree on
-// which node reports on an object.
+// ElectReporter picks one of the given nodes for the named object: the node with the highest Weight. It returns "" if
+// there are no nodes. Agents use it to agree on which of them reports on the object.
 func ElectReporter(name string, nodes []string) string {
 	best := ""
 	bestWeight := uint64(0)
@@ -229,8 +231,8 @@ func ElectReporter(name string, nodes []string) string {
 	return best
 }
 
-// Weight is a hash of a key and a node. The node with the highest is preferred for the key (rendezvous hashing, Thaler
-// and Ravishankar 1998).
+// Weight returns a hash of a key and a node name. The node with the highest weight is preferred for the key (rendezvous
+// hashing, Thaler and Ravishankar 1998).
 func Weight(key, node string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(key))

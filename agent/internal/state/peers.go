@@ -27,7 +27,8 @@ type NamedPort struct {
 	Number uint16
 }
 
-// applyPeer records a Pod of another node, if selectors apply to it and it has an address.
+// applyPeer updates State.Peers with an event from the watch on all Pods. It stores the Pod if the Pod is on another
+// node, has an address, and can be matched by selectors. Otherwise it removes the Pod from the table.
 func (s *State) applyPeer(e boundary.ObjectEvent) {
 	pod, _ := e.Object.(*corev1.Pod)
 	if !selection.Selectable(pod) || pod.Spec.NodeName == s.View.Cfg.NodeName {
@@ -53,7 +54,7 @@ func statusAddresses(pod *corev1.Pod) (list []netip.Addr) {
 	return list
 }
 
-// NamedPorts returns the ports with a name of a Pod's containers and sidecars, sorted by name.
+// NamedPorts returns the named ports of a Pod's containers and sidecars, sorted by name.
 func NamedPorts(pod *corev1.Pod) (list []NamedPort) {
 	add := func(c *corev1.Container) {
 		for _, p := range c.Ports {

@@ -47,7 +47,8 @@ type Sandbox struct {
 // Unit returns the name of the sandbox's unit.
 func (s *Sandbox) Unit() string { return unit.Sandbox.Of(s.Attachment) }
 
-// Gateways returns the next hops of the default routes that the agent created. It returns nil if s is Chained.
+// Gateways returns the next hops of the default routes that the agent created in the sandbox. It returns nil if another
+// CNI plugin created the interface (Chained).
 func (s *Sandbox) Gateways() []netip.Addr {
 	if s.Chained {
 		return nil
@@ -65,12 +66,14 @@ type podIdentity struct {
 	created int64 // in milliseconds, as Sandbox.Age is
 }
 
-// IsOfItsPod reports whether s was created for the current Pod of its name, and not for an earlier Pod. A container can
-// outlive a Pod that was force-deleted.
+// IsOfItsPod reports whether the sandbox s was created for the Pod that currently has its Pod name, and not for an
+// earlier Pod with that name. A container can outlive a Pod that was force-deleted.
 //
-// A sandbox without a UID belongs to the Pod if the Pod's status shows one of its addresses. While the status shows no
-// address, the Pod must be older than the sandbox. The mirror Pod of a static Pod always matches, because it stays
-// stale while the API server is down, and the kubelet never runs two static Pods with the same name.
+// Normally the Pod UIDs are compared. A sandbox without a UID belongs to the Pod if the Pod's status shows one of the
+// sandbox's addresses. While the status shows no address, the Pod must be older than the sandbox.
+//
+// The mirror Pod of a static Pod always matches. It stays stale while the API server is down, and the kubelet never
+// runs two static Pods with the same name.
 func (v *View) IsOfItsPod(s *Sandbox) bool {
 	switch pod := v.identities.Get(s.PodKey()); {
 	case pod == nil:
@@ -159,8 +162,8 @@ func (s *State) selectPods() *selection.Index[Selector] {
 	return x
 }
 
-// NodeOfPooled returns the node of the Pod that has the IPPool address a, or "" if there is none. Until the IPPools
-// have synced, it recognises the addresses of local Pods from their sandboxes.
+// NodeOfPooled returns the node of the Pod that has received the address a from an IPPool, or "" if there is no such
+// Pod. Until the IPPools have synced, it recognises the addresses of local Pods from their sandboxes.
 func (v *View) NodeOfPooled(a netip.Addr) string {
 	if !v.Synced(boundary.KindIPPool) && v.pooledHere.Has(a) {
 		return v.Cfg.NodeName

@@ -23,8 +23,8 @@ type APIServer struct {
 	slice string
 }
 
-// ServiceOfSlice returns the namespace/name of the Service that s belongs to. It returns "" if s has no Service or
-// belongs to a headless Service; kube-proxy ignores such slices too.
+// ServiceOfSlice returns the namespace/name of the Service that the EndpointSlice s belongs to. It returns "" if the
+// slice has no Service or belongs to a headless Service; kube-proxy ignores such slices too.
 func ServiceOfSlice(s *discoveryv1.EndpointSlice) string {
 	n := s.Labels[discoveryv1.LabelServiceName]
 	if _, headless := s.Labels[corev1.IsHeadlessService]; n == "" || headless {
@@ -57,9 +57,9 @@ func (s *State) indexSlices() {
 		})
 }
 
-// Balancing filters nodes to those that may hold a load-balancer IP of service. With externalTrafficPolicy Local, these
-// are the nodes with a ready endpoint or, if there are none, with a terminating endpoint that is still serving.
-// Otherwise all nodes qualify.
+// Balancing returns those of the given nodes that may hold a load-balancer IP of the named Service. With
+// externalTrafficPolicy Local, these are the nodes with a ready endpoint. If there are none, they are the nodes with a
+// terminating endpoint that is still serving. With any other policy, all given nodes qualify.
 func (v *View) Balancing(service string, nodes []string) []string {
 	if !v.onlyLocal.Has(service) {
 		return nodes

@@ -22,17 +22,19 @@ const (
 	Restored = "restored"
 )
 
-// EgressSources returns the sources that must have synced before the Egress IP of a Pod is known. Services are
-// included, because they can also take addresses from pools.
+// EgressSources returns the names of the watches and other inputs that must have synced before the Egress IP of a Pod
+// is known. Services are included, because they can also take addresses from ExternalIPPools.
 func (v *View) EgressSources() []string {
 	return slices.Concat(v.Cfg.EgressKinds(), []string{boundary.KindService, boundary.KindEndpointSlice,
 		boundary.KindNode, Addresses, Ports, Gossip, OwnPorts, boundary.KindPod})
 }
 
-// Synced reports whether all the given sources have synced.
+// Synced reports whether all the named inputs have delivered their initial state. Each name is a watched API kind, or a
+// constant such as Ports or Gossip.
 func (v *View) Synced(sources ...string) bool { return v.Missing(sources...) == "" }
 
-// Missing returns the first of sources that has not synced, or "" if all have.
+// Missing returns the first of the named inputs that has not delivered its initial state, or "" if all have. Each name
+// is a watched API kind, or a constant such as Ports or Gossip.
 func (v *View) Missing(sources ...string) string {
 	if i := slices.IndexFunc(sources, func(s string) bool { return !v.has(s) }); i >= 0 {
 		return sources[i]
@@ -50,7 +52,8 @@ func (v *View) has(source string) bool {
 	return v.synced.Get(source)
 }
 
-// WaitingMessage returns the message that operators see while source has not synced.
+// WaitingMessage returns the message that operators see while the agent waits for the named input, such as a watched
+// API kind, to sync.
 func WaitingMessage(source string) string {
 	switch source {
 	case Ports:

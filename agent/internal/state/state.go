@@ -92,7 +92,8 @@ type State struct {
 	liveNamespaces liveTable[*corev1.Namespace]
 }
 
-// HandoverSeams are the seams that package handover needs. agent.Seams describes them.
+// HandoverSeams gives package handover access to conntrack, to other agents, to packet-outs and to random numbers.
+// agent.Seams describes the fields.
 type HandoverSeams struct {
 	datapath.KernelConnections
 	Send      func(node string, m boundary.Handover)
@@ -100,7 +101,8 @@ type HandoverSeams struct {
 	Random    func() uint32
 }
 
-// Answer is a domain name for which a Pod has received an address. Seconds and Tag are as in pipeline.Remembered.
+// Answer is a domain name for which a Pod has received an address from DNS. Seconds is how long the Pod may use the
+// address, and Tag is a hash of the sandbox and the name (see pipeline.Remembered).
 type Answer struct {
 	Name    string
 	Seconds uint32
@@ -110,7 +112,8 @@ type Answer struct {
 // ReadEvent carries an object that was fetched directly from the API server, instead of through a watch.
 type ReadEvent struct{ Object runtime.Object }
 
-// New returns an empty State. The State stores the features of Open vSwitch in *features.
+// New returns an empty State. The State uses the variable that features points to as its storage for the detected
+// features of Open vSwitch.
 func New(cfg *config.Config, features *datapath.Features) *State {
 	g := &reads.Graph{}
 	s := &State{
@@ -159,7 +162,7 @@ func newObjectTable[T any](g *reads.Graph) reads.Mutable[string, *T] {
 	return reads.Over(g, map[string]*T{}, reads.Identical)
 }
 
-// sameService reports whether a and b are equal apart from resourceVersion and managedFields.
+// sameService reports whether two Services are equal apart from resourceVersion and managedFields.
 func sameService(a, b *corev1.Service) bool {
 	x := *a
 	x.ResourceVersion = b.ResourceVersion
@@ -292,7 +295,8 @@ func (s *State) applyMembers(e boundary.MembersEvent) {
 	}
 }
 
-// applyClaims replaces the contents of the claims table with claims, which must be sorted by address.
+// applyClaims replaces the contents of View.Claims, the nodes' claims on Egress IPs. The given claims must be sorted by
+// address.
 func (s *State) applyClaims(claims []boundary.Claim) {
 	was := s.lastClaims
 	s.lastClaims = claims
@@ -313,17 +317,19 @@ func (s *State) applyClaims(claims []boundary.Claim) {
 // SetFeatures records the detected features of Open vSwitch.
 func (s *State) SetFeatures(f datapath.Features) { s.View.features.Set(f) }
 
-// SetRestored marks the source Restored as synced: the agent has read the node's existing objects.
+// SetRestored records that the agent has read the objects that existed on the node at start-up. From then on,
+// View.Synced(Restored) is true.
 func (s *State) SetRestored() { s.reached.Set(Restored, true) }
 
-// EffectName returns the key in State.Refusals for the effect with key k.
+// EffectName returns the key in State.Refusals for a datapath object that is applied by an action, such as a conntrack
+// flush. The parameter k is that object's key.
 func EffectName(k datapath.Key) string { return string(k.Kind) + "/" + k.Name }
 
 // Handle lets a public type carry a State without exposing it. The type embeds a Handle, and the agent's internal
 // packages retrieve the State with Of.
 type Handle struct{ s *State }
 
-// NewHandle returns the handle of a state.
+// NewHandle returns a Handle that carries the State s.
 func NewHandle(s *State) Handle { return Handle{s} }
 
 func (h Handle) state() *State { return h.s }

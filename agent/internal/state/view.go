@@ -127,8 +127,8 @@ func (v *View) InKernel() bool { return v.Features().Datapath == "system" }
 // HasGateway reports whether the host has the link of the gateway port.
 func (v *View) HasGateway() bool { return v.Links.Get(v.Cfg.ToHost.Name) }
 
-// HasLocalRoute reports whether a route of type local makes a an address of this node. Google Cloud assigns
-// load-balancer addresses to nodes this way.
+// HasLocalRoute reports whether a route of type local covers the address a, which makes it an address of this node.
+// Google Cloud assigns load-balancer addresses to nodes this way.
 func (v *View) HasLocalRoute(a netip.Addr) bool {
 	return slices.ContainsFunc(v.local.Get(), func(p netip.Prefix) bool { return p.Contains(a) })
 }

@@ -14,7 +14,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// wireGuard has the tables for encryption.
+// wireGuard holds the View's tables about WireGuard: the public keys of the nodes, and the sessions of this node's
+// link.
 type wireGuard struct {
 	facts   *reads.Value[datapath.WireGuardEvent]
 	ownKey  *reads.Value[string]
@@ -24,7 +25,7 @@ type wireGuard struct {
 	used    func() bool
 }
 
-// WireGuardPeer is another node as this node's WireGuard link knows it.
+// WireGuardPeer describes another node as a peer of this node's WireGuard link.
 type WireGuardPeer struct {
 	PublicKey string
 	Endpoint  netip.Addr
@@ -63,7 +64,8 @@ func (s *State) applyWireGuard(e datapath.WireGuardEvent) {
 	reads.Replace(w.live, live)
 }
 
-// WireGuardFacts returns what was last reported of the WireGuard link. It changes with every handshake.
+// WireGuardFacts returns the last observed state of this node's WireGuard link. The result changes with every
+// handshake.
 func (v *View) WireGuardFacts() datapath.WireGuardEvent { return v.wireGuard.facts.Get() }
 
 // PublicKey returns the key of this node's WireGuard link, "" if there is no such link.
@@ -99,9 +101,9 @@ func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	return WireGuardPeer{}, false
 }
 
-// NodeAtTransport returns the name of the Node whose transport address is a, or "" if there is none. If several Nodes
-// have the address, it returns a name only if exactly one of them is alive, because a node that claims another's
-// address could decrypt that node's traffic.
+// NodeAtTransport returns the name of the Node whose first InternalIP in its IP family is the address a, or "" if there
+// is none. If several Nodes have the address, it returns a name only if exactly one of them is alive. Otherwise a node
+// that claims another's address could decrypt that node's traffic.
 func (v *View) NodeAtTransport(a netip.Addr) string {
 	names := slices.DeleteFunc(slices.Clone(v.NodesAt.Get(a)), func(name string) bool {
 		transport, _ := v.Nodes.Get(name).Transport(a.Is6())
@@ -116,8 +118,9 @@ func (v *View) NodeAtTransport(a netip.Addr) string {
 	return names[0]
 }
 
-// likeliestKeyOwner chooses among Nodes that publish the same key. Usually all but one of them belong to machines that
-// were replaced or renamed. This node wins first, then a live node, and among equals the oldest.
+// likeliestKeyOwner returns the most likely owner of a WireGuard public key that all the named Nodes have published.
+// Usually all but one of these Nodes belong to machines that were replaced or renamed. This node is preferred, then a
+// live node, and among equals the oldest.
 func (v *View) likeliestKeyOwner(names []string) string {
 	rank := func(name string) int {
 		switch {

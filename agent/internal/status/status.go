@@ -16,7 +16,7 @@ import (
 	"towtank/agent/tables"
 )
 
-// Object is a pointer to an object of the API.
+// Object is a type constraint for pointers to Kubernetes API objects.
 type Object interface {
 	comparable
 	runtime.Object
@@ -34,7 +34,7 @@ type Statuses[T Object] struct {
 	Pause bool
 }
 
-// Writer writes the statuses of one kind.
+// Writer keeps the status of the Kubernetes objects of one kind up to date.
 type Writer[T Object] struct {
 	Statuses[T]
 	env    *tables.Env
@@ -63,8 +63,8 @@ func NewWriter[T Object](env *tables.Env, s Statuses[T]) *Writer[T] {
 	return w
 }
 
-// Requeue schedules the status of the object key to be recomputed. Use it for triggers that are not in any table, such
-// as a timer.
+// Requeue schedules the status of the object with the given key to be recomputed. Use it for triggers that are not in
+// any table, such as a timer.
 func (w *Writer[T]) Requeue(key string) { w.rules.Requeue(key) }
 
 func (w *Writer[T]) reconcile(key string) {
@@ -109,8 +109,9 @@ func (w *Writer[T]) reconcile(key string) {
 	}))
 }
 
-// responseHandler returns the callback for an API request about the object key. The callback stores the returned
-// object, clears wr.busy and calls then. It does nothing if the object was deleted in the meantime.
+// responseHandler returns the callback for an API request about the object with the given key. The callback stores the
+// returned object, clears wr.busy, and passes the request's error to the given function. It does nothing if the object
+// was deleted in the meantime.
 func (w *Writer[T]) responseHandler(key string, wr *writeState[T], then func(error)) func(runtime.Object, error) {
 	return func(o runtime.Object, err error) {
 		if w.writes[key] != wr {
