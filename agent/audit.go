@@ -12,10 +12,11 @@ import (
 // takes a second on a large node. If the agent already knows that the Store is out of date, it uses readBack instead,
 // which pauses all writes.
 
-// auditBatchSize is how many objects an audit compares before it lets the loop handle other events.
+// auditBatchSize is how many objects an audit compares before it lets the loop handle other events. An audit compares
+// the flows, routes and other objects on the node with the agent's record of them.
 const auditBatchSize = 2000
 
-// scheduleAudit starts the timer that runs an audit every Config.AuditEvery.
+// scheduleAudit starts the timer that calls Audit at the interval Config.AuditEvery, unless an audit is still running.
 func (l *Loop) scheduleAudit() {
 	l.auditTimer = l.seams.Clock.AfterFunc(l.env.Cfg.AuditEvery, boundary.Background, func() {
 		if l.turns.Stopped() {
@@ -29,9 +30,11 @@ func (l *Loop) scheduleAudit() {
 	})
 }
 
-// Audit starts an audit now: the agent dumps the switch and the host, and repairs any differences. An audit that is
-// already running is cancelled. If the node cannot be read alongside Changes, for example while the switch is
-// disconnected, Audit schedules a full read-back instead.
+// Audit starts an audit now: the agent dumps the switch and the host, and repairs any differences from the desired
+// state. An audit that is already running is cancelled first.
+//
+// Normally, writes to the node continue during the audit. If that is not possible, for example while the switch is
+// disconnected, Audit schedules a dump that pauses all writes instead.
 func (l *Loop) Audit() {
 	l.cancelAudit() // it may have compared objects that have changed since
 	if !l.dumped || !l.connected || l.dumping || l.hasAntreaFlows || l.mustReadBack() {
@@ -51,9 +54,9 @@ func (l *Loop) Audit() {
 	}))
 }
 
-// compareThen returns a dump callback for the audit r. The callback compares the dump with the Store in batches, and
-// calls next after the last batch. If the dump failed or contains Antrea's flows, it cancels the audit and schedules a
-// read-back.
+// compareThen returns the callback that receives a dump of the switch or the host during the audit r. The callback
+// compares the dump with the Store in batches, and calls the function next after the last batch. If the dump failed or
+// contains Antrea's flows, the callback cancels the audit and schedules a call of readBack.
 func (l *Loop) compareThen(r *datapath.Reading, next func()) func([]datapath.Object, error) {
 	var compare func([]datapath.Object, error)
 	compare = func(dump []datapath.Object, err error) {
@@ -86,5 +89,6 @@ func (l *Loop) cancelAudit() bool {
 	return true
 }
 
-// isRound reports whether o is the object that represents all flows left by Antrea's agent.
+// isRound reports whether o is the placeholder object that stands, in a dump of the switch, for all flows left by
+// Antrea's agent.
 func isRound(o datapath.Object) bool { return o.Kind() == datapath.KindRound }

@@ -9,7 +9,8 @@ import (
 	"towtank/agent/tables"
 )
 
-// newConcerns creates the agent's concerns, in the order in which they receive events.
+// newConcerns creates the parts of the agent that handle nodes, Pods, Services, Egress and policies. They are returned
+// in the order in which they receive events.
 func newConcerns(env *tables.Env) []tables.Concern {
 	return []tables.Concern{nodes.New(env), pods.New(env), services.New(env), egress.New(env), policies.New(env)}
 }

@@ -12,8 +12,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// traceEvent reports an event to Seams.Decision, together with the loop's phase and the kinds of units that the event
-// marked dirty. Tests use these combinations to measure their coverage of the agent.
+// traceEvent reports the event ev to the coverage hook Seams.Decision, if that is set. The report includes the loop's
+// current state and the kinds of units that the event marked dirty. Tests use these combinations to measure their
+// coverage of the agent.
 func (l *Loop) traceEvent(ev any, old runtime.Object) {
 	if l.seams.Decision == nil {
 		return
@@ -25,8 +26,8 @@ func (l *Loop) traceEvent(ev any, old runtime.Object) {
 	l.seams.Decision("event/" + eventName(ev, old) + "/" + l.phase() + "/" + kinds)
 }
 
-// eventName returns a short name for the type of ev. For an ObjectEvent, it is the object's kind followed by "new",
-// "changed" or "gone".
+// eventName returns a short name for the type of the event ev. For an ObjectEvent, the name is the object's kind
+// followed by "new", "changed" or "gone". The parameter old is the object's previous version, or nil.
 func eventName(ev any, old runtime.Object) string {
 	o, ok := ev.(boundary.ObjectEvent)
 	if !ok {
@@ -58,8 +59,9 @@ func (l *Loop) phase() string {
 	return "idle"
 }
 
-// traceRender reports the result of rendering the unit name to Seams.Decision: whether the unit has no objects, is
-// quarantined, waits for a key that another unit owns with a different value, or simply has objects.
+// traceRender reports the result of rendering the named unit to the coverage hook Seams.Decision, if that is set. The
+// parameter objects is the number of rendered objects. There are four results: the unit has no objects, is quarantined,
+// waits because another unit wants a different object with the same key, or simply has objects.
 func (l *Loop) traceRender(name string, objects int) {
 	if l.seams.Decision == nil {
 		return

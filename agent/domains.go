@@ -5,12 +5,12 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// DeniedEarly reports whether d is a false alarm of audit mode: a domain name rule allows the packet, but the packet
-// arrived before the flows for the DNS reply were installed. In enforce mode, the agent holds such a packet instead,
-// and DeniedEarly returns false.
+// DeniedEarly reports whether the denied packet d is a false alarm in the policies' audit mode. That is so if a domain
+// name rule allows the packet, but the packet arrived before the flows for the DNS reply were installed. In enforce
+// mode, the agent delays such a packet instead, and DeniedEarly returns false.
 func (l *Loop) DeniedEarly(d rule.Drop) bool {
 	return l.state.Judge != nil && l.state.Judge.IsPrematureDenial(d)
 }
 
-// DomainCounts returns the counters behind the metrics for domain name rules.
+// DomainCounts returns the counters behind the metrics for network policy rules with domain names.
 func (l *Loop) DomainCounts() domains.Counts { return l.domains.Counts() }

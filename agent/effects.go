@@ -10,9 +10,12 @@ import (
 	"towtank/datapath/conntrack"
 )
 
-// runEffects starts the effects in ops: conntrack flushes on the switch and the host, and notices such as gratuitous
-// ARP. Effects are the last stage of a Change, and the next Change does not wait for them. If the desired effect
-// changes meanwhile, the Store requests a new conntrack dump, because entries may have been created in between.
+// runEffects starts the given effects. An effect is a one-time action: a conntrack flush on the switch or the host, or
+// an announcement such as gratuitous ARP. Effects are the last stage of a Change, and the next Change does not wait for
+// them.
+//
+// If a desired flush changes while it is running, the Store requests a new conntrack dump, because entries may have
+// been created in between.
 func (l *Loop) runEffects(ops []datapath.Op) {
 	var switchOps, hostOps, notices []datapath.Op
 	var zones []uint16 // the conntrack zones to dump
@@ -57,8 +60,8 @@ func objectOf(op datapath.Op) datapath.Object {
 	return op.Old
 }
 
-// flush deletes the conntrack entries that contradict the effects in ops, with one call of the flush function. If any
-// op does not know which entries exist, it calls dump first. The result goes to flushDone.
+// flush deletes the conntrack entries that the given ops declare stale, with one call of the function flush. If an op
+// does not know which entries exist, the function dump is called first. The result is passed to flushDone.
 func (l *Loop) flush(
 	ops []datapath.Op, flush func([]datapath.Tuple, func(error)), dump func(func([]datapath.ConntrackEntry, error)),
 ) {
@@ -92,12 +95,12 @@ func (l *Loop) flush(
 	})
 }
 
-// effectBackoff is the initial backoff of a failed effect. It is short, because packets are misrouted until the effect
-// succeeds.
+// effectBackoff is the initial delay before a failed conntrack flush is retried. It is short, because packets are
+// misrouted until the flush succeeds.
 const effectBackoff = time.Second
 
-// flushDone records the result of a conntrack flush. After an error, the state of the entries is unknown, so the
-// effects are quarantined, and the retry starts with a dump.
+// flushDone records the result of the conntrack flush for the given ops. After an error, the state of the conntrack
+// entries is unknown. The ops are then retried after a backoff, and the retry starts with a conntrack dump.
 func (l *Loop) flushDone(ops []datapath.Op, err error) {
 	outcome := datapath.Done
 	if err != nil {
@@ -116,13 +119,15 @@ func (l *Loop) flushDone(ops []datapath.Op, err error) {
 	l.turns.Wake()
 }
 
-// effectName returns the name under which the effect of op is quarantined. It differs from the unit's name, so that a
-// failed effect does not block the unit.
+// effectName returns the key in Loop.quarantined for op, which is a one-time action such as a conntrack flush. The key
+// differs from the name of the op's unit, so that a failed action does not block the unit.
 func effectName(op datapath.Op) string { return state.EffectName(op.Key()) }
 
-// canRunEffect reports whether the effect op can be part of the next Change. It cannot while it is quarantined or the
-// switch is disconnected. A flush that needs a conntrack dump also waits until all units of its concern are synced and
-// rendered, because only then is it known which entries are stale.
+// canRunEffect reports whether op, a one-time action such as a conntrack flush, can be part of the next Change. It
+// returns false while the action waits for its retry backoff, or the switch is disconnected.
+//
+// A flush that needs a conntrack dump also waits until all units of the same concern, such as all Service ports, have
+// been rendered from synced inputs. Only then is it known which entries are stale.
 func (l *Loop) canRunEffect(op datapath.Op) bool {
 	if q := l.quarantined[effectName(op)]; (q != nil && !q.released) || !l.connected {
 		return false

@@ -3,8 +3,8 @@ package agent
 import "maps"
 
 // firstSync tracks the initial programming of the node, after the agent starts or after Open vSwitch restarts without
-// its flows. It covers only the units that exist when all sources have synced, so that constant changes in a busy
-// cluster do not keep the agent unready.
+// its flows. It covers only the units that exist at the moment when all inputs, such as API watches, have synced.
+// Otherwise constant changes in a busy cluster would keep the agent unready.
 type firstSync struct {
 	done bool
 	// awaited has the units that the first sync still waits for. It is nil until all sources have synced. The value is
@@ -12,15 +12,15 @@ type firstSync struct {
 	awaited map[string]bool
 }
 
-// markRendered records that unit has been rendered.
+// markRendered records that the named unit has been rendered, if the first sync is waiting for it.
 func (f *firstSync) markRendered(unit string) {
 	if f.awaited[unit] {
 		f.awaited[unit] = false
 	}
 }
 
-// advanceFirstSync updates the first sync: it stops waiting for rendered units that are now realised, removed or
-// quarantined, and sets done when no unit is left.
+// advanceFirstSync updates the progress of the node's initial programming. It stops waiting for each rendered unit that
+// is now installed, removed or quarantined. When no unit is left, it sets l.firstSync.done.
 func (l *Loop) advanceFirstSync() {
 	f := &l.firstSync
 	store := l.env.Store

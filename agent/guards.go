@@ -9,10 +9,12 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// guards tracks the units of network policies, whose flows must be written together. With only half of a policy update
-// installed, the switch might allow traffic that both the old and the new policies deny. All dirty guards are therefore
-// rendered in one turn and sent in one bundle. If one flow is rejected, all guards wait, and so do the new flows of the
-// units that they guard, such as sandboxes.
+// guards tracks the units that render network policies, called guards. Their flows must be written together: with only
+// half of a policy update installed, the switch might allow traffic that both the old and the new policies deny. All
+// dirty guards are therefore rendered together and sent in one OpenFlow bundle.
+//
+// If the switch rejects one of their flows, all guards wait. So do the new flows of the guarded units, which are the
+// units that the policies protect, such as Pod sandboxes.
 type guards struct {
 	queues       []*queue
 	renderedOnce bool // the guards have been rendered at least once
@@ -21,7 +23,8 @@ type guards struct {
 	heldUnits map[string]bool
 }
 
-// missingSource returns a source that must sync before the guards can be rendered, or "" if there is none.
+// missingSource returns the name of an input, such as an API watch, that must still sync before network policies can be
+// rendered. It returns "" if there is none.
 func (g *guards) missingSource() string {
 	for _, q := range g.queues {
 		if source := concern.Missing(q.concern, q.Name); source != "" {
@@ -34,8 +37,9 @@ func (g *guards) missingSource() string {
 	return ""
 }
 
-// holdIfNew is called before the unit name is rendered. If it is a guarded unit that has no flows yet, holdIfNew adds
-// it to heldUnits, so that its flows are not installed before its policies.
+// holdIfNew keeps the flows of a new unit from being installed before the network policies that protect it. It adds the
+// named unit to heldUnits if policies protect that kind of unit, and the unit has no flows in the store yet. Call it
+// before the unit is rendered.
 func (g *guards) holdIfNew(name string, store *datapath.Store) {
 	isFlow := func(o datapath.Object) bool { return o.Kind() == datapath.KindFlow }
 	if len(g.queues) > 0 && unit.KindOf(name).Guarded && !slices.ContainsFunc(store.Objects(name), isFlow) {
@@ -43,8 +47,9 @@ func (g *guards) holdIfNew(name string, store *datapath.Store) {
 	}
 }
 
-// releaseUnaffected is called while the guards wait for a source. It removes the units from heldUnits that do not
-// depend on the guards. It does nothing until the guards' basic sources have synced, because it cannot decide before.
+// releaseUnaffected removes from heldUnits the units that do not depend on network policies, so that their flows can be
+// installed. It is called while the rendering of policies waits for an input, such as an API watch, to sync. It does
+// nothing until the basic inputs of the policies have synced, because it cannot decide before then.
 func (g *guards) releaseUnaffected() {
 	if len(g.heldUnits) == 0 || slices.ContainsFunc(g.queues, func(q *queue) bool { return !q.ready() }) {
 		return
@@ -54,24 +59,28 @@ func (g *guards) releaseUnaffected() {
 	})
 }
 
-// markRendered records that the guards were rendered in this turn, which releases all held units.
+// markRendered records that the network policies have just been rendered. It releases all units whose first flows were
+// waiting for the policies.
 func (g *guards) markRendered() {
 	g.renderedOnce = true
 	clear(g.heldUnits)
 }
 
-// hasUndeletedGuardedFlows reports whether name is a guarded unit that has been removed, but whose flows are still on
-// the switch. The policy flows for such a unit must stay as long as its own flows do.
+// hasUndeletedGuardedFlows reports whether the named unit is protected by network policies and has been removed, but
+// still has flows on the switch. The policy flows for such a unit must stay as long as the unit's own flows do.
 func (l *Loop) hasUndeletedGuardedFlows(name string) bool {
 	store := l.env.Store
 	return len(l.guards.queues) > 0 && unit.KindOf(name).Guarded && len(store.Objects(name)) == 0 &&
 		store.UnitPending(name, datapath.KindFlow)
 }
 
-// heldByGuards returns a predicate that reports whether a flow op must wait so that no traffic bypasses a policy or an
-// Egress. An op waits if:
-//   - a guard is quarantined, or the deletion of a guarded unit's flows was rejected, and the op belongs to a guard or
-//     adds a flow of a guarded unit;
+// heldByGuards returns a predicate that reports whether an operation on a flow must wait, so that no traffic bypasses a
+// network policy or an Egress. A guard is a unit that renders policies, and a guarded unit is one that policies
+// protect, such as a Pod sandbox.
+//
+// The guards are blocked while one of them is quarantined, or after the switch has rejected the deletion of a guarded
+// unit's flows. An operation waits if:
+//   - the guards are blocked, and the operation belongs to a guard or adds a flow of a guarded unit;
 //   - it adds a flow of a unit in guards.heldUnits; or
 //   - it belongs to a sandbox whose Egress flows were rejected.
 func (l *Loop) heldByGuards() func(datapath.Op) bool {
@@ -98,9 +107,12 @@ func (l *Loop) heldByGuards() func(datapath.Op) bool {
 	}
 }
 
-// waitsForEgressFlows reports whether sandbox is a Pod's primary interface, is not being deleted, and the switch has
-// rejected the Pod's Egress flows. The sandbox's flows must not change then: the Pod would leave with its node's
-// address if the sandbox got its flows, or lost the flow that drops traffic until the Egresses are known.
+// waitsForEgressFlows reports whether the flows of the named sandbox unit must not change, because the switch has
+// rejected the Egress flows of the sandbox's Pod. It returns false for a secondary interface, and for a sandbox that is
+// being deleted.
+//
+// Without this wait, the Pod's traffic could leave with the node's address instead of the Egress IP. That would happen
+// if a new sandbox got its flows, or if a sandbox lost the flow that drops its traffic until the Egresses are known.
 func (l *Loop) waitsForEgressFlows(sandbox string) bool {
 	s := l.state.Sandboxes.Peek(sandbox)
 	if s == nil || !s.First() || len(l.env.Store.Objects(sandbox)) == 0 {

@@ -12,7 +12,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// change is a Change in flight on the datapath lane. Its stages run in order, and it is safe to stop after any of them.
+// change is a Change in flight: a batch of operations that brings the switch and the host to the desired state. Its
+// stages run in order, and it is safe to stop after any of them.
 type change struct {
 	stages      [datapath.StageEffects][]datapath.Op // indexed by Stage-1
 	failedUnits map[string]bool                      // units with an op that did not succeed
@@ -27,8 +28,9 @@ type change struct {
 // maxWiringOps is the maximum number of sandbox links that are created or deleted concurrently.
 const maxWiringOps = 8
 
-// dispatch sends the pending ops that can run now on the wiring and datapath lanes. If a read-back is needed, it starts
-// that instead, once no op is in flight.
+// dispatch sends the pending operations that can run now to the node. Operations on the links of Pod sandboxes are sent
+// separately from all others. If the node must be dumped first, dispatch sends nothing, and starts the dump once no
+// operation is in flight.
 func (l *Loop) dispatch() {
 	if l.mustReadBack() {
 		// A dump must not overlap a write, so send nothing new and wait for the ops in flight.
@@ -50,7 +52,8 @@ func (l *Loop) mustReadBack() bool {
 	return l.auditDue || l.env.Store.Unknown(datapath.OnSwitch) || l.env.Store.Unknown(datapath.OnHost)
 }
 
-// isWiring reports whether op creates or deletes a sandbox's link, and so belongs to the wiring lane.
+// isWiring reports whether op creates or deletes the network link of a Pod sandbox. Such operations run in their own
+// queue; see dispatchWiring.
 func isWiring(op datapath.Op) bool {
 	return op.Kind() == datapath.KindLink && len(op.Units) > 0 && unit.KindOf(op.Units[0]).Wired
 }
@@ -90,12 +93,15 @@ func (l *Loop) dispatchWiring() {
 	}
 }
 
-// heldByQuarantine reports whether op must wait because one of its units is quarantined.
+// heldByQuarantine reports whether op must wait because a unit that it belongs to is quarantined, that is, in backoff
+// after the node rejected one of the unit's objects.
 //
-// An op that installs a shared object waits only for the unit whose version it writes, because the other units may no
-// longer want the object. Deletions wait for all their units, and so do effects, which depend on the flows of each. If
-// the unit's kind has independent host objects (see unit.Kind.Host), a host op waits only if its own object was
-// rejected.
+// If several units share the object, installing it waits only for the unit whose version is written, because the other
+// units may no longer want the object. A deletion waits for all its units. So does an action such as a conntrack flush,
+// which depends on the flows of each unit.
+//
+// Some kinds of units have host objects that are independent of each other; see unit.Kind.Host. An op on such an object
+// waits only if that same object was rejected.
 func (l *Loop) heldByQuarantine(op datapath.Op) bool {
 	units := op.Units
 	if !op.Delete() && !datapath.IsEffect(op.Kind()) && len(units) > 1 {
@@ -166,9 +172,9 @@ func (l *Loop) dispatchDatapath() {
 	l.runStages(datapath.StageHostAdd)
 }
 
-// sortOps returns the ops of a stage in dependency order: first the additions, dependencies first (groups before the
-// flows that use them), and then the deletions in reverse. Ops of equal rank keep the order in which they became
-// pending.
+// sortOps returns the given operations in dependency order. Additions come first, and an object precedes the objects
+// that use it: for example, groups precede flows. Deletions follow, in the reverse order. Operations of equal rank keep
+// the order in which they became pending.
 func sortOps(ops []datapath.Op) []datapath.Op {
 	const deletes = 100 // greater than the rank of any addition
 	return datapath.Arranged(ops, func(op datapath.Op) int {
@@ -193,8 +199,9 @@ func needsGateway(op datapath.Op) bool {
 	return ok && r.Via.IsValid() && !r.Onlink
 }
 
-// runStages starts the first non-empty stage of the current Change, beginning at stage; stageDone continues with the
-// next. When no stage is left, it ends the Change and starts its remaining effects.
+// runStages starts the first non-empty stage of the Change in flight, searching from the given stage onwards. When that
+// stage completes, stageDone calls runStages again. When no stage is left, runStages ends the Change and starts its
+// remaining conntrack flushes and announcements.
 func (l *Loop) runStages(stage datapath.Stage) {
 	c := l.change
 	for ; stage < datapath.StageEffects; stage++ {
@@ -223,9 +230,12 @@ func (l *Loop) runStages(stage datapath.Stage) {
 	l.turns.Wake()
 }
 
-// takeEarlyEffects removes and returns the effects that can start right after the bundle: those that depend only on
-// flows, and those whose units have no ops in later stages. If they waited for the deletions, connections would keep
-// using an Egress IP that the node is giving up.
+// takeEarlyEffects removes from the Change, and returns, the effects that can start right after its OpenFlow bundle. An
+// effect is a conntrack flush or an announcement. It can start early if it depends only on flows, or if its units have
+// no operations in later stages.
+//
+// If these effects waited for the later stages, which delete objects, connections would keep using an Egress IP that
+// the node is giving up.
 func (c *change) takeEarlyEffects() []datapath.Op {
 	if len(c.stages[datapath.StageEffects-1]) == 0 {
 		return nil
@@ -251,9 +261,11 @@ func (c *change) takeEarlyEffects() []datapath.Op {
 	return now
 }
 
-// runnableOps returns the ops whose units had no failure in an earlier stage of c, or none if c was aborted. It hands
-// the other ops back to the Store as Skipped. Effects are marked Unknown instead, because a partly applied Change
-// leaves conntrack in an unknown state.
+// runnableOps filters out the ops of units that had a failure in an earlier stage of the Change c. If the Change was
+// aborted, it filters out all ops.
+//
+// It reports the removed ops to the Store as Skipped. Conntrack flushes and other effects are reported as Unknown
+// instead, because a partly applied Change leaves conntrack in an unknown state.
 func (l *Loop) runnableOps(c *change, ops []datapath.Op) []datapath.Op {
 	if !c.aborted && len(c.failedUnits) == 0 {
 		return ops
@@ -274,7 +286,8 @@ func (l *Loop) runnableOps(c *change, ops []datapath.Op) []datapath.Op {
 	return runnable
 }
 
-// stageDone records the results r of a stage's ops, quarantines the units with rejected ops, and runs the next stage.
+// stageDone is called when a stage of the Change in flight has completed. It records the results r of the stage's ops,
+// quarantines the units whose ops the node rejected, and runs the next stage.
 func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.OpResult) {
 	if l.turns.Stopped() {
 		return
@@ -305,9 +318,9 @@ func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.O
 	l.runStages(stage + 1)
 }
 
-// isOptional reports whether op is for a host object that Pod traffic does not need, such as the host's own routes to
-// remote Pods and to Services, or its rules for external clients. If such an op fails, the flows of its units are still
-// installed.
+// isOptional reports whether op is for a host object that Pod traffic does not need. Examples are the host's own routes
+// to remote Pods and to Services, and the host's rules for external clients. If such an op fails, the flows of its
+// units are still installed.
 func isOptional(op datapath.Op) bool {
 	needed := func(name string) bool { return unit.KindOf(name).Host != unit.HoldsNothing }
 	return datapath.OnHost(op.Kind()) && !slices.ContainsFunc(op.Units, needed)

@@ -8,8 +8,9 @@ import (
 	"towtank/datapath/host"
 )
 
-// linkChanged retries rejected objects on a link as soon as the link appears or comes up. This is needed because Open
-// vSwitch briefly takes the gateway device down to set its MAC address, and the kernel rejects routes meanwhile.
+// linkChanged handles an event about a network link. If the link has just appeared or come up, the objects on it that
+// the kernel rejected, such as routes, are retried at once. This is needed because Open vSwitch briefly takes the
+// gateway device down to set its MAC address, and the kernel rejects routes meanwhile.
 func (l *Loop) linkChanged(e datapath.LinkEvent) {
 	before := l.env.Links[e.Name]
 	appeared := e.Present && !before.Present
@@ -24,7 +25,8 @@ func (l *Loop) linkChanged(e datapath.LinkEvent) {
 	l.retryOnLinks([]string{e.Name})
 }
 
-// retryOnLinks releases each quarantined unit that has a rejected object, such as a route, on one of links.
+// retryOnLinks allows an immediate retry of each quarantined unit that has a rejected object, such as a route, on one
+// of the named network links.
 func (l *Loop) retryOnLinks(links []string) {
 	if len(links) == 0 {
 		return

@@ -7,8 +7,9 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// liveReadCluster wraps the Cluster that concerns use. It passes the result of each Get to the loop as an event before
-// the concern receives it, so that concerns never write API objects into the tables themselves.
+// liveReadCluster wraps a boundary.Cluster. When Get succeeds, the wrapper passes the object to the loop as an event
+// before the caller receives it. The callers therefore never have to write API objects into the agent's tables
+// themselves.
 type liveReadCluster struct {
 	boundary.Cluster
 	loop *Loop

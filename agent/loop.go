@@ -117,7 +117,8 @@ type Loop struct {
 	dirtySince     map[string]time.Time // when each unrealised unit became dirty
 }
 
-// New applies the defaults to cfg, validates it, and returns a Loop. Call Start before passing any event to the Loop.
+// New returns a Loop for the given configuration. It first fills in the defaults of cfg, and returns an error if cfg is
+// invalid. Call Start before passing any event to the Loop.
 func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	cfg.Defaults()
 	if err := cfg.Validate(); err != nil {
@@ -183,8 +184,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	return l, nil
 }
 
-// Start begins the first dump of the node and schedules the periodic audit. No Change is sent until that dump is
-// loaded.
+// Start begins the first dump of the switch and the host, and schedules the periodic audit. The agent writes nothing to
+// the node until that dump is loaded.
 func (l *Loop) Start() {
 	l.state.Graph.Wake = l.turns.Wake
 	l.state.SetFeatures(l.seams.Switch.Features())
@@ -202,8 +203,8 @@ func (l *Loop) Stop() {
 	}
 }
 
-// Leaving returns a MembersEvent that lists the current members without this node. Passing it to Handle makes the node
-// give up the addresses that other nodes can take over, such as Egress IPs. Use Left to check for completion.
+// Leaving returns a MembersEvent that lists the live nodes without this node. Passing the event to Handle makes this
+// node give up the addresses that other nodes can take over, such as Egress IPs. Use Left to check for completion.
 func (l *Loop) Leaving() boundary.MembersEvent {
 	return boundary.MembersEvent{Alive: slices.DeleteFunc(slices.Clone(l.env.Alive),
 		func(n string) bool { return n == l.env.Cfg.NodeName }), HashOnly: l.env.HashOnly, Readiness: l.env.Readiness,
@@ -217,8 +218,8 @@ func (l *Loop) Left() bool {
 }
 
 // Handle processes one event, such as a boundary.ObjectEvent, a *boundary.CNIRequest or a datapath.LinkEvent. It
-// updates the tables and notifies the concerns; rendering and writing follow in a later turn. After Stop, it does
-// nothing.
+// updates the agent's tables, and passes the event to the parts of the agent that handle Pods, Services and so on. The
+// resulting writes to the node follow later. After Stop, Handle does nothing.
 func (l *Loop) Handle(ev any) {
 	if l.turns.Stopped() {
 		return
@@ -251,7 +252,8 @@ func (l *Loop) Handle(ev any) {
 	l.turns.Wake()
 }
 
-// handleCNI passes a CNI request to the concerns. It answers STATUS itself while the node is serving.
+// handleCNI passes a CNI request to the agent's concerns, the parts that handle Pods, Services and so on. If the
+// request is STATUS and the node can serve Pods, handleCNI replies with success itself.
 func (l *Loop) handleCNI(req *boundary.CNIRequest) {
 	status := req.Verb == boundary.CNIStatus
 	if status && l.NotServing() == "" {
@@ -267,7 +269,8 @@ func (l *Loop) handleCNI(req *boundary.CNIRequest) {
 	}
 }
 
-// apply records an event in the tables and passes it to the concerns.
+// apply records an event in the agent's tables. It then passes the event to each concern, the part of the agent that
+// handles one feature.
 func (l *Loop) apply(ev any) {
 	clear(l.markedKinds)
 	old := l.env.Apply(ev)
@@ -278,8 +281,8 @@ func (l *Loop) apply(ev any) {
 	l.traceEvent(ev, old)
 }
 
-// turn runs one iteration of the loop: it renders the dirty units, notifies the concerns of realised units, and sends
-// the pending ops to the node.
+// turn runs one iteration of the loop. It renders the dirty units, notifies the concerns of the units that are now
+// fully installed, and sends the pending operations to the node.
 func (l *Loop) turn() {
 	l.stats.Turns++
 	defer l.reportReadiness()

@@ -2,8 +2,8 @@ package agent
 
 import "towtank/internal/agent/flowrecord"
 
-// Connections returns the recorded connections that q requests. If q.Watch is set, the switch also starts or continues
-// to report allowed connections.
+// Connections returns the records of network connections that match the query q. If q.Watch is set, the switch also
+// starts or continues to report allowed connections to the agent.
 func (l *Loop) Connections(q flowrecord.Query) flowrecord.Page { return l.observer.Answer(q) }
 
 // Observed reports whether the agent currently wants the switch to report allowed connections, and not only denied

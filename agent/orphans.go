@@ -5,9 +5,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// releaseOrphans allows the Store to delete the objects that no unit wants. It waits until all sources have synced and
-// all units are rendered. Before that, an object's unit may simply not be known yet, and deleting the object would cut
-// traffic.
+// releaseOrphans allows the Store to delete the orphans, which are the objects on the node that no unit wants. It does
+// nothing until all inputs have synced and all units are rendered. Before then, an object's unit may simply not be
+// known yet, and deleting the object would cut traffic.
 func (l *Loop) releaseOrphans() {
 	if !l.dumped || len(l.dirty) > 0 {
 		return
@@ -24,9 +24,11 @@ func (l *Loop) releaseOrphans() {
 	}
 }
 
-// reassignOrphans assigns the orphaned flows and groups of a previous agent process to the existing unit with the same
-// cookie, and returns how many it assigned. They are then deleted in the same Change that installs the unit's new
-// flows. If Open vSwitch rejects the new flows, the old ones stay and keep forwarding.
+// reassignOrphans looks at the flows and groups that a previous agent process installed and that no unit wants. It
+// assigns each to the existing unit with the same OpenFlow cookie, and returns how many it assigned.
+//
+// An assigned object is deleted in the same Change that installs the unit's new flows. If Open vSwitch rejects the new
+// flows, the old ones therefore stay and keep forwarding.
 func (l *Loop) reassignOrphans() (given int) {
 	st := l.env.Store
 	orphans := st.Orphans()

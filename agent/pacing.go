@@ -6,8 +6,9 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Services are rendered in a burst of two turns and then at most once a second, so that the endpoint churn of a large
-// Deployment results in few Changes. Sandboxes and Egresses are never delayed.
+// The size and refill interval of the token bucket that limits the rendering of Services. Services can be rendered
+// twice in quick succession, and then at most once a second, so that the endpoint churn of a large Deployment results
+// in few writes to the node. Pod sandboxes and Egresses are never delayed.
 const (
 	pacingBurst          = 2
 	pacingRefillInterval = time.Second
@@ -22,8 +23,9 @@ type pacing struct {
 	timer  boundary.Timer
 }
 
-// allow reports whether paced units may be rendered now, and consumes a token unless they are urgent. Without a token
-// the units stay dirty, and the refill timer wakes the loop.
+// allow reports whether the rate-limited units, such as Service ports, may be rendered now, and consumes a token if so.
+// No token is needed if the parameter urgent or the field p.urgent is set. If allow returns false, the units stay dirty
+// until the refill timer wakes the loop.
 func (p *pacing) allow(l *Loop, urgent bool) bool {
 	defer p.scheduleRefill(l)
 	if urgent || p.urgent {
@@ -37,7 +39,8 @@ func (p *pacing) allow(l *Loop, urgent bool) bool {
 	return true
 }
 
-// scheduleRefill starts the timer that adds one token per interval until the bucket is full, unless it is running.
+// scheduleRefill starts the timer that adds one token per interval until the bucket is full. It does nothing if that
+// timer is already running.
 func (p *pacing) scheduleRefill(l *Loop) {
 	if p.timer != nil {
 		return

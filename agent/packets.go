@@ -9,8 +9,9 @@ import (
 // Inbox turns the packets that the switch sends to the agent into events for Handle.
 type Inbox = packetin.Inbox
 
-// handlePacket processes ev if it comes from an Inbox, and returns false for any other event. A packet starts a turn
-// only if it changes a table.
+// handlePacket processes the event ev and returns true if the event is about packets that the switch sent to the agent;
+// see Inbox. It returns false for any other event. A packet schedules an iteration of the loop only if it changes the
+// agent's tables.
 func (l *Loop) handlePacket(ev any) bool {
 	switch e := ev.(type) {
 	case pipeline.Answer:
@@ -34,8 +35,9 @@ func (l *Loop) handlePacket(ev any) bool {
 // Answer processes a DNS reply that a trusted resolver has sent to a Pod's address; see pipeline.IsAnswer.
 func (l *Loop) Answer(a pipeline.Answer) { l.handlePacket(a) }
 
-// Hold processes a packet that policies deny for now, but that a pending DNS reply may allow; see pipeline.IsHeld. It
-// calls send once, on the loop, with the actions for a packet-out.
+// Hold processes a packet that network policies deny for now, but that a pending DNS reply may allow; see
+// pipeline.IsHeld. The function send is called once, on the loop, with the OpenFlow actions for a packet-out of that
+// packet.
 func (l *Loop) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
 	l.handlePacket(packetin.HeldIn(in, send))
 }
@@ -43,8 +45,9 @@ func (l *Loop) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
 // Record records a connection that the switch has reported. It changes nothing on the node.
 func (l *Loop) Record(r *pipeline.Report) { l.handlePacket(r) }
 
-// CountLosses updates the number of connection reports that the agent has lost. meters has the counters of all meters.
-// missed is how many reports of denied or refused packets the caller has discarded since its last call.
+// CountLosses updates the number of connection reports from the switch that the agent has lost. The parameter meters
+// has the counters of all OpenFlow meters. The parameter missed is how many reports of denied or refused packets the
+// caller has discarded since its last call.
 func (l *Loop) CountLosses(meters []openflow.MeterCount, missed uint64) {
 	l.handlePacket(packetin.Losses{Meters: meters, Missed: missed})
 }

@@ -9,7 +9,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// quarantine is the backoff state of a unit or effect that the node rejected. It lasts until the unit is realised.
+// quarantine is the retry backoff of a unit after the node has rejected one of the unit's objects. It lasts until all
+// objects of the unit are installed. A failed conntrack flush has a quarantine too.
 type quarantine struct {
 	// err is the latest failure, delay the current backoff, and until the end of that backoff.
 	err   error
@@ -29,8 +30,9 @@ const (
 	backoffMax = 300 * time.Second
 )
 
-// quarantineRefused quarantines the units whose ops have the outcome Refused in r, and notifies their concerns. An op
-// with an unknown outcome causes no quarantine; its object is read back instead.
+// quarantineRefused puts each unit into backoff (quarantine) if the node has rejected one of its ops, and notifies the
+// unit's concern. The slice r has the result of each op. An op with an unknown outcome causes no quarantine, because
+// its object is read back from the node instead.
 func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
 	notified := map[string]bool{}
 	for i := range r {
@@ -63,8 +65,8 @@ func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
 	}
 }
 
-// logRefused logs that op was rejected. Each distinct error is logged only once per quarantine, with the first object
-// that caused it.
+// logRefused logs that the node rejected op with the error err. While the op's unit stays quarantined, each distinct
+// error is logged only once, with the first object that caused it.
 func (l *Loop) logRefused(op datapath.Op, err error) {
 	if len(op.Units) == 0 {
 		return
@@ -81,8 +83,9 @@ func (l *Loop) logRefused(op datapath.Op, err error) {
 		"object", op.String(), "retryIn", q.delay)
 }
 
-// retryDeleteLater postpones the deletion of the orphan k with an exponential backoff, after the node rejected it. An
-// orphan has no unit that could be quarantined.
+// retryDeleteLater is called when the node has rejected the deletion of an object that no unit wants. It schedules
+// another attempt for the object with the key k, with an exponential backoff. The usual backoff per unit does not
+// apply, because the object has no unit.
 func (l *Loop) retryDeleteLater(k datapath.Key) {
 	l.env.Store.Withhold(k)
 	delay := min(max(2*l.deleteBackoff[k], backoffMin), backoffMax)
@@ -98,8 +101,8 @@ func (l *Loop) retryDeleteLater(k datapath.Key) {
 	})
 }
 
-// quarantine keeps the unit or effect name out of Changes for a backoff. The backoff starts at first and doubles with
-// each further failure, up to backoffMax.
+// quarantine postpones all writes for the named unit or conntrack flush, after it has failed with err. The parameter
+// first is the initial delay. The delay doubles with each further failure, up to backoffMax.
 func (l *Loop) quarantine(name string, err error, first time.Duration) {
 	kind := unit.KindOf(name).Name
 	l.env.Decide("quarantine/" + kind)
@@ -130,7 +133,8 @@ func (l *Loop) quarantine(name string, err error, first time.Duration) {
 	})
 }
 
-// release allows a quarantined unit to be retried now. The length of its backoff is kept until it is realised.
+// release allows the named unit to be retried now, if it is waiting for its backoff. The length of the backoff is kept
+// for the next failure, until the unit has been installed successfully.
 func (l *Loop) release(unit string) {
 	if q := l.quarantined[unit]; q != nil && !q.released {
 		q.released = true
@@ -140,7 +144,8 @@ func (l *Loop) release(unit string) {
 	}
 }
 
-// endQuarantine removes the quarantine of unit, which resets its backoff. It is called when the unit is realised.
+// endQuarantine deletes the backoff state of the named unit, so that its next failure starts with the shortest delay.
+// It is called when all objects of the unit are installed.
 func (l *Loop) endQuarantine(unit string) {
 	if q := l.quarantined[unit]; q != nil {
 		if q.timer != nil {

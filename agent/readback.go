@@ -14,10 +14,10 @@ import (
 	"towtank/datapath/host"
 )
 
-// errNotRead is wrapped around the error of a failed dump.
+// errNotRead marks an error as a failure to dump the switch or the host.
 var errNotRead = errors.New("the node could not be read")
 
-// readRetry is the delay before a failed dump is retried.
+// readRetry is the delay before a failed dump of the switch or the host is retried.
 const readRetry = time.Second
 
 // readBack dumps the switch, the host or both, and loads the result into the Store as the node's known state. All
@@ -91,8 +91,8 @@ func (l *Loop) readBack() {
 	})
 }
 
-// loadDumps loads the dumps of the switch (sw) and the host (h) into the Store. After the first dump, it also lets the
-// concerns restore their state from all, which is both dumps together.
+// loadDumps loads the dumps of the switch (sw) and the host (h) into the Store. The slice all has the objects of both
+// dumps. If this is the agent's first dump, each concern also restores its state from that slice.
 func (l *Loop) loadDumps(sw, h, all []datapath.Object) {
 	l.dumping = false
 	l.orphansReleased = false
@@ -120,9 +120,10 @@ func (l *Loop) countAudit(n int) {
 	}
 }
 
-// isExternalRemoval reports whether ev shows that another program removed an object that the agent still wants, or took
-// its link down. It also returns true when the uplink comes back up, because routes were lost with it. The agent's own
-// deletions do not count, because those objects are no longer wanted.
+// isExternalRemoval reports whether the event ev shows that another program has removed an object that the agent still
+// wants, or has taken one of the agent's links down. It also returns true when the uplink comes back up, because the
+// uplink's routes were lost while it was down. The agent's own deletions do not count, because those objects are no
+// longer wanted.
 func (l *Loop) isExternalRemoval(ev any) bool {
 	wanted := l.env.Store.Placed
 	switch t := ev.(type) {
@@ -150,15 +151,19 @@ func (l *Loop) isExternalRemoval(ev any) bool {
 	return false
 }
 
-// An extra audit starts auditSoonAfter after an external removal. At most maxExtraAudits run between two periodic
+// The limits of the extra audit, a dump and repair of the node that follows when another program removes one of the
+// agent's objects. The audit starts after the delay auditSoonAfter. At most maxExtraAudits run between two periodic
 // audits, so that a program that keeps removing an object cannot keep the agent busy.
 const (
 	auditSoonAfter = 50 * time.Millisecond
 	maxExtraAudits = 20
 )
 
-// auditSoon schedules a read-back of the whole node after a short delay. Checking only the reported object would not be
-// enough: others disappear with it, as routes do with their address. The delay lets one dump cover a burst of removals.
+// auditSoon schedules a dump of the whole node after a short delay, because another program has removed one of the
+// agent's objects. It does nothing if such a dump is already scheduled, or maxExtraAudits is reached.
+//
+// Checking only the removed object would not be enough: other objects disappear with it, as routes do with their
+// address. The delay lets one dump cover a burst of removals.
 func (l *Loop) auditSoon() {
 	if l.auditPosted || l.extraAudits >= maxExtraAudits {
 		return
@@ -213,9 +218,10 @@ func (l *Loop) handleSwitchConnection(d datapath.DisconnectEvent) {
 	l.turns.Wake()
 }
 
-// checkRestored checks whether the agent has reinstalled all objects after a restart of Open vSwitch, ignoring
-// quarantined units. The first time that this is true, it requests the deferred dump of the host. The second time, it
-// logs a message, records the Event FlowsRestored, and ends the restore.
+// checkRestored advances the recovery from a restart of Open vSwitch. It does nothing until the agent has reinstalled
+// the objects of all units that are not quarantined. The first call after that requests the dump of the host, which was
+// deferred until the flows were back. A later call logs a message, records the Event FlowsRestored, and ends the
+// recovery.
 func (l *Loop) checkRestored() {
 	busy := l.dumpStale || l.dumping || l.change != nil || len(l.dirty) > 0
 	if l.restoringSince.IsZero() || !l.connected || busy || !l.hasSynced() {

@@ -8,7 +8,8 @@ import (
 	"towtank/datapath"
 )
 
-// switchGrace is how long Open vSwitch may be down, or without its flows, before the node gives up its addresses.
+// switchGrace is how long Open vSwitch may be down, or without its flows, before the node gives up its addresses from
+// ExternalIPPools.
 const switchGrace = 15 * time.Second
 
 // forwardingState describes whether the node's switch forwards packets, as far as the agent knows.
@@ -24,14 +25,15 @@ const (
 	forwardingStopped
 )
 
-// readiness is the state from which the agent derives the boundary.Readiness that it announces to other members.
+// readiness is the state from which the agent derives the boundary.Readiness that it announces to the other agents.
 type readiness struct {
 	forwarding forwardingState
 	grace      boundary.Timer
 	reported   boundary.Readiness
 }
 
-// setForwarding sets the forwarding state. For forwardingInterrupted, it starts the grace timer.
+// setForwarding records whether the switch forwards packets. For forwardingInterrupted, it also starts a timer that
+// changes the state to forwardingStopped after switchGrace.
 func (l *Loop) setForwarding(f forwardingState) {
 	r := &l.readiness
 	if r.grace != nil {
@@ -47,9 +49,11 @@ func (l *Loop) setForwarding(f forwardingState) {
 	}
 }
 
-// initForwarding sets the forwarding state from the first dump. A switch with flows is active. Without flows, the state
-// is stopped, unless the host still has the agent's addresses: then the node did not reboot, only Open vSwitch
-// restarted with the agent, and the state stays interrupted.
+// initForwarding infers from the first dump of the switch and the host whether the switch forwards packets:
+//   - If the switch is connected and has flows, the state becomes forwardingActive.
+//   - Otherwise, if the host has none of the agent's addresses, the node has rebooted, and the state becomes
+//     forwardingStopped.
+//   - Otherwise only Open vSwitch has restarted with the agent, and the state stays unchanged.
 func (l *Loop) initForwarding(onSwitch, onHost []datapath.Object) {
 	has := func(objects []datapath.Object, kinds ...datapath.Kind) bool {
 		return slices.ContainsFunc(objects, func(o datapath.Object) bool { return slices.Contains(kinds, o.Kind()) })
@@ -62,7 +66,8 @@ func (l *Loop) initForwarding(onSwitch, onHost []datapath.Object) {
 	}
 }
 
-// reportReadiness computes the node's readiness, and announces it to the other members if it has changed.
+// reportReadiness computes whether this node can hold addresses from ExternalIPPools. If that readiness has changed, it
+// is announced to the other agents.
 func (l *Loop) reportReadiness() {
 	r := &l.readiness
 	if l.connected && l.firstSync.done {

@@ -37,9 +37,9 @@ func (l *Loop) Unready() string {
 	return ""
 }
 
-// onlyHealthChecksRefused reports whether all rejected objects of q are health check listeners. Their port comes from a
-// Service and may be in use on every node. An Event on the Service reports that; it must not make the agent unready and
-// block a rollout.
+// onlyHealthChecksRefused reports whether the node has rejected objects of the quarantined unit, and all of them are
+// health check listeners. The port of such a listener comes from a Service, and may be in use on every node. That
+// failure is reported in an Event on the Service. It must not make the agent unready, which would block a rollout.
 func (q *quarantine) onlyHealthChecksRefused() bool {
 	keys := slices.SortedFunc(maps.Keys(q.refused), datapath.Key.Compare)
 	other := func(k datapath.Key) bool { return k.Kind != datapath.KindHealth }
@@ -47,7 +47,8 @@ func (q *quarantine) onlyHealthChecksRefused() bool {
 }
 
 // NotServing returns the reason why the node as a whole cannot serve Pods and Services, or "" if it can. Unlike
-// Unready, it ignores failures of individual units, which are no reason to move the other traffic elsewhere.
+// Unready, it ignores a failure that affects only an individual Pod or Service, because that is no reason to move all
+// traffic to other nodes.
 func (l *Loop) NotServing() string {
 	switch {
 	case !l.dumped && l.readErr != nil:
@@ -66,7 +67,8 @@ func (l *Loop) NotServing() string {
 	return ""
 }
 
-// vitalRefusal returns the error of a quarantined unit that all Pods and Services need, or nil if there is none.
+// vitalRefusal returns the error with which the node rejected an object that all Pods and Services need. It returns nil
+// if there is no such rejection.
 func (l *Loop) vitalRefusal() error {
 	for _, u := range slices.Sorted(maps.Keys(l.quarantined)) {
 		if unit.KindOf(u).Vital && !l.env.Store.Realised(u) {
@@ -76,10 +78,11 @@ func (l *Loop) vitalRefusal() error {
 	return nil
 }
 
-// hasSynced reports whether the node has been dumped and all sources have synced.
+// hasSynced reports whether the node has been dumped and all inputs of the agent, such as its API watches, have synced.
 func (l *Loop) hasSynced() bool { return l.missingSource() == "" }
 
-// missingSource returns the name of a source that has not synced, or "" if all have. The first dump counts as a source.
+// missingSource returns the name of an input of the agent, such as an API watch, that has not synced yet. It returns ""
+// if all have synced. The first dump of the node counts as an input.
 func (l *Loop) missingSource() string {
 	if !l.dumped {
 		return state.Restored
@@ -95,16 +98,17 @@ func (l *Loop) missingSource() string {
 	return ""
 }
 
-// Idle reports whether the running agent has finished all its work: all sources have synced, no turn or audit is
-// scheduled, and nothing is dirty, pending or in flight.
+// Idle reports whether the agent is running and has finished all its work. All inputs, such as API watches, must have
+// synced. No iteration of the loop or audit may be due, and nothing may be waiting to be rendered, written or
+// acknowledged.
 func (l *Loop) Idle() bool {
 	auditing := l.dumping || l.auditDue || l.auditPosted || l.auditing != nil
 	working := l.turns.Due() || len(l.dirty) > 0 || l.change != nil || len(l.wiring) > 0
 	return !l.turns.Stopped() && !auditing && !working && l.env.Store.PendingCount() == 0 && l.hasSynced()
 }
 
-// Unsettled describes the agent's unfinished work as sorted lines for diagnostics. Each dirty, pending or quarantined
-// unit or effect has a line "NAME: reason".
+// Unsettled describes the agent's unfinished work as sorted lines for diagnostics. There is a line "NAME: reason" for
+// each unit that waits to be rendered, written or retried, and for each pending action such as a conntrack flush.
 func (l *Loop) Unsettled() []string {
 	if l.dumped && l.change == nil && len(l.dirty) == 0 && l.env.Store.PendingCount() == 0 {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// queue holds the dirty units of one kind.
+// queue holds the units of one kind, such as Service ports, that are dirty and so wait to be rendered.
 type queue struct {
 	*unit.Kind
 	concern *concern.Concern
@@ -17,13 +17,14 @@ type queue struct {
 	started bool // the cold start's batches are done; each turn now renders all dirty units
 }
 
-// ready reports whether the sources that this kind of unit needs have synced.
+// ready reports whether the inputs that the queue's kind of unit needs, such as API watches, have synced.
 func (q *queue) ready() bool { return concern.Missing(q.concern, q.Name) == "" }
 
-// queueOf returns the queue for the unit name, or nil if name is not a unit, such as the name of an effect.
+// queueOf returns the queue for the kind of the named unit. It returns nil if the name does not belong to a unit, as
+// with the name of a conntrack flush.
 func (l *Loop) queueOf(name string) *queue { return l.queueByKind[unit.KindOf(name).Name] }
 
-// markDirty queues the unit name for rendering and wakes the loop.
+// markDirty queues the named unit for rendering, and wakes the loop.
 func (l *Loop) markDirty(name string) {
 	q := l.queueOf(name)
 	if q == nil {
@@ -45,8 +46,11 @@ func (l *Loop) markDirty(name string) {
 	l.turns.Wake()
 }
 
-// render renders the dirty units of each kind whose sources have synced, subject to pacing. Other units stay dirty, so
-// events before the sync cause no rendering. It reports whether a cold start left a batch for the next turn.
+// render renders the dirty units, except that it skips a kind whose inputs have not synced or whose rate limit is
+// reached. The skipped units stay dirty, so events before the sync cause no rendering.
+//
+// After the agent starts, large numbers of units are rendered in batches. The result is true if another batch is left
+// for the next iteration of the loop.
 func (l *Loop) render() (more bool) {
 	guardsWait := l.guards.missingSource() != ""
 	for _, q := range l.queues {
@@ -82,9 +86,9 @@ func (l *Loop) render() (more bool) {
 	return more
 }
 
-// coldStartBatchSize is how many units of one kind a turn renders during a cold start, so that Open vSwitch installs
-// one batch while the agent renders the next. After the cold start, all dirty units go into one Change, so that an
-// object that passes from one unit to another is never missing.
+// coldStartBatchSize is how many units of one kind are rendered per iteration of the loop just after the agent has
+// started. Open vSwitch can then install one batch while the agent renders the next. Later, all dirty units go into one
+// Change, so that an object that passes from one unit to another is never missing.
 const coldStartBatchSize = 200
 
 // renderUnit renders the unit u, records its Events, and passes its objects to the Store.
@@ -105,9 +109,9 @@ func (l *Loop) renderUnit(c *concern.Concern, u string) {
 	l.traceRender(u, len(r.Objects))
 }
 
-// recordEvents replaces the Kubernetes Events of unit with events. Events are reference-counted across units: an Event
-// is written to the API only when the first unit renders it. It is written again if all units drop it and it later
-// reappears.
+// recordEvents replaces the Kubernetes Events of the named unit with the given events. Events are reference-counted
+// across units: an Event is written to the API only when the first unit renders it. The Event is written again if all
+// units drop it and it later reappears.
 func (l *Loop) recordEvents(unit string, events []boundary.Event) {
 	before := l.eventsByUnit[unit]
 	if len(events) == 0 && len(before) == 0 {
@@ -132,8 +136,9 @@ func (l *Loop) recordEvents(unit string, events []boundary.Event) {
 	}
 }
 
-// notifyRealised ends the quarantine of each newly realised unit and notifies its concern. It repeats until none is
-// left, because a concern's reaction may realise further units.
+// notifyRealised handles each unit that has newly become realised, which means that the node has acknowledged all its
+// objects. It ends the unit's quarantine and notifies the unit's concern. It repeats until no such unit is left,
+// because a concern's reaction may realise further units.
 func (l *Loop) notifyRealised() {
 	for {
 		units := l.env.Store.TakeRealised()

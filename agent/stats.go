@@ -50,7 +50,8 @@ func (l *Loop) countChange(ev any, old runtime.Object) {
 	}
 }
 
-// observeUnitTime records, for the metrics, how long the unit name took from becoming dirty to being realised.
+// observeUnitTime records, for the metrics, how long the named unit took from becoming dirty until the node
+// acknowledged all its objects.
 func (l *Loop) observeUnitTime(name string) {
 	began, ok := l.dirtySince[name]
 	if !ok {

@@ -46,7 +46,8 @@ type Status struct {
 	Encryption *Encryption `json:"encryption,omitempty"`
 }
 
-// Quarantined describes a unit that the node rejected. Until is the end of its backoff.
+// Quarantined describes a unit, such as a Service port, that is retried with a backoff because the node rejected one of
+// its objects. The field Until is the end of the backoff.
 type Quarantined struct {
 	Unit  string    `json:"unit"`
 	Error string    `json:"error"`
@@ -55,7 +56,7 @@ type Quarantined struct {
 	Released bool `json:"released,omitempty"`
 }
 
-// InFlight describes the requests to the node that have not completed.
+// InFlight describes the agent's writes to and reads from the switch and the host that have not completed.
 type InFlight struct {
 	Change  bool `json:"change"`  // a Change is running on the datapath lane
 	Links   int  `json:"links"`   // the number of sandbox links being created or deleted

@@ -28,9 +28,9 @@ const (
 	maxNamedProtections = 10
 )
 
-// isAntreaObject reports whether o shows that Antrea set up the bridge and no Towtank agent has taken it over: o is
-// either Antrea's flows, or a gateway port without Towtank's external ID. The port reveals it even if Antrea's cookies
-// look like ours.
+// isAntreaObject reports whether the dumped object o shows that Antrea set up the bridge, and that no Towtank agent has
+// taken the bridge over. Two objects show this: the placeholder for Antrea's flows, and a gateway port without
+// Towtank's external ID. The port check works even if the cookies of Antrea's flows look like Towtank's.
 func isAntreaObject(o datapath.Object) bool {
 	if p, ok := o.(*ovsdb.Port); ok {
 		return p.Role() == ovsdb.RoleGateway && p.ExternalID(ovsdb.OurExternalID+"type") == ""
@@ -44,14 +44,16 @@ func addsOwnPort(op datapath.Op) bool {
 	return op.Kind() == datapath.KindPort && op.Old == nil && slices.Contains(op.Units, tables.HostUnit)
 }
 
-// mayTakeOver reports whether the loop may load the switch dump sw. It is false only for a first dump that shows
-// Antrea's objects, until the takeover has been found safe or is forced by the configuration.
+// mayTakeOver reports whether the loop may load the switch dump sw, and so start to manage the bridge. It returns false
+// only for a first dump that has Antrea's objects. Even then it returns true once awaitTakeover has found that no
+// policy or encryption would be lost, or if Config.DropAntreaProtection is set.
 func (l *Loop) mayTakeOver(sw []datapath.Object) bool {
 	return l.dumped || l.takeoverAllowed || l.env.Cfg.DropAntreaProtection || !slices.ContainsFunc(sw, isAntreaObject)
 }
 
-// awaitTakeover checks whether replacing Antrea's flows would remove a policy or encryption. If not, it allows the
-// takeover and lets the loop dump the node again. Otherwise it checks again later.
+// awaitTakeover checks whether replacing Antrea's flows would turn off a network policy or encryption. If nothing would
+// be lost, it allows the agent to take over the node, and lets the loop dump the node again. Otherwise it repeats the
+// check later.
 func (l *Loop) awaitTakeover() {
 	if l.turns.Stopped() {
 		return
@@ -79,7 +81,8 @@ func (l *Loop) awaitTakeover() {
 	l.seams.AntreaProtections(decide)
 }
 
-// takeoverSources returns the sources that must have synced before knownProtections is called.
+// takeoverSources returns the names of the inputs that must have synced before knownProtections is called. These are
+// the node's links, and also the NetworkPolicies if this agent does not enforce them.
 func (l *Loop) takeoverSources() []string {
 	if l.env.Cfg.NetworkPolicy == config.PolicyEnforce {
 		return []string{state.Links}
@@ -87,8 +90,9 @@ func (l *Loop) takeoverSources() []string {
 	return []string{state.Links, boundary.KindNetworkPolicy}
 }
 
-// knownProtections lists the protections that a takeover would remove, as far as the agent's own tables show them:
-// Antrea's WireGuard device, and NetworkPolicies if this agent does not enforce them.
+// knownProtections lists the security features that would be lost if this agent replaced Antrea's flows, as far as the
+// agent's own tables show them. It looks for Antrea's WireGuard device, and for NetworkPolicies if this agent does not
+// enforce them.
 func (l *Loop) knownProtections() (found []string) {
 	if l.env.Links["antrea-wg0"].Present {
 		found = append(found, "encryption (the WireGuard device antrea-wg0)")
@@ -101,8 +105,9 @@ func (l *Loop) knownProtections() (found []string) {
 	return found
 }
 
-// holdTakeover reports why the takeover is blocked, in the log and in an Event, and schedules the next check. found
-// lists the protections that would be lost, and err is the error from looking for them.
+// holdTakeover reports, in the log and in an Event, why the agent does not take over the node from Antrea. It then
+// schedules the next check. The slice found lists the security features that would be lost, and err is the error from
+// looking for them.
 func (l *Loop) holdTakeover(found []string, err error) {
 	if len(found) > maxNamedProtections {
 		found = append(found[:maxNamedProtections], "and more")

@@ -61,8 +61,9 @@ const (
 	KindPeerPod = "PeerPod"
 )
 
-// AgentKinds returns the kinds that an agent watches. If byGroup is true, the agent gets the Pods of each Egress from
-// EgressGroups, so that kind is included. KindPod covers only the Pods of the agent's node.
+// AgentKinds returns the kinds of Kubernetes objects that an agent watches. For KindPod, the agent watches only the
+// Pods of its own node. Set byGroup if the agent reads the Pods of each Egress from EgressGroups; KindEgressGroup is
+// then included.
 func AgentKinds(byGroup bool) []string {
 	kinds := []string{
 		KindService, KindEndpointSlice, KindNode, KindPod, KindNamespace, KindEgress, KindExternalIPPool,
@@ -94,8 +95,9 @@ type ObjectEvent struct {
 	Version uint64
 }
 
-// Outdated reports whether e is about an earlier object with the same name as known: e has a lower resource version,
-// and is a deletion or has another UID. This happens when known came from a live read and the watch has not caught up.
+// Outdated reports whether the event is about a predecessor of the object known, that is, an earlier object with the
+// same name. This is so if the event has a lower, non-zero resource version, and is either a deletion or has another
+// UID. It happens when the object was read directly from the API server and the watch has not caught up.
 //
 // Deprecated: compare versions with VersionOf. An earlier version of the same object is outdated, too.
 func (e ObjectEvent) Outdated(known metav1.Object) bool {
@@ -103,8 +105,8 @@ func (e ObjectEvent) Outdated(known metav1.Object) bool {
 	return e.Version < VersionOf(known) && e.Version != 0 && (!ok || now.GetUID() != known.GetUID())
 }
 
-// VersionOf returns the resource version of o as a number, or 0 if it is not one. Kubernetes allows comparing resource
-// versions numerically since 1.35.
+// VersionOf returns the resourceVersion of the object as a number, or 0 if it is not numeric. Kubernetes allows
+// comparing resource versions numerically since 1.35.
 func VersionOf(o metav1.Object) uint64 {
 	v, err := strconv.ParseUint(o.GetResourceVersion(), 10, 64)
 	if err != nil {
@@ -116,9 +118,11 @@ func VersionOf(o metav1.Object) uint64 {
 // SyncedEvent signals that all objects of Kind that existed at the start have been delivered.
 type SyncedEvent struct{ Kind string }
 
-// ListedEvent follows the events of each list of a kind: the initial list, and each relist after a watch broke. It
-// signals that all changes up to the resource version Version have been delivered. The agent needs it for Pods and
-// Namespaces, to detect the deletion of an object that it read with Cluster.Get and that the watch never reported.
+// ListedEvent signals that all changes to objects of Kind, up to the resource version Version, have been delivered. It
+// is sent after the initial list of a kind, and after each relist that follows a broken watch.
+//
+// The agent needs it for Pods and Namespaces. It reveals the deletion of an object that the agent read with
+// Cluster.Get, but that the watch never reported.
 type ListedEvent struct {
 	Kind    string
 	Version uint64
@@ -179,7 +183,8 @@ type Attachment struct{ ContainerID, Ifname string }
 // FirstInterface is the name that container runtimes give a Pod's primary interface.
 const FirstInterface = "eth0"
 
-// First reports whether a is the Pod's primary interface, the only one with Services, Egress and the default route.
+// First reports whether the attachment is the Pod's primary interface, eth0. Only that interface has Services, Egress
+// and the default route.
 func (a Attachment) First() bool { return a.Ifname == FirstInterface }
 
 // Wire describes the layer 2 network that a Pod's secondary interface is attached to.
@@ -293,9 +298,13 @@ type Members interface {
 	Leave()
 }
 
-// MembersEvent reports the current state of the gossip membership. Alive lists the live nodes, sorted. It omits this
-// node if it must not hold Egress IPs from pools: either it is leaving, or agents with another gossip key consider it
-// dead, in which case only those agents are listed. Joined is set once the peers from SetPeers have been tried.
+// MembersEvent reports which nodes are alive, according to the gossip between the agents. Joined is set once the agent
+// has tried to join the peers from Members.SetPeers.
+//
+// Alive lists the live nodes, sorted. This node is left out when it must not hold Egress IPs from pools, which happens
+// in two cases:
+//   - This node is leaving.
+//   - Agents with another gossip key consider this node dead. Alive then lists only the nodes of those agents.
 type MembersEvent struct {
 	Alive  []string
 	Joined bool

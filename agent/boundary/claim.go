@@ -5,8 +5,8 @@ import (
 	"net/netip"
 )
 
-// A Claim announces which node holds an address from a pool. Agents of different versions exchange claims by gossip, so
-// the JSON format must stay compatible.
+// A Claim announces which node holds an address from an ExternalIPPool. Agents of different versions exchange claims by
+// gossip, so the JSON format must stay compatible.
 type Claim struct {
 	IP     netip.Addr `json:"ip"`
 	Holder string     `json:"holder"`

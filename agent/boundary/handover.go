@@ -5,7 +5,8 @@ import "net/netip"
 // HandoverStep is the type of a Handover message. The numbers are sent between agents and must not change.
 type HandoverStep uint8
 
-// The message types. The new holder of the Egress IPs sends all of them except Answer and Forget.
+// The types of Handover messages. When Egress IPs move, the node that takes them over (the new holder) sends all types
+// except Answer and Forget.
 const (
 	// AskAll requests all connections of the addresses from the old holder.
 	AskAll HandoverStep = 1 + iota
@@ -23,12 +24,12 @@ const (
 	Forget
 )
 
-// MaxHandoverConnections is how many connections one Handover carries at most. It equals the default size of conntrack
-// on a large node.
+// MaxHandoverConnections is the maximum number of connections in one Handover message. It equals the default size of
+// the conntrack table on a large node.
 const MaxHandoverConnections = 1 << 18
 
-// Handover is a message between two agents that transfers the connections of Egress IPs when those move to another
-// node. A received Handover is passed to the loop as an event.
+// Handover is a message between two agents. It transfers the conntrack entries of Egress IPs when the addresses move to
+// another node. A received Handover is passed to the agent's loop as an event.
 type Handover struct {
 	Step HandoverStep
 	// From is the sender. ID is random, and the same in all messages about one move.
@@ -43,7 +44,8 @@ type Handover struct {
 	Part, Parts int
 }
 
-// EgressConnection is a TCP or UDP connection from Pod to Server, whose source is translated to the Egress address As.
+// EgressConnection is a TCP or UDP connection that uses an Egress IP. The field Pod is its source and Server its
+// destination. The field As is the Egress IP and port to which the source is translated.
 type EgressConnection struct {
 	Proto           uint8
 	Pod, Server, As netip.AddrPort

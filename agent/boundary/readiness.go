@@ -1,10 +1,10 @@
 package boundary
 
-// Readiness describes whether a member can hold addresses from pools. Each agent announces its own by gossip, so the
-// string values must not change.
+// Readiness describes whether a node can hold addresses from ExternalIPPools. Each agent announces the readiness of its
+// node by gossip, so the string values must not change.
 type Readiness string
 
-// The states of a member.
+// The values of Readiness. A member is a node whose agent takes part in the gossip.
 const (
 	// Ready members forward packets, and can configure a new address.
 	Ready Readiness = ""

@@ -1,17 +1,18 @@
 package boundary
 
-// Turns schedules the work function of an event loop, and coalesces wake-ups: one call of the function, a turn, runs
-// after all events that are already queued, however many of them called Wake.
+// Turns schedules the work function of an event loop. One call of that function is a turn. A turn runs after all events
+// that are already queued, and several calls of Wake before then result in a single turn.
 type Turns struct {
 	post            func(f func())
 	turn            func()
 	posted, stopped bool
 }
 
-// NewTurns returns a Turns that calls turn for each turn. post must queue its argument behind the pending events.
+// NewTurns returns a Turns whose work function is turn. The function post must queue its argument behind the loop's
+// pending events.
 func NewTurns(post func(f func()), turn func()) *Turns { return &Turns{post: post, turn: turn} }
 
-// Wake schedules a turn, unless one is already scheduled or Stop was called.
+// Wake schedules a call of the work function, unless one is already scheduled or Stop was called.
 func (t *Turns) Wake() {
 	if t.posted || t.stopped {
 		return
@@ -25,10 +26,10 @@ func (t *Turns) Wake() {
 	})
 }
 
-// Due reports whether a turn is scheduled and has not started yet.
+// Due reports whether a call of the work function is scheduled and has not started yet.
 func (t *Turns) Due() bool { return t.posted }
 
-// Stop prevents all further turns, including one that is already scheduled.
+// Stop prevents all further calls of the work function, including one that is already scheduled.
 func (t *Turns) Stop() { t.stopped = true }
 
 // Stopped reports whether Stop was called.

@@ -62,7 +62,7 @@ func Client(socket string) *http.Client {
 	}}
 }
 
-// Reply converts a to a boundary.CNIReply, with an error if Code is not 0 and with a result otherwise.
+// Reply converts the answer to a boundary.CNIReply. The reply has an error if Code is not 0, and a result otherwise.
 func (a *Answer) Reply() boundary.CNIReply {
 	if a.Code != 0 {
 		return boundary.CNIReply{Err: &boundary.CNIError{Code: a.Code, Msg: a.Msg}}
@@ -70,13 +70,13 @@ func (a *Answer) Reply() boundary.CNIReply {
 	return boundary.CNIReply{Result: a.Result()}
 }
 
-// Result returns the fields of a that describe the interface set up by an ADD.
+// Result returns the fields of the answer that describe the interface set up by a CNI ADD.
 func (a *Answer) Result() *boundary.CNIResult {
 	return &boundary.CNIResult{HostInterface: a.HostInterface, Ifname: a.Ifname, Netns: a.Netns, MAC: a.MAC, IPs: a.IPs,
 		Gateways: a.Gateways, Routes: a.Routes}
 }
 
-// AnswerOf converts the agent's reply r to its wire format.
+// AnswerOf converts the agent's reply r to the Answer that is sent to the CNI plugin as JSON.
 func AnswerOf(r boundary.CNIReply) *Answer {
 	a := &Answer{}
 	if r.Err != nil {
@@ -95,8 +95,8 @@ func AnswerOf(r boundary.CNIReply) *Answer {
 	return a
 }
 
-// Send sends r to the agent at the Unix socket and returns its response. It reports any transport error as an Answer
-// with the code CNITryAgainLater.
+// Send sends the CNI request r to the agent that listens on the given Unix socket, and returns the agent's response.
+// Any transport error is returned as an Answer with the code CNITryAgainLater.
 func Send(ctx context.Context, socket string, r Request) *Answer {
 	later := func(err error) *Answer {
 		return &Answer{Code: boundary.CNITryAgainLater, Msg: fmt.Sprintf("the agent at %s: %v", socket, err)}

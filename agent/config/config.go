@@ -131,9 +131,9 @@ func (c *Config) TunnelPort() uint16 {
 	return 6081
 }
 
-// tunnelOverhead returns the number of bytes that the tunnel adds to a Pod's packet, or 0 without a tunnel. It is the
-// sum of the inner Ethernet header (14), Geneve without options or VXLAN (8), UDP (8), and the outer IP header (20, or
-// 40 if the node can tunnel over IPv6).
+// tunnelOverhead returns the number of bytes that the tunnel adds to a Pod's packet, or 0 without a tunnel. The
+// overhead is the sum of four headers: inner Ethernet (14), VXLAN or Geneve without options (8), UDP (8), and outer IP.
+// The IP header has 20 bytes, or 40 if the node can tunnel over IPv6.
 func (c *Config) tunnelOverhead() int {
 	_, v6 := c.Gateway(true)
 	switch {
@@ -186,8 +186,8 @@ const (
 	FlowLogAll     = "all"
 )
 
-// maxRecordsPerSecond is the upper limit of RecordsPerSecond. At this rate, the agent's ring buffer of records does not
-// overflow between two reads.
+// maxRecordsPerSecond is the upper limit of Config.RecordsPerSecond, the rate at which allowed connections are
+// recorded. At this limit, the agent's ring buffer of connection records does not overflow between two reads.
 const maxRecordsPerSecond = 10_000
 
 // ValidateSettings checks the cluster-wide settings, and returns an error for the first invalid one. It ignores the
@@ -238,7 +238,8 @@ func (c *Config) Validate() error {
 	return c.ValidateClusterCIDRs()
 }
 
-// Transport returns the node's transport address for IPv6 if v6 is true, or else for IPv4, and whether it has one.
+// Transport returns the node's transport address, the IP address at which other nodes reach it. It returns the IPv6
+// address if v6 is true, or else the IPv4 address. The second result is false if the node has no such address.
 func (c *Config) Transport(v6 bool) (netip.Addr, bool) {
 	p := c.TransportV4
 	if v6 {
@@ -247,7 +248,8 @@ func (c *Config) Transport(v6 bool) (netip.Addr, bool) {
 	return p.Addr(), p.IsValid()
 }
 
-// TransportSubnet returns the subnet of the node's transport address for IPv6 if v6 is true, or else for IPv4.
+// TransportSubnet returns the subnet of the address at which other nodes reach this node. It returns the IPv6 subnet if
+// v6 is true, or else the IPv4 subnet.
 func (c *Config) TransportSubnet(v6 bool) netip.Prefix {
 	if v6 {
 		return c.TransportV6.Masked()
@@ -255,17 +257,17 @@ func (c *Config) TransportSubnet(v6 bool) netip.Prefix {
 	return c.TransportV4.Masked()
 }
 
-// IsPodAddress reports whether a is in one of this node's Pod CIDRs.
+// IsPodAddress reports whether the given address is in one of this node's Pod CIDRs.
 func (c *Config) IsPodAddress(a netip.Addr) bool {
 	return slices.ContainsFunc(c.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// StandsAlone reports whether the subnet of the Pod address a differs from the node's Pod CIDRs. Such a Pod has no
-// neighbours on its link, and sends all its packets to the gateway.
+// StandsAlone reports whether a Pod's address, given with its prefix length, has a subnet that is not one of the node's
+// Pod CIDRs. Such a Pod has no neighbours on its link, and sends all its packets to the gateway.
 func (c *Config) StandsAlone(a netip.Prefix) bool { return !slices.Contains(c.PodCIDRs, a.Masked()) }
 
-// Gateway returns the address of the gateway port in the IP family that v6 selects: the first host address of the Pod
-// CIDR. It returns false if the node has no Pod CIDR of that family.
+// Gateway returns the address of the node's gateway port, which is the first host address of the node's Pod CIDR. It
+// uses the IPv6 CIDR if v6 is true, or else the IPv4 CIDR. It returns false if the node has no Pod CIDR of that family.
 func (c *Config) Gateway(v6 bool) (netip.Addr, bool) {
 	for _, p := range c.PodCIDRs {
 		if p.Addr().Is6() == v6 {
@@ -275,7 +277,8 @@ func (c *Config) Gateway(v6 bool) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// Families returns the IP families of the node's Pod CIDRs as v6 flags: false for IPv4, then true for IPv6.
+// Families returns one element for each IP family in which the node has a Pod CIDR: false for IPv4, followed by true
+// for IPv6.
 func (c *Config) Families() []bool {
 	var f []bool
 	for _, v6 := range []bool{false, true} {
@@ -289,7 +292,8 @@ func (c *Config) Families() []bool {
 // GatewayOf returns the gateway address of a Pod CIDR: its first host address.
 func GatewayOf(p netip.Prefix) netip.Addr { return p.Masked().Addr().Next() }
 
-// NeedsTunnel reports whether traffic to the Pods of the node with the transport address peer must be tunnelled.
+// NeedsTunnel reports whether traffic to the Pods of another node must be tunnelled. The parameter peer is that node's
+// IP address.
 func (c *Config) NeedsTunnel(peer netip.Addr) bool {
 	switch c.Traffic {
 	case NoEncap:
@@ -304,7 +308,7 @@ func (c *Config) NeedsTunnel(peer netip.Addr) bool {
 // the kernel never routes ::1 out of the loopback device.
 var Loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// LoopbackNodePorts reports whether node ports are served on Loopback.
+// LoopbackNodePorts reports whether NodePorts are served on 127.0.0.1.
 func (c *Config) LoopbackNodePorts() bool {
 	nets := c.NodePortAddresses
 	return c.ProxyAll && (len(nets) == 0 ||
@@ -314,6 +318,7 @@ func (c *Config) LoopbackNodePorts() bool {
 // HasTunnel reports whether the node has a tunnel port, which it does in all traffic modes except NoEncap.
 func (c *Config) HasTunnel() bool { return c.Traffic != NoEncap }
 
-// MaxMarks is the maximum number of Egress IPs on one node. Each has a packet mark in the lowest 13 bits, where 0 means
-// none. The next bits are used by the CNI plugin portmap (0x2000) and by kube-proxy (0x4000, 0x8000).
+// MaxMarks is the maximum number of Egress IPs on one node. Each Egress IP needs its own non-zero value in the lowest
+// 13 bits of the packet mark. The next higher bits are used by the CNI plugin portmap (0x2000) and by kube-proxy
+// (0x4000, 0x8000).
 const MaxMarks = 0x1fff

@@ -21,10 +21,12 @@ const (
 	defaultDomainReplies, maxDomainReplies = 5000, 50_000
 )
 
-// DomainReplies returns DomainRepliesPerSecond, or its default.
+// DomainReplies returns how many DNS replies the agent processes per second for one Pod. That is
+// DomainRepliesPerSecond, or the default if the field is 0.
 func (c *Config) DomainReplies() int { return cmp.Or(c.DomainRepliesPerSecond, defaultDomainReplies) }
 
-// TrustedResolvers returns Resolvers, or its default.
+// TrustedResolvers returns the DNS servers whose replies are trusted for policy rules with domain names. These are
+// Resolvers, or DefaultResolver if the field is empty.
 func (c *Config) TrustedResolvers() []string {
 	if len(c.Resolvers) == 0 {
 		return []string{DefaultResolver}
@@ -32,7 +34,8 @@ func (c *Config) TrustedResolvers() []string {
 	return c.Resolvers
 }
 
-// ShortestDomainTTL returns MinDomainTTL, or its default.
+// ShortestDomainTTL returns the minimum time for which an address from a DNS reply stays allowed. That is MinDomainTTL,
+// or DefaultMinDomainTTL if the field is 0.
 func (c *Config) ShortestDomainTTL() time.Duration {
 	return cmp.Or(c.MinDomainTTL, DefaultMinDomainTTL)
 }

@@ -21,7 +21,7 @@ const (
 // ports. WireGuard's usual port, 51820, stays free for the node's own VPN.
 const WireGuardPort = 10354
 
-// Encrypts reports whether encryption is preferred or required.
+// Encrypts reports whether WireGuard encryption is on, that is, Encryption is "preferred" or "required".
 func (c *Config) Encrypts() bool {
 	return c.Encryption == EncryptionPreferred || c.Encryption == EncryptionRequired
 }
@@ -40,9 +40,9 @@ func (c *Config) validateEncryption() error {
 	return nil
 }
 
-// ValidateClusterCIDRs checks that ClusterCIDRs contains this node's Pod CIDRs, and overlaps neither its transport
-// addresses nor the Service CIDRs. Because every node checks this, the setting covers all Pod CIDRs. It checks nothing
-// if encryption is off or ClusterCIDRs is empty.
+// ValidateClusterCIDRs checks that ClusterCIDRs contains this node's Pod CIDRs, and overlaps neither the node's
+// transport addresses nor the Service CIDRs. Every node runs this check, so ClusterCIDRs covers the Pod CIDRs of all
+// nodes. Nothing is checked if encryption is off or ClusterCIDRs is empty.
 func (c *Config) ValidateClusterCIDRs() error {
 	if !c.Encrypts() || len(c.ClusterCIDRs) == 0 {
 		return nil
@@ -72,15 +72,19 @@ func (c *Config) inClusterCIDRs(p netip.Prefix) bool {
 	})
 }
 
-// Exposes reports whether traffic to the address pod could leak unencrypted: encryption is on, and ClusterCIDRs is set
-// but does not contain the address. A node that does not know the Pod yet would send to it in clear text.
+// Exposes reports whether traffic to the given Pod address could leak unencrypted although encryption is on. That is so
+// if ClusterCIDRs is set but does not contain the address. A node that does not know the Pod yet would then send to the
+// Pod in clear text.
 func (c *Config) Exposes(pod netip.Addr) bool {
 	return c.Encrypts() && len(c.ClusterCIDRs) > 0 && !c.inClusterCIDRs(netip.PrefixFrom(pod, pod.BitLen()))
 }
 
-// RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if the interface's MTU applies. With encryption, it
-// is the size of the largest packet that fits the uplink inside both the tunnel and WireGuard. The interface keeps its
-// MTU, so that Pods created before and after a change of the setting accept each other's largest packets.
+// RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if the MTU of the Pod's interface applies. With
+// encryption, the result is the size of the largest packet that still fits the uplink after the tunnel and WireGuard
+// have added their headers. With IPv6 Pods, it is at least 1280.
+//
+// Encryption lowers only the MTU of the routes, not of the interface. Pods created before and after encryption is
+// turned on or off therefore accept each other's largest packets.
 func (c *Config) RouteMTU() int {
 	if !c.Encrypts() {
 		return 0

@@ -18,9 +18,9 @@ var (
 	defaultTunnelPort  = BridgePort{Name: "tun0", OFPort: 32768}
 )
 
-// UsePorts sets ToHost and ToNodes from the gateway and tunnel ports among ports, the existing ports of the bridge.
-// They may come from Towtank or from Antrea. Reusing them keeps the names, numbers and MAC addresses that Pods and
-// flows rely on.
+// UsePorts takes the existing ports of the bridge, and sets ToHost from the gateway port and ToNodes from the tunnel
+// port among them. Towtank or Antrea may have created those ports. Reusing them keeps the names, numbers and MAC
+// addresses that Pods and flows rely on.
 func (c *Config) UsePorts(ports []*ovsdb.Port) {
 	for _, p := range ports {
 		found := BridgePort{Name: p.Name(), OFPort: p.OFPortRequest(), MAC: p.MAC()}

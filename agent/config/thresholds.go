@@ -1,7 +1,8 @@
 package config
 
 // Thresholds overrides internal size limits, so that a test with three nodes reaches the code for large clusters. Only
-// scenarios set them. A zero field selects the production value, which is a constant next to the code that uses it.
+// tests set these limits. A zero field selects the production value, which is a constant next to the code that uses the
+// limit.
 type Thresholds struct {
 	GroupBits    int // bits of dp_hash that one group uses; at least 4, Open vSwitch's minimum
 	Buckets      int // buckets in a group that hashes header fields

@@ -19,8 +19,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Unit describes one unit of the agent: its desired objects, and whether each is installed. About lists the Kubernetes
-// objects that own the unit.
+// Unit describes one unit of the agent's work, such as a Pod sandbox or a Service port. It lists the flows, routes and
+// other objects that the unit wants, and whether each is installed. The field About names the Kubernetes objects that
+// own the unit.
 type Unit struct {
 	Name    string   `json:"name"`
 	About   []string `json:"about,omitempty"`
@@ -30,7 +31,7 @@ type Unit struct {
 	Waiting []string `json:"waiting,omitempty"`
 }
 
-// Object is a desired object of a unit, in its canonical text.
+// Object describes one flow, route or other object that the agent wants on the node. Text is its canonical text form.
 type Object struct {
 	Kind datapath.Kind `json:"kind"`
 	Text string        `json:"text"`
@@ -38,7 +39,8 @@ type Object struct {
 	Known bool `json:"known"`
 }
 
-// Units returns all units of an agent.
+// Units describes all units of the agent's work, such as Pod sandboxes and Service ports, each with the objects that it
+// wants on the node.
 func Units(loop *agent.Loop) []Unit {
 	var out []Unit
 	st := loop.Env().Store
@@ -67,8 +69,8 @@ func describeObjects(st *datapath.Store, list []datapath.Object) []Object {
 	return out
 }
 
-// equalExceptCookie reports whether a and b are flows that differ at most in their cookies. Units that share a flow
-// each render it with their own cookie, and the switch has the version of the first unit.
+// equalExceptCookie reports whether both objects are OpenFlow flows that differ at most in their cookies. Units that
+// share a flow each render it with their own cookie, and the switch has the version of the first unit.
 func equalExceptCookie(a, b datapath.Object) bool {
 	f, isFlow := a.(*openflow.Flow)
 	g, isFlowToo := b.(*openflow.Flow)
@@ -136,8 +138,8 @@ func ParseQuestion(text string) (Question, error) {
 	return q, nil
 }
 
-// Ask looks up the Service of q in loop, and reports which endpoints connections from client can be sent to. If client
-// is the zero Addr, a Pod on this node is assumed.
+// Ask looks up the queried Service in the agent's loop. The result shows to which endpoints the agent can send
+// connections from the address client. If client is the zero Addr, a Pod on this node is assumed.
 func (q Question) Ask(loop *agent.Loop, client netip.Addr) Service {
 	env := loop.Env()
 	out := Service{Name: q.name, Objects: []Object{}}

@@ -20,8 +20,9 @@ const Sysfs = "/sys"
 // with a controller number, or just 3. It captures the numbers of the physical and the virtual function.
 var representorName = regexp.MustCompile(`^(?:(?:c\d+)?pf(\d+)vf)?(\d+)$`)
 
-// FindDevice looks up the SR-IOV virtual function with the given PCI address in the directory sysfs. It also finds the
-// function's representor: the port with the function's number on the physical function's embedded switch.
+// FindDevice looks up the SR-IOV virtual function (VF) with the given PCI address. The parameter sysfs is the mount
+// point of sysfs. FindDevice also finds the VF's representor, which is the port with the VF's number on the physical
+// function's embedded switch.
 func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	bad := func(format string, args ...any) (*boundary.Device, error) {
 		return nil, fmt.Errorf("device %s: "+format, append([]any{address}, args...)...)
@@ -75,8 +76,8 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	return d, nil
 }
 
-// virtualFunctionIndex returns the index of the virtual function at the PCI address among those of its physical
-// function, whose sysfs directory is physical.
+// virtualFunctionIndex returns the index of the SR-IOV virtual function with the given PCI address. The parameter
+// physical is the sysfs directory of its physical function.
 func virtualFunctionIndex(physical, address string) (int, error) {
 	links, err := filepath.Glob(filepath.Join(physical, "virtfn*"))
 	if err != nil {
@@ -90,7 +91,7 @@ func virtualFunctionIndex(physical, address string) (int, error) {
 	return 0, errors.New("not listed among the virtual functions of its physical function")
 }
 
-// netdevs returns the network devices of a PCI device, sorted.
+// netdevs returns the sorted names of the network devices of a PCI device. dir is the PCI device's sysfs directory.
 func netdevs(dir string) (names []string) {
 	list, err := os.ReadDir(filepath.Join(dir, "net"))
 	if err != nil {
@@ -103,8 +104,8 @@ func netdevs(dir string) (names []string) {
 	return names
 }
 
-// attribute returns the sysfs attribute name of a network device, or "" if it cannot be read. Reading phys_switch_id
-// fails on most devices.
+// attribute returns the value of the named sysfs attribute of a network device, or "" if the attribute cannot be read.
+// Errors are expected: reading phys_switch_id fails on most devices.
 func attribute(sysfs, device, name string) string {
 	data, err := os.ReadFile(filepath.Join(sysfs, "class/net", device, name))
 	if err != nil {

@@ -86,9 +86,9 @@ func decodingError(err error) error {
 // these values.
 var wiringKeys = []string{"mtu", "uplink", "vlan"}
 
-// Check validates the configuration data for the interface ifname. It rejects settings that would have no effect or are
-// unsupported. Call it only before creating an interface, so that an existing Pod can still be deleted under an invalid
-// configuration.
+// Check validates the plugin's JSON configuration, data, for the container interface ifname. It rejects settings that
+// would have no effect or are unsupported. Call it only before creating an interface, so that an existing Pod can still
+// be deleted under an invalid configuration.
 func Check(data []byte, ifname string) error {
 	var all map[string]json.RawMessage
 	if err := json.Unmarshal(data, &all); err != nil {
@@ -127,8 +127,8 @@ func Check(data []byte, ifname string) error {
 
 const dhcp = "dhcp"
 
-// Behind validates c for chained use, after another plugin has created the interface and its addresses. It returns an
-// error if ipam or deviceID is set.
+// Behind validates the configuration for the case that Towtank is chained after another CNI plugin, which has already
+// created the interface and its addresses. It returns an error if ipam or deviceID is set.
 func (c *Config) Behind() error {
 	for _, x := range []struct{ key, value string }{{"ipam", c.IPAM.Type}, {"deviceID", c.DeviceID}} {
 		if x.value != "" {
@@ -148,9 +148,9 @@ func (c *Config) Wire() boundary.Wire {
 // Delegates reports whether an external IPAM plugin allocates and releases the addresses, instead of the agent.
 func (c *Config) Delegates() bool { return !c.agentAllocates && c.IPAM.Type != dhcp }
 
-// Plugins splits the CNI configuration list text into one JSON configuration per plugin, each with the list's name and
-// cniVersion. A runtime calls them in this order for ADD and CHECK, and in reverse for DEL. A text without a plugin
-// list is returned as the only element.
+// Plugins splits a CNI configuration list, given as JSON text, into one JSON configuration per plugin. Each gets the
+// list's name and cniVersion. A runtime calls the plugins in the returned order for ADD and CHECK, and in reverse for
+// DEL. If the text has no list of plugins, the text itself is the only element of the result.
 func Plugins(text string) ([]string, error) {
 	var list struct {
 		Name       string           `json:"name"`
@@ -181,17 +181,17 @@ func Plugins(text string) ([]string, error) {
 	return out, nil
 }
 
-// IPAM is a function that runs the configured IPAM plugin with verb. Only ADD returns addresses.
+// IPAM is a function that runs the configured IPAM plugin with the given CNI command. Only ADD returns addresses.
 type IPAM func(verb boundary.CNIVerb) (*boundary.Given, error)
 
 // Agent is a function that sends a CNI request to the agent, and calls done with the reply.
 type Agent func(verb boundary.CNIVerb, given *boundary.Given, done func(boundary.CNIReply))
 
-// Call runs the CNI command verb on the agent and on the IPAM plugin, and passes the reply to done. ipam is nil if the
-// agent allocates the addresses.
+// Call runs the given CNI command on the agent and on the IPAM plugin, and passes the reply to done. Pass a nil ipam if
+// the agent allocates the addresses.
 //
-// An address must stay allocated while the agent may use it. ADD therefore calls ipam first, and is rolled back with a
-// DEL if the agent fails. Other commands call ipam last, and only if the agent succeeded.
+// An address must stay allocated while the agent may use it. ADD therefore calls the IPAM plugin first, and is rolled
+// back with a DEL if the agent fails. Other commands call the IPAM plugin last, and only if the agent succeeded.
 func Call(verb boundary.CNIVerb, ipam IPAM, agent Agent, done func(boundary.CNIReply)) {
 	if ipam == nil {
 		agent(verb, nil, done)

@@ -45,8 +45,8 @@ type Node struct {
 	dirty    map[string]bool
 }
 
-// New returns the test node with the concerns that the function concerns creates. They have received all initial
-// events, so the node is ready to render.
+// New returns the test node. The function concerns creates the parts of the agent under test, such as the one for
+// Services. Those parts receive all initial events before New returns, so the node is ready to render.
 func New(tb testing.TB, concerns func(*tables.Env) []tables.Concern) *Node {
 	tb.Helper()
 	cfg := &config.Config{
@@ -92,7 +92,7 @@ func New(tb testing.TB, concerns func(*tables.Env) []tables.Concern) *Node {
 	return n
 }
 
-// Handle applies ev to the tables and passes it to the concerns.
+// Handle applies the event ev to the node's tables, and passes it to the parts of the agent under test.
 func (n *Node) Handle(ev any) {
 	old := n.Env.Apply(ev)
 	for _, c := range n.concerns {

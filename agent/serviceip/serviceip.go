@@ -32,8 +32,9 @@ const PoolAnnotation = "service.antrea.io/external-ip-pool"
 // Reader selects whether a Service is converted for an agent or for the controller.
 type Reader int
 
-// The readers. Agents see only the address that was allocated. The controller sees the requested spec.loadBalancerIP
-// instead, if there is one. It also sees a Service that no longer names a pool, so that it can release the address.
+// The values of Reader, which determine the result of Egress. Agents see only the address that was allocated to the
+// Service. The controller sees the requested spec.loadBalancerIP instead, if there is one. The controller also sees a
+// Service that no longer names a pool, so that it can release the Service's address.
 const (
 	Agent Reader = iota
 	Controller
@@ -42,8 +43,11 @@ const (
 // IsService reports whether eg was converted from a Service. Real Egresses are cluster-scoped and have no namespace.
 func IsService(eg *v1beta1.Egress) bool { return eg.Namespace != "" }
 
-// Egress converts svc to the equivalent Egress, named NAMESPACE/NAME, as the reader by sees it. It returns nil if svc
-// is nil or does not use a pool.
+// Egress converts a LoadBalancer Service to the equivalent Egress, named NAMESPACE/NAME. The Reader selects whether the
+// conversion is for an agent or for the controller.
+//
+// The result is nil if svc is nil or does not use an ExternalIPPool. As an exception, the controller still gets an
+// Egress while the Service has status conditions from its earlier use of a pool.
 func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 	if svc == nil {
 		return nil
@@ -103,22 +107,23 @@ func isEgressCondition(c metav1.Condition) bool {
 		strings.HasPrefix(c.Type, v1beta1.NodeCondition)
 }
 
-// IsGiven reports whether a pool has allocated an address to svc.
+// IsGiven reports whether the Service has been allocated an address from an ExternalIPPool.
 func IsGiven(svc *corev1.Service) bool {
 	eg := Egress(svc, Agent)
 	return eg != nil && eg.Spec.EgressIP != ""
 }
 
-// isAllocated reports whether IPAllocated is true in conditions. Otherwise, any address in the Service's status comes
-// from another load balancer.
+// isAllocated reports whether the condition IPAllocated is true among the given conditions of a Service. If it is not,
+// any address in the Service's status comes from another load balancer.
 func isAllocated(conditions []metav1.Condition) bool {
 	return slices.ContainsFunc(conditions, func(c metav1.Condition) bool {
 		return c.Type == string(v1beta1.IPAllocated) && c.Status == metav1.ConditionTrue
 	})
 }
 
-// setStatus copies the address, the holder and the conditions of eg into the status of svc. It keeps other controllers'
-// conditions, and keeps another load balancer's address until a pool has allocated one.
+// setStatus copies the address of the Egress eg, the node that holds the address, and the conditions into the status of
+// the Service svc. It keeps other controllers' conditions. It also keeps another load balancer's address until an
+// ExternalIPPool has allocated one.
 func setStatus(svc *corev1.Service, eg *v1beta1.Egress) {
 	st := &svc.Status
 	if isAllocated(st.Conditions) {
@@ -141,8 +146,8 @@ func setStatus(svc *corev1.Service, eg *v1beta1.Egress) {
 // ingress hostname.
 const addressPrefix = "node-"
 
-// Hostname returns the value of status.loadBalancer.ingress[0].hostname for a Service whose address is held by node. It
-// is the node's name, with the prefix "node-" if that name is an IP address.
+// Hostname returns the value of status.loadBalancer.ingress[0].hostname for a Service whose address is held by the
+// named node. The value is the node's name, with the prefix "node-" if that name is an IP address.
 func Hostname(node string) string {
 	if _, err := boundary.ParseAddr(node); err == nil {
 		return addressPrefix + node

@@ -10,23 +10,25 @@ import (
 	"towtank/agent/boundary"
 )
 
-// claimsPrefix starts a JSON list of boundary.Claim, which is sent as a gossip message or as a word of LocalState.
-// Releases without claims ignore both.
+// claimsPrefix marks a JSON list of boundary.Claim values that is sent to other agents. The list is either a gossip
+// message of its own, or one word in the result of LocalState. Releases that do not know claims ignore both forms.
 const claimsPrefix = "claims:"
 
-// claimsPerMessage keeps a message within one UDP packet if node names have a usual length.
+// claimsPerMessage is the maximum number of address claims in one gossip message. It keeps the message within one UDP
+// packet if node names have a usual length.
 const claimsPerMessage = 6
 
-// claimRetransmits is twice memberlist's default. In a long queue, each copy of a message goes to a random node, and
-// with the default about one message in 250 would miss one of three nodes until the next exchange of states.
+// claimRetransmits is memberlist's retransmit multiplier for the gossip messages that carry address claims. It is twice
+// the default. In a long queue, each copy of a message goes to a random node. With the default, about one message in
+// 250 would miss one of three nodes until memberlist's next full state exchange.
 const claimRetransmits = 8
 
-// Claim records the address claims of this node, and gossips the new ones to the other agents. It implements
-// agent.Seams.Claim.
+// Claim records this node's claims, which announce that it holds or has released addresses from ExternalIPPools. It
+// gossips the new claims to the other agents. It implements agent.Seams.Claim.
 func (m *Members) Claim(claims []boundary.Claim) { m.mergeClaims(m.claims.Own, claims) }
 
-// mergeClaims calls merge on claims while holding mu. If merge returns any changed claims, mergeClaims notifies the
-// loop and queues them for gossip.
+// mergeClaims passes the given address claims to the function merge, while holding mu. That function returns the claims
+// that have changed. If there are any, mergeClaims notifies the loop and queues the changed claims for gossip.
 func (m *Members) mergeClaims(merge func([]boundary.Claim, time.Time) []boundary.Claim, claims []boundary.Claim) {
 	m.mu.Lock()
 	news := merge(claims, time.Now())
@@ -40,7 +42,8 @@ func (m *Members) mergeClaims(merge func([]boundary.Claim, time.Time) []boundary
 	}
 }
 
-// queueClaims queues claims for broadcast. It splits the list until each message fits in a packet or has one claim.
+// queueClaims queues the given address claims for broadcast to the other agents. It splits the list until each message
+// fits in a packet or has only one claim.
 func (m *Members) queueClaims(claims []boundary.Claim) {
 	const largest = 1100 // memberlist's packets have 1,400 bytes, and a larger message would never be sent
 	if text := encodeClaims(claims); len(text) <= largest || len(claims) == 1 {
@@ -51,14 +54,15 @@ func (m *Members) queueClaims(claims []boundary.Claim) {
 	m.queueClaims(claims[len(claims)/2:])
 }
 
-// encodeClaims returns claimsPrefix followed by claims in JSON. The result has no spaces, so it can be one word of
-// LocalState.
+// encodeClaims returns claimsPrefix followed by the given address claims in JSON. The result has no spaces, because
+// LocalState uses spaces as separators.
 func encodeClaims(claims []boundary.Claim) string {
 	data, _ := json.Marshal(claims) // it cannot fail for these types
 	return claimsPrefix + string(data)
 }
 
-// receiveClaims decodes and merges the claims of another agent. text is the JSON that follows claimsPrefix.
+// receiveClaims decodes the address claims that another agent has sent, and merges them into the claims that this agent
+// knows. The parameter text is the JSON that follows claimsPrefix in the message.
 func (m *Members) receiveClaims(text string) {
 	var claims []boundary.Claim
 	if err := json.Unmarshal([]byte(text), &claims); err != nil {

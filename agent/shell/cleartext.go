@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// newCleartext returns a second, unencrypted memberlist whose only member is this node. It answers the probes of agents
-// that gossip in clear text and refutes their suspicions, so that they keep treating this node as alive. It ignores
-// clear-text messages about other nodes, and its member list is never read.
+// newCleartext returns a second, unencrypted memberlist whose only member is this node. This memberlist answers the
+// probes of agents that gossip in clear text, and refutes their suspicions, so that those agents keep treating this
+// node as alive. It ignores clear-text messages about other nodes, and its member list is never read.
 func newCleartext(m *Members) (*memberlist.Memberlist, error) {
 	c := m.baseConfig(cleartextTransport{m.port.cleartext})
 	c.ProbeInterval = 0
@@ -19,7 +19,7 @@ func newCleartext(m *Members) (*memberlist.Memberlist, error) {
 	return memberlist.Create(c)
 }
 
-// singleNodeFilter is a memberlist.AliveDelegate that rejects every node except the one with this name.
+// singleNodeFilter is a memberlist.AliveDelegate that accepts only one node. The string value is that node's name.
 type singleNodeFilter string
 
 func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
@@ -29,8 +29,9 @@ func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// cleartextTransport is the transport of the unencrypted memberlist. It drops outgoing packets unless the destination
-// is a verified clear-text peer, because a forged request for an indirect probe could name any address.
+// cleartextTransport is the transport of the unencrypted memberlist. It sends packets only to agents that this agent
+// has itself found to gossip in clear text, and drops all others. The reason is that a forged request for an indirect
+// probe could name any address.
 type cleartextTransport struct{ *listener }
 
 func (t cleartextTransport) WriteTo(b []byte, to string) (time.Time, error) {

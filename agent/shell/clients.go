@@ -83,9 +83,9 @@ type Clients struct {
 	events   record.EventBroadcaster
 }
 
-// Connect creates the API clients from a kubeconfig file or, if kubeconfig is empty, from the Pod's service account.
-// component and host are the source of recorded Events. Connect sends no request, so the API server need not be up yet.
-// The caller must call Close.
+// Connect creates the API clients from the given kubeconfig file. If that path is empty, it uses the Pod's service
+// account. The parameters component and host become the source of recorded Events. Connect sends no request, so the API
+// server need not be up yet. The caller must call Close.
 func Connect(kubeconfig, component, host string) (*Clients, error) {
 	c := &Clients{}
 	var err error

@@ -56,7 +56,8 @@ type Cluster struct {
 	Lacks *Lacks
 }
 
-// NewCluster returns a cluster whose events go to handle, on the queue's goroutine.
+// NewCluster returns a Cluster that uses the given API clients. It passes watch events to the function handle, on the
+// goroutine of the queue q.
 func NewCluster(q *Queue, kube kubernetes.Interface, crd clientset.Interface, recorder record.EventRecorder,
 	handle func(any), log klog.Logger) *Cluster {
 	return &Cluster{q: q, kube: kube, crd: crd, recorder: recorder, handle: handle,
@@ -88,8 +89,8 @@ func (c *Cluster) WatchController(ctx context.Context, groups bool) error {
 	})
 }
 
-// listerWatcher returns a ListerWatcher for kind that retries while the API server is down. narrow adjusts the options
-// of each request, for example by adding a selector.
+// listerWatcher returns a ListerWatcher for the given kind of object, which retries while the API server is down. The
+// function narrow adjusts the options of each request, for example by adding a selector.
 func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *metav1.ListOptions)) cache.ListerWatcher {
 	lw := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
@@ -131,7 +132,8 @@ func (c *Cluster) startReflectors(ctx context.Context, kinds []string, narrow fu
 	return nil
 }
 
-// startReflector starts a reflector for kind. Once ctx has ended, the loop receives no more events from it.
+// startReflector starts a reflector that posts the watch events for one kind of object to the agent's loop. Once ctx
+// has ended, the loop receives no more events from that reflector.
 func (c *Cluster) startReflector(ctx context.Context, kind string, source cache.ListerWatcher, example runtime.Object) {
 	r := cache.NewReflectorWithOptions(source, example, eventStore{c, kind, ctx}, cache.ReflectorOptions{})
 	go func() {
@@ -153,8 +155,9 @@ func (t eventStore) Update(o any) error { return t.postChange(o, false) }
 func (t eventStore) Delete(o any) error { return t.postChange(o, true) }
 func (t eventStore) Resync() error      { return nil }
 
-// Transformer returns a function that slims peer Pods as they arrive, so that the reflector does not hold whole Pods
-// while it streams its first list. It returns nil for other kinds.
+// Transformer returns a function that strips unused fields from Pods as they arrive, if the store watches the Pods of
+// all nodes (KindPeerPod). The reflector then does not hold whole Pods while it streams its first list. For other
+// kinds, Transformer returns nil.
 func (t eventStore) Transformer() cache.TransformFunc {
 	if t.kind != boundary.KindPeerPod {
 		return nil
@@ -176,9 +179,9 @@ func (t eventStore) post(f func()) {
 	})
 }
 
-// Replace receives the complete list of objects, at the start and after a watch that could not be resumed. It sends the
-// loop only the objects that are new, changed or deleted, followed by the list's version and, the first time, a
-// SyncedEvent.
+// Replace receives the complete list of objects from the reflector, at the start and after a watch that could not be
+// resumed. It sends the loop events only for the objects that are new, changed or deleted. A ListedEvent with the
+// list's version follows, and after the first list also a SyncedEvent.
 func (t eventStore) Replace(list []any, resourceVersion string) error {
 	c := t.c
 	for i, o := range list {
@@ -216,9 +219,11 @@ func (t eventStore) Replace(list []any, resourceVersion string) error {
 	return nil
 }
 
-// slim saves memory by dropping the large fields of a watched object that the agent never reads. It may modify its
-// argument. Writing the result back loses nothing: an update without managedFields leaves them unchanged, and a Node's
-// status is written with a patch that has only the conditions.
+// slim returns a watched object without the large fields that the agent never reads, to save memory. It may modify its
+// argument.
+//
+// Writing the result back to the API server loses nothing. An update without managedFields leaves them unchanged, and a
+// Node's status is written with a patch that has only the conditions.
 func (t eventStore) slim(whole any) object {
 	o := whole.(object) // the reflector passes on nothing else
 	switch x := o.(type) {
@@ -241,9 +246,11 @@ func (t eventStore) slim(whole any) object {
 	return o
 }
 
-// fixAllocatedAnnotation uses the managedFields of eg to correct v1beta1.AnnotationAllocated in memory. It adds the
-// annotation if a controller set the Egress IPs without it, as earlier releases and Antrea do. It removes the
-// annotation if a user has pinned the IPs with server-side apply.
+// fixAllocatedAnnotation corrects, in memory, the annotation that lists the Egress IPs chosen by the controller
+// (v1beta1.AnnotationAllocated). It reads the Egress's managedFields to find who set the IPs.
+//
+// If a controller set the IPs but not the annotation, as earlier releases and Antrea do, the annotation is added. If a
+// user has pinned the IPs with server-side apply, the annotation is removed.
 func fixAllocatedAnnotation(eg *v1beta1.Egress) {
 	byController := false
 	byUser := false
@@ -282,7 +289,8 @@ func knownObjectOf(o object) knownObject { return knownObject{boundary.VersionOf
 
 func keyOf(o object) string { return cache.NewObjectName(o.GetNamespace(), o.GetName()).String() }
 
-// deliver sends the loop an ObjectEvent for o, and updates c.known. It runs on the queue's goroutine.
+// deliver sends the loop an ObjectEvent for the API object o, and records the object's version or deletion in c.known.
+// It runs on the queue's goroutine.
 func (c *Cluster) deliver(kind string, o object, deleted bool) {
 	e := boundary.ObjectEvent{Kind: kind, Key: keyOf(o), Object: o, Version: boundary.VersionOf(o)}
 	if deleted {
@@ -328,8 +336,8 @@ func (c *Cluster) Known() map[string]Known {
 	return out
 }
 
-// runRequest runs call on a new goroutine, with the timeout apiTimeout, and posts done with the result. At most
-// maxConcurrentRequests calls run at once.
+// runRequest runs the API request call on a new goroutine, with the timeout apiTimeout. It then passes the result to
+// done, on the queue's goroutine. At most maxConcurrentRequests requests run at once.
 func (c *Cluster) runRequest(call func(ctx context.Context) (runtime.Object, error), done func(runtime.Object, error)) {
 	c.inFlight.Go(func() {
 		c.requestSlots <- struct{}{}

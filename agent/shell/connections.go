@@ -17,7 +17,8 @@ import (
 	"towtank/internal/agent/flowrecord"
 )
 
-// flowLogInterval is how often the flow log is written, and meterReadInterval is how often the meters are read.
+// flowLogInterval is how often new connection records are written to the flow log. meterReadInterval is how often the
+// switch's OpenFlow meters are read.
 const flowLogInterval, meterReadInterval = 250 * time.Millisecond, time.Second
 
 // Connections passes the packets that the switch sends to the agent (packet-ins) to the loop. It also publishes the
@@ -31,8 +32,8 @@ type Connections struct {
 	loop func() *agent.Loop
 }
 
-// NewConnections returns a Connections that posts its events to q. loop returns the agent's loop, and is called only on
-// the queue's goroutine.
+// NewConnections returns a Connections that posts its events to the queue q. The function loop returns the agent's
+// loop, and is called only on the queue's goroutine.
 func NewConnections(q *Queue, loop func() *agent.Loop) *Connections {
 	c := &Connections{q: q, loop: loop}
 	c.Inbox = &agent.Inbox{Post: q.Post, Handle: c.handle}
@@ -46,19 +47,22 @@ func (c *Connections) handle(ev any) {
 	c.loop().Handle(ev)
 }
 
-// PacketIn handles a packet that carries a DNS answer or reports a connection. It may be called on any goroutine. Use
-// Inbox.Take to handle every kind of packet.
+// PacketIn handles a packet from the switch that carries a DNS answer or reports a connection, and ignores other
+// packets. It may be called on any goroutine. Use Inbox.Take to handle every kind of packet.
 func (c *Connections) PacketIn(in *openflow.PacketIn) { c.Inbox.Note(in) }
 
-// Hold handles a denied packet that the loop may allow shortly. It calls send exactly once, and may be called on any
+// Hold handles a packet that network policies deny for now, but that a pending DNS reply may allow. The function send
+// is called exactly once, with the OpenFlow actions for a packet-out of that packet. Hold may be called on any
 // goroutine.
 func (c *Connections) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
 	c.Inbox.Hold(in, send)
 }
 
-// CountLosses polls the switch's meters once a second until ctx ends, to count the packet-ins that they dropped. After
-// the first successful reading, it skips a poll if the node's connections are not being observed and no packet has
-// arrived. read must call done on the queue's goroutine.
+// CountLosses polls the switch's meters once a second until ctx ends, to count the packet-ins that the meters have
+// dropped. The function read fetches the meters' counters, and must call done on the queue's goroutine.
+//
+// After the first successful reading, a poll is skipped if allowed connections are not being recorded and no packet-in
+// has arrived.
 func (c *Connections) CountLosses(ctx context.Context, read func(done func([]openflow.MeterCount, error))) {
 	var reading, hasBaseline, observed bool // used only on the queue's goroutine
 	done := func(meters []openflow.MeterCount, err error) {
@@ -92,9 +96,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Log writes connection records to w as JSON lines until ctx ends. If all is false, it omits allowed connections. It
-// polls the loop's ring buffer like any other client, so a slow writer delays nothing else. A seen.Loss line reports
-// how many records were missed.
+// Log writes the agent's records of network connections to w as JSON lines, until ctx ends. If the parameter all is
+// false, allowed connections are omitted. Log polls the loop's ring buffer of records, so a slow writer delays nothing
+// else. If records were missed, a line with a flowrecord.Loss reports how many.
 func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
 	// Without a handler, a closed standard output would stop the agent.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
@@ -107,8 +111,9 @@ func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
 	})
 }
 
-// writeLog writes the records of each page that next returns as JSON lines, until next returns false. Records that
-// could not be written are reported in the next seen.Loss line.
+// writeLog writes connection records to w as JSON lines. It fetches pages of records from the function next, until that
+// function returns false. If the parameter all is false, allowed connections are omitted. Records that could not be
+// written are counted in a later line with a flowrecord.Loss.
 func writeLog(w io.Writer, all bool, next func(flowrecord.Query) (flowrecord.Page, bool)) {
 	var last flowrecord.Page
 	var lost uint64
@@ -142,7 +147,8 @@ func writeLog(w io.Writer, all bool, next func(flowrecord.Query) (flowrecord.Pag
 	}
 }
 
-// serveConnections handles GET /connections. The URL parameters are parsed as a seen.Query.
+// serveConnections handles GET /connections, which returns the agent's records of network connections. The URL
+// parameters are parsed as a flowrecord.Query.
 func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
 	q, err := flowrecord.ParseQuery(r.URL.RawQuery)
 	if err != nil {

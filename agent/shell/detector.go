@@ -13,10 +13,12 @@ import (
 // maxConcurrentPings limits the pings in flight, because each needs its own socket.
 const maxConcurrentPings = 64
 
-// noAnswerPrefix starts the message that warnAll sends. The name of the unresponsive node follows.
+// noAnswerPrefix starts the message with which an agent warns the others that a node has stopped answering pings. The
+// name of that node follows the prefix. See warnAll.
 const noAnswerPrefix = "no answer "
 
-// detectorSeams connects the failure detector to the real clock and network. The detector runs under mu.
+// detectorSeams returns the callbacks that connect the failure detector to the real clock and network. The detector
+// always runs with m.mu held.
 func (m *Members) detectorSeams() membership.Seams {
 	return membership.Seams{
 		Now: time.Now, Random: rand.IntN, Changed: m.signalChange,
@@ -62,8 +64,8 @@ func (m *Members) runLocked(f func()) {
 	}
 }
 
-// addressOf returns the address from which a node's agent last answered, or else the address in its Node object. The
-// caller holds mu.
+// addressOf returns the IP address from which the named node's agent last answered. If that agent has not answered, it
+// returns the address from the Node object. The caller holds mu.
 func (m *Members) addressOf(name string) netip.Addr {
 	if addr, heard := m.lastAddr[name]; heard {
 		return addr
@@ -71,7 +73,8 @@ func (m *Members) addressOf(name string) netip.Addr {
 	return m.peers[name]
 }
 
-// forget drops the state kept about a node that is no longer a peer or a member. The caller holds mu.
+// forget drops the state that is kept about the named node, after the node has left both the cluster and the gossip.
+// The caller holds mu.
 func (m *Members) forget(name string) {
 	delete(m.levelless, name)
 	delete(m.readiness, name)
@@ -80,7 +83,8 @@ func (m *Members) forget(name string) {
 	m.claims.Forget(name)
 }
 
-// probeWitnesses calls MembersConfig.Witness, and converts its result for the failure detector.
+// probeWitnesses tests whether this node can reach its router or the API server, by calling MembersConfig.Witness. It
+// returns the result in the form that the failure detector uses.
 func (m *Members) probeWitnesses() membership.UpstreamResult {
 	if m.cfg.Witness == nil {
 		return membership.NoWitness
@@ -96,8 +100,9 @@ func (m *Members) probeWitnesses() membership.UpstreamResult {
 	return membership.NoWitness
 }
 
-// warnAll reports to the other agents that share the pinging that the named node has stopped answering pings. It sends
-// to each agent directly, because gossip is slower and would be dropped by agents of earlier releases.
+// warnAll reports that the named node has stopped answering pings. The warning goes to all other agents that take turns
+// with this one to ping nodes. It is sent to each agent directly, because gossip is slower, and agents of earlier
+// releases would not pass it on.
 func (m *Members) warnAll(name string) {
 	var to []memberlist.Address
 	m.mu.Lock()

@@ -18,8 +18,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Drop summarises the packets from one address to one address and port that network policies have dropped, or would
-// have dropped in audit mode. GET /drops returns a list of them.
+// Drop summarises packets that network policies have dropped, or would have dropped in audit mode. It covers the
+// packets with one source address, destination address and destination port. GET /drops returns a list of Drops.
 type Drop struct {
 	Direction string     `json:"direction"`
 	From      netip.Addr `json:"from"`
@@ -84,13 +84,16 @@ type dropCount struct {
 	policy    string
 }
 
-// NewDrops returns an empty Drops. loop returns the agent's loop, and is called only on the queue's goroutine.
+// NewDrops returns an empty Drops. The function loop returns the agent's loop, and is called only on the goroutine of
+// the queue q.
 func NewDrops(q *Queue, loop func() *agent.Loop) *Drops {
 	return &Drops{q: q, loop: loop, recent: map[rule.Drop]*Drop{}, counts: map[dropCount]uint64{}}
 }
 
-// PacketIn reports whether policies denied the packet, and if so queues it to be recorded, unless too many are
-// waiting. It may be called on any goroutine. Use it only if d is not part of a Connections, which records the drops
+// PacketIn reports whether network policies denied the given packet. If so, it queues the packet to be recorded, unless
+// too many packets are waiting. It may be called on any goroutine.
+//
+// Do not call it if this Drops is assigned to Connections.Drops, because Connections then records the denied packets
 // itself.
 func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
 	drop, denied := pipeline.Denied(in)
@@ -104,7 +107,9 @@ func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
 	return denied
 }
 
-// record counts one denied packet. It also refreshes the explanation of the drop, at most once per explainInterval.
+// record counts one packet that network policies denied. It also updates the stored explanation of why such packets are
+// denied, at most once per explainInterval. It ignores the packet if policies are off, or if the packet only arrived
+// before the flows for a DNS reply that allows it.
 func (d *Drops) record(key rule.Drop, now time.Time) {
 	env := d.loop().Env()
 	judge := state.Of(env).Judge

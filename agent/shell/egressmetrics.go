@@ -25,8 +25,8 @@ type NATUsage struct {
 	readAt time.Time
 }
 
-// sample adds the conntrack metrics to s. held has the Egress IPs of this node; if it is empty, conntrack is not read.
-// sample can be slow, so it must not run on the queue's goroutine.
+// sample adds the conntrack metrics to the scrape s. The slice held has the Egress IPs of this node; if it is empty,
+// conntrack is not read. Reading conntrack can be slow, so sample must not run on the queue's goroutine.
 func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 	if u == nil || len(held) == 0 {
 		return
@@ -48,8 +48,8 @@ func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 		"Packets that conntrack could not add, mostly because no source port was free.", u.last.Clashes)
 }
 
-// sampleEgresses adds the number of Egresses without a holder to s, and stores this node's Egress IPs in s.egressIPs
-// for NATUsage.
+// sampleEgresses adds a gauge to the scrape s: the number of Egresses whose address no healthy node holds. It also
+// stores this node's Egress IPs in s.egressIPs, for NATUsage.
 func sampleEgresses(s *sample, loop *agent.Loop) {
 	env := loop.Env()
 	without := 0

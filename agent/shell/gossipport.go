@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// First bytes of TCP streams at the gossip port.
+// The first bytes by which the TCP streams at the gossip port are told apart.
 const (
 	// greetingByte tests which kind of agent listens at the port. An agent that keeps track of incompatible peers
 	// replies with the same byte. memberlist has no message type with this value.
@@ -20,12 +20,12 @@ const (
 	encryptedByte = 10
 )
 
-// gossipPort shares one TCP and UDP port between the encrypted and the clear-text memberlist. It dispatches incoming
-// traffic as follows:
-//
-//	a greeting                                   answered by gossipPort itself
-//	clear text from a verified clear-text peer   the listener cleartext; see newCleartext
-//	everything else                              the listener members, whose memberlist drops what it cannot decrypt
+// gossipPort shares one TCP and UDP port between two memberlists, an encrypted one and a clear-text one. It dispatches
+// incoming traffic as follows:
+//   - It answers a TCP stream that starts with greetingByte itself.
+//   - Clear text from an agent that is known to gossip in clear text goes to the clear-text memberlist; see
+//     newCleartext.
+//   - All other traffic goes to the encrypted memberlist, which drops what it cannot decrypt.
 type gossipPort struct {
 	memberlist.Transport
 	m                  *Members
@@ -88,7 +88,9 @@ func (p *gossipPort) serve() {
 	}
 }
 
-// accept reads the first byte of a new stream, and either answers a greeting or hands the stream to a memberlist.
+// accept reads the first byte of a new TCP stream. If that is greetingByte, with which another agent tests who listens
+// at this port, accept replies with the same byte. Otherwise it hands the stream to the encrypted or the clear-text
+// memberlist.
 func (p *gossipPort) accept(c net.Conn) {
 	first := make([]byte, 1)
 	_ = c.SetDeadline(time.Now().Add(streamTimeout))
@@ -116,8 +118,8 @@ func (p *gossipPort) accept(c net.Conn) {
 	}
 }
 
-// greet sends greetingByte over TCP to the "host:port" in to, and returns the first byte of the reply. It returns
-// io.EOF if the peer accepts the connection and closes it without a reply.
+// greet tests which kind of agent listens at the given "host:port". It sends greetingByte over TCP, and returns the
+// first byte of the reply. It returns io.EOF if the peer accepts the connection and closes it without a reply.
 func (p *gossipPort) greet(to string) (byte, error) {
 	c, err := p.DialTimeout(to, greetDialTimeout)
 	if err != nil {
@@ -133,8 +135,8 @@ func (p *gossipPort) greet(to string) (byte, error) {
 	return b[0], err
 }
 
-// close shuts down the transport and then stops serve. The order matters, because the transport's goroutines exit only
-// while serve reads from their channels.
+// close shuts down the transport, and then stops the goroutine that runs p.serve. The order matters, because the
+// transport's goroutines exit only while p.serve reads from their channels.
 func (p *gossipPort) close() error {
 	defer close(p.closed)
 	return p.Shutdown()

@@ -12,15 +12,19 @@ import (
 )
 
 // handoverPrefix starts a memberlist message that carries a gob-encoded boundary.Handover. memberlist encrypts the
-// message with the gossip key, and limits it to 20 MB. gob is slow, so if an answer has an Attempt, its connections
-// follow the gob data in the format of pack. Older agents never request such an answer.
+// message with the gossip key, and limits it to 20 MB.
+//
+// gob is slow for long lists. In a Handover with the Step Answer and a non-zero Attempt, the connections therefore
+// follow the gob data, encoded by the function pack. Older agents never request such an answer.
 const handoverPrefix = "handover "
 
-// maxConcurrentHandovers limits the TCP connections that are open at once when a node sends a request to all members.
+// maxConcurrentHandovers limits the TCP connections that SendHandover has open at once. The limit matters when a node
+// sends a request to all other agents.
 const maxConcurrentHandovers = 64
 
-// SendHandover sends h to the agent of node over TCP, in the background. A message for this node is posted directly to
-// the loop, and a message for a node that is not a known peer is dropped. It implements agent.Seams.SendHandover.
+// SendHandover sends the message h to the agent of the named node, over TCP and in the background. A message for this
+// node is posted directly to the loop. A message for an unknown node is dropped. It implements
+// agent.Seams.SendHandover.
 func (m *Members) SendHandover(node string, h boundary.Handover) {
 	if node == m.cfg.Node {
 		m.q.Post(func() { m.handle(h) })
@@ -46,8 +50,8 @@ func (m *Members) SendHandover(node string, h boundary.Handover) {
 	}()
 }
 
-// receiveHandover decodes a handover message and posts it to the loop. It drops the message if it is malformed, or if
-// its sender is not a member.
+// receiveHandover decodes a boundary.Handover from another agent, and posts it to the loop. It drops the message if it
+// is malformed, or if its sender is not in this agent's memberlist.
 func (m *Members) receiveHandover(data []byte) {
 	if h, err := decodeHandover(data); err == nil && m.isMember(h.From) {
 		m.q.Post(func() { m.handle(h) })

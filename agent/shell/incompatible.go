@@ -13,24 +13,27 @@ import (
 	"towtank/agent/boundary"
 )
 
-// An incompatiblePeer is an agent that runs but is not a member: it has another gossip key, has no key yet, or gossips
-// in clear text. Agents place an Egress IP on the same node only if they agree on which nodes are alive, so such a peer
-// must not be treated as dead. This agent classifies the peer by opening its own TCP connection to the Node's address
-// and sending a greeting. Incoming traffic can only trigger that check.
+// An incompatiblePeer is another node's agent that runs, but cannot join this agent's memberlist. It has another gossip
+// key, has no key yet, or gossips in clear text. Such an agent must not be treated as dead, because agents place an
+// Egress IP on the same node only if they agree on which nodes are alive.
 //
-//	reply to the greeting    kind            it treats this node as alive    this node
-//	a greeting               greetingPeer    yes, by the same check          treats it as alive
-//	none, and a join works   cleartextPeer   while its probes are answered   treats it as alive, answers its probes
-//	an encrypted error       legacyKeyPeer   never                           leaves all pool addresses to such peers
+// This agent classifies the peer by opening its own TCP connection to the Node's address and sending greetingByte.
+// Incoming traffic can only trigger that check. The reply determines the kind:
+//   - A greetingPeer replies with the same byte. It runs the same check, so each agent treats the other as alive.
+//   - A cleartextPeer does not reply, but can be joined in clear text. This agent treats it as alive, and answers its
+//     probes so that it treats this node as alive too.
+//   - A legacyKeyPeer replies with an encrypted error. It never treats this node as alive, so this node leaves all
+//     addresses from pools to such peers.
 //
-// An incompatible peer that stops answering becomes silent like a member (see membership.Detector), and keeps its kind
+// An incompatible peer that stops answering is suspected like any member; see membership.Detector. It keeps its kind
 // meanwhile.
 type incompatiblePeer struct {
 	addr netip.Addr
 	kind peerKind
 }
 
-// peerKind classifies a peer that is not a member. See incompatiblePeer for the kinds.
+// peerKind classifies another node's agent by the reason why it cannot join this agent's memberlist. See
+// incompatiblePeer for the kinds.
 type peerKind int
 
 const (
@@ -58,8 +61,9 @@ const (
 	peerCheckDelay = 100 * time.Millisecond
 )
 
-// identify greets the gossip port of a peer and classifies the agent by its reply. It may also try to join the peer. It
-// returns notIncompatible if the agent is down or can be a normal member.
+// identify finds out whether the agent of the named node runs but cannot gossip with this agent, and why. It sends
+// greetingByte to the node's gossip port, classifies the agent by its reply, and may also try to join it. It returns
+// notIncompatible if the agent is down or can be a normal member of the memberlist.
 func (m *Members) identify(name string, addr netip.Addr) peerKind {
 	to := []string{m.gossipAddress(addr)}
 	answer, err := m.port.greet(to[0])
@@ -92,8 +96,9 @@ func (m *Members) identify(name string, addr netip.Addr) peerKind {
 	return notIncompatible
 }
 
-// checkPeer calls identify, and updates m.incompatible and the failure detector with the result. It removes the entry
-// of a node that has become a member or is no longer a peer.
+// checkPeer tests whether the agent of the named node runs but cannot gossip with this agent; see identify. It records
+// the result in m.incompatible and in the failure detector. If the node has meanwhile joined the memberlist or left the
+// cluster, its entry in m.incompatible is removed.
 func (m *Members) checkPeer(name string, addr netip.Addr) {
 	kind := m.identify(name, addr)
 	m.mu.Lock()
@@ -130,8 +135,8 @@ func (m *Members) checkPeer(name string, addr netip.Addr) {
 	}
 }
 
-// schedulePeerCheck calls checkPeer after peerCheckDelay, if the peer has not become a member by then. It does nothing
-// if a check of this peer is already pending.
+// schedulePeerCheck calls checkPeer for the named node after peerCheckDelay, unless the node has joined the memberlist
+// or left the cluster by then. It does nothing if a check of this node is already pending.
 func (m *Members) schedulePeerCheck(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -153,8 +158,9 @@ func (m *Members) schedulePeerCheck(name string) {
 	})
 }
 
-// checkMissingPeers calls checkPeer in parallel for all peers that are not members. It reports whether every peer is
-// then a member or a known incompatible peer.
+// checkMissingPeers calls checkPeer in parallel for all nodes that are not in the memberlist. It reports whether every
+// node is then accounted for: either it is in the memberlist, or its agent is known to run but cannot gossip with this
+// agent.
 func (m *Members) checkMissingPeers() (all bool) {
 	var checks sync.WaitGroup
 	for name, addr := range m.missingPeers() {
@@ -164,7 +170,8 @@ func (m *Members) checkMissingPeers() (all bool) {
 	return len(m.absentPeers()) == 0
 }
 
-// absentPeers returns the peers that are neither members nor known incompatible peers.
+// absentPeers returns the addresses of the nodes whose agents have not been found, by node name. These nodes are
+// neither in the memberlist nor in m.incompatible.
 func (m *Members) absentPeers() map[string]netip.Addr {
 	absent := m.missingPeers()
 	m.mu.Lock()
@@ -175,8 +182,8 @@ func (m *Members) absentPeers() map[string]netip.Addr {
 	return absent
 }
 
-// checkCaller is called for each incoming gossip connection. It schedules a check of the peers with the source address
-// from, unless their agents are already known to be running.
+// checkCaller is called with the source address of each incoming gossip connection. It calls schedulePeerCheck for each
+// node with that address, unless the node's agent is already known to be running.
 func (m *Members) checkCaller(from netip.Addr) {
 	m.mu.Lock()
 	callers := slices.DeleteFunc(slices.Clone(m.peersByAddr[from]), func(name string) bool {
@@ -188,8 +195,9 @@ func (m *Members) checkCaller(from netip.Addr) {
 	}
 }
 
-// watchIncompatiblePeers periodically checks each incompatible peer until the agent stops. It also tries to join the
-// peers of kind greetingPeer, which may have become compatible.
+// watchIncompatiblePeers periodically calls checkPeer for each agent that runs but cannot gossip with this one, until
+// this agent stops. It also tries to join the agents of the kind greetingPeer, because their gossip keys may match by
+// now.
 func (m *Members) watchIncompatiblePeers() {
 	for {
 		m.mu.Lock()
@@ -211,7 +219,8 @@ func (m *Members) watchIncompatiblePeers() {
 	}
 }
 
-// incompatibleOf returns the names of the incompatible peers that have one of the given kinds. The caller holds mu.
+// incompatibleOf returns the names of the nodes in m.incompatible that have one of the given kinds. The caller holds
+// mu.
 func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
 	for name, s := range m.incompatible {
 		if slices.Contains(kinds, s.kind) {
@@ -221,7 +230,8 @@ func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
 	return names
 }
 
-// isCleartextPeer reports whether addr belongs to a peer that identify has found to gossip in clear text.
+// isCleartextPeer reports whether addr belongs to a node whose agent has been found to gossip in clear text; see
+// identify.
 func (m *Members) isCleartextPeer(addr netip.Addr) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -29,7 +29,8 @@ type IPAM struct {
 	mu    sync.Mutex // host-local's lock is per process
 }
 
-// NewIPAM returns an IPAM whose files are in dir (host-local's dataDir).
+// NewIPAM returns an IPAM that allocates from the given Pod CIDRs. It keeps its files in dir, which corresponds to the
+// dataDir of the host-local CNI plugin.
 func NewIPAM(q *Queue, dir string, cidrs []netip.Prefix) *IPAM {
 	return &IPAM{q: q, dir: dir, cidrs: cidrs}
 }
@@ -58,8 +59,8 @@ func (i *IPAM) withStore(f func(*disk.Store) error) error {
 	return f(s)
 }
 
-// Add allocates one address from each Pod CIDR to the attachment a, in the background, and calls done on the queue's
-// goroutine. An attachment that already has addresses keeps them.
+// Add allocates one address from each Pod CIDR to the given container interface. It runs in the background, and calls
+// done on the queue's goroutine. An interface that already has addresses keeps them.
 func (i *IPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 	go func() {
 		var out []netip.Prefix
@@ -87,7 +88,9 @@ type cachedLookupStore struct {
 
 func (s cachedLookupStore) GetByID(string, string) []net.IP { return s.addresses }
 
-// allocate returns the address in have that lies in cidr, or else allocates a new one for the attachment a.
+// allocate returns an address in the Pod CIDR cidr for the given container interface. The slice have lists the
+// interface's existing addresses. If one of them is in the CIDR, that address is returned. Otherwise a new one is
+// allocated.
 func (i *IPAM) allocate(
 	s *disk.Store, a boundary.Attachment, cidr netip.Prefix, rangeIndex int, have []net.IP,
 ) (netip.Addr, error) {
@@ -111,7 +114,8 @@ func (i *IPAM) allocate(
 	return ip.Unmap(), nil
 }
 
-// Del releases the addresses of the attachment a in the background, and calls done on the queue's goroutine.
+// Del releases the addresses of the given container interface. It runs in the background, and calls done on the queue's
+// goroutine.
 func (i *IPAM) Del(a boundary.Attachment, done func(error)) {
 	go func() {
 		err := i.withStore(func(s *disk.Store) error {
@@ -125,8 +129,8 @@ func (i *IPAM) Del(a boundary.Attachment, done func(error)) {
 	}()
 }
 
-// GC releases all addresses except those of the attachments in keep, and of any attachment that has an address in
-// keepIPs. It runs in the background, and calls done on the queue's goroutine.
+// GC releases the addresses of all container interfaces, with two exceptions: the interfaces listed in the slice keep,
+// and any interface that has an address in keepIPs. It runs in the background, and calls done on the queue's goroutine.
 func (i *IPAM) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
 	go func() {
 		err := i.withStore(func(s *disk.Store) error {
@@ -149,8 +153,8 @@ func (i *IPAM) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(er
 	}()
 }
 
-// attachmentOf returns the attachment to which ip is allocated. host-local stores the container ID and the interface
-// name in a file named after the address.
+// attachmentOf returns the container interface to which the given address is allocated, and whether there is one. The
+// host-local plugin stores the container ID and the interface name in a file named after the address.
 func (i *IPAM) attachmentOf(ip netip.Addr) (cnitypes.GCAttachment, bool) {
 	data, err := os.ReadFile(disk.GetEscapedPath(filepath.Join(i.dir, ipamNetworkName), ip.String()))
 	if err != nil {

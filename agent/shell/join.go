@@ -15,9 +15,11 @@ import (
 // peers, and after that only the peers that are still not members. Likewise, only a few of the running agents contact a
 // new Node.
 
-// initialJoinTimeout bounds how long a starting agent tries to join its peers before it proceeds with the members that
-// it has found. A node that is off costs memberlist 2 s. A peer whose agent is also being replaced refuses at once, but
-// is up a moment later.
+// The timing of joins to the other agents' gossip.
+//
+// initialJoinTimeout bounds how long a starting agent tries to join the other agents, before it proceeds with those
+// that it has found. It allows for two delays. memberlist takes 2 s to give up on a node that is off. An agent that is
+// also being replaced refuses the connection at once, but is up a moment later.
 const (
 	initialJoinTimeout    = 3 * time.Second
 	minJoinRetryDelay     = 100 * time.Millisecond // between two rounds of joins
@@ -29,8 +31,9 @@ const (
 	minJoinedPeers = 3
 )
 
-// SetPeers sets the cluster's nodes and their addresses, by name. The first call starts joining them. Later calls
-// contact new peers, and forget removed peers that are not members. It implements boundary.Members.
+// SetPeers sets the cluster's nodes and their addresses, by node name. The first call starts joining the agents of
+// those nodes. Later calls contact the new nodes, and forget the removed nodes that are not in the memberlist. It
+// implements boundary.Members.
 func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	peersByAddr := make(map[netip.Addr][]string, len(peers))
 	for name, addr := range peers {
@@ -67,8 +70,9 @@ func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	}
 }
 
-// contactNewPeer schedules a check of a new peer, and joins it if this agent is one of the few chosen at random. If the
-// peer's agent is not running yet, it will join this node when it starts.
+// contactNewPeer is called for a node that is new or has a new address. It schedules a check of that node's agent; see
+// checkPeer. It also joins that agent, if this agent is one of the few chosen at random to do so. If the other agent is
+// not running yet, it will join this agent when it starts.
 func (m *Members) contactNewPeer(name string, addr netip.Addr) {
 	m.mu.Lock()
 	turn := m.detector.IsMyTurn()
@@ -79,8 +83,8 @@ func (m *Members) contactNewPeer(name string, addr netip.Addr) {
 	}
 }
 
-// initialJoin tries to join all peers for up to initialJoinTimeout, and then calls finishInitialJoin. It runs at the
-// start, and again when the gossip key that encrypts changes.
+// initialJoin tries to join the agents of all other nodes for up to initialJoinTimeout, and then calls
+// finishInitialJoin. It runs when this agent starts, and again whenever the primary gossip key changes.
 func (m *Members) initialJoin() {
 	done := make(chan struct{})
 	go func() {
@@ -101,9 +105,12 @@ func (m *Members) initialJoin() {
 	m.runLocked(m.finishInitialJoin)
 }
 
-// finishInitialJoin sends the loop a MembersEvent with Joined set, once this agent knows which nodes are alive. If it
-// has joined a ready member, that member has already reported the silent nodes. If there is no ready member, or there
-// are incompatible peers, the detector first pings the missing nodes. The caller holds mu.
+// finishInitialJoin sends the loop a MembersEvent with Joined set, once this agent knows which nodes are alive. The
+// caller holds mu.
+//
+// Usually this agent has joined a ready agent, which has reported the nodes that are alive although their agents do not
+// respond. The event is then sent at once. If no joined agent is ready, or some agents cannot gossip with this one, the
+// failure detector first pings the missing nodes.
 func (m *Members) finishInitialJoin() {
 	done := func() {
 		m.joined = true
@@ -127,8 +134,8 @@ func (m *Members) finishInitialJoin() {
 	}
 }
 
-// Rejoin triggers an attempt to join the missing peers now, instead of at the next interval. It does not wait for the
-// result.
+// Rejoin triggers an immediate attempt to join the agents that are missing from the memberlist, instead of waiting for
+// the next periodic attempt. It does not wait for the result.
 func (m *Members) Rejoin() {
 	select {
 	case m.rejoinRequests <- struct{}{}:
@@ -136,7 +143,8 @@ func (m *Members) Rejoin() {
 	}
 }
 
-// rejoinLoop tries to join the missing peers at every MembersConfig.Rejoin interval, and whenever Rejoin is called.
+// rejoinLoop tries to join the agents that are missing from the memberlist, until this agent stops. It does so at the
+// interval MembersConfig.Rejoin, and whenever the method Rejoin is called.
 func (m *Members) rejoinLoop() {
 	every := m.cfg.Rejoin
 	if every <= 0 {
@@ -156,9 +164,9 @@ func (m *Members) rejoinLoop() {
 	}
 }
 
-// joinMissing tries to join the peers that are not members, in random order. It reports whether every peer is now a
-// member or a known incompatible peer. A successful join alone is not enough, because an agent that has just begun to
-// listen does not yet list itself as a member.
+// joinMissing tries to join the agents of the nodes that are not in the memberlist, in random order. It reports whether
+// every node is now in the memberlist, or is known to run an agent that cannot gossip with this one. A successful join
+// alone is not enough, because an agent that has just begun to listen does not yet list itself as a member.
 func (m *Members) joinMissing() bool {
 	missing := m.missingPeers()
 	if len(missing) == 0 {
@@ -195,7 +203,7 @@ func (m *Members) joinMissing() bool {
 	return m.checkMissingPeers()
 }
 
-// joinPeer reports whether the agent at an address could be joined.
+// joinPeer tries to join the gossip of the agent at the given address, and reports whether that succeeded.
 func (m *Members) joinPeer(addr netip.Addr) bool {
 	_, err := m.list.Join([]string{m.gossipAddress(addr)})
 	if err != nil {
@@ -210,7 +218,7 @@ func (m *Members) isMember(name string) bool {
 	return m.members[name]
 }
 
-// missingPeers returns the addresses of the peers that are not members, by node name.
+// missingPeers returns the addresses of the cluster's nodes that are not in the memberlist, by node name.
 func (m *Members) missingPeers() map[string]netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -16,14 +16,14 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// The seams by which writes are counted. A seam is an interface between the agent and the outside.
+// The values of Write.Seam, which names the destination of a write: the switch, the host or the API server.
 const (
 	SeamSwitch = "switch"
 	SeamHost   = "host"
 	SeamAPI    = "api"
 )
 
-// The classes of writes that do not correspond to a datapath object.
+// The values of Write.Class for operations that do not involve a datapath object such as a flow or a route.
 const (
 	ClassIPAM      datapath.Class = "ipam"
 	ClassAPIStatus datapath.Class = "api-status" // statuses, addresses of Egresses, groups
@@ -44,11 +44,15 @@ type Write struct {
 	About []string `json:"about,omitempty"`
 }
 
-// maxWrites is how many recent writes the journal retains at least. The list is trimmed when it is twice as long.
+// maxWrites is the number of recent writes that the Journal keeps when it trims its list. It trims the list when that
+// has grown to twice this length.
 const maxWrites = 10_000
 
-// Journal wraps the agent's seams to count the writes and requests that pass through them, and keeps a list of the most
-// recent writes. It has no lock, and must be used only on the queue's goroutine.
+// Journal counts the agent's writes to the switch, the host and the API server, as well as its API requests and CNI
+// calls. It also keeps a list of the most recent writes. It observes the writes by wrapping the agent's interfaces,
+// such as datapath.Switch.
+//
+// A Journal has no lock, and must be used only on the queue's goroutine.
 type Journal struct {
 	about       func(unit string) []string
 	writes      []Write
@@ -82,8 +86,8 @@ type requestKey struct {
 	kind, verb, result string
 }
 
-// NewJournal returns an empty journal. about maps a unit to the names of its Kubernetes objects, as agent.Loop.About
-// does.
+// NewJournal returns an empty journal. The function about maps the name of a unit to the names of its Kubernetes
+// objects, as agent.Loop.About does.
 func NewJournal(about func(unit string) []string) *Journal {
 	return &Journal{
 		about:         about,
@@ -95,8 +99,8 @@ func NewJournal(about func(unit string) []string) *Journal {
 	}
 }
 
-// After returns the retained writes whose Number is greater than number, oldest first. complete is false if some of the
-// requested writes were already discarded.
+// After returns the retained writes whose sequence number is greater than the given number, oldest first. The second
+// result is false if some of the requested writes were already discarded.
 func (j *Journal) After(number uint64) (writes []Write, complete bool) {
 	first := j.lastNumber - uint64(len(j.writes)) // before the oldest
 	if number < first {
@@ -108,7 +112,7 @@ func (j *Journal) After(number uint64) (writes []Write, complete bool) {
 	return slices.Clone(j.writes[number-first:]), true
 }
 
-// Writes returns the total number of writes through each seam.
+// Writes returns the total number of writes to each destination, keyed by SeamSwitch, SeamHost and SeamAPI.
 func (j *Journal) Writes() map[string]uint64 {
 	out := map[string]uint64{SeamSwitch: 0, SeamHost: 0, SeamAPI: 0}
 	for k, n := range j.writeCounts {
@@ -133,8 +137,8 @@ func (j *Journal) recordWrite(seam string, class datapath.Class, units []string)
 	j.writes = append(j.writes, w)
 }
 
-// recordOps records one write for each batch into which datapath.Part splits ops. It returns a wrapper of done that
-// also counts the outcome of each op.
+// recordOps records the given operations as writes, one for each batch into which datapath.Part splits them. It returns
+// a wrapper of the callback done, which also counts the outcome of each operation.
 func (j *Journal) recordOps(seam string, ops []datapath.Op, done func([]datapath.OpResult)) func([]datapath.OpResult) {
 	for rest := ops; len(rest) > 0; {
 		var part []datapath.Op
@@ -151,7 +155,7 @@ func (j *Journal) recordOps(seam string, ops []datapath.Op, done func([]datapath
 	}
 }
 
-// unitsOf returns the units of ops, sorted and without duplicates.
+// unitsOf returns the names of the units to which the given operations belong, sorted and without duplicates.
 func unitsOf(ops []datapath.Op) []string {
 	var out []string
 	for i := range ops {
@@ -163,7 +167,7 @@ func unitsOf(ops []datapath.Op) []string {
 	return slices.Compact(out)
 }
 
-// Switch returns a switch whose writes are counted.
+// Switch wraps the given switch so that the journal counts the writes to it.
 func (j *Journal) Switch(s datapath.Switch) datapath.Switch { return journalSwitch{s, j} }
 
 type journalSwitch struct {
@@ -180,14 +184,14 @@ func (s journalSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error))
 	s.Switch.FlushConntrack(tuples, done)
 }
 
-// ResolveTunnel implements datapath.Switch. It changes nothing permanent, so it is counted under no seam and is not
-// added to the list of writes.
+// ResolveTunnel implements datapath.Switch. It changes nothing permanent, so the journal counts the call separately
+// from the writes to the switch, and does not add it to the list of writes.
 func (s journalSwitch) ResolveTunnel(peers []netip.Addr, done func(error)) {
 	s.j.writeCounts[writeKey{"", datapath.ClassResolve}]++
 	s.Switch.ResolveTunnel(peers, done)
 }
 
-// Host returns a host whose writes are counted.
+// Host wraps the given host so that the journal counts the writes to it.
 func (j *Journal) Host(h datapath.Host) datapath.Host { return journalHost{h, j} }
 
 type journalHost struct {
@@ -210,8 +214,8 @@ func (h journalHost) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	h.Host.FlushConntrack(tuples, done)
 }
 
-// IPAM wraps i so that the journal counts its Add and Del calls as writes. GC is not counted, because it usually frees
-// nothing.
+// IPAM wraps the given IPAM so that the journal counts its Add and Del calls as writes. GC is not counted, because it
+// usually frees nothing.
 func (j *Journal) IPAM(i boundary.IPAM) boundary.IPAM { return journalIPAM{i, j} }
 
 type journalIPAM struct {
@@ -229,7 +233,7 @@ func (i journalIPAM) Del(a boundary.Attachment, done func(error)) {
 	i.IPAM.Del(a, done)
 }
 
-// Cluster wraps c so that the journal counts its API requests and Events.
+// Cluster wraps the given Cluster so that the journal counts its API requests and Events.
 func (j *Journal) Cluster(c boundary.Cluster) boundary.Cluster { return journalCluster{c, j} }
 
 type journalCluster struct {
@@ -261,8 +265,8 @@ func (c journalCluster) Record(ref boundary.Ref, eventType, reason, message stri
 	c.Cluster.Record(ref, eventType, reason, message)
 }
 
-// trackRequest counts an API request as open. It returns a wrapper of done that marks the request as finished and
-// counts its result.
+// trackRequest counts an API request as in progress. It returns a wrapper of the callback done, which marks the request
+// as finished and counts its result.
 func (j *Journal) trackRequest(kind, verb string, done func(runtime.Object, error)) func(runtime.Object, error) {
 	j.openRequests++
 	return func(o runtime.Object, err error) {
@@ -297,8 +301,8 @@ var cniVerbs = []boundary.CNIVerb{
 	boundary.CNIAdd, boundary.CNIDel, boundary.CNICheck, boundary.CNIGC, boundary.CNIStatus,
 }
 
-// Call counts req as an open CNI call, and wraps req.Reply to record the call's error code and duration. Call it before
-// passing req to the loop.
+// Call counts the CNI request as in progress, and wraps req.Reply to record the request's error code and duration. Use
+// it before passing the request to the loop.
 func (j *Journal) Call(req *boundary.CNIRequest) {
 	reply := req.Reply
 	began := time.Now()

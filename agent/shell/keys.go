@@ -37,8 +37,9 @@ const (
 	keyPropagationTime       = 3 * time.Minute // until every kubelet has updated the Secret
 )
 
-// newGossipKeys returns a keyring with key, the keys in dir, or both. Until a key is available, the ring encrypts with
-// a random key, so that no other agent can gossip with this one.
+// newGossipKeys returns the gossip keyring, filled with the given fixed key and with the keys in the directory dir.
+// Either may be omitted. Until a key is available, the ring encrypts with a random key, so that no other agent can
+// gossip with this one.
 func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error) {
 	k := &gossipKeys{dir: dir, hasFixedKey: key != nil, log: log}
 	var err error
@@ -58,8 +59,9 @@ func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error)
 	return k, nil
 }
 
-// reload reads the directory again, and reports whether the key that encrypts has changed. It skips invalid files, and
-// logs the same error only once. If the directory has no valid key, the ring stays unchanged.
+// reload reads the directory of gossip keys again and updates the keyring. It reports whether the primary key, which
+// encrypts outgoing messages, has changed. It skips invalid files, and logs a repeated error only once. If the
+// directory has no valid key, the keyring stays unchanged.
 func (k *gossipKeys) reload() bool {
 	current, err := readKeys(k.dir)
 	errText := fmt.Sprint(err)
@@ -97,7 +99,8 @@ func (k *gossipKeys) reload() bool {
 	return !bytes.Equal(before, current[0])
 }
 
-// removeIfUnused removes key from the ring, unless the key is back in the directory or the directory has no valid key.
+// removeIfUnused removes the given key from the keyring. It does nothing if the key is back in the directory of keys,
+// or if that directory has no valid key.
 func (k *gossipKeys) removeIfUnused(key []byte) {
 	if current, _ := readKeys(k.dir); len(current) == 0 || containsKey(current, key) {
 		return
@@ -111,8 +114,9 @@ func containsKey(keys [][]byte, key []byte) bool {
 	return slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, key) })
 }
 
-// readKeys returns the valid keys in dir, sorted by file name. problems describes the invalid files, or the absence of
-// any key. Names that start with a dot are skipped, because kubelet keeps its own files there.
+// readKeys returns the valid gossip keys in dir, sorted by file name. The error describes the invalid files, or the
+// absence of any key, and may accompany valid keys. File names that start with a dot are skipped, because the kubelet
+// keeps its own files there.
 func readKeys(dir string) (keys [][]byte, problems error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

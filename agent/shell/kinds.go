@@ -102,7 +102,8 @@ type typedClient[T, L runtime.Object] interface {
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// newAPIKind builds an apiKind from clientFor, which returns the typed client for a namespace.
+// newAPIKind builds the functions that read and write one kind of API object. The function clientFor returns the typed
+// client for a namespace, and example is an empty object of that kind.
 func newAPIKind[C typedClient[T, L], T, L runtime.Object](
 	clientFor func(c *Cluster, namespace string) C, example T,
 ) apiKind {

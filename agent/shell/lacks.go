@@ -10,7 +10,7 @@ import (
 )
 
 // Lacks reports missing prerequisites of the agent, such as a kernel module or an RBAC permission, as Warning Events on
-// its Node. Users rarely read the log of an agent that they have just installed.
+// the agent's Node. It uses Events because users rarely read the log of an agent that they have just installed.
 type Lacks struct {
 	recorder record.EventRecorder
 	node     *corev1.ObjectReference
@@ -19,10 +19,12 @@ type Lacks struct {
 	byReason map[string]*missingPrerequisite // by reason
 }
 
-// missingPrerequisite has the times that rate-limit the Events with one reason.
+// missingPrerequisite records when one missing prerequisite of the agent was first seen, last seen and last reported.
+// Lacks uses these times to rate-limit its Events.
 type missingPrerequisite struct{ firstSeen, lastSeen, lastReported time.Time }
 
-// The rate limits of the Events. firstEventDelay hides problems that last only a moment while a node starts.
+// The rate limits of the Events about missing prerequisites. firstEventDelay hides problems that last only a moment
+// while a node starts.
 const (
 	firstEventDelay    = 5 * time.Second
 	eventInterval      = time.Minute
@@ -37,7 +39,8 @@ func NewLacks(recorder record.EventRecorder, node string) *Lacks {
 }
 
 // Say notes that a prerequisite is missing; call it each time a check fails. It records a Warning Event once the same
-// reason has persisted for 5 seconds, and then at most once a minute. It does nothing if l or its recorder is nil.
+// reason has persisted for 5 seconds, and then at most once a minute. It does nothing if the receiver or its recorder
+// is nil.
 func (l *Lacks) Say(reason, message string) {
 	if l == nil || l.recorder == nil {
 		return

@@ -45,7 +45,7 @@ type MembersConfig struct {
 	Readiness boundary.Readiness
 }
 
-// Witnesses is the result of probing the machines outside the nodes, which shows whether this node still has a network.
+// Witnesses is the result of probing the routers and API servers, which shows whether this node still has a network.
 // MembersConfig.Witness returns it.
 type Witnesses struct {
 	// Replied is set if at least one router or API server has replied.
@@ -54,8 +54,8 @@ type Witnesses struct {
 	HasRouter, HasServer bool
 }
 
-// Members implements boundary.Members with hashicorp/memberlist. It finds out which nodes are alive, posts them to the
-// loop as MembersEvents, and carries claims and handovers between agents.
+// Members implements boundary.Members with hashicorp/memberlist. It finds out which nodes are alive, and posts them to
+// the agent's loop as MembersEvents. It also carries the boundary.Claim and boundary.Handover messages between agents.
 //
 // A peer is any Node given to SetPeers. A member is a peer whose agent is in this agent's memberlist.
 type Members struct {
@@ -104,8 +104,8 @@ type Members struct {
 // leaveTimeout bounds each of the two broadcasts with which Leave announces that this node leaves.
 const leaveTimeout = 2 * time.Second
 
-// NewMembers opens the gossip port and starts the background goroutines. It joins no peer until SetPeers is called.
-// handle receives the events, on the goroutine of q.
+// NewMembers opens the gossip port and starts the background goroutines. It joins no other agent until SetPeers is
+// called. The function handle receives the events, on the goroutine of the queue q.
 func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) (*Members, error) {
 	if cfg.Ping == nil {
 		cfg.Ping = Ping
@@ -212,9 +212,10 @@ func (cfg *MembersConfig) timeout() time.Duration {
 	return cfg.Timeout
 }
 
-// configureFastDetection tunes memberlist to declare an unresponsive member dead within 0.6 s. In each probe interval,
-// some agent probes the member. The member is suspected at the end of the next interval, and has a third interval to
-// refute that. With more than ten nodes, this last period grows with the logarithm of their number.
+// configureFastDetection tunes memberlist to declare an unresponsive member dead within 0.6 s. In each probe interval
+// (150 ms), some agent probes the member. The member is suspected at the end of the next interval, and has a third
+// interval to refute the suspicion. With more than ten nodes, the time to refute grows with the logarithm of the number
+// of nodes.
 func configureFastDetection(c *memberlist.Config) {
 	const probe = 150 * time.Millisecond
 	c.ProbeInterval = probe
@@ -230,13 +231,15 @@ type eventDelegate struct {
 	c *memberlist.Config
 }
 
-// record updates Members and the failure detector after node has joined or changed (isMember is true), or has left.
+// record updates Members and the failure detector after a memberlist event. isMember is true if the node has joined or
+// changed, and false if it has left.
 //
-// It also adjusts memberlist's suspicion time. While any member advertises no level, a suspected member gets the whole
-// timeout to refute. The reason is that agents of the first release take over a member's addresses as soon as any agent
-// declares it dead, even if its agent is only restarting. Agents of the second release declare deaths quickly
-// themselves. Writing SuspicionMult here is safe, because memberlist reads it under the lock that it holds while it
-// notifies.
+// It also adjusts how long memberlist lets a suspected member refute the suspicion. While any member runs a release so
+// old that it advertises no protocol level, that time is the whole of MembersConfig.Timeout. The reason is that agents
+// of the first release take over a member's addresses as soon as any agent declares the member dead, even if it is only
+// restarting. Agents of the second release declare deaths quickly themselves.
+//
+// Writing SuspicionMult here is safe, because memberlist reads it under the lock that it holds during this call.
 func (n eventDelegate) record(node *memberlist.Node, isMember bool) {
 	m := n.m
 	m.mu.Lock()
@@ -286,8 +289,8 @@ func (n eventDelegate) NotifyLeave(o *memberlist.Node) {
 	}
 }
 
-// NotifyUpdate records a member's new metadata. This is also how an agent shows up that was replaced by another release
-// before any member noticed its absence.
+// NotifyUpdate records a member's new metadata. memberlist also calls it, instead of NotifyJoin, if a node's agent was
+// replaced by another release before any member noticed that the agent was down.
 func (n eventDelegate) NotifyUpdate(o *memberlist.Node) { n.record(o, true) }
 
 // signalChange wakes postEvents, which posts a MembersEvent if the membership has changed. It never blocks, because
@@ -299,9 +302,9 @@ func (m *Members) signalChange() {
 	}
 }
 
-// eventDelayPerMember rate-limits MembersEvents: after each event, postEvents waits this long for each live node, which
-// is 0.1 s with 5,000 nodes. The loop's cost for an event is proportional to the number of members, and thousands may
-// join at once.
+// eventDelayPerMember rate-limits MembersEvents. After each event, postEvents waits for this duration times the number
+// of live nodes, which is 0.1 s with 5,000 nodes. The limit is needed because the loop's cost for an event is
+// proportional to the number of nodes, and thousands may join at once.
 const eventDelayPerMember = 20 * time.Microsecond
 
 // postEvents posts a MembersEvent to the loop whenever the membership changes, until the memberlists have shut down.
@@ -323,7 +326,8 @@ func (m *Members) postEvents() {
 	}
 }
 
-// takeEvent builds a MembersEvent from the current state. It also returns and clears m.forceEvent.
+// takeEvent builds a MembersEvent from the current state. The second result is true if the event must be posted even if
+// it equals the previous one. That result comes from m.forceEvent, which takeEvent clears.
 func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 	m.mu.Lock()
 	e = boundary.MembersEvent{Alive: m.incompatibleOf(legacyKeyPeer), Joined: m.joined, Claims: m.claims.All(),
@@ -343,8 +347,8 @@ func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 	return e, force
 }
 
-// reloadKeysLoop periodically reloads the gossip keys until the agent stops. When the key that encrypts changes, it
-// joins the peers again.
+// reloadKeysLoop periodically reloads the gossip keys until the agent stops. When the primary key, which encrypts
+// outgoing messages, changes, it joins the other agents again.
 func (m *Members) reloadKeysLoop() {
 	every := m.cfg.ReadKeys
 	if every <= 0 {
@@ -389,8 +393,8 @@ func (m *Members) Leave() {
 	})
 }
 
-// Close shuts down the gossip without announcing it, so that the other agents keep this node alive while its agent
-// restarts.
+// Close shuts down the gossip without announcing that to the other agents. They therefore keep treating this node as
+// alive while its agent restarts.
 func (m *Members) Close() {
 	m.stopOnce.Do(func() {
 		close(m.stop)

@@ -9,8 +9,11 @@ import (
 )
 
 // gossipDelegate is the memberlist.Delegate of Members. It provides this node's metadata, and exchanges messages and
-// state with other agents. The metadata is "LEVEL:READINESS", or leavingMetadata, because memberlist does not expose
-// whether a member left on purpose or failed.
+// state with other agents.
+//
+// The metadata is "LEVEL:READINESS": the protocol level of this release, and the node's boundary.Readiness. While the
+// node leaves, the metadata is leavingMetadata instead, because memberlist does not expose whether a member left on
+// purpose or failed.
 type gossipDelegate struct{ m *Members }
 
 const (
@@ -35,8 +38,8 @@ func (w gossipDelegate) NodeMeta(int) []byte {
 	return []byte(metadataOf(w.m.ownReadiness))
 }
 
-// SetReadiness advertises r as this node's readiness to the other agents, without waiting for the broadcast. It
-// implements agent.Seams.SetReadiness.
+// SetReadiness advertises to the other agents whether this node can hold addresses from pools. It does not wait for the
+// broadcast. It implements agent.Seams.SetReadiness.
 func (m *Members) SetReadiness(r boundary.Readiness) {
 	m.mu.Lock()
 	m.ownReadiness = r
@@ -46,8 +49,9 @@ func (m *Members) SetReadiness(r boundary.Readiness) {
 	}
 }
 
-// recordReadiness stores the readiness in a member's metadata, and whether the member's level lacks claims. If meta has
-// no readiness, the stored one is deleted, unless the member is leaving. The caller holds mu.
+// recordReadiness parses the gossip metadata of the named node, which has the form "LEVEL:READINESS". It stores the
+// readiness, and whether the protocol level is too old for address claims. If the metadata has no readiness, the stored
+// readiness is deleted, unless the node is leaving. The caller holds mu.
 func (m *Members) recordReadiness(name, meta string) {
 	if level, readiness, reported := strings.Cut(meta, ":"); reported {
 		m.readiness[name] = boundary.Readiness(readiness)
@@ -57,9 +61,9 @@ func (m *Members) recordReadiness(name, meta string) {
 	}
 }
 
-// readinessOf returns the readiness of each node in alive that is not Ready. If any node in alive has reported no
-// readiness, it returns nil and true instead. The results are the fields Readiness and HashOnly of a
-// boundary.MembersEvent. The caller holds mu.
+// readinessOf computes the fields Readiness and HashOnly of a boundary.MembersEvent for the given live nodes. It
+// returns the readiness of each node that is not Ready, and false. If any of the nodes has advertised no readiness, as
+// old releases do not, it returns nil and true instead. The caller holds mu.
 func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Readiness, hashOnly bool) {
 	for _, name := range alive {
 		r, reported := m.readiness[name]
@@ -76,12 +80,13 @@ func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Read
 	return notReady, false
 }
 
-// incompatibleGrace is how long an incompatible peer keeps its last readiness, and so is assumed to run this release. A
-// stall or a slow join makes an agent look incompatible for a moment, which must not move any address.
+// incompatibleGrace is how long another agent's last advertised readiness is kept after that agent is found unable to
+// gossip with this one. During this time, the other agent is not taken for an old release. A stall or a slow join can
+// make an agent look incompatible for a moment, and that must not move any address.
 const incompatibleGrace = 3 * time.Second
 
-// forgetReadinessSoon deletes the stored readiness of the named peer after incompatibleGrace, if the peer is still
-// incompatible then.
+// forgetReadinessSoon deletes the stored readiness of the named node after the delay incompatibleGrace, if that node's
+// agent is still unable to gossip with this one.
 func (m *Members) forgetReadinessSoon(name string) {
 	time.AfterFunc(incompatibleGrace, func() {
 		m.mu.Lock()
@@ -93,7 +98,8 @@ func (m *Members) forgetReadinessSoon(name string) {
 	})
 }
 
-// NotifyMsg dispatches a message from another agent by its prefix: a handover, a warning from warnAll, or claims.
+// NotifyMsg dispatches a message from another agent by its prefix. The message is a boundary.Handover, a warning that a
+// node has stopped answering pings, or a list of address claims.
 func (w gossipDelegate) NotifyMsg(b []byte) {
 	if data, ok := bytes.CutPrefix(b, []byte(handoverPrefix)); ok {
 		w.m.receiveHandover(data)
@@ -113,11 +119,11 @@ func (w gossipDelegate) GetBroadcasts(overhead, limit int) [][]byte {
 const unattendedPrefix = "unattended:"
 
 // LocalState returns the state that memberlist does not exchange itself, as words separated by spaces. Each release
-// ignores the words that it does not know.
-//
-//	NAME=METADATA NAME   a member that is silent but still counts as alive
-//	unattended:NAME      see boundary.MembersEvent
-//	claims:JSON          all claims
+// ignores the words that it does not know. The words are:
+//   - claims:JSON, with all known claims of nodes to addresses from pools.
+//   - NAME, for a node whose agent does not respond but which still counts as alive. The word NAME=METADATA precedes it
+//     if the node's readiness is known.
+//   - unattended:NAME, for a node that answers pings but whose agent has been down for too long.
 func (w gossipDelegate) LocalState(bool) []byte {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
@@ -136,8 +142,9 @@ func (w gossipDelegate) LocalState(bool) []byte {
 	return []byte(strings.Join(words, " "))
 }
 
-// MergeRemoteState merges the LocalState of another agent. It always merges the claims. It adopts silent and unattended
-// nodes only until the initial join has finished; after that, this agent detects them itself.
+// MergeRemoteState merges the result of another agent's LocalState into this agent's state. It always merges the
+// address claims. It accepts reports about nodes whose agents do not respond only until this agent's initial join has
+// finished. After that, this agent detects such nodes itself.
 func (w gossipDelegate) MergeRemoteState(state []byte, _ bool) {
 	m := w.m
 	for word := range strings.FieldsSeq(string(state)) {

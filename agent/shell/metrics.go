@@ -24,14 +24,14 @@ import (
 	"towtank/internal/lib/version"
 )
 
-// The prefixes of the metric names of the two programs.
+// The prefixes of the metric names of the agent and of the controller.
 const (
 	AgentMetrics      = "towtank_agent"
 	ControllerMetrics = "towtank_controller"
 )
 
-// ServeMetrics serves /metrics in the format of Prometheus, /healthz and /readyz on a TCP address, HOST:PORT,
-// until the returned function is called. The names of the metrics begin with prefix.
+// ServeMetrics serves the Prometheus endpoint /metrics and the probes /healthz and /readyz on the TCP address
+// HOST:PORT. The names of the metrics begin with the given prefix. The returned function stops the server.
 func ServeMetrics(address, prefix string, i *Inspector) (closeServer func() error, err error) {
 	l, err := net.Listen("tcp", address)
 	if err != nil {
@@ -140,7 +140,8 @@ func (i *Inspector) sample(s *sample) {
 	}
 }
 
-// sample adds the journal's metrics to s: writes, op outcomes, API requests and CNI calls.
+// sample adds the journal's metrics to the scrape s: writes, the outcomes of datapath operations, API requests and CNI
+// calls.
 func (j *Journal) sample(s *sample) {
 	for k, n := range j.writeCounts {
 		s.counter("writes_total", "Writes by seam and class: bundles, transactions, restores, requests.", n, "seam",
@@ -163,7 +164,7 @@ func (j *Journal) sample(s *sample) {
 	}
 }
 
-// sampleLoop adds the metrics that only the agent has, and not the controller, to s.
+// sampleLoop adds to the scrape s the metrics that the agent has but the controller does not.
 func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	st := loop.Status()
 	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", boolToInt(st.Connected))
@@ -201,7 +202,8 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	sampleStats(s, loop.Stats())
 }
 
-// countUnitsByKind counts units by kind. Kinds without units are included with a count of 0.
+// countUnitsByKind returns how many of the named units belong to each kind of unit, such as Pod sandboxes or Service
+// ports. Kinds without units are included with a count of 0.
 func countUnitsByKind(loop *agent.Loop, units []string) map[string]int {
 	n := map[string]int{}
 	for _, k := range loop.Kinds() {
@@ -262,7 +264,7 @@ func familyOf(v6 bool) string {
 	return "IPv4"
 }
 
-// sampleStats adds the loop's own counters and histograms in st to s.
+// sampleStats adds the loop's counters and histograms from st to the scrape s.
 func sampleStats(s *sample, st agent.Stats) {
 	s.counter("turns_total", "Turns of the loop.", st.Turns)
 	s.counter("renders_total", "Units rendered.", st.Renders)
@@ -294,8 +296,9 @@ func sampleStats(s *sample, st agent.Stats) {
 	}
 }
 
-// Serve serves Handler on the unix socket at the path socket, and the metrics and probes on the TCP address. An empty
-// socket or address disables that server. prefix starts the metric names. closeAll stops both servers.
+// Serve starts two servers: i.Handler on the given unix socket, and the metrics and probes on the given TCP address. An
+// empty socket path or address disables that server. The names of the metrics begin with the given prefix. The returned
+// function stops both servers.
 func (i *Inspector) Serve(socket, address, prefix string) (closeAll func() error, err error) {
 	var closers []func() error
 	closeAll = func() error {

@@ -41,8 +41,8 @@ func (o *outageTracker) oldest() *Outage {
 	return first
 }
 
-// markDown records an outage for kind, unless there is one already. It returns a channel that is closed when the outage
-// of any kind ends.
+// markDown records that listing or watching the given kind of API object fails with err, unless an outage of that kind
+// is already recorded. It returns a channel that is closed when the outage of any kind ends.
 func (o *outageTracker) markDown(kind string, err error) (recovered <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -62,7 +62,8 @@ func (o *outageTracker) markDown(kind string, err error) (recovered <-chan struc
 	return o.recovered
 }
 
-// markUp ends the outage of kind, if there is one, and wakes the requests that are waiting to retry.
+// markUp records that requests for the given kind of API object are no longer failing. If that ends an outage, it wakes
+// the requests of all kinds that are waiting to retry.
 func (o *outageTracker) markUp(kind string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -77,21 +78,22 @@ func (o *outageTracker) markUp(kind string) {
 	}
 }
 
-// unreachableBackoff paces the retries of a list or watch while the API server is unreachable. A reflector's own
-// backoff grows to a minute, which would delay noticing that the server is back by that long.
+// unreachableBackoff paces the retries of a list or watch while the API server is unreachable. It replaces the
+// reflector's own backoff, which grows to a minute, so that the agent notices sooner that the server is back.
 var unreachableBackoff = wait.Backoff{
 	Duration: 200 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 5, Cap: 3 * time.Second,
 }
 
-// serverErrorBackoff paces the retries while the API server returns server errors. It grows further than
-// unreachableBackoff, because each request adds load. The first kind that succeeds wakes the others, so an agent
-// recovers long before the longest delay has passed.
+// serverErrorBackoff paces the retries of a list or watch while the API server returns server errors. It grows further
+// than unreachableBackoff, because each request adds load. When a request for one kind of object succeeds, the requests
+// for all other kinds are retried at once. An agent therefore recovers long before the longest delay has passed.
 var serverErrorBackoff = wait.Backoff{
 	Duration: 200 * time.Millisecond, Factor: 2, Jitter: 1, Steps: 10, Cap: 30 * time.Second,
 }
 
-// retryUntilAnswered repeats call with backoff until it succeeds, fails with a definitive error (see
-// isDefinitiveError), or ctx ends. While it retries, o has an outage for kind.
+// retryUntilAnswered repeats the API request call with a backoff. It returns when the request succeeds, when a working
+// API server rejects it (see isDefinitiveError), or when ctx ends. While it retries, the tracker o records an outage
+// for the given kind of object.
 func retryUntilAnswered[T any](ctx context.Context, o *outageTracker, kind string, call func() (T, error)) (T, error) {
 	unanswered := unreachableBackoff
 	failing := serverErrorBackoff

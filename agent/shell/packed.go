@@ -8,18 +8,21 @@ import (
 	"towtank/agent/boundary"
 )
 
-// The flags of a packed connection. A packed connection consists of the flags byte, the protocol, Seconds, and then the
-// address and port of Pod, Server and As. Numbers are in network byte order.
+// The flags in the binary encoding of a boundary.EgressConnection; see pack. The encoding consists of the flags byte,
+// the protocol, the field Seconds, and then the address and port in each of the fields Pod, Server and As. Numbers are
+// in network byte order.
 const (
 	packedReplied = 1 << iota
 	packedClosing
 	packedIPv6
 )
 
-// packedSize returns the size in bytes of one packed connection whose addresses have addressSize bytes.
+// packedSize returns the size in bytes of one connection in the encoding of the function pack. addressSize is 4 for
+// IPv4, and 16 for IPv6.
 func packedSize(addressSize int) int { return 6 + 3*(addressSize+2) }
 
-// pack appends the binary encoding of list to b. All addresses of one connection must have the same IP family.
+// pack appends the binary encoding of the given connections to the buffer b. All addresses of one connection must have
+// the same IP family.
 func pack(b []byte, list []boundary.EgressConnection) []byte {
 	for i := range list {
 		c := &list[i]

@@ -69,8 +69,8 @@ func Ping(to netip.Addr) bool {
 	})
 }
 
-// pingUntilReply calls ping until it returns true, at most pingWindow/pingInterval times. It reports whether any call
-// succeeded.
+// pingUntilReply calls the function ping until that returns true, at most pingWindow/pingInterval times. It reports
+// whether any call succeeded.
 func pingUntilReply(ping func() bool) bool {
 	for range int(pingWindow / pingInterval) { // count tries, not time: the process may be paused
 		if ping() {

@@ -40,12 +40,15 @@ func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (
 	}
 }
 
-// peersPerPage limits how many whole Pods are in memory at once.
+// peersPerPage is the page size with which listPeers lists the Pods of all nodes. It limits how many whole Pods are in
+// memory at once.
 const peersPerPage = 500
 
-// listPeers lists all Pods from an API server that does not stream lists, and slims each page before it reads the next.
-// It ignores the reflector's resource version: with "0" the API server would ignore the limit, and the newest version
-// satisfies every request.
+// listPeers lists the Pods of all nodes, page by page, from an API server that does not stream lists. To save memory,
+// it strips the unused fields from the Pods of each page before it reads the next.
+//
+// It ignores the reflector's resource version, and lists the newest one, which satisfies every request. With the
+// version "0", the API server would ignore the page size.
 func listPeers(ctx context.Context, c *Cluster, _ metav1.ListOptions) (runtime.Object, error) {
 	all := &metainternalversion.List{}
 	for next := (metav1.ListOptions{Limit: peersPerPage}); ; {
@@ -116,8 +119,8 @@ func (*clusterPolicySource) IsWatchListSemanticsUnSupported() bool { return true
 
 var _ cache.ListerWatcher = (*clusterPolicySource)(nil)
 
-// clusterPolicy converts u to a typed ClusterNetworkPolicy. Both API versions have the same schema. Fields that cannot
-// be converted stay empty, and their rule fails closed.
+// clusterPolicy converts the unstructured object to a typed ClusterNetworkPolicy. The API versions v1alpha2 and v1beta1
+// have the same schema. Fields that cannot be converted stay empty, and the rule that contains them fails closed.
 func clusterPolicy(u *unstructured.Unstructured) object {
 	cnp := &policyv1beta1.ClusterNetworkPolicy{}
 	_ = runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, cnp)

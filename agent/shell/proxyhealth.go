@@ -22,10 +22,12 @@ const ProxyHealthAddress = ":10256"
 // autoscalerRemovalTaint marks a Node that the cluster autoscaler is about to remove.
 const autoscalerRemovalTaint = "ToBeDeletedByClusterAutoscaler"
 
-// ServeProxyHealth serves kube-proxy's health endpoints on a TCP address until ctx ends. GET /healthz returns 200 if
-// the node serves Services, and otherwise 503. GET /livez does the same, but does not fail when the cluster autoscaler
-// is about to remove the node. While the address is in use, for example by a kube-proxy that is still running,
-// ServeProxyHealth tries to listen again after each retry interval.
+// ServeProxyHealth serves kube-proxy's health endpoints on a TCP address until ctx ends. GET /livez returns 200 if the
+// node serves Services, and otherwise 503. GET /healthz does the same, but also returns 503 when the cluster autoscaler
+// is about to remove the node.
+//
+// The address may be in use, for example by a kube-proxy that is still running. ServeProxyHealth then tries to listen
+// again at the interval given by retry.
 func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry time.Duration, log klog.Logger) {
 	handler := func(draining bool) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {

@@ -100,8 +100,8 @@ const queryTimeout = 5 * time.Second
 // errBusy is returned if the loop does not run a query within queryTimeout.
 var errBusy = fmt.Errorf("the event loop did not respond within %s", queryTimeout)
 
-// runOnLoop runs f on the loop's goroutine and waits for it. It returns errBusy if ctx ends or queryTimeout passes
-// first.
+// runOnLoop runs f on the loop's goroutine, and waits until f has returned. It returns errBusy if ctx ends or
+// queryTimeout passes first.
 func (i *Inspector) runOnLoop(ctx context.Context, f func()) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -111,7 +111,8 @@ func (i *Inspector) runOnLoop(ctx context.Context, f func()) error {
 	return nil
 }
 
-// Report returns the current status of the subject. It returns an error if the loop does not respond in time.
+// Report returns the current status of the inspected agent or controller. It returns an error if the loop does not
+// respond in time.
 func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 	err = i.runOnLoop(ctx, func() {
 		r = Report{
@@ -134,8 +135,8 @@ func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 	return r, err
 }
 
-// Unready returns the reason why the subject is not ready, or "" if it is ready. It returns an error if the loop does
-// not respond in time.
+// Unready returns the reason why the inspected agent or controller is not ready, or "" if it is ready. It returns an
+// error if the loop does not respond in time.
 func (i *Inspector) Unready(ctx context.Context) (why string, err error) {
 	err = i.runOnLoop(ctx, func() { why = i.Subject.Unready() })
 	return why, err
@@ -173,7 +174,7 @@ func (i *Inspector) Handler() http.Handler {
 	return mux
 }
 
-// addAgentRoutes adds the routes that only the agent has, and not the controller, to mux.
+// addAgentRoutes registers with mux the HTTP routes that the agent has but the controller does not.
 func (i *Inspector) addAgentRoutes(mux *http.ServeMux, loop *agent.Loop) {
 	mux.HandleFunc("GET /store", func(w http.ResponseWriter, r *http.Request) {
 		var v []inspect.Unit
@@ -209,8 +210,8 @@ func (i *Inspector) addAgentRoutes(mux *http.ServeMux, loop *agent.Loop) {
 	})
 }
 
-// Probes adds two routes to mux. GET /healthz succeeds if the loop responds. GET /readyz succeeds if the subject is
-// also ready, which for an agent means that Pods can start.
+// Probes adds two routes to mux. GET /healthz succeeds if the loop of the inspected agent or controller responds. GET
+// /readyz succeeds if that agent or controller is also ready, which for an agent means that Pods can start.
 func (i *Inspector) Probes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, r *http.Request) {
 		_, err := i.Unready(r.Context())
@@ -242,8 +243,8 @@ func writeJSON(w http.ResponseWriter, v any, err error) {
 	_ = json.NewEncoder(w).Encode(v) // fails only if the client is gone
 }
 
-// ServeLocal serves h on a unix socket at path until closeServer is called. It replaces a socket left by an earlier
-// process. Only the owner, normally root, may connect.
+// ServeLocal serves the HTTP handler h on a unix socket at the given path, until the returned function is called. It
+// replaces a socket left by an earlier process. Only the socket's owner, normally root, may connect.
 func ServeLocal(path string, h http.Handler) (closeServer func() error, err error) {
 	l, err := listenUnix(path)
 	if err != nil {
@@ -269,8 +270,8 @@ func listenUnix(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// Ask sends a GET request to the status socket of an agent or controller, and decodes the JSON response into the value
-// that into points to. path is a route such as /status, /store or /writes?after=NUMBER.
+// Ask sends a GET request to the status socket of an agent or controller. The path is a route such as /status, /store
+// or /writes?after=NUMBER. The JSON response is decoded into the last argument, which must be a pointer.
 func Ask(ctx context.Context, socket, path string, into any) error {
 	u, err := url.Parse("http://agent" + path)
 	if err != nil {
@@ -302,7 +303,7 @@ func yesNo(b bool) string {
 	return "no"
 }
 
-// Print writes r to out as a human-readable table.
+// Print writes the report to the given writer as a human-readable table.
 func (r Report) Print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "node\t%s\nready\t%s\nsettled\t%s\nconnected\t%s\nrestoring\t%s\n", r.Node, yesNo(r.Ready),

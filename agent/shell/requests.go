@@ -21,8 +21,8 @@ type Requests struct {
 	path   string
 }
 
-// ServeRequests listens for CNI calls on a unix socket at path, and passes each to handle as a *boundary.CNIRequest, on
-// the goroutine of q. It replaces a socket left by an earlier process.
+// ServeRequests listens for CNI calls on a unix socket at the given path. It passes each call to the function handle as
+// a *boundary.CNIRequest, on the goroutine of the queue q. It replaces a socket left by an earlier process.
 func ServeRequests(q *Queue, path string, handle func(any)) (*Requests, error) {
 	// Only the owner may use the socket, because a caller can reconfigure the network of every Pod on the node.
 	l, err := listenUnix(path)

@@ -13,9 +13,11 @@ import (
 )
 
 // resumeIfCurrent wraps the watch function start to detect an API server that was restored from a backup. Such a server
-// accepts a watch from a resource version that it has not reached, and then sends nothing. So after a failed attempt,
-// the wrapper first reads the server's version with list. If that version is older than the watch's, it returns a
-// ResourceExpired error, which makes the reflector list again.
+// accepts a watch from a resource version that it has not reached, and then sends nothing.
+//
+// After a failed attempt to watch, the wrapper therefore first reads the server's resource version with the function
+// list. If that version is older than the one from which the watch resumes, the wrapper returns a ResourceExpired
+// error. The error makes the reflector list again.
 func resumeIfCurrent(list cache.ListWithContextFunc, start cache.WatchFuncWithContext) cache.WatchFuncWithContext {
 	lastFailed := false
 	return func(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {

@@ -39,7 +39,8 @@ func NewQueue() *Queue {
 	return &Queue{wake: make(chan struct{}, 1), overflow: make(chan struct{})}
 }
 
-// Post appends f. It never blocks; after Run has ended it does nothing.
+// Post appends the function f to the queue. It never blocks. It does nothing after Run has ended or the queue has
+// overflowed.
 func (q *Queue) Post(f func()) {
 	q.mu.Lock()
 	if q.closed {
@@ -137,7 +138,8 @@ func (c *Clock) AfterFunc(d time.Duration, class boundary.TimerClass, f func()) 
 	return t
 }
 
-// Due returns the deadlines of the active work timers, earliest first.
+// Due returns the deadlines of the active timers of the class boundary.Work, such as retries and rate limits, earliest
+// first.
 func (c *Clock) Due() []time.Time {
 	return slices.SortedFunc(maps.Values(c.workDeadlines), time.Time.Compare)
 }

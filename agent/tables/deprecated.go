@@ -11,11 +11,11 @@ import (
 
 // NodePortsChanged reports whether the last event passed to Apply changed the result of NodePortAddresses.
 //
-// Deprecated: the agent automatically renders again the units that read those addresses.
+// Deprecated: when those addresses change, the agent automatically updates everything that depends on them.
 func (t *Tables) NodePortsChanged() bool { return t.nodePortsChanged }
 
-// ServiceOf returns the namespace/name of the Service that owns the EndpointSlice with the key slice, or "" if there is
-// none.
+// ServiceOf takes the namespace/name of an EndpointSlice, and returns the namespace/name of the Service that owns it.
+// It returns "" if there is none.
 //
 // Deprecated: use ServiceOfSlice.
 func (t *Tables) ServiceOf(slice string) string {
@@ -34,7 +34,8 @@ func (t *Tables) PooledAt(node string) []netip.Addr {
 		func(a netip.Addr) bool { return v.NodeOfPooled(a) != node })
 }
 
-// NodesOfIPPool maps each address of p that is allocated to a Pod to that Pod's node. The map is empty if p is nil.
+// NodesOfIPPool maps each address that the IPPool has allocated to a Pod to the name of that Pod's node. The map is
+// empty if the pool is nil.
 func NodesOfIPPool(p *v1beta1.IPPool) map[netip.Addr]string {
 	out := map[netip.Addr]string{}
 	if p == nil {

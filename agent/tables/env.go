@@ -17,7 +17,8 @@ const (
 	FactAddresses = state.Addresses
 )
 
-// Env gives the concerns access to the loop's tables, Store and seams.
+// Env gives the concerns, the parts of the agent that each handle one feature, access to the agent's shared state. It
+// also has the interfaces to the switch, the host and the API server.
 type Env struct {
 	*Tables
 	Store   *datapath.Store
@@ -48,14 +49,16 @@ type Env struct {
 	Decision func(name string)
 }
 
-// Decide passes name to the coverage hook e.Decision, if that is set.
+// Decide reports to the test coverage hook e.Decision that the agent has taken the named decision. It does nothing if
+// the hook is not set.
 func (e *Env) Decide(name string) {
 	if e.Decision != nil {
 		e.Decision(name)
 	}
 }
 
-// Rendering is the result of rendering a unit: the objects that it wants on the node, and its Events.
+// Rendering is the desired state that the agent has computed for one unit, such as a Pod sandbox or a Service port. It
+// has the flows, routes and other objects that the unit wants on the node, and the unit's Kubernetes Events.
 type Rendering struct {
 	Objects    []datapath.Object
 	Precedence datapath.Precedence
@@ -66,8 +69,9 @@ type Rendering struct {
 	Err error
 }
 
-// Concern is the part of the agent that handles one feature, such as Services or Egress. It renders units from the
-// tables into datapath objects. Its methods are never called concurrently.
+// Concern is the part of the agent that handles one feature, such as Services or Egress. It divides the feature into
+// units, such as one Service port. It renders each unit, which means that it computes the unit's flows, routes and
+// other objects from the Tables. Its methods are never called concurrently.
 type Concern interface {
 	// Kinds returns the kinds of units that the concern renders. A unit's kind is its name up to the first slash.
 	Kinds() []string

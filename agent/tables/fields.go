@@ -15,8 +15,9 @@ import (
 // A program may write the exported fields of Tables directly, whether or not New created them. The internal indexes do
 // not see such writes, so queries on those fields build a temporary view from them.
 
-// View returns the indexed, read-only view that the agent's own packages query. If a running agent uses t, it is the
-// agent's live view. Otherwise it is built from the current contents of the exported fields.
+// View returns an indexed, read-only view of the tables, which the agent's own packages query. If a running agent uses
+// the tables, this is the agent's live view. Otherwise a new view is built from the current contents of the exported
+// fields.
 func (t *Tables) View() *state.View {
 	if s := state.Of(t); s != nil && s.Live {
 		return s.View
@@ -40,7 +41,8 @@ func (t *Tables) viewOfFields() *state.View {
 	return s.View
 }
 
-// copyFields copies the API objects, facts and sandboxes from the exported fields into s.
+// copyFields copies the exported fields of the tables into the internal state s. It copies the API objects, the sync
+// flags, the Pod sandboxes, and the node's ports, links and addresses.
 func (t *Tables) copyFields(s *state.State) {
 	reads.Replace(s.Services, t.Services)
 	reads.Replace(s.Nodes, t.Nodes)
@@ -68,8 +70,8 @@ func (t *Tables) copyFields(s *state.State) {
 	}
 }
 
-// writable returns the internal state behind t. If t was not created by New, it first builds that state from the
-// exported fields.
+// writable returns the internal state in which the tables store their contents. If there is none yet, because the
+// tables were not created by New, it first builds that state from the exported fields.
 func (t *Tables) writable() *state.State {
 	if state.Of(t) == nil {
 		s := state.New(cmp.Or(t.Cfg, &config.Config{}), &t.Features)

@@ -8,9 +8,10 @@ import (
 	"slices"
 )
 
-// Groups allocates OpenFlow group IDs. An ID is the hash of its owner, a unit and a role, so it is the same after a
+// Groups allocates OpenFlow group IDs. Each group has an owner, which is the name of a unit, such as a Service port,
+// together with a role, such as "cluster" or "local". The ID is the hash of the owner, so it is the same after a
 // restart and in every run. Collisions are resolved by linear probing. An owner whose existing flows already use an ID
-// keeps it.
+// keeps that ID.
 type Groups struct {
 	byOwner     map[groupOwner]uint32
 	byID        map[uint32]groupOwner
@@ -25,7 +26,8 @@ type Groups struct {
 	unitBits int
 }
 
-// groupOwner identifies a group by its unit and its role within that unit.
+// groupOwner identifies an OpenFlow group by the unit that uses it, such as a Service port, and by its role in that
+// unit, such as "cluster" or "local".
 type groupOwner struct{ unit, role string }
 
 // String returns "unit#role", the text that is hashed to compute the group ID.
@@ -40,17 +42,19 @@ func NewGroups() *Groups {
 	}
 }
 
-// Keep reserves id for the unit whose flows have cookie, so that the unit gets the same ID after a restart.
+// Keep reserves the group ID for the unit whose flows have the given OpenFlow cookie. Call it for the groups found on
+// the switch, so that each unit gets the same IDs after a restart.
 func (g *Groups) Keep(id uint32, cookie uint64) { g.reservedCookies[id] = cookie }
 
-// Kept returns the cookie for which Keep has reserved id, or 0 if id is not reserved.
+// Kept returns the OpenFlow cookie for which the method Keep has reserved the group ID, or 0 if the ID is not reserved.
 func (g *Groups) Kept(id uint32) uint64 { return g.reservedCookies[id] }
 
 // groupIDMask keeps ids in the range that OpenFlow allows (OFPG_MAX is 0xffffff00) and positive.
 const groupIDMask = 0x7fffffff
 
-// ID returns the ID of the group that unit uses for role, such as "cluster" or "local", and allocates one if needed.
-// cookie is the cookie of the unit's flows; an ID that Keep has reserved for it is preferred.
+// ID returns the ID of the group that the named unit uses for the given role, such as "cluster" or "local". It
+// allocates an ID if needed. The cookie is the OpenFlow cookie of the unit's flows. An ID that the method Keep has
+// reserved for that cookie is preferred.
 func (g *Groups) ID(unit, role string, cookie uint64) uint32 {
 	owner := groupOwner{unit, role}
 	if id, ok := g.byOwner[owner]; ok {
@@ -87,13 +91,15 @@ func hashOf(text string) uint32 {
 	return h.Sum32()
 }
 
-// Of returns the ID of the group that unit uses for role, or 0 if none is allocated.
+// Of returns the ID of the group that the named unit uses for the given role, such as "cluster" or "local". It returns
+// 0 if none is allocated.
 func (g *Groups) Of(unit, role string) uint32 { return g.byOwner[groupOwner{unit, role}] }
 
-// Unit returns the unit to which the group id is allocated, or "" if it is free.
+// Unit returns the name of the unit to which the group ID is allocated, or "" if the ID is free.
 func (g *Groups) Unit(id uint32) string { return g.byID[id].unit }
 
-// maxReservedProbes is how many IDs, starting at an owner's hash, ID searches for one that is reserved for that owner.
+// maxReservedProbes limits the search of Groups.ID for a group ID that was reserved with Groups.Keep. The search tries
+// this many consecutive IDs, starting at the hash of the unit and role.
 const maxReservedProbes = 16
 
 func (g *Groups) assign(id uint32, owner groupOwner) uint32 {
@@ -104,7 +110,8 @@ func (g *Groups) assign(id uint32, owner groupOwner) uint32 {
 	return id
 }
 
-// FreeUnit frees all group IDs of unit. Other owners can get them only after Settled is called for unit.
+// FreeUnit frees all group IDs of the named unit. The IDs can be allocated for other groups only after the method
+// Settled has been called for that unit.
 func (g *Groups) FreeUnit(unit string) {
 	for _, role := range g.rolesByUnit[unit] {
 		owner := groupOwner{unit, role}
@@ -118,8 +125,8 @@ func (g *Groups) FreeUnit(unit string) {
 	delete(g.rolesByUnit, unit)
 }
 
-// Settled makes the IDs that unit has freed available to other owners. Call it when unit is realised, because no group
-// or flow on the switch uses those IDs then.
+// Settled makes the group IDs that the named unit has freed available for other groups. Call it when the switch has
+// acknowledged all changes of the unit, because no group or flow uses those IDs then.
 func (g *Groups) Settled(unit string) {
 	for _, id := range g.freedByUnit[unit] {
 		if g.draining[id].unit == unit {
@@ -154,8 +161,8 @@ func NewMarks(limit int) *Marks {
 	}
 }
 
-// Adopt records that ip already uses mark on the node. It does nothing if mark is 0, or if ip or mark is already
-// allocated.
+// Adopt records that the given Egress IP already uses the given packet mark on the node. It does nothing if the mark is
+// 0, or if the IP or the mark is already allocated.
 func (m *Marks) Adopt(ip netip.Addr, mark uint16) {
 	if mark == 0 || m.byIP[ip] != 0 || m.byMark[mark].IsValid() {
 		return
@@ -164,8 +171,8 @@ func (m *Marks) Adopt(ip netip.Addr, mark uint16) {
 	m.byMark[mark] = ip
 }
 
-// Mark returns the mark of ip, and allocates one if needed. If all marks are in use, it returns an error and remembers
-// ip for TakeRetry.
+// Mark returns the packet mark of the given Egress IP, and allocates one if needed. If all marks are in use, it returns
+// an error and remembers the IP for TakeRetry.
 func (m *Marks) Mark(ip netip.Addr) (uint16, error) {
 	if mark := m.byIP[ip]; mark != 0 {
 		return mark, nil
@@ -184,13 +191,14 @@ func (m *Marks) Mark(ip netip.Addr) (uint16, error) {
 	return 0, fmt.Errorf("egress IP %s: all %d marks of this node are in use", ip, m.limit)
 }
 
-// Lookup returns the mark of an IP, 0 if it has none.
+// Lookup returns the packet mark of the given Egress IP, or 0 if it has none.
 func (m *Marks) Lookup(ip netip.Addr) uint16 { return m.byIP[ip] }
 
-// IP returns the IP to which mark is allocated, and whether there is one.
+// IP returns the Egress IP to which the given packet mark is allocated, and whether there is one.
 func (m *Marks) IP(mark uint16) (netip.Addr, bool) { ip, ok := m.byMark[mark]; return ip, ok }
 
-// Free frees the mark of ip. The mark can be reused only after Settled has found it unused.
+// Free frees the packet mark of the given Egress IP. The mark can be reused only after the method Settled has found
+// that no flow or rule uses it.
 func (m *Marks) Free(ip netip.Addr) {
 	if mark := m.byIP[ip]; mark != 0 {
 		delete(m.byIP, ip)
@@ -199,8 +207,8 @@ func (m *Marks) Free(ip netip.Addr) {
 	}
 }
 
-// Hold blocks the allocation of each mark for which the function which returns true, until Settled finds the mark
-// unused.
+// Hold blocks the allocation of each packet mark that satisfies the given predicate. A mark stays blocked until the
+// method Settled finds that no flow or rule uses it.
 func (m *Marks) Hold(which func(mark uint16) bool) {
 	for i := 1; i <= m.limit; i++ {
 		if which(uint16(i)) {
@@ -209,12 +217,13 @@ func (m *Marks) Hold(which func(mark uint16) bool) {
 	}
 }
 
-// Cooling reports whether any freed or held marks are waiting for Settled.
+// Cooling reports whether any packet marks are blocked by Free or Hold, and have not yet been made available again by
+// the method Settled.
 func (m *Marks) Cooling() bool { return len(m.draining) > 0 }
 
-// Settled makes the freed and held marks available again, except those for which used returns true because a flow or
-// rule on the node still has them. If any mark became available, TakeRetry then returns the IPs whose allocation
-// failed.
+// Settled makes the packet marks that are blocked by Free or Hold available again. The given predicate reports whether
+// a flow or rule on the node still uses a mark, and such a mark stays blocked. If any mark becomes available, the next
+// TakeRetry returns the IPs whose allocation has failed.
 func (m *Marks) Settled(used func(mark uint16) bool) {
 	before := len(m.draining)
 	maps.DeleteFunc(m.draining, func(mark uint16, _ bool) bool { return !used(mark) })
@@ -234,7 +243,8 @@ func (m *Marks) Settled(used func(mark uint16) bool) {
 // Retry reports whether a mark has become available for IPs whose allocation failed; see TakeRetry.
 func (m *Marks) Retry() bool { return len(m.retry) > 0 }
 
-// TakeRetry returns the sorted IPs whose allocation failed and may succeed now, and clears that list.
+// TakeRetry returns the Egress IPs that could not get a packet mark earlier and may get one now, sorted. It clears that
+// list.
 func (m *Marks) TakeRetry() []netip.Addr {
 	if len(m.retry) == 0 {
 		return nil

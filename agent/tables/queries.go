@@ -11,13 +11,13 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// AllSynced reports whether the initial list of each of kinds has been delivered.
+// AllSynced reports whether the agent has received the initial list of objects for each of the given kinds.
 func (t *Tables) AllSynced(kinds ...string) bool {
 	v := t.view()
 	return !slices.ContainsFunc(kinds, func(kind string) bool { return !v.Synced(kind) && !t.Synced[kind] })
 }
 
-// OFPort returns the OpenFlow port number of the bridge port name, or 0 if it has none.
+// OFPort returns the OpenFlow port number of the named port of the bridge, or 0 if the port has none.
 func (t *Tables) OFPort(name string) uint32 {
 	if s := state.Of(t); s != nil && s.Live {
 		return s.Ports.Get(name).OFPort
@@ -28,49 +28,57 @@ func (t *Tables) OFPort(name string) uint32 {
 // ThisNode returns the agent's own Node object, or nil if it is not known.
 func (t *Tables) ThisNode() *corev1.Node { return t.Nodes[t.Cfg.NodeName] }
 
-// NodesAt returns the sorted names of the Nodes that have the address a.
+// NodesAt returns the sorted names of the Nodes that have the given address.
 func (t *Tables) NodesAt(a netip.Addr) []string { return t.view().NodesAt.Get(a) }
 
-// NodeOfPods returns the name of the Node whose Pod CIDR contains a, or "" if there is none.
+// NodeOfPods returns the name of the Node whose Pod CIDR contains the given address, or "" if there is none.
 func (t *Tables) NodeOfPods(a netip.Addr) string { return t.view().NodeOfPods(a) }
 
-// NodeOfPooled returns the node of the Pod to which an IPPool has allocated a, or "" if there is none.
+// NodeOfPooled looks up the Pod to which an IPPool has allocated the given address, and returns the name of that Pod's
+// node. It returns "" if there is no such Pod.
 func (t *Tables) NodeOfPooled(a netip.Addr) string { return t.View().NodeOfPooled(a) }
 
-// CutOff reports whether tunnels do not work on this node although some other nodes are reachable only by tunnel.
+// CutOff reports whether this node cannot reach the Pods of some other nodes, because reaching them needs a tunnel and
+// tunnels do not work on this node.
 func (t *Tables) CutOff() bool { return t.View().CutOff() }
 
-// OwnAddress checks whether ip conflicts with an address that the cluster uses: another Node's transport address, a Pod
-// CIDR or a Service CIDR. It returns a description of the conflict, or "" if node may hold ip for an Egress or a load
-// balancer.
+// OwnAddress checks whether the named node may hold the given IP address for an Egress or a load balancer, and returns
+// "" if so. Otherwise it returns a description of the conflict: the IP is another Node's transport address, or is in a
+// Pod CIDR or a Service CIDR.
 func (t *Tables) OwnAddress(ip netip.Addr, node string) string { return t.view().OwnAddress(ip, node) }
 
-// Balancing filters nodes to those that may hold a load balancer address of service. These are all nodes, unless the
-// Service has externalTrafficPolicy Local, which requires a local endpoint.
+// Balancing returns those of the given nodes that may hold a load balancer address of the Service with the given
+// namespace/name. With externalTrafficPolicy Local, only the nodes that have an endpoint of the Service qualify.
+// Otherwise all nodes do.
 func (t *Tables) Balancing(service string, nodes []string) []string {
 	return t.View().Balancing(service, nodes)
 }
 
-// Spokesman elects the live node that records Events about name, an object that belongs to no node. Agents that see the
-// same members elect the same node: the one with the highest Weight.
+// Spokesman returns the live node that should record the Events about the named object, which belongs to no particular
+// node. It picks the node with the highest Weight for that name, so all agents that see the same live nodes pick the
+// same one.
 func (t *Tables) Spokesman(name string) string { return state.ElectReporter(name, t.Alive) }
 
-// Weight returns the rendezvous hash of key and node. The node with the highest weight is preferred for key.
+// Weight returns the rendezvous hash of the given key and node name. Among several nodes, the one with the highest
+// weight is preferred for that key.
 func Weight(key, node string) uint64 { return state.Weight(key, node) }
 
 // NodePortAddresses returns the addresses of this node on which NodePorts are served.
 func NodePortAddresses(t *Tables) []netip.Addr { return slices.Clone(t.View().NodePortAddresses()) }
 
-// ServiceOfSlice returns the namespace/name of the Service that owns s, or "" if there is none or it is headless.
+// ServiceOfSlice returns the namespace/name of the Service that owns the EndpointSlice. It returns "" if there is no
+// such Service, or if the Service is headless.
 func ServiceOfSlice(s *discoveryv1.EndpointSlice) string { return state.ServiceOfSlice(s) }
 
-// EgressAddresses returns the IP addresses that e currently has or requests. It returns nil if e is nil.
+// EgressAddresses returns the distinct IP addresses in the spec and the status of the Egress. It returns nil for a nil
+// Egress.
 func EgressAddresses(e *v1beta1.Egress) []netip.Addr { return state.EgressAddresses(e) }
 
 // NodeAddresses returns the InternalIP and ExternalIP addresses in the status of n.
 func NodeAddresses(n *corev1.Node) []netip.Addr { return state.NodeOf(n).Addresses }
 
-// NodeTransport returns the first InternalIP of n in the IP family that v6 selects, and whether there is one.
+// NodeTransport returns the Node's first InternalIP of one IP family: IPv6 if v6 is true, or else IPv4. It returns
+// false if there is none.
 func NodeTransport(n *corev1.Node, v6 bool) (netip.Addr, bool) { return state.NodeOf(n).Transport(v6) }
 
 // NodePodCIDRs returns the Pod CIDRs of a node.

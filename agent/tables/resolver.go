@@ -9,9 +9,9 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Resolver makes Open vSwitch resolve the MAC addresses of tunnel neighbours before the first packet needs them. It
-// retries an address that does not reply a few times, and then waits for the periodic refresh or for a Want with
-// another reason.
+// Resolver makes Open vSwitch resolve the MAC addresses of tunnel neighbours before the first packet needs them. An
+// address that does not reply is retried a few times. After that, it is tried again only at the periodic refresh, or
+// when the method Want is called with another reason.
 //
 // Deprecated: the agent renders tunnel neighbours as objects of the Store.
 type Resolver struct {
@@ -25,8 +25,9 @@ type resolveRequest struct {
 	tries  int
 }
 
-// The retries for an address that does not reply. Together they outlast the kernel's three probes, one a second, so
-// that an address that came up during a failed round of probes is probed again.
+// The number of attempts to resolve the MAC address of a neighbour that does not reply, and the delay between them.
+// Together, the attempts outlast the kernel's three probes, which are a second apart. A neighbour that came up during a
+// failed round of probes is therefore probed again.
 const (
 	resolveTries = 9
 	resolveRetry = 500 * time.Millisecond
@@ -42,7 +43,8 @@ func NewResolver(env *Env) *Resolver {
 	return &Resolver{env: env, requests: map[netip.Addr]*resolveRequest{}}
 }
 
-// Want starts resolving ip, unless it was already requested with the same reason. It does nothing with the kernel
+// Want starts resolving the MAC address for the given IP, unless that was already requested with the same reason. The
+// reason is any text, typically the name of the node that is believed to hold the IP. Want does nothing with the kernel
 // datapath, where the kernel resolves neighbours itself.
 func (r *Resolver) Want(ip netip.Addr, reason string) {
 	if a := r.requests[ip]; (a != nil && a.reason == reason) || r.env.Features.Datapath == "system" {
@@ -54,7 +56,8 @@ func (r *Resolver) Want(ip netip.Addr, reason string) {
 	r.scheduleRefresh()
 }
 
-// scheduleRefresh starts the timer that resolves all addresses again every resolveRefresh, unless it is running.
+// scheduleRefresh starts the timer that resolves all addresses again at the interval resolveRefresh. It does nothing if
+// that timer is already running.
 func (r *Resolver) scheduleRefresh() {
 	if r.refreshScheduled {
 		return
@@ -69,10 +72,11 @@ func (r *Resolver) scheduleRefresh() {
 	})
 }
 
-// Forget stops resolving ip, until the next Want for it.
+// Forget stops resolving the given IP address, until the method Want is called for it again.
 func (r *Resolver) Forget(ip netip.Addr) { delete(r.requests, ip) }
 
-// Again resolves all wanted addresses again, for example after the switch has lost its neighbour cache.
+// Again repeats the resolution of all addresses that were requested with Want, for example after the switch has lost
+// its neighbour cache.
 func (r *Resolver) Again() {
 	for _, ip := range slices.SortedFunc(maps.Keys(r.requests), netip.Addr.Compare) {
 		a := &resolveRequest{reason: r.requests[ip].reason}

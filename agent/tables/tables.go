@@ -24,8 +24,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Tables holds the agent's state: cached API objects, facts about the node, and allocated identifiers. Apply updates it
-// from events.
+// Tables holds the agent's state: cached API objects, the node's observed ports, links and addresses, and the allocated
+// group IDs and packet marks. The method Apply updates it from events.
 type Tables struct {
 	Cfg *config.Config
 
@@ -82,7 +82,8 @@ func New(cfg *config.Config) *Tables {
 	return t
 }
 
-// exposeState makes s the state behind t, so that the exported maps reflect the contents of s from now on.
+// exposeState makes the tables store their contents in the internal state s. From then on, the exported maps reflect
+// the contents of that state.
 func (t *Tables) exposeState(s *state.State) {
 	t.handle = state.NewHandle(s)
 	if t.Slices == nil {
@@ -111,8 +112,8 @@ func (t *Tables) exposeState(s *state.State) {
 	})
 }
 
-// view returns the view of the events applied so far, for queries that ignore direct writes to the exported fields. If
-// t has no internal state yet, it builds a view from those fields.
+// view returns an indexed view of the events that were passed to Apply. Unlike View, it ignores direct writes to the
+// exported fields. If the tables have no internal state yet, however, it builds the view from those fields.
 func (t *Tables) view() *state.View {
 	if s := state.Of(t); s != nil {
 		return s.View
@@ -120,7 +121,8 @@ func (t *Tables) view() *state.View {
 	return t.viewOfFields()
 }
 
-// sliceChanged keeps t.Slices up to date when the EndpointSlice key is added, changed or deleted.
+// sliceChanged updates t.Slices when the EndpointSlice with the given key is added, changed or deleted. The two
+// EndpointSlice arguments are its old and its new version, and the two booleans report whether each version exists.
 func (t *Tables) sliceChanged(key string, was, is *discoveryv1.EndpointSlice, had, has bool) {
 	svc := ""
 	if has {
@@ -141,7 +143,8 @@ func (t *Tables) sliceChanged(key string, was, is *discoveryv1.EndpointSlice, ha
 	}
 }
 
-// Apply updates the tables from ev. For an event about an API object, it returns the previous version, if any.
+// Apply updates the tables from the event ev. For an event about an API object, it returns the object's previous
+// version, if any.
 func (t *Tables) Apply(ev any) (old runtime.Object) {
 	v := t.writable().View
 	nodePorts := v.NodePortAddresses()
@@ -173,11 +176,11 @@ func (t *Tables) Members() boundary.MembersEvent {
 	}
 }
 
-// Sandbox describes one interface of one container: the parameters of its CNI ADD, and the addresses that it was
-// allocated.
+// Sandbox describes one network interface of one container: the parameters of its CNI ADD, and the addresses allocated
+// to it.
 type Sandbox state.Sandbox
 
-// Unit returns the name of the sandbox's unit.
+// Unit returns the name of the unit, the piece of the agent's work, that configures this container interface.
 func (s *Sandbox) Unit() string { return (*state.Sandbox)(s).Unit() }
 
 // Gateways returns the next hops of the default routes that the agent has installed in the sandbox.
@@ -186,20 +189,21 @@ func (s *Sandbox) Gateways() []netip.Addr { return (*state.Sandbox)(s).Gateways(
 // PodKey returns the namespace/name of the Pod.
 func (s *Sandbox) PodKey() string { return (*state.Sandbox)(s).PodKey() }
 
-// SandboxUnit returns the name of the sandbox unit for the attachment a.
+// SandboxUnit returns the name of the unit, the piece of the agent's work, that configures the given container
+// interface.
 func SandboxUnit(a boundary.Attachment) string { return unit.Sandbox.Of(a) }
 
 // HostUnit is the name of the unit with the node's basic setup, such as the gateway port and the static flows. It
 // depends on no API object.
 const HostUnit = "host/" + unit.Only
 
-// PutSandbox adds s to the tables, replacing any sandbox with the same attachment.
+// PutSandbox adds the sandbox to the tables. It replaces any sandbox with the same container ID and interface name.
 func (t *Tables) PutSandbox(s *Sandbox) { t.writable().Sandboxes.Set(s.Unit(), (*state.Sandbox)(s)) }
 
 // DropSandbox removes the sandbox with the given unit name from the tables.
 func (t *Tables) DropSandbox(unit string) { t.writable().Sandboxes.Delete(unit) }
 
-// SandboxesOf returns the sandboxes for the primary interface of pod (namespace/name), newest first.
+// SandboxesOf returns the sandboxes for the primary interface of the Pod with the given namespace/name, newest first.
 func (t *Tables) SandboxesOf(pod string) (list []*Sandbox) {
 	for _, s := range t.view().SandboxesOf.Get(pod) {
 		list = append(list, (*Sandbox)(s))
@@ -207,7 +211,7 @@ func (t *Tables) SandboxesOf(pod string) (list []*Sandbox) {
 	return list
 }
 
-// PodsWithSandbox returns the keys of all Pods that have a sandbox, sorted.
+// PodsWithSandbox returns the sorted namespace/name keys of all Pods that have a sandbox for their primary interface.
 func (t *Tables) PodsWithSandbox() []string {
 	return reads.Keys(t.view().SandboxesOf.Keyed, strings.Compare)
 }

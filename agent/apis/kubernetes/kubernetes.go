@@ -31,7 +31,7 @@ type Clients struct {
 	networking   *networkingv1.NetworkingV1Client
 }
 
-// NewForConfig returns the clients for the API server in config, which it does not modify.
+// NewForConfig returns the clients for the API server that config describes. It does not modify config.
 func NewForConfig(config *rest.Config) (*Clients, error) {
 	shared := *config
 	if shared.UserAgent == "" {

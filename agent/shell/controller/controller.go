@@ -67,7 +67,8 @@ func (o *Options) defaults() {
 // errLeadershipLost stops a controller that has lost the Lease. Its state may be stale, so it must restart.
 var errLeadershipLost = errors.New("another controller leads, or the Lease could not be renewed")
 
-// controller holds the state machines for pools and groups, with the queue and the API access that drive them.
+// controller holds the state machines that allocate addresses from pools and compute EgressGroups. It also has the
+// event queue and the API access that drive them.
 type controller struct {
 	o       Options
 	q       *shell.Queue
@@ -135,8 +136,9 @@ func Run(ctx context.Context, o Options) error {
 	return errors.Join(err, closeInspector())
 }
 
-// elect runs the leader election until the context election ends, and starts the watches once this replica leads. It
-// calls stop if the Lease is lost. Without Options.Elect, it starts the watches at once.
+// elect takes part in the leader election until the context named election ends. Once this replica leads, it starts the
+// API watches, which run until the context named work ends. It calls stop if the Lease is lost. Without Options.Elect,
+// it starts the watches at once.
 func (c *controller) elect(election, work context.Context, stop context.CancelCauseFunc) {
 	begin := func() {
 		c.o.Log.Info("Starting to allocate addresses from pools", "identity", c.o.Identity)

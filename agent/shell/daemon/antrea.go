@@ -12,8 +12,9 @@ import (
 	"towtank/internal/agent/antrea"
 )
 
-// antreaProtections returns the implementation of agent.Seams.AntreaProtections. That function looks in the background
-// for Antrea's security features, such as encryption, that a takeover would disable, and posts the list to done.
+// antreaProtections returns the implementation of agent.Seams.AntreaProtections. The returned function looks, in the
+// background, for security features that would be lost if Towtank replaced Antrea on this node, such as encryption. It
+// then passes the list to done, on the queue's goroutine.
 func (n *node) antreaProtections(ctx context.Context, cfg *config.Config) func(done func([]string, error)) {
 	return func(done func([]string, error)) {
 		o := antrea.Options{Namespace: metav1.NamespaceSystem, Limit: 5,

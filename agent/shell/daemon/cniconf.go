@@ -51,8 +51,8 @@ func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks)
 }
 
 // runtimeFoundConfig infers from the Node's Ready condition whether the container runtime has found a CNI
-// configuration. found is true if the Node is Ready. message is the condition's message if that reports a missing
-// configuration. If the Node is not Ready for another reason, both results are zero.
+// configuration. If the condition reports a missing configuration, it returns false and the condition's message.
+// Otherwise it returns whether the Node is Ready, and an empty message.
 func runtimeFoundConfig(node *corev1.Node) (found bool, message string) {
 	for _, c := range node.Status.Conditions {
 		if c.Type != corev1.NodeReady {
@@ -68,8 +68,9 @@ func runtimeFoundConfig(node *corev1.Node) (found bool, message string) {
 	return false, ""
 }
 
-// otherPluginConfig returns the path of the first CNI configuration file in dir, which the container runtime uses, if
-// that file does not mention Towtank. Otherwise, or if no file can be read, it returns "".
+// otherPluginConfig detects that the container runtime uses another CNI plugin. The runtime uses the first
+// configuration file in dir, sorted by name. If that file does not mention Towtank, otherPluginConfig returns the
+// file's path. Otherwise, or if the file cannot be read, it returns "".
 func otherPluginConfig(dir string) string {
 	files, err := libcni.ConfFiles(dir, []string{".conf", ".conflist", ".json"}) // sorted by name
 	if err != nil || len(files) == 0 {

@@ -20,8 +20,8 @@ type cniWatchdog struct {
 	waitingPods map[string]bool // Pods without an address, by NAMESPACE/NAME
 }
 
-// observe is called with each event of the loop. It tracks the pending Pods until it sees evidence that the plugin
-// works.
+// observe is called with each event of the agent's loop. It tracks the pending Pods that have no IP address, until a
+// CNI call or a Pod with an address shows that the CNI plugin works.
 func (u *cniWatchdog) observe(ev any) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -49,7 +49,8 @@ func (u *cniWatchdog) observe(ev any) {
 	}
 }
 
-// report records an Event each minute while Pods wait, until the plugin is known to work.
+// report records a Warning Event on the Node about once a minute, while Pods wait for an IP address and the container
+// runtime has never called the CNI plugin. It returns when the plugin is known to work, or when ctx ends.
 func (u *cniWatchdog) report(ctx context.Context, lacks *shell.Lacks) {
 	for sleep(ctx, time.Minute) {
 		u.mu.Lock()

@@ -33,7 +33,7 @@ func countCPUs(dir string) int {
 	return max(len(all), runtime.NumCPU())
 }
 
-// sysctlFiles reads and writes the net.netfilter sysctls as files in the directory that it names.
+// sysctlFiles reads and writes the net.netfilter sysctls as files. The string value is the directory of those files.
 type sysctlFiles string
 
 func (dir sysctlFiles) path(name string) string {

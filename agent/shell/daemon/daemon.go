@@ -88,9 +88,11 @@ type Options struct {
 // retryInterval is how long the agent waits before it checks a missing prerequisite again.
 const retryInterval = time.Second
 
-// Run runs the agent until ctx ends, and then returns nil. The node's configuration stays in place, except that with
-// Settings.LeaveOnStop the agent first releases the addresses that other nodes take over. If Run returns an error, for
-// example because the node's address has changed, call it again.
+// Run runs the agent until ctx ends, and then returns nil. The node's network configuration stays in place. With
+// Settings.LeaveOnStop, however, the agent first releases the addresses that other nodes can take over, such as Egress
+// IPs.
+//
+// If Run returns an error, for example because the node's address has changed, call Run again.
 func Run(ctx context.Context, o Options) error {
 	lacks := shell.NewLacks(o.Recorder, o.Node)
 	if o.CNIConfDir != "" {
@@ -197,8 +199,9 @@ func (n *node) close() {
 // leaveTimeout bounds how long a leaving agent waits until it has released the addresses that other nodes take over.
 const leaveTimeout = 2 * time.Second
 
-// leave announces to the other agents that this node leaves, if Settings.LeaveOnStop is set. It then waits, for at most
-// leaveTimeout, until the node has released its addresses. Otherwise two nodes could answer for the same Egress IP.
+// leave does nothing unless Settings.LeaveOnStop is set and the loop has started. It announces to the other agents that
+// this node leaves. It then waits, for at most leaveTimeout, until the node has released its addresses. Without that
+// wait, two nodes could answer for the same Egress IP.
 func (n *node) leave() {
 	select {
 	case <-n.running:
@@ -221,8 +224,8 @@ func (n *node) leave() {
 // handle passes an event to the loop. It runs on the queue, which starts only after assemble has set n.dispatch.
 func (n *node) handle(ev any) { n.dispatch(ev) }
 
-// postSynced posts a SyncedEvent for each kind of fact, such as ports or links. The event tells the loop that it has
-// received all the initial facts of that kind.
+// postSynced tells the loop that it has received the initial state of the node's ports, links or addresses. Each
+// argument names one of these, such as tables.FactPorts, and results in one SyncedEvent.
 func (n *node) postSynced(facts ...string) {
 	n.q.Post(func() {
 		for _, f := range facts {
@@ -282,7 +285,8 @@ func (n *node) openKernel() (err error) {
 	return nil
 }
 
-// startMembership creates n.members and n.witnesses, and registers the functions that stop the gossip.
+// startMembership starts the gossip with the other agents (n.members), and creates the prober of routers and API
+// servers (n.witnesses). It registers the functions that stop the gossip in n.closers.
 func (n *node) startMembership(cfg *config.Config) (err error) {
 	cfg.GossipPort = n.o.GossipPort
 	n.witnesses = newWitnesses(n.o, cfg)
@@ -298,7 +302,8 @@ func (n *node) startMembership(cfg *config.Config) (err error) {
 	return nil
 }
 
-// assemble creates the agent's loop with its seams, and starts the API watches that feed it.
+// assemble creates the agent's loop, and connects it to the switch, the kernel, the API server and the other agents. It
+// then starts the API watches that feed the loop.
 func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	n.cluster, n.clock = shell.NewCluster(n.q, n.o.Kube, n.o.CRD, n.o.Recorder, n.handle, n.o.Log), shell.NewClock(n.q)
 	n.cluster.Lacks = n.lacks
@@ -373,7 +378,8 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 	return func() error { return errors.Join(requests.Close(), closeInspector()) }, nil
 }
 
-// unlessCancelled returns err, or nil if ctx has ended, because the error is then only a result of the shutdown.
+// unlessCancelled returns err, unless ctx has ended. In that case it returns nil, because the error is only a result of
+// the shutdown.
 func unlessCancelled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -384,7 +390,7 @@ func unlessCancelled(ctx context.Context, err error) error {
 // waitToRetry sleeps for retryInterval. It returns false if ctx ends first.
 func waitToRetry(ctx context.Context) bool { return sleep(ctx, retryInterval) }
 
-// sleep waits for length and returns true. It returns false as soon as ctx ends.
+// sleep waits for the given duration and returns true. It returns false as soon as ctx ends.
 func sleep(ctx context.Context, length time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -435,8 +441,8 @@ func secureRandom() uint32 {
 	return binary.BigEndian.Uint32(b[:])
 }
 
-// newMembers starts the gossip, or returns a singleNodeMembers if GossipPort is 0. end stops the gossip without
-// announcing it to the other agents.
+// newMembers starts the gossip with the other agents. If Options.GossipPort is 0, it returns a singleNodeMembers
+// instead. The returned function stops the gossip without announcing that to the other agents.
 func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), err error) {
 	o := n.o
 	q := n.q

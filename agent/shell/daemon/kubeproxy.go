@@ -12,9 +12,9 @@ import (
 	"towtank/agent/shell"
 )
 
-// reportKubeProxy records an Event each minute while the node has tables of kube-proxy's nftables mode. They drop the
-// node's connections to every ClusterIP that they do not list. The agent does not delete them, because kube-proxy may
-// still be running.
+// reportKubeProxy records an Event each minute while the node has nftables tables of kube-proxy. The rules in those
+// tables drop the node's connections to every ClusterIP that the tables do not list. The agent does not delete the
+// tables, because kube-proxy may still be running.
 func reportKubeProxy(ctx context.Context, listTables func() ([]byte, error), lacks *shell.Lacks, log klog.Logger) {
 	for {
 		text, err := listTables()

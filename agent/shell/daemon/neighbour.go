@@ -15,7 +15,9 @@ import (
 // neighbourResolver finds the MAC address of the next hop to a tunnel endpoint, using the kernel's neighbour table.
 type neighbourResolver struct{ ns, uplink string }
 
-// The timing of one lookup: the wait for a unicast probe, the wait for a full resolution, and the polling interval.
+// The timing of one lookup of a neighbour's MAC address. confirmWait is the wait for the reply to a unicast probe, and
+// neighbourWait the wait for a full resolution by broadcast. neighbourPoll is the interval at which the kernel's
+// neighbour table is read meanwhile.
 const (
 	confirmWait   = 200 * time.Millisecond
 	neighbourWait = 500 * time.Millisecond
@@ -29,12 +31,12 @@ const useEntry = 0x01
 const usableStates = netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE |
 	netlink.NUD_PERMANENT | netlink.NUD_NOARP
 
-// find returns the next hop to ip, which is ip itself or a router, and the MAC address of that hop. It blocks while the
-// kernel resolves the address, so it must not run on the loop's goroutine.
+// find returns the next hop to the given IP address, and the MAC address of that hop. The hop is a router, or else the
+// IP address itself. find blocks while the kernel resolves the address, so it must not run on the loop's goroutine.
 //
-// An Egress IP may just have moved, so an existing entry is first confirmed by a unicast request to its MAC. A
-// broadcast is the last resort, because the old holder may reply to it too, and Open vSwitch believes the last reply
-// that it sees.
+// An Egress IP may just have moved to another node. For an address on the local link, an existing dynamic neighbour
+// entry is therefore first confirmed by a unicast request to its MAC. A broadcast is the last resort, because the node
+// that held the address before may reply too, and Open vSwitch believes the last reply that it sees.
 func (n *neighbourResolver) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, found bool) {
 	h, err := netlinkHandle(n.ns)
 	if err != nil {
@@ -83,8 +85,9 @@ func (n *neighbourResolver) find(ip netip.Addr) (hop netip.Addr, mac openflow.MA
 	return ip, mac, found
 }
 
-// awaitNeighbour polls the neighbour entry of ip until it is in one of states, a bit mask, and returns its MAC address.
-// It returns false if that does not happen within wait.
+// awaitNeighbour polls the kernel's neighbour entry for the given IP address and link index. When the entry's state is
+// in the bit mask states, it returns the entry's MAC address. It returns false if that does not happen within the
+// duration wait.
 func awaitNeighbour(
 	table *linux.NeighbourTable, link int, ip netip.Addr, states int, wait time.Duration,
 ) (openflow.MAC, bool) {
@@ -107,9 +110,9 @@ func routerTo(h *netlink.Handle, ip netip.Addr) (netip.Addr, bool) {
 	return router.Unmap(), ok
 }
 
-// lookupNeighbour returns the MAC address of ip on link, if its neighbour entry is in one of states, a bit mask. It
-// gets the single entry instead of dumping the table, because all neighbours of a large cluster may be looked up at
-// once.
+// lookupNeighbour returns the MAC address in the kernel's neighbour entry for the given IP address and link index. It
+// returns false unless the entry exists and its state is in the bit mask states. It reads the single entry instead of
+// dumping the table, because all neighbours of a large cluster may be looked up at once.
 func lookupNeighbour(table *linux.NeighbourTable, link int, ip netip.Addr, states int) (openflow.MAC, bool) {
 	mac, state, ok, err := table.Get(link, ip)
 	if err != nil || !ok || state&states == 0 {

@@ -21,9 +21,9 @@ import (
 	"towtank/internal/agent/restart"
 )
 
-// nodeConfig returns the agent's configuration, and the resource version of the Node that it was derived from. It
-// retries until the Node has Pod CIDRs and an address that is on a local link. Invalid settings and authorization
-// errors fail at once.
+// nodeConfig derives the agent's configuration from the settings and the Node object. It also returns the resource
+// version of that Node. It retries until the Node has Pod CIDRs, and has an address that is on a local link. It fails
+// at once if the settings are invalid or the API server denies access.
 func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Config, uint64, error) {
 	if err := o.Settings.file().Validate(); err != nil {
 		return nil, 0, err
@@ -60,8 +60,8 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 	}
 }
 
-// configOf builds and validates the agent's configuration from the settings s and the Node. find locates the Node's
-// addresses on local links.
+// configOf builds and validates the agent's configuration from the given settings and Node. The function find locates
+// the Node's addresses on local links.
 func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find) (*config.Config, error) {
 	c, err := s.file().Config()
 	if err != nil {
@@ -74,8 +74,8 @@ func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find) (*config.Con
 	return c, c.Validate()
 }
 
-// findAddress returns the links that have ip in the node's network namespace, ordered by link index. It implements
-// nodeconfig.Find.
+// findAddress returns the links in the node's network namespace that have the given IP address, ordered by link index.
+// It implements nodeconfig.Find.
 func (o *Options) findAddress(ip netip.Addr) ([]nodeconfig.Place, error) {
 	h, err := netlinkHandle(o.Netns)
 	if err != nil {
@@ -103,8 +103,9 @@ func (o *Options) findAddress(ip netip.Addr) ([]nodeconfig.Place, error) {
 	return places, nil
 }
 
-// restartOnChange wraps the event handler handle. The wrapper stops the agent with restart.ErrNeeded if cfg no longer
-// matches the node, or if the API server was restored from a backup. After that, it drops all events.
+// restartOnChange returns a wrapper of the given event handler. The wrapper stops the agent with restart.ErrNeeded if
+// the configuration cfg no longer matches the node, or if the API server was restored from a backup. After that, the
+// wrapper drops all events.
 func (n *node) restartOnChange(cfg *config.Config, handle func(any)) func(any) {
 	requestRestart := func(err error) {
 		n.restarting = true

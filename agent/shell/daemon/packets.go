@@ -4,8 +4,8 @@ package daemon
 
 import "towtank/datapath/openflow"
 
-// packetIn passes a packet from the switch to the inbox, which may send a packet in response. It runs on the OVS
-// driver's goroutine.
+// packetIn passes a packet from the switch to the agent's Inbox, which turns packets into events for the loop. The
+// Inbox may send a packet in response. packetIn runs on the OVS driver's goroutine.
 func (n *node) packetIn(in *openflow.PacketIn) {
 	if n.connections == nil {
 		return
@@ -19,7 +19,8 @@ func (n *node) packetIn(in *openflow.PacketIn) {
 	}
 }
 
-// packetOut sends frame through the switch. A failure is only logged, because a retransmission makes up for the loss.
+// packetOut makes the switch apply the actions to the Ethernet frame, as if the frame had arrived on the given port. A
+// failure is only logged, because a retransmission makes up for the loss.
 func (n *node) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	if err := n.send(port, actions, frame); err != nil {
 		n.o.Log.V(2).Info("Failed to send packet-out", "port", port, "err", err)

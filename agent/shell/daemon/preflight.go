@@ -40,8 +40,8 @@ func Preflight(ctx context.Context, o Options) error {
 	}
 }
 
-// awaitKernel repeats check until it passes, because an administrator may still load a missing module. Meanwhile it
-// reports the failure through lacks. If ctx ends first, it returns the last error.
+// awaitKernel repeats the function check until it returns nil, because an administrator may still load a missing kernel
+// module. Meanwhile it reports the failure in Events on the Node. If ctx ends first, it returns the last error.
 func awaitKernel(ctx context.Context, o Options, lacks *shell.Lacks, check func() error) error {
 	for logged := false; ; logged = true {
 		err := check()
@@ -91,8 +91,9 @@ func kernelChecksTCPWindows() bool {
 	return err != nil || isOld
 }
 
-// checkDatapath returns an error if the node cannot provide the encryption that s requests or, with the kernel
-// datapath, lacks a module for the tunnels. A nil s means the default settings.
+// checkDatapath returns an error if the node cannot provide the encryption that the settings request. With the kernel
+// datapath of Open vSwitch, it also returns an error if a kernel module for the tunnels is missing. Nil settings mean
+// the defaults.
 func checkDatapath(s *Settings, f datapath.Features) error {
 	c, err := cmp.Or(s, &Settings{}).file().Config()
 	if err != nil {
@@ -121,8 +122,8 @@ func checkEncryption(f datapath.Features) error {
 	return nil
 }
 
-// checkRelease returns an error if release is a Linux version older than 5.10. It accepts a string that it cannot
-// parse.
+// checkRelease returns an error if the given kernel release, as printed by uname -r, is older than Linux 5.10. It
+// returns nil if the string cannot be parsed.
 func checkRelease(release string) error {
 	var major, minor int
 	_, err := fmt.Sscanf(release, "%d.%d", &major, &minor)

@@ -14,12 +14,12 @@ import (
 	"towtank/agent/boundary"
 )
 
-// serviceCIDRs returns the Service CIDRs from the settings or, if the setting is an empty but non-nil list, from the
-// cluster's ServiceCIDR objects. It skips a discovered CIDR that contains one of nodeIPs, because the machines in that
-// range would become unreachable.
+// serviceCIDRs returns the Service CIDRs from Settings.ServiceCIDRs. If that field is an empty but non-nil list, it
+// reads the cluster's ServiceCIDR objects instead. It then skips any CIDR that contains one of nodeIPs, because the
+// machines in that range would become unreachable.
 //
-// Kubernetes before 1.33 has no ServiceCIDR objects, and the role of an earlier release may not list them. Neither is
-// an error, because Services work without the CIDRs.
+// Kubernetes before 1.33 has no ServiceCIDR objects, and the RBAC role of an earlier Towtank release may not allow
+// listing them. Neither is an error, because Services work without the CIDRs.
 func serviceCIDRs(ctx context.Context, o Options, nodeIPs []netip.Addr) ([]netip.Prefix, error) {
 	if set := o.Settings.ServiceCIDRs; set == nil || len(set) > 0 {
 		return set, nil

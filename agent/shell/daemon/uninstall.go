@@ -94,7 +94,8 @@ func (n *node) ownedObjects(ctx context.Context) ([]datapath.Object, error) {
 	return all, nil
 }
 
-// remove deletes objs in the same stages as a Change. It returns the errors of all deletions that failed.
+// remove deletes the given objects from the switch and the host, in the same order in which a running agent would. It
+// returns the errors of all deletions that failed.
 func (n *node) remove(ctx context.Context, objs []datapath.Object) error {
 	slices.SortStableFunc(objs, func(a, b datapath.Object) int {
 		return cmp.Compare(datapath.Rank(b.Kind()),
@@ -130,8 +131,8 @@ func (n *node) remove(ctx context.Context, objs []datapath.Object) error {
 	return failed
 }
 
-// awaitResult turns an asynchronous call into a blocking one: it calls start, and waits until start's callback runs or
-// ctx ends.
+// awaitResult turns an asynchronous call into a blocking one. It calls the function start, and returns the values that
+// start passes to its callback. If ctx ends first, it returns the context's error.
 func awaitResult[T any](ctx context.Context, start func(done func(T, error))) (T, error) {
 	type result struct {
 		value T

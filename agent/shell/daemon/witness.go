@@ -20,8 +20,8 @@ import (
 	"towtank/agent/tables"
 )
 
-// witnesses tracks the machines other than nodes that the agent probes to tell whether its node has a network: the
-// default routers and the API servers.
+// witnesses tracks the default routers and the API servers. The agent probes these machines to tell whether its own
+// node still has a network.
 type witnesses struct {
 	netns, uplink string
 	serviceCIDRs  []netip.Prefix
@@ -50,8 +50,8 @@ func newWitnesses(o Options, cfg *config.Config) *witnesses {
 		addressesByNode: map[string][]netip.Addr{}}
 }
 
-// watchRouters pings the routers periodically and updates routerReplies, until ctx ends. Pings that fail while the node
-// is isolated are not counted as missed.
+// watchRouters pings the node's default routers periodically until ctx ends, and records in routerReplies whether one
+// has replied recently. Pings that fail while the node has no network are not counted as missed.
 func (w *witnesses) watchRouters(ctx context.Context) {
 	for missed := 0; ; {
 		replied := slices.ContainsFunc(w.routers(), shell.Ping)
@@ -68,8 +68,8 @@ func (w *witnesses) watchRouters(ctx context.Context) {
 	}
 }
 
-// observe is called with each event of the loop. It tracks whether the node is isolated, the addresses of all Nodes,
-// and the endpoints of the API server.
+// observe is called with each event of the agent's loop. It tracks whether this node has lost its network, the
+// addresses of all Nodes, and the endpoints of the API server.
 func (w *witnesses) observe(ev any) {
 	if e, ok := ev.(boundary.MembersEvent); ok {
 		w.mu.Lock()
@@ -103,8 +103,9 @@ func (w *witnesses) observe(ev any) {
 	}
 }
 
-// probe pings the routers and dials the external API servers in parallel, and returns as soon as one replies or all
-// have failed. It implements shell.MembersConfig.Witness.
+// probe tests whether this node still has a network. In parallel, it pings the default routers and connects to the API
+// servers that do not run on a node. It returns as soon as one replies, or all have failed. It implements
+// shell.MembersConfig.Witness.
 func (w *witnesses) probe() shell.Witnesses {
 	routers := w.routers()
 	servers := w.outsideServers()
@@ -131,9 +132,9 @@ func (w *witnesses) probe() shell.Witnesses {
 	return shell.Witnesses{HasRouter: w.routerReplies, HasServer: len(servers) > 0}
 }
 
-// outsideServers returns the API server addresses that can serve as witnesses. It omits the addresses of nodes, which
-// the failure detector pings anyway. It also omits addresses that could reply without a network: a ClusterIP, a local
-// proxy, or a virtual address that this node holds.
+// outsideServers returns the API server addresses whose replies prove that this node has a network. It omits the
+// addresses of nodes, which the failure detector pings anyway. It also omits addresses that could reply without a
+// network: a ClusterIP, a local proxy, or a virtual address that this node holds.
 func (w *witnesses) outsideServers() []netip.AddrPort {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -48,8 +48,8 @@ type EgressDestination struct {
 	Except []string `json:"except,omitempty"`
 }
 
-// AddressCondition is the prefix of the condition type Address/IP, which names the node that holds one address. An
-// Egress has these conditions if its pools share no node.
+// AddressCondition is the prefix of the Egress condition type "Address/IP". Such a condition names the node that holds
+// the Egress IP in its type. An Egress has these conditions if no single node belongs to all of its ExternalIPPools.
 const AddressCondition = "Address/"
 
 // EgressAddress is one address that the spec of an Egress requests, together with its pool.
@@ -91,7 +91,8 @@ func fieldsAt(i int) EgressAddress {
 	return EgressAddress{IPField: fmt.Sprintf("egressIPs[%d]", i), PoolField: fmt.Sprintf("externalIPPools[%d]", i)}
 }
 
-// listFields caches fieldsAt for as many addresses as the schema allows, because Addresses is called very often.
+// listFields caches the result of fieldsAt, the names of the spec fields for one address, for each index that the
+// schema allows. The cache exists because Addresses is called very often.
 var listFields = func() (all [16]EgressAddress) {
 	for i := range all {
 		all[i] = fieldsAt(i)
@@ -99,13 +100,13 @@ var listFields = func() (all [16]EgressAddress) {
 	return all
 }()
 
-// FromPool reports whether s lists ip as an address from a pool, as opposed to a static one.
+// FromPool reports whether the spec lists ip as an address from an ExternalIPPool, as opposed to a static address.
 func (s *EgressSpec) FromPool(ip string) bool {
 	return slices.ContainsFunc(s.Addresses(), func(a EgressAddress) bool { return a.Pool != "" && a.IP == ip })
 }
 
-// SetIPs stores ips, which are in the order of Addresses. It sets EgressIPs if s uses the list fields, and otherwise
-// sets EgressIP to ips[0].
+// SetIPs stores the given Egress IPs in the spec. They must be in the same order as the result of Addresses. If
+// EgressIPs or ExternalIPPools is already set, SetIPs replaces EgressIPs. Otherwise it sets EgressIP to ips[0].
 func (s *EgressSpec) SetIPs(ips []string) {
 	if len(s.EgressIPs) == 0 && len(s.ExternalIPPools) == 0 {
 		s.EgressIP = ips[0]
@@ -141,7 +142,7 @@ type EgressStatus struct {
 	Conditions []EgressCondition `json:"conditions,omitempty"`
 }
 
-// IPs returns the addresses in use, in the order of the spec.
+// IPs returns the Egress IPs that the status reports as in use, in the order of the spec.
 func (s *EgressStatus) IPs() []string {
 	if len(s.EgressIPs) > 0 || s.EgressIP == "" {
 		return s.EgressIPs
@@ -149,7 +150,8 @@ func (s *EgressStatus) IPs() []string {
 	return []string{s.EgressIP}
 }
 
-// IPOf returns the first address in use of the IP family that v6 selects, and whether there is one.
+// IPOf returns the first IPv6 Egress IP in the status if v6 is true, or else the first IPv4 one. It returns false if
+// there is none.
 func (s *EgressStatus) IPOf(v6 bool) (netip.Addr, bool) {
 	for _, text := range s.IPs() {
 		if ip, err := netip.ParseAddr(text); err == nil && ip.Is6() == v6 {
@@ -159,7 +161,7 @@ func (s *EgressStatus) IPOf(v6 bool) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// IPs returns the addresses in the status of e or, if it has none, the addresses in its spec.
+// IPs returns the Egress IPs in the status. If the status has none, it returns the Egress IPs in the spec.
 func (e *Egress) IPs() []string {
 	out := e.Status.IPs()
 	if len(out) > 0 {
@@ -218,13 +220,14 @@ type EgressList struct {
 	Items []Egress `json:"items"`
 }
 
-// Assigned reports whether each address of the Egress has a holder that reports no problem.
+// Assigned reports whether a node holds an address of the Egress, and the condition IPAssigned is not false.
 func (s *EgressStatus) Assigned() bool {
 	failed := func(c EgressCondition) bool { return c.Type == IPAssigned && c.Status == corev1.ConditionFalse }
 	return len(s.Holders()) > 0 && !slices.ContainsFunc(s.Conditions, failed)
 }
 
-// Holders returns the nodes that hold the addresses. There are several only if the pools share no node.
+// Holders returns the names of the nodes that hold the Egress IPs. There are several only if no single node belongs to
+// all ExternalIPPools of the Egress.
 func (s *EgressStatus) Holders() (nodes []string) {
 	if s.EgressNode != "" {
 		return []string{s.EgressNode}

@@ -34,8 +34,8 @@ func (g *EgressGroup) Has(namespace, name string) bool {
 	return slices.Contains(g.GroupMembers, GroupMember{PodReference{namespace, name}})
 }
 
-// Of reports whether g is owned by e. It compares UIDs, so it is false for the group of an earlier Egress with the same
-// name.
+// Of reports whether the Egress e owns the group. It compares UIDs, so it returns false for the group of an earlier
+// Egress with the same name.
 func (g *EgressGroup) Of(e *Egress) bool {
 	return slices.ContainsFunc(g.OwnerReferences, func(r metav1.OwnerReference) bool { return r.UID == e.UID })
 }

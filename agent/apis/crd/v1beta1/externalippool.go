@@ -55,8 +55,8 @@ type ExternalIPPoolAddresses struct {
 	Released []string `json:"released,omitempty"`
 }
 
-// AnnotationAllocated is the Egress annotation that lists, separated by commas, the addresses in the spec that the
-// controller has chosen. The controller never removes any other address from the spec.
+// AnnotationAllocated is an annotation on an Egress. It lists the addresses in the spec that the controller, and not a
+// user, has chosen, separated by commas. The controller never removes any other address from the spec.
 const AnnotationAllocated = "towtank.io/allocated-addresses"
 
 // ExternalIPPoolUsage counts the addresses of a pool.

@@ -82,7 +82,7 @@ type Clientset struct {
 	codec  runtime.ParameterCodec
 }
 
-// NewForConfig returns a Clientset for the API server in config, which it does not modify.
+// NewForConfig returns a Clientset for the API server that config describes. It does not modify config.
 func NewForConfig(config *rest.Config) (*Clientset, error) {
 	scheme := runtime.NewScheme()
 	if err := v1beta1.AddToScheme(scheme); err != nil {
